@@ -1,5 +1,7 @@
 #include "base/name_lookup.hpp"
 
+#include <resolv.h>
+
 #include <atomic>
 #include <chrono>
 #include <ctime>
@@ -16,6 +18,16 @@ constinit Mutex none_during_a_fork;
 std::atomic<int> running{0};
 std::atomic<Clock::rep> last_began{0};
 
+/// A thread with a resolver state takes the resolver's lock as it ends. So does every later thread
+/// on the same stack, because glibc keeps the state there and never clears it.
+void discard_resolver_state() noexcept {
+#ifdef __GLIBC__
+  if (_res.nscount == 0) return;  // there is none, and its socket would be descriptor 0
+  res_nclose(&_res);
+  _res = {};
+#endif
+}
+
 }  // namespace
 
 NameLookup::NameLookup() {
@@ -24,7 +36,10 @@ NameLookup::NameLookup() {
   ++running;
 }
 
-NameLookup::~NameLookup() { --running; }
+NameLookup::~NameLookup() {
+  discard_resolver_state();
+  --running;
+}
 
 void NameLookup::pause_all() noexcept MCL_NO_ANALYSIS {
   none_during_a_fork.lock();

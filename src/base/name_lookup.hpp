@@ -3,9 +3,12 @@
 
 namespace memcachedlock::detail {
 
-/// Exists while a thread calls getaddrinfo(). The C library holds locks at the beginning and at the
-/// end of a look-up, and does not release them in a forked child. The child could then never look
-/// up a name, so a fork waits until these look-ups have got past that.
+/// Exists while getaddrinfo() looks up a name. The C library holds locks at the beginning and at
+/// the end of a look-up, and does not release them in a forked child. The child could then never
+/// look up a name, so a fork waits until these look-ups have got past that. A numeric address takes
+/// none of these locks.
+///
+/// Only for threads of the library, because the destructor resets the thread's resolver.
 class NameLookup {
  public:
   NameLookup();

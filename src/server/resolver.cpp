@@ -10,7 +10,6 @@
 #include <array>
 #include <cerrno>
 #include <condition_variable>
-#include <future>
 #include <map>
 #include <memory>
 #include <system_error>
@@ -102,12 +101,8 @@ struct Lookups {
   void run(const std::string& host, Lookup& lookup) {
     Answer answer;
     try {
-      // A thread that has looked up a name takes the resolver's lock again as it ends. So another
-      // thread asks, and has ended before a fork may go on. Without a thread, this one asks.
       const NameLookup no_fork;
-      answer =
-          std::async(std::launch::async | std::launch::deferred, ask_system, host, AI_ADDRCONFIG)
-              .get();
+      answer = ask_system(host, AI_ADDRCONFIG);
     } catch (const std::exception&) {
       answer.trouble = "no memory";
     }
@@ -136,7 +131,6 @@ std::vector<std::string> resolve(const std::string& host, std::chrono::milliseco
   in_addr address{};
   if (inet_pton(AF_INET, host.c_str(), &address) == 1) return {host};
   if (host.find(':') != std::string::npos) {  // IPv6, perhaps with a scope
-    const NameLookup no_fork;
     Answer numeric = ask_system(host, AI_NUMERICHOST);
     if (!numeric.addresses.empty()) return std::move(numeric.addresses);
   }

@@ -2,9 +2,11 @@
 #include "server/resolver.hpp"
 
 #include <gtest/gtest.h>
+#include <resolv.h>
 
 #include <atomic>
 #include <chrono>
+#include <latch>
 #include <thread>
 #include <vector>
 
@@ -18,9 +20,6 @@ namespace {
 // Fault: a process forks while its threads look up names, so the C library keeps locks of threads
 // that the child does not have. Promise: the child can look up names.
 TEST(ResolverForks, LeaveTheChildAbleToResolve) {
-#ifdef SANITIZED
-  GTEST_SKIP() << "a look-up takes so long here that a fork may not wait for it";
-#endif
   std::atomic<bool> ends{false};
   std::vector<std::thread> threads;
   for (int i = 0; i < 3; ++i) {
@@ -36,6 +35,24 @@ TEST(ResolverForks, LeaveTheChildAbleToResolve) {
   }
   ends = true;
   for (std::thread& thread : threads) thread.join();
+}
+
+// Fault: the C library gives the stack of an ended thread to a new one, with the state of its
+// resolver. A thread with such a state takes the resolver's lock as it ends, and no fork waits for
+// that. Promise: a look-up leaves no state behind.
+TEST(Resolver, LeavesNoStateToLaterThreads) {
+  constexpr int at_once = 4;  // more stacks than the look-ups use
+  for (int round = 0; round < 20; ++round) {
+    ASSERT_FALSE(resolve("localhost", 60s).empty());
+    std::latch all_run(at_once);
+    std::vector<std::jthread> threads;
+    for (int i = 0; i < at_once; ++i) {
+      threads.emplace_back([&] {
+        EXPECT_EQ(_res.nscount, 0);
+        all_run.arrive_and_wait();
+      });
+    }
+  }
 }
 
 }  // namespace
