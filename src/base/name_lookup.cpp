@@ -2,60 +2,71 @@
 
 #include <resolv.h>
 
-#include <atomic>
 #include <chrono>
 #include <ctime>
 #include <new>
+#include <utility>
 
 #include "base/clock.hpp"
+#include "base/kept_over_fork.hpp"
 #include "base/mutex.hpp"
 
 namespace memcachedlock::detail {
 
+struct NameLookup::Running {
+  res_state resolver = &_res;
+  Clock::time_point began;
+  Running* earlier = nullptr;
+};
+
 namespace {
 
 constinit Mutex none_during_a_fork;
-std::atomic<int> running{0};
-std::atomic<Clock::rep> last_began{0};
+constinit NameLookup::Running* latest_lookup MCL_GUARDED_BY(kept_over_fork) = nullptr;
 
-/// A thread with a resolver state takes the resolver's lock as it ends. So does every later thread
-/// on the same stack, because glibc keeps the state there and never clears it.
-void discard_resolver_state() noexcept {
-#ifdef __GLIBC__
-  if (_res.nscount == 0) return;  // there is none, and its socket would be descriptor 0
-  res_nclose(&_res);
-  _res = {};
-#endif
+bool is_worth_waiting() noexcept {
+  constexpr std::chrono::milliseconds longest{300};
+  const auto now = Clock::now();
+  const MutexLock lock(kept_over_fork);
+  return latest_lookup != nullptr && now - latest_lookup->began < longest;
 }
 
 }  // namespace
 
-NameLookup::NameLookup() {
-  const MutexLock lock(none_during_a_fork);
-  last_began = Clock::now().time_since_epoch().count();
-  ++running;
+NameLookup::NameLookup() : running_(std::make_unique<Running>()) {
+  const MutexLock no_fork(none_during_a_fork);
+  running_->began = Clock::now();
+  const MutexLock lock(kept_over_fork);
+  running_->earlier = std::exchange(latest_lookup, running_.get());
 }
 
 NameLookup::~NameLookup() {
-  discard_resolver_state();
-  --running;
+#ifdef __GLIBC__
+  if (_res.nscount > 0) res_nclose(&_res);  // the socket of an unused resolver is descriptor 0
+#endif
+  _res = {};
+  const MutexLock lock(kept_over_fork);
+  Running** link = &latest_lookup;
+  while (*link != running_.get()) link = &(*link)->earlier;
+  *link = running_->earlier;
 }
 
 void NameLookup::pause_all() noexcept MCL_NO_ANALYSIS {
   none_during_a_fork.lock();
-  using std::chrono::milliseconds;
-  constexpr Clock::duration longest = milliseconds(300);
   constexpr timespec pause{0, 1'000'000};
-  while (running > 0 && Clock::now().time_since_epoch().count() - last_began < longest.count()) {
-    nanosleep(&pause, nullptr);
-  }
+  while (is_worth_waiting()) nanosleep(&pause, nullptr);
 }
 
 void NameLookup::go_on() noexcept MCL_NO_ANALYSIS { none_during_a_fork.unlock(); }
 
 void NameLookup::forget_all() noexcept {
-  new (&none_during_a_fork) Mutex;
-  running = 0;
+  const MutexLock lock(kept_over_fork);
+  // Their sockets stay open, because a thread may have closed one just before the fork.
+  for (; latest_lookup != nullptr; latest_lookup = latest_lookup->earlier) {
+    *latest_lookup->resolver = {};
+  }
 }
+
+void NameLookup::go_on_in_copy() noexcept { new (&none_during_a_fork) Mutex; }
 
 }  // namespace memcachedlock::detail

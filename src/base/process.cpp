@@ -97,7 +97,7 @@ unsigned process_generation() noexcept {
   if (fork_mark != nullptr && fork_mark->load(std::memory_order_relaxed) == 0 &&
       fork_mark->exchange(1, std::memory_order_relaxed) == 0) {
     new (&kept_over_fork) Mutex;  // a thread of the parent may have locked it
-    NameLookup::forget_all();
+    NameLookup::go_on_in_copy();
     begin_generation();
   }
   return this_generation.load(std::memory_order_relaxed);

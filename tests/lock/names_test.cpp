@@ -2,18 +2,25 @@
 // /etc/hosts, and its own network with nothing but a loopback. Only root can make them.
 #include <fcntl.h>
 #include <gtest/gtest.h>
+#include <netinet/in.h>
 #include <sched.h>
 #include <sys/mount.h>
+#include <sys/socket.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include <array>
+#include <cerrno>
 #include <cstdlib>
 #include <fstream>
 #include <functional>
+#include <latch>
 #include <memory>
 #include <optional>
 #include <stdexcept>
 #include <string>
+#include <thread>
+#include <vector>
 
 #include "memcachedlock/memcachedlock.hpp"
 #include "support/child.hpp"
@@ -51,7 +58,32 @@ class Names {
     for (const std::string& address : addresses) hosts << address << ' ' << name << '\n';
   }
 
+  /// Lets all other names be asked of a DNS server that never answers. Returns its socket.
+  [[nodiscard]] int ask_silent_dns() const {
+    cover("nsswitch.conf", "hosts: files dns\n");
+    cover("resolv.conf", "nameserver 127.0.0.1\noptions timeout:30 attempts:5\n");
+    sockaddr_in address{};
+    address.sin_family = AF_INET;
+    address.sin_port = htons(53);
+    address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
+    const int dns = socket(AF_INET, SOCK_DGRAM, 0);
+    if (bind(dns, reinterpret_cast<const sockaddr*>(&address), sizeof address) != 0) {
+      throw std::runtime_error("no socket for DNS");
+    }
+    return dns;
+  }
+
  private:
+  /// Replaces a file of /etc. Where it is missing, the C library's defaults ask the same server.
+  void cover(const std::string& file, const std::string& text) const {
+    const std::string ours = directory_.path() + "/" + file;
+    std::ofstream(ours) << text;
+    if (mount(ours.c_str(), ("/etc/" + file).c_str(), nullptr, MS_BIND, nullptr) != 0 &&
+        errno != ENOENT) {
+      throw std::runtime_error(file + " can't be replaced");
+    }
+  }
+
   TemporaryDirectory directory_;
   std::string file_;
 };
@@ -282,6 +314,41 @@ TEST(Names, MayLeadToANewServerWhenTheOldOneIsGone) {
       return "never acquired again";
     }
     return next.fencing_token() > before ? "" : "the token fell";
+  });
+}
+
+/// Replaces the descriptors below `end`, as a daemon does. Then lets threads run on all stacks that
+/// the parent has left. Returns whether the new descriptors are still open.
+bool keeps_descriptors_below(int end) {
+  const int own = open("/dev/null", O_RDWR);
+  for (int at = STDERR_FILENO + 1; at < end; ++at) dup2(own, at);
+  constexpr int at_once = 8;
+  std::latch all_run(at_once);
+  std::array<std::jthread, at_once> threads;
+  for (auto& thread : threads) thread = std::jthread([&] { all_run.arrive_and_wait(); });
+  for (auto& thread : threads) thread.join();
+  for (int at = STDERR_FILENO + 1; at < end; ++at) {
+    if (fcntl(at, F_GETFD) < 0) return false;
+  }
+  return true;
+}
+
+// Fault: a process forks while the library waits for DNS. The C library gives that thread's stack
+// to one of the child, with the socket in it. Promise: no thread of the child uses that number.
+TEST(Names, ThatAreLookedUpDuringAForkCostTheChildNoDescriptor) {
+  with_names([](const Names& names) -> std::string {
+    const int dns = names.ask_silent_dns();
+    mcl::ClientOptions hurried;
+    hurried.connect_timeout = 10ms;
+    try {
+      (void)mcl::Lock(mcl::MemcachedClient("slow.test", hurried), "key").try_lock();
+      return "DNS has answered";
+    } catch (const mcl::Unavailable&) {  // the look-up goes on in the background
+    }
+    char query = 0;
+    if (!eventually([&] { return recv(dns, &query, 1, MSG_DONTWAIT) == 1; })) return "not asked";
+    const pid_t child = in_child([&] { return keeps_descriptors_below(dns + 32); });
+    return ended_well(child) ? "" : "a descriptor of the child was closed";
   });
 }
 
