@@ -21,7 +21,8 @@ lintian --allow-root --fail-on error "${packages[@]}"
 echo "== symbols"
 mkdir "$work/library"
 dpkg-deb -x "$work"/packages/libmemcachedlock1_*.deb "$work/library"
-nm -DC --defined-only "$(find "$work/library" -name 'libmemcachedlock.so.1.*')" >"$work/exported"
+library=$(find "$work/library" -name 'libmemcachedlock.so.1.*')
+nm -DC --defined-only "$library" >"$work/exported"
 if awk '$2 ~ /^[TDB]$/' "$work/exported" | grep -v memcachedlock::; then
   echo "not all exported symbols are ours"
   exit 1
@@ -32,6 +33,13 @@ cut -d' ' -f3- "$work/exported" |
 # Where `long` has 32 bits some have other names.
 [ "$(getconf LONG_BIT)" -ne 64 ] ||
   diff -u "$source/cmake/libmemcachedlock.symbols" "$work/symbols"
+
+echo "== libraries that it needs"
+readelf -d "$library" | grep NEEDED >"$work/needed"
+if grep -vE '\[(lib(memcached|fmt|crypto|stdc\+\+|gcc_s|atomic|m|c)\.so|ld)' "$work/needed"; then
+  echo "it may need only libmemcached, fmt, libcrypto and the compiler's libraries"
+  exit 1
+fi
 
 echo "== a prefix where no library is looked for"
 cmake "$work/build" -DCMAKE_INSTALL_PREFIX="$work/elsewhere" >/dev/null

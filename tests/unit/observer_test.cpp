@@ -32,6 +32,15 @@ TEST(Observer, EveryReasonHasAName) {
   }
 }
 
+TEST(Observer, GrantsAndLockTypesHaveTheNamesThatMetricsUse) {
+  EXPECT_EQ(mcl::to_string(mcl::GrantKind::notified), "told");
+  EXPECT_EQ(mcl::to_string(mcl::GrantKind::polled), "found");
+  EXPECT_EQ(mcl::to_string(mcl::GrantKind::late), "late");
+  EXPECT_EQ(mcl::to_string(mcl::LockType::lock), "lock");
+  EXPECT_EQ(mcl::to_string(mcl::LockType::rlock), "rlock");
+  EXPECT_EQ(mcl::to_string(mcl::LockType::zlock), "zlock");
+}
+
 /// Makes standard error a pipe that is read only when the test wants. For a forked child, which
 /// must end within a minute.
 class Collector {
