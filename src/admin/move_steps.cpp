@@ -6,6 +6,7 @@
 #include <optional>
 #include <utility>
 
+#include "base/all_at_once.hpp"
 #include "memcachedlock/error.hpp"
 #include "server/current_lists.hpp"
 #include "server/first_contact.hpp"
@@ -249,13 +250,13 @@ void give_first_list(Fleet& fleet, const Routing& to, const ClientOptions& optio
   }
   CurrentLists fresh(to.text(), options);
   establish(fresh, *fresh.configured().servers().front(), no_key(), milliseconds(1));
-  for (Server* server : fresh.configured().servers()) {
+  all_at_once_or_throw(fresh.configured().servers(), [&](Server* server) {
     const auto seen = server->read_item({}).server_item;
     if (!is_confirmed(seen) || seen->item->list.text != to.text()) {
       throw Unavailable(fmt::format("{} was given another list meanwhile", server->name()), {},
                         server->name());
     }
-  }
+  });
 }
 
 }  // namespace memcachedlock::detail

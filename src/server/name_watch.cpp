@@ -9,6 +9,7 @@
 #include "base/process.hpp"
 #include "base/timer_thread.hpp"
 #include "server/resolver.hpp"
+#include "server/server_items.hpp"
 
 namespace memcachedlock::detail {
 
@@ -64,10 +65,6 @@ class NameLook final : public TimerThread::Task {
     };
     (void)other.write_item({}, make, there ? std::optional(there->cas) : std::nullopt,
                            lifetime_of_sign);
-  }
-
-  static std::uint64_t id_of(const std::optional<SeenItem>& seen) {
-    return seen && seen->item ? seen->item->id : 0;
   }
 
   const ServerAddress server_;
