@@ -181,7 +181,7 @@ std::optional<TimerThread::Times> RenewedEntry::begin(Clock::time_point now, std
   if (is_done) renewing_.store(false);  // done by an extension meanwhile
   std::optional<TimerThread::Times> again;
   if (holding_.state_.load() == Holding::State::held && renewing_.load()) {
-    const auto rest = own.lock.server().paused_until();
+    const auto rest = own.lock.server().silence().paused_until();
     if (now >= next_renewal_ && now >= rest) {
       auto lease = std::max(own.lease.load(), own.lock->options.timeout);
       // No further than LockOptions::max_hold.
@@ -228,7 +228,7 @@ void RenewedEntry::end(InBackground& one, Clock::time_point started) {
       crowded_pause_ = others_came ? shortest_pause : std::min(2 * crowded_pause_, longest_pause);
       next_renewal_ = Clock::now() + crowded_pause_;
     } else {
-      own.lock.server().rest(Clock::now() + std::min(rest_time, lease / 20));
+      own.lock.server().silence().pause_until(Clock::now() + std::min(rest_time, lease / 20));
       next_renewal_ = started + longest_pause;
     }
   }

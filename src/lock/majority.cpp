@@ -12,7 +12,6 @@
 #include "memcachedlock/detail/fence.hpp"
 #include "memcachedlock/error.hpp"
 #include "server/notify_observer.hpp"
-#include "server/other_servers.hpp"
 #include "server/server_watch.hpp"
 
 namespace memcachedlock::detail {
@@ -44,7 +43,7 @@ milliseconds majority_lease(const HeldCopies& held) {
 
 void throw_if_silent(const LockAt& copy) {
   const std::string& name = copy.server().name();
-  if (!is_silent(copy.server())) return;
+  if (!copy.server().silence().is_expected()) return;
   throw Unavailable(name + " has not answered lately", copy->key.text(), name);
 }
 
@@ -323,7 +322,7 @@ Release Majority::release(bool awaits) noexcept {
 Release Majority::release_copy(Holding& copy, bool awaits) noexcept {
   const auto began = Clock::now();
   try {
-    if (is_silent(copy.lock_at().server()) && copy.release_in_background())
+    if (copy.lock_at().server().silence().is_expected() && copy.release_in_background())
       return Release::unavailable;
     if (!awaits) copy.unlock();
     const Release outcome = awaits ? copy.release() : Release::released;

@@ -109,10 +109,11 @@ class PendingRemoval final : public TimerThread::Task {
     TimerThread& thread = lock_.server().renewing();
     if (!thread.is_current()) return move_to(thread, batch, again);
     std::size_t tried = batch.size();
+    Silence& silence = lock_.server().silence();
     try {
-      if (Clock::now() >= lock_.server().paused_until()) tried = remove_some(batch, limit);
+      if (Clock::now() >= silence.paused_until()) tried = remove_some(batch, limit);
     } catch (const std::exception& error) {  // no answer, or no memory
-      lock_.server().rest(Clock::now() + rest_time);
+      silence.pause_until(Clock::now() + rest_time);
       for (const auto& one : batch) of(one).note_failure(error);
     }
     for (std::size_t at = 0; at < batch.size(); ++at) {

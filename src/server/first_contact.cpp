@@ -45,9 +45,9 @@ Known ask_others(CurrentLists& lists, const Server& here, std::uint64_t id, cons
                  std::vector<const Server*>& silent) {
   Known known;
   std::vector<Server*> others = other_servers(lists.view(), &here);
-  std::erase_if(others, [&](const Server* other) {
+  std::erase_if(others, [&](Server* other) {
     if (std::find(silent.begin(), silent.end(), other) != silent.end()) return true;
-    if (!is_silent(*other)) return false;
+    if (!other->silence().is_expected()) return false;
     silent.push_back(other);
     known.trouble = fmt::format("{} has not answered lately", other->name());
     return true;

@@ -23,7 +23,7 @@ void ask(OtherAnswer& answer, const Key& key) {
     // Only a slow failure counts. A server that refuses at once costs no time, and may soon be
     // back.
     if (server.took_long(Clock::now() - began)) {
-      server.silent_until.store(Clock::now() + time_to_rest);
+      server.silence().expect_until(Clock::now() + time_to_rest);
     }
   } catch (const std::exception& error) {
     answer.trouble = error.what();
@@ -41,11 +41,10 @@ std::vector<Server*> other_servers(const View& view, const Server* but) {
         all.push_back(server);
     }
   }
-  std::stable_partition(all.begin(), all.end(), [](Server* one) { return !is_silent(*one); });
+  std::stable_partition(all.begin(), all.end(),
+                        [](Server* one) { return !one->silence().is_expected(); });
   return all;
 }
-
-bool is_silent(const Server& server) { return Clock::now() < server.silent_until.load(); }
 
 std::vector<OtherAnswer> ask_all(const std::vector<Server*>& servers, const Key& key) {
   std::vector<OtherAnswer> all;
@@ -62,8 +61,9 @@ void learn_with_others(CurrentLists& lists, Server& at, const SeenItem& seen, co
   } catch (const ServersDiffer&) {
     const View before = lists.view();
     std::vector<Server*> others = other_servers(before, &at);
-    std::erase_if(others,
-                  [](Server* other) { return !other->epochs().knows_any() || is_silent(*other); });
+    std::erase_if(others, [](Server* other) {
+      return !other->epochs().knows_any() || other->silence().is_expected();
+    });
     for (const OtherAnswer& answer : ask_all(others, key)) {
       if (!is_confirmed(answer.item)) continue;
       try {
@@ -79,7 +79,7 @@ void learn_with_others(CurrentLists& lists, Server& at, const SeenItem& seen, co
 bool find_move(CurrentLists& lists, const Server& silent, const Key& key) {
   const View before = lists.view();
   std::vector<Server*> others = other_servers(before, &silent);
-  std::erase_if(others, [](const Server* other) { return is_silent(*other); });
+  std::erase_if(others, [](Server* other) { return other->silence().is_expected(); });
   for (const OtherAnswer& answer : ask_all(others, key)) {
     if (!is_confirmed(answer.item)) continue;
     try {

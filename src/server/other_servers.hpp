@@ -21,10 +21,8 @@ struct OtherAnswer {
   std::optional<SeenItem> item = {};
   std::string trouble = {};  ///< why there is no answer
 };
-/// Whether the server has lately failed to answer in time, so that asking it again may cost as much
-/// time. ask_all() notes that for 5 s, and a MajorityLock until the server answers.
-bool is_silent(const Server& server);
-/// Asks all these servers at the same time.
+/// Asks all these servers at the same time. If one is slow to fail, its silence is expected for the
+/// next 5 s.
 std::vector<OtherAnswer> ask_all(const std::vector<Server*>& servers, const Key& key);
 
 /// Calls CurrentLists::learn(). Before that throws ServersDiffer, asks the servers that the client

@@ -98,16 +98,15 @@ ConnectionPool& Server::pool(bool background) {
 
 template <class Request>
 auto Server::ask(std::string_view key, milliseconds limit, Request&& request) {
-  const WantedSince* const wanted = WantedSince::current();
-  if (wanted != nullptr) silences_[wanted->how()].check(wanted->time(), key);
+  silence_.throw_if_shared(key);
   const auto began = Clock::now();
   try {
     auto answer =
         ask(pool(TimerThread::is_background()), false, key, limit, std::forward<Request>(request));
-    for (Silence& silence : silences_) silence.end();
+    silence_.end_sharing();
     return answer;
   } catch (const Unavailable& error) {
-    if (wanted != nullptr && took_long(Clock::now() - began)) silences_[wanted->how()].note(error);
+    if (took_long(Clock::now() - began)) silence_.share(error);
     throw;
   }
 }

@@ -1,7 +1,6 @@
 // Server: requests to one memcached, and what this client knows of its restarts.
 #pragma once
 
-#include <array>
 #include <atomic>
 #include <chrono>
 #include <cstdint>
@@ -139,10 +138,9 @@ class Server {
   /// Notes, for the observer too, how a waiter has learned that it holds the lock.
   void note_grant(GrantKind kind, bool by_datagram = false);
 
-  /// Keeps the background thread from asking the server again before `until`, because it did not
-  /// answer.
-  void rest(Clock::time_point until) { resting_until_.store(until); }
-  [[nodiscard]] Clock::time_point paused_until() const { return resting_until_.load(); }
+  [[nodiscard]] Silence& silence() noexcept { return silence_; }
+  /// Whether a failure took so long that other requests should not wait for the same.
+  [[nodiscard]] bool took_long(Clock::duration time) const;
 
   /// Whether the server still has the memory that was known before `time`, by the item in
   /// `snapshot`.
@@ -188,10 +186,6 @@ class Server {
   void remove_item(std::string_view key);
   /// The view of the client that agreed with the server's item when it was last checked.
   std::atomic<const void*> agreed_view{nullptr};
-  /// Whether a failure took so long that other requests should not wait for the same.
-  [[nodiscard]] bool took_long(Clock::duration time) const;
-  /// Until then the server counts as silent: see is_silent().
-  std::atomic<Clock::time_point> silent_until{Clock::time_point::min()};
   /// The task of server_watch.hpp, if the server is watched.
   PerProcess<std::shared_ptr<TimerThread::Task>> watch;
 
@@ -233,10 +227,9 @@ class Server {
   const std::string flushes_key_;
   const bool has_name_;
   const std::shared_ptr<Name> name_state_ = std::make_shared<Name>();
-  std::atomic<Clock::time_point> resting_until_{};
   std::atomic<unsigned> released_in_{0};  // a process_generation()
   SeenAddresses addresses_;
-  std::array<Silence, 2> silences_;  // by WantedSince::how()
+  Silence silence_;
   PerProcess<ConnectionPool> pool_;
   PerProcess<ConnectionPool> background_pool_;
   EpochWatch epochs_{options_.restart_window};

@@ -30,7 +30,7 @@ TimerThread::Times poll_after(milliseconds pause) {
 void note_silence(const Cluster& cluster, Server& server) {
   const ClientOptions& options = cluster.options();
   const auto poll = shortest_poll_interval + options.connect_timeout + options.operation_timeout;
-  server.silent_until.store(Clock::now() + 2 * poll);
+  server.silence().expect_until(Clock::now() + 2 * poll);
 }
 
 class ServerPoll final : public TimerThread::Task {
@@ -45,7 +45,7 @@ class ServerPoll final : public TimerThread::Task {
     const bool is_listed = std::find(listed.begin(), listed.end(), &server_) != listed.end();
     if (is_listed) poll(*cluster, limit);
     watch_servers(cluster, lease_);  // schedules the next poll, and those of new servers
-    if (is_listed && is_silent(server_)) return poll_after(shortest_poll_interval);
+    if (is_listed && server_.silence().is_expected()) return poll_after(shortest_poll_interval);
     return std::nullopt;
   }
 
@@ -53,10 +53,10 @@ class ServerPoll final : public TimerThread::Task {
   void poll(Cluster& cluster, milliseconds limit) {
     try {
       const Snapshot seen = server_.read_item({}, limit);
-      server_.silent_until.store(Clock::time_point::min());
+      server_.silence().expect_no_more();
       (void)cluster.admit(server_, no_key(), seen, lease_, RestartGuard::off);
     } catch (const Error& error) {
-      if (is_silent(server_)) note_silence(cluster, server_);
+      if (server_.silence().is_expected()) note_silence(cluster, server_);
       Event event;
       const bool differs = is_a<ServersDiffer>(error);
       event.kind = differs ? EventKind::servers_differ : EventKind::unavailable;

@@ -16,7 +16,7 @@ namespace memcachedlock::detail {
 void watch_servers(const std::shared_ptr<Cluster>& cluster,
                    std::chrono::milliseconds lease) noexcept;
 
-/// Polls a server that was slow to fail twice a second. It counts as silent (is_silent()) until it
+/// Polls a server that was slow to fail twice a second. It is expected to be silent until it
 /// answers.
 void watch_silent_server(const std::shared_ptr<Cluster>& cluster, Server& server,
                          std::chrono::milliseconds lease) noexcept;

@@ -16,23 +16,25 @@ WantedSince::WantedSince(Clock::time_point time, Served how) noexcept
 
 WantedSince::~WantedSince() { innermost = before_; }
 
-const WantedSince* WantedSince::current() noexcept { return innermost; }
+void Silence::share(const Error& error) {
+  if (innermost == nullptr) return;
+  Shared& shared = shared_[innermost->how()];
+  auto failure = std::make_shared<const SharedFailure>(SharedFailure::of(error));
+  const MutexLock lock(kept_over_fork);
+  shared.failure.swap(failure);
+  shared.ended_at.store(Clock::now());
+}
 
-void Silence::check(Clock::time_point wanted, std::string_view key) const {
-  if (ended_at_.load() <= wanted) return;
+void Silence::throw_if_shared(std::string_view key) const {
+  if (innermost == nullptr) return;
+  const Shared& shared = shared_[innermost->how()];
+  if (shared.ended_at.load() <= innermost->time()) return;
   std::shared_ptr<const SharedFailure> failure;
   {
     const MutexLock lock(kept_over_fork);
-    failure = failure_;
+    failure = shared.failure;
   }
   failure->raise(std::string(key));
-}
-
-void Silence::note(const Error& error) {
-  auto failure = std::make_shared<const SharedFailure>(SharedFailure::of(error));
-  const MutexLock lock(kept_over_fork);
-  failure_.swap(failure);
-  ended_at_.store(Clock::now());
 }
 
 }  // namespace memcachedlock::detail

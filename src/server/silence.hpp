@@ -1,6 +1,7 @@
-// Silence: requests to a server that does not answer share one wait, instead of one wait each.
+// Silence: what a client remembers of a server that does not answer, so that it waits less often.
 #pragma once
 
+#include <array>
 #include <atomic>
 #include <cstddef>
 #include <memory>
@@ -28,8 +29,6 @@ class WantedSince {
   WantedSince(const WantedSince&) = delete;
   WantedSince& operator=(const WantedSince&) = delete;
 
-  /// Returns the innermost one of the calling thread, or null.
-  [[nodiscard]] static const WantedSince* current() noexcept;
   [[nodiscard]] Clock::time_point time() const noexcept { return time_; }
   [[nodiscard]] std::size_t how() const noexcept { return static_cast<std::size_t>(how_); }
 
@@ -39,22 +38,40 @@ class WantedSince {
   const WantedSince* const before_;
 };
 
-/// The last slow failure of a server, until the server answers again. A request that was wanted
-/// before that failure ended fails in the same way, without being sent.
+/// A silent server is remembered for three purposes. Each has its own time, because what one caller
+/// may skip another must still try: a renewal needs this very server before its lease ends.
 ///
 /// Thread safe.
 class Silence {
  public:
-  /// Throws the failure if the request was wanted before the failure ended.
-  void check(Clock::time_point wanted, std::string_view key) const;
-  void note(const Error& error);
-  void end() noexcept {
-    if (ended_at_.load() != Clock::time_point{}) ended_at_.store({});
+  /// Keeps a slow failure for the requests that are served as the calling thread's (WantedSince).
+  void share(const Error& error);
+  /// Throws that failure if the calling thread's request was wanted before the failure ended.
+  void throw_if_shared(std::string_view key) const;
+  /// To be called when the server has answered.
+  void end_sharing() noexcept {
+    for (Shared& one : shared_) {
+      if (one.ended_at.load() != Clock::time_point{}) one.ended_at.store({});
+    }
   }
 
+  /// While silence is expected, callers that can do with other servers do not wait for this one.
+  void expect_until(Clock::time_point time) noexcept { expected_until_.store(time); }
+  void expect_no_more() noexcept { expect_until(Clock::time_point::min()); }
+  [[nodiscard]] bool is_expected() const { return Clock::now() < expected_until_.load(); }
+
+  /// Keeps the background thread from renewing and removing entries there before `time`.
+  void pause_until(Clock::time_point time) noexcept { paused_until_.store(time); }
+  [[nodiscard]] Clock::time_point paused_until() const noexcept { return paused_until_.load(); }
+
  private:
-  std::shared_ptr<const SharedFailure> failure_ MCL_GUARDED_BY(kept_over_fork);
-  std::atomic<Clock::time_point> ended_at_{};  // unset: there is no failure
+  struct Shared {
+    std::shared_ptr<const SharedFailure> failure MCL_GUARDED_BY(kept_over_fork);
+    std::atomic<Clock::time_point> ended_at{};  // unset: there is no failure
+  };
+  std::array<Shared, 2> shared_;  // by WantedSince::how()
+  std::atomic<Clock::time_point> expected_until_{Clock::time_point::min()};
+  std::atomic<Clock::time_point> paused_until_{};
 };
 
 }  // namespace memcachedlock::detail

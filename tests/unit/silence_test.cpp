@@ -12,32 +12,44 @@ namespace {
 
 using namespace std::chrono_literals;
 
-TEST(Silences, FailRequestsMadeBeforeTheServerAnsweredAgain) {
-  Silence silence;
-  const auto before = Clock::now();
-  silence.check(before, "key");
-  silence.note(Unavailable("no answer (key \"one\")", "one", "server"));
+/// Returns the error that a request shares, or "" if it may be sent.
+std::string shared_with(const Silence& silence, Clock::time_point wanted, Served how) {
+  const WantedSince since(wanted, how);
   try {
-    silence.check(before, "other");
-    FAIL() << "it was not noted";
+    silence.throw_if_shared("other");
+    return "";
   } catch (const Unavailable& error) {
-    EXPECT_TRUE(std::string(error.what()).ends_with("no answer (key \"other\")"));
     EXPECT_EQ(error.server(), "server");
+    return error.what();
   }
-  silence.check(Clock::now() + 1ms, "key");
-  EXPECT_THROW(silence.check(before, "key"), Unavailable);
-  silence.end();
-  silence.check(before, "key");
 }
 
-TEST(Silences, AreOfTheInnermostWish) {
-  EXPECT_EQ(WantedSince::current(), nullptr);
-  const WantedSince outer(Clock::now(), Served::by_first);
+TEST(Silences, FailRequestsMadeBeforeTheServerAnsweredAgain) {
+  Silence silence;
+  const auto before = Clock::now() - 1ms;
+  EXPECT_EQ(shared_with(silence, before, Served::by_first), "");
   {
-    const WantedSince inner(Clock::now(), Served::by_one_thread);
-    EXPECT_EQ(WantedSince::current(), &inner);
+    const WantedSince since(before, Served::by_first);
+    silence.share(Unavailable("no answer (key \"one\")", "one", "server"));
   }
-  EXPECT_EQ(WantedSince::current(), &outer);
+  EXPECT_EQ(shared_with(silence, Clock::now() + 1ms, Served::by_first), "");
+  EXPECT_EQ(shared_with(silence, before, Served::by_one_thread), "");
+  EXPECT_NO_THROW(silence.throw_if_shared("other"));
+  EXPECT_TRUE(
+      shared_with(silence, before, Served::by_first).ends_with("no answer (key \"other\")"));
+  silence.end_sharing();
+  EXPECT_EQ(shared_with(silence, before, Served::by_first), "");
+}
+
+TEST(Silences, AreSharedAsTheInnermostWantedSinceSays) {
+  Silence silence;
+  const WantedSince outer(Clock::now() - 1ms, Served::by_first);
+  silence.share(Unavailable("no answer", "key", "server"));
+  {
+    const WantedSince inner(Clock::now() - 1ms, Served::by_one_thread);
+    EXPECT_NO_THROW(silence.throw_if_shared("key"));
+  }
+  EXPECT_THROW(silence.throw_if_shared("key"), Unavailable);
 }
 
 }  // namespace
