@@ -2,18 +2,15 @@
 #include <fmt/format.h>
 
 #include <algorithm>
-#include <chrono>
 #include <cstdio>
 #include <cstdlib>
 #include <functional>
 #include <nlohmann/json.hpp>
 #include <optional>
 #include <string>
-#include <utility>
 #include <vector>
 
 #include "cli/commands.hpp"
-#include "cli/each_server.hpp"
 #include "cli/exit_status.hpp"
 #include "cli/show.hpp"
 #include "cli/streams.hpp"
@@ -240,9 +237,10 @@ int doctor(const CommonOptions& common) {
   Severity overall = Severity::ok;
   nlohmann::json all = nlohmann::json::array();
   const auto of_list = findings_of(client.servers());
-  const auto ask = [&](const ServerAddress& one) { return std::pair(one, diagnose(client, one)); };
-  for (auto& answer : ask_each_server(client, std::chrono::milliseconds::max(), ask)) {
-    const auto [server, found] = answer.get();
+  // In turn: checks that overlap could use up threads or descriptors, and a healthy server would be
+  // blamed for that.
+  for (const ServerAddress& server : client.servers()) {
+    const Diagnosis found = diagnose(client, server);
     auto findings = findings_of(found);
     if (!found.trouble.empty()) {
       if (auto way = advice_without(server, client.servers())) findings.push_back(*std::move(way));

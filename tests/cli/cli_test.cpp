@@ -1439,16 +1439,6 @@ TEST_F(Cli, ListWaitsNoLongerThanAsked) {
   EXPECT_LT(std::chrono::steady_clock::now() - began, patience / 2);
 }
 
-// Fault: two servers hang. Promise: their time limits do not add up.
-TEST_F(Cli, DoctorWaitsForHangingServersAtTheSameTime) {
-  FaultProxy one(server.port());
-  FaultProxy other(server.port());
-  for (FaultProxy* proxy : {&one, &other}) proxy->arm({.fault = FaultProxy::Fault::silent});
-  const Program doctor(
-      command_line(one.address() + "," + other.address(), {"doctor", "--request-timeout", "10m"}));
-  EXPECT_TRUE(eventually([&] { return one.struck() && other.struck(); }));
-}
-
 TEST_F(Cli, DoctorAdvisesToStartAServerOnlyWhereNoneListens) {
   FaultProxy tunnel(server.port());
   tunnel.arm({.fault = FaultProxy::Fault::refuse});
