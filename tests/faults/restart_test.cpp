@@ -137,7 +137,8 @@ TEST_F(Restart, TokensRiseOverARestart) {
     lock.lock();
     EXPECT_GT(lock.fencing_token(), last);
     last = lock.fencing_token();
-    restart();
+    server.stop();
+    server.start_with_rising_tokens();
   }
 }
 

@@ -52,7 +52,7 @@ std::string LocalServer::address() const {
                                 : directory_->path() + "/m.sock";
 }
 
-void LocalServer::start() {
+void LocalServer::start_above(pid_t earlier) {
   std::vector<std::string> words{"memcached", "-u", "root"};
   if (listen_ == Listen::tcp) {
     words.insert(words.end(), {"-l", host_, "-p", std::to_string(port_), "-U", "0"});
@@ -74,6 +74,7 @@ void LocalServer::start() {
     // equal share of time. With sessions, servers can stall for a minute when many processes end at
     // once.
     setpgid(0, 0);
+    if (getpid() < earlier) sleep(1);
     execvp(argv[0], argv.data());
     _exit(127);
   }
@@ -87,6 +88,7 @@ void LocalServer::start() {
     return fd >= 0;
   });
   if (!up || pid_ == -1) throw std::runtime_error("memcached did not start on " + address());
+  last_pid_ = pid_;
 }
 
 void LocalServer::stop() {

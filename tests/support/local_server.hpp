@@ -29,8 +29,11 @@ class LocalServer {
   [[nodiscard]] std::string address() const;
   [[nodiscard]] int port() const { return port_; }
 
-  void stop();   ///< SIGKILL: all items and connections are lost
-  void start();  ///< at the same address
+  void stop();                      ///< SIGKILL: all items and connections are lost
+  void start() { start_above(0); }  ///< at the same address
+  /// start() for tests in which fencing tokens must rise. Within one second they rise by the
+  /// process id. So if the ids have wrapped around since the last start, this waits for a second.
+  void start_with_rising_tokens() { start_above(last_pid_); }
   /// Restarts a server that runs with `-e`, so that it keeps its items. False if it did not start
   /// again.
   bool restart_with_memory();
@@ -49,6 +52,7 @@ class LocalServer {
   [[nodiscard]] bool has_lost(const std::string& item) const;
 
  private:
+  void start_above(pid_t earlier);
   [[nodiscard]] int connect_once() const;
 
   std::vector<std::string> arguments_;
@@ -57,6 +61,7 @@ class LocalServer {
   int port_ = 0;
   std::optional<TemporaryDirectory> directory_;
   pid_t pid_ = -1;
+  pid_t last_pid_ = 0;
 };
 
 /// Waits until `condition` is true. False if it was not true within a minute.

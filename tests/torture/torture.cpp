@@ -697,7 +697,7 @@ class Nemesis {
     // Another program's outgoing connection may use the port for a moment.
     for (int tries = 0;; ++tries) {
       try {
-        server.start();
+        server.start_with_rising_tokens();
         return;
       } catch (const std::runtime_error&) {
         if (tries == 50) throw;
