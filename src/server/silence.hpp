@@ -38,13 +38,13 @@ class WantedSince {
   const WantedSince* const before_;
 };
 
-/// A silent server is remembered for three purposes. Each has its own time, because what one caller
-/// may skip another must still try: a renewal needs this very server before its lease ends.
+/// Lets requests share a failure, callers prefer other servers, and the background thread pause.
+/// Each of these has its own time, because a renewal must still try a server that others skip.
 ///
 /// Thread safe.
 class Silence {
  public:
-  /// Keeps a slow failure for the requests that are served as the calling thread's (WantedSince).
+  /// Keeps a slow failure for requests that are served in the same way as this thread's request.
   void share(const Error& error);
   /// Throws that failure if the calling thread's request was wanted before the failure ended.
   void throw_if_shared(std::string_view key) const;
@@ -55,7 +55,7 @@ class Silence {
     }
   }
 
-  /// While silence is expected, callers that can do with other servers do not wait for this one.
+  /// While silence is expected, callers that can use other servers do not wait for this one.
   void expect_until(Clock::time_point time) noexcept { expected_until_.store(time); }
   void expect_no_more() noexcept { expect_until(Clock::time_point::min()); }
   [[nodiscard]] bool is_expected() const { return Clock::now() < expected_until_.load(); }
