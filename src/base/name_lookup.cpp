@@ -1,72 +1,78 @@
 #include "base/name_lookup.hpp"
 
-#include <resolv.h>
+#include <pthread.h>
+#include <sys/mman.h>
+#include <unistd.h>
 
+#include <atomic>
 #include <chrono>
+#include <cstddef>
 #include <ctime>
 #include <new>
-#include <utility>
 
 #include "base/clock.hpp"
-#include "base/kept_over_fork.hpp"
 #include "base/mutex.hpp"
 
 namespace memcachedlock::detail {
 
-struct NameLookup::Running {
-  res_state resolver = &_res;
-  Clock::time_point began;
-  Running* earlier = nullptr;
-};
-
 namespace {
 
 constinit Mutex none_during_a_fork;
-constinit NameLookup::Running* latest_lookup MCL_GUARDED_BY(kept_over_fork) = nullptr;
+std::atomic<int> running{0};
+std::atomic<Clock::rep> last_began{0};
 
-bool is_worth_waiting() noexcept {
-  constexpr std::chrono::milliseconds longest{300};
-  const auto now = Clock::now();
-  const MutexLock lock(kept_over_fork);
-  return latest_lookup != nullptr && now - latest_lookup->began < longest;
+void* call(void* work) {
+  (*static_cast<const std::function<void()>*>(work))();
+  return nullptr;
+}
+
+/// Runs `work` in a thread on a new stack, and waits for its end. False if none can be made.
+bool run_on_new_stack(const std::function<void()>& work) noexcept {
+  pthread_attr_t attributes;
+  pthread_attr_init(&attributes);
+  std::size_t size = 0;
+  pthread_attr_getstacksize(&attributes, &size);  // the default
+  const auto guard = static_cast<std::size_t>(sysconf(_SC_PAGESIZE));
+  void* const stack =
+      mmap(nullptr, size, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_STACK, -1, 0);
+  pthread_t thread{};
+  const bool runs =
+      stack != MAP_FAILED && mprotect(stack, guard, PROT_NONE) == 0 &&
+      pthread_attr_setstack(&attributes, stack, size) == 0 &&
+      pthread_create(&thread, &attributes, call, const_cast<std::function<void()>*>(&work)) == 0;
+  if (runs) pthread_join(thread, nullptr);
+  if (stack != MAP_FAILED) munmap(stack, size);
+  pthread_attr_destroy(&attributes);
+  return runs;
 }
 
 }  // namespace
 
-NameLookup::NameLookup() : running_(std::make_unique<Running>()) {
-  const MutexLock no_fork(none_during_a_fork);
-  running_->began = Clock::now();
-  const MutexLock lock(kept_over_fork);
-  running_->earlier = std::exchange(latest_lookup, running_.get());
-}
-
-NameLookup::~NameLookup() {
-#ifdef __GLIBC__
-  if (_res.nscount > 0) res_nclose(&_res);  // the socket of an unused resolver is descriptor 0
-#endif
-  _res = {};
-  const MutexLock lock(kept_over_fork);
-  Running** link = &latest_lookup;
-  while (*link != running_.get()) link = &(*link)->earlier;
-  *link = running_->earlier;
+void NameLookup::run(const std::function<void()>& look_up) noexcept {
+  {
+    const MutexLock lock(none_during_a_fork);
+    last_began = Clock::now().time_since_epoch().count();
+    ++running;
+  }
+  if (!run_on_new_stack(look_up)) look_up();
+  --running;
 }
 
 void NameLookup::pause_all() noexcept MCL_NO_ANALYSIS {
   none_during_a_fork.lock();
+  using std::chrono::milliseconds;
+  constexpr Clock::duration longest = milliseconds(300);
   constexpr timespec pause{0, 1'000'000};
-  while (is_worth_waiting()) nanosleep(&pause, nullptr);
+  while (running > 0 && Clock::now().time_since_epoch().count() - last_began < longest.count()) {
+    nanosleep(&pause, nullptr);
+  }
 }
 
 void NameLookup::go_on() noexcept MCL_NO_ANALYSIS { none_during_a_fork.unlock(); }
 
 void NameLookup::forget_all() noexcept {
-  const MutexLock lock(kept_over_fork);
-  // Their sockets stay open, because a thread may have closed one just before the fork.
-  for (; latest_lookup != nullptr; latest_lookup = latest_lookup->earlier) {
-    *latest_lookup->resolver = {};
-  }
+  new (&none_during_a_fork) Mutex;
+  running = 0;
 }
-
-void NameLookup::go_on_in_copy() noexcept { new (&none_during_a_fork) Mutex; }
 
 }  // namespace memcachedlock::detail

@@ -44,7 +44,8 @@ Mark* make_mark() noexcept {
 Mark* const fork_mark = make_mark();
 
 void before_fork() MCL_NO_ANALYSIS {
-  NameLookup::pause_all();  // first, because nobody may wait for kept_over_fork
+  (void)process_generation();  // in a copy by clone(2), this frees the two mutexes
+  NameLookup::pause_all();     // first, because nobody may wait for kept_over_fork
   kept_over_fork.lock();
 }
 void after_fork() MCL_NO_ANALYSIS {
@@ -97,7 +98,7 @@ unsigned process_generation() noexcept {
   if (fork_mark != nullptr && fork_mark->load(std::memory_order_relaxed) == 0 &&
       fork_mark->exchange(1, std::memory_order_relaxed) == 0) {
     new (&kept_over_fork) Mutex;  // a thread of the parent may have locked it
-    NameLookup::go_on_in_copy();
+    NameLookup::forget_all();
     begin_generation();
   }
   return this_generation.load(std::memory_order_relaxed);

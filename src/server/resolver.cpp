@@ -10,6 +10,7 @@
 #include <array>
 #include <cerrno>
 #include <condition_variable>
+#include <functional>
 #include <map>
 #include <memory>
 #include <system_error>
@@ -100,12 +101,14 @@ struct Lookups {
  private:
   void run(const std::string& host, Lookup& lookup) {
     Answer answer;
-    try {
-      const NameLookup no_fork;
-      answer = ask_system(host, AI_ADDRCONFIG);
-    } catch (const std::exception&) {
-      answer.trouble = "no memory";
-    }
+    const auto look_up = [&] {
+      try {
+        answer = ask_system(host, AI_ADDRCONFIG);
+      } catch (const std::exception&) {
+        answer.trouble = "no memory";
+      }
+    };
+    NameLookup::run(std::cref(look_up));  // by reference, which needs no memory
     {
       const MutexLock lock(mutex);
       under_way.erase(host);  // later callers begin a new look-up

@@ -3,15 +3,20 @@
 
 #include <gtest/gtest.h>
 #include <resolv.h>
+#include <sys/syscall.h>
+#include <unistd.h>
 
 #include <atomic>
 #include <chrono>
+#include <csignal>
 #include <latch>
 #include <thread>
 #include <vector>
 
+#include "base/name_lookup.hpp"
 #include "support/child.hpp"
 
+using memcachedlock::detail::NameLookup;
 using memcachedlock::detail::resolve;
 using namespace std::chrono_literals;
 
@@ -35,6 +40,19 @@ TEST(ResolverForks, LeaveTheChildAbleToResolve) {
   }
   ends = true;
   for (std::thread& thread : threads) thread.join();
+}
+
+// Fault: a process is copied without fork() while another thread forks, so the copy has the mutexes
+// of the library's fork handler locked. Promise: the copy can fork.
+TEST(ResolverForks, WorkInACopyOfAProcessThatWasForking) {
+  NameLookup::pause_all();
+  const long copy = syscall(SYS_clone, SIGCHLD, 0, 0, 0, 0);
+  if (copy == 0) {
+    alarm(60);
+    _exit(ended_well(in_child([] { return true; })) ? 0 : 1);
+  }
+  NameLookup::go_on();
+  EXPECT_TRUE(ended_well(static_cast<pid_t>(copy)));
 }
 
 // Fault: the C library gives the stack of an ended thread to a new one, with the state of its
