@@ -4,6 +4,7 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <atomic>
 #include <chrono>
 #include <cstddef>
@@ -31,8 +32,10 @@ bool run_on_new_stack(const std::function<void()>& work) noexcept {
   pthread_attr_t attributes;
   pthread_attr_init(&attributes);
   std::size_t size = 0;
-  pthread_attr_getstacksize(&attributes, &size);  // the default
+  pthread_attr_getstacksize(&attributes, &size);             // the default
+  constexpr std::size_t least_size = std::size_t{1} << 20U;  // the thread sanitizer needs that much
   const auto guard = static_cast<std::size_t>(sysconf(_SC_PAGESIZE));
+  size = std::max(size, least_size) + guard;
   void* const stack =
       mmap(nullptr, size, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_STACK, -1, 0);
   pthread_t thread{};

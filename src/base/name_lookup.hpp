@@ -5,18 +5,18 @@
 
 namespace memcachedlock::detail {
 
-/// Protects a forked child from what glibc's getaddrinfo() leaves to it:
+/// Keeps a forked child from inheriting two things of glibc's getaddrinfo():
 /// - Locks. A look-up takes them at its beginning and at its end, and its thread takes one as it
 ///   ends. A child that inherits one can never look up a name, so a fork waits for look-ups.
 /// - The resolver's state, with its socket. glibc keeps that in the thread's stack, and gives the
-///   stack to a later thread without clearing it. That thread would use the socket, and take the
+///   stack to a later thread without clearing it. That thread would use the socket, and take a
 ///   lock as it ends. So each look-up has a stack that glibc does not reuse.
 ///
 /// A numeric address needs none of this.
 class NameLookup {
  public:
   /// Calls `look_up` in a new thread, and waits until that has ended. If no thread can be made,
-  /// calls it in this one. `look_up` must not throw.
+  /// calls it in this one, whose stack glibc may reuse. `look_up` must not throw.
   static void run(const std::function<void()>& look_up) noexcept;
 
   /// To be called before a fork. Lets no look-up begin, and waits until there is none, or until the

@@ -44,7 +44,7 @@ Mark* make_mark() noexcept {
 Mark* const fork_mark = make_mark();
 
 void before_fork() MCL_NO_ANALYSIS {
-  (void)process_generation();  // in a copy by clone(2), this frees the two mutexes
+  (void)process_generation();  // a copy by clone(2) may have inherited the mutexes below locked
   NameLookup::pause_all();     // first, because nobody may wait for kept_over_fork
   kept_over_fork.lock();
 }
