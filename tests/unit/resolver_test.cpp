@@ -25,6 +25,9 @@ namespace {
 // Fault: a process forks while its threads look up names, so the C library keeps locks of threads
 // that the child does not have. Promise: the child can look up names.
 TEST(ResolverForks, LeaveTheChildAbleToResolve) {
+#ifdef SANITIZED
+  GTEST_SKIP() << "a fork may lock the sanitizer's heap first, so that a look-up can't end";
+#endif
   std::atomic<bool> ends{false};
   std::vector<std::thread> threads;
   for (int i = 0; i < 3; ++i) {
