@@ -451,6 +451,7 @@ Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found
                   .started = started,
                   .lease = lease,
                   .confirmed = confirmed,
+                  .was_appended = !writer_.written().with_expiry,
                   .cohort = cohort_,
                   .suffices = demand.is_here_alone()};
   forget();

@@ -36,6 +36,7 @@ OwnEntry::OwnEntry(Granted&& granted)
       token(std::move(granted.token)),
       home(std::move(granted.home)),
       began(granted.confirmed ? granted.started : since),
+      was_appended(granted.was_appended),
       lease(granted.lease),
       until(granted.end()),
       record(std::move(granted.record)),
@@ -76,10 +77,12 @@ Release OwnEntry::leave() {
   return taken.outcome;
 }
 
+/// Not after an acquire that met others. The former holder may be joining the queue again just now.
+/// The removal would then fail unnoticed, and keep that waiter out until the check.
 bool OwnEntry::may_send_leave() {
   const bool is_quiet = lock->cluster->options().protocol == Protocol::text;
-  return is_quiet && is_alone() && cas.id != 0 && !has_waiter() && can_detect_waiters() &&
-         !LocalQueue::has(*lock);
+  return is_quiet && !was_appended && is_alone() && cas.id != 0 && !has_waiter() &&
+         can_detect_waiters() && !LocalQueue::has(*lock);
 }
 
 bool OwnEntry::send_leave() {

@@ -29,6 +29,7 @@ struct Granted {
   Clock::time_point started{};  ///< when the lease began: for a notified waiter, at its last poll
   std::chrono::milliseconds lease{0};  ///< `grace` at most, until it is `confirmed`
   bool confirmed = true;
+  bool was_appended = false;  ///< the entry was appended to a record of others
   Cohort cohort = {};
   bool suffices = true;  ///< the lock need not be held at another server
 
@@ -77,6 +78,7 @@ struct OwnEntry {
       lock.server().moves();  ///< Server::moves() when the lock was granted
   const Clock::time_point since = Clock::now();
   const Clock::time_point began;  ///< when the acquiring request was sent, if there was one
+  const bool was_appended;        ///< see Granted
   std::atomic<bool> is_needed{true};
   std::atomic<std::chrono::milliseconds> lease;
   std::atomic<Clock::time_point> until;

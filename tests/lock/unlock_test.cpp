@@ -137,6 +137,32 @@ TEST_F(Unlock, OfAReaderWaitsAfterALongHold) {
   EXPECT_TRUE(has_waited());
 }
 
+// Promise: after a wait, unlock() does not count on being alone. The former holder may be joining
+// the queue again, and would have to wait for the background check.
+TEST_F(Unlock, WaitsOnceAfterAWaitInTheQueue) {
+  warm_up(client);
+  const pid_t former = in_child([&] {
+    mcl::Lock lock(patient_client(server.address()), "key", long_lease);
+    lock.lock();
+    return eventually([&] { return queued(server) == 1; }) &&
+           lock.release() == mcl::Release::released;
+  });
+  ASSERT_TRUE(eventually([&] { return !server.get("memcachedlock:key").empty(); }));
+  mcl::Lock lock(client, "key", long_lease);
+  lock.lock();
+  proxy.heal();
+  lock.unlock();
+  EXPECT_TRUE(has_waited());
+  EXPECT_TRUE(ended_well(former));
+  // The key is free now, so the next unlock() does not wait.
+  lock.lock();
+  server.pause();
+  lock.unlock();
+  EXPECT_EQ(recorder->count(mcl::EventKind::unavailable), 0);
+  server.resume();
+  EXPECT_TRUE(is_free());
+}
+
 // Fault: locks are released faster than the background thread can check. Promise: unlock() waits,
 // so that checks don't pile up in front of renewals.
 TEST_F(Unlock, WaitsIfTheChecksFallBehind) {
