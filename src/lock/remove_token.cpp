@@ -90,7 +90,7 @@ Removal remove_token(Server& server, const Key& key, const std::string& token, R
     append_leave_word(words, token);
     if (released) append_hold_word(words, hold);
     const Snapshot snapshot = append(server, key, std::move(words));
-    auto found = record_in(snapshot.lock);
+    auto found = record_in(snapshot.lock, token);
     if (!found) {
       // If there is no item, others may have come after our word, and deleted the item when they
       // left. If the item is another program's, the lock was lost before.
@@ -105,9 +105,8 @@ Removal remove_token(Server& server, const Key& key, const std::string& token, R
     if (!found->includes(token)) {
       KeyHistory::of(key).note_dead_words(found->entries.empty() ? 0 : found->dead_words());
       server.notify_holders(*found, snapshot);
-      const auto was_there = Record::left(snapshot.lock->value, token);
       tidy_record(server, key, *found, cas);
-      if (was_there.value_or(true)) return {Release::released, others_wrote};
+      if (found->had_leaver.value_or(true)) return {Release::released, others_wrote};
       maybe_done = maybe_done || snapshot.sent_again;
       return gone(snapshot);
     }

@@ -200,7 +200,7 @@ void Record::encode_into(std::string& text) const {
   if (hold.usual.count() > 0) append_hold_word(text, hold);
 }
 
-std::optional<Record> Record::parse(std::string_view text) {
+std::optional<Record> Record::parse(std::string_view text, std::string_view leaver) {
   if (next_word(text) != record_version) return {};
   const auto expiry = next_number(text);
   if (!expiry || *expiry > latest_second) return {};
@@ -211,7 +211,11 @@ std::optional<Record> Record::parse(std::string_view text) {
   while (is_ours && !text.empty()) {
     comparisons += record.entries.size();
     if (comparisons > max_comparisons) return {};
-    record.apply(next_word(text), is_ours);
+    const std::string_view word = next_word(text);
+    if (!record.had_leaver.has_value() && word.starts_with('-') && word.substr(1) == leaver) {
+      record.had_leaver = record.includes(leaver);
+    }
+    record.apply(word, is_ours);
   }
   if (!is_ours) return {};
   return record;
@@ -305,21 +309,6 @@ bool Record::is_of_another_version(std::string_view text) {
          version[name.size()] >= '0' && version[name.size()] <= '9';
 }
 
-std::optional<bool> Record::left(std::string_view text, std::string_view token) {
-  (void)next_word(text);
-  (void)next_word(text);
-  Record record;
-  bool is_ours = true;
-  while (is_ours && !text.empty()) {
-    const std::string_view word = next_word(text);
-    if (!word.empty() && word.front() == '-' && word.substr(1) == token) {
-      return record.includes(token);
-    }
-    record.apply(word, is_ours);
-  }
-  return std::nullopt;
-}
-
 Record::Holders Record::count_holders() const {
   Holders all;
   for (; all.entries < entries.size(); ++all.entries) {
@@ -381,7 +370,9 @@ std::optional<std::size_t> Record::queue_position(std::string_view token) const 
 }
 
 void Record::remove(std::string_view token) {
-  std::erase_if(entries, [&](const Entry& entry) { return entry.token == token; });
+  if (const Entry* const found = find(token)) {
+    entries.erase(entries.begin() + (found - entries.data()));
+  }
 }
 
 void fill_in(std::string& words, std::int64_t end, std::string_view notify_address) {

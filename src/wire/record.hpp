@@ -103,20 +103,21 @@ struct Record {
   std::vector<Entry> entries;
   HoldStatistics hold;
   std::size_t words = 0;  ///< in the text that was parsed
+  /// Whether the `leaver` of parse() still had an entry just before its first `-TOKEN`. Nothing if
+  /// the text does not have that word (any more).
+  std::optional<bool> had_leaver;
 
   /// The log of these entries, as short as it can be.
   [[nodiscard]] std::string encode() const;
   /// encode() into `text`, reusing its memory.
   void encode_into(std::string& text) const;
-  /// Nothing if the text is not a record that this version writes.
-  [[nodiscard]] static std::optional<Record> parse(std::string_view text);
+  /// Nothing if the text is not a record that this version writes. `leaver` is for `had_leaver`.
+  [[nodiscard]] static std::optional<Record> parse(std::string_view text,
+                                                   std::string_view leaver = {});
   /// Whether the text begins like a record of this version. parse() may refuse it all the same.
   [[nodiscard]] static bool is_of_this_version(std::string_view text);
   /// Whether the text begins like a record of another version of this library.
   [[nodiscard]] static bool is_of_another_version(std::string_view text);
-  /// Whether `token` still had an entry just before its first `-TOKEN` in this text. Nothing if the
-  /// text does not have that word (any more).
-  [[nodiscard]] static std::optional<bool> left(std::string_view text, std::string_view token);
 
   /// How many of the entries hold the lock: they are the first.
   [[nodiscard]] std::size_t holders() const { return count_holders().entries; }
@@ -148,6 +149,8 @@ struct Record {
     Capacity units = 0;  ///< members of one named owner count as one
   };
   [[nodiscard]] Holders count_holders() const;
+
+ private:
   /// Applies one more word. Sets `is_ours` to false if this library does not write such words.
   void apply(std::string_view word, bool& is_ours);
 };

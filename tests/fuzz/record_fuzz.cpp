@@ -34,7 +34,8 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
       const auto whole = Record::parse(first->encode().append(text.substr(cut)));
       if (!whole || whole->entries != record->entries || whole->hold != record->hold) std::abort();
     }
-    if (Record::left(text, "t.1").value_or(false) && record->words == 0) std::abort();
+    const auto watched = Record::parse(text, "t.1");
+    if (!watched || watched->entries != record->entries) std::abort();
   }
   (void)Record::is_of_another_version(text);
   if (const auto item = ServerItem::parse(text)) {

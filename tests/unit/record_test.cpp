@@ -242,11 +242,15 @@ TEST(Record, MembersShareTheFirstToken) {
 
 TEST(Record, TellsWhetherOneHasLeft) {
   const std::string held = start + came("a") + came("b");
-  EXPECT_EQ(Record::left(held + " -a", "a"), true);
-  EXPECT_EQ(Record::left(held + " !a:0 -a", "a"), false);
-  EXPECT_EQ(Record::left(held, "a"), std::nullopt);
-  EXPECT_EQ(Record::left(held + " -a" + came("a") + " -a", "a"), true);
-  EXPECT_EQ(Record::left(held + " -ab", "a"), std::nullopt);
+  const auto had_a = [&](const std::string& words) {
+    return Record::parse(held + words, "a").value().had_leaver;
+  };
+  EXPECT_EQ(had_a(" -a"), true);
+  EXPECT_EQ(had_a(" !a:0 -a"), false);
+  EXPECT_EQ(had_a(""), std::nullopt);
+  EXPECT_EQ(had_a(" -a -a"), true);
+  EXPECT_EQ(had_a(" !a:0 -a" + came("a") + " -a"), false);
+  EXPECT_EQ(had_a(" -ab"), std::nullopt);
 }
 
 TEST(Record, AHolderHandsItsPlaceOver) {
