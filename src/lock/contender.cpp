@@ -187,7 +187,9 @@ Contender::Attempt Contender::receive(Handoff handoff) {
                     {handoff.started, handoff.end, 0, handoff.with_expiry});
   is_there_ = true;
   cohort_ = handoff.cohort;
-  return attempt([&] { return act_on({std::move(handoff.snapshot), handoff.started}); });
+  return attempt([&] {
+    return act_on({std::move(handoff.snapshot), handoff.started, std::move(handoff.record)});
+  });
 }
 
 void Contender::renew_token() {
@@ -196,8 +198,9 @@ void Contender::renew_token() {
   is_there_ = false;
 }
 
-Record Contender::read(const Snapshot& snapshot) {
-  std::optional<Record> found = writer_.read(snapshot);
+Record Contender::read(Reply& reply) {
+  const Snapshot& snapshot = reply.snapshot;
+  std::optional<Record> found = writer_.take_record(reply);
   if (!found) {
     forget();
     spec().history.note_item(lock_at().item_hash(), false);
@@ -242,7 +245,7 @@ Contender::Attempt Contender::act_on(Reply reply) {
       continue;
     }
     const Cas cas = reply.snapshot.lock->cas;
-    Record found = read(reply.snapshot);
+    Record found = read(reply);
     if (std::exchange(has_removed, false)) server.notify_holders(found, reply.snapshot, token);
     if (found.holds(token)) {
       const bool was_granted = std::exchange(is_there_, true) && !found.find(token)->confirmed;

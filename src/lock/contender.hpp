@@ -125,7 +125,7 @@ class Contender {
   Attempt check_grant(const Snapshot& snapshot, Record found, Clock::time_point started,
                       std::chrono::milliseconds lease, bool confirmed);
   /// Throws ServerError if the item is not the record of a lock.
-  [[nodiscard]] Record read(const Snapshot& snapshot);
+  [[nodiscard]] Record read(Reply& reply);
   /// Takes a new acquisition id, after our entry has left the record.
   void renew_token();
   [[nodiscard]] const LockAt& lock_at() const noexcept { return lock_request().lock; }

@@ -129,10 +129,11 @@ Reply EntryWriter::replace(Record record, const Cas& cas) {
   return reply;
 }
 
-std::optional<Record> EntryWriter::read(const Snapshot& snapshot) {
+std::optional<Record> EntryWriter::take_record(Reply& reply) {
+  if (reply.record) return std::exchange(reply.record, std::nullopt);
   // Nearly always, this is the record that was just sent.
-  if (snapshot.as_sent) return std::exchange(sent_, std::nullopt);
-  return Record::parse(snapshot.lock->value);
+  if (reply.snapshot.as_sent) return std::exchange(sent_, std::nullopt);
+  return Record::parse(reply.snapshot.lock->value);
 }
 
 }  // namespace memcachedlock::detail

@@ -19,6 +19,7 @@ namespace memcachedlock::detail {
 struct Reply {
   Snapshot snapshot;
   Clock::time_point asked{};
+  std::optional<Record> record = {};  ///< in `snapshot`, if another thread has read it already
 };
 
 /// Writes one entry, under an acquisition id that is used once. If the entry that comes back has
@@ -74,8 +75,8 @@ class EntryWriter {
   /// Replaces the record. If we hold the lock in it, our lease begins.
   Reply replace(Record record, const Cas& cas);
 
-  /// Parses the record that came back. Returns nothing if this version can't read it.
-  [[nodiscard]] std::optional<Record> read(const Snapshot& snapshot);
+  /// Returns the record that came back, once. Returns nothing if this version can't read it.
+  [[nodiscard]] std::optional<Record> take_record(Reply& reply);
 
  private:
   /// The request that appends the entry, which may wait for `length`.

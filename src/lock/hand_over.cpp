@@ -54,6 +54,7 @@ Handoff write_handoff(const OwnEntry& own, const LockRequest& lock_request,
     handoff.with_expiry = true;
     handoff.snapshot = server.write_and_read(write);
     handoff.end = record.entries.front().end;
+    if (handoff.snapshot.as_sent) handoff.record = std::move(record);
   } else {
     Entry entry = entry_of(lock_request, token);
     entry.end = end_when_sent;
@@ -64,6 +65,7 @@ Handoff write_handoff(const OwnEntry& own, const LockRequest& lock_request,
     handoff.snapshot = server.write_and_read(write);
     handoff.end = handoff.snapshot.end;
   }
+  if (!handoff.record) handoff.record = record_in(handoff.snapshot.lock);
   return handoff;
 }
 
@@ -85,7 +87,7 @@ bool hand_over(OwnEntry& own, const Cohort& cohort) {
     try {
       Handoff handoff = write_handoff(own, lock_request, token, stored);
       handoff.cohort = {cohort.passes + 1, cohort.since};
-      const auto found = record_in(handoff.snapshot.lock);
+      const auto& found = handoff.record;
       if (found && found->holds(token)) {
         // If the waiter has left the local queue meanwhile, the removal wakes the next one.
         if (!next->serve(std::move(handoff)))

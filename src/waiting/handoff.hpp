@@ -2,10 +2,12 @@
 #pragma once
 
 #include <cstdint>
+#include <optional>
 #include <string>
 
 #include "base/clock.hpp"
 #include "server/server.hpp"
+#include "wire/record.hpp"
 
 namespace memcachedlock::detail {
 
@@ -20,9 +22,10 @@ struct Handoff {
   Server* server = nullptr;  ///< where the record is
   std::string token;
   Snapshot snapshot;
-  Clock::time_point started{};  ///< before the record was written
-  std::int64_t end = 0;         ///< END as it was written
-  bool with_expiry = false;     ///< whether the item's expiry was written too
+  std::optional<Record> record;  ///< in `snapshot`
+  Clock::time_point started{};   ///< before the record was written
+  std::int64_t end = 0;          ///< END as it was written
+  bool with_expiry = false;      ///< whether the item's expiry was written too
   Cohort cohort;
 };
 
