@@ -32,8 +32,7 @@ class LockAt {
 
   /// For KeyHistory.
   [[nodiscard]] std::size_t item_hash() const {
-    return 31 * std::hash<std::string>{}(server_->name()) +
-           std::hash<std::string>{}(spec_->key.item());
+    return 31 * std::hash<std::string>{}(server_->name()) + spec_->key_hash;
   }
   Admission admit(const Snapshot& snapshot, RestartGuard guard) const {
     return spec_->cluster->admit(*server_, spec_->key, snapshot, spec_->options.timeout, guard);

@@ -25,6 +25,7 @@ struct LockSpec {
         options(std::move(the_options)),
         type(the_type),
         list_hash(std::hash<std::string>{}(cluster->name())),
+        key_hash(std::hash<std::string>{}(key.item())),
         history(KeyHistory::of(key)),
         capacity(options.mode == Mode::shared ? unlimited : static_cast<Capacity>(options.slots)) {}
   /// The same lock in shared mode.
@@ -38,9 +39,7 @@ struct LockSpec {
   [[nodiscard]] bool is_same_lock(const LockSpec& other) const {
     return key.item() == other.key.item() && cluster->name() == other.cluster->name();
   }
-  [[nodiscard]] std::size_t lock_hash() const {
-    return list_hash + std::hash<std::string>{}(key.item());
-  }
+  [[nodiscard]] std::size_t lock_hash() const { return list_hash + key_hash; }
 
   /// Whether its owner may acquire it again while holding it.
   [[nodiscard]] bool reenters() const noexcept { return type != LockType::lock; }
@@ -57,6 +56,7 @@ struct LockSpec {
   /// Hash of the server list as the client was given it. Clients that write the same list
   /// differently have different local queues.
   const std::size_t list_hash;
+  const std::size_t key_hash;  ///< of the item's name
   KeyHistory& history;
   const Capacity capacity;
 };
