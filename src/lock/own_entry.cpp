@@ -72,8 +72,9 @@ Release OwnEntry::leave() {
   const Removal taken = remove_token(lock.server(), lock->key, token, record, cas,
                                      is_changed ? CasHint::stale : CasHint::fresh,
                                      since);  // the server's item was known by then
-  // A waiter that did not notify us may not do so the next time either.
-  lock->history.note_others_wrote(taken.others_wrote && !is_notified);
+  // A waiter that did not notify us may not do so the next time either. If clients take turns,
+  // the next notification may come after the release.
+  lock->history.note_others_wrote(taken.others_wrote && (!is_notified || was_appended));
   return taken.outcome;
 }
 

@@ -51,8 +51,7 @@ struct OwnEntry {
 
   /// Whether the record has no other entry.
   [[nodiscard]] bool is_alone() const MCL_REQUIRES(mutex);
-  /// Whether a waiter has notified us, or came without doing so during the last hold of this
-  /// process.
+  /// Whether a waiter has notified us, or is expected after the last hold of this process.
   [[nodiscard]] bool has_waiter() MCL_REQUIRES(mutex);
   /// Removes the entry, which passes the lock to the next in the queue. Throws Unavailable,
   /// ServerError.

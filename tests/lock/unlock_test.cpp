@@ -48,6 +48,21 @@ class Unlock : public testing::Test {
       return lock.release() == mcl::Release::released;
     });
   }
+  /// Starts a process that holds the key until another waits for it, so many times. Returns when it
+  /// has acquired the key.
+  pid_t passes_the_key_on(int times) {
+    const pid_t child = in_child([&] {
+      mcl::Lock lock(patient_client(server.address()), "key", long_lease);
+      for (int i = 0; i < times; ++i) {
+        lock.lock();
+        if (!eventually([&] { return queued(server) == 1; })) return false;
+        if (lock.release() != mcl::Release::released) return false;
+      }
+      return true;
+    });
+    EXPECT_TRUE(eventually([&] { return !server.get("memcachedlock:key").empty(); }));
+    return child;
+  }
   [[nodiscard]] bool is_free(const std::string& key = "key") const {
     return server.has_lost("memcachedlock:" + key);
   }
@@ -141,13 +156,7 @@ TEST_F(Unlock, OfAReaderWaitsAfterALongHold) {
 // the queue again, and would have to wait for the background check.
 TEST_F(Unlock, WaitsOnceAfterAWaitInTheQueue) {
   warm_up(client);
-  const pid_t former = in_child([&] {
-    mcl::Lock lock(patient_client(server.address()), "key", long_lease);
-    lock.lock();
-    return eventually([&] { return queued(server) == 1; }) &&
-           lock.release() == mcl::Release::released;
-  });
-  ASSERT_TRUE(eventually([&] { return !server.get("memcachedlock:key").empty(); }));
+  const pid_t former = passes_the_key_on(1);
   mcl::Lock lock(client, "key", long_lease);
   lock.lock();
   proxy.heal();
@@ -160,6 +169,24 @@ TEST_F(Unlock, WaitsOnceAfterAWaitInTheQueue) {
   lock.unlock();
   EXPECT_EQ(recorder->count(mcl::EventKind::unavailable), 0);
   server.resume();
+  EXPECT_TRUE(is_free());
+}
+
+// Promise: clients that take turns leave by a word at once. The other one's notification often
+// comes too late, and a `cas` would fail then.
+TEST_F(Unlock, BeginsWithAWordIfClientsTakeTurns) {
+  warm_up(client);
+  const pid_t other = passes_the_key_on(2);
+  mcl::Lock lock(client, "key", long_lease);
+  lock.lock();
+  ASSERT_TRUE(eventually([&] { return queued(server) == 1; }));
+  lock.unlock();
+  lock.lock();
+  EXPECT_TRUE(ended_well(other));
+  proxy.heal();
+  lock.unlock();
+  const std::string requests = proxy.requests();
+  EXPECT_LT(requests.find("\r\n -"), requests.find(" 2592001 ")) << requests;
   EXPECT_TRUE(is_free());
 }
 
