@@ -9,12 +9,10 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include <array>
 #include <cerrno>
 #include <cstdlib>
 #include <fstream>
 #include <functional>
-#include <latch>
 #include <memory>
 #include <optional>
 #include <stdexcept>
@@ -25,7 +23,9 @@
 #include "memcachedlock/memcachedlock.hpp"
 #include "support/child.hpp"
 #include "support/local_server.hpp"
+#include "support/loopback.hpp"
 #include "support/message_of.hpp"
+#include "support/on_all_stacks.hpp"
 #include "support/patient_client.hpp"
 #include "support/recorder.hpp"
 #include "support/temporary_directory.hpp"
@@ -62,10 +62,7 @@ class Names {
   [[nodiscard]] int ask_silent_dns() const {
     cover("nsswitch.conf", "hosts: files dns\n");
     cover("resolv.conf", "nameserver 127.0.0.1\noptions timeout:30 attempts:5\n");
-    sockaddr_in address{};
-    address.sin_family = AF_INET;
-    address.sin_port = htons(53);
-    address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
+    const sockaddr_in address = loopback(53);
     const int dns = socket(AF_INET, SOCK_DGRAM, 0);
     if (bind(dns, reinterpret_cast<const sockaddr*>(&address), sizeof address) != 0) {
       throw std::runtime_error("no socket for DNS");
@@ -322,11 +319,7 @@ TEST(Names, MayLeadToANewServerWhenTheOldOneIsGone) {
 bool keeps_descriptors_below(int end) {
   const int own = open("/dev/null", O_RDWR);
   for (int at = STDERR_FILENO + 1; at < end; ++at) dup2(own, at);
-  constexpr int at_once = 8;
-  std::latch all_run(at_once);
-  std::array<std::jthread, at_once> threads;
-  for (auto& thread : threads) thread = std::jthread([&] { all_run.arrive_and_wait(); });
-  for (auto& thread : threads) thread.join();
+  on_all_stacks([] {});
   for (int at = STDERR_FILENO + 1; at < end; ++at) {
     if (fcntl(at, F_GETFD) < 0) return false;
   }

@@ -9,12 +9,12 @@
 #include <atomic>
 #include <chrono>
 #include <csignal>
-#include <latch>
 #include <thread>
 #include <vector>
 
 #include "base/name_lookup.hpp"
 #include "support/child.hpp"
+#include "support/on_all_stacks.hpp"
 
 using memcachedlock::detail::NameLookup;
 using memcachedlock::detail::resolve;
@@ -62,17 +62,9 @@ TEST(ResolverForks, WorkInACopyOfAProcessThatWasForking) {
 // resolver. A thread with such a state takes the resolver's lock as it ends, and no fork waits for
 // that. Promise: a look-up leaves no state behind.
 TEST(Resolver, LeavesNoStateToLaterThreads) {
-  constexpr int at_once = 4;  // more stacks than the look-ups use
   for (int round = 0; round < 20; ++round) {
     ASSERT_FALSE(resolve("localhost", 60s).empty());
-    std::latch all_run(at_once);
-    std::vector<std::jthread> threads;
-    for (int i = 0; i < at_once; ++i) {
-      threads.emplace_back([&] {
-        EXPECT_EQ(_res.nscount, 0);
-        all_run.arrive_and_wait();
-      });
-    }
+    on_all_stacks([] { EXPECT_EQ(_res.nscount, 0); });
   }
 }
 
