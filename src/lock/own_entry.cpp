@@ -36,7 +36,7 @@ OwnEntry::OwnEntry(Granted&& granted)
       token(std::move(granted.token)),
       home(std::move(granted.home)),
       began(granted.confirmed ? granted.started : since),
-      was_appended(granted.was_appended),
+      takes_turns(granted.takes_turns),
       lease(granted.lease),
       until(granted.end()),
       record(std::move(granted.record)),
@@ -48,16 +48,20 @@ OwnEntry::OwnEntry(Granted&& granted)
 
 bool OwnEntry::is_alone() const { return record.entries.size() == 1 && record.includes(token); }
 
+bool OwnEntry::is_short_hold() const { return Clock::now() - since < std::chrono::milliseconds(5); }
+
+/// A waiter is expected if it has notified us. It is also expected if clients take short turns: the
+/// former holder is joining the queue again, and its notification may come after our release.
 bool OwnEntry::has_waiter() {
-  is_notified = is_notified || lock.server().grant_socket().take_waiter_notice(token);
-  return is_notified || lock->history.others_wrote();
+  expects_waiter = expects_waiter || lock.server().grant_socket().take_waiter_notice(token) ||
+                   (takes_turns && is_short_hold());
+  return expects_waiter || lock->history.others_wrote();
 }
 
 /// Returns whether has_waiter() can be relied on. If no waiter can notify us, only a short hold is
 /// trusted. Clients that share the lock come and go without notifying us.
 bool OwnEntry::can_detect_waiters() const {
-  constexpr std::chrono::milliseconds long_hold{5};  // in which a waiter may have come
-  if (Clock::now() - since < long_hold) return true;
+  if (is_short_hold()) return true;
   if (lock->capacity != exclusive) return false;
   const Entry* const own = record.find(token);
   return own != nullptr && own->notify_address != "-" && lock.server().grant_socket().is_open();
@@ -72,18 +76,15 @@ Release OwnEntry::leave() {
   const Removal taken = remove_token(lock.server(), lock->key, token, record, cas,
                                      is_changed ? CasHint::stale : CasHint::fresh,
                                      since);  // the server's item was known by then
-  // A waiter that did not notify us may not do so the next time either. If clients take turns,
-  // the next notification may come after the release.
-  lock->history.note_others_wrote(taken.others_wrote && (!is_notified || was_appended));
+  // A waiter that came unexpectedly may do so the next time, too.
+  lock->history.note_others_wrote(taken.others_wrote && !expects_waiter);
   return taken.outcome;
 }
 
-/// Not after an acquire that met others. The former holder may be joining the queue again just now.
-/// The removal would then fail unnoticed, and keep that waiter out until the check.
 bool OwnEntry::may_send_leave() {
   const bool is_quiet = lock->cluster->options().protocol == Protocol::text;
-  return is_quiet && !was_appended && is_alone() && cas.id != 0 && !has_waiter() &&
-         can_detect_waiters() && !LocalQueue::has(*lock);
+  return is_quiet && is_alone() && cas.id != 0 && !has_waiter() && can_detect_waiters() &&
+         !LocalQueue::has(*lock);
 }
 
 bool OwnEntry::send_leave() {

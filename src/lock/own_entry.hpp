@@ -29,9 +29,9 @@ struct Granted {
   Clock::time_point started{};  ///< when the lease began: for a notified waiter, at its last poll
   std::chrono::milliseconds lease{0};  ///< `grace` at most, until it is `confirmed`
   bool confirmed = true;
-  bool was_appended = false;  ///< the entry was appended to a record of others
   Cohort cohort = {};
-  bool suffices = true;  ///< the lock need not be held at another server
+  bool takes_turns = false;  ///< others wanted the lock just before this acquire, and during it
+  bool suffices = true;      ///< the lock need not be held at another server
 
   /// Returns the fencing token that all members of a named owner use; {0, 0} if they have none yet.
   [[nodiscard]] FencingToken agreed_token() const;
@@ -51,7 +51,7 @@ struct OwnEntry {
 
   /// Whether the record has no other entry.
   [[nodiscard]] bool is_alone() const MCL_REQUIRES(mutex);
-  /// Whether a waiter has notified us, or is expected after the last hold of this process.
+  /// Whether a waiter is expected, or came unexpectedly during the last hold of this process.
   [[nodiscard]] bool has_waiter() MCL_REQUIRES(mutex);
   /// Removes the entry, which passes the lock to the next in the queue. Throws Unavailable,
   /// ServerError.
@@ -77,7 +77,7 @@ struct OwnEntry {
       lock.server().moves();  ///< Server::moves() when the lock was granted
   const Clock::time_point since = Clock::now();
   const Clock::time_point began;  ///< when the acquiring request was sent, if there was one
-  const bool was_appended;        ///< see Granted
+  const bool takes_turns;         ///< see Granted
   std::atomic<bool> is_needed{true};
   std::atomic<std::chrono::milliseconds> lease;
   std::atomic<Clock::time_point> until;
@@ -89,9 +89,10 @@ struct OwnEntry {
   bool confirmed MCL_GUARDED_BY(mutex);
   std::uint64_t server_item_id MCL_GUARDED_BY(mutex);  ///< id of the server's item, as last seen
   bool enters_again MCL_GUARDED_BY(mutex) = false;     ///< the server lost it: to be written again
-  bool is_notified MCL_GUARDED_BY(mutex) = false;      ///< a waiter has notified us that it waits
+  bool expects_waiter MCL_GUARDED_BY(mutex) = false;   ///< set by has_waiter()
 
  private:
+  [[nodiscard]] bool is_short_hold() const;
   [[nodiscard]] bool can_detect_waiters() const MCL_REQUIRES(mutex);
 };
 

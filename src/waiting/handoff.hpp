@@ -22,7 +22,7 @@ struct Handoff {
   Server* server = nullptr;  ///< where the record is
   std::string token;
   Snapshot snapshot;
-  std::optional<Record> record;  ///< in `snapshot`
+  std::optional<Record> record;  ///< what `snapshot` shows; nothing if that is no record
   Clock::time_point started{};   ///< before the record was written
   std::int64_t end = 0;          ///< END as it was written
   bool with_expiry = false;      ///< whether the item's expiry was written too

@@ -102,7 +102,7 @@ struct Record {
   /// Holders first, then waiters, in their order. Members of one named owner are adjacent.
   std::vector<Entry> entries;
   HoldStatistics hold;
-  std::size_t words = 0;  ///< in the text that was parsed
+  std::size_t words = 0;  ///< in the text that was parsed, if there was one
   /// Whether the `leaver` of parse() still had an entry just before its first `-TOKEN`. Nothing if
   /// the text does not have that word (any more).
   std::optional<bool> had_leaver;

@@ -3,6 +3,7 @@
 
 #include <atomic>
 #include <cstdlib>
+#include <functional>
 #include <memory>
 #include <mutex>
 #include <string>
@@ -48,20 +49,30 @@ class Unlock : public testing::Test {
       return lock.release() == mcl::Release::released;
     });
   }
-  /// Starts a process that holds the key until another waits for it, so many times. Returns when it
-  /// has acquired the key.
-  pid_t passes_the_key_on(int times) {
-    const pid_t child = in_child([&] {
-      mcl::Lock lock(patient_client(server.address()), "key", long_lease);
-      for (int i = 0; i < times; ++i) {
-        lock.lock();
-        if (!eventually([&] { return queued(server) == 1; })) return false;
-        if (lock.release() != mcl::Release::released) return false;
-      }
-      return true;
+  /// Acquires the key behind another process, which ends then. Calls `end` to release the key.
+  void take_a_turn(mcl::Lock& lock, const std::function<void()>& end) {
+    const pid_t other = in_child([&] {
+      mcl::Lock its(patient_client(server.address()), "key", long_lease);
+      its.lock();
+      return eventually([&] { return queued(server) == 1; }) &&
+             its.release() == mcl::Release::released;
     });
     EXPECT_TRUE(eventually([&] { return !server.get("memcachedlock:key").empty(); }));
-    return child;
+    lock.lock();
+    end();
+    EXPECT_TRUE(ended_well(other));
+    EXPECT_TRUE(is_free());
+  }
+  /// Takes turns until unlock() begins with a word. A busy machine may take too long for some.
+  bool takes_turns(mcl::Lock& lock) {
+    return eventually([&] {
+      take_a_turn(lock, [&] {
+        proxy.heal();
+        lock.unlock();
+      });
+      const std::string requests = proxy.requests();
+      return requests.find("\r\n -") < requests.find(" 2592001 ");
+    });
   }
   [[nodiscard]] bool is_free(const std::string& key = "key") const {
     return server.has_lost("memcachedlock:" + key);
@@ -152,41 +163,45 @@ TEST_F(Unlock, OfAReaderWaitsAfterALongHold) {
   EXPECT_TRUE(has_waited());
 }
 
-// Promise: after a wait, unlock() does not count on being alone. The former holder may be joining
-// the queue again, and would have to wait for the background check.
-TEST_F(Unlock, WaitsOnceAfterAWaitInTheQueue) {
-  warm_up(client);
-  const pid_t former = passes_the_key_on(1);
+// Promise: clients that take turns quickly leave by a word. The former holder is joining the queue
+// again, so a `cas` would fail, and unlock() would not even notice.
+TEST_F(Unlock, BeginsWithAWordIfClientsTakeTurns) {
   mcl::Lock lock(client, "key", long_lease);
-  lock.lock();
-  proxy.heal();
-  lock.unlock();
-  EXPECT_TRUE(has_waited());
-  EXPECT_TRUE(ended_well(former));
-  // The key is free now, so the next unlock() does not wait.
-  lock.lock();
-  server.pause();
-  lock.unlock();
-  EXPECT_EQ(recorder->count(mcl::EventKind::unavailable), 0);
-  server.resume();
-  EXPECT_TRUE(is_free());
+  EXPECT_TRUE(takes_turns(lock));
 }
 
-// Promise: clients that take turns leave by a word at once. The other one's notification often
-// comes too late, and a `cas` would fail then.
-TEST_F(Unlock, BeginsWithAWordIfClientsTakeTurns) {
-  warm_up(client);
-  const pid_t other = passes_the_key_on(2);
+// Fault: the record is deleted, after clients have taken turns. Promise: release() reports the loss
+// of a lock that was free, or was held for long.
+TEST_F(Unlock, TurnsHideNoLaterLoss) {
   mcl::Lock lock(client, "key", long_lease);
+  const auto lose = [&] {
+    EXPECT_EQ(server.ask("delete memcachedlock:key"), "DELETED\r\n");
+    EXPECT_EQ(lock.release(), mcl::Release::lost);
+  };
+  ASSERT_TRUE(takes_turns(lock));
   lock.lock();
+  lose();
+  take_a_turn(lock, [&] {
+    std::this_thread::sleep_for(long_hold);
+    lose();
+  });
+}
+
+// Promise: after a waiter that came unnoticed, only one unlock() of a set waits.
+TEST_F(Unlock, OfASetForgetsAWaiter) {
+  mcl::LockSet set(client, {"key", "a", "b"}, long_lease);
+  set.lock();
+  const pid_t other = waits_unnoticed();
   ASSERT_TRUE(eventually([&] { return queued(server) == 1; }));
-  lock.unlock();
-  lock.lock();
+  EXPECT_EQ(set.release(), mcl::Release::released);
   EXPECT_TRUE(ended_well(other));
-  proxy.heal();
-  lock.unlock();
-  const std::string requests = proxy.requests();
-  EXPECT_LT(requests.find("\r\n -"), requests.find(" 2592001 ")) << requests;
+  set.lock();
+  set.unlock();
+  set.lock();
+  server.pause();
+  set.unlock();
+  EXPECT_EQ(recorder->count(mcl::EventKind::unavailable), 0);
+  server.resume();
   EXPECT_TRUE(is_free());
 }
 
