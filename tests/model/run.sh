@@ -8,13 +8,15 @@ model=lock.pml
 kind=${1:-}
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
+# Compressed states need half the memory, but more time. The short searches need 2 GB without.
+storage=$([ "$kind" = --short ] && echo -UCOLLAPSE || echo -DCOLLAPSE)
 
 # check FLAGS...: prints spin's verdict; a search that is not exhaustive is none.
 check() {
   local live=()
   [[ " $* " == *" -DLIVE "* ]] && live=(-a -f)
   spin -a "$@" "$here/$model" >spin.log 2>&1 || return 2
-  cc -O1 -DMEMLIM=12000 -DVECTORSZ=2048 -DCOLLAPSE \
+  cc -O1 -DMEMLIM=12000 -DVECTORSZ=2048 "$storage" \
     "$([ ${#live[@]} -gt 0 ] && echo -DNFAIR=4 || echo -DSAFETY)" -w -o pan pan.c
   ./pan -m6000000 "${live[@]}" >pan.log 2>&1 || true
   if grep -qE 'max search depth too small|out of memory|aborted \(memory' pan.log; then return 2; fi
