@@ -174,7 +174,7 @@ Contender::Attempt Contender::ask(Clock::time_point queue_until, bool in_local_q
                                 history.knows(lock_at().item_hash()) &&
                                 may_get_turn(spec(), queue_until, history.waiters());
     if (queues_at_once) {
-      takes_turns_ = true;
+      queued_at_once_ = true;
       return act_on(writer_.enter(enter()));
     }
     if (!is_there_ && last_read_ == LastRead::none) return act_on(writer_.add());
@@ -244,7 +244,7 @@ Contender::Attempt Contender::act_on(Reply reply) {
       if (is_there_) renew_token();
       if (const auto guarded = find_guard(reply.snapshot)) return *guarded;
       if (added++ == max_tries) server.raise_full(spec().key);
-      takes_turns_ = false;
+      queued_at_once_ = false;
       reply = writer_.add();
       continue;
     }
@@ -459,7 +459,7 @@ Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found
                   .lease = lease,
                   .confirmed = confirmed,
                   .cohort = cohort_,
-                  .takes_turns = takes_turns_,
+                  .queued_at_once = queued_at_once_,
                   .suffices = demand.is_here_alone()};
   forget();
   // The server was restarted after the read, so the record is gone.

@@ -36,7 +36,7 @@ OwnEntry::OwnEntry(Granted&& granted)
       token(std::move(granted.token)),
       home(std::move(granted.home)),
       began(granted.confirmed ? granted.started : since),
-      takes_turns(granted.takes_turns),
+      queued_at_once(granted.queued_at_once),
       lease(granted.lease),
       until(granted.end()),
       record(std::move(granted.record)),
@@ -54,7 +54,7 @@ bool OwnEntry::is_short_hold() const { return Clock::now() - since < std::chrono
 /// former holder is joining the queue again, and its notification may come after our release.
 bool OwnEntry::has_waiter() {
   expects_waiter = expects_waiter || lock.server().grant_socket().take_waiter_notice(token) ||
-                   (takes_turns && is_short_hold());
+                   (queued_at_once && is_short_hold());
   return expects_waiter || lock->history.others_wrote();
 }
 

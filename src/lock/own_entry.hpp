@@ -30,8 +30,10 @@ struct Granted {
   std::chrono::milliseconds lease{0};  ///< `grace` at most, until it is `confirmed`
   bool confirmed = true;
   Cohort cohort = {};
-  bool takes_turns = false;  ///< others wanted the lock just before this acquire, and during it
-  bool suffices = true;      ///< the lock need not be held at another server
+  /// The acquire has joined a record without reading it first, as others had lately wanted the
+  /// lock.
+  bool queued_at_once = false;
+  bool suffices = true;  ///< the lock need not be held at another server
 
   /// Returns the fencing token that all members of a named owner use; {0, 0} if they have none yet.
   [[nodiscard]] FencingToken agreed_token() const;
@@ -77,7 +79,7 @@ struct OwnEntry {
       lock.server().moves();  ///< Server::moves() when the lock was granted
   const Clock::time_point since = Clock::now();
   const Clock::time_point began;  ///< when the acquiring request was sent, if there was one
-  const bool takes_turns;         ///< see Granted
+  const bool queued_at_once;      ///< see Granted
   std::atomic<bool> is_needed{true};
   std::atomic<std::chrono::milliseconds> lease;
   std::atomic<Clock::time_point> until;

@@ -65,7 +65,7 @@ class KeyHistory {
   /// Whether the last note_sole_write() was for this item, and after sole_writes() had returned
   /// `times`.
   [[nodiscard]] bool was_sole_write_since(std::size_t item, std::uint64_t times) const;
-  /// Whether others wrote to the record while this process last held the lock.
+  /// Whether others wrote to the record unexpectedly, while this process last held the lock.
   void note_others_wrote(bool any);
   [[nodiscard]] bool others_wrote() const;
 
