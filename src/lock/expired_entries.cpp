@@ -32,6 +32,7 @@ std::size_t hash_of(const Entry& entry) {
 /// When this process first saw the present lease of a holder, if its entry has no END or the holder
 /// has not confirmed.
 struct LeaseObservation {
+  std::string token;
   std::uint64_t count = 0;  ///< COUNT then; if it is another now, the lease was renewed since
   Clock::time_point at{};
   Clock::time_point last{};          ///< when the holder was last seen
@@ -53,17 +54,20 @@ class LeaseObservations {
     return all.get();
   }
   /// `time` is how long the holder has until it is removed.
-  LeaseObservation of(const Server& server, const Record& found, const Entry& holder,
+  LeaseObservation of(const LockAt& lock, const Record& found, const Entry& holder,
                       Clock::time_point now, Clock::duration time) {
-    const MutexLock lock(mutex_);
+    const MutexLock guard(mutex_);
     if (seen_.size() >= most_) {
       std::erase_if(seen_, [&](const auto& one) { return one.second.until < now; });
       most_ = std::max(most_, 2 * seen_.size());
     }
+    // A holder that is always alone replaces the one before, so a busy key takes no more memory.
+    const bool is_alone = holder.capacity == exclusive && holder.owner() == "-";
+    LeaseObservation& seen =
+        seen_[lock.server().name() + ' ' + (is_alone ? lock->key.item() : holder.token)];
     // The acquisition id names the holder, and COUNT its lease, because each renewal raises it.
-    LeaseObservation& seen = seen_[server.name() + ' ' + holder.token];
-    if (seen.count != holder.count || seen.at == Clock::time_point{}) {
-      seen = {holder.count, now, now, now + 4 * time, {}};
+    if (seen.token != holder.token || seen.count != holder.count) {
+      seen = {holder.token, holder.count, now, now, now + 4 * time, {}};
       for (std::size_t at = found.holders(); at < found.entries.size(); ++at) {
         seen.waiting.push_back(hash_of(found.entries[at]));
       }
@@ -89,8 +93,7 @@ bool ExpiredEntries::is_over_by_our_clock(const Record& found, const Entry& hold
   if (holder.confirmed && holder.end != 0) return false;
   const auto now = Clock::now();
   const Clock::duration time = holder.confirmed ? holder.lease : std::min(holder.lease, grace);
-  const LeaseObservation seen =
-      LeaseObservations::instance().of(lock_.server(), found, holder, now, time);
+  const LeaseObservation seen = LeaseObservations::instance().of(lock_, found, holder, now, time);
   if (!holder.confirmed && now >= seen.at + turn_to_remove) has_silent_holder_ = true;
   if (now < seen.at + time + drift_of(time)) return false;
   if (holder.confirmed || time < grace) return true;

@@ -1,11 +1,13 @@
 // How many memory allocations a lock needs, and what happens when one of them fails.
 #include <gtest/gtest.h>
+#include <malloc.h>
 
 #include <atomic>
 #include <cstdlib>
 #include <functional>
 #include <new>
 #include <stop_token>
+#include <string>
 #include <thread>
 
 #include "memcachedlock/memcachedlock.hpp"
@@ -159,6 +161,22 @@ TEST_P(Cost, EnteringAgainWithoutMemoryCountsNothing) {
     EXPECT_TRUE(server.has_lost("memcachedlock:key")) << at;
   }
   EXPECT_GT(failed, 0);
+}
+
+// Promise: a process remembers since when it has seen the present holder of a key, but not the
+// holders before.
+TEST_P(Cost, FormerHoldersTakeNoMemory) {
+  mcl::Lock lock(client, "key");
+  const auto meet = [&](int holder) {
+    const std::string record =
+        "mcl2 0 +other." + std::to_string(holder) + ":x:3600000:0:0:1:-:-@elsewhere:1:1";
+    server.ask("set memcachedlock:key 0 0 " + std::to_string(record.size()) + "\r\n" + record);
+    EXPECT_FALSE(lock.try_lock());
+  };
+  meet(0);
+  const auto before = mallinfo2().uordblks;
+  for (int holder = 1; holder <= 500; ++holder) meet(holder);
+  EXPECT_LT(mallinfo2().uordblks, before + 20'000);
 }
 
 INSTANTIATE_TEST_SUITE_P(, Cost, testing::Values(mcl::Protocol::text, mcl::Protocol::binary),

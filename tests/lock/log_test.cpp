@@ -546,6 +546,19 @@ TEST_F(Log, OtherProgramsItemsKeepTheirValue) {
       });
 }
 
+// Fault: holders have no END, so a waiter counts their leases. Promise: it counts anew for each
+// holder, even if both have the same COUNT.
+TEST_F(Log, ANewHolderGetsItsWholeLease) {
+  constexpr auto lease = 1000ms;  // as entry() writes it
+  put("mcl2 0 +" + entry("other.1", "0"));
+  (void)mcl::Lock(client, "key").try_lock_for(lease / 2);
+  const auto second_came = std::chrono::steady_clock::now();
+  put("mcl2 0 +" + entry("other.2", "0"));
+  mcl::Lock next(client, "key");
+  ASSERT_TRUE(next.try_lock_for(patience));
+  EXPECT_GE(std::chrono::steady_clock::now() - second_came, lease);
+}
+
 // Fault: another key is contended that shares its KeyHistory with this one. Promise: nothing is
 // appended to an item before this process has read it.
 TEST_F(Log, NothingIsAppendedBeforeTheFirstRead) {
