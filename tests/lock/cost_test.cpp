@@ -163,7 +163,7 @@ TEST_P(Cost, EnteringAgainWithoutMemoryCountsNothing) {
   EXPECT_GT(failed, 0);
 }
 
-// Promise: a process remembers since when it has seen the present holder of a key, but not the
+// Promise: a process remembers since when it has seen the present holder of a Lock, but not the
 // holders before.
 TEST_P(Cost, FormerHoldersTakeNoMemory) {
   mcl::Lock lock(client, "key");
