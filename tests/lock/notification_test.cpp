@@ -457,6 +457,7 @@ TEST_F(Notifications, TheFirstWaiterNotifiesTheHolder) {
     ASSERT_NE(port("", "[+]"), 0) << record();
     append(" ?" + entry("next.1", time_in(3'600)));
     if (is_granted) send(port("", "[+]"), "mcl-queue1 " + part("[+]([0-9a-f]{32}\\.[0-9]+):"));
+    std::this_thread::sleep_for(10ms);  // after a shorter turn, a waiter is expected anyway
     const long refused = server.counted({"cas_badval"});
     EXPECT_EQ(holder.release(), mcl::Release::released);
     EXPECT_EQ(server.counted({"cas_badval"}), refused + (is_granted ? 0 : 1));
