@@ -249,6 +249,7 @@ TEST(Record, TellsWhetherOneHasLeft) {
   EXPECT_EQ(had_a(" !a:0 -a"), false);
   EXPECT_EQ(had_a(""), std::nullopt);
   EXPECT_EQ(had_a(" -a -a"), true);
+  EXPECT_EQ(had_a(" -a" + came("a") + " -a"), true);
   EXPECT_EQ(had_a(" !a:0 -a" + came("a") + " -a"), false);
   EXPECT_EQ(had_a(" -ab"), std::nullopt);
 }
