@@ -61,7 +61,8 @@ class LeaseObservations {
       std::erase_if(seen_, [&](const auto& one) { return one.second.until < now; });
       most_ = std::max(most_, 2 * seen_.size());
     }
-    // A holder that is always alone replaces the one before, so a busy key takes no more memory.
+    // An exclusive lock without a named owner has one holder at a time. So its observation is kept
+    // by the key, and replaces that of the former holder. Otherwise a busy key would pile them up.
     const bool is_alone = holder.capacity == exclusive && holder.owner() == "-";
     LeaseObservation& seen =
         seen_[lock.server().name() + ' ' + (is_alone ? lock->key.item() : holder.token)];

@@ -91,9 +91,10 @@ struct OwnEntry {
   bool confirmed MCL_GUARDED_BY(mutex);
   std::uint64_t server_item_id MCL_GUARDED_BY(mutex);  ///< id of the server's item, as last seen
   bool enters_again MCL_GUARDED_BY(mutex) = false;     ///< the server lost it: to be written again
-  bool expects_waiter MCL_GUARDED_BY(mutex) = false;   ///< set by has_waiter()
+  bool expects_waiter MCL_GUARDED_BY(mutex) = false;   ///< a waiter has come, or is likely
 
  private:
+  /// Whether the hold is so short that a waiter's notification may still be on its way.
   [[nodiscard]] bool is_short_hold() const;
   [[nodiscard]] bool can_detect_waiters() const MCL_REQUIRES(mutex);
 };
