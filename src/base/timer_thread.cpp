@@ -109,31 +109,30 @@ void TimerThread::start() {
 
 void* TimerThread::NodeAllocator::do_allocate(std::size_t size, std::size_t alignment) {
   if (size > sizeof(NodeMemory) || alignment > alignof(NodeMemory))
-    std::terminate();  // no known std::set
+    std::terminate();  // no known standard library
   return std::exchange(next_, nullptr);
 }
 
 void TimerThread::insert(const std::shared_ptr<Task>& task, Times times) {
   rooms_.use(task->by_due_);
-  tasks_.emplace(times.due, task);
+  const auto due = tasks_.emplace(times.due, task);
   rooms_.use(task->by_latest_);
-  latest_.emplace(times.latest, task.get());
-  task->times_ = times;
+  task->scheduled_ = Task::Scheduled{due, latest_.insert(times.latest)};
 }
 
 void TimerThread::remove(const std::shared_ptr<Task>& task) {
-  tasks_.erase({task->times_->due, task});
-  latest_.erase({task->times_->latest, task.get()});
-  task->times_.reset();
+  tasks_.erase(task->scheduled_->due);
+  latest_.erase(task->scheduled_->latest);
+  task->scheduled_.reset();
 }
 
 bool TimerThread::schedule(const std::shared_ptr<Task>& task, Times times) {
   const MutexLock lock(mutex_);
   if (stopping_) return false;
   start();
-  if (const auto before = task->times_) {
-    times.due = std::min(times.due, before->due);
-    times.latest = std::min(times.latest, before->latest);
+  if (const auto before = task->scheduled_) {
+    times.due = std::min(times.due, before->due->first);
+    times.latest = std::min(times.latest, *before->latest);
     remove(task);
   }
   insert(task, times);
@@ -210,7 +209,7 @@ void TimerThread::call(Batch batch, std::chrono::milliseconds limit) {
 
 void TimerThread::cancel(const std::shared_ptr<Task>& task) {
   const MutexLock lock(mutex_);
-  if (task->times_) remove(task);
+  if (task->scheduled_) remove(task);
 }
 
 void TimerThread::request_stop() {
@@ -274,7 +273,7 @@ void TimerThread::run() {
     }
     std::array<std::shared_ptr<Task>, largest_batch> due;
     const Batch batch(due.data(), take_due(now, due));
-    const auto next = latest_.empty() ? now + max_limit : latest_.begin()->first;
+    const auto next = latest_.empty() ? now + max_limit : *latest_.begin();
     const auto limit = std::chrono::ceil<std::chrono::milliseconds>(next - now);
     mutex_.unlock();
     call(batch, std::clamp<std::chrono::milliseconds>(limit, min_limit, max_limit));

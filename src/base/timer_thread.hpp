@@ -15,6 +15,7 @@
 #include <condition_variable>
 #include <cstddef>
 #include <functional>
+#include <map>
 #include <memory>
 #include <memory_resource>
 #include <optional>
@@ -46,10 +47,14 @@ class TimerThread {
   using Batch = std::span<const std::shared_ptr<Task>>;
   static constexpr std::size_t largest_batch = 32;
 
-  /// Memory for one node of a std::set.
+  /// Memory for one node of a std::multimap or std::multiset.
   struct NodeMemory {
     alignas(std::max_align_t) std::array<std::byte, 8 * sizeof(void*)> bytes;
   };
+
+  /// Tasks that are due at the same time stay in the order in which they were scheduled.
+  using ByDue = std::pmr::multimap<Clock::time_point, std::shared_ptr<Task>>;
+  using LatestTimes = std::pmr::multiset<Clock::time_point>;
 
   class Task {
    public:
@@ -77,8 +82,12 @@ class TimerThread {
 
    private:
     friend class TimerThread;
-    std::optional<Times> times_;  // guarded by the thread's mutex, like the members below
-    // Memory for the task's nodes in the thread's sets.
+    struct Scheduled {
+      ByDue::iterator due;
+      LatestTimes::iterator latest;
+    };
+    std::optional<Scheduled> scheduled_;  // guarded by the thread's mutex, like the members below
+    // Memory for the task's nodes in the thread's containers.
     NodeMemory by_due_;
     NodeMemory by_latest_;
   };
@@ -154,7 +163,7 @@ class TimerThread {
       MCL_REQUIRES(mutex_);
   void call(Batch batch, std::chrono::milliseconds limit);
 
-  /// Allocates each node of a set in its task, so that scheduling needs no memory. What a failed
+  /// Allocates each node in its task, so that scheduling needs no memory. What a failed
   /// acquire has left must be removed even if there is none.
   class NodeAllocator final : public std::pmr::memory_resource {
    public:
@@ -172,9 +181,8 @@ class TimerThread {
   Mutex mutex_;
   std::condition_variable_any changed_;
   NodeAllocator rooms_ MCL_GUARDED_BY(mutex_);
-  std::pmr::set<std::pair<Clock::time_point, std::shared_ptr<Task>>> tasks_ MCL_GUARDED_BY(mutex_){
-      &rooms_};
-  std::pmr::set<std::pair<Clock::time_point, const Task*>> latest_ MCL_GUARDED_BY(mutex_){&rooms_};
+  ByDue tasks_ MCL_GUARDED_BY(mutex_){&rooms_};
+  LatestTimes latest_ MCL_GUARDED_BY(mutex_){&rooms_};
   std::thread thread_ MCL_GUARDED_BY(mutex_);
   std::shared_ptr<IdleWork> idle_work_ MCL_GUARDED_BY(mutex_);
   std::optional<Clock::time_point> asleep_until_ MCL_GUARDED_BY(mutex_);

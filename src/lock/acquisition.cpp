@@ -3,7 +3,6 @@
 #include <fmt/format.h>
 
 #include <algorithm>
-#include <map>
 #include <system_error>
 #include <utility>
 #include <variant>
@@ -173,9 +172,10 @@ bool Acquisition::may_ask_ahead() const {
 }
 
 void Acquisition::ask_together(const std::vector<Acquisition*>& all) {
-  std::map<Server*, std::vector<Contender*>> by_server;
+  GroupedBy<Server, Contender*> by_server;
   for (Acquisition* one : all) {
-    if (one->may_ask_ahead()) by_server[&one->server()].push_back(&one->at_homes_.contender());
+    if (one->may_ask_ahead())
+      group_of(one->server(), by_server).push_back(&one->at_homes_.contender());
   }
   for (auto& [server, contenders] : by_server) {
     const bool is_answered = Contender::ask_together(*server, contenders);
@@ -187,11 +187,11 @@ void Acquisition::ask_together(const std::vector<Acquisition*>& all) {
 
 void Acquisition::drop_answers(const std::vector<Acquisition*>& all) noexcept {
   try {
-    std::map<Server*, std::vector<Contender*>> by_server;
+    GroupedBy<Server, Contender*> by_server;
     for (Acquisition* one : all) {
       (void)one->notice_fork();
       if (one->at_homes_.has_answer()) {
-        by_server[&one->server()].push_back(&one->at_homes_.contender());
+        group_of(one->server(), by_server).push_back(&one->at_homes_.contender());
       }
     }
     for (auto& [server, contenders] : by_server) {

@@ -2,7 +2,6 @@
 #include <algorithm>
 #include <atomic>
 #include <exception>
-#include <map>
 #include <memory>
 #include <utility>
 
@@ -71,12 +70,11 @@ bool Holding::extend_together(const std::vector<std::shared_ptr<Holding>>& all,
                        [](const auto& one) { return one->generation_ == process_generation(); });
   };
   if (!are_ours()) return false;
-  std::map<Server*, std::vector<std::shared_ptr<Holding>>> by_server;
-  for (const auto& one : all) by_server[&one->lock_at().server()].push_back(one);
-  const std::vector groups(by_server.begin(), by_server.end());
+  GroupedBy<Server, std::shared_ptr<Holding>> by_server;
+  for (const auto& one : all) group_of(one->lock_at().server(), by_server).push_back(one);
   std::atomic<bool> extended{true};
   try {
-    all_at_once_or_throw(groups, [&](const auto& at_server) {
+    all_at_once_or_throw(by_server, [&](const auto& at_server) {
       Together::extend(at_server.second, lease, extended);
     });
   } catch (const std::exception&) {
@@ -139,12 +137,11 @@ void Holding::Together::extend_at_once(std::span<const Shared> all, milliseconds
 void Holding::release_together(std::span<const std::shared_ptr<Holding>> all,
                                std::span<Release> outcomes, bool may_keep, bool awaits) noexcept {
   const KeepErrno unchanged;
-  std::map<Server*, std::vector<std::size_t>> by_server;
+  GroupedBy<Server, std::size_t> by_server;
   try {
     for (std::size_t at = 0; at < all.size(); ++at) {
-      if (all[at]) by_server[&all[at]->lock_at().server()].push_back(at);
+      if (all[at]) group_of(all[at]->lock_at().server(), by_server).push_back(at);
     }
-    if (by_server.empty()) return;
     all_at_once(by_server, [&](auto& at_server) {
       auto& [server, group] = at_server;
       Together::release(all, group, outcomes, may_keep,

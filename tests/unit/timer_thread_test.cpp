@@ -110,6 +110,26 @@ TEST_F(TimerThreads, CallATaskThatCanWaitAfterThoseThatAreDue) {
   EXPECT_EQ(later->calls, 0);
 }
 
+TEST_F(TimerThreads, CallTasksOfOneTimeInTheOrderOfScheduling) {
+  std::promise<void> go;
+  const auto busy = occupy(go.get_future().share());
+  const std::vector tasks{std::make_shared<Task>(), std::make_shared<Task>(),
+                          std::make_shared<Task>(), std::make_shared<Task>()};
+  const std::vector<std::size_t> order{2, 0, 3, 1};
+  std::vector<std::size_t> called;
+  const Times times = at(Clock::now());
+  for (const std::size_t which : order) {
+    tasks[which]->call = [&called, which]() -> std::optional<Times> {
+      called.push_back(which);
+      return std::nullopt;
+    };
+    EXPECT_TRUE(thread.schedule(tasks[which], times));
+  }
+  go.set_value();
+  drain();
+  EXPECT_EQ(called, order);
+}
+
 TEST_F(TimerThreads, CallNoTaskEarly) {
   auto task = std::make_shared<Task>();
   auto called = std::make_shared<std::promise<Clock::time_point>>();
