@@ -65,7 +65,9 @@ Acquisition::Acquisition(const SharedSpec& spec, Hold& hold, Waiting how,
                 how == Waiting::event_loop ? thread_label() : std::string(), how, wake_),
       notices_(at_homes_.lock(), hold),
       deadline_(limit ? std::optional(notices_.started() + *limit) : std::nullopt),
-      backoff_(spec->options) {}
+      backoff_(spec->options) {
+  set_memory_aside();
+}
 
 Acquisition::~Acquisition() {
   (void)notice_fork();

@@ -6,6 +6,9 @@
 
 namespace memcachedlock::detail {
 
+/// Allocates the memory for the ids, once. No id is remembered before. Throws std::bad_alloc.
+void prepare_left_tokens();
+
 /// Remembers an id of next_token(), until 2,048 more have followed. The background thread
 /// removes the entry all the same. Allocates no memory.
 void note_left(std::string_view token) noexcept;

@@ -78,10 +78,13 @@ enum class WasStored {
 /// until the lease of the entry is certainly over. Removals at one server share their reads.
 ///
 /// At most 10 000 removals are pending at a time. Other entries expire by themselves, and so do all
-/// if no thread can be made. Memory for as many removals as a LockSet has keys is set aside,
-/// because locks are also given up when no memory is left.
+/// if no thread can be made.
 void remove_token_later(const LockAt& lock, const std::string& token,
                         WasStored arrival = WasStored::maybe) noexcept;
+/// Sets memory aside for as many removals as a LockSet has keys, because locks are also given up
+/// when no memory is left. Each acquire calls this first, and only the first call allocates. Throws
+/// std::bad_alloc.
+void set_memory_aside();
 /// Whether remove_token_later() can do it: there is room for one more removal, and a thread.
 bool can_remove_later(Server& server) noexcept;
 /// Whether unlock() may leave the checks of `count` more removals to the background thread. It may

@@ -15,6 +15,7 @@
 #include "base/kept_over_fork.hpp"
 #include "base/process.hpp"
 #include "base/timer_thread.hpp"
+#include "lock/left_tokens.hpp"
 #include "lock/remove_token.hpp"
 #include "server/lock_item.hpp"
 #include "waiting/key_history.hpp"
@@ -28,15 +29,46 @@ namespace {
 
 /// Memory that is set aside for removals, as the C++ runtime does for exceptions. So a lock can be
 /// given up when no other memory is left, and unlock() usually allocates nothing.
-struct Block {
-  alignas(std::max_align_t) std::array<std::byte, 384> bytes{};
-  std::atomic<bool> is_taken{false};
-};
-constinit std::array<Block, 1'128> set_aside{};
-constexpr std::size_t usual = 128;  // blocks that are used before the heap
+class Reserve {
+ public:
+  struct Block {
+    alignas(std::max_align_t) std::array<std::byte, 384> bytes;
+  };
 
-/// The allocator for std::allocate_shared. It takes one of the first blocks, then memory of the
-/// heap, and then one of the other blocks.
+  /// Returns one of the first blocks, else memory of the heap, else one of the other blocks.
+  void* allocate() {
+    if (void* const memory = take(0, usual)) return memory;
+    if (void* const memory = ::operator new(sizeof(Block), std::nothrow)) return memory;
+    if (void* const memory = take(usual, size)) return memory;
+    throw std::bad_alloc();
+  }
+  void deallocate(void* memory) noexcept {
+    const auto* const block = static_cast<const Block*>(memory);
+    const Block* const first = blocks_.data();
+    const std::less<> before;
+    if (before(block, first) || !before(block, first + size)) return ::operator delete(memory);
+    is_taken_[static_cast<std::size_t>(block - first)].store(false);
+  }
+
+ private:
+  static constexpr std::size_t usual = 128;  // blocks that are used before the heap
+  static constexpr std::size_t size = 1'128;
+
+  void* take(std::size_t from, std::size_t to) noexcept {
+    for (std::size_t at = from; at < to; ++at) {
+      if (!is_taken_[at].load(std::memory_order_relaxed) && !is_taken_[at].exchange(true)) {
+        return &blocks_[at];
+      }
+    }
+    return nullptr;
+  }
+
+  std::array<std::atomic<bool>, size> is_taken_{};
+  std::array<Block, size> blocks_;
+};
+constinit MadeOnDemand<Reserve> reserve;
+
+/// The allocator for std::allocate_shared, which asks for one T.
 template <class T>
 struct FromReserve {
   using value_type = T;
@@ -45,32 +77,11 @@ struct FromReserve {
   explicit(false) FromReserve(const FromReserve<U>& /*other*/) noexcept {}
   friend bool operator==(const FromReserve&, const FromReserve&) = default;
 
-  T* allocate(std::size_t count) {
-    static_assert(sizeof(T) <= sizeof(Block::bytes));
-    const auto take = [](std::span<Block> blocks) -> T* {
-      for (Block& block : blocks) {
-        if (!block.is_taken.load(std::memory_order_relaxed) && !block.is_taken.exchange(true)) {
-          return reinterpret_cast<T*>(block.bytes.data());
-        }
-      }
-      return nullptr;
-    };
-    if (T* const memory = take(std::span(set_aside).first(usual))) return memory;
-    if (void* const memory = ::operator new(count * sizeof(T), std::nothrow)) {
-      return static_cast<T*>(memory);
-    }
-    if (T* const memory = take(std::span(set_aside).subspan(usual))) return memory;
-    throw std::bad_alloc();
+  T* allocate(std::size_t /*count*/) {
+    static_assert(sizeof(T) <= sizeof(Reserve::Block));
+    return static_cast<T*>(reserve.find()->allocate());
   }
-  void deallocate(T* memory, std::size_t /*count*/) noexcept {
-    const auto* const place = reinterpret_cast<const std::byte*>(memory);
-    const auto* const first = set_aside.front().bytes.data();
-    const std::less<> before;
-    if (before(place, first) || !before(place, first + sizeof set_aside)) {
-      return ::operator delete(memory);
-    }
-    set_aside[static_cast<std::size_t>(place - first) / sizeof(Block)].is_taken.store(false);
-  }
+  void deallocate(T* memory, std::size_t /*count*/) noexcept { reserve.find()->deallocate(memory); }
 };
 
 /// Adds `change` to the number of pending removals, and returns it. A forked child begins at 0.
@@ -264,6 +275,11 @@ class PendingRemoval final : public TimerThread::Task {
 
 }  // namespace
 
+void set_memory_aside() {
+  reserve.make();
+  prepare_left_tokens();
+}
+
 bool can_remove_later(Server& server) noexcept {
   if (TimerThread::are_stopped() || pending_removals() >= PendingRemoval::most) return false;
   try {
@@ -283,6 +299,7 @@ bool may_check_later(const Server& server, std::size_t count) noexcept {
 void remove_token_later(const LockAt& lock, const std::string& token, WasStored arrival) noexcept {
   if (pending_removals() >= PendingRemoval::most) return;
   try {
+    reserve.make();
     const auto leftover =
         std::allocate_shared<PendingRemoval>(FromReserve<PendingRemoval>(), lock, token, arrival);
     try {

@@ -30,14 +30,19 @@ std::pair<std::string, std::string> ids_that_look_alike() {
   }
 }
 
-TEST(LeftTokens, AreNotMistakenForOthers) {
+class LeftTokens : public testing::Test {
+ protected:
+  LeftTokens() { memcachedlock::detail::prepare_left_tokens(); }
+};
+
+TEST_F(LeftTokens, AreNotMistakenForOthers) {
   const auto [ours, theirs] = ids_that_look_alike();
   note_left(ours);
   EXPECT_TRUE(was_left(ours));
   EXPECT_FALSE(was_left(theirs));
 }
 
-TEST(LeftTokens, OfTheLargestSetAreAllRemembered) {
+TEST_F(LeftTokens, OfTheLargestSetAreAllRemembered) {
   std::vector<std::string> ids(memcachedlock::LockSet::max_keys);
   std::generate(ids.begin(), ids.end(), next_token);
   EXPECT_TRUE(std::none_of(ids.begin(), ids.end(), was_left));
@@ -46,7 +51,7 @@ TEST(LeftTokens, OfTheLargestSetAreAllRemembered) {
 }
 
 // Promise: it does not matter how many acquires lie between two ids, as one lock may be held long.
-TEST(LeftTokens, AreNotReplacedByTheNextOne) {
+TEST_F(LeftTokens, AreNotReplacedByTheNextOne) {
   const std::string held_long = next_token();
   for (int acquires = 0; acquires < 10'000; ++acquires) {
     note_left(held_long);
