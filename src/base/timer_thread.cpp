@@ -117,7 +117,7 @@ void TimerThread::insert(const std::shared_ptr<Task>& task, Times times) {
   rooms_.use(task->by_due_);
   const auto due = tasks_.emplace(times.due, task);
   rooms_.use(task->by_latest_);
-  task->scheduled_ = Task::Scheduled{due, latest_.insert(times.latest)};
+  task->scheduled_ = Task::Scheduled{this, due, latest_.insert(times.latest)};
 }
 
 void TimerThread::remove(const std::shared_ptr<Task>& task) {
@@ -130,9 +130,9 @@ bool TimerThread::schedule(const std::shared_ptr<Task>& task, Times times) {
   const MutexLock lock(mutex_);
   if (stopping_) return false;
   start();
-  if (const auto before = task->scheduled_) {
-    times.due = std::min(times.due, before->due->first);
-    times.latest = std::min(times.latest, *before->latest);
+  if (has(*task)) {
+    times.due = std::min(times.due, task->scheduled_->due->first);
+    times.latest = std::min(times.latest, *task->scheduled_->latest);
     remove(task);
   }
   insert(task, times);
@@ -209,7 +209,7 @@ void TimerThread::call(Batch batch, std::chrono::milliseconds limit) {
 
 void TimerThread::cancel(const std::shared_ptr<Task>& task) {
   const MutexLock lock(mutex_);
-  if (task->scheduled_) remove(task);
+  if (has(*task)) remove(task);
 }
 
 void TimerThread::request_stop() {

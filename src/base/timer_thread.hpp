@@ -83,6 +83,7 @@ class TimerThread {
    private:
     friend class TimerThread;
     struct Scheduled {
+      const TimerThread* thread;
       ByDue::iterator due;
       LatestTimes::iterator latest;
     };
@@ -137,7 +138,8 @@ class TimerThread {
   void prepare();
   /// Calls `task` once at `times.due`, or earlier if it was already scheduled for an earlier time.
   /// False if the process ends, because no task is called then. Needs no memory while the thread
-  /// runs. Throws if the thread can't be started.
+  /// runs. Throws if the thread can't be started. A task must not be in the schedules of two
+  /// threads; an AsyncTask can move between them.
   bool schedule(const std::shared_ptr<Task>& task, Times times);
   /// Lets the thread do some work while it waits for the next task, until it ends. Calls `make` if
   /// it has no such work yet.
@@ -155,6 +157,10 @@ class TimerThread {
   void start() MCL_REQUIRES(mutex_);
   void sleep_until(Clock::time_point until) MCL_REQUIRES(mutex_);
   void wake() MCL_REQUIRES(mutex_);
+  /// A task that a forked child has inherited may be in the schedule of its parent's thread.
+  [[nodiscard]] bool has(const Task& task) const MCL_REQUIRES(mutex_) {
+    return task.scheduled_ && task.scheduled_->thread == this;
+  }
   void insert(const std::shared_ptr<Task>& task, Times times) MCL_REQUIRES(mutex_);
   void remove(const std::shared_ptr<Task>& task) MCL_REQUIRES(mutex_);
   /// Moves the next task, and the due ones of its group, from the schedule to `batch`. Returns how

@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <atomic>
 #include <chrono>
+#include <cstdlib>
 #include <functional>
 #include <future>
 #include <memory>
@@ -261,6 +262,19 @@ TEST_F(TimerThreads, RunAgainAfterAStopThatIsNotForGood) {
   EXPECT_TRUE(thread.schedule(task, at(Clock::now())));
   drain();
   EXPECT_EQ(task->calls, 1);
+}
+
+TEST_F(TimerThreads, CallATaskThatTheParentHasScheduledToo) {
+  const auto task = std::make_shared<Task>();
+  EXPECT_TRUE(thread.schedule(task, at(Clock::now() + 1h)));
+  const auto in_child = [&] {
+    TimerThread own;
+    own.cancel(task);
+    (void)own.schedule(task, at(Clock::now() + 1h));
+    own.stop(true);
+    std::_Exit(task->stops == 1 ? EXIT_SUCCESS : EXIT_FAILURE);
+  };
+  EXPECT_EXIT(in_child(), testing::ExitedWithCode(EXIT_SUCCESS), "");
 }
 
 TEST_F(TimerThreads, KnowThemselves) {
