@@ -48,6 +48,9 @@ struct Renewal {
 /// Renews entries at one server, whose mutexes the caller has locked, in one round trip. Another
 /// round, up to `rounds`, follows for those whose records others have changed meanwhile. Throws
 /// Unavailable, ServerError; renewals without an outcome may then have succeeded or not.
+///
+/// A released entry has no record. So the caller must have checked the state of each holding under
+/// the entry's mutex or the holding's, and kept that mutex locked since.
 void renew_together(std::vector<Renewal*> open, std::chrono::milliseconds limit, int rounds);
 
 /// One entry of a holding. A background thread of its server renews it from start() to stop().

@@ -114,15 +114,16 @@ void Holding::Together::extend_at_once(std::span<const Shared> all, milliseconds
   std::vector<Renewal> renewals;
   std::vector<Renewal*> open;
   renewals.reserve(all.size());
-  for (const Shared& one : all) {
-    RenewedEntry& first = one->entries_.first();
-    holdings.push_back(one.get());
-    renewals.push_back(
-        {&first, LeaseRenewal(first.own, std::max(lease, first.own.lease.load()), false)});
-    if (one->owns()) open.push_back(&renewals.back());
-  }
+  for (const Shared& one : all) holdings.push_back(one.get());
   {
+    // A release changes the state before it locks the entry. So it either is seen here, or waits.
     const Locked locked(holdings);
+    for (Holding* one : holdings) {
+      RenewedEntry& first = one->entries_.first();
+      renewals.push_back(
+          {&first, LeaseRenewal(first.own, std::max(lease, first.own.lease.load()), false)});
+      if (one->owns()) open.push_back(&renewals.back());
+    }
     renew_together(std::move(open), Server::longest, max_tries);
   }
   for (std::size_t at = 0; at < all.size(); ++at) {
