@@ -74,10 +74,7 @@ class AsyncAcquire::AcquireTask final : public Task::WithResult<bool> {
     if (result_) return;
     must_have_it_ = !limit;
     if (!limit) limit = longest_wait(*spec_);
-    acquisition_.emplace(spec_, entry_->hold(), Waiting::event_loop, limit,
-                         [weak = weak_from_this()] {
-                           if (const auto self = weak.lock()) self->wake();
-                         });
+    acquisition_.emplace(spec_, entry_->hold(), Waiting::event_loop, limit, waker());
   }
 
  private:

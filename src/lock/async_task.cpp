@@ -26,6 +26,12 @@ void AsyncTask::start() {
 
 void AsyncTask::wake() { (void)schedule({}); }
 
+std::function<void()> AsyncTask::waker() {
+  return [weak = weak_from_this()] {
+    if (const auto self = weak.lock()) self->wake();
+  };
+}
+
 void AsyncTask::cancel() noexcept {
   if (generation_ != process_generation()) return;  // belongs to the parent process
   cancelled_.store(true);

@@ -1,8 +1,10 @@
-// Operations for event loops. Background threads run them step by step, so that no thread waits.
+// Operations that background threads run step by step, so that no thread waits: those of event
+// loops, and the acquire of a majority's missing copy.
 #pragma once
 
 #include <atomic>
 #include <exception>
+#include <functional>
 #include <memory>
 #include <optional>
 #include <thread>
@@ -28,8 +30,6 @@ class AsyncTask : public std::enable_shared_from_this<AsyncTask> {
   void cancel() noexcept;
   void forsake() noexcept;
   void abandon() noexcept;
-  /// Makes the next step due at once, ahead of all others. Those may be many, and only poll.
-  void wake();
 
  protected:
   /// When the next step is due, and which server it asks.
@@ -39,6 +39,9 @@ class AsyncTask : public std::enable_shared_from_this<AsyncTask> {
   };
 
   explicit AsyncTask(const Server& first) : thread_(&first.acquiring()) {}
+  /// Returns the function by which an Acquisition wakes this task. Not for the constructor, which
+  /// has no weak_from_this() yet.
+  [[nodiscard]] std::function<void()> waker();
   [[nodiscard]] bool is_cancelled() const { return cancelled_.load(); }
 
  private:
@@ -52,16 +55,18 @@ class AsyncTask : public std::enable_shared_from_this<AsyncTask> {
   /// Called in place of all further steps when the process ends.
   virtual void end_with_process() { (void)step(); }
   /// Reports the end of the operation. Called again if it throws.
-  virtual void report(std::exception_ptr trouble) = 0;
+  virtual void report(std::exception_ptr /*trouble*/) {}  // NOLINT(*-unnecessary-value-param)
   /// Called in place of the remaining steps when the operation is abandoned.
   virtual void give_up() noexcept {}
   /// Drops what was kept for report(), which is not called any more.
-  virtual void forget() noexcept = 0;
+  virtual void forget() noexcept {}
 
   std::optional<TimerThread::Times> on_time(const Relay& relay);
   void on_stop();
   std::optional<Next> take_step() MCL_REQUIRES(mutex_);
   void end() MCL_REQUIRES(mutex_);
+  /// Makes the next step due at once, ahead of all others. Those may be many, and only poll.
+  void wake();
   bool schedule(Clock::time_point due);
   bool go_on_elsewhere(const Next& next);
   bool is_current(const Relay& relay);

@@ -8,6 +8,7 @@
 
 #include "base/keep_errno.hpp"
 #include "lock/acquisition.hpp"
+#include "lock/async_task.hpp"
 #include "lock/reentry_table.hpp"
 #include "memcachedlock/detail/fence.hpp"
 #include "memcachedlock/error.hpp"
@@ -57,36 +58,38 @@ void watch_if_slow(const LockAt& copy, Clock::time_point began) noexcept {
 ///
 /// After a restart, the copy is acquired at once, before a waiting client can get it. It counts
 /// only once the restart guard is open, because leases from before may run until then.
-class Majority::ReacquireTask final : public TimerThread::Task {
+class Majority::ReacquireTask final : public AsyncTask {
  public:
-  ReacquireTask(std::shared_ptr<Majority> whose, std::size_t which)
-      : whose_(std::move(whose)), which_(which) {}
-  [[nodiscard]] TimerThread& thread() const { return LockAt(spec_).server().acquiring(); }
+  ReacquireTask(std::shared_ptr<Majority> whose, std::size_t which, const LockAt& copy)
+      : AsyncTask(copy.server()), whose_(std::move(whose)), which_(which), spec_(copy.spec()) {}
 
-  std::optional<Times> on_time(milliseconds /*limit*/) override {
+ private:
+  std::optional<Next> step() override {
     const LateNotices late;
     try {
-      if (!whose_->owns()) return end();
-      if (!hold_.holding || !hold_.holding->owns()) {
+      if (!whose_->owns()) return leave();
+      if (!has_copy()) {
         if (!acquisition_) {
           hold_ = {};
-          acquisition_.emplace(spec_, hold_, Waiting::event_loop, std::nullopt, [] {});
+          acquisition_.emplace(spec_, hold_, Waiting::event_loop, std::nullopt, waker());
         }
-        if (const auto next = acquisition_->step(false)) return Times::at(*next);
+        if (const auto due = acquisition_->step(false)) return Next{*due, &acquisition_->server()};
         acquisition_.reset();
         if (whose_->renews_) whose_->renew(*hold_.holding);
       }
       const Admission now = spec_->cluster->prepare(hold_.holding->lock_at().server(), spec_->key,
                                                     spec_->options.timeout, RestartGuard::strict);
-      if (now.open) return whose_->add(which_, hold_.holding) ? std::nullopt : end();
+      if (now.open) return whose_->add(which_, hold_.holding) ? std::nullopt : leave();
     } catch (const std::exception&) {  // no answer, or no memory
       acquisition_.reset();
     }
-    return Times::at(Clock::now() + check_interval);
+    const LockAt copy = has_copy() ? hold_.holding->lock_at() : LockAt(spec_);
+    return Next{Clock::now() + check_interval, &copy.server()};
   }
+  void end_with_process() override { (void)leave(); }
 
- private:
-  std::optional<Times> end() {
+  [[nodiscard]] bool has_copy() const { return hold_.holding && hold_.holding->owns(); }
+  std::optional<Next> leave() {
     acquisition_.reset();
     if (hold_.holding) hold_.holding->withdraw_later();
     return std::nullopt;
@@ -94,7 +97,7 @@ class Majority::ReacquireTask final : public TimerThread::Task {
 
   const std::shared_ptr<Majority> whose_;
   const std::size_t which_;
-  const SharedSpec spec_ = copy_spec(*whose_->whole_, which_, RestartGuard::off);
+  const SharedSpec spec_;
   Hold hold_;
   std::optional<Acquisition> acquisition_;
 };
@@ -250,20 +253,20 @@ void Majority::reacquire_missing() {
     std::shared_ptr<ReacquireTask> task;
     {
       const MutexLock lock(mutex_);
-      if (is_over_ || reacquire_tasks_[at] || (held_[at] && held_[at]->owns())) continue;
+      if (is_over_ || !reacquire_tasks_[at].expired() || (held_[at] && held_[at]->owns())) continue;
       const auto now = Clock::now();
       if (missed_[at] == Clock::time_point{}) missed_[at] = now;
       const auto renewals = whole_->options.timeout / 3 + check_interval;
       if (held_[at] && now < missed_[at] + renewals) continue;
-      task = reacquire_tasks_[at] = std::make_shared<ReacquireTask>(shared_from_this(), at);
+      const LockAt copy(copy_spec(*whole_, at, RestartGuard::off));
+      reacquire_tasks_[at] = task = std::make_shared<ReacquireTask>(shared_from_this(), at, copy);
     }
-    task->thread().schedule(task, Times::at(Clock::now()));
+    task->start();
   }
 }
 
 bool Majority::add(std::size_t at, const std::shared_ptr<Holding>& copy) {
   const MutexLock lock(mutex_);
-  reacquire_tasks_[at].reset();
   if (is_over_ || majority_lease(held_).count() == 0) return false;
   held_[at] = copy;
   missed_[at] = {};
@@ -271,16 +274,13 @@ bool Majority::add(std::size_t at, const std::shared_ptr<Holding>& copy) {
 }
 
 void Majority::end_reacquires() noexcept {
-  std::array<std::shared_ptr<ReacquireTask>, copies> all;
+  std::array<std::weak_ptr<ReacquireTask>, copies> all;
   {
     const MutexLock lock(mutex_);
     all.swap(reacquire_tasks_);
   }
-  for (const auto& task : all) {
-    try {
-      if (task) task->thread().schedule(task, Times::at(Clock::now()));
-    } catch (const std::exception&) {  // no thread: it ends at its next step
-    }
+  for (const auto& one : all) {
+    if (const auto task = one.lock()) task->cancel();
   }
 }
 

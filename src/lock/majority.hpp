@@ -119,7 +119,7 @@ class Majority final : public JointLease,
   unsigned levels_ MCL_GUARDED_BY(mutex_) = 1;
   bool is_over_ MCL_GUARDED_BY(mutex_) = false;                        // lost, or released
   mutable Clock::time_point promised_until_ MCL_GUARDED_BY(mutex_){};  // by remaining()
-  std::array<std::shared_ptr<ReacquireTask>, copies> reacquire_tasks_ MCL_GUARDED_BY(mutex_);
+  std::array<std::weak_ptr<ReacquireTask>, copies> reacquire_tasks_ MCL_GUARDED_BY(mutex_);
   std::array<Clock::time_point, copies> missed_ MCL_GUARDED_BY(mutex_){};  // when found missing
 };
 
