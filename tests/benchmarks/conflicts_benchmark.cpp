@@ -58,6 +58,7 @@ struct Case {
   int rows = 1;
   int writers = 1;
   int compute_ms = 1;
+  std::string key_prefix{};  // new for each measurement
   auto operator<=>(const Case&) const = default;
 };
 
@@ -108,7 +109,7 @@ class Writer {
       mcl::ZLockOptions options;
       options.max_attempts = 1'000'000;
       mcl::with_zlock<Conflict>(
-          client_, [&] { return std::to_string(row); }, counted, options)();
+          client_, [&] { return case_.key_prefix + std::to_string(row); }, counted, options)();
       return;
     }
     for (int tries = 1;; ++tries) {
@@ -337,13 +338,13 @@ void write_until_stopped(const Case& which, int number, Arena& arena, Writer& wr
   };
   ++arena.ready;
   while (!arena.go) std::this_thread::sleep_for(1ms);
-  while (!arena.stop) {
+  do {  // at least once, because the figures are per commit
     const auto begun = Clock::now();
     writer.write(next_row());
     const std::chrono::duration<float, std::milli> took = Clock::now() - begun;
     if (tally.commits < Tally::most) tally.latency_ms[tally.commits] = took.count();
     ++tally.commits;
-  }
+  } while (!arena.stop);
 }
 
 /// Starts the processes of a case: one for each writer, or one for all.
@@ -396,7 +397,8 @@ struct Sum {
   }
 };
 
-Figures measure(const Stores& stores, const Case& which, std::chrono::milliseconds time) {
+Figures measure(const Stores& stores, Case which, std::chrono::milliseconds time) {
+  which.key_prefix = new_key();
   const auto count = static_cast<std::size_t>(which.writers);
   if (count > Arena::max_writers) throw std::runtime_error("too many writers");
   const Shared<Arena> arena;
@@ -426,7 +428,6 @@ Figures measure(const Stores& stores, const Case& which, std::chrono::millisecon
   const Sum most(tallies, middle);
   const Sum rest(middle, tallies + count);
   const double commits = most.commits + rest.commits;
-  if (most.commits == 0) throw std::runtime_error("nothing was committed in this time");
   Figures figures;
   figures.commits_per_second = most.commits / took.count();
   figures.conflicts_per_commit = most.conflicts / most.commits;
@@ -453,12 +454,14 @@ std::vector<Case> chosen_cases() {
       {"postgres", {"optimistic", "optimistic-backoff", "zlock", "for-update", "advisory-lock"}},
       {"sqlite", {"optimistic", "optimistic-backoff", "zlock", "begin-immediate"}},
       {"pool", {"zlock", "for-update", "advisory-lock"}}};
+  const char* const threads = brief ? "10" : "64";
+  const char* const processes = brief ? "2" : "1 2 4 8 16 32";
   std::vector<Case> cases;
   for (const std::string& store : list_of("STORES", "postgres sqlite pool")) {
     const bool pool = store == "pool";
-    for (const std::string& rows : list_of("ROWS", pool ? "1" : "1 10 1000")) {
-      for (const std::string& compute : list_of("COMPUTE_MS", pool ? "5" : "1 5 20")) {
-        for (const std::string& writers : list_of("WRITERS", pool ? "64" : "1 2 4 8 16 32")) {
+    for (const std::string& rows : list_of("ROWS", pool || brief ? "1" : "1 10 1000")) {
+      for (const std::string& compute : list_of("COMPUTE_MS", pool || brief ? "5" : "1 5 20")) {
+        for (const std::string& writers : list_of("WRITERS", pool ? threads : processes)) {
           if (pool && std::stoi(writers) <= others) continue;
           for (const std::string& side : sides.at(store)) {
             const auto wanted = list_of("SIDES", side);

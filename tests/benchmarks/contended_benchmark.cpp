@@ -64,9 +64,10 @@ struct Board {
 
 std::int64_t now_ns() { return nanoseconds(Clock::now().time_since_epoch()).count(); }
 
-void act(Board& board, int number, const NamedSide& named, microseconds hold) {
+void act(Board& board, int number, const NamedSide& named, const std::string& key,
+         microseconds hold) {
   prctl(PR_SET_TIMERSLACK, 1);  // so that a hold is no longer than it should be
-  const auto side = named.make();
+  const auto side = named.make(key);
   side->lock();  // connects
   side->unlock();
   ++board.ready;
@@ -112,19 +113,20 @@ double commands_of(const LocalServer& server) {
 Figures run(const LocalServer& server, const NamedSide& side, const Setting& setting,
             milliseconds time) {
   const Shared<Board> board;
+  const std::string key = new_key();
   std::vector<std::thread> threads;
   std::vector<pid_t> children;
   const int whose = setting.kind == Kind::threads ? RUSAGE_SELF : RUSAGE_CHILDREN;
   const double cpu_before = cpu_seconds(whose);
   for (int i = 0; i < setting.actors; ++i) {
     if (setting.kind == Kind::threads) {
-      threads.emplace_back([&, i] { act(*board, i, side, setting.hold); });
+      threads.emplace_back([&, i] { act(*board, i, side, key, setting.hold); });
     } else {
       const pid_t child = fork();
       if (child == 0) {
         prctl(PR_SET_PDEATHSIG, SIGKILL);
         try {
-          act(*board, i, side, setting.hold);
+          act(*board, i, side, key, setting.hold);
           std::_Exit(0);
         } catch (const std::exception& error) {
           std::fprintf(stderr, "%s: %s\n", side.name.c_str(), error.what());
@@ -196,6 +198,7 @@ constexpr std::array<std::pair<const char*, double Figures::*>, 8> members{{
 }};
 
 std::vector<Setting> settings() {
+  if (brief) return {{Kind::threads, 2, milliseconds(1)}, {Kind::processes, 2, milliseconds(1)}};
   std::vector<Setting> all{{Kind::processes, 1, microseconds(0)}};
   for (const int hold : {0, 1'000, 10'000}) {
     for (const int threads : {1, 2, 8, 24, 64}) {

@@ -8,10 +8,12 @@
 #include <chrono>
 #include <cstdio>
 #include <mutex>
+#include <span>
 #include <string>
 #include <thread>
 #include <vector>
 
+#include "measure.hpp"
 #include "memcachedlock/memcachedlock.hpp"
 #include "support/between_processes.hpp"
 #include "support/child.hpp"
@@ -26,8 +28,11 @@ using Milliseconds = std::chrono::duration<double, std::milli>;
 using std::this_thread::sleep_for;
 
 constexpr auto lease = 3s;
-constexpr auto outage = lease + 1s;
-constexpr auto recovery = 2 * lease + 1s;  // until the restart guard is open, and holders are back
+const auto operation_timeout = brief ? 2s : 200ms;
+const auto outage = brief ? 100ms : lease + 1s;
+/// Until the restart guard is open, and holders are back. A brief run does not wait for that, so it
+/// strikes only one of the servers.
+const auto recovery = brief ? 100ms : 2 * lease + 1s;
 
 struct Board {
   std::atomic<bool> stop{false};
@@ -38,7 +43,8 @@ struct Board {
 };
 
 mcl::MajorityLock lock_of(const std::string& servers, const char* key) {
-  const mcl::MemcachedClient client(servers, {.operation_timeout = 200ms, .restart_window = lease});
+  const mcl::MemcachedClient client(
+      servers, {.operation_timeout = operation_timeout, .restart_window = lease});
   return mcl::MajorityLock(client, key, {.timeout = lease, .renew = true});
 }
 
@@ -83,7 +89,7 @@ void measure(const Fault& fault, std::array<LocalServer, 3>& servers, Board& boa
   const auto began = Clock::now();
   board.acquisitions = 0;
   std::printf("%-10s", fault.name);
-  for (LocalServer& server : servers) {
+  for (LocalServer& server : std::span(servers).first(brief ? 1 : servers.size())) {
     board.longest_pause = 0s;
     fault.strike(server);
     sleep_for(recovery);

@@ -1,10 +1,25 @@
-// Functions for the benchmarks that print their own tables.
+// What the benchmarks share.
+//
+// Each measurement has its own key or its own server, because unlock() does not wait for the
+// server: the last release of one measurement may arrive after the next measurement has begun.
 #pragma once
 
 #include <sys/resource.h>
 
 #include <algorithm>
+#include <cstdlib>
+#include <string>
 #include <vector>
+
+/// With BRIEF in the environment, a benchmark runs only a few small cases. That shows that it
+/// works, and its figures mean nothing.
+inline const bool brief = std::getenv("BRIEF") != nullptr;
+
+/// Returns a key that this process has not used yet. All keys have the same length.
+inline std::string new_key() {
+  static int number = 100'000;
+  return "key" + std::to_string(number++);
+}
 
 /// Processor time in seconds, of the program and of the system on its behalf.
 inline double cpu_seconds(const rusage& used) {

@@ -94,8 +94,8 @@ double commands_of(const LocalServer& server) {
   return static_cast<double>(server.counted({"cmd_get", "cmd_set"}));
 }
 
-Figures run(const LocalServer& server, const Side& side, std::size_t actors, microseconds hold,
-            milliseconds time) {
+Figures run(const Side& side, std::size_t actors, microseconds hold, milliseconds time) {
+  const LocalServer server;
   const Shared<Board> board;
   std::vector<pid_t> children;
   for (std::size_t i = 0; i < actors; ++i) {
@@ -202,12 +202,12 @@ Side one_after_the_other() {
           }};
 }
 
-void compare(const LocalServer& server, std::size_t actors, microseconds hold,
-             const std::vector<Side>& sides, int rounds, milliseconds time) {
+void compare(std::size_t actors, microseconds hold, const std::vector<Side>& sides, int rounds,
+             milliseconds time) {
   std::vector<std::vector<Figures>> all(sides.size());
   for (int round = 0; round < rounds; ++round) {
     for (std::size_t at = 0; at < sides.size(); ++at) {
-      all[at].push_back(run(server, sides[at], actors, hold, time));
+      all[at].push_back(run(sides[at], actors, hold, time));
     }
   }
   const double first = median(all[0], &Figures::per_second);
@@ -223,7 +223,8 @@ void compare(const LocalServer& server, std::size_t actors, microseconds hold,
 }
 
 /// Prints the time from the end of one leader to the begin of the next, in another process.
-void change_of_leader(const LocalServer& server) {
+void change_of_leader() {
+  const LocalServer server;
   constexpr std::size_t changes = 50;
   struct Times {
     std::atomic<std::int64_t> stopped{0};
@@ -269,7 +270,6 @@ void change_of_leader(const LocalServer& server) {
 int main(int argc, char** argv) {
   const int rounds = std::max(argc > 1 ? std::atoi(argv[1]) : 5, 1);
   const milliseconds time(argc > 2 ? std::atoi(argv[2]) : 400);
-  const LocalServer server;
   mcl::LockOptions shared;
   shared.mode = mcl::Mode::shared;
   mcl::LockOptions slots;
@@ -279,13 +279,14 @@ int main(int argc, char** argv) {
               "acq./s", "ratio", "commands", "wait us", "most ms", "record");
   for (const int hold : {0, 1'000}) {
     for (const std::size_t actors : {1U, 8U, 24U}) {
-      compare(server, actors, microseconds(hold),
+      if (brief && (hold == 0 || actors != 8)) continue;
+      compare(actors, microseconds(hold),
               {exclusive, with_options("shared", shared), nine_to_one(),
                with_options("four slots", slots)},
               rounds, time);
     }
   }
-  compare(server, 1, {}, {exclusive, set_of({"one", "two"}), one_after_the_other()}, rounds, time);
-  change_of_leader(server);
+  compare(1, {}, {exclusive, set_of({"one", "two"}), one_after_the_other()}, rounds, time);
+  change_of_leader();
   return 0;
 }

@@ -2,18 +2,28 @@
 # run.sh [ROUNDS [MILLISECONDS]]: installs what is needed (as root, on Debian 12), builds in release
 # mode, starts the peers privately and runs all benchmarks, the contended ones for that many rounds. Prints
 # the figures of examples/guide/performance.md, writes JSON to build/benchmarks, and the charts beside that page.
+# run.sh --brief: checks in seconds that each benchmark runs to its end, with the programs that
+# `tests/run.sh --all` has built in build/release. Installs, builds and keeps nothing, and judges no figure.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 source tests/support/need.sh
 source tests/benchmarks/chart.sh
 
-# shellcheck disable=SC2086  # words
-need $build_packages memcached libgtest-dev libbenchmark-dev curl redis-server libhiredis-dev postgresql \
-  libpqxx-dev libsqlite3-dev libcli11-dev etcd-server libcurl4-openssl-dev nlohmann-json3-dev gnuplot-nox jq
-cmake -S . -B build/benchmarks -G Ninja -DCMAKE_BUILD_TYPE=Release \
-  -DMEMCACHEDLOCK_BUILD_BENCHMARKS=ON -DMEMCACHEDLOCK_BUILD_EXAMPLES=OFF >/dev/null
-cmake --build build/benchmarks --target uncontended_benchmark contended_benchmark scale_benchmark \
-  modes_benchmark failover_benchmark conflicts_benchmark memcachedlock_cli
+brief=false
+if [ "${1:-}" = --brief ]; then
+  brief=true
+  build=build/release
+else
+  build=build/benchmarks
+  # shellcheck disable=SC2086  # words
+  need $build_packages memcached libgtest-dev libbenchmark-dev curl redis-server libhiredis-dev postgresql \
+    libpqxx-dev libsqlite3-dev libcli11-dev etcd-server libcurl4-openssl-dev nlohmann-json3-dev gnuplot-nox jq
+  cmake -S . -B $build -G Ninja -DCMAKE_BUILD_TYPE=Release \
+    -DMEMCACHEDLOCK_BUILD_BENCHMARKS=ON -DMEMCACHEDLOCK_BUILD_EXAMPLES=OFF >/dev/null
+  cmake --build $build --target uncontended_benchmark contended_benchmark scale_benchmark \
+    modes_benchmark failover_benchmark conflicts_benchmark memcachedlock_cli
+fi
+programs=$build/tests/benchmarks
 
 work=$(mktemp -d)
 pids=()
@@ -24,6 +34,7 @@ finish() {
 }
 trap finish EXIT
 chmod 755 "$work"
+export TMPDIR=$work  # for the file of the flock side, and what a failed benchmark leaves
 eventually() {
   local tries
   for tries in $(seq 100); do
@@ -49,7 +60,7 @@ as=()
 [ "$(id -u)" -ne 0 ] || as=(setpriv --reuid=postgres --regid=postgres --clear-groups)
 mkdir "$work/postgres"
 [ "$(id -u)" -ne 0 ] || chown postgres "$work/postgres"
-"${as[@]}" "$bin/initdb" -D "$work/postgres/data" -A trust -U benchmark >"$work/initdb.log"
+"${as[@]}" "$bin/initdb" -D "$work/postgres/data" --no-sync -A trust -U benchmark >"$work/initdb.log"
 "${as[@]}" "$bin/postgres" -D "$work/postgres/data" -k "$work/postgres" -c listen_addresses= \
   >"$work/postgres.log" 2>&1 &
 pids+=($!)
@@ -69,21 +80,40 @@ start_etcd() {
   export ETCD
   eventually curl -sf "$ETCD/health"
 }
-start_etcd || start_etcd
+# The tests don't install etcd, so a brief run may have none.
+if command -v etcd >/dev/null; then start_etcd || start_etcd; fi
 
 eventually redis-cli -s "$work/redis" ping
 eventually "$bin/pg_isready" -h "$work/postgres"
 
-programs=build/benchmarks/tests/benchmarks
-$programs/uncontended_benchmark --benchmark_out=build/benchmarks/uncontended.json
+if $brief; then
+  export BRIEF=1
+  briefly() {
+    timeout --foreground 120 "$@" || { echo "$1 did not run to its end (status $?)" >&2; return 1; }
+  }
+  # This one runs beside the others, because it mostly waits for the restart guard.
+  timeout 120 $programs/failover_benchmark &
+  failover=$!
+  pids+=("$failover")
+  briefly $programs/uncontended_benchmark
+  briefly $programs/modes_benchmark 1 20
+  briefly $programs/scale_benchmark "$work/scale.json"
+  briefly $programs/contended_benchmark "$work/contended.json" 1 20
+  briefly $programs/conflicts_benchmark "$work/conflicts.json" 1 20
+  briefly tests/benchmarks/startup.sh $build/src/cli/memcachedlock 1
+  wait "$failover" || { echo "$programs/failover_benchmark failed (status $?)" >&2; exit 1; }
+  exit
+fi
+
+$programs/uncontended_benchmark --benchmark_out=$build/uncontended.json
 $programs/modes_benchmark "$@"
 $programs/failover_benchmark
-$programs/scale_benchmark build/benchmarks/scale.json
-contended=build/benchmarks/contended.json
+$programs/scale_benchmark $build/scale.json
+contended=$build/contended.json
 $programs/contended_benchmark $contended "$@"
-conflicts=build/benchmarks/conflicts.json
+conflicts=$build/conflicts.json
 STORES="postgres pool" COMPUTE_MS=5 $programs/conflicts_benchmark $conflicts 1 1000
-tests/benchmarks/startup.sh build/benchmarks/src/cli/memcachedlock 200
+tests/benchmarks/startup.sh $build/src/cli/memcachedlock 200
 
 # contended_chart FIGURE SCALE NAME TITLE, and the same for conflicts.
 contended_chart() {

@@ -34,6 +34,8 @@ using namespace std::chrono_literals;
 using Clock = std::chrono::steady_clock;
 using Figures = std::vector<std::pair<std::string, double>>;
 
+const auto measured_time = brief ? 20ms : 1'000ms;
+
 double seconds_since(Clock::time_point time) {
   return std::chrono::duration<double>(Clock::now() - time).count();
 }
@@ -84,7 +86,7 @@ Figures keys(int count, int servers_count, int threads_count) {
     });
   }
   const auto begun = Clock::now();
-  std::this_thread::sleep_for(1s);
+  std::this_thread::sleep_for(measured_time);
   stop = true;
   for (std::thread& thread : threads) thread.join();
   return {{"keys", count},
@@ -152,9 +154,10 @@ Figures waiters(int count) {
   const double opened = descriptors() - descriptors_before;
   const double commands_before = servers.commands();
   const double idle_before = cpu_seconds(RUSAGE_SELF);
-  std::this_thread::sleep_for(1s);
-  const double idle_cpu = cpu_seconds(RUSAGE_SELF) - idle_before;
-  const double idle_commands = servers.commands() - commands_before;
+  std::this_thread::sleep_for(measured_time);
+  const double idle_time = std::chrono::duration<double>(measured_time).count();
+  const double idle_cpu = (cpu_seconds(RUSAGE_SELF) - idle_before) / idle_time;
+  const double idle_commands = (servers.commands() - commands_before) / idle_time;
   const auto released = Clock::now();
   first.unlock();
   for (SmallThread& thread : threads) thread.join();
@@ -218,13 +221,19 @@ int main(int argc, char** argv) {
     std::fflush(stdout);
     separator = ",";
   };
-  for (const int count : {1, 100, 10'000}) {
-    for (const int servers : {1, 4}) {
-      for (const int threads : {1, 8, 64}) report("keys", keys(count, servers, threads));
+  if (brief) {
+    report("keys", keys(100, 4, 8));
+    report("waiters", waiters(10));
+    report("renewal", renewal(10, 1s));
+  } else {
+    for (const int count : {1, 100, 10'000}) {
+      for (const int servers : {1, 4}) {
+        for (const int threads : {1, 8, 64}) report("keys", keys(count, servers, threads));
+      }
     }
+    for (const int count : {100, 1'000, 10'000}) report("waiters", waiters(count));
+    for (const int count : {100, 1'000, 10'000}) report("renewal", renewal(count, 10s));
   }
-  for (const int count : {100, 1'000, 10'000}) report("waiters", waiters(count));
-  for (const int count : {100, 1'000, 10'000}) report("renewal", renewal(count, 10s));
   json << "\n]\n";
   return 0;
 }

@@ -48,7 +48,7 @@ void pause_about(std::chrono::microseconds interval) {
 
 class Ours final : public Side {
  public:
-  explicit Ours(const mcl::MemcachedClient& client) : lock_(client, key) {}
+  Ours(const mcl::MemcachedClient& client, const std::string& name) : lock_(client, name) {}
   void lock() override { lock_.lock(); }
   void unlock() override { lock_.unlock(); }
 
@@ -300,26 +300,26 @@ std::unique_ptr<Side> redis_side([[maybe_unused]] const std::string& address) {
 std::vector<NamedSide> all_sides(const std::string& memcached) {
   std::vector<NamedSide> sides;
   const auto poll = [&](const char* name, std::chrono::microseconds interval) {
-    sides.push_back({name, [memcached, interval]() -> std::unique_ptr<Side> {
+    sides.push_back({name, [memcached, interval](const std::string&) {
                        return std::make_unique<MemcachedPoller>(memcached, interval);
                      }});
   };
-  sides.push_back({"memcachedlock", [memcached]() -> std::unique_ptr<Side> {
-                     return std::make_unique<Ours>(shared_client<true>(memcached));
+  sides.push_back({"memcachedlock", [memcached](const std::string& name) {
+                     return std::make_unique<Ours>(shared_client<true>(memcached), name);
                    }});
-  sides.push_back({"memcachedlock-polling", [memcached]() -> std::unique_ptr<Side> {
-                     return std::make_unique<Ours>(shared_client<false>(memcached));
+  sides.push_back({"memcachedlock-polling", [memcached](const std::string& name) {
+                     return std::make_unique<Ours>(shared_client<false>(memcached), name);
                    }});
   poll("memcached-polled-1ms", 1ms);
   poll("memcached-polled-50ms", 50ms);
 #ifdef WITH_HIREDIS
   if (const char* redis = std::getenv("REDIS_SOCKET"); redis != nullptr) {
-    sides.push_back({"redis-subscribed", [redis = std::string(redis)]() -> std::unique_ptr<Side> {
+    sides.push_back({"redis-subscribed", [redis = std::string(redis)](const std::string&) {
                        return std::make_unique<RedisSubscriber>(redis);
                      }});
     for (const auto interval : {1ms, 50ms}) {
       sides.push_back({"redis-polled-" + std::to_string(interval.count()) + "ms",
-                       [redis = std::string(redis), interval]() -> std::unique_ptr<Side> {
+                       [redis = std::string(redis), interval](const std::string&) {
                          return std::make_unique<RedisPoller>(redis, interval);
                        }});
     }
@@ -327,20 +327,18 @@ std::vector<NamedSide> all_sides(const std::string& memcached) {
 #endif
 #ifdef WITH_PQXX
   if (const char* postgres = std::getenv("POSTGRES"); postgres != nullptr) {
-    sides.push_back(
-        {"pg_advisory_lock", [postgres = std::string(postgres)]() -> std::unique_ptr<Side> {
-           return std::make_unique<PostgresAdvisory>(postgres);
-         }});
+    sides.push_back({"pg_advisory_lock", [postgres = std::string(postgres)](const std::string&) {
+                       return std::make_unique<PostgresAdvisory>(postgres);
+                     }});
   }
 #endif
 #ifdef WITH_CURL
   if (const char* etcd = std::getenv("ETCD"); etcd != nullptr) {
-    sides.push_back({"etcd", [etcd = std::string(etcd)]() -> std::unique_ptr<Side> {
+    sides.push_back({"etcd", [etcd = std::string(etcd)](const std::string&) {
                        return std::make_unique<EtcdLock>(etcd);
                      }});
   }
 #endif
-  sides.push_back(
-      {"flock", []() -> std::unique_ptr<Side> { return std::make_unique<FileLock>(); }});
+  sides.push_back({"flock", [](const std::string&) { return std::make_unique<FileLock>(); }});
   return sides;
 }

@@ -19,8 +19,9 @@ class Side {
 
 struct NamedSide {
   std::string name;
-  /// Called once in each thread or process. Threads of one process may share a client.
-  std::function<std::unique_ptr<Side>()> make;
+  /// Called once in each thread or process. Threads of one process may share a client. Only
+  /// this library needs `key`: the other sides wait for each release, so they can keep one key.
+  std::function<std::unique_ptr<Side>(const std::string& key)> make;
 };
 
 /// The lock by `SET NX PX` at the Redis at HOST:PORT.

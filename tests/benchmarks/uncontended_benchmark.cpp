@@ -36,6 +36,7 @@
 #include <utility>
 #include <vector>
 
+#include "measure.hpp"
 #include "memcachedlock/memcachedlock.hpp"
 #include "sides.hpp"
 #include "support/fault_proxy.hpp"
@@ -68,8 +69,9 @@ LocalServer& socket_server() {
   return instance;
 }
 
-constexpr std::string_view key = "memcachedlock:benchmark";
-constexpr std::string_view other_key = "memcachedlock:other";
+/// Returns a new key with the library's prefix, for the sides that send bare commands.
+std::string new_prefixed_key() { return "memcachedlock:" + new_key(); }
+
 constexpr std::string_view item_key = "memcachedlock:^server";
 // As long as a lock's record.
 constexpr std::string_view value =
@@ -102,30 +104,32 @@ class Bare {
   Bare& operator=(const Bare&) = delete;
 
   void add() {
-    expect(memcached_add(handle_, key.data(), key.size(), value.data(), value.size(), 31, 0) ==
+    expect(memcached_add(handle_, key_.data(), key_.size(), value.data(), value.size(), 31, 0) ==
            MEMCACHED_SUCCESS);
   }
   void get() {
     std::size_t length = 0;
     std::uint32_t flags = 0;
     memcached_return_t code{};
-    char* found = memcached_get(handle_, key.data(), key.size(), &length, &flags, &code);
+    char* found = memcached_get(handle_, key_.data(), key_.size(), &length, &flags, &code);
     expect(found != nullptr);
     std::free(found);  // NOLINT: libmemcached's
   }
   void remove() {
-    expect(memcached_delete(handle_, key.data(), key.size(), 0) == MEMCACHED_SUCCESS);
+    expect(memcached_delete(handle_, key_.data(), key_.size(), 0) == MEMCACHED_SUCCESS);
   }
 
  private:
   memcached_st* handle_;
+  const std::string key_ = new_prefixed_key();
 };
 
 /// Sends the same requests as this library, by libmemcached alone, for one key or several.
 class Same {
  public:
-  Same(const std::string& address, std::vector<std::string_view> keys)
-      : handle_(memcached_create(nullptr)), keys_(std::move(keys)), cas_(keys_.size()) {
+  Same(const std::string& address, std::size_t key_count)
+      : handle_(memcached_create(nullptr)), keys_(key_count), cas_(key_count) {
+    std::generate(keys_.begin(), keys_.end(), new_prefixed_key);
     memcached_server_add(handle_, "127.0.0.1", port_of(address));
     memcached_behavior_set(handle_, MEMCACHED_BEHAVIOR_TCP_NODELAY, 1);
     memcached_behavior_set(handle_, MEMCACHED_BEHAVIOR_SUPPORT_CAS, 1);
@@ -170,7 +174,7 @@ class Same {
     lengths_.push_back(name.size());
   }
   memcached_st* handle_;
-  std::vector<std::string_view> keys_;
+  std::vector<std::string> keys_;
   std::vector<std::uint64_t> cas_;
   std::vector<const char*> names_;
   std::vector<std::size_t> lengths_;
@@ -191,9 +195,8 @@ class Raw {
   explicit Raw(const std::string& address) : fd_(connect_to(address)) {
     const int on = 1;
     setsockopt(fd_, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
-    const std::string name(key);
-    acquire_ = "add " + name + " 0 31 " + std::to_string(value.size()) + " noreply\r\n" +
-               std::string(value) + "\r\ngets " + name + " " + std::string(item_key) + "\r\n";
+    acquire_ = "add " + key_ + " 0 31 " + std::to_string(value.size()) + " noreply\r\n" +
+               std::string(value) + "\r\ngets " + key_ + " " + std::string(item_key) + "\r\n";
   }
   ~Raw() { close(fd_); }
   Raw(const Raw&) = delete;
@@ -204,7 +207,7 @@ class Raw {
     const auto line = held.substr(0, held.find("\r\n"));
     const std::string cas(line.substr(line.rfind(' ') + 1));
     release_ = "cas ";
-    release_ += key;
+    release_ += key_;
     release_ += " 0 2592001 0 " + cas + "\r\n\r\n";
     expect(ask(release_, "\r\n") == "STORED\r\n");
   }
@@ -222,6 +225,7 @@ class Raw {
     return {buffer_, size};
   }
   int fd_;
+  const std::string key_ = new_prefixed_key();
   std::string acquire_;
   std::string release_;
   char buffer_[4096]{};
@@ -291,12 +295,12 @@ class Relay {
   std::thread thread_;
 };
 
-/// Makes a function that locks and unlocks once.
+/// Makes a function that locks and unlocks once. Each such function has keys of its own.
 using Maker = std::function<std::function<void()>(const std::string& address)>;
 
-Maker same_side(const std::vector<std::string_view>& keys, bool awaits) {
-  return [keys, awaits](const std::string& address) {
-    return [awaits, same = std::make_shared<Same>(address, keys)] {
+Maker same_side(std::size_t key_count, bool awaits) {
+  return [key_count, awaits](const std::string& address) {
+    return [awaits, same = std::make_shared<Same>(address, key_count)] {
       same->acquire_and_release(awaits);
     };
   };
@@ -307,8 +311,8 @@ Maker lock_side(mcl::Protocol protocol, bool awaits = false) {
   return [protocol, awaits](const std::string& address) {
     mcl::ClientOptions options;
     options.protocol = protocol;
-    return [awaits, lock = std::make_shared<mcl::Lock>(mcl::MemcachedClient(address, options),
-                                                       "benchmark")] {
+    return [awaits,
+            lock = std::make_shared<mcl::Lock>(mcl::MemcachedClient(address, options), new_key())] {
       lock->lock();
       if (awaits) {
         expect(lock->release() == mcl::Release::released);
@@ -322,9 +326,10 @@ Maker lock_side(mcl::Protocol protocol, bool awaits = false) {
 /// Locks and unlocks a lock that its owner already holds.
 std::function<void()> reentry_side(const std::string& address) {
   const mcl::MemcachedClient client(address);
-  const auto outer = std::make_shared<mcl::RLock>(client, "entered again");
+  const std::string key = new_key();
+  const auto outer = std::make_shared<mcl::RLock>(client, key);
   outer->lock();
-  return [outer, inner = std::make_shared<mcl::RLock>(client, "entered again")] {
+  return [outer, inner = std::make_shared<mcl::RLock>(client, key)] {
     inner->lock();
     expect(inner->release() == mcl::Release::released);
   };
@@ -340,10 +345,13 @@ std::function<void()> pair_of(std::shared_ptr<Lockable> lock) {
 }
 
 std::function<void()> majority_side(const std::string& /*address*/) {
+  const std::chrono::seconds lease(brief ? 1 : 30);
   static const std::array<LocalServer, 3> three;
-  static const mcl::MemcachedClient client(three[0].address() + "," + three[1].address() + "," +
-                                           three[2].address());
-  const auto once = pair_of(std::make_shared<mcl::MajorityLock>(client, "benchmark"));
+  static const mcl::MemcachedClient client(
+      three[0].address() + "," + three[1].address() + "," + three[2].address(),
+      {.restart_window = lease});
+  const auto once = pair_of(
+      std::make_shared<mcl::MajorityLock>(client, new_key(), mcl::LockOptions{.timeout = lease}));
   once();  // the first one waits for the restart guard
   return once;
 }
@@ -371,14 +379,17 @@ void add_peers(std::vector<Contestant>& all) {
       {"etcd", "etcd's lock, JSON over loopback"},
       {"pg_advisory_lock", "PostgreSQL advisory lock, Unix socket"},
       {"flock", "flock on a local file"}};
+  bool has_redis = false;  // only in a build with hiredis
   for (const NamedSide& side : all_sides(server().address())) {
+    has_redis = has_redis || side.name.starts_with("redis");
     const auto name = wanted.find(side.name);
     if (name == wanted.end()) continue;
-    all.push_back({name->second,
-                   [make = side.make](const std::string&) { return pair_of<Side>(make()); },
-                   false});
+    all.push_back(
+        {name->second,
+         [make = side.make](const std::string&) { return pair_of<Side>(make(new_key())); }, false});
   }
-  if (const char* const port = std::getenv("REDIS_PORT")) {
+  const char* const port = std::getenv("REDIS_PORT");
+  if (port != nullptr && has_redis) {
     const auto make = [port](const std::string&) {
       return pair_of<Side>(redis_side(delayed(std::stoi(port))));
     };
@@ -428,16 +439,16 @@ std::vector<Contestant> all_contestants() {
        [](const std::string& address) {
          return [raw = std::make_shared<Raw>(address)] { raw->acquire_and_release(); };
        }},
-      {"the same through libmemcached", same_side({key}, true)},
+      {"the same through libmemcached", same_side(1, true)},
       {"memcachedlock, text", lock_side(mcl::Protocol::text)},
       {"memcachedlock, release()", lock_side(mcl::Protocol::text, true)},
       {"memcachedlock, binary", lock_side(mcl::Protocol::binary)},
       {"memcachedlock, re-entry", reentry_side},
       {"memcachedlock, majority", majority_side, false},
-      {"libmemcached, removal not awaited", same_side({key}, false)},
-      {"libmemcached, that for two keys", same_side({key, other_key}, false)},
+      {"libmemcached, removal not awaited", same_side(1, false)},
+      {"libmemcached, that for two keys", same_side(2, false)},
       {"memcachedlock, a set of two", [](const std::string& address) {
-         const std::vector<std::string> keys{"benchmark", "other"};
+         const std::vector<std::string> keys{new_key(), new_key()};
          return pair_of(std::make_shared<mcl::LockSet>(mcl::MemcachedClient(address), keys));
        }}};
   const std::vector plain(all.begin(), all.begin() + 6);
@@ -476,7 +487,7 @@ struct Cost {
 };
 
 Cost cost_of(const Contestant& named) {
-  constexpr int times = 1000;
+  const int times = brief ? 10 : 1000;
   const Relay relay;
   const auto once = named.make(relay.address());
   for (int i = 0; i < 10; ++i) once();  // connects, and allocates what is used again
@@ -516,9 +527,9 @@ class Medians : public benchmark::ConsoleReporter {
 
 int main(int argc, char** argv) {
   std::vector<char*> arguments(argv, argv + argc);
-  std::string repetitions = "--benchmark_repetitions=15";
+  std::string repetitions = brief ? "--benchmark_repetitions=1" : "--benchmark_repetitions=15";
   std::string interleaved = "--benchmark_enable_random_interleaving=true";
-  std::string shortest = "--benchmark_min_time=0.1";
+  std::string shortest = brief ? "--benchmark_min_time=0.001" : "--benchmark_min_time=0.1";
   for (std::string* argument : {&repetitions, &interleaved, &shortest}) {
     arguments.insert(arguments.begin() + 1, argument->data());
   }
