@@ -88,21 +88,32 @@ eventually "$bin/pg_isready" -h "$work/postgres"
 
 if $brief; then
   export BRIEF=1
-  briefly() {
-    timeout --foreground 120 "$@" || { echo "$1 did not run to its end (status $?)" >&2; return 1; }
+  declare -A names=()
+  # start PROGRAM ARGUMENT...: in the background, because the benchmarks mostly wait.
+  start() {
+    timeout 120 "$@" >"$work/${1##*/}.log" 2>&1 &
+    pids+=($!)
+    names[$!]=${1##*/}
   }
-  # This one runs beside the others, because it mostly waits for the restart guard.
-  timeout 120 $programs/failover_benchmark &
-  failover=$!
-  pids+=("$failover")
-  briefly $programs/uncontended_benchmark
-  briefly $programs/modes_benchmark 1 20
-  briefly $programs/scale_benchmark "$work/scale.json"
-  briefly $programs/contended_benchmark "$work/contended.json" 1 20
-  briefly $programs/conflicts_benchmark "$work/conflicts.json" 1 20
-  briefly tests/benchmarks/startup.sh $build/src/cli/memcachedlock 1
-  wait "$failover" || { echo "$programs/failover_benchmark failed (status $?)" >&2; exit 1; }
-  exit
+  start $programs/failover_benchmark
+  start $programs/modes_benchmark 1 20
+  start $programs/scale_benchmark "$work/scale.json"
+  start $programs/conflicts_benchmark "$work/conflicts.json" 1 20
+  start tests/benchmarks/startup.sh $build/src/cli/memcachedlock 1
+  # These two share the peers' keys, but each side waits for a key that is held.
+  start $programs/uncontended_benchmark
+  start $programs/contended_benchmark "$work/contended.json" 1 20
+  status=0
+  for pid in "${!names[@]}"; do
+    if wait "$pid"; then
+      echo "${names[$pid]} ran to its end"
+    else
+      echo "${names[$pid]} FAILED with status $?"
+      cat "$work/${names[$pid]}.log"
+      status=1
+    fi
+  done
+  exit $status
 fi
 
 $programs/uncontended_benchmark --benchmark_out=$build/uncontended.json
