@@ -72,6 +72,11 @@ endforeach()
 set_target_properties(lock_test PROPERTIES UNITY_BUILD_BATCH_SIZE 12)
 test_program(holding_test lock/holding_test.cpp)
 
+# One thread runs at a time there, so the thread sanitizer would find nothing.
+if(NOT CMAKE_CXX_FLAGS MATCHES "sanitize=thread")
+  add_subdirectory(simulation)
+endif()
+
 # For emulated machines (packaging/cross_test.sh), where all tests would take too long.
 add_executable(rlock_test EXCLUDE_FROM_ALL lock/rlock_test.cpp)
 target_link_libraries(rlock_test PRIVATE memcachedlock_testing memcachedlock_warnings)

@@ -1,0 +1,42 @@
+# The model of memcached, and its comparison with a real one.
+add_library(memcached_model OBJECT
+  memcached/binary_protocol.cpp memcached/store.cpp memcached/text_protocol.cpp)
+target_include_directories(memcached_model PUBLIC ${CMAKE_CURRENT_SOURCE_DIR})
+target_compile_features(memcached_model PUBLIC cxx_std_20)
+target_link_libraries(memcached_model PRIVATE memcachedlock_warnings)
+add_executable(memcached_model_test memcached/model_test.cpp)
+target_link_libraries(memcached_model_test
+  PRIVATE memcached_model memcachedlock_testing memcachedlock_warnings)
+tests_of(memcached_model_test LABELS sanitized)
+
+# The library's own objects once more, as a shared object, so that its static data lies together.
+add_library(simulated_library SHARED $<TARGET_OBJECTS:memcachedlock>)
+target_include_directories(simulated_library INTERFACE ${PROJECT_SOURCE_DIR}/include)
+target_link_libraries(simulated_library PRIVATE PkgConfig::LIBMEMCACHED fmt::fmt OpenSSL::Crypto)
+target_link_options(simulated_library PRIVATE LINKER:--as-needed,-z,now,-Bsymbolic-functions
+  LINKER:--wrap=pthread_key_create,--wrap=pthread_key_delete
+  LINKER:--wrap=pthread_getspecific,--wrap=pthread_setspecific)
+set_target_properties(simulated_library PROPERTIES LINKER_LANGUAGE CXX)
+
+file(GLOB files CONFIGURE_DEPENDS simulator/*.cpp)
+add_library(simulator OBJECT ${files})
+target_compile_definitions(simulator PRIVATE
+  SIMULATED_LIBRARY="$<TARGET_FILE_NAME:simulated_library>")
+target_compile_options(simulator PRIVATE -U_FORTIFY_SOURCE)
+target_link_libraries(simulator
+  PUBLIC memcached_model fmt::fmt GTest::gtest ${CMAKE_DL_LIBS} PRIVATE memcachedlock_warnings)
+if(CMAKE_CXX_FLAGS MATCHES "sanitize")
+  target_compile_definitions(simulator PUBLIC SANITIZED)
+endif()
+
+# Each file has a namespace of its own name, so that a unity build can compile them together.
+file(GLOB files CONFIGURE_DEPENDS scenarios/*.cpp workload/*.cpp)
+add_executable(simulation_test $<TARGET_OBJECTS:simulator> $<TARGET_OBJECTS:memcached_model>
+  scenario.cpp ../support/fault_proxy.cpp ${PROJECT_SOURCE_DIR}/src/wire/record.cpp ${files})
+target_include_directories(simulation_test PRIVATE .. ${PROJECT_SOURCE_DIR}/src)
+target_link_libraries(simulation_test PRIVATE simulator simulated_library memcachedlock_warnings)
+target_compile_options(simulation_test PRIVATE -O0 -U_FORTIFY_SOURCE)
+target_precompile_headers(simulation_test PRIVATE scenario.hpp)
+set_target_properties(simulation_test PROPERTIES ENABLE_EXPORTS ON UNITY_BUILD_BATCH_SIZE 12)
+gtest_discover_tests(simulation_test TEST_PREFIX Simulation. DISCOVERY_TIMEOUT 300
+  PROPERTIES TIMEOUT 300 LABELS sanitized)

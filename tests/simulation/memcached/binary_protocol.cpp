@@ -1,0 +1,116 @@
+#include "memcached/packet.hpp"
+#include "memcached/protocol.hpp"
+
+namespace model {
+
+namespace {
+
+struct Refusal {
+  std::uint64_t status;
+  const char* text;
+};
+constexpr Refusal not_found{0x01, "Not found"};
+constexpr Refusal exists{0x02, "Data exists for key."};
+constexpr Refusal not_stored{0x05, "Not stored."};
+constexpr Refusal unknown_command{0x81, "Unknown command"};
+
+/// One request, and its answers.
+class Exchange {
+ public:
+  Exchange(Store& store, Packet request, std::string& output)
+      : store_(store), request_(std::move(request)), output_(output) {}
+
+  Done carry_out() {
+    switch (request_.opcode) {
+      case Opcode::set:
+      case Opcode::set_quiet:
+        return write(Verb::set, "set", not_stored);
+      case Opcode::add:
+      case Opcode::add_quiet:
+        return write(Verb::add, "add", exists);
+      case Opcode::replace:
+      case Opcode::replace_quiet:
+        return write(Verb::replace, "replace", not_found);
+      case Opcode::append:
+      case Opcode::append_quiet:
+        return write(Verb::append, "append", not_stored);
+      case Opcode::get_key:
+      case Opcode::get_key_quiet:
+        return get();
+      case Opcode::remove:
+        store_.remove(request_.key) ? answer({}) : refuse(not_found);
+        return {"delete", request_.key};
+      case Opcode::stat:
+        for (const auto& [name, value] : store_.statistics()) answer({.key = name, .value = value});
+        answer({});
+        return {"stats"};
+      case Opcode::version:
+        answer({.value = std::string(Store::version)});
+        return {"version"};
+      case Opcode::noop:
+        answer({});
+        return {"noop"};
+      case Opcode::quit:
+      case Opcode::quit_quiet:
+        if (!is_quiet()) answer({});
+        return {"quit"};
+    }
+    refuse(unknown_command);
+    return {"unknown"};
+  }
+
+ private:
+  /// A quiet write is answered only if it fails, and a quiet read only if it finds the item.
+  [[nodiscard]] bool is_quiet() const {
+    return request_.opcode == Opcode::get_key_quiet || request_.opcode >= Opcode::set_quiet;
+  }
+
+  void answer(Packet packet) {
+    packet.magic = Packet::answer;
+    packet.opcode = request_.opcode;
+    packet.opaque = request_.opaque;
+    output_ += packet.bytes();
+  }
+
+  void refuse(Refusal refusal) { answer({.status = refusal.status, .value = refusal.text}); }
+
+  Done get() {
+    if (const Item* const item = store_.get(request_.key)) {
+      answer({.cas = item->cas,
+              .extras = to_big_endian(item->flags, 4),
+              .key = request_.key,
+              .value = item->value});
+    } else if (!is_quiet()) {
+      answer({.status = not_found.status, .key = request_.key});
+    }
+    return {"gets", request_.key};
+  }
+
+  /// A request with a CAS id is a `cas`, whatever its opcode.
+  Done write(Verb verb, const char* name, Refusal if_not_stored) {
+    const bool is_cas = request_.cas != 0;
+    const std::uint64_t extras = from_big_endian(request_.extras);  // flags, and expiry
+    const Stored result = store_.write({is_cas ? Verb::cas : verb, request_.key, request_.value,
+                                        static_cast<std::uint32_t>(extras >> 32U),
+                                        static_cast<std::uint32_t>(extras), request_.cas});
+    if (result == Stored::stored && !is_quiet()) answer({.cas = store_.last_cas()});
+    if (result == Stored::not_stored) refuse(if_not_stored);
+    if (result == Stored::exists) refuse(exists);
+    if (result == Stored::not_found) refuse(not_found);
+    return {is_cas ? "cas" : name, request_.key, to_string(result)};
+  }
+
+  Store& store_;
+  const Packet request_;
+  std::string& output_;
+};
+
+}  // namespace
+
+std::optional<Done> advance_binary(Store& store, std::string& input, std::string& output) {
+  std::optional<Packet> request = Packet::take(input);
+  if (!request) return std::nullopt;
+  return Exchange(store, *std::move(request), output).carry_out();
+}
+
+}  // namespace model

@@ -1,0 +1,86 @@
+// A request or an answer of memcached's binary protocol.
+#pragma once
+
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <string_view>
+
+namespace model {
+
+inline std::uint64_t from_big_endian(std::string_view bytes) {
+  std::uint64_t number = 0;
+  for (const char byte : bytes) number = number << 8U | static_cast<unsigned char>(byte);
+  return number;
+}
+
+inline std::string to_big_endian(std::uint64_t number, std::size_t size) {
+  std::string bytes(size, '\0');
+  for (; size > 0; number >>= 8U) bytes[--size] = static_cast<char>(number);
+  return bytes;
+}
+
+enum class Opcode : std::uint8_t {
+  set = 0x01,
+  add = 0x02,
+  replace = 0x03,
+  remove = 0x04,
+  quit = 0x07,
+  noop = 0x0a,
+  version = 0x0b,
+  get_key = 0x0c,
+  get_key_quiet = 0x0d,
+  append = 0x0e,
+  stat = 0x10,
+  set_quiet = 0x11,
+  add_quiet = 0x12,
+  replace_quiet = 0x13,
+  quit_quiet = 0x17,
+  append_quiet = 0x19
+};
+
+struct Packet {
+  static constexpr char request = '\x80';
+  static constexpr char answer = '\x81';
+
+  char magic = request;
+  Opcode opcode = Opcode::noop;
+  std::uint64_t status = 0;
+  std::uint64_t opaque = 0;
+  std::uint64_t cas = 0;
+  std::string extras = {};
+  std::string key = {};
+  std::string value = {};
+
+  [[nodiscard]] std::string bytes() const {
+    return std::string{magic, static_cast<char>(opcode)} + to_big_endian(key.size(), 2) +
+           to_big_endian(extras.size(), 1) + '\0' + to_big_endian(status, 2) +
+           to_big_endian(extras.size() + key.size() + value.size(), 4) + to_big_endian(opaque, 4) +
+           to_big_endian(cas, 8) + extras + key + value;
+  }
+
+  /// Removes the first packet from `input`, if it is complete.
+  static std::optional<Packet> take(std::string& input) {
+    constexpr std::size_t header = 24;
+    if (input.size() < header) return std::nullopt;
+    const auto field = [&](std::size_t at, std::size_t size) {
+      return from_big_endian(std::string_view(input).substr(at, size));
+    };
+    const auto key_at = header + field(4, 1);
+    const auto value_at = key_at + field(2, 2);
+    const auto end = header + field(8, 4);
+    if (input.size() < end) return std::nullopt;
+    Packet packet{input[0],
+                  static_cast<Opcode>(input[1]),
+                  field(6, 2),
+                  field(12, 4),
+                  field(16, 8),
+                  input.substr(header, key_at - header),
+                  input.substr(key_at, value_at - key_at),
+                  input.substr(value_at, end - value_at)};
+    input.erase(0, end);
+    return packet;
+  }
+};
+
+}  // namespace model

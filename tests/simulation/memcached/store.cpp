@@ -1,0 +1,79 @@
+#include "memcached/store.hpp"
+
+namespace model {
+
+Store::Store(Startup startup)
+    : startup_(startup), time_(startup.time), last_cas_(startup.last_cas) {
+  for (const char* const figure : {"cas_badval", "cmd_flush", "cmd_get", "cmd_set", "delete_hits",
+                                   "delete_misses", "evictions", "total_connections"}) {
+    figures_[figure] = 0;
+  }
+}
+
+Item* Store::find(const std::string& key) {
+  const auto found = items_.find(key);
+  if (found == items_.end()) return nullptr;
+  if (found->second.expiry == 0 || found->second.expiry > time_) return &found->second;
+  items_.erase(found);
+  return nullptr;
+}
+
+Stored Store::write(Write request) {
+  count("cmd_set");
+  Item* const item = find(request.key);
+  switch (request.verb) {
+    case Verb::set:
+      break;
+    case Verb::add:
+      if (item != nullptr) return Stored::not_stored;
+      break;
+    case Verb::replace:
+      if (item == nullptr) return Stored::not_stored;
+      break;
+    case Verb::append:
+      if (item == nullptr) return Stored::not_stored;
+      item->value += request.value;
+      item->cas = ++last_cas_;
+      return Stored::stored;
+    case Verb::cas:
+      if (item == nullptr) return Stored::not_found;
+      if (item->cas == request.cas) break;
+      count("cas_badval");
+      return Stored::exists;
+  }
+  constexpr std::int64_t thirty_days = 2'592'000;
+  const bool is_length = request.expiry > 0 && request.expiry <= thirty_days;
+  items_[request.key] = {std::move(request.value), request.flags,
+                         request.expiry + (is_length ? time_ : 0), ++last_cas_};
+  return Stored::stored;
+}
+
+const Item* Store::get(const std::string& key) {
+  count("cmd_get");
+  return find(key);
+}
+
+bool Store::remove(const std::string& key) {
+  const bool is_there = find(key) != nullptr;
+  count(is_there ? "delete_hits" : "delete_misses");
+  items_.erase(key);
+  return is_there;
+}
+
+void Store::flush() {
+  count("cmd_flush");
+  items_.clear();
+}
+
+std::map<std::string, std::string> Store::statistics() const {
+  constexpr std::int64_t first_uptime = 2;
+  std::map<std::string, std::string> all{
+      {"pid", std::to_string(startup_.pid)},
+      {"time", std::to_string(time_)},
+      {"uptime", std::to_string(first_uptime + time_ - startup_.time)},
+      {"version", std::string(version)}};
+  for (const auto& [name, value] : figures_) all[name] = std::to_string(value);
+  return all;
+}
+
+}  // namespace model

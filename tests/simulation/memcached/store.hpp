@@ -1,0 +1,68 @@
+// The items, the clock and the counters of a model of memcached 1.6. It knows no network and no
+// real time. model_test.cpp compares it with a real server.
+#pragma once
+
+#include <cstdint>
+#include <map>
+#include <optional>
+#include <string>
+#include <string_view>
+
+namespace model {
+
+struct Item {
+  std::string value;
+  std::uint32_t flags = 0;
+  std::int64_t expiry = 0;  ///< By the server's clock. 0: never.
+  std::uint64_t cas = 0;
+};
+
+struct Startup {
+  int pid = 1;
+  std::int64_t time = 0;  ///< Seconds since 1970.
+  std::uint64_t last_cas = 0;
+};
+
+enum class Verb { set, add, replace, append, cas };
+enum class Stored { stored, not_stored, exists, not_found };
+
+/// A request to store. `expiry` is as the protocols give it: a time, or a length of up to 30 days.
+struct Write {
+  Verb verb = Verb::set;
+  std::string key;
+  std::string value = {};
+  std::uint32_t flags = 0;
+  std::int64_t expiry = 0;
+  std::uint64_t cas = 0;
+};
+
+class Store {
+ public:
+  static constexpr std::string_view version = "1.6.18";
+
+  explicit Store(Startup startup);
+  /// Sets the clock, in whole seconds since the start. It stands still between two calls.
+  void set_clock(std::int64_t seconds) { time_ = startup_.time + seconds; }
+
+  Stored write(Write request);
+  [[nodiscard]] const Item* get(const std::string& key);
+  /// The same as get(), but not counted.
+  [[nodiscard]] const Item* peek(const std::string& key) { return find(key); }
+  bool remove(const std::string& key);
+  void flush();
+
+  void count(const std::string& figure) { ++figures_.at(figure); }
+  [[nodiscard]] std::map<std::string, std::string> statistics() const;
+  [[nodiscard]] std::uint64_t last_cas() const { return last_cas_; }
+
+ private:
+  Item* find(const std::string& key);
+
+  const Startup startup_;
+  std::int64_t time_;
+  std::uint64_t last_cas_;
+  std::map<std::string, Item> items_;
+  std::map<std::string, std::uint64_t> figures_;
+};
+
+}  // namespace model

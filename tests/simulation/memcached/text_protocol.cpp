@@ -1,0 +1,113 @@
+#include <algorithm>
+#include <charconv>
+#include <vector>
+
+#include "memcached/protocol.hpp"
+
+namespace model {
+
+namespace {
+
+using Words = std::vector<std::string_view>;
+
+Words words_of(std::string_view line) {
+  Words words;
+  words.reserve(8);
+  for (std::size_t at = 0; at < line.size();) {
+    const std::size_t end = std::min(line.find(' ', at), line.size());
+    if (end > at) words.push_back(line.substr(at, end - at));
+    at = end + 1;
+  }
+  return words;
+}
+
+template <class Number>
+Number number_in(std::string_view word) {
+  Number number = 0;
+  std::from_chars(word.data(), word.data() + word.size(), number);
+  return number;
+}
+
+/// The words are COMMAND KEY FLAGS EXPIRY SIZE, and for `cas` the id.
+std::optional<Verb> verb_of(const Words& words) {
+  if (words.size() == 6 && words[0] == "cas") return Verb::cas;
+  if (words.size() != 5) return std::nullopt;
+  if (words[0] == "set") return Verb::set;
+  if (words[0] == "add") return Verb::add;
+  if (words[0] == "replace") return Verb::replace;
+  if (words[0] == "append") return Verb::append;
+  return std::nullopt;
+}
+
+std::string value_lines(Store& store, const std::string& key, bool with_cas) {
+  const Item* const item = store.get(key);
+  if (item == nullptr) return {};
+  return "VALUE " + key + ' ' + std::to_string(item->flags) + ' ' +
+         std::to_string(item->value.size()) + (with_cas ? ' ' + std::to_string(item->cas) : "") +
+         "\r\n" + item->value + "\r\n";
+}
+
+/// Answers a command without a value.
+std::string answer_to(Store& store, const Words& words) {
+  if (words.size() == 2 && words[0] == "delete") {
+    return store.remove(std::string(words[1])) ? "DELETED\r\n" : "NOT_FOUND\r\n";
+  }
+  const std::string_view command = words.size() == 1 ? words[0] : "";
+  if (command == "quit") return {};
+  if (command == "version") return "VERSION " + std::string(Store::version) + "\r\n";
+  if (command == "flush_all") {
+    store.flush();
+    return "OK\r\n";
+  }
+  if (command != "stats") return "ERROR\r\n";
+  std::string lines;
+  for (const auto& [name, value] : store.statistics()) {
+    lines.append("STAT ").append(name).append(" ").append(value).append("\r\n");
+  }
+  return lines + "END\r\n";
+}
+
+}  // namespace
+
+std::optional<Done> advance_text(Store& store, std::string& input, std::string& output) {
+  const std::size_t line = input.find("\r\n");
+  if (line == std::string::npos) return std::nullopt;
+  Words words = words_of({input.data(), line});
+  Done done{std::string(words.empty() ? "" : words[0]),
+            std::string(words.size() < 2 ? "" : words[1])};
+  std::size_t used = line + 2;
+
+  if ((done.command == "get" || done.command == "gets") && words.size() >= 2) {
+    output += value_lines(store, done.key, done.command == "gets");
+    if (words.size() == 2) {
+      output += "END\r\n";
+      input.erase(0, used);
+    } else {  // the command stays, for its other keys
+      input.erase(static_cast<std::size_t>(words[1].data() - input.data()), done.key.size() + 1);
+    }
+    return done;
+  }
+
+  const bool is_quiet = words.size() > 1 && words.back() == "noreply";
+  if (is_quiet) words.pop_back();
+  std::string answer;
+  if (const auto verb = verb_of(words)) {
+    const auto size = number_in<std::size_t>(words[4]);
+    if (input.size() < used + size + 2) return std::nullopt;
+    done.result =
+        input.compare(used + size, 2, "\r\n") != 0
+            ? "CLIENT_ERROR bad data chunk"
+            : to_string(store.write(
+                  {*verb, done.key, input.substr(used, size), number_in<std::uint32_t>(words[2]),
+                   number_in<std::int64_t>(words[3]), number_in<std::uint64_t>(words.back())}));
+    answer = std::string(done.result) + "\r\n";
+    used += size + 2;
+  } else {
+    answer = answer_to(store, words);
+  }
+  if (!is_quiet) output += answer;
+  input.erase(0, used);
+  return done;
+}
+
+}  // namespace model

@@ -1,0 +1,54 @@
+// Simulated hosts and processes, as a scenario sees them.
+#pragma once
+
+#include <functional>
+#include <string>
+#include <utility>
+
+#include "simulator/time.hpp"
+
+namespace sim {
+
+/// A machine on the simulated network. It lives as long as the run.
+struct Host {
+  std::string name;  ///< For the trace: `p0` has the scenario, `p1` a Process, `s1` a Server.
+  int number = 0;
+  Clock clock;
+  bool is_off = false;  ///< It answers no packet, not even to refuse it.
+};
+/// The host of the calling thread.
+[[nodiscard]] Host& this_host();
+
+struct ProcessState;
+
+/// A process on a host of its own, with its own static data of the library.
+///
+/// Its function may refer to the variables of the scenario. But a client, a lock or a lease must
+/// stay in the process that made it. The process exits when its function returns.
+class Process {
+ public:
+  explicit Process(std::function<void()> main, Clock clock = {});
+  /// Waits for the end of the process, as std::jthread does.
+  ~Process();
+  Process(Process&& other) noexcept : state_(std::exchange(other.state_, nullptr)) {}
+  Process& operator=(Process&& other) noexcept;
+
+  void join() const;
+  void kill() const;                      ///< As by SIGKILL.
+  void pause(Time length = never) const;  ///< As by SIGSTOP, and by SIGCONT after `length`.
+  void resume() const;                    ///< As by SIGCONT.
+  [[nodiscard]] bool is_alive() const;
+  [[nodiscard]] Host& host() const;
+
+ private:
+  ProcessState* state_;
+};
+
+/// What a Process can do to itself.
+namespace this_process {
+[[noreturn]] void kill();
+[[noreturn]] void exit();  ///< Runs the library's exit handlers, but unwinds no stack.
+void pause(Time length);
+}  // namespace this_process
+
+}  // namespace sim

@@ -1,0 +1,131 @@
+#include "simulator/server.hpp"
+
+#include <arpa/inet.h>
+#include <poll.h>
+
+#include <array>
+
+#include "memcached/session.hpp"
+#include "simulator/faults.hpp"
+#include "simulator/network.hpp"
+#include "simulator/random.hpp"
+#include "simulator/scheduler.hpp"
+#include "simulator/trace.hpp"
+
+namespace sim {
+
+Server::Server(ServerOptions options)
+    : options_(std::move(options)), host_(make_host('s', options_.clock)) {
+  if (options_.port == 0) options_.port = unused_port();
+  start();
+}
+
+std::string Server::address() const { return fmt::format("{}:{}", options_.ip, options_.port); }
+
+void Server::start() {
+  if (process_ != nullptr && process_->is_alive) return;
+  host_.is_off = false;
+  process_ = &make_process(host_, Role::server);
+  // CAS ids begin again. But other programs may write, so that those of a moment ago come back.
+  const std::uint64_t former_cas = store_ != nullptr && chance(0.5) ? store_->last_cas() : 0;
+  store_ = std::make_shared<model::Store>(
+      model::Startup{.pid = options_.is_in_container ? 1 : 1'000 + ++starts_,
+                     .time = host_.clock.since_1970() / 1s,
+                     .last_cas = former_cas - std::min(former_cas, 5 + below(10))});
+  const auto listener = std::make_shared<TcpSocket>(host_);
+  const Endpoint local{ntohl(inet_addr(ip().c_str())), static_cast<std::uint16_t>(port())};
+  if (listener->bind(local) != 0) fail("{} is in use", address());
+  process_->files.push_back(listener);
+  start_thread(*process_, [this, listener] { run_main_thread(*listener); });
+}
+
+void Server::stop() { kill(*process_); }
+
+void Server::power_off() {
+  note("{} loses its power", host_.name);
+  host_.is_off = true;
+  stop();
+}
+
+void Server::restart() {
+  stop();
+  start();
+}
+
+void Server::pause(Time length) { sim::pause(*process_, length); }
+void Server::resume() { sim::resume(*process_); }
+
+/// As in memcached, one thread accepts connections and sets the clock, once a second. So after a
+/// pause the other threads may carry out commands by the old time.
+void Server::run_main_thread(TcpSocket& listener) {
+  const auto first_second = host_.clock.since_boot() / 1s;
+  for (Time tick = deadline_after(1s);;) {
+    if (now() >= tick) {
+      store_->set_clock(host_.clock.since_boot() / 1s - first_second);
+      tick = deadline_after(1s) + between(10us, 2ms);
+    }
+    while (const auto connection = listener.accept()) {
+      process_->files.push_back(connection);
+      start_thread(*process_, [this, connection] {
+        serve(*connection);
+        connection->close();
+        std::erase(process_->files, connection);
+      });
+    }
+    wait(&listener, tick);
+  }
+}
+
+void Server::serve(TcpSocket& connection) {
+  store_->count("total_connections");
+  model::Session session(*store_);
+  std::array<char, 4'096> buffer;  // NOLINT(*-member-init): only what was received is read
+  while (!session.has_quit()) {
+    while ((connection.events() & POLLIN) == 0) wait(&connection);
+    const long size = connection.read(buffer);
+    if (size <= 0) return;
+    session.receive({buffer.data(), static_cast<std::size_t>(size)});
+    wake_all(this);
+    while (const auto done = session.advance()) {
+      if (!done->result.empty()) note("{} {}: {}", done->command, done->key, done->result);
+      if (const auto hook = after_command) hook(done->command, done->key);
+      if (chance(faults.server_yield)) sleep(between(1us, 2 * faults.latency));
+      if (chance(faults.server_stall)) {
+        count("fault: stall of a server's thread");
+        sleep(between(faults.shortest, faults.longest));
+      }
+    }
+    if (const std::string answer = session.take_output(); !answer.empty()) connection.write(answer);
+  }
+}
+
+void Server::delay_after(std::string command, Time length) {
+  after_command = [this, wanted = std::move(command), length](auto done, auto /*key*/) {
+    if (done != wanted) return;
+    after_command = nullptr;
+    sleep(length);
+  };
+}
+
+void Server::await_request(Time limit) const { wait(this, now() + limit); }
+
+std::string Server::ask(const std::string& command) const {
+  note("asks {}: {}", host_.name, printable(command));
+  if (!process_->is_alive) fail("{} is asked while it is stopped", host_.name);
+  return model::Session(*store_).answer(command.ends_with("\r\n") ? command : command + "\r\n");
+}
+
+std::string Server::get(const std::string& item) const {
+  const model::Item* const found = process_->is_alive ? store_->peek(item) : nullptr;
+  return found != nullptr ? found->value : "";
+}
+
+long Server::counted(std::initializer_list<std::string_view> figures) const {
+  const auto statistics = store_->statistics();
+  long sum = 0;
+  for (const std::string_view figure : figures)
+    sum += std::stol(statistics.at(std::string(figure)));
+  return sum;
+}
+
+}  // namespace sim

@@ -1,0 +1,77 @@
+// Server: a simulated memcached on a host of its own.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <initializer_list>
+#include <memory>
+#include <string>
+#include <string_view>
+
+#include "simulator/process.hpp"
+
+namespace model {
+class Store;
+}
+
+namespace sim {
+
+class TcpSocket;
+
+struct ServerOptions {
+  std::string ip = "127.0.0.1";
+  int port = 0;  ///< 0: a new one.
+  Clock clock = {};
+  bool is_in_container = false;  ///< Its process id is 1 at each start.
+};
+
+/// Starts in the constructor. It speaks the text and the binary protocol.
+class Server {
+ public:
+  explicit Server(ServerOptions options = {});
+  ~Server() { stop(); }
+  Server(const Server&) = delete;
+  Server& operator=(const Server&) = delete;
+
+  /// The address for MemcachedClient.
+  [[nodiscard]] std::string address() const;
+  [[nodiscard]] const std::string& ip() const { return options_.ip; }
+  [[nodiscard]] int port() const { return options_.port; }
+  [[nodiscard]] Host& host() const { return host_; }
+
+  void stop();       ///< As by SIGKILL: items are lost, and connections are closed.
+  void power_off();  ///< The same, but no connection is closed or refused until the next start.
+  void start();
+  void restart();
+  void pause(Time length = never);  ///< As by SIGSTOP, and by SIGCONT after `length`.
+  void resume();
+
+  /// Is called after each command, in the server's thread for that connection, with the name of the
+  /// command and its first key. So a sleep() there delays the rest of this connection alone.
+  std::function<void(std::string_view command, std::string_view key)> after_command;
+  /// Delays the connection that next sends this command, just after it.
+  void delay_after(std::string command, Time length);
+  /// Blocks until the server begins on a request, so that a fault can strike just then.
+  void await_request(Time limit) const;
+
+  // These take no time, and work while the server is paused.
+
+  /// Carries out a command of the text protocol, and returns the answer.
+  std::string ask(const std::string& command) const;
+  /// Returns the value of an item, or "". No figure of `stats` counts this.
+  [[nodiscard]] std::string get(const std::string& item) const;
+  /// Returns the sum of these figures of `stats`.
+  [[nodiscard]] long counted(std::initializer_list<std::string_view> figures) const;
+
+ private:
+  void run_main_thread(TcpSocket& listener);
+  void serve(TcpSocket& connection);
+
+  ServerOptions options_;
+  Host& host_;
+  ProcessState* process_ = nullptr;
+  std::shared_ptr<model::Store> store_;
+  int starts_ = 0;
+};
+
+}  // namespace sim
