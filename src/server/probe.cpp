@@ -40,6 +40,11 @@ constexpr const char* proxy_text =
     "is a proxy, which does not pass on all that a lock needs, or to several servers: give the "
     "addresses of the memcached servers behind it";
 
+// A connection may also break by chance, so an answer that is missing proves nothing.
+constexpr const char* closing_text =
+    "is unavailable: it answers some requests and closes the connection at others; if it is a "
+    "proxy, give the addresses of the memcached servers behind it";
+
 constexpr std::string_view binary_version =
     "\x80\x0b\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"sv;
 
@@ -58,7 +63,10 @@ ServiceProblem silent_one(const ServerAddress& server, Clock::time_point deadlin
     if (binary.size() > status && binary[status] == asks_for_login) {
       return {"asks for a login (SASL): give ClientOptions::sasl_user, with Protocol::binary"};
     }
-    return {"speaks only the binary protocol: choose Protocol::binary"};
+    return {
+        "is unavailable: it has answered only in the binary protocol; if that stays so, choose "
+        "Protocol::binary",
+        true};
   }
   const std::string tls = ask(server, deadline, tls_hello);
   if (tls.starts_with('\x15') || tls.starts_with('\x16')) {
@@ -66,7 +74,7 @@ ServiceProblem silent_one(const ServerAddress& server, Clock::time_point deadlin
         "speaks TLS, which libmemcached does not: connect through a Unix socket or a local "
         "tunnel, or let memcached listen without TLS too"};
   }
-  if (!ask(server, deadline, "get memcachedlock\r\n").empty()) return {proxy_text};
+  if (!ask(server, deadline, "get memcachedlock\r\n").empty()) return {closing_text, true};
   return {
       "is unavailable: it closes each connection without an answer, as a tunnel does whose server "
       "is away; check memcached, and the log of the tunnel",
@@ -99,14 +107,17 @@ std::optional<ServiceProblem> identify_service(const ServerAddress& server,
       if (options.protocol == Protocol::binary) return std::nullopt;
       const ServiceProblem problem = silent_one(server, deadline);
       // If memcached has come back meanwhile, silent_one() has drawn a wrong conclusion.
-      const bool is_back = !problem.passes && !ask(server, deadline, "version\r\n").empty();
+      const bool is_back = !ask(server, deadline, "version\r\n").empty();
       return is_back ? std::nullopt : std::optional(problem);
     }
     if (answer.find("ERROR") < 8) return std::nullopt;  // `ERROR`, or `SERVER_ERROR ...`
-    if (!answer.starts_with("VERSION"))
+    constexpr std::string_view version = "VERSION";
+    if (!version.starts_with(answer.substr(0, version.size()))) {  // the answer may come in parts
       return ServiceProblem{"does not answer as memcached does: check the address"};
+    }
     const std::string statistics = ask(server, deadline, "stats\r\n");
-    if (statistics.empty() || answer.find("mcrouter") != std::string::npos ||
+    if (statistics.empty()) return ServiceProblem{closing_text, true};
+    if (answer.find("mcrouter") != std::string::npos ||
         statistics.find("STAT proxy_conn_requests ") != std::string::npos) {
       return ServiceProblem{proxy_text};
     }

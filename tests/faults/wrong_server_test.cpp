@@ -132,7 +132,8 @@ TEST(WrongServers, AreAProxy) {
   const Listener proxy(
       port, {"nutcracker", "-c", directory.path() + "/nutcracker.yml", "-a", "127.0.0.1", "-s",
              std::to_string(reserve_port()), "-o", directory.path() + "/log"});
-  expect_error<mcl::ServerError>(proxy.address(), "proxy");
+  // This proxy only closes the connection, which a fault of the network does too.
+  expect_error<mcl::Unavailable>(proxy.address(), "if it is a proxy");
 }
 
 // Fault: a tunnel accepts connections, but its memcached is away. Promise: a new client gets the
