@@ -80,7 +80,7 @@ enum class Mode {
 /// gets it. A waiter that has died delays the next one by 2 s, or by 4 s if many wait.
 struct LockOptions {
   /// Length of the lease. More than 0, up to 30 days less 2 s. If the holder dies, others get the
-  /// lock when the lease ends, or up to 4 s later. This is not how long lock() waits: see
+  /// lock when the lease ends, or up to 4.5 s later. This is not how long lock() waits: see
   /// `max_wait`. After a wait the lease is up to 2 s long at first. It gets its full length in the
   /// background, about 50 ms later. If the server stalls just then, the lock can be lost after 2 s.
   std::chrono::milliseconds timeout{30'000};
