@@ -120,7 +120,7 @@ std::optional<AcquireAtHomes::Result> AcquireAtHomes::ask_second() {
   Contender contender(
       std::move(second), [] {}, false);
   contender.homes().set_first(first_home_->first.home, first_home_->floor,
-                              first_home_->first.agreed_token());
+                              {first_home_->first.agreed_token(), first_home_->first.end()});
   Contender::Attempt answer = contender.ask(Contender::never, false);
   auto* const granted = std::get_if<Granted>(&answer);
   if (granted != nullptr || std::holds_alternative<Contender::SameServer>(answer)) {

@@ -241,7 +241,7 @@ Contender::Attempt Contender::act_on(Reply reply) {
   for (int tries = 0; tries < max_patient_tries; ++tries) {
     const std::string& token = writer_.token();
     if (!reply.snapshot.lock) {  // deleted between our two commands, or the server keeps nothing
-      if (is_there_) renew_token();
+      renew_token();
       if (const auto guarded = find_guard(reply.snapshot)) return *guarded;
       if (added++ == max_tries) server.raise_full(spec().key);
       queued_at_once_ = false;
@@ -284,8 +284,8 @@ Contender::Attempt Contender::act_on(Reply reply) {
         has_removed = true;
         break;
       case NextWrite::enter:
-        entered_from_ = cas.id;
         reply = writer_.enter(wait_.begin(token, Clock::now()));
+        entered_from_ = reply.snapshot.sent_again ? 0 : cas.id;  // it may not have arrived
         break;
       case NextWrite::take:
         reply = writer_.replace(record_of(lock_request(), token), cas);
@@ -302,7 +302,6 @@ Contender::Attempt Contender::act_on(Reply reply) {
         reply = renew_wait(found, cas);
         break;
       case NextWrite::nothing:
-        if (!now.position) writer_.note_absence();
         return Contended{contention_of(found, now, Clock::now() - reply.asked,
                                        now.position && wait_.is_notifiable())};
     }
@@ -328,7 +327,7 @@ Situation Contender::situation(const Record& found, const Reply& reply) {
     if (is_next && server.notifies()) {
       server.grant_socket().notify_of_waiter(found.entries.front());
     }
-  } else if (is_there_) {
+  } else {
     renew_token();
   }
   expired_.find(found, token, at.position || last_read_ == LastRead::full);
@@ -500,7 +499,7 @@ void leave_queue_entry(const QueueEntry& queue_entry) noexcept {
   }
 }
 
-std::optional<Granted> take_beside(LockAt lock, std::string label, Home first, FencingToken fence) {
+std::optional<Granted> take_beside(LockAt lock, std::string label, Home first, KeptFence fence) {
   OwnerId owner = lock->options.owner.is_named() ? lock->options.owner : OwnerId::this_thread();
   Contender second(
       {std::move(lock), std::move(owner), std::move(label)}, [] {}, false);

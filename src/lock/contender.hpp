@@ -126,7 +126,8 @@ class Contender {
                       std::chrono::milliseconds lease, bool confirmed);
   /// Throws ServerError if the item is not the record of a lock.
   [[nodiscard]] Record read(Reply& reply);
-  /// Takes a new acquisition id, after our entry has left the record.
+  /// Takes a new acquisition id whenever our entry is not in the record. The entry may have been
+  /// there, even if no read has shown it.
   void renew_token();
   [[nodiscard]] const LockAt& lock_at() const noexcept { return lock_request().lock; }
   [[nodiscard]] const LockSpec& spec() const noexcept { return *lock_at(); }
@@ -150,6 +151,6 @@ class Contender {
 void leave_queue_entry(const QueueEntry& queue_entry) noexcept;
 /// Locks a key at one more server. Returns nothing if it is not free there. Throws Unavailable,
 /// ServerError.
-std::optional<Granted> take_beside(LockAt lock, std::string label, Home first, FencingToken fence);
+std::optional<Granted> take_beside(LockAt lock, std::string label, Home first, KeptFence fence);
 
 }  // namespace memcachedlock::detail

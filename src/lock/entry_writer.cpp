@@ -76,6 +76,7 @@ Server::Write EntryWriter::entry_word(milliseconds length) const {
 Reply EntryWriter::enter(milliseconds length) {
   Server::Write write = entry_word(length);
   write.stored = &stored_;
+  write.is_sent_once = true;
   Reply reply = send(write);
   written_ = {.started = reply.asked, .end = reply.snapshot.end};
   return reply;
@@ -86,6 +87,7 @@ Reply EntryWriter::enter_or_add(milliseconds length) {
   write.how = Server::How::append_or_add;
   write.words = entry_word(length).words;
   write.wait = length;
+  write.is_sent_once = true;
   Reply reply = send(write);
   if (reply.snapshot.as_sent) return accept_add(std::move(reply.snapshot), reply.asked);
   written_ = {.started = reply.asked, .end = reply.snapshot.end};

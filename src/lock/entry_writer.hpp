@@ -33,14 +33,13 @@ class EntryWriter {
   [[nodiscard]] const LockRequest& lock_request() const noexcept { return lock_request_; }
   /// The acquisition id; empty after retire_token().
   [[nodiscard]] const std::string& token() const noexcept { return token_; }
-  /// Takes a new acquisition id. Needed once the entry has left the record, because a removal of
-  /// the old id may still be under way.
+  /// Takes a new acquisition id. Needed once the entry has left the record, because a removal or
+  /// a notification for the old id may still be under way.
   void renew_token();
   void retire_token() noexcept;
   [[nodiscard]] std::string&& take_token() noexcept { return std::move(token_); }
   /// Whether a request was sent that may have stored the entry.
   [[nodiscard]] bool may_have_stored() const noexcept { return stored_; }
-  void note_absence() noexcept { stored_ = false; }
 
   struct Written {
     Clock::time_point started{};

@@ -127,7 +127,8 @@ void HeldEntries::take(RenewedEntry& asking, Server& other) {
     if (entry != nullptr) label = entry->label();
   }
   const FencingToken fence = lock->options.owner.is_named() ? first_.own.fence : FencingToken{};
-  auto taken = take_beside(LockAt(lock.spec(), other), std::move(label), asking.own.home, fence);
+  auto taken = take_beside(LockAt(lock.spec(), other), std::move(label), asking.own.home,
+                           {fence, asking.own.until.load()});
   if (!taken) {
     throw Unavailable(
         fmt::format("the list of servers changes, and \"{}\" can't be held at {} too: "

@@ -4,7 +4,7 @@
 
 namespace memcachedlock::detail {
 
-void Homes::set_first(Home first, std::uint64_t floor, FencingToken fence) {
+void Homes::set_first(Home first, std::uint64_t floor, KeptFence fence) {
   first_ = std::move(first);
   floor_ = floor;
   fence_ = fence;

@@ -6,6 +6,7 @@
 #include <optional>
 #include <utility>
 
+#include "base/clock.hpp"
 #include "memcachedlock/fencing_token.hpp"
 #include "server/cluster.hpp"
 #include "waiting/lock_at.hpp"
@@ -31,6 +32,12 @@ class Home {
   std::shared_ptr<const ServerItem> item_;
 };
 
+/// The fencing token that a named owner has at one home server, and keeps at the other one.
+struct KeptFence {
+  FencingToken token{};
+  Clock::time_point until{};  ///< when the lease at the first server ends
+};
+
 /// The home servers of a key. An acquire learns them from the item (`^server`) of each server that
 /// it asks. So clients with different views of the server list can't hold a lock at once.
 class Homes {
@@ -38,9 +45,8 @@ class Homes {
   explicit Homes(const LockAt& lock) : lock_(lock) {}
 
   /// The owner already holds the key at `first`, and now asks for it at this server. `floor` is the
-  /// lowest epoch of a fencing token from here. `fence` is the fencing token that the owner keeps;
-  /// if it is empty, the owner gets one here.
-  void set_first(Home first, std::uint64_t floor, FencingToken fence);
+  /// lowest epoch of a fencing token from here. If `fence` has no token, the owner gets one here.
+  void set_first(Home first, std::uint64_t floor, KeptFence fence);
   [[nodiscard]] const std::optional<Home>& first() const noexcept { return first_; }
   /// Whether `seen`, the item of this server, shows that it is the first one by another name.
   [[nodiscard]] bool is_first(const std::optional<SeenItem>& seen) const;
@@ -54,13 +60,17 @@ class Homes {
   /// The epoch for a fencing token. Tokens from servers of the new list are higher than all from
   /// servers of the old one.
   [[nodiscard]] std::uint64_t epoch(const Admission& now) const;
-  [[nodiscard]] FencingToken fence_or(FencingToken own) const { return fence_ ? fence_ : own; }
+  /// Returns the fencing token for an entry that holds the lock here. That of the first server is
+  /// kept only while its lease runs, because other clients may hold the lock afterwards.
+  [[nodiscard]] FencingToken fence_or(FencingToken own) const {
+    return fence_.token && Clock::now() < fence_.until ? fence_.token : own;
+  }
 
  private:
   const LockAt& lock_;
   std::optional<Home> first_;
   std::uint64_t floor_ = 0;
-  FencingToken fence_{};
+  KeptFence fence_;
 };
 
 }  // namespace memcachedlock::detail

@@ -54,7 +54,8 @@ Server::Write LeaseRenewal::next() {
       server.wall_clock_now() - std::chrono::ceil<milliseconds>(Clock::now() - own.since);
   next.since = std::max(since, milliseconds(0));  // the wall clock may be wrong by decades
   next.reserved = reserves_;
-  next.fence = own.fence;
+  // An entry that is written again may come too late. No member may take its fencing token then.
+  next.fence = own.enters_again ? FencingToken{} : own.fence;
   return request;
 }
 
@@ -95,6 +96,13 @@ LeaseRenewal::Answer LeaseRenewal::answer(Clock::time_point asked, const Snapsho
   own.cas = found.lock->cas;
   own.record = *std::move(record);
   own.unanswered = 0;
+  if (own.enters_again) {
+    // After the earlier lease, the restart guard may have allowed other clients to hold the lock.
+    if (Clock::now() >= own.until.load()) return Answer::lost;
+    own.enters_again = false;
+    way_ = Way::record;  // with the fencing token
+    return Answer::again;
+  }
   const Entry& entry = *own.record.find(own.token);
   const std::int64_t expiry = own.record.expiry;
   const bool has_landed = entry.count >= count_ && entry.reserved == reserves_ && entry.end >= end;
@@ -113,11 +121,7 @@ LeaseRenewal::Answer LeaseRenewal::answer(Clock::time_point asked, const Snapsho
 
 bool LeaseRenewal::begin() {
   const auto end = asked_ + lease_;
-  const auto now = Clock::now();
-  // After a restart, an entry that was written again counts only while the earlier lease runs.
-  // Afterwards the restart guard may allow other clients to acquire the lock.
-  if (now >= end || (own_->enters_again && now >= own_->until.load())) return false;
-  own_->enters_again = false;
+  if (Clock::now() >= end) return false;
   own_->until.store(end);
   own_->confirmed = true;
   if (!reserves_) own_->lease.store(lease_);

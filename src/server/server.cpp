@@ -270,7 +270,9 @@ void Server::write_and_read(std::span<const Write> all, bool with_item, std::spa
     if (with_item && !connection.has_read_clock()) read_clock(connection);
     const auto requests = connection.writes(all.size());
     for (std::size_t at = 0; at < all.size(); ++at) {
-      found[at].end = prepare(connection, all[at], requests[at]);
+      const Write& one = all[at];
+      found[at].end = sent && one.is_sent_once ? prepare(connection, {.key = one.key}, requests[at])
+                                               : prepare(connection, one, requests[at]);
     }
     const bool again = std::exchange(sent, true);
     connection.write_and_read(requests, with_item ? item_key_ : std::string_view(), found);

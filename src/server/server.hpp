@@ -83,6 +83,9 @@ class Server {
     /// Set to true before anything is sent that the server may keep. A caller that gets no answer
     /// then knows whether it may have to remove something.
     bool* stored = nullptr;
+    /// If the request is sent again, it only reads. A word that joins the queue needs this, because
+    /// its entry may have come and gone meanwhile.
+    bool is_sent_once = false;
   };
   /// Returns what is there after the write. Only reads if the server may have restarted since `cas`
   /// was learned, because that id is no longer valid.

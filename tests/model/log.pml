@@ -28,6 +28,7 @@
  *   BELIEVE_END    END is believed of a holder that waited and never confirmed
  *   ENTRY_TOKEN    token of the first read after the own entry, not of the first as a holder
  *   ANY_TOKEN      the token in a message is not compared
+ *   SAME_ID        a waiter whose first read does not show its entry joins again with the same token
  *   GIVEN_UP       a message is taken after giving up
  *   OTHER_LINE     a CAS id is sent over a connection that is newer than the own append (RESTARTS)
  *   NO_LOOK        no waiter polls without a message (LIVE)
@@ -518,6 +519,7 @@ again:
        elapsed[i] = 0
      }
   fi;
+join:
   if
   :: d_step { come(me, LEFT(LEASE, elapsed[i])) }
   :: d_step { LOSSES && faults < FAULTS -> faults++ }; goto unanswered
@@ -540,6 +542,13 @@ again:
      }
   :: d_step { LOSSES && faults < FAULTS -> faults++ }; goto unanswered
   fi;
+#ifdef SAME_ID
+  /* The read was late: the entry has been granted the lock and removed. Its message is still there. */
+  if
+  :: d_step { mine == 0 && attempts < ATTEMPTS -> attempts++; elapsed[i] = 0 }; goto join
+  :: mine != 0 || attempts == ATTEMPTS
+  fi;
+#endif
 
 judge:
   MOVED(i);

@@ -109,7 +109,7 @@ expect right "log: 2 clients, 1 fault" -DFAULTS=1
   done
   expect_long wrong "log: FORGET_COUNT" -DFORGET_COUNT $twice
   expect wrong "log: BY_WORD" -DSILENT -DBY_WORD $twice
-  expect wrong "log: ANY_TOKEN" -DANY_TOKEN $twice $small
+  for variant in ANY_TOKEN SAME_ID; do expect wrong "log: $variant" -D$variant $twice $small; done
   expect wrong "log: OTHER_LINE" -DOTHER_LINE -DRESTARTS
   expect wrong "log: SEEN_FROM_SENT" -DSEEN_FROM_SENT $three $small
   expect wrong "log: NO_LOOK" -DNO_LOOK -DLIVE -DFAULTS=0 -DLEASE=4 -DGRACE=3
