@@ -57,11 +57,12 @@ bool MoveSteps::begin() {
                          });
   if (has_begun && !has_needless_guard(all)) {
     floor_ = begun;
-  } else if (!raise_numbers(all) || !write_both(all) || has_needless_guard(all)) {
+  } else if (!raise_numbers(all, floor_ - 1) || !write_both(all) || has_needless_guard(all)) {
     return false;
   }
   for (const FleetServer* one : all) begun_[one->server] = one->item()->id;
   longest_lease_ = longest_lease_of(all);
+  share_highest_number(all);
   return true;
 }
 
@@ -80,17 +81,20 @@ bool MoveSteps::finish() {
   const auto is_there = [&](const FleetServer& one) {
     return one.has_only(to_) && one.item()->confirmed;
   };
-  for (FleetServer* one : in_order(from_)) {
+  const std::vector<FleetServer*> all = in_order(from_);
+  for (FleetServer* one : all) {
     throw_if_stopped(stop_);
     if (is_there(*one)) continue;
     write_new(*one, floor_);
     if (!is_there(*one)) return false;
   }
+  share_highest_number(all);
   return true;
 }
 
 bool MoveSteps::go_back() {
-  for (FleetServer* one : in_order(&to_)) {
+  const std::vector<FleetServer*> all = in_order(&to_);
+  for (FleetServer* one : all) {
     throw_if_stopped(stop_);
     const bool is_unused = one->item() == nullptr && !has_server(to_, *one->server);
     if (one->has_only(to_) || is_unused) continue;
@@ -98,6 +102,7 @@ bool MoveSteps::go_back() {
     write_new(*one, std::min(floor_ + 1, ServerItem::max_number));  // above all tokens of the move
     if (!one->has_only(to_)) return false;
   }
+  share_highest_number(all);
   return true;
 }
 
@@ -149,19 +154,31 @@ std::uint64_t MoveSteps::floor_above(const std::vector<FleetServer*>& all) const
   return std::min(highest, ServerItem::max_number - 1) + 1;
 }
 
-/// Raises the numbers of all servers to just below the floor, before one server has the floor. This
-/// is needed because a client that makes a lost item anew derives its number from the others. False
-/// if another client has written meanwhile.
-bool MoveSteps::raise_numbers(const std::vector<FleetServer*>& all) const {
+/// Raises the numbers of all servers, because a client that makes a lost item anew derives its
+/// number from the others. False if another client has written meanwhile.
+bool MoveSteps::raise_numbers(const std::vector<FleetServer*>& all, std::uint64_t number) const {
   for (FleetServer* one : all) {
-    if (one->item() == nullptr || one->item()->number + 1 >= floor_) continue;
+    if (one->item() == nullptr || one->item()->number >= number) continue;
     throw_if_stopped(stop_);
     ServerItem item = *one->item();
-    item.number = floor_ - 1;
+    item.number = number;
     one->write([&](const ClockReading&, std::int64_t) { return std::optional(item); });
     if (one->item() == nullptr || *one->item() != item) return false;
   }
   return true;
+}
+
+/// An item that this mover has made anew has a number above the floor. The other servers must
+/// remember that number, as the item may be lost again.
+void MoveSteps::share_highest_number(const std::vector<FleetServer*>& all) const {
+  std::uint64_t highest = 0;
+  for (const FleetServer* one : all) {
+    if (one->item() != nullptr) highest = std::max(highest, one->item()->number);
+  }
+  constexpr int max_rounds = 16;  // each failed one means that another client has written
+  for (int round = 0; highest > floor_ && round < max_rounds; ++round) {
+    if (raise_numbers(all, highest)) return;
+  }
 }
 
 /// Writes both lists to all servers. False if another client has written meanwhile, or if two

@@ -41,7 +41,9 @@ class MoveSteps {
  private:
   [[nodiscard]] std::vector<FleetServer*> in_order(const Routing* old) const;
   [[nodiscard]] std::uint64_t floor_above(const std::vector<FleetServer*>& all) const;
-  [[nodiscard]] bool raise_numbers(const std::vector<FleetServer*>& all) const;
+  [[nodiscard]] bool raise_numbers(const std::vector<FleetServer*>& all,
+                                   std::uint64_t number) const;
+  void share_highest_number(const std::vector<FleetServer*>& all) const;
   [[nodiscard]] bool write_both(const std::vector<FleetServer*>& all) const;
   [[nodiscard]] bool has_needless_guard(const std::vector<FleetServer*>& all) const;
   [[nodiscard]] bool has_both(const FleetServer& one) const;

@@ -4,6 +4,7 @@
 
 #include <algorithm>
 #include <cstdint>
+#include <exception>
 #include <memory>
 #include <optional>
 #include <string>
@@ -26,6 +27,7 @@ using std::chrono::milliseconds;
 /// What the other servers of the lists know.
 struct Known {
   std::shared_ptr<const ServerItem> best;  // the confirmed item that is furthest in a move
+  std::vector<OtherAnswer> confirmed;      // the answers with a confirmed item
   std::uint64_t highest = 0;               // the highest number for fencing tokens
   milliseconds longest{0};                 // the longest lease
   std::vector<std::string> own_names;      // other names of the server whose item is made
@@ -69,6 +71,7 @@ Known ask_others(CurrentLists& lists, const Server& here, std::uint64_t id, cons
     known.highest = std::max({known.highest, item.number, item.floor});
     known.longest = std::max(known.longest, item.max_lease);
     if (!item.confirmed) continue;
+    known.confirmed.push_back(answer);
     learn_with_others(lists, *answer.from, *answer.item, key);
     if (!known.best || is_further(item, *known.best)) known.best = answer.item->item;
   }
@@ -88,6 +91,18 @@ void copy_lists(ServerItem& item, const Known& known, const Server& here) {
   item.next.reset();
   if (known.best->next) item.next = marked(*known.best->next);
   item.floor = known.best->floor;
+}
+
+/// Raises the numbers of the other servers to `number`, so that they remember it.
+void share_number(const Known& known, std::uint64_t number, const Key& key,
+                  const ClientOptions& options) {
+  all_at_once(known.confirmed, [&](const OtherAnswer& other) {
+    try {
+      update_item(*other.from, key, other.item, options,
+                  [&](ServerItem& item) { item.number = std::max(item.number, number); });
+    } catch (const std::exception&) {  // a server that fails must not keep this one from serving
+    }
+  });
 }
 
 /// Returns advice for the end of an error text: how the operator can go on if the server `gone`
@@ -202,7 +217,11 @@ void establish(CurrentLists& lists, Server& here, const Key& key, milliseconds l
   copy_lists(item, second, here);
   item.confirmed = true;
   item.max_lease = std::max({item.max_lease, lease, second.longest});
-  item.number = std::min(std::max(item.number, second.highest + 2), ServerItem::max_number);
+  const std::uint64_t least = std::min(second.highest + 2, ServerItem::max_number);
+  item.number = std::max(item.number, least);
+  // If the number is not from this server's clock, the next item here can only get a higher one
+  // from the others. In a move, they must get above a floor that may have been lost here.
+  if (item.number == least || item.next) share_number(second, item.number, key, lists.options());
   (void)replace_item(here, key.text(), item, seen.server_item->cas);
 }
 

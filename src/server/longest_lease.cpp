@@ -2,8 +2,10 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <exception>
 #include <optional>
+#include <utility>
 #include <vector>
 
 #include "base/all_at_once.hpp"
@@ -17,18 +19,8 @@ namespace {
 
 void raise_at(Server& server, const Key& key, std::chrono::milliseconds lease,
               std::optional<SeenItem> seen, const ClientOptions& options) {
-  constexpr int max_tries = 64;  // each failed try means that another client has changed the item
-  const auto until = Clock::now() + 2 * options.operation_timeout;
-  for (int tries = 0; seen && seen->item && seen->item->max_lease < lease; ++tries) {
-    if (tries == max_tries) server.raise_full(key);
-    if (Clock::now() > until) {
-      throw Unavailable(fmt::format("{} answers too slowly", server.name()), key.text(),
-                        server.name());
-    }
-    ServerItem item = *seen->item;
-    item.max_lease = lease;
-    seen = replace_item(server, key.text(), item, seen->cas).server_item;
-  }
+  update_item(server, key, std::move(seen), options,
+              [&](ServerItem& item) { item.max_lease = std::max(item.max_lease, lease); });
 }
 
 }  // namespace

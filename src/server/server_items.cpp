@@ -21,6 +21,23 @@ Snapshot replace_item(Server& server, std::string_view key, const ServerItem& it
       key, [&](const ClockReading&, std::int64_t) { return std::optional(item); }, replaced);
 }
 
+void update_item(Server& server, const Key& key, std::optional<SeenItem> seen,
+                 const ClientOptions& options, const std::function<void(ServerItem&)>& change) {
+  constexpr int max_tries = 64;  // each failed try means that another client has changed the item
+  const auto until = Clock::now() + 2 * options.operation_timeout;
+  for (int tries = 0; seen && seen->item; ++tries) {
+    ServerItem item = *seen->item;
+    change(item);
+    if (item == *seen->item) return;
+    if (tries == max_tries) server.raise_full(key);
+    if (Clock::now() > until) {
+      throw Unavailable(fmt::format("{} answers too slowly", server.name()), key.text(),
+                        server.name());
+    }
+    seen = replace_item(server, key.text(), item, seen->cas).server_item;
+  }
+}
+
 bool names_server(std::string_view list, std::string_view server) {
   for (std::size_t start = 0;;) {
     const auto comma = list.find(',', start);

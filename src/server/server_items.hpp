@@ -3,6 +3,7 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <functional>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -23,6 +24,10 @@ std::uint64_t id_of(const std::optional<SeenItem>& seen);
 /// `key` is for errors.
 Snapshot replace_item(Server& server, std::string_view key, const ServerItem& item,
                       const Cas& replaced);
+/// Applies `change` to the server's item, which was read as `seen`, until that changes nothing.
+/// Does nothing if the server has no item. Throws Unavailable, ServerError.
+void update_item(Server& server, const Key& key, std::optional<SeenItem> seen,
+                 const ClientOptions& options, const std::function<void(ServerItem&)>& change);
 /// Whether the text of a server list names this server.
 bool names_server(std::string_view list, std::string_view server);
 
