@@ -1,0 +1,174 @@
+// Fencing tokens rise over restarts and moves, also for clients that know nothing of the past.
+#include <memcachedlock/move_servers.hpp>
+
+#include "scenario.hpp"
+
+namespace tokens_test {
+namespace {
+
+/// Returns the fencing token that a new client gets.
+mcl::FencingToken next_token(const std::string& servers, const std::string& key,
+                             const mcl::LockOptions& options = {}) {
+  mcl::RLock lock(mcl::MemcachedClient(servers), key, options);
+  lock.lock();
+  const mcl::FencingToken token = lock.fencing_token();
+  EXPECT_EQ(lock.release(), mcl::Release::released);
+  return token;
+}
+
+mcl::LockOptions of_team() { return {.renew = true, .owner = mcl::OwnerId::named("team")}; }
+
+/// Restarts a server in a later second, so that its clock has gone on.
+void restart(sim::Server& server) {
+  server.stop();
+  sim::sleep(2s);
+  server.start();
+}
+
+// Fault: a holder is paused during a renewal, and its server restarts. It writes its entry again
+// after another client has held the lock. Promise: a member that joins that entry gets a new token.
+TEST(TokenOfAnOwner, IsNotKeptByALateRenewal) {
+  sim::Server server;
+  bool holds = false;
+  const sim::Process holder([&] {
+    mcl::RLock lock(mcl::MemcachedClient(server.address()), "key", of_team());
+    lock.lock();
+    holds = true;
+    sim::sleep(100s);
+  });
+  sim::await([&] { return holds; });
+  sim::sleep(9s);
+  server.pause();
+  sim::sleep(1'500ms);  // the renewal waits for its answer
+  holder.pause();
+  server.restart();
+  const auto before =
+      next_token(server.address(), "key", {.restart_guard = mcl::RestartGuard::strict});
+  holder.resume();
+  sim::await([&] { return server.get("memcachedlock:key").find(":team@") != std::string::npos; });
+  EXPECT_GT(next_token(server.address(), "key", of_team()), before);
+}
+
+TEST(TokenOfAnOwner, IsKeptOverARestartWithinItsLease) {
+  sim::Server server;
+  mcl::RLock lock(mcl::MemcachedClient(server.address()), "key",
+                  {.owner = mcl::OwnerId::named("team")});
+  const std::lock_guard held(lock);
+  restart(server);
+  (void)next_token(server.address(), "other");  // makes the server item, so one renewal suffices
+  EXPECT_TRUE(lock.extend());
+  const mcl::FencingToken kept = lock.fencing_token();
+  sim::Process([&] { EXPECT_EQ(next_token(server.address(), "key", of_team()), kept); }).join();
+}
+
+/// Four servers, of which a move replaces the first by the last. The clock of the third is ahead by
+/// `lead`.
+class Tokens : public testing::Test {
+ protected:
+  explicit Tokens(sim::Time lead = 1h) : ahead({.port = 11'213, .clock = {.wall = lead}}) {}
+
+  /// Returns a key with these home servers by the old and by the new list.
+  std::string key_at(const sim::Server& old_home, const sim::Server& new_home) const {
+    const mcl::MemcachedClient by_old(old_list);
+    const mcl::MemcachedClient by_new(new_list);
+    for (int number = 0;; ++number) {
+      std::string key = "key" + std::to_string(number);
+      if (by_old.server_of(key).to_string() == old_home.address() &&
+          by_new.server_of(key).to_string() == new_home.address()) {
+        return key;
+      }
+    }
+  }
+  void move_to(const std::string& list,
+               mcl::MoveOptions::Part part = mcl::MoveOptions::Part::all) const {
+    mcl::move_servers(mcl::MemcachedClient(old_list), list, {.part = part});
+  }
+  void begin_move() const { move_to(new_list, mcl::MoveOptions::Part::begin); }
+  /// Checks that the tokens of a key rise over a restart of the server `staying`.
+  void expect_rise_over_restart(const std::string& list) {
+    const std::string key = key_at(staying, staying);
+    mcl::FencingToken before;
+    for (int hold = 0; hold < 10; ++hold) before = next_token(list, key);  // raises the CAS id
+    restart(staying);
+    EXPECT_GT(next_token(list, key), before);
+  }
+
+  sim::Server leaving{{.port = 11'211}};
+  sim::Server staying{{.port = 11'212}};
+  sim::Server ahead;
+  sim::Server added{{.port = 11'214}};
+  const std::string old_list = leaving.address() + ',' + staying.address() + ',' + ahead.address();
+  const std::string new_list = staying.address() + ',' + ahead.address() + ',' + added.address();
+};
+
+class TokensByEqualClocks : public Tokens {
+ protected:
+  TokensByEqualClocks() : Tokens(0s) {}
+};
+
+// Fault: a server restarts again and again. Its new numbers come from a server whose clock is
+// ahead.
+TEST_F(Tokens, RiseBesideAServerWhoseClockIsAhead) {
+  for (int start = 0; start < 3; ++start) expect_rise_over_restart(old_list);
+}
+
+// Fault: the same, but a mover makes the lost item, in each of its steps.
+TEST_F(Tokens, RiseAfterAMoverHasMadeALostItem) {
+  (void)next_token(old_list, "key");
+  restart(staying);
+  begin_move();
+  expect_rise_over_restart(old_list);
+  restart(staying);
+  move_to(old_list);
+  expect_rise_over_restart(old_list);
+  move_to(new_list);
+  restart(staying);
+  move_to(new_list);
+  expect_rise_over_restart(new_list);
+}
+
+// Fault: a mover begins again, and dies when only the first server has its higher floor. That
+// server restarts, and gets the former floor from the others.
+TEST_F(TokensByEqualClocks, RiseIfTheOnlyServerWithAHigherFloorRestarts) {
+  const std::string key = key_at(leaving, staying);
+  const auto floor = [&] {
+    const std::string item = leaving.get("memcachedlock:^server");
+    return item.substr(item.find('@'));
+  };
+  (void)next_token(old_list, key);
+  begin_move();
+  const std::string first_floor = floor();
+  restart(added);
+  const sim::Process mover([&] { begin_move(); });
+  while (floor() == first_floor) sim::sleep(10us);
+  mover.kill();
+  const mcl::FencingToken before = next_token(old_list, key);
+  restart(leaving);
+  EXPECT_GT(next_token(old_list, key), before);
+}
+
+// Fault: the holder of a named owner reaches the new home server only after the move, when another
+// client has held the lock. Promise: a member that joins its entry there gets a new token.
+TEST_F(Tokens, OfAnOwnerAreNotKeptByALateEntryAtTheNewServer) {
+  const std::string key = key_at(leaving, staying);
+  bool holds = false;
+  const sim::Process holder([&] {
+    const mcl::MemcachedClient client(old_list,
+                                      {.connect_timeout = 5min, .operation_timeout = 5min});
+    mcl::RLock lock(client, key, of_team());
+    lock.lock();
+    holds = true;
+    sim::sleep(5min);
+  });
+  sim::await([&] { return holds; });
+  sim::partition(&holder.host(), &staying.host());
+  move_to(new_list);
+  const mcl::FencingToken before = next_token(new_list, key);
+  staying.delay_after("append", 10s);
+  sim::heal_network();
+  sim::await([&] { return staying.get("memcachedlock:" + key).find(" #") != std::string::npos; });
+  EXPECT_GT(next_token(new_list, key, of_team()), before);
+}
+
+}  // namespace
+}  // namespace tokens_test
