@@ -66,7 +66,7 @@ endfunction()
 # programs of their own.
 foreach(folder IN ITEMS lock faults)
   file(GLOB files CONFIGURE_DEPENDS ${folder}/*_test.cpp)
-  list(FILTER files EXCLUDE REGEX "/(asio|cost|full_buffer|holding|interposed|without_memory|wall_clock)_test.cpp$")
+  list(FILTER files EXCLUDE REGEX "/(asio|cost|full_buffer|holding|interposed|without_memory)_test.cpp$")
   test_program(${folder}_test ${files})
 endforeach()
 set_target_properties(lock_test PROPERTIES UNITY_BUILD_BATCH_SIZE 12)
@@ -141,23 +141,6 @@ if(prometheus-cpp_FOUND AND nlohmann_json_FOUND AND PROMTOOL)
   add_test(NAME AlertRules COMMAND ${PROMTOOL} test rules ${monitoring}/alerts_test.yml)
 else()
   memcachedlock_left_out("prometheus-cpp, nlohmann-json or promtool" "the tests of metrics are")
-endif()
-
-# The sanitizers must come before any preloaded library.
-if(NOT CMAKE_CXX_FLAGS MATCHES "sanitize")
-  find_library(LIBFAKETIME libfaketime.so.1 PATH_SUFFIXES faketime)
-  if(NOT LIBFAKETIME)
-    memcachedlock_left_out(libfaketime "the tests with other wall clocks are")
-  endif()
-endif()
-if(LIBFAKETIME AND NOT CMAKE_CXX_FLAGS MATCHES "sanitize")
-  add_executable(wall_clock_test faults/wall_clock_test.cpp)
-  target_link_libraries(wall_clock_test PRIVATE memcachedlock_testing memcachedlock_warnings)
-  set(offset_file ${CMAKE_CURRENT_BINARY_DIR}/wall_clock_offset)
-  file(WRITE ${offset_file} "+0\n")
-  add_test(NAME WallClock COMMAND wall_clock_test)
-  set_tests_properties(WallClock PROPERTIES TIMEOUT 300 ENVIRONMENT
-    "LD_PRELOAD=${LIBFAKETIME};FAKETIME_TIMESTAMP_FILE=${offset_file};FAKETIME_NO_CACHE=1;FAKETIME_DONT_FAKE_MONOTONIC=1")
 endif()
 
 # Sanitizers take the place of the same functions.

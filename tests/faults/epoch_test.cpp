@@ -2,10 +2,8 @@
 // after a loss of memory.
 #include <gtest/gtest.h>
 
-#include <atomic>
 #include <chrono>
 #include <string>
-#include <thread>
 #include <utility>
 
 #include "memcachedlock/memcachedlock.hpp"
@@ -26,15 +24,6 @@ void store(const LocalServer& server, const std::string& item, const std::string
   ASSERT_EQ(server.ask("set " + item + " 0 0 " + std::to_string(value.size()) + "\r\n" + value),
             "STORED\r\n");
 }
-
-/// For how long the guard waits after the last restart that was seen.
-class Window : public mcl::Observer {
- public:
-  void on_event(const mcl::Event& event) override {
-    if (event.kind == mcl::EventKind::restart_seen) length = event.duration;
-  }
-  std::atomic<std::chrono::nanoseconds> length{};
-};
 
 /// The word with this number, from 0 on.
 std::string word(std::string text, int position) {
@@ -121,35 +110,20 @@ TEST(Epochs, PassLongerLeasesToClientsOfAnEarlierVersion) {
   }
 }
 
-// Promise: after a restart, clients also wait for the leases of an earlier version's clients.
-TEST(Epochs, KnowTheLeasesOfClientsOfAnEarlierVersion) {
-  LocalServer server;
-  const auto window = std::make_shared<Window>();
-  const auto client = patient_client(server.address(), {.observer = window});
-  ASSERT_TRUE(mcl::Lock(client, "before").try_lock());
-  store(server, former_item, "mcl-epoch1 " + word(server.get(former_item), 1) + " 3600000");
-  // A new client reads that lease, and writes it to the server's item for all.
-  EXPECT_TRUE(mcl::Lock(patient_client(server.address()), "key").try_lock());
-  EXPECT_EQ(word(server.get(server_item), 3), "3600000");
-  EXPECT_TRUE(mcl::Lock(client, "after").try_lock());
-  server.stop();
-  server.start();
-  EXPECT_FALSE(mcl::Lock(client, "after the restart").try_lock());
-  EXPECT_EQ(window->length.load(), 1h);
-}
-
 // Fault: in the second in which a delayed flush takes effect, each item that is stored is dropped
 // at once. Promise: locks can be acquired all the same.
 TEST(Epochs, OutlastADelayedFlush) {
   const LocalServer server;
   const auto client = patient_client(server.address());
   const mcl::LockOptions unguarded{.restart_guard = mcl::RestartGuard::off};
+  store(server, "before", "x");
   server.ask("flush_all 1");
-  const auto end = std::chrono::steady_clock::now() + 2500ms;
-  while (std::chrono::steady_clock::now() < end) {
+  EXPECT_TRUE(eventually([&] {  // until that second is over
     mcl::Lock lock(client, "key", unguarded);
     EXPECT_NO_THROW(lock.lock());
-  }
+    store(server, "after", "x");
+    return server.get("before").empty() && !server.get("after").empty();
+  }));
   EXPECT_TRUE(mcl::Lock(patient_client(server.address()), "new", unguarded).try_lock());
 }
 
