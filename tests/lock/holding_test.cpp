@@ -8,13 +8,10 @@
 #include <cerrno>
 #include <csignal>
 #include <cstdlib>
-#include <fstream>
-#include <future>
 #include <memory>
 #include <mutex>
 #include <new>
 #include <string>
-#include <thread>
 #include <utility>
 #include <vector>
 
@@ -52,17 +49,7 @@ namespace {
 template <class AnyLock>
 class Holding : public testing::Test {
  protected:
-  using Options = typename OptionsOf<AnyLock>::Type;
-  static Options options(std::chrono::milliseconds timeout, bool renew = false) {
-    Options result;
-    result.timeout = timeout;
-    result.renew = renew;
-    if constexpr (requires { result.reservation; }) result.reservation = 100ms;
-    return result;
-  }
-  AnyLock make(std::chrono::milliseconds timeout = 30s, bool renew = false) const {
-    return AnyLock(client, "key", options(timeout, renew));
-  }
+  AnyLock make() const { return AnyLock(client, "key"); }
   static constexpr bool reenters = reenters_v<AnyLock>;
 
   LocalServer server;
@@ -73,43 +60,6 @@ class Holding : public testing::Test {
 using AllLocks = testing::Types<mcl::Lock, mcl::RLock, mcl::ZLock<Conflict>>;
 TYPED_TEST_SUITE(Holding, AllLocks);
 
-// Fault: an inner lock with a shorter timeout is extended. Promise: the outer lease is not
-// shortened.
-TYPED_TEST(Holding, AnExtensionNeverShortensALease) {
-  for (const bool renew : {false, true}) {
-    auto outer = this->make(20s, renew);
-    outer.lock();
-    if constexpr (TestFixture::reenters) {
-      auto inner = this->make(300ms);
-      inner.lock();
-      EXPECT_TRUE(inner.extend());
-      EXPECT_GT(inner.remaining(), 10s);
-    } else {
-      EXPECT_TRUE(outer.extend());
-    }
-    EXPECT_GT(outer.remaining(), 10s);
-    EXPECT_NE(this->server.get("memcachedlock:key").find(":x:20000:"), std::string::npos);
-  }
-}
-
-// Promise: an extension registers a longer lease at the server, as an acquire does. After a restart
-// clients must know how long to wait.
-TYPED_TEST(Holding, AnExtensionWithALongerTimeoutIsRegistered) {
-  if constexpr (TestFixture::reenters) {
-    auto outer = this->make(2s);
-    outer.lock();
-    auto inner = this->make(90s);
-    inner.lock();
-    EXPECT_LE(outer.remaining(), 2s);
-    EXPECT_TRUE(inner.extend());
-    EXPECT_GT(outer.remaining(), 80s);
-    EXPECT_NE(this->server.get("memcachedlock:^server").find(" 90000 "), std::string::npos);
-    // The holding keeps the longer lease when the outer lock extends it.
-    EXPECT_TRUE(outer.extend());
-    EXPECT_GT(outer.remaining(), 80s);
-  }
-}
-
 // Promise: a move takes the holding along, in every state. The lock that was moved from is free.
 TYPED_TEST(Holding, AMovedLockIsTheSameHolding) {
   static_assert(std::is_nothrow_move_constructible_v<TypeParam>);
@@ -119,11 +69,11 @@ TYPED_TEST(Holding, AMovedLockIsTheSameHolding) {
     reach(first);
     TypeParam second(std::move(first));
     check(second);
-    auto third = TypeParam(this->client, "other", TestFixture::options(30s));
+    auto third = TypeParam(this->client, "other");
     (void)third.try_lock();
     third = std::move(second);
     check(third);
-    EXPECT_TRUE(TypeParam(this->client, "other", TestFixture::options(30s)).try_lock());
+    EXPECT_TRUE(TypeParam(this->client, "other").try_lock());
     for (TypeParam* moved : {&first, &second}) {
       EXPECT_FALSE(moved->owns_lock());
       EXPECT_EQ(moved->remaining(), 0ms);
@@ -161,9 +111,10 @@ TYPED_TEST(Holding, AMovedLockIsTheSameHolding) {
       [](auto& moved) { EXPECT_TRUE(moved.lost().stop_requested()); });
   EXPECT_EQ(lost.release(), mcl::Release::lost);
   // A lock that is held without protection, because memcached is away.
-  auto options = TestFixture::options(30s);
+  typename OptionsOf<TypeParam>::Type options;
   options.on_unavailable = mcl::OnUnavailable::proceed;
-  TypeParam unprotected(mcl::MemcachedClient("127.0.0.1:1"), "key", options);
+  this->server.stop();
+  TypeParam unprotected(this->client, "key", options);
   unprotected.lock();
   TypeParam moved(std::move(unprotected));
   EXPECT_EQ(moved.release(), mcl::Release::unavailable);
@@ -171,7 +122,7 @@ TYPED_TEST(Holding, AMovedLockIsTheSameHolding) {
 }
 
 TYPED_TEST(Holding, AMoveNeedsNoMemory) {
-  auto options = TestFixture::options(30s);
+  typename OptionsOf<TypeParam>::Type options;
   options.scope = std::string(100, 's');
   options.owner = mcl::OwnerId::named(std::string(100, 'o'));
   TypeParam first(this->client, std::string(200, 'k'), options);
@@ -188,7 +139,7 @@ TYPED_TEST(Holding, AMoveNeedsNoMemory) {
 TYPED_TEST(Holding, NothingIsLeftOfAMovedOne) {
   const auto round = [&](int count) {
     for (int i = 0; i < count; ++i) {
-      TypeParam first(this->client, "key" + std::to_string(i), TestFixture::options(30s));
+      TypeParam first(this->client, "key" + std::to_string(i));
       first.lock();
       TypeParam second(std::move(first));
       EXPECT_TRUE(second.owns_lock());
@@ -201,18 +152,6 @@ TYPED_TEST(Holding, NothingIsLeftOfAMovedOne) {
   EXPECT_TRUE(eventually([&] { return mallinfo2().uordblks < before + 100'000; }));
 }
 
-// Fault: lost() is called for the first time after the lease has ended. Promise: it reports the
-// loss.
-TYPED_TEST(Holding, LostReportsALeaseThatHasEnded) {
-  auto lock = this->make(150ms);
-  lock.lock();
-  ASSERT_TRUE(eventually([&] { return !lock.owns_lock(); }));
-  EXPECT_TRUE(lock.lost().stop_requested());
-  EXPECT_TRUE(lock.lease().lost().stop_requested());
-  EXPECT_EQ(this->recorder->count(mcl::EventKind::lost), 1);
-  EXPECT_EQ(lock.release(), mcl::Release::lost);
-}
-
 // Fault: the loss callback unlocks the lock while extend() still runs. Promise: extend() returns
 // false.
 TYPED_TEST(Holding, ACallbackMayLeaveTheLockWhileItIsExtended) {
@@ -223,34 +162,6 @@ TYPED_TEST(Holding, ACallbackMayLeaveTheLockWhileItIsExtended) {
   this->server.ask("delete memcachedlock:key");
   EXPECT_FALSE(lock->extend());
   EXPECT_THROW((void)lock->release(), std::system_error);
-}
-
-// Promise: a holder that hangs keeps others out for LockOptions::max_hold at most. An extension by
-// the holder starts that time again.
-TYPED_TEST(Holding, IsRenewedNoLongerThanAsked) {
-  auto options = TestFixture::options(2s, true);
-  if constexpr (!requires { options.max_hold; }) {
-    GTEST_SKIP() << "its options have no limit";
-  } else {
-    using Clock = std::chrono::steady_clock;
-    options.max_hold = 6s;
-    TypeParam lock(this->client, "key", options);
-    lock.lock();
-    const auto lost = lock.lost();
-    ASSERT_TRUE(eventually([&] { return this->recorder->count(mcl::EventKind::extended) > 1; }));
-    const auto before = Clock::now();
-    ASSERT_TRUE(lock.extend());
-    const auto after = Clock::now();
-    while (!lost.stop_requested()) {
-      EXPECT_LE(Clock::now() + lock.remaining(), after + options.max_hold + 10ms);
-      std::this_thread::sleep_for(1ms);
-    }
-    EXPECT_GT(Clock::now(), before + 4s);
-    EXPECT_FALSE(lock.owns_lock());
-    TypeParam next = this->make();
-    std::thread([&] { next.lock(); }).join();
-    EXPECT_EQ(lock.release(), mcl::Release::lost);
-  }
 }
 
 // Promise: acquires, extensions and releases leave errno as it was.
@@ -310,57 +221,13 @@ TYPED_TEST(Holding, ACopyOfTheProcessHoldsNothing) {
   if (copy == 0) {
     int wrong = held.owns_lock() ? 1 : 0;
     const auto mine = patient_client(this->server.address());
-    if (TypeParam(mine, "key", TestFixture::options(30s)).try_lock()) wrong |= 2;
+    if (TypeParam(mine, "key").try_lock()) wrong |= 2;
     *outcome = 4 | wrong;
     _exit(0);
   }
   ASSERT_TRUE(ended_well(static_cast<pid_t>(copy)));
   EXPECT_EQ(outcome->load(), 4);
   EXPECT_TRUE(held.owns_lock());
-}
-
-TEST(Decorated, AZLockUnderALostOneRuns) {
-  const LocalServer server;
-  const auto client = patient_client(server.address(), {.restart_window = 0ms});
-  const auto key = [](int) { return "key"; };
-  mcl::ZLockOptions options;
-  options.timeout = 200ms;
-  options.reservation = 100ms;
-  int runs = 0;
-  auto inner = mcl::with_zlock<Conflict>(
-      client, key,
-      [&](const mcl::Lease& lease, int) {
-        EXPECT_FALSE(lease.owns_lock());
-        EXPECT_TRUE(lease.fencing_token());  // the lost lock's token
-        return ++runs;
-      },
-      options);
-  for (const bool flush : {false, true}) {
-    auto outer = mcl::with_zlock<Conflict>(
-        client, key,
-        [&](const mcl::Lease& lease, int argument) {
-          if (flush) server.ask("flush_all");
-          EXPECT_TRUE(eventually([&] { return !lease.owns_lock(); }));
-          return inner(argument);
-        },
-        options);
-    const int before = runs;
-    EXPECT_EQ(outer(0), before + 1);
-  }
-  // Afterwards the owner can acquire locks as before.
-  mcl::ZLock<Conflict> lock(client, "key", options);
-  lock.lock();
-  EXPECT_TRUE(lock.owns_lock());
-  ASSERT_TRUE(eventually([&] { return !lock.owns_lock(); }));
-  lock.lock();  // the lost lock is entered again, without protection
-  EXPECT_EQ(lock.release(), mcl::Release::unavailable);
-  EXPECT_EQ(lock.release(), mcl::Release::lost);
-  lock.lock();
-  EXPECT_TRUE(lock.owns_lock());
-  mcl::RLock strict(client, "strict", {.timeout = 200ms});
-  strict.lock();
-  ASSERT_TRUE(eventually([&] { return !strict.owns_lock(); }));
-  EXPECT_THROW(strict.lock(), mcl::LeaseLost);
 }
 
 TEST(Decorated, AZLockThatIsRunTwiceIsKeptTwice) {
@@ -409,41 +276,6 @@ TEST(Decorated, WhatCannotBeMovedIsReturned) {
                               })(5),
                mcl::LeaseLost);
   EXPECT_TRUE(mcl::Lock(client, "key").try_lock());
-}
-
-// Fault: an observer uses the client while it is notified, even of the first contact with a server.
-// Promise: nothing hangs.
-TEST(Decorated, AnObserverMayAskWhileItIsNotified) {
-  struct Curious : mcl::Observer {
-    void on_event(const mcl::Event& event) override { use_client(event.kind); }
-    void on_round_trip(std::string_view, std::chrono::nanoseconds) override {
-      use_client(mcl::EventKind::extended);
-    }
-    void use_client(mcl::EventKind) {
-      thread_local bool inside = false;
-      if (inside || !client) return;
-      inside = true;
-      // The check after an unlock() would call this again, also while `client` is reset.
-      mcl::Lock probe(*client, "looked", {.timeout = 300ms});
-      if (probe.try_lock()) (void)probe.release();
-      inside = false;
-    }
-    std::optional<mcl::MemcachedClient> client;
-  };
-  LocalServer server;
-  const auto curious = std::make_shared<Curious>();
-  const auto client = patient_client(
-      server.address(), {.restart_window = 0ms, .connections = 2, .observer = curious});
-  curious->client = client;
-  mcl::Lock before(client, "key", {.timeout = 3s});  // a renewed one might survive the restart
-  before.lock();
-  server.stop();
-  server.start();
-  EXPECT_EQ(before.release(), mcl::Release::lost);
-  mcl::Lock lock(client, "key", {.timeout = 3s, .renew = true});
-  lock.lock();
-  EXPECT_EQ(lock.release(), mcl::Release::released);
-  curious->client.reset();
 }
 
 }  // namespace

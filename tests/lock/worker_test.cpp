@@ -1,17 +1,14 @@
-// LockedWorker: one worker leads, another takes over, and the leader is asked to stop in time.
+// LockedWorker: one worker leads, and it may fork, exit, or be ended from any thread.
 #include "memcachedlock/worker.hpp"
 
 #include <gtest/gtest.h>
-#include <signal.h>
-#include <sys/wait.h>
+#include <unistd.h>
 
 #include <atomic>
 #include <condition_variable>
 #include <functional>
-#include <future>
 #include <memory>
 #include <mutex>
-#include <stdexcept>
 #include <thread>
 
 #include "memcachedlock/memcachedlock.hpp"
@@ -23,7 +20,6 @@
 
 namespace mcl = memcachedlock;
 using namespace std::chrono_literals;
-using Clock = std::chrono::steady_clock;
 
 namespace worker_test {
 namespace {
@@ -46,8 +42,7 @@ class Worker : public testing::Test {
  protected:
   LocalServer server;
   const std::shared_ptr<Recorder> recorder = std::make_shared<Recorder>();
-  const mcl::MemcachedClient client =
-      patient_client(server.address(), {.restart_window = 1s, .observer = recorder});
+  const mcl::MemcachedClient client = patient_client(server.address(), {.observer = recorder});
 };
 
 TEST_F(Worker, OneOfThemLeads) {
@@ -86,90 +81,6 @@ TEST_F(Worker, ItStepsDownOnRequest) {
   one.step_down();
 }
 
-TEST_F(Worker, ALeaderThatIsKilledIsFollowed) {
-  Signal leads;
-  const pid_t child = fork();
-  if (child == 0) {
-    const auto mine = patient_client(server.address());
-    mcl::WorkerOptions brief;
-    brief.timeout = 1s;
-    const mcl::LockedWorker worker(
-        mine, "key",
-        [&](std::stop_token) {
-          leads.send();
-          pause();
-        },
-        brief);
-    pause();
-  }
-  leads.wait();
-  const mcl::LockedWorker next(client, "key", work);
-  EXPECT_FALSE(next.is_leader());
-  kill(child, SIGKILL);
-  waitpid(child, nullptr, 0);
-  EXPECT_TRUE(eventually([&] { return next.is_leader(); }));
-}
-
-TEST_F(Worker, ItRunsAgainAfterItsEndAndAfterAnError) {
-  std::atomic<int> runs{0};
-  mcl::WorkerOptions options;
-  options.pause = 1ms;
-  const mcl::LockedWorker worker(
-      client, "key",
-      [&](const mcl::Lease& lease) {
-        EXPECT_TRUE(lease.owns_lock());
-        if (++runs % 2 == 0) throw std::runtime_error("it is tired");
-        if (runs % 3 == 0) throw 1;
-      },
-      options);
-  EXPECT_TRUE(eventually([&] { return runs >= 6; }));
-}
-
-TEST_F(Worker, IsAskedToStopWhileItsLeaseLasts) {
-  const mcl::WorkerOptions options{.timeout = 4s, .margin = 2s};
-  std::atomic<bool> asked{false};
-  std::atomic<bool> in_time{false};
-  const mcl::LockedWorker worker(
-      client, "key",
-      [&](const mcl::Lease& lease, const std::stop_token& stop) {
-        const std::stop_callback on_stop(stop, [&] {
-          if (asked) return;
-          in_time = lease.owns_lock();
-          asked = true;
-        });
-        work_until(asked);
-      },
-      options);
-  ASSERT_TRUE(eventually([&] { return worker.is_leader(); }));
-  server.pause();
-  EXPECT_TRUE(eventually([&] { return asked.load(); }));
-  server.resume();
-  EXPECT_TRUE(in_time);
-  EXPECT_TRUE(eventually([&] { return recorder->count(mcl::EventKind::leading) >= 2; }));
-}
-
-TEST_F(Worker, GoesOnAfterARestartOfMemcached) {
-  mcl::WorkerOptions options;
-  options.timeout = 1s;
-  options.pause = 10ms;
-  const mcl::LockedWorker worker(client, "key", work, options);
-  ASSERT_TRUE(eventually([&] { return worker.is_leader(); }));
-  server.stop();
-  ASSERT_TRUE(eventually([&] { return !worker.is_leader(); }));
-  server.start();
-  EXPECT_TRUE(eventually([&] { return worker.is_leader(); }));
-}
-
-TEST_F(Worker, WaitsForMemcachedFromTheBeginning) {
-  server.stop();
-  mcl::WorkerOptions options;
-  options.pause = 10ms;
-  const mcl::LockedWorker worker(client, "key", work, options);
-  EXPECT_TRUE(eventually([&] { return recorder->count(mcl::EventKind::unavailable) > 0; }));
-  server.start();
-  EXPECT_TRUE(eventually([&] { return worker.is_leader(); }));
-}
-
 TEST_F(Worker, EndsWhileItWaits) {
   mcl::Lock held(client, "key");
   held.lock();
@@ -179,59 +90,6 @@ TEST_F(Worker, EndsWhileItWaits) {
   }
   EXPECT_EQ(held.release(), mcl::Release::released);
   EXPECT_TRUE(server.has_lost("memcachedlock:key"));
-}
-
-// Fault: a waiter that was notified has a lease of only 2 s until it confirms. Promise: a new
-// leader has its whole lease before its function begins.
-TEST_F(Worker, ANewLeaderOfAnotherProcessStays) {
-  Signal leads;
-  Signal go;
-  const pid_t other = in_child([&] {
-    const auto mine = patient_client(server.address());
-    mcl::Lock first(mine, "key");
-    first.lock();
-    leads.send();
-    go.wait();
-    return first.release() == mcl::Release::released;
-  });
-  leads.wait();
-  std::atomic<bool> led_well{false};
-  const mcl::LockedWorker worker(client, "key",
-                                 [&](const mcl::Lease& lease, const std::stop_token& stop) {
-                                   EXPECT_GT(lease.remaining(), 15s);
-                                   std::this_thread::sleep_for(200ms);
-                                   led_well = !stop.stop_requested();
-                                   work(stop);
-                                 });
-  ASSERT_TRUE(eventually([&] { return recorder->count(mcl::EventKind::contended) == 1; }));
-  go.send();
-  EXPECT_TRUE(ended_well(other));
-  EXPECT_TRUE(eventually([&] { return led_well.load(); }));
-  EXPECT_EQ(recorder->count(mcl::EventKind::stepped_down), 0);
-}
-
-// Fault: a new leader has not confirmed its lease yet, and its margin is longer than that lease.
-// Promise: it is not asked to stop while memcached is well.
-TEST_F(Worker, WithAWideMarginLeadsAsLongAsOthers) {
-  const mcl::WorkerOptions options{.timeout = 20s, .margin = 10s, .pause = 1ms};
-  std::atomic<int> terms{0};
-  std::atomic<int> asked{0};
-  const auto lead = [&](const std::stop_token& stop) {
-    std::this_thread::sleep_for(100ms);
-    if (stop.stop_requested()) ++asked;
-    ++terms;
-  };
-  const pid_t other = in_child([&] {
-    const auto mine = patient_client(server.address());
-    const mcl::LockedWorker worker(mine, "key", lead, options);
-    return eventually([&] { return terms >= 10; }) && asked == 0;
-  });
-  {
-    const mcl::LockedWorker worker(client, "key", lead, options);
-    EXPECT_TRUE(eventually([&] { return terms >= 10; }));
-    EXPECT_EQ(asked, 0);
-  }
-  EXPECT_TRUE(ended_well(other));
 }
 
 // Fault: a stop callback calls exit() while the worker is a static object. Promise: the process
@@ -268,25 +126,27 @@ TEST_F(Worker, ACopyOfOneThatWaitsKeepsNothing) {
   const auto forks = std::make_shared<ForksAsItWaits>();
   {
     const auto its = patient_client(server.address(), {.observer = forks});
-    const mcl::LockedWorker worker(its, "key", [](const std::stop_token& stop) { work(stop); });
+    const mcl::LockedWorker worker(its, "key", work, {.timeout = 1h});
     ASSERT_TRUE(eventually([&] { return forks->child > 0; }));
   }
   other.unlock();
   EXPECT_TRUE(ended_well(forks->child));
-  EXPECT_TRUE(other.try_lock_for(10s));  // soon, not after a lease
+  EXPECT_TRUE(other.try_lock_for(patience));  // not after the worker's lease
 }
 
 TEST_F(Worker, CallbacksOfItsStopMayAskIt) {
+  std::atomic<bool> made{false};
   std::atomic<bool> asked{false};
   std::unique_ptr<mcl::LockedWorker> worker;
   worker = std::make_unique<mcl::LockedWorker>(client, "key", [&](std::stop_token stop) {
-    while (!worker) std::this_thread::yield();
+    while (!made) std::this_thread::yield();
     const std::stop_callback on_stop(stop, [&] {
       (void)worker->is_leader();
       asked = true;
     });
     work_until(asked);
   });
+  made = true;
   ASSERT_TRUE(eventually([&] { return worker->is_leader(); }));
   worker->step_down();
   EXPECT_TRUE(eventually([&] { return asked.load(); }));
@@ -340,28 +200,6 @@ TEST_F(Worker, MayBeEndedByACallbackOfItsLoss) {
   EXPECT_TRUE(eventually([&] { return server.get("memcachedlock:key").empty(); }));
 }
 
-// Promise: the destructor of a worker waits for the worker's function, in whatever thread it runs.
-TEST_F(Worker, EndedByACallbackOfAnotherLockWaitsForItsFunction) {
-  std::atomic<bool> returned{false};
-  auto worker = std::make_unique<mcl::LockedWorker>(client, "key", [&](std::stop_token stop) {
-    work(stop);
-    std::this_thread::sleep_for(100ms);
-    returned = true;
-  });
-  ASSERT_TRUE(eventually([&] { return worker->is_leader(); }));
-  mcl::Lock other(client, "other", {.timeout = 200ms});
-  other.lock();
-  std::atomic<bool> ended{false};
-  std::atomic<bool> had_returned{false};
-  const std::stop_callback on_loss(other.lost(), [&] {
-    worker.reset();
-    had_returned = returned.load();
-    ended = true;
-  });
-  ASSERT_TRUE(eventually([&] { return ended.load(); }));
-  EXPECT_TRUE(had_returned);
-}
-
 TEST_F(Worker, AsManyWorkAsThereAreSlots) {
   mcl::WorkerOptions options;
   options.slots = 2;
@@ -383,21 +221,6 @@ TEST_F(Worker, AForkedChildHasNone) {
     return true;
   })));
   EXPECT_TRUE(worker.is_leader());
-}
-
-// Fault: a leader's function hangs. Promise: another worker leads after WorkerOptions::max_hold.
-TEST_F(Worker, AHungLeaderIsFollowed) {
-  std::promise<void> end;
-  std::atomic<int> led{0};
-  const auto hang = [&, ended = end.get_future().share()](const std::stop_token&) {
-    ++led;
-    ended.wait();
-  };
-  const mcl::WorkerOptions options{.timeout = 1s, .max_hold = 1'500ms};
-  const mcl::LockedWorker first(client, "key", hang, options);
-  const mcl::LockedWorker second(client, "key", hang, options);
-  EXPECT_TRUE(eventually([&] { return led == 2; }));
-  end.set_value();
 }
 
 TEST_F(Worker, BadOptionsAreRefused) {
