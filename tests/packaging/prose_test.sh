@@ -35,7 +35,7 @@ for document in "${documents[@]}"; do
 done
 # In the last column of a table: `Suite`, `Suite.Test`, `Test`, or the beginning of one and "...".
 perl -0777 -ne '
-  BEGIN { $tests = `cat tests/*/*_test.cpp tests/CMakeLists.txt`; $/ = undef }
+  BEGIN { $tests = `cat tests/*/*_test.cpp tests/simulation/*/*_test.cpp tests/CMakeLists.txt`; $/ = undef }
   my (%names, $bad);
   while ($tests =~ /TEST(?:_[FP]|_SUITE(?:_P)?)?\(\s*(\w+)(?:,\s*(\w+))?\)/g) {
     $names{$_} = 1 for grep { defined } $1, $2, defined $2 ? "$1.$2" : undef;
