@@ -506,7 +506,7 @@ TEST_F(Liveness, ExitFreesWhatIsReserved) {
 
 /// Asks for another lock when it is notified of a loss.
 struct WantsALock : mcl::Observer {
-  explicit WantsALock(mcl::MemcachedClient its_client) : client(std::move(its_client)) {}
+  explicit WantsALock(const mcl::MemcachedClient& its_client) : client(its_client) {}
   void on_event(const mcl::Event& event) override {
     if (event.kind != Kind::lost) return;
     mcl::Lock other(client, "other");
