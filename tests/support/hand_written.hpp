@@ -9,8 +9,9 @@
 #include <string>
 
 #include "memcachedlock/memcachedlock.hpp"
-#include "support/local_server.hpp"
 
+/// `Server` is LocalServer or sim::Server.
+template <class Server>
 class HandWritten : public testing::Test {
  protected:
   void put(const std::string& value) const {
@@ -40,12 +41,22 @@ class HandWritten : public testing::Test {
     const std::string text = part(form);
     return text.empty() ? 0 : std::stol(text);
   }
+  /// The NOTIFY_ADDRESS of an entry, by default of the first waiter; "" if there is none.
+  [[nodiscard]] std::string address(const std::string& token = "",
+                                    const std::string& kind = "[?*]") const {
+    return part(kind + token + "[^ ]*:([0-9a-f]{8}\\.[0-9]+):");
+  }
+  /// Stores a lock that another process holds for an hour.
+  void put_holder() const {
+    put("mcl2 " + time_in(7'200) + " +" + entry("held.1", time_in(3'600)));
+  }
   /// A lock that skips the local queue, because its owner is not the thread. So it enters the queue
   /// in memcached, as a waiter of another process does.
-  static memcachedlock::RLock stranger(const memcachedlock::MemcachedClient& client,
-                                       std::chrono::milliseconds timeout) {
+  static memcachedlock::RLock stranger(
+      const memcachedlock::MemcachedClient& client,
+      std::chrono::milliseconds timeout = std::chrono::seconds(30)) {
     return {client, "key", {.timeout = timeout, .owner = memcachedlock::OwnerId::unique()}};
   }
 
-  LocalServer server;
+  Server server;
 };
