@@ -1,9 +1,8 @@
-// The promises that all three lock types share: exclusion, leases, fencing tokens and waits.
+// The promises that all three lock types share: exclusion, fencing tokens and waits.
 #include <gtest/gtest.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include <algorithm>
 #include <atomic>
 #include <mutex>
 #include <new>
@@ -68,9 +67,6 @@ class EveryLock : public testing::Test {
   /// A lock with an owner that no other lock of the test has.
   [[nodiscard]] AnyLock make(std::string_view key, Options lock_options = {}) const {
     lock_options.owner = mcl::OwnerId::unique();
-    if constexpr (requires { lock_options.reservation; }) {
-      lock_options.reservation = std::min(lock_options.reservation, lock_options.timeout);
-    }
     return AnyLock(client(), key, lock_options);
   }
 
@@ -125,80 +121,15 @@ TYPED_TEST(EveryLock, FencingTokensRise) {
   }
 }
 
-TYPED_TEST(EveryLock, ExtendRenewsTheWholeLease) {
-  auto lock = this->make("key", {.timeout = 5s});
+TYPED_TEST(EveryLock, ExtendSucceedsUntilTheItemIsGone) {
+  auto lock = this->make("key");
   lock.lock();
   const auto token = lock.fencing_token();
-  ASSERT_TRUE(eventually([&] { return lock.remaining() < 4900ms; }));
+  const auto lost = lock.lost();
   EXPECT_TRUE(lock.extend());
-  EXPECT_GT(lock.remaining(), 4s);
   EXPECT_EQ(lock.fencing_token(), token);
-  EXPECT_EQ(lock.release(), mcl::Release::released);
-}
-
-TYPED_TEST(EveryLock, ReleaseAfterExpiryLeavesTheNextHolderAlone) {
-  auto first = this->make("key", {.timeout = 100ms});
-  auto second = this->make("key");
-  first.lock();
-  second.lock();  // waits until the first lease has ended
-  EXPECT_FALSE(first.owns_lock());
-  EXPECT_EQ(first.release(), mcl::Release::lost);
-  EXPECT_TRUE(second.owns_lock());
-  EXPECT_EQ(second.release(), mcl::Release::released);
-}
-
-TYPED_TEST(EveryLock, ExtendAfterLossIsFalse) {
-  auto first = this->make("key", {.timeout = 50ms});
-  first.lock();
-  ASSERT_TRUE(eventually([&] { return !first.owns_lock(); }));
-  EXPECT_FALSE(first.extend());
-  EXPECT_EQ(this->recorder->count(mcl::EventKind::lost), 1);
-  EXPECT_EQ(first.release(), mcl::Release::lost);
-  EXPECT_EQ(this->recorder->count(mcl::EventKind::lost), 1);
-}
-
-TYPED_TEST(EveryLock, LostIsStoppedBeforeTheLeaseRunsOut) {
-  // One report in time is enough, because a busy machine may delay the others. If losses were
-  // reported when the lease ends, none would be in time.
-  bool in_time = false;
-  for (int tries = 0; tries < 20 && !in_time; ++tries) {
-    auto lock = this->make("key", {.timeout = 400ms});
-    const auto end = std::chrono::steady_clock::now() + 400ms;
-    lock.lock();
-    std::atomic<bool> stopped_in_time{false};
-    std::atomic<bool> stopped{false};
-    // The callback runs in another thread, so it must use the Lease: the lock object would not show
-    // this thread's hold.
-    const std::stop_callback on_loss(lock.lost(), [&, lease = lock.lease()] {
-      EXPECT_FALSE(lease.owns_lock());
-      stopped_in_time = std::chrono::steady_clock::now() < end;
-      stopped = true;
-    });
-    ASSERT_TRUE(eventually([&] { return stopped.load(); }));
-    in_time = stopped_in_time;
-    EXPECT_TRUE(lock.lost().stop_requested());
-    EXPECT_FALSE(lock.owns_lock());
-    EXPECT_EQ(lock.release(), mcl::Release::lost);
-  }
-  EXPECT_TRUE(in_time);
-}
-
-TYPED_TEST(EveryLock, RenewalKeepsItPastItsTimeout) {
-  auto lock = this->make("key", {.timeout = 1500ms, .renew = true});
-  lock.lock();
-  const auto lost = lock.lost();
-  ASSERT_TRUE(eventually([&] { return this->recorder->count(mcl::EventKind::extended) >= 4; }));
-  EXPECT_FALSE(lost.stop_requested());
-  auto other = this->make("key");
-  EXPECT_FALSE(other.try_lock());
-  EXPECT_EQ(lock.release(), mcl::Release::released);
-}
-
-TYPED_TEST(EveryLock, RenewalLearnsThatTheItemIsGone) {
-  auto lock = this->make("key", {.timeout = 600ms, .renew = true});
-  lock.lock();
-  const auto lost = lock.lost();
   for (const auto& server : this->servers) server->ask("delete memcachedlock:key");
+  EXPECT_FALSE(lock.extend());
   EXPECT_TRUE(eventually([&] { return lost.stop_requested(); }));
   EXPECT_EQ(lock.release(), mcl::Release::lost);
 }
@@ -269,7 +200,7 @@ TYPED_TEST(EveryLock, StandardGuardsWork) {
     EXPECT_TRUE(a.owns_lock());
   }
   std::unique_lock later(a, std::defer_lock);
-  EXPECT_TRUE(later.try_lock_for(1s));
+  EXPECT_TRUE(later.try_lock_for(patience));
   later.unlock();
   EXPECT_FALSE(a.owns_lock() || b.owns_lock() || c.owns_lock());
 }

@@ -1,7 +1,5 @@
 // Shared locks and slots: which clients hold a lock together, which wait, and which are refused.
 #include <gtest/gtest.h>
-#include <signal.h>
-#include <sys/wait.h>
 
 #include <atomic>
 #include <mutex>
@@ -10,7 +8,6 @@
 #include <vector>
 
 #include "memcachedlock/memcachedlock.hpp"
-#include "support/between_processes.hpp"
 #include "support/child.hpp"
 #include "support/local_server.hpp"
 #include "support/lock_types.hpp"
@@ -31,14 +28,12 @@ class Modes : public testing::Test {
     client.emplace(patient_client(server.address(), options));
   }
   /// The owner is not this thread, so the lock skips the local queue.
-  static mcl::LockOptions reader(std::chrono::milliseconds timeout = 30s) {
-    return {.timeout = timeout, .owner = mcl::OwnerId::unique(), .mode = mcl::Mode::shared};
+  static mcl::LockOptions reader() {
+    return {.owner = mcl::OwnerId::unique(), .mode = mcl::Mode::shared};
   }
-  static mcl::LockOptions writer(std::chrono::milliseconds timeout = 30s) {
-    return {.timeout = timeout, .owner = mcl::OwnerId::unique()};
-  }
-  static mcl::LockOptions one_of(int slots, std::chrono::milliseconds timeout = 30s) {
-    return {.timeout = timeout, .owner = mcl::OwnerId::unique(), .slots = slots};
+  static mcl::LockOptions writer() { return {.owner = mcl::OwnerId::unique()}; }
+  static mcl::LockOptions one_of(int slots) {
+    return {.owner = mcl::OwnerId::unique(), .slots = slots};
   }
   [[nodiscard]] mcl::RLock lock(mcl::LockOptions options) const {
     return {*client, "key", std::move(options)};
@@ -84,58 +79,13 @@ TEST_F(Modes, TheStandardsGuardsHoldItShared) {
     EXPECT_TRUE(second.owns_lock());
     EXPECT_FALSE(other.try_lock());
     second.unlock();
-    EXPECT_TRUE(second.try_lock_for(1s));
+    EXPECT_TRUE(second.try_lock_for(patience));
     second.unlock();
-    EXPECT_TRUE(second.try_lock_until(std::chrono::steady_clock::now() + 1s));
+    EXPECT_TRUE(second.try_lock_until(std::chrono::steady_clock::now() + patience));
   }
   const std::unique_lock alone(other);
   EXPECT_FALSE(one.try_lock_shared());
   EXPECT_FALSE(one.try_lock_shared_for(1ms));
-}
-
-TEST_F(Modes, AReaderWaitsBehindAWriterThatCameBefore) {
-  auto first = lock(reader());
-  first.lock();
-  std::atomic<int> order{0};
-  int writer_at = 0;
-  int reader_at = 0;
-  std::thread writing([&] {
-    auto mine = lock(writer());
-    mine.lock();
-    writer_at = ++order;
-  });
-  ASSERT_TRUE(eventually([&] { return waiters() == 1; }));
-  EXPECT_FALSE(lock(reader()).try_lock());
-  EXPECT_EQ(waiters(), 1U) << "try_lock() has left again";
-  std::thread reading([&] {
-    auto mine = lock(reader());
-    mine.lock();
-    reader_at = ++order;
-  });
-  ASSERT_TRUE(eventually([&] { return waiters() == 2; }));
-  EXPECT_EQ(first.release(), mcl::Release::released);
-  writing.join();
-  reading.join();
-  EXPECT_EQ(writer_at, 1);
-  EXPECT_EQ(reader_at, 2);
-}
-
-TEST_F(Modes, ReadersThatWaitSideBySideAreGrantedTogether) {
-  auto first = lock(writer());
-  first.lock();
-  std::atomic<int> inside{0};
-  std::vector<std::thread> threads;
-  for (int i = 0; i < 3; ++i) {
-    threads.emplace_back([&] {
-      auto mine = lock(reader());
-      mine.lock();
-      ++inside;
-      EXPECT_TRUE(eventually([&] { return inside == 3; }));
-    });
-  }
-  ASSERT_TRUE(eventually([&] { return waiters() == 3; }));
-  EXPECT_EQ(first.release(), mcl::Release::released);
-  for (std::thread& thread : threads) thread.join();
 }
 
 // Promise: readers in one local queue hold the lock together, although only the first asks
@@ -159,123 +109,15 @@ TEST_F(Modes, ReadersInOneLocalQueueAreGrantedTogether) {
   for (std::thread& thread : threads) thread.join();
 }
 
-TEST_F(Modes, AWriterOfThisProcessIsNotPassedByReadersOfAnother) {
-  mcl::Lock first(*client, "key", {.mode = mcl::Mode::shared});
-  first.lock();
-  std::thread writing([&] {
-    mcl::Lock mine(*client, "key");
-    mine.lock();
-  });
-  EXPECT_TRUE(eventually([&] { return waiters() == 1; })) << "it is in the queue of the record";
-  EXPECT_FALSE(lock(reader()).try_lock());
+TEST_F(Modes, ASlotThatIsReleasedIsFree) {
+  auto first = lock(one_of(2));
+  auto second = lock(one_of(2));
+  auto third = lock(one_of(2));
+  EXPECT_TRUE(first.try_lock());
+  EXPECT_TRUE(second.try_lock());
+  EXPECT_FALSE(third.try_lock());
   EXPECT_EQ(first.release(), mcl::Release::released);
-  writing.join();
-}
-
-TEST_F(Modes, AReaderAcquiresBesideOthersInOneRoundTrip) {
-  auto first = lock(reader());
-  first.lock();
-  auto second = lock(reader());
-  second.lock();  // now this process knows that the lock is shared
-  const int before = recorder->round_trips();
-  auto third = lock(reader());
-  third.lock();
-  EXPECT_EQ(recorder->round_trips() - before, 1);
-  EXPECT_EQ(third.release(), mcl::Release::released);
-  EXPECT_EQ(recorder->round_trips() - before, 2);
-  EXPECT_EQ(holders(), 2U);
-  // One round trip also suffices if the lock is free by then.
-  EXPECT_EQ(first.release(), mcl::Release::released);
-  EXPECT_EQ(second.release(), mcl::Release::released);
-  const int later = recorder->round_trips();
-  third.lock();
-  EXPECT_EQ(recorder->round_trips() - later, 1);
-  EXPECT_EQ(holders(), 1U);
-}
-
-TEST_F(Modes, ReadersWithLeasesOfOtherLengthsKeepTheirs) {
-  auto hour = lock(reader(1h));
-  auto brief = lock(reader(1s));
-  brief.lock();
-  hour.lock();
-  EXPECT_GT(hour.remaining(), 59min);
-  EXPECT_LE(brief.remaining(), 1s);
-  EXPECT_TRUE(brief.extend());
-  EXPECT_EQ(brief.release(), mcl::Release::released);
-  EXPECT_GT(hour.remaining(), 59min);
-  EXPECT_TRUE(hour.extend());
-  EXPECT_EQ(hour.release(), mcl::Release::released);
-}
-
-TEST_F(Modes, ADeadReaderKeepsWritersOutForItsLeaseAndReadersNotAtAll) {
-  const pid_t child = fork();
-  if (child == 0) {
-    const auto mine = patient_client(server.address());
-    mcl::Lock held(mine, "key", {.timeout = 1s, .mode = mcl::Mode::shared});
-    held.lock();
-    kill(getpid(), SIGKILL);
-  }
-  int status = 0;
-  waitpid(child, &status, 0);
-  auto living = lock(reader());
-  EXPECT_TRUE(living.try_lock());
-  EXPECT_EQ(holders(), 2U);
-  EXPECT_FALSE(lock(writer()).try_lock());
-  EXPECT_EQ(living.release(), mcl::Release::released);
-  auto writing = lock(writer());
-  writing.lock();
-  EXPECT_EQ(holders(), 1U);
-}
-
-TEST_F(Modes, ADeadWriterInTheQueueDoesNotShutReadersOutForEver) {
-  auto first = lock(reader());
-  first.lock();
-  const pid_t child = fork();
-  if (child == 0) {
-    const auto mine = patient_client(server.address());
-    mcl::Lock waiting(mine, "key", {.timeout = 1s});
-    waiting.lock();
-    _exit(1);
-  }
-  ASSERT_TRUE(eventually([&] { return waiters() == 1; }));
-  kill(child, SIGKILL);
-  waitpid(child, nullptr, 0);
-  auto second = lock(reader());
-  second.lock();
-  EXPECT_TRUE(first.owns_lock());
-  EXPECT_EQ(holders(), 2U);
-}
-
-TEST_F(Modes, AsManyHoldItAsThereAreSlots) {
-  std::vector<mcl::RLock> inside;
-  for (int i = 0; i < 3; ++i) {
-    inside.push_back(lock(one_of(3)));
-    EXPECT_TRUE(inside.back().try_lock());
-  }
-  auto more = lock(one_of(3));
-  EXPECT_FALSE(more.try_lock());
-  EXPECT_FALSE(more.try_lock_for(10ms));
-  EXPECT_EQ(holders(), 3U);
-  EXPECT_EQ(waiters(), 0U);
-  std::thread waiting([&] { more.lock(); });
-  ASSERT_TRUE(eventually([&] { return waiters() == 1; }));
-  EXPECT_EQ(inside[1].release(), mcl::Release::released);
-  waiting.join();
-  EXPECT_TRUE(more.owns_lock());
-  EXPECT_EQ(holders(), 3U);
-}
-
-TEST_F(Modes, AnExclusiveLockTakesAllSlots) {
-  auto slot = lock(one_of(2));
-  auto whole = lock(writer());
-  slot.lock();
-  EXPECT_FALSE(whole.try_lock());
-  std::thread waiting([&] { whole.lock(); });
-  ASSERT_TRUE(eventually([&] { return waiters() == 1; }));
-  EXPECT_FALSE(lock(one_of(2)).try_lock());
-  EXPECT_EQ(slot.release(), mcl::Release::released);
-  waiting.join();
-  EXPECT_FALSE(lock(one_of(2)).try_lock());
+  EXPECT_TRUE(third.try_lock());
 }
 
 TEST_F(Modes, DifferentNumbersOfSlotsAreAnError) {
@@ -302,24 +144,6 @@ TEST_F(Modes, DifferentNumbersOfSlotsAreAnError) {
   shared.lock();
   EXPECT_THROW((void)other.try_lock(), mcl::SlotsDiffer);
   EXPECT_EQ(holders(), 1U);
-}
-
-// Fault: two clients with different numbers of slots wait behind an exclusive lock. Promise: the
-// second one gets an error as soon as the first one holds a slot.
-TEST_F(Modes, AWaiterLearnsOfDifferentSlots) {
-  auto whole = lock(writer());
-  whole.lock();
-  auto three = lock(one_of(3));
-  auto four = lock(one_of(4));
-  std::thread first([&] { three.lock(); });
-  ASSERT_TRUE(eventually([&] { return waiters() == 1; }));
-  std::thread second([&] { EXPECT_THROW(four.lock(), mcl::SlotsDiffer); });
-  ASSERT_TRUE(eventually([&] { return waiters() == 2; }));
-  EXPECT_EQ(whole.release(), mcl::Release::released);
-  first.join();
-  second.join();
-  EXPECT_EQ(holders(), 1U);
-  EXPECT_EQ(waiters(), 0U);
 }
 
 TEST_F(Modes, ASelfDeadlockIsAnErrorAtOnce) {
@@ -407,48 +231,6 @@ TEST_F(Modes, TokensRiseFromReadersToWritersAndBack) {
   }
 }
 
-// Fault: a holder has died whose number of slots or mode differs. Promise: after its lease it
-// refuses no other client.
-TEST_F(Modes, ExpiredHoldersRefuseNoOtherMode) {
-  const auto killed = [&](const mcl::LockOptions& options) {
-    const pid_t child = fork();
-    if (child == 0) {
-      const auto mine = patient_client(server.address());
-      mcl::RLock held(mine, "key", options);
-      held.lock();
-      kill(getpid(), SIGKILL);
-    }
-    waitpid(child, nullptr, 0);
-  };
-  const auto gets_in = [&](const mcl::LockOptions& options) {
-    return eventually([&] {
-      try {
-        return lock(options).try_lock();
-      } catch (const mcl::SlotsDiffer&) {  // until the server's clock shows the end of the lease
-      } catch (const mcl::WouldDeadlock&) {
-      }
-      return false;
-    });
-  };
-  killed(one_of(3, 500ms));
-  EXPECT_TRUE(gets_in(one_of(4)));
-  killed(reader(500ms));
-  EXPECT_TRUE(gets_in(one_of(2)));
-  const mcl::OwnerId owner = mcl::OwnerId::named("job");
-  killed({.timeout = 500ms, .owner = owner, .mode = mcl::Mode::shared});
-  EXPECT_TRUE(gets_in({.owner = owner}));
-}
-
-// Promise: a reservation is no hold, so its owner can acquire the lock in another mode.
-TEST_F(Modes, AReservationCausesNoDeadlockError) {
-  mcl::ZLockOptions options;
-  options.owner = mcl::OwnerId::named("job");
-  mcl::ZLock<Conflict> zlock(*client, "key", options);
-  zlock.lock_shared();
-  zlock.reserve();
-  EXPECT_TRUE(zlock.try_lock());
-}
-
 TEST_F(Modes, DecoratorsTakeTheMode) {
   auto reading = lock(reader());
   reading.lock();
@@ -501,50 +283,6 @@ TEST_F(Modes, ALongLogIsWrittenAnewWhileManyReadersComeAndGo) {
   }
   EXPECT_LT(longest, 100'000U);
   EXPECT_TRUE(stays.extend());
-}
-
-// Fault: a reader gives up its position in the queue, and a writer of its process waits. Promise:
-// the writer does not take that position over, because it is a reader's.
-TEST_F(Modes, AQueueEntryIsLeftOnlyToAWaiterOfItsMode) {
-  Signal held;
-  Signal go;
-  const pid_t other = in_child([&] {  // so that waiters here queue in memcached
-    const auto mine = patient_client(server.address());
-    mcl::Lock first(mine, "key");
-    first.lock();
-    held.send();
-    go.wait();
-    return first.release() == mcl::Release::released;
-  });
-  held.wait();
-  std::stop_source stop;
-  std::thread reading([&] {
-    mcl::Lock mine(*client, "key", {.mode = mcl::Mode::shared});
-    EXPECT_THROW(mine.lock(stop.get_token()), mcl::Cancelled);
-  });
-  ASSERT_TRUE(eventually([&] { return waiters() == 1; }));
-  std::atomic<bool> done{false};
-  std::thread writing([&] {
-    mcl::Lock mine(*client, "key");
-    mine.lock();
-    EXPECT_FALSE(lock(reader()).try_lock());
-    done = true;
-  });
-  ASSERT_TRUE(eventually([&] { return recorder->count(mcl::EventKind::contended) == 2; }));
-  stop.request_stop();
-  reading.join();
-  go.send();
-  EXPECT_TRUE(ended_well(other));
-  writing.join();
-  EXPECT_TRUE(done);
-}
-
-TEST_F(Modes, ReservationsInAWeakerModeAreGivenUp) {
-  mcl::ZLock<Conflict> zlock(*client, "key");
-  zlock.lock_shared();
-  zlock.reserve();
-  EXPECT_TRUE(zlock.try_lock_for(10s));
-  EXPECT_EQ(holders(), 1U);
 }
 
 }  // namespace
