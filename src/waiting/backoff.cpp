@@ -23,8 +23,19 @@ Clock::duration Backoff::after(const Contention& contention, Time now) {
   if (contention.queue_position && contention.notifiable) return while_notifiable(contention);
   if (contention.queue_position && !contention.local) return while_queued(contention, now);
   last_position_.reset();
-  if (contention.local) return std::min<Clock::duration>(longest_, contention.lease);
+  if (contention.local) return behind_local_holder(contention, now);
   return outside(contention);
+}
+
+/// A holder of this process wakes the waiter. If it has not within a lease, its entry was left
+/// behind and expires within seconds, so the waiter polls for that.
+Clock::duration Backoff::behind_local_holder(const Contention& contention, Time now) {
+  if (local_holder_ != contention.holder) {
+    local_holder_ = contention.holder;
+    local_lease_end_ = now + contention.lease;
+  }
+  return std::min<Clock::duration>(
+      longest_, now < local_lease_end_ ? local_lease_end_ - now : max_pause_of_next);
 }
 
 /// A waiter that can be notified polls only in case that the notification is lost. So it polls when

@@ -34,6 +34,7 @@ class Backoff {
   Clock::duration while_queued(const Contention& contention, Time now);
   void estimate(const Contention& contention, Time now, Clock::duration hold,
                 Clock::duration deviation);
+  Clock::duration behind_local_holder(const Contention& contention, Time now);
   Clock::duration outside(const Contention& contention);
 
   const Clock::duration longest_;
@@ -46,6 +47,10 @@ class Backoff {
   Time latest_begin_{};
   Time looked_at_{};
   std::optional<std::size_t> last_position_;
+
+  // The holder of this process that was seen last, and when its lease ends at the latest.
+  std::string local_holder_;
+  Time local_lease_end_{};
 };
 
 }  // namespace memcachedlock::detail
