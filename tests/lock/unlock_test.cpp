@@ -7,6 +7,7 @@
 #include <vector>
 
 #include "memcachedlock/memcachedlock.hpp"
+#include "support/between_processes.hpp"
 #include "support/child.hpp"
 #include "support/fault_proxy.hpp"
 #include "support/local_server.hpp"
@@ -75,18 +76,25 @@ TEST_P(UnlockLast, OthersGetTheLock) {
 // Fault: a process exits right after it has unlocked many keys at a distant server, and the last
 // removal is refused. Promise: that key is free.
 TEST_F(Unlock, OfManyKeysIsCheckedAtExit) {
-  proxy.arm({.fault = FaultProxy::Fault::delay_reply, .pause = 20ms});
+  Signal is_held;
+  Signal is_distant;
   std::vector<std::string> keys;
   for (int i = 0; i < 100; ++i) keys.push_back("k" + std::to_string(i));
   keys.emplace_back("key");
-  EXPECT_TRUE(ended_well(in_child([&]() -> bool {
+  const pid_t holder = in_child([&]() -> bool {
     warm_up(client);
     mcl::LockSet set(client, keys, long_lease);
     set.lock();
     server.ask("append memcachedlock:key 0 0 0\r\n");  // changes the CAS id
+    is_held.send();
+    is_distant.wait();
     set.unlock();
     std::exit(0);
-  })));
+  });
+  is_held.wait();
+  proxy.arm({.fault = FaultProxy::Fault::delay_reply, .pause = 20ms});
+  is_distant.send();
+  EXPECT_TRUE(ended_well(holder));
   EXPECT_EQ(server.get("memcachedlock:key"), "");
 }
 
