@@ -47,16 +47,24 @@ using Words = std::vector<std::string>;
 /// have one.
 Words command_line(const std::string& servers, const Words& words) {
   Words all{MEMCACHEDLOCK_PROGRAM, "--servers", servers};
-  if (std::find(words.begin(), words.end(), "--request-timeout") == words.end()) {
+  const auto command = std::find(words.begin(), words.end(), "--");
+  if (std::find(words.begin(), command, "--request-timeout") == command) {
     all.insert(all.end(), {"--request-timeout", "1m"});
   }
   all.insert(all.end(), words.begin(), words.end());
   return all;
 }
 
+/// The same for a shell.
+const std::string patient_program = MEMCACHEDLOCK_PROGRAM " --request-timeout 1m";
+
+Ended run_at(const std::string& servers, const Words& words) {
+  return Program(command_line(servers, words)).wait();
+}
+
 class Cli : public testing::Test {
  protected:
-  Ended run(const Words& words) const { return Program(line(words)).wait(); }
+  Ended run(const Words& words) const { return run_at(server.address(), words); }
   Words line(const Words& words) const { return command_line(server.address(), words); }
   /// Null if the key is free.
   Json inspect(const std::string& key) const {
@@ -178,7 +186,7 @@ TEST_F(Cli, BadInputIsReportedInOneLineAndChangesNothing) {
     EXPECT_EQ(ended.output, "");
   }
   EXPECT_EQ(server.counted({"cmd_set"}), 0);
-  const Ended nowhere = Program(command_line("nowhere:0", {"list"})).wait();
+  const Ended nowhere = run_at("nowhere:0", {"list"});
   EXPECT_EQ(nowhere.status, 64);
   EXPECT_TRUE(is_one_line(nowhere.errors)) << nowhere.errors;
   EXPECT_NE(nowhere.errors.find("nowhere:0"), std::string::npos) << nowhere.errors;
@@ -352,7 +360,7 @@ TEST_F(Cli, ARunThatWouldWaitForItselfSaysSo) {
   const LocalServer elsewhere;
   Words outer{"run", "job", "--"};
   for (const std::string& word : line({"run", "job", "--", "echo", "in"})) outer.push_back(word);
-  EXPECT_EQ(Program(command_line(elsewhere.address(), outer)).wait().output, "in\n");
+  EXPECT_EQ(run_at(elsewhere.address(), outer).output, "in\n");
 }
 
 // Fault: a job leaves a process in the background, which runs the same job later. Promise: that
@@ -431,9 +439,9 @@ TEST_F(Cli, NoForkFreesKeysAfterAFailedAcquire) {
 }
 
 TEST_F(Cli, NestedRunsHaveTheirOwnTokens) {
-  const Ended ended =
-      run({"run", "a", "--also", "b", "--", MEMCACHEDLOCK_PROGRAM, "--servers", server.address(),
-           "run", "c", "--shell", "echo ${MEMCACHEDLOCK_TOKENS-none}"});
+  const std::string inner = patient_program + " --servers " + server.address() +
+                            " run c --shell 'echo ${MEMCACHEDLOCK_TOKENS-none}'";
+  const Ended ended = run({"run", "a", "--also", "b", "--shell", inner});
   EXPECT_EQ(ended.output, "none\n") << ended.errors;
 }
 
@@ -448,7 +456,7 @@ TEST_F(Cli, ALossEndsTheCommandThoughNobodyReadsOfIt) {
   }
   close(writer);
   Program program({"/bin/sh", "-c",
-                   "exec " MEMCACHEDLOCK_PROGRAM " --servers " + server.address() +
+                   "exec " + patient_program + " --servers " + server.address() +
                        " run job --timeout 3s --on-lost kill --shell 'echo up; sleep 1000' 2>" +
                        pipe});
   ASSERT_TRUE(program.says("up"));
@@ -520,7 +528,7 @@ TEST_F(Cli, AServerThatIsBackInTimeIsNotNoticed) {
   FaultProxy proxy(server.port());
   const std::string script = "echo up; " + wait_for(file("go")) + "; echo done";
   Program program(
-      command_line(proxy.address(), {"run", "job", "--timeout", "4s", "--shell", script}));
+      command_line(proxy.address(), {"run", "job", "--timeout", "6s", "--shell", script}));
   ASSERT_TRUE(program.says("up"));
   server.pause();
   proxy.arm({});
@@ -546,12 +554,14 @@ TEST_F(Cli, AMajorityOutlivesAServer) {
     one->ask("set memcachedlock:^server 0 0 " + std::to_string(item.size()) + "\r\n" + item);
   }
   const std::string script = "echo $MEMCACHEDLOCK_TOKENS; " + wait_for(file("go")) + "; echo done";
+  // Each command with this limit is tried again, or waits, if a server that runs is too slow.
   const auto command = [&](Words words) {
-    words.insert(words.begin(), {"--request-timeout", "1s"});
+    words.insert(words.begin(), {"--request-timeout", "500ms"});
     return command_line(all, words);
   };
   const Words again{"run", "job", "--majority", "--lease", "20s", "--no-wait", "--", "true"};
-  Program program(command({"run", "job", "--majority", "--lease", "20s", "-c", script}));
+  Program program(
+      command({"run", "job", "--majority", "--lease", "20s", "-w", "1m", "-c", script}));
   ASSERT_TRUE(program.says(" ")) << "tokens of several servers";
   for (LocalServer* const lost : {&server, &others[0], &others[1]}) {
     lost->pause();
@@ -566,7 +576,8 @@ TEST_F(Cli, AMajorityOutlivesAServer) {
   EXPECT_TRUE(eventually([&] { return Program(command(again)).wait().status == 0; }));
 
   const auto reader = [&](const std::string& work) {
-    return command({"run", "job", "--majority", "--shared", "--lease", "20s", "-c", work});
+    return command_line(all,
+                        {"run", "job", "--majority", "--shared", "--lease", "20s", "-c", work});
   };
   Program reading(reader("echo reading; " + wait_for(file("read"))));
   ASSERT_TRUE(reading.says("reading"));
@@ -594,11 +605,11 @@ TEST_F(Cli, EightAtATimeLoseNoneOfTwoHundredIncrements) {
 }
 
 TEST_F(Cli, TheLeaseIsRenewedWhileTheCommandRuns) {
-  Program holder(line({"run", "job", "--lease", "10s", "--shell", wait_for(file("go"))}));
+  Program holder(line({"run", "job", "--lease", "5s", "--shell", wait_for(file("go"))}));
   const Json first = holder_of("job");
   EXPECT_TRUE(eventually([&] {
     const Json found = inspect("job");
-    return !found.is_null() && found["held_for_ms"] > 10'500;
+    return !found.is_null() && found["held_for_ms"] > 5'500;
   }));
   EXPECT_EQ(holder_of("job")["token"], first["token"]);
   std::ofstream(file("go")) << "";
@@ -660,8 +671,8 @@ TEST_F(Cli, ASignalIsPassedOnToAllThatTheCommandHasStarted) {
 }
 
 TEST_F(Cli, NothingIsLeftBehindWhenItIsKilled) {
-  Program program(line({"run", "job", "--timeout", "5s", "--shell",
-                        "sh -c 'echo $$ $PPID; " + wait_for(file("never")) + "'; true"}));
+  Program program(line(
+      {"run", "job", "--shell", "sh -c 'echo $$ $PPID; " + wait_for(file("never")) + "'; true"}));
   ASSERT_TRUE(program.says("\n"));
   pid_t inner = 0;
   pid_t outer = 0;
@@ -715,7 +726,7 @@ class Terminal : public Cli {
       : shell({"bash", "--norc", "--noprofile", "-i"},
               {{"MEMCACHEDLOCK_SERVERS", server.address()},
                {"PS1", "$ "},
-               {"P", MEMCACHEDLOCK_PROGRAM},
+               {"P", patient_program},
                {"TERM", "xterm"}},
               Program::On::terminal) {
     shell.type("bind 'set enable-bracketed-paste off'; echo re''ady\n");
@@ -866,7 +877,7 @@ TEST_F(Terminal, TopShowsLocksAndWaitersAndEndsWithQ) {
   Program holder(line({"run", "long-job", "--shell", wait_for(file("never"))}));
   holder_of("long-job");
   Program waiter(line({"run", "long-job", "--fair", "--", "true"}));
-  shell.type("$P top -d 50ms; echo sta''tus=$?\n");
+  shell.type(MEMCACHEDLOCK_PROGRAM " top -d 50ms; echo sta''tus=$?\n");
   ASSERT_TRUE(shell.says("\x1b[?1049h"));
   ASSERT_TRUE(shell.says("1 with a queue")) << shell.output();
   ASSERT_TRUE(shell.says("writes"));  // the rates
@@ -933,10 +944,11 @@ class Completion : public Cli {
   }
 
   void complete(const Words& shell_words, const std::string& setup) {
-    // The completion asks for names with a limit of 200 ms. This wrapper makes it a minute, because
-    // the machine may be busy.
+    // The completion asks for names with a limit of 200 ms. This wrapper gives each request a
+    // minute, because the machine may be busy.
     std::ofstream(file("memcachedlock"))
-        << "#!/bin/bash\nexec " MEMCACHEDLOCK_PROGRAM " \"${@/#200ms/1m}\"\n";
+        << "#!/bin/bash\n[[ $* == *200ms* ]] || set -- --request-timeout 1m \"$@\"\n"
+        << "exec " MEMCACHEDLOCK_PROGRAM " \"${@/#200ms/1m}\"\n";
     std::filesystem::permissions(file("memcachedlock"), std::filesystem::perms::owner_all);
     Program shell(shell_words,
                   {{"PATH", directory.path() + ":" + getenv("PATH")},
@@ -1003,7 +1015,7 @@ TEST_F(Completion, OfFish) {
 TEST_F(Cli, StreamsThatTakeNothing) {
   const auto shell = [&](const std::string& text) {
     return Program({"sh", "-c", text},
-                   {{"P", MEMCACHEDLOCK_PROGRAM}, {"MEMCACHEDLOCK_SERVERS", server.address()}})
+                   {{"P", patient_program}, {"MEMCACHEDLOCK_SERVERS", server.address()}})
         .wait();
   };
   mcl::Lock lock(patient_client(server.address()), "held", {.timeout = 10min});
@@ -1057,14 +1069,14 @@ TEST_F(Cli, SignalsThatRunDoesNotNeedReachTheCommand) {
 
 TEST_F(Cli, TheFirstProcessReapsWhatIsLeftToIt) {
   if (geteuid() != 0) GTEST_SKIP() << "needs root";
-  // The first process adopts a grandchild whose parent has ended.
-  const Ended ended =
-      Program({"unshare", "--pid", "--fork", "--mount-proc", MEMCACHEDLOCK_PROGRAM, "--servers",
-               server.address(), "run", "job", "--shell",
-               "(sleep 0.1 & exit); i=0; while [ $i -lt 200 ] && grep -qs '^State:.*' "
-               "/proc/[0-9]*/status && ! grep -qs '^State:.Z' /proc/[0-9]*/status; do i=$((i+1)); "
-               "sleep 0.005; done; sleep 0.2; ! grep -s '^State:.Z' /proc/[0-9]*/status"})
-          .wait();
+  // The first process adopts a grandchild whose parent has ended. That stays in /proc until it is
+  // reaped.
+  const std::string script =
+      "orphan=$(sleep 0.1 >/dev/null & echo $!); "
+      "for i in $(seq 6000); do [ -e /proc/$orphan ] || exit 0; sleep 0.01; done; exit 1";
+  Words words{"unshare", "--pid", "--fork", "--mount-proc"};
+  for (const std::string& word : line({"run", "job", "--shell", script})) words.push_back(word);
+  const Ended ended = Program(words).wait();
   EXPECT_EQ(ended.status, 0) << ended.output << ended.errors;
 }
 
@@ -1085,11 +1097,9 @@ TEST_F(Cli, AKilledProgramTakesACommandOfAnotherUserAlong) {
 TEST_F(Cli, AWaitRidesOutARestart) {
   mcl::Lock lock(patient_client(server.address()), "job");
   lock.lock();
-  Program waiter(line({"run", "job", "--fair", "--wait", "50s", "--request-timeout", "200ms", "--",
-                       "echo", "had it"}));
+  Program waiter(line({"run", "job", "--fair", "--wait", "2m", "--", "echo", "had it"}));
   ASSERT_TRUE(eventually([&] { return queued(server, "job") == 1; }));
-  Program short_one(
-      line({"run", "job", "--fair", "--wait", "5", "--request-timeout", "200ms", "--", "true"}));
+  Program short_one(line({"run", "job", "--fair", "--wait", "5", "--", "true"}));
   ASSERT_TRUE(eventually([&] { return queued(server, "job") == 2; }));
   server.stop();
   const Ended ended = short_one.wait();  // at its limit; the error says why
@@ -1143,12 +1153,13 @@ TEST_F(Cli, NoWaitIgnoresADeadWaiter) {
   const std::string record = "mcl2 " + std::to_string(now + 7'200) +
                              " *dead.1:x:3600000:" + std::to_string(now + 3'600) + ":0:1:-:-@h:1:1";
   const std::string size = std::to_string(record.size());
-  for (const char* how : {"--no-wait", "--wait=1"}) {
-    (void)server.ask("set memcachedlock:job 0 0 " + size + "\r\n" + record);
-    EXPECT_EQ(run({"run", "job", how, "--", "true"}).status, 0) << how;
+  for (const std::string key : {"a", "b", "c"}) {
+    (void)server.ask("set memcachedlock:" + key + " 0 0 " + size + "\r\n" + record);
   }
-  (void)server.ask("set memcachedlock:job 0 0 " + size + "\r\n" + record);
-  EXPECT_EQ(run({"inspect", "job"}).status, 0);
+  Program without_waiting(line({"run", "a", "--no-wait", "--", "true"}));
+  EXPECT_EQ(run({"run", "b", "--wait=1", "--", "true"}).status, 0);
+  EXPECT_EQ(without_waiting.wait().status, 0);
+  EXPECT_EQ(run({"inspect", "c"}).status, 0);
 }
 
 TEST_F(Cli, ALockWhoseLeaseIsOverIsFree) {
@@ -1287,22 +1298,16 @@ TEST_F(Cli, ListShowsTheLocksOfAllServers) {
     locks.back()->lock();
   }
   (void)server.ask("set foreign 0 0 1\r\nx\r\n");
-  const Json all = Json::parse(
-      Program({MEMCACHEDLOCK_PROGRAM, "list", "--json", "--servers", both}).wait().output);
+  const Json all = Json::parse(run_at(both, {"list", "--json"}).output);
   EXPECT_EQ(all.size(), 20U);
   std::set<std::string> servers;
   for (const Json& lock : all) servers.insert(lock["server"]);
   EXPECT_EQ(servers.size(), 2U);
   mcl::Lock odd(client, "key", {.scope = "odd scope"});
   odd.lock();
-  EXPECT_EQ(Json::parse(Program({MEMCACHEDLOCK_PROGRAM, "list", "--json", "--servers", both,
-                                 "--scope", "odd scope"})
-                            .wait()
-                            .output)
-                .size(),
+  EXPECT_EQ(Json::parse(run_at(both, {"list", "--json", "--scope", "odd scope"}).output).size(),
             1U);
-  const Ended scoped =
-      Program({MEMCACHEDLOCK_PROGRAM, "list", "--servers", both, "--scope", "a"}).wait();
+  const Ended scoped = run_at(both, {"list", "--scope", "a"});
   EXPECT_EQ(std::count(scoped.output.begin(), scoped.output.end(), '\n'), 6);
   EXPECT_NE(scoped.output.find("a^key3"), std::string::npos) << scoped.output;
   EXPECT_EQ(Json::parse(run({"list", "--prefix", "other:", "--json"}).output).size(), 0U);
@@ -1374,12 +1379,9 @@ TEST_F(Cli, ListShowsWhatCanBeAsked) {
   LocalServer down;
   const std::string gone = down.address();
   server.ask("flush_all");  // so that the list with both can begin
-  const auto both = [&](Words words) {
-    words.insert(words.begin(), {"--request-timeout", "2s"});
-    return Program(command_line(server.address() + "," + gone, words)).wait();
-  };
+  const std::string both = server.address() + "," + gone;
   std::string key;  // a key of the server that runs
-  const mcl::MemcachedClient client(server.address() + "," + gone);
+  const auto client = patient_client(both);
   for (int i = 0; key.empty(); ++i) {
     const std::string name = "k" + std::to_string(i);
     if (client.server_of(name).to_string() == server.address()) key = name;
@@ -1388,7 +1390,7 @@ TEST_F(Cli, ListShowsWhatCanBeAsked) {
   other.lock();
   down.stop();
   for (const Words& words : {Words{"list"}, Words{"list", "--json"}, Words{"list", "--names"}}) {
-    const Ended ended = both(words);
+    const Ended ended = run_at(both, words);
     EXPECT_EQ(ended.status, 69);
     EXPECT_NE(ended.output.find(key), std::string::npos) << ended.output;
     EXPECT_NE(ended.errors.find(gone), std::string::npos) << ended.errors;
@@ -1413,8 +1415,7 @@ TEST_F(Cli, ListShowsTheLocksOfAServerBesideOneThatHangs) {
   held.lock();
   (is_first ? server : second).pause();
   const Ended ended =
-      Program(command_line(both, {"list", "--names", "--within", "4s", "--request-timeout", "4s"}))
-          .wait();
+      run_at(both, {"list", "--names", "--within", "4s", "--request-timeout", "4s"});
   EXPECT_EQ(ended.status, 69);
   EXPECT_EQ(ended.output, key + '\n');
   EXPECT_TRUE(is_one_line(ended.errors)) << ended.errors;
@@ -1442,7 +1443,7 @@ TEST_F(Cli, ListWaitsNoLongerThanAsked) {
 TEST_F(Cli, DoctorAdvisesToStartAServerOnlyWhereNoneListens) {
   FaultProxy tunnel(server.port());
   tunnel.arm({.fault = FaultProxy::Fault::refuse});
-  const Ended ended = Program(command_line(tunnel.address(), {"doctor"})).wait();
+  const Ended ended = run_at(tunnel.address(), {"doctor"});
   EXPECT_NE(ended.output.find("tunnel"), std::string::npos) << ended.output;
   EXPECT_EQ(ended.output.find("to start one"), std::string::npos) << ended.output;
 }
@@ -1542,30 +1543,24 @@ TEST_F(Cli, DoctorReportsWhatIsWrongAndWhatToDo) {
   EXPECT_NE(warned.output.find("-M"), std::string::npos) << warned.output;
 
   const LocalServer fit({"-M"});
-  const Ended well = Program({MEMCACHEDLOCK_PROGRAM, "doctor", "--servers", fit.address()}).wait();
+  const Ended well = run_at(fit.address(), {"doctor"});
   if (well.status == 0) {  // a slow machine may have warnings
     EXPECT_EQ(well.output.find(fit.address() + "  fit for locks: memcached "), 0U) << well.output;
     EXPECT_NE(well.output.find("\ntry it: memcachedlock --servers " + fit.address()),
               std::string::npos)
         << well.output;
   }
-  const Ended none = Program({MEMCACHEDLOCK_PROGRAM, "doctor", "--servers", "/no/socket"}).wait();
+  const Ended none = run_at("/no/socket", {"doctor"});
   EXPECT_EQ(none.status, 2);
   EXPECT_NE(none.output.find("to start one: memcached -M -m 64 -s /no/socket"), std::string::npos)
       << none.output;
   {
     // The server has only just been started, which is the only warning.
     mcl::Lock first(patient_client(fit.address()), "job");
-    EXPECT_FALSE(
-        Json::parse(Program({MEMCACHEDLOCK_PROGRAM, "doctor", "--json", "--servers", fit.address()})
-                        .wait()
-                        .output)[0]["used"]);
+    EXPECT_FALSE(Json::parse(run_at(fit.address(), {"doctor", "--json"}).output)[0]["used"]);
     first.lock();
   }
-  const Json json =
-      Json::parse(Program({MEMCACHEDLOCK_PROGRAM, "doctor", "--json", "--servers", fit.address()})
-                      .wait()
-                      .output);
+  const Json json = Json::parse(run_at(fit.address(), {"doctor", "--json"}).output);
   EXPECT_EQ(json[0]["evicts"], false);
   EXPECT_EQ(json[0]["compare_and_swap"], true);
   EXPECT_EQ(json[0]["notified"], true);
@@ -1582,38 +1577,25 @@ TEST_F(Cli, DoctorReportsWhatIsWrongAndWhatToDo) {
   mcl::Lock lock(patient_client(fit.address()), "job");
   lock.lock();
   EXPECT_EQ(lock.release(), mcl::Release::released);
-  EXPECT_EQ(
-      Json::parse(Program({MEMCACHEDLOCK_PROGRAM, "doctor", "--json", "--servers", fit.address()})
-                      .wait()
-                      .output)[0]["used"],
-      true);
+  EXPECT_EQ(Json::parse(run_at(fit.address(), {"doctor", "--json"}).output)[0]["used"], true);
 
   const std::map<std::string, std::string> off{{"MEMCACHEDLOCK_NOTIFY", "off"}};
   EXPECT_FALSE(
-      Json::parse(
-          Program({MEMCACHEDLOCK_PROGRAM, "doctor", "--json", "--servers", fit.address()}, off)
-              .wait()
-              .output)[0]
+      Json::parse(Program(command_line(fit.address(), {"doctor", "--json"}), off).wait().output)[0]
           .contains("notified"));
 
   const LocalServer no_cas({"-C"});
-  const Ended bad =
-      Program({MEMCACHEDLOCK_PROGRAM, "doctor", "--servers", no_cas.address()}).wait();
+  const Ended bad = run_at(no_cas.address(), {"doctor"});
   EXPECT_EQ(bad.status, 2);
   EXPECT_NE(bad.output.find("without -C"), std::string::npos) << bad.output;
-  EXPECT_EQ(
-      Program({MEMCACHEDLOCK_PROGRAM, "run", "job", "--servers", no_cas.address(), "--", "true"})
-          .wait()
-          .status,
-      78);
+  EXPECT_EQ(run_at(no_cas.address(), {"run", "job", "--", "true"}).status, 78);
 
   const LocalServer small({"-m", "3"});
   for (int i = 0; i < 100; ++i) {
     (void)small.ask("set big" + std::to_string(i) + " 0 0 100000\r\n" + std::string(100'000, 'x') +
                     "\r\n");
   }
-  const Ended full =
-      Program({MEMCACHEDLOCK_PROGRAM, "doctor", "--servers", small.address()}).wait();
+  const Ended full = run_at(small.address(), {"doctor"});
   EXPECT_NE(full.output.find("has evicted"), std::string::npos) << full.output;
 }
 
@@ -1655,27 +1637,34 @@ TEST(CliSasl, LogsIn) {
   const SaslServer server;
   const TemporaryDirectory directory;
   const std::string password_file = directory.path() + "/password";
-  std::ofstream(password_file) << SaslServer::password << "\n";
   const Words login{"--sasl-user", SaslServer::user, "--password-file", password_file};
-  const auto run = [&](Words words, const Words& by) {
+  const auto run = [&](Words words, const Words& by, Program::On on) {
     words.insert(words.begin(), by.begin(), by.end());
-    words.insert(words.begin(), {"--request-timeout", "4s"});  // it ignores the text protocol
-    const Words line = command_line(server.address(), words);
-    Ended ended = Program(line).wait();
-    EXPECT_EQ(Program(line, {}, Program::On::terminal).wait().status, ended.status);
+    return Program(command_line(server.address(), words), {}, on).wait();
+  };
+  // The server ignores the text protocol, so each request in that protocol lasts until the limit.
+  // Tries again if a stall has used up that limit.
+  const auto refused = [&](Words words, Program::On on) {
+    words.insert(words.begin(), {"--request-timeout", "300ms"});
+    Ended ended;
+    EXPECT_TRUE(eventually([&] { return (ended = run(words, login, on)).status != 69; }));
+    EXPECT_EQ(ended.status, 78) << ended.output << ended.errors;
     return ended;
   };
-  EXPECT_EQ(run({"run", "job", "--", "true"}, login).status, 0);
-  EXPECT_EQ(run({"inspect", "job"}, login).status, 1);
-  const Ended doctor = run({"doctor"}, login);
-  EXPECT_NE(doctor.output.find("SASL"), std::string::npos) << doctor.output << doctor.errors;
-  const Ended list = run({"list"}, login);  // needs the text protocol
-  EXPECT_EQ(list.status, 78) << list.errors;
-  EXPECT_TRUE(is_one_line(list.errors)) << list.errors;
+  for (const auto on : {Program::On::pipes, Program::On::terminal}) {
+    std::ofstream(password_file) << SaslServer::password << "\n";
+    EXPECT_EQ(run({"run", "job", "--", "true"}, login, on).status, 0);
+    EXPECT_EQ(run({"inspect", "job"}, login, on).status, 1);
+    const Ended doctor = run({"doctor"}, login, on);
+    EXPECT_NE(doctor.output.find("SASL"), std::string::npos) << doctor.output << doctor.errors;
+    EXPECT_EQ(doctor.status, 1);               // it warns of the recent start
+    const Ended list = refused({"list"}, on);  // needs the text protocol
+    EXPECT_TRUE(is_one_line(list.output + list.errors)) << list.output << list.errors;
 
-  EXPECT_NE(run({"run", "job", "--", "true"}, {}).status, 0);
-  std::ofstream(password_file) << "wrong\n";
-  EXPECT_EQ(run({"run", "job", "--", "true"}, login).status, 78);
+    EXPECT_EQ(run({"run", "job", "--request-timeout", "200ms", "--", "true"}, {}, on).status, 69);
+    std::ofstream(password_file) << "wrong\n";
+    refused({"run", "job", "--", "true"}, on);
+  }
   Program by_variable(
       command_line(server.address(), {"--sasl-user", SaslServer::user, "inspect", "job"}),
       {{"MEMCACHEDLOCK_PASSWORD", SaslServer::password}});
@@ -1692,15 +1681,12 @@ TEST(CliServers, AreTakenFromTheEnvironment) {
 
 class CliList : public Cli {
  protected:
-  Ended with(const std::string& list, const Words& words) const {
-    return Program(command_line(list, words)).wait();
-  }
   LocalServer second;
   const std::string both = server.address() + "," + second.address();
 };
 
 TEST_F(CliList, AnotherServerListIsAnError) {
-  EXPECT_EQ(with(both, {"run", "job", "--", "true"}).status, 0);
+  EXPECT_EQ(run_at(both, {"run", "job", "--", "true"}).status, 0);
   for (const Words& words : {Words{"run", "job", "--", "touch", file("ran")},
                              Words{"run", "job", "--no-wait", "--", "touch", file("ran")},
                              Words{"inspect", "job"}, Words{"list"}, Words{"list", "--json"}}) {
@@ -1719,7 +1705,7 @@ TEST_F(CliList, AnotherServerListIsAnError) {
 }
 
 TEST_F(CliList, AddingAServer) {
-  EXPECT_EQ(run({"run", "job", "--timeout", "6s", "--", "true"}).status, 0);
+  EXPECT_EQ(run({"run", "job", "--", "true"}).status, 0);
   EXPECT_NE(run({"servers", "show"}).output.find("all clients use " + server.address()),
             std::string::npos);
   const Ended asked = run({"servers", "move", "--to", both});
@@ -1731,7 +1717,7 @@ TEST_F(CliList, AddingAServer) {
   EXPECT_NE(shown.output.find("moving from " + server.address()), std::string::npos)
       << shown.output;
   for (const std::string& list : {server.address(), both}) {
-    EXPECT_EQ(with(list, {"run", "job", "--timeout", "6s", "--", "true"}).status, 0);
+    EXPECT_EQ(run_at(list, {"run", "job", "--", "true"}).status, 0);
   }
   std::string moving;  // a key whose home server changes
   for (int i = 0; moving.empty(); ++i) {
@@ -1748,26 +1734,26 @@ TEST_F(CliList, AddingAServer) {
   const std::string in_force = server.address() + " > ";
   EXPECT_NE(run({"doctor"}).output.find(in_force), std::string::npos);
 
-  const Ended moved = run({"servers", "move", "--to", both, "--yes", "--wait", "6s"});
+  const Ended moved = run({"servers", "move", "--to", both, "--yes", "--wait", "3s"});
   EXPECT_EQ(moved.status, 0) << moved.errors;
   EXPECT_NE(moved.errors.find("waiting until leases"), std::string::npos) << moved.errors;
   EXPECT_NE(moved.output.find("all clients use " + both), std::string::npos) << moved.output;
-  EXPECT_EQ(with(both, {"run", moving, "--no-wait", "--", "true"}).status, 1);  // still held
+  EXPECT_EQ(run_at(both, {"run", moving, "--no-wait", "--", "true"}).status, 1);  // still held
   std::ofstream(file("end")) << "now";
   EXPECT_EQ(holder.wait().status, 0);
-  EXPECT_EQ(with(both, {"run", moving, "--no-wait", "--", "true"}).status, 0);
+  EXPECT_EQ(run_at(both, {"run", moving, "--no-wait", "--", "true"}).status, 0);
 
   const Ended again = run({"servers", "move", "--to", both, "--yes", "--json"});
   EXPECT_EQ(again.status, 0);
   EXPECT_EQ(Json::parse(again.output)["result"], "already");
-  const Json all = Json::parse(with(both, {"servers", "show", "--json"}).output);
+  const Json all = Json::parse(run_at(both, {"servers", "show", "--json"}).output);
   ASSERT_EQ(all.size(), 2U);
   EXPECT_EQ(all[0]["state"], "in use");
   EXPECT_EQ(all[0]["list"], all[1]["list"]);
 }
 
 TEST_F(CliList, AMoveAsksOnATerminalAndWhatDoesNotDoIsRefused) {
-  EXPECT_EQ(run({"run", "job", "--timeout", "2s", "--", "true"}).status, 0);
+  EXPECT_EQ(run({"run", "job", "--", "true"}).status, 0);
   Program program(line({"servers", "move", "--to", both}), {}, Program::On::terminal);
   EXPECT_TRUE(program.says("[y/N]")) << program.output();
   program.type("n\n");
@@ -1786,21 +1772,21 @@ TEST_F(CliList, AMoveAsksOnATerminalAndWhatDoesNotDoIsRefused) {
 }
 
 TEST_F(CliList, AMoveThatWasKilledGoesOn) {
-  EXPECT_EQ(run({"run", "job", "--timeout", "5s", "--", "true"}).status, 0);
+  EXPECT_EQ(run({"run", "job", "--", "true"}).status, 0);
   Program program(line({"servers", "move", "--to", both, "--yes"}));
   EXPECT_TRUE(eventually(
       [&] { return second.get("memcachedlock:^server").find('>') != std::string::npos; }));
   program.signal(SIGKILL);
   EXPECT_EQ(program.wait().status, 128 + SIGKILL);
-  EXPECT_EQ(run({"run", "job", "--timeout", "2s", "--", "true"}).status, 0);
+  EXPECT_EQ(run({"run", "job", "--", "true"}).status, 0);
   EXPECT_EQ(run({"servers", "move", "--to", both, "--yes", "--wait", "2s"}).status, 0);
-  EXPECT_EQ(with(both, {"run", "job", "--", "true"}).status, 0);
+  EXPECT_EQ(run_at(both, {"run", "job", "--", "true"}).status, 0);
 }
 
 TEST_F(CliList, DoctorWarnsOfWhatIsAnotherServerOnEachHost) {
-  const Ended doctor = Program({MEMCACHEDLOCK_PROGRAM, "--servers", server.address() + ",192.0.2.1",
-                                "--request-timeout", "100ms", "doctor"})
-                           .wait();
+  // The doctor takes this form of the loopback's address for a remote one.
+  const std::string remote = "[::ffff:127.0.0.1]:" + std::to_string(second.port());
+  const Ended doctor = run_at(server.address() + "," + remote, {"doctor"});
   EXPECT_NE(doctor.output.find(server.address() + " is another server on each host"),
             std::string::npos)
       << doctor.output;

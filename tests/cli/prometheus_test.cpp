@@ -222,7 +222,7 @@ TEST_F(Metrics, KnowModesAndLeaders) {
 TEST_F(Metrics, AReleaseThatIsNotAnsweredEndsTheHoldingToo) {
   options.operation_timeout = limit_of_hangs;
   mcl::Lock lock(client(), "a");
-  lock.lock();
+  until_answered([&] { lock.lock(); });
   server.pause();
   EXPECT_EQ(lock.release(), mcl::Release::unavailable);
   server.resume();

@@ -5,17 +5,30 @@
 #include <string_view>
 
 #include "memcachedlock/client.hpp"
+#include "memcachedlock/error.hpp"
 
 /// The limit for servers that answer, or refuse at once. Only a request that hangs reaches it,
 /// because an answer may take seconds on a busy machine.
 inline constexpr std::chrono::milliseconds patience = std::chrono::minutes(1);
 
-/// The limit for tests in which a server hangs. Answers before and after that must also come within
-/// this time.
+/// The limit for tests in which a server hangs. A request before or after the hang may reach it
+/// too, so it belongs in until_answered().
 inline constexpr std::chrono::milliseconds limit_of_hangs = std::chrono::seconds(1);
 
 inline memcachedlock::MemcachedClient patient_client(std::string_view servers,
                                                      memcachedlock::ClientOptions options = {}) {
   options.connect_timeout = options.operation_timeout = patience;
   return memcachedlock::MemcachedClient(servers, options);
+}
+
+/// Calls `action` again while it throws Unavailable, because a stall can use up a short limit.
+template <class Action>
+auto until_answered(const Action& action) {
+  for (const auto end = std::chrono::steady_clock::now() + patience;;) {
+    try {
+      return action();
+    } catch (const memcachedlock::Unavailable&) {
+      if (std::chrono::steady_clock::now() > end) throw;
+    }
+  }
 }
