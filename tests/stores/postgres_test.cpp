@@ -73,6 +73,10 @@ class Postgres : public testing::Test {
     mcl::Lock lock(*client, key);
     return lock.try_lock();
   }
+  /// Takes a lock from its holder, which does not notice that.
+  void lose(const std::string& key) const {
+    EXPECT_EQ(server.ask("delete memcachedlock:" + key), "DELETED\r\n");
+  }
 
   LocalServer server;
   std::shared_ptr<Recorder> recorder = std::make_shared<Recorder>();
@@ -317,10 +321,10 @@ TEST_F(Postgres, TheOuterLoopEndsWithTheLastConflictAndWithOtherErrorsAtOnce) {
 }
 
 TEST_F(Postgres, ALateWriterIsRefused) {
-  mcl::Lock slow(*client, "counter", {.timeout = 100ms});
+  mcl::Lock slow(*client, "counter");
   slow.lock();
   const auto late = slow.fencing_token();
-  EXPECT_TRUE(eventually([&] { return is_free("counter"); }));
+  lose("counter");
   mcl::Lock next(*client, "counter");
   next.lock();
   const auto write_with = [&](const mcl::FencingToken& token, int number) {
@@ -341,12 +345,12 @@ TEST_F(Postgres, ALateWriterIsRefused) {
 // Fault: the late transaction began first, so its snapshot does not show the later holder's fencing
 // token. Promise: it is refused all the same.
 TEST_F(Postgres, ALateWriterIsRefusedThoughItBeganBefore) {
-  mcl::Lock slow(*client, "counter", {.timeout = 100ms});
+  mcl::Lock slow(*client, "counter");
   slow.lock();
   pqxx::connection connection(database->address());
   pqxx::transaction<pqxx::serializable> late(connection);
   write(late, read(late) + 1);
-  EXPECT_TRUE(eventually([&] { return is_free("counter"); }));
+  lose("counter");
   mcl::Lock next(*client, "counter");
   next.lock();
   pqxx::connection other(database->address());
@@ -591,11 +595,11 @@ TEST_F(Postgres, AFenceOfAnEarlierVersionGoesOn) {
 }
 
 TEST_F(Postgres, SeveralKeysAreFencedTogetherAndCanBeSetBack) {
-  mcl::LockSet slow(*client, {"from", "to"}, {.timeout = 100ms});
+  mcl::LockSet slow(*client, {"from", "to"});
   slow.lock();
   const mcl::Lease late = slow.lease();
   const std::vector<std::string> keys{"to", "from"};
-  EXPECT_TRUE(eventually([&] { return is_free("to"); }));
+  for (const std::string& key : keys) lose(key);
   mcl::LockSet next(*client, keys);
   next.lock();
   const auto write_with = [&](const mcl::Lease& lease) {

@@ -15,6 +15,7 @@
 #include "memcachedlock/memcachedlock.hpp"
 #include "support/earlier_table.hpp"
 #include "support/local_server.hpp"
+#include "support/lock_once.hpp"
 #include "support/patient_client.hpp"
 #include "support/recorder.hpp"
 #include "support/sqlite_file.hpp"
@@ -56,6 +57,10 @@ class Sqlite : public testing::Test {
     other.run("UPDATE counter SET value = value + 100");
   }
   [[nodiscard]] bool is_free() const { return mcl::Lock(*client, "counter").try_lock(); }
+  /// Takes a lock from its holder, which does not notice that.
+  void lose(const std::string& key) const {
+    EXPECT_EQ(server.ask("delete memcachedlock:" + key), "DELETED\r\n");
+  }
 
   LocalServer server;
   std::shared_ptr<Recorder> recorder = std::make_shared<Recorder>();
@@ -205,10 +210,10 @@ TEST_F(Sqlite, TheOuterLoopFindsItsReservation) {
 }
 
 TEST_F(Sqlite, ALateWriterIsRefused) {
-  mcl::Lock slow(*client, "counter", {.timeout = 100ms});
+  mcl::Lock slow(*client, "counter");
   slow.lock();
   const auto late = slow.fencing_token();
-  EXPECT_TRUE(eventually([&] { return is_free(); }));
+  lose("counter");
   mcl::Lock next(*client, "counter");
   next.lock();
   Database database(file());
@@ -227,11 +232,11 @@ TEST_F(Sqlite, ALateWriterIsRefused) {
 }
 
 TEST_F(Sqlite, SeveralKeysAreFencedTogether) {
-  mcl::LockSet slow(*client, {"from", "to"}, {.timeout = 100ms});
+  mcl::LockSet slow(*client, {"from", "to"});
   slow.lock();
   const mcl::Lease late = slow.lease();
   const std::vector<std::string> keys{"to", "from"};
-  EXPECT_TRUE(eventually([&] { return mcl::Lock(*client, "to").try_lock(); }));
+  for (const std::string& key : keys) lose(key);
   mcl::LockSet next(*client, keys);
   next.lock();
   Database database(file());
@@ -252,21 +257,14 @@ TEST_F(Sqlite, ALateWriterWithAMajorityIsRefused) {
   const mcl::MemcachedClient three(
       server.address() + "," + others[0].address() + "," + others[1].address(),
       {.operation_timeout = limit_of_hangs, .restart_window = 0ms});
-  const mcl::LockOptions options{.timeout = 6s};
-  const auto take = [](mcl::MajorityLock& lock) {  // a busy server may seem to hang too
-    try {
-      return lock.try_lock_for(patience);
-    } catch (const mcl::Unavailable&) {
-      return false;
-    }
-  };
-  ASSERT_TRUE(mcl::MajorityLock(three, "counter", options).try_lock_for(patience));
+  const mcl::LockOptions options{.timeout = 3s};  // new servers grant no lock for this time
+  until_answered([&] { lock_once(mcl::MajorityLock(three, "counter", options)); });
   Database database(file());
   mcl::Lease before;
   for (LocalServer* const away : {&server, &others[0], &others[1]}) {
     away->pause();
     mcl::MajorityLock lock(three, "counter", options);
-    ASSERT_TRUE(eventually([&] { return take(lock); }));
+    until_answered([&] { lock.lock(); });
     mcl::fence(database.get(), lock.lease());
     if (before.fencing_tokens().empty()) {  // the first holder
       EXPECT_NO_THROW(mcl::fence(database.get(), before));

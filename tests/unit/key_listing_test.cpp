@@ -12,7 +12,9 @@
 #include "admin/key_dump.hpp"
 #include "base/word.hpp"
 #include "memcachedlock/memcachedlock.hpp"
+#include "support/local_server.hpp"
 #include "support/message_of.hpp"
+#include "support/patient_client.hpp"
 #include "support/scripted_server.hpp"
 
 namespace mcl = memcachedlock;
@@ -62,8 +64,9 @@ TEST(KeyDumps, AnyNamesAreReadInAnyPieces) {
   }
 }
 
-Names list(const ScriptedServer& server, std::chrono::milliseconds limit = 10s) {
-  return mcl::detail::list_items({"127.0.0.1", static_cast<std::uint16_t>(server.port())}, {},
+Names list(const ScriptedServer& server, std::chrono::milliseconds limit = patience) {
+  return mcl::detail::list_items({"127.0.0.1", static_cast<std::uint16_t>(server.port())},
+                                 {.connect_timeout = patience, .operation_timeout = patience},
                                  "p:", limit);
 }
 
@@ -81,7 +84,8 @@ TEST(KeyListing, IsReadFromEachVersion) {
 
 TEST(KeyListing, ABusyServerIsAskedAgain) {
   int asked = 0;
-  const ScriptedServer server([&](const std::string&) -> std::string {
+  const ScriptedServer server([&](const std::string& line) -> std::string {
+    if (line == "version") return "";  // asked after a late answer
     if (++asked == 1) return "BUSY currently processing crawler request\r\n";
     if (asked == 2) return "OK\r\n" + line_of("p:a") + "ERROR locked try again later\r\n";
     return "OK\r\n" + line_of("p:a") + line_of("p:b") + "END\r\n";
@@ -90,8 +94,11 @@ TEST(KeyListing, ABusyServerIsAskedAgain) {
   EXPECT_EQ(asked, 3);
 
   const ScriptedServer always([](const std::string&) { return "BUSY for ever\r\n"; });
-  const auto message = message_of<mcl::Unavailable>([&] { (void)list(always, 1s); });
-  EXPECT_NE(message.find("busy"), std::string::npos) << message;
+  // Several tries, because the first answer may come after the limit.
+  EXPECT_TRUE(eventually([&] {
+    const auto message = message_of<mcl::Unavailable>([&] { (void)list(always, 200ms); });
+    return message.find("busy") != std::string::npos;
+  }));
 }
 
 TEST(KeyListing, ARefusalNamesItsCause) {

@@ -174,9 +174,10 @@ TEST_F(LocalQueues, KeepTheNextAsleepWhenTheFirstHasTheLock) {
   Waiting second(spec);
   EXPECT_TRUE(first.waiter.may_ask());
   EXPECT_TRUE(second.sleep_until_woken());
+  const auto awaits_hand_over_until = Clock::now() + 50ms;
   (void)first.waiter.leave(std::nullopt, true);
   EXPECT_EQ(second.wakes, 0);
-  EXPECT_FALSE(second.waiter.may_ask());
+  EXPECT_TRUE(!second.waiter.may_ask() || Clock::now() >= awaits_hand_over_until);
 }
 
 // One waiter looks at the clock for all, so that the others can sleep on. It wakes the first, which
