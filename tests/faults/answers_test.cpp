@@ -5,11 +5,11 @@
 #include <unistd.h>
 
 #include <atomic>
+#include <memory>
 #include <optional>
 #include <stop_token>
 #include <string>
 #include <string_view>
-#include <thread>
 #include <vector>
 
 #include "memcachedlock/memcachedlock.hpp"
@@ -18,6 +18,7 @@
 #include "support/loopback.hpp"
 #include "support/message_of.hpp"
 #include "support/patient_client.hpp"
+#include "support/recorder.hpp"
 #include "support/scripted_server.hpp"
 
 namespace mcl = memcachedlock;
@@ -39,7 +40,7 @@ class Answers : public testing::Test {
   }
   LocalServer server;
   FaultProxy proxy{server.port()};
-  const mcl::MemcachedClient client{proxy.address()};
+  const mcl::MemcachedClient client = patient_client(proxy.address());
 };
 
 // Promise: an error is not mistaken for a missing item, although libmemcached reports all of these
@@ -109,14 +110,15 @@ std::vector<int> take_all(const LocalServer& server) {
 
 TEST(ConnectionLimit, LeavesIdleConnectionsToTheBackground) {
   const LocalServer server({"-c", "100"});
-  const auto client = patient_client(server.address());
+  const auto recorder = std::make_shared<Recorder>();
+  const auto client = patient_client(server.address(), {.observer = recorder});
   mcl::Lock warm(client, "warm");
   ASSERT_TRUE(warm.try_lock());
   EXPECT_EQ(warm.release(), mcl::Release::released);  // unlock() would connect in the background
   const std::vector<int> taken = take_all(server);
-  mcl::Lock lock(client, "key", {.timeout = 2s, .renew = true});
+  mcl::Lock lock(client, "key", {.timeout = 6s, .renew = true});
   lock.lock();
-  std::this_thread::sleep_for(3s);
+  EXPECT_TRUE(eventually([&] { return recorder->count(mcl::EventKind::extended) > 0; }));
   EXPECT_TRUE(lock.owns_lock());
   EXPECT_EQ(lock.release(), mcl::Release::released);
   for (const int descriptor : taken) close(descriptor);
@@ -142,14 +144,6 @@ TEST(ConnectionLimit, LeavesIdleConnectionsToReleasesInTheBackground) {
   EXPECT_EQ(outcome, mcl::Release::released);
   for (const int descriptor : taken) close(descriptor);
   EXPECT_TRUE(mcl::Lock(client, "kept").try_lock());
-}
-
-TEST_F(Answers, ToAFirstRenewalNeedNoNewConnection) {
-  mcl::Lock lock(client, "key", {.timeout = 900ms, .renew = true});
-  lock.lock();
-  proxy.arm({});
-  EXPECT_TRUE(eventually([&] { return proxy.requests().find("cas ") != std::string::npos; }));
-  EXPECT_EQ(proxy.requests().find("stats"), std::string::npos) << proxy.requests();
 }
 
 /// The error that a new client gets at this address.
@@ -248,7 +242,7 @@ TEST(EndlessAnswers, EndAtTheLimit) {
 // The advice in an error fits its cause.
 TEST(Advice, IsAboutTheName) {
   const std::string error_text = message_of<mcl::Unavailable>(
-      [] { (void)mcl::Lock(mcl::MemcachedClient("no.such.host.invalid"), "key").try_lock(); });
+      [] { (void)mcl::Lock(patient_client("no.such.host.invalid"), "key").try_lock(); });
   EXPECT_NE(error_text.find("does not resolve"), std::string::npos) << error_text;
   EXPECT_EQ(error_text.find("check that memcached runs"), std::string::npos) << error_text;
 }

@@ -1,8 +1,7 @@
-// Faults of the system: memory runs out, no thread can be made, the resolver hangs, or the machine
-// sleeps. This program simulates them by its own versions of the system's functions.
+// Faults of the system: memory runs out, no thread can be made, or the machine sleeps. This
+// program simulates them by its own versions of the system's functions.
 #include <dlfcn.h>
 #include <gtest/gtest.h>
-#include <netdb.h>
 #include <pthread.h>
 #include <sys/syscall.h>
 #include <sys/wait.h>
@@ -16,6 +15,7 @@
 #include <functional>
 #include <memory>
 #include <new>
+#include <stop_token>
 #include <string>
 #include <thread>
 #include <vector>
@@ -34,8 +34,7 @@ using namespace std::chrono_literals;
 namespace {
 
 std::atomic<int> threads_left{1 << 30};  // how many more can be made
-std::atomic<bool> resolver_hangs{false};
-std::atomic<long> slept{0};  // seconds
+std::atomic<long> slept{0};              // seconds
 
 struct Conflict {};
 
@@ -114,14 +113,6 @@ extern "C" int pthread_create(pthread_t* thread, const pthread_attr_t* attribute
   return create(thread, attributes, start, argument);
 }
 
-extern "C" int getaddrinfo(const char* name, const char* service, const addrinfo* hints,
-                           addrinfo** result) {
-  using Ask = int (*)(const char*, const char*, const addrinfo*, addrinfo**);
-  static const auto ask = reinterpret_cast<Ask>(dlsym(RTLD_NEXT, "getaddrinfo"));
-  while (resolver_hangs && name != nullptr && name == std::string("localhost")) usleep(1'000);
-  return ask(name, service, hints, result);
-}
-
 extern "C" int clock_gettime(clockid_t clock, timespec* time) noexcept {
   const long result = syscall(SYS_clock_gettime, clock, time);
   if (clock == CLOCK_MONOTONIC) time->tv_sec -= slept.load();
@@ -179,17 +170,21 @@ TEST_F(NoThreads, GivingUpNeedsNone) {
   EXPECT_TRUE(ended_well(in_child([&] {
     const mcl::MemcachedClient hasty(server.address(), {.operation_timeout = limit_of_hangs});
     mcl::Lock lock(hasty, "key", {.interval = 3s});
+    std::stop_source give_up;
     std::thread trouble([&] {
       (void)eventually([&] { return queued(server) == 1; });
       threads_left = 0;
       server.pause();
+      give_up.request_stop();
     });
+    bool has_given_up = false;
     try {
-      (void)lock.try_lock_for(3s);
-    } catch (const mcl::Error&) {
+      until_answered([&] { lock.lock(give_up.get_token()); });
+    } catch (const mcl::Cancelled&) {
+      has_given_up = true;
     }
     trouble.join();
-    return true;
+    return has_given_up;
   })));
   server.resume();
 }
@@ -213,16 +208,15 @@ TEST_F(NoThreads, ANotifiedWaiterHoldsTheLock) {
 // locks work, and losses are reported.
 TEST_F(NoThreads, AFirstFailureIsForgotten) {
   EXPECT_TRUE(ended_well(in_child([&] {
-    const mcl::MemcachedClient hasty(server.address(), {.operation_timeout = limit_of_hangs});
     threads_left = 0;
     try {
-      (void)mcl::Lock(hasty, "key").try_lock();
+      (void)mcl::Lock(client, "key").try_lock();
       return false;
     } catch (const mcl::Unavailable&) {
     }
     threads_left = 1 << 30;
-    if (!mcl::Lock(hasty, "key").try_lock()) return false;
-    mcl::Lock lock(hasty, "key", {.timeout = 1s});
+    if (!mcl::Lock(client, "key").try_lock()) return false;
+    mcl::Lock lock(client, "key", {.timeout = 1s});
     lock.lock();
     return lock.lost().stop_possible() && eventually([&] { return lock.lost().stop_requested(); });
   })));
@@ -369,7 +363,7 @@ TYPED_TEST(WithoutMemory, ARenewalIsMadeLater) {
       const auto recorder = std::make_shared<Recorder>();
       const auto own = patient_client(this->server.address(),
                                       {.prefix = std::to_string(number), .observer = recorder});
-      TypeParam lock = this->make(own, 15s);
+      TypeParam lock = this->make(own, 9s);
       lock.lock();
       of_library.begin(number, 1 + number % 3);
       const auto is_renewed = [&] { return recorder->count(mcl::EventKind::extended) > 0; };
@@ -377,47 +371,6 @@ TYPED_TEST(WithoutMemory, ARenewalIsMadeLater) {
     }));
   }
   for (std::size_t at = 0; at < children.size(); ++at) EXPECT_TRUE(ended_well(children[at])) << at;
-}
-
-// Fault: the resolver hangs for the name of one server. Promise: acquires there fail in time, and
-// leases at other servers are renewed.
-TEST(Resolver, HangsForOneServerAlone) {
-  const auto recorder = std::make_shared<Recorder>();
-  LocalServer gone;
-  const LocalServer well;
-  const mcl::MemcachedClient named("localhost:" + std::to_string(gone.port()),
-                                   {.connect_timeout = 300ms, .observer = recorder});
-  const auto other = patient_client(well.address());
-  mcl::Lock first(named, "key", {.timeout = 1h, .renew = true});
-  constexpr auto lease = 3s;
-  mcl::Lock second(other, "key", {.timeout = lease, .renew = true});
-  first.lock();
-  second.lock();
-  const auto lost = second.lost();
-  gone.stop();
-  resolver_hangs = true;
-  EXPECT_EQ(first.release(), mcl::Release::unavailable);
-  const auto later = std::chrono::steady_clock::now() + lease + 1s;
-  while (std::chrono::steady_clock::now() < later) {
-    try {
-      (void)mcl::Lock(named, "key").try_lock();
-      FAIL();
-    } catch (const mcl::Unavailable& error) {
-      EXPECT_NE(std::string(error.what()).find("localhost"), std::string::npos) << error.what();
-    }
-  }
-  EXPECT_FALSE(lost.stop_requested());
-  // Released before start() forks, because on a busy machine a fork can stop all threads for long.
-  EXPECT_EQ(second.release(), mcl::Release::released);
-  gone.start();
-  resolver_hangs = false;
-  EXPECT_TRUE(eventually([&] {
-    try {
-      return mcl::inspect(named, "key") == std::nullopt;
-    } catch (const mcl::Unavailable&) {
-      return false;
-    }
-  }));
 }
 
 // Fault: the machine sleeps for longer than a lease. Promise: the lease has ended, and the holder

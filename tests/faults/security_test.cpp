@@ -139,7 +139,7 @@ TEST_P(Hostile, ARecordOfSomebodyElseHarmsOnlyItsKey) {
       "mcl2 0" + members,
       "mcl2 1099511627776 +" + token + ":x:60000:1099511627776:18446744073709551615:1:-:-@h:1:1",
   };
-  const mcl::LockOptions named{.timeout = 1s, .owner = mcl::OwnerId::named("owner")};
+  const mcl::LockOptions named{.owner = mcl::OwnerId::named("owner")};
   const auto shared = client();
   for (const std::string& value : not_ours) {
     put("memcachedlock:key", value);

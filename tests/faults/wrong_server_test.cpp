@@ -70,7 +70,8 @@ class Listener {
 template <class Error>
 void expect_error(const std::string& address, const std::string& words,
                   std::chrono::milliseconds limit = patience) {
-  const mcl::MemcachedClient client(address, {.operation_timeout = limit});
+  const mcl::MemcachedClient client(address,
+                                    {.connect_timeout = patience, .operation_timeout = limit});
   const std::vector<std::function<void()>> questions{
       [&] { (void)mcl::Lock(client, "key").try_lock(); },
       [&] { (void)mcl::inspect(client, "key"); },

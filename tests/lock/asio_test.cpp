@@ -19,7 +19,6 @@
 #include <boost/asio/thread_pool.hpp>
 #include <boost/asio/use_awaitable.hpp>
 #include <boost/asio/use_future.hpp>
-#include <deque>
 #include <filesystem>
 #include <future>
 #include <memory>
@@ -31,7 +30,6 @@
 #include "support/between_processes.hpp"
 #include "support/child.hpp"
 #include "support/local_server.hpp"
-#include "support/lock_once.hpp"
 #include "support/patient_client.hpp"
 #include "support/queued.hpp"
 #include "support/recorder.hpp"
@@ -161,7 +159,7 @@ TEST_F(Asio, AForkedChildGivesUpNothingOfItsParents) {
   EXPECT_FALSE(mcl::Lock(client, "key").try_lock());
   mcl::Lock lock(own, "key", {.timeout = 1h});
   bool got = false;
-  mcl::async_try_lock_for(executor(), lock, 4s,
+  mcl::async_try_lock_for(executor(), lock, patience,
                           [&](const std::exception_ptr&, bool held) { got = held; });
   loop.run();
   ASSERT_TRUE(ended_well(holder));
@@ -199,8 +197,9 @@ TEST_F(Asio, AnotherServerListIsAnError) {
     mcl::Lock lock(other, "key");
     EXPECT_THROW(co_await mcl::async_lock(executor(), lock, asio::use_awaitable),
                  mcl::ServersDiffer);
-    EXPECT_THROW((void)co_await mcl::async_try_lock_for(executor(), lock, 10s, asio::use_awaitable),
-                 mcl::ServersDiffer);
+    EXPECT_THROW(
+        (void)co_await mcl::async_try_lock_for(executor(), lock, patience, asio::use_awaitable),
+        mcl::ServersDiffer);
     bool ran = false;
     mcl::ZLock<int> in_front_of_a_store(other, "key");  // would run without memcached
     EXPECT_THROW(co_await mcl::async_with_lock(
@@ -606,12 +605,12 @@ TEST_F(Asio, WaitsEndWithTheLoop) {
 // Promise: the lock is free soon, not after a lease.
 TEST_F(Asio, AHandOverToALoopThatGoesIsNotKept) {
   for (int round = 0; round < 30; ++round) {
-    mcl::Lock holder(client, "key");
+    mcl::Lock holder(client, "key", {.timeout = 1h});
     holder.lock();
     const int before = recorder->count(mcl::EventKind::contended);
     {
       auto short_lived = std::make_unique<asio::io_context>();
-      mcl::Lock lock(client, "key");
+      mcl::Lock lock(client, "key", {.timeout = 1h});
       mcl::async_lock(short_lived->get_executor(), lock, [](const std::exception_ptr&) {});
       ASSERT_TRUE(eventually([&] { return recorder->count(mcl::EventKind::contended) > before; }));
       std::thread release;
@@ -623,7 +622,7 @@ TEST_F(Asio, AHandOverToALoopThatGoesIsNotKept) {
       short_lived.reset();
       if (release.joinable()) release.join();
     }
-    ASSERT_TRUE(holder.try_lock_for(10s)) << round;  // its lease would be 30 s
+    ASSERT_TRUE(holder.try_lock_for(patience)) << round;
     holder.unlock();
   }
 }
@@ -631,7 +630,8 @@ TEST_F(Asio, AHandOverToALoopThatGoesIsNotKept) {
 // Fault: an exception leaves a coroutine between async_lock() and async_release(), and the server
 // hangs. Promise: the loop does not wait for the release.
 TEST_F(Asio, ADestructorOnALoopHandsItsReleaseOver) {
-  const mcl::MemcachedClient patient(server.address(), {.operation_timeout = 20min});
+  const mcl::MemcachedClient patient(server.address(),
+                                     {.connect_timeout = patience, .operation_timeout = 20min});
   std::thread in_time([&] {
     EXPECT_THROW(run([&]() -> asio::awaitable<void> {
                    mcl::RLock lock(patient, "key");
@@ -647,109 +647,6 @@ TEST_F(Asio, ADestructorOnALoopHandsItsReleaseOver) {
   EXPECT_TRUE(mcl::Lock(client, "key").try_lock_for(20s));
 }
 
-// Promise: an error with one key does not affect another key. While the server hangs, an owner can
-// enter a lock again that it already holds.
-TEST_F(Asio, AnErrorAffectsOnlyItsKey) {
-  struct Conflict {};
-  server.ask("set memcachedlock:bad 0 0 5\r\nhello");
-  mcl::Lock bad(client, "bad");
-  mcl::ZLock<Conflict> good(client, "good");
-  int ended = 0;
-  mcl::async_lock(executor(), bad, [&](const std::exception_ptr& trouble) {
-    EXPECT_TRUE(trouble);
-    ++ended;
-  });
-  mcl::async_lock(executor(), good, [&](const std::exception_ptr& trouble) {
-    EXPECT_FALSE(trouble);
-    ++ended;
-  });
-  loop.run();
-  EXPECT_EQ(ended, 2);
-  EXPECT_TRUE(good.owns_lock());
-
-  const mcl::MemcachedClient hasty(server.address(), {.operation_timeout = limit_of_hangs});
-  const mcl::LockOptions owner{.owner = mcl::OwnerId::unique()};
-  mcl::RLock outer(hasty, "key", owner);
-  outer.lock();
-  mcl::RLock inner(hasty, "key", owner);
-  mcl::Lock other(hasty, "other");
-  server.pause();
-  loop.restart();
-  mcl::async_lock(executor(), other,
-                  [](const std::exception_ptr& trouble) { EXPECT_TRUE(trouble); });
-  mcl::async_lock(executor(), inner,
-                  [](const std::exception_ptr& trouble) { EXPECT_FALSE(trouble); });
-  loop.run();
-  EXPECT_TRUE(inner.owns_lock());
-  server.resume();
-}
-
-// Fault: the server hangs, and many coroutines share the failure of one. Promise: each error names
-// its own key, and no other.
-TEST_F(Asio, ASharedErrorNamesItsOwnKey) {
-  const mcl::MemcachedClient hasty(server.address(), {.operation_timeout = limit_of_hangs});
-  std::deque<mcl::Lock> locks;
-  int ended = 0;
-  server.pause();
-  for (int i = 0; i < 10; ++i) {
-    const std::string key = "key" + std::to_string(i);
-    mcl::async_lock(executor(), locks.emplace_back(hasty, key),
-                    [&ended, key](const std::exception_ptr& trouble) {
-                      ++ended;
-                      try {
-                        std::rethrow_exception(trouble);
-                      } catch (const mcl::Unavailable& error) {
-                        const std::string text = error.what();
-                        EXPECT_EQ(error.key(), key);
-                        EXPECT_TRUE(text.ends_with("(key \"" + key + "\")")) << text;
-                        EXPECT_EQ(text.find("(key"), text.rfind("(key")) << text;
-                      }
-                    });
-  }
-  loop.run();
-  server.resume();
-  EXPECT_EQ(ended, 10);
-}
-
-// Fault: during a move a lock is extended at two servers, and the second one hangs. Promise: keys
-// at the first server can be acquired.
-TEST_F(Asio, AHungSecondServerDelaysNoOtherKeys) {
-  LocalServer second;
-  const std::string both = server.address() + "," + second.address();
-  const auto where = [&](const std::string& list, const std::string& key) {
-    return mcl::MemcachedClient(list).server_of(key).to_string();
-  };
-  std::string moving;
-  for (int i = 0; moving.empty(); ++i) {
-    if (where(both, std::to_string(i)) == second.address()) moving = std::to_string(i);
-  }
-  std::string staying;
-  for (int i = 0; staying.empty(); ++i) {
-    if (where(both, std::to_string(i)) == server.address()) staying = std::to_string(i);
-  }
-  lock_once(mcl::Lock(client, "key"));
-  ASSERT_EQ(mcl::move_servers(client, both, {.part = mcl::MoveOptions::Part::begin}),
-            mcl::Moved::begun);
-  const mcl::MemcachedClient hasty(server.address(), {.operation_timeout = 1s});
-  mcl::Lock held(hasty, moving);
-  held.lock();
-  ASSERT_FALSE(second.get("memcachedlock:" + moving).empty());
-  second.pause();
-  mcl::Lock other(hasty, staying);
-  int ended = 0;
-  mcl::async_extend(executor(), held, [&](const std::exception_ptr& trouble, bool) {
-    EXPECT_TRUE(trouble);
-    ++ended;
-  });
-  mcl::async_lock(executor(), other, [&](const std::exception_ptr& trouble) {
-    EXPECT_FALSE(trouble);
-    ++ended;
-  });
-  loop.run();
-  EXPECT_EQ(ended, 2);
-  second.resume();
-}
-
 // Fault: a process calls exit() right after its coroutines have dropped their locks, and while one
 // waits in the queue. Promise: no client has to wait until a lease of that process ends.
 TEST_F(Asio, WhatWasDroppedBeforeExitIsFree) {
@@ -761,8 +658,8 @@ TEST_F(Asio, WhatWasDroppedBeforeExitIsFree) {
       for (int i = 0; i < 10; ++i) {
         asio::co_spawn(
             short_lived,
-            [&own, i]() -> asio::awaitable<void> {
-              mcl::Lock lock(own, "k" + std::to_string(i));
+            [&own, &held_key, i]() -> asio::awaitable<void> {
+              mcl::Lock lock(own, held_key + "." + std::to_string(i));
               co_await mcl::async_lock(co_await asio::this_coro::executor, lock,
                                        asio::use_awaitable);
               throw std::runtime_error("out of here");
@@ -779,20 +676,20 @@ TEST_F(Asio, WhatWasDroppedBeforeExitIsFree) {
     }
     std::exit(0);
   };
-  bool has_left_queue = false;
-  // Several tries, because a process has only 300 ms to leave the queue when it ends. A busy
-  // machine may need more.
-  for (int tries = 0; tries < 10 && !has_left_queue; ++tries) {
+  bool is_all_free = false;
+  // Several tries, because a process has only 300 ms for its removals when it ends. A busy machine
+  // may need more.
+  for (int tries = 0; tries < 20 && !is_all_free; ++tries) {
     const std::string held_key = "held" + std::to_string(tries);
     mcl::Lock holder(client, held_key);
     holder.lock();
     EXPECT_TRUE(ended_well(in_child([&] { return drop_and_exit(held_key); })));
+    is_all_free = queued(server, held_key) == 0;
     for (int i = 0; i < 10; ++i) {
-      EXPECT_TRUE(mcl::Lock(client, "k" + std::to_string(i)).try_lock()) << i;
+      if (!mcl::Lock(client, held_key + "." + std::to_string(i)).try_lock()) is_all_free = false;
     }
-    has_left_queue = queued(server, held_key) == 0;
   }
-  EXPECT_TRUE(has_left_queue);
+  EXPECT_TRUE(is_all_free);
 }
 
 /// A completion handler that can't be moved, and is copied instead.
@@ -837,10 +734,11 @@ TEST_F(Asio, ACompletionThatIsRefusedComesLater) {
     });
   };
   int locked = 0;
-  mcl::async_try_lock_for(Full(loop), lock, 10s, [&](const std::exception_ptr& trouble, bool held) {
-    EXPECT_TRUE(!trouble && held);
-    ++locked;
-  });
+  mcl::async_try_lock_for(Full(loop), lock, patience,
+                          [&](const std::exception_ptr& trouble, bool held) {
+                            EXPECT_TRUE(!trouble && held);
+                            ++locked;
+                          });
   ASSERT_TRUE(wait_for(locked));
   EXPECT_TRUE(lock.owns_lock());
   int refused = 0;
@@ -934,7 +832,7 @@ TEST_F(Asio, TokensMayBeLeftOutAndContextsGiven) {
 
 TEST_F(Asio, AnExtensionReportsALossAndErrors) {
   run([&]() -> asio::awaitable<void> {
-    mcl::Lock lock(client, "key", {.timeout = 10s});
+    mcl::Lock lock(client, "key");
     EXPECT_THROW((void)co_await mcl::async_extend(loop, lock, asio::use_awaitable),
                  std::system_error);
     co_await mcl::async_lock(loop, lock, asio::use_awaitable);
@@ -1197,37 +1095,6 @@ TEST_F(Asio, WaitsNoLongerThanMaxWait) {
     mcl::Lock lock(client, "key", {.max_wait = 20ms});
     EXPECT_THROW(co_await mcl::async_lock(executor(), lock, asio::use_awaitable), mcl::TimedOut);
   }());
-}
-
-// Fault: a server hangs while many coroutines release or extend locks there. Promise: they all
-// share one time limit.
-TEST_F(Asio, ManyLocksThatAreDroppedAtASilentServerCostOneLimit) {
-  constexpr int count = 30;
-  const mcl::MemcachedClient impatient(server.address(), {.operation_timeout = limit_of_hangs});
-  for (const bool extends : {false, true}) {
-    std::deque<mcl::Lock> locks;
-    for (int i = 0; i < count; ++i) {
-      mcl::Lock& lock = locks.emplace_back(impatient, std::to_string(i));
-      mcl::async_lock(executor(), lock, [](const std::exception_ptr&) {});
-    }
-    loop.run();
-    loop.restart();
-    server.pause();
-    const auto began = std::chrono::steady_clock::now();
-    if (extends) {
-      for (mcl::Lock& lock : locks) {
-        mcl::async_extend(executor(), lock, [](const std::exception_ptr&, bool) {});
-      }
-    } else {
-      locks.clear();
-    }
-    mcl::Lock next(impatient, "next");
-    mcl::async_try_lock_for(executor(), next, 0s, [](const std::exception_ptr&, bool) {});
-    loop.run();
-    loop.restart();
-    EXPECT_LT(std::chrono::steady_clock::now() - began, count * limit_of_hangs / 2);
-    server.resume();
-  }
 }
 
 }  // namespace

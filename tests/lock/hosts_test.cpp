@@ -98,7 +98,7 @@ class Hosts : public testing::Test {
     return eventually([&] {
       return ended_well(in_host(host, [&] {
         try {
-          return mcl::Lock(mcl::MemcachedClient(address), "reached").try_lock();
+          return mcl::Lock(patient_client(address), "reached").try_lock();
         } catch (const mcl::Unavailable&) {
           return false;
         }
@@ -108,7 +108,6 @@ class Hosts : public testing::Test {
 
   /// Shared with a process on one of the hosts: what it is to do, and what it has seen.
   struct Seen {
-    std::atomic<bool> waits{false};
     std::atomic<bool> holds{false};
     std::atomic<bool> leave{false};
     std::atomic<int> notified{0};
@@ -117,14 +116,14 @@ class Hosts : public testing::Test {
   /// Starts a process that acquires the lock, holds it until `leave` is set, and records how it got
   /// it.
   static pid_t user(const std::string& host, const std::string& address, Seen& seen,
-                    std::chrono::milliseconds lease = 30s) {
-    return in_host(host, [&, address, lease] {
+                    const mcl::LockOptions& options = {},
+                    std::chrono::milliseconds limit = patience) {
+    return in_host(host, [&] {
       const auto recorder = std::make_shared<Recorder>();
       const mcl::MemcachedClient client(
-          address, {.operation_timeout = limit_of_hangs, .observer = recorder});
-      mcl::Lock lock(client, "key", {.timeout = lease});
-      seen.waits = true;
-      lock.lock();
+          address, {.connect_timeout = limit, .operation_timeout = limit, .observer = recorder});
+      mcl::Lock lock(client, "key", options);
+      until_answered([&] { lock.lock(); });
       seen.notified = recorder->count(mcl::GrantKind::told);
       seen.holds = true;
       const auto lost = lock.lost();
@@ -140,7 +139,7 @@ class Hosts : public testing::Test {
     Shared<std::atomic<int>> waiters;
     return eventually([&] {
       const pid_t inspector = in_host(one, [&] {
-        const auto status = mcl::inspect(mcl::MemcachedClient("10.77.1.1:11211"), "key");
+        const auto status = mcl::inspect(patient_client("10.77.1.1:11211"), "key");
         *waiters = status ? static_cast<int>(status->waiters.size()) : 0;
         return true;
       });
@@ -284,7 +283,8 @@ TEST_F(Hosts, MayGoAway) {
 
   Shared<Seen> d;
   Shared<Seen> e;
-  const pid_t holder = user(two, "10.77.2.1:11211", *d, 1s);
+  const pid_t holder =
+      user(two, "10.77.2.1:11211", *d, {.timeout = 4s, .renew = true}, limit_of_hangs);
   ASSERT_TRUE(eventually([&] { return d->holds.load(); }));
   const pid_t next = user(one, "10.77.1.1:11211", *e);
   ASSERT_TRUE(waits_for(1));

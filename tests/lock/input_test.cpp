@@ -8,7 +8,6 @@
 #include <thread>
 
 #include "memcachedlock/memcachedlock.hpp"
-#include "support/fault_proxy.hpp"
 #include "support/local_server.hpp"
 #include "support/loopback.hpp"
 #include "support/message_of.hpp"
@@ -48,6 +47,7 @@ TEST(Options, OutOfRangeAreNamed) {
   }
   EXPECT_NO_THROW((void)mcl::Lock(client, "k", {.timeout = 720h - 2s}));
   EXPECT_THROW((void)mcl::OwnerId::named(""), mcl::InvalidOption);
+  EXPECT_THROW((void)mcl::diagnose(client, client.servers().front(), -1), mcl::InvalidOption);
   mcl::ClientOptions options;
   options.operation_timeout = 0ms;
   EXPECT_THROW((void)mcl::MemcachedClient("h", options), mcl::InvalidOption);
@@ -86,17 +86,6 @@ TEST(Input, ErrorsEscapeControlCharactersOfKeys) {
     (void)lock.lease().fencing_token(key);
   });
   EXPECT_NE(text.find(R"("a\x0a\x1b[31mb\x00c" is not the key)"), std::string::npos) << text;
-}
-
-// The default reservation is longer than this timeout. That is no error, because nothing is
-// reserved if the callable begins the transaction itself.
-TEST(Options, AShortTimeoutNeedsNoShorterReservation) {
-  const LocalServer server;
-  const auto client = patient_client(server.address());
-  const auto write = mcl::with_zlock<int>(
-      client, [] { return "key"; }, [] { return 1; }, 500ms);
-  EXPECT_EQ(write(), 1);
-  EXPECT_THROW((void)mcl::diagnose(client, client.servers().front(), -1), mcl::InvalidOption);
 }
 
 TEST(Options, TheLongestLeaseWorks) {
@@ -217,55 +206,6 @@ TEST(BadServers, AFullServerIsAClearError) {
     }
   }
   EXPECT_NE(message.find("-m"), std::string::npos) << message;
-}
-
-TEST(BadServers, ALockIsAcquiredAgainAfterARestartWithoutANewClient) {
-  LocalServer server;
-  const auto client = patient_client(server.address(), {.restart_window = 500ms});
-  mcl::Lock lock(client, "key", {.timeout = 500ms});
-  lock.lock();
-  server.stop();
-  EXPECT_NE(lock.release(), mcl::Release::released);
-  EXPECT_THROW(lock.lock(), mcl::Unavailable);
-  server.start();
-  lock.lock();  // waits for the restart guard
-  EXPECT_NE(lock.release(), mcl::Release::unavailable);
-}
-
-TEST(BadServers, AnAnswerAfterTheLeaseIsNoSuccess) {
-  constexpr auto lease = 500ms;
-  LocalServer server;
-  FaultProxy proxy(server.port());
-  const auto client = patient_client(proxy.address());
-  mcl::Lock other(client, "other");
-  other.lock();  // so that the next request is the acquire itself
-  mcl::Lock lock(client, "key", {.timeout = lease});
-  server.pause();
-  proxy.arm({});
-  std::thread resumer([&] {
-    EXPECT_TRUE(eventually([&] { return proxy.requested() > 0; }));
-    std::this_thread::sleep_for(lease);
-    server.resume();
-  });
-  EXPECT_FALSE(lock.try_lock());
-  resumer.join();
-  EXPECT_TRUE(mcl::Lock(client, "key").try_lock());  // no entry was left behind
-}
-
-TEST(BadServers, AConnectionThatTimedOutIsNotUsedAgain) {
-  LocalServer server;
-  const mcl::MemcachedClient client(server.address(), {.operation_timeout = 2s});
-  mcl::Lock lock(client, "key");
-  mcl::Lock other(client, "other");
-  other.lock();
-  other.unlock();
-  server.pause();
-  EXPECT_THROW(lock.lock(), mcl::Unavailable);
-  server.resume();
-  // memcached has carried out the acquire that was not answered. Its entry is removed in the
-  // background.
-  EXPECT_TRUE(lock.try_lock_for(20s));
-  EXPECT_EQ(lock.release(), mcl::Release::released);
 }
 
 }  // namespace

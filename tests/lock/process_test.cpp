@@ -8,6 +8,8 @@
 #include "memcachedlock/memcachedlock.hpp"
 #include "support/child.hpp"
 #include "support/local_server.hpp"
+#include "support/lock_once.hpp"
+#include "support/message_of.hpp"
 #include "support/patient_client.hpp"
 #include "support/sasl_server.hpp"
 
@@ -56,6 +58,13 @@ class Sasl : public testing::Test {
     options.sasl_user = SaslServer::user;
     options.sasl_password = SaslServer::password;
   }
+  /// Locks with a short limit. After a refusal the client asks in the text protocol what the server
+  /// is, and gets no answer.
+  void lock_in_haste() {
+    options.operation_timeout = 300ms;
+    until_answered(
+        [&] { lock_once(mcl::Lock(mcl::MemcachedClient(server.address(), options), "key")); });
+  }
   const SaslServer server;
   mcl::ClientOptions options;
 };
@@ -68,19 +77,13 @@ TEST_F(Sasl, TheRightPasswordLocks) {
 
 TEST_F(Sasl, AWrongPasswordIsAClearError) {
   options.sasl_password = "wrong";
-  mcl::Lock lock(mcl::MemcachedClient(server.address(), options), "key");
-  try {
-    lock.lock();
-    FAIL();
-  } catch (const mcl::ServerError& error) {
-    EXPECT_NE(std::string(error.what()).find("sasl_password"), std::string::npos) << error.what();
-  }
+  const std::string message = message_of<mcl::ServerError>([&] { lock_in_haste(); });
+  EXPECT_NE(message.find("sasl_password"), std::string::npos) << message;
 }
 
 TEST_F(Sasl, NoPasswordIsAnError) {
   options.sasl_user.clear();
-  mcl::Lock lock(mcl::MemcachedClient(server.address(), options), "key");
-  EXPECT_THROW(lock.lock(), mcl::Error);
+  EXPECT_THROW(lock_in_haste(), mcl::ServerError);
 }
 
 }  // namespace

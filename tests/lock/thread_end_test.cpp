@@ -133,7 +133,7 @@ TEST_F(ThreadEnd, ByACancellationAtAnyMoment) {
       for (const pthread_t one : threads) pthread_cancel(one);
       for (const pthread_t one : threads) pthread_join(one, nullptr);
     }
-    return mcl::Lock(client, "a").try_lock_for(10s);
+    return mcl::Lock(client, "a").try_lock_for(25s);  // less than a lease
   })));
 }
 

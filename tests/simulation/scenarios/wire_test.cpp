@@ -1,21 +1,13 @@
 // The requests that memcached gets, byte for byte. Names replace tokens, times and CAS ids, which
 // differ each time.
-#include <gtest/gtest.h>
-
 #include <regex>
 #include <string>
 #include <thread>
 #include <utility>
 
-#include "memcachedlock/memcachedlock.hpp"
+#include "scenario.hpp"
 #include "support/fault_proxy.hpp"
-#include "support/local_server.hpp"
 #include "support/lock_once.hpp"
-#include "support/patient_client.hpp"
-#include "support/queued.hpp"
-
-namespace mcl = memcachedlock;
-using namespace std::chrono_literals;
 
 namespace wire_test {
 namespace {
@@ -29,7 +21,7 @@ class Wire : public testing::Test {
     proxy.arm({});
     action();
     const auto is_sent = [&] { return proxy.requests().find(end) != std::string::npos; };
-    EXPECT_TRUE(eventually(is_sent));
+    sim::await(is_sent);
     std::string text = proxy.requests();
     if (!end.empty()) text.resize(text.find(end) + end.size());
     const std::pair<const char*, const char*> changing[]{
@@ -53,9 +45,9 @@ class Wire : public testing::Test {
   const std::string removal = " noreply\r\n\r\n";
   /// The end of an acquire's request.
   const std::string question = " memcachedlock:^server\r\n";
-  LocalServer server;
+  const sim::Server server;
   FaultProxy proxy{server.port()};
-  const mcl::MemcachedClient client = patient_client(proxy.address(), {.connections = 1});
+  const mcl::MemcachedClient client{proxy.address(), {.connections = 1}};
 };
 
 TEST_F(Wire, AnAcquireAnExtensionAndARelease) {
@@ -94,7 +86,7 @@ TEST_F(Wire, AFailedAcquireAndItsPolls) {
   holder.lock();
   mcl::Lock lock(client, "key");
   const auto wait = [&] { EXPECT_FALSE(lock.try_lock_for(20ms)); };
-  // Each poll is one `gets`. They are left out, because their number depends on the machine.
+  // Each poll is one `gets`. They are left out, because their number depends on the seed.
   const std::regex polls("(gets memcachedlock:key\n)+");
   EXPECT_EQ(std::regex_replace(sent_by(wait), polls, ""),
             "add memcachedlock:key 0 TTL SIZE noreply\n"
@@ -144,7 +136,7 @@ TEST_F(Wire, AReservation) {
 
 // A waiter joins the queue, gets the lock, renews it while another client waits, and releases it.
 TEST_F(Wire, AQueue) {
-  const auto other = patient_client(server.address());
+  const mcl::MemcachedClient other(server.address());
   const mcl::LockOptions mine{.owner = mcl::OwnerId::unique()};
   mcl::Lock holder(other, "key");
   mcl::RLock lock(client, "key", mine);
@@ -153,13 +145,13 @@ TEST_F(Wire, AQueue) {
   const auto wait = [&] {
     std::jthread waiter([&] { lock.lock(); });
     // The waiter has joined the queue once it polls.
-    EXPECT_TRUE(eventually([&] {
+    sim::await([&] {
       return proxy.requests().find("\r\ngets memcachedlock:key\r\n") != std::string::npos;
-    }));
+    });
     holder.unlock();
     waiter.join();
     // The waiter that was notified gets its whole lease a little later, when it confirms.
-    EXPECT_TRUE(eventually([&] { return lock.remaining() > 2s; }));
+    sim::await([&] { return lock.remaining() > 2s; });
   };
   const std::string sent =
       std::regex_replace(sent_by(wait), std::regex("(gets memcachedlock:key\n)+"), "");
@@ -184,7 +176,7 @@ TEST_F(Wire, AQueue) {
   EXPECT_TRUE(std::regex_search(sent.substr(waiting.size()), confirmation)) << sent;
   std::jthread next(
       [&] { lock_once(mcl::RLock(other, "key", {.owner = mcl::OwnerId::unique()})); });
-  EXPECT_TRUE(eventually([&] { return queued(server) == 1; }));
+  sim::await([&] { return sim::waiters(server) == 1; });
   EXPECT_TRUE(lock.extend());  // reads that a client waits
   const auto extend = [&] { EXPECT_TRUE(lock.extend()); };
   EXPECT_EQ(sent_by(extend),
