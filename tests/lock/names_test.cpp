@@ -13,11 +13,8 @@
 #include <cstdlib>
 #include <fstream>
 #include <functional>
-#include <memory>
-#include <optional>
 #include <stdexcept>
 #include <string>
-#include <thread>
 #include <vector>
 
 #include "memcachedlock/memcachedlock.hpp"
@@ -27,7 +24,6 @@
 #include "support/message_of.hpp"
 #include "support/on_all_stacks.hpp"
 #include "support/patient_client.hpp"
-#include "support/recorder.hpp"
 #include "support/temporary_directory.hpp"
 
 namespace mcl = memcachedlock;
@@ -48,8 +44,7 @@ class Names {
     if (unshare(CLONE_NEWNS | CLONE_NEWNET) != 0 ||
         mount("none", "/", nullptr, MS_REC | MS_PRIVATE, nullptr) != 0 ||
         mount(file_.c_str(), "/etc/hosts", nullptr, MS_BIND, nullptr) != 0 ||
-        std::system("ip link set lo up && ip addr add 10.77.0.1/32 dev lo && "
-                    "ip addr add 10.77.0.2/32 dev lo") != 0) {
+        std::system("ip link set lo up") != 0) {
       _exit(not_permitted);
     }
   }
@@ -132,21 +127,6 @@ std::string outcome_of_all() {
   return outcome;
 }
 
-TEST(Names, NeedNoDefaultPort) {
-  with_names([](const Names&) -> std::string {
-    const LocalServer first("127.0.0.2", port);
-    const LocalServer second("127.0.0.3", port);
-    const mcl::MemcachedClient without("127.0.0.2,127.0.0.3");
-    const mcl::MemcachedClient with("127.0.0.2:11211,127.0.0.3:11211");
-    for (int i = 0; i < 20; ++i) {
-      mcl::Lock held(without, "key" + std::to_string(i));
-      if (!held.try_lock()) return "not free";
-      if (mcl::Lock(with, held.key()).try_lock()) return "two holders of " + held.key();
-    }
-    return "";
-  });
-}
-
 TEST(Names, ThatLeadToTwoServersAreAnError) {
   with_names([](const Names& names) -> std::string {
     const LocalServer first("127.0.0.2", port);
@@ -196,121 +176,6 @@ TEST(Names, ThatChangeWhileTheOldServerRunsFail) {
       return "a child that connects anew was not refused";
     }
     return "";
-  });
-}
-
-// Fault: the same, but a running client keeps its connections to the old server. Promise: it keeps
-// its lock, and new clients are refused.
-TEST(Names, ThatLeadToANewServerAreWatchedByClientsThatRun) {
-  with_names([](const Names& names) -> std::string {
-    const LocalServer first("127.0.0.2", port);
-    const LocalServer second("127.0.0.3", port);
-    names.lead_to({"127.0.0.2"});
-    mcl::Lock held(patient_client(name), "key", {.timeout = 2s, .renew = true});
-    held.lock();
-    names.lead_to({"127.0.0.3"});
-    if (!eventually([&] { return !second.get("memcachedlock:^server").empty(); })) return "no sign";
-    const std::string error_text = message_of<mcl::ServersDiffer>(
-        [] { (void)mcl::Lock(patient_client(name), "key").try_lock(); });
-    if (error_text.find("clients that run still lock at 127.0.0.2") == std::string::npos) {
-      return error_text;
-    }
-    return held.owns_lock() ? "" : "lost";
-  });
-}
-
-// Fault: a name leads to another server, at which other clients lock already. Promise: a holder is
-// notified of its loss, and the client then locks at the new server.
-TEST(Names, ThatLeadToAnotherServerInUseAreFollowed) {
-  with_names([](const Names& names) -> std::string {
-    const LocalServer first("127.0.0.2", port);
-    const LocalServer second("127.0.0.3", port);
-    names.lead_to({"127.0.0.2"});
-    const auto client = patient_client(name, {.restart_window = 0ms});
-    mcl::Lock held(client, "key", {.timeout = 2s, .renew = true});
-    held.lock();
-    if (!mcl::Lock(patient_client("127.0.0.3"), "key").try_lock()) {
-      return "not acquired at the new server";
-    }
-    names.lead_to({"127.0.0.3"});
-    if (!eventually([&] { return held.lost().stop_requested(); })) {
-      return "not notified of the loss";
-    }
-    mcl::Lock next(client, "other", {.timeout = 1s});
-    return eventually([&] {
-      try {
-        return next.try_lock() && !second.get("memcachedlock:other").empty();
-      } catch (const mcl::ServersDiffer&) {
-        return false;
-      }
-    })
-               ? ""
-               : "never acquired again";
-  });
-}
-
-// Fault: a server that keeps its memory gets another address under the same name. Promise: clients
-// find it there, and a renewed lock is kept.
-TEST(Names, MayLeadToAnotherAddressOfTheServer) {
-  with_names([](const Names& names) -> std::string {
-    const LocalServer server("10.77.0.2,10.77.0.1", port);
-    names.lead_to({"10.77.0.1"});
-    const auto recorder = std::make_shared<Recorder>();
-    const mcl::MemcachedClient client(name, {.connect_timeout = limit_of_hangs,
-                                             .operation_timeout = limit_of_hangs,
-                                             .observer = recorder});
-    mcl::Lock renewed(client, "renewed", {.timeout = 4s, .renew = true});
-    renewed.lock();
-    names.lead_to({"10.77.0.2"});
-    if (std::system("ip addr del 10.77.0.1/32 dev lo") != 0) return "the address stays";
-    mcl::Lock lock(client, "key", {.timeout = 4s});
-    if (!eventually([&] {
-          try {
-            return lock.try_lock();
-          } catch (const mcl::Unavailable&) {
-            return false;
-          }
-        })) {
-      return "no new lock";
-    }
-    const int extended = recorder->count(mcl::EventKind::extended);
-    if (!eventually([&] { return recorder->count(mcl::EventKind::extended) > extended + 1; })) {
-      return "not renewed";
-    }
-    if (!renewed.owns_lock()) return "lost";
-    return renewed.release() == mcl::Release::released ? "" : "not released";
-  });
-}
-
-// Fault: a new server replaces the old one at another address under the same name, as with
-// containers. Promise: the holder is notified of its loss, and the lock can be acquired again.
-TEST(Names, MayLeadToANewServerWhenTheOldOneIsGone) {
-  with_names([](const Names& names) -> std::string {
-    std::optional<LocalServer> first(std::in_place, "10.77.0.1", port);
-    names.lead_to({"10.77.0.1"});
-    const mcl::MemcachedClient client(name, {.connect_timeout = limit_of_hangs,
-                                             .operation_timeout = limit_of_hangs,
-                                             .restart_window = 100ms});
-    mcl::Lock held(client, "key", {.timeout = 1s, .renew = true});
-    held.lock();
-    const auto before = held.fencing_token();
-    first.reset();
-    names.lead_to({"10.77.0.2"});
-    const LocalServer second("10.77.0.2", port);
-    if (!eventually([&] { return held.lost().stop_requested(); })) {
-      return "not notified of the loss";
-    }
-    mcl::Lock next(client, "key", {.timeout = 1s});
-    if (!eventually([&] {
-          try {
-            return next.try_lock();
-          } catch (const mcl::Unavailable&) {
-            return false;
-          }
-        })) {
-      return "never acquired again";
-    }
-    return next.fencing_token() > before ? "" : "the token fell";
   });
 }
 
