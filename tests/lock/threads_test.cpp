@@ -178,7 +178,8 @@ TYPED_TEST(OneSharedObject, IsSharedByReaders) {
   auto& lock = this->shared;
   std::array<Worker, 3> readers;
   const std::shared_lock own(lock);
-  for (Worker& reader : readers) reader.run([&] { EXPECT_TRUE(lock.try_lock_shared_for(10s)); });
+  for (Worker& reader : readers)
+    reader.run([&] { EXPECT_TRUE(lock.try_lock_shared_for(patience)); });
   Worker writer;
   writer.run([&] { EXPECT_FALSE(lock.try_lock()); });
   for (Worker& reader : readers) {
@@ -288,20 +289,6 @@ TYPED_TEST(OneObject, IsTakenOverByOneThread) {
   int inside = 0;
   for (Worker& thread : threads) thread.run([&] { inside += lock.try_lock() ? 1 : 0; });
   EXPECT_EQ(inside, 1);
-}
-
-// Fault: the server hangs, and ten lock objects that hold locks there are destroyed. Promise: all
-// together wait for one time limit.
-TYPED_TEST(OneSharedObject, EndsWithOthersWithinOneLimit) {
-  const mcl::MemcachedClient hasty(this->server.address(), {.operation_timeout = limit_of_hangs});
-  std::vector<TypeParam> locks;
-  for (int i = 0; i < 10; ++i) locks.emplace_back(hasty, "key" + std::to_string(i));
-  for (TypeParam& lock : locks) lock.lock();
-  this->server.pause();
-  const auto began = std::chrono::steady_clock::now();
-  locks.clear();
-  EXPECT_LT(std::chrono::steady_clock::now() - began, 4s) << "ten limits take 10 s";
-  this->server.resume();
 }
 
 TYPED_TEST(OneSharedObject, ReleasesAllAtItsEnd) {

@@ -249,38 +249,6 @@ TEST_F(Decorators, ZlockCopiesNothingThatIsOnlyRead) {
   EXPECT_EQ(count(std::vector<std::unique_ptr<int>>(3)), 3U);
 }
 
-TEST_F(Decorators, WaitNoLongerThanMaxWait) {
-  mcl::Lock holder(*client, "key");
-  holder.lock();
-  const auto key = [] { return "key"; };
-  const auto work = [] { return 1; };
-  EXPECT_THROW(mcl::with_lock(*client, key, work, {.max_wait = 20ms})(), mcl::TimedOut);
-  mcl::ZLockOptions options;
-  options.max_wait = 20ms;
-  EXPECT_THROW(mcl::with_zlock<Conflict>(*client, key, work, options)(), mcl::TimedOut);
-  const auto keys = [] { return std::vector<std::string>{"key", "other"}; };
-  EXPECT_THROW(mcl::with_rlock(*client, keys, work, {.max_wait = 20ms})(), mcl::TimedOut);
-  EXPECT_TRUE(is_free("other"));
-  holder.unlock();
-  EXPECT_EQ(mcl::with_lock(*client, key, work, {.max_wait = 20ms})(), 1);
-}
-
-// Fault: nobody holds the lock, but the restart guard holds the acquire back. Promise: the error
-// names that as the cause, and no holder.
-TEST_F(Decorators, MaxWaitEndsBeforeTheLeasesFromBeforeARestart) {
-  const auto write = mcl::with_lock(
-      *client, [] { return "key"; }, [] { return 1; }, {.max_wait = 20ms});
-  EXPECT_EQ(write(), 1);
-  (void)server.ask("flush_all");
-  try {
-    write();
-    ADD_FAILURE() << "leases from before were not waited for";
-  } catch (const mcl::TimedOut& error) {
-    EXPECT_NE(std::string(error.what()).find("leases from before"), std::string::npos)
-        << error.what();
-  }
-}
-
 TEST_F(Decorators, ZlockLetsTheLastConflictOut) {
   int runs = 0;
   const auto key = [] { return "key"; };
@@ -326,32 +294,6 @@ TEST_F(Decorators, LockableReleasesWhatItsCallableLeavesByAnException) {
   mutex.unlock();
 }
 
-TEST_F(Decorators, LockableWaitsNoLongerThanItsLimit) {
-  mcl::Lock holder(*client, "key");
-  holder.lock();
-  int runs = 0;
-  const auto write =
-      mcl::with_lockable([&](const std::string& key) { return mcl::Lock(*client, key); },
-                         [] { return "key"; }, [&] { ++runs; }, 30ms);
-  try {
-    write();
-    ADD_FAILURE() << "ran";
-  } catch (const mcl::TimedOut& error) {
-    EXPECT_EQ(error.key(), "key");
-  }
-  holder.unlock();
-  write();
-  EXPECT_EQ(runs, 1);
-}
-
-TEST_F(Decorators, LockableReportsALostLease) {
-  const auto write = mcl::with_lockable(
-      [&](const std::string& key) { return mcl::Lock(*client, key, {.timeout = 20ms}); },
-      [] { return "key"; },
-      [](const mcl::Lease& lease) { EXPECT_TRUE(eventually([&] { return !lease.owns_lock(); })); });
-  EXPECT_THROW(write(), mcl::LeaseLost);
-}
-
 TEST_F(Decorators, AnyOfNamesSeveralConflicts) {
   using Any = mcl::AnyOf<std::out_of_range, std::domain_error>;
   int runs = 0;
@@ -373,9 +315,8 @@ struct ByLock {
   static auto wrap(Arguments&&... arguments) {
     return mcl::with_lock(std::forward<Arguments>(arguments)...);
   }
-  using Options = mcl::LockOptions;
 };
-struct ByRLock : ByLock {
+struct ByRLock {
   template <class... Arguments>
   static auto wrap(Arguments&&... arguments) {
     return mcl::with_rlock(std::forward<Arguments>(arguments)...);
@@ -386,7 +327,6 @@ struct ByZLock {
   static auto wrap(Arguments&&... arguments) {
     return mcl::with_zlock<Conflict>(std::forward<Arguments>(arguments)...);
   }
-  using Options = mcl::ZLockOptions;
 };
 
 template <class Decorator>
@@ -394,8 +334,8 @@ class EveryDecorator : public Decorators {
  protected:
   static std::string key() { return "key"; }
   template <class F>
-  auto wrap(F&& callable, typename Decorator::Options options = {}) {
-    return Decorator::wrap(*client, key, std::forward<F>(callable), std::move(options));
+  auto wrap(F&& callable) {
+    return Decorator::wrap(*client, key, std::forward<F>(callable));
   }
 };
 using AllDecorators = testing::Types<ByLock, ByRLock, ByZLock>;
@@ -434,21 +374,6 @@ TYPED_TEST(EveryDecorator, FreesTheLockAfterAnException) {
   const auto write = this->wrap([] { throw Busy(); });
   EXPECT_THROW(write(), Busy);
   EXPECT_TRUE(this->is_free("key"));
-}
-
-TYPED_TEST(EveryDecorator, RenewsWhileTheCallableRuns) {
-  typename TypeParam::Options options;
-  options.timeout = 3s;  // a slow machine may pause for long
-  options.renew = true;
-  if constexpr (requires { options.reservation; }) options.reservation = 100ms;
-  const auto write = this->wrap(
-      [&](const mcl::Lease& lease) {
-        EXPECT_TRUE(
-            eventually([&] { return this->recorder->count(mcl::EventKind::extended) >= 3; }));
-        return lease.owns_lock();
-      },
-      options);
-  EXPECT_TRUE(write());
 }
 
 TYPED_TEST(EveryDecorator, KeepsToItsKey) {

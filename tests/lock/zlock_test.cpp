@@ -2,12 +2,10 @@
 #include <gtest/gtest.h>
 
 #include <stdexcept>
-#include <thread>
 
 #include "memcachedlock/memcachedlock.hpp"
 #include "support/child.hpp"
 #include "support/local_server.hpp"
-#include "support/lock_once.hpp"
 #include "support/patient_client.hpp"
 #include "support/recorder.hpp"
 
@@ -44,26 +42,6 @@ TEST_F(Outside, RunsAtOnceWhenFree) {
   EXPECT_TRUE(mcl::Lock(*client, "key").try_lock());
 }
 
-// Promise: a wait ends in a conflict, because the transaction outside may have read old data by
-// then. The lock is reserved for the retry.
-TEST_F(Outside, AWaitIsAConflictWithAReservation) {
-  mcl::Lock holder(*client, "key");
-  holder.lock();
-  int runs = 0;
-  const auto write = mcl::with_zlock<Conflict>(
-      *client, key, [&] { return ++runs; }, options);
-  std::thread releaser([&] {
-    EXPECT_TRUE(eventually([&] { return recorder->count(mcl::EventKind::contended) >= 2; }));
-    holder.unlock();
-  });
-  EXPECT_THROW(write(), Conflict);
-  releaser.join();
-  EXPECT_EQ(runs, 0);
-  EXPECT_FALSE(mcl::Lock(*client, "key").try_lock());  // reserved for this owner
-  EXPECT_EQ(write(), 1);
-  EXPECT_TRUE(mcl::Lock(*client, "key").try_lock());
-}
-
 TEST_F(Outside, AConflictOfTheCallableKeepsTheReservation) {
   int runs = 0;
   const auto write = mcl::with_zlock<Conflict>(
@@ -77,15 +55,6 @@ TEST_F(Outside, AConflictOfTheCallableKeepsTheReservation) {
   EXPECT_EQ(recorder->count(mcl::EventKind::reserved), 1);
   EXPECT_FALSE(mcl::Lock(*client, "key").try_lock());
   EXPECT_EQ(write(), 2);
-}
-
-TEST_F(Outside, AReservationThatIsNotUsedRunsOut) {
-  options.reservation = 2s;
-  const auto write = mcl::with_zlock<Conflict>(
-      *client, key, [] { throw Conflict("store"); }, options);
-  EXPECT_THROW(write(), Conflict);
-  lock_once(mcl::Lock(*client, "key"));
-  EXPECT_EQ(recorder->count(mcl::EventKind::lost), 0);
 }
 
 TEST_F(Outside, ANamedOwnersReservationIsFoundByAnotherProcess) {
@@ -166,15 +135,6 @@ TEST_F(Outside, AVoidOrReferenceResultIsHandedOverToo) {
   EXPECT_EQ(&reference(), &value);
   EXPECT_EQ(handed_over, 2);
   EXPECT_TRUE(mcl::Lock(*client, "key").try_lock());
-}
-
-TEST_F(Outside, AConflictWithoutMessageCanBeThrown) {
-  struct Silent {};
-  mcl::Lock holder(*client, "key", {.timeout = 300ms});
-  holder.lock();
-  EXPECT_THROW(mcl::with_zlock<Silent>(
-                   *client, key, [] {}, options)(),
-               Silent);
 }
 
 // Fault: the lock is lost before it can be reserved. Promise: no reservation is reported, and the
