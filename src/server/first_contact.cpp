@@ -93,7 +93,8 @@ void copy_lists(ServerItem& item, const Known& known, const Server& here) {
   item.floor = known.best->floor;
 }
 
-/// Raises the numbers of the other servers to `number`, so that they remember it.
+/// Raises the numbers of the other servers to `number`, so that they remember it if this server
+/// loses its item, or is gone.
 void share_number(const Known& known, std::uint64_t number, const Key& key,
                   const ClientOptions& options) {
   all_at_once(known.confirmed, [&](const OtherAnswer& other) {
@@ -126,8 +127,8 @@ void check_cas(Server& server, const SeenItem& made, const Key& key) {
 }
 
 /// Gives the list of the view to all of its servers, if none of them has a confirmed one. Writes
-/// all items unconfirmed first, and then confirms them. Stops if another client interferes. Only
-/// the writes need the order of the list.
+/// all items unconfirmed first, and then confirms them with the highest of their numbers. Stops if
+/// another client interferes. Only the writes need the order of the list.
 void begin_list(CurrentLists& lists, const Key& key, milliseconds lease) {
   const Routing& list = *lists.view().list;
   const auto check = [&](Server& server, const Snapshot& seen) {
@@ -155,8 +156,10 @@ void begin_list(CurrentLists& lists, const Key& key, milliseconds lease) {
   std::vector<Read> all;
   for (Server* server : list.servers()) all.push_back({server});
   all_at_once_or_throw(all, [&](Read& one) { one.seen = one.server->read_item(key.text()); });
+  std::uint64_t highest = 0;
   for (const auto& [server, seen] : all) {
     if (!check(*server, seen)) return;
+    highest = std::max(highest, seen.server_item->item->number);
   }
   std::erase_if(all, [](const Read& one) { return is_confirmed(one.seen.server_item); });
   const unsigned generation = process_generation();
@@ -167,6 +170,7 @@ void begin_list(CurrentLists& lists, const Key& key, milliseconds lease) {
   if (generation != process_generation()) return;  // an observer has forked during the checks
   for (const auto& [server, seen] : all) {
     ServerItem item = *seen.server_item->item;
+    item.number = highest;
     item.confirmed = true;
     const Snapshot written = replace_item(*server, key.text(), item, seen.server_item->cas);
     if (!is_confirmed(written.server_item)) return;
@@ -217,11 +221,8 @@ void establish(CurrentLists& lists, Server& here, const Key& key, milliseconds l
   copy_lists(item, second, here);
   item.confirmed = true;
   item.max_lease = std::max({item.max_lease, lease, second.longest});
-  const std::uint64_t least = std::min(second.highest + 2, ServerItem::max_number);
-  item.number = std::max(item.number, least);
-  // If the number is not from this server's clock, the next item here can only get a higher one
-  // from the others. In a move, they must get above a floor that may have been lost here.
-  if (item.number == least || item.next) share_number(second, item.number, key, lists.options());
+  item.number = std::min(std::max(item.number, second.highest + 2), ServerItem::max_number);
+  share_number(second, item.number, key, lists.options());
   (void)replace_item(here, key.text(), item, seen.server_item->cas);
 }
 

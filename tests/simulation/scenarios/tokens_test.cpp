@@ -112,7 +112,28 @@ TEST_F(Tokens, RiseBesideAServerWhoseClockIsAhead) {
   for (int start = 0; start < 3; ++start) expect_rise_over_restart(old_list);
 }
 
-// Fault: the same, but a mover makes the lost item, in each of its steps.
+// Fault: the server whose clock is ahead dies, and is taken off the list.
+TEST_F(Tokens, RiseIfTheServerWhoseClockIsAheadIsGone) {
+  const std::string key = key_at(ahead, ahead);
+  const mcl::FencingToken before = next_token(old_list, key);
+  ahead.stop();
+  const std::string rest = leaving.address() + ',' + staying.address();
+  mcl::move_servers(mcl::MemcachedClient(old_list), rest,
+                    {.gone = mcl::parse_servers(ahead.address())});
+  EXPECT_GT(next_token(rest, key), before);
+}
+
+// Fault: a server has got its number from the one whose clock is ahead, and then all restart.
+TEST_F(Tokens, RiseIfAllServersRestart) {
+  const std::string key = key_at(staying, staying);
+  (void)next_token(old_list, key);
+  restart(staying);
+  const mcl::FencingToken before = next_token(old_list, key);
+  for (sim::Server* const server : {&leaving, &staying, &ahead}) restart(*server);
+  EXPECT_GT(next_token(old_list, key), before);
+}
+
+// Fault: a server restarts again and again, and a mover makes the lost item, in each of its steps.
 TEST_F(Tokens, RiseAfterAMoverHasMadeALostItem) {
   (void)next_token(old_list, "key");
   restart(staying);
