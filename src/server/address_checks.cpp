@@ -46,6 +46,23 @@ Ids ids_at(const std::vector<std::string>& addresses, const Server& server, cons
   return all;
 }
 
+/// The starts, or the ids of the server item, that one address has shown, in their order. A server
+/// that restarts or loses its item shows a new one from then on. So one that comes back belongs to
+/// a second server. Only 0, which stands for a missing item, may come back at one server too.
+class Succession {
+ public:
+  bool comes_back(std::uint64_t id) {
+    if (!seen_.empty() && seen_.back() == id) return false;
+    const bool is_known = std::find(seen_.begin(), seen_.end(), id) != seen_.end();
+    seen_.push_back(id);
+    return is_known && id != 0;
+  }
+  [[nodiscard]] bool has_changed() const { return seen_.size() > 1; }
+
+ private:
+  std::vector<std::uint64_t> seen_;
+};
+
 }  // namespace
 
 void check_addresses(CurrentLists& lists, Server& server, const Key& key) {
@@ -85,26 +102,21 @@ void check_one_server(CurrentLists& lists, Server& server, const Key& key) {
   const auto until = Clock::now() + std::chrono::milliseconds(100);
   // All connections stay open, because a load balancer may go by the number of open ones.
   std::vector<std::unique_ptr<Server>> all;
-  // Which servers have answered, in order: the id of the server's item or, without one, its start.
-  std::vector<std::uint64_t> answered;
+  Succession starts;
+  Succession items;
   const auto is_enough = [&] {
-    if (answered.size() > 1) return all.size() >= 2 * most;
+    if (starts.has_changed() || items.has_changed()) return all.size() >= 2 * most;
     return all.size() >= most || (all.size() >= least && Clock::now() >= until);
   };
   while (!is_enough()) {
     Server& one = *all.emplace_back(std::make_unique<Server>(server.address(), lists.options()));
-    std::uint64_t who = 0;
+    Snapshot seen;
     try {
-      const Snapshot seen = one.read_item(key.text());
-      who = id_of(seen.server_item);
-      if (who == 0) who = seen.start;
+      seen = one.read_item(key.text());
     } catch (const Error&) {  // clients can't lock there either
       continue;
     }
-    if (!answered.empty() && answered.back() == who) continue;
-    // A server that restarts or loses its item has a new id from then on. An id that comes back
-    // therefore belongs to a second server.
-    if (std::find(answered.begin(), answered.end(), who) != answered.end()) {
+    if (starts.comes_back(seen.start) || items.comes_back(id_of(seen.server_item))) {
       lists.raise_differing(
           server, {},
           fmt::format("several memcached servers take turns behind {}, as behind a balancer: give "
@@ -112,7 +124,6 @@ void check_one_server(CurrentLists& lists, Server& server, const Key& key) {
                       server.name()),
           key);
     }
-    answered.push_back(who);
   }
 }
 
