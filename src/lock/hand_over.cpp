@@ -24,7 +24,10 @@ constexpr milliseconds max_cohort{50};
 /// Whether `next` may replace our entry. If it has an entry in the queue, it must wait for that. If
 /// the record has other entries, shared locks are not handed over, because waiting writers would be
 /// passed. Nor are those of a named owner, because its other members may hold by our entry.
-bool may_hand_over(const OwnEntry& own, const LocalQueue::Claim& next) MCL_REQUIRES(own.mutex) {
+bool may_hand_over(const OwnEntry& own, const LocalQueue::Claim& next, const Cohort& cohort)
+    MCL_REQUIRES(own.mutex) {
+  const bool is_long = cohort.passes >= max_passes || Clock::now() - cohort.since >= max_cohort;
+  if (is_long && own.record.waiters() != 0) return false;
   const LockAt& theirs = next.lock_request().lock;
   if (theirs.server().name() != own.lock.server().name()) return false;
   if (next.is_queued() || !own.record.holds(own.token)) return false;
@@ -74,11 +77,9 @@ Handoff write_handoff(const OwnEntry& own, const LockRequest& lock_request,
 bool hand_over(OwnEntry& own, const Cohort& cohort) {
   if (TimerThread::are_stopped()) return false;  // the waiting threads end with the process
   auto next = LocalQueue::claim(*own.lock);
-  if (!next || !may_hand_over(own, *next)) return false;
-  const bool is_long = cohort.passes >= max_passes || Clock::now() - cohort.since >= max_cohort;
-  if (is_long && own.record.waiters() != 0) return false;
+  if (!next) return false;
   const LockRequest& lock_request = next->lock_request();
-  for (int tries = 0; tries < max_tries && may_hand_over(own, *next); ++tries) {
+  for (int tries = 0; tries < max_tries && may_hand_over(own, *next, cohort); ++tries) {
     const bool was_alone = own.record.entries.size() == 1;
     // The new id is used only here. So if the request is not answered, it can be removed without
     // harm to what the waiter acquires itself meanwhile.

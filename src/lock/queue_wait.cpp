@@ -80,7 +80,8 @@ std::optional<Grant> QueueWait::take_grant() {
 }
 
 std::optional<QueueWait::Lease> QueueWait::lease_of(const Grant& grant, const Entry& own) const {
-  const milliseconds longest = std::min(grace, own.lease);
+  // An entry that was taken over from another thread has the lease of that thread.
+  const milliseconds longest = std::min({grace, own.lease, lock_->options.timeout});
   const auto end = std::min(polled_ + longest, until_);
   // If the server's item has changed, so may have the server list or the epoch of fencing tokens.
   const bool is_same_item =

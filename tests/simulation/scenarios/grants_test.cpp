@@ -52,5 +52,44 @@ TEST(Grant, CannotMeetASecondEntryOfARequestThatIsSentAgain) {
   EXPECT_TRUE(proxy.struck());
 }
 
+TEST(InheritedPlace, GivesNoLongerLeaseThanWasAskedFor) {
+  const sim::Server server;
+  const sim::Process holder([&] {
+    mcl::Lock lock(mcl::MemcachedClient(server.address()), "key");
+    const std::lock_guard held(lock);
+    sim::sleep(1s);
+  });
+  sim::sleep(100ms);
+  const mcl::MemcachedClient client(server.address());
+  const std::jthread impatient([&] { EXPECT_FALSE(mcl::Lock(client, "key").try_lock_for(500ms)); });
+  sim::sleep(100ms);
+  mcl::Lock lock(client, "key", {.timeout = 1s});
+  lock.lock();
+  sim::sleep(100ms);  // until it is confirmed
+  EXPECT_TRUE(sim::is_within(lock.remaining(), 900ms, 1s));
+}
+
+// The holder does not know of the other process until its hand-over is refused.
+TEST(HandOver, AfterALongHoldPassesNoWaitingProcess) {
+  const sim::Server server;
+  const mcl::MemcachedClient client(server.address());
+  std::string order;
+  const auto hold = [&](const mcl::MemcachedClient& by, char name) {
+    mcl::Lock lock(by, "key");
+    const std::lock_guard held(lock);
+    order += name;
+  };
+  mcl::Lock holder(client, "key");
+  holder.lock();
+  const sim::Process other([&] { hold(mcl::MemcachedClient(server.address()), 'p'); });
+  sim::sleep(1s);
+  std::jthread sibling([&] { hold(client, 't'); });
+  sim::sleep(1s);
+  holder.unlock();
+  sibling.join();
+  other.join();
+  EXPECT_EQ(order, "pt");
+}
+
 }  // namespace
 }  // namespace grants_test
