@@ -29,14 +29,22 @@ if(CMAKE_CXX_FLAGS MATCHES "sanitize")
   target_compile_definitions(simulator PUBLIC SANITIZED)
 endif()
 
+file(GLOB files CONFIGURE_DEPENDS workload/*.cpp)
+add_library(workload OBJECT ${files} ${PROJECT_SOURCE_DIR}/src/wire/record.cpp)
+target_include_directories(workload PUBLIC ${PROJECT_SOURCE_DIR}/src)
+target_link_libraries(workload PRIVATE simulator simulated_library memcachedlock_warnings)
+target_compile_options(workload PRIVATE -O1 -U_FORTIFY_SOURCE)
+
 # Each file has a namespace of its own name, so that a unity build can compile them together.
-file(GLOB files CONFIGURE_DEPENDS scenarios/*.cpp workload/*.cpp)
+file(GLOB files CONFIGURE_DEPENDS scenarios/*.cpp)
 add_executable(simulation_test $<TARGET_OBJECTS:simulator> $<TARGET_OBJECTS:memcached_model>
-  scenario.cpp ../support/fault_proxy.cpp ${PROJECT_SOURCE_DIR}/src/wire/record.cpp ${files})
-target_include_directories(simulation_test PRIVATE .. ${PROJECT_SOURCE_DIR}/src)
-target_link_libraries(simulation_test PRIVATE simulator simulated_library memcachedlock_warnings)
+  scenario.cpp ../support/fault_proxy.cpp ${files})
+target_include_directories(simulation_test PRIVATE ..)
+target_link_libraries(simulation_test PRIVATE workload simulator simulated_library memcachedlock_warnings)
 target_compile_options(simulation_test PRIVATE -O0 -U_FORTIFY_SOURCE)
+target_link_options(simulation_test PRIVATE LINKER:-z,now)  # or each run would bind anew
 target_precompile_headers(simulation_test PRIVATE scenario.hpp)
 set_target_properties(simulation_test PROPERTIES ENABLE_EXPORTS ON UNITY_BUILD_BATCH_SIZE 12)
 gtest_discover_tests(simulation_test TEST_PREFIX Simulation. DISCOVERY_TIMEOUT 300
   PROPERTIES TIMEOUT 300 LABELS sanitized)
+

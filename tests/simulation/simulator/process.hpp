@@ -14,7 +14,8 @@ struct Host {
   std::string name;  ///< For the trace: `p0` has the scenario, `p1` a Process, `s1` a Server.
   int number = 0;
   Clock clock;
-  bool is_off = false;  ///< It answers no packet, not even to refuse it.
+  bool is_off = false;   ///< It answers no packet, not even to refuse it.
+  Time stalled_until{};  ///< The latest end of a stall or a pause of its threads.
 };
 /// The host of the calling thread.
 [[nodiscard]] Host& this_host();

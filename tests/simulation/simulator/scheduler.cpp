@@ -28,14 +28,20 @@ constexpr auto is_later = [](const Timer& one, const Timer& other) {
   return std::tie(one.time, one.order) > std::tie(other.time, other.order);
 };
 
+struct Wait {
+  const void* address;
+  Thread* thread;
+};
+
 Time true_time{};
 std::vector<Timer> timers;  // a heap
 // Nothing is erased from these, because timers may still refer to it.
 std::deque<Host> hosts;
 std::deque<ProcessState> processes;
 std::deque<Thread> threads;
-std::vector<Thread*> living;
 std::vector<Thread*> ready;
+std::vector<Wait> waits;
+Thread* previous = nullptr;  // before the last switch
 
 void fire_next_timer() {
   std::pop_heap(timers.begin(), timers.end(), is_later);
@@ -65,7 +71,6 @@ Thread& choose_thread() noexcept {
 
 /// Runs other threads until the calling one is chosen again.
 void reschedule() {
-  static Thread* previous = nullptr;
   Thread& self = *std::exchange(running, nullptr);
   Thread& next = choose_thread();
   running = &next;
@@ -86,29 +91,22 @@ void yield() {
 }
 
 void end_wait(Thread& thread, bool has_timed_out) {
-  thread.waits_for = {};
+  std::erase_if(waits, [&](const Wait& wait) { return wait.thread == &thread; });
   ++thread.ended_waits;
   thread.has_timed_out = has_timed_out;
   ready.push_back(&thread);
-}
-
-bool waits_for(const Thread& thread, const void* address) {
-  return std::find(thread.waits_for.begin(), thread.waits_for.end(), address) !=
-         thread.waits_for.end();
 }
 
 void thread_main() noexcept {
   Thread& self = *running;
   std::exchange(self.main, nullptr)();
   self.has_ended = true;
-  std::erase(living, &self);
   wake_all(&self);
   reschedule();
 }
 
 Thread& add_thread(ProcessState& process, std::function<void()> main, const Fiber& fiber) {
   threads.push_back({process, threads.size(), std::move(main), fiber});
-  living.push_back(&threads.back());
   return threads.back();
 }
 
@@ -155,7 +153,11 @@ void kill(ProcessState& process) {
   if (!std::exchange(process.is_alive, false)) return;
   if (process.role == Role::scenario) fail("the scenario has ended its own process");
   note("{} ends", process.host.name);
-  std::erase_if(living, [&](const Thread* thread) { return &thread->process == &process; });
+  for (Thread& thread : threads) {
+    if (&thread.process != &process || std::exchange(thread.has_ended, true)) continue;
+    if (&thread != running && &thread != previous) thread.fiber.retire();
+  }
+  std::erase_if(waits, [](const Wait& wait) { return wait.thread->has_ended; });
   for (const auto& file : std::exchange(process.files, {})) {
     if (file != nullptr) file->close();
   }
@@ -167,6 +169,7 @@ void pause(ProcessState& process, Time length) {
   note("{} is paused for {:.6f} s", process.host.name, in_seconds(length));
   const Time until = length == never ? never : true_time + length;
   process.paused_until = std::max(process.paused_until, until);
+  process.host.stalled_until = std::max(process.host.stalled_until, until);
   if (until != never) at(until, [&process] { unpark(process); });
   if (&process == &running->process) yield();
 }
@@ -210,12 +213,13 @@ void step() {
   }
   count("fault: stall");
   note("stalls for {:.6f} s", in_seconds(length));
+  this_host().stalled_until = std::max(this_host().stalled_until, true_time + length);
   sleep(length);
 }
 
 bool wait(std::span<const void* const> addresses, Time deadline) {
   Thread& self = *running;
-  self.waits_for = addresses;
+  for (const void* const address : addresses) waits.push_back({address, &self});
   self.steps_awake = 0;
   if (deadline != never) {
     at(deadline, [&self, earlier_waits = self.ended_waits] {
@@ -227,16 +231,18 @@ bool wait(std::span<const void* const> addresses, Time deadline) {
 }
 
 void wake_all(const void* address) {
-  for (Thread* const thread : living) {
-    if (waits_for(*thread, address)) end_wait(*thread, false);
+  const auto is_for_it = [&](const Wait& wait) { return wait.address == address; };
+  for (auto found = waits.end();
+       (found = std::find_if(waits.begin(), waits.end(), is_for_it)) != waits.end();) {
+    end_wait(*found->thread, false);
   }
 }
 
 void wake_one(const void* address) {
   Thread* chosen = nullptr;
   std::uint64_t found = 0;
-  for (Thread* const thread : living) {
-    if (waits_for(*thread, address) && below(++found) == 0) chosen = thread;
+  for (const Wait& wait : waits) {
+    if (wait.address == address && below(++found) == 0) chosen = wait.thread;
   }
   if (chosen != nullptr) end_wait(*chosen, false);
 }

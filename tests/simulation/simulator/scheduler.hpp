@@ -55,7 +55,6 @@ struct Thread {
   MemoryImage thread_locals = {};
   std::map<unsigned, void*> specific = {};  // by pthread_setspecific()
 
-  std::span<const void* const> waits_for = {};
   std::uint64_t ended_waits = 0;  // tells the timer of an earlier wait that it is stale
   bool has_timed_out = false;
   std::uint64_t steps_awake = 0;

@@ -22,8 +22,10 @@ Server::Server(ServerOptions options)
 
 std::string Server::address() const { return fmt::format("{}:{}", options_.ip, options_.port); }
 
+bool Server::is_running() const { return process_ != nullptr && process_->is_alive; }
+
 void Server::start() {
-  if (process_ != nullptr && process_->is_alive) return;
+  if (is_running()) return;
   host_.is_off = false;
   process_ = &make_process(host_, Role::server);
   // CAS ids begin again. But other programs may write, so that those of a moment ago come back.
@@ -111,20 +113,23 @@ void Server::await_request(Time limit) const { wait(this, now() + limit); }
 
 std::string Server::ask(const std::string& command) const {
   note("asks {}: {}", host_.name, printable(command));
-  if (!process_->is_alive) fail("{} is asked while it is stopped", host_.name);
+  if (!is_running()) fail("{} is asked while it is stopped", host_.name);
   return model::Session(*store_).answer(command.ends_with("\r\n") ? command : command + "\r\n");
 }
 
 std::string Server::get(const std::string& item) const {
-  const model::Item* const found = process_->is_alive ? store_->peek(item) : nullptr;
+  const model::Item* const found = is_running() ? store_->peek(item) : nullptr;
   return found != nullptr ? found->value : "";
 }
 
 long Server::counted(std::initializer_list<std::string_view> figures) const {
   const auto statistics = store_->statistics();
   long sum = 0;
-  for (const std::string_view figure : figures)
-    sum += std::stol(statistics.at(std::string(figure)));
+  for (const std::string_view figure : figures) {
+    const auto found = statistics.find(std::string(figure));
+    if (found == statistics.end()) fail("the model of memcached does not count {}", figure);
+    sum += std::stol(found->second);
+  }
   return sum;
 }
 

@@ -38,6 +38,7 @@ class Server {
   [[nodiscard]] const std::string& ip() const { return options_.ip; }
   [[nodiscard]] int port() const { return options_.port; }
   [[nodiscard]] Host& host() const { return host_; }
+  [[nodiscard]] bool is_running() const;
 
   void stop();       ///< As by SIGKILL: items are lost, and connections are closed.
   void power_off();  ///< The same, but no connection is closed or refused until the next start.

@@ -1,0 +1,390 @@
+#include "workload/client.hpp"
+
+#include <memcachedlock/detail/async_acquire.hpp>
+#include <thread>
+
+#include "simulator/random.hpp"
+#include "simulator/scheduler.hpp"
+#include "simulator/trace.hpp"
+#include "workload/holder.hpp"
+
+namespace workload {
+
+namespace {
+
+namespace mcl = memcachedlock;
+using namespace std::chrono_literals;
+using sim::between, sim::chance, sim::in_seconds, sim::now, sim::one_of, sim::Time;
+using std::chrono::milliseconds;
+
+class Tracer final : public mcl::Observer {
+  void on_event(const mcl::Event& event) override {
+    sim::note("event {} {} {}", to_string(event.kind), event.key, event.detail);
+  }
+};
+
+mcl::ClientOptions draw_client_options(const Plan& plan) {
+  mcl::ClientOptions options;
+  options.operation_timeout = one_of({1s, 1s, 10s});
+  options.restart_window = plan.longest_lease;
+  options.protocol = chance(0.15) ? mcl::Protocol::binary : mcl::Protocol::text;
+  options.connections = one_of({1U, 8U, 8U});
+  options.notify = !plan.has_clients_without_udp || chance(0.5);
+  if (chance(0.5)) options.observer = std::make_shared<Tracer>();
+  return options;
+}
+
+milliseconds draw_milliseconds(Time least, Time most) {
+  return std::chrono::ceil<milliseconds>(between(least, most));
+}
+
+std::vector<std::string> names_of(const Attempt& attempt) {
+  std::vector<std::string> names;
+  for (const std::size_t key : attempt.keys) names.push_back(key_name(key));
+  return names;
+}
+
+/// Requests a stop at a true time, unless it is destroyed before.
+class Alarm {
+ public:
+  explicit Alarm(Time time)
+      : thread_([this, time] {
+          if (!is_ending_ && !sim::wait(this, time)) source_.request_stop();
+        }) {}
+  ~Alarm() {
+    is_ending_ = true;
+    sim::wake_all(this);
+  }
+  [[nodiscard]] std::stop_token token() const { return source_.get_token(); }
+
+ private:
+  std::stop_source source_;
+  bool is_ending_ = false;
+  std::jthread thread_;
+};
+
+/// Starts an operation as an event loop does, cancels it at a time, and waits for its result.
+template <class Operation, class Result, class... Arguments>
+Result run_async(Time cancels, Arguments&&... arguments) {
+  std::optional<std::pair<std::exception_ptr, Result>> done;
+  Operation operation(arguments..., [&done](std::exception_ptr error, Result result) {
+    done.emplace(std::move(error), result);
+    sim::wake_all(&done);
+  });
+  operation.start();
+  if (!done && !sim::wait(&done, cancels)) operation.cancel();
+  while (!done) sim::wait(&done);
+  if (done->first) std::rethrow_exception(done->first);
+  return done->second;
+}
+
+}  // namespace
+
+Client::Client(World& world, std::string list)
+    : world_(world), list_(std::move(list)), client_(list_, draw_client_options(plan_)) {}
+
+bool Client::run() {
+  int served = 0;
+  std::vector<std::jthread> threads;
+  for (int at = 1; at < plan_.threads; ++at) {
+    threads.emplace_back([&] { served += run_thread() ? 1 : 0; });
+  }
+  served += run_thread() ? 1 : 0;
+  threads.clear();
+  return served == plan_.threads;
+}
+
+bool Client::run_thread() {
+  for (int attempts = 1;; ++attempts) {
+    const bool is_last = world_.have_faults_ended();
+    const Outcome outcome = make_attempt();
+    if (outcome == Outcome::held && is_last) return true;
+    if (outcome == Outcome::outdated) return false;
+    if (plan_.has_short_lived_processes && !world_.have_faults_ended() && attempts > 2)
+      return false;
+    const bool is_eager = outcome == Outcome::held && chance(0.3);
+    const Time longest = world_.have_faults_ended() ? 1s : plan_.longest_pause;
+    sim::sleep(between(is_eager ? 10us : longest / 50, longest));
+  }
+}
+
+Client::Outcome Client::make_attempt() {
+  Attempt& attempt = draw_attempt();
+  Outcome outcome = Outcome::not_held;
+  world_.queues.note_asked(attempt);
+  try {
+    is_served(attempt, [&] {
+      if (use_any_lock(attempt)) outcome = Outcome::held;
+    });
+  } catch (const mcl::TimedOut&) {
+    check_give_up(attempt);
+  } catch (const mcl::Cancelled&) {
+    check_give_up(attempt);
+  } catch (const mcl::LeaseLost&) {
+    // Either a wrapped call has outlasted its lease, or another thread of the owner has.
+    if (attempt.acquired == sim::never && !attempt.options.owner.is_named()) throw;
+  } catch (const mcl::SlotsDiffer&) {
+    if (!plan_.slots_differ) throw;
+    sim::count("refused: slots differ");
+  } catch (const mcl::ServersDiffer& error) {
+    // A client that first asks after the end of a move is refused, if it has the old list.
+    if (list_ == world_.list && (plan_.move == Move::none || world_.has_moved)) throw;
+    sim::note("is refused: {}", error.what());
+    sim::count("refused: lists differ");
+    outcome = Outcome::outdated;
+  }
+  world_.queues.note_ended(attempt);
+  return outcome;
+}
+
+Attempt& Client::draw_attempt() {
+  const std::size_t key = sim::below(plan_.keys.size());
+  const Usage usage = plan_.keys[key];
+  Attempt& attempt = world_.attempts.emplace_back(Attempt{.keys = {key}, .options = {}});
+  mcl::LockOptions& options = attempt.options;
+  options.timeout = plan_.longest_lease / one_of({1, 1, 2});
+  options.renew = chance(0.5);
+  options.majority = usage == Usage::majority;
+  options.restart_guard = options.majority ? mcl::RestartGuard::strict : plan_.guard;
+  if ((usage == Usage::readers || usage == Usage::majority) && chance(0.35)) {
+    options.mode = mcl::Mode::shared;
+  } else if (usage == Usage::slots && chance(0.8)) {
+    options.slots = plan_.slots_differ && chance(0.2) ? 3 : 2;
+  } else if (usage == Usage::owners && chance(0.7)) {
+    options.owner = mcl::OwnerId::named(one_of({"ann", "bob"}));
+    return attempt;
+  } else if (plan_.has_sets && !options.majority && chance(0.6)) {
+    for (std::size_t other = 0; other < plan_.keys.size(); ++other) {
+      const bool fits = other != key && plan_.keys[other] != Usage::majority;
+      if (fits && chance(0.7)) attempt.keys.push_back(other);
+    }
+  }
+  if (plan_.has_at_least && chance(0.4))
+    options.at_least = draw_milliseconds(20ms, options.timeout);
+  if (plan_.has_max_hold && options.renew && chance(0.6)) {
+    options.max_hold = draw_milliseconds(options.timeout, 2 * options.timeout);
+  }
+  return attempt;
+}
+
+bool Client::use_any_lock(Attempt& attempt) {
+  const mcl::LockOptions& options = attempt.options;
+  const std::string key = key_name(attempt.keys.front());
+  const Usage usage = plan_.keys[attempt.keys.front()];
+  sim::note("asks for {} and {} more: lease {} ms, renew {}, {}, {} slots, owner {}", key,
+            attempt.keys.size() - 1, options.timeout.count(), options.renew,
+            to_string(options.mode), options.slots, options.owner.word());
+  if (attempt.keys.size() > 1)
+    return use(attempt, mcl::LockSet(client_, names_of(attempt), options));
+  if (usage == Usage::store) return write_to_store(attempt);
+  const bool may_lead = usage == Usage::leader || (options.majority && !attempt.is_shared());
+  if (may_lead && chance(options.majority ? 0.1 : 0.8)) return lead(attempt);
+  if (chance(0.15)) return use_wrapper(attempt);
+  if (options.majority) return use(attempt, mcl::MajorityLock(client_, key, options));
+  if (plan_.has_event_loops && chance(0.6)) return use_event_loop(attempt);
+  if (options.owner.is_named() || chance(0.2))
+    return use(attempt, mcl::RLock(client_, key, options));
+  return use(attempt, mcl::Lock(client_, key, options));
+}
+
+template <class Lock>
+bool Client::use(Attempt& attempt, Lock lock) {
+  if (!acquire(attempt, lock)) {
+    check_give_up(attempt);
+    return false;
+  }
+  const auto extend = [&] {
+    const Time began = now();
+    is_served(attempt, [&] { (void)lock.extend(); });
+    check_end(attempt, began);
+  };
+  const mcl::Lease lease = lock.lease();
+  const bool was_held =
+      work_under(world_, attempt, lease, chance(0.6) ? lease.lost() : std::stop_token(), extend);
+  std::jthread extender;
+  if (attempt.options.at_least == 0s && chance(0.1)) {
+    extender = std::jthread([&] {
+      try {
+        extend();
+      } catch (const std::system_error&) {  // the release came first
+      }
+    });
+  }
+  release(attempt, lock);
+  return was_held;
+}
+
+template <class Lock>
+bool Client::acquire(Attempt& attempt, Lock& lock) {
+  if (world_.have_faults_ended() || chance(0.5)) {
+    lock.lock();
+    return true;
+  }
+  const Time limit = chance(0.2) ? 0s : between(1ms, 10s);
+  attempt.gives_up = now() + limit;
+  if (chance(0.7)) return lock.try_lock_for(limit);
+  const Alarm alarm(attempt.gives_up);
+  lock.lock(alarm.token());
+  return true;
+}
+
+template <class Lock>
+void Client::release(Attempt& attempt, Lock& lock) {
+  const Time began = now();
+  world_.queues.note_ended(attempt);
+  if (chance(0.5)) {
+    lock.unlock();
+    return check_end(attempt, began);
+  }
+  const mcl::Release result = lock.release();
+  check_end(attempt, began);
+  // The library gives a lease up shortly before its end.
+  const bool is_in_time = now() < attempt.promised - attempt.options.timeout / 4;
+  const bool may_be_lost = world_.fleet.next_memory_loss(attempt.entered) != sim::never;
+  if (result == mcl::Release::lost && is_in_time && !may_be_lost) {
+    sim::fail("the release of {} reports a loss within the lease", attempt.host->name);
+  }
+  if (result == mcl::Release::released && !attempt.options.majority) {
+    const Time counts_from = attempt.has_run_throughout() ? attempt.acquired : attempt.asked;
+    world_.leases.expect_kept(attempt, counts_from + attempt.options.at_least * 99 / 100 - 1ms);
+  }
+}
+
+bool Client::use_event_loop(Attempt& attempt) {
+  using namespace mcl::detail;
+  sim::count("ways: on an event loop");
+  mcl::RLock lock(client_, key_name(attempt.keys.front()), attempt.options);
+  std::optional<Time> limit;
+  if (!world_.have_faults_ended() && chance(0.5)) {
+    attempt.gives_up = now() + between(1ms, 10s);
+    if (chance(0.5)) limit = attempt.gives_up - now();
+  }
+  if (!run_async<AsyncAcquire, bool>(limit ? sim::never : attempt.gives_up, lock, limit)) {
+    check_give_up(attempt);
+    return false;
+  }
+  const bool was_held = work_under(world_, attempt, lock.lease(), lock.lost(), [&] {
+    is_served(attempt, [&] { run_async<AsyncExtend, bool>(sim::never, lock); });
+  });
+  world_.queues.note_ended(attempt);
+  run_async<AsyncRelease, mcl::Release>(sim::never, lock);
+  return was_held;
+}
+
+/// The work runs in an inner call, so the owner enters its lock again.
+bool Client::use_wrapper(Attempt& attempt) {
+  sim::count("ways: with_rlock");
+  if (!world_.have_faults_ended() && chance(0.4)) {
+    attempt.options.max_wait = draw_milliseconds(1ms, 10s);
+    attempt.gives_up = now() + attempt.options.max_wait;
+  }
+  const auto key = [&] { return key_name(attempt.keys.front()); };
+  const auto work = [&](const mcl::Lease& lease) {
+    const bool was_held = work_under(world_, attempt, lease, lease.lost());
+    world_.queues.note_ended(attempt);
+    return was_held;
+  };
+  const auto inner = mcl::with_rlock(client_, key, work, attempt.options);
+  const auto enter_again = [&] {
+    attempt.acquired = now();
+    return inner();
+  };
+  return mcl::with_rlock(client_, key, enter_again, attempt.options)();
+}
+
+/// A call that returns has committed once, and one that throws has not. No outage makes it throw.
+bool Client::write_to_store(Attempt& attempt) {
+  attempt.options.at_least = attempt.options.max_hold = {};
+  Store& store = world_.stores[attempt.keys.front()];
+  Attempt* run = nullptr;
+  int commits = 0;
+  bool was_held = false;
+  const auto transaction = [&](const mcl::Lease& lease) {
+    // A ZLock acquires the lock anew between two runs if it has lost it.
+    if (run == nullptr || run->tokens != lease.fencing_tokens()) {
+      run = &world_.attempts.emplace_back(attempt);
+    }
+    const std::uint64_t version = store.version();
+    if (lease.fencing_token()) {
+      was_held = work_under(world_, *run, lease, lease.lost());
+    } else if (world_.is_calm_for(attempt)) {
+      sim::fail("{} runs unlocked without a fault", attempt.host->name);
+    }
+    store.commit(version, lease.fencing_token());
+    sim::count(lease.fencing_token() ? "store: commits" : "store: commits without the lock");
+    ++commits;
+  };
+  const mcl::ZLockOptions options{.timeout = attempt.options.timeout,
+                                  .renew = attempt.options.renew,
+                                  .restart_guard = attempt.options.restart_guard};
+  const auto key = [&] { return key_name(attempt.keys.front()); };
+  int expected = 0;
+  try {
+    mcl::with_zlock<Conflict>(client_, key, transaction, options)();
+    expected = 1;
+  } catch (const Conflict&) {
+    sim::count("store: conflicts in each run");
+  } catch (const LateWriter&) {
+    sim::count("store: late writers that were refused");
+  } catch (const mcl::Unavailable& error) {
+    sim::fail("a ZLock has thrown: {}", error.what());
+  }
+  if (commits != expected) sim::fail("a call of a ZLock has committed {} times", commits);
+  return was_held;
+}
+
+/// Runs a LockedWorker until it has led, or for a while.
+bool Client::lead(Attempt& attempt) {
+  sim::count("ways: LockedWorker");
+  attempt.options.renew = true;
+  attempt.options.at_least = {};
+  const mcl::LockOptions& options = attempt.options;
+  bool has_led = false;
+  const auto function = [&](const mcl::Lease& lease, const std::stop_token& stop) {
+    Attempt& term = world_.attempts.emplace_back(attempt);
+    has_led = work_under(world_, term, lease, stop) || has_led;
+    sim::wake_all(&has_led);
+  };
+  const mcl::LockedWorker worker(client_, key_name(attempt.keys.front()), function,
+                                 {.timeout = options.timeout,
+                                  .restart_guard = options.restart_guard,
+                                  .pause = 100ms,
+                                  .max_hold = options.max_hold,
+                                  .majority = options.majority});
+  sim::wait(&has_led, now() + between(1s, 20s));
+  if (chance(0.5)) sim::sleep(between(1ms, plan_.longest_work));
+  return has_led;
+}
+
+bool Client::is_served(const Attempt& attempt, const std::function<void()>& request) const {
+  try {
+    request();
+    return true;
+  } catch (const mcl::Unavailable& error) {
+    if (world_.is_calm_for(attempt)) sim::fail("an error without a fault: {}", error.what());
+    sim::note("is not served: {}", error.what());
+    sim::count("refused: unavailable");
+    if (attempt.gives_up != sim::never && attempt.acquired == sim::never) {
+      check_end(attempt, attempt.gives_up);
+    }
+    return false;
+  }
+}
+
+/// A call may make many requests, one after the other, each within its own limit.
+void Client::check_end(const Attempt& attempt, Time due) const {
+  const Time slack =
+      world_.is_calm_for(attempt) ? 200ms : 10s + 10 * client_.options().operation_timeout;
+  if (now() > due + slack && attempt.has_run_throughout()) {
+    sim::fail("a call of {} ends {:.6f} s late", attempt.host->name, in_seconds(now() - due));
+  }
+}
+
+void Client::check_give_up(const Attempt& attempt) const {
+  sim::count("waits that were given up");
+  const Time drift = (now() - attempt.asked) / 1'000;
+  if (now() + drift < attempt.gives_up) sim::fail("{} gives up early", attempt.host->name);
+  check_end(attempt, attempt.gives_up);
+}
+
+}  // namespace workload

@@ -1,0 +1,50 @@
+// Client: one process of the workload. Its threads use locks in all the ways that the library
+// offers.
+#pragma once
+
+#include <memcachedlock/memcachedlock.hpp>
+
+#include "workload/world.hpp"
+
+namespace workload {
+
+class Client {
+ public:
+  Client(World& world, std::string list);
+
+  /// Runs the threads. Returns true once each has held a lock after the end of the faults, and
+  /// false if the process ends before that.
+  bool run();
+
+ private:
+  enum class Outcome { held, not_held, outdated };
+
+  bool run_thread();
+  Outcome make_attempt();
+  Attempt& draw_attempt();
+  bool use_any_lock(Attempt& attempt);
+
+  template <class Lock>
+  bool use(Attempt& attempt, Lock lock);
+  template <class Lock>
+  bool acquire(Attempt& attempt, Lock& lock);
+  template <class Lock>
+  void release(Attempt& attempt, Lock& lock);
+  bool use_event_loop(Attempt& attempt);
+  bool use_wrapper(Attempt& attempt);
+  bool write_to_store(Attempt& attempt);
+  bool lead(Attempt& attempt);
+
+  /// Calls `request`, and returns whether memcached was available.
+  bool is_served(const Attempt& attempt, const std::function<void()>& request) const;
+  /// Fails the run if a call that was due to end at that time has taken too long.
+  void check_end(const Attempt& attempt, sim::Time due) const;
+  void check_give_up(const Attempt& attempt) const;
+
+  World& world_;
+  const Plan& plan_ = world_.plan;
+  const std::string list_;
+  const memcachedlock::MemcachedClient client_;
+};
+
+}  // namespace workload

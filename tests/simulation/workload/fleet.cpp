@@ -1,0 +1,78 @@
+#include "workload/fleet.hpp"
+
+#include <algorithm>
+
+#include "simulator/network_faults.hpp"
+#include "simulator/random.hpp"
+#include "simulator/trace.hpp"
+
+namespace workload {
+
+namespace {
+
+using namespace std::chrono_literals;
+
+std::string name_of(std::size_t at) { return fmt::format("memcached-{}", at); }
+
+}  // namespace
+
+sim::Clock draw_clock(const Plan& plan) {
+  sim::Clock clock{.boot = sim::between(100s, 1'000h)};
+  if (!plan.clocks_differ) return clock;
+  clock.wall = sim::between(1ms, 24h);
+  clock.wall *= sim::one_of({-1, 1});
+  clock.ppm = sim::one_of({-499, 0, 499});
+  return clock;
+}
+
+Fleet::Fleet(const Plan& plan) : has_names_(plan.has_names) {
+  for (std::size_t at = 0; at <= plan.servers; ++at) {
+    servers_.push_back(&add(draw_clock(plan)));
+    publish_name(at);
+  }
+}
+
+sim::Server& Fleet::add(sim::Clock clock) {
+  return all_.emplace_back(sim::ServerOptions{.ip = fmt::format("127.0.0.{}", all_.size() + 1),
+                                              .port = 11'211,
+                                              .clock = clock,
+                                              .is_in_container = sim::chance(0.3)});
+}
+
+std::string Fleet::address(std::size_t at) const {
+  return has_names_ ? name_of(at) + ":11211" : servers_.at(at)->address();
+}
+
+std::string Fleet::list(std::size_t first, std::size_t end) const {
+  std::string text = address(first);
+  for (std::size_t at = first + 1; at < end; ++at) text += ',' + address(at);
+  return text;
+}
+
+void Fleet::stop(std::size_t at) {
+  memory_losses_.push_back(sim::now());
+  sim::chance(0.3) ? servers_.at(at)->power_off() : servers_.at(at)->stop();
+}
+
+void Fleet::flush(std::size_t at) {
+  memory_losses_.push_back(sim::now());
+  servers_.at(at)->ask("flush_all");
+}
+
+void Fleet::replace(std::size_t at) {
+  servers_.at(at) = &add(servers_.at(at)->host().clock);
+  publish_name(at);
+}
+
+void Fleet::publish_name(std::size_t at, sim::Time delay) const {
+  if (has_names_) sim::set_name(name_of(at), {servers_.at(at)->ip()}, delay);
+}
+
+void Fleet::withdraw_name(std::size_t at) const { sim::set_name(name_of(at), {}); }
+
+sim::Time Fleet::next_memory_loss(sim::Time since) const {
+  const auto found = std::lower_bound(memory_losses_.begin(), memory_losses_.end(), since);
+  return found != memory_losses_.end() ? *found : sim::never;
+}
+
+}  // namespace workload

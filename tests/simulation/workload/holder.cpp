@@ -1,0 +1,98 @@
+#include "workload/holder.hpp"
+
+#include "simulator/random.hpp"
+#include "simulator/scheduler.hpp"
+#include "simulator/trace.hpp"
+
+namespace workload {
+
+namespace {
+
+using namespace std::chrono_literals;
+using sim::between, sim::chance, sim::now, sim::Time;
+
+/// How long after the last fault a renewed majority lock has all its replicas again.
+Time time_to_recover(const Plan& plan) { return 25s + 3 * plan.longest_lease; }
+
+/// A renewed majority lock is sometimes held until it must have recovered from all faults.
+bool holds_to_the_end(const World& world, const Attempt& hold) {
+  const auto& options = hold.options;
+  return options.majority && options.renew && options.max_hold == 0s && !hold.is_shared() &&
+         !world.have_faults_ended() && world.plan.move == Move::none && chance(0.03);
+}
+
+void check_cause_of_loss(const World& world, const Attempt& hold) {
+  // A member may enter its owner's lock when it is too late to renew that.
+  if (!world.is_calm_for(hold) || hold.options.owner.is_named()) return;
+  const auto& options = hold.options;
+  const Time least = !options.renew           ? options.timeout / 3
+                     : options.max_hold == 0s ? sim::never
+                                              : options.max_hold - options.timeout / 2;
+  if (now() - hold.acquired < least)
+    sim::fail("{} has lost its lock without a fault", hold.host->name);
+}
+
+/// To be called when the lease is first seen to be over, which is at its very end at the latest.
+void check_report_of_loss(const Attempt& hold, const Time& reported) {
+  const Time due = std::max(now(), hold.promised) + 2ms;
+  while (reported == sim::never) {
+    const Time limit =
+        hold.has_run_throughout() ? due : std::max(due, hold.host->stalled_until) + 1s;
+    if (now() >= limit) sim::fail("{} was not notified of its loss in time", hold.host->name);
+    sim::wait(&reported, limit);
+  }
+  sim::count("checked: the report of a loss");
+}
+
+}  // namespace
+
+bool work_under(World& world, Attempt& hold, const memcachedlock::Lease& lease,
+                const std::stop_token& stop, const std::function<void()>& extend) {
+  hold.acquired = std::min(hold.acquired, now());
+  hold.is_released = false;
+  hold.tokens = lease.fencing_tokens();
+  const auto restart_max_hold = [&] {
+    // The last renewal may be sent late, and its lease counts from then.
+    const Time slack = world.is_calm_for(hold) ? 30ms : hold.options.timeout;
+    if (hold.options.max_hold > 0s) hold.renewable_until = now() + hold.options.max_hold + slack;
+  };
+  restart_max_hold();
+  Time reported = sim::never;
+  const std::stop_callback on_loss(stop, [&reported] {
+    sim::note("is asked to stop");
+    reported = now();
+    sim::wake_all(&reported);
+  });
+  const bool was_held = world.leases.look(hold, lease);
+  sim::count(was_held ? "holds" : "holds that were over at once");
+  if (was_held) world.queues.note_acquired(hold);
+
+  const bool is_long = holds_to_the_end(world, hold);
+  const Time longest = world.have_faults_ended() ? 10ms : world.plan.longest_work;
+  const Time end = is_long ? world.plan.length + 10s + time_to_recover(world.plan)
+                           : now() + between(chance(0.2) ? 10us : longest / 100, longest);
+  bool holds = was_held;
+  while (holds && now() < end) {
+    const Time next_look = now() + between(hold.options.timeout / 8, hold.options.timeout);
+    sim::sleep(std::max<Time>(std::min({next_look, end, hold.promised + 1ms}) - now(), 1ms));
+    if (extend && chance(0.15)) {
+      extend();
+      restart_max_hold();
+    }
+    holds = world.leases.look(hold, lease);
+  }
+  if (!holds && hold.tokens.begin()->second != memcachedlock::FencingToken{}) {
+    sim::count("holds that were lost or ran out");
+    check_cause_of_loss(world, hold);
+    if (stop.stop_possible()) check_report_of_loss(hold, reported);
+  }
+  if (holds && is_long && now() - time_to_recover(world.plan) > world.faults_ended) {
+    sim::count("checked: the repair of a majority");
+    if (world.leases.replicas(hold, hold.keys.front()) < 3) sim::fail("a replica is not repaired");
+  }
+  sim::note("has done its work");
+  hold.is_released = true;
+  return was_held;
+}
+
+}  // namespace workload

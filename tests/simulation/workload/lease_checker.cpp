@@ -1,0 +1,136 @@
+#include "workload/lease_checker.hpp"
+
+#include "simulator/scheduler.hpp"
+#include "simulator/trace.hpp"
+#include "wire/record.hpp"
+
+namespace workload {
+
+namespace {
+
+using namespace std::chrono_literals;
+using memcachedlock::RestartGuard;
+using sim::in_seconds, sim::now, sim::Time;
+
+bool is_holder_in(const std::string& text, const sim::Host& host) {
+  const auto record = memcachedlock::detail::Record::parse(text);
+  for (std::size_t at = 0; record && at < record->holders(); ++at) {
+    if (record->entries[at].label().starts_with(host.name + ':')) return true;
+  }
+  return false;
+}
+
+}  // namespace
+
+bool LeaseChecker::look(Attempt& hold, const memcachedlock::Lease& lease) {
+  const Time asked = now();  // before the call, in which the thread may stall
+  const Time until = asked + hold.host->clock.true_length(lease.remaining());
+  if (until == asked) return false;
+  if (until <= now()) return look(hold, lease);
+  sim::note("holds {} until {:.6f}", key_name(hold.keys.front()), in_seconds(until));
+  if (hold.is_overtaken) sim::fail("{} goes on after another holder", hold.host->name);
+  if (until > hold.renewable_until) sim::fail("{} holds beyond max_hold", hold.host->name);
+  if (hold.promised == Time(0)) {
+    for (const std::size_t key : hold.keys) admit(hold, key);
+    check_entries(hold);
+  }
+  if (until < hold.promised + 2ms) return true;  // remaining() is rounded
+  hold.promised = until;
+  // An entry that is gone does not come back, so one look at the very end is enough.
+  sim::at(until - 1us, [this, &hold, until] {
+    if (!hold.is_released && hold.promised == until) check_entries(hold);
+  });
+  return true;
+}
+
+void LeaseChecker::expect_kept(const Attempt& hold, Time until) const {
+  if (until > now()) sim::at(until, [this, &hold] { check_entries(hold); });
+}
+
+void LeaseChecker::admit(Attempt& hold, std::size_t key) {
+  first_holds_.try_emplace({hold.host->number, key}, now());
+  for (const Attempt* const earlier : holds_[key]) {
+    if (hold.has_owner_of(*earlier) && hold.tokens == earlier->tokens) {
+      hold.entered = std::min(hold.entered, earlier->entered);
+    }
+  }
+  int slots_taken = 1;
+  for (Attempt* const earlier : holds_[key]) {
+    // The holder that comes second may have been granted the lock first.
+    const bool is_excused =
+        may_not_know_of(*earlier, hold, key) || may_not_know_of(hold, *earlier, key);
+    if (!is_excused || earlier->acquired < hold.entered) check_tokens(*earlier, hold, key);
+    if (is_excused || earlier->is_released) continue;
+    const bool is_running = earlier->promised > now();
+    if (!hold.excludes(*earlier)) {
+      slots_taken += is_running ? 1 : 0;
+    } else if (is_running) {
+      sim::fail("two holders of {}: {}, and {} for {:.6f} s more", key_name(key), hold.host->name,
+                earlier->host->name, in_seconds(earlier->promised - now()));
+    } else {
+      earlier->is_overtaken = true;
+    }
+  }
+  if (hold.options.slots > 1 && slots_taken > hold.options.slots) {
+    sim::fail("{} has more holders than slots", key_name(key));
+  }
+  holds_[key].push_back(&hold);
+}
+
+/// A server that has lost its memory grants the lock at once to a client without a restart guard.
+/// With RestartGuard::known, that is a client which had not used the server.
+bool LeaseChecker::may_not_know_of(const Attempt& earlier, const Attempt& hold,
+                                   std::size_t key) const {
+  const Time loss = fleet_.next_memory_loss(earlier.entered);
+  if (loss > hold.acquired || hold.options.majority) return false;
+  switch (hold.options.restart_guard) {
+    case RestartGuard::strict:
+      return false;
+    case RestartGuard::known:  // after a move, the key may be at a server that is new to the client
+      return plan_.move != Move::none || first_holds_.at({hold.host->number, key}) >= loss;
+    default:
+      return true;
+  }
+}
+
+void LeaseChecker::check_tokens(const Attempt& earlier, const Attempt& hold,
+                                std::size_t key) const {
+  const bool has_order = hold.options.slots == 1 && earlier.options.slots == 1 &&
+                         !(hold.is_shared() && earlier.is_shared());
+  if (!has_order) return;
+  const bool may_be_equal = hold.is_shared() || hold.has_owner_of(earlier);
+  bool is_comparable = false;
+  for (const auto& [name, token] : hold.tokens) {
+    if (!token || (!hold.options.majority && name != key_name(key))) continue;
+    const auto before = earlier.tokens.at(name);
+    is_comparable = is_comparable || before;
+    if (token > before || (token == before && may_be_equal)) continue;
+    sim::fail("the token of {} did not rise: {} has {} after {} had {}", name, hold.host->name,
+              token.to_string(), earlier.host->name, before.to_string());
+  }
+  if (!is_comparable) sim::fail("two holders of {} have no token in common", key_name(key));
+}
+
+int LeaseChecker::replicas(const Attempt& hold, std::size_t key) const {
+  int found = 0;
+  for (const char* const replica : {"", "^1^", "^2^"}) {
+    const std::string item = "memcachedlock:" + (replica + key_name(key));
+    bool is_there = false;
+    for (std::size_t at = 0; at < fleet_.size() && !is_there; ++at) {
+      is_there = is_holder_in(fleet_[at].get(item), *hold.host);
+    }
+    found += is_there ? 1 : 0;
+    if (!hold.options.majority) break;
+  }
+  return found;
+}
+
+void LeaseChecker::check_entries(const Attempt& hold) const {
+  if (fleet_.next_memory_loss(hold.entered) != sim::never) return;
+  for (const std::size_t key : hold.keys) {
+    if (replicas(hold, key) >= (hold.options.majority ? 2 : 1)) continue;
+    sim::fail("{} counts on {}, but its entry is gone", hold.host->name, key_name(key));
+  }
+}
+
+}  // namespace workload

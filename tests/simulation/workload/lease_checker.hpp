@@ -1,0 +1,43 @@
+// LeaseChecker: fails a run at the moment at which a promise about holders is broken.
+#pragma once
+
+#include <map>
+#include <memcachedlock/lease.hpp>
+#include <vector>
+
+#include "workload/attempt.hpp"
+#include "workload/fleet.hpp"
+
+namespace workload {
+
+/// Holds the library to each Lease::remaining() that it reports. For that long:
+/// - no other holder comes, or no more than the mode allows;
+/// - the servers keep the holder's entry, so no release, removal or expiry has touched it;
+/// - its fencing token is above those of earlier holders.
+///
+/// The promise to a process that is killed or paused stands, too.
+class LeaseChecker {
+ public:
+  LeaseChecker(const Plan& plan, const Fleet& fleet) : plan_(plan), fleet_(fleet) {}
+
+  /// Asks how long the lease still runs, and checks that. Returns false if it is over.
+  bool look(Attempt& hold, const memcachedlock::Lease& lease);
+  /// Checks that a key which was released stays locked until then: LockOptions::at_least.
+  void expect_kept(const Attempt& hold, sim::Time until) const;
+  /// Returns how many of a key's items, one or three, have the hold's process as a holder.
+  [[nodiscard]] int replicas(const Attempt& hold, std::size_t key) const;
+
+ private:
+  void admit(Attempt& hold, std::size_t key);
+  void check_tokens(const Attempt& earlier, const Attempt& hold, std::size_t key) const;
+  void check_entries(const Attempt& hold) const;
+  [[nodiscard]] bool may_not_know_of(const Attempt& earlier, const Attempt& hold,
+                                     std::size_t key) const;
+
+  const Plan& plan_;
+  const Fleet& fleet_;
+  std::map<std::size_t, std::vector<Attempt*>> holds_;            // by key, in their order
+  std::map<std::pair<int, std::size_t>, sim::Time> first_holds_;  // by host and key
+};
+
+}  // namespace workload

@@ -1,0 +1,94 @@
+#include "workload/nemesis.hpp"
+
+#include "simulator/network_faults.hpp"
+#include "simulator/random.hpp"
+#include "simulator/trace.hpp"
+
+namespace workload {
+
+namespace {
+
+using namespace std::chrono_literals;
+using sim::between, sim::chance, sim::Time;
+
+void cut_link(const sim::Host* client, const sim::Host* server, Time length) {
+  const bool is_one_way = chance(0.6);
+  if (is_one_way && chance(0.5)) std::swap(client, server);
+  (is_one_way ? sim::drop_packets : sim::partition)(client, server, length);
+}
+
+void strike_process(World& world, Blow blow, const sim::Process& process, Time length) {
+  if (blow == Blow::kill_client) {
+    world.queues.note_killed(process.host());
+    process.kill();
+  } else if (blow == Blow::set_wall_clock) {
+    sim::note("the wall clock of {} is set", process.host().name);
+    process.host().clock.wall = between(1ms, 24h);
+    process.host().clock.wall *= sim::one_of({-1, 1});
+  } else {
+    process.pause(length);
+  }
+}
+
+void strike_server(Fleet& fleet, Blow blow, std::size_t at, Time length) {
+  if (blow == Blow::pause_server) {
+    fleet[at].pause(length);
+  } else if (blow == Blow::break_names) {
+    chance(0.5) ? fleet.withdraw_name(at) : fleet.publish_name(at, between(10ms, 5s));
+    sim::sleep(std::min<Time>(length, 3s));
+    fleet.publish_name(at);
+  } else if (blow == Blow::flush_server) {
+    fleet.flush(at);
+  } else {
+    fleet.stop(at);
+    sim::sleep(between(100us, 3s));
+    blow == Blow::restart_server ? fleet[at].start() : fleet.replace(at);
+  }
+}
+
+}  // namespace
+
+void deal_blows(World& world, std::span<const sim::Process* const> processes) {
+  const Plan& plan = world.plan;
+  const bool has_one_target = plan.weather == Weather::one_bad_server;
+  std::vector<Blow> blows = plan.blows;
+  // A move can't see that all common servers lose their memory.
+  const auto spare_memory = [&] {
+    std::erase_if(blows, [](Blow blow) { return blow >= Blow::restart_server; });
+  };
+  if (plan.move == Move::drop_dead_server && plan.servers < 3) spare_memory();
+  if (plan.move != Move::none && plan.servers == 1) spare_memory();
+
+  while (true) {
+    const Time pause = between(plan.length / 50, plan.length / 3);
+    sim::sleep(std::clamp<Time>(plan.length - sim::now(), 0s, pause));
+    if (sim::now() >= plan.length) break;
+    if (blows.empty()) continue;
+    const std::size_t first = plan.move == Move::drop_dead_server ? 1 : 0;
+    const std::size_t end = has_one_target ? 1 : plan.servers + (plan.move != Move::none ? 1 : 0);
+    const std::size_t server = first + sim::below(end - first);
+    if (chance(0.6)) world.fleet[server].await_request(1s);
+    const Blow blow = sim::element_of(blows);
+    const sim::Process* const process = sim::element_of(processes);
+    const Time length = between(50ms, 2 * plan.longest_lease + 4s);
+    if (blow == Blow::partition) {
+      const bool has_client = process != nullptr && chance(0.7);
+      const bool has_server = has_one_target || chance(0.6);
+      cut_link(has_client ? &process->host() : sim::anyone,
+               has_server ? &world.fleet[server].host() : sim::anyone, length);
+    } else if (blow > Blow::partition) {
+      strike_server(world.fleet, blow, server, length);
+    } else if (process != nullptr) {
+      strike_process(world, blow, *process, length);
+    }
+    if (blow >= Blow::restart_server && plan.move != Move::none) spare_memory();
+  }
+
+  sim::note("the faults end");
+  sim::faults = {.preempt = plan.faults.preempt, .latency = plan.faults.latency};
+  sim::heal_network();
+  for (std::size_t at = 0; at < world.fleet.size(); ++at) world.fleet[at].resume();
+  world.faults_ended = sim::now();
+}
+
+}  // namespace workload

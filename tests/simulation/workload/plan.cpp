@@ -1,0 +1,135 @@
+#include "workload/plan.hpp"
+
+#include <algorithm>
+#include <array>
+
+#include "simulator/random.hpp"
+#include "simulator/trace.hpp"
+
+namespace workload {
+
+namespace {
+
+using namespace std::chrono_literals;
+using memcachedlock::RestartGuard;
+using sim::between, sim::chance, sim::one_of, sim::Time;
+
+void note_choice(std::string_view what) {
+  sim::note("plan: {}", what);
+  sim::count(fmt::format("plan: {}", what));
+}
+
+bool uses(std::string_view what, double probability) {
+  const bool is_used = chance(probability);
+  if (is_used) note_choice(what);
+  return is_used;
+}
+
+double rate_of(std::string_view fault, double probability, std::initializer_list<double> rates) {
+  return uses(fault, probability) ? one_of(rates) : 0;
+}
+
+Usage draw_usage() {
+  constexpr std::array names{"exclusive", "readers", "slots", "owners",
+                             "majority",  "store",   "leader"};
+  const Usage usage =
+      one_of({Usage::exclusive, Usage::exclusive, Usage::exclusive, Usage::readers, Usage::slots,
+              Usage::owners, Usage::majority, Usage::majority, Usage::store, Usage::leader});
+  note_choice(fmt::format("a key for {}", names.at(static_cast<std::size_t>(usage))));
+  return usage;
+}
+
+void draw_work(Plan& plan) {
+  plan.has_sets = uses("sets", 0.15);
+  plan.keys.resize(plan.has_sets ? 3 : one_of({1U, 1U, 1U, 2U}));
+  std::generate(plan.keys.begin(), plan.keys.end(), draw_usage);
+  plan.processes = one_of({2U, 3U, 3U, 4U});
+  plan.threads = one_of({1, 1, 2, 3});
+  plan.longest_lease = one_of({400ms, 400ms, 2'000ms, 2'000ms, 4'000ms, 10'000ms});
+  plan.longest_work = one_of<Time>({plan.longest_lease / 2, 2 * plan.longest_lease});
+  plan.longest_pause = one_of<Time>({plan.longest_work / 4, 4 * plan.longest_work});
+  plan.guard = one_of({RestartGuard::known, RestartGuard::known, RestartGuard::strict,
+                       RestartGuard::strict, RestartGuard::off});
+  plan.has_event_loops = uses("event loops", 0.25);
+  plan.has_at_least = uses("at_least", 0.15);
+  plan.has_max_hold = uses("max_hold", 0.15);
+  plan.has_short_lived_processes = uses("short-lived processes", 0.15);
+  plan.has_clients_without_udp = uses("clients without UDP", 0.15);
+  plan.slots_differ = plan.has(Usage::slots) && uses("slots that differ", 0.2);
+  plan.length = 8s + 4 * plan.longest_lease;
+}
+
+void draw_harmless_faults(Plan& plan) {
+  sim::Faults& faults = plan.faults;
+  faults.preempt = one_of({0.002, 0.02, 0.1});
+  faults.split = rate_of("split segments", 0.2, {0.02, 0.3});
+  faults.udp_loss = rate_of("lost datagrams", 0.25, {0.1, 0.5, 1.0});
+  faults.udp_double = rate_of("doubled datagrams", 0.3, {0.1, 0.5});
+  faults.server_yield = rate_of("servers that yield", 0.4, {0.1, 0.5});
+  plan.clocks_differ = uses("clocks that differ", 0.5);
+  if (uses("kills", 0.3)) plan.blows.push_back(Blow::kill_client);
+  if (uses("wall clocks that are set", 0.1)) plan.blows.push_back(Blow::set_wall_clock);
+}
+
+void draw_server_faults(Plan& plan, double probability) {
+  if (uses("partitions", probability)) plan.blows.push_back(Blow::partition);
+  if (uses("pauses of servers", probability)) plan.blows.push_back(Blow::pause_server);
+  if (uses("restarts", probability)) plan.blows.push_back(Blow::restart_server);
+  if (uses("flushes", probability / 2)) plan.blows.push_back(Blow::flush_server);
+}
+
+void draw_rough_faults(Plan& plan) {
+  sim::Faults& faults = plan.faults;
+  faults.latency = between(20us, 20ms);
+  // The margins of the protocol hide short stalls, so some seeds have only long ones.
+  faults.longest = one_of<Time>({100ms, 3s, 8s, 8s});
+  faults.shortest = one_of<Time>({100us, 10ms, faults.longest / 4});
+  faults.stall = rate_of("stalls", 0.4, {1e-4, 5e-4, 2e-3});
+  faults.freeze = rate_of("freezes", 0.25, {3e-5, 2e-4, 1e-3});
+  faults.delay = rate_of("late packets", 0.5, {0.002, 0.01, 0.05});
+  faults.reset = rate_of("resets", 0.3, {0.002, 0.02});
+  faults.server_stall = rate_of("stalls of servers", 0.3, {0.002, 0.02});
+  if (uses("pauses of clients", 0.3)) plan.blows.push_back(Blow::pause_client);
+  draw_server_faults(plan, 0.35);
+  if (!plan.has_names) return;
+  if (uses("failing DNS", 0.4)) plan.blows.push_back(Blow::break_names);
+  if (uses("names that change", 0.5)) plan.blows.push_back(Blow::replace_server);
+}
+
+}  // namespace
+
+Plan Plan::draw() {
+  Plan plan;
+  draw_work(plan);
+  plan.weather = uses("calm weather", 0.15)     ? Weather::calm
+                 : uses("one bad server", 0.07) ? Weather::one_bad_server
+                                                : Weather::rough;
+  plan.has_names = uses("host names", 0.15);
+  draw_harmless_faults(plan);
+  if (plan.weather == Weather::one_bad_server) draw_server_faults(plan, 0.7);
+  if (plan.weather == Weather::rough) draw_rough_faults(plan);
+
+  const bool needs_three = plan.has(Usage::majority) || plan.weather == Weather::one_bad_server;
+  plan.servers = needs_three ? 3 : one_of({1U, 1U, 1U, 2U, 3U});
+  if (plan.weather != Weather::one_bad_server && uses("a move", 0.25)) {
+    const bool may_lose_one = plan.servers > 1 && plan.weather == Weather::rough;
+    plan.move = may_lose_one && uses("a server that is gone", 0.3) ? Move::drop_dead_server
+                : plan.servers > 1 && chance(0.6)                  ? Move::replace_server
+                                                                   : Move::add_server;
+  }
+  plan.lists_differ =
+      plan.move == Move::none && !plan.loses_memory() && uses("lists that differ", 0.1);
+  sim::note("plan: {} servers, {} processes of {} threads, leases up to {} ms, guard {}",
+            plan.servers, plan.processes, plan.threads, plan.longest_lease.count(),
+            static_cast<int>(plan.guard));
+  return plan;
+}
+
+bool Plan::has(Usage usage) const { return std::count(keys.begin(), keys.end(), usage) > 0; }
+
+bool Plan::loses_memory() const {
+  return std::any_of(blows.begin(), blows.end(),
+                     [](Blow blow) { return blow >= Blow::restart_server; });
+}
+
+}  // namespace workload

@@ -1,0 +1,77 @@
+// Plan: what one seed of the workload does. Each seed uses only some features and some faults,
+// because a rare combination then gets whole runs to itself.
+#pragma once
+
+#include <memcachedlock/options.hpp>
+#include <string>
+#include <vector>
+
+#include "simulator/faults.hpp"
+
+namespace workload {
+
+/// How the clients use a key. Besides, any key but a majority's may be locked exclusively.
+enum class Usage { exclusive, readers, slots, owners, majority, store, leader };
+
+enum class Weather {
+  calm,            ///< Clients may die and datagrams get lost, but nothing excuses an error.
+  one_bad_server,  ///< The same, except for the keys of the first server.
+  rough
+};
+
+/// What is done to the system from time to time.
+enum class Blow {
+  kill_client,
+  set_wall_clock,
+  pause_client,
+  partition,
+  pause_server,
+  break_names,
+  // These cost a server its memory.
+  restart_server,
+  flush_server,
+  replace_server
+};
+
+enum class Move { none, add_server, replace_server, drop_dead_server };
+
+struct Plan {
+  /// Draws a plan, and writes it into the trace.
+  static Plan draw();
+
+  // The system
+  std::size_t servers = 1;  ///< In the first server list.
+  bool has_names = false;
+  bool clocks_differ = false;
+  std::size_t processes = 2;
+  int threads = 1;
+
+  // The work
+  std::vector<Usage> keys;
+  std::chrono::milliseconds longest_lease{};
+  sim::Time longest_work{};
+  sim::Time longest_pause{};
+  memcachedlock::RestartGuard guard{};
+  bool has_sets = false;
+  bool has_event_loops = false;
+  bool has_at_least = false;
+  bool has_max_hold = false;
+  bool has_short_lived_processes = false;
+  bool has_clients_without_udp = false;
+  bool slots_differ = false;  ///< Some acquires give another number of slots.
+  bool lists_differ = false;  ///< One more process has another server list.
+  Move move = Move::none;
+
+  // The faults
+  Weather weather = Weather::calm;
+  sim::Faults faults;
+  std::vector<Blow> blows;
+  sim::Time length{};  ///< When they end.
+
+  [[nodiscard]] bool has(Usage usage) const;
+  [[nodiscard]] bool loses_memory() const;
+};
+
+inline std::string key_name(std::size_t key) { return "k" + std::to_string(key); }
+
+}  // namespace workload

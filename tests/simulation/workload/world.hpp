@@ -1,0 +1,33 @@
+// World: what all processes of a run share.
+#pragma once
+
+#include <deque>
+#include <set>
+
+#include "workload/lease_checker.hpp"
+#include "workload/queue_checker.hpp"
+#include "workload/store.hpp"
+
+namespace workload {
+
+struct World {
+  const Plan plan = Plan::draw();
+  Fleet fleet{plan};
+  std::string list = fleet.list(0, plan.servers);  ///< For a client that starts now.
+  std::set<std::size_t> calm_keys;  ///< No fault excuses an error or a loss of these.
+  bool has_moved = false;
+  sim::Time faults_ended = sim::never;
+
+  std::deque<Attempt> attempts;
+  LeaseChecker leases{plan, fleet};
+  QueueChecker queues{plan};
+  std::map<std::size_t, Store> stores;  ///< By key.
+
+  [[nodiscard]] bool have_faults_ended() const { return faults_ended != sim::never; }
+  [[nodiscard]] bool is_calm_for(const Attempt& attempt) const {
+    return std::all_of(attempt.keys.begin(), attempt.keys.end(),
+                       [&](std::size_t key) { return calm_keys.contains(key); });
+  }
+};
+
+}  // namespace workload
