@@ -36,8 +36,9 @@ void check_cause_of_loss(const World& world, const Attempt& hold) {
 void check_report_of_loss(const Attempt& hold, const Time& reported) {
   const Time due = std::max(now(), hold.promised) + 2ms;
   while (reported == sim::never) {
+    // A thread that stalls just before it sleeps still sleeps its time, which is a second at most.
     const Time limit =
-        hold.has_run_throughout() ? due : std::max(due, hold.host->stalled_until) + 1s;
+        hold.has_run_throughout() ? due : std::max(due, hold.host->stalled_until) + 1'100ms;
     if (now() >= limit) sim::fail("{} was not notified of its loss in time", hold.host->name);
     sim::wait(&reported, limit);
   }

@@ -42,8 +42,10 @@ bool QueueChecker::keeps_its_place(const Attempt& waiter) const {
 void QueueChecker::note_asked(const Attempt& attempt) {
   if (!judges(attempt.keys.front())) return;
   Queue& queue = queues_[attempt.keys.front()];
-  const auto is_sibling = [&](const Attempt* other) { return other->host == attempt.host; };
-  if (std::none_of(queue.attempts.begin(), queue.attempts.end(), is_sibling)) {
+  const auto waits_here = [&](const Attempt* other) {
+    return other->host == attempt.host && !holds(*other);
+  };
+  if (std::none_of(queue.attempts.begin(), queue.attempts.end(), waits_here)) {
     queue.joined[attempt.host->number] = now();
   }
   queue.attempts.push_back(&attempt);
@@ -61,30 +63,35 @@ void QueueChecker::note_acquired(const Attempt& attempt) {
               in_seconds(waited_in_vain));
   }
 
-  const Time released = queue.released[attempt.host->number];
-  const bool is_passed_on = queue.last_holder == attempt.host && now() - released < moment;
-  queue.passes = is_passed_on ? queue.passes + 1 : 0;
-  if (!is_passed_on) queue.turn_began = now();
-  queue.last_holder = attempt.host;
-  const bool is_same_turn = plan_.threads > 1 && is_passed_on && queue.passes <= most_passes &&
-                            released - queue.turn_began <= longest_turn + moment;
-  if (!is_same_turn) check_order(queue, attempt);
+  if (const Attempt* const passed = find_passed(queue, attempt)) {
+    const Time released = queue.released[attempt.host->number];
+    const bool is_handed_over = plan_.threads > 1 && now() - released < moment;
+    const bool is_long =
+        ++queue.passes > most_passes || released - queue.turn_began > longest_turn + moment;
+    if (!is_handed_over || is_long) {
+      sim::fail("{} has passed {}, which has waited since {:.6f}", attempt.host->name,
+                passed->host->name, in_seconds(passed->asked));
+    }
+  } else {
+    queue.turn_began = now();
+    queue.passes = 0;
+  }
+  queue.joined[attempt.host->number] = now();
 }
 
-void QueueChecker::check_order(Queue& queue, const Attempt& hold) const {
+/// Returns a waiter of another process that was in the queue before the new holder.
+const Attempt* QueueChecker::find_passed(Queue& queue, const Attempt& hold) const {
   for (const Attempt* const waiter : queue.attempts) {
     if (waiter->host == hold.host || !waiter->excludes(hold) || !keeps_its_place(*waiter)) continue;
-    // A thread joins the queue only when no other thread of its process holds the lock.
+    // A thread need not join the queue while another thread of its process holds the lock.
     const auto is_held_there = [&](const Attempt* other) {
       return other->host == waiter->host && holds(*other);
     };
     if (std::any_of(queue.attempts.begin(), queue.attempts.end(), is_held_there)) continue;
     const Time joined = std::max(waiter->asked, queue.released[waiter->host->number]);
-    if (joined + moment < std::min(hold.asked, queue.joined[hold.host->number])) {
-      sim::fail("{} has passed {}, which has waited since {:.6f}", hold.host->name,
-                waiter->host->name, in_seconds(joined));
-    }
+    if (joined + moment < std::min(hold.asked, queue.joined[hold.host->number])) return waiter;
   }
+  return nullptr;
 }
 
 void QueueChecker::note_ended(const Attempt& attempt) {
@@ -94,7 +101,7 @@ void QueueChecker::note_ended(const Attempt& attempt) {
   queue.free_at = std::max(queue.free_at, now());
   if (!holds(attempt)) return;
   queue.free_at = std::max(queue.free_at, attempt.acquired + attempt.options.at_least);
-  queue.joined[attempt.host->number] = queue.released[attempt.host->number] = now();
+  queue.released[attempt.host->number] = now();
   // A process that exits leaves its reservation to memcached.
   const bool may_exit = plan_.has_short_lived_processes || now() >= plan_.length;
   if (attempt.options.at_least > 0s && may_exit) queue.free_at += 5s;

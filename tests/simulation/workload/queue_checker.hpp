@@ -27,15 +27,14 @@ class QueueChecker {
     std::map<int, sim::Time> joined;     // by host: the earliest place that its process may have
     std::map<int, sim::Time> released;   // by host
     sim::Time free_at{};                 // the latest time until which the key was rightly locked
-    const sim::Host* last_holder = nullptr;
-    sim::Time turn_began{};  // when that process got the lock from another one
-    int passes = 0;          // between its threads since
+    sim::Time turn_began{};  // when a process last got the lock by its place in the queue
+    int passes = 0;          // hand-overs between its threads since
   };
 
   [[nodiscard]] bool judges(std::size_t key) const;
   [[nodiscard]] sim::Time first_grant() const;
   [[nodiscard]] bool keeps_its_place(const Attempt& waiter) const;
-  void check_order(Queue& queue, const Attempt& hold) const;
+  const Attempt* find_passed(Queue& queue, const Attempt& hold) const;
 
   const Plan& plan_;
   std::map<std::size_t, Queue> queues_;
