@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # run.sh [--all | --coverage]: installs what is needed (as root, on Debian 12 or 13), builds
-# everything with g++ and runs the tests. Takes ten minutes on two cores.
-# --all: also faults at every byte of a request, and the packages; all under the address and
+# everything with g++ and runs the tests. Takes six minutes on two cores.
+# --all: also faults at every byte of a request, more seeds, the benchmarks and the packages; the address and
 # undefined-behaviour sanitizers, and with clang++ under the thread sanitizer and with its thread-safety
 # analysis; clang-tidy, the models, the fuzzers, torture, other machines (by qemu) and Debian 13.
 # --coverage: only the tests, and which lines they reach; at least 95 % must be.
@@ -77,24 +77,26 @@ tidy() {
 case ${1:-} in
   "")
     stage packages need $build_packages $test_packages
-    build_and_test release "FaultAtEveryByte|Packaging"
+    build_and_test release "FaultAtEveryByte|seeds_[2-4]_of|Packaging"
     ;;
   --all)
     stage packages need $build_packages $test_packages "${all[@]}"
     benchmarks=on
     stage "release: build" build release
+    stage benchmarks tests/benchmarks/run.sh --brief
     ahead build tsan >/dev/null
     # Tests with the label `sanitized` run under the address sanitizer below, and without it in Debian
     # 13. The others mostly compile, so few run at a time.
     stage "release: tests" ctest --preset release -LE sanitized -j 3
     stage "tsan: build" finish_build tsan
     ahead build asan >/dev/null
-    stage "tsan: tests" ctest --preset tsan -E "FaultAtEveryByte|$of_one_thread|$of_no_sanitizer"
+    stage "tsan: tests" ctest --preset tsan -E "$of_one_thread|$of_no_sanitizer"
     stage "asan: build" finish_build asan
     stage clang-tidy tidy
     ahead models
     searching=$!
     stage "asan: tests" ctest --preset asan -E "$of_no_sanitizer"
+    stage "replay of seeds" tests/simulation/replay_test.sh build/{release,asan}/tests/simulation/simulation_test
     stage fuzzers tests/fuzz/run.sh 15
     ahead other_machine arm64
     arm64=$!

@@ -45,6 +45,23 @@ target_compile_options(simulation_test PRIVATE -O0 -U_FORTIFY_SOURCE)
 target_link_options(simulation_test PRIVATE LINKER:-z,now)  # or each run would bind anew
 target_precompile_headers(simulation_test PRIVATE scenario.hpp)
 set_target_properties(simulation_test PROPERTIES ENABLE_EXPORTS ON UNITY_BUILD_BATCH_SIZE 12)
-gtest_discover_tests(simulation_test TEST_PREFIX Simulation. DISCOVERY_TIMEOUT 300
-  PROPERTIES TIMEOUT 300 LABELS sanitized)
 
+# Each scenario runs with some seeds, and the workload with many. The sanitizers make a run ten
+# times as slow.
+if(CMAKE_CXX_FLAGS MATCHES "sanitize")
+  set(seeds 1)
+  set(workload_seeds 25)
+else()
+  set(seeds 4)
+  set(workload_seeds 500)
+endif()
+gtest_discover_tests(simulation_test TEST_PREFIX Simulation. EXTRA_ARGS --seeds=${seeds}
+  DISCOVERY_TIMEOUT 300 PROPERTIES TIMEOUT 300)
+foreach(part RANGE 1 4)
+  math(EXPR first "(${part} - 1) * ${workload_seeds} + 1")
+  add_test(NAME Simulation.seeds_${part}_of_4
+    COMMAND simulation_test --gtest_filter=Workload.* --seed=${first} --seeds=${workload_seeds})
+  set_tests_properties(Simulation.seeds_${part}_of_4 PROPERTIES TIMEOUT 900 COST 100)
+endforeach()
+add_test(NAME Simulation.replay
+  COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/replay_test.sh $<TARGET_FILE:simulation_test>)
