@@ -86,6 +86,10 @@ bool work_under(World& world, Attempt& hold, const memcachedlock::Lease& lease,
     sim::count("holds that were lost or ran out");
     check_cause_of_loss(world, hold);
     if (stop.stop_possible()) check_report_of_loss(hold, reported);
+    sim::sleep(2ms);  // remaining() is rounded
+    if (lease.owns_lock() && lease.remaining() == 0s && hold.has_run_throughout()) {
+      sim::fail("{} owns its lock after the lease", hold.host->name);
+    }
   }
   if (holds && is_long && now() - time_to_recover(world.plan) > world.faults_ended) {
     sim::count("checked: the repair of a majority");

@@ -12,10 +12,15 @@ using namespace std::chrono_literals;
 using memcachedlock::RestartGuard;
 using sim::in_seconds, sim::now, sim::Time;
 
-bool is_holder_in(const std::string& text, const sim::Host& host) {
-  const auto record = memcachedlock::detail::Record::parse(text);
+/// An entry counts only if its END and the item's EXPIRY are not before the end of the lease.
+bool is_holder_at(const sim::Server& server, const std::string& item, const Attempt& hold) {
+  const auto record = memcachedlock::detail::Record::parse(server.get(item));
+  const Time left = hold.is_released ? Time(0) : hold.promised - now();
   for (std::size_t at = 0; record && at < record->holders(); ++at) {
-    if (record->entries[at].label().starts_with(host.name + ':')) return true;
+    const auto& entry = record->entries[at];
+    if (!entry.label().starts_with(hold.host->name + ':')) continue;
+    const std::chrono::seconds end(std::min(entry.end, record->expiry));
+    if (left < 1ms || left <= end - std::chrono::seconds(server.counted({"time"}))) return true;
   }
   return false;
 }
@@ -32,10 +37,10 @@ bool LeaseChecker::look(Attempt& hold, const memcachedlock::Lease& lease) {
   if (until > hold.renewable_until) sim::fail("{} holds beyond max_hold", hold.host->name);
   if (hold.promised == Time(0)) {
     for (const std::size_t key : hold.keys) admit(hold, key);
-    check_entries(hold);
   }
   if (until < hold.promised + 2ms) return true;  // remaining() is rounded
   hold.promised = until;
+  check_entries(hold);
   // An entry that is gone does not come back, so one look at the very end is enough.
   sim::at(until - 1us, [this, &hold, until] {
     if (!hold.is_released && hold.promised == until) check_entries(hold);
@@ -117,7 +122,7 @@ int LeaseChecker::replicas(const Attempt& hold, std::size_t key) const {
     const std::string item = "memcachedlock:" + (replica + key_name(key));
     bool is_there = false;
     for (std::size_t at = 0; at < fleet_.size() && !is_there; ++at) {
-      is_there = is_holder_in(fleet_[at].get(item), *hold.host);
+      is_there = is_holder_at(fleet_[at], item, hold);
     }
     found += is_there ? 1 : 0;
     if (!hold.options.majority) break;
@@ -129,7 +134,8 @@ void LeaseChecker::check_entries(const Attempt& hold) const {
   if (fleet_.next_memory_loss(hold.entered) != sim::never) return;
   for (const std::size_t key : hold.keys) {
     if (replicas(hold, key) >= (hold.options.majority ? 2 : 1)) continue;
-    sim::fail("{} counts on {}, but its entry is gone", hold.host->name, key_name(key));
+    sim::fail("{} counts on {}, but its entry is gone or ends earlier", hold.host->name,
+              key_name(key));
   }
 }
 
