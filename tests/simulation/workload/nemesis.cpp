@@ -2,6 +2,7 @@
 
 #include "simulator/network_faults.hpp"
 #include "simulator/random.hpp"
+#include "simulator/scheduler.hpp"
 #include "simulator/trace.hpp"
 
 namespace workload {
@@ -46,6 +47,39 @@ void strike_server(Fleet& fleet, Blow blow, std::size_t at, Time length) {
   }
 }
 
+/// Returns a length just above a grace, or above a lease and the margin of its END.
+Time draw_long_delay(const Plan& plan) {
+  return (chance(0.5) ? Time(0) : plan.longest_lease) + between(2s, 5s);
+}
+
+/// Delays connections between two commands, or before an answer. Some of them break afterwards.
+void slow_down(const World& world, sim::Server& server) {
+  server.after_command = [&world](std::string_view command, std::string_view key) {
+    const Plan& plan = world.plan;
+    const bool is_starting =
+        plan.has_slow_starts &&
+        world.fleet.next_memory_loss(sim::now() - plan.longest_lease) != sim::never;
+    const double rate = is_starting                    ? 0.15
+                        : command != plan.slow_command ? 0
+                        : command == "gets"            ? 0.03
+                                                       : 0.15;
+    if (world.have_faults_ended() || key.find(":k") == key.npos || !chance(rate)) return;
+    sim::count("fault: slow command");
+    sim::sleep(draw_long_delay(plan));
+    if (world.have_faults_ended() || !chance(0.2)) return;
+    sim::faults.reset = 1;
+    sim::at(sim::now() + 2 * plan.faults.latency, [&world] {
+      if (!world.have_faults_ended()) sim::faults.reset = world.plan.faults.reset;
+    });
+  };
+}
+
+void kill_all(World& world, std::span<const sim::Process* const> processes) {
+  for (const sim::Process* const process : processes) {
+    if (process != nullptr) strike_process(world, Blow::kill_client, *process, {});
+  }
+}
+
 }  // namespace
 
 void deal_blows(World& world, std::span<const sim::Process* const> processes) {
@@ -58,6 +92,7 @@ void deal_blows(World& world, std::span<const sim::Process* const> processes) {
   };
   if (plan.move == Move::drop_dead_server && plan.servers < 3) spare_memory();
   if (plan.move != Move::none && plan.servers == 1) spare_memory();
+  for (std::size_t at = 0; at < world.fleet.size(); ++at) slow_down(world, world.fleet[at]);
 
   while (true) {
     const Time pause = between(plan.length / 50, plan.length / 3);
@@ -77,6 +112,7 @@ void deal_blows(World& world, std::span<const sim::Process* const> processes) {
       cut_link(has_client ? &process->host() : sim::anyone,
                has_server ? &world.fleet[server].host() : sim::anyone, length);
     } else if (blow > Blow::partition) {
+      if (blow == Blow::restart_server && plan.has_outages) kill_all(world, processes);
       strike_server(world.fleet, blow, server, length);
     } else if (process != nullptr) {
       strike_process(world, blow, *process, length);

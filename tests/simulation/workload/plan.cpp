@@ -90,7 +90,10 @@ void draw_rough_faults(Plan& plan) {
   faults.reset = rate_of("resets", 0.3, {0.002, 0.02});
   faults.server_stall = rate_of("stalls of servers", 0.3, {0.002, 0.02});
   if (uses("pauses of clients", 0.3)) plan.blows.push_back(Blow::pause_client);
+  if (uses("a slow command", 0.35)) plan.slow_command = one_of({"append", "append", "cas", "gets"});
   draw_server_faults(plan, 0.35);
+  plan.has_slow_starts = plan.loses_memory() && uses("slow starts", 0.4);
+  plan.has_outages = plan.loses_memory() && uses("outages", 0.2);
   if (!plan.has_names) return;
   if (uses("failing DNS", 0.4)) plan.blows.push_back(Blow::break_names);
   if (uses("names that change", 0.5)) plan.blows.push_back(Blow::replace_server);

@@ -66,7 +66,10 @@ struct Plan {
   Weather weather = Weather::calm;
   sim::Faults faults;
   std::vector<Blow> blows;
-  sim::Time length{};  ///< When they end.
+  std::string slow_command;      ///< A connection often stands still just after this command.
+  bool has_slow_starts = false;  ///< The same after any command, soon after a loss of memory.
+  bool has_outages = false;      ///< A restart of a server kills all clients too.
+  sim::Time length{};            ///< When they end.
 
   [[nodiscard]] bool has(Usage usage) const;
   [[nodiscard]] bool loses_memory() const;
