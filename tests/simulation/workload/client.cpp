@@ -25,7 +25,8 @@ class Tracer final : public mcl::Observer {
 
 mcl::ClientOptions draw_client_options(const Plan& plan) {
   mcl::ClientOptions options;
-  options.operation_timeout = one_of({1s, 1s, 10s});
+  const bool awaits_delays = !plan.slow_command.empty() || plan.has_slow_starts;
+  options.operation_timeout = chance(awaits_delays ? 0.8 : 0.3) ? 10s : 1s;
   options.restart_window = plan.longest_lease;
   options.protocol = chance(0.15) ? mcl::Protocol::binary : mcl::Protocol::text;
   options.connections = one_of({1U, 8U, 8U});
