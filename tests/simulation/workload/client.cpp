@@ -179,7 +179,9 @@ bool Client::use_any_lock(Attempt& attempt) {
     return use(attempt, mcl::LockSet(client_, names_of(attempt), options));
   if (usage == Usage::store) return write_to_store(attempt);
   const bool may_lead = usage == Usage::leader || (options.majority && !attempt.is_shared());
-  if (may_lead && chance(options.majority ? 0.1 : 0.8)) return lead(attempt);
+  // A LockedWorker that is refused for its old server list tries again, and does not throw.
+  const bool must_notice_move = world_.have_faults_ended() && list_ != world_.list;
+  if (may_lead && chance(options.majority ? 0.1 : 0.8) && !must_notice_move) return lead(attempt);
   if (chance(0.15)) return use_wrapper(attempt);
   if (options.majority) return use(attempt, mcl::MajorityLock(client_, key, options));
   if (plan_.has_event_loops && chance(0.6)) return use_event_loop(attempt);
