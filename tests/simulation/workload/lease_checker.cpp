@@ -20,7 +20,8 @@ bool is_holder_at(const sim::Server& server, const std::string& item, const Atte
     const auto& entry = record->entries[at];
     if (!entry.label().starts_with(hold.host->name + ':')) continue;
     const std::chrono::seconds end(std::min(entry.end, record->expiry));
-    if (left < 1ms || left <= end - std::chrono::seconds(server.counted({"time"}))) return true;
+    if (left < 1ms || end == 0s) return true;  // 0: not known
+    if (left <= end - std::chrono::seconds(server.counted({"time"}))) return true;
   }
   return false;
 }
