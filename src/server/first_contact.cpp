@@ -218,11 +218,17 @@ void establish(CurrentLists& lists, Server& here, const Key& key, milliseconds l
   const Known second = ask_others(lists, here, item.id, key, silent);
   if (!second.best) return;
   check_one_server(lists, here, key);
+  // The other servers use the number at once, and may restart. So it is stored here first.
+  if (const auto least = std::min(second.highest + 2, ServerItem::max_number);
+      item.number < least) {
+    item.number = least;
+    seen = replace_item(here, key.text(), item, seen.server_item->cas);
+    if (!seen.server_item || !seen.server_item->item || *seen.server_item->item != item) return;
+  }
+  share_number(second, item.number, key, lists.options());
   copy_lists(item, second, here);
   item.confirmed = true;
   item.max_lease = std::max({item.max_lease, lease, second.longest});
-  item.number = std::min(std::max(item.number, second.highest + 2), ServerItem::max_number);
-  share_number(second, item.number, key, lists.options());
   (void)replace_item(here, key.text(), item, seen.server_item->cas);
 }
 

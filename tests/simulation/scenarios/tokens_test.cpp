@@ -1,5 +1,6 @@
 // Fencing tokens rise over restarts and moves, also for clients that know nothing of the past.
 #include <memcachedlock/move_servers.hpp>
+#include <sstream>
 
 #include "scenario.hpp"
 
@@ -110,6 +111,35 @@ class TokensByEqualClocks : public Tokens {
 // ahead.
 TEST_F(Tokens, RiseBesideAServerWhoseClockIsAhead) {
   for (int start = 0; start < 3; ++start) expect_rise_over_restart(old_list);
+}
+
+// Fault: a client makes a lost item while the numbers of the others rise, and dies as it shares its
+// number. Promise: no server has a number that the others can't get above.
+TEST_F(Tokens, AreMadeFromNoNumberThatOnlyOneServerHas) {
+  const auto number_at = [](const sim::Server& server) {
+    std::istringstream item(server.get("memcachedlock:^server"));
+    std::string word;
+    std::uint64_t number = 0;
+    item >> word >> word >> number;
+    return number;
+  };
+  const std::string key = key_at(staying, staying);
+  (void)next_token(old_list, key);
+  restart(staying);
+  restart(leaving);
+  staying.after_command = [](std::string_view command, std::string_view item) {
+    if (command == "add" && item.ends_with("^server")) sim::sleep(500ms);
+  };
+  const sim::Process slow([&] { (void)next_token(old_list, key); });
+  sim::await([&] { return number_at(staying) != 0; });
+  (void)next_token(old_list, key_at(leaving, ahead));
+  const std::uint64_t before = number_at(ahead);
+  while (number_at(ahead) == before && number_at(leaving) == before) {
+    ASSERT_TRUE(slow.is_alive());
+    sim::sleep(50us);
+  }
+  slow.kill();
+  EXPECT_GE(number_at(staying), std::max(number_at(ahead), number_at(leaving)));
 }
 
 // Fault: the server whose clock is ahead dies, and is taken off the list.
