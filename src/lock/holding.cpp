@@ -43,16 +43,20 @@ bool Holding::is_live() const {
   return state == State::held || state == State::reserved;
 }
 
-bool Holding::owns() const {
-  return state_.load() == State::held && generation_ == process_generation() &&
-         Clock::now() < entries_.until();
+/// The clock is read before the end of the lease, because a thread may stall between the two while
+/// the lease is renewed. A lease that is seen to be over is lost, even if a renewal is under way.
+Clock::duration Holding::time_left() const {
+  if (state_.load() != State::held || generation_ != process_generation()) return {};
+  const auto now = Clock::now();
+  const auto until = entries_.until();
+  if (now < until) return until - now;
+  lose();
+  return {};
 }
 
-milliseconds Holding::remaining() const {
-  if (!owns()) return milliseconds(0);
-  const auto left = entries_.until() - Clock::now();
-  return std::max(std::chrono::floor<milliseconds>(left), milliseconds(0));
-}
+bool Holding::owns() const { return time_left() > Clock::duration::zero(); }
+
+milliseconds Holding::remaining() const { return std::chrono::floor<milliseconds>(time_left()); }
 
 bool Holding::extend(milliseconds lease) {
   const LateNotices late;
@@ -104,13 +108,9 @@ bool Holding::reserve(milliseconds time, std::function<void()> on_lapse) {
   bool kept = false;
   {
     const MutexLock lock(mutex_);
-    const bool is_ours = owns();
     State held = State::held;
     // Changed before the request, so that no renewal begins meanwhile.
-    if (!state_.compare_exchange_strong(held, State::reserved)) {
-      entries_.drop_all();
-      return false;
-    }
+    const bool is_ours = owns() && state_.compare_exchange_strong(held, State::reserved);
     entries_.for_each([](RenewedEntry& one) { one.pause(); });
     try {
       kept = is_ours && entries_.renew(time, true) == Renewed::done;
@@ -161,7 +161,8 @@ std::optional<TimerThread::Times> Holding::lapse() {
   std::function<void()> on_lapse;
   {
     const MutexLock lock(mutex_);
-    const auto end = entries_.until();
+    const auto end =
+        is_kept_.load() ? acquired_at_.load() + spec().options.at_least : entries_.until();
     if (is_reserved() && Clock::now() < end) return TimerThread::Times::at(end);
     State reserved = State::reserved;
     if (!state_.compare_exchange_strong(reserved, State::over)) return std::nullopt;
@@ -193,9 +194,9 @@ Clock::time_point Holding::watch_until() const {
   return entries_.until() - loss_margin(entries_.first().own.lease.load());
 }
 
-bool Holding::lose() {
+void Holding::lose() const {
   State held = State::held;
-  return state_.compare_exchange_strong(held, State::lost);
+  state_.compare_exchange_strong(held, State::lost);
 }
 
 /// The entries stay until the release, or until they expire, because the holder needs time to stop.
@@ -211,8 +212,8 @@ void Holding::announce_loss() {
 std::stop_token Holding::lost() {
   // In a forked child, the mutexes may stay locked for ever.
   if (generation_ != process_generation()) return stopped_token();
-  const bool is_over = state_.load() == State::held && Clock::now() >= watch_until();
-  if (is_over && lose()) announce_loss();
+  if (const auto now = Clock::now(); now >= watch_until()) lose();
+  if (state_.load() == State::lost) announce_loss();
   try {
     watch_.start();
   } catch (const std::exception&) {  // no thread: reported on the next query
@@ -247,10 +248,11 @@ void Holding::LossWatch::stop() noexcept {
 }
 
 std::optional<TimerThread::Times> Holding::LossWatch::on_time(milliseconds /*limit*/) {
-  if (holding_.state_.load() != State::held) return std::nullopt;
+  const auto now = Clock::now();
   const auto until = holding_.watch_until();
-  if (Clock::now() < until) return TimerThread::Times::at(until);
-  if (holding_.lose()) holding_.announce_loss();
+  if (now < until && holding_.state_.load() == State::held) return TimerThread::Times::at(until);
+  holding_.lose();
+  if (holding_.state_.load() == State::lost) holding_.announce_loss();
   return std::nullopt;
 }
 

@@ -286,8 +286,9 @@ class Holding final : public std::enable_shared_from_this<Holding> {
   /// When the lease is given up: some time before its end, so that the holder can stop before
   /// another client holds the lock.
   [[nodiscard]] Clock::time_point watch_until() const;
-  /// Changes the state from held to lost. Returns false if the lock was not held any more.
-  bool lose();
+  [[nodiscard]] Clock::duration time_left() const;
+  /// Changes the state from held to lost. The LossWatch or the release announces it.
+  void lose() const;
   void announce_loss();
   void announce_extension();
   void notify(const LockAt& at, EventKind kind, std::chrono::nanoseconds duration = {},
@@ -297,7 +298,7 @@ class Holding final : public std::enable_shared_from_this<Holding> {
   HeldEntries entries_;
   const unsigned generation_;
   Mutex mutex_;  // one operation of its owner at a time; locked before those of its entries
-  std::atomic<State> state_{State::held};
+  mutable std::atomic<State> state_{State::held};
   std::atomic<bool> renews_;
   std::atomic<Clock::time_point> acquired_at_;
   std::atomic<Clock::time_point> limit_;  // the lease is not renewed beyond this

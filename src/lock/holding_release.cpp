@@ -121,7 +121,6 @@ milliseconds Holding::lease_to_keep() const {
 
 void Holding::keep() {
   const auto end = Clock::now() + left_to_keep();
-  entries_.first().own.until.store(end);
   state_.store(State::reserved);
   entries_.stop();
   watch_.stop();

@@ -121,7 +121,8 @@ LeaseRenewal::Answer LeaseRenewal::answer(Clock::time_point asked, const Snapsho
 
 bool LeaseRenewal::begin() {
   const auto end = asked_ + lease_;
-  if (Clock::now() >= end) return false;
+  // A late answer still shows that the lock was held until it was reserved.
+  if (!reserves_ && Clock::now() >= end) return false;
   own_->until.store(end);
   own_->confirmed = true;
   if (!reserves_) own_->lease.store(lease_);

@@ -29,4 +29,7 @@ struct Faults {
 };
 inline Faults faults;
 
+/// Lets the calling thread stand still at one of its next steps, 1 being the first.
+void stall_at_step(int step, Time length);
+
 }  // namespace sim

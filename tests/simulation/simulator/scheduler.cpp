@@ -110,6 +110,12 @@ Thread& add_thread(ProcessState& process, std::function<void()> main, const Fibe
   return threads.back();
 }
 
+void stall(Time length) {
+  note("stalls for {:.6f} s", in_seconds(length));
+  this_host().stalled_until = std::max(this_host().stalled_until, true_time + length);
+  sleep(length);
+}
+
 void unpark(ProcessState& process) {
   for (Thread* const thread : std::exchange(process.parked, {})) ready.push_back(thread);
 }
@@ -203,6 +209,7 @@ void step() {
   if (running == nullptr) return;
   true_time += cost_of_a_step;
   if (++running->steps_awake > most_steps_awake) fail("a hang: a thread spins");
+  if (running->steps_to_stall > 0 && --running->steps_to_stall == 0) stall(running->stall_length);
   const double draw = fraction();
   if (draw >= faults.stall + faults.freeze + faults.preempt) return;
   if (draw >= faults.stall + faults.freeze || running->process.role != Role::client) return yield();
@@ -212,9 +219,12 @@ void step() {
     return pause(running->process, length);
   }
   count("fault: stall");
-  note("stalls for {:.6f} s", in_seconds(length));
-  this_host().stalled_until = std::max(this_host().stalled_until, true_time + length);
-  sleep(length);
+  stall(length);
+}
+
+void stall_at_step(int step, Time length) {
+  running->steps_to_stall = step;
+  running->stall_length = length;
 }
 
 bool wait(std::span<const void* const> addresses, Time deadline) {

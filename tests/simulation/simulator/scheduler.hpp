@@ -58,6 +58,8 @@ struct Thread {
   std::uint64_t ended_waits = 0;  // tells the timer of an earlier wait that it is stale
   bool has_timed_out = false;
   std::uint64_t steps_awake = 0;
+  int steps_to_stall = 0;  // see stall_at_step()
+  Time stall_length{};
 };
 
 /// The thread that runs. Null outside a run, and during a timer.

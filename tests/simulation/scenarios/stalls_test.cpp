@@ -1,0 +1,72 @@
+// Threads and servers that stand still at an awkward moment.
+#include "scenario.hpp"
+#include "support/lock_once.hpp"
+
+namespace stalls_test {
+namespace {
+
+// Fault: a thread stalls inside owns_lock() or remaining(), for longer than a lease. Promise: the
+// lock, which another thread renews meanwhile, is still held.
+TEST(Stall, OfAQueryLosesNoRenewedLock) {
+  const sim::Server server;
+  const sim::Process holder([&] {
+    mcl::Lock lock(mcl::MemcachedClient(server.address()), "key", {.renew = true});
+    const std::lock_guard held(lock);
+    const mcl::Lease lease = lock.lease();
+    for (int step = 1; step <= 4; ++step) {
+      sim::stall_at_step(step, 40s);
+      EXPECT_TRUE(lease.remaining() > 0s && lease.owns_lock()) << step;
+    }
+  });
+}
+
+// Fault: a process is paused past its lease while a renewal is under way, and nothing watches the
+// lease. Promise: once the lock was seen to be lost, the late answer does not bring it back.
+TEST(Stall, PastTheLeaseIsFinalOnceItIsSeen) {
+  sim::Server server;
+  const sim::Process first([&] {
+    mcl::Lock lock(mcl::MemcachedClient(server.address()), "key");
+    const std::lock_guard held(lock);
+    sim::sleep(1s);
+  });
+  sim::sleep(100ms);
+  mcl::Lock lock(mcl::MemcachedClient(server.address(), {.operation_timeout = 1min}), "key");
+  lock.lock();  // with the short lease of a waiter
+  const sim::Time end = sim::now() + lock.remaining();
+  sim::sleep(10ms);
+  server.await_request(1s);  // the confirmation
+  sim::this_process::pause(end + 10ms - sim::now());
+  const bool was_held = lock.owns_lock();
+  sim::sleep(100ms);
+  EXPECT_TRUE(was_held || !lock.owns_lock());
+}
+
+// Fault: the server answers the reservation of `at_least` only after its end. Promise: the release
+// reports no loss, because the lease ran.
+TEST(Stall, OfTheServerAtAReleaseWithAtLeastIsNoLoss) {
+  sim::Server server;
+  mcl::Lock lock(mcl::MemcachedClient(server.address(), {.operation_timeout = 10s}), "key",
+                 {.at_least = 500ms});
+  lock.lock();
+  server.pause(1'600ms);
+  EXPECT_EQ(lock.release(), mcl::Release::released);
+  EXPECT_TRUE(sim::is_within(sim::time_of([&] { lock.lock(); }), 0s, 100ms));
+}
+
+// Fault: the leases of a set end, and their renewal is due, while its release waits for an answer.
+// Promise: the keys stay locked for `at_least`.
+TEST(Stall, OfTheReleaseOfASetKeepsItsKeysForAtLeast) {
+  sim::Server server;
+  const mcl::MemcachedClient client(server.address(), {.operation_timeout = 1min});
+  mcl::LockSet set(client, {"a", "b", "c"}, {.renew = true, .at_least = 30s});
+  warm_up(client);
+  server.delay_after("add", 10s);  // so the leases end 10 s before `at_least`
+  set.lock();
+  server.delay_after("cas", 22s);
+  EXPECT_EQ(set.release(), mcl::Release::released);
+  sim::sleep(5s);
+  for (const char* const key : {"a", "b", "c"}) EXPECT_FALSE(mcl::Lock(client, key).try_lock());
+}
+
+}  // namespace
+}  // namespace stalls_test
