@@ -101,6 +101,8 @@ bool Client::run_thread() {
     const Outcome outcome = make_attempt();
     if (outcome == Outcome::held && is_last) return true;
     if (outcome == Outcome::outdated) return false;
+    // A LockedWorker does not throw, so its operator restarts it with the new list.
+    if (is_last && plan_.has(Usage::leader) && list_ != world_.list) return false;
     if (plan_.has_short_lived_processes && !world_.have_faults_ended() && attempts > 2)
       return false;
     const bool is_eager = outcome == Outcome::held && chance(0.3);

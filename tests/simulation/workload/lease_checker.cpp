@@ -26,13 +26,24 @@ bool is_holder_at(const sim::Server& server, const std::string& item, const Atte
   return false;
 }
 
+bool may_miss_answers(const Plan& plan) {
+  const sim::Faults& faults = plan.faults;
+  const auto silences = [](Blow blow) {
+    return blow >= Blow::pause_client && blow < Blow::restart_server;
+  };
+  return faults.stall + faults.freeze + faults.delay + faults.reset + faults.server_stall > 0 ||
+         std::any_of(plan.blows.begin(), plan.blows.end(), silences);
+}
+
 }  // namespace
 
 bool LeaseChecker::look(Attempt& hold, const memcachedlock::Lease& lease) {
   const Time asked = now();  // before the call, in which the thread may stall
   const Time until = asked + hold.host->clock.true_length(lease.remaining());
-  if (until == asked) return false;
-  if (until <= now()) return look(hold, lease);
+  if (until <= now()) {  // the lease is over or in its last millisecond, or the thread has stalled
+    sim::sleep(lease.owns_lock() ? 100us : 0us);
+    return lease.owns_lock() && look(hold, lease);
+  }
   sim::note("holds {} until {:.6f}", key_name(hold.keys.front()), in_seconds(until));
   if (hold.is_overtaken) sim::fail("{} goes on after another holder", hold.host->name);
   if (until > hold.renewable_until) sim::fail("{} holds beyond max_hold", hold.host->name);
@@ -111,10 +122,23 @@ void LeaseChecker::check_tokens(const Attempt& earlier, const Attempt& hold,
     const auto before = earlier.tokens.at(name);
     is_comparable = is_comparable || before;
     if (token > before || (token == before && may_be_equal)) continue;
+    if (may_fall_below(earlier, before)) continue;
     sim::fail("the token of {} did not rise: {} has {} after {} had {}", name, hold.host->name,
               token.to_string(), earlier.host->name, before.to_string());
   }
   if (!is_comparable) sim::fail("two holders of {} have no token in common", key_name(key));
+}
+
+/// The two cases in which tokens may fall, by "What this assumes" in guarantees.md.
+bool LeaseChecker::may_fall_below(const Attempt& hold, memcachedlock::FencingToken token) const {
+  const Time loss = fleet_.next_memory_loss(hold.entered);
+  if (loss == sim::never) return false;
+  for (std::size_t at = 0; at < fleet_.size(); ++at) {
+    const Time shown = fleet_[at].host().clock.since_1970() - (now() - loss);
+    const Time age = shown - Time(token.epoch) / 1s * 1s;
+    if (age > -20ms && age < 1s + 20ms) return true;  // lost in the second of its first use
+  }
+  return plan_.servers > 1 && plan_.clocks_differ && may_miss_answers(plan_);
 }
 
 int LeaseChecker::replicas(const Attempt& hold, std::size_t key) const {

@@ -30,6 +30,7 @@ class LeaseChecker {
  private:
   void admit(Attempt& hold, std::size_t key);
   void check_tokens(const Attempt& earlier, const Attempt& hold, std::size_t key) const;
+  [[nodiscard]] bool may_fall_below(const Attempt& hold, memcachedlock::FencingToken token) const;
   void check_entries(const Attempt& hold) const;
   [[nodiscard]] bool may_not_know_of(const Attempt& earlier, const Attempt& hold,
                                      std::size_t key) const;

@@ -27,9 +27,14 @@ bool QueueChecker::judges(std::size_t key) const {
          !plan_.slots_differ && (usage == Usage::exclusive || (has_modes && plan_.threads == 1));
 }
 
+/// A new client whose wall clock is ahead of the server's writes later times.
+Time QueueChecker::clock_slack() const { return plan_.clocks_differ ? 10s : 0s; }
+
 /// A strict restart guard also applies to the first use of a server, and it has no queue.
 Time QueueChecker::first_grant() const {
-  return plan_.guard == memcachedlock::RestartGuard::strict ? plan_.longest_lease + 7s : Time(0);
+  return plan_.guard == memcachedlock::RestartGuard::strict
+             ? plan_.longest_lease + 7s + clock_slack()
+             : Time(0);
 }
 
 /// A waiter that is not notified needs a lease that outlasts its pause between two polls.
@@ -104,14 +109,15 @@ void QueueChecker::note_ended(const Attempt& attempt) {
   queue.released[attempt.host->number] = now();
   // A process that exits leaves its reservation to memcached.
   const bool may_exit = plan_.has_short_lived_processes || now() >= plan_.length;
-  if (attempt.options.at_least > 0s && may_exit) queue.free_at += 5s;
+  if (attempt.options.at_least > 0s && may_exit) queue.free_at += 5s + clock_slack();
 }
 
 /// What a dead process leaves behind may keep the key for a lease and 4 s, and then for a grace.
 void QueueChecker::note_killed(const sim::Host& host) {
   for (auto& [key, queue] : queues_) {
     queue.attempts.remove_if([&](const Attempt* attempt) { return attempt->host == &host; });
-    queue.free_at = std::max(queue.free_at, now() + std::max<Time>(plan_.longest_lease, 10s) + 6s);
+    queue.free_at = std::max(queue.free_at,
+                             now() + std::max<Time>(plan_.longest_lease, 10s) + 6s + clock_slack());
   }
 }
 
