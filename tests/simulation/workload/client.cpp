@@ -101,8 +101,6 @@ bool Client::run_thread() {
     const Outcome outcome = make_attempt();
     if (outcome == Outcome::held && is_last) return true;
     if (outcome == Outcome::outdated) return false;
-    // A LockedWorker does not throw, so its operator restarts it with the new list.
-    if (is_last && plan_.has(Usage::leader) && list_ != world_.list) return false;
     if (plan_.has_short_lived_processes && !world_.have_faults_ended() && attempts > 2)
       return false;
     const bool is_eager = outcome == Outcome::held && chance(0.3);
@@ -366,7 +364,11 @@ bool Client::is_served(const Attempt& attempt, const std::function<void()>& requ
     request();
     return true;
   } catch (const mcl::Unavailable& error) {
-    if (world_.is_calm_for(attempt)) sim::fail("an error without a fault: {}", error.what());
+    // In a move, an extension may meet another client's attempt at the new server.
+    const bool extends_in_move = attempt.acquired != sim::never && plan_.move != Move::none;
+    if (world_.is_calm_for(attempt) && !extends_in_move) {
+      sim::fail("an error without a fault: {}", error.what());
+    }
     sim::note("is not served: {}", error.what());
     sim::count("refused: unavailable");
     if (attempt.gives_up != sim::never && attempt.acquired == sim::never) {
