@@ -16,7 +16,7 @@ check() {
   local live=()
   [[ " $* " == *" -DLIVE "* ]] && live=(-a -f)
   spin -a "$@" "$here/$model" >spin.log 2>&1 || return 2
-  cc -O1 -DMEMLIM=12000 -DVECTORSZ=2048 "$storage" \
+  cc "$optimisation" -DMEMLIM=12000 -DVECTORSZ=2048 "$storage" \
     "$([ ${#live[@]} -gt 0 ] && echo -DNFAIR=4 || echo -DSAFETY)" -w -o pan pan.c
   ./pan -m6000000 "${live[@]}" >pan.log 2>&1 || true
   if grep -qE 'max search depth too small|out of memory|aborted \(memory' pan.log; then return 2; fi
@@ -38,6 +38,8 @@ expect() {
 judge() {
   local wanted=$1 name=$2 errors states
   shift 2
+  # A search that fails ends early, so it takes less time than the optimiser would.
+  optimisation=$([ "$wanted" = wrong ] && [ "$kind" = --short ] && echo -O0 || echo -O1)
   errors=$(check "$@") || { cat spin.log pan.log; return 2; }
   states=$(grep -oE '^ *[0-9.e+]+ states, stored' pan.log | grep -oE '[0-9.e+]+' | head -1)
   if { [ "$wanted" = right ] && [ "$errors" -eq 0 ]; } ||

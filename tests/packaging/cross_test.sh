@@ -38,7 +38,7 @@ END
 export PKG_CONFIG_SYSROOT_DIR=$work/root
 export PKG_CONFIG_LIBDIR=$work/root/usr/lib/$triplet/pkgconfig:$work/root/usr/share/pkgconfig
 cmake -S "$source" -B "$work/build" -G Ninja -DCMAKE_TOOLCHAIN_FILE="$work/toolchain.cmake" \
-  -DCMAKE_BUILD_TYPE=Debug -DCMAKE_CXX_FLAGS="-O1 -g0" -DMEMCACHEDLOCK_WERROR=ON \
+  -DCMAKE_BUILD_TYPE=Debug -DCMAKE_CXX_FLAGS="-O0 -g0" -DMEMCACHEDLOCK_WERROR=ON \
   -DMEMCACHEDLOCK_BUILD_EXAMPLES=OFF -DCMAKE_UNITY_BUILD=ON >"$work/log" || { cat "$work/log"; exit 1; }
 tests=(unit_test rlock_test)
 cmake --build "$work/build" -- memcachedlock_cli "${tests[@]}" >"$work/log" ||
