@@ -199,13 +199,16 @@ void establish(CurrentLists& lists, Server& here, const Key& key, milliseconds l
   }
   lists.announce(here);
   if (!seen.server_item) {
-    const auto make = [&](const ClockReading& reading, std::int64_t made) {
+    const auto make = [&](const ClockReading& reading,
+                          std::int64_t made) -> std::optional<ServerItem> {
+      // After one more restart, the others may have a number that this server has used meanwhile.
+      if (reading.start_number() != seen.start) return std::nullopt;
       ServerItem item =
           here.epochs().fresh(std::max(lease, first.longest), reading, made, first.highest);
       copy_lists(item, first, here);
       item.next.reset();
       item.confirmed = false;
-      return std::optional(item);
+      return item;
     };
     seen = here.write_item(key.text(), make, std::nullopt);
   }
@@ -218,10 +221,10 @@ void establish(CurrentLists& lists, Server& here, const Key& key, milliseconds l
   const Known second = ask_others(lists, here, item.id, key, silent);
   if (!second.best) return;
   check_one_server(lists, here, key);
-  // The other servers use the number at once, and may restart. So it is stored here first.
-  if (const auto least = std::min(second.highest + 2, ServerItem::max_number);
-      item.number < least) {
-    item.number = least;
+  // The other servers use a shared number at once, and may restart. So it is stored here first. An
+  // equal one is that of this item: to raise it would undo the work of the client that shares it.
+  if (item.number < second.highest) {
+    item.number = std::min(second.highest + 2, ServerItem::max_number);
     seen = replace_item(here, key.text(), item, seen.server_item->cas);
     if (!seen.server_item || !seen.server_item->item || *seen.server_item->item != item) return;
   }

@@ -1,5 +1,10 @@
 // Faults while a client makes the item of a server.
+#include <array>
+#include <deque>
+#include <span>
+
 #include "scenario.hpp"
+#include "support/lock_once.hpp"
 
 namespace first_contact_test {
 namespace {
@@ -22,6 +27,32 @@ TEST(FirstContact, TakesTwoFlushesForNoBalancer) {
   EXPECT_TRUE(lock.try_lock());
   EXPECT_GT(connections, 3);
 }
+
+class Makers : public testing::TestWithParam<int> {};
+
+// Fault: one or two servers restart, and many clients make their items at the same time. Another
+// server is further away. Promise: the clients don't undo each other's work for long.
+TEST_P(Makers, OfLostItemsAllGetTheirLocks) {
+  std::array<sim::Server, 4> servers;
+  std::string list = servers[0].address();
+  for (const sim::Server& server : std::span(servers).subspan(1)) list += ',' + server.address();
+  warm_up(mcl::MemcachedClient(list));
+  sim::sleep(5s);
+  for (sim::Server& server : std::span(servers).first(static_cast<std::size_t>(GetParam()))) {
+    server.restart();
+  }
+  servers.back().after_command = [](auto /*command*/, auto /*key*/) { sim::sleep(2ms); };
+  std::deque<sim::Process> clients;
+  for (int number = 0; number < 24; ++number) {
+    clients.emplace_back([&, number] {
+      mcl::Lock lock(mcl::MemcachedClient(list), "key" + std::to_string(number));
+      EXPECT_TRUE(sim::is_within(sim::time_of([&] { lock.lock(); }), 0s, 500ms));
+    });
+    sim::sleep(sim::between(100us, 8ms));
+  }
+}
+
+INSTANTIATE_TEST_SUITE_P(Restarts, Makers, testing::Values(1, 2));
 
 }  // namespace
 }  // namespace first_contact_test
