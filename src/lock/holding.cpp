@@ -123,13 +123,13 @@ bool Holding::reserve(milliseconds time, std::function<void()> on_lapse) {
       watch_.stop();
       entries_.first().lapse_at(entries_.until());
     } else {
-      state_.store(State::lost);
+      if (is_ours) state_.store(State::lost);
       entries_.drop_all();  // frees the key before the lease ends
     }
   }
   if (kept) {
     notify(lock_at(), EventKind::reserved, time);
-  } else {
+  } else if (state_.load() == State::lost) {  // not if another thread of the owner has withdrawn it
     announce_loss();
   }
   return kept;

@@ -1,6 +1,8 @@
 // Threads and servers that stand still at an awkward moment.
 #include "scenario.hpp"
 #include "support/lock_once.hpp"
+#include "support/lock_types.hpp"
+#include "support/recorder.hpp"
 
 namespace stalls_test {
 namespace {
@@ -66,6 +68,28 @@ TEST(Stall, OfTheReleaseOfASetKeepsItsKeysForAtLeast) {
   EXPECT_EQ(set.release(), mcl::Release::released);
   sim::sleep(5s);
   for (const char* const key : {"a", "b", "c"}) EXPECT_FALSE(mcl::Lock(client, key).try_lock());
+}
+
+// Fault: a thread stalls in reserve(), and another thread of its owner acquires the lock anew.
+TEST(Stall, OfAReservationReportsNoLoss) {
+  const sim::Server server;
+  const auto recorder = std::make_shared<Recorder>();
+  const mcl::MemcachedClient client(server.address(), {.observer = recorder});
+  const mcl::ZLockOptions options{.owner = mcl::OwnerId::named("team")};
+  for (int step = 1; step < 12; ++step) {
+    const std::string key = "key" + std::to_string(step);
+    mcl::ZLock<Conflict> lock(client, key, options);
+    lock.lock();
+    const std::jthread member([&] {
+      sim::sleep(20ms);
+      mcl::ZLock<Conflict> same(client, key, options);
+      const std::lock_guard held(same);
+      sim::sleep(200ms);
+    });
+    sim::stall_at_step(step, 100ms);
+    lock.reserve();
+  }
+  EXPECT_EQ(recorder->count(mcl::EventKind::lost), 0);
 }
 
 }  // namespace
