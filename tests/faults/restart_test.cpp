@@ -177,9 +177,10 @@ TEST(Observer, AnExceptionBreaksNothingAndTheLogIsOneLineAnEvent) {
   lock.lock();
   EXPECT_EQ(lock.release(), mcl::Release::released);
 
-  std::vector<std::string> lines;
-  options.observer =
-      std::make_shared<mcl::LogObserver>([&](std::string_view line) { lines.emplace_back(line); });
+  const auto written = std::make_shared<std::vector<std::string>>();  // may outlive the test
+  const std::vector<std::string>& lines = *written;
+  options.observer = std::make_shared<mcl::LogObserver>(
+      [written](std::string_view line) { written->emplace_back(line); });
   mcl::Lock logged(patient_client(server.address(), options), "a\nb", {.scope = "s"});
   logged.lock();
   logged.unlock();

@@ -23,8 +23,7 @@ class Hostile : public testing::TestWithParam<mcl::Protocol> {
  protected:
   Hostile() {
     options.protocol = GetParam();
-    options.observer =
-        std::make_shared<mcl::LogObserver>([this](std::string_view line) { log.append(line); });
+    options.observer = std::make_shared<mcl::LogObserver>([](std::string_view /*line*/) {});
   }
   [[nodiscard]] mcl::MemcachedClient client() const {
     return patient_client(server.address(), options);
@@ -46,7 +45,6 @@ class Hostile : public testing::TestWithParam<mcl::Protocol> {
   }
   LocalServer server{{"-I", "2m"}};
   mcl::ClientOptions options;
-  std::string log;
 };
 
 // Tries every byte, alone and around a `flush_all`.
@@ -222,14 +220,15 @@ INSTANTIATE_TEST_SUITE_P(, Hostile, testing::Values(mcl::Protocol::text, mcl::Pr
 
 TEST(Credentials, AppearInNoMessage) {
   const std::string secret = "pA55-w0rd-of-the-test";
-  std::string all_messages;
+  const auto messages = std::make_shared<std::string>();  // the observer may outlive the test
+  std::string& all_messages = *messages;
   mcl::ClientOptions options;
   options.protocol = mcl::Protocol::binary;
   options.sasl_user = "user";
   options.sasl_password = secret;
   options.operation_timeout = limit_of_hangs;
-  options.observer =
-      std::make_shared<mcl::LogObserver>([&](std::string_view line) { all_messages.append(line); });
+  options.observer = std::make_shared<mcl::LogObserver>(
+      [messages](std::string_view line) { messages->append(line); });
   LocalServer server;  // supports no login
   const mcl::MemcachedClient client(server.address(), options);
   const auto try_all = [&] {
