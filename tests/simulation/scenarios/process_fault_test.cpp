@@ -98,7 +98,8 @@ TEST_F(ProcessFaults, NothingIsSentAfterTheRelease) {
     mcl::Lock lock(shared, "key", {.renew = true});
     lock.lock();
     // A renewal begins every 10 s, and takes up to three round trips.
-    sim::sleep(sim::one_of({10s, 20s}) - 300us + sim::between(10us, 2ms));
+    sim::sleep(sim::one_of({10s, 20s}) - 300us);
+    sim::sleep(sim::between(10us, 2ms));
     EXPECT_EQ(lock.release(), mcl::Release::released);
     server.after_command = [](auto command, auto /*key*/) { ADD_FAILURE() << command; };
     sim::sleep(30s);

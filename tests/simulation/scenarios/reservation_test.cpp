@@ -83,7 +83,8 @@ TEST_F(Reservation, ThatEndsIsNotTakenForALock) {
   for (int round = 0; round < 50; ++round) {
     lock.lock();
     lock.reserve();
-    sim::sleep(options.reservation + (sim::chance(0.5) ? 1 : -1) * sim::between(100ns, 1ms));
+    const int sign = sim::one_of({-1, 1});
+    sim::sleep(options.reservation + sign * sim::between(100ns, 1ms));
     mcl::RLock again(client, "key");
     again.lock();
     ASSERT_TRUE(again.owns_lock()) << round;

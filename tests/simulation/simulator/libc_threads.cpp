@@ -1,5 +1,6 @@
 // The functions of libc for time, threads and their synchronisation, as a simulated process sees
 // them. The dynamic linker prefers them to the real ones, because the program exports them.
+#include <cxxabi.h>
 #include <linux/futex.h>
 #include <pthread.h>
 #include <sys/syscall.h>
@@ -238,23 +239,23 @@ long syscall(long number, ...) noexcept {
   return -1;
 }
 
+}  // extern "C"
+
 // Guards of static variables. The real ones would take a second fiber for a recursion.
 
-int __cxa_guard_acquire(long long* memory) {
+int __cxxabiv1::__cxa_guard_acquire(__guard* memory) {
   Guard& guard = *reinterpret_cast<Guard*>(memory);
   while (guard.is_being_made) wait(memory);
   guard.is_being_made = !guard.is_made;
   return guard.is_being_made ? 1 : 0;
 }
 
-void __cxa_guard_abort(long long* memory) {
+void __cxxabiv1::__cxa_guard_abort(__guard* memory) noexcept {
   reinterpret_cast<Guard*>(memory)->is_being_made = false;
   if (running != nullptr) wake_all(memory);
 }
 
-void __cxa_guard_release(long long* memory) {
+void __cxxabiv1::__cxa_guard_release(__guard* memory) noexcept {
   reinterpret_cast<Guard*>(memory)->is_made = true;
   __cxa_guard_abort(memory);
 }
-
-}  // extern "C"

@@ -6,6 +6,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <charconv>
 #include <cstdio>
 #include <cstdlib>
@@ -133,6 +134,7 @@ class Simulation final : public testing::EmptyTestEventListener {
   setrlimit(RLIMIT_CPU, &processor_seconds);
   std::set_terminate(fail_at_terminate);
   GTEST_FLAG_SET(filter, scenario);
+  GTEST_FLAG_SET(repeat, 1);
   GTEST_FLAG_SET(also_run_disabled_tests, true);
   testing::TestEventListeners& listeners = testing::UnitTest::GetInstance()->listeners();
   delete listeners.Release(listeners.default_result_printer());
@@ -203,12 +205,16 @@ int run_all(const Options& options) {
 
 int main(int argc, char** argv) {
   const auto print_usage = [&] { fmt::print(stderr, sim::usage, argv[0]); };
-  if (argc == 2 && std::string_view(argv[1]) == "--help") return print_usage(), 0;
+  if (std::find(argv, argv + argc, std::string_view("--help")) != argv + argc) {
+    return print_usage(), 0;
+  }
   testing::InitGoogleTest(&argc, argv);
   if (GTEST_FLAG_GET(list_tests)) return RUN_ALL_TESTS();
   const auto options = sim::parse({argv, static_cast<std::size_t>(argc)});
   if (!options) return print_usage(), 2;
-  unsetenv("MEMCACHEDLOCK_NOTIFY");
-  unsetenv("MEMCACHEDLOCK_SERVERS");
+  for (const char* const name : {"MEMCACHEDLOCK_NOTIFY", "MEMCACHEDLOCK_SERVERS",
+                                 "GTEST_TOTAL_SHARDS", "GTEST_SHARD_INDEX"}) {
+    unsetenv(name);
+  }
   return sim::run_all(*options);
 }

@@ -243,7 +243,9 @@ void Client::release(Attempt& attempt, Lock& lock) {
   check_end(attempt, began);
   // The library gives a lease up shortly before its end.
   const bool is_in_time = now() < attempt.promised - attempt.options.timeout / 4;
-  const bool may_be_lost = world_.fleet.next_memory_loss(attempt.entered) != sim::never;
+  const bool may_be_lost = std::any_of(attempt.keys.begin(), attempt.keys.end(), [&](auto key) {
+    return world_.fleet.next_memory_loss(attempt.entered, key) != sim::never;
+  });
   if (result == mcl::Release::lost && is_in_time && !may_be_lost) {
     sim::fail("the release of {} reports a loss within the lease", attempt.host->name);
   }
@@ -266,7 +268,8 @@ bool Client::use_event_loop(Attempt& attempt) {
     check_give_up(attempt);
     return false;
   }
-  const bool was_held = work_under(world_, attempt, lock.lease(), lock.lost(), [&] {
+  const mcl::Lease lease = lock.lease();
+  const bool was_held = work_under(world_, attempt, lease, lease.lost(), [&] {
     is_served(attempt, [&] { run_async<AsyncExtend, bool>(sim::never, lock); });
   });
   world_.queues.note_ended(attempt);
@@ -328,6 +331,9 @@ bool Client::write_to_store(Attempt& attempt) {
   } catch (const Conflict&) {
     sim::count("store: conflicts in each run");
   } catch (const LateWriter&) {
+    const bool may_be_lost =
+        world_.fleet.next_memory_loss(attempt.asked, attempt.keys.front()) != sim::never;
+    if (run->promised > now() && !may_be_lost) sim::fail("the store has refused a rightful holder");
     sim::count("store: late writers that were refused");
   } catch (const mcl::Unavailable& error) {
     sim::fail("a ZLock has thrown: {}", error.what());

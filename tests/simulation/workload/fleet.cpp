@@ -1,6 +1,6 @@
 #include "workload/fleet.hpp"
 
-#include <algorithm>
+#include <memcachedlock/client.hpp>
 
 #include "simulator/network_faults.hpp"
 #include "simulator/random.hpp"
@@ -30,6 +30,11 @@ Fleet::Fleet(const Plan& plan) : has_names_(plan.has_names) {
     servers_.push_back(&add(draw_clock(plan)));
     publish_name(at);
   }
+  const memcachedlock::MemcachedClient client(list(0, plan.servers));
+  for (std::size_t key = 0; key < plan.keys.size() && plan.move == Move::none; ++key) {
+    if (plan.keys[key] != Usage::majority)
+      homes_[key] = client.server_of(key_name(key)).to_string();
+  }
 }
 
 sim::Server& Fleet::add(sim::Clock clock) {
@@ -50,17 +55,19 @@ std::string Fleet::list(std::size_t first, std::size_t end) const {
 }
 
 void Fleet::stop(std::size_t at) {
-  memory_losses_.push_back(sim::now());
+  memory_losses_.emplace_back(sim::now(), at);
   sim::chance(0.3) ? servers_.at(at)->power_off() : servers_.at(at)->stop();
 }
 
 void Fleet::flush(std::size_t at) {
-  memory_losses_.push_back(sim::now());
+  memory_losses_.emplace_back(sim::now(), at);
   servers_.at(at)->ask("flush_all");
 }
 
 void Fleet::replace(std::size_t at) {
-  servers_.at(at) = &add(servers_.at(at)->host().clock);
+  const sim::Server& former = *servers_.at(at);
+  servers_[at] = &add(former.host().clock);
+  servers_[at]->after_command = former.after_command;
   publish_name(at);
 }
 
@@ -70,9 +77,15 @@ void Fleet::publish_name(std::size_t at, sim::Time delay) const {
 
 void Fleet::withdraw_name(std::size_t at) const { sim::set_name(name_of(at), {}); }
 
-sim::Time Fleet::next_memory_loss(sim::Time since) const {
-  const auto found = std::lower_bound(memory_losses_.begin(), memory_losses_.end(), since);
-  return found != memory_losses_.end() ? *found : sim::never;
+bool Fleet::may_keep(std::size_t at, std::size_t key) const {
+  return !homes_.contains(key) || homes_.at(key) == address(at);
+}
+
+sim::Time Fleet::next_memory_loss(sim::Time since, std::optional<std::size_t> key) const {
+  for (const auto& [time, at] : memory_losses_) {
+    if (time >= since && (!key || may_keep(at, *key))) return time;
+  }
+  return sim::never;
 }
 
 }  // namespace workload

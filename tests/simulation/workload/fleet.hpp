@@ -2,6 +2,8 @@
 #pragma once
 
 #include <deque>
+#include <map>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -31,8 +33,12 @@ class Fleet {
   void publish_name(std::size_t at, sim::Time delay = std::chrono::microseconds(200)) const;
   void withdraw_name(std::size_t at) const;
 
-  /// Returns the first time from `since` on at which a server lost its memory, or `never`.
-  [[nodiscard]] sim::Time next_memory_loss(sim::Time since) const;
+  /// Returns whether a server may keep a key. For a majority, and in a move, each server may.
+  [[nodiscard]] bool may_keep(std::size_t at, std::size_t key) const;
+  /// Returns the first time from `since` on at which a server lost its memory, or `never`. With a
+  /// key, only servers count that may keep it.
+  [[nodiscard]] sim::Time next_memory_loss(sim::Time since,
+                                           std::optional<std::size_t> key = {}) const;
 
  private:
   sim::Server& add(sim::Clock clock);
@@ -40,7 +46,8 @@ class Fleet {
   const bool has_names_;
   std::deque<sim::Server> all_;
   std::vector<sim::Server*> servers_;
-  std::vector<sim::Time> memory_losses_;
+  std::map<std::size_t, std::string> homes_;  // of the keys that stay at one server
+  std::vector<std::pair<sim::Time, std::size_t>> memory_losses_;
 };
 
 }  // namespace workload

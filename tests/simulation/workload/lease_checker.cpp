@@ -26,15 +26,6 @@ bool is_holder_at(const sim::Server& server, const std::string& item, const Atte
   return false;
 }
 
-bool may_miss_answers(const Plan& plan) {
-  const sim::Faults& faults = plan.faults;
-  const auto silences = [](Blow blow) {
-    return blow >= Blow::pause_client && blow < Blow::restart_server;
-  };
-  return faults.stall + faults.freeze + faults.delay + faults.reset + faults.server_stall > 0 ||
-         std::any_of(plan.blows.begin(), plan.blows.end(), silences);
-}
-
 }  // namespace
 
 bool LeaseChecker::look(Attempt& hold, const memcachedlock::Lease& lease) {
@@ -98,7 +89,7 @@ void LeaseChecker::admit(Attempt& hold, std::size_t key) {
 /// With RestartGuard::known, that is a client which had not used the server.
 bool LeaseChecker::may_not_know_of(const Attempt& earlier, const Attempt& hold,
                                    std::size_t key) const {
-  const Time loss = fleet_.next_memory_loss(earlier.entered);
+  const Time loss = fleet_.next_memory_loss(earlier.entered, key);
   if (loss > hold.acquired || hold.options.majority) return false;
   switch (hold.options.restart_guard) {
     case RestartGuard::strict:
@@ -139,7 +130,7 @@ bool LeaseChecker::may_fall_below(const Attempt& hold, memcachedlock::FencingTok
     const Time age = shown - Time(token.epoch) / 1s * 1s;
     if (age > -20ms && age < 1s + 20ms) return true;  // lost in the second of its first use
   }
-  return plan_.servers > 1 && plan_.clocks_differ && may_miss_answers(plan_);
+  return plan_.servers > 1 && plan_.clocks_differ && plan_.may_miss_answers();
 }
 
 int LeaseChecker::replicas(const Attempt& hold, std::size_t key) const {
@@ -157,8 +148,8 @@ int LeaseChecker::replicas(const Attempt& hold, std::size_t key) const {
 }
 
 void LeaseChecker::check_entries(const Attempt& hold) const {
-  if (fleet_.next_memory_loss(hold.entered) != sim::never) return;
   for (const std::size_t key : hold.keys) {
+    if (fleet_.next_memory_loss(hold.entered, key) != sim::never) continue;
     if (replicas(hold, key) >= (hold.options.majority ? 2 : 1)) continue;
     sim::fail("{} counts on {}, but its entry is gone or ends earlier", hold.host->name,
               key_name(key));

@@ -49,7 +49,8 @@ void strike_server(Fleet& fleet, Blow blow, std::size_t at, Time length) {
 
 /// Returns a length just above a grace, or above a lease and the margin of its END.
 Time draw_long_delay(const Plan& plan) {
-  return (chance(0.5) ? Time(0) : plan.longest_lease) + between(2s, 5s);
+  const Time lease = chance(0.5) ? Time(0) : plan.longest_lease;
+  return lease + between(2s, 5s);
 }
 
 /// Delays connections between two commands, or before an answer. Some of them break afterwards.
@@ -87,9 +88,7 @@ void deal_blows(World& world, std::span<const sim::Process* const> processes) {
   const bool has_one_target = plan.weather == Weather::one_bad_server;
   std::vector<Blow> blows = plan.blows;
   // A move can't see that all common servers lose their memory.
-  const auto spare_memory = [&] {
-    std::erase_if(blows, [](Blow blow) { return blow >= Blow::restart_server; });
-  };
+  const auto spare_memory = [&] { std::erase_if(blows, erases_memory); };
   if (plan.move == Move::drop_dead_server && plan.servers < 3) spare_memory();
   if (plan.move != Move::none && plan.servers == 1) spare_memory();
   for (std::size_t at = 0; at < world.fleet.size(); ++at) slow_down(world, world.fleet[at]);
@@ -111,13 +110,13 @@ void deal_blows(World& world, std::span<const sim::Process* const> processes) {
       const bool has_server = has_one_target || chance(0.6);
       cut_link(has_client ? &process->host() : sim::anyone,
                has_server ? &world.fleet[server].host() : sim::anyone, length);
-    } else if (blow > Blow::partition) {
+    } else if (!strikes_a_client(blow)) {
       if (blow == Blow::restart_server && plan.has_outages) kill_all(world, processes);
       strike_server(world.fleet, blow, server, length);
     } else if (process != nullptr) {
       strike_process(world, blow, *process, length);
     }
-    if (blow >= Blow::restart_server && plan.move != Move::none) spare_memory();
+    if (erases_memory(blow) && plan.move != Move::none) spare_memory();
   }
 
   sim::note("the faults end");

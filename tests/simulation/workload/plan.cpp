@@ -130,9 +130,12 @@ Plan Plan::draw() {
 
 bool Plan::has(Usage usage) const { return std::count(keys.begin(), keys.end(), usage) > 0; }
 
-bool Plan::loses_memory() const {
-  return std::any_of(blows.begin(), blows.end(),
-                     [](Blow blow) { return blow >= Blow::restart_server; });
+bool Plan::loses_memory() const { return std::any_of(blows.begin(), blows.end(), erases_memory); }
+
+bool Plan::may_miss_answers() const {
+  return faults.stall + faults.freeze + faults.delay + faults.reset + faults.server_stall > 0 ||
+         !slow_command.empty() || has_slow_starts ||
+         std::any_of(blows.begin(), blows.end(), delays_answers);
 }
 
 }  // namespace workload

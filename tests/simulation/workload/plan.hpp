@@ -27,11 +27,21 @@ enum class Blow {
   partition,
   pause_server,
   break_names,
-  // These cost a server its memory.
   restart_server,
   flush_server,
   replace_server
 };
+
+constexpr bool erases_memory(Blow blow) {
+  return blow == Blow::restart_server || blow == Blow::flush_server || blow == Blow::replace_server;
+}
+constexpr bool strikes_a_client(Blow blow) {
+  return blow == Blow::kill_client || blow == Blow::set_wall_clock || blow == Blow::pause_client;
+}
+constexpr bool delays_answers(Blow blow) {
+  return blow == Blow::pause_client || blow == Blow::partition || blow == Blow::pause_server ||
+         blow == Blow::break_names;
+}
 
 enum class Move { none, add_server, replace_server, drop_dead_server };
 
@@ -73,6 +83,7 @@ struct Plan {
 
   [[nodiscard]] bool has(Usage usage) const;
   [[nodiscard]] bool loses_memory() const;
+  [[nodiscard]] bool may_miss_answers() const;
 };
 
 inline std::string key_name(std::size_t key) { return "k" + std::to_string(key); }

@@ -41,12 +41,8 @@ void put_into_service(World& world) {
 void find_calm_keys(World& world) {
   const Plan& plan = world.plan;
   if (plan.weather == Weather::rough) return;
-  const mcl::MemcachedClient client(world.list);
   for (std::size_t key = 0; key < plan.keys.size(); ++key) {
-    const bool is_at_first_server =
-        plan.keys[key] == Usage::majority ||
-        client.server_of(key_name(key)).to_string() == world.fleet.address(0);
-    if (plan.weather == Weather::calm || !is_at_first_server) world.calm_keys.insert(key);
+    if (plan.weather == Weather::calm || !world.fleet.may_keep(0, key)) world.calm_keys.insert(key);
   }
 }
 
