@@ -66,7 +66,8 @@ void Fiber::retire() {
   if (stack_ != nullptr) spare_stacks.push_back(const_cast<void*>(stack_));
 }
 
-void Fiber::start() {
+// The sanitizer would leave this frame poisoned, because it never returns.
+[[gnu::no_sanitize_address]] void Fiber::start() {
   ucontext_t context;
   getcontext(&context);
   stack_ = context.uc_stack.ss_sp = take_stack();

@@ -29,11 +29,10 @@ class Block {
     installed_ = &image;
   }
 
-  [[nodiscard]] bool is_fresh() const {
-    return std::memcmp(live_.data(), fresh_.data(), live_.size()) == 0;
-  }
-  [[nodiscard]] bool contains(const void* address) const {
-    return address >= live_.data() && address < live_.data() + live_.size();
+  /// Returns the first byte that is not as it was at the start, or null.
+  [[nodiscard]] const std::byte* first_change() const {
+    const auto changed = std::mismatch(live_.begin(), live_.end(), fresh_.begin()).first;
+    return changed != live_.end() ? &*changed : nullptr;
   }
   [[nodiscard]] bool empty() const { return live_.empty(); }
 
@@ -46,15 +45,21 @@ class Block {
 Block data;
 Block bss;
 Block tls;
+std::span<const std::byte> writable;
+std::uintptr_t load_address = 0;
 
 int find_blocks(dl_phdr_info* object, std::size_t /*size*/, void* /*unused*/) {
   if (!std::string_view(object->dlpi_name).ends_with(SIMULATED_LIBRARY)) return 0;
+  load_address = object->dlpi_addr;
   for (const auto& segment : std::span(object->dlpi_phdr, object->dlpi_phnum)) {
     if (segment.p_type == PT_TLS) tls = {object->dlpi_tls_data, segment.p_memsz};
     if (segment.p_type != PT_LOAD || (segment.p_flags & PF_W) == 0) continue;
     // NOLINTNEXTLINE(performance-no-int-to-ptr): the loader gives addresses as numbers
     auto* const begin = reinterpret_cast<std::byte*>(object->dlpi_addr + segment.p_vaddr);
+#ifndef SANITIZED
     data = {begin, segment.p_filesz};
+#endif
+    writable = {begin, segment.p_memsz};
     bss = {begin + segment.p_filesz, segment.p_memsz - segment.p_filesz};
   }
   return 1;
@@ -72,13 +77,16 @@ void install_library_memory(MemoryImage& statics, MemoryImage& thread_locals) {
   tls.install(thread_locals);
 }
 
-bool is_in_library(const void* address) { return data.contains(address) || bss.contains(address); }
+bool is_in_library(const void* address) {
+  return address >= writable.data() && address < writable.data() + writable.size();
+}
 
 void check_library_memory() {
-  if (!data.is_fresh()) {
+  if (const std::byte* const changed = data.first_change()) {
     fail(
-        "the library has written a static variable that all simulated processes share; let it "
-        "begin as zero");
+        "all simulated processes share the library's static variable at {:#x}: let it begin as "
+        "zero",
+        reinterpret_cast<std::uintptr_t>(changed) - load_address);
   }
 }
 

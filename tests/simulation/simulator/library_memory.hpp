@@ -20,7 +20,8 @@ void install_library_memory(MemoryImage& statics, MemoryImage& thread_locals);
 [[nodiscard]] bool is_in_library(const void* address);
 
 /// Fails the run if the library has written a static variable that is not swapped. These are the
-/// ones that don't begin as zero, because the sanitizers put megabytes of their own among them.
+/// ones that don't begin as zero, because the sanitizers put megabytes of their own among them. So
+/// only a build without sanitizers checks this.
 void check_library_memory();
 
 }  // namespace sim

@@ -30,11 +30,12 @@ bool QueueChecker::judges(std::size_t key) const {
 /// A new client whose wall clock is ahead of the server's writes later times.
 Time QueueChecker::clock_slack() const { return plan_.clocks_differ ? 10s : 0s; }
 
-/// A strict restart guard also applies to the first use of a server, and it has no queue.
+/// The first use of a server list takes a while, and a strict restart guard applies to it. Neither
+/// has a queue.
 Time QueueChecker::first_grant() const {
   return plan_.guard == memcachedlock::RestartGuard::strict
              ? plan_.longest_lease + 7s + clock_slack()
-             : Time(0);
+             : 200ms;
 }
 
 /// A waiter that is not notified needs a lease that outlasts its pause between two polls.
