@@ -302,8 +302,8 @@ Contender::Attempt Contender::act_on(Reply reply) {
         reply = renew_wait(found, cas);
         break;
       case NextWrite::nothing:
-        return Contended{contention_of(found, now, Clock::now() - reply.asked,
-                                       now.position && wait_.is_notifiable())};
+        const bool is_notifiable = now.position && wait_.is_notifiable();
+        return Contended{contention_of(found, now, Clock::now() - reply.asked, is_notifiable)};
     }
   }
   throw ServerError(

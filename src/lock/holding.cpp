@@ -161,8 +161,7 @@ std::optional<TimerThread::Times> Holding::lapse() {
   std::function<void()> on_lapse;
   {
     const MutexLock lock(mutex_);
-    const auto end =
-        is_kept_.load() ? acquired_at_.load() + spec().options.at_least : entries_.until();
+    const auto end = is_kept_.load() ? kept_until() : entries_.until();
     if (is_reserved() && Clock::now() < end) return TimerThread::Times::at(end);
     State reserved = State::reserved;
     if (!state_.compare_exchange_strong(reserved, State::over)) return std::nullopt;

@@ -273,6 +273,8 @@ class Holding final : public std::enable_shared_from_this<Holding> {
   [[nodiscard]] Leaving begin_release(bool may_keep) MCL_REQUIRES(mutex_);
   void end_release(Leaving& leaving) MCL_REQUIRES(mutex_);
   void report(const Leaving& leaving);
+  /// When LockOptions::at_least ends.
+  [[nodiscard]] Clock::time_point kept_until() const;
   /// What is left of LockOptions::at_least, and the lease by which the key is kept for that time.
   [[nodiscard]] std::chrono::milliseconds left_to_keep() const;
   [[nodiscard]] std::chrono::milliseconds lease_to_keep() const;

@@ -103,10 +103,13 @@ void Holding::report(const Leaving& leaving) {
          outcome == Release::unavailable ? "unavailable" : "", outcome);
 }
 
+Clock::time_point Holding::kept_until() const {
+  return acquired_at_.load() + spec().options.at_least;
+}
+
 milliseconds Holding::left_to_keep() const {
-  const auto least = spec().options.at_least;
-  if (least.count() == 0) return least;
-  const auto left = acquired_at_.load() + least - Clock::now();
+  if (spec().options.at_least.count() == 0) return milliseconds(0);
+  const auto left = kept_until() - Clock::now();
   return std::max(std::chrono::ceil<milliseconds>(left), milliseconds(0));
 }
 
@@ -120,11 +123,10 @@ milliseconds Holding::lease_to_keep() const {
 }
 
 void Holding::keep() {
-  const auto end = Clock::now() + left_to_keep();
   state_.store(State::reserved);
   entries_.stop();
   watch_.stop();
-  entries_.first().lapse_at(end);
+  entries_.first().lapse_at(kept_until());
 }
 
 bool Holding::release_in_background() {

@@ -50,8 +50,8 @@ Server::Write LeaseRenewal::next() {
   if (!reserves_) next.lease = std::max(next.lease, lease_);
   next.count = count_;
   next.confirmed = true;
-  const milliseconds since =
-      server.wall_clock_now() - std::chrono::ceil<milliseconds>(Clock::now() - own.since);
+  const auto held_for = std::chrono::ceil<milliseconds>(Clock::now() - own.since);
+  const milliseconds since = server.wall_clock_now() - held_for;
   next.since = std::max(since, milliseconds(0));  // the wall clock may be wrong by decades
   next.reserved = reserves_;
   // An entry that is written again may come too late. No member may take its fencing token then.

@@ -123,7 +123,8 @@ Admission Cluster::decide(Server& server, const Key& key, RestartGuard guard) {
   EpochWatch& epochs = server.epochs();
   Admission admission = epochs.decide(guard, Clock::now(), std::nullopt);
   if (admission.open || guard != RestartGuard::strict) return admission;
-  return epochs.decide(guard, Clock::now(), server.time(key));
+  const std::int64_t time = server.time(key);
+  return epochs.decide(guard, Clock::now(), time);
 }
 
 bool Cluster::knows(Server& server, const std::optional<SeenItem>& seen, std::uint64_t start,

@@ -64,8 +64,9 @@ bool ServerClock::add(const ClockReading& reading) {
   if (first) {
     // The first reading may come from a clock that stood still. The server took its start time from
     // its wall clock, so ours can correct the reading if the two are close.
-    const Offset by_wall = std::chrono::system_clock::now().time_since_epoch() -
-                           Clock::now().time_since_epoch() + seconds(1) + near_clocks - reading_age;
+    const auto now = Clock::now().time_since_epoch();
+    const Offset by_wall = std::chrono::system_clock::now().time_since_epoch() - now + seconds(1) +
+                           near_clocks - reading_age;
     const bool helps = by_wall > offset && by_wall < offset + max_help;
     before_ = helps ? by_wall : offset;
     latest_ = offset;
