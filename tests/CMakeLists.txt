@@ -123,7 +123,7 @@ if(TARGET memcachedlock_cli)
     MEMCACHEDLOCK_PROGRAM="$<TARGET_FILE:memcachedlock_cli>"
     MEMCACHEDLOCK_COMPLETIONS="${PROJECT_SOURCE_DIR}/src/cli/completions")
   add_dependencies(cli_test memcachedlock_cli)
-  tests_of(cli_test LABELS sanitized COST ${long_first})
+  tests_of(cli_test LABELS sanitized COST 200)  # it has the longest tests
   add_test(NAME ManPage COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cli/man_page_test.sh
     ${PROJECT_SOURCE_DIR}/src/cli/memcachedlock.1 $<TARGET_FILE:memcachedlock_cli>)
 endif()

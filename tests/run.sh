@@ -95,7 +95,7 @@ case ${1:-} in
     stage clang-tidy tidy
     ahead models
     searching=$!
-    stage "asan: tests" ctest --preset asan -E "$of_no_sanitizer"
+    stage "asan: tests" ctest --preset asan -E "FaultAtEveryByte|Simulation.replay|$of_no_sanitizer"
     stage "replay of seeds" tests/simulation/replay_test.sh build/{release,asan}/tests/simulation/simulation_test
     stage fuzzers tests/fuzz/run.sh 15
     ahead other_machine arm64

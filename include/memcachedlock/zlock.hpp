@@ -51,7 +51,8 @@ class ZLock : public BasicLock {
   /// Deleted, because a null pointer is no key.
   ZLock(const MemcachedClient&, std::nullptr_t, ZLockOptions = {}) = delete;
   /// Takes over the holds of `other`, which is free afterwards and can be used again.
-  ZLock(ZLock&& other) noexcept : BasicLock(std::move(other)), options_(other.options_) {}
+  ZLock(ZLock&& other) noexcept
+      : BasicLock(std::move(other)), options_(other.options_) {}  // NOLINT(*-move-constructor-init)
   /// Releases the holds of this object, and takes over those of `other`.
   ZLock& operator=(ZLock&& other) noexcept {
     BasicLock::operator=(std::move(other));

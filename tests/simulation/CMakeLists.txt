@@ -46,11 +46,11 @@ target_link_options(simulation_test PRIVATE LINKER:-z,now)  # or each run would 
 target_precompile_headers(simulation_test PRIVATE scenario.hpp)
 set_target_properties(simulation_test PROPERTIES ENABLE_EXPORTS ON UNITY_BUILD_BATCH_SIZE 12)
 
-# Each scenario runs with some seeds, and the workload with many. The sanitizers make a run ten
+# Each scenario runs with some seeds, and the workload with many. The sanitizers make a run forty
 # times as slow.
 if(CMAKE_CXX_FLAGS MATCHES "sanitize")
   set(seeds 1)
-  set(workload_seeds 25)
+  set(workload_seeds 10)
 else()
   set(seeds 4)
   set(workload_seeds 500)

@@ -64,7 +64,8 @@ void Server::run_main_thread(TcpSocket& listener) {
   for (Time tick = deadline_after(1s);;) {
     if (now() >= tick) {
       store_->set_clock(host_.clock.since_boot() / 1s - first_second);
-      tick = deadline_after(1s) + between(10us, 2ms);
+      tick = deadline_after(1s);
+      tick += between(10us, 2ms);
     }
     while (const auto connection = listener.accept()) {
       process_->files.push_back(connection);
