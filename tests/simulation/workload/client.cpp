@@ -330,10 +330,7 @@ bool Client::write_to_store(Attempt& attempt) {
     expected = 1;
   } catch (const Conflict&) {
     sim::count("store: conflicts in each run");
-  } catch (const LateWriter&) {
-    const bool may_be_lost =
-        world_.fleet.next_memory_loss(attempt.asked, attempt.keys.front()) != sim::never;
-    if (run->promised > now() && !may_be_lost) sim::fail("the store has refused a rightful holder");
+  } catch (const LateWriter&) {  // the LeaseChecker sees to it that a rightful one is not refused
     sim::count("store: late writers that were refused");
   } catch (const mcl::Unavailable& error) {
     sim::fail("a ZLock has thrown: {}", error.what());

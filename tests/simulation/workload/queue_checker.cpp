@@ -109,7 +109,7 @@ void QueueChecker::note_ended(const Attempt& attempt) {
   queue.free_at = std::max(queue.free_at, attempt.acquired + attempt.options.at_least);
   queue.released[attempt.host->number] = now();
   // A process that exits leaves its reservation to memcached.
-  const bool may_exit = plan_.has_short_lived_processes || now() >= plan_.length;
+  const bool may_exit = plan_.has_short_lived_processes || queue.free_at >= plan_.length;
   if (attempt.options.at_least > 0s && may_exit) queue.free_at += 5s + clock_slack();
 }
 
