@@ -264,7 +264,7 @@ TEST_F(TimerThreads, RunAgainAfterAStopThatIsNotForGood) {
   EXPECT_EQ(task->calls, 1);
 }
 
-TEST_F(TimerThreads, CallATaskThatTheParentHasScheduledToo) {
+TEST_F(TimerThreads, CallATaskAfterAForkThatTheParentHasScheduledToo) {
   const auto task = std::make_shared<Task>();
   EXPECT_TRUE(thread.schedule(task, at(Clock::now() + 1h)));
   const auto in_child = [&] {
