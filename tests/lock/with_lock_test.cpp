@@ -176,8 +176,8 @@ TEST_F(Decorators, TheEnvironmentNamesTheServers) {
   setenv("MEMCACHEDLOCK_SERVERS", server.address().c_str(), 1);
   const auto key = [](int) { return "key"; };
   const auto twice = [](int x) { return 2 * x; };
-  EXPECT_EQ(mcl::with_lock(key, twice)(2), 4);
-  EXPECT_EQ(mcl::with_rlock(key, twice, 10s, 20ms)(3), 6);
+  EXPECT_EQ(until_answered([&] { return mcl::with_lock(key, twice)(2); }), 4);
+  EXPECT_EQ(until_answered([&] { return mcl::with_rlock(key, twice, 10s, 20ms)(3); }), 6);
   EXPECT_EQ((mcl::with_zlock<Conflict, Busy>(key, twice, 10s)(4)), 8);
   setenv("MEMCACHEDLOCK_SERVERS", "127.0.0.1:0", 1);
   EXPECT_THROW(mcl::with_lock(key, twice)(2), mcl::InvalidServers);

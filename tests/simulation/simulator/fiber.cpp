@@ -39,18 +39,12 @@ void* take_stack() {
   return stack;
 }
 
-/// What the C++ runtime keeps for a thread, by the Itanium ABI.
-struct Exceptions {
-  void* being_handled = nullptr;
-  unsigned uncaught = 0;
-};
-Exceptions& exceptions() { return *reinterpret_cast<Exceptions*>(abi::__cxa_get_globals()); }
-
 }  // namespace
 
 void Fiber::switch_to(Fiber& next) {
-  const int own_errno = errno;
-  const Exceptions own_exceptions = std::exchange(exceptions(), {});
+  errno_ = std::exchange(errno, next.errno_);
+  auto& exceptions = *reinterpret_cast<Exceptions*>(abi::__cxa_get_globals());
+  exceptions_ = std::exchange(exceptions, next.exceptions_);
   leaving = this;
   if (_setjmp(registers_) == 0) {
     if (next.main_ != nullptr) next.start();
@@ -58,8 +52,6 @@ void Fiber::switch_to(Fiber& next) {
     _longjmp(next.registers_, 1);
   }
   end_stack_switch(leaving->stack_, leaving->stack_size_);
-  exceptions() = own_exceptions;
-  errno = own_errno;
 }
 
 void Fiber::retire() {

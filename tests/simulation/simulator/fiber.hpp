@@ -19,6 +19,12 @@ class Fiber {
   void retire();
 
  private:
+  /// What the C++ runtime keeps for a thread, by the Itanium ABI.
+  struct Exceptions {
+    void* being_handled = nullptr;
+    unsigned uncaught = 0;
+  };
+
   [[noreturn]] void start();
   static void enter();
 
@@ -26,6 +32,8 @@ class Fiber {
   const void* stack_ = nullptr;
   std::size_t stack_size_ = 0;
   std::jmp_buf registers_{};
+  int errno_ = 0;
+  Exceptions exceptions_;
 };
 
 }  // namespace sim

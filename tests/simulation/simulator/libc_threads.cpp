@@ -123,11 +123,11 @@ int sched_yield() noexcept {
 
 int pthread_create(pthread_t* handle, const pthread_attr_t* /*attributes*/, void* (*main)(void*),
                    void* argument) noexcept {
-  const Thread& thread = start_thread(running->process, [main, argument] {
+  const std::size_t number = start_thread(running->process, [main, argument] {
     main(argument);
     destroy_thread_data();
   });
-  *handle = thread.number + 1;
+  *handle = number + 1;
   step();
   return 0;
 }

@@ -186,9 +186,9 @@ void resume(ProcessState& process) {
   unpark(process);
 }
 
-Thread& start_thread(ProcessState& process, std::function<void()> main) {
+std::size_t start_thread(ProcessState& process, std::function<void()> main) {
   ready.push_back(&add_thread(process, std::move(main), Fiber(thread_main)));
-  return *ready.back();
+  return ready.back()->number;
 }
 
 Thread& thread_by_number(std::size_t number) { return threads.at(number); }

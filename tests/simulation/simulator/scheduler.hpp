@@ -75,7 +75,8 @@ void kill(ProcessState& process);
 void pause(ProcessState& process, Time length);
 void resume(ProcessState& process);
 
-Thread& start_thread(ProcessState& process, std::function<void()> main);
+/// Returns the number of the new thread.
+std::size_t start_thread(ProcessState& process, std::function<void()> main);
 [[nodiscard]] Thread& thread_by_number(std::size_t number);
 
 /// Calls `timer` at a time, between two threads. It must neither wait nor call the library.
