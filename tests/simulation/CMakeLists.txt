@@ -29,6 +29,12 @@ if(CMAKE_CXX_FLAGS MATCHES "sanitize")
   target_compile_definitions(simulator PUBLIC SANITIZED)
 endif()
 
+if(CMAKE_CXX_FLAGS MATCHES "--coverage")
+  target_compile_options(memcachedlock PRIVATE -fdata-sections)
+  target_link_options(simulated_library PRIVATE LINKER:-T,${CMAKE_CURRENT_SOURCE_DIR}/coverage.ld)
+  target_compile_definitions(simulator PRIVATE COVERED)
+endif()
+
 file(GLOB files CONFIGURE_DEPENDS workload/*.cpp)
 add_library(workload OBJECT ${files} ${PROJECT_SOURCE_DIR}/src/wire/record.cpp)
 target_include_directories(workload PUBLIC ${PROJECT_SOURCE_DIR}/src)

@@ -20,6 +20,8 @@
 #include "simulator/scheduler.hpp"
 #include "simulator/trace.hpp"
 
+extern "C" void __gcov_dump();
+
 namespace sim {
 namespace {
 
@@ -111,7 +113,11 @@ class Simulation final : public testing::EmptyTestEventListener {
     fail("{}:{}: {}", result.file_name(), result.line_number(), result.message());
   }
   void OnTestEnd(const testing::TestInfo& /*test*/) override {
+#ifdef COVERED
+    __gcov_dump();
+#else
     check_library_memory();
+#endif
     pass();
   }
 
