@@ -33,8 +33,11 @@ void check_cause_of_loss(const World& world, const Attempt& hold) {
 }
 
 /// To be called when the lease is first seen to be over, which is at its very end at the latest.
-void check_report_of_loss(const Attempt& hold, const Time& reported) {
-  const Time due = std::max(now(), hold.promised) + 2ms;
+void check_report_of_loss(const World& world, const Attempt& hold, const Time& reported) {
+  // A majority finds a replica that was lost within its lease at its next check.
+  const bool may_be_early =
+      hold.options.majority && world.fleet.next_memory_loss(hold.entered) != sim::never;
+  const Time due = std::max<Time>(now() + (may_be_early ? 500ms : 0ms), hold.promised) + 2ms;
   while (reported == sim::never) {
     // A thread that stalls just before it sleeps still sleeps its time, which is a second at most.
     const Time limit =
@@ -85,7 +88,7 @@ bool work_under(World& world, Attempt& hold, const memcachedlock::Lease& lease,
   if (!holds && hold.tokens.begin()->second != memcachedlock::FencingToken{}) {
     sim::count("holds that were lost or ran out");
     check_cause_of_loss(world, hold);
-    if (stop.stop_possible()) check_report_of_loss(hold, reported);
+    if (stop.stop_possible()) check_report_of_loss(world, hold, reported);
     sim::sleep(2ms);  // remaining() is rounded
     if (lease.owns_lock() && lease.remaining() == 0s && hold.has_run_throughout()) {
       sim::fail("{} owns its lock after the lease", hold.host->name);

@@ -12,10 +12,10 @@ using namespace std::chrono_literals;
 using memcachedlock::RestartGuard;
 using sim::in_seconds, sim::now, sim::Time;
 
-/// An entry counts only if its END and the item's EXPIRY are not before the end of the lease.
-bool is_holder_at(const sim::Server& server, const std::string& item, const Attempt& hold) {
+/// An entry counts only if its END and the item's EXPIRY last for `left` more.
+bool is_holder_at(const sim::Server& server, const std::string& item, const Attempt& hold,
+                  Time left) {
   const auto record = memcachedlock::detail::Record::parse(server.get(item));
-  const Time left = hold.is_released ? Time(0) : hold.promised - now();
   for (std::size_t at = 0; record && at < record->holders(); ++at) {
     const auto& entry = record->entries[at];
     if (!entry.label().starts_with(hold.host->name + ':')) continue;
@@ -133,13 +133,13 @@ bool LeaseChecker::may_fall_below(const Attempt& hold, memcachedlock::FencingTok
   return plan_.servers > 1 && plan_.clocks_differ && plan_.may_miss_answers();
 }
 
-int LeaseChecker::replicas(const Attempt& hold, std::size_t key) const {
+int LeaseChecker::replicas(const Attempt& hold, std::size_t key, Time left) const {
   int found = 0;
   for (const char* const replica : {"", "^1^", "^2^"}) {
     const std::string item = "memcachedlock:" + (replica + key_name(key));
     bool is_there = false;
     for (std::size_t at = 0; at < fleet_.size() && !is_there; ++at) {
-      is_there = is_holder_at(fleet_[at], item, hold);
+      is_there = is_holder_at(fleet_[at], item, hold, left);
     }
     found += is_there ? 1 : 0;
     if (!hold.options.majority) break;
@@ -148,9 +148,10 @@ int LeaseChecker::replicas(const Attempt& hold, std::size_t key) const {
 }
 
 void LeaseChecker::check_entries(const Attempt& hold) const {
+  const Time left = hold.is_released ? Time(0) : hold.promised - now();
   for (const std::size_t key : hold.keys) {
     if (fleet_.next_memory_loss(hold.entered, key) != sim::never) continue;
-    if (replicas(hold, key) >= (hold.options.majority ? 2 : 1)) continue;
+    if (replicas(hold, key, left) >= (hold.options.majority ? 2 : 1)) continue;
     sim::fail("{} counts on {}, but its entry is gone or ends earlier", hold.host->name,
               key_name(key));
   }

@@ -24,8 +24,9 @@ class LeaseChecker {
   bool look(Attempt& hold, const memcachedlock::Lease& lease);
   /// Checks that a key which was released stays locked until then: LockOptions::at_least.
   void expect_kept(const Attempt& hold, sim::Time until) const;
-  /// Returns how many of a key's items, one or three, have the hold's process as a holder.
-  [[nodiscard]] int replicas(const Attempt& hold, std::size_t key) const;
+  /// Returns how many of a key's items, one or three, have the hold's process as a holder, for
+  /// `left` more.
+  [[nodiscard]] int replicas(const Attempt& hold, std::size_t key, sim::Time left = {}) const;
 
  private:
   void admit(Attempt& hold, std::size_t key);

@@ -120,7 +120,7 @@ void deal_blows(World& world, std::span<const sim::Process* const> processes) {
   }
 
   sim::note("the faults end");
-  sim::faults = {.preempt = plan.faults.preempt, .latency = plan.faults.latency};
+  sim::faults = {.preempt = plan.faults.preempt};
   sim::heal_network();
   for (std::size_t at = 0; at < world.fleet.size(); ++at) world.fleet[at].resume();
   world.faults_ended = sim::now();
