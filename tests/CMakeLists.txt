@@ -155,7 +155,7 @@ if(NOT CMAKE_CXX_FLAGS MATCHES "sanitize")
 endif()
 
 # Every public header compiles alone, by each compiler. In front of it stand the macros that Qt's
-# headers define, which must still be there behind it.
+# headers define, which must still be there behind it. A header that names errors declares them.
 if(NOT CMAKE_CXX_FLAGS MATCHES "sanitize=address")
   file(GLOB headers RELATIVE ${PROJECT_SOURCE_DIR}/include CONFIGURE_DEPENDS
        ${PROJECT_SOURCE_DIR}/include/memcachedlock/*.hpp)
@@ -177,8 +177,13 @@ if(NOT CMAKE_CXX_FLAGS MATCHES "sanitize=address")
   add_library(headers_alone OBJECT)
   foreach(header IN LISTS headers)
     string(REPLACE "/" "_" stem ${header})
+    file(STRINGS ${PROJECT_SOURCE_DIR}/include/${header} throws REGEX "@throws" LIMIT_COUNT 1)
+    set(errors "")
+    if(throws)
+      set(errors "static_assert(sizeof(memcachedlock::Error) != 0);\n")
+    endif()
     file(GENERATE OUTPUT ${CMAKE_CURRENT_BINARY_DIR}/alone/${stem}.cpp
-         CONTENT "${as_qt}#include \"${header}\"\n#include \"${header}\"\n${still_qt}")
+         CONTENT "${as_qt}#include \"${header}\"\n#include \"${header}\"\n${still_qt}${errors}")
     target_sources(headers_alone PRIVATE ${CMAKE_CURRENT_BINARY_DIR}/alone/${stem}.cpp)
   endforeach()
   target_link_libraries(headers_alone

@@ -9,6 +9,8 @@
 #include <vector>
 
 #include "memcachedlock/client_options.hpp"
+#include "memcachedlock/detail/two_literals.hpp"
+#include "memcachedlock/error.hpp"
 #include "memcachedlock/servers.hpp"
 
 namespace memcachedlock {
@@ -40,6 +42,8 @@ class MEMCACHEDLOCK_EXPORT MemcachedClient {
   [[nodiscard]] explicit MemcachedClient(std::string_view servers, ClientOptions options = {});
   /// Deleted, because a null pointer is no server list.
   explicit MemcachedClient(std::nullptr_t, ClientOptions = {}) = delete;
+  /// Deleted, because two literals in braces are no server list.
+  explicit MemcachedClient(detail::TwoLiterals, ClientOptions = {}) = delete;
   ~MemcachedClient();
   /// Makes a copy that shares the connections.
   MemcachedClient(const MemcachedClient&) noexcept;
@@ -61,6 +65,10 @@ class MEMCACHEDLOCK_EXPORT MemcachedClient {
   /// @throws InvalidKey if `key` is empty.
   [[nodiscard]] const ServerAddress& server_of(std::string_view key,
                                                std::string_view scope = {}) const;
+  /// Deleted, because two literals in braces are no key.
+  void server_of(detail::TwoLiterals, std::string_view = {}) const = delete;
+  /// Deleted, because two literals in braces are no scope.
+  void server_of(std::string_view, detail::TwoLiterals) const = delete;
 
  private:
   friend class BasicLock;

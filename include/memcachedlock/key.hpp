@@ -8,6 +8,9 @@
 #include <string_view>
 #include <utility>
 
+#include "memcachedlock/detail/two_literals.hpp"
+#include "memcachedlock/error.hpp"
+
 namespace memcachedlock {
 
 /// The name of a lock, and the name of the item in which memcached keeps it.
@@ -56,6 +59,16 @@ class MEMCACHEDLOCK_EXPORT Key {
   [[nodiscard]] static std::string epoch_item(std::string_view prefix);
 
  private:
+  // Deleted, because two literals in braces are no text.
+  Key(detail::TwoLiterals, std::string_view, std::string_view) = delete;
+  Key(std::string_view, detail::TwoLiterals, std::string_view) = delete;
+  Key(std::string_view, std::string_view, detail::TwoLiterals) = delete;
+  void copy(detail::TwoLiterals, int) const = delete;
+  static void from_item(detail::TwoLiterals, std::string_view) = delete;
+  static void from_item(std::string_view, detail::TwoLiterals) = delete;
+  static void server_item(detail::TwoLiterals) = delete;
+  static void epoch_item(detail::TwoLiterals) = delete;
+
   Key(std::string text, std::string item) : text_(std::move(text)), item_(std::move(item)) {}
 
   std::string text_;

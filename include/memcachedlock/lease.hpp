@@ -10,6 +10,8 @@
 #include <string>
 #include <string_view>
 
+#include "memcachedlock/detail/two_literals.hpp"
+#include "memcachedlock/error.hpp"
 #include "memcachedlock/fencing_token.hpp"
 #include "memcachedlock/release.hpp"
 
@@ -48,6 +50,8 @@ class MEMCACHEDLOCK_EXPORT Lease {
   /// Returns the fencing token of one key of a lease that has several. {0, 0} without a lock.
   /// @throws InvalidKey if `key` is none of the keys, or the lock is a MajorityLock.
   [[nodiscard]] FencingToken fencing_token(std::string_view key) const;
+  /// Deleted, because two literals in braces are no key.
+  void fencing_token(detail::TwoLiterals) const = delete;
   /// Returns all fencing tokens of the lease with their names, for fence().
   ///
   /// The name of a token is its key. A MajorityLock has a token for each server on which it was

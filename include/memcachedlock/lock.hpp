@@ -14,7 +14,9 @@
 
 #include "memcachedlock/client.hpp"
 #include "memcachedlock/detail/lock_state.hpp"
+#include "memcachedlock/detail/two_literals.hpp"
 #include "memcachedlock/detail/wait_limit.hpp"
+#include "memcachedlock/error.hpp"
 #include "memcachedlock/fencing_token.hpp"
 #include "memcachedlock/key.hpp"
 #include "memcachedlock/lease.hpp"
@@ -230,6 +232,8 @@ class MEMCACHEDLOCK_EXPORT Lock : public BasicLock {
       : BasicLock(client, key, std::move(options), LockType::lock) {}
   /// Deleted, because a null pointer is no key.
   Lock(const MemcachedClient&, std::nullptr_t, LockOptions = {}) = delete;
+  /// Deleted, because two literals in braces are no key.
+  Lock(const MemcachedClient&, detail::TwoLiterals, LockOptions = {}) = delete;
 };
 
 template <class Rep, class Period>

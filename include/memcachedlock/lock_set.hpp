@@ -18,6 +18,7 @@
 #include <vector>
 
 #include "memcachedlock/client.hpp"
+#include "memcachedlock/detail/two_literals.hpp"
 #include "memcachedlock/detail/wait_limit.hpp"
 #include "memcachedlock/fencing_token.hpp"
 #include "memcachedlock/lease.hpp"
@@ -58,6 +59,9 @@ class MEMCACHEDLOCK_EXPORT LockSet {
   /// Makes a free set of locks of the given type. Owners of RLocks and ZLocks may enter them again.
   LockSet(const MemcachedClient& client, std::vector<std::string> keys, LockOptions options,
           LockType type);
+  /// Deleted, because two literals in braces are no key.
+  LockSet(const MemcachedClient&, std::initializer_list<detail::TwoLiterals>, LockOptions = {},
+          LockType = {}) = delete;
   /// Releases what all threads hold through this object.
   ~LockSet();
   /// Takes over the holds of `other`, which can then only be assigned to or destroyed.
@@ -117,6 +121,8 @@ class MEMCACHEDLOCK_EXPORT LockSet {
   /// Returns the fencing token of one of the keys. {0, 0} if it is not held.
   /// @throws InvalidKey if `key` is none of the keys, or this is a MajorityLock that is held.
   [[nodiscard]] FencingToken fencing_token(std::string_view key) const;
+  /// Deleted, because two literals in braces are no key.
+  void fencing_token(detail::TwoLiterals) const = delete;
   /// Returns a stop token that is stopped when one of the keys is lost: see BasicLock::lost().
   [[nodiscard]] std::stop_token lost() const;
   /// Returns one lease for all keys, for the code that works under the locks.

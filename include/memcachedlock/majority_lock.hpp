@@ -10,6 +10,7 @@
 #include <vector>
 
 #include "memcachedlock/client.hpp"
+#include "memcachedlock/detail/two_literals.hpp"
 #include "memcachedlock/lock_set.hpp"
 #include "memcachedlock/observer.hpp"
 #include "memcachedlock/options.hpp"
@@ -47,6 +48,8 @@ class MEMCACHEDLOCK_EXPORT MajorityLock : public LockSet {
                 LockType::lock) {}
   /// Deleted, because a null pointer is no key.
   MajorityLock(const MemcachedClient&, std::nullptr_t, LockOptions = {}) = delete;
+  /// Deleted, because two literals in braces are no key.
+  MajorityLock(const MemcachedClient&, detail::TwoLiterals, LockOptions = {}) = delete;
 
  private:
   static LockOptions with_majority(LockOptions options) {

@@ -10,6 +10,7 @@
 #include "memcachedlock/detail/fence.hpp"
 #include "memcachedlock/detail/plain_text.hpp"
 #include "memcachedlock/detail/postgres.hpp"
+#include "memcachedlock/detail/two_literals.hpp"
 #include "memcachedlock/fencing_token.hpp"
 #include "memcachedlock/lease.hpp"
 #include "memcachedlock/transaction.hpp"
@@ -71,6 +72,8 @@ inline void fence(pqxx::transaction_base& work, const std::string& key, const Fe
   if (done.affected_rows() == 1) return;
   detail::refuse_late_writer(key, text);
 }
+/// Deleted, because two literals in braces are no key.
+void fence(pqxx::transaction_base&, detail::TwoLiterals, const FencingToken&) = delete;
 
 /// Refuses a late writer by all fencing tokens of a lease. A MajorityLock needs this function.
 inline void fence(pqxx::transaction_base& work, const Lease& lease) {
@@ -102,5 +105,7 @@ inline void reset_fence(pqxx::transaction_base& work, const std::string& key) {
     detail::exec_params(work, detail::reset_fence_statement, detail::database_key(name));
   }
 }
+/// Deleted, because two literals in braces are no key.
+void reset_fence(pqxx::transaction_base&, detail::TwoLiterals) = delete;
 
 }  // namespace memcachedlock

@@ -16,6 +16,7 @@
 
 #include "memcachedlock/detail/plain_text.hpp"
 #include "memcachedlock/detail/postgres.hpp"
+#include "memcachedlock/detail/two_literals.hpp"
 #include "memcachedlock/detail/wait_limit.hpp"
 
 namespace memcachedlock {
@@ -41,6 +42,8 @@ class PostgresLock {
   /// Makes a free lock. Makes no request.
   PostgresLock(pqxx::connection& connection, std::string_view key)
       : connection_(connection), key_(detail::plain_text(key)) {}
+  /// Deleted, because two literals in braces are no key.
+  PostgresLock(pqxx::connection&, detail::TwoLiterals) = delete;
   ~PostgresLock() { unlock(); }
   PostgresLock(const PostgresLock&) = delete;
   PostgresLock& operator=(const PostgresLock&) = delete;

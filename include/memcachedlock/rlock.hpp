@@ -7,6 +7,7 @@
 #include <string_view>
 #include <utility>
 
+#include "memcachedlock/detail/two_literals.hpp"
 #include "memcachedlock/lock.hpp"
 
 namespace memcachedlock {
@@ -33,6 +34,8 @@ class MEMCACHEDLOCK_EXPORT RLock : public BasicLock {
       : BasicLock(client, key, std::move(options), LockType::rlock) {}
   /// Deleted, because a null pointer is no key.
   RLock(const MemcachedClient&, std::nullptr_t, LockOptions = {}) = delete;
+  /// Deleted, because two literals in braces are no key.
+  RLock(const MemcachedClient&, detail::TwoLiterals, LockOptions = {}) = delete;
 };
 
 }  // namespace memcachedlock

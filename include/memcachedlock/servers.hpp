@@ -8,6 +8,9 @@
 #include <string_view>
 #include <vector>
 
+#include "memcachedlock/detail/two_literals.hpp"
+#include "memcachedlock/error.hpp"
+
 namespace memcachedlock {
 
 /// The address of one memcached server.
@@ -32,6 +35,8 @@ struct MEMCACHEDLOCK_EXPORT ServerAddress {
 /// @throws InvalidServers if an entry is empty, malformed or listed twice. The text names the
 ///   entry.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT std::vector<ServerAddress> parse_servers(std::string_view list);
+/// Deleted, because two literals in braces are no server list.
+void parse_servers(detail::TwoLiterals) = delete;
 
 /// Returns the server list in the environment variable `MEMCACHEDLOCK_SERVERS`.
 ///

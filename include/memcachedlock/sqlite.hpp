@@ -14,6 +14,7 @@
 
 #include "memcachedlock/detail/fence.hpp"
 #include "memcachedlock/detail/plain_text.hpp"
+#include "memcachedlock/detail/two_literals.hpp"
 #include "memcachedlock/fencing_token.hpp"
 #include "memcachedlock/lease.hpp"
 #include "memcachedlock/transaction.hpp"
@@ -186,6 +187,8 @@ inline void fence(sqlite3* database, const std::string& key, const FencingToken&
   if (sqlite3_changes(database) == 1) return;
   detail::refuse_late_writer(key, text);
 }
+/// Deleted, because two literals in braces are no key.
+void fence(sqlite3*, detail::TwoLiterals, const FencingToken&) = delete;
 
 /// Refuses a late writer by all fencing tokens of a lease. A MajorityLock needs this function.
 inline void fence(sqlite3* database, const Lease& lease) {
@@ -233,5 +236,7 @@ inline void reset_fence(sqlite3* database, const std::string& key) {
     statement.step();
   }
 }
+/// Deleted, because two literals in braces are no key.
+void reset_fence(sqlite3*, detail::TwoLiterals) = delete;
 
 }  // namespace memcachedlock

@@ -17,6 +17,7 @@
 
 #include "memcachedlock/client.hpp"
 #include "memcachedlock/detail/awaitable.hpp"
+#include "memcachedlock/detail/two_literals.hpp"
 #include "memcachedlock/fencing_token.hpp"
 #include "memcachedlock/lease.hpp"
 #include "memcachedlock/options.hpp"
@@ -25,6 +26,12 @@
 #undef slots
 
 namespace memcachedlock {
+
+namespace detail {
+template <class F>
+concept WorkerFunction = std::invocable<F&, const Lease&, std::stop_token> ||
+    std::invocable<F&, std::stop_token> || std::invocable<F&, const Lease&>;
+}  // namespace detail
 
 /// Options of LockedWorker.
 struct WorkerOptions {
@@ -84,15 +91,16 @@ class MEMCACHEDLOCK_EXPORT LockedWorker {
   /// @throws InvalidKey if `key` is empty.
   /// @throws InvalidOption if an option is out of its range, or the function is empty.
   /// @throws std::system_error if the system can't start a thread.
-  template <class F>
-  requires(std::invocable<F&, const Lease&, std::stop_token> ||
-           std::invocable<F&, std::stop_token> || std::invocable<F&, const Lease&>)
-      LockedWorker(const MemcachedClient& client, std::string_view key, F function,
-                   WorkerOptions options = {})
+  template <detail::WorkerFunction F>
+  LockedWorker(const MemcachedClient& client, std::string_view key, F function,
+               WorkerOptions options = {})
       : LockedWorker(client, key, options, as_function(std::move(function))) {}
   /// Deleted, because a null pointer is no key.
   template <class F>
   LockedWorker(const MemcachedClient&, std::nullptr_t, F, WorkerOptions = {}) = delete;
+  /// Deleted, because two literals in braces are no key.
+  template <detail::WorkerFunction F>
+  LockedWorker(const MemcachedClient&, detail::TwoLiterals, F, WorkerOptions = {}) = delete;
   /// Asks the function to stop, waits until it has returned, and releases the lock.
   ~LockedWorker();
   LockedWorker(const LockedWorker&) = delete;

@@ -15,6 +15,7 @@
 #include <utility>
 
 #include "memcachedlock/deferred_release.hpp"
+#include "memcachedlock/detail/two_literals.hpp"
 #include "memcachedlock/detail/zlock_run.hpp"
 #include "memcachedlock/lock.hpp"
 #include "memcachedlock/zlock_options.hpp"
@@ -50,6 +51,8 @@ class ZLock : public BasicLock {
   }
   /// Deleted, because a null pointer is no key.
   ZLock(const MemcachedClient&, std::nullptr_t, ZLockOptions = {}) = delete;
+  /// Deleted, because two literals in braces are no key.
+  ZLock(const MemcachedClient&, detail::TwoLiterals, ZLockOptions = {}) = delete;
   /// Takes over the holds of `other`, which is free afterwards and can be used again.
   ZLock(ZLock&& other) noexcept
       : BasicLock(std::move(other)), options_(other.options_) {}  // NOLINT(*-move-constructor-init)

@@ -17,7 +17,7 @@ edges() {
     BEGIN {
       n = split("version error key servers fencing_token release options client_options observer " \
                 "prometheus detail/export detail/thread_end detail/plain_text detail/visible " \
-                "detail/wait_limit", names, " ")
+                "detail/two_literals detail/wait_limit", names, " ")
       for (i = 1; i <= n; ++i) layer["include/memcachedlock/" names[i]] = "base"
       layer["include/memcachedlock/client"] = "server"
       n = split("inspect diagnosis move_servers memcachedlock", names, " ")

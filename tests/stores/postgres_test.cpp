@@ -21,9 +21,14 @@
 #include "support/local_server.hpp"
 #include "support/patient_client.hpp"
 #include "support/recorder.hpp"
+#include "support/takes_text.hpp"
 
 namespace mcl = memcachedlock;
 using namespace std::chrono_literals;
+
+TAKES_ONE_TEXT(mcl::fence, (std::declval<pqxx::work&>(), ), (, mcl::FencingToken()));
+TAKES_ONE_TEXT(mcl::reset_fence, (std::declval<pqxx::work&>(), ), ());
+TAKES_ONE_TEXT(mcl::PostgresLock, (std::declval<pqxx::connection&>(), ), ());
 
 namespace {
 

@@ -19,10 +19,14 @@
 #include "support/patient_client.hpp"
 #include "support/recorder.hpp"
 #include "support/sqlite_file.hpp"
+#include "support/takes_text.hpp"
 #include "support/temporary_directory.hpp"
 
 namespace mcl = memcachedlock;
 using namespace std::chrono_literals;
+
+TAKES_ONE_TEXT(mcl::fence, (std::declval<sqlite3*>(), ), (, mcl::FencingToken()));
+TAKES_ONE_TEXT(mcl::reset_fence, (std::declval<sqlite3*>(), ), ());
 
 namespace {
 
