@@ -17,6 +17,12 @@ option(MEMCACHEDLOCK_INSTALL "Make install rules" ${top_level})
 option(MEMCACHEDLOCK_WERROR "Take warnings for errors" OFF)
 option(MEMCACHEDLOCK_REQUIRE_ALL "Leave nothing out for want of a package" OFF)
 
+# Without a build type CMake does not optimise, and a lock takes six times the processor time.
+get_property(has_several_types GLOBAL PROPERTY GENERATOR_IS_MULTI_CONFIG)
+if(top_level AND NOT has_several_types AND NOT CMAKE_BUILD_TYPE)
+  set(CMAKE_BUILD_TYPE Release CACHE STRING "Release, RelWithDebInfo, Debug, MinSizeRel or None" FORCE)
+endif()
+
 # In a unity build, the library is two units: most of the time goes into the same headers otherwise.
 if(NOT DEFINED CMAKE_UNITY_BUILD_BATCH_SIZE)
   set(CMAKE_UNITY_BUILD_BATCH_SIZE 56)

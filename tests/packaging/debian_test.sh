@@ -7,9 +7,12 @@ source=$1
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
-cmake -S "$source" -B "$work/build" -G Ninja -DCMAKE_BUILD_TYPE=Release -DBUILD_SHARED_LIBS=ON \
-  -DCMAKE_INSTALL_PREFIX=/usr -DCMAKE_CXX_FLAGS="-g0 -fstack-protector-strong" \
+# The options are those of the manual's recipe.
+mapfile -t recipe < <(grep -A1 '^\*\*Debian packages' "$source/examples/guide/install.md" |
+  grep -oE -- '-D[A-Z_]+=[A-Za-z/]+')
+cmake -S "$source" -B "$work/build" -G Ninja "${recipe[@]}" -DCMAKE_CXX_FLAGS="-g0 -fstack-protector-strong" \
   -DCMAKE_UNITY_BUILD=ON -DMEMCACHEDLOCK_BUILD_TESTS=OFF -DMEMCACHEDLOCK_BUILD_EXAMPLES=OFF >/dev/null
+grep -q 'FLAGS = .* -O[23]' "$work/build/build.ninja" || { echo "the recipe does not optimise"; exit 1; }
 cmake --build "$work/build" >/dev/null
 (cd "$work/build" && cpack -B "$work/packages" >/dev/null)
 packages=("$work"/packages/*.deb)
