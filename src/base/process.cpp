@@ -4,6 +4,7 @@
 #include <pthread.h>
 #include <sys/mman.h>
 #include <sys/random.h>
+#include <sys/syscall.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -21,6 +22,10 @@
 namespace memcachedlock::detail {
 
 namespace {
+
+#if defined(__GLIBC__) && __GLIBC__ == 2 && __GLIBC_MINOR__ < 30
+pid_t gettid() { return static_cast<pid_t>(syscall(SYS_gettid)); }
+#endif
 
 std::atomic<unsigned> this_generation{1};
 
