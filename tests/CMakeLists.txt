@@ -116,7 +116,9 @@ else()
 endif()
 
 if(TARGET memcachedlock_cli)
-  add_executable(cli_test cli/cli_test.cpp support/program.cpp)
+  add_executable(cli_test cli/arguments_test.cpp cli/cli_test.cpp cli/processes_test.cpp
+    support/program.cpp ${PROJECT_SOURCE_DIR}/src/cli/duration.cpp)
+  target_include_directories(cli_test PRIVATE ${PROJECT_SOURCE_DIR}/src)
   target_link_libraries(cli_test
     PRIVATE memcachedlock_testing memcachedlock_warnings nlohmann_json::nlohmann_json util)
   target_compile_definitions(cli_test PRIVATE
@@ -126,6 +128,10 @@ if(TARGET memcachedlock_cli)
   tests_of(cli_test LABELS sanitized COST 200)  # it has the longest tests
   add_test(NAME ManPage COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cli/man_page_test.sh
     ${PROJECT_SOURCE_DIR}/src/cli/memcachedlock.1 $<TARGET_FILE:memcachedlock_cli>)
+  if(NOT CMAKE_CXX_FLAGS MATCHES "sanitize")  # a sanitizer brings functions of its own
+    add_test(NAME Packaging.c_library
+      COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/packaging/c_library_test.sh $<TARGET_FILE:memcachedlock_cli>)
+  endif()
 endif()
 
 find_package(prometheus-cpp CONFIG QUIET)

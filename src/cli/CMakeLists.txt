@@ -1,7 +1,8 @@
 # The program.
 add_executable(memcachedlock_cli
-  main.cpp child.cpp doctor.cpp inspect.cpp nesting.cpp options.cpp report_errors.cpp run.cpp
-  run_in_place.cpp run_lock.cpp servers.cpp show.cpp signals.cpp streams.cpp supervise.cpp top.cpp wake.cpp)
+  main.cpp child.cpp doctor.cpp duration.cpp inspect.cpp nesting.cpp options.cpp processes.cpp
+  report_errors.cpp run.cpp run_in_place.cpp run_lock.cpp servers.cpp show.cpp signals.cpp streams.cpp
+  supervise.cpp top.cpp wake.cpp)
 target_include_directories(memcachedlock_cli PRIVATE ${PROJECT_SOURCE_DIR}/src)
 set_target_properties(memcachedlock_cli PROPERTIES OUTPUT_NAME memcachedlock CXX_EXTENSIONS OFF)
 target_link_libraries(memcachedlock_cli PRIVATE

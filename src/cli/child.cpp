@@ -12,13 +12,13 @@
 #include <csignal>
 #include <cstring>
 #include <exception>
-#include <filesystem>
-#include <fstream>
+#include <set>
 #include <span>
-#include <sstream>
 #include <string>
 #include <string_view>
 #include <system_error>
+
+#include "cli/nesting.hpp"
 
 namespace memcachedlock::cli {
 
@@ -26,6 +26,12 @@ namespace {
 
 /// The memory that holds the command line of this process.
 std::span<char> own_arguments;
+
+constexpr std::string_view hidden_name = "lock-guard";
+
+// What the guard reads from its pipe.
+constexpr char command_has_ended = 'e';
+constexpr char guard_may_end = 'x';
 
 [[noreturn]] void fail(const char* what) {
   throw std::system_error(errno, std::generic_category(), what);
@@ -49,42 +55,37 @@ struct Pipe {
   int write;
 };
 
-/// Returns whether a process belongs to the group and has not ended. `line` is from /proc/PID/stat.
-/// A process that has ended stays there until its parent reaps it, which the first process of a
-/// container may never do.
-bool is_living_member(const std::string& line, pid_t group) {
-  std::istringstream fields(line.substr(std::min(line.rfind(')'), line.size() - 1) + 1));
-  char state = 0;
-  pid_t parent = 0;
-  pid_t its_group = 0;
-  fields >> state >> parent >> its_group;
-  constexpr int between = 14;
-  std::string skipped;
-  for (int field = 0; field < between; ++field) fields >> skipped;
-  int threads = 0;
-  fields >> threads;  // others may run on after the main thread
-  return its_group == group && (state != 'Z' || threads > 1);
+/// Returns the children of this process, and their descendants.
+std::vector<Process> descendants() {
+  siginfo_t info{};
+  if (waitid(P_ALL, 0, &info, WEXITED | WNOHANG | WNOWAIT) != 0) return {};  // saves reading /proc
+  return process_trees([self = getpid()](const Process& one) { return one.parent == self; });
 }
 
-bool has_living_members(pid_t group) {
-  if (kill(-group, 0) != 0 && errno == ESRCH) return false;
-  if (access("/proc/1/stat", R_OK) != 0) return true;  // other users' processes may be hidden
-  std::error_code gone;
-  for (const auto& entry : std::filesystem::directory_iterator("/proc", gone)) {
-    std::ifstream file(entry.path() / "stat");
-    std::string line;
-    if (std::getline(file, line) && is_living_member(line, group)) return true;
+/// Leaves out the guards and keepers of inner runs. They free their locks, and then end by
+/// themselves.
+std::vector<Process> without_helpers(std::vector<Process> processes) {
+  std::erase_if(processes, [](const Process& one) { return one.name == hidden_name; });
+  return processes;
+}
+
+/// Kills the processes that `find` returns, and those that they start meanwhile.
+void kill_all(const std::function<std::vector<Process>()>& find) {
+  std::set<pid_t> killed;
+  for (bool has_hit = true; has_hit;) {
+    has_hit = false;
+    for (const Process& one : find()) {
+      if (killed.insert(one.id).second && kill(one.id, SIGKILL) == 0) has_hit = true;
+    }
   }
-  return static_cast<bool>(gone);
 }
 
-/// Waits up to 10 s until no process of the group is left, and returns whether that is so. There is
-/// a limit, because on a terminal the group may have processes that are not the command's.
-bool ends_soon(pid_t group) {
+/// Waits up to 10 s until `is_over` returns true, and returns whether it has.
+bool happens_soon(const std::function<bool()>& is_over) {
   constexpr int most_checks = 200;
   constexpr int between_checks_ms = 50;
   for (int check = 0; check < most_checks; ++check) {
-    if (!has_living_members(group)) return true;
+    if (is_over()) return true;
     poll(nullptr, 0, between_checks_ms);
   }
   return false;
@@ -116,14 +117,15 @@ void Child::note_arguments(int count, char** arguments) {
 }
 
 void Child::hide() {
-  constexpr std::string_view name = "lock-guard";
-  prctl(PR_SET_NAME, name.data());
+  prctl(PR_SET_NAME, hidden_name.data());
   std::fill(own_arguments.begin(), own_arguments.end(), '\0');
-  std::copy_n(name.begin(), std::min(name.size(), own_arguments.size()), own_arguments.begin());
+  std::copy_n(hidden_name.begin(), std::min(hidden_name.size(), own_arguments.size()),
+              own_arguments.begin());
 }
 
 Child::Child(std::vector<std::string> command, int signals, const std::function<void()>& after_kill)
-    : own_group_(!has_terminal()) {
+    : own_group_(!has_terminal()), inherited_(descendants()) {
+  prctl(PR_SET_CHILD_SUBREAPER, 1);
   std::vector<char*> arguments;
   arguments.reserve(command.size() + 1);
   for (std::string& word : command) arguments.push_back(word.data());
@@ -149,7 +151,7 @@ Child::Child(std::vector<std::string> command, int signals, const std::function<
 
 Child::~Child() {
   close(exec_failure_);
-  (void)!write(guard_pipe_, "x", 1);
+  (void)!write(guard_pipe_, &guard_may_end, 1);
   close(guard_pipe_);
   while (guard_ > 0 && waitpid(guard_, nullptr, 0) < 0 && errno == EINTR) {
   }
@@ -157,35 +159,42 @@ Child::~Child() {
 
 void Child::start_guard(const std::function<void()>& after_kill) {
   const Pipe alive;
+  const std::string holder = holder_name();  // a forked child has another one
   guard_ = fork();
   if (guard_ == 0) {
     close(alive.write);
-    guard(alive.read, after_kill);
+    guard(alive.read, holder, after_kill);
   }
   close(alive.read);
   guard_pipe_ = alive.write;
 }
 
-void Child::guard(int alive, const std::function<void()>& after_kill) const {
+void Child::guard(int alive, const std::string& holder, const std::function<void()>& after_kill) {
   block_all_signals();
   hide();
-  const pid_t group = own_group_ ? pid_ : getpgrp();
+  const pid_t first_group = own_group_ ? pid_ : getpgrp();
   setsid();
   // Release the standard streams, so that a reader of the command's output does not wait for the
   // end of the guard.
   const int null = open("/dev/null", O_RDWR | O_CLOEXEC);
   for (const int stream : {STDIN_FILENO, STDOUT_FILENO, STDERR_FILENO}) dup2(null, stream);
-  char byte = 0;
-  ssize_t count = 0;
-  do {
-    count = read(alive, &byte, 1);
-  } while (count < 0 && errno == EINTR);
-  if (count != 0) _exit(0);
-  // The pipe was closed without a byte, so the parent was killed.
-  kill(pid_, SIGKILL);
-  kill(-pid_, SIGKILL);  // if the command leads a group
+  for (char byte = 0; read(alive, &byte, 1) == 1;) {  // no signal interrupts it
+    if (byte == guard_may_end) _exit(0);
+    has_ended_ = true;
+  }
+  // The pipe was closed, so the parent was killed, and its children have another parent now.
+  if (!has_ended_) kill(pid_, SIGKILL);
+  if (!has_ended_ || group() != 0) kill(-pid_, SIGKILL);  // if the command leads a group
   try {
-    if (after_kill && ends_soon(group)) after_kill();
+    const auto find = [&] {
+      return without_helpers(
+          process_trees([&](const Process& one) { return runs_under(one.id, holder); }));
+    };
+    kill_all(find);
+    // The wait has a limit, because on a terminal the group may have processes that are not the
+    // command's.
+    const auto is_over = [&] { return !has_living_members(first_group) && find().empty(); };
+    if (after_kill && happens_soon(is_over)) after_kill();
   } catch (const std::exception&) {  // memcached is unavailable: the lease ends by itself
   }
   _exit(0);
@@ -193,39 +202,95 @@ void Child::guard(int alive, const std::function<void()>& after_kill) const {
 
 void Child::note_end() {
   has_ended_ = true;
+  (void)!write(guard_pipe_, &command_has_ended, 1);
   while (read(exec_failure_, &trouble_, sizeof trouble_) < 0 && errno == EINTR) {
   }
 }
 
-pid_t Child::reached() const {
-  return own_group_ || has_ended_ || getpgid(pid_) == pid_ ? -pid_ : pid_;
+pid_t Child::group() const {
+  if (!has_ended_) return own_group_ || getpgid(pid_) == pid_ ? pid_ : 0;
+  // The system gives the id to another process only when the group is empty.
+  return getpgid(pid_) < 0 ? pid_ : 0;
 }
 
-void Child::forward(ReceivedSignal signal) const {
-  // The command may have left our process group, as timeout(1) does. A signal of the terminal is
-  // then meant for the whole group that the command leads.
-  const bool has_it = signal.by_terminal && getpgid(pid_) == getpgrp();
-  const bool to_all = signal.by_terminal || own_group_ || has_ended_;
-  if (!has_it) kill(to_all ? reached() : pid_, signal.number);
-  if (wants_terminal_) kill(reached(), SIGCONT);
+pid_t Child::reached() const { return group() != 0 ? -pid_ : pid_; }
+
+std::vector<Process> Child::processes() const {
+  return without_helpers(process_trees([this, self = getpid()](const Process& one) {
+    const auto is_same = [&](const Process& other) {
+      return other.id == one.id && other.start == one.start;
+    };
+    return one.parent == self && one.id != guard_ &&
+           std::none_of(inherited_.begin(), inherited_.end(), is_same);
+  }));
+}
+
+void Child::send_to_all(int signal, pid_t spared) const {
+  // The group and the command are reached without /proc too.
+  const pid_t led = group();
+  const std::vector<Process> all = processes();
+  if (led != 0 && led != spared) kill(-led, signal);
+  if (led == 0 && !has_ended_) kill(pid_, signal);
+  for (const Process& one : all) {
+    const bool is_done = led != 0 ? one.group == led : one.id == pid_ && !has_ended_;
+    if (!is_done && (spared == 0 || one.group != spared)) kill(one.id, signal);
+  }
+}
+
+void Child::forward(ReceivedSignal signal) {
+  Passed passed{.signal = signal.number, .to_all = has_ended_};
+  if (has_ended_) {
+    send_to_all(signal.number, signal.by_terminal ? getpgrp() : 0);
+    if (signal.number == SIGTSTP) {
+      stop_as_asked();
+      send_to_all(SIGCONT);
+    }
+  } else if (signal.by_terminal && getpgid(pid_) == getpgrp()) {
+    passed.group = getpgrp();
+  } else {
+    // The command may have left our process group, as timeout(1) does. A signal of the terminal is
+    // then meant for the whole group that the command leads.
+    if (signal.by_terminal || own_group_) passed.group = group();
+    kill(passed.group != 0 ? -passed.group : pid_, signal.number);
+  }
+  if (wants_terminal_ && !has_ended_) kill(reached(), SIGCONT);
+  if (ends_a_process(signal.number)) passed_ = passed;
+  if (signal.number == SIGTERM || signal.number == SIGINT) was_asked_to_end_ = true;
 }
 
 void Child::send(int signal) const {
-  kill(reached(), signal);
-  kill(reached(), SIGCONT);
+  send_to_all(signal);
+  if (signal == SIGKILL) {
+    kill_all([this] { return processes(); });
+  } else {
+    send_to_all(SIGCONT);
+  }
 }
 
-bool Child::has_left_any() const { return kill(-pid_, 0) == 0; }
-void Child::end_group() const { kill(-pid_, SIGKILL); }
+bool Child::end_rest() const {
+  // A command may handle a signal and exit. Signals such as SIGHUP often mean "reload", so success
+  // after one of them is a normal exit.
+  const bool has_obeyed = was_asked_to_end_ || (passed_.signal != 0 && status_ != 0);
+  if (!has_obeyed && !WIFSIGNALED(status_)) return false;
+  const bool has_crashed = WIFSIGNALED(status_) && WTERMSIG(status_) != passed_.signal;
+  if (!passed_.to_all) send_to_all(SIGTERM, has_crashed && !was_asked_to_end_ ? 0 : passed_.group);
+  send_to_all(SIGCONT);
+  return true;
+}
 
-/// Reaps other processes that have ended. Only the first process of a container has to do that,
-/// because it becomes the parent of processes whose parents have ended.
+pid_t Child::survivor() {
+  reap_others();
+  const std::vector<Process> all = processes();
+  if (!all.empty()) return all.front().id;
+  return group() != 0 && has_living_members(pid_) ? -pid_ : 0;
+}
+
+/// Reaps the adopted processes that have ended.
 void Child::reap_others() {
-  if (getpid() != 1) return;
   for (;;) {
     siginfo_t info{};
     if (waitid(P_ALL, 0, &info, WEXITED | WNOHANG | WNOWAIT) != 0) return;
-    if (info.si_pid == 0 || info.si_pid == pid_) return;
+    if (info.si_pid == 0 || (info.si_pid == pid_ && !has_ended_)) return;
     if (info.si_pid == guard_) guard_ = -1;  // the guard was killed
     waitpid(info.si_pid, nullptr, 0);
   }

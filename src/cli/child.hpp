@@ -7,6 +7,7 @@
 #include <string>
 #include <vector>
 
+#include "cli/processes.hpp"
 #include "cli/signals.hpp"
 
 namespace memcachedlock::cli {
@@ -17,7 +18,10 @@ namespace memcachedlock::cli {
 /// the terminal and job control then work as with flock(1). Without a terminal (cron, systemd), the
 /// child leads a process group of its own, so that signals reach all processes that it has started.
 ///
-/// A second process, the guard, kills the child or its process group if this process is killed. The
+/// This process adopts the orphans among the command's processes. So they all stay its descendants,
+/// and can be found whatever group or session they are in.
+///
+/// A second process, the guard, kills the command's processes if this process is killed. The
 /// system's own way, PR_SET_PDEATHSIG, is not enough: the kernel clears it for setuid programs such
 /// as sudo.
 class Child {
@@ -39,15 +43,15 @@ class Child {
   /// After the end: the errno of a failed exec(), or 0.
   [[nodiscard]] int trouble() const noexcept { return trouble_; }
   /// Passes a signal on. A signal that the terminal has sent to both processes is not sent again.
-  void forward(ReceivedSignal signal) const;
-  /// Sends a signal to the command, and to its process group if it leads one. Continues them if
-  /// they are stopped.
+  /// After the end, the signal goes to all processes that are left.
+  void forward(ReceivedSignal signal);
+  /// Sends a signal to all processes of the command. Continues them if they are stopped.
   void send(int signal) const;
-  /// After the end: whether processes are left in the group that the command has led. Others of its
-  /// processes can't be found.
-  [[nodiscard]] bool has_left_any() const;
-  /// After the end: kills the processes of that group.
-  void end_group() const;
+  /// After the end: returns whether a signal has ended the command. If so, sends SIGTERM to the
+  /// processes that the signal has not reached.
+  [[nodiscard]] bool end_rest() const;
+  /// After the end: returns a process of the command that still runs, as a target for kill(), or 0.
+  [[nodiscard]] pid_t survivor();
   /// Returns whether the command has ended. Call it after SIGCHLD. If job control has stopped the
   /// command, this process stops too, and continues the command when it is continued itself.
   bool has_ended();
@@ -55,11 +59,24 @@ class Child {
   [[nodiscard]] int status() const noexcept { return status_; }
 
  private:
-  /// The target for kill(): the process group if the command leads one, as timeout(1) does, or else
-  /// the process.
+  /// The last signal that was passed on and may end a process.
+  struct Passed {
+    int signal = 0;
+    pid_t group = 0;      // the process group that has received it, if any
+    bool to_all = false;  // all processes of the command have received it
+  };
+
+  /// Returns the process group that the command leads or has led, as timeout(1) does, or 0.
+  [[nodiscard]] pid_t group() const;
+  /// The target for kill() before the end: that group, or else the process.
   [[nodiscard]] pid_t reached() const;
+  /// Returns the command and its descendants.
+  [[nodiscard]] std::vector<Process> processes() const;
+  /// Sends a signal once to each process of the command, except those of the group `spared`.
+  void send_to_all(int signal, pid_t spared = 0) const;
   void start_guard(const std::function<void()>& after_kill);
-  [[noreturn]] void guard(int alive, const std::function<void()>& after_kill) const;
+  [[noreturn]] void guard(int alive, const std::string& holder,
+                          const std::function<void()>& after_kill);
   void reap_others();
   void note_end();
 
@@ -72,6 +89,9 @@ class Child {
   int status_ = 0;
   pid_t guard_ = -1;
   int guard_pipe_ = -1;
+  std::vector<Process> inherited_;  // children from before the command, such as a shell's >(tee)
+  Passed passed_;
+  bool was_asked_to_end_ = false;  // by SIGTERM or SIGINT
 };
 
 }  // namespace memcachedlock::cli

@@ -20,6 +20,7 @@
 
 #include "cli/child.hpp"
 #include "cli/commands.hpp"
+#include "cli/duration.hpp"
 #include "cli/exit_status.hpp"
 #include "cli/options.hpp"
 #include "cli/report_errors.hpp"
@@ -68,9 +69,40 @@ struct CommandLine {
 /// Adds an option whose value is a duration, and passes the value to `set`.
 void add_duration(CLI::App& app, const std::string& name, const std::string& text,
                   const std::function<void(milliseconds)>& set) {
-  app.add_option_function<std::string>(
-         name, [set](const std::string& value) { set(parse_duration(value)); }, text)
-      ->type_name("DURATION");
+  std::string names = name;
+  std::replace(names.begin(), names.end(), ',', '/');
+  const auto read = [names, set](const std::string& value) {
+    if (const auto duration = parse_duration(value)) return set(*duration);
+    throw UsageError(
+        fmt::format("{}: \"{}\" is no duration; write it as 500ms, 30s, 5min, 1h30m or 1d, or as "
+                    "seconds, up to 31 years",
+                    names, value));
+  };
+  app.add_option_function<std::string>(name, read, text)->type_name("DURATION");
+}
+
+/// Adds an option that may be repeated, and passes each value to `add`. CLI11 would take "{}" for
+/// an empty list if the option filled a vector.
+CLI::Option* add_repeated(CLI::App& app, const std::string& name, const std::string& text,
+                          const std::function<void(std::string)>& add) {
+  return app.add_option(name)->description(text)->take_all()->each(add);
+}
+
+/// Hides a word from the syntax of CLI11, which reads "[a,b]" as a list, "[[xx]]" as "[x]", and
+/// "++" as the end of a subcommand. The mark is a null byte, because no argument contains one.
+void mark_as_text(std::string& word) {
+  if (word.ends_with(']') || word == "++") word += '\0';
+}
+
+std::string unmarked(std::string text) {
+  std::erase(text, '\0');
+  return text;
+}
+
+/// Makes all options of `app` and its subcommands remove the mark of mark_as_text().
+void unmark_values(CLI::App& app) {
+  for (CLI::Option* const option : app.get_options()) option->transform(unmarked);
+  for (CLI::App* const command : app.get_subcommands({})) unmark_values(*command);
 }
 
 /// Adds an option whose value is a decimal number. CLI11 would take 010 for 8.
@@ -105,12 +137,14 @@ CommandLine::CommandLine() {
   app.require_subcommand(1);
   app.fallthrough();
   app.footer(
-      "See memcachedlock(1). Durations are written as 500ms, 30s, 2m, 1h; a bare number is "
+      "See memcachedlock(1). Durations are written as 500ms, 30s, 5min, 1h30m, 1d; a bare number "
+      "is "
       "seconds.");
   add_common();
   add_run();
   add_others();
   add_servers();
+  unmark_values(app);
 }
 
 /// Adds the key, which can be given by its position or as `--key`. `--key` is for keys that begin
@@ -192,8 +226,8 @@ void CommandLine::add_wait(CLI::App& command) {
 /// Adds the options that say which keys to lock, and whether other processes may hold them too.
 void CommandLine::add_mode(CLI::App& command) {
   CLI::Option* const others =
-      command.add_option("--also", also, "lock this key too; may be given several times")
-          ->allow_extra_args(false)
+      add_repeated(command, "--also", "lock this key too; may be given several times",
+                   [this](const std::string& other) { also.push_back(other); })
           ->type_name("KEY");
   CLI::Option* const shared =
       command.add_flag("--shared,-s", run.shared, "share the lock with others that share it");
@@ -279,17 +313,13 @@ void CommandLine::add_servers() {
       ->type_name("LIST");
   add_duration(command, "--wait", "time to wait instead of the longest lease in use (at least 2s)",
                [this](milliseconds time) { move.move.wait = time; });
-  command
-      .add_option_function<std::vector<std::string>>(
-          "--gone",
-          [this](const std::vector<std::string>& all) {
-            for (const std::string& one : all) {
-              for (const ServerAddress& server : parse_servers(one)) {
-                move.move.gone.push_back(server);
-              }
-            }
-          },
-          "a server of the old list that has failed for good")
+  add_repeated(command, "--gone", "a server of the old list that has failed for good",
+               [this](const std::string& servers_gone) {
+                 for (const ServerAddress& server : parse_servers(servers_gone)) {
+                   move.move.gone.push_back(server);
+                 }
+               })
+      ->allow_extra_args()
       ->type_name("HOST:PORT");
   CLI::Option* const begin = command.add_flag_callback(
       "--begin", [this] { move.move.part = MoveOptions::Part::begin; },
@@ -318,6 +348,7 @@ void CommandLine::parse(std::vector<std::string> arguments) {
     word.pop_back();
     arguments.emplace(arguments.begin() + static_cast<std::ptrdiff_t>(at) + 1);
   }
+  std::for_each(arguments.begin(), arguments.end(), mark_as_text);
   std::reverse(arguments.begin(), arguments.end());  // CLI11 expects the last one first
   app.parse(arguments);
   common.colour = colour == "always" || (colour == "auto" && isatty(STDOUT_FILENO) != 0 &&
@@ -373,8 +404,8 @@ int act(const std::vector<std::string>& arguments) {
     if (!std::cout.flush()) throw OutputError("standard output takes no more");
     return result;
   } catch (const CLI::ParseError& error) {
-    return report_failure(status::usage,
-                          explain(line, error, arguments) + " (see memcachedlock --help)");
+    return report_failure(
+        status::usage, unmarked(explain(line, error, arguments)) + " (see memcachedlock --help)");
   }
   const int result = line.action();
   print_now("");

@@ -7,6 +7,8 @@
 #include <sstream>
 #include <vector>
 
+#include "cli/processes.hpp"
+
 namespace memcachedlock::cli {
 
 namespace {
@@ -43,6 +45,10 @@ void export_lock(const std::string& tokens, const std::string& holder, bool is_m
 }
 
 bool is_nested() { return !variable(holders_variable).empty(); }
+
+bool runs_under(pid_t process, const std::string& holder) {
+  return variable_of(process, holders_variable).find(holder) != std::string::npos;
+}
 
 pid_t waits_for_us(const LockStatus& lock) {
   std::istringstream outer(variable(holders_variable));

@@ -28,4 +28,8 @@ bool is_nested();
 /// leave its slot.
 pid_t waits_for_us(const LockStatus& lock);
 
+/// Returns whether the environment of a process shows that it was started under the lock of
+/// `holder`, which is a holder_name().
+bool runs_under(pid_t process, const std::string& holder);
+
 }  // namespace memcachedlock::cli

@@ -28,8 +28,4 @@ struct CommonOptions {
   [[nodiscard]] MemcachedClient connect() const;
 };
 
-/// Parses a duration such as "500ms", "1.5s", "2m" or "1h". A number without a unit is seconds.
-/// Throws UsageError.
-milliseconds parse_duration(const std::string& text);
-
 }  // namespace memcachedlock::cli

@@ -54,11 +54,10 @@ Ending run_under(RunLock& lock, int signals) {
   Child& child = *begun;
   const Command command{[&](int signal) { child.send(signal); },
                         [&](ReceivedSignal signal) { child.forward(signal); },
-                        [&] { return child.has_ended(); }, [&] { return child.has_left_any(); }};
+                        [&] { return child.has_ended(); }, [&] { return child.end_rest(); },
+                        [&] { return child.survivor(); }};
   Ending ending{.begun = true};
   ending.lost = supervise(command, lock, {.signals = signals});
-  // Processes that the command has started may still be running.
-  if (ending.lost && options.on_lost != OnLost::ignore) child.end_group();
   ending.trouble = child.trouble();
   ending.status = child.status();
   // End the guard now, because it knows the command by its process id only. The system may soon

@@ -4,7 +4,6 @@
 #include <fmt/format.h>
 #include <sys/prctl.h>
 #include <sys/socket.h>
-#include <sys/syscall.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -14,7 +13,7 @@
 #include <chrono>
 #include <csignal>
 #include <cstdlib>
-#include <fstream>
+#include <filesystem>
 #include <string>
 #include <string_view>
 #include <system_error>
@@ -24,6 +23,7 @@
 #include "cli/child.hpp"
 #include "cli/exit_status.hpp"
 #include "cli/nesting.hpp"
+#include "cli/processes.hpp"
 #include "cli/report_errors.hpp"
 #include "cli/run_lock.hpp"
 #include "cli/supervise.hpp"
@@ -69,14 +69,7 @@ std::string receive_message(int end) {
 constexpr std::string_view lock_is_held = "held ";
 constexpr std::string_view exits_with = "exit ";
 
-/// Returns whether the process is stopped, by ^Z or by SIGSTOP.
-bool is_stopped(pid_t process) {
-  std::ifstream file(fmt::format("/proc/{}/stat", process));
-  std::string line;
-  std::getline(file, line);
-  const auto name_end = line.rfind(')');
-  return name_end != std::string::npos && line.compare(name_end, 3, ") T") == 0;
-}
+bool is_stopped(pid_t process) { return find_process(process).value_or(Process{}).is_stopped; }
 
 /// Acquires the lock for `process`. If that process is stopped, releases the lock again, so that
 /// others get it, and begins anew when the process is continued.
@@ -108,31 +101,39 @@ int keep_for(pid_t process, const Sources& from, int line, const CommonOptions& 
                         // `inspect` names the keeper as the holder, so a signal that somebody sends
                         // to the keeper is meant for the command.
                         [&](ReceivedSignal sent) { pass_on(sent, from.process); },
-                        [&] { return has_ended(from.process); }, [] { return false; }};
+                        [&] { return has_ended(from.process); }, [] { return false; },
+                        [] { return pid_t{0}; }};
   const bool lost = supervise(command, lock, from);
   if (!receive_message(line).empty()) lock.set.waive_at_least();
   (void)lock.release(lost);
   return status::fine;
 }
 
-/// Closes all inherited descriptors except the standard streams and `kept`. Otherwise they would
-/// stay open as long as the keeper runs.
-void close_all_but(std::array<int, 2> kept) {
-  std::sort(kept.begin(), kept.end());
-  unsigned first = STDERR_FILENO + 1;
-  for (const int one : kept) {
-    const auto next = static_cast<unsigned>(one);
-    if (next > first) close_range(first, next - 1, 0);
-    first = next + 1;
+/// Returns a number above all open descriptors.
+int descriptor_limit() {
+  std::error_code missing;
+  const std::filesystem::directory_iterator open_ones("/proc/self/fd", missing);
+  if (missing) return static_cast<int>(sysconf(_SC_OPEN_MAX));  // may be a billion
+  int limit = 0;
+  for (const auto& entry : open_ones) {
+    limit = std::max(limit, std::stoi(entry.path().filename().string()) + 1);
   }
-  close_range(first, ~0U, 0);
+  return limit;
+}
+
+/// Closes all inherited descriptors except the standard streams and `kept`. Otherwise they would
+/// stay open as long as the keeper runs. musl, glibc before 2.34 and Linux before 5.9 have no
+/// close_range().
+void close_all_but(std::array<int, 2> kept) {
+  for (int one = descriptor_limit() - 1; one > STDERR_FILENO; --one) {
+    if (one != kept[0] && one != kept[1]) close(one);
+  }
 }
 
 /// Starts the process that keeps the lock for this one.
 void start_keeper(const Line& line, const CommonOptions& common, const RunOptions& options) {
   const pid_t process = getpid();
-  const int self = static_cast<int>(syscall(SYS_pidfd_open, process, 0));
-  if (self < 0) throw std::system_error(errno, std::generic_category(), "pidfd_open");
+  const int self = open_own_process();
   const pid_t between = fork();
   if (between < 0) throw std::system_error(errno, std::generic_category(), "fork");
   if (between == 0) {

@@ -2,9 +2,11 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <cerrno>
 #include <chrono>
 #include <csignal>
+#include <cstdlib>
 #include <optional>
 #include <stop_token>
 #include <system_error>
@@ -29,38 +31,91 @@ void warn_of_loss(const RunLock& lock, Clock::duration held_for) {
       options.on_lost == OnLost::ignore ? "the command runs on" : "the command is ended"));
 }
 
+void forward_signals(const Command& command, const Sources& from) {
+  for (ReceivedSignal sent = read_signal(from.signals); sent.number != 0;
+       sent = read_signal(from.signals)) {
+    if (sent.number != SIGCHLD) command.forward(sent);
+  }
+}
+
+/// Watches a lock, and ends the command if the lock is lost.
+class LossHandler {
+ public:
+  LossHandler(const Command& command, const RunLock& lock)
+      : command_(command), lock_(lock), on_loss_(lock.set.lost(), [this] { bell_.ring(); }) {}
+
+  [[nodiscard]] bool is_lost() const { return is_lost_; }
+  /// Returns whether the command's processes have been sent a signal because of the loss.
+  [[nodiscard]] bool is_ending() const {
+    return is_lost_ && lock_.options.on_lost != OnLost::ignore;
+  }
+  [[nodiscard]] bool has_killed() const { return is_ending() && !kill_at_; }
+
+  /// Waits for an event of `from`, for the loss, or until `until`.
+  void wait(const Sources& from, Clock::time_point until) const {
+    wait_for(from, bell_, std::min(until, kill_at_.value_or(until)));
+  }
+
+  /// Sends the signals that are due.
+  void react() {
+    const RunOptions& options = lock_.options;
+    if (bell_.rang()) {
+      is_lost_ = true;
+      if (is_ending()) command_.send(options.on_lost == OnLost::kill ? SIGKILL : SIGTERM);
+      if (options.on_lost == OnLost::terminate) kill_at_ = Clock::now() + options.grace;
+      warn_of_loss(lock_, Clock::now() - began_);
+    }
+    if (kill_at_ && Clock::now() >= *kill_at_) {
+      kill_at_.reset();
+      command_.send(SIGKILL);
+    }
+  }
+
+ private:
+  const Command& command_;
+  const RunLock& lock_;
+  const Clock::time_point began_ = Clock::now();
+  const WakeFd bell_;
+  const std::stop_callback<std::function<void()>> on_loss_;
+  bool is_lost_ = false;
+  std::optional<Clock::time_point> kill_at_;
+};
+
+/// Waits until the processes that an ended command has left have ended too. Does not wait after
+/// SIGKILL, because a process that survives it belongs to another user.
+void wait_for_rest(const Command& command, const RunLock& lock, const Sources& from,
+                   LossHandler& loss) {
+  constexpr std::chrono::seconds between_checks{1};  // SIGCHLD usually reports the last end
+  constexpr std::chrono::seconds silent_for{3};
+  auto warn_at = Clock::now() + silent_for;
+  while (!loss.has_killed()) {
+    const pid_t survivor = command.survivor();
+    if (survivor == 0) return;
+    if (!loss.is_lost() && Clock::now() >= warn_at) {
+      warn_at = Clock::time_point::max();
+      warn(
+          fmt::format("the command has ended, but {} is held until its other processes have ended, "
+                      "such as {} {}",
+                      lock.name(true), survivor < 0 ? "group" : "process", std::abs(survivor)));
+    }
+    loss.wait(from, Clock::now() + between_checks);
+    forward_signals(command, from);
+    loss.react();
+  }
+}
+
 }  // namespace
 
 bool supervise(const Command& command, const RunLock& lock, const Sources& from) {
-  const RunOptions& options = lock.options;
-  const auto began = Clock::now();
-  const WakeFd lost;
-  const std::stop_callback on_loss(lock.set.lost(), [&lost] { lost.ring(); });
-  bool gone = false;
-  std::optional<Clock::time_point> kill_at;
-  const auto is_over = [&] { return command.has_ended() && !(kill_at && command.has_left_any()); };
-  while (!is_over()) {
-    constexpr milliseconds between_checks{20};  // SIGCHLD reports no grandchildren
-    wait_for(from, lost, command.has_ended() ? Clock::now() + between_checks : kill_at);
-    for (ReceivedSignal sent = read_signal(from.signals); sent.number != 0;
-         sent = read_signal(from.signals)) {
-      if (sent.number != SIGCHLD) command.forward(sent);
-    }
-    if (is_over()) break;
-    if (lost.rang()) {
-      gone = true;
-      if (options.on_lost != OnLost::ignore) {
-        command.send(options.on_lost == OnLost::kill ? SIGKILL : SIGTERM);
-        if (options.on_lost == OnLost::terminate) kill_at = Clock::now() + options.grace;
-      }
-      warn_of_loss(lock, Clock::now() - began);
-    }
-    if (kill_at && Clock::now() >= *kill_at) {
-      kill_at.reset();
-      command.send(SIGKILL);
-    }
+  LossHandler loss(command, lock);
+  while (!command.has_ended()) {
+    loss.react();
+    loss.wait(from, Clock::time_point::max());
+    forward_signals(command, from);
   }
-  return gone;
+  forward_signals(command, from);  // a key of the terminal may have reached the command first
+  if (loss.is_ending() || command.end_rest()) wait_for_rest(command, lock, from, loss);
+  return loss.is_lost();
 }
 
 int report_exec_failure(const RunOptions& options, int trouble) {

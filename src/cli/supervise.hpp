@@ -14,10 +14,12 @@ struct Command {
   std::function<void(int signal)> send;
   std::function<void(ReceivedSignal signal)> forward;
   std::function<bool()> has_ended;
-  std::function<bool()> has_left_any;  ///< after its end: whether its child processes run on
+  std::function<bool()> end_rest;   ///< see Child::end_rest()
+  std::function<pid_t()> survivor;  ///< see Child::survivor()
 };
 
-/// Keeps the lock until the command has ended. If the lock is lost, ends the command as
+/// Keeps the lock until the command has ended. If a signal has ended the command, keeps the lock
+/// until its other processes have ended too. If the lock is lost, ends all of them as
 /// RunOptions::on_lost says. Returns whether the lock was lost.
 bool supervise(const Command& command, const RunLock& lock, const Sources& from);
 

@@ -10,6 +10,14 @@
 #include <cerrno>
 #include <system_error>
 
+// The headers of Linux before 5.3 lack these numbers.
+#ifndef SYS_pidfd_send_signal
+#define SYS_pidfd_send_signal 424
+#endif
+#ifndef SYS_pidfd_open
+#define SYS_pidfd_open 434
+#endif
+
 namespace memcachedlock::cli {
 
 using std::chrono::milliseconds;
@@ -25,6 +33,12 @@ void WakeFd::ring() const noexcept { eventfd_write(descriptor_, 1); }
 bool WakeFd::rang() const noexcept {
   eventfd_t count = 0;
   return eventfd_read(descriptor_, &count) == 0;
+}
+
+int open_own_process() {
+  const int process = static_cast<int>(syscall(SYS_pidfd_open, getpid(), 0));
+  if (process < 0) throw std::system_error(errno, std::generic_category(), "pidfd_open");
+  return process;
 }
 
 bool has_ended(int process) {

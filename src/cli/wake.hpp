@@ -32,6 +32,8 @@ struct Sources {
   int process = -1;  ///< pidfd of the command if that is no child
 };
 
+/// Returns a pidfd of this process. Throws std::system_error, as it does before Linux 5.3.
+int open_own_process();
 /// Returns whether the process of a pidfd has ended; false for -1.
 bool has_ended(int process);
 /// Sends a signal to the process of a pidfd, unless that process has ended.

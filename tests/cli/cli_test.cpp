@@ -25,6 +25,7 @@
 #include <thread>
 #include <vector>
 
+#include "cli/cli_fixture.hpp"
 #include "memcachedlock/memcachedlock.hpp"
 #include "support/child.hpp"
 #include "support/fault_proxy.hpp"
@@ -37,68 +38,8 @@
 
 namespace mcl = memcachedlock;
 using namespace std::chrono_literals;
-using Json = nlohmann::json;
 
 namespace {
-
-using Words = std::vector<std::string>;
-
-/// The program's command line. Its requests have a limit that suits a busy machine, unless `words`
-/// have one.
-Words command_line(const std::string& servers, const Words& words) {
-  Words all{MEMCACHEDLOCK_PROGRAM, "--servers", servers};
-  const auto command = std::find(words.begin(), words.end(), "--");
-  if (std::find(words.begin(), command, "--request-timeout") == command) {
-    all.insert(all.end(), {"--request-timeout", "1m"});
-  }
-  all.insert(all.end(), words.begin(), words.end());
-  return all;
-}
-
-/// The same for a shell.
-const std::string patient_program = MEMCACHEDLOCK_PROGRAM " --request-timeout 1m";
-
-Ended run_at(const std::string& servers, const Words& words) {
-  return Program(command_line(servers, words)).wait();
-}
-
-class Cli : public testing::Test {
- protected:
-  Ended run(const Words& words) const { return run_at(server.address(), words); }
-  Words line(const Words& words) const { return command_line(server.address(), words); }
-  /// Null if the key is free.
-  Json inspect(const std::string& key) const {
-    return Json::parse(run({"inspect", key, "--json"}).output);
-  }
-  /// Waits until the key has a holder. The acquire may still be under way, and then writes its
-  /// entry again if the test removes it. Such tests wait for the command's output instead.
-  Json holder_of(const std::string& key) const {
-    Json found;
-    EXPECT_TRUE(eventually([&] { return !(found = inspect(key)).is_null(); }));
-    return found;
-  }
-  bool becomes_free(const std::string& key) const {
-    return eventually([&] { return run({"inspect", key}).status == 1; });
-  }
-  std::string file(const std::string& name) const { return directory.path() + '/' + name; }
-
-  LocalServer server;
-  const TemporaryDirectory directory;
-};
-
-std::string content(const std::string& file) {
-  std::ifstream in(file);
-  return {std::istreambuf_iterator<char>(in), {}};
-}
-
-bool is_one_line(const std::string& text) {
-  return !text.empty() && text.find('\n') == text.size() - 1;
-}
-
-/// A shell command that waits until the file exists.
-std::string wait_for(const std::string& file) {
-  return "while [ ! -e " + file + " ]; do sleep 0.01; done";
-}
 
 TEST_F(Cli, RunPassesStatusStreamsAndTokenOn) {
   Program program(line({"run", "job", "--", "sh", "-c",

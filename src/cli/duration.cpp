@@ -1,0 +1,72 @@
+#include "cli/duration.hpp"
+
+#include <algorithm>
+#include <array>
+#include <charconv>
+#include <cmath>
+
+namespace memcachedlock::cli {
+
+namespace {
+
+struct Unit {
+  double milliseconds;
+  std::array<std::string_view, 5> names;
+};
+
+// Capitals are refused, because "1M" is a month for systemd.
+constexpr std::array<Unit, 6> units{{
+    {1, {"ms", "msec", "msecs", "millisecond", "milliseconds"}},
+    {1'000, {"s", "sec", "secs", "second", "seconds"}},
+    {60'000, {"m", "min", "mins", "minute", "minutes"}},
+    {3'600'000, {"h", "hr", "hrs", "hour", "hours"}},
+    {86'400'000, {"d", "day", "days"}},
+    {604'800'000, {"w", "week", "weeks"}},
+}};
+
+/// Removes the leading characters of `text` that are among `wanted`, and the blanks after them.
+/// Returns those characters.
+std::string_view take(std::string_view& text, std::string_view wanted) {
+  const std::string_view taken = text.substr(0, text.find_first_not_of(wanted));
+  text.remove_prefix(std::min(text.find_first_not_of(" \t\r\n", taken.size()), text.size()));
+  return taken;
+}
+
+std::optional<double> take_number(std::string_view& text) {
+  const std::string_view digits = take(text, "0123456789.");
+  const char* const end = digits.data() + digits.size();
+  double number = 0;
+  const auto read = std::from_chars(digits.data(), end, number, std::chars_format::fixed);
+  if (read.ec != std::errc{} || read.ptr != end) return std::nullopt;
+  return number;
+}
+
+/// Returns the milliseconds of the unit.
+std::optional<double> take_unit(std::string_view& text) {
+  const std::string_view name = take(text, "abcdefghijklmnopqrstuvwxyz");
+  if (name.empty()) return std::nullopt;
+  for (const Unit& unit : units) {
+    if (std::count(unit.names.begin(), unit.names.end(), name) > 0) return unit.milliseconds;
+  }
+  return std::nullopt;
+}
+
+}  // namespace
+
+std::optional<std::chrono::milliseconds> parse_duration(std::string_view text) {
+  take(text, "");
+  double sum = 0;
+  for (bool is_first = true; is_first || !text.empty(); is_first = false) {
+    const auto number = take_number(text);
+    // Only a single number may lack its unit, because "1h30" could mean minutes or seconds.
+    const auto unit = is_first && text.empty() ? std::optional(1'000.0) : take_unit(text);
+    if (!number || !unit) return std::nullopt;
+    sum += *number * *unit;
+  }
+  constexpr double longest = 1e12;  // ms
+  if (sum > longest) return std::nullopt;
+  // A short time is not rounded to 0, which means "no limit" for some options.
+  return std::chrono::milliseconds(std::max(std::llround(sum), sum > 0 ? 1LL : 0LL));
+}
+
+}  // namespace memcachedlock::cli

@@ -1,0 +1,96 @@
+#include "cli/processes.hpp"
+
+#include <fmt/format.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <csignal>
+#include <cstdlib>
+#include <filesystem>
+#include <fstream>
+#include <sstream>
+#include <system_error>
+
+namespace memcachedlock::cli {
+
+namespace {
+
+/// Returns whether the ids in /proc are those that kill() takes.
+bool is_proc_ours() {
+  std::error_code missing;
+  return std::filesystem::read_symlink("/proc/self", missing) == std::to_string(getpid());
+}
+
+std::vector<Process> all_processes() {
+  std::vector<Process> all;
+  if (!is_proc_ours()) return all;
+  std::error_code error;
+  for (std::filesystem::directory_iterator at("/proc", error), end; at != end;
+       at.increment(error)) {
+    const auto id = static_cast<pid_t>(std::strtol(at->path().filename().c_str(), nullptr, 10));
+    if (auto process = find_process(id)) all.push_back(*std::move(process));
+  }
+  return all;
+}
+
+void skip(std::istream& fields, int count) {
+  for (std::string field; count > 0; --count) fields >> field;
+}
+
+}  // namespace
+
+std::optional<Process> find_process(pid_t id) {
+  std::ifstream file(fmt::format("/proc/{}/stat", id));
+  std::string text;
+  std::getline(file, text, '\0');  // the name may contain line ends and parentheses
+  const auto name_end = text.rfind(')');
+  if (name_end == std::string::npos) return std::nullopt;
+  const auto name_begin = text.find('(') + 1;
+  Process process{.id = id, .name = text.substr(name_begin, name_end - name_begin)};
+  std::istringstream fields(text.substr(name_end + 1));
+  char state = 0;
+  int threads = 0;
+  fields >> state >> process.parent >> process.group;
+  constexpr int before_threads = 14;
+  skip(fields, before_threads);
+  fields >> threads;
+  skip(fields, 1);
+  fields >> process.start;
+  process.is_stopped = state == 'T';
+  // Other threads may run on after the main thread.
+  process.has_ended = (state == 'Z' || state == 'X') && threads <= 1;
+  return process;
+}
+
+std::vector<Process> process_trees(const std::function<bool(const Process&)>& is_root) {
+  std::vector<Process> all = all_processes();
+  auto found_end = std::partition(all.begin(), all.end(), is_root);
+  for (auto next = all.begin(); next != found_end; ++next) {
+    found_end = std::partition(found_end, all.end(),
+                               [&](const Process& other) { return other.parent == next->id; });
+  }
+  all.erase(found_end, all.end());
+  std::erase_if(all, [](const Process& process) { return process.has_ended; });
+  return all;
+}
+
+bool has_living_members(pid_t group) {
+  if (kill(-group, 0) != 0 && errno == ESRCH) return false;
+  if (!is_proc_ours() || !find_process(1)) return true;  // other users' processes may be hidden
+  const std::vector<Process> all = all_processes();
+  return std::any_of(all.begin(), all.end(), [&](const Process& process) {
+    return process.group == group && !process.has_ended;
+  });
+}
+
+std::string variable_of(pid_t id, std::string_view name) {
+  std::ifstream file(fmt::format("/proc/{}/environ", id));
+  const std::string prefix = fmt::format("{}=", name);
+  for (std::string entry; std::getline(file, entry, '\0');) {
+    if (entry.starts_with(prefix)) return entry.substr(prefix.size());
+  }
+  return {};
+}
+
+}  // namespace memcachedlock::cli
