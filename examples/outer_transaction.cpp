@@ -33,8 +33,8 @@ int hits_of(sqlite3* database, const std::string& page) {
 int main() {
   sqlite3* database = nullptr;
   sqlite3* other = nullptr;
-  sqlite3_open("pages.sqlite", &database);
-  sqlite3_open("pages.sqlite", &other);
+  sqlite3_open("outer_transaction.sqlite", &database);
+  sqlite3_open("outer_transaction.sqlite", &other);
   run(database, "PRAGMA journal_mode = WAL");
   run(database, "CREATE TABLE IF NOT EXISTS pages (id TEXT PRIMARY KEY, hits INT)");
   run(database, "INSERT OR REPLACE INTO pages VALUES ('home', 0), ('news', 0)");

@@ -306,6 +306,12 @@ if(MEMCACHEDLOCK_BUILD_EXAMPLES)
       endif()
     endif()
   endforeach()
+  if(TARGET example_sqlite)
+    add_test(NAME Example.in_one_directory
+      COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/support/with_memcached.sh
+        sh -c "cd \"$WORK\" && \"$0\" && \"$1\""
+        $<TARGET_FILE:example_outer_transaction> $<TARGET_FILE:example_sqlite>)
+  endif()
   foreach(example IN ITEMS "catalog:100 objects" "first_lock:^rebuilding the reports$"
       "quickstart:with_zlock +160 +0 +0 " "write_function:^1, then 2$")
     string(REGEX MATCH "^([^:]*):(.*)$" ignored ${example})
