@@ -12,6 +12,7 @@
 #include <vector>
 
 #include "memcachedlock/detail/call_then.hpp"
+#include "memcachedlock/detail/last_attempt.hpp"
 #include "memcachedlock/error.hpp"
 #include "memcachedlock/zlock.hpp"
 
@@ -91,7 +92,7 @@ class LockedTransaction {
       while (!all.empty()) {
         const DeferredRelease lock = std::move(all.back());
         all.pop_back();
-        reserve ? lock.reserve() : lock();
+        reserve && !detail::LastAttempt::is_running() ? lock.reserve() : lock();
       }
     }
   };
@@ -117,7 +118,7 @@ class LockedTransaction {
 /// transaction and comes after a short pause. Returns what `body` returns.
 ///
 /// Exceptions other than conflicts leave the function at once, and so does the conflict of the last
-/// attempt. The transaction is aborted then.
+/// attempt. The transaction is aborted then, and the last attempt reserves no lock.
 /// @tparam Transaction A LockedTransaction.
 /// @param begin The only argument of the constructor of `Transaction`, such as a connection.
 /// @param body Called as `body(transaction)`.
@@ -132,15 +133,13 @@ auto run_transaction(Begin& begin, Body&& body, int max_attempts = 10)
   }
   for (int attempt = 1;; ++attempt) {
     try {
+      const detail::LastAttempt last(attempt == max_attempts);
       Transaction transaction(begin);
       try {
         return detail::call_then([&]() -> decltype(auto) { return std::invoke(body, transaction); },
                                  [&] { transaction.commit(); });
       } catch (...) {
-        // No retry follows the last attempt, so nothing is reserved then.
-        if (attempt < max_attempts && Transaction::handling_conflict()) {
-          transaction.abort_for_retry();
-        }
+        if (Transaction::handling_conflict()) transaction.abort_for_retry();
         throw;
       }
     } catch (...) {

@@ -11,6 +11,7 @@
 #include "memcachedlock/detail/awaitable.hpp"
 #include "memcachedlock/detail/call_then.hpp"
 #include "memcachedlock/detail/conflict.hpp"
+#include "memcachedlock/detail/last_attempt.hpp"
 #include "memcachedlock/error.hpp"
 #include "memcachedlock/lease.hpp"
 #include "memcachedlock/observer.hpp"
@@ -62,8 +63,7 @@ class ZLockRun {
           "itself; name one before it that can be made from a std::string, or from nothing");
     } else if (!lock_.try_lock()) {
       lock_.lock();
-      lock_.reserve();
-      lock_.notify(EventKind::conflict);
+      reserve_for_retry();
       detail::throw_conflict<First>(
           "memcachedlock: had to wait for the lock, so this transaction is out of date; begin it "
           "anew, the lock is reserved");
@@ -81,11 +81,20 @@ class ZLockRun {
     } catch (...) {
       if (held.owns_lock() && detail::handling_any_of<ConflictErrors...>()) {
         held.release();
-        lock_.reserve();
-        lock_.notify(EventKind::conflict);
+        reserve_for_retry();
       }
       throw;
     }
+  }
+
+  /// Ends the hold after a conflict of the outer transaction.
+  void reserve_for_retry() {
+    if (LastAttempt::is_running()) {
+      lock_.unlock();
+    } else {
+      lock_.reserve();
+    }
+    lock_.notify(EventKind::conflict);
   }
 
   void renew_or_lock_again(std::unique_lock<AnyLock>& held) {
