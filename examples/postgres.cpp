@@ -36,7 +36,7 @@ int main() {
       [](const std::string& path) { return "page" + path; },
       [&](const memcachedlock::Lease& lease, const std::string& path) {
         pqxx::transaction<pqxx::serializable> work(connection);  // after the wait for the lock
-        memcachedlock::fence(work, "page" + path, lease.fencing_token());
+        memcachedlock::fence(work, lease);
         const std::string row = " WHERE path = " + work.quote(path);
         const pqxx::result found = work.exec("SELECT hits FROM pages" + row);
         if (++runs == 1) write_without_lock();

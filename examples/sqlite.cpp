@@ -20,9 +20,9 @@ void run(sqlite3* database, const std::string& sql,
   memcachedlock::check_sqlite(database, sqlite3_exec(database, sql.c_str(), row, result, nullptr));
 }
 
-int add_hit(sqlite3* database, memcachedlock::FencingToken token) {
+int add_hit(sqlite3* database, const memcachedlock::Lease& lease) {
   memcachedlock::SqliteImmediateTransaction transaction(database);
-  memcachedlock::fence(database, "hits", token);  // before the first read
+  memcachedlock::fence(database, lease);  // before the first read
   int hits = 0;
   const auto keep = [](void* result, int, char** columns, char**) {
     *static_cast<int*>(result) = std::stoi(columns[0]);
@@ -48,14 +48,14 @@ int main() {
   const auto client = memcachedlock::MemcachedClient::from_environment();
   memcachedlock::Lock slow(client, "hits", {.timeout = 100ms});  // a short lease
   slow.lock();
-  const memcachedlock::FencingToken old_token = slow.fencing_token();
+  const memcachedlock::Lease old_lease = slow.lease();
   while (slow.owns_lock()) std::this_thread::sleep_for(10ms);  // this process is paused for long
 
   memcachedlock::Lock next(client, "hits");
   next.lock();
-  std::printf("the next holder wrote %d\n", add_hit(database, next.fencing_token()));
+  std::printf("the next holder wrote %d\n", add_hit(database, next.lease()));
   try {
-    std::printf("the late writer wrote %d\n", add_hit(database, old_token));
+    std::printf("the late writer wrote %d\n", add_hit(database, old_lease));
   } catch (const memcachedlock::LeaseLost&) {
     std::puts("the late writer was refused");
   }

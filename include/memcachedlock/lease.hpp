@@ -57,6 +57,10 @@ class MEMCACHEDLOCK_EXPORT Lease {
   /// The name of a token is its key. A MajorityLock has a token for each server on which it was
   /// acquired, and {0, 0} for the other ones.
   [[nodiscard]] std::map<std::string, FencingToken> fencing_tokens() const;
+  /// Returns a text that stands for ClientOptions::prefix and LockOptions::scope, for fence().
+  ///
+  /// Tokens of a key can only be compared if their leases have the same text. Empty without a lock.
+  [[nodiscard]] std::string key_space() const;
   /// Returns a stop token that is stopped when the lock is lost: see BasicLock::lost().
   [[nodiscard]] std::stop_token lost() const;
 

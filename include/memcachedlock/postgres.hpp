@@ -4,19 +4,55 @@
 
 #include "memcachedlock/detail/export.hpp"
 
+#include <algorithm>
+#include <cstddef>
 #include <pqxx/pqxx>
 #include <string>
+#include <string_view>
 
-#include "memcachedlock/detail/fence.hpp"
-#include "memcachedlock/detail/plain_text.hpp"
+#include "memcachedlock/detail/fence_table.hpp"
 #include "memcachedlock/detail/postgres.hpp"
 #include "memcachedlock/detail/two_literals.hpp"
+#include "memcachedlock/fence_options.hpp"
 #include "memcachedlock/fencing_token.hpp"
 #include "memcachedlock/lease.hpp"
 #include "memcachedlock/transaction.hpp"
 #include "memcachedlock/zlock.hpp"
 
 namespace memcachedlock {
+
+namespace detail {
+
+/// Runs the statements of a FenceTable.
+struct PostgresRows {
+  pqxx::transaction_base* work;
+
+  /// The name of a row is sent as hex digits, because the connection's encoding may not have all
+  /// its characters.
+  static constexpr const char* row_parameter =
+      "convert_from(decode($1, 'hex'), getdatabaseencoding())";
+
+  [[nodiscard]] bool can_name_row(const std::string& key) const {
+    constexpr std::size_t longest_in_index = 2'692;
+    if (key.size() > longest_in_index) return false;
+    return std::all_of(key.begin(), key.end(), [](unsigned char c) { return c < 0x80; }) ||
+           work->exec("SELECT getdatabaseencoding() = 'UTF8'")[0][0].as<bool>();
+  }
+
+  template <class... Texts>
+  bool change(const std::string& sql, const std::string& row, const Texts&... texts) const {
+    constexpr std::string_view digits = "0123456789abcdef";
+    std::string hex;
+    for (const char c : row) {
+      const auto byte = static_cast<unsigned char>(c);
+      hex += digits[byte >> 4U];
+      hex += digits[byte & 15U];
+    }
+    return exec_params(*work, sql, hex, texts...).affected_rows() > 0;
+  }
+};
+
+}  // namespace detail
 
 /// The conflicts of PostgreSQL: `could not serialize access` and `deadlock detected`.
 ///
@@ -41,14 +77,24 @@ using PostgresConflict = AnyOf<pqxx::serialization_failure, pqxx::deadlock_detec
 using PostgresTransaction =
     LockedTransaction<pqxx::transaction<pqxx::serializable>, PostgresConflict>;
 
-/// The statement that creates the table of fence(): see create_fence_table().
+/// The statement that creates the table of fence(), unless the `search_path` has one: see
+/// create_fence_table().
 inline constexpr const char* postgres_fence_table =
-    // `CREATE TABLE IF NOT EXISTS` alone can fail if several processes run it at the same time.
-    "DO $$BEGIN PERFORM pg_advisory_xact_lock(hashtextextended('memcachedlock_fence', 0));"
+    // The lock is for processes that run this at the same time. Reading pg_class also refreshes the
+    // caches of the session, so that to_regclass() finds a table that was created during the wait.
+    "DO $$DECLARE other name; BEGIN"
+    " PERFORM pg_advisory_xact_lock(hashtextextended('memcachedlock_fence', 0));"
+    " SELECT nspname INTO other FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace"
+    " WHERE relname = 'memcachedlock_fence';"
+    " IF to_regclass('memcachedlock_fence') IS NOT NULL THEN RETURN; END IF;"
     " CREATE TABLE IF NOT EXISTS memcachedlock_fence"
-    " (key text PRIMARY KEY, token text COLLATE \"C\" NOT NULL); END$$";
+    " (key text PRIMARY KEY, token text COLLATE \"C\" NOT NULL);"
+    " IF other IS NOT NULL THEN RAISE WARNING 'memcachedlock: schema % has a fence table too;"
+    " writers of the same data must use one table: see FenceOptions::schema', other; END IF; END$$";
 
 /// Refuses a late writer: throws LeaseLost if a later holder of `key` has already called fence().
+///
+/// Prefer the overload that takes the lease, because this one can't tell scopes or prefixes apart.
 ///
 /// Call it in each transaction that writes under the lock, as the first statement. What a READ
 /// COMMITTED transaction has read before the call may be out of date. Every writer of the key must
@@ -63,49 +109,63 @@ inline constexpr const char* postgres_fence_table =
 /// UPDATE pages SET text = $1, token = $2 WHERE id = $3 AND token <= $2
 /// @endcode
 /// @throws LeaseLost if the writer is late. Abort the transaction and begin again.
-inline void fence(pqxx::transaction_base& work, const std::string& key, const FencingToken& token) {
-  if (!token) return;
-  const std::string text = token.to_string();
-  detail::rename_earlier_fence(work, key);
-  const pqxx::result done =
-      detail::exec_params(work, detail::fence_statement, detail::database_key(key), text);
-  if (done.affected_rows() == 1) return;
-  detail::refuse_late_writer(key, text);
+inline void fence(pqxx::transaction_base& work, const std::string& key, const FencingToken& token,
+                  const FenceOptions& options = {}) {
+  detail::FenceTable(detail::PostgresRows{&work}, options).fence(key, token);
 }
 /// Deleted, because two literals in braces are no key.
-void fence(pqxx::transaction_base&, detail::TwoLiterals, const FencingToken&) = delete;
+void fence(pqxx::transaction_base&, detail::TwoLiterals, const FencingToken&,
+           const FenceOptions& = {}) = delete;
 
-/// Refuses a late writer by all fencing tokens of a lease. A MajorityLock needs this function.
-inline void fence(pqxx::transaction_base& work, const Lease& lease) {
-  for (const auto& [key, token] : lease.fencing_tokens()) fence(work, key, token);
+/// Refuses a late writer by all fencing tokens of a lease, of whatever kind of lock.
+///
+/// Unlike a token, a lease names its scope and prefix. So holders of the same key in another scope
+/// don't refuse this writer, if they give their leases too.
+inline void fence(pqxx::transaction_base& work, const Lease& lease,
+                  const FenceOptions& options = {}) {
+  detail::FenceTable(detail::PostgresRows{&work}, options).fence(lease);
 }
 
 /// Refuses a late writer of some of the keys of a LockSet. `lease` is that of the set.
 template <class Keys>
-void fence(pqxx::transaction_base& work, const Keys& keys, const Lease& lease) {
-  for (const std::string& key : detail::fenced_keys(keys)) {
-    fence(work, key, lease.fencing_token(key));
-  }
+void fence(pqxx::transaction_base& work, const Keys& keys, const Lease& lease,
+           const FenceOptions& options = {}) {
+  detail::FenceTable(detail::PostgresRows{&work}, options).fence_some(keys, lease);
 }
 
-/// Creates the table of fence() if it does not exist. Several processes may do so at the same time.
+/// Creates the table of fence(), unless the connection finds one. Several processes may do so at
+/// the same time.
 ///
-/// The table `memcachedlock_fence` has the latest token of each key. It shows unprintable bytes of
-/// a key as `\xHH`, and a long key as its digest.
-inline void create_fence_table(pqxx::transaction_base& work) { work.exec(postgres_fence_table); }
-
-/// Forgets the fencing token of `key`, so that fence() accepts lower ones again.
+/// Without FenceOptions::schema, a new table is in the first schema of the `search_path`, which may
+/// be the role's own. PostgreSQL sends a warning then if another schema has such a table. If the
+/// table exists, the call needs no privilege to create it.
 ///
-/// This is only needed if all memcached servers were replaced at once, because tokens begin anew
-/// then. Call it when no earlier holder can still be at work, because its writes are not refused
-/// afterwards.
-inline void reset_fence(pqxx::transaction_base& work, const std::string& key) {
-  detail::rename_earlier_fence(work, key);
-  for (const std::string& name : detail::token_names(key)) {
-    detail::exec_params(work, detail::reset_fence_statement, detail::database_key(name));
+/// The table is `memcachedlock_fence`. It shows unprintable bytes of a key as `\xHH`, and a long
+/// key as its digest.
+inline void create_fence_table(pqxx::transaction_base& work, const FenceOptions& options = {}) {
+  const std::string table = detail::fence_table_name(options);
+  if (!detail::exec_params(work, "SELECT to_regclass($1)", table)[0][0].is_null()) return;
+  if (options.schema.empty()) {
+    work.exec(postgres_fence_table);
+    return;
   }
+  work.exec(
+      "SELECT pg_advisory_xact_lock(hashtextextended('memcachedlock_fence', 0));"
+      " CREATE TABLE IF NOT EXISTS " +
+      table + " (key text PRIMARY KEY, token text COLLATE \"C\" NOT NULL)");
+}
+
+/// Forgets the fencing tokens of `key` in all scopes, so that fence() accepts lower ones again.
+///
+/// This is needed if all memcached servers were replaced at once, because tokens begin anew then.
+/// It is also needed once if the key was fenced by tokens of several scopes. Call it when no
+/// earlier holder can still be at work, because its writes are not refused afterwards. It reads the
+/// whole table.
+inline void reset_fence(pqxx::transaction_base& work, const std::string& key,
+                        const FenceOptions& options = {}) {
+  detail::FenceTable(detail::PostgresRows{&work}, options).reset(key);
 }
 /// Deleted, because two literals in braces are no key.
-void reset_fence(pqxx::transaction_base&, detail::TwoLiterals) = delete;
+void reset_fence(pqxx::transaction_base&, detail::TwoLiterals, const FenceOptions& = {}) = delete;
 
 }  // namespace memcachedlock

@@ -30,6 +30,9 @@ namespace memcachedlock {
 /// Rules for the connection:
 /// - It must outlive the lock, and one thread at a time may use both.
 /// - No transaction may be open on it in lock() and unlock().
+/// - It must lead to the primary. A standby has locks of its own, so an acquire there throws
+///   pqxx::sql_error.
+/// - `idle_session_timeout` ends the session of an idle holder, and with it the lock.
 /// - A pooler must not share its session: PgBouncer needs `pool_mode = session`.
 /// - While a lock on it is held, it does not reconnect after the end of its session.
 /// - `connect_timeout` and `tcp_user_timeout` in its connection string limit the wait for a server
@@ -51,24 +54,24 @@ class PostgresLock {
   /// Acquires the lock, and waits for it as long as necessary.
   ///
   /// The limits of the database apply: `lock_timeout` and `statement_timeout`.
-  /// @throws std::system_error if this object already holds the lock.
+  /// @throws std::system_error if this object, or another one of the connection, holds the lock.
   void lock() {
-    check_free();
-    ask("SELECT pg_advisory_lock(hashtextextended($1, 0))");
-    had();
+    if (is_held_on_connection()) refuse_to_wait_for_itself();
+    acquire("SELECT pg_advisory_lock(hashtextextended($1, 0)) IS NOT NULL");
   }
 
-  /// Acquires the lock if it is free. Returns false if another session has it.
+  /// Acquires the lock if it is free. Returns false if another object or session has it.
+  /// @throws std::system_error if this object already holds the lock.
   [[nodiscard]] bool try_lock() {
-    check_free();
-    if (!ask("SELECT pg_try_advisory_lock(hashtextextended($1, 0))")[0][0].as<bool>()) return false;
-    had();
-    return true;
+    if (held_) refuse_to_wait_for_itself();
+    return !is_held_on_connection() &&
+           acquire("SELECT pg_try_advisory_lock(hashtextextended($1, 0))");
   }
 
   /// Acquires the lock if that is possible within `limit`. Returns false otherwise.
   ///
-  /// A limit of 0 or less means not to wait, and one of more than a year means no limit.
+  /// A limit of 0 or less means not to wait, and one of more than a year means no limit. The call
+  /// does not wait for another object of the same connection.
   template <class Rep, class Period>
   [[nodiscard]] bool try_lock_for(const std::chrono::duration<Rep, Period>& limit) {
     return try_within(detail::wait_limit(limit));
@@ -87,19 +90,8 @@ class PostgresLock {
   /// lock.
   void unlock() noexcept {
     if (!std::exchange(held_, false)) return;
-    bool in_transaction = false;
-    try {
-      pqxx::nontransaction work(connection_);
-      if (connection_.is_open()) {
-        detail::exec_params(work, "SELECT pg_advisory_unlock(hashtextextended($1, 0))", key_);
-      }
-    } catch (const pqxx::usage_error&) {
-      in_transaction = true;
-      detail::close_session(connection_);
-    } catch (const std::exception&) {
-      detail::close_session(connection_);
-    }
-    detail::LockedConnections::remove(connection_, in_transaction);
+    const bool in_transaction = release();
+    detail::LockedConnections::remove(connection_, key_, in_transaction);
   }
 
   /// Returns whether the lock is held. A broken connection is only noticed at its next statement.
@@ -108,36 +100,10 @@ class PostgresLock {
   }
 
  private:
-  /// Sets lock_timeout of the connection, and restores it at the end. An acquire that has to wait
-  /// thus takes five statements.
-  class LockTimeout {
-   public:
-    LockTimeout(pqxx::connection& connection, long long milliseconds) : connection_(connection) {
-      pqxx::nontransaction work(connection_);
-      before_ = work.exec("SHOW lock_timeout")[0][0].as<std::string>();
-      set(work, std::to_string(milliseconds));
-    }
-    ~LockTimeout() {
-      try {
-        pqxx::nontransaction work(connection_);
-        set(work, before_);
-      } catch (const std::exception&) {  // the session has gone, and its settings with it
-      }
-    }
-    LockTimeout(const LockTimeout&) = delete;
-    LockTimeout& operator=(const LockTimeout&) = delete;
-
-   private:
-    static void set(pqxx::nontransaction& work, const std::string& value) {
-      work.exec("SET lock_timeout = " + work.quote(value));
-    }
-    pqxx::connection& connection_;
-    std::string before_;
-  };
-
   bool try_within(std::optional<std::chrono::nanoseconds> limit) {
     using std::chrono::milliseconds;
     using Clock = std::chrono::steady_clock;
+    if (is_held_on_connection()) return try_lock();
     if (!limit) {
       lock();
       return true;
@@ -147,10 +113,12 @@ class PostgresLock {
       const auto left = std::chrono::ceil<milliseconds>(deadline - Clock::now());
       if (left.count() <= 0) return false;
       constexpr milliseconds longest{std::numeric_limits<std::int32_t>::max()};  // of lock_timeout
-      const LockTimeout once(connection_, std::min(left, longest).count());
       try {
-        lock();
-        return true;
+        // The setting ends with the statement.
+        return acquire(
+            "SELECT pg_advisory_lock(hashtextextended($1, 0)) IS NOT NULL"
+            " FROM set_config('lock_timeout', $2, true)",
+            std::to_string(std::min(left, longest).count()));
       } catch (const pqxx::sql_error& error) {
         constexpr std::string_view lock_not_available = "55P03";
         if (error.sqlstate() != lock_not_available) throw;
@@ -159,21 +127,64 @@ class PostgresLock {
     return true;
   }
 
-  pqxx::result ask(const char* statement) {
+  /// Runs `select`, whose result says whether it has acquired the lock.
+  template <class... Texts>
+  bool acquire(const std::string& select, const Texts&... texts) {
     detail::LockedConnections::prepare(connection_);
-    pqxx::nontransaction work(connection_);
-    return detail::exec_params(work, statement, key_);
-  }
-  void had() {
+    const std::string statement = select + " WHERE NOT pg_is_in_recovery()";
+    pqxx::result result;
+    try {
+      pqxx::nontransaction work(connection_);
+      result = detail::exec_params(work, statement, key_, texts...);
+    } catch (const pqxx::sql_error&) {
+      // PostgreSQL may grant the lock and still end the statement by a timeout or a cancellation.
+      release();
+      throw;
+    }
+    if (result.empty()) {
+      constexpr const char* read_only_transaction = "25006";
+      throw pqxx::sql_error(
+          "memcachedlock: the server is a standby, where a PostgresLock excludes no holder at the "
+          "primary; connect with target_session_attrs=read-write",
+          statement, read_only_transaction);
+    }
+    if (!result[0][0].as<bool>()) return false;
     session_ = connection_.backendpid();
     held_ = true;
-    detail::LockedConnections::add(connection_);
+    detail::LockedConnections::add(connection_, key_);
+    return true;
   }
-  void check_free() const {
-    if (!held_) return;
+
+  /// Makes sure that the session does not have the lock, if necessary by ending the session.
+  /// Returns whether a transaction was open.
+  bool release() noexcept {
+    try {
+      pqxx::nontransaction work(connection_);
+      if (connection_.is_open()) {
+        // PostgreSQL would warn if the session does not have the lock.
+        detail::exec_params(work,
+                            "SELECT pg_advisory_unlock(hashtextextended($1, 0))"
+                            " FROM set_config('client_min_messages', 'error', true)",
+                            key_);
+      }
+    } catch (const pqxx::usage_error&) {
+      detail::close_session(connection_);
+      return true;
+    } catch (const std::exception&) {
+      detail::close_session(connection_);
+    }
+    return false;
+  }
+
+  /// PostgreSQL would grant the lock again to the session that has it.
+  [[nodiscard]] bool is_held_on_connection() const {
+    return held_ || detail::LockedConnections::has(connection_, key_);
+  }
+  [[noreturn]] static void refuse_to_wait_for_itself() {
     throw std::system_error(std::make_error_code(std::errc::resource_deadlock_would_occur),
-                            "memcachedlock: this PostgresLock is already held");
+                            "memcachedlock: this PostgresLock is already held on its connection");
   }
+
   pqxx::connection& connection_;
   const std::string key_;
   int session_ = 0;

@@ -12,9 +12,9 @@
 #include <string>
 #include <thread>
 
-#include "memcachedlock/detail/fence.hpp"
-#include "memcachedlock/detail/plain_text.hpp"
+#include "memcachedlock/detail/fence_table.hpp"
 #include "memcachedlock/detail/two_literals.hpp"
+#include "memcachedlock/fence_options.hpp"
 #include "memcachedlock/fencing_token.hpp"
 #include "memcachedlock/lease.hpp"
 #include "memcachedlock/transaction.hpp"
@@ -60,35 +60,38 @@ inline void check_sqlite(sqlite3* database, int result) {
 
 namespace detail {
 
-/// A prepared statement whose parameters are texts.
-class SqliteStatement {
- public:
-  SqliteStatement(sqlite3* database, const char* sql)
-      : database_(database), statement_(nullptr, sqlite3_finalize) {
-    sqlite3_stmt* made = nullptr;
-    const int result = sqlite3_prepare_v2(database, sql, -1, &made, nullptr);
-    statement_.reset(made);
-    check_sqlite(database, result);
-  }
-  void bind(int place, const std::string& value) {
-    check_sqlite(database_, sqlite3_bind_text64(statement_.get(), place, value.data(), value.size(),
-                                                SQLITE_TRANSIENT, SQLITE_UTF8));
-  }
-  void step() { check_sqlite(database_, sqlite3_step(statement_.get())); }
+/// Runs the statements of a FenceTable.
+struct SqliteRows {
+  sqlite3* database;
 
- private:
-  sqlite3* database_;
-  std::unique_ptr<sqlite3_stmt, int (*)(sqlite3_stmt*)> statement_;
+  static constexpr const char* row_parameter = "$1";
+  static bool can_name_row(const std::string& /*key*/) { return true; }
+
+  template <class... Texts>
+  bool change(const std::string& sql, const Texts&... texts) const {
+    sqlite3_stmt* made = nullptr;
+    check_sqlite(database, sqlite3_prepare_v2(database, sql.c_str(), -1, &made, nullptr));
+    const std::unique_ptr<sqlite3_stmt, int (*)(sqlite3_stmt*)> statement(made, sqlite3_finalize);
+    int place = 0;
+    for (const std::string* text : {&texts...}) {
+      check_sqlite(database, sqlite3_bind_text64(made, ++place, text->data(), text->size(),
+                                                 SQLITE_STATIC, SQLITE_UTF8));
+    }
+    // With `PRAGMA count_changes` there is a row, and the changes are only counted after it.
+    int result = SQLITE_ROW;
+    while (result == SQLITE_ROW) result = sqlite3_step(made);
+    check_sqlite(database, result);
+    return sqlite3_changes(database) > 0;
+  }
 };
 
-/// Renames the row that earlier versions of the library have written for `key`.
-inline void rename_earlier_fence(sqlite3* database, const std::string& key) {
-  if (!may_have_earlier_row(key)) return;
-  SqliteStatement statement(database,
-                            "UPDATE OR IGNORE memcachedlock_fence SET key = $1 WHERE key = $2");
-  statement.bind(1, database_key(key));
-  statement.bind(2, key);
-  statement.step();
+/// Whether the connection finds the table, in whichever of its attached databases.
+inline bool has_table(sqlite3* database, const std::string& table) {
+  const std::string read = "SELECT 1 FROM " + table + " LIMIT 0";
+  const int result = sqlite3_exec(database, read.c_str(), nullptr, nullptr, nullptr);
+  if (result == SQLITE_ERROR) return false;
+  check_sqlite(database, result);
+  return true;
 }
 
 }  // namespace detail
@@ -164,11 +167,13 @@ using LockedSqliteTransaction = LockedTransaction<SqliteTransaction, SqliteConfl
 using LockedSqliteImmediateTransaction =
     LockedTransaction<SqliteImmediateTransaction, SqliteConflict>;
 
-/// The statement that creates the table of fence(): see create_fence_table().
+/// The statement that creates the table of fence() in the main database: see create_fence_table().
 inline constexpr const char* sqlite_fence_table =
     "CREATE TABLE IF NOT EXISTS memcachedlock_fence (key TEXT PRIMARY KEY, token TEXT NOT NULL)";
 
 /// Refuses a late writer: throws LeaseLost if a later holder of `key` has already called fence().
+///
+/// Prefer the overload that takes the lease, because this one can't tell scopes or prefixes apart.
 ///
 /// Call it in each transaction that writes under the lock, before the transaction reads. If you
 /// read outside this transaction, call it before that read too. Every writer of the key must do so.
@@ -176,44 +181,43 @@ inline constexpr const char* sqlite_fence_table =
 /// only the transactions protect the data.
 /// @throws LeaseLost if the writer is late. Abort the transaction and begin again.
 /// @throws SqliteConflict if another connection has the write lock.
-inline void fence(sqlite3* database, const std::string& key, const FencingToken& token) {
-  if (!token) return;
-  const std::string text = token.to_string();
-  detail::rename_earlier_fence(database, key);
-  detail::SqliteStatement statement(database, detail::fence_statement);
-  statement.bind(1, detail::database_key(key));
-  statement.bind(2, text);
-  statement.step();
-  if (sqlite3_changes(database) == 1) return;
-  detail::refuse_late_writer(key, text);
+inline void fence(sqlite3* database, const std::string& key, const FencingToken& token,
+                  const FenceOptions& options = {}) {
+  detail::FenceTable(detail::SqliteRows{database}, options).fence(key, token);
 }
 /// Deleted, because two literals in braces are no key.
-void fence(sqlite3*, detail::TwoLiterals, const FencingToken&) = delete;
+void fence(sqlite3*, detail::TwoLiterals, const FencingToken&, const FenceOptions& = {}) = delete;
 
-/// Refuses a late writer by all fencing tokens of a lease. A MajorityLock needs this function.
-inline void fence(sqlite3* database, const Lease& lease) {
-  for (const auto& [key, token] : lease.fencing_tokens()) fence(database, key, token);
+/// Refuses a late writer by all fencing tokens of a lease, of whatever kind of lock.
+///
+/// Unlike a token, a lease names its scope and prefix. So holders of the same key in another scope
+/// don't refuse this writer, if they give their leases too.
+inline void fence(sqlite3* database, const Lease& lease, const FenceOptions& options = {}) {
+  detail::FenceTable(detail::SqliteRows{database}, options).fence(lease);
 }
 
 /// Refuses a late writer of some of the keys of a LockSet. `lease` is that of the set.
 template <class Keys>
-void fence(sqlite3* database, const Keys& keys, const Lease& lease) {
-  for (const std::string& key : detail::fenced_keys(keys)) {
-    fence(database, key, lease.fencing_token(key));
-  }
+void fence(sqlite3* database, const Keys& keys, const Lease& lease,
+           const FenceOptions& options = {}) {
+  detail::FenceTable(detail::SqliteRows{database}, options).fence_some(keys, lease);
 }
 
-/// Creates the table of fence() if it does not exist. No transaction may be open.
+/// Creates the table of fence(), unless the connection finds one. No transaction may be open.
 ///
 /// Several processes may do so at the same time. If the database file is locked, the function waits
 /// for up to 10 s.
 /// @throws SqliteConflict if the file is still locked then.
-inline void create_fence_table(sqlite3* database) {
+inline void create_fence_table(sqlite3* database, const FenceOptions& options = {}) {
+  const std::string table = detail::fence_table_name(options);
+  const std::string create =
+      "CREATE TABLE IF NOT EXISTS " + table + " (key TEXT PRIMARY KEY, token TEXT NOT NULL)";
   const auto end = std::chrono::steady_clock::now() + std::chrono::seconds(10);
   for (int attempt = 1;; ++attempt) {
     try {
+      if (detail::has_table(database, table)) return;
       SqliteTransaction transaction(database, SqliteBegin::immediate);
-      check_sqlite(database, sqlite3_exec(database, sqlite_fence_table, nullptr, nullptr, nullptr));
+      check_sqlite(database, sqlite3_exec(database, create.c_str(), nullptr, nullptr, nullptr));
       transaction.commit();
       return;
     } catch (const SqliteConflict&) {
@@ -223,20 +227,17 @@ inline void create_fence_table(sqlite3* database) {
   }
 }
 
-/// Forgets the fencing token of `key`, so that fence() accepts lower ones again.
+/// Forgets the fencing tokens of `key` in all scopes, so that fence() accepts lower ones again.
 ///
-/// This is only needed if all memcached servers were replaced at once, because tokens begin anew
-/// then. Call it when no earlier holder can still be at work, because its writes are not refused
-/// afterwards.
-inline void reset_fence(sqlite3* database, const std::string& key) {
-  detail::rename_earlier_fence(database, key);
-  for (const std::string& name : detail::token_names(key)) {
-    detail::SqliteStatement statement(database, detail::reset_fence_statement);
-    statement.bind(1, detail::database_key(name));
-    statement.step();
-  }
+/// This is needed if all memcached servers were replaced at once, because tokens begin anew then.
+/// It is also needed once if the key was fenced by tokens of several scopes. Call it when no
+/// earlier holder can still be at work, because its writes are not refused afterwards. It reads the
+/// whole table.
+inline void reset_fence(sqlite3* database, const std::string& key,
+                        const FenceOptions& options = {}) {
+  detail::FenceTable(detail::SqliteRows{database}, options).reset(key);
 }
 /// Deleted, because two literals in braces are no key.
-void reset_fence(sqlite3*, detail::TwoLiterals) = delete;
+void reset_fence(sqlite3*, detail::TwoLiterals, const FenceOptions& = {}) = delete;
 
 }  // namespace memcachedlock

@@ -12,6 +12,8 @@
 
 namespace memcachedlock::detail {
 
+struct LockSpec;
+
 /// Answers what Lease asks about several locks at once. Thread safe; makes no requests.
 class JointLease {
  public:
@@ -26,6 +28,8 @@ class JointLease {
   /// Returns the only token. Throws InvalidKey if there are several.
   [[nodiscard]] virtual FencingToken fencing_token() const = 0;
   [[nodiscard]] virtual std::map<std::string, FencingToken> fencing_tokens() const = 0;
+  /// Returns one of the locks, which all have the same prefix and scope. Null if there is none.
+  [[nodiscard]] virtual const LockSpec* any_spec() const = 0;
   [[nodiscard]] virtual std::stop_token lost() const = 0;
   /// Whether the calling thread runs a callback of lost().
   [[nodiscard]] virtual bool is_reporting_loss() const = 0;

@@ -47,6 +47,13 @@ std::map<std::string, FencingToken> Lease::fencing_tokens() const {
   return {{holding_->spec().key.given(), holding_->fencing_token()}};
 }
 
+std::string Lease::key_space() const {
+  const detail::LockSpec* spec = holding_ != nullptr ? &holding_->spec() : nullptr;
+  if (joint_) spec = joint_->any_spec();
+  if (spec == nullptr) return {};
+  return Key(spec->cluster->options().prefix, spec->options.scope, "*").item();
+}
+
 std::stop_token Lease::lost() const {
   if (joint_) return joint_->lost();
   return holding_ != nullptr ? holding_->lost() : std::stop_token{};

@@ -81,6 +81,7 @@ class Majority final : public JointLease,
   /// Returns the tokens of the acquire, each under a name of its copy. Two holders have at least
   /// one copy in common. The later holder has the higher token for each common copy.
   [[nodiscard]] std::map<std::string, FencingToken> fencing_tokens() const override;
+  [[nodiscard]] const LockSpec* any_spec() const override { return whole_.get(); }
   [[nodiscard]] std::stop_token lost() const override;
   [[nodiscard]] bool is_reporting_loss() const override { return loss_.is_reporting(); }
 

@@ -46,6 +46,13 @@ std::map<std::string, FencingToken> SetLease::fencing_tokens() const {
   return all;
 }
 
+const LockSpec* SetLease::any_spec() const {
+  for (const Part& part : parts_) {
+    if (part.holding) return &part.holding->spec();
+  }
+  return nullptr;
+}
+
 bool SetLease::is_reporting_loss() const {
   return std::any_of(parts_.begin(), parts_.end(), [](const Part& part) {
     return part.holding != nullptr && part.holding->is_reporting_loss();

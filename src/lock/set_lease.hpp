@@ -28,6 +28,7 @@ class SetLease final : public JointLease {
   [[nodiscard]] FencingToken fencing_token(std::string_view key) const override;
   [[nodiscard]] FencingToken fencing_token() const override;
   [[nodiscard]] std::map<std::string, FencingToken> fencing_tokens() const override;
+  [[nodiscard]] const LockSpec* any_spec() const override;
   [[nodiscard]] std::stop_token lost() const override;
   [[nodiscard]] bool is_reporting_loss() const override;
 

@@ -7,8 +7,10 @@
 #include <atomic>
 #include <barrier>
 #include <deque>
+#include <fstream>
 #include <memory>
 #include <optional>
+#include <random>
 #include <stdexcept>
 #include <string>
 #include <thread>
@@ -16,6 +18,7 @@
 
 #include "memcachedlock/memcachedlock.hpp"
 #include "memcachedlock/postgres_lock.hpp"
+#include "stores/fence_history.hpp"
 #include "support/earlier_table.hpp"
 #include "support/local_postgres.hpp"
 #include "support/local_server.hpp"
@@ -599,6 +602,139 @@ TEST_F(Postgres, AFenceOfAnEarlierVersionGoesOn) {
   }
 }
 
+TEST_F(Postgres, ScopesAndVersionsShareOneFenceTable) {
+  run("CREATE DATABASE unicode ENCODING 'UTF8' LOCALE 'C' TEMPLATE template0");
+  pqxx::connection connection(database->address() + " dbname=unicode");
+  pqxx::nontransaction(connection).exec(mcl::postgres_fence_table);
+  const auto check = [&](const std::string& key, const std::string& earlier_row) {
+    const auto in_transaction = [&](const auto&... proof) {
+      pqxx::transaction<pqxx::serializable> work(connection);
+      mcl::fence(work, proof...);
+      work.commit();
+    };
+    check_fence_histories(
+        server.address(), key,
+        {.by_lease = in_transaction,
+         .by_token = [&](const mcl::FencingToken& token) { in_transaction(key, token); },
+         .earlier_version =
+             [&](const mcl::FencingToken& token) {
+               pqxx::nontransaction work(connection);
+               return work.exec(earlier_fence(earlier_row, token)).affected_rows() == 1;
+             },
+         .reset =
+             [&] {
+               pqxx::nontransaction work(connection);
+               mcl::reset_fence(work, key);
+             }});
+  };
+  check("page", "page");
+  check("Köln", R"(K\xc3\xb6ln)");
+  check("Köln", "Köln");  // as the first versions named the row
+}
+
+// Fault: the table is so small that PostgreSQL would scan it, which conflicts with each write.
+TEST_F(Postgres, FencesOfDifferentKeysDoNotConflict) {
+  std::string huge;  // more than an index takes, even compressed
+  for (std::mt19937 random(1); huge.size() < 10'000;) huge += std::to_string(random());
+  for (const std::string encoding : {"UTF8", "LATIN1"}) {
+    run("CREATE DATABASE " + encoding + " ENCODING '" + encoding +
+        "' LOCALE 'C' TEMPLATE template0");
+  }
+  for (const std::string name : {"utf8", "latin1"}) {
+    const std::string address = database->address() + " client_encoding=LATIN1 dbname=" + name;
+    pqxx::connection one(address);
+    pqxx::connection two(address);
+    pqxx::nontransaction(one).exec(mcl::postgres_fence_table);
+    for (const std::string& key : {std::string("Köln"), std::string("東京"), std::string("C:\\"),
+                                   huge.substr(0, 2'691), huge.substr(0, 2'692), huge}) {
+      mcl::Lock lock(*client, key + "1");
+      const std::lock_guard held(lock);
+      for (int round = 0; round < 2; ++round) {
+        pqxx::nontransaction(one).exec("ANALYZE memcachedlock_fence");
+        pqxx::transaction<pqxx::serializable> first(one);
+        pqxx::transaction<pqxx::serializable> second(two);
+        EXPECT_NO_THROW({
+          mcl::fence(first, lock.lease());
+          mcl::fence(second, key + "2", {1, 1});
+          first.commit();
+          second.commit();
+        }) << name
+           << " " << key.substr(0, 10);
+      }
+    }
+  }
+}
+
+TEST_F(Postgres, RolesWithFewPrivilegesUseTheFenceTableThatTheySee) {
+  run("CREATE ROLE web LOGIN; CREATE SCHEMA AUTHORIZATION web; CREATE ROLE plain LOGIN;"
+      " GRANT SELECT, INSERT, UPDATE ON memcachedlock_fence TO web, plain;"
+      " REVOKE USAGE ON LANGUAGE plpgsql FROM PUBLIC; GRANT USAGE ON LANGUAGE plpgsql TO web;" +
+      earlier_fence("page", {9, 9}));
+  for (const std::string role : {"web", "plain"}) {
+    pqxx::connection connection(database->address() + " user=" + role);
+    pqxx::work work(connection);
+    if (role == "web") work.exec(mcl::postgres_fence_table);
+    EXPECT_NO_THROW(mcl::create_fence_table(work)) << role;
+    EXPECT_THROW(mcl::fence(work, "page", {1, 1}), mcl::LeaseLost) << role;
+  }
+}
+
+// Fault: two roles find no table at the same time, and would create it in different schemas.
+TEST_F(Postgres, AFenceTableThatIsCreatedMeanwhileIsUsed) {
+  run("DROP TABLE memcachedlock_fence; CREATE SCHEMA own");
+  pqxx::connection one(database->address());
+  pqxx::work first(one);
+  mcl::create_fence_table(first);
+  std::thread other([&] {
+    pqxx::connection two(database->address() + " options=-csearch_path=own,public");
+    pqxx::transaction<pqxx::serializable> second(two);
+    mcl::create_fence_table(second);
+    EXPECT_TRUE(second.exec("SELECT to_regclass('own.memcachedlock_fence')")[0][0].is_null());
+  });
+  EXPECT_TRUE(
+      eventually([&] { return !first.exec("SELECT FROM pg_locks WHERE NOT granted").empty(); }));
+  first.commit();
+  other.join();
+}
+
+#pragma GCC diagnostic push
+#pragma GCC diagnostic ignored "-Wdeprecated-declarations"  // errorhandler, in libpqxx 7.10
+TEST_F(Postgres, ASecondFenceTableGivesAWarning) {
+  struct Notices : pqxx::errorhandler {
+    using errorhandler::errorhandler;
+    bool operator()(const char* text) noexcept override {
+      all += text;
+      return false;
+    }
+    std::string all;
+  };
+  run("CREATE SCHEMA apart");
+  pqxx::connection connection(database->address() + " options=-csearch_path=apart");
+  Notices notices(connection);
+  pqxx::work work(connection);
+  mcl::create_fence_table(work);
+  EXPECT_NE(notices.all.find("FenceOptions::schema"), std::string::npos) << notices.all;
+}
+#pragma GCC diagnostic pop
+
+TEST_F(Postgres, CallersCanNameTheSchemaOfTheFence) {
+  run(R"(CREATE SCHEMA "A""; $$ '\")");
+  const mcl::FenceOptions named{.schema = R"(A"; $$ '\)"};
+  pqxx::connection connection(database->address() +
+                              " options='-csearch_path= -cstandard_conforming_strings=off'");
+  mcl::Lock lock(*client, "Köln");
+  const std::lock_guard held(lock);
+  pqxx::work work(connection);
+  mcl::create_fence_table(work, named);
+  mcl::create_fence_table(work, named);
+  mcl::fence(work, lock.lease(), named);
+  mcl::fence(work, std::vector{"Köln"}, lock.lease(), named);
+  EXPECT_THROW(mcl::fence(work, "Köln", {1, 1}, named), mcl::LeaseLost);
+  mcl::reset_fence(work, "Köln", named);
+  EXPECT_NO_THROW(mcl::fence(work, "Köln", {1, 1}, named));
+  EXPECT_TRUE(work.exec("SELECT FROM public.memcachedlock_fence").empty());
+}
+
 TEST_F(Postgres, SeveralKeysAreFencedTogetherAndCanBeSetBack) {
   mcl::LockSet slow(*client, {"from", "to"});
   slow.lock();
@@ -623,6 +759,53 @@ TEST_F(Postgres, SeveralKeysAreFencedTogetherAndCanBeSetBack) {
     work.commit();
   }
   EXPECT_NO_THROW(write_with(late));
+}
+
+// Fault: PostgreSQL grants the lock, and still ends the statement with a timeout. Functions that
+// hide its own do so here.
+TEST_F(Postgres, APostgresLockThatIsGrantedAtItsTimeoutIsReleased) {
+  run("CREATE SCHEMA late; CREATE FUNCTION late.pg_advisory_lock(id bigint) RETURNS void AS $$BEGIN"
+      " PERFORM pg_catalog.pg_advisory_lock(id); RAISE SQLSTATE '55P03'; END$$ LANGUAGE plpgsql;"
+      " CREATE FUNCTION late.pg_try_advisory_lock(bigint) RETURNS bool AS 'SELECT false'"
+      " LANGUAGE sql");
+  pqxx::connection late(database->address() + " options=-csearch_path=late,pg_catalog");
+  pqxx::connection other(database->address());
+  mcl::PostgresLock lock(late, "job");
+  EXPECT_THROW(lock.lock(), pqxx::sql_error);
+  EXPECT_TRUE(mcl::PostgresLock(other, "job").try_lock());
+  EXPECT_FALSE(lock.try_lock_for(200ms));
+  EXPECT_TRUE(mcl::PostgresLock(other, "job").try_lock());
+}
+
+TEST_F(Postgres, APostgresLockRefusesAStandby) {
+  {
+    pqxx::connection connection(database->address());
+    pqxx::nontransaction work(connection);
+    work.exec("CHECKPOINT");
+    std::ofstream(work.exec("SHOW data_directory")[0][0].as<std::string>() + "/standby.signal")
+        .close();
+  }
+  database->kill();
+  database->start();
+  pqxx::connection standby(database->address());
+  EXPECT_THROW(mcl::PostgresLock(standby, "job").lock(), pqxx::sql_error);
+  EXPECT_THROW((void)mcl::PostgresLock(standby, "job").try_lock(), pqxx::sql_error);
+  EXPECT_THROW((void)mcl::PostgresLock(standby, "job").try_lock_for(1s), pqxx::sql_error);
+  run("SELECT pg_promote()");
+  EXPECT_TRUE(mcl::PostgresLock(standby, "job").try_lock());
+}
+
+TEST_F(Postgres, PostgresLocksOfOneConnectionExcludeEachOther) {
+  pqxx::connection connection(database->address());
+  mcl::PostgresLock first(connection, "job");
+  mcl::PostgresLock second(connection, "job");
+  first.lock();
+  ASSERT_FALSE(second.try_lock());
+  EXPECT_FALSE(second.try_lock_for(24h));
+  EXPECT_THROW(second.lock(), std::system_error);
+  EXPECT_TRUE(first.owns_lock());
+  first.unlock();
+  EXPECT_TRUE(second.try_lock());
 }
 
 TEST_F(Postgres, UnlockingInATransactionClosesTheConnection) {

@@ -13,6 +13,7 @@
 #include <vector>
 
 #include "memcachedlock/memcachedlock.hpp"
+#include "stores/fence_history.hpp"
 #include "support/earlier_table.hpp"
 #include "support/local_server.hpp"
 #include "support/lock_once.hpp"
@@ -341,6 +342,139 @@ TEST_F(Sqlite, AFenceOfAnEarlierVersionGoesOn) {
       lock.lock();
       EXPECT_NO_THROW(mcl::fence(database.get(), key, lock.fencing_token()));
     }
+  }
+}
+
+TEST_F(Sqlite, ScopesAndVersionsShareOneFenceTable) {
+  Database database(":memory:");
+  sqlite3* const handle = database.get();
+  mcl::create_fence_table(handle);
+  const auto check = [&](const std::string& key, const std::string& earlier_row) {
+    const auto in_transaction = [&](const auto&... proof) {
+      mcl::SqliteTransaction transaction(handle);
+      mcl::fence(handle, proof...);
+      transaction.commit();
+    };
+    check_fence_histories(
+        server.address(), key,
+        {.by_lease = in_transaction,
+         .by_token = [&](const mcl::FencingToken& token) { in_transaction(key, token); },
+         .earlier_version =
+             [&](const mcl::FencingToken& token) {
+               database.run(earlier_fence(earlier_row, token));
+               return sqlite3_changes(handle) == 1;
+             },
+         .reset = [&] { mcl::reset_fence(handle, key); }});
+  };
+  check("page", "page");
+  check("Köln", R"(K\xc3\xb6ln)");
+  check("Köln", "Köln");  // as the first versions named the row
+}
+
+TEST_F(Sqlite, SetsOfTwoScopesDoNotRefuseEachOther) {
+  Database database(file());
+  const std::vector<std::string> keys{"1", "2"};
+  mcl::LockSet users(*client, keys, {.scope = "users"});
+  mcl::LockSet orders(*client, keys, {.scope = "orders"});
+  const std::lock_guard first(users);
+  const std::lock_guard second(orders);
+  for (const mcl::LockSet* set : {&users, &orders, &users}) {
+    EXPECT_NO_THROW(mcl::fence(database.get(), set->lease()));
+    EXPECT_NO_THROW(mcl::fence(database.get(), keys, set->lease()));
+  }
+}
+
+// Fault: the table has a high token that came without a lease, maybe from another scope. Promise:
+// the refusal names the cure, and the cure leaves other keys alone.
+TEST_F(Sqlite, ARefusalThatMayBeForAnotherScopeNamesTheCure) {
+  Database database(file());
+  const auto lease_of = [&](const std::string& key) {
+    mcl::Lock lock(*client, key, {.scope = "users"});
+    const std::lock_guard held(lock);
+    return lock.lease();
+  };
+  const mcl::Lease late = lease_of("17");
+  mcl::fence(database.get(), lease_of("17"));
+  database.run(earlier_fence("1", {~0ULL, 1}));
+  try {
+    mcl::fence(database.get(), lease_of("1"));
+    ADD_FAILURE() << "not refused";
+  } catch (const mcl::LeaseLost& error) {
+    for (const char* const word : {"scope", "fence(work, lease)", "reset_fence()"}) {
+      EXPECT_NE(std::string(error.what()).find(word), std::string::npos) << error.what();
+    }
+  }
+  mcl::reset_fence(database.get(), "1");
+  EXPECT_NO_THROW(mcl::fence(database.get(), lease_of("1")));
+  EXPECT_THROW(mcl::fence(database.get(), late), mcl::LeaseLost);
+}
+
+TEST_F(Sqlite, AFenceTableOfAnAttachedFileStaysInUse) {
+  mcl::fence(Database(file()).get(), "counter", {9, 9});
+  Database database(":memory:");
+  database.run("ATTACH '" + file() + "' AS shared");
+  mcl::create_fence_table(database.get());
+  EXPECT_THROW(mcl::fence(database.get(), "counter", {1, 1}), mcl::LeaseLost);
+}
+
+TEST_F(Sqlite, AFenceWorksWhateverThePragmas) {
+  Database database(file());
+  database.run("PRAGMA query_only = ON");
+  EXPECT_NO_THROW(mcl::create_fence_table(database.get()));
+  database.run("PRAGMA query_only = OFF; PRAGMA count_changes = ON");
+  EXPECT_NO_THROW(mcl::fence(database.get(), "counter", {9, 9}));
+  database.write(1);
+  EXPECT_THROW(mcl::fence(database.get(), "counter", {1, 1}), mcl::LeaseLost);
+}
+
+TEST_F(Sqlite, CallersCanNameTheSchemaOfTheFence) {
+  Database database(file());
+  database.run(R"(ATTACH ':memory:' AS "a""; $2 '")");
+  const mcl::FenceOptions named{.schema = "a\"; $2 '"};
+  mcl::create_fence_table(database.get(), named);
+  mcl::Lock lock(*client, "counter");
+  const std::lock_guard held(lock);
+  mcl::fence(database.get(), lock.lease(), named);
+  mcl::fence(database.get(), std::array{"counter"}, lock.lease(), named);
+  EXPECT_THROW(mcl::fence(database.get(), "counter", {1, 1}, named), mcl::LeaseLost);
+  mcl::reset_fence(database.get(), "counter", named);
+  EXPECT_NO_THROW(mcl::fence(database.get(), "counter", {1, 1}, named));
+  EXPECT_EQ(database.number("SELECT count(*) FROM main.memcachedlock_fence"), 0);
+  EXPECT_THROW(mcl::create_fence_table(database.get(), {.schema = "none"}), mcl::SqliteError);
+  EXPECT_THROW(mcl::fence(database.get(), lock.lease(), {.schema = std::string(1, '\0')}),
+               mcl::InvalidOption);
+}
+
+// Promise: no lock stays reserved for an attempt that will not come, wherever the conflict arises.
+TEST_F(Sqlite, TheLastAttemptLeavesNoReservation) {
+  struct Conflicting {
+    explicit Conflicting(int /*connection*/) {}
+    static void commit() { throw mcl::SqliteConflict("in the commit"); }
+    static void abort() {}
+  };
+  using Transaction = mcl::LockedTransaction<Conflicting, mcl::SqliteConflict>;
+  for (const std::string where : {"commit", "own commit", "function"}) {
+    int attempts = 0;
+    const auto body = [&](Transaction& transaction) {
+      EXPECT_EQ(mcl::Lock(*client, where).try_lock(), ++attempts == 1) << where;
+      mcl::ZLockOptions options;
+      options.transaction = mcl::Transaction::outside;
+      options.reservation = 20s;
+      options.until_transaction_ends = [&](mcl::DeferredRelease lock) {
+        transaction.keep(std::move(lock));
+      };
+      mcl::with_zlock<mcl::SqliteConflict>(
+          *client, [&] { return where; },
+          [&] {
+            if (where == "function") throw mcl::SqliteConflict("in the function");
+          },
+          options)();
+      if (where == "own commit") transaction.commit();
+    };
+    int connection = 0;
+    EXPECT_THROW(mcl::run_transaction<Transaction>(connection, body, 2), mcl::SqliteConflict);
+    EXPECT_EQ(attempts, 2);
+    EXPECT_TRUE(mcl::Lock(*client, where).try_lock()) << where;
   }
 }
 

@@ -1,4 +1,4 @@
-// What differs between the versions of libpqxx, and how many locks each connection has.
+// What differs between the versions of libpqxx, and which locks each connection has.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -6,10 +6,8 @@
 #include <map>
 #include <mutex>
 #include <pqxx/pqxx>
+#include <set>
 #include <string>
-#include <string_view>
-
-#include "memcachedlock/detail/fence.hpp"
 
 namespace memcachedlock::detail {
 
@@ -22,25 +20,6 @@ pqxx::result exec_params(pqxx::transaction_base& work, const std::string& statem
 #else
   return work.exec_params(statement, args...);
 #endif
-}
-
-/// Renames the row that the first versions may have written for `key`, so that its token still
-/// counts. The key is sent as hex digits, because the connection's encoding may not have all its
-/// characters.
-inline void rename_earlier_fence(pqxx::transaction_base& work, const std::string& key) {
-  if (!may_have_earlier_row(key)) return;
-  constexpr std::string_view digits = "0123456789abcdef";
-  std::string bytes;
-  for (const char c : key) {
-    const auto byte = static_cast<unsigned char>(c);
-    bytes += digits[byte >> 4U];
-    bytes += digits[byte & 15U];
-  }
-  exec_params(work,
-              "UPDATE memcachedlock_fence SET key = $1 WHERE key = CASE getdatabaseencoding()"
-              " WHEN 'UTF8' THEN convert_from(decode($2, 'hex'), 'UTF8') END"
-              " AND NOT EXISTS (SELECT 1 FROM memcachedlock_fence WHERE key = $1)",
-              database_key(key), bytes);
 }
 
 /// Ends the session, and with it all its locks.
@@ -76,26 +55,34 @@ void connect_again([[maybe_unused]] Connection& connection) {
 }
 #pragma GCC diagnostic pop
 
-/// Counts the locks on each connection of the process. While a connection has any, it does not
-/// reconnect. After the last one it can be used again, even if its session has ended meanwhile.
+/// The keys that are locked on each connection of the process. While a connection has any, it does
+/// not reconnect. After the last one it can be used again, even if its session has ended meanwhile.
 /// Thread safe.
 class LockedConnections {
  public:
-  static void add(pqxx::connection& connection) {
+  static void add(pqxx::connection& connection, const std::string& key) {
     const std::lock_guard lock(mutex);
-    if (++counts[&connection] == 1) stay_with_session(connection, true);
+    keys[&connection].insert(key);
+    stay_with_session(connection, true);
+  }
+  [[nodiscard]] static bool has(pqxx::connection& connection, const std::string& key) {
+    const std::lock_guard lock(mutex);
+    const auto found = keys.find(&connection);
+    return found != keys.end() && found->second.contains(key);
   }
   /// Reconnects if the session has ended, unless the connection has locks.
   static void prepare(pqxx::connection& connection) {
     const std::lock_guard lock(mutex);
-    if (!counts.contains(&connection)) connect_again(connection);
+    if (!keys.contains(&connection)) connect_again(connection);
   }
   /// `for_good`: the connection stays closed.
-  static void remove(pqxx::connection& connection, bool for_good) noexcept {
+  static void remove(pqxx::connection& connection, const std::string& key, bool for_good) noexcept {
     const std::lock_guard lock(mutex);
-    const auto found = counts.find(&connection);
-    if (found == counts.end() || --found->second > 0) return;
-    counts.erase(found);
+    const auto found = keys.find(&connection);
+    if (found == keys.end()) return;
+    found->second.erase(key);
+    if (!found->second.empty()) return;
+    keys.erase(found);
     if (for_good) return;
     try {
       stay_with_session(connection, false);
@@ -105,7 +92,7 @@ class LockedConnections {
 
  private:
   static inline std::mutex mutex;
-  static inline std::map<pqxx::connection*, unsigned> counts;
+  static inline std::map<pqxx::connection*, std::set<std::string>> keys;
 };
 
 }  // namespace memcachedlock::detail
