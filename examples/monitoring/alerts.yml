@@ -3,7 +3,11 @@ groups:
   - name: memcachedlock
     rules:
       - alert: MemcachedlockLeasesLost
-        expr: sum by (scope, lock) (increase(memcachedlock_lost_total[10m])) > 0
+        # A new series counts in full, because increase() misses what precedes the first scrape.
+        expr: >-
+          sum by (scope, lock) (
+          (memcachedlock_lost_total unless memcachedlock_lost_total offset 10m)
+          or increase(memcachedlock_lost_total[10m])) > 0
         labels:
           severity: critical
         annotations:
@@ -50,7 +54,11 @@ groups:
             shows which.
 
       - alert: MemcachedlockServersDiffer
-        expr: sum by (server) (increase(memcachedlock_servers_differ_total[10m])) > 0
+        # A new series counts in full: a client with another list fails before its first scrape.
+        expr: >-
+          sum by (server) (
+          (memcachedlock_servers_differ_total unless memcachedlock_servers_differ_total offset 10m)
+          or increase(memcachedlock_servers_differ_total[10m])) > 0
         labels:
           severity: critical
         annotations:

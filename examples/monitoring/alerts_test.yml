@@ -7,7 +7,7 @@ tests:
       - series: 'memcachedlock_lost_total{scope="catalog", lock="zlock", instance="a"}'
         values: '0x9 1x20'
       - series: 'memcachedlock_lost_total{scope="quiet", lock="lock", instance="a"}'
-        values: '3x30'
+        values: '0x30'
     alert_rule_test:
       - eval_time: 9m
         alertname: MemcachedlockLeasesLost
@@ -122,3 +122,18 @@ tests:
                 lists; `memcachedlock servers show` tells which is in force.
       - eval_time: 25m
         alertname: MemcachedlockServersDiffer
+
+  # The events came before the first scrape of a process.
+  - interval: 1m
+    input_series:
+      - series: 'memcachedlock_servers_differ_total{server="10.0.0.1:11211"}'
+        values: '_x15 1x20'
+      - series: 'memcachedlock_lost_total{scope="catalog", lock="zlock"}'
+        values: '_x15 1x20'
+    promql_expr_test:
+      - expr: count(ALERTS{alertstate="firing"})
+        eval_time: 16m
+        exp_samples: [{labels: '{}', value: 2}]
+      - expr: count(ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: []

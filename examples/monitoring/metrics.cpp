@@ -26,7 +26,7 @@ int main() {
   // Prints some lines of what Prometheus reads.
   std::istringstream scraped(prometheus::TextSerializer().Serialize(registry->Collect()));
   for (std::string line; std::getline(scraped, line);) {
-    for (const char* name : {"acquisitions_total{", "contended_total{", "held{"}) {
+    for (const char* name : {"contended_total{", "held{", "wait_seconds_count{"}) {
       if (line.starts_with(std::string("memcachedlock_") + name)) std::cout << line << '\n';
     }
   }

@@ -136,6 +136,9 @@ class MEMCACHEDLOCK_EXPORT Observer {
 
 /// Writes a line for each event, to standard error or to a function.
 ///
+/// Texts stand in quotation marks, with backslashes as escapes for quotation marks, backslashes and
+/// bytes that can't be shown. So no key can add a field or a line.
+///
 /// If nobody reads standard error, an event waits for up to 100 ms. Further lines are left out
 /// until it is read again. Then a line such as `memcachedlock unwritten lines=3` reports how many
 /// are missing. Lines on standard error have up to 4096 bytes.

@@ -13,6 +13,7 @@
 #include <chrono>
 #include <cstddef>
 #include <cstdint>
+#include <functional>
 #include <list>
 #include <map>
 #include <memory>
@@ -73,6 +74,9 @@ namespace memcachedlock {
 /// `time() - (memcachedlock_waiting_since_seconds > 0)` is the age of the oldest wait. It grows
 /// while a holder hangs.
 ///
+/// All metrics of a server begin at 0 with its first request, and those of a lock with its first
+/// event, because `increase()` misses the event that creates a series.
+///
 /// No label has the key of a lock, because there may be any number of keys. Bytes of a scope that
 /// are not UTF-8 are shown as `\xHH`. Thread safe.
 class PrometheusObserver : public Observer {
@@ -118,14 +122,14 @@ class PrometheusObserver : public Observer {
   /// Counts the event.
   void on_event(const Event& event) override {
     if (Counters* const counters = by_server(event.kind)) {
-      counters->Add({{"server", detail::utf8_or_plain(std::string(event.server))}}).Increment();
+      counters->Add(series_at(event.server).labels).Increment();
       return;
     }
     Series& series = series_of(event);
     if (event.ends_contention) series.waiting.end(event.wait);
     switch (event.kind) {
       case EventKind::acquired:
-        count_acquisition(series, "acquired");
+        acquisitions(series.labels, "acquired").Increment();
         series.wait.Observe(seconds(event));
         series.held.begin(event.token);
         break;
@@ -134,10 +138,10 @@ class PrometheusObserver : public Observer {
         series.waiting.begin(event.wait);
         break;
       case EventKind::given_up:
-        count_acquisition(series, to_string(event.give_up));
+        acquisitions(series.labels, to_string(event.give_up)).Increment();
         break;
       case EventKind::proceeded_unlocked:
-        count_acquisition(series, "unlocked");
+        acquisitions(series.labels, "unlocked").Increment();
         break;
       case EventKind::released:
         series.hold.Observe(seconds(event));
@@ -180,16 +184,12 @@ class PrometheusObserver : public Observer {
 
   /// Counts how a waiter learned that the lock was granted to it.
   void on_grant(std::string_view server, GrantKind kind) override {
-    grants_
-        .Add({{"server", detail::utf8_or_plain(std::string(server))},
-              {"how", std::string(to_string(kind))}})
-        .Increment();
+    grants(series_at(server).labels, kind).Increment();
   }
 
   /// Adds the time of a request to the histogram of the server.
   void on_round_trip(std::string_view server, std::chrono::nanoseconds duration) override {
-    round_trips_.Add({{"server", detail::utf8_or_plain(std::string(server))}}, round_trip_buckets())
-        .Observe(std::chrono::duration<double>(duration).count());
+    series_at(server).round_trips.Observe(std::chrono::duration<double>(duration).count());
   }
 
  private:
@@ -244,6 +244,12 @@ class PrometheusObserver : public Observer {
     prometheus::Histogram& hold;
   };
 
+  /// The metrics of one server.
+  struct ServerSeries {
+    prometheus::Labels labels;
+    prometheus::Histogram& round_trips;
+  };
+
   /// Returns the counter of an event that is counted for each server. Null for the other events.
   Counters* by_server(EventKind kind) const {
     switch (kind) {
@@ -281,10 +287,31 @@ class PrometheusObserver : public Observer {
     return std::chrono::duration<double>(event.duration).count();
   }
 
-  void count_acquisition(const Series& series, std::string_view outcome) {
-    prometheus::Labels labels = series.labels;
+  prometheus::Counter& acquisitions(prometheus::Labels labels, std::string_view outcome) {
     labels.emplace("outcome", outcome);
-    acquisitions_.Add(labels).Increment();
+    return acquisitions_.Add(labels);
+  }
+  prometheus::Counter& grants(prometheus::Labels labels, GrantKind kind) {
+    labels.emplace("how", to_string(kind));
+    return grants_.Add(labels);
+  }
+
+  const ServerSeries& series_at(std::string_view server) {
+    {
+      const std::shared_lock lock(mutex_);
+      const auto known = servers_.find(server);
+      if (known != servers_.end()) return known->second;
+    }
+    const prometheus::Labels labels{{"server", detail::utf8_or_plain(std::string(server))}};
+    for (Counters* const family : {&unavailable_, &restarts_, &differ_, &moved_}) {
+      family->Add(labels);
+    }
+    for (const auto kind : {GrantKind::notified, GrantKind::polled, GrantKind::late}) {
+      grants(labels, kind);
+    }
+    const ServerSeries series{labels, round_trips_.Add(labels, round_trip_buckets())};
+    const std::unique_lock lock(mutex_);
+    return servers_.emplace(server, series).first->second;
   }
 
   Series& series_of(const Event& event) {
@@ -324,6 +351,11 @@ class PrometheusObserver : public Observer {
                               terms_.Add(labels),
                               wait_.Add(labels, wait_buckets()),
                               hold_.Add(labels, wait_buckets())});
+      for (const char* const outcome : {"acquired", "unlocked"}) acquisitions(labels, outcome);
+      for (const auto reason : {GiveUp::timed_out, GiveUp::cancelled, GiveUp::unavailable,
+                                GiveUp::lost, GiveUp::entered, GiveUp::refused}) {
+        acquisitions(labels, to_string(reason));
+      }
     }
     return *series;
   }
@@ -358,6 +390,7 @@ class PrometheusObserver : public Observer {
   std::set<std::string> scopes_;
   /// By scope, class and mode of lock.
   std::map<std::tuple<std::string, LockType, std::string_view>, std::unique_ptr<Series>> series_;
+  std::map<std::string, ServerSeries, std::less<>> servers_;
 };
 
 }  // namespace memcachedlock

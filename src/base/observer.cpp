@@ -1,52 +1,37 @@
 #include "memcachedlock/observer.hpp"
 
 #include <fmt/format.h>
-#include <poll.h>
-#include <unistd.h>
 
+#include <algorithm>
 #include <array>
-#include <atomic>
-#include <climits>
 #include <utility>
 
-#include "base/process.hpp"
+#include "base/number.hpp"
+#include "base/standard_error.hpp"
 #include "memcachedlock/detail/visible.hpp"
 
 namespace memcachedlock {
 
 namespace {
 
-/// The number of lines that could not be written, and that no line has reported yet.
-constinit detail::PerProcessForever<std::atomic<unsigned>> unwritten;
-
-/// Writes a line to standard error. False if that would block for longer than `patience`. Does not
-/// use stdio, because a thread that is blocked there may hold its lock. A pipe that poll() calls
-/// writable takes PIPE_BUF bytes at once, and does not mix them with others.
-bool write_line(std::string_view line, std::chrono::milliseconds patience) noexcept {
-  pollfd error{STDERR_FILENO, POLLOUT, 0};
-  return poll(&error, 1, static_cast<int>(patience.count())) == 1 && error.revents == POLLOUT &&
-         write(STDERR_FILENO, line.data(), line.size()) >= 0;
+/// The text as the value of a field: in quotation marks, with `\"`, `\\` and `\xHH` as escapes.
+std::string in_quotes(std::string_view raw) {
+  const std::string text = detail::visible(raw);
+  std::string value = "\"";
+  for (std::string_view rest = text; !rest.empty(); rest.remove_prefix(1)) {
+    // Keys and the texts of errors come with their `\xHH`.
+    const bool is_byte = rest.starts_with("\\x") && rest.size() >= 4 &&
+                         detail::number_in<unsigned char, 16>(rest.substr(2, 2));
+    if (rest.front() == '"' || (rest.front() == '\\' && !is_byte)) value += '\\';
+    value += rest.front();
+  }
+  return value + '"';
 }
 
-/// Reports how many lines were left out. False if that line can't be written either.
-bool report_unwritten() noexcept {
-  std::atomic<unsigned>* const lines = unwritten.find();
-  const unsigned count = lines != nullptr ? lines->exchange(0) : 0;
-  if (count == 0) return true;
-  std::array<char, 64> text{};
-  const auto made =
-      fmt::format_to_n(text.data(), text.size(), "memcachedlock unwritten lines={}\n", count);
-  const bool written = write_line({text.data(), made.size}, std::chrono::milliseconds(0));
-  if (!written) *lines += count;
-  return written;
-}
-
-void log_to_standard_error(std::string line) {
-  constexpr std::string_view cut = "...\n";
-  if (line.size() > PIPE_BUF) line.replace(PIPE_BUF - cut.size(), std::string::npos, cut);
-  // Only the first line that can't be written waits, in case its reader is merely slow.
-  constexpr std::chrono::milliseconds patience{100};
-  if (!report_unwritten() || !write_line(line, patience)) ++unwritten.get();
+/// The text itself if it is one plain word, else in_quotes(). A socket's path may have any byte.
+std::string word_or_in_quotes(std::string_view text) {
+  const auto is_plain = [](char c) { return c > ' ' && c <= '~' && c != '"' && c != '='; };
+  return std::all_of(text.begin(), text.end(), is_plain) ? std::string(text) : in_quotes(text);
 }
 
 /// The name of `value`. `names` are in the order of the enumerators.
@@ -90,15 +75,15 @@ void Observer::on_grant(std::string_view /*server*/, GrantKind /*kind*/) {}
 LogObserver::LogObserver() = default;
 LogObserver::LogObserver(std::function<void(std::string_view)> sink) : sink_(std::move(sink)) {}
 LogObserver::~LogObserver() {
-  if (!sink_) report_unwritten();
+  if (!sink_) detail::report_unwritten();
 }
 
 void LogObserver::on_event(const Event& event) {
   using Milliseconds = std::chrono::duration<double, std::milli>;
   std::string line = fmt::format("memcachedlock {}", to_string(event.kind));
-  if (!event.key.empty()) line += fmt::format(" key=\"{}\"", event.key);
-  if (!event.scope.empty()) line += fmt::format(" scope=\"{}\"", event.scope);
-  line += fmt::format(" server={}", event.server);
+  if (!event.key.empty()) line += fmt::format(" key={}", in_quotes(event.key));
+  if (!event.scope.empty()) line += fmt::format(" scope={}", in_quotes(event.scope));
+  line += fmt::format(" server={}", word_or_in_quotes(event.server));
   if (event.mode == Mode::shared) line += " mode=shared";
   if (event.slots != 1) line += fmt::format(" slots={}", event.slots);
   if (event.token) line += fmt::format(" token={}", event.token.to_string());
@@ -108,12 +93,12 @@ void LogObserver::on_event(const Event& event) {
   }
   if (event.give_up != GiveUp::none) line += fmt::format(" reason={}", to_string(event.give_up));
   if (event.release == Release::unavailable) line += " release=unavailable";
-  if (!event.detail.empty()) line += fmt::format(" detail=\"{}\"", event.detail);
-  line = detail::visible(line) + '\n';
+  if (!event.detail.empty()) line += fmt::format(" detail={}", in_quotes(event.detail));
+  line += '\n';
   if (sink_) {
     sink_(line);
   } else {
-    log_to_standard_error(std::move(line));
+    detail::log_to_standard_error(std::move(line));
   }
 }
 

@@ -145,6 +145,24 @@ TEST_F(Metrics, CountWhatHappens) {
   EXPECT_EQ(exposition().find("\"a\""), std::string::npos);  // never the key
 }
 
+TEST_F(Metrics, CountersBeginAtZero) {
+  lock_once(mcl::Lock(client(), "a"));
+  const std::string at = "server=\"" + server.address() + "\"}";
+  for (const std::string name : {"restarts_total{", "servers_differ_total{", "servers_moved_total{",
+                                 "unavailable_total{", R"(grants_total{how="told",)",
+                                 R"(grants_total{how="found",)", R"(grants_total{how="late",)"}) {
+    EXPECT_EQ(value("memcachedlock_" + name + at), 0) << name;
+  }
+  const auto outcome = [&](std::string_view name) {
+    return value(R"(memcachedlock_acquisitions_total{lock="lock",mode="exclusive",outcome=")" +
+                 std::string(name) + R"(",scope=""})");
+  };
+  EXPECT_EQ(outcome("unlocked"), 0);
+  for (int reason = 1; to_string(static_cast<mcl::GiveUp>(reason)) != "unknown"; ++reason) {
+    EXPECT_EQ(outcome(to_string(static_cast<mcl::GiveUp>(reason))), 0) << reason;
+  }
+}
+
 TEST_F(Metrics, GaugesShowWhatIsHeldAndWaitedForNow) {
   const auto gauge = [&](const std::string& name) {
     return value("memcachedlock_" + name + R"({lock="lock",mode="exclusive",scope=""})");

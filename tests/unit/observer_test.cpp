@@ -122,6 +122,20 @@ TEST(LogObserver, ShowsControlBytesAsText) {
   EXPECT_EQ(written, "memcachedlock acquired scope=\"a\\x0a\\x1b[2J\" server=s\n");
 }
 
+TEST(LogObserver, LetsNoTextAddAField) {
+  std::string written;
+  mcl::Event event;
+  event.key = R"(a" ms="1)";
+  event.scope = R"(b\)";
+  event.server = "/tmp/c token=1";
+  event.detail = R"(\"d\x0a\x")";
+  mcl::LogObserver([&](std::string_view one) { written = one; }).on_event(event);
+  const std::string expected =
+      R"(memcachedlock acquired key="a\" ms=\"1" scope="b\\" server="/tmp/c token=1" )"
+      R"(detail="\\\"d\x0a\\x\"")";
+  EXPECT_EQ(written, expected + '\n');
+}
+
 TEST(LogObserver, KeepsALineWhole) {
   EXPECT_TRUE(ended_well(in_child([] {
     const Collector collector;

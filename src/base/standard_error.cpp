@@ -1,0 +1,53 @@
+#include "base/standard_error.hpp"
+
+#include <fmt/format.h>
+#include <poll.h>
+#include <unistd.h>
+
+#include <array>
+#include <atomic>
+#include <chrono>
+#include <climits>
+#include <string_view>
+
+#include "base/process.hpp"
+
+namespace memcachedlock::detail {
+
+namespace {
+
+/// The number of lines that could not be written, and that no line has reported yet.
+constinit PerProcessForever<std::atomic<unsigned>> unwritten;
+
+/// Writes a line to standard error. False if that would block for longer than `patience`. Does not
+/// use stdio, because a thread that is blocked there may hold its lock. A pipe that poll() calls
+/// writable takes PIPE_BUF bytes at once, and does not mix them with others.
+bool write_line(std::string_view line, std::chrono::milliseconds patience) noexcept {
+  pollfd error{STDERR_FILENO, POLLOUT, 0};
+  return poll(&error, 1, static_cast<int>(patience.count())) == 1 && error.revents == POLLOUT &&
+         write(STDERR_FILENO, line.data(), line.size()) >= 0;
+}
+
+}  // namespace
+
+bool report_unwritten() noexcept {
+  std::atomic<unsigned>* const lines = unwritten.find();
+  const unsigned count = lines != nullptr ? lines->exchange(0) : 0;
+  if (count == 0) return true;
+  std::array<char, 64> text{};
+  const auto made =
+      fmt::format_to_n(text.data(), text.size(), "memcachedlock unwritten lines={}\n", count);
+  const bool written = write_line({text.data(), made.size}, std::chrono::milliseconds(0));
+  if (!written) *lines += count;
+  return written;
+}
+
+void log_to_standard_error(std::string line) {
+  constexpr std::string_view cut = "...\n";
+  if (line.size() > PIPE_BUF) line.replace(PIPE_BUF - cut.size(), std::string::npos, cut);
+  // Only the first line that can't be written waits, in case its reader is merely slow.
+  constexpr std::chrono::milliseconds patience{100};
+  if (!report_unwritten() || !write_line(line, patience)) ++unwritten.get();
+}
+
+}  // namespace memcachedlock::detail
