@@ -28,12 +28,16 @@ struct MEMCACHEDLOCK_EXPORT ServerAddress {
   friend auto operator<=>(const ServerAddress&, const ServerAddress&) = default;
 };
 
-/// Reads a server list, whose entries are separated by commas, and returns the addresses sorted.
+/// Reads a server list, and returns the addresses sorted.
 ///
 /// An entry is `host`, `host:port`, `[ipv6]`, `[ipv6]:port` or the absolute path of a Unix socket.
-/// The default port is 11211. Spaces around an entry are ignored.
-/// @throws InvalidServers if an entry is empty, malformed or listed twice. The text names the
-///   entry.
+/// The default port is 11211. An entry may begin with `memcached://`, `tcp://` or `unix://`.
+///
+/// Commas, line ends, blanks or semicolons separate the entries. A path at the start of a line, or
+/// after a comma, may have blanks and semicolons: it ends at the next comma or line end. Quotation
+/// marks around the list or an entry, a byte order mark and a comma at the end are ignored.
+/// @throws InvalidServers if an entry is empty, malformed or listed twice, or if the list has more
+///   than 64 KiB. The text names the entry and the cause.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT std::vector<ServerAddress> parse_servers(std::string_view list);
 /// Deleted, because two literals in braces are no server list.
 void parse_servers(detail::TwoLiterals) = delete;

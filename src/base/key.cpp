@@ -4,8 +4,8 @@
 
 #include <algorithm>
 
+#include "base/text.hpp"
 #include "base/word.hpp"
-#include "memcachedlock/detail/visible.hpp"
 #include "memcachedlock/error.hpp"
 
 namespace memcachedlock {
@@ -16,24 +16,10 @@ constexpr std::size_t max_item = 250;  // memcached's limit
 constexpr std::size_t max_scope = 64;  // the length of the digest that replaces a longer one
 constexpr char separator = '^';
 
-/// The beginning of `text` for messages, up to 80 bytes, without half a character at its end.
-std::string shown(std::string_view text) {
-  constexpr std::size_t most = 80;
-  constexpr std::size_t longest_character = 4;
-  std::size_t end = std::min(text.size(), most);
-  const auto is_continuation = [&] {
-    return (static_cast<unsigned char>(text[end]) & 0xc0U) == 0x80;
-  };
-  while (end < text.size() && is_continuation() && most - end < longest_character) --end;
-  std::string result = detail::visible(text.substr(0, end));
-  if (end < text.size()) result += "...";
-  return result;
-}
-
 }  // namespace
 
 Key::Key(std::string_view prefix, std::string_view scope, std::string_view text)
-    : text_(shown(text)) {
+    : text_(detail::excerpt(text)) {
   if (text.empty()) {
     throw InvalidKey("the key is empty; it must name the object to lock");
   }

@@ -5,9 +5,10 @@
 
 #include <algorithm>
 #include <cstdlib>
+#include <set>
 
 #include "base/number.hpp"
-#include "memcachedlock/detail/visible.hpp"
+#include "base/text.hpp"
 #include "memcachedlock/error.hpp"
 
 namespace memcachedlock {
@@ -15,41 +16,83 @@ namespace memcachedlock {
 namespace {
 
 constexpr std::uint16_t default_port = 11211;
+constexpr std::size_t longest_list = 65'536;  // far more than the longest list of a client needs
 
 [[noreturn]] void reject(std::string_view entry, std::string_view why) {
   throw InvalidServers(
       fmt::format("server entry \"{}\": {}; expected host, host:port, [ipv6]:port or /path/to.sock",
-                  detail::visible(entry), why));
+                  detail::excerpt(entry), why));
 }
 
-/// Throws if an entry has a login. The error shows only what follows the last '@', because a
-/// password may have commas and '@' too.
-void reject_login(std::string_view list) {
-  for (auto at = list.find('@'); at != std::string_view::npos; at = list.find('@', at + 1)) {
-    const auto comma = list.rfind(',', at);
-    const auto start =
-        list.find_first_not_of(" \t\r\n", comma == std::string_view::npos ? 0 : comma + 1);
-    if (list[start] == '/') continue;  // a socket's path
-    const std::string_view rest = list.substr(list.rfind('@'));
-    throw InvalidServers(
-        fmt::format("server entry \"...{}\": an address has no login; give it by "
-                    "ClientOptions::sasl_user",
-                    detail::visible(rest.substr(0, rest.find(',')))));
+/// The bare parts of the text between any of the separators.
+std::vector<std::string_view> split(std::string_view text, std::string_view separators) {
+  std::vector<std::string_view> parts;
+  for (;;) {
+    const auto end = text.find_first_of(separators);
+    parts.push_back(detail::bare(text.substr(0, end)));
+    if (end == std::string_view::npos) return parts;
+    text.remove_prefix(end + 1);
   }
 }
 
-std::string_view trimmed(std::string_view text) {
-  constexpr std::string_view blanks = " \t\r\n";
-  const auto first = text.find_first_not_of(blanks);
-  if (first == std::string_view::npos) return {};
-  return text.substr(first, text.find_last_not_of(blanks) - first + 1);
+/// Splits a list into its entries. Nothing before a comma gives an empty entry, because a server
+/// may be missing there, as in "$A,$B".
+std::vector<std::string_view> entries_of(std::string_view list) {
+  std::vector<std::string_view> parts = split(list, ",");
+  if (parts.size() > 1 && parts.back().empty()) parts.pop_back();
+  std::vector<std::string_view> entries;
+  for (const std::string_view part : parts) {
+    const std::size_t before = entries.size();
+    for (const std::string_view line : split(part, "\r\n")) {
+      // A path may have blanks and semicolons.
+      for (const auto entry : line.starts_with('/') ? std::vector{line} : split(line, " \t;")) {
+        if (!entry.empty()) entries.push_back(entry);
+      }
+    }
+    if (entries.size() == before) entries.emplace_back();
+  }
+  return entries;
+}
+
+/// The path of the entry, if it is a Unix socket. Else empty.
+std::string_view path_of(std::string_view entry) {
+  for (const std::string_view scheme : {"", "unix://", "memcached://"}) {
+    if (detail::lower_case(entry.substr(0, scheme.size())) != scheme) continue;
+    const std::string_view rest = entry.substr(scheme.size());
+    if (rest.starts_with('/')) return rest;
+  }
+  return {};
+}
+
+/// Throws if an entry has a login. The error shows only what follows the last '@', because a
+/// password may have separators and '@' too.
+void reject_login(const std::vector<std::string_view>& entries) {
+  const auto has_at = [](std::string_view entry) { return entry.find('@') != entry.npos; };
+  const auto has_login = [&](std::string_view entry) {
+    return has_at(entry) && path_of(entry).empty();
+  };
+  if (std::none_of(entries.begin(), entries.end(), has_login)) return;
+  const std::string_view last = *std::find_if(entries.rbegin(), entries.rend(), has_at);
+  throw InvalidServers(fmt::format(
+      "server entry \"...{}\": an address has no login; give it by ClientOptions::sasl_user",
+      detail::excerpt(last.substr(last.rfind('@')))));
+}
+
+/// Whether the list begins with a bracket that holds no IPv6 address, but texts or several entries.
+bool is_array(std::string_view list) {
+  const auto close = list.find(']');
+  return list.starts_with('[') && close != std::string_view::npos &&
+         (close == 1 || list.find_first_of("\"',[{", 1) < close);
 }
 
 std::uint16_t parse_port(std::string_view entry, std::string_view text) {
-  const auto port = detail::number_in<std::uint16_t>(text);
+  const auto port = detail::number_in<std::uint16_t>(text.substr(0, text.find_first_of(":=?/")));
   if (!port || *port == 0) {
     reject(entry,
-           fmt::format("the port \"{}\" is not a number from 1 to 65535", detail::visible(text)));
+           fmt::format("the port \"{}\" is not a number from 1 to 65535", detail::excerpt(text)));
+  }
+  if (text.find_first_not_of("0123456789") != std::string_view::npos) {
+    reject(entry, "a weight or an option follows the port, but servers have none");
   }
   return *port;
 }
@@ -57,38 +100,63 @@ std::uint16_t parse_port(std::string_view entry, std::string_view text) {
 std::string parse_host(std::string_view entry, std::string_view text, std::string_view allowed) {
   if (text.empty()) reject(entry, "no host");
   if (text.size() > 253) reject(entry, "the host is too long");
-  std::string host;
-  for (const char c : text) {
+  std::string host = detail::lower_case(text);
+  for (const char c : host) {
     // Not by <cctype>, because a key's server must not depend on the program's locale.
-    const bool is_upper = c >= 'A' && c <= 'Z';
-    const bool is_plain = is_upper || (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9');
+    const bool is_plain = (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9');
     if (!is_plain && allowed.find(c) == std::string_view::npos) reject(entry, "not a host name");
-    host += is_upper ? static_cast<char>(c - 'A' + 'a') : c;
   }
   return host;
 }
 
+/// The host and port of an entry that may be a URL.
+std::string_view without_scheme(std::string_view entry) {
+  constexpr std::string_view mark = "://";
+  const auto end = entry.find(mark);
+  if (end == std::string_view::npos) return entry;
+  const std::string scheme = detail::lower_case(entry.substr(0, end));
+  if (scheme == "unix") reject(entry, "the path of a socket must be absolute");
+  if (scheme != "memcached" && scheme != "tcp") {
+    reject(entry, "the scheme is none of memcached://, tcp:// and unix://");
+  }
+  std::string_view rest = entry.substr(end + mark.size());
+  if (rest.ends_with('/')) rest.remove_suffix(1);
+  return rest;
+}
+
+/// Reads `[ipv6]` or `[ipv6]:port`.
+ServerAddress parse_ipv6(std::string_view entry, std::string_view text) {
+  const auto close = text.find(']');
+  if (close == std::string_view::npos) reject(entry, "no closing bracket");
+  ServerAddress address{parse_host(entry, text.substr(1, close - 1), ":.%"), default_port};
+  if (std::ranges::count(address.host, ':') < 2) reject(entry, "not an IPv6 address");
+  const std::string_view rest = text.substr(close + 1);
+  if (rest.empty()) return address;
+  if (rest.front() != ':') reject(entry, "something follows the bracket");
+  address.port = parse_port(entry, rest.substr(1));
+  return address;
+}
+
 ServerAddress parse_entry(std::string_view entry) {
   if (entry.empty()) reject(entry, "empty");
-  if (entry.front() == '/') {
-    if (entry.size() >= sizeof(sockaddr_un::sun_path)) reject(entry, "the path is too long");
-    if (entry.find('\0') != std::string_view::npos) reject(entry, "not a path");
-    return {std::string(entry), 0};
+  if (const std::string_view path = path_of(entry); !path.empty()) {
+    if (path.size() >= sizeof(sockaddr_un::sun_path)) reject(entry, "the path is too long");
+    if (path.find('\0') != std::string_view::npos) reject(entry, "not a path");
+    return {std::string(path), 0};
   }
-  if (entry.front() == '[') {
-    const auto close = entry.find(']');
-    if (close == std::string_view::npos) reject(entry, "no closing bracket");
-    const std::string_view rest = entry.substr(close + 1);
-    ServerAddress address{parse_host(entry, entry.substr(1, close - 1), ":.%"), default_port};
-    if (address.host.find(':') == std::string::npos) reject(entry, "not an IPv6 address");
-    if (rest.empty()) return address;
-    if (rest.front() != ':') reject(entry, "something follows the bracket");
-    address.port = parse_port(entry, rest.substr(1));
-    return address;
+  if (entry.find_first_of("\"'") != std::string_view::npos) reject(entry, "a stray quotation mark");
+  const std::string_view text = without_scheme(entry);
+  if (text.starts_with('[')) return parse_ipv6(entry, text);
+  if (text.find("::") != std::string_view::npos || std::ranges::count(text, ':') >= 7) {
+    reject(entry, "an IPv6 address needs brackets");
   }
-  const auto colon = entry.find(':');
-  ServerAddress address{parse_host(entry, entry.substr(0, colon), "-._"), default_port};
-  if (colon != std::string_view::npos) address.port = parse_port(entry, entry.substr(colon + 1));
+  // Other numbers are IPv4 addresses to the resolver, such as 0 and 2130706433.
+  if (detail::number_in<std::uint16_t>(text).value_or(0) != 0) {
+    reject(entry, "a port or a weight without a host");
+  }
+  const auto colon = text.find(':');
+  ServerAddress address{parse_host(entry, text.substr(0, colon), "-._"), default_port};
+  if (colon != std::string_view::npos) address.port = parse_port(entry, text.substr(colon + 1));
   return address;
 }
 
@@ -101,24 +169,27 @@ std::string ServerAddress::to_string() const {
 }
 
 std::vector<ServerAddress> parse_servers(std::string_view list) {
-  reject_login(list);
-  std::vector<ServerAddress> result;
-  for (std::size_t start = 0;;) {
-    const auto comma = list.find(',', start);
-    const std::string_view entry = trimmed(list.substr(start, comma - start));
-    ServerAddress address = parse_entry(entry);
-    const auto at = std::lower_bound(result.begin(), result.end(), address);
-    if (at != result.end() && *at == address) reject(entry, "listed twice");
-    result.insert(at, std::move(address));
-    if (comma == std::string_view::npos) return result;
-    start = comma + 1;
+  if (list.size() > longest_list) {
+    throw InvalidServers(fmt::format("the server list is too long: {} bytes of at most {}",
+                                     list.size(), longest_list));
   }
+  list = detail::bare(list);
+  if (is_array(list)) {
+    throw InvalidServers("the server list is a JSON or YAML array; leave out its brackets");
+  }
+  const std::vector<std::string_view> entries = entries_of(list);
+  reject_login(entries);
+  std::set<ServerAddress> addresses;
+  for (const std::string_view entry : entries) {
+    if (!addresses.insert(parse_entry(entry)).second) reject(entry, "listed twice");
+  }
+  return {addresses.begin(), addresses.end()};
 }
 
 std::string servers_from_environment() {
   const char* variable = std::getenv("MEMCACHEDLOCK_SERVERS");
   if (variable == nullptr) return "127.0.0.1:11211";
-  if (trimmed(variable).empty()) {
+  if (detail::bare(variable).empty()) {
     throw InvalidServers(
         "MEMCACHEDLOCK_SERVERS is set but empty: unset it for 127.0.0.1:11211, or list servers");
   }

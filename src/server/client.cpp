@@ -3,6 +3,7 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <cstdlib>
 #include <map>
 #include <mutex>
 #include <utility>
@@ -51,6 +52,17 @@ ClientOptions checked(ClientOptions options) {
   return options;
 }
 
+/// An error about a list from the environment names the variable, because that is what to correct.
+std::shared_ptr<detail::Cluster> make_cluster(std::string_view servers, ClientOptions options) {
+  try {
+    return std::make_shared<detail::Cluster>(servers, std::move(options));
+  } catch (const InvalidServers& error) {
+    const char* const variable = std::getenv("MEMCACHEDLOCK_SERVERS");
+    if (variable == nullptr || servers != variable) throw;
+    throw InvalidServers(std::string("MEMCACHEDLOCK_SERVERS: ") + error.what());
+  }
+}
+
 }  // namespace
 
 namespace detail {
@@ -60,7 +72,7 @@ Cluster& Cluster::of(const MemcachedClient& client) { return *client.cluster_; }
 }  // namespace detail
 
 MemcachedClient::MemcachedClient(std::string_view servers, ClientOptions options)
-    : cluster_(std::make_shared<detail::Cluster>(servers, checked(std::move(options)))) {}
+    : cluster_(make_cluster(servers, checked(std::move(options)))) {}
 
 MemcachedClient::~MemcachedClient() = default;
 MemcachedClient::MemcachedClient(const MemcachedClient&) noexcept = default;

@@ -2,6 +2,7 @@
 
 #include <fmt/format.h>
 
+#include "base/text.hpp"
 #include "memcachedlock/error.hpp"
 #include "server/name_watch.hpp"
 #include "server/notify_observer.hpp"
@@ -24,6 +25,7 @@ bool is_meant(const Routing* ours, const MarkedList& list, const Server& at) {
 
 CurrentLists::CurrentLists(std::string_view servers, const ClientOptions& options)
     : options_(options), known_(options) {
+  servers = bare(servers);  // quotation marks may enclose both lists
   const auto arrow = servers.find('>');
   configured_ = &known_.routing(servers.substr(0, arrow));
   if (arrow != std::string_view::npos) {

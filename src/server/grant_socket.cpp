@@ -12,7 +12,6 @@
 #include <algorithm>
 #include <array>
 #include <cerrno>
-#include <cstdlib>
 #include <cstring>
 #include <map>
 #include <memory>
@@ -168,11 +167,6 @@ GrantSocket& GrantSocket::of(const std::string& server) {
   All& mine = all.get();
   const MutexLock lock(mine.mutex);
   return mine.by_server[server];
-}
-
-bool GrantSocket::is_switched_off() {
-  const char* const setting = std::getenv("MEMCACHEDLOCK_NOTIFY");  // NOLINT(concurrency-mt-unsafe)
-  return setting != nullptr && std::string_view(setting) == "off";
 }
 
 /// The socket, and a pipe that ends a wait for it.

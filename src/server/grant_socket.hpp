@@ -12,6 +12,7 @@
 
 #include "base/clock.hpp"
 #include "base/mutex.hpp"
+#include "server/notify_setting.hpp"
 #include "wire/grant_message.hpp"
 #include "wire/record.hpp"
 
@@ -96,8 +97,6 @@ class GrantSocket {
   static constexpr int most_missed = 8;
   static constexpr std::chrono::seconds retry_pause{5};
 
-  /// Reads the environment variable MEMCACHEDLOCK_NOTIFY.
-  static bool is_switched_off();
   struct All;
   struct Channel;
   [[nodiscard]] std::shared_ptr<Channel> channel() const;
@@ -108,7 +107,7 @@ class GrantSocket {
   void deliver_all(int socket);
   void note_queued(std::string_view holder);
 
-  const bool is_off_ = is_switched_off();
+  const bool is_off_ = notifications_are_off();
   std::atomic<bool> opened_{false};  // whether there is a channel
   std::atomic<int> missed_{0};
   std::atomic<unsigned> late_{0};

@@ -1706,7 +1706,7 @@ TEST_F(CliList, AMoveAsksOnATerminalAndWhatDoesNotDoIsRefused) {
   EXPECT_EQ(refused.status, 69);
   EXPECT_NE(refused.errors.find(second.address()), std::string::npos) << refused.errors;
   EXPECT_EQ(refused.errors.rfind("memcachedlock: "), 0U) << refused.errors;
-  const Ended nonsense = run({"servers", "move", "--to", "a b", "--yes"});
+  const Ended nonsense = run({"servers", "move", "--to", "a:0", "--yes"});
   EXPECT_EQ(nonsense.status, 64);
   EXPECT_EQ(run({"servers", "move", "--to", both, "--begin", "--finish", "-y"}).status, 64);
   EXPECT_EQ(run({"servers"}).status, 64);

@@ -314,7 +314,7 @@ TEST_F(Moving, UnsuitableServersAreRefusedBeforeAnyWrite) {
   EXPECT_NE(said.find("are one server"), std::string::npos) << said;
   EXPECT_EQ(item(a) + item(b), before);
   EXPECT_EQ(item(no_cas), "");
-  EXPECT_THROW((void)move(ab, "a b"), mcl::InvalidServers);
+  EXPECT_THROW((void)move(ab, "a:0"), mcl::InvalidServers);
 }
 
 TEST_F(Moving, ASecondMoveIsRefusedWhileOneRuns) {

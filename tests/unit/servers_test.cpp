@@ -1,8 +1,11 @@
 // Server lists, and which of its servers is the home server of a key.
 #include <gtest/gtest.h>
 
+#include <cstdlib>
+#include <random>
 #include <set>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "memcachedlock/memcachedlock.hpp"
@@ -21,9 +24,103 @@ TEST(Servers, AreReadInEveryForm) {
                                              "[fe80::1]:11211"}));
 }
 
+TEST(Servers, AreReadAsPeopleWriteThem) {
+  const auto clean = mcl::parse_servers("a:1,b:2,/tmp/s");
+  for (const char* list : {"a:1 b:2 /tmp/s", "a:1; /tmp/s; b:2;", "/tmp/s\r\na:1\r\n\r\nb:2\r\n",
+                           "a:1,\nb:2,\n/tmp/s,\n", "\"a:1,b:2,/tmp/s\"", "'/tmp/s' \"a:1\",'b:2'",
+                           "\ufeffa:1,b:2,/tmp/s", "unix:///tmp/s memcached://a:1/ TCP://b:2"}) {
+    EXPECT_EQ(mcl::parse_servers(list), clean) << list;
+  }
+  EXPECT_EQ(mcl::MemcachedClient("\"a:1 b:2 /tmp/s > c:3\"").servers(), clean);
+}
+
+TEST(Servers, HowAListIsWrittenChangesNoServer) {
+  std::mt19937 random(1);
+  const auto any = [&](const std::vector<std::string>& all) { return all[random() % all.size()]; };
+  for (int round = 0; round < 2'000; ++round) {
+    const std::string outer = any({"", "\""});
+    std::string clean;
+    std::string written = any({"", "\ufeff", " "}) + outer;
+    for (auto left = 1 + random() % 5; left > 0; --left) {
+      const std::string start = any({"host-", "10.0.0.1:", "[::1]:", "/run/a@b"});
+      const bool is_path = start.front() == '/';
+      const std::string entry = start + std::to_string(left);
+      const std::string quote = any({"", "'"});
+      clean += entry + (left > 1 ? "," : "");
+      written += quote + (is_path ? any({"", "unix://"}) : any({"", "tcp://", "memcached://"}));
+      written += entry + quote;
+      written +=
+          is_path ? any({",", "\n"}) : any({",", " , ", ",\r\n", "\n", " ", "\t", ";", "; "});
+    }
+    written += outer + any({"", "\r\n"});
+    ASSERT_EQ(mcl::parse_servers(written), mcl::parse_servers(clean)) << written;
+  }
+}
+
+TEST(Servers, OddPathsAndHostsKeepTheirMeaning) {
+  for (const std::string path : {"/tmp/my dir/m 1", "/tmp/a;b", "/tmp/'a'", "/tmp/tcp://a"}) {
+    EXPECT_EQ(mcl::parse_servers("h, " + path + " ").front().host, path);
+  }
+  for (const std::string host : {"0", "2130706433", "unix", "tcp"}) {
+    EXPECT_EQ(mcl::parse_servers(host).front().host, host);
+    EXPECT_EQ(mcl::parse_servers(host + ":1").front().host, host);
+  }
+}
+
+TEST(Servers, ErrorsNameTheCause) {
+  const std::vector<std::pair<std::string, std::string>> causes{
+      {"a:1:2", "weight"},
+      {"a:1=2", "weight"},
+      {"a:1/?2", "weight"},
+      {"[::1]:1:2", "weight"},
+      {"a:1 2", "weight"},
+      {"11211", "without a host"},
+      {"::1", "needs brackets"},
+      {"2001:db8:0:0:0:0:0:1", "needs brackets"},
+      {R"(["a:1", "b:2"])", "JSON"},
+      {R"(["[::1]:1"])", "JSON"},
+      {"[a:1, b:2]", "array"},
+      {"[a:1]", "not an IPv6"},
+      {"tls://a:1", "scheme"},
+      {"unix://m.sock", "absolute"},
+      {"\"a:1,b:2", "quotation"},
+      {",a", "empty"},
+      {"a,,", "empty"},
+      {";", "empty"}};
+  for (const auto& one : causes) {
+    const std::string message =
+        message_of<mcl::InvalidServers>([&] { (void)mcl::parse_servers(one.first); });
+    EXPECT_NE(message.find(one.second), std::string::npos) << one.first << ": " << message;
+  }
+}
+
+TEST(Servers, ErrorsNameTheVariableIfTheListIsItsValue) {
+  const auto names_it = [](const auto& make) {
+    return message_of<mcl::InvalidServers>(make).starts_with(
+        "memcachedlock: MEMCACHEDLOCK_SERVERS: server entry");
+  };
+  setenv("MEMCACHEDLOCK_SERVERS", "::1", 1);
+  EXPECT_TRUE(names_it([] { (void)mcl::MemcachedClient::from_environment(); }));
+  EXPECT_TRUE(names_it([] { (void)mcl::MemcachedClient(mcl::servers_from_environment()); }));
+  EXPECT_FALSE(names_it([] { (void)mcl::MemcachedClient("::2"); }));
+  unsetenv("MEMCACHEDLOCK_SERVERS");
+}
+
+TEST(Servers, AHugeListIsRefusedByAShortMessage) {
+  const auto message = [](const std::string& list) {
+    return message_of<mcl::InvalidServers>([&] { (void)mcl::MemcachedClient(list); });
+  };
+  const std::string digits(50'000, '1');
+  for (const std::string& list : {digits, "h:" + digits, "/" + digits, "me@" + digits}) {
+    EXPECT_LT(message(list).size(), 400U);
+  }
+  EXPECT_EQ(message(std::string(1'000'000, ',')),
+            "memcachedlock: the server list is too long: 1000000 bytes of at most 65536");
+}
+
 TEST(Servers, BadEntriesAreNamed) {
   for (const std::string entry : {"", "h:0", "h:70000", "h:", "h:1x", ":1", "[::1", "[::1]x",
-                                  "[h]:1", "h p:1", "h:1:2", "[]:1"}) {
+                                  "[h]:1", "h!p:1", "h:1:2", "[]:1"}) {
     const std::string message = message_of<mcl::InvalidServers>(
         [&] { (void)mcl::MemcachedClient("127.0.0.1:1, " + entry + " ,127.0.0.1:2"); });
     EXPECT_NE(message.find('"' + entry + '"'), std::string::npos) << message;
@@ -35,7 +132,8 @@ TEST(Servers, BadEntriesAreNamed) {
 
 TEST(Servers, ALoginIsShownInNoMessage) {
   for (const std::string list : {"me:secret@h:1", "a, me:secret@h", "me:se,cret@h:1,b",
-                                 "me:se@cret@h:1", "/tmp/a@b,me:secret@h"}) {
+                                 "me:se@cret@h:1", "/tmp/a@b,me:secret@h", "me:se cret;cret@h",
+                                 "/tmp/a\nme:secret@h", "'memcached://me:secret@h:1'"}) {
     const std::string message =
         message_of<mcl::InvalidServers>([&] { (void)mcl::parse_servers(list); });
     EXPECT_EQ(message.find("cret"), std::string::npos) << message;

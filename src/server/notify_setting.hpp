@@ -1,0 +1,10 @@
+// The environment variable MEMCACHEDLOCK_NOTIFY.
+#pragma once
+
+namespace memcachedlock::detail {
+
+/// Whether the environment switches notifications off. An unknown value does so too, because the
+/// switch is a defence against forged grants. The first such call writes a warning.
+bool notifications_are_off();
+
+}  // namespace memcachedlock::detail
