@@ -43,7 +43,7 @@ target_link_libraries(torture
 # First, as it compiles for longest.
 find_package(Boost 1.77 QUIET CONFIG)
 if(Boost_FOUND)
-  add_executable(asio_test lock/asio_test.cpp)
+  add_executable(asio_test lock/asio_test.cpp lock/asio_rules_test.cpp)
   target_link_libraries(asio_test
     PRIVATE memcachedlock_testing memcachedlock_warnings Boost::headers)
   tests_of(asio_test LABELS sanitized)
@@ -66,7 +66,7 @@ endfunction()
 # programs of their own.
 foreach(folder IN ITEMS lock faults)
   file(GLOB files CONFIGURE_DEPENDS ${folder}/*_test.cpp)
-  list(FILTER files EXCLUDE REGEX "/(asio|cost|full_buffer|holding|interposed|without_memory)_test.cpp$")
+  list(FILTER files EXCLUDE REGEX "/(asio|asio_rules|cost|full_buffer|holding|interposed|without_memory)_test.cpp$")
   test_program(${folder}_test ${files})
 endforeach()
 set_target_properties(lock_test PROPERTIES UNITY_BUILD_BATCH_SIZE 12)

@@ -4,6 +4,7 @@
 
 #include "memcachedlock/detail/export.hpp"
 
+#include <atomic>
 #include <boost/asio/associated_cancellation_slot.hpp>
 #include <boost/asio/associated_executor.hpp>
 #include <boost/asio/async_result.hpp>
@@ -11,6 +12,7 @@
 #include <boost/asio/cancellation_state.hpp>
 #include <boost/asio/cancellation_type.hpp>
 #include <boost/asio/co_spawn.hpp>
+#include <boost/asio/dispatch.hpp>
 #include <boost/asio/execution/context.hpp>
 #include <boost/asio/execution/executor.hpp>
 #include <boost/asio/execution_context.hpp>
@@ -20,15 +22,16 @@
 #include <boost/asio/query.hpp>
 #include <boost/asio/this_coro.hpp>
 #include <boost/asio/use_awaitable.hpp>
+#include <boost/asio/use_future.hpp>
 #include <chrono>
 #include <concepts>
 #include <condition_variable>
 #include <exception>
-#include <functional>
 #include <memory>
 #include <mutex>
 #include <optional>
 #include <set>
+#include <tuple>
 #include <type_traits>
 #include <utility>
 #include <variant>
@@ -69,16 +72,31 @@ class AsioOperations : public boost::asio::execution_context::service {
     int inside = 0;
     bool closed = false;
     std::set<std::shared_ptr<AsioPending>> pending;
+
+    /// Returns false if the context has ended.
+    bool add(std::shared_ptr<AsioPending> operation) {
+      const std::lock_guard lock(mutex);
+      if (!closed) pending.insert(std::move(operation));
+      return !closed;
+    }
+    void remove(const std::shared_ptr<AsioPending>& operation) {
+      const std::lock_guard lock(mutex);
+      pending.erase(operation);
+    }
   };
 
   explicit AsioOperations(boost::asio::execution_context& context) : service(context) {}
 
+  /// Returns null if the executor has no context, like that of an any_completion_handler.
   template <class Executor>
   static std::shared_ptr<State> of(const Executor& executor) {
-    if constexpr (boost::asio::execution::is_executor<Executor>::value) {
+    if constexpr (!boost::asio::execution::is_executor<Executor>::value) {
+      return of_context(executor.context());
+    } else if constexpr (boost::asio::can_query<const Executor&,
+                                                boost::asio::execution::context_t>::value) {
       return of_context(boost::asio::query(executor, boost::asio::execution::context));
     } else {
-      return of_context(executor.context());
+      return nullptr;
     }
   }
 
@@ -116,61 +134,47 @@ class AsioOperations : public boost::asio::execution_context::service {
   const std::shared_ptr<State> state_ = std::make_shared<State>();
 };
 
-/// Brings the end of an operation from the background thread to the caller's executor.
-template <class Handler, class Executor>
-class AsioOperation : public AsioPending,
-                      public std::enable_shared_from_this<AsioOperation<Handler, Executor>> {
+/// Brings the end of an operation from the background thread to its handler, as Asio's own
+/// operations do. The completion is posted to the loop, which is the executor that the caller
+/// passed, and dispatched from there to the handler's executor. Both have work until then.
+template <class Handler, class Executor, class AnyLock, class... Results>
+class AsioOperation final
+    : public AsioPending,
+      public std::enable_shared_from_this<AsioOperation<Handler, Executor, AnyLock, Results...>> {
  public:
-  AsioOperation(Handler handler, const Executor& executor, const BasicLock& lock)
+  /// `failed` are the results that the handler gets besides an error.
+  AsioOperation(Handler handler, const Executor& executor, AnyLock& lock, Results... failed)
       : lock_(lock),
-        handler_(std::make_unique<Handler>(std::move(handler))),
-        work_(boost::asio::get_associated_executor(*handler_, executor)),
-        state_(AsioOperations::of(work_->get_executor())) {}
+        failed_(failed...),
+        caller_(std::make_unique<Caller>(std::move(handler), executor)),
+        loop_(AsioOperations::of(executor)),
+        handler_context_(only_sets_a_future
+                             ? nullptr
+                             : AsioOperations::of(caller_->handler_work.get_executor())) {}
 
-  /// Starts the operation that `make(self)` returns, which calls complete() at its end. Exceptions
-  /// of `make` are given to `fail`.
-  template <class Make, class Fail>
-  void begin(const Make& make, const Fail& fail) {
+  /// Starts `Async(lock, arguments..., done)`. The handler gets its exceptions, too.
+  template <class Async, class... Arguments>
+  void begin(const Arguments&... arguments) {
     const auto self = this->shared_from_this();
-    fail_ = fail;
-    {
-      const std::lock_guard lock(state_->mutex);
-      if (state_->closed) return;
-      state_->pending.insert(self);
-    }
     try {
-      auto slot = boost::asio::get_associated_cancellation_slot(*handler_);
-      operation_ = make(self);
+      if (!loop_->add(self) || (handler_context_ && !handler_context_->add(self))) return abandon();
+      const auto done = [self](std::exception_ptr error, [[maybe_unused]] auto result) {
+        self->complete(std::move(error), static_cast<Results>(result)...);
+      };
+      operation_ = std::make_shared<Async>(lock_, arguments..., done);
+      auto slot = boost::asio::get_associated_cancellation_slot(caller_->handler);
       if (slot.is_connected()) {
-        slot.assign(
-            [operation = operation_](boost::asio::cancellation_type) { operation->cancel(); });
+        slot.assign([weak = std::weak_ptr(operation_)](boost::asio::cancellation_type kind) {
+          const auto operation = weak.lock();
+          if (operation && kind != boost::asio::cancellation_type::none) operation->cancel();
+        });
       }
       operation_->start();
     } catch (...) {
-      fail(*self, std::current_exception());
       if (operation_) operation_->abandon();  // both keep each other
       operation_.reset();
+      fail(std::current_exception());
     }
-  }
-
-  /// Posts the completion. Throws what the executor throws if it refuses the completion, for
-  /// example because there is no memory. Nothing is lost then, and this function is called again.
-  template <class... Results>
-  void complete(std::exception_ptr trouble, Results... results) {
-    {
-      const std::lock_guard lock(state_->mutex);
-      if (posted_ || !state_->pending.contains(this->shared_from_this())) return;  // abandoned
-      ++state_->inside;
-    }
-    if (trouble) trouble_ = std::move(trouble);
-    try {
-      boost::asio::post(work_->get_executor(),
-                        [self = this->shared_from_this(), results...] { self->call(results...); });
-    } catch (...) {
-      leave(false);
-      throw;
-    }
-    leave(true);
   }
 
   void forsake() noexcept override {
@@ -179,8 +183,7 @@ class AsioOperation : public AsioPending,
 
   void abandon() noexcept override {
     if (operation_) operation_->abandon();
-    handler_.reset();
-    work_.reset();
+    (void)take_caller();
   }
 
   void end_copy() override {
@@ -188,42 +191,128 @@ class AsioOperation : public AsioPending,
     const Cancelled forked("the operation on \"" + key.text() +
                                "\" was cancelled: the process was forked, and it is the parent's",
                            key.text(), lock_.server());
-    fail_(*this, std::make_exception_ptr(forked));
+    fail(std::make_exception_ptr(forked));
   }
 
  private:
-  void leave(bool posted) {
-    const std::lock_guard lock(state_->mutex);
-    posted_ = posted;
-    --state_->inside;
-    state_->left.notify_all();
+  using HandlerExecutor = boost::asio::associated_executor_t<Handler, Executor>;
+
+  /// All that belongs to the caller's contexts. It must not stay with this object, which the
+  /// background thread may keep for longer than they last.
+  struct Caller {
+    Caller(Handler&& own, const Executor& executor)
+        : handler(std::move(own)),
+          loop_work(executor),
+          handler_work(boost::asio::get_associated_executor(handler, executor)) {}
+
+    Handler handler;  // is destroyed last, because it may keep a context alive
+    boost::asio::executor_work_guard<Executor> loop_work;
+    boost::asio::executor_work_guard<HandlerExecutor> handler_work;
+  };
+
+  /// The handler of a plain use_future runs no code of the caller, so the background thread calls
+  /// it. Then a thread may wait for the future while no other one runs the loop.
+  static constexpr bool only_sets_a_future =
+      std::same_as<Handler, typename boost::asio::async_result<
+                                boost::asio::use_future_t<>,
+                                void(std::exception_ptr, Results...)>::completion_handler_type>;
+
+  void fail(const std::exception_ptr& error) {
+    std::apply([&](Results... results) { this->complete(error, results...); }, failed_);
   }
 
-  /// Runs the completion. Before that it lets go of the handler, the error and the executor,
-  /// because they may keep the context alive, which the completion may destroy.
-  template <class... Results>
-  void call(Results... results) {
+  /// Posts the completion. Throws what the executor throws if it refuses the completion, for
+  /// example because there is no memory. Nothing is lost then, and this function is called again.
+  void complete(std::exception_ptr error, Results... results) {
     {
-      const std::lock_guard lock(state_->mutex);
-      if (state_->pending.erase(this->shared_from_this()) == 0) return;  // abandoned
+      const std::lock_guard lock(loop_->mutex);
+      if (posted_ || loop_->closed || is_taken_) return;
+      ++loop_->inside;
     }
-    std::exception_ptr trouble = std::exchange(trouble_, nullptr);
-    work_.reset();
-    Handler own = std::move(*handler_);
-    handler_.reset();
-    std::move(own)(std::move(trouble), results...);
+    if (error) error_ = std::move(error);
+    try {
+      if constexpr (only_sets_a_future) {
+        call(results...);
+      } else {
+        boost::asio::post(
+            caller_->loop_work.get_executor(),
+            [self = this->shared_from_this(), results...] { self->call(results...); });
+      }
+    } catch (...) {
+      leave(false);
+      throw;
+    }
+    leave(true);
   }
 
-  const BasicLock& lock_;  // lives until the end of the operation
-  std::function<void(AsioOperation&, const std::exception_ptr&)> fail_;
-  std::unique_ptr<Handler> handler_;
-  std::optional<
-      boost::asio::executor_work_guard<boost::asio::associated_executor_t<Handler, Executor>>>
-      work_;
-  const std::shared_ptr<AsioOperations::State> state_;
-  bool posted_ = false;  // guarded by the state's mutex; also true in a child forked after the post
-  std::exception_ptr trouble_;
+  void leave(bool posted) {
+    const std::lock_guard lock(loop_->mutex);
+    posted_ = posted;
+    --loop_->inside;
+    loop_->left.notify_all();
+  }
+
+  /// Returns null if the operation was completed or abandoned before.
+  std::unique_ptr<Caller> take_caller() {
+    if (is_taken_.exchange(true)) return nullptr;
+    const auto self = this->shared_from_this();
+    loop_->remove(self);
+    if (handler_context_) handler_context_->remove(self);
+    return std::move(caller_);
+  }
+
+  void call(Results... results) {
+    auto caller = take_caller();
+    if (!caller) return;
+    auto completion = [handler = std::move(caller->handler), error = std::exchange(error_, nullptr),
+                       results...]() mutable { std::move(handler)(std::move(error), results...); };
+    if constexpr (std::same_as<HandlerExecutor, Executor>) {
+      if (caller->handler_work.get_executor() == caller->loop_work.get_executor()) {
+        caller.reset();  // the completion may destroy the context
+        return completion();
+      }
+    }
+    boost::asio::dispatch(caller->handler_work.get_executor(), std::move(completion));
+  }
+
+  AnyLock& lock_;  // lives until the end of the operation
+  const std::tuple<Results...> failed_;
+  std::unique_ptr<Caller> caller_;
+  std::atomic<bool> is_taken_ = false;  // whether `caller_` is gone
+  // The operation ends with either context.
+  const std::shared_ptr<AsioOperations::State> loop_;
+  const std::shared_ptr<AsioOperations::State> handler_context_;  // may be null, or `loop_`
+  bool posted_ = false;  // guarded by the loop's mutex; also true in a child forked after the post
+  std::exception_ptr error_;
   std::shared_ptr<AsyncOperation> operation_;
+};
+
+/// The initiation of an `Async` operation, whose handler takes an error and `Results`. Tokens such
+/// as cancel_after() ask it for its executor.
+template <class Async, class Executor, class AnyLock, class... Results>
+class AsioInitiation {
+ public:
+  using executor_type = Executor;
+
+  /// `failed` are the results that the handler gets besides an error.
+  AsioInitiation(Executor executor, AnyLock& lock, Results... failed)
+      : executor_(std::move(executor)), lock_(&lock), failed_(failed...) {}
+
+  [[nodiscard]] executor_type get_executor() const noexcept { return executor_; }
+
+  template <class Handler, class... Arguments>
+  void operator()(Handler handler, const Arguments&... arguments) const {
+    const auto make = [&](Results... failed) {
+      return std::make_shared<AsioOperation<Handler, Executor, AnyLock, Results...>>(
+          std::move(handler), executor_, *lock_, failed...);
+    };
+    std::apply(make, failed_)->template begin<Async>(arguments...);
+  }
+
+ private:
+  Executor executor_;
+  AnyLock* lock_;
+  std::tuple<Results...> failed_;
 };
 
 template <class T>
@@ -237,40 +326,9 @@ concept AContext = std::derived_from<T, boost::asio::execution_context>;
 template <class Executor>
 using DefaultToken = typename boost::asio::default_completion_token<Executor>::type;
 
-/// Begins an acquire. `finish` calls the completion with the values that the handler takes.
-template <class Handler, class Executor, class Finish>
-void begin_acquire(Handler handler, const Executor& executor, BasicLock& lock,
-                   std::optional<std::chrono::nanoseconds> limit, const Finish& finish) {
-  using Operation = AsioOperation<Handler, Executor>;
-  std::make_shared<Operation>(std::move(handler), executor, lock)
-      ->begin(
-          [&](const std::shared_ptr<Operation>& self) {
-            return std::make_shared<AsyncAcquire>(
-                lock, limit, [self, finish](std::exception_ptr trouble, bool held) {
-                  finish(*self, std::move(trouble), held);
-                });
-          },
-          [finish](Operation& self, const std::exception_ptr& trouble) {
-            finish(self, trouble, false);
-          });
-}
-
-/// Begins a release or an extension, which can't be cancelled. `failed` is the result that the
-/// completion gets besides an error.
-template <class Async, class Handler, class Executor, class Result>
-void begin_with_lock(Handler handler, const Executor& executor, BasicLock& lock,
-                     const Result& failed) {
-  using Operation = AsioOperation<Handler, Executor>;
-  std::make_shared<Operation>(std::move(handler), executor, lock)
-      ->begin(
-          [&](const std::shared_ptr<Operation>& self) {
-            return std::make_shared<Async>(lock, [self](std::exception_ptr trouble, Result result) {
-              self->complete(std::move(trouble), result);
-            });
-          },
-          [failed](Operation& self, const std::exception_ptr& trouble) {
-            self.complete(trouble, failed);
-          });
+template <class Async, class Executor, class AnyLock, class... Results>
+auto initiation_of(const Executor& executor, AnyLock& lock, Results... failed) {
+  return AsioInitiation<Async, Executor, AnyLock, Results...>(executor, lock, failed...);
 }
 
 }  // namespace detail
@@ -283,9 +341,13 @@ void begin_with_lock(Handler handler, const Executor& executor, BasicLock& lock,
 /// BasicLock::lock(). `lock` must not be used or moved until the completion has run. Waiters need
 /// no thread of their own: one background thread for each server serves all of them.
 ///
-/// Cancelling the operation ends it with Cancelled. If the execution context is destroyed, the wait
-/// ends and the handler is not called. The lock may have been granted just before: check
-/// owns_lock(). In a forked child the operation ends with Cancelled after `notify_fork()`.
+/// The operation is work for `executor`, which must run to complete it. The handler runs on its
+/// associated executor. A plain `use_future` gets its result even if `executor` does not run.
+///
+/// Cancelling the operation ends it with Cancelled. If the execution context of either executor is
+/// destroyed, the wait ends and the handler is not called. The lock may have been granted just
+/// before: check owns_lock(). In a forked child the operation ends with Cancelled after
+/// `notify_fork()`.
 ///
 /// A coroutine is not a thread. With the default LockOptions::owner, each lock object is an owner
 /// of its own. So two coroutines exclude each other if each has an RLock or ZLock of the same key.
@@ -298,13 +360,7 @@ template <detail::AnExecutor Executor, class CompletionToken = detail::DefaultTo
 auto async_lock(const Executor& executor, BasicLock& lock,
                 CompletionToken&& token = CompletionToken()) {
   return boost::asio::async_initiate<CompletionToken, void(std::exception_ptr)>(
-      [executor, &lock](auto handler) {
-        detail::begin_acquire(std::move(handler), executor, lock, std::nullopt,
-                              [](auto& operation, std::exception_ptr trouble, bool /*held*/) {
-                                operation.complete(std::move(trouble));
-                              });
-      },
-      token);
+      detail::initiation_of<detail::AsyncAcquire>(executor, lock), token, std::nullopt);
 }
 
 /// Acquires a lock if that is possible within `limit`, without blocking the event loop.
@@ -317,16 +373,10 @@ template <detail::AnExecutor Executor, class Rep, class Period,
 auto async_try_lock_for(const Executor& executor, BasicLock& lock,
                         const std::chrono::duration<Rep, Period>& limit,
                         CompletionToken&& token = CompletionToken()) {
+  // Not async_lock() for a long limit, because LockOptions::max_wait would count then.
   return boost::asio::async_initiate<CompletionToken, void(std::exception_ptr, bool)>(
-      // not async_lock() for a long limit, because LockOptions::max_wait would count then
-      [executor, &lock,
-       most = detail::wait_limit(limit).value_or(std::chrono::hours(24 * 3'650))](auto handler) {
-        detail::begin_acquire(std::move(handler), executor, lock, most,
-                              [](auto& operation, std::exception_ptr trouble, bool held) {
-                                operation.complete(std::move(trouble), held);
-                              });
-      },
-      token);
+      detail::initiation_of<detail::AsyncAcquire>(executor, lock, false), token,
+      detail::wait_limit(limit).value_or(std::chrono::hours(24 * 3'650)));
 }
 
 /// Releases a lock without blocking the event loop: see BasicLock::release().
@@ -337,11 +387,7 @@ template <detail::AnExecutor Executor, class CompletionToken = detail::DefaultTo
 auto async_release(const Executor& executor, BasicLock& lock,
                    CompletionToken&& token = CompletionToken()) {
   return boost::asio::async_initiate<CompletionToken, void(std::exception_ptr, Release)>(
-      [executor, &lock](auto handler) {
-        detail::begin_with_lock<detail::AsyncRelease>(std::move(handler), executor, lock,
-                                                      Release::unavailable);
-      },
-      token);
+      detail::initiation_of<detail::AsyncRelease>(executor, lock, Release::unavailable), token);
 }
 
 /// Begins a new lease without blocking the event loop: see BasicLock::extend().
@@ -352,10 +398,7 @@ template <detail::AnExecutor Executor, class CompletionToken = detail::DefaultTo
 auto async_extend(const Executor& executor, BasicLock& lock,
                   CompletionToken&& token = CompletionToken()) {
   return boost::asio::async_initiate<CompletionToken, void(std::exception_ptr, bool)>(
-      [executor, &lock](auto handler) {
-        detail::begin_with_lock<detail::AsyncExtend>(std::move(handler), executor, lock, false);
-      },
-      token);
+      detail::initiation_of<detail::AsyncExtend>(executor, lock, false), token);
 }
 
 /// Acquires a lock like async_lock(), with an execution context instead of its executor.

@@ -1,0 +1,241 @@
+// The rules that Asio sets for asynchronous operations: work, executors, and completion tokens.
+#include <gtest/gtest.h>
+
+#include <boost/asio/bind_cancellation_slot.hpp>
+#include <boost/asio/bind_executor.hpp>
+#include <boost/asio/cancellation_signal.hpp>
+#include <boost/asio/io_context.hpp>
+#include <boost/asio/strand.hpp>
+#include <boost/asio/system_executor.hpp>
+#include <boost/asio/use_future.hpp>
+#include <boost/version.hpp>
+#if BOOST_VERSION >= 108100
+#include <boost/asio/any_completion_handler.hpp>
+#endif
+#if BOOST_VERSION >= 108600
+#include <boost/asio/cancel_after.hpp>
+#endif
+#include <future>
+#include <memory>
+#include <thread>
+
+#include "memcachedlock/asio.hpp"
+#include "support/child.hpp"
+#include "support/local_server.hpp"
+#include "support/patient_client.hpp"
+#include "support/recorder.hpp"
+
+namespace asio_rules_test {
+namespace {
+
+namespace mcl = memcachedlock;
+namespace asio = boost::asio;
+using namespace std::chrono_literals;
+
+/// A token whose operation does not start, and returns the executor of its initiation.
+struct AskExecutor {};
+
+}  // namespace
+}  // namespace asio_rules_test
+
+template <class Signature>
+struct boost::asio::async_result<asio_rules_test::AskExecutor, Signature> {
+  template <class Initiation>
+  static typename Initiation::executor_type initiate(const Initiation& initiation,
+                                                     asio_rules_test::AskExecutor /*token*/,
+                                                     const auto&... /*arguments*/) {
+    return initiation.get_executor();
+  }
+};
+
+namespace asio_rules_test {
+namespace {
+
+class AsioRules : public testing::Test {
+ protected:
+  AsioRules() { holder.lock(); }
+
+  [[nodiscard]] bool has_waiter() const {
+    return eventually([&] { return recorder->count(mcl::EventKind::contended) == 1; });
+  }
+  /// Whether the operation on `lock` has left the queue, in which it would precede the holder.
+  [[nodiscard]] bool has_given_up() {
+    holder.unlock();
+    return holder.try_lock_for(10s) && !lock.owns_lock();
+  }
+
+  LocalServer server;
+  const std::shared_ptr<Recorder> recorder = std::make_shared<Recorder>();
+  const mcl::MemcachedClient client = patient_client(server.address(), {.observer = recorder});
+  mcl::Lock holder{client, "key"};
+  mcl::Lock lock{client, "key"};
+  asio::io_context loop;
+};
+
+bool is_ready(const std::future<void>& future) {
+  return future.wait_for(0s) == std::future_status::ready;
+}
+
+TEST_F(AsioRules, ALoopRunsUntilItsFutureIsReady) {
+  auto locked = mcl::async_lock(loop, lock, asio::use_future);
+  loop.poll();
+  EXPECT_FALSE(loop.stopped());
+  holder.unlock();
+  loop.run();
+  EXPECT_TRUE(is_ready(locked));
+  locked.get();
+  EXPECT_TRUE(lock.owns_lock());
+}
+
+TEST_F(AsioRules, AFutureNeedsNoThreadInItsLoop) {
+  holder.unlock();
+  mcl::async_lock(loop, lock, asio::use_future).get();
+  EXPECT_EQ(mcl::async_release(loop, lock, asio::use_future).get(), mcl::Release::released);
+}
+
+TEST_F(AsioRules, AFutureEndsWithItsLoop) {
+  std::future<void> locked;
+  {
+    asio::io_context short_lived;
+    locked = mcl::async_lock(short_lived, lock, asio::use_future);
+    ASSERT_TRUE(has_waiter());
+  }
+  ASSERT_TRUE(is_ready(locked));
+  EXPECT_THROW(locked.get(), std::future_error);
+  EXPECT_TRUE(has_given_up());
+}
+
+TEST_F(AsioRules, AFutureIsCancelledInAForkedChild) {
+  auto locked = mcl::async_lock(loop, lock, asio::use_future);
+  ASSERT_TRUE(has_waiter());
+  loop.notify_fork(asio::io_context::fork_prepare);
+  const pid_t child = in_child([&] {
+    loop.notify_fork(asio::io_context::fork_child);
+    loop.run();
+    try {
+      if (is_ready(locked)) locked.get();
+    } catch (const mcl::Cancelled&) {
+      return true;
+    }
+    return false;
+  });
+  loop.notify_fork(asio::io_context::fork_parent);
+  EXPECT_TRUE(ended_well(child));
+  holder.unlock();
+  locked.get();
+}
+
+TEST_F(AsioRules, AHandlerRunsOnItsOwnExecutorAndBothHaveWork) {
+  asio::io_context other;
+  bool called = false;
+  mcl::async_lock(loop, lock, asio::bind_executor(other, [&](const std::exception_ptr&) {
+                    called = other.get_executor().running_in_this_thread();
+                  }));
+  loop.poll();
+  other.poll();
+  EXPECT_FALSE(loop.stopped());
+  EXPECT_FALSE(other.stopped());
+  holder.unlock();
+  loop.run();
+  EXPECT_FALSE(called);
+  other.run();
+  EXPECT_TRUE(called);
+}
+
+// Promise: the steps of a composed operation stay in the loop's thread, though their executor would
+// run them anywhere, as that of use_future does.
+TEST_F(AsioRules, AHandlerThatMayRunAnywhereRunsInTheLoop) {
+  std::promise<std::thread::id> thread;
+  holder.unlock();
+  mcl::async_lock(loop, lock,
+                  asio::bind_executor(asio::system_executor(), [&](const std::exception_ptr&) {
+                    thread.set_value(std::this_thread::get_id());
+                  }));
+  loop.run();
+  EXPECT_EQ(thread.get_future().get(), std::this_thread::get_id());
+}
+
+class AsioRulesOfTwoLoops : public AsioRules, public testing::WithParamInterface<bool> {};
+INSTANTIATE_TEST_SUITE_P(TheHandlersEndsFirst, AsioRulesOfTwoLoops, testing::Bool());
+
+TEST_P(AsioRulesOfTwoLoops, AWaitEndsWithEither) {
+  auto passed = std::make_unique<asio::io_context>();
+  auto of_handler = std::make_unique<asio::io_context>();
+  const auto own = std::make_shared<int>(0);
+  mcl::async_lock(asio::make_strand(*passed), lock,
+                  asio::bind_executor(asio::make_strand(*of_handler),
+                                      [own](const std::exception_ptr&) { FAIL(); }));
+  ASSERT_TRUE(has_waiter());
+  (GetParam() ? of_handler : passed).reset();
+  ASSERT_EQ(own.use_count(), 1);
+  (GetParam() ? passed : of_handler)->run();  // has no work left
+  EXPECT_TRUE(has_given_up());
+}
+
+TEST_F(AsioRules, ACancellationOfNoKindIsIgnored) {
+  asio::cancellation_signal signal;
+  mcl::async_lock(loop, lock,
+                  asio::bind_cancellation_slot(
+                      signal.slot(), [](const std::exception_ptr& error) { EXPECT_FALSE(error); }));
+  signal.emit(asio::cancellation_type::none);
+  loop.run_for(50ms);
+  holder.unlock();
+  loop.run();
+  EXPECT_TRUE(lock.owns_lock());
+}
+
+// Tokens such as cancel_after() make their timer with this executor.
+TEST_F(AsioRules, AnInitiationNamesItsExecutor) {
+  const auto strand = asio::make_strand(loop);
+  EXPECT_TRUE(mcl::async_lock(strand, lock, AskExecutor()) == strand);
+  EXPECT_TRUE(mcl::async_try_lock_for(strand, lock, 1s, AskExecutor()) == strand);
+  EXPECT_TRUE(mcl::async_extend(strand, lock, AskExecutor()) == strand);
+  EXPECT_TRUE(mcl::async_release(strand, lock, AskExecutor()) == strand);
+}
+
+#if BOOST_VERSION >= 108100
+template <class... Results>
+using AnyHandler = asio::any_completion_handler<void(std::exception_ptr, Results...)>;
+
+TEST_F(AsioRules, AHandlerMayBeTypeErased) {
+  const auto strand = asio::make_strand(loop);
+  int calls = 0;
+  const auto count = asio::bind_executor(strand, [&](const std::exception_ptr& error, auto...) {
+    if (!error && strand.running_in_this_thread()) ++calls;
+  });
+  const auto run = [&] {
+    loop.restart();
+    loop.run();
+  };
+  holder.unlock();
+  mcl::async_lock(loop, lock, AnyHandler<>(count));
+  run();
+  mcl::async_extend(loop, lock, AnyHandler<bool>(count));
+  run();
+  mcl::async_release(loop, lock, AnyHandler<mcl::Release>(count));
+  run();
+  mcl::async_with_lock(
+      loop, lock, []() -> asio::awaitable<void> { co_return; }, AnyHandler<>(count));
+  run();
+  mcl::async_try_lock_for(loop, lock, patience, AnyHandler<bool>(count));
+  run();
+  EXPECT_EQ(calls, 5);
+}
+#endif
+
+#if BOOST_VERSION >= 108600
+TEST_F(AsioRules, CancelAfterEndsAWait) {
+  auto locked = mcl::async_lock(loop, lock, asio::cancel_after(20ms, asio::use_future));
+  loop.run();
+  EXPECT_THROW(locked.get(), mcl::Cancelled);
+  holder.unlock();
+  locked = mcl::async_lock(loop, lock)(asio::cancel_after(1h, asio::use_future));
+  loop.restart();
+  loop.run();
+  locked.get();
+  EXPECT_TRUE(lock.owns_lock());
+}
+#endif
+
+}  // namespace
+}  // namespace asio_rules_test
