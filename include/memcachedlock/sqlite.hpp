@@ -125,7 +125,7 @@ class SqliteTransaction {
     if (is_committed_) return;
     try {
       run("COMMIT");
-    } catch (...) {
+    } catch (const std::exception&) {
       roll_back();
       throw;
     }

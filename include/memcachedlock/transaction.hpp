@@ -4,6 +4,7 @@
 #include "memcachedlock/detail/export.hpp"
 
 #include <concepts>
+#include <exception>
 #include <functional>
 #include <string>
 #include <thread>
@@ -60,13 +61,8 @@ class LockedTransaction {
   ///
   /// Throws what `Tx::commit()` throws. After a conflict the locks stay reserved.
   void commit() {
-    try {
-      transaction_.commit();
-    } catch (...) {
-      locks_.end(handling_conflict());
-      throw;
-    }
-    locks_.end(false);
+    const ReleaseAtEnd release{locks_};
+    detail::watch_for<ConflictErrors...>([&] { transaction_.commit(); }, [&] { locks_.end(true); });
   }
 
   /// Aborts the transaction, and then releases the locks. Throws what `Tx::abort()` throws.
@@ -97,19 +93,31 @@ class LockedTransaction {
     }
   };
 
+  /// Releases the locks that are left at the end of a scope.
+  struct ReleaseAtEnd {
+    Locks& locks;
+
+    ~ReleaseAtEnd() { locks.end(false); }
+  };
+
   void abort(bool retry) {
-    try {
-      transaction_.abort();
-    } catch (...) {
-      locks_.end(retry);
-      throw;
-    }
+    const ReleaseAtEnd release{locks_};
+    detail::watch_for<std::exception, ConflictErrors...>([&] { transaction_.abort(); },
+                                                         [&] { locks_.end(retry); });
     locks_.end(retry);
   }
 
   Locks locks_;
   Tx transaction_;
 };
+
+namespace detail {
+
+/// Only its type is used: the ConflictErrors of a LockedTransaction, or of a class derived from it.
+template <class Tx, class... ConflictErrors>
+AnyOf<ConflictErrors...> conflicts_of(const LockedTransaction<Tx, ConflictErrors...>& transaction);
+
+}  // namespace detail
 
 /// Runs `body` in a transaction and commits it. After a conflict it begins again.
 ///
@@ -131,19 +139,23 @@ auto run_transaction(Begin& begin, Body&& body, int max_attempts = 10)
     throw InvalidOption("run_transaction: max_attempts is " + std::to_string(max_attempts) +
                         "; it must be at least 1");
   }
+  using Conflict = decltype(detail::conflicts_of(std::declval<Transaction&>()));
   for (int attempt = 1;; ++attempt) {
-    try {
+    const auto run = [&]() -> decltype(auto) {
       const detail::LastAttempt last(attempt == max_attempts);
       Transaction transaction(begin);
-      try {
-        return detail::call_then([&]() -> decltype(auto) { return std::invoke(body, transaction); },
-                                 [&] { transaction.commit(); });
-      } catch (...) {
-        if (Transaction::handling_conflict()) transaction.abort_for_retry();
-        throw;
-      }
-    } catch (...) {
-      if (attempt >= max_attempts || !Transaction::handling_conflict()) throw;
+      const auto call = [&]() -> decltype(auto) { return std::invoke(body, transaction); };
+      return detail::watch_for<Conflict>(
+          [&]() -> decltype(auto) {
+            return detail::call_then(call, [&] { transaction.commit(); });
+          },
+          [&] { transaction.abort_for_retry(); });
+    };
+    try {
+      return detail::watch_for<Conflict>(run, [&] {
+        if (attempt < max_attempts) throw detail::Retry();
+      });
+    } catch (const detail::Retry&) {  // the next attempt follows
     }
     std::this_thread::sleep_for(detail::retry_pause(attempt));
   }

@@ -2,6 +2,7 @@
 #include <gtest/gtest.h>
 #include <pthread.h>
 #include <unistd.h>
+#include <unwind.h>
 
 #include <array>
 #include <functional>
@@ -40,6 +41,22 @@ struct Change {
 };
 
 void end_this_thread() { pthread_exit(nullptr); }
+
+/// Ends the thread, but aborts if a `catch (...)` is on its stack, as libc++abi does. The search
+/// for a handler of a foreign exception shows that with any library.
+void end_as_with_libcxx() {
+  _Unwind_Exception foreign{};
+  if (_Unwind_RaiseException(&foreign) != _URC_END_OF_STACK) std::abort();
+  end_this_thread();
+}
+
+/// A transaction whose thread ends while it waits for its store.
+struct EndsInStore {
+  explicit EndsInStore(Store& /*store*/) {}
+  static void commit() { end_as_with_libcxx(); }
+  static void abort() { end_as_with_libcxx(); }
+};
+
 std::string key() { return "a"; }
 
 /// Runs `body` in a thread, and waits for its end.
@@ -69,15 +86,39 @@ class ThreadEnd : public testing::Test {
 };
 
 TEST_F(ThreadEnd, ReleasesTheLockOfAWrappedFunction) {
-  expect_well([&] { mcl::with_lock(client_, key, end_this_thread)(); });
-  expect_well([&] { mcl::with_rlock(client_, key, end_this_thread)(); });
+  expect_well([&] { mcl::with_lock(client_, key, end_as_with_libcxx)(); });
+  expect_well([&] { mcl::with_rlock(client_, key, end_as_with_libcxx)(); });
   for (const auto transaction : {mcl::Transaction::inside, mcl::Transaction::outside}) {
     const mcl::ZLockOptions options{.transaction = transaction};
-    expect_well([&] { mcl::with_zlock<Conflict>(client_, key, end_this_thread, options)(); });
+    expect_well([&] { mcl::with_zlock<Conflict>(client_, key, end_as_with_libcxx, options)(); });
   }
 }
 
+TEST_F(ThreadEnd, ReleasesTheLocksOfATransaction) {
+  using Transaction = mcl::LockedTransaction<EndsInStore, Conflict>;
+  const auto end_after = [&](const std::function<void(Transaction&)>& last_step) {
+    expect_well([&] {
+      Store store;
+      mcl::run_transaction<Transaction>(store, [&](Transaction& transaction) {
+        mcl::ZLockOptions options{.transaction = mcl::Transaction::outside};
+        options.until_transaction_ends = [&](mcl::DeferredRelease lock) {
+          transaction.keep(std::move(lock));
+        };
+        mcl::with_zlock<Conflict>(
+            client_, key, [] {}, options)();
+        last_step(transaction);
+      });
+    });
+  };
+  end_after([](Transaction& /*transaction*/) { end_as_with_libcxx(); });
+  end_after([](Transaction& transaction) { transaction.commit(); });
+  end_after([](Transaction& transaction) { transaction.abort(); });
+}
+
 TEST_F(ThreadEnd, CommitsNothing) {
+#if defined(_LIBCPP_VERSION)
+  GTEST_SKIP() << "libc++abi aborts if the result can't be moved: see src/FAULTS.md";
+#endif
   expect_well([&] {
     struct Report : Store {
       ~Report() {
@@ -92,6 +133,9 @@ TEST_F(ThreadEnd, CommitsNothing) {
 }
 
 TEST_F(ThreadEnd, OfAWorkerReleasesItsLock) {
+#if defined(_LIBCPP_VERSION)
+  GTEST_SKIP() << "libc++abi aborts: see src/FAULTS.md";
+#endif
   EXPECT_TRUE(ended_well(in_child([&] {
     const mcl::LockedWorker worker(client_, key(),
                                    [](const mcl::Lease& /*lease*/) { end_this_thread(); });

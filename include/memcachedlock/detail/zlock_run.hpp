@@ -42,11 +42,13 @@ class ZLockRun {
     for (int attempt = 1;; ++attempt) {
       const bool last = attempt == options_.max_attempts;
       try {
-        return body(lock_.lease(), last);
-      } catch (...) {
-        if (!detail::handling_any_of<ConflictErrors...>()) throw;
-        lock_.notify(EventKind::conflict, attempt);
-        if (last) throw;
+        return detail::watch_for<ConflictErrors...>(
+            [&]() -> decltype(auto) { return body(lock_.lease(), last); },
+            [&] {
+              lock_.notify(EventKind::conflict, attempt);
+              if (!last) throw Retry();
+            });
+      } catch (const Retry&) {  // the next attempt follows
       }
       std::this_thread::sleep_for(detail::retry_pause(attempt));
       renew_or_lock_again(held);
@@ -75,16 +77,14 @@ class ZLockRun {
       held.release();
       keep(lock_.defer_release());
     };
-    try {
-      return detail::call_then([&]() -> decltype(auto) { return body(lock_.lease(), true); },
-                               release_or_defer);
-    } catch (...) {
-      if (held.owns_lock() && detail::handling_any_of<ConflictErrors...>()) {
-        held.release();
-        reserve_for_retry();
-      }
-      throw;
-    }
+    const auto run = [&]() -> decltype(auto) { return body(lock_.lease(), true); };
+    return detail::watch_for<ConflictErrors...>(
+        [&]() -> decltype(auto) { return detail::call_then(run, release_or_defer); },
+        [&] {
+          if (!held.owns_lock()) return;
+          held.release();
+          reserve_for_retry();
+        });
   }
 
   /// Ends the hold after a conflict of the outer transaction.
