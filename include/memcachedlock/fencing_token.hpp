@@ -23,10 +23,14 @@ struct MEMCACHEDLOCK_EXPORT FencingToken {
   std::uint64_t epoch = 0;     ///< Rises when the server restarts or is flushed.
   std::uint64_t sequence = 0;  ///< Rises from holder to holder within an epoch.
 
+  /// Returns the token of a thread that has no right to the hold of another thread. fence() always
+  /// refuses it, and it is lower than the token of any holder.
+  [[nodiscard]] static constexpr FencingToken refused() noexcept { return {0, 1}; }
+
   /// Returns the token as a text of 33 characters, which sorts in the order of the tokens.
   [[nodiscard]] std::string to_string() const;
 
-  /// Returns whether a lock was held.
+  /// Returns whether a store must check the token: false only for {0, 0}.
   explicit operator bool() const noexcept { return epoch != 0 || sequence != 0; }
   /// Compares two tokens of one key: that of the later holder is greater.
   friend auto operator<=>(const FencingToken&, const FencingToken&) = default;

@@ -37,7 +37,8 @@ class AsyncRelease;
 /// std::lock_guard, std::unique_lock, std::scoped_lock and std::shared_lock work with them.
 ///
 /// Threads may share a lock object, as they share a std::mutex. Each thread then sees and releases
-/// its own hold. For each thread an object is in one of these states:
+/// its own hold. An exclusive hold keeps other threads of the object out even if it runs without
+/// the lock (OnUnavailable::proceed). For each thread an object is in one of these states:
 ///
 /// | State       | Reached by                             | owns_lock() | lock()   | release()   |
 /// |-------------|----------------------------------------|-------------|----------|-------------|
@@ -57,7 +58,8 @@ class AsyncRelease;
 /// - If the thread has ended, or the object was moved, the hold belongs to the next thread that
 ///   uses the object. Do not move an object while other threads use it.
 /// - If no other thread has asked for the lock through this object, any thread may release and
-///   extend it. So a coroutine may change threads while it holds the lock.
+///   extend it, and gets its lease(). So a coroutine may change threads while it holds the lock.
+///   Only owns_lock() is false there.
 /// - If an event loop acquired the lock (asio.hpp), or if LockOptions::owner names an owner of an
 ///   RLock or ZLock, any thread may use the hold.
 class MEMCACHEDLOCK_EXPORT BasicLock {
@@ -95,12 +97,28 @@ class MEMCACHEDLOCK_EXPORT BasicLock {
   /// begun may end later than `limit`. A limit of 0 or less means not to wait, and one of more than
   /// a year means no limit.
   template <class Rep, class Period>
-  [[nodiscard]] bool try_lock_for(const std::chrono::duration<Rep, Period>& limit);
+  [[nodiscard]] bool try_lock_for(const std::chrono::duration<Rep, Period>& limit) {
+    return try_lock_for(limit, {});
+  }
+  /// Acquires the lock like try_lock_for(), but throws Cancelled once `stop` is requested.
+  template <class Rep, class Period>
+  [[nodiscard]] bool try_lock_for(const std::chrono::duration<Rep, Period>& limit,
+                                  const std::stop_token& stop) {
+    return acquire(detail::wait_limit(limit), stop);
+  }
   /// Acquires the lock if that is possible before `deadline`: see try_lock_for().
   ///
   /// The time that is left is computed once. Setting the clock later makes no difference.
   template <class Clock, class Duration>
-  [[nodiscard]] bool try_lock_until(const std::chrono::time_point<Clock, Duration>& deadline);
+  [[nodiscard]] bool try_lock_until(const std::chrono::time_point<Clock, Duration>& deadline) {
+    return try_lock_until(deadline, {});
+  }
+  /// Acquires the lock like try_lock_until(), but throws Cancelled once `stop` is requested.
+  template <class Clock, class Duration>
+  [[nodiscard]] bool try_lock_until(const std::chrono::time_point<Clock, Duration>& deadline,
+                                    const std::stop_token& stop) {
+    return acquire(detail::wait_limit(deadline), stop);
+  }
 
   /// Acquires the lock in shared mode, whatever LockOptions::mode says. Otherwise like lock().
   /// @throws InvalidOption if LockOptions::slots is more than 1.
@@ -120,11 +138,27 @@ class MEMCACHEDLOCK_EXPORT BasicLock {
   [[nodiscard]] bool try_lock_shared();
   /// Acquires the lock in shared mode if that is possible within `limit`: see try_lock_for().
   template <class Rep, class Period>
-  [[nodiscard]] bool try_lock_shared_for(const std::chrono::duration<Rep, Period>& limit);
+  [[nodiscard]] bool try_lock_shared_for(const std::chrono::duration<Rep, Period>& limit) {
+    return try_lock_shared_for(limit, {});
+  }
+  /// Acquires the lock like try_lock_shared_for(), but throws Cancelled once `stop` is requested.
+  template <class Rep, class Period>
+  [[nodiscard]] bool try_lock_shared_for(const std::chrono::duration<Rep, Period>& limit,
+                                         const std::stop_token& stop) {
+    return acquire_shared(detail::wait_limit(limit), stop);
+  }
   /// Acquires the lock in shared mode if that is possible before `deadline`: see try_lock_until().
   template <class Clock, class Duration>
   [[nodiscard]] bool try_lock_shared_until(
-      const std::chrono::time_point<Clock, Duration>& deadline);
+      const std::chrono::time_point<Clock, Duration>& deadline) {
+    return try_lock_shared_until(deadline, {});
+  }
+  /// Acquires the lock like try_lock_shared_until(), but throws Cancelled once `stop` is requested.
+  template <class Clock, class Duration>
+  [[nodiscard]] bool try_lock_shared_until(const std::chrono::time_point<Clock, Duration>& deadline,
+                                           const std::stop_token& stop) {
+    return acquire_shared(detail::wait_limit(deadline), stop);
+  }
 
   /// Releases the lock. Does not throw: errors are reported to the observer.
   ///
@@ -157,7 +191,8 @@ class MEMCACHEDLOCK_EXPORT BasicLock {
   [[nodiscard]] std::chrono::milliseconds remaining() const;
   /// Returns the fencing token of this hold, with which a store can refuse late writes.
   ///
-  /// The token of a lost lock stays the same. Without a lock the token is {0, 0}.
+  /// The token of a lost lock stays the same. Without a lock the token is {0, 0}. A thread that may
+  /// not release the hold of another thread gets FencingToken::refused(), and so does its lease().
   [[nodiscard]] FencingToken fencing_token() const;
   /// Returns a stop token that is stopped when the lock is lost.
   ///
@@ -235,25 +270,5 @@ class MEMCACHEDLOCK_EXPORT Lock : public BasicLock {
   /// Deleted, because two literals in braces are no key.
   Lock(const MemcachedClient&, detail::TwoLiterals, LockOptions = {}) = delete;
 };
-
-template <class Rep, class Period>
-bool BasicLock::try_lock_for(const std::chrono::duration<Rep, Period>& limit) {
-  return acquire(detail::wait_limit(limit), {});
-}
-
-template <class Rep, class Period>
-bool BasicLock::try_lock_shared_for(const std::chrono::duration<Rep, Period>& limit) {
-  return acquire_shared(detail::wait_limit(limit), {});
-}
-
-template <class Clock, class Duration>
-bool BasicLock::try_lock_shared_until(const std::chrono::time_point<Clock, Duration>& deadline) {
-  return acquire_shared(detail::wait_limit(deadline), {});
-}
-
-template <class Clock, class Duration>
-bool BasicLock::try_lock_until(const std::chrono::time_point<Clock, Duration>& deadline) {
-  return acquire(detail::wait_limit(deadline), {});
-}
 
 }  // namespace memcachedlock

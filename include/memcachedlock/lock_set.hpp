@@ -91,13 +91,25 @@ class MEMCACHEDLOCK_EXPORT LockSet {
   /// false.
   template <class Rep, class Period>
   [[nodiscard]] bool try_lock_for(const std::chrono::duration<Rep, Period>& limit) {
-    return acquire(detail::wait_limit(limit), {});
+    return try_lock_for(limit, {});
+  }
+  /// Acquires all keys like try_lock_for(), but throws Cancelled once `stop` is requested.
+  template <class Rep, class Period>
+  [[nodiscard]] bool try_lock_for(const std::chrono::duration<Rep, Period>& limit,
+                                  const std::stop_token& stop) {
+    return acquire(detail::wait_limit(limit), stop);
   }
   /// Acquires all keys if that is possible before `deadline`. Otherwise acquires none and returns
   /// false.
   template <class Clock, class Duration>
   [[nodiscard]] bool try_lock_until(const std::chrono::time_point<Clock, Duration>& deadline) {
-    return acquire(detail::wait_limit(deadline), {});
+    return try_lock_until(deadline, {});
+  }
+  /// Acquires all keys like try_lock_until(), but throws Cancelled once `stop` is requested.
+  template <class Clock, class Duration>
+  [[nodiscard]] bool try_lock_until(const std::chrono::time_point<Clock, Duration>& deadline,
+                                    const std::stop_token& stop) {
+    return acquire(detail::wait_limit(deadline), stop);
   }
 
   /// Releases all keys. Does not throw: errors are reported to the observer. It may return before
@@ -118,7 +130,7 @@ class MEMCACHEDLOCK_EXPORT LockSet {
   [[nodiscard]] bool owns_lock() const;
   /// Returns the time until the first lease ends. 0 if not all keys are held.
   [[nodiscard]] std::chrono::milliseconds remaining() const;
-  /// Returns the fencing token of one of the keys. {0, 0} if it is not held.
+  /// Returns the fencing token of one of the keys. See BasicLock::fencing_token().
   /// @throws InvalidKey if `key` is none of the keys, or this is a MajorityLock that is held.
   [[nodiscard]] FencingToken fencing_token(std::string_view key) const;
   /// Deleted, because two literals in braces are no key.

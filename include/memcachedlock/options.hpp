@@ -82,12 +82,14 @@ enum class Mode {
 ///
 /// Waiting processes are served first come, first served, up to 200 for each key. Threads of one
 /// process may pass the lock on among themselves, 8 times or for 50 ms, before the next process
-/// gets it. A waiter that has died delays the next one by 2 s, or by 4 s if many wait.
+/// gets it. A waiter that has died delays the next one by 2 s, or by 4 s if many wait. For
+/// try_lock(), that delay begins with the first call that fails, and takes up to 6 s.
 struct LockOptions {
   /// Length of the lease. More than 0, up to 30 days less 2 s. If the holder dies, others get the
   /// lock when the lease ends, or up to 4.5 s later. This is not how long lock() waits: see
-  /// `max_wait`. After a wait the lease is up to 2 s long at first. It gets its full length in the
-  /// background, about 50 ms later. If the server stalls just then, the lock can be lost after 2 s.
+  /// `max_wait`. Without `renew`, the lease after a wait is up to 2 s long at first. It gets its
+  /// full length in the background, about 50 ms later. If the server stalls just then, the lock can
+  /// be lost after 2 s.
   std::chrono::milliseconds timeout{30'000};
   /// How often the first waiter polls the lock if it can't be notified (ClientOptions::notify).
   /// More than 0, up to 30 days less 2 s. If another process holds the lock, more than 250 ms
@@ -122,7 +124,7 @@ struct LockOptions {
   /// several times, the first acquire decides.
   std::chrono::milliseconds at_least{0};
   /// Longest wait of lock(), with_lock() and with_rlock(), which then throw TimedOut. 0: no limit.
-  /// try_lock_for() has a limit of its own.
+  /// For a deadline use try_lock_until(), because the time that is left may be rounded to 0.
   std::chrono::milliseconds max_wait{0};
   /// Longest time for which `renew` keeps the lock. 0: no limit; else at least `timeout`. After
   /// this time BasicLock::lost() is stopped and the lease ends, so a holder that hangs can't keep

@@ -89,6 +89,9 @@ class AcquireAtHomes {
   void take_queue_entry(QueueEntry queue_entry);
 
   void give_up_first_home() noexcept;
+  void limit_grants() noexcept {
+    if (contender_) contender_->limit_grants();
+  }
   void leave_later() noexcept;
   void forget() noexcept;
 

@@ -139,6 +139,7 @@ std::optional<Clock::time_point> Acquisition::turn(bool cancelled) {
   if (is_my_turn() && attempt(nullptr)) return std::nullopt;
   if (!goes_on_ && is_late()) {
     at_homes_.give_up_first_home();
+    at_homes_.limit_grants();
     notices_.notify_given_up(GiveUp::timed_out);
     return std::nullopt;
   }

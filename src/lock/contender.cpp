@@ -96,6 +96,7 @@ Contender::~Contender() {
 
 void Contender::forget() noexcept {
   answer_.reset();
+  busy_.reset();
   wait_.end();
   writer_.retire_token();
   is_there_ = false;
@@ -115,6 +116,16 @@ void Contender::leave_later() noexcept {
     remove_token_later(lock_at(), writer_.token(), is_known ? WasStored::yes : WasStored::maybe);
   }
   forget();
+}
+
+void Contender::limit_grants() noexcept {
+  if (!busy_) return;
+  try {
+    auto [record, cas] = *std::exchange(busy_, std::nullopt);
+    shorten_unconfirmed(lock_at().server(), spec().key, std::move(record), cas);
+  } catch (const std::exception&) {  // no answer, so the acquire must not wait for another one
+    leave_later();
+  }
 }
 
 std::optional<QueueEntry> Contender::give_queue_entry() noexcept {
@@ -303,7 +314,9 @@ Contender::Attempt Contender::act_on(Reply reply) {
         break;
       case NextWrite::nothing:
         const bool is_notifiable = now.position && wait_.is_notifiable();
-        return Contended{contention_of(found, now, Clock::now() - reply.asked, is_notifiable)};
+        Contended result{contention_of(found, now, Clock::now() - reply.asked, is_notifiable)};
+        busy_.emplace(std::move(found), cas);
+        return result;
     }
   }
   throw ServerError(
@@ -429,7 +442,10 @@ Contender::Attempt Contender::accept(const Grant& grant) {
   spec().history.learn(found->hold);
   lock_at().server().note_grant(GrantKind::notified, grant.by_datagram);
   auto lease = wait_.lease_of(grant, *own);
-  if (!lease || homes_.first() || homes_.needs_other_server(*wait_.item()) ||
+  // A holder that renews counts on a long lease, which must not depend on a background thread that
+  // gets processor time within the grace. The replicas of a majority may be renewed later.
+  const bool is_renewed = spec().options.renew || spec().options.majority;
+  if (!lease || is_renewed || homes_.first() || homes_.needs_other_server(*wait_.item()) ||
       lock_request().owner.is_named() || !can_renew(lock_at())) {
     return act_on(writer_.extend(*own, spec().options.timeout));
   }

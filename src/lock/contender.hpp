@@ -8,6 +8,7 @@
 #include <optional>
 #include <span>
 #include <string>
+#include <utility>
 #include <variant>
 
 #include "lock/entry_writer.hpp"
@@ -72,6 +73,9 @@ class Contender {
   /// Forgets the entry without removing it. Use it if the entry is gone, or belongs to another
   /// thread or the parent process.
   void forget() noexcept;
+  /// Lets granted waiters that the last read has shown unconfirmed expire after their grace. An
+  /// acquire that gives up calls this, because later ones may not watch them for that long either.
+  void limit_grants() noexcept;
   [[nodiscard]] Homes& homes() noexcept { return homes_; }
 
   /// Asks for the lock: usually by one request, and by none after a notification that it was
@@ -137,8 +141,9 @@ class Contender {
   QueueWait wait_;
   ExpiredEntries expired_;
   Cohort cohort_;
-  std::optional<Answer> answer_;  // to ask_together()
-  bool is_there_ = false;         // our entry was in the record when it was last read
+  std::optional<Answer> answer_;                // to ask_together()
+  std::optional<std::pair<Record, Cas>> busy_;  // the last read, if others held the lock
+  bool is_there_ = false;                       // our entry was in the record when it was last read
   LastRead last_read_ = LastRead::none;
   std::uint64_t entered_from_ = 0;  // the CAS id of the record to which we last appended our entry
   Clock::time_point queue_until_ = never;

@@ -1,6 +1,7 @@
 #include "lock/expired_entries.hpp"
 
 #include <algorithm>
+#include <span>
 #include <unordered_map>
 
 #include "base/mutex.hpp"
@@ -180,6 +181,19 @@ std::string ExpiredEntries::removals() const {
     append_removal_word(words, expired_[at].first, expired_[at].second);
   }
   return words;
+}
+
+/// The short lease of such a holder began before `record` was read, so it ends before the new END.
+/// A confirmation that comes first makes the `cas` fail, and a later one sets its own END.
+void shorten_unconfirmed(Server& server, const Key& key, Record record, const Cas& cas) {
+  const std::int64_t end = server.end_of(grace);
+  bool is_shortened = false;
+  for (Entry& holder : std::span(record.entries).first(record.holders())) {
+    if (holder.confirmed || end == 0 || holder.end <= end) continue;
+    holder.end = end;
+    is_shortened = true;
+  }
+  if (is_shortened) (void)server.compare_and_swap(key, &record, same_lifetime(record), cas);
 }
 
 }  // namespace memcachedlock::detail

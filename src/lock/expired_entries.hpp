@@ -56,4 +56,8 @@ class ExpiredEntries {
   std::uint64_t appended_to_ = 0;  // the CAS id of the record that got our last removals
 };
 
+/// Rewrites `record` so that holders which have not confirmed reach their END after the grace.
+/// Makes no request if there is none. Others may write first. Throws Unavailable, ServerError.
+void shorten_unconfirmed(Server& server, const Key& key, Record record, const Cas& cas);
+
 }  // namespace memcachedlock::detail

@@ -310,7 +310,7 @@ void Holding::Together::remove(std::span<Holding* const> all, std::span<Leaving>
       }
       const bool is_ours = server.has_kept_memory_since(after[index], own(at).since);
       leaving[at].outcome = is_ours ? Release::released : Release::lost;
-      all[at]->spec().history.note_others_wrote(false);  // it was alone in the record
+      all[at]->spec().history.note_others_wrote(own(at).lock.item_hash(), false);
     }
     // After an error the rest is not tried, because each would wait as long.
     for (const std::size_t at : changed) leaving[at].outcome = own(at).leave();

@@ -13,6 +13,8 @@
 #include "lock/checked.hpp"
 #include "lock/holding.hpp"
 #include "lock/reentry_table.hpp"
+#include "lock/refused_lease.hpp"
+#include "lock/thread_turn.hpp"
 #include "lock/thread_wait.hpp"
 #include "memcachedlock/error.hpp"
 #include "waiting/lock_at.hpp"
@@ -24,6 +26,7 @@ namespace {
 using detail::Acquisition;
 using detail::known_thread_life;
 using detail::LockState;
+using detail::Whose;
 using std::chrono::milliseconds;
 
 }  // namespace
@@ -81,20 +84,28 @@ bool BasicLock::acquire_shared(Limit limit, const std::stop_token& stop) {
 bool BasicLock::acquire(const std::shared_ptr<const detail::LockSpec>& spec, Limit limit,
                         const std::stop_token& stop) {
   const detail::KeepErrno unchanged;
-  LockState::Entry entry(state_, *spec, false);
-  if (entry.is_unlocked()) return true;
   detail::ThreadWait wait(limit, stop);
-  Acquisition acquisition(spec, entry.hold(), wait);
-  while (const auto until = acquisition.step(wait.is_cancelled())) {
-    wait.sleep_until(*until, acquisition.grant_socket());
+  for (;;) {
+    LockState::Entry entry(state_, *spec, false);
+    if (entry.is_unlocked()) return true;
+    {
+      Acquisition acquisition(spec, entry.hold(), wait);
+      while (const auto until = acquisition.step(wait.is_cancelled())) {
+        wait.sleep_until(*until, acquisition.grant_socket());
+      }
+      if (!acquisition.acquired()) break;
+    }
+    const detail::Turn turn = entry.take_turn(*spec, wait);
+    if (turn == detail::Turn::taken) return true;
+    if (turn == detail::Turn::missed) break;
   }
-  if (!acquisition.acquired() && !limit) detail::refuse_to_wait(lock_at());
-  return acquisition.acquired();
+  if (!limit) detail::refuse_to_wait(lock_at());
+  return false;
 }
 
 /// The lock at the server where it is held or, if it is not held, will be acquired.
 detail::LockAt BasicLock::lock_at() const {
-  const auto holding = state_.holding(known_thread_life(), LockState::Whose::own_or_handed_over);
+  const auto holding = state_.holding(known_thread_life());
   return holding != nullptr ? holding->lock_at() : detail::LockAt(state_.shared_spec());
 }
 
@@ -156,13 +167,17 @@ bool BasicLock::extend(const LockState::ThreadLife& thread) {
   return holding != nullptr && holding->extend(state_.spec().options.timeout);
 }
 
-bool BasicLock::owns_lock() const { return lease().owns_lock(); }
+bool BasicLock::owns_lock() const {
+  return Lease(state_.holding(known_thread_life(), Whose::own)).owns_lock();
+}
 milliseconds BasicLock::remaining() const { return lease().remaining(); }
 FencingToken BasicLock::fencing_token() const { return lease().fencing_token(); }
-Lease BasicLock::lease() const { return Lease(state_.holding(known_thread_life())); }
+std::stop_token BasicLock::lost() const { return lease().lost(); }
 
-std::stop_token BasicLock::lost() const {
-  return Lease(state_.holding(known_thread_life(), LockState::Whose::own_or_handed_over)).lost();
+Lease BasicLock::lease() const {
+  const auto thread = known_thread_life();
+  if (!state_.is_of_others(thread)) return Lease(state_.holding(thread));
+  return Lease(std::make_shared<const detail::RefusedLease>(std::vector{key()}));
 }
 
 const std::string& BasicLock::key() const noexcept { return state_.spec().key.given(); }
@@ -172,7 +187,7 @@ void BasicLock::notify(EventKind kind, int attempt, std::string_view detail) con
   Event event;
   event.kind = kind;
   event.attempt = attempt;
-  event.token = fencing_token();
+  event.token = Lease(state_.holding(known_thread_life(), Whose::own)).fencing_token();
   event.detail = detail;
   lock_at().notify(event);
 }

@@ -17,8 +17,10 @@
 #include "lock/holding.hpp"
 #include "lock/majority_reentry.hpp"
 #include "lock/reentry_table.hpp"
+#include "lock/refused_lease.hpp"
 #include "lock/set_hold.hpp"
 #include "lock/set_lease.hpp"
+#include "lock/thread_turn.hpp"
 #include "lock/thread_wait.hpp"
 #include "memcachedlock/detail/lock_state.hpp"
 #include "memcachedlock/error.hpp"
@@ -46,7 +48,9 @@ struct LockSet::State {
     const auto thread = known_thread_life();
     const auto all = holds.lock();
     const auto hold = all->find(all->inside, thread, whose);
-    return hold != all->inside.end() ? hold->joint() : nullptr;
+    if (hold != all->inside.end()) return hold->joint();
+    if (whose == Whose::own || !all->is_of_others(thread)) return nullptr;
+    return std::make_shared<const detail::RefusedLease>(keys);
   }
   /// For a set of one key: returns its fencing token, or {0, 0} if the calling thread does not hold
   /// it. Allocates no memory.
@@ -70,6 +74,7 @@ struct LockSet::State {
     {
       const auto all = holds.lock();
       left.splice(left.begin(), all->inside, own_or_handed_over(*all));
+      all->wake_next();
     }
     const Release outcome = left.front().release(awaits);
     left.front().thread = known_thread_life();  // so that this thread can ask for lost keys
@@ -102,6 +107,7 @@ class LockSet::State::Entry {
     all->begin(next_, thread, is_threads_, outer != nullptr, state.specs);
   }
   ~Entry() {
+    if (next_.empty()) return;
     const bool is_held = hold().is_held();
     if (!is_held) {
       // The next acquire that uses these holds may have other owners.
@@ -113,6 +119,15 @@ class LockSet::State::Entry {
   Entry& operator=(const Entry&) = delete;
 
   [[nodiscard]] SetHold& hold() noexcept { return next_.front(); }
+  /// To be called when all members are acquired: see detail::take_turn().
+  detail::Turn take_turn(detail::ThreadWait& wait) {
+    if (!is_threads_) return detail::Turn::taken;
+    const auto held = hold().holdings();
+    return detail::take_turn(state_.holds, next_, state_.first(), wait, !held.empty(), [&] {
+      for (const auto& one : held) one->waive_at_least();
+      (void)hold().release(false);
+    });
+  }
   /// To be called before this member is acquired. True if the thread already runs without this
   /// lock, which is then not acquired. Throws std::system_error if the thread already holds a Lock.
   bool enter_unprotected(std::size_t at) {
@@ -135,34 +150,34 @@ class LockSet::State::Entry {
 /// One acquire of all keys. If run() fails, the destructor releases the keys that were acquired.
 class LockSet::State::Acquire {
  public:
-  Acquire(State& state, Limit limit, const std::stop_token& stop)
+  Acquire(State& state, detail::ThreadWait& wait)
       : entry_(state),
         hold_(entry_.hold()),
-        wait_(limit, stop),
+        wait_(wait),
         acquires_(hold_.members.size()),
         inside_(hold_.members.size()) {}
   ~Acquire() { give_up(); }
   Acquire(const Acquire&) = delete;
   Acquire& operator=(const Acquire&) = delete;
 
-  /// Returns the lock that was asked for last. If run() has returned false, that is the one that
+  /// Returns the lock that was asked for last. If run() has returned `missed`, that is the one that
   /// could not be acquired.
   [[nodiscard]] detail::LockAt busy() const { return detail::LockAt(hold_.members[busy_].spec); }
-  bool run() {
+  detail::Turn run() {
     for (bool is_last = false;;) {
       switch (try_all()) {
         case Outcome::held:
           // LockOptions::at_least and max_hold count from when all keys are held.
           for (const auto& one : held()) one->note_acquired(began_);
           std::fill(inside_.begin(), inside_.end(), false);
-          return true;
+          return entry_.take_turn(wait_);
         case Outcome::given_up:
-          return false;
+          return detail::Turn::missed;
         case Outcome::lost:
           // Releases the other keys, and begins again. When the time is over, one more round finds
           // out which key is busy, and reports it.
           give_up();
-          if (std::exchange(is_last, wait_.is_over())) return false;
+          if (std::exchange(is_last, wait_.is_over())) return detail::Turn::missed;
       }
     }
   }
@@ -313,19 +328,21 @@ class LockSet::State::Acquire {
   SetHold& hold_;
   std::size_t busy_ = 0;
   const Clock::time_point began_ = Clock::now();
-  detail::ThreadWait wait_;
+  detail::ThreadWait& wait_;
   std::vector<std::unique_ptr<Acquisition>> acquires_;  // unfinished, in the order of the members
   std::vector<bool> inside_;                            // whether this acquire has entered them
 };
 
 std::optional<detail::LockAt> LockSet::State::acquire(Limit limit, const std::stop_token& stop) {
-  if (!is_majority) {
-    Acquire all(*this, limit, stop);
-    return all.run() ? std::nullopt : std::optional(all.busy());
+  detail::ThreadWait wait(limit, stop);
+  while (!is_majority) {
+    Acquire all(*this, wait);
+    const detail::Turn turn = all.run();
+    if (turn == detail::Turn::taken) return std::nullopt;
+    if (turn == detail::Turn::missed) return all.busy();
   }
   Entry entry(*this);
   (void)entry.enter_unprotected(0);  // throws if the thread already holds a Lock
-  detail::ThreadWait wait(limit, stop);
   auto [majority, busy] = first().reenters() ? detail::enter_majority(specs.front(), wait)
                                              : detail::acquire_majority(specs.front(), wait);
   if (!majority) return busy;
@@ -394,7 +411,7 @@ Release LockSet::release() { return state_->release(true); }
 void LockSet::waive_at_least() noexcept {
   const auto thread = known_thread_life();
   const auto all = state_->holds.lock();
-  const auto hold = all->find(all->inside, thread, Whose::own);
+  const auto hold = all->find(all->inside, thread, Whose::own_or_handed_over);
   if (hold == all->inside.end()) return;
   if (hold->majority) hold->majority->waive_at_least();
   for (const SetHold::Member& member : hold->members) {
@@ -428,12 +445,10 @@ bool LockSet::extend() {
   return extended && held.size() == state_->specs.size();
 }
 
-bool LockSet::owns_lock() const { return lease().owns_lock(); }
+bool LockSet::owns_lock() const { return Lease(state_->joint(Whose::own)).owns_lock(); }
 milliseconds LockSet::remaining() const { return lease().remaining(); }
-std::stop_token LockSet::lost() const {
-  return Lease(state_->joint(Whose::own_or_handed_over)).lost();
-}
-Lease LockSet::lease() const { return Lease(state_->joint(Whose::own)); }
+std::stop_token LockSet::lost() const { return lease().lost(); }
+Lease LockSet::lease() const { return Lease(state_->joint(Whose::own_or_handed_over)); }
 const std::vector<std::string>& LockSet::keys() const { return state_->keys; }
 
 const std::vector<std::string>& LockSet::lost_keys() const {
@@ -447,7 +462,7 @@ const std::vector<std::string>& LockSet::lost_keys() const {
 }
 
 FencingToken LockSet::fencing_token(std::string_view key) const {
-  if (const auto joint = state_->joint(Whose::own)) return joint->fencing_token(key);
+  if (const auto joint = state_->joint(Whose::own_or_handed_over)) return joint->fencing_token(key);
   const auto& all = state_->keys;
   if (std::find(all.begin(), all.end(), key) != all.end()) return {};
   return detail::SetLease({}).fencing_token(key);  // throws InvalidKey
@@ -466,6 +481,7 @@ void LockSet::reserve(milliseconds time) {
     }
     hold->lease.reset();
     all->spare.splice(all->spare.begin(), all->inside, hold);
+    all->wake_next();
   }
   std::erase_if(left, [](const auto& one) { return one.second == nullptr; });
   detail::reserve_for(left, time);

@@ -7,6 +7,7 @@
 #include "base/process.hpp"
 #include "base/thread_life.hpp"
 #include "lock/holding.hpp"
+#include "lock/thread_turn.hpp"
 #include "waiting/lock_spec.hpp"
 
 namespace memcachedlock::detail {
@@ -58,6 +59,7 @@ LockState LockState::split() {
          hold = all->find(all->inside, thread, Whose::own_or_handed_over)) {
       own.splice(own.end(), all->inside, hold);
     }
+    all->wake_next();
   }
   LockState part(spec_);
   part.guarded_.lock()->inside.swap(own);
@@ -81,11 +83,22 @@ LockState::Entry::Entry(LockState& state, const LockSpec& spec, bool for_loop)
   Hold* const outer = all->outer(thread, is_threads_);
   if (outer != nullptr && outer->enter_unprotected(spec)) return;
   OwnerId owner = outer != nullptr ? outer->owner : OwnerId::this_thread();
+  if (for_loop && !all->loop_owner) all->loop_owner = std::make_unique<OwnerId>(OwnerId::unique());
   all->begin(next_, thread, is_threads_, outer != nullptr);
   Hold& next = hold();
   next.owner = std::move(owner);
-  if (for_loop && all->loop_owner == OwnerId::this_thread()) all->loop_owner = OwnerId::unique();
-  next.loop_owner = all->loop_owner;
+  if (all->loop_owner) next.loop_owner = *all->loop_owner;
+}
+
+Turn LockState::Entry::take_turn(const LockSpec& spec, ThreadWait& wait) {
+  if (!is_threads_) return Turn::taken;
+  return detail::take_turn(state_.guarded_, next_, spec, wait, hold().unprotected == 0, [&] {
+    Release outcome{};
+    if (const auto holding = hold().leave(spec, false, outcome)) {
+      holding->waive_at_least();
+      holding->unlock();
+    }
+  });
 }
 
 LockState::Entry::~Entry() {
@@ -105,6 +118,7 @@ std::optional<LockState::Left> LockState::leave(const ThreadLife& thread, bool r
   if (reserves) left.owner = hold->owner;
   left.holding = hold->leave(*spec_, reserves, left.outcome);
   if (hold->depth == 0) all->spare.splice(all->spare.begin(), all->inside, hold);
+  all->wake_next();
   return left;
 }
 

@@ -55,7 +55,7 @@ bool OwnEntry::is_short_hold() const { return Clock::now() - since < std::chrono
 bool OwnEntry::has_waiter() {
   expects_waiter = expects_waiter || lock.server().grant_socket().take_waiter_notice(token) ||
                    (queued_at_once && is_short_hold());
-  return expects_waiter || lock->history.others_wrote();
+  return expects_waiter || lock->history.others_wrote(lock.item_hash());
 }
 
 /// Returns whether has_waiter() can be relied on. If no waiter can notify us, only a short hold is
@@ -77,7 +77,7 @@ Release OwnEntry::leave() {
                                      is_changed ? CasHint::stale : CasHint::fresh,
                                      since);  // the server's item was known by then
   // A waiter that came unexpectedly may do so the next time, too.
-  lock->history.note_others_wrote(taken.others_wrote && !expects_waiter);
+  lock->history.note_others_wrote(lock.item_hash(), taken.others_wrote && !expects_waiter);
   return taken.outcome;
 }
 

@@ -246,7 +246,7 @@ class PendingRemoval final : public TimerThread::Task {
     const auto removal = remove_token(server, lock_->key, std::string(token()), snapshot);
     if (removal) {
       is_done_ = removal->outcome == Release::released;
-      if (removal->others_wrote) lock_->history.note_others_wrote(true);  // and may do so again
+      if (removal->others_wrote) lock_->history.note_others_wrote(lock_.item_hash(), true);
     } else if (arrival_ != WasStored::maybe) {  // removed by an unanswered request
       is_done_ = true;
       if (const auto record = record_in(snapshot.lock)) {

@@ -91,6 +91,7 @@ struct SetHold {
   }
 
   std::weak_ptr<const void> thread;    // see HoldsOfThreads
+  bool is_exclusive = false;           // keeps other threads of the object out
   std::vector<Member> members;         // in the order in which they are locked
   std::shared_ptr<Majority> majority;  // the only member's, with LockOptions::majority
   // For a release, one for each member. Allocated in advance, because a release must not fail when

@@ -142,8 +142,12 @@ bool KeyHistory::was_held_by(std::size_t list_hash) const {
   return holder_.load(std::memory_order_relaxed) == list_hash;
 }
 
-void KeyHistory::note_others_wrote(bool any) { arrivals_.store(any, std::memory_order_relaxed); }
-bool KeyHistory::others_wrote() const { return arrivals_.load(std::memory_order_relaxed); }
+void KeyHistory::note_others_wrote(std::size_t item, bool any) {
+  others_wrote_.store(any ? of_item(item, 1) : 0, std::memory_order_relaxed);
+}
+bool KeyHistory::others_wrote(std::size_t item) const {
+  return others_wrote_.load(std::memory_order_relaxed) == of_item(item, 1);
+}
 
 void KeyHistory::note_sole_write(std::size_t item) {
   const auto times = static_cast<std::uint32_t>(alone_.load(std::memory_order_relaxed));

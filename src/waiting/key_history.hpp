@@ -1,5 +1,5 @@
-// What this process remembers of a key: hints, on which only speed depends. Functions that take an
-// `item` are more exact, as their answers are about that item alone.
+// What this process remembers of a key: hints that steer requests and pauses. Only functions that
+// take an `item` answer about that item alone, so no result of a lock may depend on the others.
 #pragma once
 
 #include <atomic>
@@ -65,22 +65,23 @@ class KeyHistory {
   /// Whether the last note_sole_write() was for this item, and after sole_writes() had returned
   /// `times`.
   [[nodiscard]] bool was_sole_write_since(std::size_t item, std::uint64_t times) const;
-  /// Whether others wrote to the record unexpectedly, while this process last held the lock.
-  void note_others_wrote(bool any);
-  [[nodiscard]] bool others_wrote() const;
+  /// Whether others wrote to the item unexpectedly, while this process last held the lock. The next
+  /// release then takes a missing record for one that its waiters have deleted.
+  void note_others_wrote(std::size_t item, bool any);
+  [[nodiscard]] bool others_wrote(std::size_t item) const;
 
  private:
   std::atomic<std::int64_t> hold_us_{0};
   std::atomic<std::int64_t> deviation_us_{0};
   std::atomic<std::int64_t> contended_at_ns_{0};
   std::atomic<std::size_t> holder_{0};
-  std::atomic<bool> arrivals_{false};
   std::atomic<std::uint32_t> dead_words_{0};
   std::atomic<std::uint32_t> waiters_{0};
   std::atomic<std::int64_t> asked_at_ns_{0};
   // Each with a hash of the item that it is about.
   std::atomic<std::uint64_t> room_for_{0};
   std::atomic<std::uint64_t> known_{0};
+  std::atomic<std::uint64_t> others_wrote_{0};
   std::atomic<std::uint64_t> alone_{0};
   Record spare_ MCL_GUARDED_BY(kept_over_fork);
 };

@@ -137,11 +137,12 @@ TYPED_TEST(OneObject, ShowsEachThreadItsOwnHold) {
   Worker other;
   lock.lock();
   other.run([&] {
+    EXPECT_FALSE(lock.try_lock());
     EXPECT_FALSE(lock.owns_lock());
     EXPECT_FALSE(lock.lease().owns_lock());
     EXPECT_EQ(lock.remaining(), 0ms);
-    EXPECT_FALSE(lock.lease().fencing_token("key"));
-    EXPECT_FALSE(lock.try_lock());
+    EXPECT_EQ(lock.lease().fencing_token("key"), mcl::FencingToken::refused());
+    EXPECT_EQ(lock.lease().fencing_tokens().at("key"), mcl::FencingToken::refused());
     EXPECT_FALSE(lock.try_lock_for(5ms));
     EXPECT_THROW((void)lock.release(), std::system_error);
     EXPECT_THROW((void)lock.extend(), std::system_error);
@@ -258,7 +259,10 @@ TYPED_TEST(OneObject, GoesFromThreadToThread) {
   Worker other;  // as a coroutine that goes on in another thread of its pool
   for (int round = 0; round < 3; ++round) {
     lock.lock();
-    other.run([&] {
+    other.run([&, tokens = lock.lease().fencing_tokens()] {
+      EXPECT_FALSE(lock.owns_lock());
+      EXPECT_TRUE(lock.lease().owns_lock());
+      EXPECT_EQ(lock.lease().fencing_tokens(), tokens);
       EXPECT_TRUE(lock.extend());
       EXPECT_TRUE(lock.lost().stop_possible());
       EXPECT_EQ(lock.release(), mcl::Release::released);

@@ -47,11 +47,13 @@ TEST(KeyHistories, RememberContention) {
   history.note_contention(3);
   EXPECT_TRUE(history.contended());
   EXPECT_EQ(history.waiters(), 3U);
-  EXPECT_FALSE(history.others_wrote());
-  history.note_others_wrote(true);
-  EXPECT_TRUE(history.others_wrote());
-  history.note_others_wrote(false);
-  EXPECT_FALSE(history.others_wrote());
+  constexpr std::size_t item = 7;
+  EXPECT_FALSE(history.others_wrote(item));
+  history.note_others_wrote(item, true);
+  EXPECT_TRUE(history.others_wrote(item));
+  EXPECT_FALSE(history.others_wrote(item + 1));
+  history.note_others_wrote(item, false);
+  EXPECT_FALSE(history.others_wrote(item));
 }
 
 TEST(KeyHistories, KnowOnlyItemsThatWereLocks) {

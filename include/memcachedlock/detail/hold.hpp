@@ -21,8 +21,9 @@ struct MEMCACHEDLOCK_EXPORT Hold {
   unsigned unprotected = 0;  ///< how many of these run without the lock: the last ones
   unsigned generation = 0;   ///< the process that locked it
   bool on_loop = false;      ///< acquired for an event loop, which must not wait for a release
-  OwnerId owner;             ///< the owner that locked it, or will
-  OwnerId loop_owner;        ///< the lock object, as the owner of what event loops acquire
+  bool is_exclusive = false;  ///< keeps other threads of the object out
+  OwnerId owner;              ///< the owner that locked it, or will
+  OwnerId loop_owner;         ///< the lock object, as the owner of what event loops acquire
   std::shared_ptr<Holding> holding;
   /// The holding that was lost further out, if this object runs without the lock because of that.
   std::shared_ptr<Holding> lost;

@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <atomic>
+#include <functional>
 #include <list>
 #include <memory>
 #include <new>
@@ -28,6 +29,15 @@ enum class Whose {
   own_or_handed_over  ///< the same; if it has none, another thread's
 };
 
+class ThreadWait;
+enum class Turn;  // lock/thread_turn.hpp
+
+/// A thread that waits until other threads have left the object: see take_turn().
+struct TurnWaiter {
+  std::function<void()> wake;
+  unsigned generation;
+};
+
 /// All that is held through one object: an `AnyHold` for each acquire that succeeded. A hold
 /// belongs to the thread that acquired it, which is its `thread`. It is open to all threads in four
 /// cases:
@@ -41,7 +51,8 @@ struct HoldsOfThreads {
   using Iterator = typename List::iterator;
 
   List inside;
-  List spare;           // for the next acquires, which need no memory then
+  List spare;  // for the next acquires, which need no memory then
+  std::list<TurnWaiter> waiting;
   unsigned asking = 0;  // threads that are in an acquire
   bool met = false;  // whether an acquire began while another thread held the lock, or asked for it
 
@@ -53,6 +64,12 @@ struct HoldsOfThreads {
     });
     const bool was_handed_over = own == holds.end() && whose == Whose::own_or_handed_over && !met;
     return was_handed_over ? holds.begin() : own;
+  }
+  /// Whether there are holds, but none that the thread may release.
+  [[nodiscard]] bool is_of_others(const ThreadLife& thread) noexcept {
+    return find(inside, thread, Whose::own_or_handed_over) == inside.end() &&
+           std::any_of(inside.begin(), inside.end(),
+                       [](const AnyHold& hold) { return !hold.is_inherited(); });
   }
   /// The hold that the thread would enter again; null if it has none. `claims`: open holds belong
   /// to this thread from now on, except those of event loops.
@@ -75,6 +92,10 @@ struct HoldsOfThreads {
     next.splice(next.begin(), spare, hold);
     if (!is_inside && (!inside.empty() || asking > 0)) met = true;
     if (is_threads) ++asking;
+  }
+  /// To be called after a hold has left `inside`, or a waiter has left `waiting`.
+  void wake_next() const {
+    if (!waiting.empty()) waiting.front().wake();
   }
   /// Ends the acquire.
   void end(List& next, bool is_threads, bool is_held) noexcept {
@@ -166,6 +187,8 @@ class MEMCACHEDLOCK_EXPORT LockState {
     /// Whether no request is needed, because the thread runs without the lock already.
     [[nodiscard]] bool is_unlocked() const noexcept { return next_.empty(); }
     [[nodiscard]] Hold& hold() noexcept { return next_.front(); }
+    /// To be called after a thread's acquire has succeeded: see detail::take_turn().
+    [[nodiscard]] MEMCACHEDLOCK_HIDDEN Turn take_turn(const LockSpec& spec, ThreadWait& wait);
 
    private:
     LockState& state_;
@@ -186,7 +209,11 @@ class MEMCACHEDLOCK_EXPORT LockState {
                                                                bool reserves = false);
   /// The holding of the latest hold; null if there is none, or if it never had a lease.
   [[nodiscard]] MEMCACHEDLOCK_HIDDEN std::shared_ptr<Holding> holding(
-      const ThreadLife& thread, Whose whose = Whose::own) const noexcept;
+      const ThreadLife& thread, Whose whose = Whose::own_or_handed_over) const noexcept;
+  /// See HoldsOfThreads.
+  [[nodiscard]] MEMCACHEDLOCK_HIDDEN bool is_of_others(const ThreadLife& thread) const noexcept {
+    return guarded_.lock()->is_of_others(thread);
+  }
   /// The holding to be extended, of the latest hold that the thread may use. Null if it runs
   /// without the lock. Throws std::system_error if nothing is held.
   [[nodiscard]] MEMCACHEDLOCK_HIDDEN std::shared_ptr<Holding> extendable(
@@ -196,7 +223,8 @@ class MEMCACHEDLOCK_EXPORT LockState {
 
  private:
   struct Guarded : HoldsOfThreads<Hold> {
-    OwnerId loop_owner;    // the owner of event loops' acquires, once there was one
+    std::unique_ptr<const OwnerId>
+        loop_owner;        // the owner of event loops' acquires, once there was one
     SharedSpec as_shared;  // the same lock in shared mode, once it was needed
   };
 

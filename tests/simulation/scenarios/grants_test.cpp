@@ -52,6 +52,71 @@ TEST(Grant, CannotMeetASecondEntryOfARequestThatIsSentAgain) {
   EXPECT_TRUE(proxy.struck());
 }
 
+// Fault: the server, or the thread that renews, stalls just after a grant. Promise: a renewed lock
+// has its whole lease by then.
+TEST(Grant, OfARenewedLockIsConfirmedBeforeLockReturns) {
+  sim::Server server;
+  mcl::Lock first(mcl::MemcachedClient(server.address()), "key");
+  first.lock();
+  const sim::Process waiter([&] {
+    mcl::Lock lock(mcl::MemcachedClient(server.address()), "key", {.renew = true});
+    lock.lock();
+    server.pause(5s);
+    sim::sleep(10s);
+    EXPECT_EQ(lock.release(), mcl::Release::released);
+  });
+  sim::await([&] { return sim::waiters(server) == 1; });
+  EXPECT_EQ(first.release(), mcl::Release::released);
+}
+
+// Fault: a waiter with a long lease has died, and each later process asks only for a moment.
+// Promise: one of them gets the lock within seconds.
+TEST(Grant, ToADeadWaiterEndsThoughNoProcessWatchesIt) {
+  for (const auto limit : {0ms, 1ms, 100ms}) {
+    const sim::Server server;
+    mcl::Lock first(mcl::MemcachedClient(server.address()), "key");
+    first.lock();
+    const sim::Process waiter([&] {
+      mcl::Lock lock(mcl::MemcachedClient(server.address()), "key", {.timeout = 10min});
+      lock.lock();
+    });
+    sim::await([&] { return sim::waiters(server) == 1; });
+    waiter.kill();
+    EXPECT_EQ(first.release(), mcl::Release::released);
+    const auto try_in_a_new_process = [&] {
+      bool is_acquired = false;
+      sim::Process([&] {
+        is_acquired = mcl::Lock(mcl::MemcachedClient(server.address()), "key").try_lock_for(limit);
+      }).join();
+      return is_acquired;
+    };
+    EXPECT_FALSE(try_in_a_new_process());
+    sim::sleep(6500ms);
+    EXPECT_TRUE(try_in_a_new_process()) << limit.count();
+  }
+}
+
+// Fault: try_lock() shortens the entry of a waiter that is only slow to notice its grant. Promise:
+// the waiter gets its whole lease.
+TEST(Grant, ThatWasShortenedIsStillConfirmed) {
+  const sim::Server server;
+  mcl::Lock first(mcl::MemcachedClient(server.address()), "key");
+  first.lock();
+  const sim::Process waiter([&] {
+    mcl::Lock lock(mcl::MemcachedClient(server.address()), "key");
+    lock.lock();
+    sim::sleep(20s);
+    EXPECT_EQ(lock.release(), mcl::Release::released);
+  });
+  sim::await([&] { return sim::waiters(server) == 1; });
+  waiter.pause(500ms);
+  EXPECT_EQ(first.release(), mcl::Release::released);
+  for (int second = 0; second < 20; ++second) {
+    EXPECT_FALSE(first.try_lock());
+    sim::sleep(950ms);
+  }
+}
+
 TEST(InheritedPlace, GivesNoLongerLeaseThanWasAskedFor) {
   const sim::Server server;
   const sim::Process holder([&] {

@@ -287,5 +287,26 @@ TEST_F(Unlock, ARestartInBetweenDoesNoHarm) {
   EXPECT_EQ(recorder->count(mcl::EventKind::lost), 0);
 }
 
+// Fault: records are deleted by hand while other keys are contended. Promise: release() reports
+// each loss, whatever this process remembers of the other keys.
+TEST(ReleaseOfADeletedRecord, IsLostWhileOtherKeysAreContended) {
+  const sim::Server server;
+  const mcl::MemcachedClient client(server.address());
+  mcl::Lock busy(client, "key");
+  busy.lock();
+  const sim::Process waiter([&] {
+    mcl::Lock lock(mcl::MemcachedClient(server.address(), {.notify = false}), "key");
+    const std::lock_guard held(lock);
+  });
+  sim::await([&] { return sim::waiters(server) == 1; });
+  EXPECT_EQ(busy.release(), mcl::Release::released);
+  for (int number = 0; number < 2'000; ++number) {  // more keys than KeyHistory has slots
+    mcl::Lock lock(client, std::to_string(number));
+    lock.lock();
+    server.ask("delete memcachedlock:" + lock.key());
+    ASSERT_EQ(lock.release(), mcl::Release::lost) << number;
+  }
+}
+
 }  // namespace
 }  // namespace unlock_test
