@@ -58,8 +58,8 @@ class MEMCACHEDLOCK_EXPORT Key {
   /// server.
   [[nodiscard]] static std::string epoch_item(std::string_view prefix);
 
- private:
-  // Deleted, because two literals in braces are no text.
+  /// @name Deleted, because two literals in braces are no text
+  /// @{
   Key(detail::TwoLiterals, std::string_view, std::string_view) = delete;
   Key(std::string_view, detail::TwoLiterals, std::string_view) = delete;
   Key(std::string_view, std::string_view, detail::TwoLiterals) = delete;
@@ -68,7 +68,9 @@ class MEMCACHEDLOCK_EXPORT Key {
   static void from_item(std::string_view, detail::TwoLiterals) = delete;
   static void server_item(detail::TwoLiterals) = delete;
   static void epoch_item(detail::TwoLiterals) = delete;
+  /// @}
 
+ private:
   Key(std::string text, std::string item) : text_(std::move(text)), item_(std::move(item)) {}
 
   std::string text_;

@@ -9,6 +9,7 @@
 #include <limits>
 #include <optional>
 #include <pqxx/pqxx>
+#include <stop_token>
 #include <string>
 #include <string_view>
 #include <system_error>
@@ -18,6 +19,7 @@
 #include "memcachedlock/detail/postgres.hpp"
 #include "memcachedlock/detail/two_literals.hpp"
 #include "memcachedlock/detail/wait_limit.hpp"
+#include "memcachedlock/error.hpp"
 
 namespace memcachedlock {
 
@@ -55,9 +57,11 @@ class PostgresLock {
   ///
   /// The limits of the database apply: `lock_timeout` and `statement_timeout`.
   /// @throws std::system_error if this object, or another one of the connection, holds the lock.
-  void lock() {
+  void lock() { lock({}); }
+  /// Acquires the lock like lock(), but throws Cancelled once `stop` is requested.
+  void lock(const std::stop_token& stop) {
     if (is_held_on_connection()) refuse_to_wait_for_itself();
-    acquire("SELECT pg_advisory_lock(hashtextextended($1, 0)) IS NOT NULL");
+    acquire(stop, "SELECT pg_advisory_lock(hashtextextended($1, 0)) IS NOT NULL");
   }
 
   /// Acquires the lock if it is free. Returns false if another object or session has it.
@@ -65,7 +69,7 @@ class PostgresLock {
   [[nodiscard]] bool try_lock() {
     if (held_) refuse_to_wait_for_itself();
     return !is_held_on_connection() &&
-           acquire("SELECT pg_try_advisory_lock(hashtextextended($1, 0))");
+           acquire({}, "SELECT pg_try_advisory_lock(hashtextextended($1, 0))");
   }
 
   /// Acquires the lock if that is possible within `limit`. Returns false otherwise.
@@ -74,13 +78,25 @@ class PostgresLock {
   /// does not wait for another object of the same connection.
   template <class Rep, class Period>
   [[nodiscard]] bool try_lock_for(const std::chrono::duration<Rep, Period>& limit) {
-    return try_within(detail::wait_limit(limit));
+    return try_within(detail::wait_limit(limit), {});
+  }
+  /// Acquires the lock like try_lock_for(), but throws Cancelled once `stop` is requested.
+  template <class Rep, class Period>
+  [[nodiscard]] bool try_lock_for(const std::chrono::duration<Rep, Period>& limit,
+                                  const std::stop_token& stop) {
+    return try_within(detail::wait_limit(limit), stop);
   }
 
   /// Acquires the lock if that is possible before `deadline`. Returns false otherwise.
   template <class Clock, class Duration>
   [[nodiscard]] bool try_lock_until(const std::chrono::time_point<Clock, Duration>& deadline) {
-    return try_within(detail::wait_limit(deadline));
+    return try_within(detail::wait_limit(deadline), {});
+  }
+  /// Acquires the lock like try_lock_until(), but throws Cancelled once `stop` is requested.
+  template <class Clock, class Duration>
+  [[nodiscard]] bool try_lock_until(const std::chrono::time_point<Clock, Duration>& deadline,
+                                    const std::stop_token& stop) {
+    return try_within(detail::wait_limit(deadline), stop);
   }
 
   /// Releases the lock. Does not throw.
@@ -100,12 +116,13 @@ class PostgresLock {
   }
 
  private:
-  bool try_within(std::optional<std::chrono::nanoseconds> limit) {
+  bool try_within(std::optional<std::chrono::nanoseconds> limit, const std::stop_token& stop) {
     using std::chrono::milliseconds;
     using Clock = std::chrono::steady_clock;
+    throw_if_cancelled(stop);
     if (is_held_on_connection()) return try_lock();
     if (!limit) {
-      lock();
+      lock(stop);
       return true;
     }
     const auto deadline = Clock::now() + *limit;
@@ -115,10 +132,10 @@ class PostgresLock {
       constexpr milliseconds longest{std::numeric_limits<std::int32_t>::max()};  // of lock_timeout
       try {
         // The setting ends with the statement.
-        return acquire(
-            "SELECT pg_advisory_lock(hashtextextended($1, 0)) IS NOT NULL"
-            " FROM set_config('lock_timeout', $2, true)",
-            std::to_string(std::min(left, longest).count()));
+        return acquire(stop,
+                       "SELECT pg_advisory_lock(hashtextextended($1, 0)) IS NOT NULL"
+                       " FROM set_config('lock_timeout', $2, true)",
+                       std::to_string(std::min(left, longest).count()));
       } catch (const pqxx::sql_error& error) {
         constexpr std::string_view lock_not_available = "55P03";
         if (error.sqlstate() != lock_not_available) throw;
@@ -129,16 +146,19 @@ class PostgresLock {
 
   /// Runs `select`, whose result says whether it has acquired the lock.
   template <class... Texts>
-  bool acquire(const std::string& select, const Texts&... texts) {
+  bool acquire(const std::stop_token& stop, const std::string& select, const Texts&... texts) {
+    throw_if_cancelled(stop);
     detail::LockedConnections::prepare(connection_);
     const std::string statement = select + " WHERE NOT pg_is_in_recovery()";
     pqxx::result result;
     try {
       pqxx::nontransaction work(connection_);
+      const detail::CancelOnStop cancel(connection_, stop);
       result = detail::exec_params(work, statement, key_, texts...);
     } catch (const pqxx::sql_error&) {
       // PostgreSQL may grant the lock and still end the statement by a timeout or a cancellation.
       release();
+      throw_if_cancelled(stop);
       throw;
     }
     if (result.empty()) {
@@ -179,6 +199,9 @@ class PostgresLock {
   /// PostgreSQL would grant the lock again to the session that has it.
   [[nodiscard]] bool is_held_on_connection() const {
     return held_ || detail::LockedConnections::has(connection_, key_);
+  }
+  void throw_if_cancelled(const std::stop_token& stop) const {
+    if (stop.stop_requested()) throw Cancelled("waiting for \"" + key_ + "\" was cancelled", key_);
   }
   [[noreturn]] static void refuse_to_wait_for_itself() {
     throw std::system_error(std::make_error_code(std::errc::resource_deadlock_would_occur),

@@ -25,6 +25,7 @@ class RefusedLease final : public JointLease {
     for (const std::string& key : keys_) all.emplace(key, FencingToken::refused());
     return all;
   }
+  [[nodiscard]] const LockSpec* any_spec() const override { return nullptr; }
   [[nodiscard]] std::stop_token lost() const override { return {}; }
   [[nodiscard]] bool is_reporting_loss() const override { return false; }
 

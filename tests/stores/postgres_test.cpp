@@ -777,6 +777,27 @@ TEST_F(Postgres, APostgresLockThatIsGrantedAtItsTimeoutIsReleased) {
   EXPECT_TRUE(mcl::PostgresLock(other, "job").try_lock());
 }
 
+TEST_F(Postgres, APostgresLockTakesALimitAndAStopToken) {
+  pqxx::connection connection(database->address());
+  pqxx::connection other(database->address());
+  mcl::PostgresLock held(connection, "job");
+  mcl::PostgresLock waiter(other, "job");
+  held.lock();
+  std::stop_source stop;
+  EXPECT_FALSE(waiter.try_lock_until(std::chrono::steady_clock::now() + 5ms, stop.get_token()));
+  const std::jthread stopper([&] {
+    EXPECT_TRUE(eventually([&] {
+      pqxx::nontransaction work(connection);
+      return !work.exec("SELECT FROM pg_locks WHERE locktype = 'advisory' AND NOT granted").empty();
+    }));
+    stop.request_stop();
+  });
+  EXPECT_THROW((void)waiter.try_lock_for(24h, stop.get_token()), mcl::Cancelled);
+  held.unlock();
+  EXPECT_THROW(waiter.lock(stop.get_token()), mcl::Cancelled);
+  EXPECT_TRUE(waiter.try_lock());
+}
+
 TEST_F(Postgres, APostgresLockRefusesAStandby) {
   {
     pqxx::connection connection(database->address());

@@ -314,6 +314,17 @@ TEST_F(Sqlite, ManyMayMakeTheFencesTableAtOnce) {
   EXPECT_NO_THROW(mcl::fence(Database(file()).get(), "counter", {1, 1}));
 }
 
+TEST_F(Sqlite, AFenceRefusesAThreadWithoutARightToTheHold) {
+  mcl::Lock lock(*client, "counter");
+  const std::lock_guard held(lock);
+  std::jthread([&] {
+    Database database(file());
+    EXPECT_FALSE(lock.try_lock());  // from now on, the object is shared like a mutex
+    EXPECT_THROW(mcl::fence(database.get(), "counter", lock.fencing_token()), mcl::LeaseLost);
+    EXPECT_THROW(mcl::fence(database.get(), lock.lease()), mcl::LeaseLost);
+  }).join();
+}
+
 TEST_F(Sqlite, AFenceCanBeSetBack) {
   Database database(file());
   mcl::fence(database.get(), "counter", {9, 9});

@@ -60,6 +60,7 @@ class FenceTable {
   void fence(const std::string& key, const FencingToken& token,
              const Lease* lease = nullptr) const {
     if (!token) return;
+    if (token == FencingToken::refused()) refuse_other_thread(key);
     for (const std::string& row : rows_of_key(key)) {
       const bool is_raised = lease != nullptr ? raise_above_floor(row, token) : raise(row, token);
       if (!is_raised) refuse(key, token, if_another_lock);
@@ -143,6 +144,14 @@ class FenceTable {
                         "\" has written already, so what was done under token " +
                         token.to_string() + " is refused; abort the transaction and begin anew" +
                         advice,
+                    name.text());
+  }
+
+  [[noreturn]] static void refuse_other_thread(const std::string& key) {
+    const Key name({}, {}, key);
+    throw LeaseLost("\"" + name.text() +
+                        "\" is held by another thread of the lock object; pass a copy of that "
+                        "thread's lease() to the thread that writes",
                     name.text());
   }
 

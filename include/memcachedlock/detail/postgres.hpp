@@ -3,11 +3,15 @@
 
 #include "memcachedlock/detail/export.hpp"
 
+#include <chrono>
+#include <condition_variable>
 #include <map>
 #include <mutex>
 #include <pqxx/pqxx>
 #include <set>
+#include <stop_token>
 #include <string>
+#include <thread>
 
 namespace memcachedlock::detail {
 
@@ -93,6 +97,36 @@ class LockedConnections {
  private:
   static inline std::mutex mutex;
   static inline std::map<pqxx::connection*, std::set<std::string>> keys;
+};
+
+/// Cancels the statement that runs on a connection while this object lives, once `stop` is
+/// requested. PostgreSQL ignores a cancellation that comes before the statement, so a thread
+/// repeats it.
+class CancelOnStop {
+ public:
+  CancelOnStop(pqxx::connection& connection, const std::stop_token& stop) {
+    if (!stop.stop_possible()) return;
+    thread_ = std::jthread([&connection, stop](const std::stop_token& ended) {
+      std::stop_source either;
+      const std::stop_callback on_stop(stop, [&] { either.request_stop(); });
+      const std::stop_callback on_end(ended, [&] { either.request_stop(); });
+      std::mutex mutex;
+      std::unique_lock lock(mutex);
+      std::condition_variable_any sleep;
+      const auto never = [] { return false; };
+      sleep.wait(lock, either.get_token(), never);
+      while (!ended.stop_requested()) {
+        try {
+          connection.cancel_query();
+        } catch (const std::exception&) {  // the next round tries again
+        }
+        sleep.wait_for(lock, ended, std::chrono::milliseconds(50), never);
+      }
+    });
+  }
+
+ private:
+  std::jthread thread_;
 };
 
 }  // namespace memcachedlock::detail
