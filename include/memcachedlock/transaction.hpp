@@ -14,6 +14,7 @@
 
 #include "memcachedlock/detail/call_then.hpp"
 #include "memcachedlock/detail/last_attempt.hpp"
+#include "memcachedlock/detail/thread_end.hpp"
 #include "memcachedlock/error.hpp"
 #include "memcachedlock/zlock.hpp"
 
@@ -114,8 +115,33 @@ class LockedTransaction {
 namespace detail {
 
 /// Only its type is used: the ConflictErrors of a LockedTransaction, or of a class derived from it.
-template <class Tx, class... ConflictErrors>
-AnyOf<ConflictErrors...> conflicts_of(const LockedTransaction<Tx, ConflictErrors...>& transaction);
+/// `test` must be its handling_conflict(), which a derived class may have replaced.
+template <auto test, class Tx, class... ConflictErrors>
+requires std::same_as<std::integral_constant<decltype(test), test>,
+                      std::integral_constant<
+                          bool (*)(), &LockedTransaction<Tx, ConflictErrors...>::handling_conflict>>
+    AnyOf<ConflictErrors...> conflicts_of(
+        const LockedTransaction<Tx, ConflictErrors...>& transaction);
+
+template <class Transaction>
+using ConflictsOf =
+    decltype(conflicts_of<&Transaction::handling_conflict>(std::declval<Transaction&>()));
+
+/// Like watch_for(), with the conflicts of a `Transaction`.
+template <class Transaction, class Call, class OnConflict>
+auto watch_transaction(const Call& call, const OnConflict& on_conflict)
+    -> std::invoke_result_t<const Call&> {
+  if constexpr (requires { typename ConflictsOf<Transaction>; }) {
+    return watch_for<ConflictsOf<Transaction>>(call, on_conflict);
+  } else {
+    try {
+      return call();
+    } catch (...) {
+      if (!thread_ends() && Transaction::handling_conflict()) on_conflict();
+      throw;
+    }
+  }
+}
 
 }  // namespace detail
 
@@ -139,20 +165,19 @@ auto run_transaction(Begin& begin, Body&& body, int max_attempts = 10)
     throw InvalidOption("run_transaction: max_attempts is " + std::to_string(max_attempts) +
                         "; it must be at least 1");
   }
-  using Conflict = decltype(detail::conflicts_of(std::declval<Transaction&>()));
   for (int attempt = 1;; ++attempt) {
     const auto run = [&]() -> decltype(auto) {
       const detail::LastAttempt last(attempt == max_attempts);
       Transaction transaction(begin);
       const auto call = [&]() -> decltype(auto) { return std::invoke(body, transaction); };
-      return detail::watch_for<Conflict>(
+      return detail::watch_transaction<Transaction>(
           [&]() -> decltype(auto) {
             return detail::call_then(call, [&] { transaction.commit(); });
           },
           [&] { transaction.abort_for_retry(); });
     };
     try {
-      return detail::watch_for<Conflict>(run, [&] {
+      return detail::watch_transaction<Transaction>(run, [&] {
         if (attempt < max_attempts) throw detail::Retry();
       });
     } catch (const detail::Retry&) {  // the next attempt follows
