@@ -4,6 +4,7 @@
 
 #include "memcachedlock/detail/export.hpp"
 
+#include <algorithm>
 #include <atomic>
 #include <boost/asio/associated_cancellation_slot.hpp>
 #include <boost/asio/associated_executor.hpp>
@@ -20,6 +21,7 @@
 #include <boost/asio/is_executor.hpp>
 #include <boost/asio/post.hpp>
 #include <boost/asio/query.hpp>
+#include <boost/asio/system_executor.hpp>
 #include <boost/asio/this_coro.hpp>
 #include <boost/asio/use_awaitable.hpp>
 #include <boost/asio/use_future.hpp>
@@ -27,6 +29,7 @@
 #include <concepts>
 #include <condition_variable>
 #include <exception>
+#include <initializer_list>
 #include <memory>
 #include <mutex>
 #include <optional>
@@ -87,13 +90,18 @@ class AsioOperations : public boost::asio::execution_context::service {
 
   explicit AsioOperations(boost::asio::execution_context& context) : service(context) {}
 
-  /// Returns null if the executor has no context, like that of an any_completion_handler.
+  /// False for the executor of an any_completion_handler.
+  template <class Executor>
+  static constexpr bool has_context =
+      !boost::asio::execution::is_executor<Executor>::value ||
+      boost::asio::can_query<const Executor&, boost::asio::execution::context_t>::value;
+
+  /// Returns null if the executor has no context.
   template <class Executor>
   static std::shared_ptr<State> of(const Executor& executor) {
     if constexpr (!boost::asio::execution::is_executor<Executor>::value) {
       return of_context(executor.context());
-    } else if constexpr (boost::asio::can_query<const Executor&,
-                                                boost::asio::execution::context_t>::value) {
+    } else if constexpr (has_context<Executor>) {
       return of_context(boost::asio::query(executor, boost::asio::execution::context));
     } else {
       return nullptr;
@@ -134,9 +142,16 @@ class AsioOperations : public boost::asio::execution_context::service {
   const std::shared_ptr<State> state_ = std::make_shared<State>();
 };
 
+/// Whether a handler with this executor is run by the thread that dispatches it.
+template <class Executor>
+inline constexpr bool runs_anywhere = std::same_as<Executor, boost::asio::system_executor>;
+template <class T, class Allocator>
+inline constexpr bool runs_anywhere<boost::asio::detail::promise_executor<T, Allocator>> = true;
+
 /// Brings the end of an operation from the background thread to its handler, as Asio's own
 /// operations do. The completion is posted to the loop, which is the executor that the caller
-/// passed, and dispatched from there to the handler's executor. Both have work until then.
+/// passed, and dispatched from there to the handler's executor. Both have work until then. If the
+/// handler has a context of its own, the completion is posted there, so the loop need not run.
 template <class Handler, class Executor, class AnyLock, class... Results>
 class AsioOperation final
     : public AsioPending,
@@ -148,9 +163,7 @@ class AsioOperation final
         failed_(failed...),
         caller_(std::make_unique<Caller>(std::move(handler), executor)),
         loop_(AsioOperations::of(executor)),
-        handler_context_(only_sets_a_future
-                             ? nullptr
-                             : AsioOperations::of(caller_->handler_work.get_executor())) {}
+        handler_context_(own_context_of(caller_->handler_work.get_executor())) {}
 
   /// Starts `Async(lock, arguments..., done)`. The handler gets its exceptions, too.
   template <class Async, class... Arguments>
@@ -196,17 +209,18 @@ class AsioOperation final
 
  private:
   using HandlerExecutor = boost::asio::associated_executor_t<Handler, Executor>;
+  using LoopWork = boost::asio::executor_work_guard<Executor>;
 
   /// All that belongs to the caller's contexts. It must not stay with this object, which the
   /// background thread may keep for longer than they last.
   struct Caller {
     Caller(Handler&& own, const Executor& executor)
         : handler(std::move(own)),
-          loop_work(executor),
+          loop_work(std::make_unique<LoopWork>(executor)),
           handler_work(boost::asio::get_associated_executor(handler, executor)) {}
 
-    Handler handler;  // is destroyed last, because it may keep a context alive
-    boost::asio::executor_work_guard<Executor> loop_work;
+    Handler handler;                      // is destroyed last, because it may keep a context alive
+    std::unique_ptr<LoopWork> loop_work;  // null after post_to_handler()
     boost::asio::executor_work_guard<HandlerExecutor> handler_work;
   };
 
@@ -217,6 +231,27 @@ class AsioOperation final
                                 boost::asio::use_future_t<>,
                                 void(std::exception_ptr, Results...)>::completion_handler_type>;
 
+  static constexpr bool may_have_own_context =
+      AsioOperations::has_context<HandlerExecutor> && !runs_anywhere<HandlerExecutor>;
+
+  /// Returns null unless the executor has another context than the loop.
+  std::shared_ptr<AsioOperations::State> own_context_of(const HandlerExecutor& executor) const {
+    const auto context = may_have_own_context ? AsioOperations::of(executor) : nullptr;
+    return context != loop_ ? context : nullptr;
+  }
+
+  /// Calls `change` while it has the mutexes of both contexts, with a list of them.
+  template <class Change>
+  auto with_contexts(const Change& change) {
+    using Contexts = std::initializer_list<AsioOperations::State*>;
+    if (!handler_context_) {
+      const std::lock_guard lock(loop_->mutex);
+      return change(Contexts{loop_.get()});
+    }
+    const std::scoped_lock lock(loop_->mutex, handler_context_->mutex);
+    return change(Contexts{loop_.get(), handler_context_.get()});
+  }
+
   void fail(const std::exception_ptr& error) {
     std::apply([&](Results... results) { this->complete(error, results...); }, failed_);
   }
@@ -224,19 +259,13 @@ class AsioOperation final
   /// Posts the completion. Throws what the executor throws if it refuses the completion, for
   /// example because there is no memory. Nothing is lost then, and this function is called again.
   void complete(std::exception_ptr error, Results... results) {
-    {
-      const std::lock_guard lock(loop_->mutex);
-      if (posted_ || loop_->closed || is_taken_) return;
-      ++loop_->inside;
-    }
+    if (!enter()) return;
     if (error) error_ = std::move(error);
     try {
       if constexpr (only_sets_a_future) {
         call(results...);
       } else {
-        boost::asio::post(
-            caller_->loop_work.get_executor(),
-            [self = this->shared_from_this(), results...] { self->call(results...); });
+        post([self = this->shared_from_this(), results...] { self->call(results...); });
       }
     } catch (...) {
       leave(false);
@@ -245,11 +274,45 @@ class AsioOperation final
     leave(true);
   }
 
+  template <class Completion>
+  void post(Completion completion) {
+    if constexpr (may_have_own_context) {
+      if (handler_context_) return post_to_handler(std::move(completion));
+    }
+    boost::asio::post(caller_->loop_work->get_executor(), std::move(completion));
+  }
+
+  /// The loop may end before the handler runs, so its work ends here.
+  template <class Completion>
+  void post_to_handler(Completion completion) {
+    auto loop_work = std::move(caller_->loop_work);
+    try {
+      boost::asio::post(caller_->handler_work.get_executor(), std::move(completion));
+    } catch (...) {
+      caller_->loop_work = std::move(loop_work);
+      throw;
+    }
+    loop_->remove(this->shared_from_this());
+  }
+
+  /// Keeps the contexts from ending until leave(). Returns false if there is nothing to post.
+  bool enter() {
+    return with_contexts([this](auto contexts) {
+      const auto is_closed = [](const auto* context) { return context->closed; };
+      if (posted_ || is_taken_ || std::ranges::any_of(contexts, is_closed)) return false;
+      for (auto* context : contexts) ++context->inside;
+      return true;
+    });
+  }
+
   void leave(bool posted) {
-    const std::lock_guard lock(loop_->mutex);
-    posted_ = posted;
-    --loop_->inside;
-    loop_->left.notify_all();
+    with_contexts([&](auto contexts) {
+      posted_ = posted;
+      for (auto* context : contexts) {
+        --context->inside;
+        context->left.notify_all();
+      }
+    });
   }
 
   /// Returns null if the operation was completed or abandoned before.
@@ -261,16 +324,22 @@ class AsioOperation final
     return std::move(caller_);
   }
 
+  static bool is_on_handlers_executor(const Caller& caller) {
+    if (!caller.loop_work) return true;
+    if constexpr (std::same_as<HandlerExecutor, Executor>) {
+      return caller.handler_work.get_executor() == caller.loop_work->get_executor();
+    }
+    return false;
+  }
+
   void call(Results... results) {
     auto caller = take_caller();
     if (!caller) return;
     auto completion = [handler = std::move(caller->handler), error = std::exchange(error_, nullptr),
                        results...]() mutable { std::move(handler)(std::move(error), results...); };
-    if constexpr (std::same_as<HandlerExecutor, Executor>) {
-      if (caller->handler_work.get_executor() == caller->loop_work.get_executor()) {
-        caller.reset();  // the completion may destroy the context
-        return completion();
-      }
+    if (is_on_handlers_executor(*caller)) {
+      caller.reset();  // the completion may destroy the context
+      return completion();
     }
     boost::asio::dispatch(caller->handler_work.get_executor(), std::move(completion));
   }
@@ -281,7 +350,7 @@ class AsioOperation final
   std::atomic<bool> is_taken_ = false;  // whether `caller_` is gone
   // The operation ends with either context.
   const std::shared_ptr<AsioOperations::State> loop_;
-  const std::shared_ptr<AsioOperations::State> handler_context_;  // may be null, or `loop_`
+  const std::shared_ptr<AsioOperations::State> handler_context_;  // see own_context_of()
   bool posted_ = false;  // guarded by the loop's mutex; also true in a child forked after the post
   std::exception_ptr error_;
   std::shared_ptr<AsyncOperation> operation_;
@@ -342,7 +411,8 @@ auto initiation_of(const Executor& executor, AnyLock& lock, Results... failed) {
 /// no thread of their own: one background thread for each server serves all of them.
 ///
 /// The operation is work for `executor`, which must run to complete it. The handler runs on its
-/// associated executor. A plain `use_future` gets its result even if `executor` does not run.
+/// associated executor. `executor` need not run if that has another execution context, or for a
+/// plain `use_future`.
 ///
 /// Cancelling the operation ends it with Cancelled. If the execution context of either executor is
 /// destroyed, the wait ends and the handler is not called. The lock may have been granted just

@@ -142,6 +142,29 @@ TEST_F(AsioRules, AHandlerRunsOnItsOwnExecutorAndBothHaveWork) {
   EXPECT_TRUE(called);
 }
 
+TEST_F(AsioRules, AHandlerOfAnotherContextNeedsNoThreadInTheLoop) {
+  asio::io_context other;
+  bool called = false;
+  holder.unlock();
+  mcl::async_lock(loop, lock,
+                  asio::bind_executor(other, [&](const std::exception_ptr&) { called = true; }));
+  other.run_for(patience);
+  EXPECT_TRUE(called);
+}
+
+TEST_F(AsioRules, AHandlerOfAnotherContextOutlivesTheLoopThatHasCompletedIt) {
+  bool called = false;
+  holder.unlock();
+  {
+    asio::io_context short_lived;
+    mcl::async_lock(asio::make_strand(short_lived), lock,
+                    asio::bind_executor(loop, [&](const std::exception_ptr&) { called = true; }));
+    short_lived.run();
+  }
+  loop.run();
+  EXPECT_TRUE(called);
+}
+
 // Promise: the steps of a composed operation stay in the loop's thread, though their executor would
 // run them anywhere, as that of use_future does.
 TEST_F(AsioRules, AHandlerThatMayRunAnywhereRunsInTheLoop) {
