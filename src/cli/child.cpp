@@ -55,11 +55,9 @@ struct Pipe {
   int write;
 };
 
-/// Returns the children of this process, and their descendants.
-std::vector<Process> descendants() {
+bool has_children() {
   siginfo_t info{};
-  if (waitid(P_ALL, 0, &info, WEXITED | WNOHANG | WNOWAIT) != 0) return {};  // saves reading /proc
-  return process_trees([self = getpid()](const Process& one) { return one.parent == self; });
+  return waitid(P_ALL, 0, &info, WEXITED | WNOHANG | WNOWAIT) == 0;
 }
 
 /// Leaves out the guards and keepers of inner runs. They free their locks, and then end by
@@ -124,7 +122,7 @@ void Child::hide() {
 }
 
 Child::Child(std::vector<std::string> command, int signals, const std::function<void()>& after_kill)
-    : own_group_(!has_terminal()), inherited_(descendants()) {
+    : own_group_(!has_terminal()), had_children_(has_children()) {
   prctl(PR_SET_CHILD_SUBREAPER, 1);
   std::vector<char*> arguments;
   arguments.reserve(command.size() + 1);
@@ -216,12 +214,14 @@ pid_t Child::group() const {
 pid_t Child::reached() const { return group() != 0 ? -pid_ : pid_; }
 
 std::vector<Process> Child::processes() const {
-  return without_helpers(process_trees([this, self = getpid()](const Process& one) {
-    const auto is_same = [&](const Process& other) {
-      return other.id == one.id && other.start == one.start;
-    };
-    return one.parent == self && one.id != guard_ &&
-           std::none_of(inherited_.begin(), inherited_.end(), is_same);
+  const pid_t self = getpid();
+  const pid_t led = group();
+  const std::string holder = holder_name();
+  return without_helpers(process_trees([&](const Process& one) {
+    if (one.parent != self || one.id == guard_) return false;
+    // The orphans of earlier children are adopted too, so then a process must show whose it is.
+    return !had_children_ || (one.id == pid_ && !has_ended_) || (led != 0 && one.group == led) ||
+           runs_under(one.id, holder);
   }));
 }
 
@@ -273,7 +273,15 @@ bool Child::end_rest() const {
   const bool has_obeyed = was_asked_to_end_ || (passed_.signal != 0 && status_ != 0);
   if (!has_obeyed && !WIFSIGNALED(status_)) return false;
   const bool has_crashed = WIFSIGNALED(status_) && WTERMSIG(status_) != passed_.signal;
-  if (!passed_.to_all) send_to_all(SIGTERM, has_crashed && !was_asked_to_end_ ? 0 : passed_.group);
+  const pid_t spared = has_crashed && !was_asked_to_end_ ? 0 : passed_.group;
+  if (!passed_.to_all) send_to_all(SIGTERM, spared);
+  // A shell makes its background jobs ignore these two signals, so no key could end the wait.
+  if (passed_.signal == SIGINT || passed_.signal == SIGQUIT) {
+    for (const Process& one : processes()) {
+      const bool is_spared = passed_.to_all || (spared != 0 && one.group == spared);
+      if (is_spared && one.ignores_interrupt) kill(one.id, SIGTERM);
+    }
+  }
   send_to_all(SIGCONT);
   return true;
 }

@@ -48,7 +48,7 @@ class Child {
   /// Sends a signal to all processes of the command. Continues them if they are stopped.
   void send(int signal) const;
   /// After the end: returns whether a signal has ended the command. If so, sends SIGTERM to the
-  /// processes that the signal has not reached.
+  /// processes that the signal has not reached, or that ignore ^C.
   [[nodiscard]] bool end_rest() const;
   /// After the end: returns a process of the command that still runs, as a target for kill(), or 0.
   [[nodiscard]] pid_t survivor();
@@ -89,7 +89,7 @@ class Child {
   int status_ = 0;
   pid_t guard_ = -1;
   int guard_pipe_ = -1;
-  std::vector<Process> inherited_;  // children from before the command, such as a shell's >(tee)
+  bool had_children_ = false;  // before the command, such as a shell's >(tee)
   Passed passed_;
   bool was_asked_to_end_ = false;  // by SIGTERM or SIGINT
 };

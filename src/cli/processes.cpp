@@ -55,8 +55,11 @@ std::optional<Process> find_process(pid_t id) {
   constexpr int before_threads = 14;
   skip(fields, before_threads);
   fields >> threads;
-  skip(fields, 1);
-  fields >> process.start;
+  constexpr int before_ignored = 12;
+  skip(fields, before_ignored);
+  unsigned long ignored = 0;  // a bit for each signal
+  fields >> ignored;
+  process.ignores_interrupt = (ignored & (1UL << (SIGINT - 1))) != 0;
   process.is_stopped = state == 'T';
   // Other threads may run on after the main thread.
   process.has_ended = (state == 'Z' || state == 'X') && threads <= 1;

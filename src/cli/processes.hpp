@@ -16,8 +16,8 @@ struct Process {
   pid_t parent = 0;
   pid_t group = 0;
   std::string name;
-  unsigned long long start = 0;  ///< in clock ticks; tells processes with the same id apart
-  bool is_stopped = false;       ///< by ^Z or by SIGSTOP
+  bool ignores_interrupt = false;  ///< SIGINT, as the background jobs of a script do
+  bool is_stopped = false;         ///< by ^Z or by SIGSTOP
   /// An ended process is listed until its parent reaps it, which the first process of a container
   /// may never do.
   bool has_ended = false;

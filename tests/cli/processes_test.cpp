@@ -126,6 +126,18 @@ TEST_F(StartScript, TheLockOutlastsAShellThatIsInterrupted) {
   expect_lock_until_the_end(program, 128 + SIGINT);
 }
 
+// A shell makes its background jobs ignore SIGINT and SIGQUIT.
+TEST_P(Started, AnInterruptEndsAWorkerInTheBackground) {
+  Program program(job(GetParam().worker_by, {}, " & wait"), {}, GetParam().on);
+  ASSERT_TRUE(program.says("up"));
+  if (GetParam().on == On::terminal) {
+    program.type("\x03");
+  } else {
+    program.signal(SIGINT);
+  }
+  expect_lock_until_the_end(program, 128 + SIGINT);
+}
+
 TEST_F(StartScript, TheLockOutlastsAShellThatIsKilled) {
   Program program(job("echo $$;"));
   ASSERT_TRUE(program.says("up"));
@@ -165,6 +177,31 @@ TEST_F(StartScript, AChildFromBeforeTheCommandIsLeftAlone) {
   EXPECT_EQ(program.wait().status, 128 + SIGTERM);
   EXPECT_TRUE(is_running(worker()));
   EXPECT_FALSE(is_asked());
+}
+
+TEST_F(StartScript, AnOrphanOfAChildFromBeforeTheCommandIsLeftAlone) {
+  const std::string daemon = "(" + wait_for(file("begun")) + "; (setsid sh " + file("worker") +
+                             " &); echo orphaned) & exec \"$@\"";
+  Words words{"sh", "-c", daemon, "sh"};
+  for (const std::string& word :
+       line({"run", "job", "--shell", "echo >" + file("begun") + "; " + wait_for(file("never"))})) {
+    words.push_back(word);
+  }
+  Program program(words);
+  ASSERT_TRUE(program.says("up") && program.says("orphaned"));
+  program.signal(SIGTERM);
+  ASSERT_TRUE(becomes_free("job"));
+  EXPECT_TRUE(is_running(worker()));
+  EXPECT_FALSE(is_asked());
+}
+
+TEST_F(StartScript, TheLockOutlastsAShellBesideAChildFromBefore) {
+  Words words{"sh", "-c", "(" + wait_for(file("end")) + ") & exec \"$@\"", "sh"};
+  for (const std::string& word : job("setsid")) words.push_back(word);
+  Program program(words);
+  ASSERT_TRUE(program.says("up"));
+  program.signal(SIGTERM);
+  expect_lock_until_the_end(program, 128 + SIGTERM);
 }
 
 TEST_F(StartScript, AnInnerRunThatIsKilledByALossFreesItsLock) {
