@@ -107,7 +107,7 @@ TEST_F(Arguments, AServerThatIsGoneKeepsItsBrackets) {
   const Ended ended =
       run({"servers", "move", "--to", server.address(), "--wait", "2s", "--yes", "--gone", "[]"});
   EXPECT_EQ(ended.status, 64);
-  EXPECT_NE(ended.errors.find("[]"), std::string::npos) << ended.errors;
+  EXPECT_NE(ended.errors.find("leave out its brackets"), std::string::npos) << ended.errors;
 }
 
 TEST_F(Arguments, AnErrorShowsAWordAsItIsWritten) {
