@@ -201,7 +201,7 @@ class PostgresLock {
     return held_ || detail::LockedConnections::has(connection_, key_);
   }
   void throw_if_cancelled(const std::stop_token& stop) const {
-    if (stop.stop_requested()) throw Cancelled("waiting for \"" + key_ + "\" was cancelled", key_);
+    if (stop.stop_requested()) throw Cancelled("\"" + key_ + "\": the wait was cancelled", key_);
   }
   [[noreturn]] static void refuse_to_wait_for_itself() {
     throw std::system_error(std::make_error_code(std::errc::resource_deadlock_would_occur),

@@ -16,6 +16,8 @@ bool Hold::is_inherited() const noexcept {
   return depth != 0 && generation != process_generation();
 }
 
+bool Hold::is_lost() const { return current() != nullptr && !current()->owns(); }
+
 bool Hold::enter_unprotected(const LockSpec& spec) {
   if (is_inherited()) clear();
   if (depth != 0 && !spec.reenters()) {

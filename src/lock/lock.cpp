@@ -175,8 +175,8 @@ FencingToken BasicLock::fencing_token() const { return lease().fencing_token(); 
 std::stop_token BasicLock::lost() const { return lease().lost(); }
 
 Lease BasicLock::lease() const {
-  const auto thread = known_thread_life();
-  if (!state_.is_of_others(thread)) return Lease(state_.holding(thread));
+  if (auto holding = state_.holding_if_allowed(known_thread_life()))
+    return Lease(*std::move(holding));
   return Lease(std::make_shared<const detail::RefusedLease>(std::vector{key()}));
 }
 

@@ -128,6 +128,14 @@ std::shared_ptr<Holding> LockState::holding(const ThreadLife& thread, Whose whos
   return hold != all->inside.end() ? hold->current() : nullptr;
 }
 
+std::optional<std::shared_ptr<Holding>> LockState::holding_if_allowed(
+    const ThreadLife& thread) const noexcept {
+  const auto all = guarded_.lock();
+  if (all->is_of_others(thread)) return std::nullopt;
+  const auto hold = all->find(all->inside, thread, Whose::own_or_handed_over);
+  return hold != all->inside.end() ? hold->current() : nullptr;
+}
+
 std::shared_ptr<Holding> LockState::extendable(const ThreadLife& thread) const {
   const auto all = guarded_.lock();
   const auto hold = all->find(all->inside, thread, Whose::own_or_handed_over);

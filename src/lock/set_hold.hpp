@@ -58,6 +58,10 @@ struct SetHold {
     return one == Release::unavailable ? one : other;
   }
   [[nodiscard]] bool is_held() const noexcept { return members.front().hold.depth != 0; }
+  [[nodiscard]] bool is_lost() const {
+    return std::any_of(members.begin(), members.end(),
+                       [](const Member& member) { return member.hold.is_lost(); });
+  }
   /// Whether the parent has acquired this, before the fork that made this process.
   [[nodiscard]] bool is_inherited() const noexcept {
     return std::any_of(members.begin(), members.end(),

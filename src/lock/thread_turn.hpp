@@ -1,12 +1,13 @@
 // Keeps the threads of one lock object apart where memcached may not: with OnUnavailable::proceed.
 #pragma once
 
+#include <fmt/format.h>
+
 #include <algorithm>
 
 #include "base/process.hpp"
 #include "base/thread_life.hpp"
 #include "lock/thread_wait.hpp"
-#include "memcachedlock/detail/lock_state.hpp"
 #include "memcachedlock/error.hpp"
 #include "waiting/lock_spec.hpp"
 
@@ -21,17 +22,18 @@ enum class Turn {
 /// Admits the hold in `next` once no hold of another thread conflicts with it. Threads wait in the
 /// order in which they came. Unless the result is `taken`, `give_back` has made the hold free.
 /// A hold that `is_locked` in memcached is given back before a wait, so that it keeps no other
-/// process out. Throws Cancelled.
-template <class Holds, class GiveBack>
-Turn take_turn(ForkGuarded<Holds>& holds, typename Holds::List& next, const LockSpec& spec,
+/// process out. It passes holds that are lost, as another process would. Throws Cancelled.
+template <template <class> class Guarded, class Holds, class GiveBack>
+Turn take_turn(Guarded<Holds>& holds, typename Holds::List& next, const LockSpec& spec,
                ThreadWait& wait, bool is_locked, const GiveBack& give_back) {
   if (spec.options.on_unavailable == OnUnavailable::fail) return Turn::taken;
   const bool is_exclusive = next.front().is_exclusive = spec.capacity == exclusive;
   const auto has_room = [&](const Holds& all) {
-    return std::none_of(all.inside.begin(), all.inside.end(),
-                        [&](const auto& hold) { return is_exclusive || hold.is_exclusive; });
+    return std::none_of(all.inside.begin(), all.inside.end(), [&](const auto& hold) {
+      return (is_exclusive || hold.is_exclusive) && !(is_locked && hold.is_lost());
+    });
   };
-  std::list<TurnWaiter> own{{wait.wake(), process_generation()}};
+  decltype(Holds::waiting) own{{wait.wake(), process_generation()}};
   const auto place = own.begin();
   {
     const auto all = holds.lock();
@@ -60,7 +62,8 @@ Turn take_turn(ForkGuarded<Holds>& holds, typename Holds::List& next, const Lock
       return Turn::taken;
     }
     const std::string& key = spec.key.text();
-    if (wait.is_cancelled()) throw Cancelled("waiting for \"" + key + "\" was cancelled", key);
+    if (wait.is_cancelled())
+      throw Cancelled(fmt::format("waiting for \"{}\" was cancelled", key), key);
     if (wait.is_over()) return Turn::missed;
   }
 }

@@ -160,6 +160,23 @@ TYPED_TEST(OneObject, ShowsEachThreadItsOwnHold) {
   other.run([&] { EXPECT_EQ(lock.release(), mcl::Release::released); });
 }
 
+// Fault: a thread asks for the token just as threads begin to share the object. Promise: it never
+// gets the token of a run without a lock.
+TYPED_TEST(OneObject, GivesNoEmptyTokenWhileItIsHeld) {
+  for (int round = 0; round < 50; ++round) {
+    auto lock = this->make("key" + std::to_string(round));
+    const std::lock_guard held(lock);
+    const std::jthread rival([&] { EXPECT_FALSE(lock.try_lock()); });
+    elsewhere([&] {
+      for (mcl::FencingToken token; token != mcl::FencingToken::refused();) {
+        const auto tokens = lock.lease().fencing_tokens();
+        ASSERT_FALSE(tokens.empty());
+        ASSERT_TRUE(token = tokens.begin()->second);
+      }
+    });
+  }
+}
+
 TYPED_TEST(OneObject, IsEnteredAgainByItsThreadAlone) {
   if (!TestFixture::reenters) GTEST_SKIP() << "it throws then";
   auto& lock = this->shared;

@@ -32,6 +32,8 @@ struct MEMCACHEDLOCK_EXPORT Hold {
 
   /// Whether the parent has locked it, before the fork that made this process.
   [[nodiscard]] MEMCACHEDLOCK_HIDDEN bool is_inherited() const noexcept;
+  /// Whether the hold had the lock, and has lost it.
+  [[nodiscard]] MEMCACHEDLOCK_HIDDEN bool is_lost() const;
   /// To be called before an acquire. True if the owner already runs without the lock, so that no
   /// request is needed. Throws std::system_error if a Lock is held already.
   [[nodiscard]] MEMCACHEDLOCK_HIDDEN bool enter_unprotected(const LockSpec& spec);

@@ -210,10 +210,9 @@ class MEMCACHEDLOCK_EXPORT LockState {
   /// The holding of the latest hold; null if there is none, or if it never had a lease.
   [[nodiscard]] MEMCACHEDLOCK_HIDDEN std::shared_ptr<Holding> holding(
       const ThreadLife& thread, Whose whose = Whose::own_or_handed_over) const noexcept;
-  /// See HoldsOfThreads.
-  [[nodiscard]] MEMCACHEDLOCK_HIDDEN bool is_of_others(const ThreadLife& thread) const noexcept {
-    return guarded_.lock()->is_of_others(thread);
-  }
+  /// The same, or nothing if there are holds, but none that the thread may release.
+  [[nodiscard]] MEMCACHEDLOCK_HIDDEN std::optional<std::shared_ptr<Holding>> holding_if_allowed(
+      const ThreadLife& thread) const noexcept;
   /// The holding to be extended, of the latest hold that the thread may use. Null if it runs
   /// without the lock. Throws std::system_error if nothing is held.
   [[nodiscard]] MEMCACHEDLOCK_HIDDEN std::shared_ptr<Holding> extendable(

@@ -86,6 +86,16 @@ TYPED_TEST(Proceeding, WaitsForAnotherThreadWithinItsLimits) {
   stop.request_stop();
 }
 
+// Fault: a thread hangs under the lock, and memcached is there. Promise: it keeps the other threads
+// out for its lease, and no longer.
+TYPED_TEST(Proceeding, PassesAThreadWhoseLeaseHasEnded) {
+  const std::lock_guard held(this->lock);
+  std::jthread([&] {
+    const auto waited = sim::time_of([&] { const std::lock_guard next(this->lock); });
+    EXPECT_TRUE(sim::is_within(waited, 29s, 35s));
+  }).join();
+}
+
 TYPED_TEST(Proceeding, TakesADeadlineAndAStopToken) {
   TypeParam other = this->make(mcl::MemcachedClient(this->server.address()));
   std::jthread([&] { other.lock(); }).join();
