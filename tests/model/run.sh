@@ -148,4 +148,18 @@ expect wrong "majority: LATE_TOKENS" -DSTORE -DRESTARTS=0 -DLATE_TOKENS
 expect_long wrong "majority: FRESH_TOKENS" -DSTORE -DRESTARTS=0 -DFRESH_TOKENS
 expect wrong "majority: AS_A_STRANGER" -DKEEPS -DAS_A_STRANGER
 expect wrong "majority: ANY_ORDER" -DLIVE -DANY_ORDER
+
+model=majority_set.pml
+expect right "majority set: 2 clients, a lease ends"
+expect_long right "majority set: 2 clients, 3 leases end" -DFAULTS=3
+expect right "majority set: all get in without one server" -DLIVE
+expect_long right "majority set: 3 get in without one server" -DLIVE -DCLIENTS=3
+expect_long right "majority set: across zones, 2 others" -DLIVE -DZONES -DCLIENTS=3
+expect right "majority set: a waiter gets in across zones" -DLIVE -DZONES
+for variant in IGNORE_LOSS COUNT_GIVEN_BACK; do
+  expect_long wrong "majority set: $variant" -D$variant
+done
+expect wrong "majority set: ANY_KEY_ORDER" -DLIVE -DFAULTS=0 -DANY_KEY_ORDER
+expect wrong "majority set: DROP_GRANT" -DLIVE -DZONES -DFAULTS=0 -DDROP_GRANT
+expect_long wrong "majority set: WAIT_BACKWARDS" -DLIVE -DKEYS=1 -DCLIENTS=3 -DWAIT_BACKWARDS
 finish

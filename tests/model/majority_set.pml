@@ -1,0 +1,277 @@
+/* The acquire of a set of majority keys (src/PROTOCOL.md), as a model for spin. Each key has a replica at each
+ * of three servers. A replica has one holder and a queue. Restarts, lost replies and fencing tokens concern one
+ * key, and are in majority.pml.
+ *
+ * All clients acquire the keys in one order, and ask the servers of a key in one order. A waiter renews the keys
+ * of which it has a majority. It does not renew the replicas of the key that it waits for, and gives them back
+ * if the wait lasts. If it is then granted a later replica, it keeps the grant, and asks the earlier servers
+ * once more without waiting. The model lets it ask the remaining later servers first, or not at all. Without a
+ * majority it gives back that key or the whole set, and begins again. If it has lost a key, it releases all keys
+ * and begins again.
+ *
+ * Checked: each key has one holder, though FAULTS leases end early, and any server may be skipped at any time.
+ * Separate runs, in which time passes only while all clients wait or work, check:
+ *   LIVE   all clients acquire the set while any one server is dead
+ *   ZONES  (with LIVE) client 0 can't reach the last server, and the others can't reach the first one. Client 0
+ *          acquires the set, though the others acquire it again and again.
+ * Broken variants, which spin must find:
+ *   IGNORE_LOSS       a client does not check its earlier keys
+ *   COUNT_GIVEN_BACK  a waiter counts a replica that it has given back
+ *   ANY_KEY_ORDER     each client has its own order of the keys (LIVE)
+ *   WAIT_BACKWARDS    a waiter waits when it asks an earlier server once more, and waiters may keep and renew
+ *                     their replicas. These are WAIT_AGAIN and RENEW_PART, each of which passes alone. (LIVE)
+ *   DROP_GRANT        a waiter does not ask the earlier servers once more, and gives back its grant (ZONES)
+ */
+#ifndef CLIENTS
+#define CLIENTS 2
+#endif
+#ifndef KEYS
+#define KEYS 2
+#endif
+#ifndef FAULTS
+#define FAULTS 1
+#endif
+#ifdef WAIT_BACKWARDS
+#define WAIT_AGAIN
+#define RENEW_PART
+#endif
+#define NOBODY 0
+#define REPLICAS (3 * KEYS) /* replica r belongs to key r / 3, and is at server r % 3 */
+
+byte holder[REPLICAS]; /* client + 1 */
+typedef a_client {
+  bool counts[REPLICAS];
+  byte queue;     /* the replica for which it waits, + 1 */
+  byte ahead;     /* waiters before it in that queue */
+  byte start;     /* the first key of its set */
+  byte size;      /* how many keys its set has */
+  byte keys;      /* how many keys it has acquired */
+  bool lost;      /* one of these keys is lost */
+  bool gave_back; /* a replica of the key that it waits for */
+  bool held;      /* it relies on holding all keys */
+  bool works;     /* it holds the set until time passes */
+  bool keeps      /* RENEW_PART: it does not give back */
+};
+a_client c[CLIENTS];
+byte dead = 3, faults, served;
+bool put_off;
+hidden byte j, r, freed;
+
+#define KEY(i, n) ((c[i].start + n) % KEYS)
+#define FIRST(i) (3 * KEY(i, c[i].keys)) /* the first replica of the key that it waits for */
+#define MAJORITY(i, first) (c[i].counts[first] + c[i].counts[first + 1] + c[i].counts[first + 2] >= 2)
+#ifdef ZONES
+#define REACHES(s) (s != (i == 0 -> 2 : 0))
+#define ALL_IN (served > 0)
+#else
+#define REACHES(s) (s != dead)
+#define ALL_IN (served == CLIENTS)
+#endif
+#ifdef IGNORE_LOSS
+#define LOST(i) false
+#else
+#define LOST(i) c[i].lost
+#endif
+
+/* A free replica is granted to the first waiter. */
+inline vacate(replica) {
+  freed = replica;
+  holder[freed] = NOBODY;
+  for (j : 0 .. CLIENTS - 1) {
+    if
+    :: c[j].queue == freed + 1 && c[j].ahead == 0 ->
+       holder[freed] = j + 1; c[j].counts[freed] = true; c[j].queue = 0
+    :: c[j].queue == freed + 1 && c[j].ahead > 0 -> c[j].ahead--
+    :: else -> skip
+    fi
+  }
+  skip
+}
+
+inline release(who, replica) {
+  c[who].counts[replica] = false;
+  if :: holder[replica] == who + 1 -> vacate(replica) :: else -> skip fi
+}
+
+inline give_back(who) {
+  for (r : FIRST(who) .. FIRST(who) + 2) {
+    if
+    :: holder[r] == who + 1 ->
+       release(who, r); c[who].gave_back = true
+#ifdef COUNT_GIVEN_BACK
+       ; c[who].counts[r] = true
+#endif
+    :: else -> skip
+    fi
+  }
+  skip
+}
+
+inline take(replica) { holder[replica] = i + 1; c[i].counts[replica] = true }
+
+/* The wait ends with the grant, or with the loss of an earlier key. */
+inline wait_for(replica) {
+  d_step {
+    if
+    :: holder[replica] == NOBODY || holder[replica] == i + 1 -> take(replica)
+    :: else ->
+       for (j : 0 .. CLIENTS - 1) { c[i].ahead = c[i].ahead + (c[j].queue == replica + 1) }
+       c[i].queue = replica + 1
+    fi
+  };
+  d_step { c[i].queue == 0 || LOST(i) ->
+    for (j : 0 .. CLIENTS - 1) {
+      if
+      :: c[i].queue > 0 && c[j].queue == c[i].queue && c[j].ahead > c[i].ahead -> c[j].ahead--
+      :: else -> skip
+      fi
+    }
+    c[i].queue = 0; c[i].ahead = 0
+  }
+}
+
+proctype client(byte i) {
+  byte s, granted;
+#ifdef RENEW_PART
+  if :: c[i].keeps = true :: skip fi;
+#endif
+next_key:
+  do
+  :: s < 3 && !MAJORITY(i, FIRST(i)) && !LOST(i) ->
+     if
+     :: REACHES(s) ->
+        wait_for(FIRST(i) + s);
+        if
+        :: atomic { c[i].gave_back -> granted = s; if :: s = 2 :: skip fi }
+        :: else -> skip
+        fi
+#ifdef LIVE
+     :: else -> skip
+#else
+     :: true
+#endif
+     fi;
+     s++
+  :: else -> s = 0; break
+  od;
+#ifndef DROP_GRANT
+  do
+  :: s < granted && !MAJORITY(i, FIRST(i)) && !LOST(i) ->
+     if
+#ifdef WAIT_AGAIN
+     :: REACHES(s) -> c[i].keeps = true; wait_for(FIRST(i) + s)
+#else
+     :: d_step { REACHES(s) && holder[FIRST(i) + s] == NOBODY -> take(FIRST(i) + s) }
+#endif
+     :: else -> skip
+     fi;
+     s++
+  :: else -> break
+  od;
+#endif
+  atomic {
+    s = 0; granted = 0; c[i].gave_back = false;
+#ifndef RENEW_PART
+    c[i].keeps = false;
+#endif
+    if
+    :: MAJORITY(i, FIRST(i)) && !LOST(i) ->
+       c[i].keys++;
+       if :: c[i].keys < c[i].size -> goto next_key :: else -> skip fi;
+       d_step {
+         for (j : 0 .. CLIENTS - 1) { assert(!c[j].held) } /* TWO HOLDERS: any two sets share a key */
+         c[i].held = true
+       }
+    :: !MAJORITY(i, FIRST(i)) && !LOST(i) ->
+       d_step { give_back(i); c[i].gave_back = false };
+       if :: goto next_key :: goto release_all fi
+    :: else -> goto release_all
+    fi
+  };
+#ifdef LIVE
+  c[i].works = true;
+  !c[i].works;
+#endif
+release_all:
+  atomic { granted = (c[i].keys == c[i].size); c[i].held = false; c[i].keys = 0; c[i].lost = false; s = REPLICAS };
+  do
+  :: d_step { s > 0 -> s--; release(i, s) }
+  :: else -> break
+  od;
+  if
+#ifdef ZONES
+  :: granted && i == 0 -> served++
+#else
+  :: granted -> served++
+#endif
+  :: else -> granted = 0; goto next_key
+  fi
+}
+
+/* A lease ends, and its holder knows that by its own clock. */
+inline expire(replica) {
+  r = holder[replica] - 1;
+  release(r, replica);
+  for (j : 0 .. c[r].keys - 1) {
+    if :: !MAJORITY(r, 3 * KEY(r, j)) -> c[r].lost = true; c[r].held = false :: else -> skip fi
+  }
+  skip
+}
+
+#define EXPIRY(replica) d_step { faults < FAULTS && holder[replica] != NOBODY -> expire(replica); faults++ }
+
+/* The next fault may be put off until time has passed, because a possible step would keep time from passing. */
+proctype leases() {
+end:
+  do
+  :: EXPIRY(0)
+  :: EXPIRY(1)
+  :: EXPIRY(2)
+#if KEYS == 2
+  :: EXPIRY(3)
+  :: EXPIRY(4)
+  :: EXPIRY(5)
+#endif
+#ifdef LIVE
+  :: atomic { faults < FAULTS -> put_off = true; !put_off }
+#endif
+  od
+}
+
+init {
+  byte n;
+  atomic {
+#if defined(LIVE) && !defined(ZONES)
+    select (dead : 0 .. 2);
+#endif
+    for (n : 0 .. CLIENTS - 1) { c[n].size = KEYS; run client(n) }
+    if /* the last client may want only one of the keys */
+    :: skip
+    :: c[CLIENTS - 1].size = 1
+    :: c[CLIENTS - 1].size = 1; c[CLIENTS - 1].start = KEYS - 1
+    fi;
+#ifdef ANY_KEY_ORDER
+    c[0].start = 1;
+#endif
+    n = 0;
+    run leases()
+  };
+end:
+  do
+#ifdef LIVE
+  :: atomic { timeout && !ALL_IN -> d_step {
+       for (n : 0 .. CLIENTS - 1) {
+         c[n].works = false;
+         if :: c[n].queue > 0 && !c[n].keeps -> give_back(n) :: else -> skip fi
+       }
+       n = 0; put_off = false } }
+#else
+  :: d_step { c[0].queue > 0 -> give_back(0) }
+  :: d_step { c[1].queue > 0 -> give_back(1) }
+#endif
+  od
+}
+
+#ifdef LIVE
+never { accept: do :: !ALL_IN od }
+#endif
