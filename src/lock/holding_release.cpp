@@ -79,9 +79,6 @@ void Holding::end_release(Leaving& leaving) {
   // Frees the key before the lease ends.
   if (leaving.outcome == Release::unavailable) entries_.drop_all();
   if (!leaving.in_time || !leaving.was_held) leaving.outcome = Release::lost;
-  OwnEntry& own = entries_.first().own;
-  const MutexLock lock(own.mutex);
-  spec().history.keep_spare(std::move(own.record));
 }
 
 void Holding::report(const Leaving& leaving) {

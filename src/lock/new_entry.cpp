@@ -4,39 +4,23 @@
 
 namespace memcachedlock::detail {
 
-namespace {
-
-void fill_in(Entry& entry, const LockRequest& lock_request, const std::string& token) {
+Entry entry_of(const LockRequest& lock_request, const std::string& token) {
+  Entry entry;
   entry.token = token;
   entry.capacity = lock_request.lock->capacity;
   entry.lease = lock_request.lock->options.timeout;
-  entry.end = 0;
-  entry.count = 0;
   entry.since = lock_request.lock.server().wall_clock_now();
-  entry.notify_address.assign(1, '-');
   entry.who = lock_request.owner.word();
   entry.who += '@';
   entry.who += lock_request.thread_label;
   if (lock_request.lock->options.majority) entry.who += of_majority;
   entry.who += name_note(lock_request.lock->options.scope, lock_request.lock->key);
-  entry.confirmed = entry.reserved = false;
-  entry.fence = {};
-}
-
-}  // namespace
-
-Entry entry_of(const LockRequest& lock_request, const std::string& token) {
-  Entry entry;
-  fill_in(entry, lock_request, token);
   return entry;
 }
 
 Record record_of(const LockRequest& lock_request, const std::string& token) {
-  Record record = lock_request.lock->history.take_spare();  // reuses its memory
-  record.expiry = 0;
-  record.words = 0;
-  record.entries.resize(1);
-  fill_in(record.entries.front(), lock_request, token);
+  Record record;
+  record.entries.push_back(entry_of(lock_request, token));
   record.entries.front().confirmed = true;
   Server& server = lock_request.lock.server();
   if (server.notifies())

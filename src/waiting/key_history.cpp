@@ -43,18 +43,6 @@ KeyHistory& KeyHistory::of(const Key& key) {
   return all[std::hash<std::string>{}(key.item()) % all.size()];
 }
 
-Record KeyHistory::take_spare() noexcept {
-  Record record;
-  const MutexLock lock(kept_over_fork);
-  std::swap(record, spare_);
-  return record;
-}
-
-void KeyHistory::keep_spare(Record record) noexcept {
-  const MutexLock lock(kept_over_fork);
-  std::swap(record, spare_);
-}
-
 void KeyHistory::note_hold(microseconds hold) {
   const HoldStatistics before = this->hold();
   const microseconds now = std::clamp(hold, microseconds(1), HoldStatistics::longest);

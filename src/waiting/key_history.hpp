@@ -7,7 +7,6 @@
 #include <cstddef>
 #include <cstdint>
 
-#include "base/kept_over_fork.hpp"
 #include "memcachedlock/key.hpp"
 #include "wire/record.hpp"
 
@@ -19,10 +18,6 @@ namespace memcachedlock::detail {
 class KeyHistory {
  public:
   static KeyHistory& of(const Key& key);
-
-  /// The memory of an earlier record, to be used again; or a new record.
-  [[nodiscard]] Record take_spare() noexcept;
-  void keep_spare(Record record) noexcept;
 
   void note_hold(std::chrono::microseconds hold);
   /// Takes over the measurements of others, so that all processes learn from each holder.
@@ -83,7 +78,6 @@ class KeyHistory {
   std::atomic<std::uint64_t> known_{0};
   std::atomic<std::uint64_t> others_wrote_{0};
   std::atomic<std::uint64_t> alone_{0};
-  Record spare_ MCL_GUARDED_BY(kept_over_fork);
 };
 
 }  // namespace memcachedlock::detail
