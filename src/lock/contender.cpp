@@ -220,10 +220,7 @@ Record Contender::read(Reply& reply) {
     spec().history.note_item(lock_at().item_hash(), false);
     reject_item(spec().key, lock_at().server(), snapshot.lock->value);
   }
-  if (snapshot.as_sent) {  // this may be a rewritten record, with the entries of others
-    const bool is_ours = found->entries.size() == 1 && found->includes(writer_.token());
-    if (is_ours) spec().history.note_sole_write(lock_at().item_hash());
-  } else {
+  if (!snapshot.as_sent) {
     spec().history.learn(found->hold);
     spec().history.note_item(lock_at().item_hash(), true);
   }

@@ -212,17 +212,12 @@ class PendingRemoval final : public TimerThread::Task {
     std::vector<Key> keys;
     std::vector<std::size_t> places;  // in `keys`, as each key is read once
     for (const auto& one : batch) {
-      if (of(one).is_replaced()) {
-        places.push_back(0);
-        continue;
-      }
       const Key& key = of(one).lock_->key;
       const auto known = std::find_if(keys.begin(), keys.end(),
                                       [&](const Key& other) { return other.item() == key.item(); });
       places.push_back(static_cast<std::size_t>(std::distance(keys.begin(), known)));
       if (known == keys.end()) keys.push_back(key);
     }
-    if (keys.empty()) return batch.size();
     const auto snapshots = of(batch.front()).lock_.server().read_all(keys, limit);
     const auto end = Clock::now() + std::min(limit, max_turn);
     std::size_t tried = 0;
@@ -231,14 +226,6 @@ class PendingRemoval final : public TimerThread::Task {
       ++tried;
     } while (tried < batch.size() && Clock::now() < end);
     return tried;
-  }
-
-  /// Whether this process has written a record of its own for the key since then. That record was
-  /// the whole item, so the entry is gone.
-  bool is_replaced() {
-    is_done_ = arrival_ == WasStored::leaving &&
-               lock_->history.was_sole_write_since(lock_.item_hash(), times_alone_);
-    return is_done_;
   }
 
   void remove(const Snapshot& snapshot) {
@@ -263,7 +250,6 @@ class PendingRemoval final : public TimerThread::Task {
   std::array<char, 64> token_{};  // has room for any id of next_token()
   const std::size_t size_;
   const WasStored arrival_;
-  const std::uint64_t times_alone_ = lock_->history.sole_writes();
   const Clock::time_point until_ = Clock::now() + 2 * lock_->options.timeout + grace +
                                    ServerClock::max_rounding +
                                    lock_->cluster->options().operation_timeout;

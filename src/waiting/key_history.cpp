@@ -137,14 +137,4 @@ bool KeyHistory::others_wrote(std::size_t item) const {
   return others_wrote_.load(std::memory_order_relaxed) == of_item(item, 1);
 }
 
-void KeyHistory::note_sole_write(std::size_t item) {
-  const auto times = static_cast<std::uint32_t>(alone_.load(std::memory_order_relaxed));
-  alone_.store(of_item(item, times + 1), std::memory_order_relaxed);
-}
-std::uint64_t KeyHistory::sole_writes() const { return alone_.load(std::memory_order_relaxed); }
-bool KeyHistory::was_sole_write_since(std::size_t item, std::uint64_t times) const {
-  const std::uint64_t now = sole_writes();
-  return now != times && now == of_item(item, static_cast<std::uint32_t>(now));
-}
-
 }  // namespace memcachedlock::detail

@@ -52,14 +52,6 @@ class KeyHistory {
   /// The server list by which this process last held the lock (LockSpec::list_hash).
   void note_holder(std::size_t list_hash);
   [[nodiscard]] bool was_held_by(std::size_t list_hash) const;
-  /// This process has written the whole item, with its own entry alone. So no older entry is left
-  /// there.
-  void note_sole_write(std::size_t item);
-  /// A number that changes with each note_sole_write().
-  [[nodiscard]] std::uint64_t sole_writes() const;
-  /// Whether the last note_sole_write() was for this item, and after sole_writes() had returned
-  /// `times`.
-  [[nodiscard]] bool was_sole_write_since(std::size_t item, std::uint64_t times) const;
   /// Whether others wrote to the item unexpectedly, while this process last held the lock. The next
   /// release then takes a missing record for one that its waiters have deleted.
   void note_others_wrote(std::size_t item, bool any);
@@ -77,7 +69,6 @@ class KeyHistory {
   std::atomic<std::uint64_t> room_for_{0};
   std::atomic<std::uint64_t> known_{0};
   std::atomic<std::uint64_t> others_wrote_{0};
-  std::atomic<std::uint64_t> alone_{0};
 };
 
 }  // namespace memcachedlock::detail
