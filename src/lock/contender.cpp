@@ -184,10 +184,7 @@ Contender::Attempt Contender::ask(Clock::time_point queue_until, bool in_local_q
     const bool queues_at_once = is_outside && queue_until != never && history.contended() &&
                                 history.knows(lock_at().item_hash()) &&
                                 may_get_turn(spec(), queue_until, history.waiters());
-    if (queues_at_once) {
-      queued_at_once_ = true;
-      return act_on(writer_.enter(enter()));
-    }
+    if (queues_at_once) return act_on(writer_.enter(enter()));
     if (!is_there_ && last_read_ == LastRead::none) return act_on(writer_.add());
     return act_on(writer_.read());
   });
@@ -252,7 +249,6 @@ Contender::Attempt Contender::act_on(Reply reply) {
       renew_token();
       if (const auto guarded = find_guard(reply.snapshot)) return *guarded;
       if (added++ == max_tries) server.raise_full(spec().key);
-      queued_at_once_ = false;
       reply = writer_.add();
       continue;
     }
@@ -471,7 +467,6 @@ Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found
                   .lease = lease,
                   .confirmed = confirmed,
                   .cohort = cohort_,
-                  .queued_at_once = queued_at_once_,
                   .suffices = demand.is_here_alone()};
   forget();
   // The server was restarted after the read, so the record is gone.

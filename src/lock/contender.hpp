@@ -148,8 +148,7 @@ class Contender {
   std::uint64_t entered_from_ = 0;  // the CAS id of the record to which we last appended our entry
   Clock::time_point queue_until_ = never;
   bool lined_up_ = false;
-  bool queued_at_once_ = false;  // see Granted
-  bool may_pause_;               // before the first request
+  bool may_pause_;  // before the first request
 };
 
 /// Removes an entry from the queue that no other thread takes over.

@@ -36,7 +36,6 @@ OwnEntry::OwnEntry(Granted&& granted)
       token(std::move(granted.token)),
       home(std::move(granted.home)),
       began(granted.confirmed ? granted.started : since),
-      queued_at_once(granted.queued_at_once),
       lease(granted.lease),
       until(granted.end()),
       record(std::move(granted.record)),
@@ -50,11 +49,8 @@ bool OwnEntry::is_alone() const { return record.entries.size() == 1 && record.in
 
 bool OwnEntry::is_short_hold() const { return Clock::now() - since < std::chrono::milliseconds(5); }
 
-/// A waiter is expected if it has notified us. It is also expected if clients take short turns: the
-/// former holder is joining the queue again, and its notification may come after our release.
 bool OwnEntry::has_waiter() {
-  expects_waiter = expects_waiter || lock.server().grant_socket().take_waiter_notice(token) ||
-                   (queued_at_once && is_short_hold());
+  expects_waiter = expects_waiter || lock.server().grant_socket().take_waiter_notice(token);
   return expects_waiter || lock->history.others_wrote(lock.item_hash());
 }
 

@@ -30,9 +30,6 @@ struct Granted {
   std::chrono::milliseconds lease{0};  ///< `grace` at most, until it is `confirmed`
   bool confirmed = true;
   Cohort cohort = {};
-  /// The acquire has joined a record without reading it first, as others had lately wanted the
-  /// lock.
-  bool queued_at_once = false;
   bool suffices = true;  ///< the lock need not be held at another server
 
   /// Returns the fencing token that all members of a named owner use; {0, 0} if they have none yet.
@@ -79,7 +76,6 @@ struct OwnEntry {
       lock.server().moves();  ///< Server::moves() when the lock was granted
   const Clock::time_point since = Clock::now();
   const Clock::time_point began;  ///< when the acquiring request was sent, if there was one
-  const bool queued_at_once;      ///< see Granted
   std::atomic<bool> is_needed{true};
   std::atomic<std::chrono::milliseconds> lease;
   std::atomic<Clock::time_point> until;
@@ -91,7 +87,7 @@ struct OwnEntry {
   bool confirmed MCL_GUARDED_BY(mutex);
   std::uint64_t server_item_id MCL_GUARDED_BY(mutex);  ///< id of the server's item, as last seen
   bool enters_again MCL_GUARDED_BY(mutex) = false;     ///< the server lost it: to be written again
-  bool expects_waiter MCL_GUARDED_BY(mutex) = false;   ///< a waiter has come, or is likely
+  bool expects_waiter MCL_GUARDED_BY(mutex) = false;   ///< a waiter has notified us
 
  private:
   /// Whether the hold is so short that a waiter's notification may still be on its way.
