@@ -18,8 +18,8 @@
 namespace memcachedlock {
 
 namespace detail {
-class Holding;
-class JointLease;
+class SingleLease;
+class LeaseView;
 }  // namespace detail
 
 /// The lease of a held lock: time left, fencing token, and notice of its loss.
@@ -68,10 +68,10 @@ class MEMCACHEDLOCK_EXPORT Lease {
   friend class BasicLock;
   friend class LockSet;
   friend class LockedWorker;
-  explicit Lease(std::shared_ptr<detail::Holding> holding) noexcept;
-  MEMCACHEDLOCK_HIDDEN explicit Lease(std::shared_ptr<const detail::JointLease> joint) noexcept;
-  std::shared_ptr<detail::Holding> holding_;
-  std::shared_ptr<const detail::JointLease> joint_;  // of several keys, or of a MajorityLock
+  explicit Lease(std::shared_ptr<detail::SingleLease> holding) noexcept;
+  MEMCACHEDLOCK_HIDDEN explicit Lease(std::shared_ptr<const detail::LeaseView> joint) noexcept;
+  std::shared_ptr<detail::SingleLease> holding_;
+  std::shared_ptr<const detail::LeaseView> joint_;  // of several keys, or of a MajorityLock
 };
 
 }  // namespace memcachedlock

@@ -5,12 +5,11 @@
 #include <algorithm>
 #include <vector>
 
-#include "base/number.hpp"
-#include "base/process.hpp"
+#include "base/text.hpp"
+#include "cluster/cluster.hpp"
 #include "memcachedlock/error.hpp"
-#include "server/cluster.hpp"
-#include "server/grant_socket.hpp"
-#include "server/pending_grant.hpp"
+#include "platform/process.hpp"
+#include "server/notification_socket.hpp"
 #include "waiting/waker.hpp"
 
 namespace memcachedlock {
@@ -66,16 +65,16 @@ detail::Statistics settings_of(detail::Server& server) {
 bool receives_own_datagram(detail::Server& server, const Key& key) {
   constexpr seconds patience{1};
   detail::Entry entry;
-  entry.token = detail::next_token();
+  entry.acquisition_id = detail::next_acquisition_id();
   entry.notify_address = server.notify_address(key);
   detail::ThreadWaker waker;
-  const detail::PendingGrant pending_grant(entry.token, [&] { waker.wake(); });
-  detail::GrantSocket& grant_socket = server.grant_socket();
-  if (!grant_socket.is_open()) return false;
-  grant_socket.send(entry, {});
+  const detail::PendingGrant pending_grant(entry.acquisition_id, [&] { waker.wake(); });
+  detail::NotificationSocket& notification_socket = server.notification_socket();
+  if (!notification_socket.is_open()) return false;
+  notification_socket.send(entry, {});
   const auto until = Clock::now() + patience;
   while (!pending_grant.is_granted() && Clock::now() < until)
-    waker.wait_until(until, &grant_socket);
+    waker.wait_until(until, &notification_socket);
   return pending_grant.is_granted();
 }
 

@@ -6,10 +6,10 @@
 #include <cstddef>
 #include <exception>
 
-#include "base/all_at_once.hpp"
 #include "base/failure.hpp"
+#include "base/parallel.hpp"
+#include "cluster/server_items.hpp"
 #include "memcachedlock/error.hpp"
-#include "server/server_items.hpp"
 
 namespace memcachedlock::detail {
 
@@ -30,7 +30,7 @@ void FleetServer::read() {
 }
 
 void read_at_once(std::span<FleetServer> servers) {
-  all_at_once(servers, [](FleetServer& one) {
+  in_parallel(servers, [](FleetServer& one) {
     if (!one.gone) one.read();
   });
 }

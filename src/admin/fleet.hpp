@@ -6,10 +6,10 @@
 #include <string>
 #include <vector>
 
+#include "cluster/current_lists.hpp"
+#include "cluster/routing.hpp"
 #include "memcachedlock/key.hpp"
 #include "memcachedlock/servers.hpp"
-#include "server/current_lists.hpp"
-#include "server/routing.hpp"
 #include "server/server.hpp"
 #include "wire/server_item.hpp"
 

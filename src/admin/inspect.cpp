@@ -10,15 +10,15 @@
 
 #include "admin/key_listing.hpp"
 #include "base/key_name.hpp"
-#include "base/number.hpp"
-#include "base/parts.hpp"
-#include "base/process.hpp"
-#include "lock/majority.hpp"
-#include "lock/remove_token.hpp"
+#include "base/parallel.hpp"
+#include "base/text.hpp"
+#include "cluster/cluster.hpp"
+#include "entry/lock_item.hpp"
+#include "entry/removal.hpp"
+#include "majority/majority_lease.hpp"
 #include "memcachedlock/detail/visible.hpp"
 #include "memcachedlock/error.hpp"
-#include "server/cluster.hpp"
-#include "server/lock_item.hpp"
+#include "platform/process.hpp"
 #include "wire/record.hpp"
 #include "wire/server_item.hpp"
 
@@ -39,7 +39,7 @@ int last_number(std::string_view& text) {
 
 Participant participant(const detail::Entry& entry) {
   Participant result;
-  result.token = entry.token;
+  result.token = entry.acquisition_id;
   std::string_view place = entry.label();
   result.thread = last_number(place);
   result.pid = last_number(place);
@@ -125,7 +125,7 @@ std::optional<LockStatus> status_of(detail::Server& server, const Key& key, std:
 /// null.
 detail::Server* second_server(const detail::Cluster& cluster, const detail::Server& server,
                               const Key& key) {
-  const detail::Routing* const next = cluster.view().next;
+  const detail::Routing* const next = cluster.membership().next;
   if (next == nullptr) return nullptr;
   detail::Server& second = next->server_of(key);
   return second.name() != server.name() ? &second : nullptr;
@@ -138,7 +138,7 @@ std::string second_server_name(const detail::Cluster& cluster, const detail::Ser
 }
 
 /// Returns OWNER@HOST:PID:THREAD of an entry, and OWNER@HOST:PID for a MajorityLock. There, a
-/// background thread may have acquired some of the copies.
+/// background thread may have acquired some of the replicas.
 std::string holder_label(const detail::Entry& entry) {
   if (!entry.needs_majority()) return entry.who;
   const std::string_view label = entry.label();
@@ -153,12 +153,13 @@ std::vector<std::string> take_holders_out(detail::Server& server, const Key& key
   for (int tries = 0; tries < detail::max_tries; ++tries) {
     const auto record = detail::record_in(server.read_lock(key).lock);
     if (!record) break;
-    const auto found = std::find_if(
-        record->entries.begin(), record->entries.end(),
-        [&](const detail::Entry& entry) { return record->holds(entry.token) && is_meant(entry); });
+    const auto found = std::find_if(record->entries.begin(), record->entries.end(),
+                                    [&](const detail::Entry& entry) {
+                                      return record->holds(entry.acquisition_id) && is_meant(entry);
+                                    });
     if (found == record->entries.end()) break;
     // If the holder has renewed its lease meanwhile, the record is read again.
-    if (!detail::take_out(server, key, found->token, found->count)) continue;
+    if (!detail::remove_foreign_entry(server, key, found->acquisition_id, found->count)) continue;
     labels.push_back(holder_label(*found));
     tries = 0;
   }
@@ -189,7 +190,7 @@ std::optional<Shown> inspect_key(const MemcachedClient& client, const Key& key) 
 }
 
 /// Returns the keys under which one lock may be kept: its own, and those of a MajorityLock.
-std::vector<Key> copies_of(const MemcachedClient& client, const Key& key) {
+std::vector<Key> replicas_of(const MemcachedClient& client, const Key& key) {
   std::vector<Key> all{key};
   for (int number = 1; number < static_cast<int>(detail::copies); ++number) {
     all.push_back(key.copy(client.options().prefix, number));
@@ -197,31 +198,31 @@ std::vector<Key> copies_of(const MemcachedClient& client, const Key& key) {
   return all;
 }
 
-/// Returns the first copy for which `f` returns true. Throws Unavailable if there is none, and the
-/// server of the key itself does not answer.
+/// Returns the first replica for which `f` returns true. Throws Unavailable if there is none, and
+/// the server of the key itself does not answer.
 template <class F>
-std::optional<Key> find_copy(const MemcachedClient& client, const Key& key, const F& f) {
+std::optional<Key> find_replica(const MemcachedClient& client, const Key& key, const F& f) {
   const detail::Cluster& cluster = detail::Cluster::of(client);
-  std::exception_ptr trouble;
-  for (const Key& copy : copies_of(client, key)) {
-    if (trouble && &cluster.server_of(copy) == &cluster.server_of(key)) continue;
+  std::exception_ptr first_error;
+  for (const Key& replica : replicas_of(client, key)) {
+    if (first_error && &cluster.server_of(replica) == &cluster.server_of(key)) continue;
     try {
-      if (f(copy)) return copy;
+      if (f(replica)) return replica;
     } catch (const Unavailable&) {
-      if (copy.number() == 0) trouble = std::current_exception();
+      if (replica.number() == 0) first_error = std::current_exception();
     }
   }
-  if (trouble) std::rethrow_exception(trouble);
+  if (first_error) std::rethrow_exception(first_error);
   return std::nullopt;
 }
 
-/// Returns the first copy that is held. For a MajorityLock, prefers a copy of the process that
-/// holds two, because a waiter may hold one.
-std::optional<LockStatus> inspect_copies(const MemcachedClient& client, const Key& key) {
+/// Returns the first replica that is held. For a MajorityLock, prefers a replica of the process
+/// that holds two, because a waiter may hold one.
+std::optional<LockStatus> inspect_replicas(const MemcachedClient& client, const Key& key) {
   std::vector<LockStatus> held;
   std::size_t best = 0;
-  const auto decides = [&](const Key& copy) {
-    const auto shown = inspect_key(client, copy);
+  const auto decides = [&](const Key& replica) {
+    const auto shown = inspect_key(client, replica);
     if (!shown) return false;
     held.push_back(shown->status);
     const Participant& holder = shown->status.holders.front();
@@ -234,7 +235,7 @@ std::optional<LockStatus> inspect_copies(const MemcachedClient& client, const Ke
     return !shown->needs_majority;
   };
   try {
-    (void)find_copy(client, key, decides);
+    (void)find_replica(client, key, decides);
   } catch (const Unavailable&) {
     if (held.empty()) throw;
   }
@@ -243,13 +244,13 @@ std::optional<LockStatus> inspect_copies(const MemcachedClient& client, const Ke
 
 }  // namespace
 
-std::string own_token_prefix() { return std::string(detail::process_token()); }
+std::string own_id_prefix() { return std::string(detail::process_random_id()); }
 
 std::optional<LockStatus> inspect(const MemcachedClient& client, std::string_view text,
                                   std::string_view scope) {
   const auto keys = detail::keys_meant(client.options().prefix, scope, text);
   for (const Key& key : keys) {
-    auto status = inspect_copies(client, key);
+    auto status = inspect_replicas(client, key);
     if (!status) continue;
     status->item = key.item();
     if (&key == &keys.front()) status->key = text;  // the full text
@@ -297,10 +298,11 @@ Broken break_lock(const MemcachedClient& client, const LockStatus& status) {
         status.key, status.server);
   }
   std::vector<std::string> labels;
-  const auto shown = find_copy(client, *key, [&](const Key& copy) {
-    labels = take_holders_out(cluster.server_of(copy), copy, [&](const detail::Entry& entry) {
-      return std::any_of(status.holders.begin(), status.holders.end(),
-                         [&](const Participant& holder) { return holder.token == entry.token; });
+  const auto shown = find_replica(client, *key, [&](const Key& replica) {
+    labels = take_holders_out(cluster.server_of(replica), replica, [&](const detail::Entry& entry) {
+      return std::any_of(
+          status.holders.begin(), status.holders.end(),
+          [&](const Participant& holder) { return holder.token == entry.acquisition_id; });
     });
     return !labels.empty();
   });
@@ -310,15 +312,15 @@ Broken break_lock(const MemcachedClient& client, const LockStatus& status) {
   const auto is_theirs = [&](const detail::Entry& entry) {
     return std::find(labels.begin(), labels.end(), holder_label(entry)) != labels.end();
   };
-  for (const Key& copy : copies_of(client, *key)) {
-    detail::Server& server = cluster.server_of(copy);
+  for (const Key& replica : replicas_of(client, *key)) {
+    detail::Server& server = cluster.server_of(replica);
     try {
-      if (copy.number() != shown->number()) (void)take_holders_out(server, copy, is_theirs);
-      if (detail::Server* const second = second_server(cluster, server, copy)) {
-        (void)take_holders_out(*second, copy, is_theirs);
+      if (replica.number() != shown->number()) (void)take_holders_out(server, replica, is_theirs);
+      if (detail::Server* const second = second_server(cluster, server, replica)) {
+        (void)take_holders_out(*second, replica, is_theirs);
       }
     } catch (const Unavailable&) {
-      if (copy.number() == shown->number()) throw;
+      if (replica.number() == shown->number()) throw;
     }
   }
   return Broken::freed;

@@ -3,7 +3,7 @@
 #include <cstddef>
 #include <utility>
 
-#include "base/word.hpp"
+#include "base/text.hpp"
 
 namespace memcachedlock::detail {
 

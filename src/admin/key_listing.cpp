@@ -8,11 +8,11 @@
 #include <utility>
 
 #include "admin/key_dump.hpp"
-#include "base/clock.hpp"
 #include "base/failure.hpp"
 #include "memcachedlock/detail/visible.hpp"
 #include "memcachedlock/error.hpp"
-#include "server/raw_socket.hpp"
+#include "platform/clock.hpp"
+#include "server/socket.hpp"
 
 namespace memcachedlock::detail {
 

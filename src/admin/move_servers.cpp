@@ -7,10 +7,10 @@
 #include "admin/fleet.hpp"
 #include "admin/move_state.hpp"
 #include "admin/move_steps.hpp"
-#include "base/clock.hpp"
-#include "base/mutex.hpp"
+#include "cluster/cluster.hpp"
 #include "memcachedlock/error.hpp"
-#include "server/cluster.hpp"
+#include "platform/clock.hpp"
+#include "platform/mutex.hpp"
 
 namespace memcachedlock {
 

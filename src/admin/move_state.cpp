@@ -8,8 +8,8 @@
 #include <set>
 #include <string>
 
+#include "cluster/address_checks.hpp"
 #include "memcachedlock/error.hpp"
-#include "server/address_checks.hpp"
 
 namespace memcachedlock::detail {
 

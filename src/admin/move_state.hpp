@@ -6,9 +6,9 @@
 #include <vector>
 
 #include "admin/fleet.hpp"
+#include "cluster/current_lists.hpp"
+#include "cluster/routing.hpp"
 #include "memcachedlock/servers.hpp"
-#include "server/current_lists.hpp"
-#include "server/routing.hpp"
 
 namespace memcachedlock::detail {
 

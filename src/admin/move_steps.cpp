@@ -6,11 +6,11 @@
 #include <optional>
 #include <utility>
 
-#include "base/all_at_once.hpp"
+#include "base/parallel.hpp"
+#include "cluster/bootstrap.hpp"
+#include "cluster/current_lists.hpp"
+#include "cluster/server_items.hpp"
 #include "memcachedlock/error.hpp"
-#include "server/current_lists.hpp"
-#include "server/first_contact.hpp"
-#include "server/server_items.hpp"
 
 namespace memcachedlock::detail {
 
@@ -266,8 +266,8 @@ void give_first_list(Fleet& fleet, const Routing& to, const ClientOptions& optio
     }
   }
   CurrentLists fresh(to.text(), options);
-  establish(fresh, *fresh.configured().servers().front(), no_key(), milliseconds(1));
-  all_at_once_or_throw(fresh.configured().servers(), [&](Server* server) {
+  bootstrap_server_item(fresh, *fresh.configured().servers().front(), no_key(), milliseconds(1));
+  in_parallel_or_throw(fresh.configured().servers(), [&](Server* server) {
     const auto seen = server->read_item({}).server_item;
     if (!is_confirmed(seen) || seen->item->list.text != to.text()) {
       throw Unavailable(fmt::format("{} was given another list meanwhile", server->name()), {},

@@ -9,8 +9,8 @@
 
 #include "admin/fleet.hpp"
 #include "admin/move_state.hpp"
+#include "cluster/routing.hpp"
 #include "memcachedlock/client_options.hpp"
-#include "server/routing.hpp"
 
 namespace memcachedlock::detail {
 

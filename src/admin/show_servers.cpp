@@ -3,8 +3,8 @@
 #include <algorithm>
 
 #include "admin/fleet.hpp"
+#include "cluster/cluster.hpp"
 #include "memcachedlock/move_servers.hpp"
-#include "server/cluster.hpp"
 
 namespace memcachedlock {
 

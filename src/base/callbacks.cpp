@@ -2,7 +2,7 @@
 
 #include <utility>
 
-#include "base/timer_thread.hpp"
+#include "platform/scheduler.hpp"
 
 namespace memcachedlock::detail {
 
@@ -13,7 +13,7 @@ thread_local Callbacks* forwarded_to = nullptr;
 }  // namespace
 
 void exit_if_forked_copy(unsigned generation) noexcept {
-  if (TimerThread::is_background()) TimerThread::exit_if_forked(generation);
+  if (Scheduler::is_background()) Scheduler::exit_if_forked(generation);
 }
 
 Callbacks::Forwarding::Forwarding(Callbacks& there) noexcept : there_(there) {

@@ -5,7 +5,6 @@
 #include <algorithm>
 
 #include "base/text.hpp"
-#include "base/word.hpp"
 #include "memcachedlock/error.hpp"
 
 namespace memcachedlock {
@@ -52,8 +51,8 @@ std::optional<Key> Key::from_item(std::string_view prefix, std::string_view item
   const std::string_view text = item.substr(prefix.size());
   const auto plain = [](char c) { return c > ' ' && c <= '~'; };
   if (text.empty() || !std::all_of(text.begin(), text.end(), plain)) return {};
-  const bool is_copy = text.front() == separator && text.find(separator, 1) != text.npos;
-  if (is_copy) return {};
+  const bool is_replica = text.front() == separator && text.find(separator, 1) != text.npos;
+  if (is_replica) return {};
   return Key(std::string(text), std::string(item));
 }
 

@@ -5,7 +5,7 @@
 #include <optional>
 #include <utility>
 
-#include "base/word.hpp"
+#include "base/text.hpp"
 #include "memcachedlock/detail/visible.hpp"
 
 namespace memcachedlock::detail {

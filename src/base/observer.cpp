@@ -6,8 +6,8 @@
 #include <array>
 #include <utility>
 
-#include "base/number.hpp"
 #include "base/standard_error.hpp"
+#include "base/text.hpp"
 #include "memcachedlock/detail/visible.hpp"
 
 namespace memcachedlock {

@@ -4,9 +4,9 @@
 
 #include <atomic>
 
-#include "base/process.hpp"
-#include "base/word.hpp"
+#include "base/text.hpp"
 #include "memcachedlock/error.hpp"
+#include "platform/process.hpp"
 
 namespace memcachedlock {
 

@@ -7,7 +7,6 @@
 #include <cstdlib>
 #include <set>
 
-#include "base/number.hpp"
 #include "base/text.hpp"
 #include "memcachedlock/error.hpp"
 

@@ -10,7 +10,7 @@
 #include <climits>
 #include <string_view>
 
-#include "base/process.hpp"
+#include "platform/process.hpp"
 
 namespace memcachedlock::detail {
 

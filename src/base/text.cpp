@@ -1,7 +1,13 @@
 #include "base/text.hpp"
 
+#include <fmt/format.h>
+#include <openssl/sha.h>
+
 #include <algorithm>
+#include <array>
 #include <cstddef>
+#include <iterator>
+#include <optional>
 
 #include "memcachedlock/detail/visible.hpp"
 
@@ -44,6 +50,56 @@ std::string excerpt(std::string_view text) {
   while (end < text.size() && is_continuation() && most - end < longest_character) --end;
   std::string result = visible(text.substr(0, end));
   if (end < text.size()) result += "...";
+  return result;
+}
+
+std::string to_word(std::string_view text, std::size_t most) {
+  const auto plain = [](char c) { return c > ' ' && c <= '~' && c != '^'; };
+  if (text.size() <= most && !is_digest(text) && std::all_of(text.begin(), text.end(), plain)) {
+    return std::string(text);
+  }
+  std::array<unsigned char, SHA256_DIGEST_LENGTH> digest{};
+  SHA256(reinterpret_cast<const unsigned char*>(text.data()), text.size(), digest.data());
+  std::string result;
+  for (const unsigned char byte : digest)
+    fmt::format_to(std::back_inserter(result), "{:02x}", byte);
+  return result;
+}
+
+bool is_digest(std::string_view text) {
+  const auto hex = [](char c) { return (c >= '0' && c <= '9') || (c >= 'a' && c <= 'f'); };
+  return text.size() == std::size_t{2} * SHA256_DIGEST_LENGTH &&
+         std::all_of(text.begin(), text.end(), hex);
+}
+
+std::string percent_encoded(std::string_view text) {
+  constexpr std::string_view others = "-._~/";
+  std::string result;
+  for (const char c : text) {
+    const bool is_plain = (c >= '0' && c <= '9') || (c >= 'a' && c <= 'z') ||
+                          (c >= 'A' && c <= 'Z') || others.find(c) != std::string_view::npos;
+    if (is_plain) {
+      result += c;
+    } else {
+      fmt::format_to(std::back_inserter(result), "%{:02X}", static_cast<unsigned char>(c));
+    }
+  }
+  return result;
+}
+
+std::string percent_decoded(std::string_view text) {
+  std::string result;
+  for (std::size_t at = 0; at < text.size(); ++at) {
+    const bool may_stand_for = text[at] == '%' && at + 2 < text.size();
+    const auto byte =
+        may_stand_for ? number_in<unsigned char, 16>(text.substr(at + 1, 2)) : std::nullopt;
+    if (byte) {
+      result += static_cast<char>(*byte);
+      at += 2;
+    } else {
+      result += text[at];
+    }
+  }
   return result;
 }
 

@@ -1,8 +1,12 @@
-// Text that people have written: as a setting, and in a message.
+// Reads and writes short texts: settings, words, numbers and messages.
 #pragma once
 
+#include <charconv>
+#include <exception>
+#include <optional>
 #include <string>
 #include <string_view>
+#include <system_error>
 
 namespace memcachedlock::detail {
 
@@ -17,5 +21,38 @@ std::string lower_case(std::string_view text);
 
 /// The beginning of `text` for messages, up to 80 bytes, without half a character at its end.
 std::string excerpt(std::string_view text);
+
+/// The text itself if it is printable ASCII without spaces and '^', no longer than `most`, and not
+/// 64 digits 0-9a-f. Otherwise its SHA-256 in hex. Different texts give different words.
+std::string to_word(std::string_view text, std::size_t most);
+
+/// Whether the text looks like a SHA-256 in hex.
+bool is_digest(std::string_view text);
+
+/// The text with `%XX` for each byte that is not a letter, a digit or one of `-._~/`.
+std::string percent_encoded(std::string_view text);
+/// The text with a byte in place of each `%XX`.
+std::string percent_decoded(std::string_view text);
+
+/// The number that the whole text is. Nothing if it is no number, or out of the type's range.
+template <class Number, int base = 10>
+std::optional<Number> number_in(std::string_view text) {
+  Number number{};
+  const char* const end = text.data() + text.size();
+  const auto [rest, error] = std::from_chars(text.data(), end, number, base);
+  if (text.empty() || error != std::errc{} || rest != end) return std::nullopt;
+  return number;
+}
+
+/// Returns the text that `make` returns, or "no memory" if it throws. That text needs no
+/// allocation. So the caller can always go on to unlock a mutex or to end a release.
+template <class F>
+std::string text_of(const F& make) noexcept {
+  try {
+    return std::string(make());
+  } catch (const std::exception&) {
+    return "no memory";
+  }
+}
 
 }  // namespace memcachedlock::detail

@@ -5,9 +5,9 @@
 #include <system_error>
 #include <utility>
 
-#include "base/process.hpp"
-#include "lock/holding.hpp"
-#include "lock/reentry_table.hpp"
+#include "lease/reentry_table.hpp"
+#include "lease/single_lease.hpp"
+#include "platform/process.hpp"
 #include "waiting/lock_spec.hpp"
 
 namespace memcachedlock::detail {
@@ -38,7 +38,7 @@ OwnerId Hold::owner_for(const LockSpec& spec, bool for_loop) {
   return for_loop && given == OwnerId::this_thread() ? loop_owner : given.resolved();
 }
 
-void Hold::take(std::shared_ptr<Holding> entered, OwnerId by, bool for_loop) {
+void Hold::take(std::shared_ptr<SingleLease> entered, OwnerId by, bool for_loop) {
   holding = std::move(entered);
   owner = std::move(by);
   generation = process_generation();
@@ -46,7 +46,7 @@ void Hold::take(std::shared_ptr<Holding> entered, OwnerId by, bool for_loop) {
   ++depth;
 }
 
-void Hold::take_unprotected(const OwnerId& by, std::shared_ptr<Holding> outer) {
+void Hold::take_unprotected(const OwnerId& by, std::shared_ptr<SingleLease> outer) {
   owner = by;
   lost = std::move(outer);
   generation = process_generation();
@@ -63,7 +63,7 @@ void Hold::raise_not_held(const LockSpec& spec) {
                           fmt::format("memcachedlock: \"{}\" is not held", spec.key.text()));
 }
 
-std::shared_ptr<Holding> Hold::leave(const LockSpec& spec, bool keep, Release& outcome) {
+std::shared_ptr<SingleLease> Hold::leave(const LockSpec& spec, bool keep, Release& outcome) {
   require(spec);
   if (unprotected > 0) {
     outcome = Release::unavailable;

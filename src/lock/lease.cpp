@@ -3,8 +3,8 @@
 #include <string>
 #include <utility>
 
-#include "lock/holding.hpp"
-#include "lock/joint_lease.hpp"
+#include "lease/lease_view.hpp"
+#include "lease/single_lease.hpp"
 #include "memcachedlock/error.hpp"
 
 namespace memcachedlock {
@@ -13,9 +13,10 @@ Lease::Lease() noexcept = default;
 Lease::~Lease() = default;
 Lease::Lease(const Lease&) noexcept = default;
 Lease& Lease::operator=(const Lease&) noexcept = default;
-Lease::Lease(std::shared_ptr<detail::Holding> holding) noexcept : holding_(std::move(holding)) {}
+Lease::Lease(std::shared_ptr<detail::SingleLease> holding) noexcept
+    : holding_(std::move(holding)) {}
 
-Lease::Lease(std::shared_ptr<const detail::JointLease> joint) noexcept : joint_(std::move(joint)) {}
+Lease::Lease(std::shared_ptr<const detail::LeaseView> joint) noexcept : joint_(std::move(joint)) {}
 
 bool Lease::owns_lock() const {
   if (joint_) return joint_->owns();

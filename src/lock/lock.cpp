@@ -6,26 +6,25 @@
 #include <system_error>
 #include <utility>
 
-#include "base/keep_errno.hpp"
-#include "base/no_cancellation.hpp"
-#include "base/thread_life.hpp"
-#include "lock/acquisition.hpp"
+#include "acquire/single_acquire.hpp"
+#include "acquire/thread_driver.hpp"
+#include "lease/reentry_table.hpp"
+#include "lease/single_lease.hpp"
 #include "lock/checked.hpp"
-#include "lock/holding.hpp"
-#include "lock/reentry_table.hpp"
 #include "lock/refused_lease.hpp"
 #include "lock/thread_turn.hpp"
-#include "lock/thread_wait.hpp"
 #include "memcachedlock/error.hpp"
-#include "waiting/lock_at.hpp"
+#include "platform/thread_guards.hpp"
+#include "platform/thread_identity.hpp"
+#include "waiting/lock_spec.hpp"
 
 namespace memcachedlock {
 
 namespace {
 
-using detail::Acquisition;
 using detail::known_thread_life;
 using detail::LockState;
+using detail::SingleAcquire;
 using detail::Whose;
 using std::chrono::milliseconds;
 
@@ -89,9 +88,9 @@ bool BasicLock::acquire(const std::shared_ptr<const detail::LockSpec>& spec, Lim
     LockState::Entry entry(state_, *spec, false);
     if (entry.is_unlocked()) return true;
     {
-      Acquisition acquisition(spec, entry.hold(), wait);
+      SingleAcquire acquisition(spec, entry.hold(), wait);
       while (const auto until = acquisition.step(wait.is_cancelled())) {
-        wait.sleep_until(*until, acquisition.grant_socket());
+        wait.sleep_until(*until, acquisition.notification_socket());
       }
       if (!acquisition.acquired()) break;
     }
@@ -131,10 +130,10 @@ void BasicLock::leave_for_good() noexcept {
   state_.open();
   while (const auto left = state_.leave(nullptr)) {
     if (left->holding == nullptr) continue;
-    if (left->on_loop && left->holding->release_in_background()) continue;
+    if (left->on_loop && left->holding->release_async()) continue;
     try {
-      const detail::WantedSince scope(detail::Clock::now() - std::chrono::seconds(1),
-                                      detail::Served::by_one_thread);
+      const detail::FailFastScope scope(detail::Clock::now() - std::chrono::seconds(1),
+                                        detail::QueueKind::one_thread);
       left->holding->unlock();
     } catch (const std::exception& error) {
       notify(EventKind::unavailable, 0, error.what());

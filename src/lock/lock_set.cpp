@@ -8,30 +8,29 @@
 #include <system_error>
 #include <utility>
 
-#include "base/keep_errno.hpp"
-#include "base/no_cancellation.hpp"
-#include "base/thread_life.hpp"
-#include "lock/acquire_majority.hpp"
-#include "lock/acquisition.hpp"
+#include "acquire/single_acquire.hpp"
+#include "acquire/thread_driver.hpp"
+#include "lease/reentry_table.hpp"
+#include "lease/set_lease.hpp"
+#include "lease/single_lease.hpp"
 #include "lock/checked.hpp"
-#include "lock/holding.hpp"
 #include "lock/majority_reentry.hpp"
-#include "lock/reentry_table.hpp"
 #include "lock/refused_lease.hpp"
 #include "lock/set_hold.hpp"
-#include "lock/set_lease.hpp"
 #include "lock/thread_turn.hpp"
-#include "lock/thread_wait.hpp"
+#include "majority/majority_acquire.hpp"
 #include "memcachedlock/detail/lock_state.hpp"
 #include "memcachedlock/error.hpp"
-#include "waiting/lock_at.hpp"
+#include "platform/thread_guards.hpp"
+#include "platform/thread_identity.hpp"
+#include "waiting/lock_spec.hpp"
 
 namespace memcachedlock {
 
-using detail::Acquisition;
 using detail::Clock;
-using detail::Holding;
 using detail::known_thread_life;
+using detail::SingleAcquire;
+using detail::SingleLease;
 using detail::Whose;
 using std::chrono::milliseconds;
 
@@ -44,7 +43,7 @@ struct LockSet::State {
 
   [[nodiscard]] const detail::LockSpec& first() const { return *specs.front(); }
   /// Returns the lease of the latest hold; null if there is none.
-  [[nodiscard]] std::shared_ptr<const detail::JointLease> joint(Whose whose) {
+  [[nodiscard]] std::shared_ptr<const detail::LeaseView> joint(Whose whose) {
     const auto thread = known_thread_life();
     const auto all = holds.lock();
     const auto hold = all->find(all->inside, thread, whose);
@@ -193,7 +192,7 @@ class LockSet::State::Acquire {
       for (bool at_once = true; at_once && at < acquires_.size(); ++at) {
         if (inside_[at]) continue;
         busy_ = at;
-        Acquisition& next = *acquires_[at];
+        SingleAcquire& next = *acquires_[at];
         const auto until = first_step(next, asked);
         at_once = !until;
         // While a set waits for a key, it holds only keys that come before it. Otherwise sets could
@@ -211,15 +210,15 @@ class LockSet::State::Acquire {
   }
 
   /// Keys that ask_from() has left out ask one by one, and share the wait for a silent server.
-  std::optional<Clock::time_point> first_step(Acquisition& next, Clock::time_point asked) {
-    const detail::WantedSince scope(asked, detail::Served::by_one_thread);
+  std::optional<Clock::time_point> first_step(SingleAcquire& next, Clock::time_point asked) {
+    const detail::FailFastScope scope(asked, detail::QueueKind::one_thread);
     return next.step(wait_.is_cancelled());
   }
 
   /// Begins to acquire all members from `first` on that are not held yet. The free ones at one
   /// server cost one round trip together.
   void ask_from(std::size_t first) {
-    std::vector<Acquisition*> asking;
+    std::vector<SingleAcquire*> asking;
     for (std::size_t at = first; at < acquires_.size(); ++at) {
       if (inside_[at]) continue;
       SetHold::Member& member = hold_.members[at];
@@ -227,32 +226,32 @@ class LockSet::State::Acquire {
         inside_[at] = true;
         continue;
       }
-      acquires_[at] = std::make_unique<Acquisition>(member.spec, member.hold, wait_);
+      acquires_[at] = std::make_unique<SingleAcquire>(member.spec, member.hold, wait_);
       asking.push_back(acquires_[at].get());
     }
-    Acquisition::ask_together(asking);
+    SingleAcquire::prefetch(asking);
   }
 
   /// Gives up the unfinished acquires from `first` on, so that others can get these locks at once.
   void drop_from(std::size_t first) noexcept {
     try {
-      std::vector<Acquisition*> answered;
+      std::vector<SingleAcquire*> answered;
       for (std::size_t at = first; at < acquires_.size(); ++at) {
         if (acquires_[at]) answered.push_back(acquires_[at].get());
       }
-      Acquisition::drop_answers(answered);
+      SingleAcquire::drop_answers(answered);
     } catch (const std::exception&) {  // no memory: the destructors do it in the background
     }
     for (std::size_t at = first; at < acquires_.size(); ++at) acquires_[at].reset();
   }
 
-  static bool own_all(const std::vector<std::shared_ptr<Holding>>& all) {
+  static bool own_all(const std::vector<std::shared_ptr<SingleLease>>& all) {
     return std::all_of(all.begin(), all.end(), [](const auto& one) { return one->owns(); });
   }
 
   /// Waits until `next` has ended. False if a lease was lost meanwhile, or if the locks before this
   /// one were given up.
-  bool wait_for(Acquisition& next, Clock::time_point until) {
+  bool wait_for(SingleAcquire& next, Clock::time_point until) {
     auto renewal = next_renewal();
     for (;;) {
       if (const auto guarded = next.guarded_until(); guarded && !held().empty()) {
@@ -264,8 +263,8 @@ class LockSet::State::Acquire {
       }
       // Wakes up at least once a second, because leases may end while the machine sleeps.
       wait_.sleep_until(
-          std::min<Clock::time_point>({until, renewal, Clock::now() + detail::max_nap}),
-          next.grant_socket());
+          std::min<Clock::time_point>({until, renewal, Clock::now() + detail::max_sleep}),
+          next.notification_socket());
       if (Clock::now() >= renewal) {
         if (!keep_alive()) {
           next.give_up(GiveUp::lost);
@@ -279,8 +278,8 @@ class LockSet::State::Acquire {
     }
   }
 
-  [[nodiscard]] std::vector<std::shared_ptr<Holding>> held() const {
-    std::vector<std::shared_ptr<Holding>> all;
+  [[nodiscard]] std::vector<std::shared_ptr<SingleLease>> held() const {
+    std::vector<std::shared_ptr<SingleLease>> all;
     for (std::size_t at = 0; at < acquires_.size(); ++at) {
       const detail::Hold& hold = hold_.members[at].hold;
       if (inside_[at] && hold.unprotected == 0) all.push_back(hold.holding);
@@ -300,7 +299,7 @@ class LockSet::State::Acquire {
   bool keep_alive() {
     const auto all = held();
     try {
-      return Holding::extend_together(all, hold_.members.front().spec->options.timeout);
+      return SingleLease::extend_together(all, hold_.members.front().spec->options.timeout);
     } catch (const Error&) {  // the leases run on unchanged
       return own_all(all);
     }
@@ -320,7 +319,7 @@ class LockSet::State::Acquire {
         hold_.leaving[at] = hold.leave(*spec, false, outcome);
       }
     }
-    Holding::release_together(hold_.leaving, hold_.outcomes, false);
+    SingleLease::release_together(hold_.leaving, hold_.outcomes, false);
     std::fill(hold_.leaving.begin(), hold_.leaving.end(), nullptr);
   }
 
@@ -329,8 +328,8 @@ class LockSet::State::Acquire {
   std::size_t busy_ = 0;
   const Clock::time_point began_ = Clock::now();
   detail::ThreadWait& wait_;
-  std::vector<std::unique_ptr<Acquisition>> acquires_;  // unfinished, in the order of the members
-  std::vector<bool> inside_;                            // whether this acquire has entered them
+  std::vector<std::unique_ptr<SingleAcquire>> acquires_;  // unfinished, in the order of the members
+  std::vector<bool> inside_;                              // whether this acquire has entered them
 };
 
 std::optional<detail::LockAt> LockSet::State::acquire(Limit limit, const std::stop_token& stop) {
@@ -432,8 +431,8 @@ void LockSet::unlock() noexcept {
 
 bool LockSet::extend() {
   const detail::KeepErrno unchanged;
-  std::vector<std::shared_ptr<Holding>> held;
-  std::shared_ptr<detail::Majority> majority;
+  std::vector<std::shared_ptr<SingleLease>> held;
+  std::shared_ptr<detail::MajorityLease> majority;
   {
     const auto all = state_->holds.lock();
     const auto hold = state_->own_or_handed_over(*all);
@@ -441,7 +440,7 @@ bool LockSet::extend() {
     majority = hold->majority;
   }
   if (majority) return majority->extend();
-  const bool extended = Holding::extend_together(held, state_->first().options.timeout);
+  const bool extended = SingleLease::extend_together(held, state_->first().options.timeout);
   return extended && held.size() == state_->specs.size();
 }
 
@@ -469,7 +468,7 @@ FencingToken LockSet::fencing_token(std::string_view key) const {
 }
 
 void LockSet::reserve(milliseconds time) {
-  std::vector<std::pair<OwnerId, std::shared_ptr<Holding>>> left;
+  std::vector<std::pair<OwnerId, std::shared_ptr<SingleLease>>> left;
   {
     const auto all = state_->holds.lock();
     const auto hold = state_->own_or_handed_over(*all);

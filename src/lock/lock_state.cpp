@@ -4,10 +4,10 @@
 #include <new>
 #include <utility>
 
-#include "base/process.hpp"
-#include "base/thread_life.hpp"
-#include "lock/holding.hpp"
+#include "lease/single_lease.hpp"
 #include "lock/thread_turn.hpp"
+#include "platform/process.hpp"
+#include "platform/thread_identity.hpp"
 #include "waiting/lock_spec.hpp"
 
 namespace memcachedlock::detail {
@@ -122,13 +122,14 @@ std::optional<LockState::Left> LockState::leave(const ThreadLife& thread, bool r
   return left;
 }
 
-std::shared_ptr<Holding> LockState::holding(const ThreadLife& thread, Whose whose) const noexcept {
+std::shared_ptr<SingleLease> LockState::holding(const ThreadLife& thread,
+                                                Whose whose) const noexcept {
   const auto all = guarded_.lock();
   const auto hold = all->find(all->inside, thread, whose);
   return hold != all->inside.end() ? hold->current() : nullptr;
 }
 
-std::optional<std::shared_ptr<Holding>> LockState::holding_if_allowed(
+std::optional<std::shared_ptr<SingleLease>> LockState::holding_if_allowed(
     const ThreadLife& thread) const noexcept {
   const auto all = guarded_.lock();
   if (all->is_of_others(thread)) return std::nullopt;
@@ -136,7 +137,7 @@ std::optional<std::shared_ptr<Holding>> LockState::holding_if_allowed(
   return hold != all->inside.end() ? hold->current() : nullptr;
 }
 
-std::shared_ptr<Holding> LockState::extendable(const ThreadLife& thread) const {
+std::shared_ptr<SingleLease> LockState::extendable(const ThreadLife& thread) const {
   const auto all = guarded_.lock();
   const auto hold = all->find(all->inside, thread, Whose::own_or_handed_over);
   if (hold == all->inside.end()) Hold::raise_not_held(*spec_);

@@ -2,8 +2,8 @@
 
 #include <tuple>
 
+#include "acquire/acquire_events.hpp"
 #include "base/failure.hpp"
-#include "lock/acquire_notices.hpp"
 #include "memcachedlock/error.hpp"
 
 namespace memcachedlock::detail {
@@ -15,12 +15,12 @@ class EnteredMajorities {
   /// The owner's number, the server list and the item of the key.
   using Name = std::tuple<std::uint64_t, std::string, std::string>;
 
-  std::shared_ptr<Majority> find(const Name& name) {
+  std::shared_ptr<MajorityLease> find(const Name& name) {
     const MutexLock lock(mutex_);
     const auto found = all_.find(name);
     return found != all_.end() ? found->second.lock() : nullptr;
   }
-  void put(const Name& name, const std::shared_ptr<Majority>& majority) {
+  void put(const Name& name, const std::shared_ptr<MajorityLease>& majority) {
     const MutexLock lock(mutex_);
     std::erase_if(all_, [](const auto& one) { return one.second.expired(); });
     all_[name] = majority;
@@ -28,17 +28,17 @@ class EnteredMajorities {
 
  private:
   Mutex mutex_;
-  std::map<Name, std::weak_ptr<Majority>> all_ MCL_GUARDED_BY(mutex_);
+  std::map<Name, std::weak_ptr<MajorityLease>> all_ MCL_GUARDED_BY(mutex_);
 };
 
-/// Calls Majority::enter_again(), and reports its errors to the observer.
-bool enter_again(Majority& outer, const SharedSpec& inner) {
+/// Calls MajorityLease::enter_again(), and reports its errors to the observer.
+bool enter_again(MajorityLease& outer, const SharedSpec& inner) {
   try {
     return outer.enter_again(*inner);
   } catch (const Error& error) {
     const LockAt lock(inner);
     const Hold none;
-    AcquireNotices(lock, none)
+    AcquireEvents(lock, none)
         .notify_given_up(is_a<LeaseLost>(error) ? GiveUp::lost : GiveUp::refused);
     throw;
   }

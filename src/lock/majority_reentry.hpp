@@ -1,8 +1,8 @@
 // The majority locks that each thread may enter again, for with_rlock().
 #pragma once
 
-#include "lock/acquire_majority.hpp"
-#include "lock/thread_wait.hpp"
+#include "acquire/thread_driver.hpp"
+#include "majority/majority_acquire.hpp"
 
 namespace memcachedlock::detail {
 

@@ -5,12 +5,12 @@
 #include <utility>
 #include <vector>
 
-#include "lock/joint_lease.hpp"
+#include "lease/lease_view.hpp"
 
 namespace memcachedlock::detail {
 
 /// A lease that holds nothing. Unlike that of a run without a lock, its tokens don't pass a fence.
-class RefusedLease final : public JointLease {
+class RefusedLease final : public LeaseView {
  public:
   explicit RefusedLease(std::vector<std::string> keys) : keys_(std::move(keys)) {}
 

@@ -8,11 +8,11 @@
 #include <utility>
 #include <vector>
 
-#include "base/no_cancellation.hpp"
-#include "lock/holding.hpp"
-#include "lock/majority.hpp"
-#include "lock/set_lease.hpp"
+#include "lease/set_lease.hpp"
+#include "lease/single_lease.hpp"
+#include "majority/majority_lease.hpp"
 #include "memcachedlock/detail/hold.hpp"
+#include "platform/thread_guards.hpp"
 #include "waiting/lock_spec.hpp"
 
 namespace memcachedlock::detail {
@@ -32,7 +32,7 @@ struct SetHold {
     for (const auto& spec : specs) members.push_back({spec});
   }
 
-  void take(std::shared_ptr<Majority> acquired) {
+  void take(std::shared_ptr<MajorityLease> acquired) {
     Hold& hold = members.front().hold;
     hold.take(nullptr, hold.owner, false);
     majority = std::move(acquired);
@@ -49,7 +49,7 @@ struct SetHold {
       outcomes[at] = Release::released;
       leaving[at] = members[at].hold.leave(*members[at].spec, false, outcomes[at]);
     }
-    Holding::release_together(leaving, outcomes, true, awaits);
+    SingleLease::release_together(leaving, outcomes, true, awaits);
     std::fill(leaving.begin(), leaving.end(), nullptr);
     return std::accumulate(outcomes.begin(), outcomes.end(), Release::released, worst);
   }
@@ -68,14 +68,14 @@ struct SetHold {
                        [](const Member& member) { return member.hold.is_inherited(); });
   }
   /// Returns the holdings of all members, except those that run without their lock.
-  [[nodiscard]] std::vector<std::shared_ptr<Holding>> holdings() const {
-    std::vector<std::shared_ptr<Holding>> all;
+  [[nodiscard]] std::vector<std::shared_ptr<SingleLease>> holdings() const {
+    std::vector<std::shared_ptr<SingleLease>> all;
     for (const Member& member : members) {
       if (member.hold.unprotected == 0 && member.hold.holding) all.push_back(member.hold.holding);
     }
     return all;
   }
-  [[nodiscard]] const std::shared_ptr<const JointLease>& joint() {
+  [[nodiscard]] const std::shared_ptr<const LeaseView>& joint() {
     if (majority) lease = majority;
     if (!lease) {
       std::vector<SetLease::Part> parts;
@@ -94,16 +94,16 @@ struct SetHold {
     return lost;
   }
 
-  std::weak_ptr<const void> thread;    // see HoldsOfThreads
-  bool is_exclusive = false;           // keeps other threads of the object out
-  std::vector<Member> members;         // in the order in which they are locked
-  std::shared_ptr<Majority> majority;  // the only member's, with LockOptions::majority
+  std::weak_ptr<const void> thread;         // see HoldsOfThreads
+  bool is_exclusive = false;                // keeps other threads of the object out
+  std::vector<Member> members;              // in the order in which they are locked
+  std::shared_ptr<MajorityLease> majority;  // the only member's, with LockOptions::majority
   // For a release, one for each member. Allocated in advance, because a release must not fail when
   // no memory is left.
-  std::vector<std::shared_ptr<Holding>> leaving;
+  std::vector<std::shared_ptr<SingleLease>> leaving;
   std::vector<Release> outcomes;
-  std::vector<std::string> lost;            // set by lost_keys()
-  std::shared_ptr<const JointLease> lease;  // set by joint()
+  std::vector<std::string> lost;           // set by lost_keys()
+  std::shared_ptr<const LeaseView> lease;  // set by joint()
 };
 
 }  // namespace memcachedlock::detail

@@ -5,10 +5,10 @@
 
 #include <algorithm>
 
-#include "base/process.hpp"
-#include "base/thread_life.hpp"
-#include "lock/thread_wait.hpp"
+#include "acquire/thread_driver.hpp"
 #include "memcachedlock/error.hpp"
+#include "platform/process.hpp"
+#include "platform/thread_identity.hpp"
 #include "waiting/lock_spec.hpp"
 
 namespace memcachedlock::detail {
@@ -20,12 +20,12 @@ enum class Turn {
 };
 
 /// Admits the hold in `next` once no hold of another thread conflicts with it. Threads wait in the
-/// order in which they came. Unless the result is `taken`, `give_back` has made the hold free.
+/// order in which they came. Unless the result is `taken`, `remove_now` has made the hold free.
 /// A hold that `is_locked` in memcached is given back before a wait, so that it keeps no other
 /// process out. It passes holds that are lost, as another process would. Throws Cancelled.
 template <template <class> class Guarded, class Holds, class GiveBack>
 Turn take_turn(Guarded<Holds>& holds, typename Holds::List& next, const LockSpec& spec,
-               ThreadWait& wait, bool is_locked, const GiveBack& give_back) {
+               ThreadWait& wait, bool is_locked, const GiveBack& remove_now) {
   if (spec.options.on_unavailable == OnUnavailable::fail) return Turn::taken;
   const bool is_exclusive = next.front().is_exclusive = spec.capacity == exclusive;
   const auto has_room = [&](const Holds& all) {
@@ -48,14 +48,14 @@ Turn take_turn(Guarded<Holds>& holds, typename Holds::List& next, const LockSpec
   }
   bool is_given_back = false;
   const auto leave = [&](void*) {
-    if (!is_given_back && !next.empty()) give_back();
+    if (!is_given_back && !next.empty()) remove_now();
     const auto all = holds.lock();
     all->waiting.erase(place);
     all->wake_next();
   };
   const std::unique_ptr<void, decltype(leave)> at_end(&own, leave);
-  if ((is_given_back = is_locked)) give_back();
-  for (;; wait.pause_until(Clock::now() + max_nap)) {
+  if ((is_given_back = is_locked)) remove_now();
+  for (;; wait.pause_until(Clock::now() + max_sleep)) {
     if (const auto all = holds.lock(); place == all->waiting.begin() && has_room(*all)) {
       if (is_locked) return Turn::again;
       all->end(next, true, true);

@@ -10,13 +10,13 @@
 #include <mutex>
 #include <thread>
 
-#include "base/clock.hpp"
-#include "base/process.hpp"
+#include "lease/lease_view.hpp"
 #include "lock/checked.hpp"
-#include "lock/joint_lease.hpp"
 #include "memcachedlock/detail/thread_end.hpp"
 #include "memcachedlock/error.hpp"
 #include "memcachedlock/lock_set.hpp"
+#include "platform/clock.hpp"
+#include "platform/process.hpp"
 
 namespace memcachedlock {
 

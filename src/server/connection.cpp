@@ -10,9 +10,9 @@
 #include <ctime>
 #include <system_error>
 
-#include "base/no_cancellation.hpp"
-#include "base/number.hpp"
-#include "server/raw_socket.hpp"
+#include "base/text.hpp"
+#include "platform/thread_guards.hpp"
+#include "server/socket.hpp"
 
 namespace memcachedlock::detail {
 
@@ -335,7 +335,7 @@ void Connection::write_and_read(std::span<const Write> all, std::string_view ite
         });
   for (Snapshot& one : found) {
     one.server_item = item;
-    one.asked_for_server_item = !item_key.empty();
+    one.includes_server_item = !item_key.empty();
     one.start = start_number_;
   }
 }

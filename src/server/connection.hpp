@@ -15,10 +15,10 @@
 #include <string_view>
 #include <vector>
 
-#include "base/clock.hpp"
 #include "base/failure.hpp"
 #include "memcachedlock/client_options.hpp"
 #include "memcachedlock/servers.hpp"
+#include "platform/clock.hpp"
 #include "server/server_clock.hpp"
 #include "wire/server_item.hpp"
 
@@ -55,8 +55,8 @@ struct Snapshot {
   std::optional<Item> lock;  ///< has no value if `as_sent`, unless `cas` wrote it
   std::optional<SeenItem> server_item;
   std::uint64_t start = 0;  ///< ClockReading::start_number() of the server; 0: not read yet
-  bool asked_for_server_item = false;  ///< `server_item` was asked for: if missing, there is none
-  bool as_sent = false;                ///< `lock` has the value that this request sent
+  bool includes_server_item = false;  ///< `server_item` was asked for: if missing, there is none
+  bool as_sent = false;               ///< `lock` has the value that this request sent
   bool sent_again = false;  ///< the request was sent twice, because the first got no answer
   std::int64_t end = 0;     ///< END in the words that were sent
 };

@@ -43,7 +43,7 @@ std::optional<std::unique_ptr<Connection>> ConnectionPool::take(std::chrono::mil
   return std::nullopt;
 }
 
-void ConnectionPool::give_back(std::unique_ptr<Connection> connection) noexcept {
+void ConnectionPool::remove_now(std::unique_ptr<Connection> connection) noexcept {
   const MutexLock lock(mutex_);
   if (!waiters_.empty()) {
     Waiter& next = *waiters_.front();
@@ -72,7 +72,7 @@ std::optional<ConnectionPool::PooledConnection> ConnectionPool::borrow(
   try {
     if (!used_before) *taken = std::make_unique<Connection>(address_, options_);
   } catch (...) {
-    give_back(nullptr);
+    remove_now(nullptr);
     throw;
   }
   return PooledConnection(*this, *std::move(taken), used_before);
@@ -86,7 +86,7 @@ ConnectionPool::PooledConnection::PooledConnection(ConnectionPool& pool,
 ConnectionPool::PooledConnection::~PooledConnection() {
   if (connection_ == nullptr) return;  // moved from
   if (!keep_) connection_.reset();
-  pool_->give_back(std::move(connection_));
+  pool_->remove_now(std::move(connection_));
 }
 
 void ConnectionPool::discard_idle() {

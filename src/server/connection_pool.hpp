@@ -8,9 +8,9 @@
 #include <optional>
 #include <vector>
 
-#include "base/mutex.hpp"
 #include "memcachedlock/client_options.hpp"
 #include "memcachedlock/servers.hpp"
+#include "platform/mutex.hpp"
 #include "server/connection.hpp"
 
 namespace memcachedlock::detail {
@@ -47,7 +47,7 @@ class ConnectionPool {
   std::optional<std::unique_ptr<Connection>> take(std::chrono::milliseconds limit, bool fresh);
   /// Gives the connection to the thread that has waited longest, or keeps it idle. Null means that
   /// the connection was closed.
-  void give_back(std::unique_ptr<Connection> connection) noexcept;
+  void remove_now(std::unique_ptr<Connection> connection) noexcept;
 
   const ServerAddress& address_;
   const ClientOptions& options_;

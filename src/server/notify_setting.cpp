@@ -9,9 +9,9 @@
 #include <string>
 #include <string_view>
 
-#include "base/no_cancellation.hpp"
 #include "base/standard_error.hpp"
 #include "base/text.hpp"
+#include "platform/thread_guards.hpp"
 
 namespace memcachedlock::detail {
 

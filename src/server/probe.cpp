@@ -5,9 +5,9 @@
 #include <sstream>
 #include <string_view>
 
-#include "base/clock.hpp"
 #include "base/failure.hpp"
-#include "server/raw_socket.hpp"
+#include "platform/clock.hpp"
+#include "server/socket.hpp"
 
 namespace memcachedlock::detail {
 

@@ -8,7 +8,7 @@
 #include <utility>
 #include <vector>
 
-#include "base/kept_over_fork.hpp"
+#include "platform/kept_over_fork.hpp"
 
 namespace memcachedlock::detail {
 

@@ -9,12 +9,12 @@
 #include <type_traits>
 #include <utility>
 
+#include "base/event_buffer.hpp"
 #include "memcachedlock/error.hpp"
-#include "server/notify_observer.hpp"
 #include "server/probe.hpp"
-#include "server/resolver.hpp"
+#include "server/request_deadline.hpp"
+#include "server/socket.hpp"
 #include "server/take_back.hpp"
-#include "server/time_limit.hpp"
 #include "wire/words.hpp"
 
 namespace memcachedlock::detail {
@@ -56,7 +56,7 @@ void Server::raise(const Failure& failure, std::string_view key) {
   const std::string concerned = naming(key);
   // A server that has once answered as memcached is known to be one.
   const bool known = epochs().knows_any();
-  if (failure.kind != Failure::Kind::timeout && !TimerThread::is_background()) {
+  if (failure.kind != Failure::Kind::timeout && !Scheduler::is_background()) {
     if (const auto cause = known && failure.kind == Failure::Kind::disconnected
                                ? std::nullopt
                                : identify_service(address_, options_)) {
@@ -98,15 +98,15 @@ ConnectionPool& Server::pool(bool background) {
 
 template <class Request>
 auto Server::ask(std::string_view key, milliseconds limit, Request&& request) {
-  silence_.throw_if_shared(key);
+  health_.throw_if_shared(key);
   const auto began = Clock::now();
   try {
     auto answer =
-        ask(pool(TimerThread::is_background()), false, key, limit, std::forward<Request>(request));
-    silence_.end_sharing();
+        ask(pool(Scheduler::is_background()), false, key, limit, std::forward<Request>(request));
+    health_.end_sharing();
     return answer;
   } catch (const Unavailable& error) {
-    if (took_long(Clock::now() - began)) silence_.share(error);
+    if (took_long(Clock::now() - began)) health_.share(error);
     throw;
   }
 }
@@ -126,17 +126,17 @@ auto Server::ask(ConnectionPool& own, bool fresh, std::string_view key, millisec
                                     name_, options_.connections, max_wait.count()),
                         std::string(key), name_);
     }
-    std::optional<Failure> trouble;
+    std::optional<Failure> error;
     std::optional<std::invoke_result_t<Request&, Connection&>> answer;
     Clock::duration took{};
     const auto connecting = pooled->used_before() ? milliseconds(0) : options_.connect_timeout;
     std::optional<TimeLimit> time_limit;
     try {
       time_limit.emplace(**pooled, max_wait + connecting);
-    } catch (const std::system_error& error) {
+    } catch (const std::system_error& no_thread) {
       throw Unavailable(fmt::format("{} was not asked: the thread that limits requests can't be "
                                     "made ({}); raise the limit of threads",
-                                    name_, error.what()),
+                                    name_, no_thread.what()),
                         std::string(key), name_);
     }
     try {
@@ -146,7 +146,7 @@ auto Server::ask(ConnectionPool& own, bool fresh, std::string_view key, millisec
       if (options_.observer) took = Clock::now() - started;
       if (time_limit->end() && (*pooled)->is_open()) pooled->keep();
     } catch (const Failure& failure) {
-      trouble = failure;
+      error = failure;
     }
     time_limit.reset();
     if (answer) {
@@ -158,15 +158,15 @@ auto Server::ask(ConnectionPool& own, bool fresh, std::string_view key, millisec
     }
     const bool used_before = pooled->used_before();
     // The other idle connections are probably broken, too.
-    if (used_before && trouble->kind != Failure::Kind::refused) pooled->discard_idle();
+    if (used_before && error->kind != Failure::Kind::refused) pooled->discard_idle();
     pooled.reset();
-    if (trouble->kind == Failure::Kind::timeout) raise(*trouble, key);
-    if (used_before && !again && trouble->kind == Failure::Kind::disconnected) continue;
+    if (error->kind == Failure::Kind::timeout) raise(*error, key);
+    if (used_before && !again && error->kind == Failure::Kind::disconnected) continue;
     // If memcached takes no more connections, or this process has no file descriptor left, an idle
     // connection of the other pool will do.
     ConnectionPool& other = pool(&own != &pool(true));
     const bool may_help = !used_before && from == &own && !took_long(Clock::now() - began);
-    if (!may_help || !other.has_idle()) raise(*trouble, key);
+    if (!may_help || !other.has_idle()) raise(*error, key);
     from = &other;
   }
 }
@@ -175,7 +175,7 @@ void Server::prepare_renewal(std::string_view key) {
   renewing().prepare();
   ConnectionPool& connections = pool(true);
   // The thread that acquires for event loops uses one connection while another thread renews.
-  const std::size_t needed = TimerThread::is_background() ? 2 : 1;
+  const std::size_t needed = Scheduler::is_background() ? 2 : 1;
   for (std::size_t count = connections.size(); count < needed; ++count) {
     ask(connections, true, key, longest,
         [&](Connection& connection) { return read_clock(connection); });
@@ -189,7 +189,7 @@ ClockReading Server::read_clock(Connection& connection) {
   const auto former = former_epoch_in(found.lock);
   std::uint64_t flushes = reading.flushes;
   if (found.server_item && found.server_item->item &&
-      EpochWatch::is_before(*found.server_item->item, flushes)) {
+      RestartTracker::is_before(*found.server_item->item, flushes)) {
     // memcached also counts a flush that it refuses or puts off. One that it has carried out has
     // removed this item, which may have been made anew since. The item is read so rarely that no
     // flush leaves it.
@@ -252,7 +252,8 @@ std::int64_t Server::prepare(Connection& connection, const Write& one, Connectio
     end = end_of(connection, one.wait);
     // The address is needed even if the words do not contain it, because address() opens the grant
     // socket. Over loopback, a process without one can't notify the next holder.
-    fill_in(request.words, end, options_.notify ? grant_socket().address(connection.peer()) : "-");
+    fill_in(request.words, end,
+            options_.notify ? notification_socket().address(connection.peer()) : "-");
   }
   if (one.record != nullptr) {
     request.expiry = set_end_and_expiry(connection, *one.record, one.lifetime);
@@ -319,7 +320,8 @@ CasResult Server::compare_and_swap(const Key& key, Record* record, const Lifetim
   return ask(key.text(), longest, [&](Connection& connection) {
     if (!connection.may_use(cas)) return sent ? CasResult::unknown : CasResult::changed;
     // From its first release on, this process has an address at which waiters can notify it.
-    if (record == nullptr && options_.notify) (void)grant_socket().address(connection.peer());
+    if (record == nullptr && options_.notify)
+      (void)notification_socket().address(connection.peer());
     std::string& value = connection.writes(1).front().value;
     std::time_t expires = 0;
     if (record != nullptr) {
@@ -336,7 +338,7 @@ CasResult Server::compare_and_swap(const Key& key, Record* record, const Lifetim
 
 bool Server::send_removal(const Key& key, const Cas& cas) {
   constexpr milliseconds at_once{1};  // sending takes longer only if the buffer is full
-  auto pooled = pool(TimerThread::is_background()).borrow(milliseconds(0));
+  auto pooled = pool(Scheduler::is_background()).borrow(milliseconds(0));
   if (!pooled || !pooled->used_before()) return false;
   const bool may_use = (*pooled)->may_use(cas);
   try {
@@ -369,15 +371,16 @@ bool Server::seems_past(std::int64_t time) { return clock_.seems_past(time); }
 milliseconds Server::wall_clock_now() { return clock_.wall_clock_now(); }
 
 std::string Server::notify_address(const Key& key) {
-  return ask(key.text(), longest,
-             [&](Connection& connection) { return grant_socket().address(connection.peer()); });
+  return ask(key.text(), longest, [&](Connection& connection) {
+    return notification_socket().address(connection.peer());
+  });
 }
 
 void Server::notify_holders(const Record& record, const Snapshot& snapshot, std::string_view but) {
   const std::size_t holders = record.holders();
   for (std::size_t at = 0; at < holders; ++at) {
     const Entry& holder = record.entries[at];
-    if (holder.confirmed || holder.token == but) continue;
+    if (holder.confirmed || holder.acquisition_id == but) continue;
     Grant grant;
     grant.cas = snapshot.lock->cas.id;
     if (snapshot.server_item && snapshot.server_item->item) {
@@ -391,14 +394,14 @@ void Server::notify_holders(const Record& record, const Snapshot& snapshot, std:
     own.entries = {holder};
     own.hold = record.hold;
     grant.record = own.encode();
-    grant_socket().notify_waiter(holder, grant, options_.notify);
+    notification_socket().notify_waiter(holder, grant, options_.notify);
   }
 }
 
 void Server::note_grant(GrantKind kind, bool by_datagram) {
-  if (by_datagram) grant_socket().note_notified();
-  if (kind == GrantKind::found) grant_socket().note_found();
-  notify_grant(options_, name_, kind, grant_socket().take_late());
+  if (by_datagram) notification_socket().note_notified();
+  if (kind == GrantKind::found) notification_socket().note_found();
+  notify_grant(options_, name_, kind, notification_socket().take_late());
 }
 
 bool Server::took_long(Clock::duration time) const {

@@ -13,22 +13,22 @@
 #include <vector>
 
 #include "base/failure.hpp"
-#include "base/mutex.hpp"
-#include "base/process.hpp"
-#include "base/timer_thread.hpp"
 #include "memcachedlock/client_options.hpp"
 #include "memcachedlock/key.hpp"
 #include "memcachedlock/observer.hpp"
 #include "memcachedlock/options.hpp"
 #include "memcachedlock/release.hpp"
 #include "memcachedlock/servers.hpp"
+#include "platform/mutex.hpp"
+#include "platform/process.hpp"
+#include "platform/scheduler.hpp"
 #include "server/connection.hpp"
 #include "server/connection_pool.hpp"
-#include "server/epoch_watch.hpp"
-#include "server/grant_socket.hpp"
+#include "server/health.hpp"
+#include "server/notification_socket.hpp"
+#include "server/restart_guard.hpp"
 #include "server/seen_addresses.hpp"
 #include "server/server_clock.hpp"
-#include "server/silence.hpp"
 #include "wire/former_epoch.hpp"
 #include "wire/record.hpp"
 
@@ -59,13 +59,13 @@ class Server {
 
   [[nodiscard]] const ServerAddress& address() const noexcept { return address_; }
   [[nodiscard]] const std::string& name() const noexcept { return name_; }
-  [[nodiscard]] TimerThread& renewing() const { return TimerThread::renewing(name_); }
+  [[nodiscard]] Scheduler& renewing() const { return Scheduler::renewing(name_); }
   /// Starts the thread that renews leases, and opens its connection, so that the first renewal
   /// needs neither time nor a file descriptor for them. Makes no request if both are there. `key`
   /// is for errors. Throws Unavailable and ServerError, and std::system_error if no thread can be
   /// made.
   void prepare_renewal(std::string_view key = {});
-  [[nodiscard]] TimerThread& acquiring() const { return TimerThread::acquiring(name_); }
+  [[nodiscard]] Scheduler& acquiring() const { return Scheduler::acquiring(name_); }
 
   using How = Connection::How;
   /// A change of one lock's item. Some values are filled in only when it is sent: end_when_sent and
@@ -130,10 +130,12 @@ class Server {
   std::int64_t end_of(std::chrono::milliseconds lease);
 
   /// The socket at which this process is notified that it holds a lock.
-  [[nodiscard]] GrantSocket& grant_socket() { return grant_socket_.get(name_).grant_socket; }
+  [[nodiscard]] NotificationSocket& notification_socket() {
+    return notification_socket_.get(name_).notification_socket;
+  }
   /// Whether notifications are switched on.
-  [[nodiscard]] bool notifies() { return options_.notify && !grant_socket().is_off(); }
-  /// Returns GrantSocket::address() for this server, to which it may have to connect first.
+  [[nodiscard]] bool notifies() { return options_.notify && !notification_socket().is_off(); }
+  /// Returns NotificationSocket::address() for this server, to which it may have to connect first.
   [[nodiscard]] std::string notify_address(const Key& key);
   /// Notifies the holders in `record` that may not know that they hold the lock, except `but`.
   /// `snapshot` is what the record was read from.
@@ -141,14 +143,14 @@ class Server {
   /// Notes, for the observer too, how a waiter has learned that it holds the lock.
   void note_grant(GrantKind kind, bool by_datagram = false);
 
-  [[nodiscard]] Silence& silence() noexcept { return silence_; }
+  [[nodiscard]] ServerHealth& health() noexcept { return health_; }
   /// Whether a failure took so long that other requests should not wait for the same.
   [[nodiscard]] bool took_long(Clock::duration time) const;
 
   /// Whether the server still has the memory that was known before `time`, by the item in
   /// `snapshot`.
   bool has_kept_memory_since(const Snapshot& snapshot, Clock::time_point time);
-  [[nodiscard]] EpochWatch& epochs() { return epochs_; }
+  [[nodiscard]] RestartTracker& epochs() { return epochs_; }
   /// Reads the server's item. `key` is for errors.
   Snapshot read_item(std::string_view key, std::chrono::milliseconds limit = longest);
   /// Returns the item to write, or nothing to leave it as it is. `made` is the latest time that the
@@ -188,9 +190,9 @@ class Server {
   /// Removes the server's item. Only for a server without compare-and-swap.
   void remove_item(std::string_view key);
   /// The view of the client that agreed with the server's item when it was last checked.
-  std::atomic<const void*> agreed_view{nullptr};
+  std::atomic<const void*> agreed_membership{nullptr};
   /// The task of server_watch.hpp, if the server is watched.
-  PerProcess<std::shared_ptr<TimerThread::Task>> watch;
+  PerProcess<std::shared_ptr<Scheduler::Task>> watch;
 
   /// Throws ServerError, because the server does not have what was just stored.
   [[noreturn]] void raise_full(const Key& key) const;
@@ -232,16 +234,17 @@ class Server {
   const std::shared_ptr<Name> name_state_ = std::make_shared<Name>();
   std::atomic<unsigned> released_in_{0};  // a process_generation()
   SeenAddresses addresses_;
-  Silence silence_;
+  ServerHealth health_;
   PerProcess<ConnectionPool> pool_;
   PerProcess<ConnectionPool> background_pool_;
-  EpochWatch epochs_{options_.restart_window};
+  RestartTracker epochs_{options_.restart_window};
   ServerClock clock_;
-  struct SharedGrantSocket {
-    explicit SharedGrantSocket(const std::string& server) : grant_socket(GrantSocket::of(server)) {}
-    GrantSocket& grant_socket;
+  struct SharedNotificationSocket {
+    explicit SharedNotificationSocket(const std::string& server)
+        : notification_socket(NotificationSocket::of(server)) {}
+    NotificationSocket& notification_socket;
   };
-  PerProcess<SharedGrantSocket> grant_socket_;
+  PerProcess<SharedNotificationSocket> notification_socket_;
 };
 
 }  // namespace memcachedlock::detail

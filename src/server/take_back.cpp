@@ -6,9 +6,9 @@
 #include <sstream>
 #include <string>
 
-#include "base/clock.hpp"
 #include "base/failure.hpp"
-#include "server/raw_socket.hpp"
+#include "platform/clock.hpp"
+#include "server/socket.hpp"
 #include "wire/record.hpp"
 
 namespace memcachedlock::detail {

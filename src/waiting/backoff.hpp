@@ -1,4 +1,4 @@
-// How long to pause before asking again for a lock that another holds.
+// How long a waiter pauses between two polls of a lock.
 #pragma once
 
 #include <chrono>
@@ -6,11 +6,23 @@
 #include <optional>
 #include <string>
 
-#include "base/clock.hpp"
 #include "memcachedlock/options.hpp"
-#include "waiting/contention.hpp"
+#include "platform/clock.hpp"
+#include "wire/record.hpp"
 
 namespace memcachedlock::detail {
+
+struct Contention {
+  std::string holder;     ///< unchanged as long as the holder and its lease are
+  bool confirmed = true;  ///< false: granted to a holder that has not confirmed it yet
+  HoldStatistics hold;
+  std::chrono::nanoseconds round_trip{0};  ///< of the request that has read this
+  /// How many waiters precede ours in the record's queue; nothing if we have no entry there.
+  std::optional<std::size_t> queue_position;
+  bool local = false;                  ///< held by this process, which wakes its waiters
+  bool notifiable = false;             ///< we will be notified when we hold the lock
+  std::chrono::milliseconds lease{0};  ///< of the holder
+};
 
 /// The pauses of one waiter between two polls.
 class Backoff {

@@ -5,7 +5,7 @@
 #include <optional>
 #include <string>
 
-#include "base/clock.hpp"
+#include "platform/clock.hpp"
 #include "server/server.hpp"
 #include "wire/record.hpp"
 
@@ -20,7 +20,7 @@ struct Cohort {
 /// What the receiver needs to hold the lock. The record names the receiver as holder already.
 struct Handoff {
   Server* server = nullptr;  ///< where the record is
-  std::string token;
+  std::string acquisition_id;
   Snapshot snapshot;
   std::optional<Record> record;  ///< what `snapshot` shows; nothing if that is no record
   Clock::time_point started{};   ///< before the record was written

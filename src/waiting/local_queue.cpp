@@ -7,7 +7,7 @@
 #include <unordered_map>
 #include <utility>
 
-#include "base/process.hpp"
+#include "platform/process.hpp"
 
 namespace memcachedlock::detail {
 
@@ -101,15 +101,15 @@ void LocalQueue::wake(const LockSpec& spec) {
   const auto queue = find(spec);
   if (!queue) return;
   const MutexLock lock(queue->mutex_);
-  queue->ask_at_ = std::min(queue->ask_at_, Clock::now());
+  queue->poll_at_ = std::min(queue->poll_at_, Clock::now());
   ++queue->wakes_;
   if (!queue->entries_.empty()) queue->entries_.front()->notify();
 }
 
 void LocalQueue::wake_overdue(Clock::time_point now) {
   for (const std::shared_ptr<Entry>& entry : entries_) {
-    const bool may_ask = entry == entries_.front() && now >= ask_at_;
-    const bool is_over = may_ask || (entry->limit && now >= *entry->limit);
+    const bool may_poll = entry == entries_.front() && now >= poll_at_;
+    const bool is_over = may_poll || (entry->limit && now >= *entry->limit);
     if (entry->state == Entry::State::served || (entry->state == Entry::State::asleep && is_over))
       entry->notify();
   }
@@ -146,7 +146,7 @@ LocalQueue::Waiter::Left LocalQueue::Waiter::leave(std::optional<QueueEntry> que
   if (entry_->state == Entry::State::served) {
     Handoff& handoff = entry_->handoff;
     left.unused = {LockAt(entry_->lock_request.lock.spec(), *handoff.server),
-                   std::move(handoff.token)};
+                   std::move(handoff.acquisition_id)};
   }
   entry_->state = Entry::State::left;
   const bool was_first = is_first();
@@ -167,17 +167,17 @@ LocalQueue::Waiter::Left LocalQueue::Waiter::leave(std::optional<QueueEntry> que
   }
   if (!acquired) {
     // The next waiter asks at once, because the pause of this one has nothing to do with it.
-    if (was_first) queue_->ask_at_ = std::min(queue_->ask_at_, Clock::now());
+    if (was_first) queue_->poll_at_ = std::min(queue_->poll_at_, Clock::now());
     next.notify();
     return left;
   }
-  queue_->ask_at_ = Clock::now() + held_here;
+  queue_->poll_at_ = Clock::now() + held_here;
   // The next waiter need not expect a hand-over if it can re-enter, or share the lock.
   const OwnerId& owner = entry_->lock_request.owner;
   const Capacity capacity = entry_->lock_request.lock->capacity;
   const bool may_share = capacity != exclusive && next.lock_request.lock->capacity == capacity;
   if (may_share || (next.lock_request.owner == owner && owner != OwnerId::this_thread())) {
-    queue_->ask_at_ = Clock::now();
+    queue_->poll_at_ = Clock::now();
     next.notify();
   }
   return left;
@@ -185,9 +185,9 @@ LocalQueue::Waiter::Left LocalQueue::Waiter::leave(std::optional<QueueEntry> que
 
 bool LocalQueue::Waiter::is_first() const { return queue_->entries_.front() == entry_; }
 
-bool LocalQueue::Waiter::may_ask() {
+bool LocalQueue::Waiter::may_poll() {
   const MutexLock lock(queue_->mutex_);
-  if (!is_first() || Clock::now() < queue_->ask_at_) return false;
+  if (!is_first() || Clock::now() < queue_->poll_at_) return false;
   wakes_seen_ = queue_->wakes_;
   return true;
 }
@@ -197,22 +197,22 @@ std::optional<QueueEntry> LocalQueue::Waiter::take_queue_entry() {
   return std::exchange(queue_->queue_entry_, std::nullopt);
 }
 
-void LocalQueue::Waiter::ask_after(Clock::duration pause) {
+void LocalQueue::Waiter::poll_after(Clock::duration pause) {
   const MutexLock lock(queue_->mutex_);
   if (!is_first()) return;
   const bool woken = queue_->wakes_ != wakes_seen_;  // woken while it asked memcached
-  queue_->ask_at_ = Clock::now() + (woken ? Clock::duration(0) : pause);
+  queue_->poll_at_ = Clock::now() + (woken ? Clock::duration(0) : pause);
 }
 
 std::optional<Clock::time_point> LocalQueue::Waiter::sleep_on(
     std::optional<Clock::time_point> limit, bool stop) const {
   if (entry_->state == Entry::State::served) return std::nullopt;
   const auto now = Clock::now();
-  if (entry_->state == Entry::State::claimed) return now + max_nap;
+  if (entry_->state == Entry::State::claimed) return now + max_sleep;
   if (stop || (limit && now >= *limit)) return std::nullopt;
-  if (is_first() && now >= queue_->ask_at_) return std::nullopt;
+  if (is_first() && now >= queue_->poll_at_) return std::nullopt;
   Clock::time_point until = now + long_sleep;
-  if (is_first()) until = std::min(until, queue_->ask_at_);
+  if (is_first()) until = std::min(until, queue_->poll_at_);
   return limit ? std::min(until, *limit) : until;
 }
 
@@ -241,7 +241,7 @@ std::optional<Clock::time_point> LocalQueue::Waiter::sleep_until_woken(
   // The first waiter may not know yet that it is, and the machine may have been suspended.
   const auto now = Clock::now();
   if (!begins) queue_->wake_overdue(now);
-  return std::min<Clock::time_point>(*until, now + max_nap);
+  return std::min<Clock::time_point>(*until, now + max_sleep);
 }
 
 LocalQueue::Claim::Claim(std::shared_ptr<LocalQueue> queue, std::shared_ptr<Entry> entry) noexcept

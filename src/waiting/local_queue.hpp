@@ -11,10 +11,10 @@
 #include <optional>
 #include <string>
 
-#include "base/clock.hpp"
-#include "base/mutex.hpp"
+#include "platform/clock.hpp"
+#include "platform/mutex.hpp"
 #include "waiting/handoff.hpp"
-#include "waiting/lock_request.hpp"
+#include "waiting/lock_spec.hpp"
 
 namespace memcachedlock::detail {
 
@@ -42,7 +42,7 @@ class LocalQueue {
 
   Mutex mutex_;
   std::list<std::shared_ptr<Entry>> entries_ MCL_GUARDED_BY(mutex_);
-  Clock::time_point ask_at_ MCL_GUARDED_BY(mutex_){};  // when the first waiter may ask memcached
+  Clock::time_point poll_at_ MCL_GUARDED_BY(mutex_){};  // when the first waiter may ask memcached
   unsigned wakes_ MCL_GUARDED_BY(mutex_) = 0;
   // The only sleeping waiter that checks the clock once a second, for all of them.
   const Entry* watch_ MCL_GUARDED_BY(mutex_) = nullptr;
@@ -66,11 +66,11 @@ class LocalQueue::Waiter {
   Waiter& operator=(const Waiter&) = delete;
 
   /// Whether this waiter may ask memcached now.
-  [[nodiscard]] bool may_ask();
+  [[nodiscard]] bool may_poll();
   /// The entry in the record's queue that another waiter has left to the first one.
   [[nodiscard]] std::optional<QueueEntry> take_queue_entry();
   /// Sets the pause before the next request, after one that did not acquire the lock.
-  void ask_after(Clock::duration pause);
+  void poll_after(Clock::duration pause);
   /// Sleeps, by repeated calls. Returns when to call it again, at the latest; earlier if `wake` is
   /// called. Call nothing else until it returns nullopt. Then the waiter may ask memcached, `limit`
   /// has passed, or the lock was handed over and is in `handoff`.

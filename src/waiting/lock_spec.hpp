@@ -1,17 +1,18 @@
-// What a lock object was made with.
+// Describes a lock: its key and options, the server of its record, and the waiter that wants it.
 #pragma once
 
+#include <cstddef>
 #include <functional>
 #include <memory>
 #include <string>
 #include <string_view>
 #include <utility>
 
+#include "cluster/cluster.hpp"
 #include "memcachedlock/key.hpp"
 #include "memcachedlock/observer.hpp"
 #include "memcachedlock/options.hpp"
-#include "server/cluster.hpp"
-#include "waiting/key_history.hpp"
+#include "waiting/key_stats.hpp"
 
 namespace memcachedlock::detail {
 
@@ -26,7 +27,7 @@ struct LockSpec {
         type(the_type),
         list_hash(std::hash<std::string>{}(cluster->name())),
         key_hash(std::hash<std::string>{}(key.item())),
-        history(KeyHistory::of(key)),
+        history(KeyStats::of(key)),
         capacity(options.mode == Mode::shared ? unlimited : static_cast<Capacity>(options.slots)) {}
   /// The same lock in shared mode.
   [[nodiscard]] std::shared_ptr<const LockSpec> as_shared() const {
@@ -57,10 +58,75 @@ struct LockSpec {
   /// differently have different local queues.
   const std::size_t list_hash;
   const std::size_t key_hash;  ///< of the item's name
-  KeyHistory& history;
+  KeyStats& history;
   const Capacity capacity;
 };
 
 using SharedSpec = std::shared_ptr<const LockSpec>;
+
+/// A lock, and the server where its record is or may be.
+class LockAt {
+ public:
+  /// At the server that the client's current server list gives.
+  explicit LockAt(SharedSpec spec)
+      : spec_(std::move(spec)),
+        membership_(&spec_->cluster->membership()),
+        server_(&membership_->list->server_of(spec_->key)) {}
+  LockAt(SharedSpec spec, Server& server)
+      : spec_(std::move(spec)), membership_(&spec_->cluster->membership()), server_(&server) {}
+
+  [[nodiscard]] const SharedSpec& spec() const noexcept { return spec_; }
+  const LockSpec& operator*() const noexcept { return *spec_; }
+  const LockSpec* operator->() const noexcept { return spec_.get(); }
+  [[nodiscard]] Server& server() const noexcept { return *server_; }
+  /// The server lists by which the server was chosen.
+  [[nodiscard]] const Membership& membership() const noexcept { return *membership_; }
+  /// Whether the client still uses these lists.
+  [[nodiscard]] bool is_current() const { return membership_ == &spec_->cluster->membership(); }
+
+  /// For KeyStats.
+  [[nodiscard]] std::size_t item_hash() const {
+    return 31 * std::hash<std::string>{}(server_->name()) + spec_->key_hash;
+  }
+  Admission admit(const Snapshot& snapshot, RestartGuard guard) const {
+    return spec_->cluster->admit(*server_, spec_->key, snapshot, spec_->options.timeout, guard);
+  }
+  /// Notifies the observer, after filling in what all events of this lock have in common.
+  void notify(Event event) const noexcept {
+    if (!spec_->cluster->options().observer) return;
+    // A MajorityLock notifies the observer itself; its copies only report trouble with their
+    // servers.
+    const bool is_error =
+        event.kind == EventKind::unavailable || event.kind == EventKind::servers_differ;
+    if (spec_->options.majority && !is_error) return;
+    event.key = spec_->key.text();
+    event.scope = spec_->options.scope;
+    event.server = server_->name();
+    event.lock = spec_->type;
+    event.mode = spec_->options.mode;
+    event.slots = spec_->options.slots;
+    spec_->cluster->notify(event);
+  }
+
+ private:
+  SharedSpec spec_;
+  const Membership* membership_;
+  Server* server_;
+};
+
+struct LockRequest {
+  LockAt lock;
+  OwnerId owner;
+  std::string thread_label;  ///< names the thread that will hold the lock, for operators
+};
+
+/// An entry in the record's queue. Its waiter may leave it to another waiter of the process.
+struct QueueEntry {
+  LockAt lock;
+  std::string acquisition_id;
+  [[nodiscard]] bool fits(const LockAt& other) const noexcept {
+    return lock->capacity == other->capacity && &lock.server() == &other.server();
+  }
+};
 
 }  // namespace memcachedlock::detail

@@ -19,38 +19,40 @@ void ThreadWaker::take_over() noexcept {
   changed_.notify_one();
 }
 
-void ThreadWaker::wait_until(Clock::time_point until) { sleep(until, nullptr, max_nap); }
+void ThreadWaker::wait_until(Clock::time_point until) { sleep(until, nullptr, max_sleep); }
 
-void ThreadWaker::wait_until(Clock::time_point until, GrantSocket* grant_socket) {
+void ThreadWaker::wait_until(Clock::time_point until, NotificationSocket* notification_socket) {
   constexpr auto any = Clock::duration::max();
-  if (generation_ != process_generation() || grant_socket == nullptr || !grant_socket->is_open()) {
+  if (generation_ != process_generation() || notification_socket == nullptr ||
+      !notification_socket->is_open()) {
     sleep(until, nullptr, any);
     return;
   }
   /// Leaves the socket at the end of its scope, also if the thread is cancelled.
   class Joined {
    public:
-    Joined(GrantSocket& grant_socket, ThreadWaker& waker) : socket_(grant_socket), waker_(waker) {
+    Joined(NotificationSocket& notification_socket, ThreadWaker& waker)
+        : socket_(notification_socket), waker_(waker) {
       {
         const std::lock_guard lock(waker.mutex_);
         waker.reads_ = false;
       }
-      if (grant_socket.join(waker)) waker.take_over();
+      if (notification_socket.join(waker)) waker.take_over();
     }
     ~Joined() { socket_.leave(waker_); }
     Joined(const Joined&) = delete;
     Joined& operator=(const Joined&) = delete;
 
    private:
-    GrantSocket& socket_;
+    NotificationSocket& socket_;
     ThreadWaker& waker_;
   };
-  const Joined joined(*grant_socket, *this);
-  sleep(until, grant_socket, any);
+  const Joined joined(*notification_socket, *this);
+  sleep(until, notification_socket, any);
 }
 
-void ThreadWaker::sleep(Clock::time_point until, GrantSocket* grant_socket,
-                        Clock::duration longest_nap) {
+void ThreadWaker::sleep(Clock::time_point until, NotificationSocket* notification_socket,
+                        Clock::duration longest_sleep) {
   if (generation_ != process_generation()) {  // a thread of the parent may have locked the mutex
     constexpr std::chrono::milliseconds pause{50};
     std::this_thread::sleep_for(std::min<Clock::duration>(until - Clock::now(), pause));
@@ -58,15 +60,15 @@ void ThreadWaker::sleep(Clock::time_point until, GrantSocket* grant_socket,
   }
   std::unique_lock lock(mutex_);
   for (auto now = Clock::now(); !woken_ && now < until; now = Clock::now()) {
-    const auto pause = std::min(until - now, longest_nap);
-    if (grant_socket == nullptr || !reads_ || !grant_socket->is_open()) {
+    const auto pause = std::min(until - now, longest_sleep);
+    if (notification_socket == nullptr || !reads_ || !notification_socket->is_open()) {
       changed_.wait_for(lock, pause);
       continue;
     }
-    reading_ = grant_socket;
+    reading_ = notification_socket;
     reader_ = std::this_thread::get_id();
     lock.unlock();
-    grant_socket->receive(now + pause);
+    notification_socket->receive(now + pause);
     lock.lock();
     reading_ = nullptr;
   }

@@ -82,7 +82,7 @@ bool parse_mode(std::string_view text, Capacity& capacity) {
 }
 
 void append_entry(std::string& text, const Entry& entry, std::uint64_t count) {
-  text += entry.token;
+  text += entry.acquisition_id;
   text += ':';
   append_mode(text, entry.capacity);
   append_number_after(text, ':', static_cast<std::uint64_t>(entry.lease.count()));
@@ -102,9 +102,9 @@ bool parse_entry(std::string_view text, Entry& entry) {
   std::uint64_t lease = 0;
   std::uint64_t end = 0;
   std::uint64_t since = 0;
-  entry.token = next_part(text);
+  entry.acquisition_id = next_part(text);
   const std::string_view mode = next_part(text);
-  if (entry.token.empty() || !parse_mode(mode, entry.capacity) ||
+  if (entry.acquisition_id.empty() || !parse_mode(mode, entry.capacity) ||
       !take_number(text, static_cast<std::uint64_t>(longest.count()), lease) ||
       !take_number(text, latest_second, end) || !take_number(text, max_number, entry.count) ||
       !take_number(text, latest_ms, since)) {
@@ -194,8 +194,8 @@ void Record::encode_into(std::string& text) const {
     const bool reserved = entry.reserved && entry.count > 0;
     text += entry.confirmed ? " +" : " *";
     append_entry(text, entry, entry.count - (reserved ? 1 : 0));
-    if (reserved) append_reserve_word(text, entry.token, entry.count - 1, entry.end);
-    if (entry.fence) append_fence_word(text, entry.token, entry.fence);
+    if (reserved) append_reserve_word(text, entry.acquisition_id, entry.count - 1, entry.end);
+    if (entry.fence) append_fence_word(text, entry.acquisition_id, entry.fence);
   }
   if (hold.usual.count() > 0) append_hold_word(text, hold);
 }
@@ -236,7 +236,7 @@ void Record::apply(std::string_view word, bool& is_ours) {
   if (kind == '?' || kind == '+' || kind == '*') {
     Entry entry;
     is_ours = parse_entry(word, entry) && entries.size() < max_entries;
-    if (!is_ours || includes(entry.token)) return;
+    if (!is_ours || includes(entry.acquisition_id)) return;
     const std::size_t at = place_for(entries, entry);
     if (at > 0 && have_same_owner_and_mode(entries[at - 1], entry))
       entry.fence = entries[at - 1].fence;
@@ -245,13 +245,13 @@ void Record::apply(std::string_view word, bool& is_ours) {
     placed.confirmed = kind == '+' || (kind == '?' && at < holders());
     return;
   }
-  const std::string_view token = next_part(word);
-  Entry* const entry = find(token);
+  const std::string_view acquisition_id = next_part(word);
+  Entry* const entry = find(acquisition_id);
   std::uint64_t count = 0;
   std::uint64_t end = 0;
   if (kind == '-') {
-    is_ours = !token.empty() && word.empty();
-    if (is_ours) remove(token);
+    is_ours = !acquisition_id.empty() && word.empty();
+    if (is_ours) remove(acquisition_id);
   } else if (kind == '=') {
     is_ours = take_number(word, latest_second, end) && word.empty();
     if (!is_ours || entry == nullptr) return;
@@ -261,7 +261,7 @@ void Record::apply(std::string_view word, bool& is_ours) {
     entry->end = counts ? std::max(entry->end, until) : until;
     ++entry->count;
     entry->reserved = false;
-    if (!entry->confirmed && holds(token)) {
+    if (!entry->confirmed && holds(acquisition_id)) {
       entry->confirmed = true;
       // It has waited until now, so `since` becomes the beginning of its lease. END is some 2 s
       // later than the lease's end, so this is for people only.
@@ -270,8 +270,8 @@ void Record::apply(std::string_view word, bool& is_ours) {
     }
   } else if (kind == '>') {
     Entry next;
-    is_ours = !token.empty() && parse_entry(word, next);
-    if (!is_ours || !holds(token) || includes(next.token)) return;
+    is_ours = !acquisition_id.empty() && parse_entry(word, next);
+    if (!is_ours || !holds(acquisition_id) || includes(next.acquisition_id)) return;
     // Other members of a named owner hold the lock by its entry; other holders may share its mode.
     if (entry->owner() != "-" || next.owner() != "-") return;
     if (entry->capacity != next.capacity) return;
@@ -279,11 +279,11 @@ void Record::apply(std::string_view word, bool& is_ours) {
     *entry = std::move(next);
   } else if (kind == '!') {
     is_ours = take_number(word, max_number, count) && word.empty();
-    if (is_ours && entry != nullptr && entry->count == count) remove(token);
+    if (is_ours && entry != nullptr && entry->count == count) remove(acquisition_id);
   } else if (kind == '%') {
     is_ours = take_number(word, max_number, count) && take_number(word, latest_second, end) &&
               word.empty();
-    if (!is_ours || entry == nullptr || entry->count != count || !holds(token)) return;
+    if (!is_ours || entry == nullptr || entry->count != count || !holds(acquisition_id)) return;
     entry->end = static_cast<std::int64_t>(end);
     ++entry->count;
     entry->reserved = true;
@@ -342,26 +342,28 @@ bool Record::is_held_in_other_mode(std::string_view owner, Capacity capacity) co
   });
 }
 
-const Entry* Record::find(std::string_view token) const {
-  if (token.empty()) return nullptr;
+const Entry* Record::find(std::string_view acquisition_id) const {
+  if (acquisition_id.empty()) return nullptr;
   // The ids of one process differ only at the end.
   const auto found = std::find_if(entries.begin(), entries.end(), [&](const Entry& entry) {
-    return entry.token.back() == token.back() && entry.token == token;
+    return entry.acquisition_id.back() == acquisition_id.back() &&
+           entry.acquisition_id == acquisition_id;
   });
   return found != entries.end() ? &*found : nullptr;
 }
 
-Entry* Record::find(std::string_view token) {
-  return const_cast<Entry*>(std::as_const(*this).find(token));  // NOLINT: ours, and not const
+Entry* Record::find(std::string_view acquisition_id) {
+  return const_cast<Entry*>(
+      std::as_const(*this).find(acquisition_id));  // NOLINT: ours, and not const
 }
 
-bool Record::holds(std::string_view token) const {
-  const Entry* const found = find(token);
+bool Record::holds(std::string_view acquisition_id) const {
+  const Entry* const found = find(acquisition_id);
   return found != nullptr && static_cast<std::size_t>(found - entries.data()) < holders();
 }
 
-std::optional<std::size_t> Record::queue_position(std::string_view token) const {
-  const Entry* const found = find(token);
+std::optional<std::size_t> Record::queue_position(std::string_view acquisition_id) const {
+  const Entry* const found = find(acquisition_id);
   if (found == nullptr) return {};
   const auto at = static_cast<std::size_t>(found - entries.data());
   const std::size_t first = holders();
@@ -369,8 +371,8 @@ std::optional<std::size_t> Record::queue_position(std::string_view token) const 
   return at - first;
 }
 
-void Record::remove(std::string_view token) {
-  if (const Entry* const found = find(token)) {
+void Record::remove(std::string_view acquisition_id) {
+  if (const Entry* const found = find(acquisition_id)) {
     entries.erase(entries.begin() + (found - entries.data()));
   }
 }
@@ -389,41 +391,42 @@ void append_entry_word(std::string& text, const Entry& entry) {
   append_entry(text, entry, entry.count);
 }
 
-void append_handoff_word(std::string& text, std::string_view token, const Entry& next) {
+void append_handoff_word(std::string& text, std::string_view acquisition_id, const Entry& next) {
   text += " >";
-  text += token;
+  text += acquisition_id;
   text += ':';
   append_entry(text, next, next.count);
 }
 
-void append_lease_word(std::string& text, std::string_view token, std::int64_t end) {
+void append_lease_word(std::string& text, std::string_view acquisition_id, std::int64_t end) {
   text += " =";
-  text += token;
+  text += acquisition_id;
   append_end(text, end);
 }
 
-void append_leave_word(std::string& text, std::string_view token) {
+void append_leave_word(std::string& text, std::string_view acquisition_id) {
   text += " -";
-  text += token;
+  text += acquisition_id;
 }
 
-void append_removal_word(std::string& text, std::string_view token, std::uint64_t count) {
+void append_removal_word(std::string& text, std::string_view acquisition_id, std::uint64_t count) {
   text += " !";
-  text += token;
+  text += acquisition_id;
   append_number_after(text, ':', count);
 }
 
-void append_reserve_word(std::string& text, std::string_view token, std::uint64_t count,
+void append_reserve_word(std::string& text, std::string_view acquisition_id, std::uint64_t count,
                          std::int64_t end) {
   text += " %";
-  text += token;
+  text += acquisition_id;
   append_number_after(text, ':', count);
   append_end(text, end);
 }
 
-void append_fence_word(std::string& text, std::string_view token, const FencingToken& fence) {
+void append_fence_word(std::string& text, std::string_view acquisition_id,
+                       const FencingToken& fence) {
   text += " #";
-  text += token;
+  text += acquisition_id;
   append_number_after(text, ':', fence.epoch);
   append_number_after(text, ':', fence.sequence);
 }

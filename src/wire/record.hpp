@@ -47,14 +47,14 @@ constexpr char of_majority = '!';
 /// acquisition id. MODE is `x` for an exclusive lock, `s` for a shared one, or a number of slots,
 /// from 2 on.
 struct Entry {
-  std::string token;
+  std::string acquisition_id;
   Capacity capacity = exclusive;
   std::chrono::milliseconds lease{0};
   /// When its lease or its wait ends, in seconds of the server's clock; 0: not known.
   std::int64_t end = 0;
   std::uint64_t count = 0;             ///< rises with each renewal, confirmation and reservation
   std::chrono::milliseconds since{0};  ///< since when it waits or holds; from 1970; 0: not known
-  std::string notify_address = "-";    ///< see GrantSocket::address()
+  std::string notify_address = "-";    ///< see NotificationSocket::address()
   std::string who;                     ///< OWNER@HOST:PID:THREAD; OWNER is `-` or a name's word
   /// Whether `end` is the end of a lease, not of a wait. True if the entry held the lock at once,
   /// or has confirmed its grant.
@@ -122,10 +122,12 @@ struct Record {
   /// How many of the entries hold the lock: they are the first.
   [[nodiscard]] std::size_t holders() const { return count_holders().entries; }
   /// The entry with this acquisition id; null if there is none.
-  [[nodiscard]] const Entry* find(std::string_view token) const;
-  [[nodiscard]] Entry* find(std::string_view token);
-  [[nodiscard]] bool includes(std::string_view token) const { return find(token) != nullptr; }
-  [[nodiscard]] bool holds(std::string_view token) const;
+  [[nodiscard]] const Entry* find(std::string_view acquisition_id) const;
+  [[nodiscard]] Entry* find(std::string_view acquisition_id);
+  [[nodiscard]] bool includes(std::string_view acquisition_id) const {
+    return find(acquisition_id) != nullptr;
+  }
+  [[nodiscard]] bool holds(std::string_view acquisition_id) const;
   /// Whether a new entry of this capacity would hold the lock at once.
   [[nodiscard]] bool has_room_for(Capacity capacity) const;
   /// Whether a named owner, given by OwnerId::word(), holds the lock in this mode.
@@ -133,7 +135,7 @@ struct Record {
   /// Whether it holds the lock in another mode, not counting reservations.
   [[nodiscard]] bool is_held_in_other_mode(std::string_view owner, Capacity capacity) const;
   /// How many waiters precede this one; nothing if it is not a waiter.
-  [[nodiscard]] std::optional<std::size_t> queue_position(std::string_view token) const;
+  [[nodiscard]] std::optional<std::size_t> queue_position(std::string_view acquisition_id) const;
   [[nodiscard]] std::size_t waiters() const { return entries.size() - holders(); }
   /// How many words the log has beyond one for each entry.
   [[nodiscard]] std::size_t dead_words() const {
@@ -143,7 +145,7 @@ struct Record {
   [[nodiscard]] bool is_long() const {
     return dead_words() > std::max(max_dead_words, entries.size() / 4);
   }
-  void remove(std::string_view token);
+  void remove(std::string_view acquisition_id);
   struct Holders {
     std::size_t entries = 0;
     Capacity units = 0;  ///< members of one named owner count as one
@@ -164,13 +166,14 @@ void fill_in(std::string& words, std::int64_t end, std::string_view notify_addre
 
 /// Each of these appends one word, with a leading space.
 void append_entry_word(std::string& text, const Entry& entry);  ///< ?ENTRY
-void append_handoff_word(std::string& text, std::string_view token, const Entry& next);
-void append_lease_word(std::string& text, std::string_view token, std::int64_t end);
-void append_leave_word(std::string& text, std::string_view token);
-void append_removal_word(std::string& text, std::string_view token, std::uint64_t count);
-void append_reserve_word(std::string& text, std::string_view token, std::uint64_t count,
+void append_handoff_word(std::string& text, std::string_view acquisition_id, const Entry& next);
+void append_lease_word(std::string& text, std::string_view acquisition_id, std::int64_t end);
+void append_leave_word(std::string& text, std::string_view acquisition_id);
+void append_removal_word(std::string& text, std::string_view acquisition_id, std::uint64_t count);
+void append_reserve_word(std::string& text, std::string_view acquisition_id, std::uint64_t count,
                          std::int64_t end);
-void append_fence_word(std::string& text, std::string_view token, const FencingToken& fence);
+void append_fence_word(std::string& text, std::string_view acquisition_id,
+                       const FencingToken& fence);
 void append_hold_word(std::string& text, const HoldStatistics& hold);
 
 }  // namespace memcachedlock::detail

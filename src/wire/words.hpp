@@ -6,7 +6,7 @@
 #include <optional>
 #include <string_view>
 
-#include "base/number.hpp"
+#include "base/text.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,11 +1,11 @@
-// Fuzzes the datagrams that come to a process's UDP port. A message without this process's token
+// Fuzzes the datagrams that come to a process's UDP port. A message without this process's id
 // must be refused. A message that is accepted must read the same after it is written again.
 #include <cstdint>
 #include <cstdlib>
 #include <string>
 #include <string_view>
 
-#include "wire/grant_message.hpp"
+#include "wire/notification.hpp"
 #include "wire/record.hpp"
 
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {
@@ -18,13 +18,13 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
   }
   const auto message = GrantMessage::decode(text, process);
   if (!message) return 0;
-  if (!message->token.starts_with(process) || size > GrantMessage::max_size) std::abort();
+  if (!message->acquisition_id.starts_with(process) || size > GrantMessage::max_size) std::abort();
   (void)Record::parse(message->grant.record);
-  const std::string again = GrantMessage::encode(message->token, message->grant);
+  const std::string again = GrantMessage::encode(message->acquisition_id, message->grant);
   const auto same = GrantMessage::decode(again, process);
   if (again.size() <= GrantMessage::max_size &&
-      (!same || same->token != message->token || same->grant.cas != message->grant.cas ||
-       same->grant.record != message->grant.record)) {
+      (!same || same->acquisition_id != message->acquisition_id ||
+       same->grant.cas != message->grant.cas || same->grant.record != message->grant.record)) {
     std::abort();
   }
   return 0;

@@ -21,8 +21,9 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
     if (record->entries.empty() != (record->holders() == 0)) std::abort();
     for (const Entry& entry : record->entries) {
       if (entry.lease.count() < 0 || entry.lease > std::chrono::hours(24 * 30)) std::abort();
-      if (record->find(entry.token) != &entry) std::abort();  // tokens are unique
-      if (record->holds(entry.token) == record->queue_position(entry.token).has_value()) {
+      if (record->find(entry.acquisition_id) != &entry) std::abort();  // ids are unique
+      if (record->holds(entry.acquisition_id) ==
+          record->queue_position(entry.acquisition_id).has_value()) {
         std::abort();
       }
     }

@@ -7,9 +7,9 @@
 #include <memory>
 #include <system_error>
 
-#include "base/process.hpp"
+#include "cluster/cluster.hpp"
 #include "memcachedlock/detail/lock_state.hpp"
-#include "server/cluster.hpp"
+#include "platform/process.hpp"
 #include "waiting/lock_spec.hpp"
 
 namespace memcachedlock::detail {

@@ -10,7 +10,7 @@
 #include <vector>
 
 #include "admin/key_dump.hpp"
-#include "base/word.hpp"
+#include "base/text.hpp"
 #include "memcachedlock/memcachedlock.hpp"
 #include "support/local_server.hpp"
 #include "support/message_of.hpp"

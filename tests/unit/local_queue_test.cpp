@@ -9,7 +9,7 @@
 #include <thread>
 #include <variant>
 
-#include "server/cluster.hpp"
+#include "cluster/cluster.hpp"
 
 namespace memcachedlock::detail {
 namespace {
@@ -52,42 +52,42 @@ TEST_F(LocalQueues, LetOnlyTheFirstAsk) {
   std::optional<Waiting> first(std::in_place, spec);
   Waiting second(spec);
   std::optional<Waiting> third(std::in_place, spec);
-  EXPECT_TRUE(first->waiter.may_ask());
-  EXPECT_FALSE(second.waiter.may_ask());
+  EXPECT_TRUE(first->waiter.may_poll());
+  EXPECT_FALSE(second.waiter.may_poll());
   EXPECT_TRUE(second.sleep_until_woken());
-  first->waiter.ask_after(1h);
+  first->waiter.poll_after(1h);
   third.reset();  // a waiter behind it does not wake the first
-  EXPECT_FALSE(first->waiter.may_ask());
+  EXPECT_FALSE(first->waiter.may_poll());
   first.reset();  // the next one asks at once, however long the first would have paused
   EXPECT_EQ(second.wakes, 1);
   EXPECT_FALSE(second.sleep_until_woken());
-  EXPECT_TRUE(second.waiter.may_ask());
+  EXPECT_TRUE(second.waiter.may_poll());
 }
 
 TEST_F(LocalQueues, PauseTheFirstUntilItIsWoken) {
   Waiting first(spec);
-  EXPECT_TRUE(first.waiter.may_ask());
-  first.waiter.ask_after(1h);
-  EXPECT_FALSE(first.waiter.may_ask());
+  EXPECT_TRUE(first.waiter.may_poll());
+  first.waiter.poll_after(1h);
+  EXPECT_FALSE(first.waiter.may_poll());
   EXPECT_TRUE(first.sleep_until_woken());
   LocalQueue::wake(*spec);
   EXPECT_EQ(first.wakes, 1);
   EXPECT_FALSE(first.sleep_until_woken());
-  EXPECT_TRUE(first.waiter.may_ask());
+  EXPECT_TRUE(first.waiter.may_poll());
 }
 
 TEST_F(LocalQueues, LoseNoWakeWhileTheFirstAsks) {
   Waiting first(spec);
-  EXPECT_TRUE(first.waiter.may_ask());
+  EXPECT_TRUE(first.waiter.may_poll());
   LocalQueue::wake(*spec);
-  first.waiter.ask_after(1h);
-  EXPECT_TRUE(first.waiter.may_ask());
+  first.waiter.poll_after(1h);
+  EXPECT_TRUE(first.waiter.may_poll());
 }
 
 TEST_F(LocalQueues, EndANapByALimitOrAStop) {
   Waiting first(spec);
-  EXPECT_TRUE(first.waiter.may_ask());
-  first.waiter.ask_after(1h);
+  EXPECT_TRUE(first.waiter.may_poll());
+  first.waiter.poll_after(1h);
   std::optional<Handoff> woken;
   const auto soon = Clock::now() + 10min;
   EXPECT_LE(first.waiter.sleep_until_woken(soon, false, false, woken), soon);
@@ -101,8 +101,8 @@ TEST_F(LocalQueues, HandTheLockToTheFirstThatSleeps) {
   Waiting first(spec);
   Waiting second(spec);
   EXPECT_FALSE(LocalQueue::claim(*spec));  // the first asks memcached just now
-  EXPECT_TRUE(first.waiter.may_ask());
-  first.waiter.ask_after(1h);
+  EXPECT_TRUE(first.waiter.may_poll());
+  first.waiter.poll_after(1h);
   EXPECT_TRUE(first.sleep_until_woken(true));
   {
     const auto claim = LocalQueue::claim(*spec);
@@ -117,25 +117,25 @@ TEST_F(LocalQueues, HandTheLockToTheFirstThatSleeps) {
   ASSERT_TRUE(claim);
   EXPECT_TRUE(claim->is_queued());
   Handoff handoff;
-  handoff.token = "new";
+  handoff.acquisition_id = "new";
   EXPECT_TRUE(claim->serve(std::move(handoff)));
   EXPECT_FALSE(first.sleep_until_woken());
   ASSERT_TRUE(first.woken);
-  EXPECT_EQ(first.woken->token, "new");
+  EXPECT_EQ(first.woken->acquisition_id, "new");
 }
 
 TEST_F(LocalQueues, ReturnAHandOverThatNobodyTook) {
   std::optional<Waiting> first(std::in_place, spec);
-  EXPECT_TRUE(first->waiter.may_ask());
-  first->waiter.ask_after(1h);
+  EXPECT_TRUE(first->waiter.may_poll());
+  first->waiter.poll_after(1h);
   EXPECT_TRUE(first->sleep_until_woken());
   Handoff handoff;
   handoff.server = &LockAt(spec).server();
-  handoff.token = "new";
+  handoff.acquisition_id = "new";
   EXPECT_TRUE(LocalQueue::claim(*spec)->serve(std::move(handoff)));
   const auto left = first->waiter.leave(std::nullopt, false);
   ASSERT_TRUE(left.unused);
-  EXPECT_EQ(left.unused->token, "new");
+  EXPECT_EQ(left.unused->acquisition_id, "new");
   EXPECT_FALSE(left.queue_entry);
 }
 
@@ -143,8 +143,8 @@ TEST_F(LocalQueues, ReturnAHandOverThatNobodyTook) {
 // process and never decide.
 TEST_F(LocalQueues, AHolderLearnsThatItsClaimedWaiterLeft) {
   std::optional<Waiting> first(std::in_place, spec);
-  EXPECT_TRUE(first->waiter.may_ask());
-  first->waiter.ask_after(1h);
+  EXPECT_TRUE(first->waiter.may_poll());
+  first->waiter.poll_after(1h);
   EXPECT_TRUE(first->sleep_until_woken());
   auto claim = LocalQueue::claim(*spec);
   ASSERT_TRUE(claim);
@@ -160,24 +160,25 @@ TEST_F(LocalQueues, PassASeatToTheNextAndReturnTheLastOne) {
   Waiting second(spec);
   EXPECT_FALSE(first->waiter.leave(QueueEntry{LockAt(spec), "seat"}, false).queue_entry);
   first.reset();
-  EXPECT_TRUE(second.waiter.may_ask());
+  EXPECT_TRUE(second.waiter.may_poll());
   const auto queue_entry = second.waiter.take_queue_entry();
   ASSERT_TRUE(queue_entry);
-  EXPECT_EQ(queue_entry->token, "seat");
+  EXPECT_EQ(queue_entry->acquisition_id, "seat");
   EXPECT_FALSE(second.waiter.take_queue_entry());
-  EXPECT_EQ(second.waiter.leave(QueueEntry{LockAt(spec), "seat"}, false).queue_entry->token,
-            "seat");
+  EXPECT_EQ(
+      second.waiter.leave(QueueEntry{LockAt(spec), "seat"}, false).queue_entry->acquisition_id,
+      "seat");
 }
 
 TEST_F(LocalQueues, KeepTheNextAsleepWhenTheFirstHasTheLock) {
   Waiting first(spec);
   Waiting second(spec);
-  EXPECT_TRUE(first.waiter.may_ask());
+  EXPECT_TRUE(first.waiter.may_poll());
   EXPECT_TRUE(second.sleep_until_woken());
   const auto awaits_hand_over_until = Clock::now() + 50ms;
   (void)first.waiter.leave(std::nullopt, true);
   EXPECT_EQ(second.wakes, 0);
-  EXPECT_TRUE(!second.waiter.may_ask() || Clock::now() >= awaits_hand_over_until);
+  EXPECT_TRUE(!second.waiter.may_poll() || Clock::now() >= awaits_hand_over_until);
 }
 
 // One waiter looks at the clock for all, so that the others can sleep on. It wakes the first, which
@@ -186,7 +187,7 @@ TEST_F(LocalQueues, LetOneLookAtTheClock) {
   std::optional<Waiting> first(std::in_place, spec);
   Waiting second(spec);
   std::optional<Waiting> last(std::in_place, spec);
-  EXPECT_TRUE(first->waiter.may_ask());
+  EXPECT_TRUE(first->waiter.may_poll());
   EXPECT_LT(last->sleep_until_woken(), Clock::now() + 1min);
   EXPECT_GT(second.sleep_until_woken(), Clock::now() + 1h);
   (void)first->waiter.leave(std::nullopt, true);
@@ -196,7 +197,7 @@ TEST_F(LocalQueues, LetOneLookAtTheClock) {
   }
   EXPECT_EQ(second.wakes, 1);
   EXPECT_FALSE(second.sleep_until_woken());
-  second.waiter.ask_after(1h);
+  second.waiter.poll_after(1h);
   EXPECT_TRUE(second.sleep_until_woken());
   last.reset();  // gives up, so the second must look at the clock
   EXPECT_GE(second.wakes, 2);
@@ -216,7 +217,7 @@ TEST_F(LocalQueues, WakeTheNextOfTheSameOwner) {
   EXPECT_TRUE(second.sleep_until_woken());
   (void)first.waiter.leave(std::nullopt, true);
   EXPECT_EQ(second.wakes, 1);
-  EXPECT_TRUE(second.waiter.may_ask());
+  EXPECT_TRUE(second.waiter.may_poll());
 }
 
 }  // namespace

@@ -17,12 +17,13 @@ namespace {
 
 using namespace std::chrono_literals;
 
-const std::string start = "mcl2 1795723986";
+const std::string log_start = "mcl2 1795723986";
 
-Entry entry(std::string token, std::string place = "-@host:2:3", Capacity capacity = exclusive) {
+Entry entry(std::string acquisition_id, std::string place = "-@host:2:3",
+            Capacity capacity = exclusive) {
   Entry made;
   made.capacity = capacity;
-  made.token = std::move(token);
+  made.acquisition_id = std::move(acquisition_id);
   made.lease = 1500ms;
   made.end = 1795723980;
   made.since = 1000ms;
@@ -30,10 +31,10 @@ Entry entry(std::string token, std::string place = "-@host:2:3", Capacity capaci
   return made;
 }
 
-std::string came(const std::string& token, const std::string& place = "-@host:2:3",
+std::string came(const std::string& acquisition_id, const std::string& place = "-@host:2:3",
                  Capacity capacity = exclusive) {
   std::string word;
-  append_entry_word(word, entry(token, place, capacity));
+  append_entry_word(word, entry(acquisition_id, place, capacity));
   return word;
 }
 
@@ -49,7 +50,7 @@ std::string order(const Record& record) {
   std::string text;
   for (std::size_t at = 0; at < record.entries.size(); ++at) {
     if (at == record.holders()) text += '|';
-    text += record.entries[at].token;
+    text += record.entries[at].acquisition_id;
     if (!record.entries[at].confirmed) text += '*';
     if (record.entries[at].reserved) text += '%';
   }
@@ -144,7 +145,7 @@ TEST(Record, RefusesWhatItNeverWrites) {
 }
 
 TEST(Record, RefusesMoreThanCanBeReadSoon) {
-  std::string text = start;
+  std::string text = log_start;
   for (int i = 0; i < 2'000; ++i) text += came("t." + std::to_string(i));
   EXPECT_TRUE(Record::parse(text));
   EXPECT_FALSE(Record::parse(text + came("one more")));
@@ -156,7 +157,7 @@ TEST(Record, RefusesMoreThanCanBeReadSoon) {
 // A log of few entries must be readable however long it is, because a client that can't read a log
 // can't shorten it.
 TEST(Record, ReadsAFullItemOfFewEntries) {
-  std::string text = start + came("a") + came("b");
+  std::string text = log_start + came("a") + came("b");
   for (int i = 0; i < 350'000; ++i) text += " -x";
   EXPECT_EQ(order(text), "a|b*");
 }
@@ -171,18 +172,18 @@ TEST(Record, KnowsOtherVersions) {
 }
 
 TEST(Record, TheFirstEntryHolds) {
-  EXPECT_EQ(order(start + came("a")), "a");
-  EXPECT_EQ(order(start + came("a") + came("b") + came("c")), "a|b*c*");
-  EXPECT_EQ(order(start + came("a") + came("b") + " -a"), "b*");
-  EXPECT_EQ(order(start + came("a") + came("b") + " -a =b:5"), "b");
-  EXPECT_EQ(order(start + came("a") + came("b") + " -b"), "a");
-  EXPECT_EQ(order(start + came("a") + " -a" + came("b")), "b");
-  EXPECT_EQ(order(start + came("a") + came("a")), "a");  // a request was sent twice
-  EXPECT_EQ(order(start + " -a =a:1 !a:0 %a:0:1 #a:1:1"), "");
+  EXPECT_EQ(order(log_start + came("a")), "a");
+  EXPECT_EQ(order(log_start + came("a") + came("b") + came("c")), "a|b*c*");
+  EXPECT_EQ(order(log_start + came("a") + came("b") + " -a"), "b*");
+  EXPECT_EQ(order(log_start + came("a") + came("b") + " -a =b:5"), "b");
+  EXPECT_EQ(order(log_start + came("a") + came("b") + " -b"), "a");
+  EXPECT_EQ(order(log_start + came("a") + " -a" + came("b")), "b");
+  EXPECT_EQ(order(log_start + came("a") + came("a")), "a");  // a request was sent twice
+  EXPECT_EQ(order(log_start + " -a =a:1 !a:0 %a:0:1 #a:1:1"), "");
 }
 
 TEST(Record, RenewalsOnlyLengthenALease) {
-  const std::string held = start + came("a");
+  const std::string held = log_start + came("a");
   EXPECT_EQ(read(held + " =a:1795723999").find("a")->end, 1795723999);
   EXPECT_EQ(read(held + " =a:1795723999 =a:1795723990").find("a")->end, 1795723999);
   EXPECT_EQ(read(held + " =a:1795723999 =a:1795723990").find("a")->count, 2U);
@@ -195,7 +196,7 @@ TEST(Record, RenewalsOnlyLengthenALease) {
 }
 
 TEST(Record, TakesOutOnlyTheCountThatWasSeen) {
-  const std::string held = start + came("a") + came("b");
+  const std::string held = log_start + came("a") + came("b");
   EXPECT_EQ(order(held + " !a:0"), "b*");
   EXPECT_EQ(order(held + " =a:1795723999 !a:0"), "a|b*");
   EXPECT_EQ(order(held + " =a:1795723999 !a:1"), "b*");
@@ -203,7 +204,7 @@ TEST(Record, TakesOutOnlyTheCountThatWasSeen) {
 }
 
 TEST(Record, ReservationsAreTheHolders) {
-  const std::string held = start + came("a") + came("b");
+  const std::string held = log_start + came("a") + came("b");
   EXPECT_EQ(order(held + " %a:0:9"), "a%|b*");
   EXPECT_EQ(read(held + " %a:0:9").find("a")->end, 9);
   EXPECT_EQ(read(held + " %a:0:9").find("a")->count, 1U);
@@ -218,20 +219,20 @@ TEST(Record, ReservationsAreTheHolders) {
 
 TEST(Record, MembersOfAnOwnerStandTogether) {
   const std::string one = "n:o@h:1:1";
-  const std::string held = start + came("a", one) + came("b") + came("c", one);
+  const std::string held = log_start + came("a", one) + came("b") + came("c", one);
   EXPECT_EQ(order(held), "ac|b*");
   EXPECT_EQ(order(held + " -a"), "c|b*");
   EXPECT_EQ(order(held + " -a -c"), "b*");
-  EXPECT_EQ(order(start + came("x") + came("a", one) + came("b") + came("c", one)), "x|a*c*b*");
-  EXPECT_EQ(order(start + came("x") + came("a", one) + came("b") + came("c", one) + " -x =c:1"),
+  EXPECT_EQ(order(log_start + came("x") + came("a", one) + came("b") + came("c", one)), "x|a*c*b*");
+  EXPECT_EQ(order(log_start + came("x") + came("a", one) + came("b") + came("c", one) + " -x =c:1"),
             "a*c|b*");
   // Entries without a named owner do not belong together.
-  EXPECT_EQ(order(start + came("a") + came("b")), "a|b*");
+  EXPECT_EQ(order(log_start + came("a") + came("b")), "a|b*");
 }
 
 TEST(Record, MembersShareTheFirstToken) {
   const std::string one = "n:o@h:1:1";
-  const std::string held = start + came("a", one) + came("b", one);
+  const std::string held = log_start + came("a", one) + came("b", one);
   EXPECT_FALSE(read(held).find("a")->fence);
   EXPECT_EQ(read(held + " #b:7:9").find("a")->fence, (FencingToken{7, 9}));
   EXPECT_EQ(read(held + " #b:7:9 #a:7:10").find("a")->fence, (FencingToken{7, 9}));
@@ -241,7 +242,7 @@ TEST(Record, MembersShareTheFirstToken) {
 }
 
 TEST(Record, TellsWhetherOneHasLeft) {
-  const std::string held = start + came("a") + came("b");
+  const std::string held = log_start + came("a") + came("b");
   const auto had_a = [&](const std::string& words) {
     return Record::parse(held + words, "a").value().had_leaver;
   };
@@ -258,7 +259,7 @@ TEST(Record, AHolderHandsItsPlaceOver) {
   std::string word;
   append_handoff_word(word, "a", entry("c"));
   EXPECT_EQ(word, " >a:c:x:1500:1795723980:0:1000:-:-@host:2:3");
-  const std::string held = start + came("a") + " =a:1795723985 #a:1:2" + came("b");
+  const std::string held = log_start + came("a") + " =a:1795723985 #a:1:2" + came("b");
   EXPECT_EQ(order(held + word), "c|b*");
   const Entry after = read(held + word).entries[0];
   EXPECT_EQ(after.count, 0U);
@@ -268,102 +269,104 @@ TEST(Record, AHolderHandsItsPlaceOver) {
   EXPECT_EQ(order(held + " -a" + word), "b*");
   EXPECT_EQ(order(held + word + word), "c|b*");
   EXPECT_EQ(order(held + word + " -c" + word), "b*");
-  EXPECT_EQ(order(start + came("b") + came("a") + word), "b|a*");
+  EXPECT_EQ(order(log_start + came("b") + came("a") + word), "b|a*");
   EXPECT_EQ(order(held + came("c") + word), "a|b*c*");
   // An entry of a named owner is not handed over, because other members of the owner hold by it.
   std::string named;
   append_handoff_word(named, "a", entry("c", "n:o@host:2:3"));
   EXPECT_EQ(order(held + named), "a|b*");
-  EXPECT_EQ(order(start + came("a", "n:o@host:2:3") + word), "a");
+  EXPECT_EQ(order(log_start + came("a", "n:o@host:2:3") + word), "a");
 }
 
-std::string shared(const std::string& token, const std::string& place = "-@host:2:3") {
-  return came(token, place, unlimited);
+std::string shared(const std::string& acquisition_id, const std::string& place = "-@host:2:3") {
+  return came(acquisition_id, place, unlimited);
 }
 
-std::string slot(const std::string& token, Capacity slots = 2,
+std::string slot(const std::string& acquisition_id, Capacity slots = 2,
                  const std::string& place = "-@host:2:3") {
-  return came(token, place, slots);
+  return came(acquisition_id, place, slots);
 }
 
 TEST(Record, ModesAreReadAsTheyWereWritten) {
   EXPECT_EQ(shared("a"), " ?a:s:1500:1795723980:0:1000:-:-@host:2:3");
   EXPECT_EQ(slot("a", 1'000), " ?a:1000:1500:1795723980:0:1000:-:-@host:2:3");
   for (const Capacity capacity : {exclusive, Capacity{2}, max_slots, unlimited}) {
-    EXPECT_EQ(read(start + came("a", "-@p", capacity)).entries[0].capacity, capacity);
+    EXPECT_EQ(read(log_start + came("a", "-@p", capacity)).entries[0].capacity, capacity);
   }
 }
 
 TEST(Record, SharedOnesHoldUpToTheFirstThatIsNot) {
-  EXPECT_EQ(order(start + shared("a") + shared("b") + shared("c")), "abc");
-  EXPECT_EQ(order(start + shared("a") + came("w") + shared("b")), "a|w*b*");
-  EXPECT_EQ(order(start + shared("a") + came("w") + shared("b") + " -a"), "w*|b*");
-  EXPECT_EQ(order(start + shared("a") + came("w") + shared("b") + " -w"), "ab*");
-  EXPECT_EQ(order(start + came("w") + shared("a") + shared("b") + came("v") + " -w"), "a*b*|v*");
-  EXPECT_EQ(order(start + shared("a") + slot("b") + shared("c")), "a|b*c*");
+  EXPECT_EQ(order(log_start + shared("a") + shared("b") + shared("c")), "abc");
+  EXPECT_EQ(order(log_start + shared("a") + came("w") + shared("b")), "a|w*b*");
+  EXPECT_EQ(order(log_start + shared("a") + came("w") + shared("b") + " -a"), "w*|b*");
+  EXPECT_EQ(order(log_start + shared("a") + came("w") + shared("b") + " -w"), "ab*");
+  EXPECT_EQ(order(log_start + came("w") + shared("a") + shared("b") + came("v") + " -w"),
+            "a*b*|v*");
+  EXPECT_EQ(order(log_start + shared("a") + slot("b") + shared("c")), "a|b*c*");
 }
 
 TEST(Record, AsManyHoldAsThereAreSlots) {
-  EXPECT_EQ(order(start + slot("a") + slot("b") + slot("c")), "ab|c*");
-  EXPECT_EQ(order(start + slot("a") + slot("b") + slot("c") + " -a"), "bc*");
-  EXPECT_EQ(order(start + slot("a") + came("w") + slot("c")), "a|w*c*");
+  EXPECT_EQ(order(log_start + slot("a") + slot("b") + slot("c")), "ab|c*");
+  EXPECT_EQ(order(log_start + slot("a") + slot("b") + slot("c") + " -a"), "bc*");
+  EXPECT_EQ(order(log_start + slot("a") + came("w") + slot("c")), "a|w*c*");
   // An entry with another number of slots shares with no other until it has left.
-  EXPECT_EQ(order(start + slot("a", 2) + slot("b", 3) + slot("c", 2)), "a|b*c*");
-  EXPECT_EQ(order(start + slot("a", 3) + slot("b", 3) + slot("c", 3) + slot("d", 2)), "abc|d*");
+  EXPECT_EQ(order(log_start + slot("a", 2) + slot("b", 3) + slot("c", 2)), "a|b*c*");
+  EXPECT_EQ(order(log_start + slot("a", 3) + slot("b", 3) + slot("c", 3) + slot("d", 2)), "abc|d*");
 }
 
 TEST(Record, MembersInOneModeCountAsOne) {
   const std::string one = "n:o@h:1:1";
-  EXPECT_EQ(order(start + slot("a", 2, one) + slot("b") + slot("c", 2, one)), "acb");
-  EXPECT_EQ(order(start + slot("a", 2, one) + slot("b") + slot("c", 2, one) + slot("d")), "acb|d*");
+  EXPECT_EQ(order(log_start + slot("a", 2, one) + slot("b") + slot("c", 2, one)), "acb");
+  EXPECT_EQ(order(log_start + slot("a", 2, one) + slot("b") + slot("c", 2, one) + slot("d")),
+            "acb|d*");
   // A member in another mode keeps its own position, and does not share the fencing token.
-  EXPECT_EQ(order(start + shared("a", one) + shared("b") + came("c", one)), "ab|c*");
-  EXPECT_EQ(order(start + shared("a", one) + shared("b") + came("c", one) + " -a"), "b|c*");
-  EXPECT_FALSE(read(start + shared("a", one) + " #a:7:9" + came("c", one)).find("c")->fence);
-  EXPECT_EQ(read(start + shared("a", one) + " #a:7:9" + shared("c", one)).find("c")->fence,
+  EXPECT_EQ(order(log_start + shared("a", one) + shared("b") + came("c", one)), "ab|c*");
+  EXPECT_EQ(order(log_start + shared("a", one) + shared("b") + came("c", one) + " -a"), "b|c*");
+  EXPECT_FALSE(read(log_start + shared("a", one) + " #a:7:9" + came("c", one)).find("c")->fence);
+  EXPECT_EQ(read(log_start + shared("a", one) + " #a:7:9" + shared("c", one)).find("c")->fence,
             (FencingToken{7, 9}));
 }
 
 TEST(Record, APlaceIsHandedOverInItsMode) {
-  const auto handed = [](const std::string& token, const Entry& next) {
+  const auto handed = [](const std::string& acquisition_id, const Entry& next) {
     std::string word;
-    append_handoff_word(word, token, next);
+    append_handoff_word(word, acquisition_id, next);
     return word;
   };
-  const std::string held = start + slot("a") + slot("b") + slot("c");
+  const std::string held = log_start + slot("a") + slot("b") + slot("c");
   EXPECT_EQ(order(held + handed("b", entry("d", "-@p", 2))), "ad|c*");
   EXPECT_EQ(order(held + handed("b", entry("d"))), "ab|c*");
   EXPECT_EQ(order(held + handed("b", entry("d", "-@p", 3))), "ab|c*");
 }
 
 TEST(Record, KnowsWhetherOneMoreWouldHold) {
-  EXPECT_TRUE(read(start + shared("a")).has_room_for(unlimited));
-  EXPECT_FALSE(read(start + shared("a")).has_room_for(exclusive));
-  EXPECT_FALSE(read(start + shared("a")).has_room_for(2));
-  EXPECT_FALSE(read(start + shared("a") + came("w")).has_room_for(unlimited));
-  EXPECT_TRUE(read(start + slot("a")).has_room_for(2));
-  EXPECT_FALSE(read(start + slot("a") + slot("b")).has_room_for(2));
+  EXPECT_TRUE(read(log_start + shared("a")).has_room_for(unlimited));
+  EXPECT_FALSE(read(log_start + shared("a")).has_room_for(exclusive));
+  EXPECT_FALSE(read(log_start + shared("a")).has_room_for(2));
+  EXPECT_FALSE(read(log_start + shared("a") + came("w")).has_room_for(unlimited));
+  EXPECT_TRUE(read(log_start + slot("a")).has_room_for(2));
+  EXPECT_FALSE(read(log_start + slot("a") + slot("b")).has_room_for(2));
   const std::string one = "n:o@h:1:1";
-  EXPECT_TRUE(read(start + slot("a", 2, one) + slot("b", 2, one)).has_room_for(2));
-  EXPECT_FALSE(read(start + came("a")).has_room_for(exclusive));
+  EXPECT_TRUE(read(log_start + slot("a", 2, one) + slot("b", 2, one)).has_room_for(2));
+  EXPECT_FALSE(read(log_start + came("a")).has_room_for(exclusive));
   EXPECT_TRUE(read("mcl2 0").has_room_for(exclusive));
 }
 
 TEST(Record, KnowsInWhichModeAnOwnerIsInside) {
   const std::string one = "n:o@h:1:1";
-  const Record record = read(start + shared("a", one) + shared("b") + came("c", "n:p@h:1:1"));
+  const Record record = read(log_start + shared("a", one) + shared("b") + came("c", "n:p@h:1:1"));
   EXPECT_TRUE(record.is_held_by("n:o", unlimited));
   EXPECT_FALSE(record.is_held_by("n:o", exclusive));
   EXPECT_TRUE(record.is_held_in_other_mode("n:o", exclusive));
   EXPECT_FALSE(record.is_held_in_other_mode("n:o", unlimited));
   EXPECT_FALSE(record.is_held_by("n:p", exclusive)) << "it waits";
-  const Record kept = read(start + shared("a", one) + " %a:0:9");
+  const Record kept = read(log_start + shared("a", one) + " %a:0:9");
   EXPECT_FALSE(kept.is_held_in_other_mode("n:o", exclusive)) << "nobody is at work";
   EXPECT_FALSE(record.is_held_in_other_mode("n:p", unlimited));
 }
 
 TEST(Record, KnowsItsEntries) {
-  Record record = read(start + came("a") + came("b") + came("c"));
+  Record record = read(log_start + came("a") + came("b") + came("c"));
   EXPECT_TRUE(record.holds("a"));
   EXPECT_FALSE(record.holds("b") || record.holds("x"));
   EXPECT_EQ(record.queue_position("c"), 1U);
@@ -389,33 +392,33 @@ std::vector<std::string> random_words(std::minstd_rand& random, std::size_t coun
   std::vector<std::string> words;
   for (std::size_t at = 0; at < count; ++at) {
     const auto who = pick(7);
-    const std::string token = "t." + std::to_string(who);
+    const std::string acquisition_id = "t." + std::to_string(who);
     std::string word;
     switch (pick(9)) {
       case 0:
       case 1:
       case 2:  // a token is of one owner, and of one mode
-        word = came(token, places[who % 3], modes[who % modes.size()]);
+        word = came(acquisition_id, places[who % 3], modes[who % modes.size()]);
         break;
       case 3:
-        append_lease_word(word, token, static_cast<std::int64_t>(pick(9)));
+        append_lease_word(word, acquisition_id, static_cast<std::int64_t>(pick(9)));
         break;
       case 4:
-        append_leave_word(word, token);
+        append_leave_word(word, acquisition_id);
         break;
       case 5:
-        append_removal_word(word, token, pick(4));
+        append_removal_word(word, acquisition_id, pick(4));
         break;
       case 6:
-        append_reserve_word(word, token, pick(4), static_cast<std::int64_t>(pick(9)));
+        append_reserve_word(word, acquisition_id, pick(4), static_cast<std::int64_t>(pick(9)));
         break;
       case 7:
         append_handoff_word(
-            word, token,
+            word, acquisition_id,
             entry("t." + std::to_string(pick(5)), places[pick(2)], modes[pick(modes.size())]));
         break;
       default:
-        append_fence_word(word, token, {1, 1 + pick(9)});
+        append_fence_word(word, acquisition_id, {1, 1 + pick(9)});
     }
     words.push_back(word);
   }
@@ -435,8 +438,8 @@ TEST(Record, MeansTheSameWhereverItIsWrittenAnew) {
     const auto words = random_words(random, 24);
     const auto cut = random() % words.size();
     const auto again = cut + random() % (words.size() - cut);
-    const Record whole = read(start + joined(words, 0, words.size()));
-    std::string text = read(start + joined(words, 0, cut)).encode() + joined(words, cut, again);
+    const Record whole = read(log_start + joined(words, 0, words.size()));
+    std::string text = read(log_start + joined(words, 0, cut)).encode() + joined(words, cut, again);
     text = read(text).encode() + joined(words, again, words.size());
     ASSERT_EQ(read(text).entries, whole.entries)
         << joined(words, 0, cut) << "\n/" << joined(words, cut, again) << "\n/"
@@ -449,16 +452,17 @@ TEST(Record, NoWordOfAnotherEndsAHolding) {
   std::minstd_rand random(2);
   for (int round = 0; round < 1'000; ++round) {
     const auto words = random_words(random, 24);
-    std::string text = start;
+    std::string text = log_start;
     Record before = read(text);
     for (const std::string& word : words) {
       text += word;
       const Record after = read(text);
       for (std::size_t at = 0; at < before.holders(); ++at) {
-        const std::string& token = before.entries[at].token;
-        if (after.holds(token)) continue;
-        const bool own = word == " -" + token || word.starts_with(" !" + token + ":") ||
-                         word.starts_with(" >" + token + ":");
+        const std::string& acquisition_id = before.entries[at].acquisition_id;
+        if (after.holds(acquisition_id)) continue;
+        const bool own = word == " -" + acquisition_id ||
+                         word.starts_with(" !" + acquisition_id + ":") ||
+                         word.starts_with(" >" + acquisition_id + ":");
         ASSERT_TRUE(own) << text;
       }
       before = after;
@@ -472,7 +476,7 @@ TEST(Record, HoldersAreAsManyAsTheirModeAllows) {
   std::minstd_rand random(3);
   for (int round = 0; round < 1'000; ++round) {
     const auto words = random_words(random, 24);
-    std::string text = start;
+    std::string text = log_start;
     for (const std::string& word : words) {
       text += word;
       const Record record = read(text);
@@ -480,7 +484,7 @@ TEST(Record, HoldersAreAsManyAsTheirModeAllows) {
       for (std::size_t at = 0; at < record.holders(); ++at) {
         const Entry& one = record.entries[at];
         ASSERT_EQ(one.capacity, record.entries[0].capacity) << text;
-        units.insert(one.owner() == "-" ? one.token : std::string(one.owner()));
+        units.insert(one.owner() == "-" ? one.acquisition_id : std::string(one.owner()));
       }
       const Capacity most = record.entries.empty() ? 0 : record.entries[0].capacity;
       ASSERT_LE(units.size(), most) << text;

@@ -1,6 +1,4 @@
 // Looking up host names.
-#include "server/resolver.hpp"
-
 #include <gtest/gtest.h>
 #include <resolv.h>
 #include <sys/syscall.h>
@@ -12,7 +10,8 @@
 #include <thread>
 #include <vector>
 
-#include "base/name_lookup.hpp"
+#include "platform/name_lookup.hpp"
+#include "server/socket.hpp"
 #include "support/child.hpp"
 #include "support/on_all_stacks.hpp"
 

@@ -10,7 +10,7 @@
 
 namespace memcachedlock::detail {
 
-class Holding;
+class SingleLease;
 struct LockSpec;
 class LockAt;
 
@@ -24,10 +24,10 @@ struct MEMCACHEDLOCK_EXPORT Hold {
   bool is_exclusive = false;  ///< keeps other threads of the object out
   OwnerId owner;              ///< the owner that locked it, or will
   OwnerId loop_owner;         ///< the lock object, as the owner of what event loops acquire
-  std::shared_ptr<Holding> holding;
+  std::shared_ptr<SingleLease> holding;
   /// The holding that was lost further out, if this object runs without the lock because of that.
-  std::shared_ptr<Holding> lost;
-  /// The thread that may use it (base/thread_life.hpp). Expired: any thread may.
+  std::shared_ptr<SingleLease> lost;
+  /// The thread that may use it (platform/thread_identity.hpp). Expired: any thread may.
   std::weak_ptr<const void> thread;
 
   /// Whether the parent has locked it, before the fork that made this process.
@@ -41,11 +41,11 @@ struct MEMCACHEDLOCK_EXPORT Hold {
   /// LockOptions::owner is set, because a coroutine has no thread.
   [[nodiscard]] MEMCACHEDLOCK_HIDDEN OwnerId owner_for(const LockSpec& spec, bool for_loop);
   /// Adds a level: with the lock, or without it.
-  MEMCACHEDLOCK_HIDDEN void take(std::shared_ptr<Holding> entered, OwnerId by, bool for_loop);
+  MEMCACHEDLOCK_HIDDEN void take(std::shared_ptr<SingleLease> entered, OwnerId by, bool for_loop);
   MEMCACHEDLOCK_HIDDEN void take_unprotected(const OwnerId& by,
-                                             std::shared_ptr<Holding> outer = nullptr);
+                                             std::shared_ptr<SingleLease> outer = nullptr);
   /// The holding of the innermost level, or the one that was lost. Null if it never had a lease.
-  [[nodiscard]] const std::shared_ptr<Holding>& current() const noexcept {
+  [[nodiscard]] const std::shared_ptr<SingleLease>& current() const noexcept {
     return unprotected > 0 ? lost : holding;
   }
   /// Throws std::system_error if nothing is held.
@@ -54,8 +54,9 @@ struct MEMCACHEDLOCK_EXPORT Hold {
   /// Removes a level. If that was the owner's last one, in all lock objects, returns the holding:
   /// the caller releases it, or reserves it if `keep` is true. Otherwise sets `outcome`. Throws as
   /// require().
-  [[nodiscard]] MEMCACHEDLOCK_HIDDEN std::shared_ptr<Holding> leave(const LockSpec& spec, bool keep,
-                                                                    Release& outcome);
+  [[nodiscard]] MEMCACHEDLOCK_HIDDEN std::shared_ptr<SingleLease> leave(const LockSpec& spec,
+                                                                        bool keep,
+                                                                        Release& outcome);
   /// Makes it free.
   MEMCACHEDLOCK_HIDDEN void clear() noexcept;
   /// Makes it free in a forked child, for the acquire that took it and goes on there.

@@ -20,7 +20,7 @@ namespace memcachedlock::detail {
 /// Selects the constructor that takes over only the holds that the calling thread may use.
 struct OwnHolds {};
 
-using ThreadLife = std::shared_ptr<const void>;  // base/thread_life.hpp
+using ThreadLife = std::shared_ptr<const void>;  // platform/thread_identity.hpp
 
 /// Which holds a thread may use. It may have been given the lock object together with another
 /// thread's hold. That is ruled out once threads have shared the object (HoldsOfThreads::met).
@@ -198,8 +198,9 @@ class MEMCACHEDLOCK_EXPORT LockState {
 
   /// One level that a thread has left.
   struct Left {
-    std::shared_ptr<Holding> holding;  ///< to be released or reserved; null if `outcome` says all
-    OwnerId owner;                     ///< if the lock is to be reserved
+    std::shared_ptr<SingleLease>
+        holding;    ///< to be released or reserved; null if `outcome` says all
+    OwnerId owner;  ///< if the lock is to be reserved
     bool on_loop = false;
     Release outcome = Release::released;
   };
@@ -208,14 +209,14 @@ class MEMCACHEDLOCK_EXPORT LockState {
   [[nodiscard]] MEMCACHEDLOCK_HIDDEN std::optional<Left> leave(const ThreadLife& thread,
                                                                bool reserves = false);
   /// The holding of the latest hold; null if there is none, or if it never had a lease.
-  [[nodiscard]] MEMCACHEDLOCK_HIDDEN std::shared_ptr<Holding> holding(
+  [[nodiscard]] MEMCACHEDLOCK_HIDDEN std::shared_ptr<SingleLease> holding(
       const ThreadLife& thread, Whose whose = Whose::own_or_handed_over) const noexcept;
   /// The same, or nothing if there are holds, but none that the thread may release.
-  [[nodiscard]] MEMCACHEDLOCK_HIDDEN std::optional<std::shared_ptr<Holding>> holding_if_allowed(
+  [[nodiscard]] MEMCACHEDLOCK_HIDDEN std::optional<std::shared_ptr<SingleLease>> holding_if_allowed(
       const ThreadLife& thread) const noexcept;
   /// The holding to be extended, of the latest hold that the thread may use. Null if it runs
   /// without the lock. Throws std::system_error if nothing is held.
-  [[nodiscard]] MEMCACHEDLOCK_HIDDEN std::shared_ptr<Holding> extendable(
+  [[nodiscard]] MEMCACHEDLOCK_HIDDEN std::shared_ptr<SingleLease> extendable(
       const ThreadLife& thread) const;
   /// All holds are open from now on.
   MEMCACHEDLOCK_HIDDEN void open() noexcept;

@@ -35,7 +35,10 @@ TEST(Grant, CannotMeetASecondEntryOfARequestThatIsSentAgain) {
   FaultProxy proxy(server.port());
   const auto id_of_waiter = [&] {
     sim::await([&] { return sim::waiters(server) == 1; });
-    return mcl::detail::Record::parse(server.get("memcachedlock:key")).value().entries.back().token;
+    return mcl::detail::Record::parse(server.get("memcachedlock:key"))
+        .value()
+        .entries.back()
+        .acquisition_id;
   };
   mcl::Lock first(mcl::MemcachedClient(server.address()), "key");
   first.lock();

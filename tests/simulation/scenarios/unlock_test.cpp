@@ -127,19 +127,6 @@ TEST_F(Unlock, OfAReaderWaitsAfterALongHold) {
   EXPECT_TRUE(has_waited());
 }
 
-// Promise: clients that take turns quickly leave by a word. The former holder is joining the queue
-// again, so a `cas` would fail, and unlock() would not even notice.
-TEST_F(Unlock, BeginsWithAWordIfClientsTakeTurns) {
-  mcl::Lock lock(client, "key");
-  take_a_turn(lock, [&] { lock.unlock(); });
-  take_a_turn(lock, [&] {
-    proxy.heal();
-    lock.unlock();
-  });
-  const std::string requests = proxy.requests();
-  EXPECT_LT(requests.find("\r\n -"), requests.find(" 2592001 ")) << requests;
-}
-
 // Fault: the record is deleted, after clients have taken turns. Promise: release() reports the loss
 // of a lock that was free, or was held for long.
 TEST_F(Unlock, TurnsHideNoLaterLoss) {

@@ -1,0 +1,182 @@
+#include "acquire/acquire_at_homes.hpp"
+
+#include <algorithm>
+#include <chrono>
+#include <utility>
+
+#include "entry/cleanup_queue.hpp"
+#include "entry/renewal_threads.hpp"
+#include "memcachedlock/error.hpp"
+#include "platform/process.hpp"
+
+namespace memcachedlock::detail {
+
+namespace {
+
+using std::chrono::milliseconds;
+
+// How often one attempt may be sent to another server, as the server list changes.
+constexpr int max_places = 8;
+
+// The longest pause between two attempts at the second home server.
+constexpr milliseconds longest_second_pause{100};
+
+}  // namespace
+
+GivenLock::~GivenLock() {
+  if (handoff_) {
+    schedule_removal(LockAt(spec_, *handoff_->server), handoff_->acquisition_id, WasStored::yes);
+  }
+}
+
+Handoff GivenLock::take() noexcept {
+  Handoff taken = *std::move(handoff_);
+  handoff_.reset();
+  return taken;
+}
+
+AcquireAtHomes::AcquireAtHomes(SharedSpec spec, OwnerId owner, std::string label, Waiting how,
+                               std::function<void()> wake)
+    : lock_(std::move(spec)),
+      owner_(std::move(owner)),
+      label_(std::move(label)),
+      how_(how),
+      wake_(std::move(wake)) {}
+
+LockRequest AcquireAtHomes::lock_request() const {
+  return {lock_, owner_, how_ == Waiting::event_loop ? label_ : thread_label()};
+}
+
+Contender& AcquireAtHomes::contender() {
+  if (!contender_) {
+    contender_.emplace(lock_request(), wake_, how_ == Waiting::event_loop,
+                       how_ != Waiting::nothing);
+  }
+  return *contender_;
+}
+
+/// A server that does not answer may have been removed from the server list. If the list has
+/// changed, asks again by the new one.
+AcquireAtHomes::Result AcquireAtHomes::ask(Clock::time_point queue_until, bool in_local_queue,
+                                           GivenLock* given) {
+  try {
+    return try_homes(queue_until, in_local_queue, given);
+  } catch (const Unavailable&) {
+    if (!lock_->cluster->refresh_membership(server(), lock_->key) && lock_.is_current()) throw;
+    give_up_first_home();
+    go_to(nullptr);
+    return try_homes(queue_until, in_local_queue, nullptr);
+  }
+}
+
+AcquireAtHomes::Result AcquireAtHomes::try_homes(Clock::time_point queue_until, bool in_local_queue,
+                                                 GivenLock* given) {
+  if (given != nullptr && &given->server() != &lock_.server()) go_to(&given->server());
+  for (int tries = 0; tries < max_places; ++tries) {
+    std::optional<Result> result;
+    if (first_home_) {
+      result = try_second_home();
+    } else {
+      const bool is_bound = given != nullptr || has_answer() || is_queued();
+      if (!is_bound && !lock_.is_current()) go_to(nullptr);
+      Contender& first = contender();  // may throw, so before take()
+      if (lock_->options.renew && !first.has_failed()) prepare_renewal(lock_);
+      result = act_on(given != nullptr ? first.receive(given->take())
+                                       : first.ask(queue_until, in_local_queue));
+      given = nullptr;
+    }
+    if (result) return *std::move(result);
+    if (how_ == Waiting::event_loop) return RetryNow{};
+  }
+  return Busy{milliseconds(10)};  // the server list changes all the time
+}
+
+std::optional<AcquireAtHomes::Result> AcquireAtHomes::act_on(Contender::Attempt answer) {
+  if (auto* const granted = std::get_if<Granted>(&answer)) return Held{std::move(*granted), {}};
+  if (auto* const contended = std::get_if<Contender::Contended>(&answer)) {
+    return std::move(*contended);
+  }
+  if (const auto* const guarded = std::get_if<Contender::Guarded>(&answer)) return *guarded;
+  if (const auto* const later = std::get_if<Contender::PauseFirst>(&answer)) return *later;
+  if (auto* const first_home = std::get_if<Contender::HeldAtOneHome>(&answer)) {
+    first_home_ = std::move(*first_home);
+  } else if (const auto* const elsewhere = std::get_if<Contender::OtherHomeFirst>(&answer)) {
+    go_to(elsewhere->where);
+  }
+  return std::nullopt;
+}
+
+/// If another client holds the key at the second server, tries again after a pause. Starts over
+/// after two thirds of the first lease, because nobody renews it.
+std::optional<AcquireAtHomes::Result> AcquireAtHomes::try_second_home() {
+  Server& other = *first_home_->other;
+  if (Clock::now() >= first_home_->first.started + first_home_->first.lease * 2 / 3) {
+    give_up_first_home();
+    go_to(nullptr);
+    return std::nullopt;
+  }
+  LockRequest second = lock_request();
+  second.lock = LockAt(lock_.spec(), other);
+  Contender contender(
+      std::move(second), [] {}, false);
+  contender.homes().set_first(first_home_->first.home, first_home_->floor,
+                              {first_home_->first.agreed_token(), first_home_->first.end()});
+  Contender::Attempt answer = contender.ask(Contender::never, false);
+  auto* const granted = std::get_if<Granted>(&answer);
+  if (granted != nullptr || std::holds_alternative<Contender::SameServer>(answer)) {
+    Held held{std::move(first_home_->first), {}};
+    if (granted != nullptr) held.second = std::move(*granted);
+    first_home_.reset();
+    return held;
+  }
+  const bool is_held = std::holds_alternative<Contender::Contended>(answer);
+  const bool waits = how_ != Waiting::nothing;
+  if (is_held && waits && !first_home_->is_left_over) {
+    const auto waited = Clock::now() - first_home_->first.started;
+    return Busy{std::clamp<Clock::duration>(waited / 4, milliseconds(1), longest_second_pause)};
+  }
+  // Only the other server counts now, so the queue is there.
+  const bool goes_there = is_held && waits;
+  give_up_first_home();
+  if (const auto* const guarded = std::get_if<Contender::Guarded>(&answer)) return *guarded;
+  if (goes_there || !is_held) go_to(goes_there ? &other : nullptr);
+  return is_held ? std::optional<Result>(Busy{{}}) : std::nullopt;
+}
+
+void AcquireAtHomes::go_to(Server* where) {
+  dequeue_async();
+  contender_.reset();
+  lock_ = where != nullptr ? LockAt(lock_.spec(), *where) : LockAt(lock_.spec());
+}
+
+std::optional<QueueEntry> AcquireAtHomes::give_queue_entry() noexcept {
+  return contender_ ? contender_->give_queue_entry() : std::nullopt;
+}
+
+/// An entry in the queue can be taken over only for the same server and mode.
+void AcquireAtHomes::take_queue_entry(QueueEntry queue_entry) {
+  if (queue_entry.fits(lock_)) {
+    contender().take_queue_entry(std::move(queue_entry.acquisition_id));
+  } else {
+    schedule_removal(queue_entry.lock, queue_entry.acquisition_id, WasStored::yes);
+  }
+}
+
+void AcquireAtHomes::give_up_first_home() noexcept {
+  if (!first_home_) return;
+  first_home_->first.remove_async();
+  first_home_.reset();
+  contender_.reset();
+}
+
+void AcquireAtHomes::dequeue_async() noexcept {
+  if (contender_) contender_->dequeue_async();
+}
+
+void AcquireAtHomes::forget() noexcept {
+  if (contender_) contender_->forget();
+  contender_.reset();
+  first_home_.reset();
+}
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,115 @@
+// An acquire at all home servers of its key. There are two while the server list changes.
+#pragma once
+
+#include <functional>
+#include <optional>
+#include <string>
+#include <variant>
+
+#include "acquire/limits.hpp"
+#include "entry/contender.hpp"
+#include "platform/clock.hpp"
+#include "waiting/handoff.hpp"
+#include "waiting/lock_spec.hpp"
+
+namespace memcachedlock::detail {
+
+/// A lock that another thread of this process has handed over. The destructor releases it in the
+/// background, unless take() was called.
+class GivenLock {
+ public:
+  GivenLock(SharedSpec spec, Handoff handoff)
+      : spec_(std::move(spec)), handoff_(std::move(handoff)) {}
+  ~GivenLock();
+  GivenLock(const GivenLock&) = delete;
+  GivenLock& operator=(const GivenLock&) = delete;
+  [[nodiscard]] Server& server() const noexcept { return *handoff_->server; }
+  [[nodiscard]] Handoff take() noexcept;
+
+ private:
+  const SharedSpec spec_;
+  std::optional<Handoff> handoff_;
+};
+
+/// Acquires a key at its home servers. Follows changes of the client's server list, except while it
+/// is queued at a server or holds the key at its first home server.
+///
+/// Used by one thread at a time. After a fork, the child must call forget().
+class AcquireAtHomes {
+ public:
+  /// `wake` is as for a Contender. `label` names the thread that began the acquire. Only event
+  /// loops need it, because other threads run their steps.
+  AcquireAtHomes(SharedSpec spec, OwnerId owner, std::string label, Waiting how,
+                 std::function<void()> wake);
+  ~AcquireAtHomes() { give_up_first_home(); }
+  AcquireAtHomes(const AcquireAtHomes&) = delete;
+  AcquireAtHomes& operator=(const AcquireAtHomes&) = delete;
+
+  struct Held {
+    Granted first;
+    std::optional<Granted> second;
+  };
+  /// Ask again after `pause`, because another client holds the key at its second home server, or
+  /// the server list keeps changing.
+  struct Busy {
+    Clock::duration pause;
+  };
+  /// For event loops: ask again at once, in the background thread of server(). So a silent server
+  /// delays only its own thread.
+  struct RetryNow {};
+  using Result = std::variant<Held, Contender::Contended, Contender::Guarded, Contender::PauseFirst,
+                              Busy, RetryNow>;
+  /// See Contender::ask().
+  Result ask(Clock::time_point queue_until, bool in_local_queue) {
+    return ask(queue_until, in_local_queue, nullptr);
+  }
+  Result receive(GivenLock& given) { return ask(Contender::never, false, &given); }
+
+  /// The lock at the server that is asked first.
+  [[nodiscard]] const LockAt& lock() const noexcept { return lock_; }
+  /// The server that the next request asks.
+  [[nodiscard]] Server& server() const {
+    return first_home_ ? *first_home_->other : lock_.server();
+  }
+  [[nodiscard]] LockRequest lock_request() const;
+  /// The contender at the first server. It is made when first needed, because re-entry needs none.
+  Contender& contender();
+  [[nodiscard]] bool has_answer() const { return contender_ && contender_->has_answer(); }
+  /// Whether the key is held at its first home server, but not yet at the second.
+  [[nodiscard]] bool has_first_home() const noexcept { return first_home_.has_value(); }
+  /// Whether the acquire is in the queue, where it may be notified.
+  [[nodiscard]] bool is_queued() const {
+    return !first_home_ && contender_ && contender_->is_queued();
+  }
+  [[nodiscard]] bool is_notified() const {
+    return !first_home_ && contender_ && contender_->is_notified();
+  }
+  [[nodiscard]] std::optional<QueueEntry> give_queue_entry() noexcept;
+  void take_queue_entry(QueueEntry queue_entry);
+
+  void give_up_first_home() noexcept;
+  void limit_grants() noexcept {
+    if (contender_) contender_->limit_grants();
+  }
+  void dequeue_async() noexcept;
+  void forget() noexcept;
+
+ private:
+  Result ask(Clock::time_point queue_until, bool in_local_queue, GivenLock* given);
+  Result try_homes(Clock::time_point queue_until, bool in_local_queue, GivenLock* given);
+  /// Acts on an answer of the first server. Returns nothing if a server is to be asked at once.
+  std::optional<Result> act_on(Contender::Attempt answer);
+  std::optional<Result> try_second_home();
+  /// Continues at `where`; null: at the server that the client's server list names now.
+  void go_to(Server* where);
+
+  LockAt lock_;
+  const OwnerId owner_;
+  const std::string label_;
+  const Waiting how_;
+  const std::function<void()> wake_;
+  std::optional<Contender> contender_;
+  std::optional<Contender::HeldAtOneHome> first_home_;
+};
+
+}  // namespace memcachedlock::detail

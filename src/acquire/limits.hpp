@@ -1,0 +1,24 @@
+// How long an acquire may wait, and the errors when it may not wait or has waited too long.
+#pragma once
+
+#include <chrono>
+#include <optional>
+
+#include "waiting/lock_spec.hpp"
+
+namespace memcachedlock::detail {
+
+/// What waits for an acquire.
+enum class Waiting { nothing, thread, event_loop };
+
+/// The limit of lock(): LockOptions::max_wait, if there is one.
+[[nodiscard]] std::optional<std::chrono::nanoseconds> longest_wait(const LockSpec& spec);
+
+/// Throws WouldDeadlock, for a callback that asked to wait without a limit.
+[[noreturn]] void refuse_to_wait(const LockAt& lock);
+/// Throws TimedOut, once longest_wait() has passed.
+[[noreturn]] void raise_timed_out(const LockAt& lock);
+/// Throws WouldDeadlock in a background thread, TimedOut in others.
+[[noreturn]] void raise_not_acquired(const LockAt& lock);
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,132 @@
+#include "base/event_buffer.hpp"
+
+#include <functional>
+#include <memory>
+#include <utility>
+#include <vector>
+
+#include "base/callbacks.hpp"
+#include "platform/process.hpp"
+#include "platform/thread_guards.hpp"
+
+namespace memcachedlock::detail {
+
+namespace {
+
+struct BufferedEvent {
+  std::shared_ptr<Observer> observer;
+  std::function<void(Observer&)> deliver;
+};
+
+thread_local int depth = 0;
+// Allocated only while in use, because a forked child would leak the vectors of the parent's other
+// threads.
+thread_local std::vector<BufferedEvent>* buffered_events = nullptr;
+
+template <class Deliver>
+void call(Observer& observer, const Deliver& deliver) noexcept {
+  const unsigned generation = process_generation();
+  const NoCancellation meanwhile;
+  try {
+    deliver(observer);
+  } catch (...) {  // an observer can't make a lock fail
+  }
+  exit_if_forked_copy(generation);
+}
+
+void forward(BufferedEvent notice) {
+  Callbacks::of_this_thread()->add([one = std::move(notice)] { call(*one.observer, one.deliver); });
+}
+
+/// Calls the observer through `deliver`. If the call must be deferred, keeps the result of `own`: a
+/// function like `deliver` that owns its data.
+template <class Deliver, class Own>
+void notify(const ClientOptions& options, const Deliver& deliver, const Own& own) noexcept {
+  if (!options.observer) return;
+  if (depth == 0 && Callbacks::of_this_thread() == nullptr) return call(*options.observer, deliver);
+  try {
+    if (depth == 0) return forward({options.observer, own()});
+    if (buffered_events == nullptr) buffered_events = new std::vector<BufferedEvent>;
+    buffered_events->push_back({options.observer, own()});
+  } catch (const std::exception&) {  // no memory: the notice is lost
+  }
+}
+
+/// `deliver` must own its data, except for the server's name.
+template <class Deliver>
+void notify_of(const ClientOptions& options, const std::string& server,
+               const Deliver& deliver) noexcept {
+  notify(
+      options, [&](Observer& observer) { deliver(observer, server); },
+      [&] { return [deliver, server](Observer& observer) { deliver(observer, server); }; });
+}
+
+/// An event that owns its texts.
+class OwnEvent {
+ public:
+  explicit OwnEvent(const Event& event)
+      : event_(event),
+        key_(event.key),
+        scope_(event.scope),
+        server_(event.server),
+        detail_(event.detail) {}
+  void operator()(Observer& observer) const {
+    Event event = event_;
+    event.key = key_;
+    event.scope = scope_;
+    event.server = server_;
+    event.detail = detail_;
+    observer.on_event(event);
+  }
+
+ private:
+  Event event_;
+  std::string key_;
+  std::string scope_;
+  std::string server_;
+  std::string detail_;
+};
+
+}  // namespace
+
+void notify_observer(const ClientOptions& options, const Event& event) noexcept {
+  notify(
+      options, [&](Observer& observer) { observer.on_event(event); },
+      [&] { return OwnEvent(event); });
+}
+
+void notify_round_trip(const ClientOptions& options, const std::string& server,
+                       std::chrono::nanoseconds took) noexcept {
+  notify_of(options, server, [took](Observer& observer, const std::string& name) {
+    observer.on_round_trip(name, took);
+  });
+}
+
+void notify_grant(const ClientOptions& options, const std::string& server, GrantKind kind,
+                  unsigned late) noexcept {
+  notify_of(options, server, [=](Observer& observer, const std::string& name) {
+    observer.on_grant(name, kind);
+    for (unsigned count = 0; count < late; ++count) observer.on_grant(name, GrantKind::late);
+  });
+}
+
+EventBuffer::EventBuffer() noexcept { ++depth; }
+
+EventBuffer::~EventBuffer() {
+  if (--depth > 0 || buffered_events == nullptr) return;
+  const std::unique_ptr<std::vector<BufferedEvent>> late(std::exchange(buffered_events, nullptr));
+  const unsigned generation = process_generation();
+  for (BufferedEvent& one : *late) {
+    if (generation != process_generation()) return;  // a forked child: the rest is the parent's
+    if (Callbacks::of_this_thread() == nullptr) {
+      call(*one.observer, one.deliver);
+      continue;
+    }
+    try {
+      forward(std::move(one));
+    } catch (const std::exception&) {  // no memory: the notice is lost
+    }
+  }
+}
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,29 @@
+// Calls the observer of a client, and swallows its exceptions.
+#pragma once
+
+#include <chrono>
+#include <string>
+
+#include "memcachedlock/client_options.hpp"
+#include "memcachedlock/observer.hpp"
+
+namespace memcachedlock::detail {
+
+void notify_observer(const ClientOptions& options, const Event& event) noexcept;
+void notify_round_trip(const ClientOptions& options, const std::string& server,
+                       std::chrono::nanoseconds took) noexcept;
+/// `late` is the number of other notifications that came too late. Each is reported too.
+void notify_grant(const ClientOptions& options, const std::string& server, GrantKind kind,
+                  unsigned late) noexcept;
+
+/// Delays the observer calls of this thread until this object is destroyed. Needed where a mutex is
+/// held, because an observer may call functions that lock the same one.
+class EventBuffer {
+ public:
+  EventBuffer() noexcept;
+  ~EventBuffer();
+  EventBuffer(const EventBuffer&) = delete;
+  EventBuffer& operator=(const EventBuffer&) = delete;
+};
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,43 @@
+// A list whose elements stay where they are.
+#pragma once
+
+#include <algorithm>
+#include <list>
+#include <utility>
+
+#include "platform/kept_over_fork.hpp"
+
+namespace memcachedlock::detail {
+
+/// Elements are neither moved nor removed until the list is destroyed.
+///
+/// Thread safe.
+template <class T>
+class GrowOnlyList {
+ public:
+  /// The element that `matches`, or null.
+  template <class Matches>
+  [[nodiscard]] T* find(const Matches& matches) const {
+    const MutexLock lock(kept_over_fork);
+    const auto found = std::find_if(all_.begin(), all_.end(), matches);
+    return found != all_.end() ? &*found : nullptr;
+  }
+
+  /// The element that `matches`. If there is none, adds T(arguments...), which must match.
+  template <class Matches, class... Arguments>
+  T& find_or_add(const Matches& matches, Arguments&&... arguments) {
+    if (T* const known = find(matches)) return *known;
+    std::list<T> fresh;
+    fresh.emplace_back(std::forward<Arguments>(arguments)...);
+    const MutexLock lock(kept_over_fork);
+    const auto found = std::find_if(all_.begin(), all_.end(), matches);
+    if (found != all_.end()) return *found;  // another thread has added it
+    all_.splice(all_.end(), fresh);
+    return all_.back();
+  }
+
+ private:
+  mutable std::list<T> all_ MCL_GUARDED_BY(kept_over_fork);
+};
+
+}  // namespace memcachedlock::detail

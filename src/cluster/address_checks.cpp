@@ -1,0 +1,130 @@
+#include "cluster/address_checks.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <chrono>
+#include <cstdint>
+#include <memory>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "cluster/name_watch.hpp"
+#include "cluster/server_items.hpp"
+#include "memcachedlock/error.hpp"
+#include "server/probe.hpp"
+
+namespace memcachedlock::detail {
+
+void check_name(CurrentLists& lists, Server& server, const Key& key) {
+  if (!has_name_moved(server, lists.options())) return;
+  const std::string before = server.last_address();
+  server.disconnect();
+  lists.raise_differing(
+      server, {},
+      fmt::format("{} leads to another server now, at which others lock already, and this client "
+                  "has locked at {} until now: it follows the name, and waits for old leases",
+                  server.name(), before),
+      key);
+}
+
+namespace {
+
+/// The id of the server's item at each address that answers.
+using Ids = std::vector<std::pair<std::string, std::uint64_t>>;
+Ids ids_at(const std::vector<std::string>& addresses, const Server& server, const Key& key,
+           const ClientOptions& options) {
+  Ids all;
+  for (const std::string& address : addresses) {
+    try {
+      Server one({address, server.address().port}, options);
+      all.emplace_back(address, id_of(one.read_item(key.text()).server_item));
+    } catch (const Error&) {  // clients can't lock there either
+    }
+  }
+  return all;
+}
+
+/// The starts, or the ids of the server item, that one address has shown, in their order. A server
+/// that restarts or loses its item shows a new one from then on. So one that comes back belongs to
+/// a second server. Only 0, which stands for a missing item, may come back at one server too.
+class Succession {
+ public:
+  bool comes_back(std::uint64_t id) {
+    if (!seen_.empty() && seen_.back() == id) return false;
+    const bool is_known = std::find(seen_.begin(), seen_.end(), id) != seen_.end();
+    seen_.push_back(id);
+    return is_known && id != 0;
+  }
+  [[nodiscard]] bool has_changed() const { return seen_.size() > 1; }
+
+ private:
+  std::vector<std::uint64_t> seen_;
+};
+
+}  // namespace
+
+void check_addresses(CurrentLists& lists, Server& server, const Key& key) {
+  const std::vector<std::string> addresses = server.all_addresses();
+  if (addresses.size() < 2) return;
+  Ids before;
+  // The ids count only if two rounds are alike, because an item may be made or lost between two
+  // answers.
+  for (int tries = 0; tries < 4; ++tries) {
+    const Ids now = ids_at(addresses, server, key, lists.options());
+    const auto other = std::find_if(
+        now.begin(), now.end(), [&](const auto& one) { return one.second != now.front().second; });
+    if (other == now.end()) return;
+    if (now == before) {
+      lists.raise_differing(
+          server, {},
+          fmt::format("{} leads to two servers: {} and {}; give a name that leads to one, or "
+                      "its address",
+                      server.name(), now.front().first, other->first),
+          key);
+    }
+    before = now;
+  }
+}
+
+void check_one_server(CurrentLists& lists, Server& server, const Key& key) {
+  if (const auto nodes = nodes_of_cluster(server.address(), lists.options())) {
+    lists.raise_differing(
+        server, *nodes,
+        fmt::format("{} is the configuration address of a managed cluster, which leads to one "
+                    "node after the other: give all clients the list of its nodes, {}",
+                    server.name(), *nodes),
+        key);
+  }
+  constexpr std::size_t least = 2;
+  constexpr std::size_t most = 8;
+  const auto until = Clock::now() + std::chrono::milliseconds(100);
+  // All connections stay open, because a load balancer may go by the number of open ones.
+  std::vector<std::unique_ptr<Server>> all;
+  Succession starts;
+  Succession items;
+  const auto is_enough = [&] {
+    if (starts.has_changed() || items.has_changed()) return all.size() >= 2 * most;
+    return all.size() >= most || (all.size() >= least && Clock::now() >= until);
+  };
+  while (!is_enough()) {
+    Server& one = *all.emplace_back(std::make_unique<Server>(server.address(), lists.options()));
+    Snapshot seen;
+    try {
+      seen = one.read_item(key.text());
+    } catch (const Error&) {  // clients can't lock there either
+      continue;
+    }
+    if (starts.comes_back(seen.start) || items.comes_back(id_of(seen.server_item))) {
+      lists.raise_differing(
+          server, {},
+          fmt::format("several memcached servers take turns behind {}, as behind a balancer: give "
+                      "all clients the list of their own addresses",
+                      server.name()),
+          key);
+    }
+  }
+}
+
+}  // namespace memcachedlock::detail

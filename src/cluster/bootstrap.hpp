@@ -1,0 +1,21 @@
+// The first contact with a server that has no confirmed item, because it is new or has lost its
+// memory.
+#pragma once
+
+#include <chrono>
+
+#include "cluster/current_lists.hpp"
+#include "memcachedlock/key.hpp"
+#include "server/server.hpp"
+
+namespace memcachedlock::detail {
+
+/// Makes or confirms the item of the server `here`, with the lists that the other servers have. If
+/// all of them answer and none has a list, all get that of the view. Another client may interfere.
+/// So the caller reads the item again, and calls this again if it is not confirmed.
+///
+/// Throws Unavailable if a server is needed that does not answer, ServersDiffer, ServerError.
+void bootstrap_server_item(CurrentLists& lists, Server& here, const Key& key,
+                           std::chrono::milliseconds lease);
+
+}  // namespace memcachedlock::detail

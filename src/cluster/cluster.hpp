@@ -1,0 +1,106 @@
+// What copies of a client share: its options, its servers, and which of them keeps which key.
+#pragma once
+
+#include <atomic>
+#include <chrono>
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <string_view>
+
+#include "cluster/address_checks.hpp"
+#include "cluster/current_lists.hpp"
+#include "cluster/placement.hpp"
+#include "cluster/routing.hpp"
+#include "memcachedlock/client_options.hpp"
+#include "memcachedlock/key.hpp"
+#include "memcachedlock/options.hpp"
+#include "memcachedlock/servers.hpp"
+#include "platform/clock.hpp"
+#include "server/server.hpp"
+
+namespace memcachedlock {
+class MemcachedClient;
+}
+
+namespace memcachedlock::detail {
+
+/// admit() returns only if this client and the server agree on the server lists.
+///
+/// Each server keeps the server list in an item of its own. A client writes its lock at the server
+/// that its own list names, and reads that item in the same request. The lock counts only if it is
+/// held at all servers for which the item asks. As the write comes first, that lease began before
+/// any later change of the item. PROTOCOL.md, "One server list", says why that is enough.
+///
+/// Thread safe. No mutex is held during a request.
+class Cluster {
+ public:
+  /// `servers` is a server list, or `OLD>NEW` while the list changes. Throws InvalidServers.
+  Cluster(std::string_view servers, ClientOptions options);
+  Cluster(const Cluster&) = delete;
+  Cluster& operator=(const Cluster&) = delete;
+  [[nodiscard]] static Cluster& of(const MemcachedClient& client);
+
+  [[nodiscard]] const ClientOptions& options() const noexcept { return options_; }
+  /// Identifies the server list in tables that all clients of the process share.
+  [[nodiscard]] const std::string& name() const noexcept { return name_; }
+  /// The home server of a key by the current list. While the list changes, a key may need a second
+  /// one.
+  [[nodiscard]] Server& server_of(const Key& key) const {
+    return membership().list->server_of(key);
+  }
+  /// Throws InvalidServers if no list of this client has the address.
+  [[nodiscard]] Server& server_at(const ServerAddress& address);
+  /// Calls the observer, if there is one, and swallows its exceptions.
+  void notify(const Event& event) const noexcept;
+
+  /// Checks the server before an entry for `key` is written there. Makes no request if the server's
+  /// item is known and the restart guard is open. Throws as admit() does.
+  Admission prepare(Server& server, const Key& key, std::chrono::milliseconds lease,
+                    RestartGuard guard);
+  /// Decides whether a lease may be granted, by the server's item that was read with the record of
+  /// `key`. Makes the item if there is none, and raises its longest lease if needed. Throws
+  /// Unavailable, ServerError, ServersDiffer.
+  Admission admit(Server& server, const Key& key, const Snapshot& snapshot,
+                  std::chrono::milliseconds lease, RestartGuard guard);
+  /// Whether admit() needs no request, except perhaps for the restart guard.
+  [[nodiscard]] bool knows(Server& server, const std::optional<SeenItem>& seen, std::uint64_t start,
+                           std::chrono::milliseconds lease) const;
+  /// Whether the server's item, as read with a renewal, allows a lease of this length. If not, the
+  /// caller asks admit(). Makes no request. Throws ServersDiffer.
+  bool serves(Server& server, const std::optional<SeenItem>& seen, std::chrono::milliseconds lease,
+              const Key& key);
+  /// Throws ServersDiffer or ServerError if the item contradicts the server lists of this client.
+  void check(Server& server, const std::optional<SeenItem>& seen, const Key& key);
+  /// Asks the other servers, once a second at most, whether the lists have changed, because the
+  /// server `silent` did not answer. Returns whether they have. Throws ServersDiffer.
+  bool refresh_membership(const Server& silent, const Key& key);
+
+  /// The server lists that this client uses now. The functions below forward to them.
+  [[nodiscard]] CurrentLists& lists() noexcept { return lists_; }
+  [[nodiscard]] const Membership& membership() const noexcept { return lists_.membership(); }
+  [[nodiscard]] bool precedes(const MarkedList& list, const Server& at,
+                              const Membership& membership) const {
+    return lists_.precedes(list, at, membership);
+  }
+  void announce(const Server& at) { lists_.announce(at); }
+  [[nodiscard]] Placement placement(const ServerItem& item, Server& at, const Key& key) {
+    return placement_of(lists_, item, at, key);
+  }
+  void check_addresses(Server& server, const Key& key) {
+    detail::check_addresses(lists_, server, key);
+  }
+  void check_one_server(Server& server, const Key& key) {
+    detail::check_one_server(lists_, server, key);
+  }
+
+ private:
+  Admission decide(Server& server, const Key& key, RestartGuard guard);
+
+  const ClientOptions options_;
+  CurrentLists lists_;
+  const std::string name_;
+  std::atomic<Clock::time_point> refreshed_at_{Clock::time_point::min()};
+};
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,185 @@
+#include "cluster/current_lists.hpp"
+
+#include <fmt/format.h>
+
+#include "base/event_buffer.hpp"
+#include "base/text.hpp"
+#include "cluster/name_watch.hpp"
+#include "cluster/server_items.hpp"
+#include "memcachedlock/error.hpp"
+
+namespace memcachedlock::detail {
+
+namespace {
+
+/// Whether an item of the server `at` means the list `ours`. Two lists of one server each mean the
+/// same, even by different names, because all keys are at the server that has the item.
+bool is_meant(const Routing* ours, const MarkedList& list, const Server& at) {
+  if (ours == nullptr) return false;
+  if (ours->text() == list.text) return true;
+  const bool is_alone = ours->servers().size() == 1 && ours->servers().front() == &at;
+  return is_alone && list.has_one() && !list.self.empty();
+}
+
+}  // namespace
+
+CurrentLists::CurrentLists(std::string_view servers, const ClientOptions& options)
+    : options_(options), known_(options) {
+  servers = bare(servers);  // quotation marks may enclose both lists
+  const auto arrow = servers.find('>');
+  configured_ = &known_.routing(servers.substr(0, arrow));
+  if (arrow != std::string_view::npos) {
+    configured_next_ = &known_.routing(servers.substr(arrow + 1));
+  }
+  announced_.store(configured_);
+  use({configured_, nullptr});
+}
+
+void CurrentLists::learn(Server& at, const SeenItem& seen, const Key& key) {
+  if (seen.item->next) floor_.store(seen.item->floor);
+  const Membership next = membership_after(at, seen, key);
+  if (membership() == next) return;
+  check_login(next, at, key);
+  use(next);
+}
+
+void CurrentLists::use(const Membership& next) {
+  const Membership& kept =
+      memberships_.find_or_add([&](const Membership& one) { return one == next; }, next);
+  membership_.store(&kept, std::memory_order_release);
+  if (next.next != nullptr) last_move_.store(&kept);
+}
+
+const Routing& CurrentLists::routing_of(const MarkedList& list, const Server& at, const Key& key) {
+  if (const Routing* const meant = find_meant(list, at)) return *meant;
+  try {
+    const Routing& fresh = known_.routing(list.text);
+    if (fresh.text() == list.text) return fresh;
+  } catch (const InvalidServers&) {  // any program may have written the text
+  }
+  reject_server_item(at, list.text, options_, key);
+}
+
+bool CurrentLists::precedes(const MarkedList& list, const Server& at,
+                            const Membership& membership) const {
+  const Membership* const move = last_move_.load();
+  return move != nullptr && move->next == membership.list && is_meant(move->list, list, at);
+}
+
+void CurrentLists::announce(const Server& at) {
+  const Membership now = membership();
+  if (now.next != nullptr || announced_.load() == now.list) return;
+  const Routing* const before = announced_.exchange(now.list);
+  if (before == now.list) return;
+  const std::string lists = fmt::format("{} > {}", before->text(), now.list->text());
+  Event event;
+  event.kind = EventKind::servers_moved;
+  event.server = at.name();
+  event.detail = lists;
+  notify_observer(options_, event);
+}
+
+void CurrentLists::raise_differing(const Server& at, const std::string& theirs,
+                                   const std::string& why, const Key& key) {
+  const Membership& now = membership();
+  SharedFailure failure;
+  failure.kind = SharedFailure::Kind::servers_differ;
+  failure.what = why;
+  failure.server = at.name();
+  failure.ours =
+      now.next != nullptr ? now.list->text() + " > " + now.next->text() : now.list->text();
+  failure.theirs = theirs;
+  disagreement_.raise(failure, key.text());
+}
+
+const Routing* CurrentLists::find_meant(const MarkedList& list, const Server& at) const {
+  const Membership& now = membership();
+  for (const Routing* one : {now.list, now.next, configured_, configured_next_}) {
+    if (is_meant(one, list, at)) return one;
+  }
+  return nullptr;
+}
+
+/// Throws ServersDiffer if the list has this server's name, but marks another entry as this server.
+void CurrentLists::check_mark(const Server& at, const MarkedList& list, const Key& key) {
+  if (list.self == at.name() || !names_server(list.text, at.name())) return;
+  const std::string why =
+      list.self.empty()
+          ? fmt::format("{} leads to a server that is none of \"{}\"", at.name(), list.text)
+          : fmt::format("{} leads to the server that others call {}", at.name(), list.self);
+  raise_differing(at, list.text,
+                  why +
+                      ": a name must lead to the same server for all clients; correct the list, or "
+                      "where the name leads to",
+                  key);
+}
+
+Membership CurrentLists::membership_after(Server& at, const SeenItem& seen, const Key& key) {
+  const ServerItem& item = *seen.item;
+  check_mark(at, item.list, key);
+  if (item.next) check_mark(at, *item.next, key);
+  // An item that was never lost changes its list only by a move.
+  const bool was_never_lost = at.epochs().was_never_lost(item.id, seen.cas.id);
+  if (item.next) return membership_in_move(at, item, was_never_lost, key);
+  const Membership now = membership();
+  if (is_meant(now.list, item.list, at)) {
+    const bool went_back = now.next != nullptr && item.number > floor_.load();
+    return went_back ? Membership{now.list, nullptr} : now;
+  }
+  if (is_meant(now.next, item.list, at)) return {now.next, nullptr};
+  if (was_never_lost) return {&routing_of(item.list, at, key), nullptr};
+  if (is_meant(configured_next_, item.list, at)) return {configured_next_, nullptr};
+  if (is_moved_marker(item)) {
+    raise_differing(
+        at, item.list.text,
+        fmt::format("{} leads to a new server, while clients that run still lock at {}, where it "
+                    "led before: stop that server, or start these clients again",
+                    at.name(), item.list.text),
+        key);
+  }
+  raise_differing(
+      at, item.list.text,
+      fmt::format("this client uses the server list \"{0}\", but {1} is used with \"{2}\", so two "
+                  "clients could hold a lock at once: give this client the list \"{2}\" too, for "
+                  "example by MEMCACHEDLOCK_SERVERS. If \"{0}\" is the new list for all clients: "
+                  "memcachedlock servers move --to {0}",
+                  now.list->text(), at.name(), item.list.text),
+      key);
+}
+
+/// membership_after() for an item that has both lists of a move.
+Membership CurrentLists::membership_in_move(const Server& at, const ServerItem& item,
+                                            bool was_never_lost, const Key& key) {
+  const Membership now = membership();
+  const Routing* list = find_meant(item.list, at);
+  const Routing* const next = find_meant(*item.next, at);
+  if (list == nullptr && next == nullptr && !was_never_lost) {
+    raise_differing(
+        at, item.lists(),
+        fmt::format("this client uses the server list \"{}\", but {} is moving from \"{}\" to "
+                    "\"{}\": give it one of these lists",
+                    now.list->text(), at.name(), item.list.text, item.next->text),
+        key);
+  }
+  // An old list of one server may name it differently. The new list shows that it is the same move.
+  const bool is_this_move = next != nullptr && next == now.next && item.list.has_one();
+  if (list == nullptr && is_this_move && now.list->servers().size() == 1) list = now.list;
+  return {list != nullptr ? list : &routing_of(item.list, at, key),
+          next != nullptr ? next : &routing_of(*item.next, at, key)};
+}
+
+/// Without this check, a forged item could have the password sent to any server.
+void CurrentLists::check_login(const Membership& next, const Server& at, const Key& key) {
+  if (options_.sasl_user.empty()) return;
+  for (const Routing* list : {next.list, next.next}) {
+    if (list == nullptr || list == configured_ || list == configured_next_) continue;
+    raise_differing(
+        at, list->text(),
+        fmt::format("{} is used with \"{}\" from now on, and a client that logs in goes only to "
+                    "servers that it was given: give it the list \"{}>{}\"",
+                    at.name(), list->text(), configured_->text(), list->text()),
+        key);
+  }
+}
+
+}  // namespace memcachedlock::detail

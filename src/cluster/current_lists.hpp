@@ -1,0 +1,89 @@
+// The server lists that a client uses now, as the items of the servers show them.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <string>
+#include <string_view>
+
+#include "base/grow_only_list.hpp"
+#include "cluster/disagreement.hpp"
+#include "cluster/routing.hpp"
+#include "memcachedlock/client_options.hpp"
+#include "memcachedlock/key.hpp"
+#include "server/server.hpp"
+#include "wire/server_item.hpp"
+
+namespace memcachedlock::detail {
+
+/// The server lists that a client uses: one or, while the list changes, the old and the new one.
+struct Membership {
+  const Routing* list = nullptr;
+  const Routing* next = nullptr;
+
+  friend bool operator==(const Membership&, const Membership&) = default;
+};
+
+/// The view begins with the list that the client was given, and changes only by moves that the
+/// items of servers show. Views stay at their addresses, so they can be compared by address. Thread
+/// safe. Makes no requests.
+class CurrentLists {
+ public:
+  /// `servers` is a server list, or `OLD>NEW` while it changes. Throws InvalidServers. `options`
+  /// must outlive this object.
+  CurrentLists(std::string_view servers, const ClientOptions& options);
+
+  [[nodiscard]] const ClientOptions& options() const noexcept { return options_; }
+  [[nodiscard]] KnownLists& known() noexcept { return known_; }
+  [[nodiscard]] const KnownLists& known() const noexcept { return known_; }
+  [[nodiscard]] Disagreement& disagreement() noexcept { return disagreement_; }
+  /// The list that the client was given; of `OLD>NEW`, the old one.
+  [[nodiscard]] const Routing& configured() const noexcept { return *configured_; }
+  [[nodiscard]] const Membership& membership() const noexcept {
+    return *membership_.load(std::memory_order_acquire);
+  }
+
+  /// Follows the move that the item of the server `at` shows, if any. Throws ServersDiffer if the
+  /// item has another list and no move explains it, and ServerError if it has no valid list.
+  void learn(Server& at, const SeenItem& seen, const Key& key);
+  /// Returns the list in an item of the server `at`. Throws ServerError if the text is no valid
+  /// list.
+  const Routing& routing_of(const MarkedList& list, const Server& at, const Key& key);
+  /// Whether the last move that this client has seen leads from `list` to the list of `view`.
+  [[nodiscard]] bool precedes(const MarkedList& list, const Server& at,
+                              const Membership& membership) const;
+  /// Reports a move to the observer once it has ended. The caller must not hold a mutex.
+  void announce(const Server& at);
+  /// Throws ServersDiffer now, and for all keys of the client for a second: see Disagreement.
+  /// `theirs` are the server's lists, if they are the reason.
+  [[noreturn]] void raise_differing(const Server& at, const std::string& theirs,
+                                    const std::string& why, const Key& key);
+
+ private:
+  /// Returns the list that an item means, or null. Looks among those of the view, and those that
+  /// the client was given.
+  [[nodiscard]] const Routing* find_meant(const MarkedList& list, const Server& at) const;
+  void check_mark(const Server& at, const MarkedList& list, const Key& key);
+  /// Returns the view that follows the current one, according to an item.
+  [[nodiscard]] Membership membership_after(Server& at, const SeenItem& seen, const Key& key);
+  [[nodiscard]] Membership membership_in_move(const Server& at, const ServerItem& item,
+                                              bool was_never_lost, const Key& key);
+  /// Throws ServersDiffer if a client that logs in would use servers that it was not given.
+  void check_login(const Membership& next, const Server& at, const Key& key);
+  void use(const Membership& next);
+
+  const ClientOptions& options_;
+  KnownLists known_;
+  Disagreement disagreement_;
+  const Routing* configured_ = nullptr;
+  const Routing* configured_next_ = nullptr;
+  GrowOnlyList<Membership> memberships_;
+  std::atomic<const Membership*> membership_{nullptr};
+  std::atomic<const Membership*> last_move_{nullptr};
+  /// ServerItem::floor of that move. A server that has gone back to the old list has a higher
+  /// number.
+  std::atomic<std::uint64_t> floor_{0};
+  std::atomic<const Routing*> announced_{nullptr};  // the new list of the last reported move
+};
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,97 @@
+#include "cluster/other_servers.hpp"
+
+#include <algorithm>
+#include <chrono>
+#include <exception>
+
+#include "base/parallel.hpp"
+#include "cluster/server_items.hpp"
+#include "memcachedlock/error.hpp"
+
+namespace memcachedlock::detail {
+
+namespace {
+
+void ask(OtherAnswer& answer, const Key& key) {
+  constexpr std::chrono::seconds time_to_rest{5};
+  Server& server = *answer.from;
+  const auto began = Clock::now();
+  try {
+    answer.item = server.read_item(key.text()).server_item;
+  } catch (const Unavailable& error) {
+    answer.error = error.what();
+    // Only a slow failure counts. A server that refuses at once costs no time, and may soon be
+    // back.
+    if (server.took_long(Clock::now() - began)) {
+      server.health().avoid_until(Clock::now() + time_to_rest);
+    }
+  } catch (const std::exception& error) {
+    answer.error = error.what();
+  }
+}
+
+}  // namespace
+
+std::vector<Server*> other_servers(const Membership& membership, const Server* but) {
+  std::vector<Server*> all;
+  for (const Routing* list : {membership.next, membership.list}) {
+    if (list == nullptr) continue;
+    for (Server* server : list->servers()) {
+      if (server != but && std::find(all.begin(), all.end(), server) == all.end())
+        all.push_back(server);
+    }
+  }
+  std::stable_partition(all.begin(), all.end(),
+                        [](Server* one) { return !one->health().is_avoided(); });
+  return all;
+}
+
+std::vector<OtherAnswer> send_to_all(const std::vector<Server*>& servers, const Key& key) {
+  std::vector<OtherAnswer> all;
+  all.reserve(servers.size());
+  for (Server* server : servers) all.push_back({server});
+  in_parallel(all, [&](OtherAnswer& answer) { ask(answer, key); });
+  return all;
+}
+
+void learn_with_others(CurrentLists& lists, Server& at, const SeenItem& seen, const Key& key) {
+  try {
+    lists.learn(at, seen, key);
+    return;
+  } catch (const ServersDiffer&) {
+    const Membership before = lists.membership();
+    std::vector<Server*> others = other_servers(before, &at);
+    std::erase_if(others, [](Server* other) {
+      return !other->epochs().knows_any() || other->health().is_avoided();
+    });
+    for (const OtherAnswer& answer : send_to_all(others, key)) {
+      if (!is_confirmed(answer.item)) continue;
+      try {
+        lists.learn(*answer.from, *answer.item, key);
+      } catch (const Error&) {  // that server's own error
+      }
+      if (lists.membership() != before) break;
+    }
+  }
+  lists.learn(at, seen, key);
+}
+
+bool find_move(CurrentLists& lists, const Server& silent, const Key& key) {
+  const Membership before = lists.membership();
+  std::vector<Server*> others = other_servers(before, &silent);
+  std::erase_if(others, [](Server* other) { return other->health().is_avoided(); });
+  for (const OtherAnswer& answer : send_to_all(others, key)) {
+    if (!is_confirmed(answer.item)) continue;
+    try {
+      learn_with_others(lists, *answer.from, *answer.item, key);
+      lists.announce(*answer.from);
+      if (lists.membership() != before) return true;
+    } catch (const ServersDiffer&) {
+      throw;
+    } catch (const ServerError&) {  // that server's own error
+    }
+  }
+  return false;
+}
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,78 @@
+#include "cluster/routing.hpp"
+
+#include <fmt/format.h>
+#include <libmemcached-1.0/memcached.h>
+
+#include <new>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "memcachedlock/error.hpp"
+#include "wire/server_item.hpp"
+
+namespace memcachedlock::detail {
+
+std::string list_text(const std::vector<ServerAddress>& servers) {
+  std::string text;
+  for (const ServerAddress& server : servers) {
+    if (!text.empty()) text += ',';
+    text += server.to_string();
+  }
+  return text;
+}
+
+Routing::Routing(std::vector<ServerAddress> addresses, std::vector<Server*> servers)
+    : addresses_(std::move(addresses)),
+      text_(list_text(addresses_)),
+      servers_(std::move(servers)),
+      ring_(memcached_create(nullptr)) {
+  if (ring_ == nullptr) throw std::bad_alloc();
+  memcached_behavior_set(ring_, MEMCACHED_BEHAVIOR_KETAMA, 1);
+  for (const ServerAddress& address : addresses_) {
+    // The ring only hashes this text, so the path of a Unix socket will do, too.
+    memcached_server_add(ring_, address.host.c_str(), address.port);
+  }
+}
+
+Routing::~Routing() { memcached_free(ring_); }
+
+Server& Routing::server_of(const Key& key) const {
+  const std::string& item = key.placed_by();
+  const std::size_t first = memcached_generate_hash(ring_, item.data(), item.size());
+  return *servers_[(first + static_cast<std::size_t>(key.number())) % servers_.size()];
+}
+
+namespace {
+
+auto has_address(const ServerAddress& address) {
+  return [&address](const Server& server) { return server.address() == address; };
+}
+
+}  // namespace
+
+Server* KnownLists::find_server(const ServerAddress& address) const {
+  return servers_.find(has_address(address));
+}
+
+const Routing& KnownLists::routing(std::string_view list) {
+  std::vector<ServerAddress> addresses = parse_servers(list);
+  const std::string text = list_text(addresses);
+  if (addresses.size() > ServerItem::max_servers) {
+    throw InvalidServers(fmt::format("{} servers are too many: at most {} make a list",
+                                     addresses.size(), ServerItem::max_servers));
+  }
+  if (text.size() > ServerItem::max_list) {
+    throw InvalidServers(fmt::format("the list of {} servers is too long: {} bytes of at most {}",
+                                     addresses.size(), text.size(), ServerItem::max_list));
+  }
+  const auto has_text = [&](const Routing& one) { return one.text() == text; };
+  if (const Routing* const known = routings_.find(has_text)) return *known;
+  std::vector<Server*> servers;
+  for (const ServerAddress& address : addresses) {
+    servers.push_back(&servers_.find_or_add(has_address(address), address, options_));
+  }
+  return routings_.find_or_add(has_text, std::move(addresses), std::move(servers));
+}
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,106 @@
+#include "cluster/server_poller.hpp"
+
+#include <algorithm>
+#include <exception>
+#include <optional>
+
+#include "base/failure.hpp"
+#include "cluster/other_servers.hpp"
+#include "memcachedlock/error.hpp"
+
+namespace memcachedlock::detail {
+
+namespace {
+
+using std::chrono::milliseconds;
+
+constexpr milliseconds shortest_poll_interval{500};
+
+milliseconds poll_interval(const Cluster& cluster, milliseconds lease) {
+  return std::max(std::max(lease, cluster.options().restart_window) / 6, shortest_poll_interval);
+}
+
+Scheduler::Times poll_after(milliseconds pause) {
+  const auto due = Clock::now() + pause;
+  return {due, due + std::chrono::hours(1)};  // no other request is cut short for a poll
+}
+
+/// Lets the server count as silent until the next poll has surely ended. A forked child, which has
+/// no poll, asks it then.
+void note_silence(const Cluster& cluster, Server& server) {
+  const ClientOptions& options = cluster.options();
+  const auto poll = shortest_poll_interval + options.connect_timeout + options.operation_timeout;
+  server.health().avoid_until(Clock::now() + 2 * poll);
+}
+
+class ServerPoll final : public Scheduler::Task {
+ public:
+  ServerPoll(const std::shared_ptr<Cluster>& cluster, Server& server, milliseconds lease)
+      : cluster_(cluster), server_(server), lease_(lease) {}
+
+  std::optional<Scheduler::Times> run(milliseconds limit) override {
+    const auto cluster = cluster_.lock();
+    if (!cluster) return std::nullopt;
+    const auto listed = other_servers(cluster->membership(), nullptr);
+    const bool is_listed = std::find(listed.begin(), listed.end(), &server_) != listed.end();
+    if (is_listed) poll(*cluster, limit);
+    poll_servers(cluster, lease_);  // schedules the next poll, and those of new servers
+    if (is_listed && server_.health().is_avoided()) return poll_after(shortest_poll_interval);
+    return std::nullopt;
+  }
+
+ private:
+  void poll(Cluster& cluster, milliseconds limit) {
+    try {
+      const Snapshot seen = server_.read_item({}, limit);
+      server_.health().avoid_no_more();
+      (void)cluster.admit(server_, no_key(), seen, lease_, RestartGuard::off);
+    } catch (const Error& error) {
+      if (server_.health().is_avoided()) note_silence(cluster, server_);
+      Event event;
+      const bool differs = is_a<ServersDiffer>(error);
+      event.kind = differs ? EventKind::servers_differ : EventKind::unavailable;
+      event.server = server_.name();
+      event.detail = error.what();
+      cluster.notify(event);
+    }
+  }
+
+  const std::weak_ptr<Cluster> cluster_;
+  Server& server_;  // lives as long as the cluster
+  const milliseconds lease_;
+};
+
+void poll_within(milliseconds pause, const std::shared_ptr<Cluster>& cluster, Server& server,
+                 milliseconds lease) noexcept {
+  try {
+    const auto* poll = server.watch.find();
+    if (poll == nullptr) {
+      poll = &server.watch.get(std::make_shared<ServerPoll>(cluster, server, lease));
+    }
+    server.acquiring().schedule(*poll, poll_after(pause));
+  } catch (const std::exception&) {  // no thread or memory: the next acquire tries again
+  }
+}
+
+}  // namespace
+
+void poll_servers(const std::shared_ptr<Cluster>& cluster, milliseconds lease) noexcept {
+  const Membership& view = cluster->membership();
+  for (const Routing* const list : {view.list, view.next}) {
+    if (list == nullptr) continue;
+    for (Server* const server : list->servers()) {
+      const bool is_new = server->watch.find() == nullptr && !server->epochs().knows_any();
+      poll_within(is_new ? milliseconds(0) : poll_interval(*cluster, lease), cluster, *server,
+                  lease);
+    }
+  }
+}
+
+void poll_unresponsive_server(const std::shared_ptr<Cluster>& cluster, Server& server,
+                              milliseconds lease) noexcept {
+  note_silence(*cluster, server);
+  poll_within(milliseconds(0), cluster, server, lease);
+}
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,24 @@
+// Polls the servers of majority locks in the background, for as long as their client lives.
+//
+// A restart guard counts from when the first client finds that the server has restarted. So a
+// server that no lock needs just now must be asked too, or it could not stand in for another.
+#pragma once
+
+#include <chrono>
+#include <memory>
+
+#include "cluster/cluster.hpp"
+
+namespace memcachedlock::detail {
+
+/// Polls all servers of the list from now on, six times within the restart guard of this lease.
+/// Those that the client has not used yet are polled at once. Further calls add no polls.
+void poll_servers(const std::shared_ptr<Cluster>& cluster,
+                  std::chrono::milliseconds lease) noexcept;
+
+/// Polls a server that was slow to fail twice a second. It is expected to be silent until it
+/// answers.
+void poll_unresponsive_server(const std::shared_ptr<Cluster>& cluster, Server& server,
+                              std::chrono::milliseconds lease) noexcept;
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,315 @@
+#include "entry/cleanup_queue.hpp"
+
+#include <algorithm>
+#include <array>
+#include <atomic>
+#include <cstddef>
+#include <functional>
+#include <iterator>
+#include <memory>
+#include <new>
+#include <optional>
+#include <span>
+#include <utility>
+#include <vector>
+
+#include "entry/lock_item.hpp"
+#include "entry/released_ids.hpp"
+#include "entry/removal.hpp"
+#include "platform/kept_over_fork.hpp"
+#include "platform/process.hpp"
+#include "platform/scheduler.hpp"
+#include "waiting/key_stats.hpp"
+#include "waiting/local_queue.hpp"
+
+namespace memcachedlock::detail {
+
+using std::chrono::milliseconds;
+
+namespace {
+
+/// Memory that is set aside for removals, as the C++ runtime does for exceptions. So a lock can be
+/// given up when no other memory is left, and unlock() usually allocates nothing.
+class Reserve {
+ public:
+  struct Block {
+    alignas(std::max_align_t) std::array<std::byte, 384> bytes;
+  };
+
+  /// Returns one of the first blocks, else memory of the heap, else one of the other blocks.
+  void* allocate() {
+    if (void* const memory = take(0, usual)) return memory;
+    if (void* const memory = ::operator new(sizeof(Block), std::nothrow)) return memory;
+    if (void* const memory = take(usual, size)) return memory;
+    throw std::bad_alloc();
+  }
+  void deallocate(void* memory) noexcept {
+    const auto* const block = static_cast<const Block*>(memory);
+    const Block* const first = blocks_.data();
+    const std::less<> before;
+    if (before(block, first) || !before(block, first + size)) return ::operator delete(memory);
+    is_taken_[static_cast<std::size_t>(block - first)].store(false);
+  }
+
+ private:
+  static constexpr std::size_t usual = 128;  // blocks that are used before the heap
+  static constexpr std::size_t size = 1'128;
+
+  void* take(std::size_t from, std::size_t to) noexcept {
+    for (std::size_t at = from; at < to; ++at) {
+      if (!is_taken_[at].load(std::memory_order_relaxed) && !is_taken_[at].exchange(true)) {
+        return &blocks_[at];
+      }
+    }
+    return nullptr;
+  }
+
+  std::array<std::atomic<bool>, size> is_taken_{};
+  std::array<Block, size> blocks_;
+};
+constinit MadeOnDemand<Reserve> reserve;
+
+/// The allocator for std::allocate_shared, which asks for one T.
+template <class T>
+struct FromReserve {
+  using value_type = T;
+  FromReserve() = default;
+  template <class U>
+  explicit(false) FromReserve(const FromReserve<U>& /*other*/) noexcept {}
+  friend bool operator==(const FromReserve&, const FromReserve&) = default;
+
+  T* allocate(std::size_t /*count*/) {
+    static_assert(sizeof(T) <= sizeof(Reserve::Block));
+    return static_cast<T*>(reserve.find()->allocate());
+  }
+  void deallocate(T* memory, std::size_t /*count*/) noexcept { reserve.find()->deallocate(memory); }
+};
+
+/// Adds `change` to the number of pending removals, and returns it. A forked child begins at 0.
+int pending_removals(int change = 0) noexcept {
+  static constinit int count = 0;
+  static constinit unsigned counted_in = 0;
+  const unsigned generation = process_generation();
+  const MutexLock lock(kept_over_fork);
+  if (std::exchange(counted_in, generation) != generation) count = 0;
+  return count += change;
+}
+
+/// How long all removals together may delay the end of the process, unless unlock() has left them.
+constexpr milliseconds time_at_exit{300};
+
+/// Returns what is left of `time`, which counts from the first removal at the end of the process.
+milliseconds left_at_exit(milliseconds time) {
+  static const auto began = Clock::now();
+  return time - std::chrono::floor<milliseconds>(Clock::now() - began);
+}
+
+/// An entry that is to be removed. For each server, removals are one group of tasks, and renewals
+/// another.
+class PendingRemoval final : public Scheduler::Task {
+ public:
+  PendingRemoval(LockAt lock, std::string_view acquisition_id, WasStored arrival)
+      : lock_(std::move(lock)),
+        size_(acquisition_id.copy(acquisition_id_.data(), acquisition_id_.size())),
+        arrival_(arrival) {
+    pending_removals(+1);
+  }
+  ~PendingRemoval() override { pending_removals(-1); }
+  PendingRemoval(const PendingRemoval&) = delete;
+  PendingRemoval& operator=(const PendingRemoval&) = delete;
+
+  void run_batch(Scheduler::Batch batch, milliseconds limit,
+                 std::span<std::optional<Scheduler::Times>> again) override {
+    Scheduler& thread = lock_.server().renewing();
+    if (!thread.is_current()) return move_to(thread, batch, again);
+    std::size_t tried = batch.size();
+    ServerHealth& health = lock_.server().health();
+    try {
+      if (Clock::now() >= health.paused_until()) tried = remove_some(batch, limit);
+    } catch (const std::exception& error) {  // no answer, or no memory
+      health.pause_until(Clock::now() + retry_backoff);
+      for (const auto& one : batch) of(one).note_failure(error);
+    }
+    for (std::size_t at = 0; at < batch.size(); ++at) {
+      again[at] = at < tried ? of(batch[at]).pause() : PendingRemoval::at(Clock::now());
+    }
+  }
+  static constexpr int most = 10'000;
+  /// A late removal only delays a waiter, but a late renewal loses a lock.
+  [[nodiscard]] bool can_wait() const noexcept override { return true; }
+  /// An address that no other tasks use as their group.
+  [[nodiscard]] const void* group() const noexcept override { return &lock_.server().name(); }
+  /// The checks after unlock() may take as long as its answer would have.
+  void on_stop_batch(Scheduler::Batch batch) override {
+    const bool is_check = std::any_of(batch.begin(), batch.end(), [](const auto& one) {
+      return of(one).arrival_ == WasStored::leaving;
+    });
+    const milliseconds time = is_check ? lock_->cluster->options().operation_timeout : time_at_exit;
+    try {
+      while (!batch.empty() && left_at_exit(time).count() > 0) {
+        batch = batch.subspan(remove_some(batch, left_at_exit(time)));
+      }
+    } catch (const std::exception&) {  // the entries expire
+    }
+  }
+
+  /// Returns when to try first. An entry whose request was not answered may still arrive, so its
+  /// removal waits.
+  [[nodiscard]] Scheduler::Times first_time() const {
+    switch (arrival_) {
+      case WasStored::yes:
+        return at(Clock::now());
+      case WasStored::maybe:
+        return at(Clock::now() + first_pause);
+      case WasStored::leaving:  // together with others of the same millisecond
+        break;
+    }
+    return at(std::chrono::ceil<milliseconds>(Clock::now().time_since_epoch()) + milliseconds(1) +
+              Clock::time_point{});
+  }
+
+ private:
+  static constexpr milliseconds first_pause{25};
+  static constexpr milliseconds longest_pause{1'000};
+  static constexpr milliseconds max_turn{20};  // renewals of the same server come between
+
+  static PendingRemoval& of(const std::shared_ptr<Scheduler::Task>& one) {
+    return static_cast<PendingRemoval&>(*one);
+  }
+  [[nodiscard]] std::string_view acquisition_id() const { return {acquisition_id_.data(), size_}; }
+  [[nodiscard]] static Scheduler::Times at(Clock::time_point due) {
+    return {due, due + std::chrono::hours(1)};  // no renewal is cut short for a removal
+  }
+  /// Returns when to try again; nothing if the entry is removed or its lease is over.
+  std::optional<Scheduler::Times> pause() {
+    const auto now = Clock::now();
+    if (is_done_ || now >= until_) return std::nullopt;
+    return at(now + std::exchange(pause_, std::min(2 * pause_, longest_pause)));
+  }
+
+  /// unlock() has reported success, so the observer learns of the failure here. The first failure
+  /// is not reported, because the request may have been cut short for a renewal.
+  void note_failure(const std::exception& error) noexcept {
+    is_unanswered_ = true;
+    if (is_done_ || arrival_ != WasStored::leaving || ++failures_ != 2) return;
+    Event event;
+    event.kind = EventKind::unavailable;
+    event.detail = error.what();
+    lock_.notify(event);
+  }
+
+  /// Hands tasks to `thread`, which could not be started when they were scheduled.
+  static void move_to(Scheduler& thread, Scheduler::Batch batch,
+                      std::span<std::optional<Scheduler::Times>> again) {
+    for (std::size_t at = 0; at < batch.size(); ++at) {
+      try {
+        (void)thread.schedule(batch[at], PendingRemoval::at(Clock::now()));
+      } catch (const std::exception&) {
+        again[at] = of(batch[at]).pause();
+      }
+    }
+  }
+
+  /// Removes as many entries as there is time for, and returns their number.
+  static std::size_t remove_some(Scheduler::Batch batch, milliseconds limit) {
+    std::vector<Key> keys;
+    std::vector<std::size_t> places;  // in `keys`, as each key is read once
+    for (const auto& one : batch) {
+      const Key& key = of(one).lock_->key;
+      const auto known = std::find_if(keys.begin(), keys.end(),
+                                      [&](const Key& other) { return other.item() == key.item(); });
+      places.push_back(static_cast<std::size_t>(std::distance(keys.begin(), known)));
+      if (known == keys.end()) keys.push_back(key);
+    }
+    const auto snapshots = of(batch.front()).lock_.server().read_all(keys, limit);
+    const auto end = Clock::now() + std::min(limit, max_turn);
+    std::size_t tried = 0;
+    do {
+      if (!of(batch[tried]).is_done_) of(batch[tried]).remove(snapshots[places[tried]]);
+      ++tried;
+    } while (tried < batch.size() && Clock::now() < end);
+    return tried;
+  }
+
+  void remove(const Snapshot& snapshot) {
+    Server& server = lock_.server();
+    const auto removal = remove_entry(server, lock_->key, std::string(acquisition_id()), snapshot);
+    if (removal) {
+      is_done_ = removal->outcome == Release::released;
+      if (removal->others_wrote) lock_->history.note_others_wrote(lock_.item_hash(), true);
+    } else if (arrival_ != WasStored::maybe) {  // removed by an unanswered request
+      is_done_ = true;
+      if (const auto record = record_in(snapshot.lock)) {
+        server.notify_holders(*record, snapshot);
+        tidy_record(server, lock_->key, *record, snapshot.lock->cas);
+      }
+    }
+    // Waiters of this process may have taken the entry for a holder that would wake them. An
+    // earlier try without an answer may have removed it.
+    if (is_done_ || std::exchange(is_unanswered_, false)) LocalQueue::wake(*lock_);
+  }
+
+  const LockAt lock_;
+  std::array<char, 64> acquisition_id_{};  // has room for any id of next_acquisition_id()
+  const std::size_t size_;
+  const WasStored arrival_;
+  const Clock::time_point until_ = Clock::now() + 2 * lock_->options.timeout + grace +
+                                   ServerClock::max_rounding +
+                                   lock_->cluster->options().operation_timeout;
+  milliseconds pause_ = first_pause;
+  unsigned failures_ = 0;
+  bool is_done_ = false;
+  bool is_unanswered_ = false;
+};
+
+}  // namespace
+
+void set_memory_aside() {
+  reserve.make();
+  prepare_released_ids();
+}
+
+bool can_schedule_removal(Server& server) noexcept {
+  if (Scheduler::are_stopped() || pending_removals() >= PendingRemoval::most) return false;
+  try {
+    server.renewing().prepare();
+    return true;
+  } catch (const std::exception&) {  // no thread
+    return false;
+  }
+}
+
+bool may_defer_check(const Server& server, std::size_t count) noexcept {
+  constexpr int most = 8 * Scheduler::largest_batch;  // each batch takes a round trip
+  return server.has_released() && pending_removals() + static_cast<int>(count) <= most &&
+         !Scheduler::is_background();
+}
+
+void schedule_removal(const LockAt& lock, const std::string& acquisition_id,
+                      WasStored arrival) noexcept {
+  if (pending_removals() >= PendingRemoval::most) return;
+  try {
+    reserve.make();
+    const auto leftover = std::allocate_shared<PendingRemoval>(FromReserve<PendingRemoval>(), lock,
+                                                               acquisition_id, arrival);
+    try {
+      const bool is_running = lock.server().renewing().schedule(leftover, leftover->first_time());
+      if (!is_running) remove_entry_at_exit(lock, acquisition_id);  // the process ends
+    } catch (const std::exception&) {  // no thread can be made now, but this one runs
+      Scheduler::watchdog().schedule(leftover, leftover->first_time());
+    }
+  } catch (const std::exception&) {  // no thread: the entry expires
+  }
+}
+
+void remove_entry_at_exit(const LockAt& lock, std::string_view acquisition_id) noexcept {
+  const auto left = left_at_exit(time_at_exit);
+  if (left.count() <= 0) return;
+  try {
+    const Snapshot snapshot = lock.server().read(lock->key, left);
+    (void)remove_entry(lock.server(), lock->key, std::string(acquisition_id), snapshot);
+  } catch (const std::exception&) {  // the entry expires
+  }
+}
+
+}  // namespace memcachedlock::detail

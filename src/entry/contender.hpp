@@ -1,0 +1,160 @@
+// One acquire at one server: the requests until it holds the lock or gives up.
+#pragma once
+
+#include <chrono>
+#include <exception>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <span>
+#include <string>
+#include <utility>
+#include <variant>
+
+#include "entry/action.hpp"
+#include "entry/entry_writer.hpp"
+#include "entry/expired_entries.hpp"
+#include "entry/held_entry.hpp"
+#include "entry/homes.hpp"
+#include "entry/queue_wait.hpp"
+#include "waiting/backoff.hpp"
+#include "waiting/handoff.hpp"
+#include "waiting/lock_spec.hpp"
+
+namespace memcachedlock::detail {
+
+/// Acquires a lock at one server. Between two calls, whatever it has written is its entry in the
+/// queue, or is being removed.
+///
+/// Used by one thread at a time. After a fork, the child must call forget().
+class Contender {
+ public:
+  /// Another client holds the lock. The contention is empty if the lock was granted, but was lost
+  /// by the time of the answer.
+  struct Contended {
+    Contention contention;
+  };
+  /// The server was restarted, and the restart guard grants no locks before `until`.
+  struct Guarded {
+    Clock::time_point until;
+  };
+  /// Pause first, so that others can rewrite the record, which has become long.
+  struct PauseFirst {
+    Clock::time_point until;
+  };
+  /// The lock is held at this server, but counts only once it is held at `other`, too.
+  struct HeldAtOneHome {
+    Granted first;
+    Server* other = nullptr;
+    std::uint64_t floor = 0;    ///< of fencing tokens, while the server list changes
+    bool is_left_over = false;  ///< the new list is in force, so only `other` counts
+  };
+  /// The key must be locked at `where` first; null: at the server that the client's server list
+  /// names now.
+  struct OtherHomeFirst {
+    Server* where = nullptr;
+  };
+  /// This server is the first home server by another name, so the owner already holds the key.
+  struct SameServer {};
+  using Attempt = std::variant<Granted, Contended, Guarded, PauseFirst, HeldAtOneHome,
+                               OtherHomeFirst, SameServer>;
+
+  /// `wake` is called in any thread when the lock was granted, and must not block. With
+  /// `is_for_loop`, the thread of the event loops reads notifications if no other does. `may_pause`
+  /// allows the result PauseFirst.
+  Contender(LockRequest lock_request, std::function<void()> wake, bool is_for_loop,
+            bool may_pause = false);
+  /// Leaves the queue.
+  ~Contender();
+  Contender(const Contender&) = delete;
+  Contender& operator=(const Contender&) = delete;
+  /// Leaves the queue in the background.
+  void dequeue_async() noexcept;
+  /// Forgets the entry without removing it. Use it if the entry is gone, or belongs to another
+  /// thread or the parent process.
+  void forget() noexcept;
+  /// Lets granted waiters that the last read has shown unconfirmed expire after their grace. An
+  /// acquire that gives up calls this, because later ones may not watch them for that long either.
+  void limit_grants() noexcept;
+  [[nodiscard]] Homes& homes() noexcept { return homes_; }
+
+  /// Asks for the lock: usually by one request, and by none after a notification that it was
+  /// granted. Joins the queue if the lock may be granted before `queue_until`. An acquire that uses
+  /// the local queue (`in_local_queue`) does not join while a thread of this process holds the
+  /// lock, because that thread will wake it. Throws Unavailable, ServerError, SlotsDiffer,
+  /// WouldDeadlock.
+  Attempt ask(Clock::time_point queue_until, bool in_local_queue);
+  static constexpr Clock::time_point never = Clock::time_point::min();
+  /// Takes over the lock that a holder in this process has handed over.
+  Attempt receive(Handoff handoff);
+  /// Asks for several locks of one server, in as few round trips as possible. The next ask() of
+  /// each contender acts on the answer, or throws the error. Returns false if there was an error.
+  static bool prefetch(Server& server, std::span<Contender* const> all) noexcept;
+  [[nodiscard]] bool has_answer() const noexcept { return answer_.has_value(); }
+  /// Whether that answer is an error, so that the server should not be asked again first.
+  [[nodiscard]] bool has_failed() const noexcept { return answer_ && answer_->error; }
+  /// Releases the locks that prefetch() has acquired for these contenders.
+  static void drop_prefetched(Server& server, std::span<Contender* const> all) noexcept;
+
+  [[nodiscard]] const LockRequest& lock_request() const noexcept { return writer_.lock_request(); }
+  /// Whether the acquire has an entry in the queue.
+  [[nodiscard]] bool is_queued() const noexcept { return is_in_record_; }
+  /// Whether a notification has come that the lock was granted. The next ask() acts on it.
+  [[nodiscard]] bool is_notified() const { return wait_.has_grant(); }
+  /// Gives up the entry in the queue, for another thread that takes it over.
+  [[nodiscard]] std::optional<QueueEntry> give_queue_entry() noexcept;
+  void take_queue_entry(std::string acquisition_id);
+
+ private:
+  enum class LastRead { none, contended, held_here, full };
+  struct Answer {
+    Reply reply = {};
+    std::exception_ptr error = {};
+  };
+
+  /// Runs `part`. After an error, removes what it may have written.
+  template <class F>
+  Attempt attempt(const F& part);
+  /// Acts on the record that came back. Sends more requests until there is a result.
+  Attempt act_on(Reply reply);
+  /// Returns Guarded if `snapshot` shows that the server has restarted, and its guard is closed.
+  std::optional<Guarded> find_guard(const Snapshot& snapshot);
+  [[nodiscard]] Situation situation(const Record& found, const Reply& reply);
+  /// Writes what is missing before a holder's lease counts. Returns nothing if nothing is missing.
+  std::optional<Reply> complete(const Record& found, const Snapshot& snapshot);
+  /// Renews the entry of a waiter, so that others don't remove it as expired.
+  Reply renew_wait(const Record& found, const Cas& cas);
+  /// Acts on a notification that the lock was granted.
+  Attempt accept(const Grant& grant);
+  Attempt check_grant(const Snapshot& snapshot, Record found, Clock::time_point started,
+                      std::chrono::milliseconds lease, bool confirmed);
+  /// Throws ServerError if the item is not the record of a lock.
+  [[nodiscard]] Record read(Reply& reply);
+  /// Takes a new acquisition id whenever our entry is not in the record. The entry may have been
+  /// there, even if no read has shown it.
+  void new_acquisition_id();
+  [[nodiscard]] const LockAt& lock_at() const noexcept { return lock_request().lock; }
+  [[nodiscard]] const LockSpec& spec() const noexcept { return *lock_at(); }
+
+  EntryWriter writer_;
+  Homes homes_;
+  QueueWait wait_;
+  ExpiredEntries expired_;
+  Cohort cohort_;
+  std::optional<Answer> answer_;                // to prefetch()
+  std::optional<std::pair<Record, Cas>> busy_;  // the last read, if others held the lock
+  bool is_in_record_ = false;                   // our entry was in the record when it was last read
+  LastRead last_read_ = LastRead::none;
+  std::uint64_t entered_from_ = 0;  // the CAS id of the record to which we last appended our entry
+  Clock::time_point queue_until_ = never;
+  bool in_local_queue_ = false;
+  bool may_pause_;  // before the first request
+};
+
+/// Removes an entry from the queue that no other thread takes over.
+void leave_queue_entry(const QueueEntry& queue_entry) noexcept;
+/// Locks a key at one more server. Returns nothing if it is not free there. Throws Unavailable,
+/// ServerError.
+std::optional<Granted> take_beside(LockAt lock, std::string label, Home first, KeptFence fence);
+
+}  // namespace memcachedlock::detail

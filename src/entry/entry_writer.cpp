@@ -1,0 +1,166 @@
+#include "entry/entry_writer.hpp"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/key_name.hpp"
+#include "entry/removal.hpp"
+#include "platform/process.hpp"
+
+namespace memcachedlock::detail {
+
+Entry entry_of(const LockRequest& lock_request, const std::string& acquisition_id) {
+  Entry entry;
+  entry.acquisition_id = acquisition_id;
+  entry.capacity = lock_request.lock->capacity;
+  entry.lease = lock_request.lock->options.timeout;
+  entry.since = lock_request.lock.server().wall_clock_now();
+  entry.who = lock_request.owner.word();
+  entry.who += '@';
+  entry.who += lock_request.thread_label;
+  if (lock_request.lock->options.majority) entry.who += of_majority;
+  entry.who += name_note(lock_request.lock->options.scope, lock_request.lock->key);
+  return entry;
+}
+
+Record record_of(const LockRequest& lock_request, const std::string& acquisition_id) {
+  Record record;
+  record.entries.push_back(entry_of(lock_request, acquisition_id));
+  record.entries.front().confirmed = true;
+  Server& server = lock_request.lock.server();
+  if (server.notifies())
+    record.entries.front().notify_address = server.notification_socket().known_address();
+  record.hold = lock_request.lock->history.hold();
+  return record;
+}
+
+using std::chrono::milliseconds;
+
+EntryWriter::EntryWriter(LockRequest lock_request)
+    : lock_request_(std::move(lock_request)), acquisition_id_(next_acquisition_id()) {}
+
+void EntryWriter::new_acquisition_id() {
+  std::string next = next_acquisition_id();  // may throw, so before a change
+  retire_acquisition_id();
+  acquisition_id_ = std::move(next);
+}
+
+void EntryWriter::retire_acquisition_id() noexcept {
+  acquisition_id_.clear();
+  stored_ = false;
+}
+
+void EntryWriter::take_over(std::string acquisition_id, const Written& written) noexcept {
+  acquisition_id_ = std::move(acquisition_id);
+  stored_ = true;
+  written_ = written;
+}
+
+Reply EntryWriter::read(bool with_item) {
+  Reply reply{{}, Clock::now()};
+  reply.snapshot =
+      with_item ? lock_.server().read(lock_->key) : lock_.server().read_lock(lock_->key);
+  return reply;
+}
+
+Reply EntryWriter::send(const Server::Write& write) {
+  Reply reply{{}, Clock::now()};
+  reply.snapshot = lock_.server().write_and_read(write);
+  return reply;
+}
+
+Server::Write EntryWriter::prepare_add() {
+  sent_ = record_of(lock_request_, acquisition_id_);
+  return {.key = &lock_->key,
+          .how = Server::How::add,
+          .record = &*sent_,
+          .lifetime = lease_lifetime(acquisition_id_, *lock_),
+          .start = open_in_,
+          .stored = &stored_};
+}
+
+Reply EntryWriter::accept_add(Snapshot found, Clock::time_point asked) {
+  written_ = {asked, sent_->entries.front().end, 0, true};
+  return {std::move(found), asked};
+}
+
+Reply EntryWriter::add() {
+  Reply reply = send(prepare_add());
+  return accept_add(std::move(reply.snapshot), reply.asked);
+}
+
+Server::Write EntryWriter::entry_word(milliseconds length) const {
+  Entry entry = entry_of(lock_request_, acquisition_id_);
+  entry.end = end_when_sent;
+  entry.notify_address = std::string(address_when_sent);  // g++ 12 warns falsely about assign()
+  Server::Write write{.key = &lock_->key, .how = Server::How::append, .wait = length};
+  append_entry_word(write.words, entry);
+  return write;
+}
+
+Reply EntryWriter::enter(milliseconds length) {
+  Server::Write write = entry_word(length);
+  write.stored = &stored_;
+  write.is_sent_once = true;
+  Reply reply = send(write);
+  written_ = {.started = reply.asked, .end = reply.snapshot.end};
+  return reply;
+}
+
+Reply EntryWriter::enter_or_add(milliseconds length) {
+  Server::Write write = prepare_add();
+  write.how = Server::How::append_or_add;
+  write.words = entry_word(length).words;
+  write.wait = length;
+  write.is_sent_once = true;
+  Reply reply = send(write);
+  if (reply.snapshot.as_sent) return accept_add(std::move(reply.snapshot), reply.asked);
+  written_ = {.started = reply.asked, .end = reply.snapshot.end};
+  return reply;
+}
+
+Reply EntryWriter::extend(const Entry& own, milliseconds length) {
+  Server::Write write{
+      .key = &lock_->key, .how = Server::How::append, .wait = length, .stored = &stored_};
+  append_lease_word(write.words, acquisition_id_, end_when_sent);
+  Reply reply = send(write);
+  written_ = {.started = reply.asked, .end = reply.snapshot.end, .count = own.count + 1};
+  return reply;
+}
+
+Reply EntryWriter::append(std::string words) {
+  return send({.key = &lock_->key,
+               .how = Server::How::append,
+               .words = std::move(words),
+               .stored = &stored_});
+}
+
+Reply EntryWriter::replace(Record record, const Cas& cas) {
+  sent_ = std::move(record);
+  sent_->words = sent_->entries.size();
+  const milliseconds lease = lock_->options.timeout;
+  Lifetime lifetime{{}, lease, std::max(max_lifetime(lease), same_lifetime(*sent_).item)};
+  const Entry* const own = sent_->find(acquisition_id_);
+  const bool holds = own != nullptr && sent_->holds(acquisition_id_);
+  if (holds) {
+    lifetime.holder = acquisition_id_;
+    if (sent_->entries.size() == 1) lifetime.item = lease_lifetime(acquisition_id_, *lock_).item;
+  }
+  Reply reply = send({.key = &lock_->key,
+                      .how = Server::How::cas,
+                      .record = &*sent_,
+                      .lifetime = lifetime,
+                      .cas = cas,
+                      .stored = &stored_});
+  if (holds) written_ = {reply.asked, own->end, own->count, true};
+  return reply;
+}
+
+std::optional<Record> EntryWriter::take_record(Reply& reply) {
+  if (reply.record) return std::exchange(reply.record, std::nullopt);
+  // Nearly always, this is the record that was just sent.
+  if (reply.snapshot.as_sent) return std::exchange(sent_, std::nullopt);
+  return Record::parse(reply.snapshot.lock->value);
+}
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,100 @@
+// Makes the entry of an acquire, and the requests that write it into a lock's record.
+#pragma once
+
+#include <chrono>
+#include <cstddef>
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <utility>
+
+#include "platform/clock.hpp"
+#include "server/server.hpp"
+#include "waiting/lock_spec.hpp"
+#include "wire/record.hpp"
+
+namespace memcachedlock::detail {
+
+/// Returns the entry for `lock_request`. Its END is set when the entry is sent.
+[[nodiscard]] Entry entry_of(const LockRequest& lock_request, const std::string& acquisition_id);
+
+/// Returns a record in which `lock_request` holds the lock alone.
+[[nodiscard]] Record record_of(const LockRequest& lock_request, const std::string& acquisition_id);
+
+/// What a request has found, and when the request was sent.
+struct Reply {
+  Snapshot snapshot;
+  Clock::time_point asked{};
+  std::optional<Record> record = {};  ///< in `snapshot`, if another thread has read it already
+};
+
+/// Writes one entry, under an acquisition id that is used once. If the entry that comes back has
+/// the END and COUNT of written(), or higher ones, its lease or wait counts from written().started.
+///
+/// Used by one thread at a time.
+class EntryWriter {
+ public:
+  explicit EntryWriter(LockRequest lock_request);
+
+  [[nodiscard]] const LockRequest& lock_request() const noexcept { return lock_request_; }
+  /// The acquisition id; empty after retire_acquisition_id().
+  [[nodiscard]] const std::string& acquisition_id() const noexcept { return acquisition_id_; }
+  /// Takes a new acquisition id. Needed once the entry has left the record, because a removal or
+  /// a notification for the old id may still be under way.
+  void new_acquisition_id();
+  void retire_acquisition_id() noexcept;
+  [[nodiscard]] std::string&& take_acquisition_id() noexcept { return std::move(acquisition_id_); }
+  /// Whether a request was sent that may have stored the entry.
+  [[nodiscard]] bool may_have_stored() const noexcept { return stored_; }
+
+  struct Written {
+    Clock::time_point started{};
+    std::int64_t end = 0;
+    std::uint64_t count = 0;
+    bool with_expiry = false;  ///< the item's expiry was written with it
+  };
+  [[nodiscard]] const Written& written() const noexcept { return written_; }
+  /// Goes on with an entry that another thread has written.
+  void take_over(std::string acquisition_id, const Written& written) noexcept;
+
+  /// The start of the server (ClockReading::start_number()) in which the restart guard was found
+  /// open. In any other, the requests that would add a record only read.
+  [[nodiscard]] std::uint64_t open_in() const noexcept { return open_in_; }
+  void note_open_in(std::uint64_t start) noexcept { open_in_ = start; }
+
+  /// Only reads the record, which costs least. `with_item` also reads the server's own item.
+  Reply read(bool with_item = false);
+  /// Makes a record in which we hold the lock alone, if there is no record yet.
+  Reply add();
+  /// add() in two parts, for several that are sent together.
+  [[nodiscard]] Server::Write prepare_add();
+  [[nodiscard]] Reply accept_add(Snapshot found, Clock::time_point asked);
+  /// Joins the queue for `length`. The entry holds the lock at once if its mode is compatible with
+  /// all entries before it.
+  Reply enter(std::chrono::milliseconds length);
+  /// The same, or add() if there is no record.
+  Reply enter_or_add(std::chrono::milliseconds length);
+  /// Begins the lease or the wait of the entry anew. `own` is the entry as it was found.
+  Reply extend(const Entry& own, std::chrono::milliseconds length);
+  Reply append(std::string words);
+  /// Replaces the record. If we hold the lock in it, our lease begins.
+  Reply replace(Record record, const Cas& cas);
+
+  /// Returns the record that came back, once. Returns nothing if this version can't read it.
+  [[nodiscard]] std::optional<Record> take_record(Reply& reply);
+
+ private:
+  /// The request that appends the entry, which may wait for `length`.
+  [[nodiscard]] Server::Write entry_word(std::chrono::milliseconds length) const;
+  Reply send(const Server::Write& write);
+
+  const LockRequest lock_request_;
+  const LockAt& lock_ = lock_request_.lock;
+  std::string acquisition_id_;
+  std::uint64_t open_in_ = 0;
+  bool stored_ = false;
+  Written written_;
+  std::optional<Record> sent_;  // the last whole record that was written
+};
+
+}  // namespace memcachedlock::detail

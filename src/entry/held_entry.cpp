@@ -1,0 +1,122 @@
+#include "entry/held_entry.hpp"
+
+#include <utility>
+
+#include "base/event_buffer.hpp"
+#include "entry/cleanup_queue.hpp"
+#include "entry/released_ids.hpp"
+#include "entry/removal.hpp"
+#include "waiting/local_queue.hpp"
+
+namespace memcachedlock::detail {
+
+FencingToken Granted::agreed_token() const {
+  const Entry* const entry = record.find(acquisition_id);
+  return entry != nullptr ? entry->fence : FencingToken{};
+}
+
+void Granted::remove_now() noexcept {
+  const EventBuffer late;
+  try {
+    remove_entry(lock.server(), lock->key, acquisition_id, record, cas);
+  } catch (const std::exception&) {  // no answer, or no memory
+    schedule_removal(lock, acquisition_id);
+  }
+  LocalQueue::wake(*lock);
+}
+
+void Granted::remove_async() const noexcept {
+  schedule_removal(lock, acquisition_id, WasStored::yes);
+  LocalQueue::wake(*lock);
+}
+
+HeldEntry::HeldEntry(Granted&& granted)
+    : fence(granted.agreed_token() ? granted.agreed_token()
+                                   : FencingToken{granted.epoch, granted.cas.id}),
+      lock(std::move(granted.lock)),
+      acquisition_id(std::move(granted.acquisition_id)),
+      home(std::move(granted.home)),
+      began(granted.confirmed ? granted.started : since),
+      lease(granted.lease),
+      until(granted.end()),
+      record(std::move(granted.record)),
+      cas(granted.cas),
+      confirmed(granted.confirmed),
+      server_item_id(home.item().id) {
+  lock->history.note_holder(lock->list_hash);
+}
+
+bool HeldEntry::is_alone() const {
+  return record.entries.size() == 1 && record.includes(acquisition_id);
+}
+
+bool HeldEntry::is_short_hold() const {
+  return Clock::now() - since < std::chrono::milliseconds(5);
+}
+
+bool HeldEntry::has_waiter() {
+  expects_waiter =
+      expects_waiter || lock.server().notification_socket().take_waiter_notice(acquisition_id);
+  return expects_waiter || lock->history.others_wrote(lock.item_hash());
+}
+
+/// Returns whether has_waiter() can be relied on. If no waiter can notify us, only a short hold is
+/// trusted. Clients that share the lock come and go without notifying us.
+bool HeldEntry::can_detect_waiters() const {
+  if (is_short_hold()) return true;
+  if (lock->capacity != exclusive) return false;
+  const Entry* const own = record.find(acquisition_id);
+  return own != nullptr && own->notify_address != "-" &&
+         lock.server().notification_socket().is_open();
+}
+
+/// If others want the lock, appends a word at once. Deleting the item would fail then, and cost
+/// another round trip.
+Release HeldEntry::leave() {
+  // After the lease, the item may be another program's. So a holder that is alone does not append a
+  // word before it has read the item.
+  const bool is_changed = has_waiter() && Clock::now() < until.load();
+  const Removal taken = remove_entry(lock.server(), lock->key, acquisition_id, record, cas,
+                                     is_changed ? CasHint::stale : CasHint::fresh,
+                                     since);  // the server's item was known by then
+  // A waiter that came unexpectedly may do so the next time, too.
+  lock->history.note_others_wrote(lock.item_hash(), taken.others_wrote && !expects_waiter);
+  return taken.outcome;
+}
+
+bool HeldEntry::may_send_release() {
+  const bool is_quiet = lock->cluster->options().protocol == Protocol::text;
+  return is_quiet && is_alone() && cas.id != 0 && !has_waiter() && can_detect_waiters() &&
+         !LocalQueue::has(*lock);
+}
+
+bool HeldEntry::send_release() {
+  if (!may_send_release()) return false;
+  if (!can_schedule_removal(lock.server()) || !lock.server().send_removal(lock->key, cas))
+    return false;
+  note_released(acquisition_id);
+  schedule_removal(lock, acquisition_id, WasStored::leaving);
+  return true;
+}
+
+void HeldEntry::remove() noexcept {
+  const MutexLock guard(mutex);
+  if (!is_needed.load()) return;
+  try {
+    remove_entry(lock.server(), lock->key, acquisition_id, record, cas);
+  } catch (const std::exception&) {  // no answer, or no memory
+    schedule_removal(lock, acquisition_id);
+  }
+}
+
+void HeldEntry::drop() noexcept {
+  if (is_needed.exchange(false)) schedule_removal(lock, acquisition_id, WasStored::yes);
+}
+
+void HeldEntry::note_hold() const {
+  // Waiters see the lock held longer, by one request on either side.
+  const auto hold = (Clock::now() - began) + (since - began);
+  lock->history.note_hold(std::chrono::duration_cast<std::chrono::microseconds>(hold));
+}
+
+}  // namespace memcachedlock::detail

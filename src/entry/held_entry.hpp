@@ -1,0 +1,98 @@
+// A holder's entry in the lock's record at one server, from when the lock is granted.
+#pragma once
+
+#include <atomic>
+#include <chrono>
+#include <cstdint>
+#include <string>
+
+#include "entry/homes.hpp"
+#include "memcachedlock/fencing_token.hpp"
+#include "memcachedlock/release.hpp"
+#include "platform/clock.hpp"
+#include "platform/mutex.hpp"
+#include "waiting/handoff.hpp"
+#include "waiting/lock_spec.hpp"
+#include "wire/record.hpp"
+
+namespace memcachedlock::detail {
+
+/// A lock that was granted to an acquire at one server. `acquisition_id` is the acquisition id of
+/// its entry in `record`.
+struct Granted {
+  LockAt lock;
+  std::string acquisition_id;
+  Record record;
+  Cas cas;
+  Home home;
+  std::uint64_t epoch = 0;      ///< of the fencing token
+  Clock::time_point started{};  ///< when the lease began: for a notified waiter, at its last poll
+  std::chrono::milliseconds lease{0};  ///< `grace` at most, until it is `confirmed`
+  bool confirmed = true;
+  Cohort cohort = {};
+  bool suffices = true;  ///< the lock need not be held at another server
+
+  /// Returns the fencing token that all members of a named owner use; {0, 0} if they have none yet.
+  [[nodiscard]] FencingToken agreed_token() const;
+  [[nodiscard]] Clock::time_point end() const noexcept { return started + lease; }
+  /// Releases a lock that is not used after all. If the server does not answer, a background thread
+  /// does it.
+  void remove_now() noexcept;
+  void remove_async() const noexcept;
+};
+
+/// No waiter removes the entry before `until`.
+///
+/// Any thread may use the constants and the atomics. What `mutex` guards is used by one request at
+/// a time.
+struct HeldEntry {
+  explicit HeldEntry(Granted&& granted);
+
+  /// Whether the record has no other entry.
+  [[nodiscard]] bool is_alone() const MCL_REQUIRES(mutex);
+  /// Whether a waiter is expected, or came unexpectedly during the last hold of this process.
+  [[nodiscard]] bool has_waiter() MCL_REQUIRES(mutex);
+  /// Removes the entry, which passes the lock to the next in the queue. Throws Unavailable,
+  /// ServerError.
+  Release leave() MCL_REQUIRES(mutex);
+  /// Whether the entry is alone as far as we know, so that send_release() may remove it.
+  [[nodiscard]] bool may_send_release() MCL_REQUIRES(mutex);
+  /// leave() without waiting for the answer. Returns false if others may want the lock, or if the
+  /// removal can't be sent. The background thread soon checks whether the entry is gone.
+  [[nodiscard]] bool send_release() MCL_REQUIRES(mutex);
+  /// Removes the entry; in the background if the server does not answer.
+  void remove() noexcept;
+  /// Removes the entry in the background, because it is not needed any more. A second call does
+  /// nothing.
+  void drop() noexcept;
+  /// Records the length of this hold in KeyStats, by which waiters estimate the next one.
+  void note_hold() const;
+
+  FencingToken fence;  ///< constant once other threads know the entry
+  const LockAt lock;
+  const std::string acquisition_id;
+  const Home home;
+  const unsigned server_moves =
+      lock.server().moves();  ///< Server::moves() when the lock was granted
+  const Clock::time_point since = Clock::now();
+  const Clock::time_point began;  ///< when the acquiring request was sent, if there was one
+  std::atomic<bool> is_needed{true};
+  std::atomic<std::chrono::milliseconds> lease;
+  std::atomic<Clock::time_point> until;
+
+  mutable Mutex mutex;
+  Record record MCL_GUARDED_BY(mutex);
+  Cas cas MCL_GUARDED_BY(mutex);
+  unsigned unanswered MCL_GUARDED_BY(mutex) = 0;  ///< unanswered requests, which may still arrive
+  bool confirmed MCL_GUARDED_BY(mutex);
+  std::uint64_t server_item_id MCL_GUARDED_BY(mutex);  ///< id of the server's item, as last seen
+  bool enters_again MCL_GUARDED_BY(mutex) = false;     ///< the server lost it: to be written again
+  bool expects_waiter MCL_GUARDED_BY(mutex) = false;   ///< a waiter has notified us
+
+ private:
+  /// Whether the hold is so short that a waiter's notification may still be on its way.
+  [[nodiscard]] bool is_short_hold() const;
+  [[nodiscard]] bool can_detect_waiters() const MCL_REQUIRES(mutex);
+};
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,76 @@
+// The servers at which a key must be locked: two while the server list changes, else one.
+#pragma once
+
+#include <cstdint>
+#include <memory>
+#include <optional>
+#include <utility>
+
+#include "cluster/cluster.hpp"
+#include "memcachedlock/fencing_token.hpp"
+#include "platform/clock.hpp"
+#include "waiting/lock_spec.hpp"
+
+namespace memcachedlock::detail {
+
+/// A home server at which a lock is held.
+class Home {
+ public:
+  /// `item` is the server's own item (`^server`) as it was when the lock was acquired.
+  Home(const Server& server, std::shared_ptr<const ServerItem> item)
+      : server_(&server), item_(std::move(item)) {}
+
+  [[nodiscard]] const ServerItem& item() const noexcept { return *item_; }
+  /// Whether `server` is this one, by a name that the client or one of the server lists uses.
+  [[nodiscard]] bool is(const Server& server) const {
+    return &server == server_ || server.name() == server_->name() ||
+           server.name() == item_->list.self || (item_->next && server.name() == item_->next->self);
+  }
+
+ private:
+  const Server* server_;
+  std::shared_ptr<const ServerItem> item_;
+};
+
+/// The fencing token that a named owner has at one home server, and keeps at the other one.
+struct KeptFence {
+  FencingToken acquisition_id{};
+  Clock::time_point until{};  ///< when the lease at the first server ends
+};
+
+/// The home servers of a key. An acquire learns them from the item (`^server`) of each server that
+/// it asks. So clients with different views of the server list can't hold a lock at once.
+class Homes {
+ public:
+  explicit Homes(const LockAt& lock) : lock_(lock) {}
+
+  /// The owner already holds the key at `first`, and now asks for it at this server. `floor` is the
+  /// lowest epoch of a fencing token from here. If `fence` has no token, the owner gets one here.
+  void set_first(Home first, std::uint64_t floor, KeptFence fence);
+  [[nodiscard]] const std::optional<Home>& first() const noexcept { return first_; }
+  /// Whether `seen`, the item of this server, shows that it is the first one by another name.
+  [[nodiscard]] bool is_first(const std::optional<SeenItem>& seen) const;
+
+  /// Whether the key must be locked at another server, in addition to this one or instead.
+  [[nodiscard]] bool needs_other_server(const SeenItem& seen) const;
+  /// Whether a lock at this second server does not count, because the server list has changed
+  /// again.
+  [[nodiscard]] bool is_second_outdated(const SeenItem& seen) const;
+  [[nodiscard]] Placement placement(const ServerItem& item) const;
+  /// The epoch for a fencing token. Tokens from servers of the new list are higher than all from
+  /// servers of the old one.
+  [[nodiscard]] std::uint64_t epoch(const Admission& now) const;
+  /// Returns the fencing token for an entry that holds the lock here. That of the first server is
+  /// kept only while its lease runs, because other clients may hold the lock afterwards.
+  [[nodiscard]] FencingToken fence_or(FencingToken own) const {
+    return fence_.acquisition_id && Clock::now() < fence_.until ? fence_.acquisition_id : own;
+  }
+
+ private:
+  const LockAt& lock_;
+  std::optional<Home> first_;
+  std::uint64_t floor_ = 0;
+  KeptFence fence_;
+};
+
+}  // namespace memcachedlock::detail

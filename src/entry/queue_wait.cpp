@@ -1,0 +1,100 @@
+#include "entry/queue_wait.hpp"
+
+#include <algorithm>
+#include <memory>
+#include <utility>
+
+#include "entry/removal.hpp"
+#include "waiting/waker.hpp"
+
+namespace memcachedlock::detail {
+
+namespace {
+
+using std::chrono::milliseconds;
+
+// The minimum time until others may remove a waiter's entry as expired. Later periods are longer,
+// because each renewal costs a request.
+constexpr milliseconds min_wait{2'000};
+constexpr milliseconds min_further_wait{10'000};
+
+}  // namespace
+
+QueueWait::ReadGrant::ReadGrant(const std::string& acquisition_id,
+                                const std::function<void()>& wake, NotificationSocket* by_loop)
+    : pending(acquisition_id, wake), read_by_loop(by_loop) {
+  if (read_by_loop != nullptr) read_by_loop->add_loop_wait(1);
+}
+
+QueueWait::ReadGrant::~ReadGrant() {
+  if (read_by_loop != nullptr) read_by_loop->add_loop_wait(-1);
+}
+
+QueueWait::QueueWait(const LockAt& lock, std::function<void()> wake, bool is_for_loop)
+    : lock_(lock), wake_(std::move(wake)), is_for_loop_(is_for_loop) {}
+
+milliseconds QueueWait::begin(const std::string& acquisition_id, Clock::time_point entered) {
+  entered_ = entered;
+  polled_ = until_ = {};
+  item_.reset();
+  start_ = 0;
+  is_reachable_ = item_lasts_ = knows_of_grant_ = false;
+  length_ = std::max(lock_->options.timeout, min_wait);
+  if (pending_grant_) return length_;
+  NotificationSocket& notification_socket = lock_.server().notification_socket();
+  pending_grant_.emplace(acquisition_id, wake_, is_for_loop_ ? &notification_socket : nullptr);
+  // The thread may have ended since the last wait, and its idle work with it.
+  if (is_for_loop_) {
+    lock_.server().acquiring().set_idle_handler(
+        [&] { return std::make_shared<LoopIdleHandler>(notification_socket); });
+  }
+  return length_;
+}
+
+milliseconds QueueWait::prolong() {
+  length_ = std::max(lock_->options.timeout, min_further_wait);
+  return length_;
+}
+
+void QueueWait::note(const Record& found, const Entry& own, const Reply& reply,
+                     const EntryWriter::Written& written) {
+  polled_ = reply.asked;
+  item_lasts_ = found.expiry != 0 && found.expiry >= lock_.server().end_of(grace);
+  is_reachable_ = own.notify_address != "-";
+  if (own.end == 0) {
+    until_ = Clock::time_point::max();
+  } else if (own.end >= written.end && own.count >= written.count) {
+    until_ = written.started + length_;
+  }
+  if (!reply.snapshot.includes_server_item || item_) return;
+  item_ = reply.snapshot.server_item;
+  start_ = reply.snapshot.start;
+}
+
+bool QueueWait::is_notifiable() const {
+  return is_reachable_ && lock_.server().notification_socket().is_trusted();
+}
+
+std::optional<Grant> QueueWait::take_grant() {
+  return pending_grant_ ? pending_grant_->pending.take() : std::nullopt;
+}
+
+std::optional<QueueWait::Lease> QueueWait::lease_of(const Grant& grant, const Entry& own) const {
+  // An entry that was taken over from another thread has the lease of that thread.
+  const milliseconds longest = std::min({grace, own.lease, lock_->options.timeout});
+  const auto end = std::min(polled_ + longest, until_);
+  // If the server's item has changed, so may have the server list or the epoch of fencing tokens.
+  const bool is_same_item =
+      item_ && item_->item && item_->item->id == grant.item_id && item_->cas.id == grant.item_cas;
+  if (end - Clock::now() < longest / 2 || !item_lasts_ || !is_same_item) return std::nullopt;
+  Lease lease{polled_, std::chrono::floor<milliseconds>(end - polled_), {}};
+  // The CAS id is good on connections that are older than our entry, because the server has not
+  // restarted since. It is not used if others are in the record.
+  const auto asked = grant.alone ? entered_ : Clock::time_point::min();
+  lease.snapshot.lock = Item{{}, {grant.cas, 0, asked}};
+  lease.snapshot.server_item = item_;
+  lease.snapshot.start = start_;
+  return lease;
+}
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,56 @@
+#include "entry/released_ids.hpp"
+
+#include <algorithm>
+#include <array>
+#include <cstddef>
+#include <functional>
+
+#include "platform/kept_over_fork.hpp"
+
+namespace memcachedlock::detail {
+
+namespace {
+
+/// The whole id, not only its hash, because a mistake would remove the entry of another holder.
+struct ReleasedId {
+  std::array<char, 56> text;  // has room for any id of next_acquisition_id()
+  std::size_t size;
+};
+
+/// The latest ids. Their hashes have an array of their own, which is quick to search.
+struct Ring {
+  static constexpr std::size_t size = 2'048;
+  std::size_t noted MCL_GUARDED_BY(kept_over_fork) = 0;
+  std::array<std::size_t, size> hashes MCL_GUARDED_BY(kept_over_fork);
+  std::array<ReleasedId, size> tokens MCL_GUARDED_BY(kept_over_fork);
+};
+constinit MadeOnDemand<Ring> released_ids;
+
+}  // namespace
+
+void prepare_released_ids() { released_ids.make(); }
+
+void note_released(std::string_view acquisition_id) noexcept {
+  Ring* const ring = released_ids.find();
+  if (ring == nullptr) return;
+  const MutexLock lock(kept_over_fork);
+  const std::size_t at = ring->noted++ % Ring::size;
+  ring->hashes[at] = std::hash<std::string_view>{}(acquisition_id);
+  ReleasedId& left = ring->tokens[at];
+  left.size = acquisition_id.copy(left.text.data(), left.text.size());
+}
+
+bool was_released(std::string_view acquisition_id) noexcept {
+  const Ring* const ring = released_ids.find();
+  if (ring == nullptr) return false;
+  const std::size_t hash = std::hash<std::string_view>{}(acquisition_id);
+  const MutexLock lock(kept_over_fork);
+  for (std::size_t at = 0; at < std::min(ring->noted, Ring::size); ++at) {
+    if (ring->hashes[at] != hash) continue;
+    const ReleasedId& left = ring->tokens[at];
+    if (acquisition_id == std::string_view(left.text.data(), left.size)) return true;
+  }
+  return false;
+}
+
+}  // namespace memcachedlock::detail

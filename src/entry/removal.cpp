@@ -1,0 +1,146 @@
+#include "entry/removal.hpp"
+
+#include <algorithm>
+#include <cstddef>
+#include <optional>
+#include <utility>
+
+#include "entry/lock_item.hpp"
+#include "memcachedlock/error.hpp"
+#include "waiting/key_stats.hpp"
+
+namespace memcachedlock::detail {
+
+using std::chrono::milliseconds;
+
+milliseconds max_lifetime(milliseconds lease) {
+  // The item lives longer than needed, because only a `cas` extends its expiry, and that fails
+  // while others write all the time.
+  constexpr milliseconds ahead = std::chrono::minutes(10);
+  return lease + std::max(lease + grace, ahead);
+}
+
+Lifetime same_lifetime(const Record& record) {
+  Lifetime lifetime;
+  if (record.expiry != 0) return lifetime;
+  for (const Entry& entry : record.entries) {  // the item's expiry is not known
+    lifetime.item = std::max(lifetime.item, max_lifetime(entry.lease));
+  }
+  return lifetime;
+}
+
+Lifetime lease_lifetime(std::string_view acquisition_id, const LockSpec& spec) {
+  const milliseconds lease = spec.options.timeout;
+  const bool is_for_itself = spec.capacity == exclusive && !spec.history.contended();
+  return {acquisition_id, lease, is_for_itself ? lease : max_lifetime(lease)};
+}
+
+namespace {
+
+Snapshot append(Server& server, const Key& key, std::string words) {
+  return server.write_and_read(
+      {.key = &key, .how = Server::How::append, .words = std::move(words)});
+}
+
+}  // namespace
+
+void tidy_record(Server& server, const Key& key, const Record& found, const Cas& cas) {
+  if (found.entries.empty()) {
+    (void)server.compare_and_delete(key, cas);
+  } else if (found.is_long()) {
+    Record shorter = found;
+    (void)server.compare_and_swap(key, &shorter, same_lifetime(shorter), cas);
+  }
+}
+
+Removal remove_entry(Server& server, const Key& key, const std::string& acquisition_id,
+                     Record& record, Cas cas, CasHint hint,
+                     std::optional<Clock::time_point> since) {
+  const Clock::time_point before = since.value_or(cas.asked);
+  bool maybe_done = false;
+  bool others_wrote = record.entries.size() > 1;
+  const auto gone = [&](const Snapshot& snapshot) {
+    // No waiter removes a holder within its lease. So if the server has kept its memory, an earlier
+    // request of ours has removed the entry.
+    const bool done = maybe_done && server.has_kept_memory_since(snapshot, before);
+    return Removal{done ? Release::released : Release::lost, others_wrote};
+  };
+  for (int tries = 0; tries < max_patient_tries; ++tries) {
+    if (hint == CasHint::fresh && record.entries.size() == 1 && record.includes(acquisition_id)) {
+      const CasResult result = server.compare_and_delete(key, cas);
+      if (result == CasResult::done) return {Release::released, others_wrote};
+      if (result == CasResult::absent && !maybe_done) return {Release::lost, others_wrote};
+      maybe_done = maybe_done || result == CasResult::unknown;
+      // The item may be another program's by now, so it is read before a word is appended.
+      const Snapshot snapshot = maybe_done ? server.read(key) : server.read_lock(key);
+      auto found = record_in(snapshot.lock);
+      if (!found || !found->includes(acquisition_id)) return gone(snapshot);
+      const bool is_same = snapshot.lock->cas.id == cas.id;
+      record = *std::move(found);
+      cas = snapshot.lock->cas;
+      // A connection that is newer than the request that read a CAS id can't use that id. If there
+      // is no older one, the entry is removed by a word, which needs no CAS id.
+      const bool is_stuck = is_same && tries > 1;
+      if (record.entries.size() == 1 && !is_stuck) continue;
+      others_wrote = others_wrote || record.entries.size() > 1;
+    }
+    hint = CasHint::fresh;
+    const HoldStatistics hold = KeyStats::of(key).after_release(record.hold);
+    const bool released = record.holds(acquisition_id) && hold.usual.count() != 0;
+    std::string words;
+    append_leave_word(words, acquisition_id);
+    if (released) append_hold_word(words, hold);
+    const Snapshot snapshot = append(server, key, std::move(words));
+    auto found = record_in(snapshot.lock, acquisition_id);
+    if (!found) {
+      // If there is no item, others may have come after our word, and deleted the item when they
+      // left. If the item is another program's, the lock was lost before.
+      maybe_done = maybe_done || !snapshot.lock;
+      others_wrote = true;
+      return gone(snapshot);
+    }
+    const std::size_t known = std::max(record.words, record.entries.size());
+    constexpr std::size_t ours = 3;  // the removal, and the hold times of now and before
+    others_wrote = others_wrote || !found->entries.empty() || found->words > known + ours;
+    cas = snapshot.lock->cas;
+    if (!found->includes(acquisition_id)) {
+      KeyStats::of(key).note_dead_words(found->entries.empty() ? 0 : found->dead_words());
+      server.notify_holders(*found, snapshot);
+      tidy_record(server, key, *found, cas);
+      if (found->had_leaver.value_or(true)) return {Release::released, others_wrote};
+      maybe_done = maybe_done || snapshot.sent_again;
+      return gone(snapshot);
+    }
+    // The item is too large for another word.
+    record = *std::move(found);
+    Record next = record;
+    next.remove(acquisition_id);
+    const CasResult swap = server.compare_and_swap(key, &next, same_lifetime(next), cas);
+    if (swap != CasResult::done) continue;
+    const Snapshot after = server.read(key);
+    if (const auto left = record_in(after.lock)) server.notify_holders(*left, after);
+    return {Release::released, others_wrote};
+  }
+  return {Release::unavailable, others_wrote};
+}
+
+bool remove_foreign_entry(Server& server, const Key& key, const std::string& acquisition_id,
+                          std::uint64_t count) {
+  std::string word;
+  append_removal_word(word, acquisition_id, count);
+  const Snapshot snapshot = append(server, key, std::move(word));
+  const auto found = record_in(snapshot.lock);
+  if (!found || found->includes(acquisition_id)) return false;
+  server.notify_holders(*found, snapshot);
+  tidy_record(server, key, *found, snapshot.lock->cas);
+  return true;
+}
+
+std::optional<Removal> remove_entry(Server& server, const Key& key,
+                                    const std::string& acquisition_id, const Snapshot& snapshot) {
+  auto record = record_in(snapshot.lock);
+  if (!record || !record->includes(acquisition_id)) return std::nullopt;
+  return remove_entry(server, key, acquisition_id, *record, snapshot.lock->cas);
+}
+
+}  // namespace memcachedlock::detail

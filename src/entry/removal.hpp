@@ -1,0 +1,70 @@
+// Removes the entry of a holder or waiter from a lock's record.
+#pragma once
+
+#include <chrono>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+
+#include "memcachedlock/release.hpp"
+#include "platform/clock.hpp"
+#include "server/server.hpp"
+#include "waiting/lock_spec.hpp"
+#include "wire/record.hpp"
+
+namespace memcachedlock::detail {
+
+/// How long a waiter that was granted the lock may take to confirm it.
+constexpr std::chrono::milliseconds grace{2'000};
+
+/// Returns how long an item lives that has a queue. It must outlive the lease, so that a waiter can
+/// remove the holder when its lease has run out.
+std::chrono::milliseconds max_lifetime(std::chrono::milliseconds lease);
+
+/// Returns the lifetime of a record that is rewritten without a new lease. The item's expiry stays.
+Lifetime same_lifetime(const Record& record);
+
+/// Returns the lifetime of a record in which the entry `acquisition_id` is alone and begins a
+/// lease. The item lives longer if others may share the lock, or have lately wanted it. Then they
+/// need not extend its expiry.
+Lifetime lease_lifetime(std::string_view acquisition_id, const LockSpec& spec);
+
+/// How often an operation is tried again because others change the record at the same time.
+constexpr int max_tries = 64;
+/// The same limit for acquires and releases, because others may be faster for a while.
+constexpr int max_patient_tries = 1'000;
+
+/// Whether the caller's record is probably up to date. If it is `stale`, the entry is removed by a
+/// word at once, because a `cas` would fail.
+enum class CasHint { fresh, stale };
+
+struct Removal {
+  Release outcome = Release::lost;
+  bool others_wrote = false;  ///< others wrote to the record while the entry was there
+};
+
+/// Removes the entry `acquisition_id` from the lock's record. If no other entry is left, deletes
+/// the item. Otherwise the next in the queue holds the lock. `record` and `cas` are what the caller
+/// has last seen; others may have written since.
+///
+/// The item may be gone after an unanswered request that may have deleted it. The outcome is then
+/// `released` if the server has kept its memory since `since`, or since `cas` was learned.
+Removal remove_entry(Server& server, const Key& key, const std::string& acquisition_id,
+                     Record& record, Cas cas, CasHint hint = CasHint::fresh,
+                     std::optional<Clock::time_point> since = std::nullopt);
+
+/// Removes the entry of another process, if it still has this COUNT. True if the record exists and
+/// does not have the entry any more.
+bool remove_foreign_entry(Server& server, const Key& key, const std::string& acquisition_id,
+                          std::uint64_t count);
+
+/// remove_entry() for a record that was just read. Returns nothing if the entry is not in it.
+std::optional<Removal> remove_entry(Server& server, const Key& key,
+                                    const std::string& acquisition_id, const Snapshot& snapshot);
+
+/// Tidies up after an entry has left: deletes an item without entries, and rewrites a long record.
+/// Others may do so first.
+void tidy_record(Server& server, const Key& key, const Record& found, const Cas& cas);
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,36 @@
+#include "entry/renewal_threads.hpp"
+
+#include <fmt/format.h>
+
+#include "memcachedlock/error.hpp"
+#include "platform/scheduler.hpp"
+
+namespace memcachedlock::detail {
+
+void raise_no_thread(const LockAt& lock, const std::system_error& error) {
+  throw Unavailable(
+      fmt::format("\"{}\" was not acquired: the thread that would renew its lease can't be made "
+                  "({}); raise the limit of threads",
+                  lock->key.text(), error.what()),
+      lock->key.text(), lock.server().name());
+}
+
+void prepare_renewal(const LockAt& lock) {
+  try {
+    lock.server().prepare_renewal(lock->key.text());
+    Scheduler::notifying().prepare();
+  } catch (const std::system_error& error) {
+    raise_no_thread(lock, error);
+  }
+}
+
+bool can_renew(const LockAt& lock) {
+  try {
+    prepare_renewal(lock);
+    return true;
+  } catch (const std::exception&) {  // no thread, no answer, or no memory
+    return false;
+  }
+}
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,19 @@
+// Starts the threads that renew a lease. This is done before the lock is acquired, because it may
+// fail.
+#pragma once
+
+#include <system_error>
+
+#include "waiting/lock_spec.hpp"
+
+namespace memcachedlock::detail {
+
+/// Starts the threads, and opens the connection, that a renewal needs. Throws Unavailable,
+/// ServerError.
+void prepare_renewal(const LockAt& lock);
+/// Does the same, and returns false if that fails.
+[[nodiscard]] bool can_renew(const LockAt& lock);
+/// Throws Unavailable for a thread that can't be started.
+[[noreturn]] void raise_no_thread(const LockAt& lock, const std::system_error& error);
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,113 @@
+#include "lease/hand_over.hpp"
+
+#include <chrono>
+#include <string>
+#include <utility>
+
+#include "entry/cleanup_queue.hpp"
+#include "entry/entry_writer.hpp"
+#include "entry/lock_item.hpp"
+#include "entry/removal.hpp"
+#include "platform/process.hpp"
+#include "platform/scheduler.hpp"
+#include "waiting/local_queue.hpp"
+
+namespace memcachedlock::detail {
+
+namespace {
+
+using std::chrono::milliseconds;
+
+// Limits for passing a lock between the threads of one process while other processes wait.
+constexpr unsigned max_passes = 8;
+constexpr milliseconds max_cohort{50};
+
+/// Whether `next` may replace our entry. If it has an entry in the queue, it must wait for that. If
+/// the record has other entries, shared locks are not handed over, because waiting writers would be
+/// passed. Nor are those of a named owner, because its other members may hold by our entry.
+bool may_hand_over(const HeldEntry& own, const LocalQueue::Claim& next, const Cohort& cohort)
+    MCL_REQUIRES(own.mutex) {
+  const bool is_long = cohort.passes >= max_passes || Clock::now() - cohort.since >= max_cohort;
+  if (is_long && own.record.waiters() != 0) return false;
+  const LockAt& theirs = next.lock_request().lock;
+  if (theirs.server().name() != own.lock.server().name()) return false;
+  if (next.is_queued() || !own.record.holds(own.acquisition_id)) return false;
+  if (own.record.entries.size() == 1) return true;
+  const Capacity capacity = own.lock->capacity;
+  if (capacity == unlimited || theirs->capacity != capacity) return false;
+  return own.record.find(own.acquisition_id)->owner() == "-" &&
+         !next.lock_request().owner.is_named();
+}
+
+/// Makes `lock_request` the holder instead of us, under the acquisition id `acquisition_id`.
+/// Replaces the record if it has only our entry, and appends a word otherwise.
+Handoff write_handoff(const HeldEntry& own, const LockRequest& lock_request,
+                      const std::string& acquisition_id, bool& stored) MCL_REQUIRES(own.mutex) {
+  Server& server = own.lock.server();
+  const HoldStatistics hold = own.lock->history.after_release(own.record.hold);
+  Handoff handoff;
+  handoff.server = &lock_request.lock.server();
+  handoff.acquisition_id = acquisition_id;
+  handoff.started = Clock::now();
+  Server::Write write{.key = &own.lock->key, .cas = own.cas, .stored = &stored};
+  if (own.record.entries.size() == 1) {
+    Record record = record_of(lock_request, acquisition_id);
+    record.hold = hold;
+    write.how = Server::How::cas;
+    write.record = &record;
+    write.lifetime = lease_lifetime(acquisition_id, *lock_request.lock);
+    handoff.with_expiry = true;
+    handoff.snapshot = server.write_and_read(write);
+    handoff.end = record.entries.front().end;
+    if (handoff.snapshot.as_sent) handoff.record = std::move(record);
+  } else {
+    Entry entry = entry_of(lock_request, acquisition_id);
+    entry.end = end_when_sent;
+    write.how = Server::How::append;
+    write.wait = entry.lease;
+    append_handoff_word(write.words, own.acquisition_id, entry);
+    if (hold.usual.count() != 0) append_hold_word(write.words, hold);
+    handoff.snapshot = server.write_and_read(write);
+    handoff.end = handoff.snapshot.end;
+  }
+  if (!handoff.record) handoff.record = record_in(handoff.snapshot.lock);
+  return handoff;
+}
+
+}  // namespace
+
+bool hand_over(HeldEntry& own, const Cohort& cohort) {
+  if (Scheduler::are_stopped()) return false;  // the waiting threads end with the process
+  auto next = LocalQueue::claim(*own.lock);
+  if (!next) return false;
+  const LockRequest& lock_request = next->lock_request();
+  for (int tries = 0; tries < max_tries && may_hand_over(own, *next, cohort); ++tries) {
+    const bool was_alone = own.record.entries.size() == 1;
+    // The new id is used only here. So if the request is not answered, it can be removed without
+    // harm to what the waiter acquires itself meanwhile.
+    const std::string acquisition_id = next_acquisition_id();
+    bool stored = false;
+    try {
+      Handoff handoff = write_handoff(own, lock_request, acquisition_id, stored);
+      handoff.cohort = {cohort.passes + 1, cohort.since};
+      const auto& found = handoff.record;
+      if (found && found->holds(acquisition_id)) {
+        // If the waiter has left the local queue meanwhile, the removal wakes the next one.
+        if (!next->serve(std::move(handoff)))
+          schedule_removal(lock_request.lock, acquisition_id, WasStored::yes);
+        return true;
+      }
+      if (!found || !found->holds(own.acquisition_id))
+        return false;       // the lock is not ours any more
+      own.record = *found;  // another client has joined the queue, or holds the lock too
+      own.cas = handoff.snapshot.lock->cas;
+      if (!was_alone) return false;    // the item is too large for another word
+    } catch (const std::exception&) {  // also if there is no memory
+      if (stored) schedule_removal(lock_request.lock, acquisition_id);
+      throw;
+    }
+  }
+  return false;
+}
+
+}  // namespace memcachedlock::detail

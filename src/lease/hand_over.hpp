@@ -1,0 +1,14 @@
+// Hands a lock to the next thread of the process, without freeing it in between.
+#pragma once
+
+#include "entry/held_entry.hpp"
+#include "waiting/handoff.hpp"
+
+namespace memcachedlock::detail {
+
+/// Hands the lock to the first thread in the local queue, whose entry replaces ours in the record.
+/// Returns false if there is no thread that can take it, or if other processes have waited for
+/// long. Throws Unavailable, ServerError.
+bool hand_over(HeldEntry& own, const Cohort& cohort) MCL_REQUIRES(own.mutex);
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,133 @@
+#include "lease/lease_renewal.hpp"
+
+#include <algorithm>
+#include <string>
+#include <utility>
+
+#include "entry/lock_item.hpp"
+#include "entry/removal.hpp"
+
+namespace memcachedlock::detail {
+
+using std::chrono::milliseconds;
+
+/// Replaces the record if the holder is alone in it, or if the item's expiry is not known.
+/// Otherwise appends a word. If the record is long or the item expires soon, a record is tried
+/// first, and a word if others have written meanwhile.
+Server::Write LeaseRenewal::next() {
+  HeldEntry& own = *own_;
+  Server& server = own.lock.server();
+  const Entry& entry = *own.record.find(own.acquisition_id);
+  const milliseconds lifetime = max_lifetime(lease_);
+  const bool is_alone = own.record.entries.size() == 1;
+  const bool is_due = own.record.is_long() || own.record.expiry < server.end_of(lifetime / 2);
+  const bool may_cas = own.cas.asked != Clock::time_point::min();
+  is_record_ = way_ == Way::record || is_alone || own.record.expiry == 0 ||
+               (way_ == Way::any && is_due && may_cas);
+  count_ = entry.count + 1;
+  Server::Write request{.key = &own.lock->key, .cas = own.cas};
+  if (!is_record_) {
+    request.how = Server::How::append;
+    request.wait = lease_;
+    if (reserves_) {
+      append_reserve_word(request.words, own.acquisition_id, entry.count, end_when_sent);
+    } else {
+      append_lease_word(request.words, own.acquisition_id, end_when_sent);
+    }
+    return request;
+  }
+  request.how = own.enters_again && own.cas.id == 0 ? Server::How::add : Server::How::cas;
+  request.record = &sent_;
+  request.lifetime = {own.acquisition_id, lease_, lifetime};
+  // The item of a shared lock lives longer, because others may join at any time and rely on its
+  // expiry.
+  if (is_alone && own.lock->capacity == exclusive) request.lifetime.item = lease_;
+  request.lifetime.item = std::max(request.lifetime.item, same_lifetime(own.record).item);
+  // So that an earlier request that arrives late is not taken for this one.
+  count_ += own.unanswered++;
+  sent_ = own.record;
+  Entry& next = *sent_.find(own.acquisition_id);
+  if (!reserves_) next.lease = std::max(next.lease, lease_);
+  next.count = count_;
+  next.confirmed = true;
+  const auto held_for = std::chrono::ceil<milliseconds>(Clock::now() - own.since);
+  const milliseconds since = server.wall_clock_now() - held_for;
+  next.since = std::max(since, milliseconds(0));  // the wall clock may be wrong by decades
+  next.reserved = reserves_;
+  // An entry that is written again may come too late. No member may take its fencing token then.
+  next.fence = own.enters_again ? FencingToken{} : own.fence;
+  return request;
+}
+
+/// After a restart, the restart guard keeps others out while leases from before may run. So the
+/// holder writes its entry again, unless a client that did not know the server has got the lock.
+bool LeaseRenewal::enter_again(const Snapshot& found) {
+  HeldEntry& own = *own_;
+  const ServerItem* const item = found.server_item ? found.server_item->item.get() : nullptr;
+  const bool has_lost_memory =
+      item != nullptr ? item->id != own.server_item_id && item->number > own.fence.epoch
+                      : found.includes_server_item;
+  // Newcomers to a MajorityLock keep to the guard, even if this copy was acquired without it.
+  const LockOptions& options = own.lock->options;
+  const bool has_guard = options.restart_guard != RestartGuard::off || options.majority;
+  // If the server's name leads to another server now, the old one may still grant the lock.
+  const bool is_guarded = has_guard && own.server_moves == own.lock.server().moves();
+  if (found.lock || !has_lost_memory || !is_guarded) return false;
+  if (reserves_ || own.lock->capacity != exclusive) return false;
+  std::erase_if(own.record.entries,
+                [&](const Entry& one) { return one.acquisition_id != own.acquisition_id; });
+  own.record.expiry = 0;
+  own.cas = {};
+  own.enters_again = true;
+  return true;
+}
+
+LeaseRenewal::Answer LeaseRenewal::answer(Clock::time_point asked, const Snapshot& found) {
+  HeldEntry& own = *own_;
+  // A record that our `add` has written comes back without its value.
+  const bool is_added = own.enters_again && found.as_sent;
+  auto record = is_added ? std::optional(sent_) : record_in(found.lock);
+  if (!record || !record->holds(own.acquisition_id)) {
+    return enter_again(found) ? Answer::again : Answer::lost;
+  }
+  if (found.server_item && found.server_item->item)
+    own.server_item_id = found.server_item->item->id;
+  asked_ = asked;
+  const std::int64_t end = is_record_ ? sent_.find(own.acquisition_id)->end : found.end;
+  own.cas = found.lock->cas;
+  own.record = *std::move(record);
+  own.unanswered = 0;
+  if (own.enters_again) {
+    // After the earlier lease, the restart guard may have allowed other clients to hold the lock.
+    if (Clock::now() >= own.until.load()) return Answer::lost;
+    own.enters_again = false;
+    way_ = Way::record;  // with the fencing token
+    return Answer::again;
+  }
+  const Entry& entry = *own.record.find(own.acquisition_id);
+  const std::int64_t expiry = own.record.expiry;
+  const bool has_landed = entry.count >= count_ && entry.reserved == reserves_ && entry.end >= end;
+  const bool item_lasts = expiry != 0 ? expiry >= entry.end : is_record_;
+  if (has_landed && item_lasts) return Answer::landed;
+  // If one word was not enough, another would not be either, so `record` stays.
+  if (way_ != Way::record) way_ = is_record_ ? Way::word : Way::record;
+  partial_end_ = {};
+  if (has_landed && expiry != 0) {
+    const milliseconds left = own.lock.server().time_left(expiry);
+    partial_end_ = std::min<Clock::time_point>(
+        asked + lease_, Clock::now() + left - left / 100 - std::chrono::seconds(1));
+  }
+  return Answer::again;
+}
+
+bool LeaseRenewal::begin() {
+  const auto end = asked_ + lease_;
+  // A late answer still shows that the lock was held until it was reserved.
+  if (!reserves_ && Clock::now() >= end) return false;
+  own_->until.store(end);
+  own_->confirmed = true;
+  if (!reserves_) own_->lease.store(lease_);
+  return true;
+}
+
+}  // namespace memcachedlock::detail

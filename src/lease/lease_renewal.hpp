@@ -1,0 +1,60 @@
+// The requests that renew a holder's lease, or turn it into a reservation for its owner.
+#pragma once
+
+#include <chrono>
+#include <cstdint>
+#include <optional>
+
+#include "entry/held_entry.hpp"
+#include "platform/clock.hpp"
+#include "server/server.hpp"
+
+namespace memcachedlock::detail {
+
+/// One renewal of one entry. What it writes next depends only on the answers so far. The caller
+/// sends the requests, so that many renewals can share a round trip.
+///
+/// The caller holds the entry's mutex while it uses this object. The object must not move between
+/// next() and answer(), because the request refers to a record in it.
+class LeaseRenewal {
+ public:
+  LeaseRenewal(HeldEntry& entry, std::chrono::milliseconds lease, bool reserves)
+      : own_(&entry), lease_(lease), reserves_(reserves) {}
+
+  [[nodiscard]] Server::Write next() MCL_NO_ANALYSIS;
+  enum class Answer {
+    again,   ///< send next(): others wrote too, or the item expires too early
+    landed,  ///< memcached has the new lease
+    lost     ///< the lock is not ours any more
+  };
+  Answer answer(Clock::time_point asked, const Snapshot& found) MCL_NO_ANALYSIS;
+
+  /// After `landed`: makes the new lease count for the holder. False if the answer came too late.
+  bool begin() MCL_NO_ANALYSIS;
+  /// Until when the lease counts if its entry was written, but the item may expire before its end.
+  [[nodiscard]] Clock::time_point partial_end() const noexcept { return partial_end_; }
+
+  [[nodiscard]] HeldEntry& entry() const noexcept { return *own_; }
+  [[nodiscard]] std::chrono::milliseconds lease() const noexcept { return lease_; }
+
+ private:
+  /// A word is appended, which never conflicts with other writers. A record replaces the whole item
+  /// by `cas`, and sets the item's expiry.
+  enum class Way { any, word, record };
+
+  /// If the entry is missing because the server has lost its memory, makes the next request write
+  /// it again. Returns false if that is not allowed: the lock is lost.
+  [[nodiscard]] bool enter_again(const Snapshot& found) MCL_NO_ANALYSIS;
+
+  HeldEntry* own_;
+  std::chrono::milliseconds lease_;
+  bool reserves_;
+  Way way_ = Way::any;
+  bool is_record_ = false;   // whether the last request wrote a record
+  Record sent_;              // that record
+  std::uint64_t count_ = 0;  // COUNT of the entry in the last request
+  Clock::time_point asked_{};
+  Clock::time_point partial_end_{};
+};
+
+}  // namespace memcachedlock::detail

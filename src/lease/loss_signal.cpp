@@ -1,0 +1,61 @@
+#include "lease/loss_signal.hpp"
+
+#include <utility>
+
+#include "base/callbacks.hpp"
+
+namespace memcachedlock::detail {
+
+namespace {
+
+thread_local const LossSignal* being_given = nullptr;
+
+}  // namespace
+
+std::stop_token LossSignal::token(bool is_lost) {
+  const MutexLock lock(mutex_);
+  if (!stop_) {
+    stop_.emplace();
+    if (is_given_ || is_lost) std::stop_source(stop_->source()).request_stop();
+  }
+  return stop_->source().get_token();
+}
+
+bool LossSignal::has_token() const {
+  const MutexLock lock(mutex_);
+  return stop_.has_value();
+}
+
+void LossSignal::add(const std::stop_source& source) {
+  {
+    const MutexLock lock(mutex_);
+    if (!is_given_ && !(stop_ && stop_->source().stop_requested())) {
+      others_.push_back(source);
+      return;
+    }
+  }
+  std::stop_source(source).request_stop();
+}
+
+/// Works without free memory, because a loss must be reported in any case.
+bool LossSignal::give() {
+  std::optional<std::stop_source> stop;
+  std::vector<std::stop_source> others;
+  {
+    const MutexLock lock(mutex_);
+    if (std::exchange(is_given_, true)) return false;
+    if (stop_) stop = stop_->source();
+    others.swap(others_);
+  }
+  call_back([this, stop = std::move(stop), others = std::move(others)] {
+    const LossSignal* const before = std::exchange(being_given, this);
+    if (stop) std::stop_source(*stop).request_stop();
+    for (const std::stop_source& one : others) std::stop_source(one).request_stop();
+    being_given = before;
+  });
+  return true;
+}
+
+bool LossSignal::is_reporting() const noexcept { return being_given == this; }
+
+}  // namespace memcachedlock::detail

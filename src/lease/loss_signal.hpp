@@ -1,0 +1,44 @@
+// The signal that reports the loss of a lock.
+#pragma once
+
+#include <algorithm>
+#include <chrono>
+#include <optional>
+#include <stop_token>
+#include <vector>
+
+#include "platform/mutex.hpp"
+#include "platform/process_stop.hpp"
+
+namespace memcachedlock::detail {
+
+/// Returns how long before its end a lease is given up as lost. In this time the holder can stop
+/// its work before another may get the lock.
+[[nodiscard]] constexpr std::chrono::milliseconds loss_margin(std::chrono::milliseconds lease) {
+  return std::min(lease / 8, std::chrono::milliseconds(500));
+}
+
+/// Reports one loss by std::stop_token and std::stop_source. A loss is final: a token that is asked
+/// for afterwards is already stopped.
+///
+/// Thread safe.
+class LossSignal {
+ public:
+  /// Returns a token that give() stops. It is already stopped if the first call says `is_lost`.
+  [[nodiscard]] std::stop_token token(bool is_lost);
+  [[nodiscard]] bool has_token() const;
+  /// Makes give() stop `source` too. Stops it at once if the loss was already reported.
+  void add(const std::stop_source& source);
+  /// Reports the loss, with no mutex locked during callbacks. False if it was already reported.
+  bool give();
+  /// Whether the calling thread runs a callback of give().
+  [[nodiscard]] bool is_reporting() const noexcept;
+
+ private:
+  mutable Mutex mutex_;
+  std::optional<ProcessStop> stop_ MCL_GUARDED_BY(mutex_);
+  std::vector<std::stop_source> others_ MCL_GUARDED_BY(mutex_);
+  bool is_given_ MCL_GUARDED_BY(mutex_) = false;
+};
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,160 @@
+#include "platform/process.hpp"
+
+#include <fmt/format.h>
+#include <pthread.h>
+#include <sys/mman.h>
+#include <sys/random.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <array>
+#include <cerrno>
+#include <charconv>
+#include <cstdint>
+#include <cstring>
+#include <new>
+#include <system_error>
+
+#include "platform/kept_over_fork.hpp"
+#include "platform/name_lookup.hpp"
+
+namespace memcachedlock::detail {
+
+namespace {
+
+#if defined(__GLIBC__) && __GLIBC__ == 2 && __GLIBC_MINOR__ < 30
+pid_t gettid() { return static_cast<pid_t>(syscall(SYS_gettid)); }
+#endif
+
+std::atomic<unsigned> this_generation{1};
+
+void begin_generation() noexcept { this_generation.fetch_add(1, std::memory_order_relaxed); }
+
+/// A byte that the kernel clears in any copy of our memory, also in one by clone(2), which calls no
+/// fork handler. The new process sets it again when it first reads it.
+using Mark = std::atomic<unsigned char>;
+
+Mark* make_mark() noexcept {
+#ifdef MADV_WIPEONFORK
+  const auto size = static_cast<std::size_t>(sysconf(_SC_PAGESIZE));
+  void* page = mmap(nullptr, size, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+  if (page == MAP_FAILED) return nullptr;
+  if (madvise(page, size, MADV_WIPEONFORK) == 0) return new (page) Mark(1);
+  munmap(page, size);
+#endif
+  return nullptr;
+}
+
+Mark* const fork_mark = make_mark();
+
+void before_fork() MCL_NO_ANALYSIS {
+  (void)process_generation();  // a copy by clone(2) may have inherited the mutexes below locked
+  NameLookup::pause_all();     // first, because nobody may wait for kept_over_fork
+  kept_over_fork.lock();
+}
+void after_fork() MCL_NO_ANALYSIS {
+  kept_over_fork.unlock();
+  NameLookup::go_on();
+}
+
+/// Runs before all static objects are made. So kept_over_fork is free while the program's own fork
+/// handlers run, which may use locks.
+[[gnu::constructor(101)]] void register_handlers() {
+  pthread_atfork(before_fork, after_fork, [] {
+    after_fork();
+    NameLookup::forget_all();
+    begin_generation();
+    if (fork_mark != nullptr) fork_mark->store(1, std::memory_order_relaxed);
+  });
+}
+
+struct Identity {
+  Identity() {
+    std::array<std::uint64_t, 2> bits{};
+    if (getentropy(bits.data(), sizeof bits) != 0) {
+      throw std::system_error(errno, std::generic_category(), "getentropy");
+    }
+    random = fmt::format("{:016x}{:016x}", bits[0], bits[1]);
+
+    std::array<char, 256> host{};
+    if (gethostname(host.data(), host.size() - 1) != 0) host[0] = '\0';
+    std::string name(host.data());
+    for (char& c : name) {
+      if (c <= ' ' || c > '~' || c == '@') c = '?';
+    }
+    description = fmt::format("{}:{}", name, getpid());
+  }
+  std::string random;
+  std::string description;
+  std::atomic<std::uint64_t> number{0};
+};
+
+Identity& identity() {
+  static constinit PerProcessForever<Identity> instance;
+  return instance.get();
+}
+
+}  // namespace
+
+constinit Mutex kept_over_fork;
+
+unsigned process_generation() noexcept {
+  if (fork_mark != nullptr && fork_mark->load(std::memory_order_relaxed) == 0 &&
+      fork_mark->exchange(1, std::memory_order_relaxed) == 0) {
+    new (&kept_over_fork) Mutex;  // a thread of the parent may have locked it
+    NameLookup::forget_all();
+    begin_generation();
+  }
+  return this_generation.load(std::memory_order_relaxed);
+}
+
+std::string next_acquisition_id() {
+  Identity& self = identity();
+  std::array<char, 20> digits{};
+  const auto end = std::to_chars(digits.data(), digits.data() + digits.size(),
+                                 self.number.fetch_add(1, std::memory_order_relaxed))
+                       .ptr;
+  std::string acquisition_id;
+  acquisition_id.reserve(self.random.size() + 1 + digits.size());
+  acquisition_id += self.random;
+  acquisition_id += '.';
+  acquisition_id.append(digits.data(), end);
+  return acquisition_id;
+}
+
+std::string_view process_random_id() { return identity().random; }
+
+bool is_of_this_process(std::string_view acquisition_id) {
+  return acquisition_id.starts_with(process_random_id());
+}
+
+std::uint64_t random_bits() {
+  std::uint64_t bits = 0;
+  while (bits == 0) {
+    if (getentropy(&bits, sizeof bits) != 0) {
+      throw std::system_error(errno, std::generic_category(), "getentropy");
+    }
+  }
+  return bits;
+}
+
+std::string thread_label() {
+  // Has no destructor, because static objects may still use locks after the thread's objects have
+  // ended.
+  struct Label {
+    unsigned generation;
+    std::size_t size;
+    std::array<char, 320> text;
+  };
+  thread_local constinit Label label{};
+  if (label.generation != process_generation()) {
+    const std::string text = fmt::format("{}:{}", identity().description, gettid());
+    label.size = std::min(text.size(), label.text.size());
+    std::memcpy(label.text.data(), text.data(), label.size);
+    label.generation = process_generation();
+  }
+  return {label.text.data(), label.size};
+}
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,87 @@
+// How this process differs from its parent and its children, and state that they must not share.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <string>
+#include <string_view>
+#include <utility>
+
+namespace memcachedlock::detail {
+
+/// A number that changes in a forked child, and in any other process with a copy of our memory.
+unsigned process_generation() noexcept;
+
+/// A T that each process makes for itself. A child leaves its parent's T untouched: its mutexes may
+/// be locked by threads that the child does not have, and its sockets are the parent's.
+///
+/// This class is for static storage. It is initialized at compile time (`constinit`), so no fork
+/// can find it half made. It is never destroyed, because locks may outlive static storage.
+template <class T>
+class PerProcessForever {
+ public:
+  PerProcessForever() = default;
+  PerProcessForever(const PerProcessForever&) = delete;
+  PerProcessForever& operator=(const PerProcessForever&) = delete;
+
+  template <class... Args>
+  T& get(const Args&... args) {
+    const unsigned generation = process_generation();
+    Node* node = node_.load(std::memory_order_acquire);
+    while (node == nullptr || node->generation != generation) {
+      auto* fresh = new Node(generation, node, args...);
+      if (node_.compare_exchange_strong(node, fresh, std::memory_order_acq_rel))
+        return fresh->value;
+      delete fresh;
+    }
+    return node->value;
+  }
+
+  /// The T of this process; null if get() has not made it yet.
+  T* find() noexcept {
+    Node* node = node_.load(std::memory_order_acquire);
+    return node != nullptr && node->generation == process_generation() ? &node->value : nullptr;
+  }
+
+ protected:
+  struct Node {
+    template <class... Args>
+    Node(unsigned made_in, Node* before, const Args&... args)
+        : generation(made_in), parent(before), value(args...) {}
+    unsigned generation;
+    Node* parent;  // keeps it reachable for leak checkers
+    T value;
+  };
+  std::atomic<Node*> node_{nullptr};
+};
+
+/// The same for other objects: the destructor destroys the T of this process.
+template <class T>
+class PerProcess : public PerProcessForever<T> {
+ public:
+  PerProcess() = default;
+  PerProcess(const PerProcess&) = delete;
+  PerProcess& operator=(const PerProcess&) = delete;
+  ~PerProcess() {
+    auto* const node = this->node_.load(std::memory_order_acquire);
+    if (node != nullptr && node->generation == process_generation()) delete node;
+  }
+};
+
+/// A new acquisition id, which no other acquire ever has: process_random_id(), a point and a
+/// number.
+std::string next_acquisition_id();
+
+/// 128 random bits of this process, in hex.
+std::string_view process_random_id();
+
+/// Whether an acquire of this process has made the acquisition id `acquisition_id`.
+bool is_of_this_process(std::string_view acquisition_id);
+
+/// 64 random bits; never 0.
+std::uint64_t random_bits();
+
+/// "host:pid:thread" of the calling thread as one word, for people who read a record.
+std::string thread_label();
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,108 @@
+#include "platform/process_stop.hpp"
+
+#include <pthread.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <atomic>
+#include <chrono>
+#include <exception>
+#include <memory>
+#include <optional>
+
+#include "platform/kept_over_fork.hpp"
+#include "platform/process.hpp"
+#include "platform/scheduler.hpp"
+#include "platform/thread_guards.hpp"
+
+namespace memcachedlock::detail {
+
+/// All ProcessStops of this process.
+struct ProcessStops {
+  /// Never destroyed, because locks may outlive static storage. Made without a mutex, because a
+  /// forked child could find that locked.
+  static ProcessStops& instance() {
+    static constinit std::atomic<ProcessStops*> made{nullptr};
+    if (ProcessStops* const all = made.load()) return *all;
+    auto fresh = std::make_unique<ProcessStops>();
+    ProcessStops* none = nullptr;
+    if (!made.compare_exchange_strong(none, fresh.get())) return *none;
+    pthread_atfork(before_fork, nullptr, in_child);
+    return *fresh.release();
+  }
+
+  static void before_fork() {
+    const KeepErrno unchanged;
+    ProcessStops& stops = instance();
+    stops.parent = getpid();
+    stops.notifies_child = stops.any() && !Scheduler::is_background() && is_alone();
+  }
+  static void in_child() {
+    if (!instance().notifies_child) return;
+    try {
+      constexpr std::chrono::milliseconds time_for_exec{200};
+      Scheduler::notifying().schedule(std::make_shared<NotifyChild>(instance().parent),
+                                      NotifyChild::after(time_for_exec));
+    } catch (const std::exception&) {  // no thread, no memory
+    }
+  }
+  /// Whether all other threads are the library's. The directory has two links more than threads.
+  static bool is_alone() {
+    struct stat tasks {};
+    return stat("/proc/self/task", &tasks) == 0 && tasks.st_nlink <= 3 + Scheduler::count();
+  }
+
+  /// Runs in a child. Once the parent has ended, stops the sources that are from before the fork.
+  struct NotifyChild final : Scheduler::Task {
+    explicit NotifyChild(pid_t its_parent) : parent(its_parent) {}
+    static Scheduler::Times after(std::chrono::milliseconds pause) {
+      const auto due = Clock::now() + pause;
+      return {due, due};
+    }
+    std::optional<Scheduler::Times> run(std::chrono::milliseconds /*limit*/) override {
+      // 0: the parent is in another PID namespace, so its end can't be seen.
+      if (const pid_t now = getppid(); now == parent || now == 0) return after(max_sleep);
+      while (auto source = instance().take_inherited()) source->request_stop();
+      return std::nullopt;
+    }
+    const pid_t parent;
+  };
+  std::optional<std::stop_source> take_inherited() {
+    const MutexLock lock(kept_over_fork);
+    const auto found = std::find_if(all.begin(), all.end(), [](const auto& entry) {
+      return entry.generation != process_generation();
+    });
+    if (found == all.end()) return std::nullopt;
+    found->generation = process_generation();
+    return found->source;
+  }
+
+  bool any() const {
+    const MutexLock lock(kept_over_fork);
+    return !all.empty();
+  }
+
+  std::list<ProcessStop::Entry> all MCL_GUARDED_BY(kept_over_fork);
+  pid_t parent = 0;             // of the last fork
+  bool notifies_child = false;  // of that fork
+};
+
+ProcessStop::ProcessStop(const std::stop_source& source)
+    : entry_([&] {
+        ProcessStops& stops = ProcessStops::instance();
+        std::list<Entry> fresh{{source, process_generation()}};
+        const auto entry = fresh.begin();
+        const MutexLock lock(kept_over_fork);
+        stops.all.splice(stops.all.end(), fresh);
+        return entry;
+      }()) {}
+
+ProcessStop::~ProcessStop() {
+  ProcessStops& stops = ProcessStops::instance();
+  std::list<Entry> gone;
+  const MutexLock lock(kept_over_fork);
+  gone.splice(gone.end(), stops.all, entry_);
+}
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,197 @@
+// The background threads of a process. They start when they are first needed, end after 10 s
+// without work, and are joined at exit.
+//
+// Each server has two, so that one server's trouble does not delay requests to others. The first
+// renews leases and removes what failed acquires may have left. The second acquires and releases
+// for event loops, and polls for majority locks.
+//
+// Two more serve all. One cuts off slow requests (server/request_deadline.cpp) and runs no user
+// code. The other reports leases that can't be kept, to callbacks that may take their time.
+#pragma once
+
+#include <array>
+#include <atomic>
+#include <chrono>
+#include <condition_variable>
+#include <cstddef>
+#include <functional>
+#include <map>
+#include <memory>
+#include <memory_resource>
+#include <optional>
+#include <set>
+#include <span>
+#include <string>
+#include <thread>
+#include <utility>
+
+#include "platform/clock.hpp"
+#include "platform/mutex.hpp"
+
+namespace memcachedlock::detail {
+
+/// How long the background thread pauses for a server that did not answer.
+constexpr std::chrono::milliseconds retry_backoff{100};
+
+class Scheduler {
+ public:
+  /// When a task is due, and the latest time at which it must be called.
+  struct Times {
+    Clock::time_point due;
+    Clock::time_point latest;
+    static Times at(Clock::time_point time) { return {time, time}; }
+  };
+
+  class Task;
+  /// Tasks that are called together.
+  using Batch = std::span<const std::shared_ptr<Task>>;
+  static constexpr std::size_t largest_batch = 32;
+
+  /// Memory for one node of a std::multimap or std::multiset.
+  struct NodeMemory {
+    alignas(std::max_align_t) std::array<std::byte, 8 * sizeof(void*)> bytes;
+  };
+
+  /// Tasks that are due at the same time stay in the order in which they were scheduled.
+  using ByDue = std::pmr::multimap<Clock::time_point, std::shared_ptr<Task>>;
+  using LatestTimes = std::pmr::multiset<Clock::time_point>;
+
+  class Task {
+   public:
+    virtual ~Task() = default;
+    /// Called in the background thread when the task is due. Returns when to call it again. It
+    /// should not wait for the network for longer than `limit`, because another task must be called
+    /// then. If it throws, it is called again soon.
+    virtual std::optional<Times> run(std::chrono::milliseconds /*limit*/) { return std::nullopt; }
+    /// Whether other tasks that are due come first, even if they were due later.
+    [[nodiscard]] virtual bool can_wait() const noexcept { return false; }
+    /// Due tasks of one group are called together; null: the task is called alone.
+    [[nodiscard]] virtual const void* group() const noexcept { return nullptr; }
+    /// Called in place of run() for several tasks of one group. `batch` has this task first.
+    /// `again` takes what run() would return for each.
+    virtual void run_batch(Batch batch, std::chrono::milliseconds limit,
+                           std::span<std::optional<Times>> again);
+    /// Called in place of run() if the process ends.
+    virtual void on_stop() {}
+    /// Called in place of on_stop() for several tasks of one group.
+    virtual void on_stop_batch(Batch batch) {
+      for (const auto& task : batch) task->on_stop();
+    }
+
+   private:
+    friend class Scheduler;
+    struct Scheduled {
+      const Scheduler* thread;
+      ByDue::iterator due;
+      LatestTimes::iterator latest;
+    };
+    std::optional<Scheduled> scheduled_;  // guarded by the thread's mutex, like the members below
+    // Memory for the task's nodes in the thread's containers.
+    NodeMemory by_due_;
+    NodeMemory by_latest_;
+  };
+
+  /// What the thread does while it waits for the next task.
+  class IdleHandler {
+   public:
+    virtual ~IdleHandler() = default;
+    /// Returns at `until`, or after interrupt(), sometimes earlier. An interrupt() before the call
+    /// counts too.
+    virtual void wait_until(Clock::time_point until) = 0;
+    virtual void interrupt() = 0;
+    /// Called between two tasks now and then; must not wait.
+    virtual void look() = 0;
+
+   protected:
+    IdleHandler() = default;
+    IdleHandler(const IdleHandler&) = default;
+    IdleHandler& operator=(const IdleHandler&) = default;
+  };
+
+  /// For requests to this server that no caller waits for.
+  static Scheduler& renewing(const std::string& server);
+  /// For requests to this server by callers that must not block.
+  static Scheduler& acquiring(const std::string& server);
+  /// For tasks that never wait and run no user code, so each runs on time.
+  static Scheduler& watchdog();
+  /// For tasks that make no request but run user callbacks.
+  static Scheduler& notifying();
+  /// Whether the calling thread is a background thread of the library.
+  static bool is_background() noexcept;
+  /// How many background threads run.
+  static std::size_t count() noexcept;
+  /// Whether the calling thread is this one.
+  [[nodiscard]] bool is_current() const noexcept;
+  /// Whether the process ends, so that no task is called any more.
+  static bool are_stopped() noexcept;
+  /// To be called by a background thread after user code that may have forked. Ends the process if
+  /// it is the child, which has this thread alone. `generation` is process_generation() before that
+  /// code.
+  static void exit_if_forked(unsigned generation);
+  /// Whether the calling thread is a background thread that is being stopped.
+  static bool is_ending() noexcept;
+
+  /// Starts the thread unless it runs, so that schedule() does not have to for the next seconds.
+  /// Throws std::system_error.
+  void prepare();
+  /// Calls `task` once at `times.due`, or earlier if it was already scheduled for an earlier time.
+  /// False if the process ends, because no task is called then. Needs no memory while the thread
+  /// runs. Throws if the thread can't be started. A task must not be in the schedules of two
+  /// threads; an AsyncTask can move between them.
+  bool schedule(const std::shared_ptr<Task>& task, Times times);
+  /// Lets the thread do some work while it waits for the next task, until it ends. Calls `make` if
+  /// it has no such work yet.
+  void set_idle_handler(const std::function<std::shared_ptr<IdleHandler>()>& make);
+  /// Takes `task` out of the schedule. A call under way goes on, and may schedule the task again.
+  void cancel(const std::shared_ptr<Task>& task);
+  /// Joins the thread, which calls on_stop() of the tasks that are left. `for_good`: schedule()
+  /// returns false from now on.
+  void stop(bool for_good);
+  /// Begins stop(), without waiting for the thread.
+  void request_stop();
+
+ private:
+  void run();
+  void start() MCL_REQUIRES(mutex_);
+  void sleep_until(Clock::time_point until) MCL_REQUIRES(mutex_);
+  void wake() MCL_REQUIRES(mutex_);
+  /// A task that a forked child has inherited may be in the schedule of its parent's thread.
+  [[nodiscard]] bool has(const Task& task) const MCL_REQUIRES(mutex_) {
+    return task.scheduled_ && task.scheduled_->thread == this;
+  }
+  void insert(const std::shared_ptr<Task>& task, Times times) MCL_REQUIRES(mutex_);
+  void remove(const std::shared_ptr<Task>& task) MCL_REQUIRES(mutex_);
+  /// Moves the next task, and the due ones of its group, from the schedule to `batch`. Returns how
+  /// many they are. A task that can wait is the next one only if no other kind is due.
+  std::size_t take_due(Clock::time_point now, std::span<std::shared_ptr<Task>> batch)
+      MCL_REQUIRES(mutex_);
+  void call(Batch batch, std::chrono::milliseconds limit);
+
+  /// Allocates each node in its task, so that scheduling needs no memory. What a failed
+  /// acquire has left must be removed even if there is none.
+  class NodeAllocator final : public std::pmr::memory_resource {
+   public:
+    void use(NodeMemory& room) noexcept { next_ = &room; }
+
+   private:
+    void* do_allocate(std::size_t size, std::size_t alignment) override;
+    void do_deallocate(void* /*room*/, std::size_t /*size*/, std::size_t /*alignment*/) override {}
+    [[nodiscard]] bool do_is_equal(const memory_resource& other) const noexcept override {
+      return this == &other;
+    }
+    NodeMemory* next_ = nullptr;
+  };
+
+  Mutex mutex_;
+  std::condition_variable_any changed_;
+  NodeAllocator rooms_ MCL_GUARDED_BY(mutex_);
+  ByDue tasks_ MCL_GUARDED_BY(mutex_){&rooms_};
+  LatestTimes latest_ MCL_GUARDED_BY(mutex_){&rooms_};
+  std::thread thread_ MCL_GUARDED_BY(mutex_);
+  std::shared_ptr<IdleHandler> idle_handler_ MCL_GUARDED_BY(mutex_);
+  std::optional<Clock::time_point> asleep_until_ MCL_GUARDED_BY(mutex_);
+  Clock::time_point wanted_ MCL_GUARDED_BY(mutex_){};  // when it was last needed
+  std::atomic<bool> stopping_{false};                  // set under the mutex
+};
+
+}  // namespace memcachedlock::detail

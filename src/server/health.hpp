@@ -1,0 +1,77 @@
+// Silence: what a client remembers of a server that does not answer, so that it waits less often.
+#pragma once
+
+#include <array>
+#include <atomic>
+#include <cstddef>
+#include <memory>
+#include <string_view>
+
+#include "base/failure.hpp"
+#include "platform/clock.hpp"
+#include "platform/kept_over_fork.hpp"
+
+namespace memcachedlock::detail {
+
+/// Which requests are served one after the other, so that each would wait as long as the one
+/// before.
+enum class QueueKind {
+  local_queue,  ///< threads behind the first in a local queue
+  one_thread    ///< what a background thread, or one call for several locks, does in turn
+};
+
+/// While this object lives, the requests of this thread count as wanted since `time`. They share
+/// the failures of requests that are served in the same way. Other requests share nothing.
+class FailFastScope {
+ public:
+  FailFastScope(Clock::time_point time, QueueKind how) noexcept;
+  ~FailFastScope();
+  FailFastScope(const FailFastScope&) = delete;
+  FailFastScope& operator=(const FailFastScope&) = delete;
+
+  [[nodiscard]] Clock::time_point time() const noexcept { return time_; }
+  [[nodiscard]] std::size_t how() const noexcept { return static_cast<std::size_t>(how_); }
+
+ private:
+  const Clock::time_point time_;
+  const QueueKind how_;
+  const FailFastScope* const before_;
+};
+
+/// Lets requests share a failure, callers prefer other servers, and the background thread pause.
+/// Each of these has its own time, because a renewal must still try a server that others skip.
+///
+/// Thread safe.
+class ServerHealth {
+ public:
+  /// Keeps a slow failure for requests that are served in the same way as this thread's request.
+  void share(const Error& error);
+  /// Throws that failure if the calling thread's request was wanted before the failure ended.
+  void throw_if_shared(std::string_view key) const;
+  /// To be called when the server has answered.
+  void end_sharing() noexcept {
+    for (Shared& one : shared_) {
+      if (one.ended_at.load() != Clock::time_point{}) one.ended_at.store({});
+    }
+  }
+
+  /// While silence is expected, callers that can use other servers do not wait for this one.
+  void avoid_until(Clock::time_point time) noexcept { avoided_until_.store(time); }
+  void avoid_no_more() noexcept { avoid_until(Clock::time_point::min()); }
+  [[nodiscard]] bool is_avoided() const { return Clock::now() < avoided_until_.load(); }
+
+  /// Keeps the background thread from renewing and removing entries there before `time`.
+  void pause_until(Clock::time_point time) noexcept { paused_until_.store(time); }
+  [[nodiscard]] Clock::time_point paused_until() const noexcept { return paused_until_.load(); }
+
+ private:
+  struct Shared {
+    std::shared_ptr<const SharedFailure> failure MCL_GUARDED_BY(kept_over_fork);
+    std::atomic<Clock::time_point> ended_at{};  // unset: there is no failure
+  };
+  std::array<Shared, 2> shared_;  // by FailFastScope::how()
+  std::atomic<Clock::time_point> avoided_until_{Clock::time_point::min()};
+  std::atomic<Clock::time_point> paused_until_{};
+};
+
+}  // namespace memcachedlock::detail

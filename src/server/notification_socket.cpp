@@ -1,0 +1,431 @@
+#include "server/notification_socket.hpp"
+
+#include <arpa/inet.h>
+#include <fcntl.h>
+#include <fmt/format.h>
+#include <netdb.h>
+#include <netinet/in.h>
+#include <poll.h>
+#include <sys/socket.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <array>
+#include <cerrno>
+#include <cstring>
+#include <functional>
+#include <map>
+#include <memory>
+#include <optional>
+#include <utility>
+
+#include "base/text.hpp"
+#include "platform/process.hpp"
+#include "wire/notification.hpp"
+
+namespace memcachedlock::detail {
+
+/// The pending grants of this process, by acquisition id.
+struct PendingGrant::All {
+  Mutex mutex;
+  std::map<std::string, PendingGrant*, std::less<>> by_acquisition_id MCL_GUARDED_BY(mutex);
+
+  static All& instance() {
+    static constinit PerProcessForever<All> all;
+    return all.get();
+  }
+};
+
+PendingGrant::PendingGrant(std::string acquisition_id, std::function<void()> wake)
+    : acquisition_id_(std::move(acquisition_id)), wake_(std::move(wake)) {
+  All& all = All::instance();
+  const MutexLock lock(all.mutex);
+  all.by_acquisition_id[acquisition_id_] = this;
+}
+
+PendingGrant::~PendingGrant() {
+  All& all = All::instance();
+  const MutexLock lock(all.mutex);
+  const auto found = all.by_acquisition_id.find(acquisition_id_);
+  if (found != all.by_acquisition_id.end() && found->second == this)
+    all.by_acquisition_id.erase(found);
+}
+
+bool PendingGrant::is_granted() const {
+  const MutexLock lock(mutex_);
+  return grant_.has_value();
+}
+
+std::optional<Grant> PendingGrant::take() {
+  const MutexLock lock(mutex_);
+  return std::exchange(grant_, std::nullopt);
+}
+
+bool PendingGrant::deliver(std::string_view acquisition_id, Grant grant) {
+  All& all = All::instance();
+  const MutexLock lock(all.mutex);
+  const auto found = all.by_acquisition_id.find(acquisition_id);
+  if (found == all.by_acquisition_id.end()) return false;
+  PendingGrant& pending_grant = *found->second;
+  {
+    const MutexLock pending_grant_lock(pending_grant.mutex_);
+    pending_grant.grant_ = std::move(grant);
+  }
+  pending_grant.wake_();
+  return true;
+}
+
+namespace {
+
+/// An internet address with a port.
+struct SocketAddress {
+  sockaddr_storage storage{};
+  socklen_t size = 0;
+
+  [[nodiscard]] const sockaddr* get() const { return reinterpret_cast<const sockaddr*>(&storage); }
+  [[nodiscard]] sockaddr* get() { return reinterpret_cast<sockaddr*>(&storage); }
+  [[nodiscard]] int family() const { return storage.ss_family; }
+
+  [[nodiscard]] bool is_local() const;
+
+  static SocketAddress of(const in_addr& host, in_port_t port) {
+    sockaddr_in address{};
+    address.sin_family = AF_INET;
+    address.sin_addr = host;
+    address.sin_port = port;
+    return copy(address);
+  }
+  static SocketAddress of(const in6_addr& host, in_port_t port) {
+    sockaddr_in6 address{};
+    address.sin6_family = AF_INET6;
+    address.sin6_addr = host;
+    address.sin6_port = port;
+    return copy(address);
+  }
+
+ private:
+  template <class Address>
+  static SocketAddress copy(const Address& address) {
+    SocketAddress place;
+    std::memcpy(&place.storage, &address, sizeof address);
+    place.size = sizeof address;
+    return place;
+  }
+};
+
+template <class Address>
+Address as(const SocketAddress& place) {
+  Address address;
+  std::memcpy(&address, &place.storage, sizeof address);
+  return address;
+}
+
+bool SocketAddress::is_local() const {
+  constexpr std::uint32_t loopback_net = 127;
+  if (family() == AF_INET)
+    return ntohl(as<sockaddr_in>(*this).sin_addr.s_addr) >> 24U == loopback_net;
+  const in6_addr host = as<sockaddr_in6>(*this).sin6_addr;
+  return IN6_IS_ADDR_LOOPBACK(&host);
+}
+
+/// Returns the address as a record contains it: the bytes of the host in hex, a point, and the
+/// port.
+std::string encode(const SocketAddress& place) {
+  std::string text;
+  const auto append = [&](const auto& host, in_port_t port) {
+    std::array<unsigned char, sizeof host> bytes;  // NOLINT(*-member-init): all are copied into
+    std::memcpy(bytes.data(), &host, sizeof host);
+    for (const unsigned char byte : bytes) text += fmt::format("{:02x}", byte);
+    text += fmt::format(".{}", ntohs(port));
+  };
+  if (place.family() == AF_INET) {
+    const auto address = as<sockaddr_in>(place);
+    append(address.sin_addr, address.sin_port);
+  } else {
+    const auto address = as<sockaddr_in6>(place);
+    append(address.sin6_addr, address.sin6_port);
+  }
+  return text;
+}
+
+std::optional<SocketAddress> decode(std::string_view text) {
+  const auto point = text.find('.');
+  if (point == std::string_view::npos) return std::nullopt;
+  const std::string_view hex = text.substr(0, point);
+  const auto port = number_in<std::uint16_t>(text.substr(point + 1));
+  if (!port || *port == 0) return std::nullopt;
+  std::array<unsigned char, 16> bytes{};
+  if (hex.size() != 8 && hex.size() != 32) return std::nullopt;
+  for (std::size_t at = 0; at < hex.size() / 2; ++at) {
+    const auto byte = number_in<unsigned char, 16>(hex.substr(2 * at, 2));
+    if (!byte) return std::nullopt;
+    bytes.at(at) = *byte;
+  }
+  if (hex.size() == 8) {
+    in_addr host{};
+    std::memcpy(&host, bytes.data(), sizeof host);
+    return SocketAddress::of(host, htons(*port));
+  }
+  in6_addr host{};
+  std::memcpy(&host, bytes.data(), sizeof host);
+  return SocketAddress::of(host, htons(*port));
+}
+
+std::string host_of(std::string_view address) {
+  return std::string(address.substr(0, address.find('.')));
+}
+
+int make_socket(int family) { return socket(family, SOCK_DGRAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0); }
+
+/// Returns the local address from which this host reaches a server, with port 0 for any free port.
+/// Sends nothing.
+std::optional<SocketAddress> local_place(const std::string& peer) {
+  if (peer.starts_with('/')) return SocketAddress::of(in_addr{htonl(INADDR_LOOPBACK)}, 0);
+  addrinfo hints{};
+  hints.ai_socktype = SOCK_DGRAM;
+  hints.ai_flags = AI_NUMERICHOST | AI_NUMERICSERV;
+  addrinfo* found = nullptr;
+  if (getaddrinfo(peer.c_str(), "9", &hints, &found) != 0) return std::nullopt;
+  const std::unique_ptr<addrinfo, decltype(&freeaddrinfo)> owner(found, &freeaddrinfo);
+  const int probe = make_socket(found->ai_family);
+  if (probe < 0) return std::nullopt;
+  SocketAddress place;
+  place.size = sizeof place.storage;
+  const bool known = connect(probe, found->ai_addr, found->ai_addrlen) == 0 &&
+                     getsockname(probe, place.get(), &place.size) == 0;
+  close(probe);
+  if (!known) return std::nullopt;
+  if (place.family() == AF_INET) return SocketAddress::of(as<sockaddr_in>(place).sin_addr, 0);
+  const auto address = as<sockaddr_in6>(place);
+  // An address with a scope id is of no use to other hosts, which number their interfaces
+  // differently.
+  if (place.family() != AF_INET6 || address.sin6_scope_id != 0) return std::nullopt;
+  return SocketAddress::of(address.sin6_addr, 0);
+}
+
+}  // namespace
+
+/// The grant sockets of this process, by server.
+struct NotificationSocket::All {
+  Mutex mutex;
+  // A map, because it never moves its elements.
+  std::map<std::string, NotificationSocket> by_server MCL_GUARDED_BY(mutex);
+};
+
+NotificationSocket& NotificationSocket::of(const std::string& server) {
+  static constinit PerProcessForever<All> all;
+  All& mine = all.get();
+  const MutexLock lock(mine.mutex);
+  return mine.by_server[server];
+}
+
+/// The socket, and a pipe that ends a wait for it.
+struct NotificationSocket::Channel {
+  /// Leaves `address` empty if the system refuses anything.
+  explicit Channel(SocketAddress at) : socket(make_socket(at.family())) {
+    if (socket < 0 || pipe2(wake_ends, O_CLOEXEC | O_NONBLOCK) != 0) return;
+    if (bind(socket, at.get(), at.size) != 0 || getsockname(socket, at.get(), &at.size) != 0)
+      return;
+    address = encode(at);
+    is_local = at.is_local();
+  }
+  ~Channel() {
+    for (const int end : {socket, wake_ends[0], wake_ends[1]}) {
+      if (end >= 0 && !is_others) close(end);
+    }
+  }
+  Channel(const Channel&) = delete;
+  Channel& operator=(const Channel&) = delete;
+  void interrupt() const noexcept {
+    const char byte = 0;
+    // A full pipe needs no more, because it ends the wait as well.
+    [[maybe_unused]] const ssize_t written = write(wake_ends[1], &byte, 1);
+  }
+
+  int socket;
+  int wake_ends[2] = {-1, -1};  // the ends of the pipe
+  std::string address;          // empty if the channel could not be opened
+  bool is_local = false;        // a loopback address
+  // The program has closed these descriptors, so their numbers may belong to others now.
+  std::atomic<bool> is_others{false};
+};
+
+std::shared_ptr<NotificationSocket::Channel> NotificationSocket::channel() const {
+  const MutexLock lock(channel_mutex_);
+  return channel_;
+}
+
+std::string NotificationSocket::address(const std::string& peer) {
+  if (is_off_) return "-";
+  const MutexLock lock(channel_mutex_);
+  const auto now = Clock::now();
+  if ((!channel_ || missed_.load() >= too_many_missed) && now >= next_try_) {
+    next_try_ = now + retry_pause;
+    renew(peer);
+  }
+  return channel_ ? channel_->address : "-";
+}
+
+std::string NotificationSocket::known_address() const {
+  if (!is_open()) return "-";
+  const auto own = channel();
+  return own ? own->address : "-";
+}
+
+/// Opens the channel, or replaces it if this host has another address now.
+void NotificationSocket::renew(const std::string& peer) {
+  const auto place = local_place(peer);
+  if (!place) return;
+  const std::string host = host_of(encode(*place));
+  if (channel_ && host_of(channel_->address) == host) return;
+  auto made = std::make_shared<Channel>(*place);
+  if (made->address.empty()) return;
+  missed_.store(0);
+  opened_.store(true);
+  if (const auto before = std::exchange(channel_, std::move(made))) before->interrupt();
+}
+
+/// Drops a channel that can't be read, because a wait for it would end at once.
+void NotificationSocket::give_up(const std::shared_ptr<Channel>& broken, bool is_others) {
+  if (is_others) broken->is_others.store(true);
+  const MutexLock lock(channel_mutex_);
+  if (channel_ != broken) return;
+  channel_.reset();
+  opened_.store(false);
+  next_try_ = Clock::now() + retry_pause;
+}
+
+int NotificationSocket::sender(int family) {
+  const MutexLock lock(mutex_);
+  int& one = family == AF_INET ? ipv4_sender_ : ipv6_sender_;
+  if (one < 0) one = make_socket(family);
+  return one;
+}
+
+void NotificationSocket::notify_waiter(const Entry& waiter, const Grant& grant, bool others) {
+  if (is_of_this_process(waiter.acquisition_id)) {
+    (void)PendingGrant::deliver(waiter.acquisition_id, grant);
+  } else if (others && !is_off_) {
+    send(waiter, grant);
+  }
+}
+
+void NotificationSocket::notify_of_waiter(const Entry& holder) {
+  if (is_of_this_process(holder.acquisition_id)) {
+    note_queued(holder.acquisition_id);
+  } else if (!is_off_) {
+    send(holder.notify_address, QueueMessage::encode(holder.acquisition_id));
+  }
+}
+
+void NotificationSocket::note_queued(std::string_view holder) {
+  // A holder whose notification is forgotten only needs a request more to release.
+  constexpr std::size_t most = 64;
+  const MutexLock lock(mutex_);
+  if (holders_with_waiters_.size() == most)
+    holders_with_waiters_.erase(holders_with_waiters_.begin());
+  holders_with_waiters_.emplace_back(holder);
+}
+
+bool NotificationSocket::take_waiter_notice(const std::string& holder) {
+  if (!is_open()) return false;  // no waiter here, and no notifications from others
+  receive_now();
+  const MutexLock lock(mutex_);
+  return std::erase(holders_with_waiters_, holder) != 0;
+}
+
+void NotificationSocket::send(const Entry& waiter, const Grant& grant) {
+  send(waiter.notify_address, GrantMessage::encode(waiter.acquisition_id, grant));
+}
+
+void NotificationSocket::send(std::string_view notify_address, const std::string& message) {
+  const auto place = decode(notify_address);
+  if (!place) return;
+  // A loopback address is ours only if this process reaches the server over loopback, too.
+  if (place->is_local()) {
+    const auto own = channel();
+    if (!own || !own->is_local) return;
+  }
+  const int from = sender(place->family());
+  if (message.size() > GrantMessage::max_size || from < 0) return;
+  (void)sendto(from, message.data(), message.size(), MSG_DONTWAIT | MSG_NOSIGNAL, place->get(),
+               place->size);
+}
+
+void NotificationSocket::note_found() {
+  if (missed_.load() < most_missed) missed_.fetch_add(2);
+}
+
+void NotificationSocket::note_notified() {
+  if (missed_.load() > 0) missed_.fetch_sub(1);
+}
+
+bool NotificationSocket::join(Reader& reader) {
+  const MutexLock lock(mutex_);
+  readers_.push_back(&reader);
+  return readers_.size() == 1;
+}
+
+void NotificationSocket::leave(Reader& reader) {
+  const MutexLock lock(mutex_);
+  const bool was_reading = readers_.front() == &reader;
+  readers_.remove(&reader);
+  if (was_reading && !readers_.empty()) readers_.front()->take_over();
+}
+
+void NotificationSocket::receive(Clock::time_point until) {
+  const auto own = channel();
+  if (!own) return;
+  std::array<pollfd, 2> ends{pollfd{own->socket, POLLIN, 0}, pollfd{own->wake_ends[0], POLLIN, 0}};
+  const auto left = std::max<Clock::duration>(until - Clock::now(), Clock::duration(0));
+  const auto seconds = std::chrono::floor<std::chrono::seconds>(left);
+  const timespec limit{static_cast<std::time_t>(seconds.count()),
+                       static_cast<long>((left - seconds).count())};
+  const int ready = ppoll(ends.data(), ends.size(), &limit, nullptr);
+  if (ready < 0 && errno != EINTR) {
+    give_up(own, false);
+    return;
+  }
+  if (ready <= 0) return;
+  constexpr short wrong = POLLERR | POLLHUP | POLLNVAL;
+  const auto events = static_cast<short>(ends[0].revents | ends[1].revents);
+  if ((ends[1].revents & POLLIN) != 0) {
+    std::array<char, 64> bytes;  // NOLINT(*-member-init)
+    // Reads only once. The program may have closed the pipe and use its number for a descriptor of
+    // its own, on which a second read would block.
+    [[maybe_unused]] const ssize_t count = read(own->wake_ends[0], bytes.data(), bytes.size());
+  }
+  if ((ends[0].revents & POLLIN) != 0) deliver_all(own->socket);
+  if ((events & wrong) != 0) give_up(own, (events & (POLLNVAL | POLLHUP)) != 0);
+}
+
+/// Delivers what has arrived, up to the first grant that a waiter expects. Reads at most 64
+/// messages, so that a flood does not keep the thread from polling the lock.
+void NotificationSocket::deliver_all(int socket) {
+  constexpr int most = 64;
+  bool any = false;
+  for (int count = 0; count < most && !any; ++count) {
+    std::array<char, GrantMessage::max_size + 1> bytes;  // NOLINT(*-member-init)
+    const ssize_t size = recv(socket, bytes.data(), bytes.size(), MSG_DONTWAIT);
+    if (size < 0) break;
+    const std::string_view text(bytes.data(), static_cast<std::size_t>(size));
+    if (const auto holder = QueueMessage::decode(text, process_random_id())) note_queued(*holder);
+    auto message = GrantMessage::decode(text, process_random_id());
+    if (!message) continue;
+    any = PendingGrant::deliver(message->acquisition_id, std::move(message->grant));
+    if (any) continue;
+    // The waiter has gone, but notifications do arrive.
+    note_notified();
+    late_.fetch_add(1);
+  }
+}
+
+void NotificationSocket::receive_now() {
+  if (const auto own = channel()) deliver_all(own->socket);
+}
+
+void NotificationSocket::interrupt() noexcept {
+  if (const auto own = channel()) own->interrupt();
+}
+
+}  // namespace memcachedlock::detail

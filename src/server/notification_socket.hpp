@@ -1,0 +1,153 @@
+// Notifies waiters, by a datagram, that they hold a lock. The record in memcached decides which
+// client holds it, because a datagram may be lost, late, doubled or forged. A waiter believes only
+// a datagram that has its acquisition id, so these ids must stay secret.
+#pragma once
+
+#include <atomic>
+#include <chrono>
+#include <functional>
+#include <list>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "platform/clock.hpp"
+#include "platform/mutex.hpp"
+#include "server/notify_setting.hpp"
+#include "wire/notification.hpp"
+#include "wire/record.hpp"
+
+namespace memcachedlock::detail {
+
+/// Takes the notification for one acquisition id, as long as that acquisition waits. Thread safe.
+class PendingGrant {
+ public:
+  /// `wake` is called in any thread once there is a grant, and must not block.
+  PendingGrant(std::string acquisition_id, std::function<void()> wake);
+  ~PendingGrant();
+  PendingGrant(const PendingGrant&) = delete;
+  PendingGrant& operator=(const PendingGrant&) = delete;
+
+  [[nodiscard]] bool is_granted() const;
+  std::optional<Grant> take();
+
+  /// Gives a grant to the waiter with this acquisition id. Returns false if there is none.
+  static bool deliver(std::string_view acquisition_id, Grant grant);
+
+ private:
+  struct All;
+
+  const std::string acquisition_id_;
+  const std::function<void()> wake_;
+  mutable Mutex mutex_;
+  std::optional<Grant> grant_ MCL_GUARDED_BY(mutex_);
+};
+
+/// The UDP socket of a process for the locks of one server. It is opened when it is first needed,
+/// at the address from which this host reaches that server. Thread safe.
+class NotificationSocket {
+ public:
+  NotificationSocket() = default;
+  /// Returns the socket for a server, by the server's name. All clients of the process share it,
+  /// and it lasts as long as the process.
+  static NotificationSocket& of(const std::string& server);
+  NotificationSocket(const NotificationSocket&) = delete;
+  NotificationSocket& operator=(const NotificationSocket&) = delete;
+
+  /// Returns the address for notifications, as a record contains it, or `-` if this process can't
+  /// be notified. Opens the socket if needed. `peer` is the server's numeric address, or the path
+  /// of its Unix socket.
+  [[nodiscard]] std::string address(const std::string& peer);
+  /// Returns the same address without opening the socket.
+  [[nodiscard]] std::string known_address() const;
+  /// Notifies a waiter that it holds the lock. Waiters of other processes are notified only if
+  /// `others`. Does not block.
+  void notify_waiter(const Entry& waiter, const Grant& grant, bool others);
+  /// Sends that datagram, even to a waiter of this process.
+  void send(const Entry& waiter, const Grant& grant);
+
+  /// Notifies a holder that a client waits behind it, which saves a request when it releases. Does
+  /// not block.
+  void notify_of_waiter(const Entry& holder);
+  /// Whether this holder was notified of a waiter since the last call.
+  [[nodiscard]] bool take_waiter_notice(const std::string& holder);
+
+  /// Whether the operator has switched notifications off (MEMCACHEDLOCK_NOTIFY=off).
+  [[nodiscard]] bool is_off() const { return is_off_; }
+  /// Whether other processes can notify this one. Known once address() was called. If the socket
+  /// fails, or this host's address changes, a later address() opens another one, but not within 5
+  /// s.
+  [[nodiscard]] bool is_open() const { return opened_.load(); }
+  /// Whether most notifications have arrived lately, so that waiters need to poll only rarely.
+  [[nodiscard]] bool is_trusted() const { return is_open() && missed_.load() < too_many_missed; }
+  /// Notes that a notification has arrived.
+  void note_notified();
+  /// Notes that a waiter found by polling that it holds the lock.
+  void note_found();
+  /// Returns how many notifications came too late for their waiters since the last call.
+  [[nodiscard]] unsigned take_late() { return late_.exchange(0); }
+
+  /// Adds to the number of event loops' waits. While there are any, the thread that serves them
+  /// reads the socket if no other thread does.
+  void add_loop_wait(int count) { loop_waits_.fetch_add(count); }
+  [[nodiscard]] bool has_loop_waits() const { return loop_waits_.load() > 0; }
+
+  /// A thread that waits for a notification. One of these threads reads for all.
+  class Reader {
+   public:
+    virtual ~Reader() = default;
+    /// Makes this thread read from now on. Must not call the grant socket.
+    virtual void take_over() noexcept = 0;
+
+   protected:
+    Reader() = default;
+    Reader(const Reader&) = default;
+    Reader& operator=(const Reader&) = default;
+  };
+  /// Returns whether this thread must read now.
+  bool join(Reader& reader);
+  /// Lets another thread read from now on, if this one did.
+  void leave(Reader& reader);
+  /// Delivers messages as they arrive. For the thread that reads, if is_open(). Returns after a
+  /// message, at `until`, or after interrupt(), and sometimes earlier.
+  void receive(Clock::time_point until);
+  void interrupt() noexcept;
+  /// Delivers the messages that have arrived. May be called by any thread.
+  void receive_now();
+
+ private:
+  // A missed notification adds 2 to `missed_`, and one that arrives takes 1 off. So waiters do not
+  // rely on notifications if more than a third are missed.
+  static constexpr int too_many_missed = 5;
+  static constexpr int most_missed = 8;
+  static constexpr std::chrono::seconds retry_pause{5};
+
+  struct All;
+  struct Channel;
+  [[nodiscard]] std::shared_ptr<Channel> channel() const;
+  void renew(const std::string& peer) MCL_REQUIRES(channel_mutex_);
+  void give_up(const std::shared_ptr<Channel>& broken, bool is_others);
+  [[nodiscard]] int sender(int family);
+  void send(std::string_view notify_address, const std::string& message);
+  void deliver_all(int socket);
+  void note_queued(std::string_view holder);
+
+  const bool is_off_ = notifications_are_off();
+  std::atomic<bool> opened_{false};  // whether there is a channel
+  std::atomic<int> missed_{0};
+  std::atomic<unsigned> late_{0};
+  std::atomic<int> loop_waits_{0};
+  mutable Mutex channel_mutex_;  // no other mutex is locked under it
+  std::shared_ptr<Channel> channel_ MCL_GUARDED_BY(channel_mutex_);
+  Clock::time_point next_try_ MCL_GUARDED_BY(channel_mutex_){};  // to open a channel
+  Mutex mutex_;
+  std::list<Reader*> readers_ MCL_GUARDED_BY(mutex_);  // the first one reads
+  std::vector<std::string> holders_with_waiters_
+      MCL_GUARDED_BY(mutex_);  // holders with a waiter behind them
+  int ipv4_sender_ MCL_GUARDED_BY(mutex_) = -1;
+  int ipv6_sender_ MCL_GUARDED_BY(mutex_) = -1;
+};
+
+}  // namespace memcachedlock::detail

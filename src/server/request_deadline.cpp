@@ -1,0 +1,108 @@
+#include "server/request_deadline.hpp"
+
+#include <algorithm>
+#include <memory>
+#include <optional>
+#include <utility>
+#include <vector>
+
+#include "platform/mutex.hpp"
+#include "platform/process.hpp"
+#include "platform/scheduler.hpp"
+
+namespace memcachedlock::detail {
+
+/// Cuts off the requests of this process that have outlasted their limits.
+class TimeLimit::Watch final : public Scheduler::Task, public std::enable_shared_from_this<Watch> {
+ public:
+  static Watch& instance() {
+    struct Made {
+      const std::shared_ptr<Watch> watch = std::make_shared<Watch>();
+    };
+    static constinit PerProcessForever<Made> made;
+    return *made.get().watch;
+  }
+
+  void begin(Connection& connection, Clock::time_point now, std::chrono::milliseconds limit) {
+    const auto deadline = now + limit;
+    {
+      const MutexLock lock(mutex_);
+      requests_.push_back({&connection, deadline, false});
+      limit_ = limit;
+      used_ = true;
+      if (next_check_ <= deadline) return;
+      // Set before the task is scheduled, because run() may be called at once.
+      next_check_ = deadline;
+    }
+    try {
+      Scheduler::watchdog().schedule(shared_from_this(), {deadline, deadline});
+    } catch (...) {  // no thread can be made
+      on_stop();
+      (void)end(&connection);
+      throw;
+    }
+  }
+
+  /// Returns false if the request was cut off, perhaps after its answer had come.
+  bool end(const Connection* connection) noexcept {
+    const MutexLock lock(mutex_);
+    const auto found =
+        std::find_if(requests_.begin(), requests_.end(),
+                     [&](const Request& request) { return request.connection == connection; });
+    const bool cut = found->cut;
+    requests_.erase(found);
+    return !cut;
+  }
+
+  std::optional<Scheduler::Times> run(std::chrono::milliseconds) override {
+    const MutexLock lock(mutex_);
+    const auto now = Clock::now();
+    next_check_ = Clock::time_point::max();
+    for (Request& request : requests_) {
+      if (request.cut) continue;
+      if (request.deadline <= now) {
+        request.cut = true;
+        request.connection->cut();
+      } else {
+        next_check_ = std::min(next_check_, request.deadline);
+      }
+    }
+    // After a request, the task runs again in any case, so that the next request need not wake the
+    // thread.
+    if (std::exchange(used_, false)) next_check_ = std::min(next_check_, now + limit_);
+    if (next_check_ == Clock::time_point::max()) return std::nullopt;
+    return Scheduler::Times::at(next_check_);
+  }
+
+  /// Makes the next request schedule the task again.
+  void on_stop() override {
+    const MutexLock lock(mutex_);
+    next_check_ = Clock::time_point::max();
+  }
+
+ private:
+  struct Request {
+    Connection* connection;
+    Clock::time_point deadline;
+    bool cut;
+  };
+  Mutex mutex_;
+  std::vector<Request> requests_ MCL_GUARDED_BY(mutex_);
+  Clock::time_point next_check_ MCL_GUARDED_BY(mutex_) = Clock::time_point::max();
+  std::chrono::milliseconds limit_ MCL_GUARDED_BY(mutex_){0};  // of the latest request
+  bool used_ MCL_GUARDED_BY(mutex_) = false;  // a request has begun since the last check
+};
+
+TimeLimit::TimeLimit(Connection& connection, std::chrono::milliseconds limit)
+    : connection_(&connection) {
+  Watch::instance().begin(connection, Clock::now(), limit);
+}
+
+TimeLimit::~TimeLimit() { (void)end(); }
+
+bool TimeLimit::end() noexcept {
+  const Connection* const ended = std::exchange(connection_, nullptr);
+  return ended == nullptr || Watch::instance().end(ended);
+}
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,140 @@
+#include "waiting/key_stats.hpp"
+
+#include <algorithm>
+#include <array>
+#include <functional>
+#include <random>
+#include <utility>
+
+#include "platform/clock.hpp"
+
+namespace memcachedlock::detail {
+
+namespace {
+
+using std::chrono::microseconds;
+using std::chrono::nanoseconds;
+
+// For how long contention is expected again after it was seen.
+constexpr nanoseconds remembered = std::chrono::seconds(1);
+
+std::int64_t now_ns() { return nanoseconds(Clock::now().time_since_epoch()).count(); }
+
+bool was_lately(const std::atomic<std::int64_t>& time_ns) {
+  const auto at = time_ns.load(std::memory_order_relaxed);
+  return at != 0 && now_ns() - at < remembered.count();
+}
+
+/// `number` together with a part of the item's hash, in one word.
+std::uint64_t of_item(std::size_t item, std::uint32_t number) {
+  constexpr unsigned half = 32;
+  const std::uint64_t hash = item * 0x9e3779b97f4a7c15U;  // all bits of a small hash count
+  return (hash >> half << half) | number;
+}
+
+/// Starts again at 0 after 49 days.
+std::uint32_t now_ms() { return static_cast<std::uint32_t>(now_ns() / 1'000'000); }
+
+}  // namespace
+
+KeyStats& KeyStats::of(const Key& key) {
+  // Never destroyed: locks of static storage may be released later.
+  static auto& all = *new std::array<KeyStats, 1024>;
+  return all[std::hash<std::string>{}(key.item()) % all.size()];
+}
+
+void KeyStats::note_hold(microseconds hold) {
+  const HoldStatistics before = this->hold();
+  const microseconds now = std::clamp(hold, microseconds(1), HoldStatistics::longest);
+  if (before.usual.count() == 0) {
+    learn({now, {}, 0});
+    return;
+  }
+  const microseconds off = std::max(std::chrono::abs(now - before.usual), microseconds(1));
+  const auto mean = [](microseconds old, microseconds added) {
+    return old.count() == 0 ? added : (3 * old + added + microseconds(3)) / 4;
+  };
+  learn({mean(before.usual, now), mean(before.deviation, off), 0});
+}
+
+void KeyStats::learn(const HoldStatistics& hold) {
+  if (hold.usual.count() == 0) return;
+  hold_us_.store(hold.usual.count(), std::memory_order_relaxed);
+  deviation_us_.store(hold.deviation.count(), std::memory_order_relaxed);
+}
+
+HoldStatistics KeyStats::hold() const {
+  return {microseconds(hold_us_.load(std::memory_order_relaxed)),
+          microseconds(deviation_us_.load(std::memory_order_relaxed)), 0};
+}
+
+HoldStatistics KeyStats::after_release(const HoldStatistics& before) const {
+  HoldStatistics now = hold();
+  now.releases = before.releases + 1;
+  return now;
+}
+
+void KeyStats::note_contention(std::size_t waiters) {
+  contended_at_ns_.store(now_ns(), std::memory_order_relaxed);
+  waiters_.store(static_cast<std::uint32_t>(waiters), std::memory_order_relaxed);
+}
+
+bool KeyStats::contended() const { return was_lately(contended_at_ns_); }
+
+/// If several threads ask, the last call counts.
+void KeyStats::note_request(bool asks) {
+  requested_at_ns_.store(asks ? now_ns() : 0, std::memory_order_relaxed);
+}
+
+bool KeyStats::has_request() const { return was_lately(requested_at_ns_); }
+
+std::size_t KeyStats::waiters() const { return waiters_.load(std::memory_order_relaxed); }
+
+void KeyStats::note_item(std::size_t item, bool is_record) {
+  known_.store(is_record ? of_item(item, now_ms()) : 0, std::memory_order_relaxed);
+}
+
+bool KeyStats::knows(std::size_t item) const {
+  constexpr auto longest = std::chrono::duration_cast<std::chrono::milliseconds>(remembered);
+  const std::uint64_t known = known_.load(std::memory_order_relaxed);
+  const auto at = static_cast<std::uint32_t>(known);
+  return known == of_item(item, at) && now_ms() - at < longest.count();
+}
+
+void KeyStats::note_room(std::size_t item, Capacity capacity) {
+  room_for_.store(capacity == 0 ? 0 : of_item(item, capacity), std::memory_order_relaxed);
+}
+
+bool KeyStats::had_room_for(std::size_t item, Capacity capacity) const {
+  return room_for_.load(std::memory_order_relaxed) == of_item(item, capacity) && knows(item);
+}
+
+void KeyStats::note_dead_words(std::size_t count) {
+  dead_words_.store(static_cast<std::uint32_t>(count), std::memory_order_relaxed);
+}
+
+microseconds KeyStats::take_pause() {
+  constexpr std::uint32_t step = Record::max_dead_words;
+  constexpr std::uint32_t most_steps = 9;
+  const std::uint32_t dead = dead_words_.exchange(0, std::memory_order_relaxed);
+  if (dead <= 2 * step) return microseconds(0);
+  thread_local std::minstd_rand random(std::random_device{}());
+  const std::int64_t longest = 2'000LL << std::min((dead - 2 * step) / step, most_steps);
+  return microseconds(std::uniform_int_distribution<std::int64_t>(0, longest)(random));
+}
+
+void KeyStats::note_holder(std::size_t list_hash) {
+  holder_.store(list_hash, std::memory_order_relaxed);
+}
+bool KeyStats::was_held_by(std::size_t list_hash) const {
+  return holder_.load(std::memory_order_relaxed) == list_hash;
+}
+
+void KeyStats::note_others_wrote(std::size_t item, bool any) {
+  others_wrote_.store(any ? of_item(item, 1) : 0, std::memory_order_relaxed);
+}
+bool KeyStats::others_wrote(std::size_t item) const {
+  return others_wrote_.load(std::memory_order_relaxed) == of_item(item, 1);
+}
+
+}  // namespace memcachedlock::detail

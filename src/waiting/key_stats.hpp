@@ -1,0 +1,74 @@
+// What this process remembers of a key: hints that steer requests and pauses. Only functions that
+// take an `item` answer about that item alone, so no result of a lock may depend on the others.
+#pragma once
+
+#include <atomic>
+#include <chrono>
+#include <cstddef>
+#include <cstdint>
+
+#include "memcachedlock/key.hpp"
+#include "wire/record.hpp"
+
+namespace memcachedlock::detail {
+
+/// How long holders lately kept a lock, and whether others wanted it. There is a fixed number of
+/// these objects, chosen by a hash of the key, so a new key needs no memory and no mutex. Keys that
+/// share one only get less suitable pauses.
+class KeyStats {
+ public:
+  static KeyStats& of(const Key& key);
+
+  void note_hold(std::chrono::microseconds hold);
+  /// Takes over the measurements of others, so that all processes learn from each holder.
+  void learn(const HoldStatistics& hold);
+  /// The statistics without the number of releases, which the record counts.
+  [[nodiscard]] HoldStatistics hold() const;
+  /// The statistics for a record that had `before`, after one more release.
+  [[nodiscard]] HoldStatistics after_release(const HoldStatistics& before) const;
+  /// Others hold the lock, and `waiters` entries wait in its queue.
+  void note_contention(std::size_t waiters);
+  /// Whether that was seen within the last second.
+  [[nodiscard]] bool contended() const;
+  [[nodiscard]] std::size_t waiters() const;
+  /// A thread of this process begins, or ends, to ask for the lock outside the local queue.
+  void note_request(bool asks);
+  /// Whether a thread has begun to within the last second, and has not ended.
+  [[nodiscard]] bool has_request() const;
+  /// Whether the item (LockAt::item_hash()) was a lock's record when it was last read.
+  void note_item(std::size_t item, bool is_record);
+  /// Whether it was a lock's record within the last second. Only then may a word be appended before
+  /// the item is read, because the item may be another program's.
+  [[nodiscard]] bool knows(std::size_t item) const;
+  /// When the item was last read, one more lock of this capacity could have been held beside
+  /// others. 0: none could.
+  void note_room(std::size_t item, Capacity capacity);
+  [[nodiscard]] bool had_room_for(std::size_t item, Capacity capacity) const;
+  /// How many dead words the log had when it was last read (Record::dead_words()).
+  void note_dead_words(std::size_t count);
+  /// How long an acquire should pause before its first request, so that others can shorten a log
+  /// that is far too long; else 0. Each note_dead_words() leads to one pause at most.
+  [[nodiscard]] std::chrono::microseconds take_pause();
+  /// The server list by which this process last held the lock (LockSpec::list_hash).
+  void note_holder(std::size_t list_hash);
+  [[nodiscard]] bool was_held_by(std::size_t list_hash) const;
+  /// Whether others wrote to the item unexpectedly, while this process last held the lock. The next
+  /// release then takes a missing record for one that its waiters have deleted.
+  void note_others_wrote(std::size_t item, bool any);
+  [[nodiscard]] bool others_wrote(std::size_t item) const;
+
+ private:
+  std::atomic<std::int64_t> hold_us_{0};
+  std::atomic<std::int64_t> deviation_us_{0};
+  std::atomic<std::int64_t> contended_at_ns_{0};
+  std::atomic<std::size_t> holder_{0};
+  std::atomic<std::uint32_t> dead_words_{0};
+  std::atomic<std::uint32_t> waiters_{0};
+  std::atomic<std::int64_t> requested_at_ns_{0};
+  // Each with a hash of the item that it is about.
+  std::atomic<std::uint64_t> room_for_{0};
+  std::atomic<std::uint64_t> known_{0};
+  std::atomic<std::uint64_t> others_wrote_{0};
+};
+
+}  // namespace memcachedlock::detail

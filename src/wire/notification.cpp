@@ -1,0 +1,68 @@
+#include "wire/notification.hpp"
+
+#include <fmt/format.h>
+
+#include "wire/words.hpp"
+
+namespace memcachedlock::detail {
+
+namespace {
+
+constexpr std::string_view grant_heading = "mcl-grant1 ";
+constexpr std::string_view queue_heading = "mcl-queue1 ";
+
+bool equals(std::string_view one, std::string_view other) {
+  unsigned char differs = 0;
+  for (std::size_t at = 0; at < one.size(); ++at) {
+    differs = static_cast<unsigned char>(differs | (one[at] ^ other[at]));
+  }
+  return differs == 0;
+}
+
+/// The text behind the heading. Empty unless it begins with an acquisition id of `process`.
+std::string_view body(std::string_view text, std::string_view heading, std::string_view process) {
+  if (text.size() > GrantMessage::max_size || text.size() < heading.size() + process.size())
+    return {};
+  if (!equals(process, text.substr(heading.size(), process.size()))) return {};
+  if (!text.starts_with(heading)) return {};
+  return text.substr(heading.size());
+}
+
+}  // namespace
+
+std::string GrantMessage::encode(std::string_view acquisition_id, const Grant& grant) {
+  return fmt::format("{}{} {} {} {} {} {}", grant_heading, acquisition_id, grant.item_id,
+                     grant.item_cas, grant.cas, grant.alone ? "alone" : "others", grant.record);
+}
+
+std::optional<GrantMessage> GrantMessage::decode(std::string_view text, std::string_view process) {
+  text = body(text, grant_heading, process);
+  if (text.empty()) return std::nullopt;
+  GrantMessage message;
+  message.acquisition_id = next_word(text);
+  const auto item_id = next_number(text);
+  const auto item_cas = next_number(text);
+  const auto cas = next_number(text);
+  const std::string_view others = next_word(text);
+  if (!item_id || !item_cas || !cas || (others != "alone" && others != "others")) return {};
+  message.grant = {.record = std::string(text),
+                   .cas = *cas,
+                   .item_id = *item_id,
+                   .item_cas = *item_cas,
+                   .alone = others == "alone",
+                   .by_datagram = true};
+  return message;
+}
+
+std::string QueueMessage::encode(std::string_view acquisition_id) {
+  return fmt::format("{}{}", queue_heading, acquisition_id);
+}
+
+std::optional<std::string_view> QueueMessage::decode(std::string_view text,
+                                                     std::string_view process) {
+  const std::string_view acquisition_id = body(text, queue_heading, process);
+  if (acquisition_id.empty()) return std::nullopt;
+  return acquisition_id;
+}
+
+}  // namespace memcachedlock::detail

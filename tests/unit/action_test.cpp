@@ -1,0 +1,65 @@
+// next_action() says what an acquire writes after a poll has shown that it does not hold the lock.
+#include "entry/action.hpp"
+
+#include <gtest/gtest.h>
+
+namespace memcachedlock::detail {
+namespace {
+
+/// An acquire that may wait, at a lock that is held.
+constexpr Situation waiting{.may_queue = true, .has_time = true};
+
+TEST(NextWrites, JoinTheQueueOnce) {
+  Situation at = waiting;
+  EXPECT_EQ(next_action(at), Action::enqueue);
+  at.position = 3;
+  EXPECT_EQ(next_action(at), Action::nothing);
+  at.must_write = true;
+  EXPECT_EQ(next_action(at), Action::refresh_wait);
+}
+
+TEST(NextWrites, LeaveNothingOfOneThatDoesNotWait) {
+  Situation at;
+  EXPECT_EQ(next_action(at), Action::nothing);
+  at.position = 0;
+  EXPECT_EQ(next_action(at), Action::dequeue);
+  at.must_write = true;
+  EXPECT_EQ(next_action(at), Action::dequeue);
+}
+
+TEST(NextWrites, KeepAFullQueueFull) {
+  Situation at = waiting;
+  at.is_full = true;
+  EXPECT_EQ(next_action(at), Action::nothing);
+  at.position = 200;
+  EXPECT_EQ(next_action(at), Action::nothing) << "it was there before";
+  at.is_new = true;
+  EXPECT_EQ(next_action(at), Action::dequeue);
+}
+
+TEST(NextWrites, RemoveExpiredEntriesFirst) {
+  for (const bool is_queued : {false, true}) {
+    Situation at = waiting;
+    at.has_expired = at.may_share = at.is_full = at.is_new = true;
+    if (is_queued) at.position = 0;
+    EXPECT_EQ(next_action(at), Action::remove_expired);
+  }
+}
+
+TEST(NextWrites, TakeWhatIsFreeAndShareWhatHasRoom) {
+  EXPECT_EQ(next_action({.is_free = true}), Action::replace_empty_record);
+  EXPECT_EQ(next_action({.may_share = true}), Action::enqueue);
+  EXPECT_EQ(next_action({.may_share = true, .append_can_succeed = false}), Action::nothing);
+}
+
+TEST(NextWrites, AreNoneWhereAnotherWakesUs) {
+  Situation at = waiting;
+  at.is_held_here = true;
+  EXPECT_EQ(next_action(at), Action::nothing);
+  at = waiting;
+  at.has_time = false;
+  EXPECT_EQ(next_action(at), Action::nothing);
+}
+
+}  // namespace
+}  // namespace memcachedlock::detail

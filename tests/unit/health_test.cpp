@@ -1,0 +1,56 @@
+// Silence: requests to a server that does not answer share one wait, instead of one wait each.
+#include "server/health.hpp"
+
+#include <gtest/gtest.h>
+
+#include <string>
+
+#include "memcachedlock/error.hpp"
+
+namespace memcachedlock::detail {
+namespace {
+
+using namespace std::chrono_literals;
+
+/// Returns the error that a request shares, or "" if it may be sent.
+std::string shared_with(const ServerHealth& health, Clock::time_point wanted, QueueKind how) {
+  const FailFastScope since(wanted, how);
+  try {
+    health.throw_if_shared("other");
+    return "";
+  } catch (const Unavailable& error) {
+    EXPECT_EQ(error.server(), "server");
+    return error.what();
+  }
+}
+
+TEST(Silences, FailRequestsMadeBeforeTheServerAnsweredAgain) {
+  ServerHealth health;
+  const auto before = Clock::now() - 1ms;
+  EXPECT_EQ(shared_with(health, before, QueueKind::local_queue), "");
+  {
+    const FailFastScope since(before, QueueKind::local_queue);
+    health.share(Unavailable("no answer (key \"one\")", "one", "server"));
+  }
+  EXPECT_EQ(shared_with(health, Clock::now() + 1ms, QueueKind::local_queue), "");
+  EXPECT_EQ(shared_with(health, before, QueueKind::one_thread), "");
+  EXPECT_NO_THROW(health.throw_if_shared("other"));
+  EXPECT_TRUE(
+      shared_with(health, before, QueueKind::local_queue).ends_with("no answer (key \"other\")"));
+  health.end_sharing();
+  EXPECT_EQ(shared_with(health, before, QueueKind::local_queue), "");
+}
+
+TEST(Silences, AreSharedAsTheInnermostWantedSinceSays) {
+  ServerHealth health;
+  const FailFastScope outer(Clock::now() - 1ms, QueueKind::local_queue);
+  health.share(Unavailable("no answer", "key", "server"));
+  {
+    const FailFastScope inner(Clock::now() - 1ms, QueueKind::one_thread);
+    EXPECT_NO_THROW(health.throw_if_shared("key"));
+  }
+  EXPECT_THROW(health.throw_if_shared("key"), Unavailable);
+}
+
+}  // namespace
+}  // namespace memcachedlock::detail
