@@ -23,12 +23,12 @@ stage() {
 }
 
 # The release compiles many files at once and makes no debug information, which takes a third of the
-# time. One of the other builds takes each file by itself.
+# time. It keeps the assertions. One of the other builds takes each file by itself.
 build() {
   local how=()
   # Said each time, as CMake remembers it.
   [ "$1" != release ] || how=(-DCMAKE_UNITY_BUILD=on -DMEMCACHEDLOCK_BUILD_BENCHMARKS="$benchmarks"
-    -DCMAKE_CXX_FLAGS_RELWITHDEBINFO="-O2 -g0 -DNDEBUG")
+    -DCMAKE_CXX_FLAGS_RELWITHDEBINFO="-O2 -g0")
   cmake --preset "$1" "${how[@]}" >/dev/null && cmake --build --preset "$1"
 }
 # Left out under the thread sanitizer, as they find no more there than elsewhere: one thread reads a

@@ -152,13 +152,13 @@ inline constexpr bool runs_anywhere<boost::asio::detail::promise_executor<T, All
 /// operations do. The completion is posted to the loop, which is the executor that the caller
 /// passed, and dispatched from there to the handler's executor. Both have work until then. If the
 /// handler has a context of its own, the completion is posted there, so the loop need not run.
-template <class Handler, class Executor, class AnyLock, class... Results>
+template <class Handler, class Executor, class... Results>
 class AsioOperation final
     : public AsioPending,
-      public std::enable_shared_from_this<AsioOperation<Handler, Executor, AnyLock, Results...>> {
+      public std::enable_shared_from_this<AsioOperation<Handler, Executor, Results...>> {
  public:
   /// `failed` are the results that the handler gets besides an error.
-  AsioOperation(Handler handler, const Executor& executor, AnyLock& lock, Results... failed)
+  AsioOperation(Handler handler, const Executor& executor, LockRef lock, Results... failed)
       : lock_(lock),
         failed_(failed...),
         caller_(std::make_unique<Caller>(std::move(handler), executor)),
@@ -344,7 +344,7 @@ class AsioOperation final
     boost::asio::dispatch(caller->handler_work.get_executor(), std::move(completion));
   }
 
-  AnyLock& lock_;  // lives until the end of the operation
+  const LockRef lock_;  // its object lives until the end of the operation
   const std::tuple<Results...> failed_;
   std::unique_ptr<Caller> caller_;
   std::atomic<bool> is_taken_ = false;  // whether `caller_` is gone
@@ -358,29 +358,29 @@ class AsioOperation final
 
 /// The initiation of an `Async` operation, whose handler takes an error and `Results`. Tokens such
 /// as cancel_after() ask it for its executor.
-template <class Async, class Executor, class AnyLock, class... Results>
+template <class Async, class Executor, class... Results>
 class AsioInitiation {
  public:
   using executor_type = Executor;
 
   /// `failed` are the results that the handler gets besides an error.
-  AsioInitiation(Executor executor, AnyLock& lock, Results... failed)
-      : executor_(std::move(executor)), lock_(&lock), failed_(failed...) {}
+  AsioInitiation(Executor executor, LockRef lock, Results... failed)
+      : executor_(std::move(executor)), lock_(lock), failed_(failed...) {}
 
   [[nodiscard]] executor_type get_executor() const noexcept { return executor_; }
 
   template <class Handler, class... Arguments>
   void operator()(Handler handler, const Arguments&... arguments) const {
     const auto make = [&](Results... failed) {
-      return std::make_shared<AsioOperation<Handler, Executor, AnyLock, Results...>>(
-          std::move(handler), executor_, *lock_, failed...);
+      return std::make_shared<AsioOperation<Handler, Executor, Results...>>(
+          std::move(handler), executor_, lock_, failed...);
     };
     std::apply(make, failed_)->template begin<Async>(arguments...);
   }
 
  private:
   Executor executor_;
-  AnyLock* lock_;
+  LockRef lock_;
   std::tuple<Results...> failed_;
 };
 
@@ -395,14 +395,14 @@ concept AContext = std::derived_from<T, boost::asio::execution_context>;
 template <class Executor>
 using DefaultToken = typename boost::asio::default_completion_token<Executor>::type;
 
-template <class Async, class Executor, class AnyLock, class... Results>
-auto initiation_of(const Executor& executor, AnyLock& lock, Results... failed) {
-  return AsioInitiation<Async, Executor, AnyLock, Results...>(executor, lock, failed...);
+template <class Async, class Executor, class... Results>
+auto initiation_of(const Executor& executor, LockRef lock, Results... failed) {
+  return AsioInitiation<Async, Executor, Results...>(executor, lock, failed...);
 }
 
 }  // namespace detail
 
-/// Acquires a Lock, RLock or ZLock without blocking the event loop.
+/// Acquires a lock of any class, such as a Lock or a LockSet, without blocking the event loop.
 /// @code
 /// co_await memcachedlock::async_lock(executor, lock, boost::asio::use_awaitable);
 /// @endcode
@@ -427,7 +427,7 @@ auto initiation_of(const Executor& executor, AnyLock& lock, Results... failed) {
 /// Release the lock with async_release(), or use async_with_lock(). If the lock object is destroyed
 /// while it holds the lock, the lock is released in the background.
 template <detail::AnExecutor Executor, class CompletionToken = detail::DefaultToken<Executor>>
-auto async_lock(const Executor& executor, BasicLock& lock,
+auto async_lock(const Executor& executor, detail::LockRef lock,
                 CompletionToken&& token = CompletionToken()) {
   return boost::asio::async_initiate<CompletionToken, void(std::exception_ptr)>(
       detail::initiation_of<detail::AsyncAcquire>(executor, lock), token, std::nullopt);
@@ -440,7 +440,7 @@ auto async_lock(const Executor& executor, BasicLock& lock,
 /// Otherwise like async_lock().
 template <detail::AnExecutor Executor, class Rep, class Period,
           class CompletionToken = detail::DefaultToken<Executor>>
-auto async_try_lock_for(const Executor& executor, BasicLock& lock,
+auto async_try_lock_for(const Executor& executor, detail::LockRef lock,
                         const std::chrono::duration<Rep, Period>& limit,
                         CompletionToken&& token = CompletionToken()) {
   // Not async_lock() for a long limit, because LockOptions::max_wait would count then.
@@ -454,7 +454,7 @@ auto async_try_lock_for(const Executor& executor, BasicLock& lock,
 /// The completion has the signature `void(std::exception_ptr, Release)`. The operation can't be
 /// cancelled. `lock` must not be used or moved until it has ended.
 template <detail::AnExecutor Executor, class CompletionToken = detail::DefaultToken<Executor>>
-auto async_release(const Executor& executor, BasicLock& lock,
+auto async_release(const Executor& executor, detail::LockRef lock,
                    CompletionToken&& token = CompletionToken()) {
   return boost::asio::async_initiate<CompletionToken, void(std::exception_ptr, Release)>(
       detail::initiation_of<detail::AsyncRelease>(executor, lock, Release::unavailable), token);
@@ -465,7 +465,7 @@ auto async_release(const Executor& executor, BasicLock& lock,
 /// The completion has the signature `void(std::exception_ptr, bool)`, with `false` if the lock is
 /// lost. The operation can't be cancelled. `lock` must not be used or moved until it has ended.
 template <detail::AnExecutor Executor, class CompletionToken = detail::DefaultToken<Executor>>
-auto async_extend(const Executor& executor, BasicLock& lock,
+auto async_extend(const Executor& executor, detail::LockRef lock,
                   CompletionToken&& token = CompletionToken()) {
   return boost::asio::async_initiate<CompletionToken, void(std::exception_ptr, bool)>(
       detail::initiation_of<detail::AsyncExtend>(executor, lock, false), token);
@@ -474,13 +474,14 @@ auto async_extend(const Executor& executor, BasicLock& lock,
 /// Acquires a lock like async_lock(), with an execution context instead of its executor.
 template <detail::AContext Context,
           class CompletionToken = detail::DefaultToken<typename Context::executor_type>>
-auto async_lock(Context& context, BasicLock& lock, CompletionToken&& token = CompletionToken()) {
+auto async_lock(Context& context, detail::LockRef lock,
+                CompletionToken&& token = CompletionToken()) {
   return async_lock(context.get_executor(), lock, std::forward<CompletionToken>(token));
 }
 /// Acquires a lock like async_try_lock_for(), with an execution context instead of its executor.
 template <detail::AContext Context, class Rep, class Period,
           class CompletionToken = detail::DefaultToken<typename Context::executor_type>>
-auto async_try_lock_for(Context& context, BasicLock& lock,
+auto async_try_lock_for(Context& context, detail::LockRef lock,
                         const std::chrono::duration<Rep, Period>& limit,
                         CompletionToken&& token = CompletionToken()) {
   return async_try_lock_for(context.get_executor(), lock, limit,
@@ -489,13 +490,15 @@ auto async_try_lock_for(Context& context, BasicLock& lock,
 /// Releases a lock like async_release(), with an execution context instead of its executor.
 template <detail::AContext Context,
           class CompletionToken = detail::DefaultToken<typename Context::executor_type>>
-auto async_release(Context& context, BasicLock& lock, CompletionToken&& token = CompletionToken()) {
+auto async_release(Context& context, detail::LockRef lock,
+                   CompletionToken&& token = CompletionToken()) {
   return async_release(context.get_executor(), lock, std::forward<CompletionToken>(token));
 }
 /// Begins a new lease like async_extend(), with an execution context instead of its executor.
 template <detail::AContext Context,
           class CompletionToken = detail::DefaultToken<typename Context::executor_type>>
-auto async_extend(Context& context, BasicLock& lock, CompletionToken&& token = CompletionToken()) {
+auto async_extend(Context& context, detail::LockRef lock,
+                  CompletionToken&& token = CompletionToken()) {
   return async_extend(context.get_executor(), lock, std::forward<CompletionToken>(token));
 }
 
@@ -524,30 +527,30 @@ using WorkOf = decltype(begin_work(std::declval<F&>(), std::declval<const Lease&
 /// Acquires the lock, awaits the function and releases the lock. The release can't be cancelled,
 /// even if the function was.
 template <class F, class T, class Executor>
-boost::asio::awaitable<T, Executor> work_under_lock(BasicLock& lock, F function,
+boost::asio::awaitable<T, Executor> work_under_lock(LockRef lock, F function,
                                                     boost::asio::awaitable<T, Executor>* /*type*/) {
   namespace asio = boost::asio;
   constexpr asio::use_awaitable_t<Executor> token;
   const Executor executor = co_await asio::this_coro::executor;
   co_await async_lock(executor, lock, token);
-  std::exception_ptr trouble;
+  const Lease lease = lock.visit([](auto& any) { return any.lease(); });
+  std::exception_ptr error;
   using Result = std::conditional_t<std::is_void_v<T>, std::monostate, T>;
   std::optional<Result> result;
   try {
     if constexpr (std::is_void_v<T>) {
-      co_await begin_work(function, lock.lease());
+      co_await begin_work(function, lease);
       result.emplace();
     } else {
-      result.emplace(co_await begin_work(function, lock.lease()));
+      result.emplace(co_await begin_work(function, lease));
     }
   } catch (...) {
-    trouble = std::current_exception();
+    error = std::current_exception();
   }
   co_await asio::this_coro::reset_cancellation_state(asio::disable_cancellation());
-  const FencingToken fence = lock.fencing_token();
   const Release outcome = co_await async_release(executor, lock, token);
-  if (trouble) std::rethrow_exception(trouble);
-  if (outcome == Release::lost) raise_lost(lock.key(), lock.server(), fence);
+  if (error) std::rethrow_exception(error);
+  if (outcome == Release::lost) lock.visit([&](auto& any) { raise_lost(any, lock.key(), lease); });
   if constexpr (!std::is_void_v<T>) co_return std::move(*result);
 }
 #pragma GCC diagnostic pop
@@ -570,12 +573,12 @@ boost::asio::awaitable<T, Executor> work_under_lock(BasicLock& lock, F function,
 /// @param token The completion token.
 template <detail::AnExecutor Executor, class F,
           class CompletionToken = detail::DefaultToken<Executor>>
-auto async_with_lock(const Executor& executor, BasicLock& lock, F function,
+auto async_with_lock(const Executor& executor, detail::LockRef lock, F function,
                      CompletionToken&& token = CompletionToken()) {
   using Work = detail::WorkOf<F>;
   return boost::asio::co_spawn(
       executor,
-      [&lock, work = std::move(function)]() mutable {
+      [lock, work = std::move(function)]() mutable {
         return detail::work_under_lock(lock, std::move(work), static_cast<Work*>(nullptr));
       },
       std::forward<CompletionToken>(token));
@@ -583,7 +586,7 @@ auto async_with_lock(const Executor& executor, BasicLock& lock, F function,
 /// Runs a coroutine like async_with_lock(), with an execution context instead of its executor.
 template <detail::AContext Context, class F,
           class CompletionToken = detail::DefaultToken<typename Context::executor_type>>
-auto async_with_lock(Context& context, BasicLock& lock, F function,
+auto async_with_lock(Context& context, detail::LockRef lock, F function,
                      CompletionToken&& token = CompletionToken()) {
   return async_with_lock(context.get_executor(), lock, std::move(function),
                          std::forward<CompletionToken>(token));

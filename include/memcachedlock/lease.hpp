@@ -18,7 +18,7 @@
 namespace memcachedlock {
 
 namespace detail {
-class SingleLease;
+class Holding;
 class LeaseView;
 }  // namespace detail
 
@@ -68,10 +68,12 @@ class MEMCACHEDLOCK_EXPORT Lease {
   friend class BasicLock;
   friend class LockSet;
   friend class LockedWorker;
-  explicit Lease(std::shared_ptr<detail::SingleLease> holding) noexcept;
-  MEMCACHEDLOCK_HIDDEN explicit Lease(std::shared_ptr<const detail::LeaseView> joint) noexcept;
-  std::shared_ptr<detail::SingleLease> holding_;
-  std::shared_ptr<const detail::LeaseView> joint_;  // of several keys, or of a MajorityLock
+  MEMCACHEDLOCK_HIDDEN explicit Lease(std::shared_ptr<detail::LeaseView> view) noexcept;
+  std::shared_ptr<detail::LeaseView> view_;
+
+  // These keep the exported symbols and the size of the class as earlier versions had them.
+  explicit Lease(std::shared_ptr<detail::Holding> unused) noexcept;
+  std::shared_ptr<detail::Holding> unused_;
 };
 
 }  // namespace memcachedlock

@@ -3,6 +3,7 @@
 
 #include "memcachedlock/detail/export.hpp"
 
+#include <array>
 #include <chrono>
 #include <cstddef>
 #include <memory>
@@ -13,7 +14,6 @@
 #include <utility>
 
 #include "memcachedlock/client.hpp"
-#include "memcachedlock/detail/lock_state.hpp"
 #include "memcachedlock/detail/two_literals.hpp"
 #include "memcachedlock/detail/wait_limit.hpp"
 #include "memcachedlock/error.hpp"
@@ -26,9 +26,10 @@
 namespace memcachedlock {
 
 namespace detail {
-class AsyncAcquire;
-class AsyncExtend;
-class AsyncRelease;
+class LockCore;
+class LockRef;
+/// Selects the constructor that takes over only the holds that the calling thread may use.
+struct OwnHolds {};
 }  // namespace detail
 
 /// The members that Lock, RLock and ZLock have in common.
@@ -193,6 +194,7 @@ class MEMCACHEDLOCK_EXPORT BasicLock {
   ///
   /// The token of a lost lock stays the same. Without a lock the token is {0, 0}. A thread that may
   /// not release the hold of another thread gets FencingToken::refused(), and so does its lease().
+  /// @throws InvalidKey with LockOptions::majority, which has a token for each server: use lease().
   [[nodiscard]] FencingToken fencing_token() const;
   /// Returns a stop token that is stopped when the lock is lost.
   ///
@@ -231,23 +233,17 @@ class MEMCACHEDLOCK_EXPORT BasicLock {
   void notify(EventKind kind, int attempt = 0, std::string_view detail = {}) const noexcept;
 
  private:
-  friend class detail::AsyncAcquire;
-  friend class detail::AsyncExtend;
-  friend class detail::AsyncRelease;
+  friend class detail::LockRef;
 
   /// Longest wait. No value: no limit.
   using Limit = std::optional<std::chrono::nanoseconds>;
   bool acquire(Limit limit, const std::stop_token& stop);
   bool acquire_shared(Limit limit, const std::stop_token& stop);
-  MEMCACHEDLOCK_HIDDEN bool acquire(const std::shared_ptr<const detail::LockSpec>& spec,
-                                    Limit limit, const std::stop_token& stop);
-  [[nodiscard]] MEMCACHEDLOCK_HIDDEN detail::LockAt lock_at() const;
-  /// Releases and extends for a thread that may have ended since.
-  MEMCACHEDLOCK_HIDDEN Release leave(const detail::LockState::ThreadLife& thread);
-  MEMCACHEDLOCK_HIDDEN bool extend(const detail::LockState::ThreadLife& thread);
-  MEMCACHEDLOCK_HIDDEN void leave_for_good() noexcept;
+  [[nodiscard]] MEMCACHEDLOCK_HIDDEN detail::LockCore& core() const noexcept;
 
-  detail::LockState state_;
+  /// Has the LockCore, so that a move needs no memory. Built programs rely on its size.
+  alignas(OwnerId) mutable std::array<std::byte, 10 * sizeof(void*) + 3 * sizeof(unsigned) +
+                                                     sizeof(OwnerId)> storage_;
 };
 
 /// A lock with one holder at a time, over all processes and hosts that use the same server list.

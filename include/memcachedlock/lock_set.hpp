@@ -28,16 +28,21 @@
 
 namespace memcachedlock {
 
+namespace detail {
+class LockCore;
+class LockRef;
+}  // namespace detail
+
 /// Holds several keys at once, all or none: for a write that touches several objects.
 ///
 /// Sets can't deadlock with each other, whatever the order of their keys. Code that locks some of
 /// the keys one by one must do so in the order of Key::item(). Otherwise it can deadlock with a
 /// set.
 ///
-/// A set meets the standard's *TimedLockable* requirements, so std::lock_guard and std::unique_lock
-/// work with it. Threads may share a set, and its states are those of a BasicLock. The observer
-/// receives the events of each key. Free keys of one server are acquired together, in one round
-/// trip for up to 32 keys.
+/// A set meets the standard's *TimedLockable* and *SharedTimedLockable* requirements, so
+/// std::lock_guard, std::unique_lock and std::shared_lock work with it. Threads may share a set,
+/// and its states are those of a BasicLock. The observer receives the events of each key. Free keys
+/// of one server are acquired together, in one round trip for up to 32 keys.
 class MEMCACHEDLOCK_EXPORT LockSet {
  public:
   /// Largest number of keys in a set.
@@ -112,6 +117,26 @@ class MEMCACHEDLOCK_EXPORT LockSet {
     return acquire(detail::wait_limit(deadline), stop);
   }
 
+  /// Acquires all keys in shared mode, whatever LockOptions::mode says. Otherwise like lock().
+  /// @throws InvalidOption if LockOptions::slots is more than 1.
+  void lock_shared(const std::stop_token& stop = {}) &;
+  /// Acquires all keys in shared mode if that is possible without waiting: see try_lock().
+  [[nodiscard]] bool try_lock_shared() { return acquire_shared(std::chrono::nanoseconds(0), {}); }
+  /// Acquires all keys in shared mode if that is possible within `limit`: see try_lock_for().
+  template <class Rep, class Period>
+  [[nodiscard]] bool try_lock_shared_for(const std::chrono::duration<Rep, Period>& limit,
+                                         const std::stop_token& stop = {}) {
+    return acquire_shared(detail::wait_limit(limit), stop);
+  }
+  /// Acquires all keys in shared mode if that is possible before `deadline`: see try_lock_until().
+  template <class Clock, class Duration>
+  [[nodiscard]] bool try_lock_shared_until(const std::chrono::time_point<Clock, Duration>& deadline,
+                                           const std::stop_token& stop = {}) {
+    return acquire_shared(detail::wait_limit(deadline), stop);
+  }
+  /// Releases all keys, whatever their mode: the same as unlock().
+  void unlock_shared() noexcept { unlock(); }
+
   /// Releases all keys. Does not throw: errors are reported to the observer. It may return before
   /// the servers have released the keys: see BasicLock::unlock().
   void unlock() noexcept;
@@ -153,6 +178,7 @@ class MEMCACHEDLOCK_EXPORT LockSet {
   void notify(EventKind kind, int attempt = 0, std::string_view detail = {}) const noexcept;
 
  private:
+  friend class detail::LockRef;
   struct MEMCACHEDLOCK_HIDDEN State;
 
   template <class Keys>
@@ -170,6 +196,8 @@ class MEMCACHEDLOCK_EXPORT LockSet {
 
   using Limit = std::optional<std::chrono::nanoseconds>;
   bool acquire(Limit limit, const std::stop_token& stop);
+  bool acquire_shared(Limit limit, const std::stop_token& stop);
+  [[nodiscard]] MEMCACHEDLOCK_HIDDEN detail::LockCore& core() const noexcept;
 
   std::unique_ptr<State> state_;
 };

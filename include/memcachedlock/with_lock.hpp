@@ -5,6 +5,7 @@
 
 #include <chrono>
 #include <optional>
+#include <stop_token>
 #include <string>
 #include <type_traits>
 #include <utility>
@@ -27,8 +28,31 @@ template <class Runner, class KeyFn, class F>
 class Locked {
  public:
   /// Used by with_lock(), with_rlock() and with_zlock().
-  Locked(Runner runner, KeyFn key_fn, F callable)
-      : runner_(std::move(runner)), key_fn_(std::move(key_fn)), callable_(std::move(callable)) {}
+  Locked(Runner runner, KeyFn key_fn, F callable, std::stop_token stop = {})
+      : runner_(std::forward<Runner>(runner)),
+        key_fn_(std::forward<KeyFn>(key_fn)),
+        callable_(std::forward<F>(callable)),
+        stop_(std::move(stop)) {}
+
+  /// Returns a function whose calls throw Cancelled if `stop` is requested before they have the
+  /// lock.
+  /// @code
+  /// save.with_stop(token)(page);
+  /// @endcode
+  /// The result refers to this object. A wrapped function that has begun is not interrupted.
+  [[nodiscard]] auto with_stop(std::stop_token stop) const& {
+    return Locked<const Runner&, const KeyFn&, const F&>(runner_, key_fn_, callable_,
+                                                         std::move(stop));
+  }
+  /// The same for a wrapped function object that is not const.
+  [[nodiscard]] auto with_stop(std::stop_token stop) & {
+    return Locked<const Runner&, const KeyFn&, F&>(runner_, key_fn_, callable_, std::move(stop));
+  }
+  /// The same for a temporary, which is moved into the result.
+  [[nodiscard]] Locked with_stop(std::stop_token stop) && {
+    stop_ = std::move(stop);
+    return std::move(*this);
+  }
 
   /// Calls the wrapped function under the lock. Throws what with_lock() describes.
   template <class... Args>
@@ -65,13 +89,14 @@ class Locked {
       // The key is read before the call can move from the arguments.
       const auto key = detail::key_of(key_fn_, args...);
       if (!key) return detail::call(callable, Lease(), std::forward<Args>(args)...);
-      return runner_(*key, callable, std::forward<Args>(args)...);
+      return runner_(*key, stop_, callable, std::forward<Args>(args)...);
     }
   }
 
   Runner runner_;
   KeyFn key_fn_;
   F callable_;
+  std::stop_token stop_;
 };
 
 namespace detail {

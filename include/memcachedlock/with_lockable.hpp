@@ -3,10 +3,12 @@
 
 #include "memcachedlock/detail/export.hpp"
 
+#include <algorithm>
 #include <chrono>
 #include <concepts>
 #include <functional>
 #include <optional>
+#include <stop_token>
 #include <string>
 #include <type_traits>
 #include <utility>
@@ -33,17 +35,38 @@ struct RunLockable {
   std::optional<std::chrono::milliseconds> max_wait;
 
   template <class F, class... Args>
-  auto operator()(const std::string& key, F& callable, Args&&... args) const ->
-      typename ResultOf<F&, Args...>::type {
+  auto operator()(const std::string& key, const std::stop_token& stop, F& callable,
+                  Args&&... args) const -> typename ResultOf<F&, Args...>::type {
     auto&& lock = std::invoke(make_lock, key);
-    if (!max_wait) {
-      lock.lock();
-    } else if (!lock.try_lock_for(*max_wait)) {
+    if (!acquire(lock, key, stop)) {
       throw TimedOut("\"" + key + "\" was not free within " + std::to_string(max_wait->count()) +
                          " ms; wait longer, or find the holder",
                      key);
     }
     return run_held(lock, key, callable, std::forward<Args>(args)...);
+  }
+
+  /// Returns false after `max_wait`. A lock that takes no stop token is tried for 50 ms at a time.
+  template <class AnyLock>
+  bool acquire(AnyLock& lock, const std::string& key, const std::stop_token& stop) const {
+    using std::chrono::milliseconds;
+    if (!stop.stop_possible()) {
+      if (max_wait) return lock.try_lock_for(*max_wait);
+      lock.lock();
+      return true;
+    }
+    auto left = max_wait.value_or(milliseconds::max());
+    if constexpr (requires { lock.lock(stop), lock.try_lock_for(left, stop); }) {
+      if (max_wait) return lock.try_lock_for(left, stop);
+      lock.lock(stop);
+      return true;
+    } else {
+      for (constexpr milliseconds slice{50}; !stop.stop_requested(); left -= slice) {
+        if (lock.try_lock_for(std::min(left, slice))) return true;
+        if (left <= slice) return false;
+      }
+      throw Cancelled("\"" + key + "\": the wait was cancelled", key);
+    }
   }
 };
 

@@ -92,9 +92,11 @@ class ZLock : public BasicLock {
   /// Other exceptions of `body` and those of lock() leave the function, and so does the last
   /// conflict.
   /// @param body Called as `body(lease, last)`. `last` is true if it will not run again.
+  /// @param stop Ends a wait for the lock with Cancelled.
   template <class Body>
-  auto run(Body&& body) -> std::invoke_result_t<Body&, const Lease&, bool> {
-    return detail::ZLockRun<ZLock, ConflictErrors...>(*this, *options_)(body);
+  auto run(Body&& body, const std::stop_token& stop = {})
+      -> std::invoke_result_t<Body&, const Lease&, bool> {
+    return detail::ZLockRun<ZLock, ConflictErrors...>(*this, *options_, stop)(body);
   }
 
  private:

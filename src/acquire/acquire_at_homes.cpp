@@ -35,30 +35,24 @@ Handoff GivenLock::take() noexcept {
   return taken;
 }
 
-AcquireAtHomes::AcquireAtHomes(SharedSpec spec, OwnerId owner, std::string label, Waiting how,
-                               std::function<void()> wake)
-    : lock_(std::move(spec)),
-      owner_(std::move(owner)),
-      label_(std::move(label)),
-      how_(how),
-      wake_(std::move(wake)) {}
+AcquireAtHomes::AcquireAtHomes(SharedSpec spec, OwnerId owner, const Wait& wait)
+    : lock_(std::move(spec)), owner_(std::move(owner)), wait_(wait) {}
 
 LockRequest AcquireAtHomes::lock_request() const {
-  return {lock_, owner_, how_ == Waiting::event_loop ? label_ : thread_label()};
+  return {lock_, owner_, wait_.how == Waiting::event_loop ? wait_.thread_label : thread_label()};
 }
 
 Contender& AcquireAtHomes::contender() {
   if (!contender_) {
-    contender_.emplace(lock_request(), wake_, how_ == Waiting::event_loop,
-                       how_ != Waiting::nothing);
+    contender_.emplace(lock_request(), wait_.wake, wait_.how);
   }
   return *contender_;
 }
 
 /// A server that does not answer may have been removed from the server list. If the list has
 /// changed, asks again by the new one.
-AcquireAtHomes::Result AcquireAtHomes::ask(Clock::time_point queue_until, bool in_local_queue,
-                                           GivenLock* given) {
+AcquireAtHomes::Result AcquireAtHomes::try_acquire(Clock::time_point queue_until,
+                                                   bool in_local_queue, GivenLock* given) {
   try {
     return try_homes(queue_until, in_local_queue, given);
   } catch (const Unavailable&) {
@@ -82,17 +76,17 @@ AcquireAtHomes::Result AcquireAtHomes::try_homes(Clock::time_point queue_until, 
       Contender& first = contender();  // may throw, so before take()
       if (lock_->options.renew && !first.has_failed()) prepare_renewal(lock_);
       result = act_on(given != nullptr ? first.receive(given->take())
-                                       : first.ask(queue_until, in_local_queue));
+                                       : first.try_acquire(queue_until, in_local_queue));
       given = nullptr;
     }
     if (result) return *std::move(result);
-    if (how_ == Waiting::event_loop) return RetryNow{};
+    if (wait_.how == Waiting::event_loop) return RetryNow{};
   }
   return Busy{milliseconds(10)};  // the server list changes all the time
 }
 
 std::optional<AcquireAtHomes::Result> AcquireAtHomes::act_on(Contender::Attempt answer) {
-  if (auto* const granted = std::get_if<Granted>(&answer)) return Held{std::move(*granted), {}};
+  if (auto* const granted = std::get_if<Granted>(&answer)) return Acquired{std::move(*granted), {}};
   if (auto* const contended = std::get_if<Contender::Contended>(&answer)) {
     return std::move(*contended);
   }
@@ -118,19 +112,19 @@ std::optional<AcquireAtHomes::Result> AcquireAtHomes::try_second_home() {
   LockRequest second = lock_request();
   second.lock = LockAt(lock_.spec(), other);
   Contender contender(
-      std::move(second), [] {}, false);
+      std::move(second), [] {}, Waiting::nothing);
   contender.homes().set_first(first_home_->first.home, first_home_->floor,
                               {first_home_->first.agreed_token(), first_home_->first.end()});
-  Contender::Attempt answer = contender.ask(Contender::never, false);
+  Contender::Attempt answer = contender.try_acquire(Contender::never, false);
   auto* const granted = std::get_if<Granted>(&answer);
   if (granted != nullptr || std::holds_alternative<Contender::SameServer>(answer)) {
-    Held held{std::move(first_home_->first), {}};
+    Acquired held{std::move(first_home_->first), {}};
     if (granted != nullptr) held.second = std::move(*granted);
     first_home_.reset();
     return held;
   }
   const bool is_held = std::holds_alternative<Contender::Contended>(answer);
-  const bool waits = how_ != Waiting::nothing;
+  const bool waits = wait_.how != Waiting::nothing;
   if (is_held && waits && !first_home_->is_left_over) {
     const auto waited = Clock::now() - first_home_->first.started;
     return Busy{std::clamp<Clock::duration>(waited / 4, milliseconds(1), longest_second_pause)};

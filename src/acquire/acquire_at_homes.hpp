@@ -6,7 +6,7 @@
 #include <string>
 #include <variant>
 
-#include "acquire/limits.hpp"
+#include "acquire/operation.hpp"
 #include "entry/contender.hpp"
 #include "platform/clock.hpp"
 #include "waiting/handoff.hpp"
@@ -37,15 +37,13 @@ class GivenLock {
 /// Used by one thread at a time. After a fork, the child must call forget().
 class AcquireAtHomes {
  public:
-  /// `wake` is as for a Contender. `label` names the thread that began the acquire. Only event
-  /// loops need it, because other threads run their steps.
-  AcquireAtHomes(SharedSpec spec, OwnerId owner, std::string label, Waiting how,
-                 std::function<void()> wake);
+  /// Keeps a reference to `wait`.
+  AcquireAtHomes(SharedSpec spec, OwnerId owner, const Wait& wait);
   ~AcquireAtHomes() { give_up_first_home(); }
   AcquireAtHomes(const AcquireAtHomes&) = delete;
   AcquireAtHomes& operator=(const AcquireAtHomes&) = delete;
 
-  struct Held {
+  struct Acquired {
     Granted first;
     std::optional<Granted> second;
   };
@@ -57,13 +55,13 @@ class AcquireAtHomes {
   /// For event loops: ask again at once, in the background thread of server(). So a silent server
   /// delays only its own thread.
   struct RetryNow {};
-  using Result = std::variant<Held, Contender::Contended, Contender::Guarded, Contender::PauseFirst,
-                              Busy, RetryNow>;
-  /// See Contender::ask().
-  Result ask(Clock::time_point queue_until, bool in_local_queue) {
-    return ask(queue_until, in_local_queue, nullptr);
+  using Result = std::variant<Acquired, Contender::Contended, Contender::Guarded,
+                              Contender::PauseFirst, Busy, RetryNow>;
+  /// See Contender::try_acquire().
+  Result try_acquire(Clock::time_point queue_until, bool in_local_queue) {
+    return try_acquire(queue_until, in_local_queue, nullptr);
   }
-  Result receive(GivenLock& given) { return ask(Contender::never, false, &given); }
+  Result receive(GivenLock& given) { return try_acquire(Contender::never, false, &given); }
 
   /// The lock at the server that is asked first.
   [[nodiscard]] const LockAt& lock() const noexcept { return lock_; }
@@ -95,7 +93,7 @@ class AcquireAtHomes {
   void forget() noexcept;
 
  private:
-  Result ask(Clock::time_point queue_until, bool in_local_queue, GivenLock* given);
+  Result try_acquire(Clock::time_point queue_until, bool in_local_queue, GivenLock* given);
   Result try_homes(Clock::time_point queue_until, bool in_local_queue, GivenLock* given);
   /// Acts on an answer of the first server. Returns nothing if a server is to be asked at once.
   std::optional<Result> act_on(Contender::Attempt answer);
@@ -105,9 +103,7 @@ class AcquireAtHomes {
 
   LockAt lock_;
   const OwnerId owner_;
-  const std::string label_;
-  const Waiting how_;
-  const std::function<void()> wake_;
+  const Wait& wait_;
   std::optional<Contender> contender_;
   std::optional<Contender::HeldAtOneHome> first_home_;
 };

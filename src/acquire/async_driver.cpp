@@ -1,98 +1,104 @@
 #include "acquire/async_driver.hpp"
 
-#include <chrono>
 #include <utility>
 
 #include "base/event_buffer.hpp"
 
 namespace memcachedlock::detail {
 
-/// Represents the task in one background thread. Only the latest relay runs steps.
-class AsyncTask::Relay final : public Scheduler::Task {
+/// Represents the operation in one background thread. Only the latest relay runs steps.
+class AsyncDriver::Relay final : public Scheduler::Task {
  public:
-  explicit Relay(std::shared_ptr<AsyncTask> task) : task_(std::move(task)) {}
+  explicit Relay(std::shared_ptr<AsyncDriver> driver) : driver_(std::move(driver)) {}
   std::optional<Scheduler::Times> run(std::chrono::milliseconds /*limit*/) override {
-    return task_->run(*this);
+    return driver_->run(*this);
   }
-  void on_stop() override { task_->on_stop(); }
+  void on_stop() override { driver_->on_stop(); }
 
  private:
-  const std::shared_ptr<AsyncTask> task_;
+  const std::shared_ptr<AsyncDriver> driver_;
 };
 
-void AsyncTask::start() {
-  if (!schedule(first_due())) on_stop();
-}
-
-void AsyncTask::wake() { (void)schedule({}); }
-
-std::function<void()> AsyncTask::waker() {
-  return [weak = weak_from_this()] {
-    if (const auto self = weak.lock()) self->wake();
+Wait AsyncDriver::wait(std::optional<std::chrono::nanoseconds> limit) {
+  const auto wake = [weak = weak_from_this()] {
+    if (const auto self = weak.lock()) (void)self->schedule(Scheduler::Times::high_priority());
   };
+  return {Waiting::event_loop, limit ? std::optional(Clock::now() + *limit) : std::nullopt, wake,
+          thread_label()};
 }
 
-void AsyncTask::cancel() noexcept {
+void AsyncDriver::drive(std::unique_ptr<BackgroundOperation> operation) {
+  const Pending first = operation->first_step();
+  first_due_ = first.due;
+  const MutexLock lock(mutex_);
+  const MutexLock thread_lock(thread_mutex_);
+  thread_ = &first.server->acquiring();
+  operation_ = std::move(operation);
+}
+
+void AsyncDriver::start() {
+  if (!schedule({first_due_, Clock::now()})) on_stop();
+}
+
+void AsyncDriver::cancel() noexcept {
   if (generation_ != process_generation()) return;  // belongs to the parent process
   cancelled_.store(true);
   try {
-    wake();
+    (void)schedule(Scheduler::Times::high_priority());
   } catch (const std::exception&) {  // no thread, so nothing was begun
   }
 }
 
-void AsyncTask::forsake() noexcept { forsaken_.store(true); }
+void AsyncDriver::forsake() noexcept { forsaken_.store(true); }
 
-void AsyncTask::abandon() noexcept {
+void AsyncDriver::abandon() noexcept {
   forsake();
   // Don't lock the mutex in a forked child, because the thread that would unlock it is missing. Nor
   // in the step itself, if that has called code which ends the process.
   if (generation_ != process_generation() || stepping_thread_.load() == std::this_thread::get_id())
     return;
-  const EventBuffer late;
+  std::unique_ptr<BackgroundOperation> operation;  // may own this object, so it ends last
+  const EventBuffer buffer;
   const MutexLock lock(mutex_);
-  if (std::exchange(left_, Left::nothing) == Left::nothing) return;
-  give_up();
-  forget();
+  operation = std::move(operation_);
+  if (operation && !has_ended_) operation->abandon();
 }
 
-std::optional<Scheduler::Times> AsyncTask::run(const Relay& relay) {
+std::optional<Scheduler::Times> AsyncDriver::run(const Relay& relay) {
   const MutexLock lock(mutex_);
-  if (left_ == Left::nothing || forsaken_.load()) return std::nullopt;
-  if (!is_current(relay)) {  // woken while the task moved to another thread
-    (void)schedule(Clock::now());
+  if (!operation_ || forsaken_.load()) return std::nullopt;
+  if (!is_current(relay)) {  // woken while the operation moved to another thread
+    (void)schedule(Scheduler::Times::at(Clock::now()));
     return std::nullopt;
   }
-  if (left_ == Left::steps) {
-    if (const auto next = take_step()) {
-      if (go_on_elsewhere(*next)) return std::nullopt;
-      return Scheduler::Times::at(next->due);
-    }
+  if (const auto next = has_ended_ ? std::nullopt : take_step()) {
+    if (move_to_thread_of(*next)) return std::nullopt;
+    return Scheduler::Times::at(next->due);
   }
-  end();
+  report();
   return std::nullopt;
 }
 
-void AsyncTask::on_stop() {
-  const EventBuffer late;
+void AsyncDriver::on_stop() {
+  const EventBuffer buffer;
   const MutexLock lock(mutex_);
-  if (left_ == Left::nothing || forsaken_.load()) return;
+  if (!operation_ || forsaken_.load()) return;
   try {
-    if (left_ == Left::steps) end_with_process();
+    if (!has_ended_) operation_->finish_at_exit();
   } catch (...) {
     error_ = std::current_exception();
   }
   try {
-    end();
+    report();
   } catch (const std::exception&) {  // no thread is left to report it again
   }
 }
 
-std::optional<AsyncTask::Next> AsyncTask::take_step() {
-  std::optional<Next> next;
+std::optional<Pending> AsyncDriver::take_step() {
+  std::optional<Pending> next;
   stepping_thread_.store(std::this_thread::get_id());
   try {
-    next = step();
+    next = operation_->step(cancelled_.load());
   } catch (...) {
     error_ = std::current_exception();
   }
@@ -100,31 +106,28 @@ std::optional<AsyncTask::Next> AsyncTask::take_step() {
   return next;
 }
 
-/// If report() throws, the background thread tries again later.
-void AsyncTask::end() {
-  left_ = Left::report;
-  report(std::move(error_));
-  forget();
-  left_ = Left::nothing;
+/// If the report throws, the background thread tries again later.
+void AsyncDriver::report() {
+  has_ended_ = true;
+  operation_->report(std::move(error_));
+  operation_.reset();
 }
 
-/// Returns false when the process ends.
-bool AsyncTask::schedule(Clock::time_point due) {
+bool AsyncDriver::schedule(Scheduler::Times times) {
   const MutexLock lock(thread_mutex_);
   auto relay = relay_.lock();
   if (!relay) relay_ = relay = std::make_shared<Relay>(shared_from_this());
-  return thread_->schedule(relay, {due, Clock::now()});
+  return thread_->schedule(relay, times);
 }
 
-/// Moves the task to the thread of the next server. Returns false if that is this thread, or can't
-/// be started.
-bool AsyncTask::go_on_elsewhere(const Next& next) {
+/// Returns false if that is this thread, or can't be started.
+bool AsyncDriver::move_to_thread_of(const Pending& next) {
   try {
     Scheduler& other = next.server->acquiring();
     const MutexLock lock(thread_mutex_);
     if (thread_ == &other) return false;
     const auto relay = std::make_shared<Relay>(shared_from_this());
-    if (!other.schedule(relay, {next.due, next.due})) return false;
+    if (!other.schedule(relay, Scheduler::Times::at(next.due))) return false;
     thread_ = &other;
     relay_ = relay;
     return true;
@@ -133,7 +136,7 @@ bool AsyncTask::go_on_elsewhere(const Next& next) {
   }
 }
 
-bool AsyncTask::is_current(const Relay& relay) {
+bool AsyncDriver::is_current(const Relay& relay) {
   const MutexLock lock(thread_mutex_);
   return relay_.lock().get() == &relay;
 }

@@ -1,29 +1,41 @@
-// Operations that background threads run step by step, so that no thread waits: those of event
-// loops, and the acquire of a majority's missing copy.
+// Runs an operation in background threads, so that no caller waits: for event loops, and for the
+// repair of a majority's missing replica.
 #pragma once
 
 #include <atomic>
+#include <chrono>
 #include <exception>
-#include <functional>
 #include <memory>
 #include <optional>
 #include <thread>
 
-#include "platform/clock.hpp"
+#include "acquire/operation.hpp"
 #include "platform/mutex.hpp"
 #include "platform/process.hpp"
 #include "platform/scheduler.hpp"
-#include "server/server.hpp"
 
 namespace memcachedlock::detail {
 
-/// An operation in several steps. Each runs in the background thread of the server that it asks,
-/// one step at a time. After the last one, the end is reported.
-class AsyncTask : public std::enable_shared_from_this<AsyncTask> {
+/// An Operation that ends without a caller to return to.
+class BackgroundOperation : public Operation {
  public:
-  virtual ~AsyncTask() = default;
-  AsyncTask(const AsyncTask&) = delete;
-  AsyncTask& operator=(const AsyncTask&) = delete;
+  /// Returns when the first step is due, and which server it asks.
+  [[nodiscard]] virtual Pending first_step() const = 0;
+  /// Is called in place of all further steps when the process ends. May throw as step() does.
+  virtual void finish_at_exit() = 0;
+  /// Reports the end of the operation, with the exception of its last step. If this throws, it is
+  /// called again without the exception.
+  virtual void report(std::exception_ptr error) = 0;
+};
+
+/// Runs each step of an operation in the background thread of the server that the step asks. So a
+/// server that hangs delays only operations that need it.
+class AsyncDriver : public std::enable_shared_from_this<AsyncDriver> {
+ public:
+  /// Returns the Wait for an acquire that this object will drive.
+  [[nodiscard]] Wait wait(std::optional<std::chrono::nanoseconds> limit);
+  /// Takes the operation. Call it once, before all functions below.
+  void drive(std::unique_ptr<BackgroundOperation> operation);
 
   // See AsyncOperation.
   void start();
@@ -31,57 +43,31 @@ class AsyncTask : public std::enable_shared_from_this<AsyncTask> {
   void forsake() noexcept;
   void abandon() noexcept;
 
- protected:
-  /// When the next step is due, and which server it asks.
-  struct Next {
-    Clock::time_point due;
-    const Server* server;
-  };
-
-  explicit AsyncTask(const Server& first) : thread_(&first.acquiring()) {}
-  /// Returns the function by which an SingleAcquire wakes this task. Not for the constructor, which
-  /// has no weak_from_this() yet.
-  [[nodiscard]] std::function<void()> waker();
-  [[nodiscard]] bool is_cancelled() const { return cancelled_.load(); }
-
  private:
   class Relay;
-  enum class Left { steps, report, nothing };
-
-  /// When the first step is due.
-  [[nodiscard]] virtual Clock::time_point first_due() const { return Clock::now(); }
-  /// Returns nothing after the last step. An exception also ends the operation, and is reported.
-  virtual std::optional<Next> step() = 0;
-  /// Called in place of all further steps when the process ends.
-  virtual void end_with_process() { (void)step(); }
-  /// Reports the end of the operation. Called again if it throws.
-  virtual void report(std::exception_ptr /*error*/) {}  // NOLINT(*-unnecessary-value-param)
-  /// Called in place of the remaining steps when the operation is abandoned.
-  virtual void give_up() noexcept {}
-  /// Drops what was kept for report(), which is not called any more.
-  virtual void forget() noexcept {}
 
   std::optional<Scheduler::Times> run(const Relay& relay);
   void on_stop();
-  std::optional<Next> take_step() MCL_REQUIRES(mutex_);
-  void end() MCL_REQUIRES(mutex_);
-  /// Makes the next step due at once, ahead of all others. Those may be many, and only poll.
-  void wake();
-  bool schedule(Clock::time_point due);
-  bool go_on_elsewhere(const Next& next);
+  std::optional<Pending> take_step() MCL_REQUIRES(mutex_);
+  void report() MCL_REQUIRES(mutex_);
+  /// Returns false if the process ends.
+  bool schedule(Scheduler::Times times);
+  bool move_to_thread_of(const Pending& next);
   bool is_current(const Relay& relay);
 
   const unsigned generation_ = process_generation();
+  Clock::time_point first_due_{};
   std::atomic<bool> cancelled_{false};
   std::atomic<bool> forsaken_{false};
   std::atomic<std::thread::id> stepping_thread_{};  // the thread that runs a step now
 
   Mutex mutex_;  // locked during a step or the report, so that abandon() waits for its end
-  Left left_ MCL_GUARDED_BY(mutex_) = Left::steps;
+  std::unique_ptr<BackgroundOperation> operation_ MCL_GUARDED_BY(mutex_);  // null after its report
+  bool has_ended_ MCL_GUARDED_BY(mutex_) = false;
   std::exception_ptr error_ MCL_GUARDED_BY(mutex_);
 
   Mutex thread_mutex_;
-  Scheduler* thread_ MCL_GUARDED_BY(thread_mutex_);
+  Scheduler* thread_ MCL_GUARDED_BY(thread_mutex_) = nullptr;
   std::weak_ptr<Relay> relay_ MCL_GUARDED_BY(thread_mutex_);  // the current one, in `thread_`
 };
 

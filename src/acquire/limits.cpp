@@ -4,7 +4,6 @@
 
 #include "memcachedlock/detail/wait_limit.hpp"
 #include "memcachedlock/error.hpp"
-#include "platform/scheduler.hpp"
 
 namespace memcachedlock::detail {
 
@@ -34,9 +33,9 @@ void raise_timed_out(const LockAt& lock) {
       lock->key.text(), lock.server().name());
 }
 
-void raise_not_acquired(const LockAt& lock) {
-  if (Scheduler::is_background()) refuse_to_wait(lock);
-  raise_timed_out(lock);
+void raise_cancelled(const LockAt& lock) {
+  const std::string& key = lock->key.text();
+  throw Cancelled(fmt::format("waiting for \"{}\" was cancelled", key), key, lock.server().name());
 }
 
 }  // namespace memcachedlock::detail

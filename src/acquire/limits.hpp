@@ -8,9 +8,6 @@
 
 namespace memcachedlock::detail {
 
-/// What waits for an acquire.
-enum class Waiting { nothing, thread, event_loop };
-
 /// The limit of lock(): LockOptions::max_wait, if there is one.
 [[nodiscard]] std::optional<std::chrono::nanoseconds> longest_wait(const LockSpec& spec);
 
@@ -18,7 +15,6 @@ enum class Waiting { nothing, thread, event_loop };
 [[noreturn]] void refuse_to_wait(const LockAt& lock);
 /// Throws TimedOut, once longest_wait() has passed.
 [[noreturn]] void raise_timed_out(const LockAt& lock);
-/// Throws WouldDeadlock in a background thread, TimedOut in others.
-[[noreturn]] void raise_not_acquired(const LockAt& lock);
+[[noreturn]] void raise_cancelled(const LockAt& lock);
 
 }  // namespace memcachedlock::detail

@@ -1,29 +1,24 @@
 #include "acquire/thread_driver.hpp"
 
-#include <algorithm>
 #include <utility>
-
-#include "platform/scheduler.hpp"
 
 namespace memcachedlock::detail {
 
 using std::chrono::nanoseconds;
 
-ThreadWait::ThreadWait(std::optional<nanoseconds> limit, std::stop_token stop)
-    : how_(limit == nanoseconds(0) || Scheduler::is_background() ? Waiting::nothing
-                                                                 : Waiting::thread),
-      stop_(std::move(stop)) {
-  if (how_ == Waiting::nothing) limit = nanoseconds(0);
-  if (limit) deadline_ = Clock::now() + *limit;
+ThreadDriver::ThreadDriver(std::optional<nanoseconds> limit, std::stop_token stop)
+    : wait_{Waiting::thread, std::nullopt, [this] { waker_.wake(); }, {}},
+      stop_(std::move(stop)),
+      on_stop_(stop_, wait_.wake) {
+  if (Scheduler::is_background()) limit = nanoseconds(0);
+  if (limit == nanoseconds(0)) wait_.how = Waiting::nothing;
+  if (limit) wait_.deadline = Clock::now() + *limit;
 }
 
-std::optional<nanoseconds> ThreadWait::left() const {
-  if (!deadline_) return std::nullopt;
-  return std::max<nanoseconds>(*deadline_ - Clock::now(), {});
-}
-
-void ThreadWait::pause_until(Clock::time_point until) {
-  waker_.wait_until(std::min(until, deadline_.value_or(until)));
+void ThreadDriver::run(Operation& operation) {
+  while (const auto pending = operation.step(stop_.stop_requested())) {
+    waker_.wait_until(pending->due, pending->socket);
+  }
 }
 
 }  // namespace memcachedlock::detail

@@ -15,10 +15,10 @@
 #include "cluster/cluster.hpp"
 #include "entry/lock_item.hpp"
 #include "entry/removal.hpp"
-#include "majority/majority_lease.hpp"
 #include "memcachedlock/detail/visible.hpp"
 #include "memcachedlock/error.hpp"
 #include "platform/process.hpp"
+#include "waiting/lock_spec.hpp"
 #include "wire/record.hpp"
 #include "wire/server_item.hpp"
 
@@ -192,7 +192,7 @@ std::optional<Shown> inspect_key(const MemcachedClient& client, const Key& key) 
 /// Returns the keys under which one lock may be kept: its own, and those of a MajorityLock.
 std::vector<Key> replicas_of(const MemcachedClient& client, const Key& key) {
   std::vector<Key> all{key};
-  for (int number = 1; number < static_cast<int>(detail::copies); ++number) {
+  for (int number = 1; number < static_cast<int>(detail::max_replicas); ++number) {
     all.push_back(key.copy(client.options().prefix, number));
   }
   return all;

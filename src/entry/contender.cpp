@@ -34,7 +34,7 @@ constexpr std::size_t max_crowd = 1'000;
 // be quicker than usual.
 constexpr milliseconds short_wait{5};
 
-// How often one call of ask() may renew the entry of a waiter.
+// How often one call of try_acquire() may renew the entry of a waiter.
 constexpr int max_stays = 4;
 
 /// Whether a waiter should rewrite the record, because it is long or would expire during the wait.
@@ -84,13 +84,12 @@ Contention contention_of(const Record& found, const Situation& at, Clock::durati
 
 }  // namespace
 
-Contender::Contender(LockRequest lock_request, std::function<void()> wake, bool is_for_loop,
-                     bool may_pause)
+Contender::Contender(LockRequest lock_request, std::function<void()> wake, Waiting how)
     : writer_(std::move(lock_request)),
       homes_(lock_at()),
-      wait_(lock_at(), std::move(wake), is_for_loop),
+      wait_(lock_at(), std::move(wake), how == Waiting::event_loop),
       expired_(lock_at()),
-      may_pause_(may_pause) {}
+      may_pause_(how != Waiting::nothing) {}
 
 Contender::~Contender() {
   if (answer_) dequeue_async();
@@ -158,7 +157,7 @@ Contender::Attempt Contender::attempt(const F& part) {
   }
 }
 
-Contender::Attempt Contender::ask(Clock::time_point queue_until, bool in_local_queue) {
+Contender::Attempt Contender::try_acquire(Clock::time_point queue_until, bool in_local_queue) {
   if (writer_.acquisition_id().empty()) writer_.new_acquisition_id();
   queue_until_ = queue_until;
   in_local_queue_ = in_local_queue;
@@ -519,9 +518,9 @@ void leave_queue_entry(const QueueEntry& queue_entry) noexcept {
 std::optional<Granted> take_beside(LockAt lock, std::string label, Home first, KeptFence fence) {
   OwnerId owner = lock->options.owner.is_named() ? lock->options.owner : OwnerId::this_thread();
   Contender second(
-      {std::move(lock), std::move(owner), std::move(label)}, [] {}, false);
+      {std::move(lock), std::move(owner), std::move(label)}, [] {}, Waiting::nothing);
   second.homes().set_first(std::move(first), 0, fence);
-  auto result = second.ask(Contender::never, false);
+  auto result = second.try_acquire(Contender::never, false);
   auto* const granted = std::get_if<Granted>(&result);
   return granted != nullptr ? std::optional(std::move(*granted)) : std::nullopt;
 }

@@ -59,11 +59,8 @@ class Contender {
   using Attempt = std::variant<Granted, Contended, Guarded, PauseFirst, HeldAtOneHome,
                                OtherHomeFirst, SameServer>;
 
-  /// `wake` is called in any thread when the lock was granted, and must not block. With
-  /// `is_for_loop`, the thread of the event loops reads notifications if no other does. `may_pause`
-  /// allows the result PauseFirst.
-  Contender(LockRequest lock_request, std::function<void()> wake, bool is_for_loop,
-            bool may_pause = false);
+  /// `wake` is called in any thread when the lock was granted, and must not block.
+  Contender(LockRequest lock_request, std::function<void()> wake, Waiting how);
   /// Leaves the queue.
   ~Contender();
   Contender(const Contender&) = delete;
@@ -83,12 +80,13 @@ class Contender {
   /// the local queue (`in_local_queue`) does not join while a thread of this process holds the
   /// lock, because that thread will wake it. Throws Unavailable, ServerError, SlotsDiffer,
   /// WouldDeadlock.
-  Attempt ask(Clock::time_point queue_until, bool in_local_queue);
+  Attempt try_acquire(Clock::time_point queue_until, bool in_local_queue);
   static constexpr Clock::time_point never = Clock::time_point::min();
   /// Takes over the lock that a holder in this process has handed over.
   Attempt receive(Handoff handoff);
-  /// Asks for several locks of one server, in as few round trips as possible. The next ask() of
-  /// each contender acts on the answer, or throws the error. Returns false if there was an error.
+  /// Asks for several locks of one server, in as few round trips as possible. The next
+  /// try_acquire() of each contender acts on the answer, or throws the error. Returns false if
+  /// there was an error.
   static bool prefetch(Server& server, std::span<Contender* const> all) noexcept;
   [[nodiscard]] bool has_answer() const noexcept { return answer_.has_value(); }
   /// Whether that answer is an error, so that the server should not be asked again first.
@@ -99,7 +97,7 @@ class Contender {
   [[nodiscard]] const LockRequest& lock_request() const noexcept { return writer_.lock_request(); }
   /// Whether the acquire has an entry in the queue.
   [[nodiscard]] bool is_queued() const noexcept { return is_in_record_; }
-  /// Whether a notification has come that the lock was granted. The next ask() acts on it.
+  /// Whether a notification has come that the lock was granted. The next try_acquire() acts on it.
   [[nodiscard]] bool is_notified() const { return wait_.has_grant(); }
   /// Gives up the entry in the queue, for another thread that takes it over.
   [[nodiscard]] std::optional<QueueEntry> give_queue_entry() noexcept;

@@ -1,9 +1,11 @@
 #include "entry/held_entry.hpp"
 
 #include <utility>
+#include <vector>
 
 #include "base/event_buffer.hpp"
 #include "entry/cleanup_queue.hpp"
+#include "entry/lock_item.hpp"
 #include "entry/released_ids.hpp"
 #include "entry/removal.hpp"
 #include "waiting/local_queue.hpp"
@@ -72,7 +74,7 @@ bool HeldEntry::can_detect_waiters() const {
 
 /// If others want the lock, appends a word at once. Deleting the item would fail then, and cost
 /// another round trip.
-Release HeldEntry::leave() {
+Release HeldEntry::release() {
   // After the lease, the item may be another program's. So a holder that is alone does not append a
   // word before it has read the item.
   const bool is_changed = has_waiter() && Clock::now() < until.load();
@@ -99,7 +101,7 @@ bool HeldEntry::send_release() {
   return true;
 }
 
-void HeldEntry::remove() noexcept {
+void HeldEntry::remove_now() noexcept {
   const MutexLock guard(mutex);
   if (!is_needed.load()) return;
   try {
@@ -109,7 +111,7 @@ void HeldEntry::remove() noexcept {
   }
 }
 
-void HeldEntry::drop() noexcept {
+void HeldEntry::remove_async() noexcept {
   if (is_needed.exchange(false)) schedule_removal(lock, acquisition_id, WasStored::yes);
 }
 
@@ -117,6 +119,50 @@ void HeldEntry::note_hold() const {
   // Waiters see the lock held longer, by one request on either side.
   const auto hold = (Clock::now() - began) + (since - began);
   lock->history.note_hold(std::chrono::duration_cast<std::chrono::microseconds>(hold));
+}
+
+namespace {
+
+/// Takes the entry's record from `snapshot`. Returns false if the entry is not in it.
+bool refresh(HeldEntry& entry, const Snapshot& snapshot) MCL_NO_ANALYSIS {
+  auto record = record_in(snapshot.lock);
+  if (!record || !record->includes(entry.acquisition_id)) return false;
+  entry.record = *std::move(record);
+  entry.cas = snapshot.lock->cas;
+  return true;
+}
+
+}  // namespace
+
+/// The records are read first, because after the removal a missing record does not show whether the
+/// lock was still held.
+void release_together(std::span<HeldEntry* const> entries,
+                      std::span<std::optional<Release>> outcomes) {
+  const LockedEntries locked(entries);
+  Server& server = entries.front()->lock.server();
+  std::vector<Key> keys;
+  for (const HeldEntry* entry : entries) keys.push_back(entry->lock->key);
+  const std::vector<Snapshot> before = server.read_all(keys);
+  std::vector<Server::Write> removals;
+  std::vector<std::size_t> removed;  // the index in `entries` of each removal
+  for (std::size_t at = 0; at < entries.size(); ++at) {
+    HeldEntry& entry = *entries[at];
+    if (!refresh(entry, before[at])) {
+      outcomes[at] = Release::lost;
+    } else if (entry.is_alone()) {
+      removals.push_back({.key = &entry.lock->key, .how = Server::How::remove, .cas = entry.cas});
+      removed.push_back(at);
+    }
+  }
+  if (removals.empty()) return;
+  const std::vector<Snapshot> after = server.write_and_read_all(removals);
+  for (std::size_t at = 0; at < removed.size(); ++at) {
+    HeldEntry& entry = *entries[removed[at]];
+    if (refresh(entry, after[at])) continue;
+    const bool was_ours = server.has_kept_memory_since(after[at], entry.since);
+    outcomes[removed[at]] = was_ours ? Release::released : Release::lost;
+    entry.lock->history.note_others_wrote(entry.lock.item_hash(), false);
+  }
 }
 
 }  // namespace memcachedlock::detail

@@ -4,6 +4,8 @@
 #include <atomic>
 #include <chrono>
 #include <cstdint>
+#include <optional>
+#include <span>
 #include <string>
 
 #include "entry/homes.hpp"
@@ -17,8 +19,8 @@
 
 namespace memcachedlock::detail {
 
-/// A lock that was granted to an acquire at one server. `acquisition_id` is the acquisition id of
-/// its entry in `record`.
+/// A lock that was granted to an acquire at one server. `acquisition_id` names its entry in
+/// `record`.
 struct Granted {
   LockAt lock;
   std::string acquisition_id;
@@ -54,17 +56,17 @@ struct HeldEntry {
   [[nodiscard]] bool has_waiter() MCL_REQUIRES(mutex);
   /// Removes the entry, which passes the lock to the next in the queue. Throws Unavailable,
   /// ServerError.
-  Release leave() MCL_REQUIRES(mutex);
+  Release release() MCL_REQUIRES(mutex);
   /// Whether the entry is alone as far as we know, so that send_release() may remove it.
   [[nodiscard]] bool may_send_release() MCL_REQUIRES(mutex);
-  /// leave() without waiting for the answer. Returns false if others may want the lock, or if the
+  /// release() without waiting for the answer. Returns false if others may want the lock, or if the
   /// removal can't be sent. The background thread soon checks whether the entry is gone.
   [[nodiscard]] bool send_release() MCL_REQUIRES(mutex);
   /// Removes the entry; in the background if the server does not answer.
-  void remove() noexcept;
+  void remove_now() noexcept;
   /// Removes the entry in the background, because it is not needed any more. A second call does
   /// nothing.
-  void drop() noexcept;
+  void remove_async() noexcept;
   /// Records the length of this hold in KeyStats, by which waiters estimate the next one.
   void note_hold() const;
 
@@ -94,5 +96,28 @@ struct HeldEntry {
   [[nodiscard]] bool is_short_hold() const;
   [[nodiscard]] bool can_detect_waiters() const MCL_REQUIRES(mutex);
 };
+
+/// Locks the mutexes of several entries, for a request that they share. All threads pass the
+/// entries in the order of their keys, so they can't deadlock.
+class LockedEntries {
+ public:
+  explicit LockedEntries(std::span<HeldEntry* const> entries) MCL_NO_ANALYSIS : entries_(entries) {
+    for (HeldEntry* entry : entries_) entry->mutex.lock();
+  }
+  ~LockedEntries() MCL_NO_ANALYSIS {
+    for (HeldEntry* entry : entries_) entry->mutex.unlock();
+  }
+  LockedEntries(const LockedEntries&) = delete;
+  LockedEntries& operator=(const LockedEntries&) = delete;
+
+ private:
+  const std::span<HeldEntry* const> entries_;
+};
+
+/// Removes up to Server::max_locks entries at one server in two round trips, and sets their
+/// outcomes. An entry whose record other clients have joined gets no outcome, and still needs
+/// release(). Throws Unavailable, ServerError.
+void release_together(std::span<HeldEntry* const> entries,
+                      std::span<std::optional<Release>> outcomes) MCL_NO_ANALYSIS;
 
 }  // namespace memcachedlock::detail

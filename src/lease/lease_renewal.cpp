@@ -1,6 +1,7 @@
 #include "lease/lease_renewal.hpp"
 
 #include <algorithm>
+#include <cassert>
 #include <string>
 #include <utility>
 
@@ -17,6 +18,7 @@ using std::chrono::milliseconds;
 Server::Write LeaseRenewal::next() {
   HeldEntry& own = *own_;
   Server& server = own.lock.server();
+  assert(own.record.includes(own.acquisition_id));
   const Entry& entry = *own.record.find(own.acquisition_id);
   const milliseconds lifetime = max_lifetime(lease_);
   const bool is_alone = own.record.entries.size() == 1;

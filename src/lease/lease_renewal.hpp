@@ -11,6 +11,8 @@
 
 namespace memcachedlock::detail {
 
+enum class RenewalKind { lease, reservation };
+
 /// One renewal of one entry. What it writes next depends only on the answers so far. The caller
 /// sends the requests, so that many renewals can share a round trip.
 ///
@@ -18,8 +20,8 @@ namespace memcachedlock::detail {
 /// next() and answer(), because the request refers to a record in it.
 class LeaseRenewal {
  public:
-  LeaseRenewal(HeldEntry& entry, std::chrono::milliseconds lease, bool reserves)
-      : own_(&entry), lease_(lease), reserves_(reserves) {}
+  LeaseRenewal(HeldEntry& entry, std::chrono::milliseconds lease, RenewalKind kind)
+      : own_(&entry), lease_(lease), reserves_(kind == RenewalKind::reservation) {}
 
   [[nodiscard]] Server::Write next() MCL_NO_ANALYSIS;
   enum class Answer {

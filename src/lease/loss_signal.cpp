@@ -26,6 +26,11 @@ bool LossSignal::has_token() const {
   return stop_.has_value();
 }
 
+bool LossSignal::is_given() const {
+  const MutexLock lock(mutex_);
+  return is_given_;
+}
+
 void LossSignal::add(const std::stop_source& source) {
   {
     const MutexLock lock(mutex_);

@@ -27,6 +27,7 @@ class LossSignal {
   /// Returns a token that give() stops. It is already stopped if the first call says `is_lost`.
   [[nodiscard]] std::stop_token token(bool is_lost);
   [[nodiscard]] bool has_token() const;
+  [[nodiscard]] bool is_given() const;
   /// Makes give() stop `source` too. Stops it at once if the loss was already reported.
   void add(const std::stop_source& source);
   /// Reports the loss, with no mutex locked during callbacks. False if it was already reported.

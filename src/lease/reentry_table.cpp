@@ -2,7 +2,10 @@
 
 #include <fmt/format.h>
 
+#include <cassert>
+
 #include "entry/renewal_threads.hpp"
+#include "lease/single_lease.hpp"
 #include "memcachedlock/error.hpp"
 #include "platform/process.hpp"
 
@@ -16,23 +19,29 @@ class Displaced {
  public:
   Displaced() = default;
   ~Displaced() {
-    if (holding_) holding_->remove_now();
+    if (lease_) lease_->remove_now();
   }
   Displaced(const Displaced&) = delete;
   Displaced& operator=(const Displaced&) = delete;
-  void by(std::shared_ptr<SingleLease>& entry, const std::shared_ptr<SingleLease>& next) {
-    if (entry && entry != next && entry->holds == 0) holding_ = entry;
+  void by(std::shared_ptr<KeyLease>& entry, const std::shared_ptr<KeyLease>& next) {
+    if (entry && entry != next && entry->reentry.levels == 0) lease_ = entry;
     entry = next;
   }
-  void add(const std::shared_ptr<SingleLease>& holding) { holding_ = holding; }
+  void add(const std::shared_ptr<KeyLease>& lease) { lease_ = lease; }
 
  private:
-  std::shared_ptr<SingleLease> holding_;
+  std::shared_ptr<KeyLease> lease_;
 };
 
-}  // namespace
+/// Only a ZLock makes reservations, and it never has a majority.
+SingleLease& reservable(KeyLease& lease) {
+  assert(!lease.spec().is_majority());
+  return static_cast<SingleLease&>(lease);
+}
 
-void raise_not_covered(const LockAt& held_at, const LockSpec& wanted) {
+/// Throws WouldDeadlock or SlotsDiffer, for an owner that wants a mode which its own does not
+/// cover.
+[[noreturn]] void raise_not_covered(const LockAt& held_at, const LockSpec& wanted) {
   const LockSpec& held = *held_at;
   const std::string& key = wanted.key.text();
   const std::string& server = held_at.server().name();
@@ -46,6 +55,8 @@ void raise_not_covered(const LockAt& held_at, const LockSpec& wanted) {
                                 mode_text(held.capacity), mode_text(wanted.capacity)),
                     slots_of(wanted.capacity), slots_of(held.capacity), key, server);
 }
+
+}  // namespace
 
 LeaseLost lost_further_out(const LockAt& lock) {
   LeaseLost error(fmt::format("the lease of \"{}\" was lost further out; leave all its levels "
@@ -66,33 +77,33 @@ ReentryTable::Entered ReentryTable::enter(const LockSpec& spec, const OwnerId& o
   const MutexLock lock(part.mutex);
   const auto found = part.inside.find(name);
   if (found == part.inside.end()) return {};
-  const std::shared_ptr<SingleLease>& holding = found->second;
-  if (holding->is_resuming) return {nullptr, false, true};
-  if (holding->holds == 0) {
-    if (!holding->is_reserved()) return {};
-    holding->holds = 1;
-    holding->is_resuming = true;
-    return {holding, true, false};
+  const std::shared_ptr<KeyLease>& lease = found->second;
+  if (lease->reentry.is_resuming) return {nullptr, false, true};
+  if (lease->reentry.levels == 0) {
+    if (lease->state() != KeyLease::State::reserved) return {};
+    lease->reentry.levels = 1;
+    lease->reentry.is_resuming = true;
+    return {lease, true, false};
   }
-  if (!holding->owns()) return {holding, false, false, true};
-  if (!holding->spec().covers(spec)) raise_not_covered(holding->lock_at(), spec);
-  ++holding->holds;
-  return {holding, false, false};
+  if (!lease->is_held()) return {lease, false, false, true};
+  if (!lease->spec().covers(spec)) raise_not_covered(lease->lock_at(), spec);
+  ++lease->reentry.levels;
+  return {lease, false, false};
 }
 
-void ReentryTable::end_resume(const OwnerId& owner, const std::shared_ptr<SingleLease>& holding) {
-  const NameView name(holding->spec(), owner);
+void ReentryTable::end_resume(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease) {
+  const NameView name(lease->spec(), owner);
   Shard& part = shard(name);
   Displaced displaced;
   const MutexLock lock(part.mutex);
-  holding->is_resuming = false;
-  if (--holding->holds > 0) return;
+  lease->reentry.is_resuming = false;
+  if (--lease->reentry.levels > 0) return;
   const auto found = part.inside.find(name);
-  const bool is_there = found != part.inside.end() && found->second == holding;
-  if (!holding->is_reserved()) {
+  const bool is_there = found != part.inside.end() && found->second == lease;
+  if (lease->state() != KeyLease::State::reserved) {
     if (is_there) part.inside.erase(found);
   } else if (!is_there) {
-    displaced.add(holding);
+    displaced.add(lease);
   }
 }
 
@@ -103,68 +114,71 @@ bool ReentryTable::has(const LockSpec& spec, const OwnerId& owner) {
   return part.inside.contains(name);
 }
 
-bool ReentryTable::is_abandoned(const OwnerId& owner, const std::shared_ptr<SingleLease>& holding) {
-  const NameView name(holding->spec(), owner);
+bool ReentryTable::is_abandoned(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease) {
+  const NameView name(lease->spec(), owner);
   Shard& part = shard(name);
   const MutexLock lock(part.mutex);
   const auto found = part.inside.find(name);
-  const bool is_there = found != part.inside.end() && found->second == holding;
-  return !is_there && holding->holds == 0 && !holding->is_resuming;
+  const bool is_there = found != part.inside.end() && found->second == lease;
+  return !is_there && lease->reentry.levels == 0 && !lease->reentry.is_resuming;
 }
 
-std::shared_ptr<SingleLease> ReentryTable::put(const OwnerId& owner,
-                                               const std::shared_ptr<SingleLease>& holding) {
-  const NameView name(holding->spec(), owner);
+std::shared_ptr<KeyLease> ReentryTable::put(const OwnerId& owner,
+                                            const std::shared_ptr<KeyLease>& lease) {
+  const NameView name(lease->spec(), owner);
   Shard& part = shard(name);
   Displaced displaced;
   const MutexLock lock(part.mutex);
   auto found = part.inside.find(name);
   if (found == part.inside.end()) {
-    Name own{holding->lock_at().spec(), name.number, std::string(name.owner)};
+    Name own{lease->lock_at().spec(), name.number, std::string(name.owner)};
     found = part.inside.emplace(std::move(own), nullptr).first;
   }
-  std::shared_ptr<SingleLease>& entry = found->second;
-  if (std::exchange(holding->is_resuming, false)) {
+  std::shared_ptr<KeyLease>& entry = found->second;
+  if (std::exchange(lease->reentry.is_resuming, false)) {
     // enter() has counted this entry already. Other threads of the owner may have entered since the
-    // holding was resumed.
-    if (entry == holding) return entry;
-    --holding->holds;
+    // lease was resumed.
+    if (entry == lease) return entry;
+    --lease->reentry.levels;
   }
-  if (entry == nullptr || entry->holds == 0 || !entry->owns()) displaced.by(entry, holding);
-  ++entry->holds;
+  if (entry == nullptr || entry->reentry.levels == 0 || !entry->is_held())
+    displaced.by(entry, lease);
+  ++entry->reentry.levels;
   return entry;
 }
 
-bool ReentryTable::leave(const OwnerId& owner, const std::shared_ptr<SingleLease>& holding,
-                         bool keep) {
-  const NameView name(holding->spec(), owner);
+bool ReentryTable::leave(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease,
+                         Leaving how) {
+  const NameView name(lease->spec(), owner);
   Shard& part = shard(name);
   const MutexLock lock(part.mutex);
-  if (--holding->holds > 0) return false;
+  assert(lease->reentry.levels > 0);
+  if (--lease->reentry.levels > 0) return false;
   const auto found = part.inside.find(name);
-  if (!keep && found != part.inside.end() && found->second == holding) part.inside.erase(found);
+  if (how == Leaving::to_release && found != part.inside.end() && found->second == lease)
+    part.inside.erase(found);
   return true;
 }
 
-void ReentryTable::forget(const OwnerId& owner, const std::shared_ptr<SingleLease>& holding) {
-  const NameView name(holding->spec(), owner);
+void ReentryTable::forget(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease) {
+  const NameView name(lease->spec(), owner);
   Shard& part = shard(name);
   const MutexLock lock(part.mutex);
   const auto found = part.inside.find(name);
-  if (found != part.inside.end() && found->second == holding && holding->holds == 0) {
+  if (found != part.inside.end() && found->second == lease && lease->reentry.levels == 0) {
     part.inside.erase(found);
   }
 }
 
-std::shared_ptr<SingleLease> take_up(const LockSpec& wanted, const OwnerId& owner,
-                                     const std::shared_ptr<SingleLease>& reserved) {
+std::shared_ptr<KeyLease> resume_reservation(const LockSpec& wanted, const OwnerId& owner,
+                                             const std::shared_ptr<KeyLease>& reserved) {
   ReentryTable& table = ReentryTable::instance();
   bool is_back = false;
-  std::shared_ptr<SingleLease> inside;
+  std::shared_ptr<KeyLease> inside;
   try {
     if (wanted.options.renew) prepare_renewal(reserved->lock_at());
     if (reserved->spec().covers(wanted)) {
-      is_back = reserved->resume(wanted.options.timeout);
+      is_back = reservable(*reserved).resume(wanted.options.timeout);
     } else {
       reserved->remove_now();
     }
@@ -183,39 +197,24 @@ std::shared_ptr<SingleLease> take_up(const LockSpec& wanted, const OwnerId& owne
   return inside;
 }
 
-void renew_as_asked(SingleLease& holding, const LockOptions& options) {
-  if (!options.renew) return;
-  try {
-    holding.renew_from_now_on(options);
-  } catch (const std::exception&) {  // no thread: the lease ends in time, and the loss is reported
-  }
-}
-
-bool reserve_for(const OwnerId& owner, const std::shared_ptr<SingleLease>& holding,
+void reserve_for(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease,
                  std::chrono::milliseconds time) {
   std::function<void()> forget;
   try {
-    forget = [owner, kept = std::weak_ptr(holding)] {
+    forget = [owner, kept = std::weak_ptr(lease)] {
       if (const auto lapsed = kept.lock()) ReentryTable::instance().forget(owner, lapsed);
     };
   } catch (const std::bad_alloc&) {  // the owner has left, so nobody else releases it
-    holding->remove_async();
+    lease->remove_async();
     throw;
   }
-  if (holding->reserve(time, std::move(forget))) {
+  if (reservable(*lease).reserve(time, std::move(forget))) {
     // If another thread of the owner has acquired the lock meanwhile, the owner re-enters that
-    // holding and not this one.
-    if (ReentryTable::instance().is_abandoned(owner, holding)) holding->remove_now();
-    return true;
+    // lease and not this one.
+    if (ReentryTable::instance().is_abandoned(owner, lease)) lease->remove_now();
+    return;
   }
-  ReentryTable::instance().forget(owner, holding);
-  return false;
-}
-
-void reserve_for(const std::vector<std::pair<OwnerId, std::shared_ptr<SingleLease>>>& all,
-                 std::chrono::milliseconds time) {
-  const FailFastScope scope(Clock::now(), QueueKind::one_thread);
-  for (const auto& [owner, holding] : all) (void)reserve_for(owner, holding, time);
+  ReentryTable::instance().forget(owner, lease);
 }
 
 }  // namespace memcachedlock::detail

@@ -13,47 +13,49 @@
 #include <utility>
 #include <vector>
 
-#include "lease/single_lease.hpp"
+#include "lease/key_lease.hpp"
 #include "memcachedlock/error.hpp"
 #include "memcachedlock/options.hpp"
 #include "platform/mutex.hpp"
 
 namespace memcachedlock::detail {
 
-/// Thread safe. The table has several shards, so that threads rarely wait for the mutex of another
-/// key.
+/// What becomes of a lease after the owner's last level. A reservation stays in the table.
+enum class Leaving { to_release, to_reserve };
+
+/// Which owner holds which key. Thread safe. The table has several shards, so that threads rarely
+/// wait for the mutex of another key.
 class ReentryTable {
  public:
   static ReentryTable& instance();
 
-  /// What enter() has found: the owner's holding, counted once more; null if there is none.
+  /// What enter() has found: the owner's lease, counted once more; null if there is none.
   struct Entered {
-    std::shared_ptr<SingleLease> holding;
-    /// The holding is a reservation. Until the caller calls put() or end_resume(), nobody else may
+    std::shared_ptr<KeyLease> lease;
+    /// The lease is a reservation. Until the caller calls put() or end_resume(), nobody else may
     /// resume it or give it up.
     bool is_reserved = false;
     /// Another thread of the owner is resuming the reservation: try again soon.
     bool is_busy = false;
-    /// The lease is lost, so the holding was not counted once more.
+    /// The lease is lost, so the lease was not counted once more.
     bool is_lost = false;
   };
   /// Throws SlotsDiffer or WouldDeadlock if the owner holds the lock in a mode that does not cover
   /// this one.
   Entered enter(const LockSpec& spec, const OwnerId& owner);
   /// Ends a failed attempt to resume a reservation, which stays unless it is over.
-  void end_resume(const OwnerId& owner, const std::shared_ptr<SingleLease>& holding);
+  void end_resume(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease);
   /// Whether the owner holds the lock, or has a reservation.
   bool has(const LockSpec& spec, const OwnerId& owner);
-  /// Whether the owner has left this holding, and would not re-enter it.
-  bool is_abandoned(const OwnerId& owner, const std::shared_ptr<SingleLease>& holding);
-  /// Enters a new or resumed holding. If another thread of the owner has acquired the lock
-  /// meanwhile, enters and returns that holding instead.
-  std::shared_ptr<SingleLease> put(const OwnerId& owner,
-                                   const std::shared_ptr<SingleLease>& holding);
-  /// Leaves one level. True if it was the last one; with `keep`, the holding then stays in the
-  /// table as a reservation.
-  bool leave(const OwnerId& owner, const std::shared_ptr<SingleLease>& holding, bool keep);
-  void forget(const OwnerId& owner, const std::shared_ptr<SingleLease>& holding);
+  /// Whether the owner has left this lease, and would not re-enter it.
+  bool is_abandoned(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease);
+  /// Enters a new or resumed lease. If another thread of the owner has acquired the lock
+  /// meanwhile, enters and returns that lease instead.
+  std::shared_ptr<KeyLease> put(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease);
+  /// Leaves one level. Returns true if it was the last one, so that the caller must release or
+  /// reserve the lease.
+  bool leave(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease, Leaving how);
+  void forget(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease);
 
  private:
   struct Name;
@@ -71,7 +73,8 @@ class ReentryTable {
     }
     friend bool operator==(const NameView& one, const NameView& other) {
       return one.number == other.number && one.owner == other.owner &&
-             one.lock.is_same_lock(other.lock);
+             one.lock.is_same_lock(other.lock) &&
+             one.lock.is_majority() == other.lock.is_majority();
     }
   };
   struct Name {
@@ -87,7 +90,7 @@ class ReentryTable {
     using is_transparent = void;
     bool operator()(const NameView& one, const NameView& other) const { return one == other; }
   };
-  using Inside = std::unordered_map<Name, std::shared_ptr<SingleLease>, Hash, Equal>;
+  using Inside = std::unordered_map<Name, std::shared_ptr<KeyLease>, Hash, Equal>;
   struct Shard {
     Mutex mutex;
     Inside inside MCL_GUARDED_BY(mutex);
@@ -97,26 +100,16 @@ class ReentryTable {
   std::array<Shard, 32> shards_;
 };
 
-/// Throws WouldDeadlock or SlotsDiffer, for an owner that wants a mode which its own does not
-/// cover.
-[[noreturn]] void raise_not_covered(const LockAt& held_at, const LockSpec& wanted);
 /// Returns the error for an owner that wants to enter a lock which it has lost.
 [[nodiscard]] LeaseLost lost_further_out(const LockAt& lock);
 
 /// Resumes an owner's reservation. Returns null if it has ended, or if its mode does not cover
-/// `wanted`. If another thread of the owner has acquired the lock meanwhile, returns that holding
+/// `wanted`. If another thread of the owner has acquired the lock meanwhile, returns that lease
 /// instead.
-std::shared_ptr<SingleLease> take_up(const LockSpec& wanted, const OwnerId& owner,
-                                     const std::shared_ptr<SingleLease>& reserved);
-/// Starts to renew the lease if the options ask for it. Any level of an owner may do so, not only
-/// the outermost.
-void renew_as_asked(SingleLease& holding, const LockOptions& options);
-
-/// Reserves a holding for its owner, which has left it with `keep`. False if it is lost.
-bool reserve_for(const OwnerId& owner, const std::shared_ptr<SingleLease>& holding,
-                 std::chrono::milliseconds time);
-/// Reserves several holdings. If a server is silent, only the first one waits for it.
-void reserve_for(const std::vector<std::pair<OwnerId, std::shared_ptr<SingleLease>>>& all,
+std::shared_ptr<KeyLease> resume_reservation(const LockSpec& wanted, const OwnerId& owner,
+                                             const std::shared_ptr<KeyLease>& reserved);
+/// Reserves a lease for its owner, which has left it with Leaving::to_reserve.
+void reserve_for(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease,
                  std::chrono::milliseconds time);
 
 }  // namespace memcachedlock::detail

@@ -1,4 +1,5 @@
-// Renews the entries of a holding in the background.
+#include "lease/renewed_entry.hpp"
+
 #include <fmt/format.h>
 
 #include <algorithm>
@@ -7,7 +8,6 @@
 
 #include "base/event_buffer.hpp"
 #include "base/text.hpp"
-#include "lease/single_lease.hpp"
 #include "memcachedlock/error.hpp"
 #include "platform/process.hpp"
 
@@ -24,7 +24,7 @@ constexpr milliseconds confirm_after{50};
 }  // namespace
 
 std::string Renewal::why_crowded() const {
-  const LockAt& lock = kept->own.lock;
+  const LockAt& lock = entry->own.lock;
   constexpr const char* text =
       "the lease of \"{}\" was not renewed: others change the lock at {} all the time, or it has "
       "no room for more; fewer should wait for it";
@@ -36,25 +36,25 @@ void renew_together(std::vector<Renewal*> open, milliseconds limit, int rounds) 
     const auto asked = Clock::now();
     std::vector<Server::Write> requests;
     requests.reserve(open.size());
-    for (Renewal* one : open) requests.push_back(one->lease.next());
-    Server& server = open.front()->kept->own.lock.server();
+    for (Renewal* one : open) requests.push_back(one->requests.next());
+    Server& server = open.front()->entry->own.lock.server();
     const std::vector<Snapshot> found = server.write_and_read_all(requests, limit);
     for (std::size_t at = 0; at < open.size(); ++at) {
       Renewal& one = *open[at];
-      const auto answer = one.lease.answer(asked, found[at]);
+      const auto answer = one.requests.answer(asked, found[at]);
       if (answer == LeaseRenewal::Answer::lost) {
         one.outcome = Renewed::lost;
         continue;
       }
       const bool has_landed = answer == LeaseRenewal::Answer::landed;
-      const bool is_partial = one.lease.partial_end() != Clock::time_point{};
-      const bool counts =
-          (has_landed || is_partial) && one.kept->counts(one, found[at].server_item);
-      one.partial_end = counts ? one.lease.partial_end() : Clock::time_point{};
+      const bool is_partial = one.requests.partial_end() != Clock::time_point{};
+      const bool is_placed = (has_landed || is_partial) &&
+                             one.entry->siblings().reconcile_placement(one, found[at].server_item);
+      one.partial_end = is_placed ? one.requests.partial_end() : Clock::time_point{};
       if (!has_landed) continue;
-      one.outcome = !counts             ? Renewed::uncounted
-                    : one.lease.begin() ? Renewed::done
-                                        : Renewed::lost;
+      one.outcome = !is_placed             ? Renewed::misplaced
+                    : one.requests.begin() ? Renewed::done
+                                           : Renewed::lost;
     }
     std::erase_if(open, [](const Renewal* one) { return one->outcome.has_value(); });
   }
@@ -64,27 +64,15 @@ struct RenewedEntry::InBackground {
   Renewal renewal;
   std::size_t index = 0;  // in the batch
   bool confirms = false;
-  bool answered = false;     // the server answered, but others wrote first each time
-  bool is_news = true;       // whether to report the trouble
-  std::string failure = {};  // why the lease was not renewed
+  bool answered = false;   // the server answered, but others wrote first each time
+  bool is_news = true;     // whether to report the error
+  std::string error = {};  // why the lease was not renewed
   std::optional<Scheduler::Times> again = {};
 };
-
-std::shared_ptr<Scheduler::Task> RenewedEntry::task() {
-  return {holding_.shared_from_this(), this};  // lives as long as the holding
-}
 
 void RenewedEntry::append(std::unique_ptr<RenewedEntry> next) noexcept {
   next_ = std::move(next);
   next_seen_.store(next_.get());
-}
-
-bool RenewedEntry::counts(Renewal& renewal, const std::optional<SeenItem>& seen) {
-  return holding_.entries_.counts(renewal, seen);
-}
-
-const void* RenewedEntry::group() const noexcept {
-  return holding_.is_reserved() ? nullptr : &own.lock.server();
 }
 
 void RenewedEntry::start() {
@@ -98,36 +86,24 @@ void RenewedEntry::start() {
     next_renewal_ = now + pause;
     times = next_times();
   }
-  scheduled_.store(true);
+  was_scheduled_.store(true);
   own.lock.server().renewing().schedule(task(), times);
 }
 
 void RenewedEntry::stop() noexcept {
   renewing_.store(false);
-  if (holding_.generation_ != process_generation()) return;  // the parent's
-  if (scheduled_.load()) own.lock.server().renewing().cancel(task());
-}
-
-void RenewedEntry::lapse_at(Clock::time_point end) noexcept {
-  try {
-    scheduled_.store(true);
-    own.lock.server().renewing().schedule(task(), {end, end});
-  } catch (const std::exception&) {  // no thread: then memcached ends it
-  }
+  if (lease_.is_inherited()) return;
+  if (was_scheduled_.load()) own.lock.server().renewing().cancel(task());
 }
 
 Scheduler::Times RenewedEntry::next_times() const {
-  const auto latest = holding_.watch_until();
+  const auto latest = lease_.give_up_time();
   return {std::min(next_renewal_, latest), latest};
-}
-
-void RenewedEntry::on_stop() {
-  if (&holding_.entries_.first() == this) holding_.lapse_at_exit();
 }
 
 void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds limit,
                              std::span<std::optional<Scheduler::Times>> again) {
-  const EventBuffer late;
+  const EventBuffer buffer;
   // Memory is allocated before any mutex is locked.
   std::vector<InBackground> renewals;
   renewals.reserve(batch.size());
@@ -138,7 +114,7 @@ void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds limit,
     again[index] = static_cast<RenewedEntry&>(*batch[index]).begin(started, index, renewals);
   }
   for (InBackground& one : renewals) {
-    const auto left = one.renewal.kept->holding_.watch_until() - started;
+    const auto left = one.renewal.entry->lease_.give_up_time() - started;
     limit = std::min(limit, std::chrono::ceil<milliseconds>(left));
     open.push_back(&one.renewal);
   }
@@ -152,41 +128,37 @@ void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds limit,
   for (InBackground& one : renewals) {
     if (!one.renewal.outcome) {
       one.answered = failure.empty();
-      one.failure = text_of([&] { return failure.empty() ? one.renewal.why_crowded() : failure; });
+      one.error = text_of([&] { return failure.empty() ? one.renewal.why_crowded() : failure; });
     }
-    one.renewal.kept->end(one, started);
+    one.renewal.entry->end(one, started);
   }
   // Reported when all are unlocked, because an observer may release one of them.
-  for (const InBackground& one : renewals) again[one.index] = one.renewal.kept->report(one);
+  for (const InBackground& one : renewals) again[one.index] = one.renewal.entry->report(one);
 }
 
 std::optional<Scheduler::Times> RenewedEntry::begin(Clock::time_point now, std::size_t index,
                                                     std::vector<InBackground>& renewals) {
-  if (holding_.generation_ != process_generation()) return std::nullopt;
-  if (holding_.is_reserved()) {
-    return this == &holding_.entries_.first() ? holding_.lapse() : std::nullopt;
-  }
-  if (!own.is_needed.load()) return std::nullopt;
-  if (now >= holding_.watch_until()) {  // the LossWatch gives it up, unless it is extended before
+  if (lease_.is_inherited() || !own.is_needed.load()) return std::nullopt;
+  if (now >= lease_.give_up_time()) {  // the watchdog gives it up, unless it is extended before
     renewing_.store(false);
     // extend() may have moved that time before `renewing_` changed.
-    if (now >= holding_.watch_until() || renewing_.exchange(true)) return std::nullopt;
+    if (now >= lease_.give_up_time() || renewing_.exchange(true)) return std::nullopt;
   }
   if (!own.mutex.try_lock()) {
-    return Scheduler::Times{now + milliseconds(5), holding_.watch_until()};
+    return Scheduler::Times{now + milliseconds(5), lease_.give_up_time()};
   }
-  const auto limit = holding_.limit_.load();
-  const bool renews = holding_.renews_.load();
+  const auto limit = lease_.renewal_limit();
+  const bool renews = lease_.is_renewed();
   const bool is_done = own.confirmed && !(renews && own.until.load() < limit);
   if (is_done) renewing_.store(false);  // done by an extension meanwhile
   std::optional<Scheduler::Times> again;
-  if (holding_.state_.load() == SingleLease::State::held && renewing_.load()) {
+  if (lease_.state() == KeyLease::State::held && renewing_.load()) {
     const auto rest = own.lock.server().health().paused_until();
     if (now >= next_renewal_ && now >= rest) {
       auto lease = std::max(own.lease.load(), own.lock->options.timeout);
       // No further than LockOptions::max_hold.
       if (renews) lease = std::min(lease, std::chrono::ceil<milliseconds>(limit - now));
-      renewals.push_back({.renewal = {this, LeaseRenewal(own, lease, false)},
+      renewals.push_back({.renewal = {this, LeaseRenewal(own, lease, RenewalKind::lease)},
                           .index = index,
                           .confirms = !own.confirmed});
       return std::nullopt;
@@ -201,17 +173,17 @@ std::optional<Scheduler::Times> RenewedEntry::begin(Clock::time_point now, std::
 void RenewedEntry::end(InBackground& one, Clock::time_point started) {
   const Renewal& renewal = one.renewal;
   const milliseconds lease = own.lease.load();
-  if (renewal.outcome == Renewed::lost && own.is_needed.load()) holding_.lose();
-  if (renewal.outcome == Renewed::uncounted) {
-    one.failure = text_of([&] {
-      return renewal.failure.empty() ? holding_.entries_.complete_async(renewal) : renewal.failure;
+  if (renewal.outcome == Renewed::lost && own.is_needed.load()) lease_.mark_lost();
+  if (renewal.outcome == Renewed::misplaced) {
+    one.error = text_of([&] {
+      return renewal.error.empty() ? siblings_.repair_placement_async(renewal) : renewal.error;
     });
-    one.is_news = last_error_ != one.failure;
-    last_error_ = text_of([&] { return one.failure; });
+    one.is_news = last_error_ != one.error;
+    last_error_ = text_of([&] { return one.error; });
     constexpr milliseconds shortest{20};
     next_renewal_ = Clock::now() + std::clamp(lease / 50, shortest, milliseconds(500));
     one.confirms = true;  // so that no extension is reported
-  } else if (one.failure.empty()) {
+  } else if (one.error.empty()) {
     next_renewal_ = started + lease / 3;
     crowded_pause_ = {};
   } else {
@@ -233,8 +205,8 @@ void RenewedEntry::end(InBackground& one, Clock::time_point started) {
     }
   }
   one.again = next_times();
-  const bool is_renewable = holding_.renews_.load() && own.until.load() < holding_.limit_.load();
-  if (one.failure.empty() && renewal.outcome != Renewed::uncounted && !is_renewable) {
+  const bool is_renewable = lease_.is_renewed() && own.until.load() < lease_.renewal_limit();
+  if (one.error.empty() && renewal.outcome != Renewed::misplaced && !is_renewable) {
     renewing_.store(false);  // confirmed, or at its limit: nothing is left to do
     one.again.reset();
   }
@@ -244,20 +216,17 @@ void RenewedEntry::end(InBackground& one, Clock::time_point started) {
 /// Only the first needed entry reports an extension, because all are extended together.
 std::optional<Scheduler::Times> RenewedEntry::report(const InBackground& one) {
   own.lock->cluster->announce(own.lock.server());
-  if (!one.failure.empty() && one.is_news) {
-    holding_.notify(own.lock,
-                    one.renewal.differs ? EventKind::servers_differ : EventKind::unavailable, {},
-                    one.failure);
+  Event event;
+  if (!one.error.empty() && one.is_news) {
+    event.kind = one.renewal.lists_differ ? EventKind::servers_differ : EventKind::unavailable;
+    event.detail = one.error;
+    lease_.notify(own.lock, event);
   }
-  if (holding_.state_.load() == SingleLease::State::lost) {
-    holding_.announce_loss();
-    return std::nullopt;
-  }
-  if (holding_.state_.load() != SingleLease::State::held) return std::nullopt;  // released since
-  const RenewedEntry* first = &holding_.entries_.first();
-  while (first != nullptr && !first->own.is_needed.load()) first = first->next();
-  if (one.failure.empty() && !one.confirms && first == this) {
-    holding_.notify(holding_.lock_at(), EventKind::extended);
+  if (lease_.state() == KeyLease::State::lost) lease_.announce_loss();
+  if (lease_.state() != KeyLease::State::held) return std::nullopt;
+  if (one.error.empty() && !one.confirms && siblings_.first_needed() == this) {
+    event.kind = EventKind::extended;
+    lease_.notify(lease_.lock_at(), event);
   }
   return one.again;
 }

@@ -1,4 +1,4 @@
-// One lease for several keys.
+// The lease of several keys.
 #pragma once
 
 #include <memory>
@@ -6,37 +6,43 @@
 #include <utility>
 #include <vector>
 
+#include "lease/key_lease.hpp"
 #include "lease/lease_view.hpp"
-#include "lease/single_lease.hpp"
 #include "platform/mutex.hpp"
 #include "platform/process.hpp"
 #include "platform/process_stop.hpp"
 
 namespace memcachedlock::detail {
 
-/// The lease of a LockSet. It is held while all keys are.
+/// A lease that is held while the leases of all its keys are.
 class SetLease final : public LeaseView {
  public:
   struct Part {
-    std::string key;
-    std::shared_ptr<SingleLease> holding;  ///< null if the code runs without this lock
+    SharedSpec spec;
+    std::shared_ptr<KeyLease> lease;  ///< null if the caller does not have this key
   };
-  explicit SetLease(std::vector<Part> parts) : parts_(std::move(parts)) {}
+  /// Keys without a lease have the token `missing`.
+  SetLease(std::vector<Part> parts, FencingToken missing)
+      : parts_(std::move(parts)), missing_(missing) {}
 
-  [[nodiscard]] bool owns() const override;
+  [[nodiscard]] const LockSpec& spec() const noexcept override { return *parts_.front().spec; }
+  [[nodiscard]] bool is_held() const override;
   [[nodiscard]] std::chrono::milliseconds remaining() const override;
-  [[nodiscard]] FencingToken fencing_token(std::string_view key) const override;
-  [[nodiscard]] FencingToken fencing_token() const override;
+  [[nodiscard]] FencingToken only_token() const override;
+  [[nodiscard]] FencingToken token_of(std::string_view key) const override;
   [[nodiscard]] std::map<std::string, FencingToken> fencing_tokens() const override;
-  [[nodiscard]] const LockSpec* any_spec() const override;
-  [[nodiscard]] std::stop_token lost() const override;
+  [[nodiscard]] std::stop_token lost() override;
   [[nodiscard]] bool is_reporting_loss() const override;
 
  private:
   const std::vector<Part> parts_;
+  const FencingToken missing_;
   const unsigned generation_ = process_generation();
-  mutable Mutex mutex_;
-  mutable std::optional<ProcessStop> stop_ MCL_GUARDED_BY(mutex_);
+  Mutex mutex_;
+  std::optional<ProcessStop> stop_ MCL_GUARDED_BY(mutex_);
 };
+
+/// Throws InvalidKey for a key that a lease or a set does not have.
+[[noreturn]] void raise_unknown_key(std::string_view key);
 
 }  // namespace memcachedlock::detail

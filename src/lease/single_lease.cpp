@@ -1,272 +1,408 @@
 #include "lease/single_lease.hpp"
 
 #include <algorithm>
-#include <exception>
-#include <system_error>
+#include <cassert>
 #include <utility>
+#include <vector>
 
 #include "base/event_buffer.hpp"
+#include "base/parallel.hpp"
+#include "base/text.hpp"
 #include "entry/cleanup_queue.hpp"
-#include "memcachedlock/detail/wait_limit.hpp"
-#include "memcachedlock/error.hpp"
-#include "platform/process.hpp"
+#include "entry/removal.hpp"
+#include "lease/hand_over.hpp"
 #include "platform/thread_guards.hpp"
 #include "waiting/local_queue.hpp"
 
 namespace memcachedlock::detail {
 
-namespace {
-
 using std::chrono::milliseconds;
 
-}  // namespace
-
-Clock::time_point limit_of(const LockOptions& options) {
-  const auto limit = options.max_hold.count() > 0 ? wait_limit(options.max_hold) : std::nullopt;
-  return limit ? Clock::now() + *limit : Clock::time_point::max();
-}
-
 SingleLease::SingleLease(Granted&& granted)
-    : cohort_(granted.cohort),
-      entries_(*this, std::move(granted)),
-      generation_(process_generation()),
-      renews_(spec().options.renew),
-      acquired_at_(entries_.first().own.since),
-      limit_(limit_of(spec().options)) {}
+    : KeyLease(granted.lock), cohort_(granted.cohort), entries_(*this, std::move(granted)) {}
 
 void SingleLease::add(Granted&& second) {
-  entries_.first().own.fence = entries_.add(std::move(second)).own.fence;
+  first_entry().fence = entries_.add(std::move(second)).own.fence;
 }
 
-bool SingleLease::is_live() const {
-  const State state = state_.load();
-  return state == State::held || state == State::reserved;
+std::map<std::string, FencingToken> SingleLease::fencing_tokens() const {
+  return {{spec().key.given(), only_token()}};
 }
-
-/// The clock is read before the end of the lease, because a thread may stall between the two while
-/// the lease is renewed. A lease that is seen to be over is lost, even if a renewal is under way.
-Clock::duration SingleLease::time_left() const {
-  if (state_.load() != State::held || generation_ != process_generation()) return {};
-  const auto now = Clock::now();
-  const auto until = entries_.until();
-  if (now < until) return until - now;
-  lose();
-  return {};
-}
-
-bool SingleLease::owns() const { return time_left() > Clock::duration::zero(); }
-
-milliseconds SingleLease::remaining() const {
-  return std::chrono::floor<milliseconds>(time_left());
-}
-
-bool SingleLease::extend(milliseconds lease) {
-  const EventBuffer late;
-  bool extended = false;
-  {
-    const MutexLock lock(mutex_);
-    if (owns()) entries_.register_lease(lease);
-    extended = owns() && entries_.renew(lease, false) == Renewed::done;
-    if (!extended) lose();
-    extended = extended && state_.load() == State::held;  // the LossWatch may have given it up
-  }
-  if (state_.load() == State::lost) announce_loss();
-  if (extended) announce_extension();
-  return extended;
-}
-
-void SingleLease::announce_extension() {
-  begin_limit(spec().options);
-  if (renews_.load()) {
-    try {
-      start_renewal();                 // which may have stopped
-    } catch (const std::exception&) {  // no thread: the loss is reported when this lease ends
-    }
-  }
-  notify(lock_at(), EventKind::extended);
-}
-
-void SingleLease::begin_limit(const LockOptions& options) { limit_.store(limit_of(options)); }
 
 void SingleLease::start_renewal() {
+  if (state() != State::held || is_inherited()) return;
   entries_.for_each([](RenewedEntry& one) { one.start(); });
-  if (renews_.load()) watch_.start();
+  if (is_renewed()) start_watchdog();
 }
 
-void SingleLease::renew_from_now_on(const LockOptions& options) {
-  if (!renews_.exchange(true)) begin_limit(options);
-  start_renewal();
+void SingleLease::stop_background_work() noexcept {
+  entries_.stop_renewal();
+  stop_watchdog();
+  if (has_timer_.exchange(false)) lock_at().server().renewing().cancel({shared(), &timer_});
 }
 
-void SingleLease::note_acquired(Clock::time_point began) {
-  if (entries_.first().own.since < began) return;
-  acquired_at_.store(Clock::now());
-  begin_limit(spec().options);
+// Extension
+
+void SingleLease::extend(std::span<RenewalCall> calls) noexcept {
+  const EventBuffer buffer;
+  renew(calls, RenewalKind::lease);
+  for (RenewalCall& call : calls) {
+    SingleLease& lease = *call.replica;
+    if (!call.is_renewed && !call.error) lease.mark_lost();
+    if (lease.state() != State::held) call.is_renewed = false;  // the watchdog may have come first
+    if (lease.state() == State::lost) lease.announce_loss();
+  }
 }
 
-bool SingleLease::reserve(milliseconds time, std::function<void()> on_lapse) {
-  const KeepErrno unchanged;
-  const EventBuffer late;
-  bool kept = false;
-  {
-    const MutexLock lock(mutex_);
-    State held = State::held;
-    // Changed before the request, so that no renewal begins meanwhile.
-    const bool is_ours = owns() && state_.compare_exchange_strong(held, State::reserved);
-    entries_.for_each([](RenewedEntry& one) { one.pause(); });
+bool SingleLease::may_renew(RenewalKind kind) const {
+  return kind == RenewalKind::lease ? is_held() : state() == State::reserved;
+}
+
+/// Leases in the usual case share a request. All others follow one by one, because they may have to
+/// wait for a second server.
+void SingleLease::renew(std::span<RenewalCall> calls, RenewalKind kind) noexcept {
+  if (calls.size() > 1) {
+    for_each_part(calls, Server::max_locks, [&](std::span<RenewalCall> part) {
+      try {
+        renew_in_one_request(part, kind);
+      } catch (const std::exception&) {
+        for (RenewalCall& call : part) call.error = std::current_exception();
+      }
+    });
+  }
+  for (RenewalCall& call : calls) {
+    if (call.is_renewed || call.error) continue;
     try {
-      kept = is_ours && entries_.renew(time, true) == Renewed::done;
-    } catch (const std::exception&) {  // the reservation may not be there, so don't count on it
-    }
-    if (kept) {
-      // Done under the mutex, because another thread of the owner may call resume() at once.
-      on_lapse_ = std::move(on_lapse);
-      entries_.stop();
-      watch_.stop();
-      entries_.first().lapse_at(entries_.until());
-    } else {
-      if (is_ours) state_.store(State::lost);
-      entries_.drop_all();  // frees the key before the lease ends
+      SingleLease& lease = *call.replica;
+      const MutexLock lock(lease.mutex_);
+      call.is_renewed = lease.may_renew(kind) && lease.entries_.renew(call.length, kind);
+    } catch (const std::exception&) {
+      call.error = std::current_exception();
     }
   }
-  if (kept) {
-    notify(lock_at(), EventKind::reserved, time);
-  } else if (state_.load() == State::lost) {  // not if another thread of the owner has withdrawn it
+}
+
+void SingleLease::renew_in_one_request(std::span<RenewalCall> calls, RenewalKind kind) {
+  std::vector<HeldEntry*> entries;
+  for (const RenewalCall& call : calls) entries.push_back(&call.replica->first_entry());
+  std::vector<Renewal> renewals;
+  renewals.reserve(calls.size());
+  std::vector<Renewal*> open;
+  // A release changes the state before it locks the entry. So it either is seen here, or waits.
+  const LockedEntries locked(entries);
+  for (const RenewalCall& call : calls) {
+    SingleLease& lease = *call.replica;
+    const milliseconds length = kind == RenewalKind::lease ? lease.length() : call.length;
+    renewals.push_back({&lease.entries_.first(), LeaseRenewal(lease.first_entry(), length, kind)});
+    if (lease.entries_.is_single() && call.length <= length && lease.may_renew(kind)) {
+      open.push_back(&renewals.back());
+    }
+  }
+  renew_together(std::move(open), Server::longest, max_tries);
+  for (std::size_t at = 0; at < calls.size(); ++at) {
+    calls[at].is_renewed = renewals[at].outcome == Renewed::done;
+  }
+}
+
+// Release
+
+void SingleLease::release(std::span<ReleaseCall> calls, ReleaseOptions options) noexcept {
+  assert(options.await != Await::never);
+  const EventBuffer buffer;
+  const Server& server = calls.front().replica->lock_at().server();
+  if (options.await == Await::if_contended && !may_defer_check(server, calls.size())) {
+    options.await = Await::always;
+  }
+  for (ReleaseCall& call : calls) call.replica->stop_holding(call, options);
+  keep_for_at_least(calls);
+  // One or two are released one by one, which takes no longer and shows how each ended.
+  if (calls.size() > 2) remove_in_shared_requests(calls, options.await);
+  for (ReleaseCall& call : calls) {
+    if (!call.outcome) call.replica->remove_or_hand_over(call, options.await);
+    call.replica->conclude_release(call);
+  }
+}
+
+/// Changes the state, so that no renewal begins any more.
+void SingleLease::stop_holding(ReleaseCall& call, ReleaseOptions options) {
+  const MutexLock lock(mutex_);
+  const bool is_in_time = is_held();
+  const bool keeps =
+      options.honour_at_least && spec().options.at_least.count() > 0 && Clock::now() < kept_until();
+  State held = State::held;
+  call.was_held =
+      is_in_time && state_.compare_exchange_strong(held, keeps ? State::reserved : State::ended);
+  call.is_kept = call.was_held && keeps;
+  is_kept_.store(call.is_kept);
+  if (call.was_held) {
+    first_entry().note_hold();
+  } else {
+    state_.store(State::ended);
+  }
+}
+
+/// Reserves the keys for what is left of LockOptions::at_least. A second is added, because the
+/// answer may take that long. If the process ends meanwhile, the key is free that much later. The
+/// reservation must not be longer than the leases that the server knows.
+void SingleLease::keep_for_at_least(std::span<ReleaseCall> calls) noexcept {
+  const auto fail = [](ReleaseCall& call, const std::exception& error) {
+    call.outcome = Release::unavailable;
+    call.error = text_of([&] { return error.what(); });
+  };
+  std::vector<RenewalCall> renewals;
+  for (std::size_t at = 0; at < calls.size(); ++at) {
+    if (!calls[at].is_kept) continue;
+    const SingleLease& lease = *calls[at].replica;
+    const auto left = std::max(std::chrono::ceil<milliseconds>(lease.kept_until() - Clock::now()),
+                               milliseconds(0));
+    const auto longest = std::max(lease.length(), lease.spec().options.timeout);
+    try {
+      RenewalCall& renewal = renewals.emplace_back();
+      renewal.replica = calls[at].replica;
+      renewal.key = at;
+      renewal.length = std::min<milliseconds>(left + std::chrono::seconds(1), longest);
+    } catch (const std::bad_alloc& error) {
+      fail(calls[at], error);
+    }
+  }
+  renew(renewals, RenewalKind::reservation);
+  for (const RenewalCall& renewal : renewals) {
+    try {
+      if (renewal.error) std::rethrow_exception(renewal.error);
+      calls[renewal.key].outcome = renewal.is_renewed ? Release::released : Release::lost;
+    } catch (const std::exception& error) {
+      fail(calls[renewal.key], error);
+    }
+  }
+}
+
+bool SingleLease::may_share_removal(const ReleaseCall& call, Await await) {
+  if (call.outcome || !call.was_held || !entries_.is_single()) return false;
+  HeldEntry& own = first_entry();
+  const MutexLock lock(own.mutex);
+  if (await == Await::if_contended && own.may_send_release()) return false;  // needs no round trip
+  return own.is_alone() && !LocalQueue::has(spec());
+}
+
+/// Calls that this leaves without an outcome follow one by one.
+void SingleLease::remove_in_shared_requests(std::span<ReleaseCall> calls, Await await) noexcept {
+  std::vector<ReleaseCall*> sharing;
+  try {
+    for (ReleaseCall& call : calls) {
+      if (call.replica->may_share_removal(call, await)) sharing.push_back(&call);
+    }
+  } catch (const std::bad_alloc&) {
+    return;
+  }
+  for_each_part(sharing, Server::max_locks, [](std::span<ReleaseCall*> part) {
+    std::array<HeldEntry*, Server::max_locks> entries{};
+    std::array<std::optional<Release>, Server::max_locks> outcomes;
+    for (std::size_t at = 0; at < part.size(); ++at)
+      entries[at] = &part[at]->replica->first_entry();
+    try {
+      release_together(std::span(entries).first(part.size()), outcomes);
+    } catch (const std::exception& error) {
+      for (std::size_t at = 0; at < part.size(); ++at) {
+        if (!outcomes[at]) outcomes[at] = Release::unavailable;
+        part[at]->error = text_of([&] { return error.what(); });
+      }
+    }
+    for (std::size_t at = 0; at < part.size(); ++at) part[at]->outcome = outcomes[at];
+  });
+}
+
+void SingleLease::remove_or_hand_over(ReleaseCall& call, Await await) noexcept try {
+  const MutexLock lock(mutex_);
+  // While the server list changes, there may be two entries, which can't be handed over.
+  if (call.was_held && entries_.is_single()) {
+    HeldEntry& own = first_entry();
+    const MutexLock own_lock(own.mutex);
+    call.is_handed_over = hand_over(own, cohort_);
+    if (call.is_handed_over || (await == Await::if_contended && own.send_release())) {
+      call.outcome = Release::released;
+      return;
+    }
+  }
+  // The entry is removed even if the lease is over, so that waiters need not wait longer.
+  call.outcome = entries_.release();
+} catch (const std::exception& error) {  // also if there is no memory
+  call.outcome = Release::unavailable;
+  call.error = text_of([&] { return error.what(); });
+}
+
+void SingleLease::conclude_release(ReleaseCall& call) {
+  stop_background_work();
+  // A reservation that was not answered may have arrived, so its key stays locked too.
+  const bool may_be_kept = call.outcome == Release::unavailable && Clock::now() < kept_until();
+  if (call.is_kept && (call.outcome == Release::released || may_be_kept)) {
+    start_reservation_timer(kept_until());
+  } else {
+    is_kept_.store(false);
+    state_.store(State::ended);
+    if (call.outcome == Release::unavailable) entries_.remove_all_async();
+  }
+  if (!call.was_held) call.outcome = Release::lost;
+  lock_at().server().note_release();
+  if (!call.is_handed_over) LocalQueue::wake(spec());
+  if (call.outcome == Release::lost) {
+    entries_.remove_others_async();
+    return announce_loss();
+  }
+  if (call.outcome == Release::unavailable) {
+    Event event;
+    event.kind = EventKind::unavailable;
+    event.detail = call.error;
+    notify(lock_at(), event);
+  }
+  notify_released(call.outcome.value_or(Release::unavailable));
+}
+
+bool SingleLease::release_async(ReleaseOptions options) noexcept {
+  class ReleaseTask final : public Scheduler::Task {
+   public:
+    ReleaseTask(std::shared_ptr<SingleLease> lease, ReleaseOptions how) : options_(how) {
+      options_.await = Await::always;
+      call_.replica = std::move(lease);
+    }
+    /// Releases that are due meanwhile share a slow failure.
+    std::optional<Scheduler::Times> run(milliseconds /*limit*/) override {
+      const FailFastScope scope(due_, QueueKind::one_thread);
+      release({&call_, 1}, options_);
+      return std::nullopt;
+    }
+    void on_stop() override { (void)run({}); }
+
+   private:
+    ReleaseOptions options_;
+    ReleaseCall call_;
+    const Clock::time_point due_ = Clock::now();
+  };
+  try {
+    return lock_at().server().acquiring().schedule(std::make_shared<ReleaseTask>(shared(), options),
+                                                   Scheduler::Times::high_priority());
+  } catch (const std::exception&) {
+    return false;
+  }
+}
+
+void SingleLease::remove_now() noexcept {
+  if (is_inherited()) return;
+  const EventBuffer buffer;
+  entries_.remove_others_async();
+  stop_background_work();
+  {
+    const MutexLock lock(mutex_);
+    state_.store(State::ended);
+    first_entry().remove_now();
+  }
+  LocalQueue::wake(spec());
+}
+
+void SingleLease::remove_async() noexcept {
+  if (is_inherited()) return;
+  state_.store(State::ended);
+  entries_.remove_all_async();
+  stop_background_work();
+  LocalQueue::wake(spec());
+}
+
+// Reservation
+
+bool SingleLease::reserve(milliseconds time, std::function<void()> on_expiry) {
+  const EventBuffer buffer;
+  bool is_reserved = false;
+  {
+    const MutexLock lock(mutex_);
+    // The state changes before the request, so that no renewal begins meanwhile.
+    State held = State::held;
+    const bool was_held = is_held() && state_.compare_exchange_strong(held, State::reserved);
+    entries_.stop_renewal();
+    try {
+      is_reserved = was_held && entries_.renew(time, RenewalKind::reservation);
+    } catch (const std::exception&) {  // the reservation may not be there, so it does not count
+    }
+    if (is_reserved) {
+      // This is done under the mutex, because another thread of the owner may call resume() at
+      // once.
+      on_expiry_ = std::move(on_expiry);
+      stop_background_work();
+      start_reservation_timer(valid_until());
+    } else {
+      if (was_held) state_.store(State::lost);
+      entries_.remove_all_async();  // frees the key before the lease ends
+    }
+  }
+  if (is_reserved) {
+    Event event;
+    event.kind = EventKind::reserved;
+    event.duration = time;
+    notify(lock_at(), event);
+  } else if (state() == State::lost) {  // not if another thread of the owner has removed it
     announce_loss();
   }
-  return kept;
+  return is_reserved;
 }
 
-bool SingleLease::resume(milliseconds lease) {
-  const EventBuffer late;
+bool SingleLease::resume(milliseconds length) {
+  const EventBuffer buffer;
   {
     const MutexLock lock(mutex_);
-    if (!is_reserved() || is_kept_.load() || generation_ != process_generation()) return false;
-    lease = std::max(lease, spec().options.timeout);
-    bool is_ours = Clock::now() < entries_.until();
-    if (is_ours) entries_.register_lease(lease);
-    is_ours = is_ours && entries_.renew(lease, false) == Renewed::done;
-    state_.store(is_ours ? State::held : State::over);
-    if (!is_ours) {
-      entries_.drop_all();  // lapse() won't do it any more
+    if (state() != State::reserved || is_kept_.load() || is_inherited()) return false;
+    const auto now = Clock::now();
+    const bool is_resumed =
+        now < valid_until() &&
+        entries_.renew(std::max(length, spec().options.timeout), RenewalKind::lease);
+    state_.store(is_resumed ? State::held : State::ended);
+    if (!is_resumed) {
+      entries_.remove_all_async();  // the timer won't do it any more
       return false;
     }
   }
-  if (loss_.has_token()) (void)lost();  // watch the lease again for earlier tokens
-  begin_limit(spec().options);
+  resume_watchdog();
+  restart_max_hold();
   return true;
 }
 
-/// Ends a reservation that was not used, so that waiters need not wait until it expires.
-std::optional<Scheduler::Times> SingleLease::lapse() {
-  const EventBuffer late;
-  std::function<void()> on_lapse;
+void SingleLease::start_reservation_timer(Clock::time_point end) noexcept {
+  try {
+    has_timer_.store(true);
+    lock_at().server().renewing().schedule({shared(), &timer_}, Scheduler::Times::at(end));
+  } catch (const std::exception&) {  // without a thread, memcached ends the reservation
+  }
+}
+
+std::optional<Scheduler::Times> SingleLease::ReservationTimer::run(milliseconds /*limit*/) {
+  if (lease_.state() != State::reserved) return std::nullopt;
+  const EventBuffer buffer;
+  std::function<void()> on_expiry;
   {
-    const MutexLock lock(mutex_);
-    const auto end = is_kept_.load() ? kept_until() : entries_.until();
-    if (is_reserved() && Clock::now() < end) return Scheduler::Times::at(end);
+    const MutexLock lock(lease_.mutex_);
+    const auto end = lease_.is_kept_.load() ? lease_.kept_until() : lease_.valid_until();
     State reserved = State::reserved;
-    if (!state_.compare_exchange_strong(reserved, State::over)) return std::nullopt;
-    on_lapse = std::move(on_lapse_);
-    entries_.drop_others();
-    entries_.first().own.remove();
+    if (lease_.state() == reserved && Clock::now() < end) return Scheduler::Times::at(end);
+    if (!lease_.state_.compare_exchange_strong(reserved, State::ended)) return std::nullopt;
+    on_expiry = std::move(lease_.on_expiry_);
+    lease_.entries_.remove_others_async();
+    lease_.first_entry().remove_now();
   }
-  LocalQueue::wake(spec());
+  LocalQueue::wake(lease_.spec());
   try {
-    if (on_lapse) on_lapse();
-  } catch (const std::exception&) {  // no memory: its owner finds later that it is over
+    if (on_expiry) on_expiry();
+  } catch (const std::exception&) {  // without memory, the owner finds later that it has ended
   }
   return std::nullopt;
 }
 
-/// Removes a reservation when the process ends. Doesn't wait for the mutex, because the function
-/// that called exit() may have locked it.
-void SingleLease::lapse_at_exit() {
-  if (!is_reserved() || is_kept_.load()) return;  // kept for at_least: it expires in time
-  if (generation_ != process_generation() || !mutex_.try_lock()) return;
+/// Removes an owner's reservation when the process ends. A key that is kept for `at_least` stays.
+/// The function that called exit() may have locked the mutex, so this does not wait for it.
+void SingleLease::ReservationTimer::on_stop() {
+  if (lease_.is_kept_.load() || lease_.is_inherited() || !lease_.mutex_.try_lock()) return;
   State reserved = State::reserved;
-  const bool lapses = state_.compare_exchange_strong(reserved, State::over);
-  mutex_.unlock();
-  if (!lapses) return;
-  entries_.for_each(
+  const bool ends = lease_.state_.compare_exchange_strong(reserved, State::ended);
+  lease_.mutex_.unlock();
+  if (!ends) return;
+  lease_.entries_.for_each(
       [](RenewedEntry& one) { remove_entry_at_exit(one.own.lock, one.own.acquisition_id); });
-}
-
-Clock::time_point SingleLease::watch_until() const {
-  return entries_.until() - loss_margin(entries_.first().own.lease.load());
-}
-
-void SingleLease::lose() const {
-  State held = State::held;
-  state_.compare_exchange_strong(held, State::lost);
-}
-
-/// The entries stay until the release, or until they expire, because the holder needs time to stop.
-void SingleLease::announce_loss() {
-  LocalQueue::wake(spec());
-  if (!loss_.give()) return;
-  const HeldEntry& first = entries_.first().own;
-  const bool is_over = first.until.load() >= limit_.load() && Clock::now() >= watch_until();
-  notify(lock_at(), EventKind::lost, Clock::now() - first.since,
-         is_over ? "it was held as long as LockOptions::max_hold allows" : "");
-}
-
-std::stop_token SingleLease::lost() {
-  // In a forked child, the mutexes may stay locked for ever.
-  if (generation_ != process_generation()) return stopped_token();
-  if (const auto now = Clock::now(); now >= watch_until()) lose();
-  if (state_.load() == State::lost) announce_loss();
-  try {
-    watch_.start();
-  } catch (const std::exception&) {  // no thread: reported on the next query
-  }
-  return loss_.token(state_.load() == State::lost);
-}
-
-void SingleLease::report_loss(const std::stop_source& source) {
-  (void)lost();  // starts to watch the lease
-  loss_.add(source);
-}
-
-std::shared_ptr<Scheduler::Task> SingleLease::LossWatch::task() {
-  return {holding_.shared_from_this(), this};  // lives as long as the holding
-}
-
-void SingleLease::LossWatch::start() {
-  if (holding_.state_.load() != State::held) return;
-  if (holding_.generation_ != process_generation() || is_on_.exchange(true)) return;
-  try {
-    const auto until = holding_.watch_until();
-    Scheduler::notifying().schedule(task(), {until, until});
-  } catch (const std::exception&) {  // no thread: to be tried again
-    is_on_.store(false);
-    throw;
-  }
-}
-
-void SingleLease::LossWatch::stop() noexcept {
-  if (holding_.generation_ != process_generation()) return;  // the parent's
-  if (is_on_.exchange(false)) Scheduler::notifying().cancel(task());
-}
-
-std::optional<Scheduler::Times> SingleLease::LossWatch::run(milliseconds /*limit*/) {
-  const auto now = Clock::now();
-  const auto until = holding_.watch_until();
-  if (now < until && holding_.state_.load() == State::held) return Scheduler::Times::at(until);
-  holding_.lose();
-  if (holding_.state_.load() == State::lost) holding_.announce_loss();
-  return std::nullopt;
-}
-
-void SingleLease::notify(const LockAt& at, EventKind kind, std::chrono::nanoseconds duration,
-                         std::string_view detail, Release outcome) const {
-  Event event;
-  event.kind = kind;
-  event.duration = duration;
-  event.token = fencing_token();
-  event.detail = detail;
-  event.release = outcome;
-  at.notify(event);
 }
 
 }  // namespace memcachedlock::detail

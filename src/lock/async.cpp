@@ -1,55 +1,158 @@
+// The operations of event loops on a lock object, which must not move until they end.
 #include <fmt/format.h>
 
 #include <utility>
 
 #include "acquire/async_driver.hpp"
-#include "acquire/single_acquire.hpp"
+#include "acquire/limits.hpp"
+#include "lease/extension.hpp"
+#include "lease/releasing.hpp"
+#include "lock/lock_core.hpp"
+#include "lock/set_acquire.hpp"
 #include "memcachedlock/detail/async_acquire.hpp"
 #include "memcachedlock/error.hpp"
 #include "platform/thread_identity.hpp"
-#include "waiting/lock_spec.hpp"
 
 namespace memcachedlock::detail {
 
-/// An operation on one lock object, which must not move until the operation ends.
-class AsyncOperation::Task : public AsyncTask {
+namespace {
+
+/// Does for an event loop what LockCore::acquire() does in a thread.
+class LoopAcquire final : public BackgroundOperation {
  public:
-  template <class Result>
-  class WithResult;
+  /// Without `limit`, a timeout is an error, as for lock().
+  LoopAcquire(LockCore& lock, LockCore::Limit limit, AsyncDriver& driver, AsyncAcquire::Done done)
+      : keys_(lock.keys()),
+        must_succeed_(!limit),
+        wait_(driver.wait(limit ? limit : longest_wait(keys_->first()))),
+        done_(std::move(done)),
+        next_(lock.levels(), *keys_, wait_.how),
+        acquire_(*keys_, next_.level(), wait_) {}
 
- protected:
-  /// The thread that asked to release or extend its lock, and when.
-  struct Asked {
-    LockState::ThreadLife by = known_thread_life();  // the thread may end before the operation
-    Clock::time_point at = Clock::now();             // a slow failure that ends later is shared
+  [[nodiscard]] Pending first_step() const override { return Pending::now_at(acquire_.server()); }
 
-    /// Early enough to precede all waiters that are due. They may be many, and only poll.
-    [[nodiscard]] Clock::time_point first_due() const { return at - std::chrono::hours(1); }
-  };
+  std::optional<Pending> step(bool cancelled) override {
+    try {
+      if (const auto pending = acquire_.step(cancelled)) return pending;
+    } catch (...) {
+      abandon();  // leaves the queue before the end is reported
+      throw;
+    }
+    if (acquire_.has_succeeded()) {
+      next_.commit();
+    } else if (must_succeed_) {
+      raise_timed_out(acquire_.busy());
+    }
+    return std::nullopt;
+  }
+  void abandon() noexcept override { acquire_.abandon(); }
 
-  Task(BasicLock& lock, const Server& first) : AsyncTask(first), lock_(lock) {}
-
-  BasicLock& lock_;
-};
-
-/// Keeps the completion function until it has been called.
-template <class Result>
-class AsyncOperation::Task::WithResult : public Task {
- protected:
-  using Done = std::function<void(std::exception_ptr, Result)>;
-
-  /// `result` is what the function gets in addition to an error.
-  WithResult(BasicLock& lock, const Server& first, Done done, Result result)
-      : Task(lock, first), result_(result), done_(std::move(done)) {}
-
-  Result result_;
+  void finish_at_exit() override {
+    if (acquire_.has_succeeded()) return next_.commit();  // it runs without the lock
+    abandon();
+    const std::string& key = keys_->first().key.text();
+    throw Cancelled(fmt::format("waiting for \"{}\" was cancelled: the process ends", key), key,
+                    acquire_.server().name());
+  }
+  void report(std::exception_ptr error) override {
+    done_(std::move(error), acquire_.has_succeeded());
+  }
 
  private:
-  void report(std::exception_ptr error) final { done_(std::move(error), result_); }
-  void forget() noexcept final { done_ = nullptr; }
-
-  Done done_;
+  const std::shared_ptr<const LockKeys> keys_;
+  const bool must_succeed_;
+  const Wait wait_;
+  const AsyncAcquire::Done done_;
+  LevelTable::NewLevel next_;
+  SetAcquire acquire_;
 };
+
+/// Sends the batches of a Releasing or an Extension, one in each step. The steps have high
+/// priority.
+template <class Batches, class Result>
+class LoopBatches : public BackgroundOperation {
+ public:
+  using Done = std::function<void(std::exception_ptr, Result)>;
+
+  /// `failed` is what `done` gets in addition to an error.
+  LoopBatches(LockCore& lock, Done done, Result failed)
+      : lock_(lock), server_(&lock.lock_at().server()), done_(std::move(done)), result_(failed) {}
+
+  [[nodiscard]] Pending first_step() const final {
+    return {Scheduler::Times::high_priority().due, server_};
+  }
+
+  std::optional<Pending> step(bool /*cancelled*/) final {
+    const FailFastScope scope(asked_at_, QueueKind::one_thread);
+    if (!batches_) begin(lock_, thread_);
+    server_ = batches_->step(*server_);
+    if (server_ != nullptr) return first_step();
+    result_ = finish();
+    return std::nullopt;
+  }
+  void finish_at_exit() final {
+    while (step(false)) {
+    }
+  }
+  void report(std::exception_ptr error) final { done_(std::move(error), result_); }
+
+ protected:
+  /// Makes `batches_`.
+  virtual void begin(LockCore& lock, const ThreadLife& thread) = 0;
+  virtual Result finish() = 0;
+
+  std::optional<Batches> batches_;
+
+ private:
+  LockCore& lock_;
+  const ThreadLife thread_ = known_thread_life();  // the thread may end before the operation
+  const Clock::time_point asked_at_ = Clock::now();
+  Server* server_;
+  const Done done_;
+  Result result_;
+};
+
+class LoopRelease final : public LoopBatches<Releasing, Release> {
+ public:
+  using LoopBatches::LoopBatches;
+  void abandon() noexcept override {
+    if (batches_) batches_->abandon();
+  }
+
+ private:
+  void begin(LockCore& lock, const ThreadLife& thread) override {
+    const Departure left = lock.leave(thread, Leaving::to_release);
+    outcome_ = left.outcome;
+    try {
+      batches_.emplace(left.leases, ReleaseOptions{});
+    } catch (const std::bad_alloc&) {
+      outcome_ = worst(outcome_, release(left.leases, {}));
+      batches_.emplace(KeyLeases(), ReleaseOptions{});
+    }
+  }
+  Release finish() override { return worst(outcome_, batches_->finish()); }
+
+  Release outcome_ = Release::released;
+};
+
+class LoopExtend final : public LoopBatches<Extension, bool> {
+ public:
+  using LoopBatches::LoopBatches;
+  void abandon() noexcept override {}
+
+ private:
+  void begin(LockCore& lock, const ThreadLife& thread) override {
+    batches_.emplace(lock.leases(thread), lock.keys()->first().options.timeout,
+                     ExtendReason::by_caller);
+  }
+  bool finish() override { return batches_->finish(); }
+};
+
+}  // namespace
+
+class AsyncOperation::Task : public AsyncDriver {};
+
+LockCore& LockRef::core() const noexcept { return one_ != nullptr ? one_->core() : set_->core(); }
 
 AsyncOperation::AsyncOperation(std::shared_ptr<Task> task) : task_(std::move(task)) {}
 AsyncOperation::~AsyncOperation() = default;
@@ -58,118 +161,27 @@ void AsyncOperation::cancel() noexcept { task_->cancel(); }
 void AsyncOperation::forsake() noexcept { task_->forsake(); }
 void AsyncOperation::abandon() noexcept { task_->abandon(); }
 
-/// Drives an SingleAcquire, as BasicLock::acquire() does in a thread.
-class AsyncAcquire::AcquireTask final : public Task::WithResult<bool> {
- public:
-  AcquireTask(BasicLock& lock, Done done)
-      : WithResult(lock, lock.lock_at().server(), std::move(done), false),
-        spec_(lock.state_.shared_spec()) {}
-
-  /// Call it before start(). The constructor can't do this, because it has no weak_from_this() yet.
-  void begin(std::optional<std::chrono::nanoseconds> limit) {
-    LockAt(spec_).server().acquiring().prepare();  // may throw, so before a level is counted
-    entry_.emplace(lock_.state_, *spec_, true);
-    result_ = entry_->is_unlocked();
-    if (result_) return;
-    must_have_it_ = !limit;
-    if (!limit) limit = longest_wait(*spec_);
-    acquisition_.emplace(spec_, entry_->hold(), Waiting::event_loop, limit, waker());
-  }
-
- private:
-  std::optional<Next> step() override {
-    if (!acquisition_) return std::nullopt;
-    try {
-      if (const auto again = acquisition_->step(is_cancelled())) {
-        return Next{*again, &acquisition_->server()};
-      }
-      result_ = acquisition_->acquired();
-      if (!result_ && must_have_it_) raise_timed_out(LockAt(spec_));
-    } catch (...) {
-      leave();
-      throw;
-    }
-    leave();
-    return std::nullopt;
-  }
-
-  /// Leaves the queue before the end is reported. Makes no request, because other tasks wait for
-  /// this thread.
-  void leave() noexcept {
-    acquisition_->abandon();
-    acquisition_.reset();
-    entry_.reset();
-  }
-
-  void end_with_process() override {
-    if (!acquisition_) return;
-    const std::string server = acquisition_->server().name();
-    give_up();
-    const std::string& key = spec_->key.text();
-    throw Cancelled(fmt::format("waiting for \"{}\" was cancelled: the process ends", key), key,
-                    server);
-  }
-
-  void give_up() noexcept override {
-    if (acquisition_) acquisition_->give_up(GiveUp::cancelled);
-    acquisition_.reset();
-  }
-
-  const SharedSpec spec_;
-  bool must_have_it_ = false;  // as for lock(): a timeout is an error
-  std::optional<LockState::Entry> entry_;
-  std::optional<SingleAcquire> acquisition_;
-};
-
+AsyncAcquire::AsyncAcquire(LockRef lock, std::optional<std::chrono::nanoseconds> limit, Done done)
+    : AsyncOperation(std::make_shared<Task>()) {
+  task_->drive(std::make_unique<LoopAcquire>(lock.core(), limit, *task_, std::move(done)));
+}
 AsyncAcquire::AsyncAcquire(BasicLock& lock, std::optional<std::chrono::nanoseconds> limit,
                            Done done)
-    : AsyncOperation([&] {
-        auto task = std::make_shared<AcquireTask>(lock, std::move(done));
-        task->begin(limit);
-        return task;
-      }()) {}
+    : AsyncAcquire(LockRef(lock), limit, std::move(done)) {}
 AsyncAcquire::~AsyncAcquire() = default;
 
-/// Releases one level of the lock that the asking thread holds.
-class AsyncRelease::ReleaseTask final : public Task::WithResult<Release> {
- public:
-  ReleaseTask(BasicLock& lock, Done done)
-      : WithResult(lock, lock.lock_at().server(), std::move(done), Release::lost) {}
-
- private:
-  std::optional<Next> step() override {
-    const FailFastScope scope(asked_.at, QueueKind::one_thread);
-    result_ = lock_.leave(asked_.by);
-    return std::nullopt;
-  }
-  [[nodiscard]] Clock::time_point first_due() const override { return asked_.first_due(); }
-
-  const Asked asked_;
-};
-
+AsyncRelease::AsyncRelease(LockRef lock, Done done) : AsyncOperation(std::make_shared<Task>()) {
+  task_->drive(std::make_unique<LoopRelease>(lock.core(), std::move(done), Release::lost));
+}
 AsyncRelease::AsyncRelease(BasicLock& lock, Done done)
-    : AsyncOperation(std::make_shared<ReleaseTask>(lock, std::move(done))) {}
+    : AsyncRelease(LockRef(lock), std::move(done)) {}
 AsyncRelease::~AsyncRelease() = default;
 
-/// Extends the lease of the lock that the asking thread holds.
-class AsyncExtend::ExtendTask final : public Task::WithResult<bool> {
- public:
-  ExtendTask(BasicLock& lock, Done done)
-      : WithResult(lock, lock.lock_at().server(), std::move(done), false) {}
-
- private:
-  std::optional<Next> step() override {
-    const FailFastScope scope(asked_.at, QueueKind::one_thread);
-    result_ = lock_.extend(asked_.by);
-    return std::nullopt;
-  }
-  [[nodiscard]] Clock::time_point first_due() const override { return asked_.first_due(); }
-
-  const Asked asked_;
-};
-
+AsyncExtend::AsyncExtend(LockRef lock, Done done) : AsyncOperation(std::make_shared<Task>()) {
+  task_->drive(std::make_unique<LoopExtend>(lock.core(), std::move(done), false));
+}
 AsyncExtend::AsyncExtend(BasicLock& lock, Done done)
-    : AsyncOperation(std::make_shared<ExtendTask>(lock, std::move(done))) {}
+    : AsyncExtend(LockRef(lock), std::move(done)) {}
 AsyncExtend::~AsyncExtend() = default;
 
 }  // namespace memcachedlock::detail

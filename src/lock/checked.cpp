@@ -25,14 +25,27 @@ void check_range(std::string_view name, milliseconds value) {
                   name, value.count(), max_lease.count()));
 }
 
-[[noreturn]] void refuse_majority(std::string_view other) {
-  throw InvalidOption(fmt::format("LockOptions::majority can't be combined with {}", other));
+[[noreturn]] void refuse_majority(std::string_view other, std::string_view reason) {
+  throw InvalidOption(
+      fmt::format("LockOptions::majority can't be combined with {}, because {}", other, reason));
 }
 
-void check_majority(const LockOptions& options) {
-  if (options.slots > 1) refuse_majority("slots");
-  if (options.on_unavailable != OnUnavailable::fail) refuse_majority("OnUnavailable::proceed");
-  if (options.restart_guard == RestartGuard::off) refuse_majority("RestartGuard::off");
+void check_majority(const LockOptions& options, LockType type) {
+  if (type == LockType::zlock)
+    refuse_majority("a ZLock", "its store protects the data when a server fails");
+  if (options.slots > 1)
+    refuse_majority("slots", "more clients than slots could each hold two of the three servers");
+  if (type == LockType::rlock && options.owner.is_named()) {
+    refuse_majority("OwnerId::named()",
+                    "its processes could not agree on the fencing tokens of three servers");
+  }
+  if (options.on_unavailable != OnUnavailable::fail) {
+    refuse_majority("OnUnavailable::proceed",
+                    "clients that reach one server would work beside the holder");
+  }
+  if (options.restart_guard == RestartGuard::off) {
+    refuse_majority("RestartGuard::off", "one restart could give a second client a majority");
+  }
   constexpr milliseconds shortest_lease{100};  // usually enough for answers of two servers
   if (options.timeout < shortest_lease) {
     throw InvalidOption(fmt::format(
@@ -43,20 +56,12 @@ void check_majority(const LockOptions& options) {
 
 }  // namespace
 
-void check_majority_set(const LockSpec& first, std::size_t keys) {
-  if (keys > 1) refuse_majority("several keys");
-  if (first.type == LockType::zlock) refuse_majority("a ZLock");
-  if (first.reenters() && first.options.owner != OwnerId::this_thread()) {
-    refuse_majority("another LockOptions::owner than the thread");
-  }
-}
-
 void refuse_shared(int slots) {
   throw InvalidOption(fmt::format(
       "a lock with LockOptions::slots = {} can't be shared; choose one of the two", slots));
 }
 
-LockOptions checked(LockOptions options) {
+void check_options(const LockOptions& options, LockType type) {
   check_range("timeout", options.timeout);
   check_range("interval", options.interval);
   constexpr int most = max_slots;
@@ -81,12 +86,11 @@ LockOptions checked(LockOptions options) {
         "{} ms",
         options.max_hold.count(), options.timeout.count()));
   }
-  if (options.majority) check_majority(options);
+  if (options.majority) check_majority(options, type);
   if (options.at_least.count() > 0 && options.owner.is_named()) {
     throw InvalidOption(
         "LockOptions::at_least is not for a named owner, whose other members would enter");
   }
-  return options;
 }
 
 }  // namespace memcachedlock::detail

@@ -34,7 +34,8 @@ LockOptions lock_options(const WorkerOptions& options) {
   all.restart_guard = options.restart_guard;
   all.max_hold = options.max_hold;
   all.majority = options.majority;
-  return detail::checked(std::move(all));
+  detail::check_options(all, LockType::lock);
+  return all;
 }
 
 void check(const WorkerOptions& options) {
@@ -133,7 +134,7 @@ class LockedWorker::State {
 
   [[nodiscard]] bool is_reporting_loss() const {
     const Lease now = lease();
-    return now.joint_ != nullptr && now.joint_->is_reporting_loss();
+    return now.view_ != nullptr && now.view_->is_reporting_loss();
   }
 
   /// Ends a child that the function or an observer has forked and that has returned here. The child

@@ -1,162 +1,234 @@
 #include "majority/majority_acquire.hpp"
 
 #include <algorithm>
+#include <bit>
+#include <system_error>
 #include <utility>
 
-#include "acquire/acquire_events.hpp"
-#include "acquire/single_acquire.hpp"
+#include "acquire/limits.hpp"
 #include "base/failure.hpp"
 #include "cluster/server_poller.hpp"
 #include "entry/lock_item.hpp"
+#include "entry/renewal_threads.hpp"
+#include "majority/majority_lease.hpp"
 #include "memcachedlock/error.hpp"
 
 namespace memcachedlock::detail {
 
 namespace {
 
-constexpr std::chrono::milliseconds retry_interval{500};
-constexpr std::chrono::milliseconds longest_wait_with_copies{500};
+constexpr std::chrono::milliseconds pause_between_rounds{500};
+constexpr std::chrono::milliseconds longest_wait_with_replicas{500};
 
-/// Extends what was acquired first. Returns false if a server has failed since.
-bool is_extended(MajorityLease& majority) {
-  try {
-    return majority.extend_copies();
-  } catch (const Error&) {
-    return false;
-  }
-}
-
-/// Whether the other servers may stand in for one with this error. An item that can't be read may
-/// be the lock of an earlier version, whose holder knows of no other copies.
+/// Returns whether the other servers may stand in for one with this error. An item that can't be
+/// read may be the lock of an earlier version, whose holder knows of no other replicas.
 bool is_outage(const Error& error) {
   if (is_a<ServersDiffer>(error) || is_a<UnreadableItem>(error)) return false;
   return is_a<Unavailable>(error) || is_a<ServerError>(error);
 }
 
-/// One acquire. The destructor releases what was acquired, unless run() has returned it.
-class AcquireMajority {
- public:
-  AcquireMajority(const SharedSpec& whole, ThreadWait& wait) : whole_(whole), wait_(wait) {}
-  ~AcquireMajority() {
-    remove_now();
-    poll_servers(whole_->cluster, whole_->options.timeout);  // however the acquire has ended
-  }
-  AcquireMajority(const AcquireMajority&) = delete;
-  AcquireMajority& operator=(const AcquireMajority&) = delete;
-
-  MajorityOrBusy run() try {
-    for (auto began = Clock::now(); take_most(); began = Clock::now()) {
-      if (auto majority = begin_holding(began)) {
-        notices_.notify_end(EventKind::acquired);
-        return {std::move(majority), busy_};
-      }
-      remove_now();
-      if (wait_.is_over()) break;
-      if (has_yielded_) continue;  // the copies that were given back may be free now
-      // Some servers are silent, or grant no locks yet after a restart: try again after a pause.
-      wait_.pause_until(std::min(guarded_until_, Clock::now() + retry_interval));
-    }
-    notices_.notify_given_up(GiveUp::timed_out);
-    return {nullptr, busy_};
-  } catch (const Error& error) {
-    notices_.notify_given_up(is_a<Cancelled>(error)     ? GiveUp::cancelled
-                             : is_a<SlotsDiffer>(error) ? GiveUp::refused
-                                                        : GiveUp::unavailable);
-    throw;
-  }
-
- private:
-  /// Returns null if the copies are no majority.
-  std::shared_ptr<MajorityLease> begin_holding(Clock::time_point began) {
-    if (!has_most()) return nullptr;
-    auto majority = std::make_shared<MajorityLease>(whole_, held_);
-    // After a wait, the first leases may have nearly ended, so all are extended. A process that was
-    // paused may have lost them.
-    const bool is_fresh = Clock::now() - began < whole_->options.timeout / 2;
-    if (!(is_fresh || is_extended(*majority)) || !majority->begin()) return nullptr;
-    held_ = {};
-    return majority;
-  }
-  [[nodiscard]] bool has_most() const { return majority_lease(held_).count() > 0; }
-
-  /// Asks the servers in turn, until most are locked. Returns false if another client holds the
-  /// lock at one of them and no time is left to wait.
-  bool take_most() {
-    guarded_until_ = Clock::time_point::max();
-    has_waited_ = has_yielded_ = false;
-    std::size_t away = 0;
-    for (std::size_t at = 0; at < copies && !has_most(); ++at) {
-      const LockAt copy(copy_spec(*whole_, at, RestartGuard::strict));
-      const auto began = Clock::now();
-      try {
-        // try_lock() stops at a held copy, too. Otherwise two clients might get one copy each, and
-        // both fail.
-        const bool goes_on = take(copy, held_[at]);
-        if (!held_[at]) busy_ = copy;
-        if (!goes_on) return false;
-      } catch (const Error& error) {
-        if (!is_outage(error)) throw;
-        watch_if_slow(copy, began);
-        if (++away <= copies - most_copies) continue;
-        if (!has_waited_ || wait_.is_over()) throw;
-        return true;  // servers that failed before the wait may answer again
-      }
-    }
-    return true;
-  }
-
-  /// Locks the key at one server. Returns false if another client holds it. If the server grants no
-  /// locks yet after a restart, returns true without the lock.
-  bool take(const LockAt& copy, std::shared_ptr<SingleLease>& held) {
-    throw_if_silent(copy);
-    Hold hold;
-    SingleAcquire next(copy.spec(), hold, wait_);
-    // If this wait lasts, the holder of the lock lacks the copies that this waiter has. The waiter
-    // then gives them back, because the holder needs them to survive a failure.
-    const auto keeps_until = Clock::now() + longest_wait_with_copies;
-    for (;;) {
-      const auto until = next.step(wait_.is_cancelled());
-      if (const auto guarded = next.guarded_until()) {
-        guarded_until_ = std::min(guarded_until_, *guarded);
-        return true;
-      }
-      if (next.acquired()) break;
-      notices_.notify_contended();
-      if (!until) return false;
-      has_waited_ = true;
-      const bool keeps = Clock::now() < keeps_until;
-      if (!keeps && held_ != HeldCopies{}) {
-        remove_now();
-        has_yielded_ = true;
-      }
-      wait_.sleep_until(keeps ? std::min(*until, keeps_until) : *until, next.notification_socket());
-    }
-    held = hold.holding;
-    return true;
-  }
-
-  void remove_now() noexcept {
-    for (std::size_t at = copies; at-- > 0;) {
-      if (held_[at]) std::exchange(held_[at], nullptr)->remove_now();
-    }
-  }
-
-  const SharedSpec& whole_;
-  ThreadWait& wait_;
-  const LockAt first_{whole_};  // for observers
-  const Hold none_;
-  AcquireEvents notices_{first_, none_};
-  HeldCopies held_;
-  LockAt busy_{whole_};
-  bool has_waited_ = false;
-  bool has_yielded_ = false;  // whether copies were given back during a wait
-  Clock::time_point guarded_until_{};
-};
+GiveUp reason_of(const Error& error) {
+  if (is_a<Cancelled>(error)) return GiveUp::cancelled;
+  return is_a<SlotsDiffer>(error) || is_a<WouldDeadlock>(error) ? GiveUp::refused
+                                                                : GiveUp::unavailable;
+}
 
 }  // namespace
 
-MajorityOrBusy acquire_majority(const SharedSpec& whole, ThreadWait& wait) {
-  return AcquireMajority(whole, wait).run();
+MajorityAcquire::MajorityAcquire(const SharedSpec& spec, const OwnerId& owner, const Wait& wait)
+    : KeyAcquire(owner, wait), lock_(spec), owner_(owner), busy_(lock_), server_(&lock_.server()) {}
+
+MajorityAcquire::~MajorityAcquire() {
+  (void)notice_fork();
+  end_replica();
+  give_back();
+  if (result().kind != KeyLevel::Kind::reentered)
+    poll_servers(lock_->cluster, lock_->options.timeout);
+}
+
+void MajorityAcquire::abandon() noexcept {
+  if (replica_) replica_->abandon();
+  for (auto& replica : held_) {
+    if (replica) std::exchange(replica, nullptr)->remove_async();
+  }
+}
+
+void MajorityAcquire::forget_parent() noexcept {
+  replica_.reset();
+  extension_.reset();
+  lease_.reset();
+  held_ = {};
+  round_.reset();
+}
+
+std::optional<Pending> MajorityAcquire::advance(bool cancelled) try {
+  if (cancelled) raise_cancelled(busy_);
+  if (!extension_ && reenter() == Reentry::entered) return std::nullopt;
+  auto pending = extension_ ? step_extension() : continue_round();
+  if (!pending) return std::nullopt;
+  server_ = pending->server;
+  // No queue wakes this acquire if another thread of its owner gets the key.
+  if (spec().reenters() && spec().options.owner != OwnerId::this_thread()) {
+    pending->due =
+        std::min<Clock::time_point>(pending->due, Clock::now() + spec().options.interval);
+  }
+  return pending;
+} catch (const Error& error) {
+  if (!is_a<LeaseLost>(error)) notify_given_up(reason_of(error));  // reenter() has reported that
+  throw;
+}
+
+std::optional<Pending> MajorityAcquire::continue_round() {
+  if (!round_) {
+    if (Clock::now() < next_round_ && !wait().is_over())
+      return Pending{wait().next_check(next_round_), server_};
+    set_guarded_until({});
+    round_ = Round{};
+    const auto first = begin_next_replica();
+    if (&replica_->server() != server_) return first;
+  }
+  try {
+    return step_replica();
+  } catch (const Error& error) {
+    if (!is_outage(error) || !replica_) throw;
+    replica_->busy().avoid_if_slow(replica_began_);
+    end_replica();
+    if (++round_->unavailable <= max_replicas - spec().quorum_size()) return begin_next_replica();
+    if (!round_->has_waited || wait().is_over()) throw;
+    return end_round();  // servers that failed before the wait may answer again
+  }
+}
+
+std::optional<Pending> MajorityAcquire::step_replica() {
+  if (std::exchange(is_first_step_, false)) {
+    replica_began_ = Clock::now();
+    replica_->busy().throw_if_avoided();
+  }
+  const auto pending = replica_->step(false);
+  const auto guarded = replica_->guarded_until();
+  if (pending && !guarded) return keep_waiting(*pending);
+  held_[rank_] = std::static_pointer_cast<SingleLease>(replica_->result().lease);
+  if (!held_[rank_]) busy_ = replica_->busy();
+  end_replica();
+  if (guarded) round_->guarded_until = std::min(round_->guarded_until, *guarded);
+  // try_lock() stops at a replica that another client holds. Otherwise two clients might get one
+  // replica each, and both fail.
+  if (!held_[rank_] && !guarded && !round_->is_reclaiming) {
+    notify_contended();
+    return time_out();
+  }
+  return Clock::now() < quorum_end(held_) ? begin_lease() : begin_next_replica();
+}
+
+/// If the wait lasts, the holder of the key lacks the replicas that this waiter has. The waiter
+/// then gives them back, because the holder needs them to survive a failure.
+Pending MajorityAcquire::keep_waiting(Pending pending) {
+  if (replica_->is_contended()) {
+    notify_contended();
+    round_->has_waited = true;
+  }
+  if (held_ == Replicas{} || round_->is_reclaiming) return pending;
+  const auto yield_at = replica_began_ + longest_wait_with_replicas;
+  if (Clock::now() < yield_at) {
+    pending.due = std::min(pending.due, yield_at);
+    return pending;
+  }
+  for (std::size_t rank = 0; rank < max_replicas; ++rank) {
+    if (held_[rank]) round_->yielded.set(rank);
+  }
+  give_back();
+  return pending;
+}
+
+/// A waiter that was granted a replica after it had yielded others keeps the grant, and reclaims
+/// those without waiting. If it began anew, other clients could pass it for ever.
+std::optional<Pending> MajorityAcquire::begin_next_replica() {
+  Round& round = *round_;
+  if (round.to_ask.none() && !round.is_reclaiming && held_ != Replicas{}) {
+    round.to_ask = round.yielded;
+    round.is_reclaiming = true;
+    without_waiting_ = wait();
+    without_waiting_->deadline = Clock::now();
+    if (wait().how == Waiting::thread) without_waiting_->how = Waiting::nothing;
+  }
+  if (round.to_ask.none()) return end_round();
+  rank_ = static_cast<std::size_t>(std::countr_zero(round.to_ask.to_ulong()));
+  round.to_ask.reset(rank_);
+  replica_.emplace(spec().replica(rank_, RestartGuard::strict), owner_,
+                   round.is_reclaiming ? *without_waiting_ : wait());
+  is_first_step_ = true;
+  return Pending::now_at(replica_->server());
+}
+
+/// After a wait, the first leases may have nearly ended, so all are extended.
+std::optional<Pending> MajorityAcquire::begin_lease() {
+  lease_ = std::make_shared<MajorityLease>(lock_, held_);
+  const std::chrono::milliseconds length = spec().options.timeout;
+  if (Clock::now() - round_->began < length / 2) return finish();
+  extension_.emplace(KeyLeases(&lease_, 1), length, ExtendReason::by_acquire);
+  return step_extension();
+}
+
+std::optional<Pending> MajorityAcquire::step_extension() {
+  if (Server* const next = extension_->step(*server_)) return Pending::now_at(*next);
+  try {
+    (void)extension_->finish();
+  } catch (const Error&) {  // a server has failed since it granted its replica
+    lease_->mark_lost();
+  }
+  extension_.reset();
+  return finish();
+}
+
+std::optional<Pending> MajorityAcquire::finish() {
+  const auto lease = std::exchange(lease_, nullptr);
+  if (!lease->is_held()) return end_round();  // the process may have been paused
+  held_ = {};
+  try {
+    lease->keep_until(Clock::now() + spec().options.at_least);
+    if (lease->is_renewed()) lease->start_renewal();
+  } catch (const std::exception& error) {
+    lease->remove_async();
+    if (const auto* const no_thread = dynamic_cast<const std::system_error*>(&error))
+      raise_no_thread(lock_, *no_thread);
+    throw;
+  }
+  succeed(lease);
+  return std::nullopt;
+}
+
+/// Without a quorum, some servers are down, or grant no locks yet after a restart. The next round
+/// follows after a pause, unless replicas that this round has yielded may be free now.
+std::optional<Pending> MajorityAcquire::end_round() {
+  const Round round = *std::exchange(round_, std::nullopt);
+  if (wait().is_over()) return time_out();
+  give_back();
+  next_round_ = Clock::now();
+  if (round.yielded.none()) {
+    next_round_ = std::min(round.guarded_until, next_round_ + pause_between_rounds);
+    if (round.guarded_until != Clock::time_point::max()) set_guarded_until(next_round_);
+  }
+  return Pending{wait().next_check(next_round_), &LockAt(lock_.spec()).server()};
+}
+
+std::optional<Pending> MajorityAcquire::time_out() {
+  give_back();
+  notify_given_up(GiveUp::timed_out);
+  return std::nullopt;
+}
+
+void MajorityAcquire::end_replica() noexcept {
+  if (replica_ && wait().how == Waiting::event_loop) replica_->abandon();
+  replica_.reset();
+}
+
+/// The first replica comes last, so that a waiter who gets it finds the others free.
+void MajorityAcquire::give_back() noexcept {
+  for (std::size_t rank = max_replicas; rank-- > 0;) {
+    const auto replica = std::exchange(held_[rank], nullptr);
+    if (!replica) continue;
+    wait().how == Waiting::event_loop ? replica->remove_async() : replica->remove_now();
+  }
 }
 
 }  // namespace memcachedlock::detail

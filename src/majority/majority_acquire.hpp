@@ -1,25 +1,80 @@
-// Acquires a MajorityLock, whose key is locked at several servers.
+// The acquire of a key that three servers keep.
 #pragma once
 
+#include <bitset>
+#include <cstddef>
 #include <memory>
+#include <optional>
 
-#include "acquire/thread_driver.hpp"
-#include "majority/majority_lease.hpp"
+#include "acquire/key_acquire.hpp"
+#include "acquire/single_acquire.hpp"
+#include "lease/extension.hpp"
 
 namespace memcachedlock::detail {
 
-/// The result of an acquire.
-struct MajorityOrBusy {
-  std::shared_ptr<MajorityLease> majority;  ///< null if the time has ended
-  LockAt busy;  ///< for TimedOut: the last copy that had another holder or a restart guard
-};
-
-/// Locks a key at most of its servers. Throws as BasicLock::lock(), and Unavailable if no majority
-/// of the servers answers.
+/// Acquires the replicas of a key by rank until it has a quorum, one SingleAcquire at a time.
+/// Throws Unavailable if no quorum of the servers answers.
 ///
-/// All clients ask the servers in the same order, and while they wait for one they hold only
-/// earlier ones. So they can't deadlock. They give those back if the wait lasts. Servers are
-/// skipped if they do not answer, or grant no locks yet after a restart.
-MajorityOrBusy acquire_majority(const SharedSpec& whole, ThreadWait& wait);
+/// While it waits for a replica, it holds only replicas of lower rank, and does not renew them. So
+/// clients can't deadlock. It skips servers that do not answer, or grant no locks yet after a
+/// restart.
+class MajorityAcquire final : public KeyAcquire {
+ public:
+  MajorityAcquire(const SharedSpec& spec, const OwnerId& owner, const Wait& wait);
+  ~MajorityAcquire() override;
+
+  void abandon() noexcept override;
+  [[nodiscard]] Server& server() const override { return *server_; }
+  [[nodiscard]] LockAt busy() const override { return busy_; }
+
+ private:
+  using Ranks = std::bitset<max_replicas>;
+
+  /// One pass over the replicas. If it ends without a quorum, another one follows.
+  struct Round {
+    Clock::time_point began = Clock::now();
+    Ranks to_ask = Ranks().set();
+    Ranks yielded = {};          ///< replicas that were given back during the wait for a later one
+    bool is_reclaiming = false;  ///< those are asked for once more, without waiting
+    bool has_waited = false;
+    std::size_t unavailable = 0;
+    Clock::time_point guarded_until = Clock::time_point::max();
+  };
+
+  std::optional<Pending> advance(bool cancelled) override;
+  void forget_parent() noexcept override;
+  [[nodiscard]] const LockAt& lock_at() const noexcept override { return lock_; }
+
+  std::optional<Pending> continue_round();
+  std::optional<Pending> step_replica();
+  Pending keep_waiting(Pending pending);
+  std::optional<Pending> begin_next_replica();
+  std::optional<Pending> begin_lease();
+  std::optional<Pending> step_extension();
+  std::optional<Pending> finish();
+  std::optional<Pending> end_round();
+  std::optional<Pending> time_out();
+  void end_replica() noexcept;
+  void give_back() noexcept;
+
+  const LockAt lock_;
+  const OwnerId& owner_;
+  LockAt busy_;
+  Server* server_;
+  std::optional<Round> round_;
+  Clock::time_point next_round_{};
+  Replicas held_;
+
+  // The acquire of one replica.
+  std::optional<Wait> without_waiting_;
+  std::optional<SingleAcquire> replica_;
+  std::size_t rank_ = 0;
+  Clock::time_point replica_began_{};
+  bool is_first_step_ = false;
+
+  // The quorum, once it is there.
+  std::shared_ptr<KeyLease> lease_;
+  std::optional<Extension> extension_;
+};
 
 }  // namespace memcachedlock::detail

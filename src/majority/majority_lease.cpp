@@ -6,14 +6,11 @@
 #include <exception>
 #include <utility>
 
-#include "acquire/async_driver.hpp"
 #include "acquire/single_acquire.hpp"
 #include "base/event_buffer.hpp"
-#include "cluster/server_poller.hpp"
-#include "lease/reentry_table.hpp"
+#include "lease/single_lease.hpp"
 #include "memcachedlock/detail/fence.hpp"
 #include "memcachedlock/error.hpp"
-#include "platform/thread_guards.hpp"
 
 namespace memcachedlock::detail {
 
@@ -23,358 +20,241 @@ namespace {
 
 constexpr milliseconds check_interval{500};
 
+bool is_running(const std::shared_ptr<SingleLease>& replica) {
+  return replica && replica->is_held();
+}
+
+void remove_all_async(const Replicas& replicas) noexcept {
+  for (const auto& replica : replicas) {
+    if (replica) replica->remove_async();
+  }
+}
+
 }  // namespace
 
-SharedSpec copy_spec(const LockSpec& whole, std::size_t at, RestartGuard guard) {
-  LockOptions options = whole.options;
-  options.majority = true;
-  options.renew = false;
-  options.restart_guard = guard;
-  Key key = whole.key.copy(whole.cluster->options().prefix, static_cast<int>(at));
-  return std::make_shared<const LockSpec>(whole.cluster, std::move(key), options, LockType::lock);
+Clock::time_point quorum_end(const Replicas& replicas) {
+  std::array<Clock::time_point, max_replicas> ends{};
+  std::ranges::transform(replicas, ends.begin(), [](const auto& replica) {
+    return is_running(replica) ? replica->valid_until() : Clock::time_point{};
+  });
+  std::ranges::sort(ends);
+  return ends[max_replicas / 2];
 }
 
-milliseconds majority_lease(const HeldCopies& held) {
-  std::array<milliseconds, copies> all{};
-  std::transform(held.begin(), held.end(), all.begin(),
-                 [](const auto& copy) { return copy ? copy->remaining() : milliseconds(0); });
-  std::sort(all.begin(), all.end());
-  return all[copies - most_copies];
-}
-
-void throw_if_silent(const LockAt& copy) {
-  const std::string& name = copy.server().name();
-  if (!copy.server().health().is_avoided()) return;
-  throw Unavailable(name + " has not answered lately", copy->key.text(), name);
-}
-
-void watch_if_slow(const LockAt& copy, Clock::time_point began) noexcept {
-  if (!copy.server().took_long(Clock::now() - began)) return;
-  poll_unresponsive_server(copy->cluster, copy.server(), copy->options.timeout);
-}
-
-/// Acquires a missing copy for the holder of the others, in the background thread of the copy's
-/// server.
+/// Acquires a missing replica for the holder of the others.
 ///
-/// After a restart, the copy is acquired at once, before a waiting client can get it. It counts
+/// After a restart, the replica is acquired at once, before a waiting client can get it. It counts
 /// only once the restart guard is open, because leases from before may run until then.
-class MajorityLease::ReacquireTask final : public AsyncTask {
+class MajorityLease::Repair final : public BackgroundOperation {
  public:
-  ReacquireTask(std::shared_ptr<MajorityLease> whose, std::size_t which, const LockAt& copy)
-      : AsyncTask(copy.server()), whose_(std::move(whose)), which_(which), spec_(copy.spec()) {}
+  Repair(std::shared_ptr<MajorityLease> lease, std::size_t rank, Wait wait)
+      : lease_(std::move(lease)),
+        rank_(rank),
+        spec_(lease_->spec().replica(rank, RestartGuard::off)),
+        wait_(std::move(wait)) {}
+
+  [[nodiscard]] Pending first_step() const override {
+    return Pending::now_at(LockAt(spec_).server());
+  }
+
+  std::optional<Pending> step(bool /*cancelled*/) override {
+    const EventBuffer buffer;
+    try {
+      if (!lease_->is_held()) return give_up();
+      if (!is_running(replica_)) {
+        if (!acquire_) acquire_.emplace(spec_, owner_, wait_);
+        if (const auto pending = acquire_->step(false)) return pending;
+        replica_ = std::static_pointer_cast<SingleLease>(acquire_->result().lease);
+        acquire_.reset();
+        if (lease_->is_renewed()) replica_->renew_until(lease_->renewal_limit());
+      }
+      const Admission now = spec_->cluster->prepare(replica_->lock_at().server(), spec_->key,
+                                                    spec_->options.timeout, RestartGuard::strict);
+      if (now.open) return lease_->add(rank_, replica_) ? std::nullopt : give_up();
+    } catch (const std::exception&) {  // no answer, or no memory
+      acquire_.reset();
+    }
+    const LockAt lock = is_running(replica_) ? replica_->lock_at() : LockAt(spec_);
+    return Pending{Clock::now() + check_interval, &lock.server()};
+  }
+
+  void abandon() noexcept override {
+    acquire_.reset();
+    if (replica_) replica_->remove_async();
+  }
+  void finish_at_exit() override { abandon(); }
+  void report(std::exception_ptr /*error*/) override {}
 
  private:
-  std::optional<Next> step() override {
-    const EventBuffer late;
-    try {
-      if (!whose_->owns()) return leave();
-      if (!has_copy()) {
-        if (!acquisition_) {
-          hold_ = {};
-          acquisition_.emplace(spec_, hold_, Waiting::event_loop, std::nullopt, waker());
-        }
-        if (const auto due = acquisition_->step(false)) return Next{*due, &acquisition_->server()};
-        acquisition_.reset();
-        if (whose_->renews_) whose_->renew(*hold_.holding);
-      }
-      const Admission now = spec_->cluster->prepare(hold_.holding->lock_at().server(), spec_->key,
-                                                    spec_->options.timeout, RestartGuard::strict);
-      if (now.open) return whose_->add(which_, hold_.holding) ? std::nullopt : leave();
-    } catch (const std::exception&) {  // no answer, or no memory
-      acquisition_.reset();
-    }
-    const LockAt copy = has_copy() ? hold_.holding->lock_at() : LockAt(spec_);
-    return Next{Clock::now() + check_interval, &copy.server()};
-  }
-  void end_with_process() override { (void)leave(); }
-
-  [[nodiscard]] bool has_copy() const { return hold_.holding && hold_.holding->owns(); }
-  std::optional<Next> leave() {
-    acquisition_.reset();
-    if (hold_.holding) hold_.holding->remove_async();
+  std::optional<Pending> give_up() noexcept {
+    abandon();
     return std::nullopt;
   }
 
-  const std::shared_ptr<MajorityLease> whose_;
-  const std::size_t which_;
+  const std::shared_ptr<MajorityLease> lease_;
+  const std::size_t rank_;
   const SharedSpec spec_;
-  Hold hold_;
-  std::optional<SingleAcquire> acquisition_;
+  const OwnerId owner_ = OwnerId::this_thread();
+  const Wait wait_;
+  std::optional<SingleAcquire> acquire_;
+  std::shared_ptr<SingleLease> replica_;
 };
 
-MajorityLease::MajorityLease(SharedSpec whole, HeldCopies held)
-    : whole_(std::move(whole)), limit_(limit_of(whole_->options)), held_(std::move(held)) {
-  for (std::size_t at = 0; at < copies; ++at) {
-    if (held_[at] && held_[at]->owns()) tokens_[at] = held_[at]->fencing_token();
+MajorityLease::MajorityLease(LockAt lock, Replicas replicas)
+    : KeyLease(std::move(lock)), replicas_(std::move(replicas)) {
+  for (std::size_t rank = 0; rank < max_replicas; ++rank) {
+    if (is_running(replicas_[rank])) tokens_[rank] = replicas_[rank]->only_token();
   }
 }
 
-/// The constructor has read the fencing tokens before this check. So the holder has the tokens of a
-/// majority, even if the process was stopped in between.
-bool MajorityLease::begin() {
-  if (!owns()) return false;
-  for (const auto& copy : held()) {
-    if (copy) copy->note_acquired();  // LockOptions::at_least counts from when all are held
-  }
-  renew_as_asked(whole_->options);
-  return true;
-}
-
-bool MajorityLease::enter_again(const LockSpec& inner) {
-  if (generation_ != process_generation()) return false;  // an observer has forked
-  {
-    const MutexLock lock(mutex_);
-    if (levels_ == 0) return false;
-    if (is_over_ || majority_lease(held_).count() == 0) throw lost_further_out(LockAt(whole_));
-    if (!whole_->covers(inner)) raise_not_covered(LockAt(whole_), inner);
-    ++levels_;
-  }
-  try {
-    renew_as_asked(inner.options);
-  } catch (const std::exception&) {  // no thread: the lease ends in time, and the loss is reported
-  }
-  return true;
-}
-
-/// The first level that asks for renewal begins it, and its LockOptions::max_hold counts.
-void MajorityLease::renew_as_asked(const LockOptions& options) {
-  if (!options.renew || renews_.exchange(true)) return;
-  limit_.store(limit_of(options));
-  for (const auto& copy : held()) {
-    if (copy) renew(*copy);
-  }
-  watch();
-}
-
-/// Renews the copy as long as LockOptions::max_hold allows for the whole lock.
-void MajorityLease::renew(SingleLease& copy) const {
-  LockOptions options;
-  if (const auto limit = limit_.load(); limit != Clock::time_point::max()) {
-    const auto left = std::chrono::floor<milliseconds>(limit - Clock::now());
-    options.max_hold = std::max(left, milliseconds(1));
-  }
-  copy.renew_from_now_on(options);
-}
-
-milliseconds MajorityLease::remaining() const {
-  if (generation_ != process_generation()) return milliseconds(0);
-  const MutexLock lock(mutex_);
-  if (is_over_) return milliseconds(0);
-  const milliseconds time = majority_lease(held_);
-  promised_until_ = std::max<Clock::time_point>(promised_until_, Clock::now() + time);
-  return time;
-}
-
-HeldCopies MajorityLease::held() const {
-  const MutexLock lock(mutex_);
-  return held_;
-}
-
-FencingToken MajorityLease::fencing_token(std::string_view /*key*/) const {
+FencingToken MajorityLease::only_token() const {
+  const std::string& key = spec().key.text();
   throw InvalidKey(fmt::format("\"{}\" has a token at each of its servers: give the lease to "
                                "fence(), or use fencing_tokens()",
-                               whole_->key.text()),
-                   whole_->key.text());
+                               key),
+                   key);
 }
 
 std::map<std::string, FencingToken> MajorityLease::fencing_tokens() const {
   std::map<std::string, FencingToken> all;
-  const std::array<std::string, copies> names = token_names(whole_->key.given());
-  for (std::size_t at = 0; at < copies; ++at) all.emplace(names[at], tokens_[at]);
+  const std::array<std::string, max_replicas> names = token_names(spec().key.given());
+  for (std::size_t rank = 0; rank < max_replicas; ++rank) all.emplace(names[rank], tokens_[rank]);
   return all;
 }
 
-void MajorityLease::watch() const {
-  if (is_watched_.exchange(true)) return;
-  try {
-    const auto self = std::const_pointer_cast<MajorityLease>(shared_from_this());
-    Scheduler::notifying().schedule(self, next_check());
-  } catch (const std::exception&) {  // no thread: lost() tries again
-    is_watched_.store(false);
-  }
-}
-
-std::stop_token MajorityLease::lost() const {
-  if (generation_ != process_generation()) return stopped_token();
-  watch();
+Clock::time_point MajorityLease::valid_until() const {
   const MutexLock lock(mutex_);
-  return loss_.token(levels_ > 0 && (is_over_ || majority_lease(held_).count() == 0));
+  const auto until = quorum_end(replicas_);
+  promised_until_ = std::max(promised_until_, until);
+  return until;
 }
 
-/// Ends the holding if the majority is about to be lost. Returns whether it goes on.
-bool MajorityLease::stands() {
-  {
-    const MutexLock lock(mutex_);
-    if (is_over_) return false;
-    if (majority_lease(held_) > loss_margin(whole_->options.timeout)) return true;
-    is_over_ = true;
-  }
-  end_reacquires();
-  announce_loss();
-  return false;
+Replicas MajorityLease::replicas() const {
+  const MutexLock lock(mutex_);
+  return replicas_;
 }
 
-/// Gives up the copies of a lost lock, but not before the end of the lease that the holder knows,
-/// because it may still be at work. Returns when to call again.
-std::optional<Scheduler::Times> MajorityLease::withdraw_after_lease() {
-  HeldCopies rest;
+void MajorityLease::start_renewal() {
+  if (state() != State::held || is_inherited()) return;
+  for (const auto& replica : replicas()) {
+    if (replica) replica->renew_until(renewal_limit());
+  }
+  start_watchdog();
+}
+
+/// A replica may be lost at any renewal, so the quorum is checked regularly.
+Clock::time_point MajorityLease::first_check() const {
+  const auto now = Clock::now();
+  return std::min(now + std::min(length() / 12, check_interval), give_up_time());
+}
+
+std::optional<Clock::time_point> MajorityLease::watch() {
+  if (state() == State::held) {
+    if (is_renewed() && Clock::now() < renewal_limit()) start_repairs();
+    return first_check();
+  }
+  cancel_repairs();
+  // The replicas of a lost lease stay until the end that the holder knows, because it may still
+  // work.
+  Replicas rest;
   {
     const MutexLock lock(mutex_);
-    if (held_ != rest && Clock::now() < promised_until_) return Times::at(promised_until_);
-    rest.swap(held_);
+    if (replicas_ != rest && Clock::now() < promised_until_) return promised_until_;
+    rest.swap(replicas_);
   }
-  for (const auto& copy : rest) {
-    if (copy) copy->remove_async();
-  }
+  remove_all_async(rest);
   return std::nullopt;
 }
 
-std::optional<Scheduler::Times> MajorityLease::run(milliseconds /*limit*/) {
-  if (!stands()) return withdraw_after_lease();
-  if (renews_) reacquire_missing();
-  return next_check();
-}
-
-void MajorityLease::announce_loss() {
-  if (!loss_.give()) return;
-  const bool is_at_limit = Clock::now() + loss_margin(whole_->options.timeout) >= limit_.load();
-  notify(EventKind::lost, is_at_limit ? "it was held as long as LockOptions::max_hold allows" : "");
-}
-
-Scheduler::Times MajorityLease::next_check() const {
-  const milliseconds lease = whole_->options.timeout;
-  const auto pause = std::min({lease / 12, check_interval, remaining() - loss_margin(lease)});
-  return Times::at(Clock::now() + pause);
-}
-
-void MajorityLease::reacquire_missing() {
-  if (Clock::now() >= limit_.load()) return;
-  for (std::size_t at = 0; at < copies; ++at) {
-    std::shared_ptr<ReacquireTask> task;
+/// A lost replica is acquired again only after the others were due for renewal, because an operator
+/// may have freed the whole lock.
+void MajorityLease::start_repairs() {
+  for (std::size_t rank = 0; rank < max_replicas; ++rank) {
+    std::shared_ptr<AsyncDriver> driver;
     {
       const MutexLock lock(mutex_);
-      if (is_over_ || !reacquire_tasks_[at].expired() || (held_[at] && held_[at]->owns())) continue;
+      if (state() != State::held || !repairs_[rank].expired() || is_running(replicas_[rank]))
+        continue;
       const auto now = Clock::now();
-      if (missed_[at] == Clock::time_point{}) missed_[at] = now;
-      const auto renewals = whole_->options.timeout / 3 + check_interval;
-      if (held_[at] && now < missed_[at] + renewals) continue;
-      const LockAt copy(copy_spec(*whole_, at, RestartGuard::off));
-      reacquire_tasks_[at] = task = std::make_shared<ReacquireTask>(shared_from_this(), at, copy);
+      if (missing_since_[rank] == Clock::time_point{}) missing_since_[rank] = now;
+      if (replicas_[rank] && now < missing_since_[rank] + length() / 3 + check_interval) continue;
+      driver = std::make_shared<AsyncDriver>();
+      driver->drive(
+          std::make_unique<Repair>(std::shared_ptr<MajorityLease>(shared_from_this(), this), rank,
+                                   driver->wait(std::nullopt)));
+      repairs_[rank] = driver;
     }
-    task->start();
+    driver->start();
   }
 }
 
-bool MajorityLease::add(std::size_t at, const std::shared_ptr<SingleLease>& copy) {
+void MajorityLease::cancel_repairs() noexcept {
+  std::array<std::weak_ptr<AsyncDriver>, max_replicas> all;
+  {
+    const MutexLock lock(mutex_);
+    all.swap(repairs_);
+  }
+  for (const auto& repair : all) {
+    if (const auto driver = repair.lock()) driver->cancel();
+  }
+}
+
+bool MajorityLease::add(std::size_t rank, const std::shared_ptr<SingleLease>& replica) {
   const MutexLock lock(mutex_);
-  if (is_over_ || majority_lease(held_).count() == 0) return false;
-  held_[at] = copy;
-  missed_[at] = {};
+  const auto until = quorum_end(replicas_);
+  if (state() != State::held || Clock::now() >= until) return false;
+  replicas_[rank] = replica;
+  missing_since_[rank] = {};
   return true;
 }
 
-void MajorityLease::end_reacquires() noexcept {
-  std::array<std::weak_ptr<ReacquireTask>, copies> all;
-  {
-    const MutexLock lock(mutex_);
-    all.swap(reacquire_tasks_);
-  }
-  for (const auto& one : all) {
-    if (const auto task = one.lock()) task->cancel();
-  }
+Replicas MajorityLease::begin_extension(ExtendReason reason) {
+  if (!is_held()) return {};
+  // With the missing replica, the next extension succeeds even if a server has failed.
+  if (reason == ExtendReason::by_caller) start_repairs();
+  return replicas();
 }
 
-/// Releases the first copy last, because a waiter that gets it then finds the others free.
-Release MajorityLease::release(bool awaits) noexcept {
-  if (generation_ != process_generation()) return Release::lost;
-  const KeepErrno unchanged;
-  const bool in_time = owns();
-  HeldCopies all;
+Replicas MajorityLease::end() noexcept {
+  state_.store(State::ended);
+  Replicas all;
   {
     const MutexLock lock(mutex_);
-    if (--levels_ > 0) return in_time ? Release::released : Release::lost;
-    is_over_ = true;
-    all.swap(held_);
+    all.swap(replicas_);
   }
-  end_reacquires();
-  if (is_watched_.load()) Scheduler::notifying().cancel(shared_from_this());
-  std::array<std::optional<Release>, copies> outcomes;
-  for (std::size_t at = copies; at-- > 0;) {
-    if (!all[at]) continue;
-    if (in_time && all[at]->owns()) {
-      outcomes[at] = release_copy(*all[at], awaits);
-    } else {
-      all[at]->remove_async();  // its server may be silent
+  cancel_repairs();
+  stop_watchdog();
+  return all;
+}
+
+Replicas MajorityLease::begin_release() noexcept {
+  was_held_at_release_ = is_held();
+  Replicas all = end();
+  for (auto& replica : all) {
+    if (was_held_at_release_ && is_running(replica)) {
+      replica->keep_until(kept_until());
+    } else if (replica) {
+      std::exchange(replica, nullptr)->remove_async();  // its server may be down
     }
   }
-  const auto count = [&](Release one) { return std::ranges::count(outcomes, one); };
-  // One lost entry counts as a restart of its server, whose guard has kept others out.
-  if (!in_time || count(Release::lost) > count(Release::released)) {
+  return all;
+}
+
+/// One lost replica counts as a restart of its server, whose guard has kept others out.
+Release MajorityLease::end_release(const ReplicaOutcomes& outcomes) noexcept {
+  const auto count = [&](Release outcome) { return std::ranges::count(outcomes, outcome); };
+  if (!was_held_at_release_ || count(Release::lost) > count(Release::released)) {
     announce_loss();
     return Release::lost;
   }
   const Release outcome =
       count(Release::unavailable) > 1 ? Release::unavailable : Release::released;
-  notify(EventKind::released, {}, outcome);
+  notify_released(outcome);
   return outcome;
 }
 
-Release MajorityLease::release_copy(SingleLease& copy, bool awaits) noexcept {
-  const auto began = Clock::now();
-  try {
-    if (copy.lock_at().server().health().is_avoided() && copy.release_async())
-      return Release::unavailable;
-    if (!awaits) copy.unlock();
-    const Release outcome = awaits ? copy.release() : Release::released;
-    if (outcome == Release::unavailable) watch_if_slow(copy.lock_at(), began);
-    return outcome;
-  } catch (const std::exception&) {  // the copy is free when its lease ends
-    return Release::unavailable;
-  }
-}
-
-bool MajorityLease::extend() {
-  if (!owns()) return false;
-  limit_.store(limit_of(whole_->options));
-  reacquire_missing();  // so that the next call succeeds if a server has failed
-  if (!extend_copies()) return false;
-  notify(EventKind::extended);
-  return true;
-}
-
-bool MajorityLease::extend_copies() {
-  std::exception_ptr error;
-  std::size_t extended = 0;
-  for (const auto& copy : held()) {
-    if (!copy) continue;
-    const auto began = Clock::now();
-    try {
-      throw_if_silent(copy->lock_at());
-      if (copy->extend(whole_->options.timeout)) ++extended;
-    } catch (const Error&) {
-      watch_if_slow(copy->lock_at(), began);
-      error = std::current_exception();
-    }
-  }
-  if (extended >= most_copies && owns()) return true;
-  if (error && owns()) std::rethrow_exception(error);
-  return false;
-}
-
-void MajorityLease::waive_at_least() {
-  for (const auto& copy : held()) {
-    if (copy) copy->waive_at_least();
-  }
-}
-
-void MajorityLease::notify(EventKind kind, std::string_view detail,
-                           Release outcome) const noexcept {
-  Event event;
-  event.kind = kind;
-  event.detail = detail;
-  event.duration = Clock::now() - since_;
-  event.release = outcome;
-  LockAt(whole_).notify(event);
+void MajorityLease::remove_async() noexcept {
+  if (!is_inherited()) remove_all_async(end());
 }
 
 }  // namespace memcachedlock::detail

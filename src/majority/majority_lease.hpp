@@ -1,127 +1,66 @@
-// A lock that is kept at three servers. A client holds it as long as it holds it at two of them.
+// The lease of a key that three servers keep. A client holds it while it holds it at two of them.
 #pragma once
 
 #include <array>
-#include <atomic>
 #include <chrono>
 #include <cstddef>
 #include <map>
 #include <memory>
 #include <optional>
-#include <stop_token>
-#include <string_view>
 
-#include "lease/lease_view.hpp"
-#include "lease/loss_signal.hpp"
-#include "lease/single_lease.hpp"
-#include "memcachedlock/observer.hpp"
+#include "acquire/async_driver.hpp"
+#include "lease/key_lease.hpp"
 #include "platform/mutex.hpp"
-#include "platform/process.hpp"
-#include "platform/scheduler.hpp"
-#include "waiting/lock_spec.hpp"
 
 namespace memcachedlock::detail {
 
-/// The number of servers that keep a key, and the number that makes a majority.
-constexpr std::size_t copies = 3;
-constexpr std::size_t most_copies = copies / 2 + 1;
+/// Returns until when the leases of a quorum of the replicas run.
+[[nodiscard]] Clock::time_point quorum_end(const Replicas& replicas);
 
-/// Returns the lock of a key at one of its servers, called a copy. It is an ordinary lock that is
-/// not renewed by itself, so that a waiting client does not keep others out for long.
-[[nodiscard]] SharedSpec copy_spec(const LockSpec& whole, std::size_t at, RestartGuard guard);
-/// The copies that a client holds; null for those that it does not.
-using HeldCopies = std::array<std::shared_ptr<SingleLease>, copies>;
-/// Returns how long a majority of the leases still runs.
-[[nodiscard]] std::chrono::milliseconds majority_lease(const HeldCopies& held);
-
-/// Throws Unavailable if the server of the copy is known to be silent, so that nobody waits for it.
-void throw_if_silent(const LockAt& copy);
-/// To be called after a request has failed. If that took long, the server is silent from now on.
-void watch_if_slow(const LockAt& copy, Clock::time_point began) noexcept;
-
-/// The holding of a majority of the copies. Only readers have one at the same moment: two
-/// majorities share a copy, and a writer is alone in it. Once lost, it stays lost.
+/// A KeyLease of up to three replicas. Only readers have a quorum at the same moment: two quorums
+/// share a replica, and a writer is alone in it.
 ///
-/// If the lock is renewed, or lost() was called, the thread for callbacks checks regularly whether
-/// the majority still stands. If it is renewed, background threads also acquire missing copies. A
-/// lost copy is acquired again only after the others were due for renewal, because an operator may
-/// have freed the whole lock.
-///
-/// Thread safe.
-class MajorityLease final : public LeaseView,
-                            public Scheduler::Task,
-                            public std::enable_shared_from_this<MajorityLease> {
+/// If the lease is renewed, background threads also acquire the replicas that it lacks.
+class MajorityLease final : public KeyLease {
  public:
-  using Times = Scheduler::Times;
+  /// Reads the fencing tokens of the replicas. The caller checks is_held() after that. So the
+  /// holder has the tokens of a quorum, even if the process was stopped in between.
+  MajorityLease(LockAt lock, Replicas replicas);
 
-  MajorityLease(SharedSpec whole, HeldCopies held);
-  /// Returns whether the copies are a majority. If so, and if LockOptions::renew is set, they are
-  /// renewed from now on.
-  [[nodiscard]] bool begin();
-  /// Adds a level for the holder, without a request. False if it has released the lock. Throws
-  /// LeaseLost if the lock is lost, and WouldDeadlock if a reader wants to write.
-  [[nodiscard]] bool enter_again(const LockSpec& inner);
-
-  /// Leaves one level; the last one releases the lock. Returns `released` if the lock was held
-  /// until now and enough copies are free for the next holder. If `awaits` is false, that may only
-  /// mean that the requests were sent.
-  Release release(bool awaits) noexcept;
-  /// Extends the leases of all copies. False if the lock is lost. If too few could be extended,
-  /// throws Unavailable or ServerError, and the old leases run on.
-  bool extend();
-  /// extend() for an acquire: acquires no missing copy, and notifies no observer.
-  bool extend_copies();
-  void waive_at_least();
-
-  [[nodiscard]] bool owns() const override { return remaining().count() > 0; }
-  [[nodiscard]] std::chrono::milliseconds remaining() const override;
   /// Always throws InvalidKey, because there is a token for each server.
-  [[nodiscard]] FencingToken fencing_token(std::string_view key) const override;
-  [[nodiscard]] FencingToken fencing_token() const override { return fencing_token({}); }
-  /// Returns the tokens of the acquire, each under a name of its copy. Two holders have at least
-  /// one copy in common. The later holder has the higher token for each common copy.
+  [[nodiscard]] FencingToken only_token() const override;
+  /// Returns the tokens of the acquire, each under the name of its replica. Two holders have at
+  /// least one replica in common, and the later holder has the higher token there.
   [[nodiscard]] std::map<std::string, FencingToken> fencing_tokens() const override;
-  [[nodiscard]] const LockSpec* any_spec() const override { return whole_.get(); }
-  [[nodiscard]] std::stop_token lost() const override;
-  [[nodiscard]] bool is_reporting_loss() const override { return loss_.is_reporting(); }
-
-  std::optional<Times> run(std::chrono::milliseconds limit) override;
+  [[nodiscard]] Clock::time_point valid_until() const override;
+  void start_renewal() override;
+  [[nodiscard]] Replicas begin_extension(ExtendReason reason) override;
+  [[nodiscard]] Replicas begin_release() noexcept override;
+  [[nodiscard]] Release end_release(const ReplicaOutcomes& outcomes) noexcept override;
+  void remove_async() noexcept override;
 
  private:
-  class ReacquireTask;
+  class Repair;
 
-  [[nodiscard]] HeldCopies held() const;
-  void renew_as_asked(const LockOptions& options);
-  void renew(SingleLease& copy) const;
-  [[nodiscard]] bool stands();
-  static Release release_copy(SingleLease& copy, bool awaits) noexcept;
-  std::optional<Times> withdraw_after_lease();
-  void watch() const;
-  [[nodiscard]] Times next_check() const;
-  void reacquire_missing();
-  /// Adds a copy that was acquired in the background. False if the lock is not held any more, so
-  /// that the caller must release the copy.
-  [[nodiscard]] bool add(std::size_t at, const std::shared_ptr<SingleLease>& copy);
-  void end_reacquires() noexcept;
-  void announce_loss();
-  void notify(EventKind kind, std::string_view detail = {},
-              Release outcome = Release::released) const noexcept;
+  [[nodiscard]] std::chrono::milliseconds length() const override { return spec().options.timeout; }
+  [[nodiscard]] Clock::time_point first_check() const override;
+  std::optional<Clock::time_point> watch() override;
 
-  const SharedSpec whole_;
-  std::array<FencingToken, copies> tokens_{};  // those of the acquire
-  const Clock::time_point since_ = Clock::now();
-  const unsigned generation_ = process_generation();
-  std::atomic<Clock::time_point> limit_;  // LockOptions::max_hold
-  std::atomic<bool> renews_{false};
-  mutable std::atomic<bool> is_watched_{false};
-  mutable LossSignal loss_;
+  [[nodiscard]] Replicas replicas() const;
+  /// Ends the lease, and returns its replicas.
+  [[nodiscard]] Replicas end() noexcept;
+  void start_repairs();
+  void cancel_repairs() noexcept;
+  /// Adds a replica that a Repair has acquired. Returns false if the lease is not held any more.
+  [[nodiscard]] bool add(std::size_t rank, const std::shared_ptr<SingleLease>& replica);
+
+  std::array<FencingToken, max_replicas> tokens_{};
+  bool was_held_at_release_ = false;  // used by the one release
   mutable Mutex mutex_;
-  HeldCopies held_ MCL_GUARDED_BY(mutex_);
-  unsigned levels_ MCL_GUARDED_BY(mutex_) = 1;
-  bool is_over_ MCL_GUARDED_BY(mutex_) = false;                        // lost, or released
-  mutable Clock::time_point promised_until_ MCL_GUARDED_BY(mutex_){};  // by remaining()
-  std::array<std::weak_ptr<ReacquireTask>, copies> reacquire_tasks_ MCL_GUARDED_BY(mutex_);
-  std::array<Clock::time_point, copies> missed_ MCL_GUARDED_BY(mutex_){};  // when found missing
+  Replicas replicas_ MCL_GUARDED_BY(mutex_);
+  mutable Clock::time_point promised_until_ MCL_GUARDED_BY(mutex_){};  // by valid_until()
+  std::array<std::weak_ptr<AsyncDriver>, max_replicas> repairs_ MCL_GUARDED_BY(mutex_);
+  std::array<Clock::time_point, max_replicas> missing_since_ MCL_GUARDED_BY(mutex_){};
 };
 
 }  // namespace memcachedlock::detail

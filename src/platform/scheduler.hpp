@@ -40,6 +40,9 @@ class Scheduler {
     Clock::time_point due;
     Clock::time_point latest;
     static Times at(Clock::time_point time) { return {time, time}; }
+    /// Runs a task before all others that are due. Releases and grants use this, so that the polls
+    /// of many waiters can't delay them.
+    static Times high_priority() { return {{}, Clock::now()}; }
   };
 
   class Task;

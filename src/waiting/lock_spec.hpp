@@ -9,6 +9,8 @@
 #include <utility>
 
 #include "cluster/cluster.hpp"
+#include "cluster/server_poller.hpp"
+#include "memcachedlock/error.hpp"
 #include "memcachedlock/key.hpp"
 #include "memcachedlock/observer.hpp"
 #include "memcachedlock/options.hpp"
@@ -16,15 +18,19 @@
 
 namespace memcachedlock::detail {
 
-/// Immutable. Shared by the lock object, those that it was moved to, its acquires, its holding, and
-/// the background work for it.
+/// The number of servers that keep a key with LockOptions::majority.
+constexpr std::size_t max_replicas = 3;
+
+/// What a lock is made with, for one key. Immutable. Shared by the lock object, those that it was
+/// moved to, its acquires, its lease, and the background work for it.
 struct LockSpec {
   LockSpec(std::shared_ptr<Cluster> the_cluster, Key the_key, LockOptions the_options,
-           LockType the_type)
+           LockType the_type, bool as_replica = false)
       : cluster(std::move(the_cluster)),
         key(std::move(the_key)),
         options(std::move(the_options)),
         type(the_type),
+        is_replica(as_replica),
         list_hash(std::hash<std::string>{}(cluster->name())),
         key_hash(std::hash<std::string>{}(key.item())),
         history(KeyStats::of(key)),
@@ -34,6 +40,24 @@ struct LockSpec {
     LockOptions shared = options;
     shared.mode = Mode::shared;
     return std::make_shared<const LockSpec>(cluster, key, std::move(shared), type);
+  }
+
+  /// Returns whether the lock consists of replicas.
+  [[nodiscard]] bool is_majority() const noexcept { return options.majority && !is_replica; }
+  /// Returns how many replicas a holder needs.
+  [[nodiscard]] std::size_t quorum_size() const noexcept {
+    return is_majority() ? max_replicas / 2 + 1 : 1;
+  }
+  /// Returns the lock of one replica. It is not renewed by itself, so that a client which waits for
+  /// the next replica does not keep others out for long.
+  [[nodiscard]] std::shared_ptr<const LockSpec> replica(std::size_t rank,
+                                                        RestartGuard guard) const {
+    LockOptions own = options;
+    own.renew = false;
+    own.restart_guard = guard;
+    return std::make_shared<const LockSpec>(
+        cluster, key.copy(cluster->options().prefix, static_cast<int>(rank)), std::move(own),
+        LockType::lock, true);
   }
 
   /// Whether both name the same lock, for the tables of this process.
@@ -54,6 +78,7 @@ struct LockSpec {
   const Key key;
   const LockOptions options;
   const LockType type;
+  const bool is_replica;  ///< the lock at one server of a key with LockOptions::majority
   /// Hash of the server list as the client was given it. Clients that write the same list
   /// differently have different local queues.
   const std::size_t list_hash;
@@ -91,14 +116,30 @@ class LockAt {
   Admission admit(const Snapshot& snapshot, RestartGuard guard) const {
     return spec_->cluster->admit(*server_, spec_->key, snapshot, spec_->options.timeout, guard);
   }
+  /// Returns whether this is a replica at a server that has not answered lately. Callers don't wait
+  /// for such a server, because the other two can stand in.
+  [[nodiscard]] bool is_avoided() const {
+    return spec_->is_replica && server_->health().is_avoided();
+  }
+  void throw_if_avoided() const {
+    if (!is_avoided()) return;
+    throw Unavailable(server_->name() + " has not answered lately", spec_->key.text(),
+                      server_->name());
+  }
+  /// To be called after a request has failed. If that took long, replicas avoid the server until it
+  /// answers.
+  void avoid_if_slow(Clock::time_point began) const noexcept {
+    if (!spec_->is_replica || !server_->took_long(Clock::now() - began)) return;
+    poll_unresponsive_server(spec_->cluster, *server_, spec_->options.timeout);
+  }
   /// Notifies the observer, after filling in what all events of this lock have in common.
   void notify(Event event) const noexcept {
     if (!spec_->cluster->options().observer) return;
-    // A MajorityLock notifies the observer itself; its copies only report trouble with their
+    // A majority notifies the observer itself. Its replicas only report the errors of their
     // servers.
     const bool is_error =
         event.kind == EventKind::unavailable || event.kind == EventKind::servers_differ;
-    if (spec_->options.majority && !is_error) return;
+    if (spec_->is_replica && !is_error) return;
     event.key = spec_->key.text();
     event.scope = spec_->options.scope;
     event.server = server_->name();
@@ -114,6 +155,10 @@ class LockAt {
   Server* server_;
 };
 
+/// What waits for an acquire.
+enum class Waiting { nothing, thread, event_loop };
+
+/// What a holder must know of a waiter to write the record in that waiter's name.
 struct LockRequest {
   LockAt lock;
   OwnerId owner;

@@ -4,6 +4,7 @@
 #include "memcachedlock/detail/export.hpp"
 
 #include <chrono>
+#include <concepts>
 #include <exception>
 #include <functional>
 #include <memory>
@@ -11,10 +12,43 @@
 
 #include "memcachedlock/lease.hpp"
 #include "memcachedlock/lock.hpp"
+#include "memcachedlock/lock_set.hpp"
 
 namespace memcachedlock::detail {
 
-/// An operation that a background thread of the lock's server carries out. A lock object can be
+/// Refers to a lock object of any class.
+class LockRef {
+ public:
+  template <class AnyLock>
+  requires std::convertible_to<AnyLock, BasicLock&>
+  explicit(false) LockRef(AnyLock&& lock) noexcept
+      : one_(&static_cast<BasicLock&>(lock)) {}  // NOLINT(*-forwarding-reference-overload)
+  template <class AnyLock>
+  requires std::convertible_to<AnyLock, LockSet&>
+  explicit(false) LockRef(AnyLock&& set) noexcept
+      : set_(&static_cast<LockSet&>(set)) {}  // NOLINT(*-forwarding-reference-overload)
+
+  /// Calls `f` with the BasicLock or the LockSet.
+  template <class F>
+  decltype(auto) visit(const F& f) const {
+    return one_ != nullptr ? f(*one_) : f(*set_);
+  }
+  /// Returns the key, or the first one, for errors.
+  [[nodiscard]] const std::string& key() const {
+    return one_ != nullptr ? one_->key() : set_->keys().front();
+  }
+  /// Returns the server of the key; empty for a set.
+  [[nodiscard]] std::string server() const {
+    return one_ != nullptr ? one_->server() : std::string();
+  }
+  [[nodiscard]] MEMCACHEDLOCK_HIDDEN LockCore& core() const noexcept;
+
+ private:
+  BasicLock* one_ = nullptr;
+  LockSet* set_ = nullptr;
+};
+
+/// An operation that the background threads of the lock's servers carry out. A lock object can be
 /// used by one operation at a time, and must stay where it is until the end. This object itself is
 /// not needed after start().
 class MEMCACHEDLOCK_EXPORT AsyncOperation {
@@ -39,7 +73,6 @@ class MEMCACHEDLOCK_EXPORT AsyncOperation {
   explicit AsyncOperation(std::shared_ptr<Task> task);
   ~AsyncOperation();
 
- private:
   const std::shared_ptr<Task> task_;
 };
 
@@ -53,11 +86,9 @@ class MEMCACHEDLOCK_EXPORT AsyncAcquire : public AsyncOperation {
   /// Without `limit`, waits as long as lock() would. If LockOptions::owner is
   /// OwnerId::this_thread(), the lock object itself is the owner. Throws std::system_error as
   /// lock() does.
+  AsyncAcquire(LockRef lock, std::optional<std::chrono::nanoseconds> limit, Done done);
   AsyncAcquire(BasicLock& lock, std::optional<std::chrono::nanoseconds> limit, Done done);
   ~AsyncAcquire();
-
- private:
-  class MEMCACHEDLOCK_HIDDEN AcquireTask;
 };
 
 /// Releases a lock, as release() does.
@@ -66,11 +97,9 @@ class MEMCACHEDLOCK_EXPORT AsyncRelease : public AsyncOperation {
   /// Called as AsyncAcquire::Done is, with an error or the outcome.
   using Done = std::function<void(std::exception_ptr, Release)>;
 
+  AsyncRelease(LockRef lock, Done done);
   AsyncRelease(BasicLock& lock, Done done);
   ~AsyncRelease();
-
- private:
-  class MEMCACHEDLOCK_HIDDEN ReleaseTask;
 };
 
 /// Extends a lease, as extend() does.
@@ -79,11 +108,9 @@ class MEMCACHEDLOCK_EXPORT AsyncExtend : public AsyncOperation {
   /// Called as AsyncAcquire::Done is, with an error, or with whether the lease was extended.
   using Done = std::function<void(std::exception_ptr, bool)>;
 
+  AsyncExtend(LockRef lock, Done done);
   AsyncExtend(BasicLock& lock, Done done);
   ~AsyncExtend();
-
- private:
-  class MEMCACHEDLOCK_HIDDEN ExtendTask;
 };
 
 }  // namespace memcachedlock::detail

@@ -11,6 +11,7 @@
 #include <mutex>
 #include <optional>
 #include <ranges>
+#include <stop_token>
 #include <string>
 #include <string_view>
 #include <tuple>
@@ -161,21 +162,25 @@ concept Leased = requires(AnyLock& lock) {
       name.text(), server);
 }
 
+/// The same for a lock whose release has found it lost. `lease` is from before the release.
+template <class AnyLock>
+[[noreturn]] void raise_lost(AnyLock& lock, const std::string& key, const Lease& lease) {
+  if constexpr (std::derived_from<AnyLock, LockSet>) {
+    const std::string& lost = lock.lost_keys().empty() ? key : lock.lost_keys().front();
+    raise_lost(lost, std::string(), lease.fencing_tokens()[lost]);
+  } else {
+    std::string server;
+    if constexpr (requires { lock.server(); }) server = lock.server();
+    const auto tokens = lease.fencing_tokens();  // a majority has three
+    raise_lost(key, server, tokens.empty() ? FencingToken{} : tokens.begin()->second);
+  }
+}
+
 template <class AnyLock>
 void release(AnyLock& lock, const std::string& key) {
-  if constexpr (std::derived_from<AnyLock, LockSet>) {
+  if constexpr (Leased<AnyLock>) {
     const Lease lease = lock.lease();
-    if (lock.release() != Release::lost) return;
-    const std::string& lost = lock.lost_keys().empty() ? key : lock.lost_keys().front();
-    raise_lost(lost, {}, lease.fencing_tokens()[lost]);
-  } else if constexpr (Leased<AnyLock>) {
-    const FencingToken token = lock.lease().fencing_token();
-    if (lock.release() != Release::lost) return;
-    if constexpr (requires { lock.server(); }) {
-      raise_lost(key, lock.server(), token);
-    } else {
-      raise_lost(key, {}, token);
-    }
+    if (lock.release() == Release::lost) raise_lost(lock, key, lease);
   } else {
     lock.unlock();
   }
@@ -250,8 +255,9 @@ class ZLockSet : public LockSet {
   void reserve() { LockSet::reserve(options_->reservation); }
   [[nodiscard]] DeferredRelease defer_release() { return DeferredRelease(std::move(*this)); }
   template <class Body>
-  auto run(Body&& body) -> std::invoke_result_t<Body&, const Lease&, bool> {
-    return ZLockRun<ZLockSet, ConflictErrors...>(*this, *options_)(body);
+  auto run(Body&& body, const std::stop_token& stop)
+      -> std::invoke_result_t<Body&, const Lease&, bool> {
+    return ZLockRun<ZLockSet, ConflictErrors...>(*this, *options_, stop)(body);
   }
 
  private:
@@ -266,18 +272,17 @@ struct RunHeld {
   LockOptions options;
 
   template <class F, class... Args>
-  decltype(auto) operator()(std::vector<std::string> keys, F& callable, Args&&... args) const {
+  decltype(auto) operator()(std::vector<std::string> keys, const std::stop_token& stop, F& callable,
+                            Args&&... args) const {
     LockSet locks(client.get(), std::move(keys), options, type_of<AnyLock>);
-    locks.lock();
+    locks.lock(stop);
     return run_held(locks, name_of(locks.keys()), callable, std::forward<Args>(args)...);
   }
   template <class F, class... Args>
-  decltype(auto) operator()(const std::string& key, F& callable, Args&&... args) const {
-    if (options.majority) {
-      return (*this)(std::vector{key}, callable, std::forward<Args>(args)...);
-    }
+  decltype(auto) operator()(const std::string& key, const std::stop_token& stop, F& callable,
+                            Args&&... args) const {
     AnyLock lock(client.get(), key, options);
-    lock.lock();
+    lock.lock(stop);
     return run_held(lock, key, callable, std::forward<Args>(args)...);
   }
 };
@@ -318,7 +323,8 @@ struct RunZLocked {
 
   /// `Keys`: a std::string, or several.
   template <class Keys, class F, class... Args>
-  decltype(auto) operator()(const Keys& keys, F& callable, Args&&... args) const {
+  decltype(auto) operator()(const Keys& keys, const std::stop_token& stop, F& callable,
+                            Args&&... args) const {
     constexpr bool only_reads = OnlyReads<F, Args&&...>;
     constexpr bool repeatable =
         only_reads || ((std::is_lvalue_reference_v<Args> ||
@@ -328,14 +334,16 @@ struct RunZLocked {
     using AnyLock = std::conditional_t<std::same_as<Keys, std::string>, ZLock<ConflictErrors...>,
                                        ZLockSet<ConflictErrors...>>;
     AnyLock lock(client.get(), keys, std::move(mine));
-    return lock.run([&](const Lease& lease, bool last) -> decltype(auto) {
-      if constexpr (only_reads) {
-        if (!last) return call(callable, lease, static_cast<ReadOnly<Args&&>>(args)...);
-      } else if constexpr (repeatable) {
-        if (!last) return call(callable, lease, reusable<Args>(args)...);
-      }
-      return call(callable, lease, std::forward<Args>(args)...);
-    });
+    return lock.run(
+        [&](const Lease& lease, bool last) -> decltype(auto) {
+          if constexpr (only_reads) {
+            if (!last) return call(callable, lease, static_cast<ReadOnly<Args&&>>(args)...);
+          } else if constexpr (repeatable) {
+            if (!last) return call(callable, lease, reusable<Args>(args)...);
+          }
+          return call(callable, lease, std::forward<Args>(args)...);
+        },
+        stop);
   }
 };
 

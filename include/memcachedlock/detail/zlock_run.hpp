@@ -3,7 +3,9 @@
 
 #include "memcachedlock/detail/export.hpp"
 
+#include <chrono>
 #include <mutex>
+#include <stop_token>
 #include <thread>
 #include <type_traits>
 
@@ -23,7 +25,8 @@ namespace memcachedlock::detail {
 template <class AnyLock, class... ConflictErrors>
 class ZLockRun {
  public:
-  ZLockRun(AnyLock& lock, const ZLockOptions& options) : lock_(lock), options_(options) {}
+  ZLockRun(AnyLock& lock, const ZLockOptions& options, const std::stop_token& stop)
+      : lock_(lock), options_(options), stop_(stop) {}
 
   template <class Body>
   auto operator()(Body& body) -> std::invoke_result_t<Body&, const Lease&, bool> {
@@ -38,7 +41,8 @@ class ZLockRun {
  private:
   template <class Body>
   auto run_inside(Body& body) -> std::invoke_result_t<Body&, const Lease&, bool> {
-    std::unique_lock<AnyLock> held(lock_);
+    lock_.lock(stop_);
+    std::unique_lock<AnyLock> held(lock_, std::adopt_lock);
     for (int attempt = 1;; ++attempt) {
       const bool last = attempt == options_.max_attempts;
       try {
@@ -63,8 +67,8 @@ class ZLockRun {
       throw InvalidOption(
           "ZLockOptions::transaction is Transaction::outside, which throws the first ConflictError "
           "itself; name one before it that can be made from a std::string, or from nothing");
-    } else if (!lock_.try_lock()) {
-      lock_.lock();
+    } else if (!lock_.try_lock_for(std::chrono::seconds(0), stop_)) {
+      lock_.lock(stop_);
       reserve_for_retry();
       detail::throw_conflict<First>(
           "memcachedlock: had to wait for the lock, so this transaction is out of date; begin it "
@@ -104,11 +108,13 @@ class ZLockRun {
       return;  // the lease runs on; the store protects its data in any case
     }
     held.unlock();
-    held.lock();
+    lock_.lock(stop_);
+    held = std::unique_lock(lock_, std::adopt_lock);
   }
 
   AnyLock& lock_;
   const ZLockOptions& options_;
+  const std::stop_token& stop_;
 };
 
 }  // namespace memcachedlock::detail

@@ -1,0 +1,121 @@
+#include "acquire/key_acquire.hpp"
+
+#include <cassert>
+#include <utility>
+
+#include "base/event_buffer.hpp"
+#include "entry/cleanup_queue.hpp"
+#include "lease/reentry_table.hpp"
+#include "platform/thread_guards.hpp"
+
+namespace memcachedlock::detail {
+
+KeyAcquire::KeyAcquire(const OwnerId& owner, const Wait& wait) : owner_(owner), wait_(wait) {
+  set_memory_aside();
+}
+
+std::optional<Pending> KeyAcquire::step(bool cancelled) {
+  const NoCancellation meanwhile;  // pthread_cancel() takes effect while the thread sleeps
+  (void)notice_fork();
+  assert(result_.kind == KeyLevel::Kind::none);
+  std::optional<Pending> next;
+  {
+    const EventBuffer buffer;
+    next = advance(cancelled);
+  }
+  return notice_fork() ? Pending::now_at(server()) : next;
+}
+
+/// An observer may fork, and return in the child. Entries and leases of the acquire belong to the
+/// parent, and so do the threads that would wake this one.
+bool KeyAcquire::notice_fork() noexcept {
+  if (generation_ == process_generation()) return false;
+  generation_ = process_generation();
+  forget_parent();
+  result_ = {};
+  return true;
+}
+
+void KeyAcquire::give_up(GiveUp reason) noexcept {
+  abandon();
+  if (is_contended_) notify_given_up(reason);
+}
+
+KeyAcquire::Reentry KeyAcquire::reenter() {
+  if (!spec().reenters()) return Reentry::none;
+  auto [lease, is_reserved, is_busy, is_lost] = ReentryTable::instance().enter(spec(), owner_);
+  if (is_busy) return Reentry::busy;
+  if (is_lost) {
+    const LeaseLost error = lost_further_out(lock_at());
+    // A ZLock may go on unlocked, because the store behind it refuses conflicting writes.
+    if (spec().type == LockType::zlock) {
+      proceed_unlocked(error.what(), std::move(lease));
+      return Reentry::entered;
+    }
+    notify_given_up(GiveUp::lost);
+    throw error;
+  }
+  if (is_reserved) lease = resume_reservation(spec(), owner_, lease);
+  if (!lease) return Reentry::none;
+  lease->renew_if_asked(spec().options);
+  result_ = {KeyLevel::Kind::reentered, std::move(lease)};
+  if (is_reserved) {
+    notify_end(EventKind::acquired);
+  } else if (is_contended_) {
+    notify_given_up(GiveUp::entered);
+  }
+  return Reentry::entered;
+}
+
+void KeyAcquire::succeed(const std::shared_ptr<KeyLease>& lease) {
+  try {
+    result_.lease = spec().reenters() ? ReentryTable::instance().put(owner_, lease) : lease;
+  } catch (const std::bad_alloc&) {
+    lease->remove_async();
+    throw;
+  }
+  if (result_.lease == lease) {
+    result_.kind = KeyLevel::Kind::acquired;
+    return notify_end(EventKind::acquired);
+  }
+  // Another thread of the owner has acquired the key meanwhile.
+  result_.kind = KeyLevel::Kind::reentered;
+  lease->remove_now();
+  result_.lease->renew_if_asked(spec().options);
+  notify_given_up(GiveUp::entered);
+}
+
+void KeyAcquire::proceed_unlocked(std::string_view why, std::shared_ptr<KeyLease> lost) {
+  result_ = {KeyLevel::Kind::unprotected, std::move(lost)};
+  notify_end(EventKind::proceeded_unlocked, why);
+}
+
+std::uint64_t KeyAcquire::wait_number() const noexcept {
+  return static_cast<std::uint64_t>(started_.time_since_epoch().count());
+}
+
+void KeyAcquire::notify_contended() {
+  if (std::exchange(is_contended_, true)) return;
+  Event event;
+  event.kind = EventKind::contended;
+  event.wait = wait_number();
+  lock_at().notify(event);
+}
+
+void KeyAcquire::notify_given_up(GiveUp reason, std::string_view detail) {
+  notify_end(EventKind::given_up, detail.empty() ? to_string(reason) : detail, reason);
+}
+
+void KeyAcquire::notify_end(EventKind kind, std::string_view detail, GiveUp reason) {
+  Event event;
+  event.kind = kind;
+  event.duration = Clock::now() - started_;
+  event.detail = detail;
+  event.ends_contention = std::exchange(is_contended_, false);
+  if (event.ends_contention) event.wait = wait_number();
+  event.give_up = reason;
+  if (kind == EventKind::acquired) event.token = result_.lease->event_token();
+  lock_at().notify(event);
+}
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,100 @@
+// The acquire of one key, whether one server keeps it or a majority of three.
+#pragma once
+
+#include <memory>
+#include <optional>
+#include <string_view>
+
+#include "acquire/operation.hpp"
+#include "lease/key_lease.hpp"
+#include "memcachedlock/observer.hpp"
+#include "memcachedlock/options.hpp"
+#include "platform/process.hpp"
+#include "waiting/lock_spec.hpp"
+
+namespace memcachedlock::detail {
+
+/// How an acquire has ended for one key.
+struct KeyLevel {
+  enum class Kind {
+    none,        ///< the key was not acquired
+    acquired,    ///< `lease` is new
+    reentered,   ///< the owner had `lease` before
+    unprotected  ///< the work runs without the lock; `lease` is null, or was lost at an outer level
+  };
+  Kind kind = Kind::none;
+  std::shared_ptr<KeyLease> lease;
+
+  [[nodiscard]] bool is_locked() const noexcept {
+    return kind == Kind::acquired || kind == Kind::reentered;
+  }
+};
+
+/// Acquires one key, or enters it again. This class has the re-entry, the result and the events.
+/// Its subclasses make the requests. When the acquire has ended, whatever it wrote to memcached is
+/// held, handed to another thread, or being removed.
+///
+/// The observer hears at most once that the acquire waits, and if so, also how it ended.
+class KeyAcquire : public Operation {
+ public:
+  /// Throws what BasicLock::lock() throws, except TimedOut.
+  std::optional<Pending> step(bool cancelled) final;
+  /// Abandons the acquire, and reports its end if its wait was reported.
+  void give_up(GiveUp reason) noexcept;
+
+  /// After the last step: the level, which the caller must leave unless its kind is `none`.
+  [[nodiscard]] const KeyLevel& result() const noexcept { return result_; }
+  [[nodiscard]] bool is_contended() const noexcept { return is_contended_; }
+  /// After a restart of a server: until when the acquire can't go on, because older leases may run.
+  [[nodiscard]] std::optional<Clock::time_point> guarded_until() const {
+    return guarded_until_ > Clock::now() ? std::optional(guarded_until_) : std::nullopt;
+  }
+  /// Returns the server that the next step asks.
+  [[nodiscard]] virtual Server& server() const = 0;
+  /// Returns the lock that was not free, for the error of a timeout.
+  [[nodiscard]] virtual LockAt busy() const { return lock_at(); }
+
+ protected:
+  /// Keeps references to `owner` and `wait`.
+  KeyAcquire(const OwnerId& owner, const Wait& wait);
+
+  /// Does the work of step(). Observers are called only after it, because they may fork.
+  virtual std::optional<Pending> advance(bool cancelled) = 0;
+  /// In a forked child: forgets all entries without removing them, because they are the parent's.
+  virtual void forget_parent() noexcept = 0;
+  /// Returns the lock at the server that events name.
+  [[nodiscard]] virtual const LockAt& lock_at() const noexcept = 0;
+
+  /// Returns true in a new forked child, where the acquire begins anew.
+  bool notice_fork() noexcept;
+  enum class Reentry { none, busy, entered };
+  /// Enters the key if the owner holds it already, or has it reserved. Throws LeaseLost,
+  /// SlotsDiffer, WouldDeadlock, and for a reservation what a request throws.
+  [[nodiscard]] Reentry reenter();
+  /// Ends the acquire with a new lease.
+  void succeed(const std::shared_ptr<KeyLease>& lease);
+  void proceed_unlocked(std::string_view why, std::shared_ptr<KeyLease> lost = nullptr);
+
+  void notify_contended();
+  void notify_given_up(GiveUp reason, std::string_view detail = {});
+
+  [[nodiscard]] const LockSpec& spec() const noexcept { return *lock_at(); }
+  [[nodiscard]] const Wait& wait() const noexcept { return wait_; }
+  [[nodiscard]] Clock::time_point started() const noexcept { return started_; }
+  void set_guarded_until(Clock::time_point time) noexcept { guarded_until_ = time; }
+
+ private:
+  void notify_end(EventKind kind, std::string_view detail = {}, GiveUp reason = GiveUp::none);
+  /// For Event::wait.
+  [[nodiscard]] std::uint64_t wait_number() const noexcept;
+
+  const OwnerId& owner_;
+  const Wait& wait_;
+  const Clock::time_point started_ = Clock::now();
+  unsigned generation_ = process_generation();
+  Clock::time_point guarded_until_{};
+  bool is_contended_ = false;
+  KeyLevel result_;
+};
+
+}  // namespace memcachedlock::detail

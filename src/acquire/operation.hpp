@@ -1,0 +1,61 @@
+// What the two drivers run: an operation in steps, none of which sleeps.
+#pragma once
+
+#include <algorithm>
+#include <chrono>
+#include <functional>
+#include <optional>
+#include <string>
+
+#include "platform/clock.hpp"
+#include "platform/scheduler.hpp"
+#include "server/server.hpp"
+#include "waiting/lock_spec.hpp"
+
+namespace memcachedlock::detail {
+
+/// How an acquire waits. Its driver supplies this, and all parts of the acquire share it.
+struct Wait {
+  Waiting how = Waiting::nothing;
+  std::optional<Clock::time_point> deadline;  ///< nothing if there is no limit
+  /// Makes the next step due at once. Any thread may call it, and it does not block.
+  std::function<void()> wake;
+  /// For event loops, whose steps run elsewhere: the thread_label() of the thread that began the
+  /// acquire.
+  std::string thread_label;
+
+  [[nodiscard]] bool is_over() const { return deadline && Clock::now() >= *deadline; }
+  /// Returns when to look at the clock again on the way to `time`. That is within the deadline, and
+  /// within max_sleep, because timers stand still while the machine is suspended.
+  [[nodiscard]] Clock::time_point next_check(Clock::time_point time) const {
+    return std::min<Clock::time_point>({time, Clock::now() + max_sleep, deadline.value_or(time)});
+  }
+};
+
+/// Says when and where an operation needs its next step.
+struct Pending {
+  Clock::time_point due;  ///< or earlier, after Wait::wake
+  Server* server;         ///< the only server that the step may wait for on an event loop
+  NotificationSocket* socket = nullptr;  ///< to be read until then, if the acquire is in a queue
+
+  static Pending now_at(Server& server) { return {Clock::now(), &server}; }
+};
+
+/// A state machine that ThreadDriver or AsyncDriver runs. Used by one thread at a time.
+class Operation {
+ public:
+  virtual ~Operation() = default;
+  Operation(const Operation&) = delete;
+  Operation& operator=(const Operation&) = delete;
+
+  /// Makes a few requests, and never sleeps. Returns nothing when the operation has ended. An
+  /// exception ends it too.
+  virtual std::optional<Pending> step(bool cancelled) = 0;
+  /// Ends the operation without a request. What it has written is removed in the background.
+  virtual void abandon() noexcept = 0;
+
+ protected:
+  Operation() = default;
+};
+
+}  // namespace memcachedlock::detail

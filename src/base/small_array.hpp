@@ -1,0 +1,51 @@
+// An array whose size is chosen at run time, and that needs no memory if it is short.
+#pragma once
+
+#include <array>
+#include <cassert>
+#include <cstddef>
+#include <memory>
+#include <span>
+#include <utility>
+
+namespace memcachedlock::detail {
+
+/// Stores up to `inline_size` elements in itself, because most locks have one key, and their
+/// release must work when no memory is left. The elements begin default-constructed.
+template <class T, std::size_t inline_size = 1>
+class SmallArray {
+ public:
+  SmallArray() = default;
+  explicit SmallArray(std::size_t size) : size_(size) {
+    if (size > inline_size) heap_ = std::make_unique<T[]>(size);  // NOLINT(*-c-arrays)
+  }
+  SmallArray(SmallArray&& other) noexcept { *this = std::move(other); }
+  SmallArray& operator=(SmallArray&& other) noexcept {
+    size_ = std::exchange(other.size_, 0);
+    inline_ = std::move(other.inline_);
+    heap_ = std::move(other.heap_);
+    return *this;
+  }
+  ~SmallArray() = default;
+
+  [[nodiscard]] std::size_t size() const noexcept { return size_; }
+  [[nodiscard]] T* begin() noexcept { return heap_ ? heap_.get() : inline_.data(); }
+  [[nodiscard]] const T* begin() const noexcept { return heap_ ? heap_.get() : inline_.data(); }
+  [[nodiscard]] T* end() noexcept { return begin() + size_; }
+  [[nodiscard]] const T* end() const noexcept { return begin() + size_; }
+  T& operator[](std::size_t index) noexcept {
+    assert(index < size_);
+    return begin()[index];
+  }
+  const T& operator[](std::size_t index) const noexcept {
+    assert(index < size_);
+    return begin()[index];
+  }
+
+ private:
+  std::size_t size_ = 0;
+  std::array<T, inline_size> inline_;
+  std::unique_ptr<T[]> heap_;  // NOLINT(*-c-arrays)
+};
+
+}  // namespace memcachedlock::detail

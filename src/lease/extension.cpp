@@ -1,0 +1,56 @@
+#include "lease/extension.hpp"
+
+#include <algorithm>
+#include <exception>
+
+namespace memcachedlock::detail {
+
+Extension::Extension(KeyLeases leases, std::chrono::milliseconds length, ExtendReason reason)
+    : ServerBatches(leases, [reason](KeyLease& lease) { return lease.begin_extension(reason); }),
+      reason_(reason),
+      is_complete_(std::ranges::find(leases, nullptr) == leases.end()) {
+  for (RenewalCall& call : calls()) call.length = length;
+}
+
+void Extension::send(std::span<RenewalCall> batch) noexcept {
+  const LockAt& lock = batch.front().replica->lock_at();
+  try {
+    lock.throw_if_avoided();
+  } catch (const std::exception&) {
+    for (RenewalCall& call : batch) call.error = std::current_exception();
+    return;
+  }
+  const auto began = Clock::now();
+  SingleLease::extend(batch);
+  if (batch.back().error) lock.avoid_if_slow(began);
+}
+
+bool Extension::finish() {
+  bool is_lost = false;
+  std::exception_ptr first_error;
+  for_each_key([&](KeyLease& lease, std::span<const RenewalCall> replicas) {
+    const auto renewed = std::ranges::count(replicas, true, &RenewalCall::is_renewed);
+    const auto failed = std::ranges::find_if(
+        replicas, [](const RenewalCall& call) { return call.error != nullptr; });
+    const bool has_quorum = static_cast<std::size_t>(renewed) >= lease.spec().quorum_size();
+    if (!has_quorum && failed == replicas.end()) lease.mark_lost();
+    const bool is_for_caller = reason_ == ExtendReason::by_caller;
+    if (!lease.is_held()) {
+      is_lost = true;
+      // The observer has not heard of a majority that is still being acquired.
+      if (is_for_caller && !lease.is_inherited() && lease.state() == KeyLease::State::lost)
+        lease.announce_loss();
+    } else if (!has_quorum) {
+      if (!first_error) first_error = failed->error;
+    } else if (is_for_caller) {
+      lease.restart_max_hold();
+      Event event;
+      event.kind = EventKind::extended;
+      lease.notify(lease.lock_at(), event);
+    }
+  });
+  if (first_error && !is_lost) std::rethrow_exception(first_error);
+  return !is_lost && is_complete_;
+}
+
+}  // namespace memcachedlock::detail

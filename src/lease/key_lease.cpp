@@ -1,0 +1,148 @@
+#include "lease/key_lease.hpp"
+
+#include <exception>
+#include <utility>
+
+#include "memcachedlock/detail/wait_limit.hpp"
+#include "memcachedlock/error.hpp"
+#include "waiting/local_queue.hpp"
+
+namespace memcachedlock::detail {
+
+using std::chrono::milliseconds;
+
+namespace {
+
+/// Returns the end of LockOptions::max_hold, counted from now.
+Clock::time_point end_of_max_hold(const LockOptions& options) {
+  const auto limit = options.max_hold.count() > 0 ? wait_limit(options.max_hold) : std::nullopt;
+  return limit ? Clock::now() + *limit : Clock::time_point::max();
+}
+
+}  // namespace
+
+KeyLease::KeyLease(LockAt lock)
+    : lock_(std::move(lock)),
+      is_renewed_(lock_->options.renew),
+      renewal_limit_(end_of_max_hold(lock_->options)),
+      kept_until_(since_ + lock_->options.at_least) {}
+
+/// The clock is read before the end of the lease, because a thread may stall between the two while
+/// the lease is renewed. A lease that is seen to be over is lost, even if a renewal is under way.
+Clock::duration KeyLease::time_left() const {
+  if (state() != State::held || is_inherited()) return {};
+  const auto now = Clock::now();
+  const auto until = valid_until();
+  if (now < until) return until - now;
+  mark_lost();
+  return {};
+}
+
+milliseconds KeyLease::remaining() const { return std::chrono::floor<milliseconds>(time_left()); }
+
+FencingToken KeyLease::token_of(std::string_view key) const {
+  if (key == spec().key.given()) return only_token();
+  const Key asked({}, {}, key);
+  throw InvalidKey("\"" + asked.text() + "\" is not the key of this lease", asked.text());
+}
+
+std::stop_token KeyLease::lost() {
+  if (is_inherited()) return stopped_token();
+  if (const auto now = Clock::now(); now >= give_up_time()) mark_lost();
+  if (state() == State::lost) announce_loss();
+  try {
+    start_watchdog();
+  } catch (const std::exception&) {  // without a thread, the next call reports the loss
+  }
+  return loss_.token(state() == State::lost);
+}
+
+void KeyLease::on_loss(const std::stop_source& source) {
+  (void)lost();  // starts the watchdog
+  loss_.add(source);
+}
+
+void KeyLease::mark_lost() const noexcept {
+  State held = State::held;
+  state_.compare_exchange_strong(held, State::lost);
+}
+
+/// The entries stay until the release, or until they expire, because the holder needs time to stop.
+void KeyLease::announce_loss() {
+  LocalQueue::wake(spec());
+  if (!loss_.give()) return;
+  const auto now = Clock::now();
+  Event event;
+  event.kind = EventKind::lost;
+  event.duration = now - since_;
+  if (now + loss_margin(length()) >= renewal_limit()) {
+    event.detail = "it was held as long as LockOptions::max_hold allows";
+  }
+  notify(lock_, event);
+}
+
+void KeyLease::renew_until(Clock::time_point limit) noexcept {
+  renewal_limit_.store(limit);
+  is_renewed_.store(true);
+  try {
+    start_renewal();
+  } catch (const std::exception&) {  // without a thread the lease ends, and its loss is reported
+  }
+}
+
+void KeyLease::renew_if_asked(const LockOptions& options) noexcept {
+  if (options.renew) renew_until(is_renewed() ? renewal_limit() : end_of_max_hold(options));
+}
+
+void KeyLease::restart_max_hold() noexcept {
+  const auto limit = end_of_max_hold(spec().options);
+  if (is_renewed()) return renew_until(limit);  // the renewal may have stopped at the former limit
+  renewal_limit_.store(limit);
+}
+
+void KeyLease::notify(const LockAt& at, Event event) const noexcept {
+  event.token = event_token();
+  at.notify(event);
+}
+
+void KeyLease::notify_released(Release outcome) const noexcept {
+  Event event;
+  event.kind = EventKind::released;
+  event.duration = Clock::now() - since_;
+  event.detail = outcome == Release::unavailable ? "unavailable" : "";
+  event.release = outcome;
+  notify(lock_, event);
+}
+
+void KeyLease::start_watchdog() {
+  if (state() != State::held || is_inherited() || is_watched_.exchange(true)) return;
+  try {
+    Scheduler::notifying().schedule({shared_from_this(), &watchdog_},
+                                    Scheduler::Times::at(first_check()));
+  } catch (const std::exception&) {
+    is_watched_.store(false);
+    throw;
+  }
+}
+
+void KeyLease::stop_watchdog() noexcept {
+  if (is_inherited() || !is_watched_.exchange(false)) return;
+  Scheduler::notifying().cancel({shared_from_this(), &watchdog_});
+}
+
+void KeyLease::resume_watchdog() {
+  if (loss_.has_token()) (void)lost();
+}
+
+std::optional<Clock::time_point> KeyLease::watch() {
+  return state() == State::held ? std::optional(give_up_time()) : std::nullopt;
+}
+
+std::optional<Scheduler::Times> KeyLease::Watchdog::run(milliseconds /*limit*/) {
+  if (const auto now = Clock::now(); now >= lease_.give_up_time()) lease_.mark_lost();
+  const auto next = lease_.watch();
+  if (lease_.state() == State::lost) lease_.announce_loss();
+  return next ? std::optional(Scheduler::Times::at(*next)) : std::nullopt;
+}
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,161 @@
+// The lease of one key, whether one server keeps it or a majority of three.
+#pragma once
+
+#include <array>
+#include <atomic>
+#include <chrono>
+#include <cstddef>
+#include <memory>
+#include <optional>
+#include <stop_token>
+#include <string_view>
+
+#include "lease/lease_view.hpp"
+#include "lease/loss_signal.hpp"
+#include "memcachedlock/observer.hpp"
+#include "memcachedlock/release.hpp"
+#include "platform/process.hpp"
+#include "platform/scheduler.hpp"
+#include "waiting/lock_spec.hpp"
+
+namespace memcachedlock::detail {
+
+class SingleLease;
+
+/// The leases at single servers of which a KeyLease consists, by rank; null for those it lacks.
+using Replicas = std::array<std::shared_ptr<SingleLease>, max_replicas>;
+/// The outcome of the release of each replica; nothing for those that were not held.
+using ReplicaOutcomes = std::array<std::optional<Release>, max_replicas>;
+
+enum class ExtendReason {
+  by_caller,  ///< restarts LockOptions::max_hold, and is reported to the observer
+  by_acquire  ///< keeps what an acquire has got while it waits for the rest
+};
+
+/// One owner's lease on one key. This class has the state, the loss signal, the watchdog, the times
+/// of `at_least` and `max_hold`, and the events. Its subclasses know what memcached keeps.
+///
+/// A loss is final. A forked child holds nothing. All lock objects through which the owner has
+/// entered the key share the lease. Thread safe.
+class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease> {
+ public:
+  enum class State { held, reserved, lost, ended };
+
+  [[nodiscard]] const LockSpec& spec() const noexcept final { return *lock_; }
+  [[nodiscard]] bool is_held() const final { return time_left() > Clock::duration::zero(); }
+  [[nodiscard]] std::chrono::milliseconds remaining() const final;
+  [[nodiscard]] FencingToken token_of(std::string_view key) const final;
+  [[nodiscard]] std::stop_token lost() final;
+  [[nodiscard]] bool is_reporting_loss() const final { return loss_.is_reporting(); }
+
+  /// Returns the lock at the server where it was acquired first.
+  [[nodiscard]] const LockAt& lock_at() const noexcept { return lock_; }
+  [[nodiscard]] State state() const noexcept { return state_.load(); }
+  /// Returns whether the lease belongs to the parent of this process. Its mutexes may then stay
+  /// locked for ever.
+  [[nodiscard]] bool is_inherited() const noexcept { return generation_ != process_generation(); }
+  /// Returns the end of the lease, as far as the answers so far show it.
+  [[nodiscard]] virtual Clock::time_point valid_until() const = 0;
+  /// Returns when the lease is given up as lost. That is before its end, so that the holder can
+  /// stop before another client holds the lock.
+  [[nodiscard]] Clock::time_point give_up_time() const {
+    return valid_until() - loss_margin(length());
+  }
+
+  /// Also requests `source` to stop when the lease is lost.
+  void on_loss(const std::stop_source& source);
+  /// Changes the state from held to lost. The watchdog or the release announces that.
+  void mark_lost() const noexcept;
+  /// Stops the tokens of lost(), and notifies the observer. Only the first call does so.
+  void announce_loss();
+  /// Returns whether the lease was lost, also after its release.
+  [[nodiscard]] bool was_lost() const { return state() == State::lost || loss_.is_given(); }
+
+  [[nodiscard]] bool is_renewed() const noexcept { return is_renewed_.load(); }
+  /// Returns the time beyond which the lease is not renewed (LockOptions::max_hold).
+  [[nodiscard]] Clock::time_point renewal_limit() const noexcept { return renewal_limit_.load(); }
+  /// Starts to renew the lease in the background, or only to confirm it. Throws std::system_error
+  /// if a thread can't be started, but not soon after prepare_renewal().
+  virtual void start_renewal() = 0;
+  /// Renews the lease until `limit`, whatever its options say.
+  void renew_until(Clock::time_point limit) noexcept;
+  /// Starts the renewal if an inner level asks for it. The `max_hold` of the first such level
+  /// counts.
+  void renew_if_asked(const LockOptions& options) noexcept;
+  /// Counts LockOptions::max_hold from now.
+  void restart_max_hold() noexcept;
+
+  /// Returns when LockOptions::at_least ends.
+  [[nodiscard]] Clock::time_point kept_until() const noexcept { return kept_until_.load(); }
+  void keep_until(Clock::time_point end) noexcept { kept_until_.store(end); }
+  void waive_at_least() noexcept { keep_until({}); }
+
+  /// Returns the replicas that an extension must renew.
+  [[nodiscard]] virtual Replicas begin_extension(ExtendReason reason) = 0;
+  /// Returns the replicas that a release must free. Follow it with end_release().
+  [[nodiscard]] virtual Replicas begin_release() noexcept = 0;
+  /// Returns the outcome of the release for the whole key.
+  [[nodiscard]] virtual Release end_release(const ReplicaOutcomes& outcomes) noexcept = 0;
+  /// Frees a key that no caller has used, without an event. What the servers don't answer is
+  /// removed in the background.
+  virtual void remove_now() noexcept { remove_async(); }
+  /// The same without a request of the calling thread.
+  virtual void remove_async() noexcept = 0;
+
+  /// Returns the fencing token for events: {0, 0} if the lease has several.
+  [[nodiscard]] virtual FencingToken event_token() const noexcept { return {}; }
+  /// Notifies the observer of an event at the server of `at`.
+  void notify(const LockAt& at, Event event) const noexcept;
+
+  /// The owner's use of the lease. The mutex of the ReentryTable guards it.
+  struct Reentry {
+    unsigned levels = 0;
+    bool is_resuming = false;  ///< a thread of the owner is resuming the reservation
+  } reentry;
+
+ protected:
+  explicit KeyLease(LockAt lock);
+
+  /// Returns the length of the present lease.
+  [[nodiscard]] virtual std::chrono::milliseconds length() const = 0;
+  /// Returns when the watchdog must check the lease next; nothing if no more. Subclasses may do
+  /// more work here, but make no request.
+  virtual std::optional<Clock::time_point> watch();
+
+  /// Throws std::system_error if its thread can't be started.
+  void start_watchdog();
+  void stop_watchdog() noexcept;
+  /// Returns when the watchdog is to check the lease first.
+  [[nodiscard]] virtual Clock::time_point first_check() const { return give_up_time(); }
+  /// Starts the watchdog again after a reservation, for the tokens that lost() has returned before.
+  void resume_watchdog();
+  void notify_released(Release outcome) const noexcept;
+
+  mutable std::atomic<State> state_{State::held};
+
+ private:
+  /// Gives the lease up when it can't be renewed in time any more. It runs in a thread that never
+  /// waits for the network, so that a slow server does not delay it.
+  class Watchdog final : public Scheduler::Task {
+   public:
+    explicit Watchdog(KeyLease& lease) : lease_(lease) {}
+    std::optional<Scheduler::Times> run(std::chrono::milliseconds limit) override;
+
+   private:
+    KeyLease& lease_;
+  };
+
+  [[nodiscard]] Clock::duration time_left() const;
+
+  const LockAt lock_;
+  const unsigned generation_ = process_generation();
+  const Clock::time_point since_ = Clock::now();
+  std::atomic<bool> is_renewed_;
+  std::atomic<Clock::time_point> renewal_limit_;
+  std::atomic<Clock::time_point> kept_until_;
+  LossSignal loss_;
+  std::atomic<bool> is_watched_{false};
+  Watchdog watchdog_{*this};
+};
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,61 @@
+#include "lease/releasing.hpp"
+
+#include <cassert>
+#include <new>
+
+namespace memcachedlock::detail {
+
+Releasing::Releasing(KeyLeases leases, ReleaseOptions options)
+    : ServerBatches(leases, [](KeyLease& lease) { return lease.begin_release(); }),
+      options_(options) {}
+
+void Releasing::send(std::span<ReleaseCall> batch) noexcept {
+  const LockAt& lock = batch.front().replica->lock_at();
+  const bool is_avoided = lock.is_avoided();
+  ReleaseOptions options = options_;
+  if (is_avoided || options.await == Await::never) {
+    while (!batch.empty() && batch.front().replica->release_async(options)) {
+      batch.front().outcome = is_avoided ? Release::unavailable : Release::released;
+      batch = batch.subspan(1);
+    }
+    if (batch.empty()) return;
+    options.await = Await::if_contended;  // no background thread can be started
+  }
+  const auto began = Clock::now();
+  SingleLease::release(batch, options);
+  if (batch.back().outcome == Release::unavailable) lock.avoid_if_slow(began);
+}
+
+Release Releasing::finish() noexcept {
+  Release outcome = Release::released;
+  for_each_key([&](KeyLease& lease, std::span<const ReleaseCall> replicas) {
+    ReplicaOutcomes outcomes;
+    for (const ReleaseCall& call : replicas) outcomes[call.rank] = call.outcome;
+    // A child that an observer has forked during the release reports what was done until then.
+    const bool is_parents = lease.is_inherited();
+    outcome = worst(outcome, is_parents ? outcomes.front().value_or(Release::lost)
+                                        : lease.end_release(outcomes));
+  });
+  return outcome;
+}
+
+void Releasing::abandon() noexcept {
+  options_.await = Await::never;
+  run();
+  (void)finish();
+}
+
+Release release(KeyLeases leases, ReleaseOptions options) noexcept {
+  try {
+    Releasing releasing(leases, options);
+    releasing.run();
+    return releasing.finish();
+  } catch (const std::bad_alloc&) {
+    assert(leases.size() > 1);
+    const auto half = leases.size() / 2;
+    const Release first = release(leases.first(half), options);
+    return worst(first, release(leases.subspan(half), options));
+  }
+}
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,135 @@
+// Groups the replicas of several leases by server, for an extension or a release.
+#pragma once
+
+#include <algorithm>
+#include <cassert>
+#include <memory>
+#include <optional>
+#include <span>
+#include <tuple>
+#include <vector>
+
+#include "base/parallel.hpp"
+#include "base/small_array.hpp"
+#include "lease/single_lease.hpp"
+#include "platform/thread_guards.hpp"
+
+namespace memcachedlock::detail {
+
+/// The leases of some keys, in the order of the keys. Null pointers are skipped.
+using KeyLeases = std::span<const std::shared_ptr<KeyLease>>;
+
+/// An operation with one `Call` for each replica. The calls of one rank at one server form a batch.
+/// Higher ranks come first, so that a waiter who gets the first replica finds the others free.
+/// Within a batch the calls keep the order of their keys, in which all threads lock the mutexes of
+/// entries.
+///
+/// Needs no memory for one key. Used by one thread at a time.
+template <class Call>
+class ServerBatches {
+ public:
+  ServerBatches(const ServerBatches&) = delete;
+  ServerBatches& operator=(const ServerBatches&) = delete;
+
+  /// Sends all batches that are left. Those of one rank go to their servers at once.
+  void run() noexcept {
+    const NoCancellation meanwhile;
+    while (!unsent_.empty()) {
+      const std::size_t rank = unsent_.front().rank;
+      const auto first = take_batch();
+      if (unsent_.empty() || unsent_.front().rank != rank) {
+        send_batch(first);
+        continue;
+      }
+      const auto others = unsent_;
+      try {
+        std::vector batches{first};
+        while (!unsent_.empty() && unsent_.front().rank == rank) batches.push_back(take_batch());
+        in_parallel(batches, [this](std::span<Call> batch) { send_batch(batch); });
+      } catch (const std::bad_alloc&) {
+        unsent_ = others;
+        send_batch(first);
+      }
+    }
+  }
+
+  /// For a background thread, which may only wait for its own server: sends the next batch if that
+  /// is for `here`. Returns the server of the batch that follows; null if all are sent.
+  [[nodiscard]] Server* step(const Server& here) noexcept {
+    if (!unsent_.empty() && &server_of(unsent_.front()) == &here) send_batch(take_batch());
+    return unsent_.empty() ? nullptr : &server_of(unsent_.front());
+  }
+
+ protected:
+  /// Calls `replicas_of` for each lease of this process. Throws std::bad_alloc before the first
+  /// call.
+  template <class F>
+  ServerBatches(KeyLeases leases, const F& replicas_of)
+      : leases_(leases.size()), calls_(leases.size() * (has_majority(leases) ? max_replicas : 1)) {
+    std::size_t count = 0;
+    for (std::size_t key = 0; key < leases.size(); ++key) {
+      leases_[key] = leases[key];
+      if (!leases[key] || leases[key]->is_inherited()) continue;
+      Replicas replicas = replicas_of(*leases[key]);
+      for (std::size_t rank = 0; rank < max_replicas; ++rank) {
+        if (replicas[rank])
+          static_cast<ReplicaCall&>(calls_[count++]) = {std::move(replicas[rank]), key, rank};
+      }
+    }
+    used_ = unsent_ = std::span(calls_).first(count);
+    std::ranges::sort(used_, [](const Call& one, const Call& other) {
+      return std::tie(other.rank, server_of(one).name(), one.key) <
+             std::tie(one.rank, server_of(other).name(), other.key);
+    });
+  }
+  ~ServerBatches() = default;
+
+  /// Carries out one batch. Batches of different servers may run in different threads at once.
+  virtual void send(std::span<Call> batch) noexcept = 0;
+
+  [[nodiscard]] std::span<Call> calls() noexcept { return used_; }
+  /// After the last batch: calls `judge` with each lease and the calls of its replicas.
+  template <class F>
+  void for_each_key(const F& judge) {
+    assert(unsent_.empty());
+    std::ranges::sort(used_, {}, &Call::key);
+    auto next = used_.begin();
+    for (std::size_t key = 0; key < leases_.size(); ++key) {
+      const auto first = next;
+      while (next != used_.end() && next->key == key) ++next;
+      if (leases_[key]) judge(*leases_[key], std::span<const Call>(first, next));
+    }
+  }
+
+ private:
+  static bool has_majority(KeyLeases leases) {
+    return std::ranges::any_of(leases,
+                               [](const auto& one) { return one && one->spec().is_majority(); });
+  }
+  static Server& server_of(const Call& call) { return call.replica->lock_at().server(); }
+
+  std::span<Call> take_batch() noexcept {
+    const Call& first = unsent_.front();
+    const auto end = std::ranges::find_if(unsent_, [&](const Call& call) {
+      return call.rank != first.rank || &server_of(call) != &server_of(first);
+    });
+    const std::span batch(unsent_.begin(), end);
+    unsent_ = unsent_.subspan(batch.size());
+    return batch;
+  }
+
+  void send_batch(std::span<Call> batch) noexcept {
+    if (batch.front().replica->is_inherited()) return;  // an observer has forked
+    // If one request is not answered, the others of the batch fail without a request.
+    std::optional<FailFastScope> scope;
+    if (batch.size() > 1) scope.emplace(Clock::now(), QueueKind::one_thread);
+    send(batch);
+  }
+
+  SmallArray<std::shared_ptr<KeyLease>> leases_;
+  SmallArray<Call, max_replicas> calls_;
+  std::span<Call> used_;
+  std::span<Call> unsent_;
+};
+
+}  // namespace memcachedlock::detail

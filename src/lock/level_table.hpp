@@ -1,0 +1,132 @@
+// Which thread holds what through one lock object.
+#pragma once
+
+#include <algorithm>
+#include <functional>
+#include <list>
+#include <memory>
+#include <optional>
+
+#include "acquire/thread_driver.hpp"
+#include "lock/lock_level.hpp"
+#include "platform/fork_guarded.hpp"
+
+namespace memcachedlock::detail {
+
+/// Identifies a thread: see platform/thread_identity.hpp.
+using ThreadLife = std::shared_ptr<const void>;
+
+/// Which levels a thread may use. It may have been given the lock object together with another
+/// thread's level, unless threads have shared the object like a mutex.
+enum class Whose {
+  own,                ///< its own, and those that are open to all threads
+  own_or_handed_over  ///< the same; if it has none, another thread's
+};
+
+/// A level that its thread has left. What follows does not use the lock object, because the next
+/// holder may destroy that.
+struct Departure {
+  SmallArray<std::shared_ptr<KeyLease>> leases;  ///< to be released or reserved; some may be null
+  Release outcome = Release::released;           ///< of the keys that have no lease there
+  OwnerId owner;
+  bool was_on_loop = false;
+};
+
+/// The levels of one lock object. A level belongs to the thread that acquired it. It is open to all
+/// threads in four cases:
+/// - that thread has ended;
+/// - the object was moved since;
+/// - an event loop acquired it;
+/// - LockOptions::owner names another owner than the thread.
+///
+/// Thread safe, except for moves and the destructor. Its mutex is never locked during a request.
+class LevelTable {
+ public:
+  class NewLevel;
+
+  /// Takes over the levels of `other`, which are open afterwards. This table must be empty.
+  void take_all(LevelTable& other) noexcept;
+  /// The same for the levels that the calling thread may use.
+  void take_own(LevelTable& other) noexcept;
+  /// Opens all levels.
+  void open() noexcept;
+
+  /// Leaves the latest level that the thread may release. Returns nothing if there is none.
+  [[nodiscard]] std::optional<Departure> leave(const LockKeys& keys, const ThreadLife& thread,
+                                               Leaving how) noexcept;
+
+  /// Calls `f` under the mutex with the latest level that the thread may use, or with null. The
+  /// second argument says whether the object has levels of this process at all.
+  template <class F>
+  auto visit(const ThreadLife& thread, Whose whose, const F& f) {
+    const auto levels = levels_.lock();
+    const auto level = levels->find(levels->held, thread, whose);
+    const bool is_in_use = !std::ranges::all_of(levels->held, &LockLevel::is_inherited);
+    return f(level != levels->held.end() ? &*level : nullptr, is_in_use);
+  }
+  /// Returns the keys that were lost at the thread's last release of a set.
+  [[nodiscard]] const std::vector<std::string>& lost_keys(const LockKeys& keys,
+                                                          const ThreadLife& thread);
+  /// Returns the keys in shared mode, which are made at the first call.
+  [[nodiscard]] std::shared_ptr<const LockKeys> as_shared(const LockKeys& keys);
+
+ private:
+  using List = std::list<LockLevel>;  // the latest first
+  class Turn;
+
+  /// A thread that waits until other threads have left the object.
+  struct Waiter {
+    std::function<void()> wake;
+    unsigned generation;
+  };
+
+  struct Levels {
+    [[nodiscard]] List::iterator find(List& levels, const ThreadLife& thread,
+                                      Whose whose) const noexcept;
+    void open() noexcept;
+    void wake_next() const;
+
+    List held;
+    List spare;  // for the next acquires, which need no memory then
+    std::list<Waiter> waiters;
+    unsigned acquiring = 0;  // threads that are in an acquire
+    bool is_shared = false;  // an acquire began while another thread held the lock, or wanted it
+    std::unique_ptr<const OwnerId> loop_owner;  // of the acquires of event loops
+    std::shared_ptr<const LockKeys> shared_keys;
+  };
+
+  ForkGuarded<Levels> levels_;
+};
+
+/// The level of an acquire under way. Other threads see it only after commit() or admit().
+class LevelTable::NewLevel {
+ public:
+  /// Throws std::system_error if the thread already holds a Lock.
+  NewLevel(LevelTable& table, const LockKeys& keys, Waiting how);
+  /// For an event loop this does not use the table, which may be gone.
+  ~NewLevel();
+  NewLevel(const NewLevel&) = delete;
+  NewLevel& operator=(const NewLevel&) = delete;
+
+  [[nodiscard]] LockLevel& level() noexcept { return level_.front(); }
+
+  /// Adds the level to the table, after its acquire has succeeded.
+  void commit() noexcept;
+  enum class Entrance { admitted, acquire_again, timed_out };
+  /// The same for a thread. With OnUnavailable::proceed, memcached may not keep the threads of the
+  /// object apart, so this waits until no level of another thread conflicts. Throws Cancelled.
+  [[nodiscard]] Entrance admit(ThreadDriver& driver);
+
+ private:
+  friend class Turn;
+  void commit(Levels& levels) noexcept;
+  [[nodiscard]] bool conflicts(const Levels& levels, bool is_locked);
+
+  LevelTable& table_;
+  const LockKeys& keys_;
+  const bool is_of_thread_;  // not of an event loop, or of an owner that the options name
+  bool is_inner_ = false;    // the thread holds another level of this object
+  List level_;               // empty after the commit
+};
+
+}  // namespace memcachedlock::detail

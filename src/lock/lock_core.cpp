@@ -1,0 +1,203 @@
+#include "lock/lock_core.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <system_error>
+#include <utility>
+
+#include "acquire/limits.hpp"
+#include "acquire/thread_driver.hpp"
+#include "lease/extension.hpp"
+#include "lock/checked.hpp"
+#include "lock/set_acquire.hpp"
+#include "platform/thread_guards.hpp"
+#include "platform/thread_identity.hpp"
+
+namespace memcachedlock::detail {
+
+namespace {
+
+[[noreturn]] void raise_not_held(const LockSpec& spec) {
+  throw std::system_error(std::make_error_code(std::errc::operation_not_permitted),
+                          fmt::format("memcachedlock: \"{}\" is not held", spec.key.text()));
+}
+
+}  // namespace
+
+std::shared_ptr<const LockKeys> make_key(std::shared_ptr<Cluster> cluster, std::string_view key,
+                                         LockOptions options, LockType type) {
+  Key name(cluster->options().prefix, options.scope, key);
+  check_options(options, type);
+  auto keys = std::make_shared<LockKeys>();
+  keys->specs = SmallArray<SharedSpec>(1);
+  keys->specs[0] = std::make_shared<const LockSpec>(std::move(cluster), std::move(name),
+                                                    std::move(options), type);
+  return keys;
+}
+
+std::shared_ptr<const LockKeys> make_key_set(const std::shared_ptr<Cluster>& cluster,
+                                             std::vector<std::string>& keys,
+                                             const LockOptions& options, LockType type) {
+  check_options(options, type);
+  std::map<std::string, SharedSpec> by_item;
+  std::erase_if(keys, [&](const std::string& key) {
+    Key name(cluster->options().prefix, options.scope, key);
+    SharedSpec& spec = by_item[name.item()];
+    if (spec) return true;
+    spec = std::make_shared<const LockSpec>(cluster, std::move(name), options, type);
+    return false;
+  });
+  auto set = std::make_shared<LockKeys>();
+  *set = {SmallArray<SharedSpec>(by_item.size()), true};
+  std::ranges::transform(by_item, set->specs.begin(), [](const auto& one) { return one.second; });
+  return set;
+}
+
+void LockCore::take_all(LockCore& other) noexcept {
+  release_all();
+  keys_ = other.keys_;
+  levels_.take_all(other.levels_);
+}
+
+void LockCore::lock(Access access, const std::stop_token& stop) {
+  const auto busy = acquire(access, longest_wait(keys_->first()), stop);
+  if (!busy) return;
+  if (Scheduler::is_background()) refuse_to_wait(*busy);
+  raise_timed_out(*busy);
+}
+
+bool LockCore::try_lock(Access access, Limit limit, const std::stop_token& stop) {
+  const auto busy = acquire(access, limit, stop);
+  if (busy && !limit) refuse_to_wait(*busy);
+  return !busy;
+}
+
+std::optional<LockAt> LockCore::acquire(Access access, Limit limit, const std::stop_token& stop) {
+  using Entrance = LevelTable::NewLevel::Entrance;
+  const KeepErrno unchanged;
+  const LockOptions& options = keys_->first().options;
+  if (access == Access::shared && options.slots > 1) refuse_shared(options.slots);
+  const auto keys =
+      access == Access::shared && options.mode != Mode::shared ? levels_.as_shared(*keys_) : keys_;
+  ThreadDriver driver(limit, stop);
+  for (;;) {
+    LevelTable::NewLevel next(levels_, *keys, driver.wait().how);
+    SetAcquire acquire(*keys, next.level(), driver.wait());
+    driver.run(acquire);
+    const Entrance entrance = acquire.has_succeeded() ? next.admit(driver) : Entrance::timed_out;
+    if (entrance == Entrance::admitted) return std::nullopt;
+    if (entrance == Entrance::timed_out) return acquire.busy();
+  }
+}
+
+Departure LockCore::leave(const ThreadLife& thread, Leaving how) {
+  auto departure = levels_.leave(*keys_, thread, how);
+  if (!departure) raise_not_held(keys_->first());
+  return *std::move(departure);
+}
+
+Release LockCore::release() {
+  const KeepErrno unchanged;
+  const NoCancellation meanwhile;
+  const Departure left = leave(known_thread_life(), Leaving::to_release);
+  return worst(left.outcome, detail::release(left.leases, {.await = Await::always}));
+}
+
+void LockCore::unlock() noexcept {
+  const KeepErrno unchanged;
+  const NoCancellation meanwhile;
+  try {
+    (void)detail::release(leave(known_thread_life(), Leaving::to_release).leases,
+                          {.await = Await::if_contended});
+  } catch (const std::exception& not_held) {
+    notify(EventKind::misused, 0, not_held.what());
+  }
+}
+
+/// If several objects end at once and their server hangs, only the first one waits for it.
+void LockCore::release_all() noexcept {
+  levels_.open();
+  while (const auto left = levels_.leave(*keys_, nullptr, Leaving::to_release)) {
+    const KeepErrno unchanged;
+    const NoCancellation meanwhile;
+    const FailFastScope scope(Clock::now() - std::chrono::seconds(1), QueueKind::one_thread);
+    (void)detail::release(left->leases,
+                          {.await = left->was_on_loop ? Await::never : Await::if_contended});
+  }
+}
+
+/// If a server hangs, only the first of its keys waits for it.
+void LockCore::reserve(std::chrono::milliseconds time) {
+  const KeepErrno unchanged;
+  const Departure left = leave(known_thread_life(), Leaving::to_reserve);
+  std::optional<FailFastScope> scope;
+  if (left.leases.size() > 1) scope.emplace(Clock::now(), QueueKind::one_thread);
+  for (const auto& lease : left.leases) {
+    if (lease) reserve_for(left.owner, lease, time);
+  }
+}
+
+void LockCore::waive_at_least() noexcept {
+  levels_.visit(known_thread_life(), Whose::own_or_handed_over, [](const LockLevel* level, bool) {
+    if (level == nullptr) return;
+    for (const KeyLevel& key : level->keys) {
+      if (key.lease) key.lease->waive_at_least();
+    }
+  });
+}
+
+SmallArray<std::shared_ptr<KeyLease>> LockCore::leases(const ThreadLife& thread) const {
+  return levels_.visit(thread, Whose::own_or_handed_over, [&](const LockLevel* level, bool) {
+    if (level == nullptr || level->is_inherited()) raise_not_held(keys_->first());
+    SmallArray<std::shared_ptr<KeyLease>> all(level->keys.size());
+    std::ranges::transform(level->keys, all.begin(), [](const KeyLevel& key) {
+      return key.is_locked() ? key.lease : nullptr;
+    });
+    return all;
+  });
+}
+
+bool LockCore::extend() {
+  const KeepErrno unchanged;
+  Extension extension(leases(known_thread_life()), keys_->first().options.timeout,
+                      ExtendReason::by_caller);
+  extension.run();
+  return extension.finish();
+}
+
+bool LockCore::owns_lock() const {
+  return levels_.visit(known_thread_life(), Whose::own, [](const LockLevel* level, bool) {
+    return level != nullptr && level->is_held();
+  });
+}
+
+std::shared_ptr<LeaseView> LockCore::lease() const {
+  return levels_.visit(known_thread_life(), Whose::own_or_handed_over,
+                       [&](LockLevel* level, bool is_in_use) {
+                         if (level != nullptr) return level->view(*keys_);
+                         return is_in_use ? empty_lease(*keys_, FencingToken::refused()) : nullptr;
+                       });
+}
+
+LockAt LockCore::lock_at() const noexcept {
+  return levels_.visit(
+      known_thread_life(), Whose::own_or_handed_over, [&](const LockLevel* level, bool) {
+        const bool has_lease = level != nullptr && level->keys[0].lease;
+        return has_lease ? level->keys[0].lease->lock_at() : LockAt(keys_->specs[0]);
+      });
+}
+
+void LockCore::notify(EventKind kind, int attempt, std::string_view detail) const noexcept {
+  Event event;
+  event.kind = kind;
+  event.attempt = attempt;
+  event.detail = detail;
+  levels_.visit(known_thread_life(), Whose::own, [&](const LockLevel* level, bool) {
+    const bool has_one_lease = level != nullptr && level->keys.size() == 1 && level->keys[0].lease;
+    if (has_one_lease) event.token = level->keys[0].lease->event_token();
+  });
+  lock_at().notify(event);
+}
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,84 @@
+// The one lock object behind Lock, RLock, ZLock, LockSet and MajorityLock.
+#pragma once
+
+#include <chrono>
+#include <memory>
+#include <optional>
+#include <span>
+#include <stop_token>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "lease/releasing.hpp"
+#include "lock/level_table.hpp"
+#include "lock/lock_level.hpp"
+
+namespace memcachedlock::detail {
+
+/// Makes the keys of a Lock, RLock or ZLock. Throws InvalidKey, InvalidOption.
+[[nodiscard]] std::shared_ptr<const LockKeys> make_key(std::shared_ptr<Cluster> cluster,
+                                                       std::string_view key, LockOptions options,
+                                                       LockType type);
+/// Makes the keys of a LockSet, and removes from `keys` those that are given twice. Throws as
+/// above.
+[[nodiscard]] std::shared_ptr<const LockKeys> make_key_set(const std::shared_ptr<Cluster>& cluster,
+                                                           std::vector<std::string>& keys,
+                                                           const LockOptions& options,
+                                                           LockType type);
+
+/// Keys, and the levels that threads and event loops hold of them. BasicLock describes the members.
+///
+/// Thread safe, except for moves and the destructor.
+class LockCore {
+ public:
+  /// The longest wait; nothing if there is no limit.
+  using Limit = std::optional<std::chrono::nanoseconds>;
+  /// The mode of an acquire: that of LockOptions::mode, or shared in any case.
+  enum class Access { as_configured, shared };
+
+  explicit LockCore(std::shared_ptr<const LockKeys> keys) noexcept : keys_(std::move(keys)) {}
+  /// Releases what all threads hold.
+  ~LockCore() { release_all(); }
+  LockCore(const LockCore&) = delete;
+  LockCore& operator=(const LockCore&) = delete;
+
+  /// Releases all levels, and takes over the keys and levels of `other`.
+  void take_all(LockCore& other) noexcept;
+
+  [[nodiscard]] const std::shared_ptr<const LockKeys>& keys() const noexcept { return keys_; }
+  [[nodiscard]] LevelTable& levels() const noexcept { return levels_; }
+
+  void lock(Access access, const std::stop_token& stop);
+  [[nodiscard]] bool try_lock(Access access, Limit limit, const std::stop_token& stop);
+
+  [[nodiscard]] Release release();
+  void unlock() noexcept;
+  void reserve(std::chrono::milliseconds time);
+  void waive_at_least() noexcept;
+  [[nodiscard]] bool extend();
+
+  /// Leaves the latest level that `thread` may release. Throws std::system_error if there is none.
+  [[nodiscard]] Departure leave(const ThreadLife& thread, Leaving how);
+  /// Returns the leases of that level, with null for keys that run without the lock. Throws as
+  /// above.
+  [[nodiscard]] SmallArray<std::shared_ptr<KeyLease>> leases(const ThreadLife& thread) const;
+
+  [[nodiscard]] bool owns_lock() const;
+  /// Returns null if there is no level.
+  [[nodiscard]] std::shared_ptr<LeaseView> lease() const;
+  /// Returns the first key at the server where it is held or, if it is not held, will be acquired.
+  [[nodiscard]] LockAt lock_at() const noexcept;
+  void notify(EventKind kind, int attempt, std::string_view detail) const noexcept;
+
+ private:
+  /// Returns the lock that was not free; nothing if all keys are held.
+  [[nodiscard]] std::optional<LockAt> acquire(Access access, Limit limit,
+                                              const std::stop_token& stop);
+  void release_all() noexcept;
+
+  std::shared_ptr<const LockKeys> keys_;
+  mutable LevelTable levels_;
+};
+
+}  // namespace memcachedlock::detail

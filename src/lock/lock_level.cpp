@@ -1,0 +1,61 @@
+#include "lock/lock_level.hpp"
+
+#include <algorithm>
+#include <utility>
+
+#include "lease/releasing.hpp"
+#include "lease/set_lease.hpp"
+
+namespace memcachedlock::detail {
+
+void LockLevel::prepare(std::size_t count) {
+  if (keys.size() != count) keys = SmallArray<KeyLevel>(count);
+  if (leaving.size() != count) leaving = SmallArray<std::shared_ptr<KeyLease>>(count);
+  std::ranges::fill(keys, KeyLevel{});
+}
+
+Release LockLevel::leave(Leaving how) noexcept {
+  set_lease.reset();
+  Release outcome = Release::released;
+  for (std::size_t at = 0; at < keys.size(); ++at) {
+    const KeyLevel& key = keys[at];
+    leaving[at] = nullptr;
+    if (key.kind == KeyLevel::Kind::unprotected) outcome = worst(outcome, Release::unavailable);
+    if (!key.is_locked() || key.lease->is_inherited()) continue;
+    if (!key.lease->spec().reenters() || ReentryTable::instance().leave(owner, key.lease, how)) {
+      leaving[at] = key.lease;
+    } else if (!key.lease->is_held()) {
+      outcome = Release::lost;
+    }
+  }
+  return outcome;
+}
+
+bool LockLevel::is_held() const {
+  return std::ranges::all_of(keys,
+                             [](const KeyLevel& key) { return key.lease && key.lease->is_held(); });
+}
+
+bool LockLevel::is_lost() const {
+  return std::ranges::any_of(
+      keys, [](const KeyLevel& key) { return key.lease && !key.lease->is_held(); });
+}
+
+std::shared_ptr<LeaseView> LockLevel::view(const LockKeys& of) {
+  if (keys.size() == 1 && (keys[0].lease || !of.is_set)) return keys[0].lease;
+  if (!set_lease) {
+    std::vector<SetLease::Part> parts;
+    for (std::size_t at = 0; at < keys.size(); ++at)
+      parts.push_back({of.specs[at], keys[at].lease});
+    set_lease = std::make_shared<SetLease>(std::move(parts), FencingToken{});
+  }
+  return set_lease;
+}
+
+std::shared_ptr<LeaseView> empty_lease(const LockKeys& keys, FencingToken token) {
+  std::vector<SetLease::Part> parts;
+  for (const SharedSpec& spec : keys.specs) parts.push_back({spec, nullptr});
+  return std::make_shared<SetLease>(std::move(parts), token);
+}
+
+}  // namespace memcachedlock::detail

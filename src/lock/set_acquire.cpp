@@ -1,0 +1,255 @@
+#include "lock/set_acquire.hpp"
+
+#include <algorithm>
+#include <cassert>
+#include <utility>
+#include <vector>
+
+#include "lease/releasing.hpp"
+#include "memcachedlock/error.hpp"
+#include "platform/thread_guards.hpp"
+
+namespace memcachedlock::detail {
+
+SetAcquire::SetAcquire(const LockKeys& keys, LockLevel& level, const Wait& wait)
+    : keys_(keys), level_(level), wait_(wait), members_(keys.specs.size()) {
+  for (std::size_t key = 0; key < members_.size(); ++key) {
+    members_[key].is_skipped = level_.keys[key].kind == KeyLevel::Kind::unprotected;
+  }
+  const auto first = begin_next_key();
+  server_ = first ? first->server : &busy().server();
+}
+
+SetAcquire::~SetAcquire() {
+  if (!has_succeeded()) give_back();
+}
+
+void SetAcquire::abandon() noexcept {
+  if (has_succeeded()) return;
+  if (next_ < members_.size() && members_[next_].acquire != nullptr)
+    members_[next_].acquire->give_up(GiveUp::cancelled);
+  give_back();
+}
+
+std::optional<Pending> SetAcquire::step(bool cancelled) {
+  std::optional<Pending> pending;
+  switch (phase_) {
+    case Phase::prefetch:
+      pending = prefetch();
+      break;
+    case Phase::acquire:
+      pending = step_key(cancelled);
+      break;
+    case Phase::extend:
+      pending = step_extension();
+      break;
+    case Phase::pause:
+      if (!cancelled && !wait_.is_over() && Clock::now() < paused_until_)
+        return Pending{wait_.next_check(paused_until_), server_};
+      pending = begin_next_key();
+      break;
+    case Phase::succeeded:
+      break;
+  }
+  if (pending) server_ = pending->server;
+  return pending;
+}
+
+/// Free keys of one server cost one round trip together, so the acquires of all keys that are left
+/// begin at once. Keys with a majority begin one after the other.
+std::optional<Pending> SetAcquire::begin_next_key() {
+  while (next_ < members_.size() && members_[next_].is_skipped) ++next_;
+  if (next_ == members_.size())
+    return has_waited_ && members_.size() > 1 ? begin_extension() : finish();
+  phase_ = Phase::acquire;
+  is_waiting_ = false;
+  if (members_[next_].acquire == nullptr) {
+    const std::size_t end = keys_.first().is_majority() ? next_ + 1 : members_.size();
+    for (std::size_t key = next_; key < end; ++key) begin(key);
+    asked_at_ = Clock::now();
+    if (end - next_ > 1) phase_ = Phase::prefetch;
+  }
+  return Pending::now_at(members_[next_].acquire->server());
+}
+
+void SetAcquire::begin(std::size_t key) {
+  Member& member = members_[key];
+  const SharedSpec& spec = keys_.specs[key];
+  if (member.is_skipped) return;
+  if (spec->is_majority()) {
+    member.acquire = &member.storage.emplace<MajorityAcquire>(spec, level_.owner, wait_);
+  } else {
+    member.acquire = &member.storage.emplace<SingleAcquire>(spec, level_.owner, wait_);
+  }
+}
+
+/// Sends the first requests to one server.
+std::optional<Pending> SetAcquire::prefetch() {
+  if (to_prefetch_.empty()) {
+    for (Member& member : std::span(members_).subspan(next_)) {
+      auto* const acquire = std::get_if<SingleAcquire>(&member.storage);
+      Contender* const contender = acquire != nullptr ? acquire->contender_to_prefetch() : nullptr;
+      if (contender != nullptr) group_of(acquire->server(), to_prefetch_).push_back(contender);
+    }
+  }
+  if (!to_prefetch_.empty() && to_prefetch_.front().first == server_) {
+    const NoCancellation meanwhile;
+    const unsigned generation = process_generation();
+    const bool is_answered = Contender::prefetch(*server_, to_prefetch_.front().second);
+    to_prefetch_.erase(to_prefetch_.begin());
+    const bool is_in_vain =
+        !is_answered && keys_.first().options.on_unavailable == OnUnavailable::fail;
+    if (is_in_vain || generation != process_generation()) to_prefetch_.clear();
+  }
+  if (!to_prefetch_.empty()) return Pending::now_at(*to_prefetch_.front().first);
+  phase_ = Phase::acquire;
+  return Pending::now_at(members_[next_].acquire->server());
+}
+
+std::optional<Pending> SetAcquire::step_key(bool cancelled) {
+  if (is_waiting_ && Clock::now() >= extend_at_) return begin_extension();
+  KeyAcquire& acquire = *members_[next_].acquire;
+  std::optional<Pending> pending;
+  {
+    // Keys that were not prefetched ask one by one, and share the wait for a server that hangs.
+    std::optional<FailFastScope> scope;
+    if (!is_waiting_ && members_.size() > 1) scope.emplace(asked_at_, QueueKind::one_thread);
+    pending = acquire.step(cancelled);
+  }
+  if (pending) return keep_waiting(*pending);
+  if (acquire.result().kind == KeyLevel::Kind::none) {
+    busy_ = acquire.busy();
+    give_back();
+    return std::nullopt;
+  }
+  level_.keys[next_] = acquire.result();
+  end(next_);
+  if (members_.size() > 1) schedule_extension(level_.keys[next_]);
+  ++next_;
+  return begin_next_key();
+}
+
+std::optional<Pending> SetAcquire::keep_waiting(Pending pending) {
+  KeyAcquire& acquire = *members_[next_].acquire;
+  if (!std::exchange(is_waiting_, true)) end_from(next_ + 1);
+  const auto guarded = acquire.guarded_until();
+  has_waited_ = has_waited_ || acquire.is_contended() || guarded;
+  if (std::ranges::none_of(level_.keys, &KeyLevel::is_locked)) return pending;
+  // The wait for one restarted server must not block the keys at the others.
+  if (guarded) return begin_again(*guarded);
+  pending.due = std::min<Clock::time_point>({pending.due, extend_at_, Clock::now() + max_sleep});
+  return pending;
+}
+
+void SetAcquire::schedule_extension(const KeyLevel& key) {
+  constexpr std::chrono::milliseconds soonest{5};
+  if (!key.is_locked()) return;
+  const auto pause = std::max(key.lease->remaining() / 2, soonest);
+  extend_at_ = std::min<Clock::time_point>(extend_at_, Clock::now() + pause);
+}
+
+/// A lease that an outer level renews is left alone, so that its LockOptions::max_hold still ends
+/// it.
+std::optional<Pending> SetAcquire::begin_extension() {
+  std::vector<std::shared_ptr<KeyLease>> leases;
+  for (const KeyLevel& key : level_.keys) {
+    const bool is_outer = key.kind == KeyLevel::Kind::reentered && key.lease->is_renewed();
+    if (!key.is_locked() || is_outer) continue;
+    if (key.kind == KeyLevel::Kind::acquired) key.lease->restart_max_hold();
+    leases.push_back(key.lease);
+  }
+  extension_.emplace(leases, keys_.first().options.timeout, ExtendReason::by_acquire);
+  phase_ = Phase::extend;
+  return Pending::now_at(*server_);
+}
+
+std::optional<Pending> SetAcquire::step_extension() {
+  if (wait_.how != Waiting::event_loop) extension_->run();
+  if (Server* const next = extension_->step(*server_)) return Pending::now_at(*next);
+  try {
+    (void)extension_->finish();
+  } catch (const Error&) {  // the leases run on unchanged
+  }
+  extension_.reset();
+  if (next_ == members_.size()) return finish();
+  if (!holds_all_so_far()) return begin_again({});
+  extend_at_ = Clock::time_point::max();
+  for (const KeyLevel& key : level_.keys) schedule_extension(key);
+  phase_ = Phase::acquire;
+  return Pending::now_at(members_[next_].acquire->server());
+}
+
+bool SetAcquire::holds_all_so_far() const {
+  return std::ranges::all_of(
+      level_.keys, [](const KeyLevel& key) { return !key.is_locked() || key.lease->is_held(); });
+}
+
+/// LockOptions::at_least and max_hold count from when all keys are held.
+std::optional<Pending> SetAcquire::finish() {
+  if (members_.size() > 1) {
+    if (!holds_all_so_far()) return begin_again({});
+    for (const KeyLevel& key : level_.keys) {
+      if (key.kind != KeyLevel::Kind::acquired) continue;
+      key.lease->keep_until(Clock::now() + keys_.first().options.at_least);
+      key.lease->restart_max_hold();
+    }
+  }
+  phase_ = Phase::succeeded;
+  return std::nullopt;
+}
+
+/// When the time is over, one more round finds out which key is busy, and reports it.
+std::optional<Pending> SetAcquire::begin_again(Clock::time_point time) {
+  if (next_ < members_.size()) members_[next_].acquire->give_up(GiveUp::lost);
+  give_back();
+  if (std::exchange(is_last_round_, wait_.is_over())) return std::nullopt;
+  phase_ = Phase::pause;
+  paused_until_ = time;
+  return Pending::now_at(*server_);
+}
+
+void SetAcquire::end(std::size_t key) noexcept {
+  Member& member = members_[key];
+  if (member.acquire == nullptr) return;
+  if (wait_.how == Waiting::event_loop) member.acquire->abandon();
+  member.acquire = nullptr;
+  member.storage.emplace<std::monostate>();
+}
+
+/// Ends unfinished acquires, so that other clients can get their keys at once.
+void SetAcquire::end_from(std::size_t key) noexcept {
+  try {
+    GroupedBy<Server, Contender*> granted;
+    for (Member& member : std::span(members_).subspan(key)) {
+      auto* const acquire = std::get_if<SingleAcquire>(&member.storage);
+      if (acquire == nullptr || wait_.how == Waiting::event_loop) continue;
+      if (Contender* const contender = acquire->prefetched_contender())
+        group_of(acquire->server(), granted).push_back(contender);
+    }
+    for (auto& [server, contenders] : granted) {
+      for_each_part(contenders, Server::max_locks,
+                    [&at = *server](const auto part) { Contender::drop_prefetched(at, part); });
+    }
+  } catch (const std::bad_alloc&) {  // the destructors remove the entries in the background
+  }
+  for (; key < members_.size(); ++key) end(key);
+}
+
+void SetAcquire::give_back() noexcept {
+  const NoCancellation meanwhile;
+  to_prefetch_.clear();
+  extension_.reset();
+  end_from(0);
+  (void)level_.leave(Leaving::to_release);
+  const Await await = wait_.how == Waiting::event_loop ? Await::never : Await::always;
+  (void)release(level_.leaving, {.await = await, .honour_at_least = false});
+  for (std::size_t key = 0; key < members_.size(); ++key) {
+    level_.leaving[key] = nullptr;
+    if (!members_[key].is_skipped) level_.keys[key] = {};
+  }
+  next_ = 0;
+  has_waited_ = false;
+  extend_at_ = Clock::time_point::max();
+}
+
+}  // namespace memcachedlock::detail

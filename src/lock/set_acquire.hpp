@@ -1,0 +1,85 @@
+// The acquire of all keys of a lock object: of one key, or of several.
+#pragma once
+
+#include <cstddef>
+#include <optional>
+#include <variant>
+
+#include "acquire/operation.hpp"
+#include "acquire/single_acquire.hpp"
+#include "base/parallel.hpp"
+#include "base/small_array.hpp"
+#include "lease/extension.hpp"
+#include "lock/lock_level.hpp"
+#include "majority/majority_acquire.hpp"
+
+namespace memcachedlock::detail {
+
+/// Acquires the keys in their order, all or none, with one KeyAcquire for each.
+///
+/// While it waits for a key, it holds only keys that come before, so sets can't wait in a circle.
+/// It extends these when half of a lease has passed. If one is lost, it gives all back and begins
+/// again.
+class SetAcquire final : public Operation {
+ public:
+  /// Fills in `level`, and skips the keys that are unprotected there. Keeps references to all
+  /// three. Makes no request.
+  SetAcquire(const LockKeys& keys, LockLevel& level, const Wait& wait);
+  /// Gives all keys back unless the acquire has succeeded. On an event loop that is done in the
+  /// background.
+  ~SetAcquire() override;
+
+  std::optional<Pending> step(bool cancelled) override;
+  void abandon() noexcept override;
+
+  [[nodiscard]] bool has_succeeded() const noexcept { return phase_ == Phase::succeeded; }
+  /// Returns the server that the next step asks.
+  [[nodiscard]] Server& server() const noexcept { return *server_; }
+  /// After a timeout: returns the lock that was not free.
+  [[nodiscard]] LockAt busy() const { return busy_.value_or(LockAt(keys_.specs[0])); }
+
+ private:
+  enum class Phase { prefetch, acquire, extend, pause, succeeded };
+
+  struct Member {
+    std::variant<std::monostate, SingleAcquire, MajorityAcquire> storage;
+    KeyAcquire* acquire = nullptr;  ///< in `storage`, from its beginning to its end
+    bool is_skipped = false;        ///< an outer level runs without this key
+  };
+
+  std::optional<Pending> begin_next_key();
+  void begin(std::size_t key);
+  std::optional<Pending> prefetch();
+  std::optional<Pending> step_key(bool cancelled);
+  std::optional<Pending> keep_waiting(Pending pending);
+  std::optional<Pending> begin_extension();
+  std::optional<Pending> step_extension();
+  std::optional<Pending> finish();
+  std::optional<Pending> begin_again(Clock::time_point time);
+
+  void schedule_extension(const KeyLevel& key);
+  [[nodiscard]] bool holds_all_so_far() const;
+  void end(std::size_t key) noexcept;
+  void end_from(std::size_t key) noexcept;
+  void give_back() noexcept;
+
+  const LockKeys& keys_;
+  LockLevel& level_;
+  const Wait& wait_;
+  SmallArray<Member> members_;
+  Phase phase_ = Phase::acquire;
+  std::size_t next_ = 0;  // the first key that is not held yet
+  Server* server_ = nullptr;
+  std::optional<LockAt> busy_;
+
+  GroupedBy<Server, Contender*> to_prefetch_;
+  Clock::time_point asked_at_{};  // when the acquires from `next_` on were begun
+  bool is_waiting_ = false;       // the key `next_` has needed more than one step
+  bool has_waited_ = false;       // since the keys were last given back
+  Clock::time_point extend_at_ = Clock::time_point::max();
+  std::optional<Extension> extension_;
+  Clock::time_point paused_until_{};
+  bool is_last_round_ = false;
+};
+
+}  // namespace memcachedlock::detail
