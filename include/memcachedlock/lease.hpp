@@ -45,17 +45,17 @@ class MEMCACHEDLOCK_EXPORT Lease {
   /// Returns the time until the lease ends. 0 if the lock is not held.
   [[nodiscard]] std::chrono::milliseconds remaining() const;
   /// Returns the fencing token of the hold. It stays the same after the lock was released or lost.
-  /// @throws InvalidKey if there are several tokens, as with a MajorityLock or several keys.
+  /// @throws InvalidKey if there are several tokens, as with LockOptions::majority or several keys.
   [[nodiscard]] FencingToken fencing_token() const;
   /// Returns the fencing token of one key of a lease that has several. {0, 0} without a lock.
-  /// @throws InvalidKey if `key` is none of the keys, or the lock is a MajorityLock.
+  /// @throws InvalidKey if `key` is none of the keys, or the lock has LockOptions::majority.
   [[nodiscard]] FencingToken fencing_token(std::string_view key) const;
   /// Deleted, because two literals in braces are no key.
   void fencing_token(detail::TwoLiterals) const = delete;
   /// Returns all fencing tokens of the lease with their names, for fence().
   ///
-  /// The name of a token is its key. A MajorityLock has a token for each server on which it was
-  /// acquired, and {0, 0} for the other ones.
+  /// The name of a token is its key. With LockOptions::majority, a key has a token for each server
+  /// on which it was acquired, and {0, 0} for the other ones.
   [[nodiscard]] std::map<std::string, FencingToken> fencing_tokens() const;
   /// Returns a text that stands for ClientOptions::prefix and LockOptions::scope, for fence().
   ///

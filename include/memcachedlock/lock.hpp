@@ -207,7 +207,7 @@ class MEMCACHEDLOCK_EXPORT BasicLock {
   [[nodiscard]] std::stop_token lost() const;
   /// Returns the key as it was given. Valid until the object is moved, assigned to or destroyed.
   [[nodiscard]] const std::string& key() const noexcept;
-  /// Returns the address of the home server of the key.
+  /// Returns the address of the home server of the key, or of its first server with a majority.
   [[nodiscard]] const std::string& server() const noexcept;
   /// Returns the lease of this hold, for the code that works under the lock.
   [[nodiscard]] Lease lease() const;

@@ -42,7 +42,8 @@ class LockRef;
 /// A set meets the standard's *TimedLockable* and *SharedTimedLockable* requirements, so
 /// std::lock_guard, std::unique_lock and std::shared_lock work with it. Threads may share a set,
 /// and its states are those of a BasicLock. The observer receives the events of each key. Free keys
-/// of one server are acquired together, in one round trip for up to 32 keys.
+/// of one server are acquired together, in one round trip for up to 32 keys. With
+/// LockOptions::majority, the keys are acquired one after the other.
 class MEMCACHEDLOCK_EXPORT LockSet {
  public:
   /// Largest number of keys in a set.
@@ -156,7 +157,7 @@ class MEMCACHEDLOCK_EXPORT LockSet {
   /// Returns the time until the first lease ends. 0 if not all keys are held.
   [[nodiscard]] std::chrono::milliseconds remaining() const;
   /// Returns the fencing token of one of the keys. See BasicLock::fencing_token().
-  /// @throws InvalidKey if `key` is none of the keys, or this is a MajorityLock that is held.
+  /// @throws InvalidKey if `key` is none of the keys, or is held with LockOptions::majority.
   [[nodiscard]] FencingToken fencing_token(std::string_view key) const;
   /// Deleted, because two literals in braces are no key.
   void fencing_token(detail::TwoLiterals) const = delete;

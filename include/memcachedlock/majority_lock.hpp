@@ -17,7 +17,7 @@
 
 namespace memcachedlock {
 
-/// A lock that survives the loss of a server. It has one holder, or with Mode::shared any readers.
+/// A lock that survives the loss of a server. It has one holder, or in shared mode any readers.
 ///
 /// Three servers of the server list keep each key, and the lock is held as long as two of them keep
 /// it for the same holder. One server may fail, hang or restart meanwhile. Use it for leaders,
@@ -36,7 +36,8 @@ namespace memcachedlock {
 /// 5 s by default, to notice restarts.
 ///
 /// The members are those of a LockSet with one key. The lock has a fencing token for each server:
-/// give the whole lease() to fence().
+/// give the whole lease() to fence(). For re-entry or several keys, use an RLock or a LockSet with
+/// LockOptions::majority.
 class MEMCACHEDLOCK_EXPORT MajorityLock : public LockSet {
  public:
   /// Makes a free lock. Makes no request.

@@ -130,10 +130,10 @@ struct LockOptions {
   /// this time BasicLock::lost() is stopped and the lease ends, so a holder that hangs can't keep
   /// the lock. extend() restarts this time.
   std::chrono::milliseconds max_hold{0};
-  /// Keeps the lock on three servers, so that it survives the loss of one: see MajorityLock. It
-  /// works with with_lock(), with_rlock(), LockedWorker, and LockSet with one key. `timeout` must
-  /// be at least 100 ms. It can't be combined with `slots`, OnUnavailable::proceed or
-  /// RestartGuard::off. With with_rlock(), the owner must be the thread.
+  /// Keeps the lock on three servers, so that it survives the loss of one: see MajorityLock.
+  /// `timeout` must be at least 100 ms. It can't be combined with `slots`, OnUnavailable::proceed,
+  /// RestartGuard::off, a ZLock, or an RLock whose owner is OwnerId::named(). Each server has a
+  /// fencing token of its own, so give the whole Lease to fence().
   bool majority = false;
 };
 
