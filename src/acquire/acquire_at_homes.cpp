@@ -16,20 +16,20 @@ namespace {
 using std::chrono::milliseconds;
 
 // How often one attempt may be sent to another server, as the server list changes.
-constexpr int max_places = 8;
+constexpr int max_redirects = 8;
 
 // The longest pause between two attempts at the second home server.
 constexpr milliseconds longest_second_pause{100};
 
 }  // namespace
 
-GivenLock::~GivenLock() {
+HandedOverLock::~HandedOverLock() {
   if (handoff_) {
     schedule_removal(LockAt(spec_, *handoff_->server), handoff_->acquisition_id, WasStored::yes);
   }
 }
 
-Handoff GivenLock::take() noexcept {
+Handoff HandedOverLock::take() noexcept {
   Handoff taken = *std::move(handoff_);
   handoff_.reset();
   return taken;
@@ -51,32 +51,32 @@ Contender& AcquireAtHomes::contender() {
 
 /// A server that does not answer may have been removed from the server list. If the list has
 /// changed, asks again by the new one.
-AcquireAtHomes::Result AcquireAtHomes::try_acquire(Clock::time_point queue_until,
-                                                   bool in_local_queue, GivenLock* given) {
+AcquireAtHomes::Result AcquireAtHomes::try_acquire(Contender::Queueing queueing,
+                                                   HandedOverLock* given) {
   try {
-    return try_homes(queue_until, in_local_queue, given);
+    return try_homes(queueing, given);
   } catch (const Unavailable&) {
     if (!lock_->cluster->refresh_membership(server(), lock_->key) && lock_.is_current()) throw;
     give_up_first_home();
-    go_to(nullptr);
-    return try_homes(queue_until, in_local_queue, nullptr);
+    switch_to(nullptr);
+    return try_homes(queueing, nullptr);
   }
 }
 
-AcquireAtHomes::Result AcquireAtHomes::try_homes(Clock::time_point queue_until, bool in_local_queue,
-                                                 GivenLock* given) {
-  if (given != nullptr && &given->server() != &lock_.server()) go_to(&given->server());
-  for (int tries = 0; tries < max_places; ++tries) {
+AcquireAtHomes::Result AcquireAtHomes::try_homes(Contender::Queueing queueing,
+                                                 HandedOverLock* given) {
+  if (given != nullptr && &given->server() != &lock_.server()) switch_to(&given->server());
+  for (int tries = 0; tries < max_redirects; ++tries) {
     std::optional<Result> result;
     if (first_home_) {
       result = try_second_home();
     } else {
       const bool is_bound = given != nullptr || has_answer() || is_queued();
-      if (!is_bound && !lock_.is_current()) go_to(nullptr);
+      if (!is_bound && !lock_.is_current()) switch_to(nullptr);
       Contender& first = contender();  // may throw, so before take()
       if (lock_->options.renew && !first.has_failed()) prepare_renewal(lock_);
-      result = act_on(given != nullptr ? first.receive(given->take())
-                                       : first.try_acquire(queue_until, in_local_queue));
+      result =
+          act_on(given != nullptr ? first.receive(given->take()) : first.try_acquire(queueing));
       given = nullptr;
     }
     if (result) return *std::move(result);
@@ -95,7 +95,7 @@ std::optional<AcquireAtHomes::Result> AcquireAtHomes::act_on(Contender::Attempt 
   if (auto* const first_home = std::get_if<Contender::HeldAtOneHome>(&answer)) {
     first_home_ = std::move(*first_home);
   } else if (const auto* const elsewhere = std::get_if<Contender::OtherHomeFirst>(&answer)) {
-    go_to(elsewhere->where);
+    switch_to(elsewhere->where);
   }
   return std::nullopt;
 }
@@ -106,7 +106,7 @@ std::optional<AcquireAtHomes::Result> AcquireAtHomes::try_second_home() {
   Server& other = *first_home_->other;
   if (Clock::now() >= first_home_->first.started + first_home_->first.lease * 2 / 3) {
     give_up_first_home();
-    go_to(nullptr);
+    switch_to(nullptr);
     return std::nullopt;
   }
   LockRequest second = lock_request();
@@ -115,7 +115,7 @@ std::optional<AcquireAtHomes::Result> AcquireAtHomes::try_second_home() {
       std::move(second), [] {}, Waiting::nothing);
   contender.homes().set_first(first_home_->first.home, first_home_->floor,
                               {first_home_->first.agreed_token(), first_home_->first.end()});
-  Contender::Attempt answer = contender.try_acquire(Contender::never, false);
+  Contender::Attempt answer = contender.try_acquire({.until = Contender::never});
   auto* const granted = std::get_if<Granted>(&answer);
   if (granted != nullptr || std::holds_alternative<Contender::SameServer>(answer)) {
     Acquired held{std::move(first_home_->first), {}};
@@ -133,24 +133,24 @@ std::optional<AcquireAtHomes::Result> AcquireAtHomes::try_second_home() {
   const bool goes_there = is_held && waits;
   give_up_first_home();
   if (const auto* const guarded = std::get_if<Contender::Guarded>(&answer)) return *guarded;
-  if (goes_there || !is_held) go_to(goes_there ? &other : nullptr);
+  if (goes_there || !is_held) switch_to(goes_there ? &other : nullptr);
   return is_held ? std::optional<Result>(Busy{{}}) : std::nullopt;
 }
 
-void AcquireAtHomes::go_to(Server* where) {
+void AcquireAtHomes::switch_to(Server* where) {
   dequeue_async();
   contender_.reset();
   lock_ = where != nullptr ? LockAt(lock_.spec(), *where) : LockAt(lock_.spec());
 }
 
-std::optional<QueueEntry> AcquireAtHomes::give_queue_entry() noexcept {
-  return contender_ ? contender_->give_queue_entry() : std::nullopt;
+std::optional<QueueEntry> AcquireAtHomes::detach_queue_entry() noexcept {
+  return contender_ ? contender_->detach_queue_entry() : std::nullopt;
 }
 
 /// An entry in the queue can be taken over only for the same server and mode.
-void AcquireAtHomes::take_queue_entry(QueueEntry queue_entry) {
+void AcquireAtHomes::adopt_queue_entry(QueueEntry queue_entry) {
   if (queue_entry.fits(lock_)) {
-    contender().take_queue_entry(std::move(queue_entry.acquisition_id));
+    contender().adopt_queue_entry(std::move(queue_entry.acquisition_id));
   } else {
     schedule_removal(queue_entry.lock, queue_entry.acquisition_id, WasStored::yes);
   }

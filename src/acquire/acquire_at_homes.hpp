@@ -16,13 +16,13 @@ namespace memcachedlock::detail {
 
 /// A lock that another thread of this process has handed over. The destructor releases it in the
 /// background, unless take() was called.
-class GivenLock {
+class HandedOverLock {
  public:
-  GivenLock(SharedSpec spec, Handoff handoff)
+  HandedOverLock(SharedSpec spec, Handoff handoff)
       : spec_(std::move(spec)), handoff_(std::move(handoff)) {}
-  ~GivenLock();
-  GivenLock(const GivenLock&) = delete;
-  GivenLock& operator=(const GivenLock&) = delete;
+  ~HandedOverLock();
+  HandedOverLock(const HandedOverLock&) = delete;
+  HandedOverLock& operator=(const HandedOverLock&) = delete;
   [[nodiscard]] Server& server() const noexcept { return *handoff_->server; }
   [[nodiscard]] Handoff take() noexcept;
 
@@ -58,10 +58,8 @@ class AcquireAtHomes {
   using Result = std::variant<Acquired, Contender::Contended, Contender::Guarded,
                               Contender::PauseFirst, Busy, RetryNow>;
   /// See Contender::try_acquire().
-  Result try_acquire(Clock::time_point queue_until, bool in_local_queue) {
-    return try_acquire(queue_until, in_local_queue, nullptr);
-  }
-  Result receive(GivenLock& given) { return try_acquire(Contender::never, false, &given); }
+  Result try_acquire(Contender::Queueing queueing) { return try_acquire(queueing, nullptr); }
+  Result receive(HandedOverLock& given) { return try_acquire({.until = Contender::never}, &given); }
 
   /// The lock at the server that is asked first.
   [[nodiscard]] const LockAt& lock() const noexcept { return lock_; }
@@ -82,8 +80,8 @@ class AcquireAtHomes {
   [[nodiscard]] bool is_notified() const {
     return !first_home_ && contender_ && contender_->is_notified();
   }
-  [[nodiscard]] std::optional<QueueEntry> give_queue_entry() noexcept;
-  void take_queue_entry(QueueEntry queue_entry);
+  [[nodiscard]] std::optional<QueueEntry> detach_queue_entry() noexcept;
+  void adopt_queue_entry(QueueEntry queue_entry);
 
   void give_up_first_home() noexcept;
   void limit_grants() noexcept {
@@ -93,13 +91,13 @@ class AcquireAtHomes {
   void forget() noexcept;
 
  private:
-  Result try_acquire(Clock::time_point queue_until, bool in_local_queue, GivenLock* given);
-  Result try_homes(Clock::time_point queue_until, bool in_local_queue, GivenLock* given);
+  Result try_acquire(Contender::Queueing queueing, HandedOverLock* given);
+  Result try_homes(Contender::Queueing queueing, HandedOverLock* given);
   /// Acts on an answer of the first server. Returns nothing if a server is to be asked at once.
   std::optional<Result> act_on(Contender::Attempt answer);
   std::optional<Result> try_second_home();
   /// Continues at `where`; null: at the server that the client's server list names now.
-  void go_to(Server* where);
+  void switch_to(Server* where);
 
   LockAt lock_;
   const OwnerId owner_;

@@ -46,7 +46,7 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
   auto [lease, is_reserved, is_busy, is_lost] = ReentryTable::instance().enter(spec(), owner_);
   if (is_busy) return Reentry::busy;
   if (is_lost) {
-    const LeaseLost error = lost_further_out(lock_at());
+    const LeaseLost error = lost_in_outer_level(lock_at());
     // A ZLock may go on unlocked, because the store behind it refuses conflicting writes.
     if (spec().type == LockType::zlock) {
       proceed_unlocked(error.what(), std::move(lease));

@@ -20,7 +20,7 @@ void refuse_to_wait(const LockAt& lock) {
 }
 
 void raise_timed_out(const LockAt& lock) {
-  RestartTracker& epochs = lock.server().epochs();
+  RestartTracker& epochs = lock.server().restart_tracker();
   const bool is_guarded =
       epochs.knows_any() &&
       !epochs.decide(lock->options.restart_guard, Clock::now(), std::nullopt).open;

@@ -22,9 +22,9 @@ using std::chrono::milliseconds;
 /// request would fail or jump the queue. Many threads that begin at once would also need a
 /// connection each.
 bool should_join_local_queue(const LockSpec& spec) {
-  const KeyStats& history = spec.history;
-  return LocalQueue::has(spec) || history.contended() ||
-         (spec.capacity == exclusive && history.has_request());
+  const KeyStats& stats = spec.stats;
+  return LocalQueue::has(spec) || stats.contended() ||
+         (spec.capacity == exclusive && stats.has_request());
 }
 
 /// Makes the lease of a lock that was granted at one or two servers. Starts its renewal if the
@@ -61,7 +61,7 @@ SingleAcquire::SingleAcquire(const SharedSpec& spec, const OwnerId& owner, const
 SingleAcquire::~SingleAcquire() {
   (void)notice_fork();
   at_homes_.give_up_first_home();
-  if (const auto queue_entry = leave_local_queue()) leave_queue_entry(*queue_entry);
+  if (const auto queue_entry = leave_local_queue()) remove_queue_entry(*queue_entry);
 }
 
 void SingleAcquire::abandon() noexcept {
@@ -87,7 +87,7 @@ bool SingleAcquire::uses_local_queue() const {
 Contender* SingleAcquire::contender_to_prefetch() {
   if (spec().reenters() && ReentryTable::instance().has(spec(), owner_)) return nullptr;
   // Others share the lock, so the first step joins them by a word. An `add` in advance would fail.
-  if (spec().history.had_room_for(lock_at().item_hash(), spec().capacity)) return nullptr;
+  if (spec().stats.had_room_for(lock_at().item_hash(), spec().capacity)) return nullptr;
   if (uses_local_queue() && should_join_local_queue(spec())) return nullptr;
   return &at_homes_.contender();
 }
@@ -118,10 +118,11 @@ std::optional<Clock::time_point> SingleAcquire::take_turn(bool cancelled) {
     std::optional<Handoff> handoff;
     const bool is_queued = at_homes_.has_first_home() || at_homes_.is_queued();
     const bool ends = cancelled || is_notified;
-    if (const auto until = waiter_->sleep_until_woken(wait().deadline, ends, is_queued, handoff))
+    if (const auto until = waiter_->sleep_until_woken(
+            {.limit = wait().deadline, .stop = ends, .queued = is_queued}, handoff))
       return until;
     if (handoff) {
-      GivenLock given(lock_at().spec(), *std::move(handoff));
+      HandedOverLock given(lock_at().spec(), *std::move(handoff));
       if (attempt(&given) == Step::done) return std::nullopt;
     }
   }
@@ -160,11 +161,11 @@ bool SingleAcquire::is_my_turn() {
   if (!waiter_->may_poll()) return false;
   if (at_homes_.has_first_home()) return true;
   if (auto queue_entry = waiter_->take_queue_entry())
-    at_homes_.take_queue_entry(*std::move(queue_entry));
+    at_homes_.adopt_queue_entry(*std::move(queue_entry));
   return true;
 }
 
-SingleAcquire::Step SingleAcquire::attempt(GivenLock* given) {
+SingleAcquire::Step SingleAcquire::attempt(HandedOverLock* given) {
   try {
     return try_acquire(given);
   } catch (const Error& error) {
@@ -187,7 +188,7 @@ SingleAcquire::Step SingleAcquire::attempt(GivenLock* given) {
   }
 }
 
-SingleAcquire::Step SingleAcquire::try_acquire(GivenLock* given) {
+SingleAcquire::Step SingleAcquire::try_acquire(HandedOverLock* given) {
   const bool has_answer = at_homes_.has_answer();
   if (!has_answer) {
     const Reentry how = reenter();
@@ -206,12 +207,14 @@ SingleAcquire::Step SingleAcquire::try_acquire(GivenLock* given) {
   const bool may_queue = wait().how != Waiting::nothing && (waiter_ || !uses_local_queue());
   const auto until =
       may_queue ? wait().deadline.value_or(Clock::time_point::max()) : Contender::never;
-  KeyStats& history = spec().history;
+  KeyStats& stats = spec().stats;
   for (;; given = nullptr) {
-    if (!waiter_) history.note_request(true);
-    auto result = given != nullptr ? at_homes_.receive(*given)
-                                   : at_homes_.try_acquire(until, uses_local_queue());
-    if (!waiter_) history.note_request(false);  // after an error, the note expires in 1 s
+    if (!waiter_) stats.begin_request();
+    auto result =
+        given != nullptr
+            ? at_homes_.receive(*given)
+            : at_homes_.try_acquire({.until = until, .in_local_queue = uses_local_queue()});
+    if (!waiter_) stats.end_request();  // after an error, the note expires in 1 s
     if (const Step step = act_on(std::move(result)); step != Step::retry_now) return step;
   }
 }
@@ -223,7 +226,7 @@ SingleAcquire::Step SingleAcquire::act_on(AcquireAtHomes::Result result) {
   }
   if (const auto* const guarded = std::get_if<Contender::Guarded>(&result)) {
     // The restart guard may not hold back others in the local queue.
-    if (const auto queue_entry = leave_local_queue()) leave_queue_entry(*queue_entry);
+    if (const auto queue_entry = leave_local_queue()) remove_queue_entry(*queue_entry);
     poll_at_ = guarded->until;
     set_guarded_until(guarded->until);
     return Step::wait;
@@ -259,7 +262,9 @@ SingleAcquire::Step SingleAcquire::back_off(const Contention& contention) {
 
 std::optional<QueueEntry> SingleAcquire::leave_local_queue() noexcept {
   if (!waiter_) return std::nullopt;
-  auto left = waiter_->leave(at_homes_.give_queue_entry(), result().is_locked());
+  using Outcome = LocalQueue::Waiter::Outcome;
+  auto left = waiter_->dequeue(at_homes_.detach_queue_entry(),
+                               result().is_locked() ? Outcome::acquired : Outcome::gave_up);
   waiter_.reset();
   if (left.unused) schedule_removal(left.unused->lock, left.unused->acquisition_id, WasStored::yes);
   return std::move(left.queue_entry);

@@ -44,8 +44,8 @@ class SingleAcquire final : public KeyAcquire {
   [[nodiscard]] bool is_my_turn();
   /// Makes one attempt, with the lock that another thread has handed over, if any. Reports its
   /// errors to the observer.
-  Step attempt(GivenLock* given);
-  Step try_acquire(GivenLock* given);
+  Step attempt(HandedOverLock* given);
+  Step try_acquire(HandedOverLock* given);
   Step act_on(AcquireAtHomes::Result result);
   Step pause_for(Clock::duration time);
   Step back_off(const Contention& contention);

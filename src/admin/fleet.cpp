@@ -15,17 +15,17 @@ namespace memcachedlock::detail {
 
 void FleetServer::read() {
   seen.reset();
-  trouble.clear();
-  is_silent = false;
+  error.clear();
+  is_unresponsive = false;
   try {
     seen = server->read_item({}).server_item;
     if (seen && !seen->item) {
-      trouble = fmt::format("{} keeps something else in place of its list: \"{}\"", server->name(),
-                            printable_start(seen->text));
+      error = fmt::format("{} keeps something else in place of its list: \"{}\"", server->name(),
+                          printable_start(seen->text));
     }
-  } catch (const std::exception& error) {
-    trouble = error.what();
-    is_silent = is_a<Unavailable>(error);
+  } catch (const std::exception& failure) {
+    error = failure.what();
+    is_unresponsive = is_a<Unavailable>(failure);
   }
 }
 
@@ -49,9 +49,9 @@ bool has_server(const Routing& list, const Server& server) {
   return std::find(list.servers().begin(), list.servers().end(), &server) != list.servers().end();
 }
 
-Fleet::Fleet(CurrentLists& lists, const std::vector<const Routing*>& asked,
+Fleet::Fleet(CurrentLists& lists, const std::vector<const Routing*>& roots,
              const std::vector<ServerAddress>& gone) {
-  for (const Routing* list : asked) add(*list, gone);
+  for (const Routing* list : roots) add(*list, gone);
   // Also adds the servers of the lists in the items. A server that a move has left out still has
   // the list that the others use.
   // NOLINTNEXTLINE(modernize-loop-convert): add() makes it longer
@@ -62,7 +62,7 @@ Fleet::Fleet(CurrentLists& lists, const std::vector<const Routing*>& asked,
       add(lists.known().routing(item.list.text), gone);
       if (item.next) add(lists.known().routing(item.next->text), gone);
     } catch (const InvalidServers& error) {  // any client can write an item
-      all_[at].trouble = fmt::format("{} keeps no list: {}", all_[at].server->name(), error.what());
+      all_[at].error = fmt::format("{} keeps no list: {}", all_[at].server->name(), error.what());
     }
   }
 }

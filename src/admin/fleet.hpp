@@ -19,9 +19,9 @@ namespace memcachedlock::detail {
 struct FleetServer {
   Server* server = nullptr;
   std::optional<SeenItem> seen = {};
-  std::string trouble = {};  ///< why its item can't be used
-  bool is_silent = false;    ///< the trouble is that it does not answer
-  bool gone = false;         ///< the caller says that it is dead for good, so it is not asked
+  std::string error = {};        ///< why its item can't be used
+  bool is_unresponsive = false;  ///< the trouble is that it does not answer
+  bool gone = false;             ///< the caller says that it is dead for good, so it is not asked
 
   /// Null if the server has no item, or one that is not ours.
   [[nodiscard]] const ServerItem* item() const { return seen ? seen->item.get() : nullptr; }
@@ -46,9 +46,9 @@ bool has_server(const Routing& list, const Server& server);
 /// once.
 class Fleet {
  public:
-  /// Reads the items of all servers in the lists `asked`, and in the lists that these items have.
+  /// Reads the items of all servers in the lists `roots`, and in the lists that these items have.
   /// Servers that are `gone` are not asked.
-  Fleet(CurrentLists& lists, const std::vector<const Routing*>& asked,
+  Fleet(CurrentLists& lists, const std::vector<const Routing*>& roots,
         const std::vector<ServerAddress>& gone = {});
 
   [[nodiscard]] std::vector<FleetServer>& all() noexcept { return all_; }

@@ -40,10 +40,10 @@ int last_number(std::string_view& text) {
 Participant participant(const detail::Entry& entry) {
   Participant result;
   result.token = entry.acquisition_id;
-  std::string_view place = entry.label();
-  result.thread = last_number(place);
-  result.pid = last_number(place);
-  result.host = detail::visible(place);  // any client can write an entry
+  std::string_view label = entry.label();
+  result.thread = last_number(label);
+  result.pid = last_number(label);
+  result.host = detail::visible(label);  // any client can write an entry
   return result;
 }
 
@@ -145,18 +145,18 @@ std::string holder_label(const detail::Entry& entry) {
   return fmt::format("{}@{}", entry.owner(), label.substr(0, label.rfind(':')));
 }
 
-/// Removes the holders for which `is_meant` is true. Returns holder_label() of each.
+/// Removes the holders for which `is_selected` is true. Returns holder_label() of each.
 template <class F>
-std::vector<std::string> take_holders_out(detail::Server& server, const Key& key,
-                                          const F& is_meant) {
+std::vector<std::string> remove_holders(detail::Server& server, const Key& key,
+                                        const F& is_selected) {
   std::vector<std::string> labels;
   for (int tries = 0; tries < detail::max_tries; ++tries) {
     const auto record = detail::record_in(server.read_lock(key).lock);
     if (!record) break;
-    const auto found = std::find_if(record->entries.begin(), record->entries.end(),
-                                    [&](const detail::Entry& entry) {
-                                      return record->holds(entry.acquisition_id) && is_meant(entry);
-                                    });
+    const auto found = std::find_if(
+        record->entries.begin(), record->entries.end(), [&](const detail::Entry& entry) {
+          return record->holds(entry.acquisition_id) && is_selected(entry);
+        });
     if (found == record->entries.end()) break;
     // If the holder has renewed its lease meanwhile, the record is read again.
     if (!detail::remove_foreign_entry(server, key, found->acquisition_id, found->count)) continue;
@@ -299,7 +299,7 @@ Broken break_lock(const MemcachedClient& client, const LockStatus& status) {
   }
   std::vector<std::string> labels;
   const auto shown = find_replica(client, *key, [&](const Key& replica) {
-    labels = take_holders_out(cluster.server_of(replica), replica, [&](const detail::Entry& entry) {
+    labels = remove_holders(cluster.server_of(replica), replica, [&](const detail::Entry& entry) {
       return std::any_of(
           status.holders.begin(), status.holders.end(),
           [&](const Participant& holder) { return holder.token == entry.acquisition_id; });
@@ -315,9 +315,9 @@ Broken break_lock(const MemcachedClient& client, const LockStatus& status) {
   for (const Key& replica : replicas_of(client, *key)) {
     detail::Server& server = cluster.server_of(replica);
     try {
-      if (replica.number() != shown->number()) (void)take_holders_out(server, replica, is_theirs);
+      if (replica.number() != shown->number()) (void)remove_holders(server, replica, is_theirs);
       if (detail::Server* const second = second_server(cluster, server, replica)) {
-        (void)take_holders_out(*second, replica, is_theirs);
+        (void)remove_holders(*second, replica, is_theirs);
       }
     } catch (const Unavailable&) {
       if (replica.number() == shown->number()) throw;

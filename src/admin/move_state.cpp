@@ -29,8 +29,8 @@ void refuse_if_any(const Problems& problems) {
 void check(CurrentLists& lists, const Fleet& fleet, const FleetServer& one, const Routing& to,
            Problems& problems) {
   if (one.gone) return;
-  if (!one.trouble.empty()) {
-    problems.push_back(one.trouble);
+  if (!one.error.empty()) {
+    problems.push_back(one.error);
     return;
   }
   try {
@@ -56,9 +56,10 @@ void check(CurrentLists& lists, const Fleet& fleet, const FleetServer& one, cons
 void check_all(CurrentLists& lists, const Fleet& fleet, const Routing& to) {
   Problems problems;
   for (const FleetServer& one : fleet.all()) check(lists, fleet, one, to, problems);
-  const auto silent = std::count_if(fleet.all().begin(), fleet.all().end(),
-                                    [](const FleetServer& one) { return one.is_silent; });
-  const bool may_pass = problems.size() == static_cast<std::size_t>(silent);
+  const auto unresponsive =
+      std::count_if(fleet.all().begin(), fleet.all().end(),
+                    [](const FleetServer& one) { return one.is_unresponsive; });
+  const bool may_pass = problems.size() == static_cast<std::size_t>(unresponsive);
   if (!problems.empty() && may_pass) throw Unavailable(refusal(problems));
   refuse_if_any(problems);
 }

@@ -71,7 +71,7 @@ bool MoveSteps::is_begun() {
   for (const FleetServer& one : fleet_.all()) {
     const auto known = begun_.find(one.server);
     if (known == begun_.end()) continue;
-    if (!one.trouble.empty()) throw Unavailable(one.trouble, {}, one.server->name());
+    if (!one.error.empty()) throw Unavailable(one.error, {}, one.server->name());
     if (!has_both(one) || one.item()->id != known->second) return false;
   }
   return true;
@@ -246,7 +246,7 @@ void MoveSteps::write_new(FleetServer& one, std::uint64_t least_number) const {
 ServerItem MoveSteps::item_of(const FleetServer& one, const ClockReading& reading,
                               std::int64_t made) const {
   if (one.item() != nullptr) return *one.item();
-  return one.server->epochs().fresh(longest_lease_, reading, made, floor_);
+  return one.server->restart_tracker().make_item(longest_lease_, reading, made, floor_);
 }
 
 void give_first_list(Fleet& fleet, const Routing& to, const ClientOptions& options) {

@@ -15,7 +15,7 @@ std::vector<ServerState> show_servers(const MemcachedClient& client) {
   for (const detail::FleetServer& one : fleet.all()) {
     ServerState& state = result.emplace_back();
     state.server = one.server->name();
-    state.trouble = one.trouble;
+    state.trouble = one.error;
     const detail::ServerItem* const item = one.item();
     if (item == nullptr) continue;
     state.list = item->list.text;

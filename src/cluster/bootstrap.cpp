@@ -40,16 +40,17 @@ bool is_further(const ServerItem& one, const ServerItem& other) {
   return other.next && other.next->text == one.list.text;
 }
 
-/// Asks all other servers, except those in `silent`, and adds those that do not answer. `id` is
-/// that of the item of `here`, which shows by what other names the lists know it.
+/// Asks all other servers, except those in `unresponsive`, and adds those that do not answer. `id`
+/// is that of the item of `here`, which shows by what other names the lists know it.
 Known query_others(CurrentLists& lists, const Server& here, std::uint64_t id, const Key& key,
-                   std::vector<const Server*>& silent) {
+                   std::vector<const Server*>& unresponsive) {
   Known known;
   std::vector<Server*> others = other_servers(lists.membership(), &here);
   std::erase_if(others, [&](Server* other) {
-    if (std::find(silent.begin(), silent.end(), other) != silent.end()) return true;
+    if (std::find(unresponsive.begin(), unresponsive.end(), other) != unresponsive.end())
+      return true;
     if (!other->health().is_avoided()) return false;
-    silent.push_back(other);
+    unresponsive.push_back(other);
     known.error = fmt::format("{} has not answered lately", other->name());
     return true;
   });
@@ -60,7 +61,7 @@ Known query_others(CurrentLists& lists, const Server& here, std::uint64_t id, co
         reject_server_item(*answer.from, answer.item->text, lists.options(), key);
       }
     } catch (const Error& error) {
-      silent.push_back(answer.from);
+      unresponsive.push_back(answer.from);
       known.error = error.what();
       continue;
     }
@@ -141,7 +142,7 @@ void begin_list(CurrentLists& lists, const Key& key, milliseconds lease) {
   };
   for (Server* server : list.servers()) {
     const auto make = [&](const ClockReading& reading, std::int64_t made) {
-      ServerItem item = server->epochs().fresh(lease, reading, made, 0);
+      ServerItem item = server->restart_tracker().make_item(lease, reading, made, 0);
       item.list = {list.text(), server->name()};
       item.confirmed = false;
       return std::optional(item);
@@ -181,17 +182,17 @@ void begin_list(CurrentLists& lists, const Key& key, milliseconds lease) {
 void bootstrap_server_item(CurrentLists& lists, Server& here, const Key& key, milliseconds lease) {
   Snapshot seen = here.read_item(key.text());
   if (is_confirmed(seen.server_item)) return;
-  std::vector<const Server*> silent;
-  const Known first = query_others(lists, here, 0, key, silent);
+  std::vector<const Server*> unresponsive;
+  const Known first = query_others(lists, here, 0, key, unresponsive);
   if (!first.best) {
-    if (!silent.empty()) {
+    if (!unresponsive.empty()) {
       const Routing& list = *lists.membership().list;
       throw Unavailable(
           fmt::format("no server of \"{}\" knows that they are used together, and {} does not "
                       "answer: a new list needs all of its servers once ({}){}",
-                      list.text(), silent.front()->name(), first.error,
-                      advice_without(list, *silent.front())),
-          key.text(), silent.front()->name());
+                      list.text(), unresponsive.front()->name(), first.error,
+                      advice_without(list, *unresponsive.front())),
+          key.text(), unresponsive.front()->name());
     }
     begin_list(lists, key, lease);
     return;
@@ -202,8 +203,8 @@ void bootstrap_server_item(CurrentLists& lists, Server& here, const Key& key, mi
                           std::int64_t made) -> std::optional<ServerItem> {
       // After one more restart, the others may have a number that this server has used meanwhile.
       if (reading.start_number() != seen.start) return std::nullopt;
-      ServerItem item =
-          here.epochs().fresh(std::max(lease, first.longest), reading, made, first.highest);
+      ServerItem item = here.restart_tracker().make_item(std::max(lease, first.longest), reading,
+                                                         made, first.highest);
       copy_lists(item, first, here);
       item.next.reset();
       item.confirmed = false;
@@ -217,7 +218,7 @@ void bootstrap_server_item(CurrentLists& lists, Server& here, const Key& key, mi
   // Asks again, now that this item exists. A client that moves the list will read this item, or has
   // already written what is read here.
   ServerItem item = *seen.server_item->item;
-  const Known second = query_others(lists, here, item.id, key, silent);
+  const Known second = query_others(lists, here, item.id, key, unresponsive);
   if (!second.best) return;
   check_one_server(lists, here, key);
   // The other servers use a shared number at once, and may restart. So it is stored here first. An

@@ -40,7 +40,7 @@ void Cluster::notify(const Event& event) const noexcept { notify_observer(option
 Admission Cluster::prepare(Server& server, const Key& key, milliseconds lease, RestartGuard guard) {
   lists_.disagreement().raise_if_recent(key.text());
   const bool differed = lists_.disagreement().is_open();
-  if (server.epochs().knows_any() && !differed) return decide(server, key, guard);
+  if (server.restart_tracker().knows_any() && !differed) return decide(server, key, guard);
   Admission admission = admit(server, key, server.read(key), lease, guard);
   if (differed) lists_.disagreement().clear();
   return admission;
@@ -49,14 +49,14 @@ Admission Cluster::prepare(Server& server, const Key& key, milliseconds lease, R
 /// Holds no mutex, so other threads may do the same meanwhile, and an observer may acquire a lock.
 Admission Cluster::admit(Server& server, const Key& key, const Snapshot& snapshot,
                          milliseconds lease, RestartGuard guard) {
-  RestartTracker& epochs = server.epochs();
-  if (knows(server, snapshot.server_item, snapshot.start, lease)) {
+  RestartTracker& tracker = server.restart_tracker();
+  if (is_item_current(server, snapshot.server_item, snapshot.start, lease)) {
     Admission admission = decide(server, key, guard);
     admission.item = snapshot.server_item->item;
     return admission;
   }
-  const bool was_asked = snapshot.server_item || snapshot.includes_server_item;
-  Snapshot seen = was_asked ? snapshot : server.read_item(key.text());
+  const bool was_requested = snapshot.server_item || snapshot.includes_server_item;
+  Snapshot seen = was_requested ? snapshot : server.read_item(key.text());
   constexpr int max_tries = 16;  // each failed try means that another client has changed the item
   for (int tries = 0; tries < max_tries; ++tries) {
     if (seen.server_item && seen.server_item->cas.id == 0) raise_no_cas(server, key);
@@ -69,7 +69,7 @@ Admission Cluster::admit(Server& server, const Key& key, const Snapshot& snapsho
       continue;
     }
     const auto item = seen.server_item->item;
-    if (epochs.has_come_back(*item, seen.server_item->cas.asked)) {
+    if (tracker.has_come_back(*item, seen.server_item->cas.sent_at)) {
       lists_.raise_differing(
           server, item->lists(),
           fmt::format("{} leads to two servers, in turn: one that was gone has come back with its "
@@ -80,15 +80,15 @@ Admission Cluster::admit(Server& server, const Key& key, const Snapshot& snapsho
     const Membership* const before = &membership();
     learn_with_others(lists_, server, *seen.server_item, key);
     announce(server);
-    const auto wanted = epochs.wanted(*item, seen.server_item->cas.id, lease, seen.start);
-    if (wanted && wanted->max_lease > item->max_lease) {
-      raise_longest_lease(lists_, server, key, wanted->max_lease, lease > item->max_lease);
+    const auto corrected = tracker.corrected(*item, seen.server_item->cas.id, lease, seen.start);
+    if (corrected && corrected->max_lease > item->max_lease) {
+      raise_longest_lease(lists_, server, key, corrected->max_lease, lease > item->max_lease);
       seen = server.read_item(key.text());
       continue;
     }
-    if (wanted) {
+    if (corrected) {
       const auto make = [&](const ClockReading&, std::int64_t made) {
-        ServerItem next = *wanted;
+        ServerItem next = *corrected;
         // A new id means that a flush dropped the locks and left this item.
         if (next.id != item->id) next.made = made;
         return std::optional(next);
@@ -96,9 +96,9 @@ Admission Cluster::admit(Server& server, const Key& key, const Snapshot& snapsho
       seen = server.write_item(key.text(), make, seen.server_item->cas);
       continue;
     }
-    const bool is_new = !epochs.knows_any();
+    const bool is_new = !tracker.knows_any();
     const auto restart =
-        epochs.see(*item, seen.server_item->cas.id, lease, seen.start, Clock::now());
+        tracker.observe(*item, seen.server_item->cas.id, lease, seen.start, Clock::now());
     server.agreed_membership.store(&membership() == before ? before : nullptr,
                                    std::memory_order_release);
     if (is_new || restart) check_addresses(server, key);
@@ -107,7 +107,7 @@ Admission Cluster::admit(Server& server, const Key& key, const Snapshot& snapsho
       event.kind = EventKind::restart_seen;
       event.server = server.name();
       event.duration = *restart;
-      event.token = FencingToken{epochs.number(), 0};
+      event.token = FencingToken{tracker.number(), 0};
       notify(event);
     }
     Admission admission = decide(server, key, guard);
@@ -121,24 +121,24 @@ Admission Cluster::admit(Server& server, const Key& key, const Snapshot& snapsho
 /// that the restart was long ago.
 Admission Cluster::decide(Server& server, const Key& key, RestartGuard guard) {
   check_name(lists_, server, key);
-  RestartTracker& epochs = server.epochs();
-  Admission admission = epochs.decide(guard, Clock::now(), std::nullopt);
+  RestartTracker& tracker = server.restart_tracker();
+  Admission admission = tracker.decide(guard, Clock::now(), std::nullopt);
   if (admission.open || guard != RestartGuard::strict) return admission;
   const std::int64_t time = server.time(key);
-  return epochs.decide(guard, Clock::now(), time);
+  return tracker.decide(guard, Clock::now(), time);
 }
 
-bool Cluster::knows(Server& server, const std::optional<SeenItem>& seen, std::uint64_t start,
-                    milliseconds lease) const {
+bool Cluster::is_item_current(Server& server, const std::optional<SeenItem>& seen,
+                              std::uint64_t start, milliseconds lease) const {
   return seen && seen->item &&
-         server.epochs().is_current(*seen->item, seen->cas.id, lease, start) &&
+         server.restart_tracker().is_current(*seen->item, seen->cas.id, lease, start) &&
          server.agreed_membership.load(std::memory_order_acquire) == &membership();
 }
 
-bool Cluster::serves(Server& server, const std::optional<SeenItem>& seen, milliseconds lease,
-                     const Key& key) {
+bool Cluster::allows_renewal(Server& server, const std::optional<SeenItem>& seen,
+                             milliseconds lease, const Key& key) {
   if (!is_confirmed(seen) || seen->item->max_lease < lease) return false;
-  if (server.epochs().has_come_back(*seen->item, seen->cas.asked)) return false;
+  if (server.restart_tracker().has_come_back(*seen->item, seen->cas.sent_at)) return false;
   check_name(lists_, server, key);
   lists_.learn(server, *seen, key);
   return true;
@@ -151,13 +151,13 @@ void Cluster::check(Server& server, const std::optional<SeenItem>& seen, const K
   announce(server);
 }
 
-bool Cluster::refresh_membership(const Server& silent, const Key& key) {
+bool Cluster::refresh_membership(const Server& unresponsive, const Key& key) {
   constexpr std::chrono::seconds between_checks{1};
   const auto now = Clock::now();
   auto last = refreshed_at_.load();
   if (last != Clock::time_point::min() && now < last + between_checks) return false;
   if (!refreshed_at_.compare_exchange_strong(last, now)) return false;
-  return find_move(lists_, silent, key);
+  return find_move(lists_, unresponsive, key);
 }
 
 }  // namespace memcachedlock::detail

@@ -64,17 +64,17 @@ class Cluster {
   Admission admit(Server& server, const Key& key, const Snapshot& snapshot,
                   std::chrono::milliseconds lease, RestartGuard guard);
   /// Whether admit() needs no request, except perhaps for the restart guard.
-  [[nodiscard]] bool knows(Server& server, const std::optional<SeenItem>& seen, std::uint64_t start,
-                           std::chrono::milliseconds lease) const;
+  [[nodiscard]] bool is_item_current(Server& server, const std::optional<SeenItem>& seen,
+                                     std::uint64_t start, std::chrono::milliseconds lease) const;
   /// Whether the server's item, as read with a renewal, allows a lease of this length. If not, the
   /// caller asks admit(). Makes no request. Throws ServersDiffer.
-  bool serves(Server& server, const std::optional<SeenItem>& seen, std::chrono::milliseconds lease,
-              const Key& key);
+  bool allows_renewal(Server& server, const std::optional<SeenItem>& seen,
+                      std::chrono::milliseconds lease, const Key& key);
   /// Throws ServersDiffer or ServerError if the item contradicts the server lists of this client.
   void check(Server& server, const std::optional<SeenItem>& seen, const Key& key);
   /// Asks the other servers, once a second at most, whether the lists have changed, because the
-  /// server `silent` did not answer. Returns whether they have. Throws ServersDiffer.
-  bool refresh_membership(const Server& silent, const Key& key);
+  /// server `unresponsive` did not answer. Returns whether they have. Throws ServersDiffer.
+  bool refresh_membership(const Server& unresponsive, const Key& key);
 
   /// The server lists that this client uses now. The functions below forward to them.
   [[nodiscard]] CurrentLists& lists() noexcept { return lists_; }

@@ -14,7 +14,7 @@ namespace {
 
 /// Whether an item of the server `at` means the list `ours`. Two lists of one server each mean the
 /// same, even by different names, because all keys are at the server that has the item.
-bool is_meant(const Routing* ours, const MarkedList& list, const Server& at) {
+bool matches_list(const Routing* ours, const MarkedList& list, const Server& at) {
   if (ours == nullptr) return false;
   if (ours->text() == list.text) return true;
   const bool is_alone = ours->servers().size() == 1 && ours->servers().front() == &at;
@@ -51,7 +51,7 @@ void CurrentLists::use(const Membership& next) {
 }
 
 const Routing& CurrentLists::routing_of(const MarkedList& list, const Server& at, const Key& key) {
-  if (const Routing* const meant = find_meant(list, at)) return *meant;
+  if (const Routing* const meant = find_matching(list, at)) return *meant;
   try {
     const Routing& fresh = known_.routing(list.text);
     if (fresh.text() == list.text) return fresh;
@@ -63,7 +63,7 @@ const Routing& CurrentLists::routing_of(const MarkedList& list, const Server& at
 bool CurrentLists::precedes(const MarkedList& list, const Server& at,
                             const Membership& membership) const {
   const Membership* const move = last_move_.load();
-  return move != nullptr && move->next == membership.list && is_meant(move->list, list, at);
+  return move != nullptr && move->next == membership.list && matches_list(move->list, list, at);
 }
 
 void CurrentLists::announce(const Server& at) {
@@ -92,10 +92,10 @@ void CurrentLists::raise_differing(const Server& at, const std::string& theirs,
   disagreement_.raise(failure, key.text());
 }
 
-const Routing* CurrentLists::find_meant(const MarkedList& list, const Server& at) const {
+const Routing* CurrentLists::find_matching(const MarkedList& list, const Server& at) const {
   const Membership& now = membership();
   for (const Routing* one : {now.list, now.next, configured_, configured_next_}) {
-    if (is_meant(one, list, at)) return one;
+    if (matches_list(one, list, at)) return one;
   }
   return nullptr;
 }
@@ -119,16 +119,16 @@ Membership CurrentLists::membership_after(Server& at, const SeenItem& seen, cons
   check_mark(at, item.list, key);
   if (item.next) check_mark(at, *item.next, key);
   // An item that was never lost changes its list only by a move.
-  const bool was_never_lost = at.epochs().was_never_lost(item.id, seen.cas.id);
+  const bool was_never_lost = at.restart_tracker().was_never_lost(item.id, seen.cas.id);
   if (item.next) return membership_in_move(at, item, was_never_lost, key);
   const Membership now = membership();
-  if (is_meant(now.list, item.list, at)) {
+  if (matches_list(now.list, item.list, at)) {
     const bool went_back = now.next != nullptr && item.number > floor_.load();
     return went_back ? Membership{now.list, nullptr} : now;
   }
-  if (is_meant(now.next, item.list, at)) return {now.next, nullptr};
+  if (matches_list(now.next, item.list, at)) return {now.next, nullptr};
   if (was_never_lost) return {&routing_of(item.list, at, key), nullptr};
-  if (is_meant(configured_next_, item.list, at)) return {configured_next_, nullptr};
+  if (matches_list(configured_next_, item.list, at)) return {configured_next_, nullptr};
   if (is_moved_marker(item)) {
     raise_differing(
         at, item.list.text,
@@ -151,8 +151,8 @@ Membership CurrentLists::membership_after(Server& at, const SeenItem& seen, cons
 Membership CurrentLists::membership_in_move(const Server& at, const ServerItem& item,
                                             bool was_never_lost, const Key& key) {
   const Membership now = membership();
-  const Routing* list = find_meant(item.list, at);
-  const Routing* const next = find_meant(*item.next, at);
+  const Routing* list = find_matching(item.list, at);
+  const Routing* const next = find_matching(*item.next, at);
   if (list == nullptr && next == nullptr && !was_never_lost) {
     raise_differing(
         at, item.lists(),

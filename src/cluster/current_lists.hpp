@@ -62,7 +62,7 @@ class CurrentLists {
  private:
   /// Returns the list that an item means, or null. Looks among those of the view, and those that
   /// the client was given.
-  [[nodiscard]] const Routing* find_meant(const MarkedList& list, const Server& at) const;
+  [[nodiscard]] const Routing* find_matching(const MarkedList& list, const Server& at) const;
   void check_mark(const Server& at, const MarkedList& list, const Key& key);
   /// Returns the view that follows the current one, according to an item.
   [[nodiscard]] Membership membership_after(Server& at, const SeenItem& seen, const Key& key);

@@ -19,31 +19,31 @@ using std::chrono::milliseconds;
 using std::chrono::seconds;
 
 constexpr seconds between_checks{1};
-constexpr seconds lifetime_of_sign{10};
+constexpr seconds marker_lifetime{10};
 // The number of an item in use is a time, and so far higher.
-constexpr std::uint64_t number_of_sign = 1;
+constexpr std::uint64_t marker_number = 1;
 
-class NameLook final : public Scheduler::Task {
+class NameCheck final : public Scheduler::Task {
  public:
-  NameLook(Server& server, ClientOptions options)
+  NameCheck(Server& server, ClientOptions options)
       : server_(server.address()),
         options_(std::move(options)),
         state_(server.name_state()),
-        known_id_(server.epochs().id()),
+        known_id_(server.restart_tracker().id()),
         in_use_{server.last_address(), server_.port} {
     options_.observer = nullptr;
   }
 
   std::optional<Scheduler::Times> run(milliseconds limit) override {
     try {
-      look(std::clamp(limit, milliseconds(1), milliseconds(100)));
+      check(std::clamp(limit, milliseconds(1), milliseconds(100)));
     } catch (const std::exception&) {  // DNS or memory failed: the next check tries again
     }
     return std::nullopt;
   }
 
  private:
-  void look(milliseconds limit) {
+  void check(milliseconds limit) {
     const std::vector<std::string> addresses = resolve(server_.host, limit);
     if (std::find(addresses.begin(), addresses.end(), in_use_.host) != addresses.end()) return;
     Server other({addresses.front(), server_.port}, options_);
@@ -56,15 +56,15 @@ class NameLook final : public Scheduler::Task {
       return;
     }
     const auto make = [&](const ClockReading&, std::int64_t made) {
-      ServerItem sign;
-      sign.id = random_bits();
-      sign.number = number_of_sign;
-      sign.made = made;
-      sign.list.text = in_use_.to_string();
-      return std::optional(sign);
+      ServerItem marker;
+      marker.id = random_bits();
+      marker.number = marker_number;
+      marker.made = made;
+      marker.list.text = in_use_.to_string();
+      return std::optional(marker);
     };
     (void)other.write_item({}, make, there ? std::optional(there->cas) : std::nullopt,
-                           lifetime_of_sign);
+                           marker_lifetime);
   }
 
   const ServerAddress server_;
@@ -77,7 +77,7 @@ class NameLook final : public Scheduler::Task {
 }  // namespace
 
 bool is_moved_marker(const ServerItem& item) {
-  return item.number == number_of_sign && item.list.self.empty();
+  return item.number == marker_number && item.list.self.empty();
 }
 
 bool has_name_moved(Server& server, const ClientOptions& options) {
@@ -90,9 +90,9 @@ bool has_name_moved(Server& server, const ClientOptions& options) {
   const bool is_first = last == Clock::time_point::min();
   if (!is_first && now < last + between_checks) return false;
   if (!state.looked_up.compare_exchange_strong(last, now) || is_first) return false;
-  if (!server.epochs().knows_any()) return false;
+  if (!server.restart_tracker().knows_any()) return false;
   try {
-    (void)server.renewing().schedule(std::make_shared<NameLook>(server, options),
+    (void)server.renewing().schedule(std::make_shared<NameCheck>(server, options),
                                      {now, now + between_checks});
   } catch (const std::exception&) {  // no thread or no memory: the next call tries again
   }

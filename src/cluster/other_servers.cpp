@@ -12,8 +12,8 @@ namespace memcachedlock::detail {
 
 namespace {
 
-void ask(OtherAnswer& answer, const Key& key) {
-  constexpr std::chrono::seconds time_to_rest{5};
+void read_server_item(OtherAnswer& answer, const Key& key) {
+  constexpr std::chrono::seconds avoided_for{5};
   Server& server = *answer.from;
   const auto began = Clock::now();
   try {
@@ -23,7 +23,7 @@ void ask(OtherAnswer& answer, const Key& key) {
     // Only a slow failure counts. A server that refuses at once costs no time, and may soon be
     // back.
     if (server.took_long(Clock::now() - began)) {
-      server.health().avoid_until(Clock::now() + time_to_rest);
+      server.health().avoid_until(Clock::now() + avoided_for);
     }
   } catch (const std::exception& error) {
     answer.error = error.what();
@@ -50,7 +50,7 @@ std::vector<OtherAnswer> send_to_all(const std::vector<Server*>& servers, const 
   std::vector<OtherAnswer> all;
   all.reserve(servers.size());
   for (Server* server : servers) all.push_back({server});
-  in_parallel(all, [&](OtherAnswer& answer) { ask(answer, key); });
+  in_parallel(all, [&](OtherAnswer& answer) { read_server_item(answer, key); });
   return all;
 }
 
@@ -62,7 +62,7 @@ void learn_with_others(CurrentLists& lists, Server& at, const SeenItem& seen, co
     const Membership before = lists.membership();
     std::vector<Server*> others = other_servers(before, &at);
     std::erase_if(others, [](Server* other) {
-      return !other->epochs().knows_any() || other->health().is_avoided();
+      return !other->restart_tracker().knows_any() || other->health().is_avoided();
     });
     for (const OtherAnswer& answer : send_to_all(others, key)) {
       if (!is_confirmed(answer.item)) continue;
@@ -76,9 +76,9 @@ void learn_with_others(CurrentLists& lists, Server& at, const SeenItem& seen, co
   lists.learn(at, seen, key);
 }
 
-bool find_move(CurrentLists& lists, const Server& silent, const Key& key) {
+bool find_move(CurrentLists& lists, const Server& unresponsive, const Key& key) {
   const Membership before = lists.membership();
-  std::vector<Server*> others = other_servers(before, &silent);
+  std::vector<Server*> others = other_servers(before, &unresponsive);
   std::erase_if(others, [](Server* other) { return other->health().is_avoided(); });
   for (const OtherAnswer& answer : send_to_all(others, key)) {
     if (!is_confirmed(answer.item)) continue;

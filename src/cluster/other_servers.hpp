@@ -28,8 +28,8 @@ std::vector<OtherAnswer> send_to_all(const std::vector<Server*>& servers, const 
 /// Calls CurrentLists::learn(). Before that throws ServersDiffer, asks the servers that the client
 /// has used whether a move explains the item.
 void learn_with_others(CurrentLists& lists, Server& at, const SeenItem& seen, const Key& key);
-/// Asks the other servers whether the lists have changed, because the server `silent` did not
+/// Asks the other servers whether the lists have changed, because the server `unresponsive` did not
 /// answer. Returns whether they have. Throws ServersDiffer.
-bool find_move(CurrentLists& lists, const Server& silent, const Key& key);
+bool find_move(CurrentLists& lists, const Server& unresponsive, const Key& key);
 
 }  // namespace memcachedlock::detail

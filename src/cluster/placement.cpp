@@ -4,16 +4,16 @@ namespace memcachedlock::detail {
 
 Placement placement_of(CurrentLists& lists, const ServerItem& item, Server& at, const Key& key) {
   Placement placement;
-  const auto ask = [&](const MarkedList& list, Server*& elsewhere) {
+  const auto add_home = [&](const MarkedList& list, Server*& other_home) {
     Server& server = lists.routing_of(list, at, key).server_of(key);
     if (&server == &at || server.name() == list.self) {
       placement.includes_this_server = true;
     } else {
-      elsewhere = &server;
+      other_home = &server;
     }
   };
-  ask(item.list, placement.current_home);
-  if (item.next) ask(*item.next, placement.next_home);
+  add_home(item.list, placement.current_home);
+  if (item.next) add_home(*item.next, placement.next_home);
   return placement;
 }
 

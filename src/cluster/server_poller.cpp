@@ -27,7 +27,7 @@ Scheduler::Times poll_after(milliseconds pause) {
 
 /// Lets the server count as silent until the next poll has surely ended. A forked child, which has
 /// no poll, asks it then.
-void note_silence(const Cluster& cluster, Server& server) {
+void avoid_server(const Cluster& cluster, Server& server) {
   const ClientOptions& options = cluster.options();
   const auto poll = shortest_poll_interval + options.connect_timeout + options.operation_timeout;
   server.health().avoid_until(Clock::now() + 2 * poll);
@@ -53,10 +53,10 @@ class ServerPoll final : public Scheduler::Task {
   void poll(Cluster& cluster, milliseconds limit) {
     try {
       const Snapshot seen = server_.read_item({}, limit);
-      server_.health().avoid_no_more();
+      server_.health().stop_avoiding();
       (void)cluster.admit(server_, no_key(), seen, lease_, RestartGuard::off);
     } catch (const Error& error) {
-      if (server_.health().is_avoided()) note_silence(cluster, server_);
+      if (server_.health().is_avoided()) avoid_server(cluster, server_);
       Event event;
       const bool differs = is_a<ServersDiffer>(error);
       event.kind = differs ? EventKind::servers_differ : EventKind::unavailable;
@@ -86,11 +86,11 @@ void poll_within(milliseconds pause, const std::shared_ptr<Cluster>& cluster, Se
 }  // namespace
 
 void poll_servers(const std::shared_ptr<Cluster>& cluster, milliseconds lease) noexcept {
-  const Membership& view = cluster->membership();
-  for (const Routing* const list : {view.list, view.next}) {
+  const Membership& membership = cluster->membership();
+  for (const Routing* const list : {membership.list, membership.next}) {
     if (list == nullptr) continue;
     for (Server* const server : list->servers()) {
-      const bool is_new = server->watch.find() == nullptr && !server->epochs().knows_any();
+      const bool is_new = server->watch.find() == nullptr && !server->restart_tracker().knows_any();
       poll_within(is_new ? milliseconds(0) : poll_interval(*cluster, lease), cluster, *server,
                   lease);
     }
@@ -99,7 +99,7 @@ void poll_servers(const std::shared_ptr<Cluster>& cluster, milliseconds lease) n
 
 void poll_unresponsive_server(const std::shared_ptr<Cluster>& cluster, Server& server,
                               milliseconds lease) noexcept {
-  note_silence(*cluster, server);
+  avoid_server(*cluster, server);
   poll_within(milliseconds(0), cluster, server, lease);
 }
 

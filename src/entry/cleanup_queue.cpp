@@ -142,7 +142,7 @@ class PendingRemoval final : public Scheduler::Task {
   /// The checks after unlock() may take as long as its answer would have.
   void on_stop_batch(Scheduler::Batch batch) override {
     const bool is_check = std::any_of(batch.begin(), batch.end(), [](const auto& one) {
-      return of(one).arrival_ == WasStored::leaving;
+      return of(one).arrival_ == WasStored::removal_sent;
     });
     const milliseconds time = is_check ? lock_->cluster->options().operation_timeout : time_at_exit;
     try {
@@ -161,7 +161,7 @@ class PendingRemoval final : public Scheduler::Task {
         return at(Clock::now());
       case WasStored::maybe:
         return at(Clock::now() + first_pause);
-      case WasStored::leaving:  // together with others of the same millisecond
+      case WasStored::removal_sent:  // together with others of the same millisecond
         break;
     }
     return at(std::chrono::ceil<milliseconds>(Clock::now().time_since_epoch()) + milliseconds(1) +
@@ -191,7 +191,7 @@ class PendingRemoval final : public Scheduler::Task {
   /// is not reported, because the request may have been cut short for a renewal.
   void note_failure(const std::exception& error) noexcept {
     is_unanswered_ = true;
-    if (is_done_ || arrival_ != WasStored::leaving || ++failures_ != 2) return;
+    if (is_done_ || arrival_ != WasStored::removal_sent || ++failures_ != 2) return;
     Event event;
     event.kind = EventKind::unavailable;
     event.detail = error.what();
@@ -213,19 +213,19 @@ class PendingRemoval final : public Scheduler::Task {
   /// Removes as many entries as there is time for, and returns their number.
   static std::size_t remove_some(Scheduler::Batch batch, milliseconds limit) {
     std::vector<Key> keys;
-    std::vector<std::size_t> places;  // in `keys`, as each key is read once
+    std::vector<std::size_t> key_indexes;  // in `keys`, as each key is read once
     for (const auto& one : batch) {
       const Key& key = of(one).lock_->key;
       const auto known = std::find_if(keys.begin(), keys.end(),
                                       [&](const Key& other) { return other.item() == key.item(); });
-      places.push_back(static_cast<std::size_t>(std::distance(keys.begin(), known)));
+      key_indexes.push_back(static_cast<std::size_t>(std::distance(keys.begin(), known)));
       if (known == keys.end()) keys.push_back(key);
     }
     const auto snapshots = of(batch.front()).lock_.server().read_all(keys, limit);
     const auto end = Clock::now() + std::min(limit, max_turn);
     std::size_t tried = 0;
     do {
-      if (!of(batch[tried]).is_done_) of(batch[tried]).remove(snapshots[places[tried]]);
+      if (!of(batch[tried]).is_done_) of(batch[tried]).remove(snapshots[key_indexes[tried]]);
       ++tried;
     } while (tried < batch.size() && Clock::now() < end);
     return tried;
@@ -236,7 +236,7 @@ class PendingRemoval final : public Scheduler::Task {
     const auto removal = remove_entry(server, lock_->key, std::string(acquisition_id()), snapshot);
     if (removal) {
       is_done_ = removal->outcome == Release::released;
-      if (removal->others_wrote) lock_->history.note_others_wrote(lock_.item_hash(), true);
+      if (removal->others_wrote) lock_->stats.note_others_wrote(lock_.item_hash());
     } else if (arrival_ != WasStored::maybe) {  // removed by an unanswered request
       is_done_ = true;
       if (const auto record = record_in(snapshot.lock)) {
@@ -290,13 +290,13 @@ void schedule_removal(const LockAt& lock, const std::string& acquisition_id,
   if (pending_removals() >= PendingRemoval::most) return;
   try {
     reserve.make();
-    const auto leftover = std::allocate_shared<PendingRemoval>(FromReserve<PendingRemoval>(), lock,
-                                                               acquisition_id, arrival);
+    const auto removal = std::allocate_shared<PendingRemoval>(FromReserve<PendingRemoval>(), lock,
+                                                              acquisition_id, arrival);
     try {
-      const bool is_running = lock.server().renewing().schedule(leftover, leftover->first_time());
+      const bool is_running = lock.server().renewing().schedule(removal, removal->first_time());
       if (!is_running) remove_entry_at_exit(lock, acquisition_id);  // the process ends
     } catch (const std::exception&) {  // no thread can be made now, but this one runs
-      Scheduler::watchdog().schedule(leftover, leftover->first_time());
+      Scheduler::watchdog().schedule(removal, removal->first_time());
     }
   } catch (const std::exception&) {  // no thread: the entry expires
   }

@@ -15,7 +15,7 @@ namespace memcachedlock::detail {
 enum class WasStored {
   yes,
   maybe,
-  leaving  ///< it was, and its removal was sent, which fails if others came first
+  removal_sent  ///< it was, and its removal was sent, which fails if others came first
 };
 
 /// remove_entry() in the background, by the thread that renews leases at that server. It tries

@@ -28,14 +28,14 @@ using std::chrono::milliseconds;
 // Limits of waiters and of entries in a record, which must stay short because every poll reads it.
 // A client that finds the queue full polls.
 constexpr std::size_t max_waiters = 200;
-constexpr std::size_t max_crowd = 1'000;
+constexpr std::size_t max_record_entries = 1'000;
 
 // With more time left than this, a waiter joins the queue even if that is long, because holders may
 // be quicker than usual.
 constexpr milliseconds short_wait{5};
 
 // How often one call of try_acquire() may renew the entry of a waiter.
-constexpr int max_stays = 4;
+constexpr int max_refreshes = 4;
 
 /// Whether a waiter should rewrite the record, because it is long or would expire during the wait.
 bool needs_renewal(const Record& found, const LockAt& lock) {
@@ -53,20 +53,19 @@ void note_state(const Record& found, const LockAt& lock, const std::string& acqu
   const bool ends_soon = is_shared && found.entries.size() > 1 && found.expiry != 0 &&
                          found.expiry <= lock.server().end_of(lock->options.timeout);
   constexpr std::size_t much = 10 * Record::max_dead_words;
-  lock->history.note_dead_words(found.dead_words() + (ends_soon ? much : 0));
+  lock->stats.note_dead_words(found.dead_words() + (ends_soon ? much : 0));
   if (!is_shared) return;
   const std::size_t others = found.entries.size() - (found.includes(acquisition_id) ? 1 : 0);
-  const bool has_room = others > 0 && found.entries.size() < max_crowd &&
+  const bool has_room = others > 0 && found.entries.size() < max_record_entries &&
                         (found.has_room_for(lock->capacity) || found.holds(acquisition_id));
-  lock->history.note_room(lock.item_hash(), has_room ? lock->capacity : 0);
+  lock->stats.note_room(lock.item_hash(), has_room ? lock->capacity : 0);
 }
 
 /// Whether the lock may be granted before `until`. If not, the acquire polls, because joining the
 /// queue and leaving it again would delay others.
-bool may_get_turn(const LockSpec& spec, Clock::time_point until, std::size_t waiters) {
+bool may_be_granted_in_time(const LockSpec& spec, Clock::time_point until, std::size_t waiters) {
   const auto left = until - Clock::now();
-  return left >= short_wait ||
-         static_cast<std::int64_t>(waiters) * spec.history.hold().usual < left;
+  return left >= short_wait || static_cast<std::int64_t>(waiters) * spec.stats.hold().usual < left;
 }
 
 Contention contention_of(const Record& found, const Situation& at, Clock::duration round_trip,
@@ -93,7 +92,7 @@ Contender::Contender(LockRequest lock_request, std::function<void()> wake, Waiti
 
 Contender::~Contender() {
   if (answer_) dequeue_async();
-  if (is_in_record_) leave_queue_entry({lock_at(), writer_.take_acquisition_id()});
+  if (is_in_record_) remove_queue_entry({lock_at(), writer_.take_acquisition_id()});
 }
 
 void Contender::forget() noexcept {
@@ -131,14 +130,14 @@ void Contender::limit_grants() noexcept {
   }
 }
 
-std::optional<QueueEntry> Contender::give_queue_entry() noexcept {
+std::optional<QueueEntry> Contender::detach_queue_entry() noexcept {
   if (!is_in_record_) return std::nullopt;
   QueueEntry queue_entry{lock_at(), writer_.take_acquisition_id()};
   forget();
   return queue_entry;
 }
 
-void Contender::take_queue_entry(std::string acquisition_id) {
+void Contender::adopt_queue_entry(std::string acquisition_id) {
   forget();
   writer_.take_over(std::move(acquisition_id), {.end = std::numeric_limits<std::int64_t>::max()});
   is_in_record_ = true;
@@ -157,10 +156,9 @@ Contender::Attempt Contender::attempt(const F& part) {
   }
 }
 
-Contender::Attempt Contender::try_acquire(Clock::time_point queue_until, bool in_local_queue) {
+Contender::Attempt Contender::try_acquire(Queueing queueing) {
   if (writer_.acquisition_id().empty()) writer_.new_acquisition_id();
-  queue_until_ = queue_until;
-  in_local_queue_ = in_local_queue;
+  queueing_ = queueing;
   if (has_failed()) {
     return attempt([&]() -> Attempt { std::rethrow_exception(std::exchange(answer_, {})->error); });
   }
@@ -172,22 +170,22 @@ Contender::Attempt Contender::try_acquire(Clock::time_point queue_until, bool in
   return attempt([&]() -> Attempt {
     if (auto answer = std::exchange(answer_, std::nullopt)) return act_on(std::move(answer->reply));
     if (const auto grant = wait_.take_grant()) return accept(*grant);
-    const KeyStats& history = spec().history;
+    const KeyStats& stats = spec().stats;
     const bool is_outside =
         !is_in_record_ && (last_read_ == LastRead::none || last_read_ == LastRead::contended);
     if (is_outside && std::exchange(may_pause_, false)) {
-      const auto pause = spec().history.take_pause();
+      const auto pause = spec().stats.take_pause();
       if (pause.count() > 0) return PauseFirst{Clock::now() + pause};
     }
-    const auto enter = [&] { return wait_.begin(writer_.acquisition_id(), Clock::now()); };
+    const auto enqueue = [&] { return wait_.begin(writer_.acquisition_id(), Clock::now()); };
     if (is_outside && spec().capacity != exclusive &&
-        history.had_room_for(lock_at().item_hash(), spec().capacity)) {
-      return act_on(writer_.enter_or_add(enter()));
+        stats.had_room_for(lock_at().item_hash(), spec().capacity)) {
+      return act_on(writer_.enqueue_or_add(enqueue()));
     }
-    const bool queues_at_once = is_outside && queue_until != never && history.contended() &&
-                                history.knows(lock_at().item_hash()) &&
-                                may_get_turn(spec(), queue_until, history.waiters());
-    if (queues_at_once) return act_on(writer_.enter(enter()));
+    const bool queues_at_once = is_outside && queueing.until != never && stats.contended() &&
+                                stats.is_known_record(lock_at().item_hash()) &&
+                                may_be_granted_in_time(spec(), queueing.until, stats.waiters());
+    if (queues_at_once) return act_on(writer_.enqueue(enqueue()));
     if (!is_in_record_ && last_read_ == LastRead::none) return act_on(writer_.add());
     return act_on(writer_.read());
   });
@@ -217,12 +215,12 @@ Record Contender::read(Reply& reply) {
   std::optional<Record> found = writer_.take_record(reply);
   if (!found) {
     forget();
-    spec().history.note_item(lock_at().item_hash(), false);
+    spec().stats.forget_record();
     reject_item(spec().key, lock_at().server(), snapshot.lock->value);
   }
   if (!snapshot.as_sent) {
-    spec().history.learn(found->hold);
-    spec().history.note_item(lock_at().item_hash(), true);
+    spec().stats.learn(found->hold);
+    spec().stats.note_record(lock_at().item_hash());
   }
   note_state(*found, lock_at(), writer_.acquisition_id());
   return *std::move(found);
@@ -244,7 +242,7 @@ std::optional<Contender::Guarded> Contender::find_guard(const Snapshot& snapshot
 Contender::Attempt Contender::act_on(Reply reply) {
   Server& server = lock_at().server();
   int added = 0;
-  int stays = 0;
+  int refreshes = 0;
   bool has_removed = false;
   for (int tries = 0; tries < max_patient_tries; ++tries) {
     const std::string& acquisition_id = writer_.acquisition_id();
@@ -266,13 +264,14 @@ Contender::Attempt Contender::act_on(Reply reply) {
       auto next = complete(found, reply.snapshot);
       if (!next) {
         return check_grant(reply.snapshot, std::move(found), writer_.written().started,
-                           spec().options.timeout, true);
+                           spec().options.timeout, Confirmation::done);
       }
       reply = *std::move(next);
       continue;
     }
     if (reply.snapshot.includes_server_item &&
-        !spec().cluster->knows(server, reply.snapshot.server_item, reply.snapshot.start, {})) {
+        !spec().cluster->is_item_current(server, reply.snapshot.server_item, reply.snapshot.start,
+                                         {})) {
       (void)lock_at().admit(reply.snapshot, RestartGuard::off);
     }
     if (homes_.is_first(reply.snapshot.server_item)) {
@@ -282,7 +281,7 @@ Contender::Attempt Contender::act_on(Reply reply) {
     }
     const Situation now = situation(found, reply);
     Action next = next_action(now);
-    if (next == Action::refresh_wait && stays++ == max_stays) next = Action::nothing;
+    if (next == Action::refresh_wait && refreshes++ == max_refreshes) next = Action::nothing;
     switch (next) {
       case Action::remove_expired:
         if (auto rest = expired_.rest_of(found, cas.id)) {
@@ -293,7 +292,7 @@ Contender::Attempt Contender::act_on(Reply reply) {
         has_removed = true;
         break;
       case Action::enqueue:
-        reply = writer_.enter(wait_.begin(acquisition_id, Clock::now()));
+        reply = writer_.enqueue(wait_.begin(acquisition_id, Clock::now()));
         entered_from_ = reply.snapshot.sent_again ? 0 : cas.id;  // it may not have arrived
         break;
       case Action::replace_empty_record:
@@ -312,7 +311,7 @@ Contender::Attempt Contender::act_on(Reply reply) {
         break;
       case Action::nothing:
         const bool is_notifiable = now.position && wait_.is_notifiable();
-        Contended result{contention_of(found, now, Clock::now() - reply.asked, is_notifiable)};
+        Contended result{contention_of(found, now, Clock::now() - reply.sent_at, is_notifiable)};
         busy_.emplace(std::move(found), cas);
         return result;
     }
@@ -345,34 +344,35 @@ Situation Contender::situation(const Record& found, const Reply& reply) {
   at.has_expired = expired_.any();
   // Don't compare modes with a holder that may have expired, because it is removed next.
   if (!at.has_expired && !expired_.are_seen() && !fits(found, lock_request())) {
-    if (is_in_record_) leave_queue_entry({lock_at(), writer_.take_acquisition_id()});
+    if (is_in_record_) remove_queue_entry({lock_at(), writer_.take_acquisition_id()});
     forget();
     refuse_wait(found, lock_request());
   }
   at.is_free = found.entries.empty();
   if (at.has_expired || at.is_free) return at;
-  const bool is_crowded = found.entries.size() >= max_crowd;
+  const bool is_record_full = found.entries.size() >= max_record_entries;
   at.may_share = (lock_request().owner.is_named() &&
                   found.is_held_by(lock_request().owner.word(), spec.capacity)) ||
-                 (!is_crowded && found.has_room_for(spec.capacity));
+                 (!is_record_full && found.has_room_for(spec.capacity));
   at.append_can_succeed = entered_from_ != reply.snapshot.lock->cas.id;
   if (!at.position && at.may_share && at.append_can_succeed) return at;
-  at.is_full = at.position.value_or(found.waiters()) >= max_waiters || (!at.position && is_crowded);
+  at.is_full =
+      at.position.value_or(found.waiters()) >= max_waiters || (!at.position && is_record_full);
   // A holder in this process wakes this waiter, unless it is in another local queue or has not
   // noticed its grant. Locks that are not exclusive may have other holders as well.
   const Entry& holder = found.entries.front();
-  at.is_held_here = in_local_queue_ && is_of_this_process(holder.acquisition_id) &&
-                    spec.history.was_held_by(spec.list_hash) && holder.confirmed &&
+  at.is_held_here = queueing_.in_local_queue && is_of_this_process(holder.acquisition_id) &&
+                    spec.stats.was_held_by(spec.list_hash) && holder.confirmed &&
                     !holder.reserved && holder.capacity == exclusive;
-  at.may_queue = queue_until_ != never;
-  at.has_time = at.may_queue && may_get_turn(spec, queue_until_, found.waiters());
+  at.may_queue = queueing_.until != never;
+  at.has_time = at.may_queue && may_be_granted_in_time(spec, queueing_.until, found.waiters());
   if (at.position) {
-    const milliseconds silence =
-        expired_.has_silent_holder() ? std::min(wait_.length(), grace) : wait_.length();
-    at.must_write =
-        needs_renewal(found, lock_at()) || Clock::now() >= writer_.written().started + silence / 2;
+    const milliseconds refresh_period =
+        expired_.has_unconfirmed_holder() ? std::min(wait_.length(), grace) : wait_.length();
+    at.must_write = needs_renewal(found, lock_at()) ||
+                    Clock::now() >= writer_.written().started + refresh_period / 2;
   }
-  if (!at.is_full) spec.history.note_contention(found.waiters());
+  if (!at.is_full) spec.stats.note_contention(found.waiters());
   last_read_ = at.is_full        ? LastRead::full
                : at.is_held_here ? LastRead::held_here
                                  : LastRead::contended;
@@ -404,7 +404,7 @@ std::optional<Reply> Contender::complete(const Record& found, const Snapshot& sn
   if (!lock_request().owner.is_named()) return std::nullopt;
   // All members of a named owner use the first fencing token that one of them writes.
   if (!own.fence) {
-    if (!snapshot.includes_server_item) return writer_.read(true);
+    if (!snapshot.includes_server_item) return writer_.read_with_server_item();
     const Admission now = lock_at().admit(snapshot, RestartGuard::off);
     if (now.start != snapshot.start) {
       throw Unavailable(
@@ -438,7 +438,7 @@ Contender::Attempt Contender::accept(const Grant& grant) {
   if (own == nullptr) return act_on(writer_.read());
   is_in_record_ = true;
   (void)wait_.learn_of_grant();
-  spec().history.learn(found->hold);
+  spec().stats.learn(found->hold);
   lock_at().server().note_grant(GrantKind::notified, grant.by_datagram);
   auto lease = wait_.lease_of(grant, *own);
   // A holder that renews counts on a long lease, which must not depend on a background thread that
@@ -452,12 +452,14 @@ Contender::Attempt Contender::accept(const Grant& grant) {
     found->entries.push_back(entry_of(lock_request(), "others"));
     found->entries.back().capacity = exclusive;
   }
-  return check_grant(lease->snapshot, *std::move(found), lease->started, lease->length, false);
+  return check_grant(lease->snapshot, *std::move(found), lease->started, lease->length,
+                     Confirmation::pending);
 }
 
 Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found,
                                           Clock::time_point started, milliseconds lease,
-                                          bool confirmed) {
+                                          Confirmation confirmation) {
+  const bool confirmed = confirmation == Confirmation::done;
   wait_.end();
   if (cohort_.passes == 0) cohort_.since = confirmed ? started : Clock::now();
   const Admission now = lock_at().admit(snapshot, spec().options.restart_guard);
@@ -501,11 +503,13 @@ Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found
     return OtherHomeFirst{placement.current_home};
   }
   if (placement.includes_this_server)
-    return HeldAtOneHome{std::move(granted), placement.next_home, now.item->floor, false};
-  return HeldAtOneHome{std::move(granted), placement.current_home, 0, true};
+    return HeldAtOneHome{
+        .first = std::move(granted), .other = placement.next_home, .floor = now.item->floor};
+  return HeldAtOneHome{
+      .first = std::move(granted), .other = placement.current_home, .is_left_over = true};
 }
 
-void leave_queue_entry(const QueueEntry& queue_entry) noexcept {
+void remove_queue_entry(const QueueEntry& queue_entry) noexcept {
   Server& server = queue_entry.lock.server();
   const Key& key = queue_entry.lock->key;
   try {
@@ -515,12 +519,13 @@ void leave_queue_entry(const QueueEntry& queue_entry) noexcept {
   }
 }
 
-std::optional<Granted> take_beside(LockAt lock, std::string label, Home first, KeptFence fence) {
+std::optional<Granted> acquire_at_second_home(LockAt lock, std::string label, Home first,
+                                              KeptFence fence) {
   OwnerId owner = lock->options.owner.is_named() ? lock->options.owner : OwnerId::this_thread();
   Contender second(
       {std::move(lock), std::move(owner), std::move(label)}, [] {}, Waiting::nothing);
   second.homes().set_first(std::move(first), 0, fence);
-  auto result = second.try_acquire(Contender::never, false);
+  auto result = second.try_acquire({.until = Contender::never});
   auto* const granted = std::get_if<Granted>(&result);
   return granted != nullptr ? std::optional(std::move(*granted)) : std::nullopt;
 }
@@ -531,7 +536,7 @@ bool Contender::prefetch(Server& server, std::span<Contender* const> all) noexce
   bool is_answered = true;
   for_each_part(all, Server::max_locks, [&](std::span<Contender* const> part) {
     try {
-      std::vector<Contender*> asking;
+      std::vector<Contender*> senders;
       std::vector<Server::Write> requests;
       for (Contender* one : part) {
         const LockSpec& spec = one->spec();
@@ -542,14 +547,14 @@ bool Contender::prefetch(Server& server, std::span<Contender* const> all) noexce
         one->writer_.note_open_in(before.start);
         if (one->writer_.acquisition_id().empty()) one->writer_.new_acquisition_id();
         requests.push_back(one->writer_.prepare_add());
-        asking.push_back(one);
+        senders.push_back(one);
       }
       if (requests.empty()) return;
-      const auto asked = Clock::now();
+      const auto sent_at = Clock::now();
       std::vector<Snapshot> found = server.write_and_read_all(requests);
-      for (std::size_t at = 0; at < asking.size(); ++at) {
-        asking[at]->answer_ =
-            Answer{asking[at]->writer_.accept_add(std::move(found[at]), asked), nullptr};
+      for (std::size_t at = 0; at < senders.size(); ++at) {
+        senders[at]->answer_ =
+            Answer{senders[at]->writer_.accept_add(std::move(found[at]), sent_at), nullptr};
       }
     } catch (...) {
       is_answered = false;
@@ -559,7 +564,7 @@ bool Contender::prefetch(Server& server, std::span<Contender* const> all) noexce
   return is_answered;
 }
 
-void Contender::drop_prefetched(Server& server, std::span<Contender* const> all) noexcept {
+void Contender::release_prefetched(Server& server, std::span<Contender* const> all) noexcept {
   try {
     std::vector<Contender*> alone;
     std::vector<Server::Write> requests;

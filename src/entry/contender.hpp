@@ -75,13 +75,18 @@ class Contender {
   void limit_grants() noexcept;
   [[nodiscard]] Homes& homes() noexcept { return homes_; }
 
-  /// Asks for the lock: usually by one request, and by none after a notification that it was
-  /// granted. Joins the queue if the lock may be granted before `queue_until`. An acquire that uses
-  /// the local queue (`in_local_queue`) does not join while a thread of this process holds the
-  /// lock, because that thread will wake it. Throws Unavailable, ServerError, SlotsDiffer,
-  /// WouldDeadlock.
-  Attempt try_acquire(Clock::time_point queue_until, bool in_local_queue);
   static constexpr Clock::time_point never = Clock::time_point::min();
+  /// When an attempt may join the record's queue.
+  struct Queueing {
+    /// The attempt joins only if the lock may be granted before this time.
+    Clock::time_point until = never;
+    /// If set, the attempt does not join while a thread of this process holds the lock, because
+    /// that thread will wake the waiter.
+    bool in_local_queue = false;
+  };
+  /// Tries to acquire the lock: usually by one request, and by none after a notification. Throws
+  /// Unavailable, ServerError, SlotsDiffer, WouldDeadlock.
+  Attempt try_acquire(Queueing queueing);
   /// Takes over the lock that a holder in this process has handed over.
   Attempt receive(Handoff handoff);
   /// Asks for several locks of one server, in as few round trips as possible. The next
@@ -92,7 +97,7 @@ class Contender {
   /// Whether that answer is an error, so that the server should not be asked again first.
   [[nodiscard]] bool has_failed() const noexcept { return answer_ && answer_->error; }
   /// Releases the locks that prefetch() has acquired for these contenders.
-  static void drop_prefetched(Server& server, std::span<Contender* const> all) noexcept;
+  static void release_prefetched(Server& server, std::span<Contender* const> all) noexcept;
 
   [[nodiscard]] const LockRequest& lock_request() const noexcept { return writer_.lock_request(); }
   /// Whether the acquire has an entry in the queue.
@@ -100,8 +105,8 @@ class Contender {
   /// Whether a notification has come that the lock was granted. The next try_acquire() acts on it.
   [[nodiscard]] bool is_notified() const { return wait_.has_grant(); }
   /// Gives up the entry in the queue, for another thread that takes it over.
-  [[nodiscard]] std::optional<QueueEntry> give_queue_entry() noexcept;
-  void take_queue_entry(std::string acquisition_id);
+  [[nodiscard]] std::optional<QueueEntry> detach_queue_entry() noexcept;
+  void adopt_queue_entry(std::string acquisition_id);
 
  private:
   enum class LastRead { none, contended, held_here, full };
@@ -124,8 +129,9 @@ class Contender {
   Reply renew_wait(const Record& found, const Cas& cas);
   /// Acts on a notification that the lock was granted.
   Attempt accept(const Grant& grant);
+  enum class Confirmation { done, pending };
   Attempt check_grant(const Snapshot& snapshot, Record found, Clock::time_point started,
-                      std::chrono::milliseconds lease, bool confirmed);
+                      std::chrono::milliseconds lease, Confirmation confirmation);
   /// Throws ServerError if the item is not the record of a lock.
   [[nodiscard]] Record read(Reply& reply);
   /// Takes a new acquisition id whenever our entry is not in the record. The entry may have been
@@ -144,15 +150,15 @@ class Contender {
   bool is_in_record_ = false;                   // our entry was in the record when it was last read
   LastRead last_read_ = LastRead::none;
   std::uint64_t entered_from_ = 0;  // the CAS id of the record to which we last appended our entry
-  Clock::time_point queue_until_ = never;
-  bool in_local_queue_ = false;
+  Queueing queueing_;
   bool may_pause_;  // before the first request
 };
 
 /// Removes an entry from the queue that no other thread takes over.
-void leave_queue_entry(const QueueEntry& queue_entry) noexcept;
+void remove_queue_entry(const QueueEntry& queue_entry) noexcept;
 /// Locks a key at one more server. Returns nothing if it is not free there. Throws Unavailable,
 /// ServerError.
-std::optional<Granted> take_beside(LockAt lock, std::string label, Home first, KeptFence fence);
+std::optional<Granted> acquire_at_second_home(LockAt lock, std::string label, Home first,
+                                              KeptFence fence);
 
 }  // namespace memcachedlock::detail

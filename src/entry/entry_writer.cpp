@@ -30,7 +30,7 @@ Record record_of(const LockRequest& lock_request, const std::string& acquisition
   Server& server = lock_request.lock.server();
   if (server.notifies())
     record.entries.front().notify_address = server.notification_socket().known_address();
-  record.hold = lock_request.lock->history.hold();
+  record.hold = lock_request.lock->stats.hold();
   return record;
 }
 
@@ -56,12 +56,13 @@ void EntryWriter::take_over(std::string acquisition_id, const Written& written) 
   written_ = written;
 }
 
-Reply EntryWriter::read(bool with_item) {
+Reply EntryWriter::read() {
   Reply reply{{}, Clock::now()};
-  reply.snapshot =
-      with_item ? lock_.server().read(lock_->key) : lock_.server().read_lock(lock_->key);
+  reply.snapshot = lock_.server().read_lock(lock_->key);
   return reply;
 }
+
+Reply EntryWriter::read_with_server_item() { return send({.key = &lock_->key}); }
 
 Reply EntryWriter::send(const Server::Write& write) {
   Reply reply{{}, Clock::now()};
@@ -79,14 +80,14 @@ Server::Write EntryWriter::prepare_add() {
           .stored = &stored_};
 }
 
-Reply EntryWriter::accept_add(Snapshot found, Clock::time_point asked) {
-  written_ = {asked, sent_->entries.front().end, 0, true};
-  return {std::move(found), asked};
+Reply EntryWriter::accept_add(Snapshot found, Clock::time_point sent_at) {
+  written_ = {.started = sent_at, .end = sent_->entries.front().end, .with_expiry = true};
+  return {std::move(found), sent_at};
 }
 
 Reply EntryWriter::add() {
   Reply reply = send(prepare_add());
-  return accept_add(std::move(reply.snapshot), reply.asked);
+  return accept_add(std::move(reply.snapshot), reply.sent_at);
 }
 
 Server::Write EntryWriter::entry_word(milliseconds length) const {
@@ -98,24 +99,24 @@ Server::Write EntryWriter::entry_word(milliseconds length) const {
   return write;
 }
 
-Reply EntryWriter::enter(milliseconds length) {
+Reply EntryWriter::enqueue(milliseconds length) {
   Server::Write write = entry_word(length);
   write.stored = &stored_;
   write.is_sent_once = true;
   Reply reply = send(write);
-  written_ = {.started = reply.asked, .end = reply.snapshot.end};
+  written_ = {.started = reply.sent_at, .end = reply.snapshot.end};
   return reply;
 }
 
-Reply EntryWriter::enter_or_add(milliseconds length) {
+Reply EntryWriter::enqueue_or_add(milliseconds length) {
   Server::Write write = prepare_add();
   write.how = Server::How::append_or_add;
   write.words = entry_word(length).words;
   write.wait = length;
   write.is_sent_once = true;
   Reply reply = send(write);
-  if (reply.snapshot.as_sent) return accept_add(std::move(reply.snapshot), reply.asked);
-  written_ = {.started = reply.asked, .end = reply.snapshot.end};
+  if (reply.snapshot.as_sent) return accept_add(std::move(reply.snapshot), reply.sent_at);
+  written_ = {.started = reply.sent_at, .end = reply.snapshot.end};
   return reply;
 }
 
@@ -124,7 +125,7 @@ Reply EntryWriter::extend(const Entry& own, milliseconds length) {
       .key = &lock_->key, .how = Server::How::append, .wait = length, .stored = &stored_};
   append_lease_word(write.words, acquisition_id_, end_when_sent);
   Reply reply = send(write);
-  written_ = {.started = reply.asked, .end = reply.snapshot.end, .count = own.count + 1};
+  written_ = {.started = reply.sent_at, .end = reply.snapshot.end, .count = own.count + 1};
   return reply;
 }
 
@@ -152,7 +153,9 @@ Reply EntryWriter::replace(Record record, const Cas& cas) {
                       .lifetime = lifetime,
                       .cas = cas,
                       .stored = &stored_});
-  if (holds) written_ = {reply.asked, own->end, own->count, true};
+  if (holds)
+    written_ = {
+        .started = reply.sent_at, .end = own->end, .count = own->count, .with_expiry = true};
   return reply;
 }
 

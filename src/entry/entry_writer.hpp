@@ -24,7 +24,7 @@ namespace memcachedlock::detail {
 /// What a request has found, and when the request was sent.
 struct Reply {
   Snapshot snapshot;
-  Clock::time_point asked{};
+  Clock::time_point sent_at{};
   std::optional<Record> record = {};  ///< in `snapshot`, if another thread has read it already
 };
 
@@ -62,18 +62,19 @@ class EntryWriter {
   [[nodiscard]] std::uint64_t open_in() const noexcept { return open_in_; }
   void note_open_in(std::uint64_t start) noexcept { open_in_ = start; }
 
-  /// Only reads the record, which costs least. `with_item` also reads the server's own item.
-  Reply read(bool with_item = false);
+  /// Only reads the record, which costs least.
+  Reply read();
+  Reply read_with_server_item();
   /// Makes a record in which we hold the lock alone, if there is no record yet.
   Reply add();
   /// add() in two parts, for several that are sent together.
   [[nodiscard]] Server::Write prepare_add();
-  [[nodiscard]] Reply accept_add(Snapshot found, Clock::time_point asked);
+  [[nodiscard]] Reply accept_add(Snapshot found, Clock::time_point sent_at);
   /// Joins the queue for `length`. The entry holds the lock at once if its mode is compatible with
   /// all entries before it.
-  Reply enter(std::chrono::milliseconds length);
+  Reply enqueue(std::chrono::milliseconds length);
   /// The same, or add() if there is no record.
-  Reply enter_or_add(std::chrono::milliseconds length);
+  Reply enqueue_or_add(std::chrono::milliseconds length);
   /// Begins the lease or the wait of the entry anew. `own` is the entry as it was found.
   Reply extend(const Entry& own, std::chrono::milliseconds length);
   Reply append(std::string words);

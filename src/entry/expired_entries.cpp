@@ -96,13 +96,13 @@ bool ExpiredEntries::is_over_by_our_clock(const Record& found, const Entry& hold
   const auto now = Clock::now();
   const Clock::duration time = holder.confirmed ? holder.lease : std::min(holder.lease, grace);
   const LeaseObservation seen = LeaseObservations::instance().of(lock_, found, holder, now, time);
-  if (!holder.confirmed && now >= seen.at + turn_to_remove) has_silent_holder_ = true;
+  if (!holder.confirmed && now >= seen.at + turn_to_remove) has_unconfirmed_holder_ = true;
   if (now < seen.at + time + drift_of(time)) return false;
   if (holder.confirmed || time < grace) return true;
   for (std::size_t at = found.holders(); at < found.entries.size(); ++at) {
     const Entry& entry = found.entries[at];
     if (entry.acquisition_id != acquisition_id && seen.shows(entry))
-      silent_.push_back(entry.acquisition_id);
+      inactive_waiters_.push_back(entry.acquisition_id);
   }
   return true;
 }
@@ -112,8 +112,8 @@ bool ExpiredEntries::is_over_by_our_clock(const Record& found, const Entry& hold
 void ExpiredEntries::find(const Record& found, const std::string& acquisition_id,
                           bool takes_turns) {
   expired_.clear();
-  silent_.clear();
-  has_silent_holder_ = false;
+  inactive_waiters_.clear();
+  has_unconfirmed_holder_ = false;
   // This process has released the first entry, but its removal has failed or not arrived yet.
   if (!found.entries.empty() && was_released(found.entries.front().acquisition_id)) {
     expired_.emplace_back(found.entries.front().acquisition_id, found.entries.front().count);
@@ -122,11 +122,11 @@ void ExpiredEntries::find(const Record& found, const std::string& acquisition_id
   const auto now = Clock::now();
   const std::size_t holders = found.holders();
   std::vector<bool> is_over;  // of the holders, by our clock
-  bool heads_alive = true;
+  bool holders_alive = true;
   for (std::size_t at = 0; at < holders; ++at) {
     const Entry& holder = found.entries[at];
     is_over.push_back(is_over_by_our_clock(found, holder, acquisition_id));
-    heads_alive = heads_alive && holder.confirmed && !is_over.back();
+    holders_alive = holders_alive && holder.confirmed && !is_over.back();
   }
   std::size_t before = 0;  // entries before ours
   std::size_t turns = 0;   // waiters among them that may remove entries first
@@ -135,8 +135,9 @@ void ExpiredEntries::find(const Record& found, const std::string& acquisition_id
     if (entry.acquisition_id == acquisition_id) break;
     const bool seems_over = entry.end != 0 && lock_.server().seems_past(entry.end);
     may_be_over = may_be_over || seems_over;
-    const bool is_there = !seems_over && std::find(silent_.begin(), silent_.end(),
-                                                   entry.acquisition_id) == silent_.end();
+    const bool is_there =
+        !seems_over && std::find(inactive_waiters_.begin(), inactive_waiters_.end(),
+                                 entry.acquisition_id) == inactive_waiters_.end();
     if (before++ >= holders && is_there) ++turns;
   }
   if (!takes_turns) turns = 0;
@@ -148,13 +149,13 @@ void ExpiredEntries::find(const Record& found, const std::string& acquisition_id
       const Entry& entry = found.entries[at];
       if ((may_be_over && entry.has_ended(time)) || (at < holders && is_over[at])) {
         expired_.emplace_back(entry.acquisition_id, entry.count);
-        heads_alive = heads_alive && at >= holders;
+        holders_alive = holders_alive && at >= holders;
       }
     }
     if (!expired_.empty()) {
       if (!seen_since_) seen_since_ = now;
       if (!is_our_turn()) expired_.clear();
-    } else if (heads_alive) {
+    } else if (holders_alive) {
       // Until then, keep the time: waiters that left one dead holder to us will leave us the next.
       seen_since_.reset();
     }
@@ -163,7 +164,8 @@ void ExpiredEntries::find(const Record& found, const std::string& acquisition_id
 }
 
 std::optional<Record> ExpiredEntries::rest_of(const Record& found, std::uint64_t cas_id) {
-  const bool is_much = expired_.size() > most_removals || !silent_.empty() || found.is_long();
+  const bool is_much =
+      expired_.size() > most_removals || !inactive_waiters_.empty() || found.is_long();
   const bool replaces = (is_much || appended_to_ == cas_id) && !replaced_last_;
   replaced_last_ = replaces;
   if (!replaces) {
@@ -173,7 +175,7 @@ std::optional<Record> ExpiredEntries::rest_of(const Record& found, std::uint64_t
   Record rest = found;
   for (const auto& [acquisition_id, count] : expired_) rest.remove(acquisition_id);
   // If one of these writes something now, the `cas` fails.
-  for (const std::string& acquisition_id : silent_) rest.remove(acquisition_id);
+  for (const std::string& acquisition_id : inactive_waiters_) rest.remove(acquisition_id);
   return rest;
 }
 

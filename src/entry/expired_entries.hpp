@@ -30,7 +30,7 @@ class ExpiredEntries {
   [[nodiscard]] bool are_seen() const noexcept { return seen_since_.has_value(); }
   /// Whether a holder that was granted the lock has not confirmed it. Waiters that write nothing
   /// now are removed together with it.
-  [[nodiscard]] bool has_silent_holder() const noexcept { return has_silent_holder_; }
+  [[nodiscard]] bool has_unconfirmed_holder() const noexcept { return has_unconfirmed_holder_; }
 
   /// Returns the record without the expired entries, if it should be replaced by `cas`. Otherwise
   /// append removals(), which succeeds whatever others write. A `cas` is better if there is much to
@@ -49,9 +49,9 @@ class ExpiredEntries {
   std::vector<std::pair<std::string, std::uint64_t>> expired_;  // acquisition id and COUNT
   /// Acquisition ids of waiters that wrote nothing while a holder did not confirm. They count as
   /// expired, too.
-  std::vector<std::string> silent_;
+  std::vector<std::string> inactive_waiters_;
   std::optional<Clock::time_point> seen_since_;
-  bool has_silent_holder_ = false;
+  bool has_unconfirmed_holder_ = false;
   bool replaced_last_ = false;
   std::uint64_t appended_to_ = 0;  // the CAS id of the record that got our last removals
 };

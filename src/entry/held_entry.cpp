@@ -45,7 +45,7 @@ HeldEntry::HeldEntry(Granted&& granted)
       cas(granted.cas),
       confirmed(granted.confirmed),
       server_item_id(home.item().id) {
-  lock->history.note_holder(lock->list_hash);
+  lock->stats.note_holder(lock->list_hash);
 }
 
 bool HeldEntry::is_alone() const {
@@ -59,7 +59,7 @@ bool HeldEntry::is_short_hold() const {
 bool HeldEntry::has_waiter() {
   expects_waiter =
       expects_waiter || lock.server().notification_socket().take_waiter_notice(acquisition_id);
-  return expects_waiter || lock->history.others_wrote(lock.item_hash());
+  return expects_waiter || lock->stats.others_wrote(lock.item_hash());
 }
 
 /// Returns whether has_waiter() can be relied on. If no waiter can notify us, only a short hold is
@@ -78,12 +78,16 @@ Release HeldEntry::release() {
   // After the lease, the item may be another program's. So a holder that is alone does not append a
   // word before it has read the item.
   const bool is_changed = has_waiter() && Clock::now() < until.load();
-  const Removal taken = remove_entry(lock.server(), lock->key, acquisition_id, record, cas,
-                                     is_changed ? CasHint::stale : CasHint::fresh,
-                                     since);  // the server's item was known by then
+  const Removal removal = remove_entry(lock.server(), lock->key, acquisition_id, record, cas,
+                                       is_changed ? CasHint::stale : CasHint::fresh,
+                                       since);  // the server's item was known by then
   // A waiter that came unexpectedly may do so the next time, too.
-  lock->history.note_others_wrote(lock.item_hash(), taken.others_wrote && !expects_waiter);
-  return taken.outcome;
+  if (removal.others_wrote && !expects_waiter) {
+    lock->stats.note_others_wrote(lock.item_hash());
+  } else {
+    lock->stats.forget_others_wrote();
+  }
+  return removal.outcome;
 }
 
 bool HeldEntry::may_send_release() {
@@ -97,7 +101,7 @@ bool HeldEntry::send_release() {
   if (!can_schedule_removal(lock.server()) || !lock.server().send_removal(lock->key, cas))
     return false;
   note_released(acquisition_id);
-  schedule_removal(lock, acquisition_id, WasStored::leaving);
+  schedule_removal(lock, acquisition_id, WasStored::removal_sent);
   return true;
 }
 
@@ -118,7 +122,7 @@ void HeldEntry::remove_async() noexcept {
 void HeldEntry::note_hold() const {
   // Waiters see the lock held longer, by one request on either side.
   const auto hold = (Clock::now() - began) + (since - began);
-  lock->history.note_hold(std::chrono::duration_cast<std::chrono::microseconds>(hold));
+  lock->stats.note_hold(std::chrono::duration_cast<std::chrono::microseconds>(hold));
 }
 
 namespace {
@@ -161,7 +165,7 @@ void release_together(std::span<HeldEntry* const> entries,
     if (refresh(entry, after[at])) continue;
     const bool was_ours = server.has_kept_memory_since(after[at], entry.since);
     outcomes[removed[at]] = was_ours ? Release::released : Release::lost;
-    entry.lock->history.note_others_wrote(entry.lock.item_hash(), false);
+    entry.lock->stats.forget_others_wrote();
   }
 }
 

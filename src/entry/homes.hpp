@@ -34,7 +34,7 @@ class Home {
 
 /// The fencing token that a named owner has at one home server, and keeps at the other one.
 struct KeptFence {
-  FencingToken acquisition_id{};
+  FencingToken token{};
   Clock::time_point until{};  ///< when the lease at the first server ends
 };
 
@@ -63,7 +63,7 @@ class Homes {
   /// Returns the fencing token for an entry that holds the lock here. That of the first server is
   /// kept only while its lease runs, because other clients may hold the lock afterwards.
   [[nodiscard]] FencingToken fence_or(FencingToken own) const {
-    return fence_.acquisition_id && Clock::now() < fence_.until ? fence_.acquisition_id : own;
+    return fence_.token && Clock::now() < fence_.until ? fence_.token : own;
   }
 
  private:

@@ -6,8 +6,8 @@
 
 namespace memcachedlock::detail {
 
-std::optional<Record> record_in(const std::optional<Item>& item, std::string_view leaver) {
-  return item ? Record::parse(item->value, leaver) : std::nullopt;
+std::optional<Record> record_in(const std::optional<Item>& item, std::string_view removed_id) {
+  return item ? Record::parse(item->value, removed_id) : std::nullopt;
 }
 
 void reject_item(const Key& key, const Server& server, std::string_view value) {

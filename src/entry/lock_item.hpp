@@ -12,8 +12,8 @@
 namespace memcachedlock::detail {
 
 /// Returns the record in the item, or nothing if there is no item or it is not a lock's. See
-/// Record::parse() for `leaver`.
-std::optional<Record> record_in(const std::optional<Item>& item, std::string_view leaver = {});
+/// Record::parse() for `removed_id`.
+std::optional<Record> record_in(const std::optional<Item>& item, std::string_view removed_id = {});
 
 /// The item of a lock is not a record that this version reads.
 class UnreadableItem final : public ServerError {

@@ -9,7 +9,7 @@ namespace memcachedlock::detail {
 namespace {
 
 /// Whether the owner holds the lock in another mode, so that it would wait for itself.
-bool is_own_obstacle(const Record& found, const LockRequest& lock_request) {
+bool would_wait_for_itself(const Record& found, const LockRequest& lock_request) {
   return lock_request.owner.is_named() &&
          found.is_held_in_other_mode(lock_request.owner.word(), lock_request.lock->capacity);
 }
@@ -21,7 +21,7 @@ bool fits(const Record& found, const LockRequest& lock_request) {
   if (found.entries.front().needs_majority() != lock_request.lock->options.majority) return false;
   const Capacity theirs = found.entries.front().capacity;
   const Capacity ours = lock_request.lock->capacity;
-  return !is_own_obstacle(found, lock_request) &&
+  return !would_wait_for_itself(found, lock_request) &&
          (theirs == exclusive || ours == exclusive || theirs == ours);
 }
 
@@ -30,7 +30,7 @@ void refuse_wait(const Record& found, const LockRequest& lock_request) {
   const Capacity ours = lock_request.lock->capacity;
   const std::string& key = lock_request.lock->key.text();
   const std::string& server = lock_request.lock.server().name();
-  if (is_own_obstacle(found, lock_request)) {
+  if (would_wait_for_itself(found, lock_request)) {
     throw WouldDeadlock(
         fmt::format(
             "\"{}\" at {} is already held {} by this named owner, so an acquire {} would wait "

@@ -58,7 +58,7 @@ milliseconds QueueWait::prolong() {
 
 void QueueWait::note(const Record& found, const Entry& own, const Reply& reply,
                      const EntryWriter::Written& written) {
-  polled_ = reply.asked;
+  polled_ = reply.sent_at;
   item_lasts_ = found.expiry != 0 && found.expiry >= lock_.server().end_of(grace);
   is_reachable_ = own.notify_address != "-";
   if (own.end == 0) {
@@ -90,8 +90,8 @@ std::optional<QueueWait::Lease> QueueWait::lease_of(const Grant& grant, const En
   Lease lease{polled_, std::chrono::floor<milliseconds>(end - polled_), {}};
   // The CAS id is good on connections that are older than our entry, because the server has not
   // restarted since. It is not used if others are in the record.
-  const auto asked = grant.alone ? entered_ : Clock::time_point::min();
-  lease.snapshot.lock = Item{{}, {grant.cas, 0, asked}};
+  const auto sent_at = grant.alone ? entered_ : Clock::time_point::min();
+  lease.snapshot.lock = Item{{}, {grant.cas, 0, sent_at}};
   lease.snapshot.server_item = item_;
   lease.snapshot.start = start_;
   return lease;

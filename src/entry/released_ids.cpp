@@ -22,7 +22,7 @@ struct Ring {
   static constexpr std::size_t size = 2'048;
   std::size_t noted MCL_GUARDED_BY(kept_over_fork) = 0;
   std::array<std::size_t, size> hashes MCL_GUARDED_BY(kept_over_fork);
-  std::array<ReleasedId, size> tokens MCL_GUARDED_BY(kept_over_fork);
+  std::array<ReleasedId, size> ids MCL_GUARDED_BY(kept_over_fork);
 };
 constinit MadeOnDemand<Ring> released_ids;
 
@@ -36,8 +36,8 @@ void note_released(std::string_view acquisition_id) noexcept {
   const MutexLock lock(kept_over_fork);
   const std::size_t at = ring->noted++ % Ring::size;
   ring->hashes[at] = std::hash<std::string_view>{}(acquisition_id);
-  ReleasedId& left = ring->tokens[at];
-  left.size = acquisition_id.copy(left.text.data(), left.text.size());
+  ReleasedId& released = ring->ids[at];
+  released.size = acquisition_id.copy(released.text.data(), released.text.size());
 }
 
 bool was_released(std::string_view acquisition_id) noexcept {
@@ -47,8 +47,8 @@ bool was_released(std::string_view acquisition_id) noexcept {
   const MutexLock lock(kept_over_fork);
   for (std::size_t at = 0; at < std::min(ring->noted, Ring::size); ++at) {
     if (ring->hashes[at] != hash) continue;
-    const ReleasedId& left = ring->tokens[at];
-    if (acquisition_id == std::string_view(left.text.data(), left.size)) return true;
+    const ReleasedId& released = ring->ids[at];
+    if (acquisition_id == std::string_view(released.text.data(), released.size)) return true;
   }
   return false;
 }

@@ -31,7 +31,7 @@ Lifetime same_lifetime(const Record& record) {
 
 Lifetime lease_lifetime(std::string_view acquisition_id, const LockSpec& spec) {
   const milliseconds lease = spec.options.timeout;
-  const bool is_for_itself = spec.capacity == exclusive && !spec.history.contended();
+  const bool is_for_itself = spec.capacity == exclusive && !spec.stats.contended();
   return {acquisition_id, lease, is_for_itself ? lease : max_lifetime(lease)};
 }
 
@@ -56,7 +56,7 @@ void tidy_record(Server& server, const Key& key, const Record& found, const Cas&
 Removal remove_entry(Server& server, const Key& key, const std::string& acquisition_id,
                      Record& record, Cas cas, CasHint hint,
                      std::optional<Clock::time_point> since) {
-  const Clock::time_point before = since.value_or(cas.asked);
+  const Clock::time_point before = since.value_or(cas.sent_at);
   bool maybe_done = false;
   bool others_wrote = record.entries.size() > 1;
   const auto gone = [&](const Snapshot& snapshot) {
@@ -107,7 +107,7 @@ Removal remove_entry(Server& server, const Key& key, const std::string& acquisit
       KeyStats::of(key).note_dead_words(found->entries.empty() ? 0 : found->dead_words());
       server.notify_holders(*found, snapshot);
       tidy_record(server, key, *found, cas);
-      if (found->had_leaver.value_or(true)) return {Release::released, others_wrote};
+      if (found->was_present.value_or(true)) return {Release::released, others_wrote};
       maybe_done = maybe_done || snapshot.sent_again;
       return gone(snapshot);
     }

@@ -44,7 +44,7 @@ bool may_hand_over(const HeldEntry& own, const LocalQueue::Claim& next, const Co
 Handoff write_handoff(const HeldEntry& own, const LockRequest& lock_request,
                       const std::string& acquisition_id, bool& stored) MCL_REQUIRES(own.mutex) {
   Server& server = own.lock.server();
-  const HoldStatistics hold = own.lock->history.after_release(own.record.hold);
+  const HoldStatistics hold = own.lock->stats.after_release(own.record.hold);
   Handoff handoff;
   handoff.server = &lock_request.lock.server();
   handoff.acquisition_id = acquisition_id;

@@ -95,7 +95,8 @@ bool HomeEntries::reconcile_placement(Renewal& renewal, const std::optional<Seen
   renewal.missing_home = nullptr;
   renewal.error.clear();
   try {
-    if (!cluster.serves(lock.server(), seen, renewal.requests.lease(), lock->key)) return false;
+    if (!cluster.allows_renewal(lock.server(), seen, renewal.requests.lease(), lock->key))
+      return false;
     const Placement placement = cluster.placement(*seen->item, lock.server(), lock->key);
     for (Server* other : {placement.current_home, placement.next_home}) {
       if (other == nullptr || is_held_at(*other)) continue;
@@ -137,8 +138,8 @@ void HomeEntries::acquire_at(Server& other, RenewedEntry& beside) {
     if (entry != nullptr) label = entry->label();
   }
   const FencingToken fence = lock->options.owner.is_named() ? first_.own.fence : FencingToken{};
-  auto taken = take_beside(LockAt(lock.spec(), other), std::move(label), beside.own.home,
-                           {fence, beside.own.until.load()});
+  auto taken = acquire_at_second_home(LockAt(lock.spec(), other), std::move(label), beside.own.home,
+                                      {fence, beside.own.until.load()});
   if (!taken) {
     throw Unavailable(
         fmt::format("the list of servers changes, and \"{}\" can't be held at {} too: "
@@ -249,7 +250,7 @@ bool HomeEntries::renew_at(RenewedEntry& one, milliseconds length, RenewalKind k
     }
     if (!one.own.is_needed.load()) return true;
     if (!renewal.outcome)
-      throw ServerError(renewal.why_crowded(), lock->key.text(), lock.server().name());
+      throw ServerError(renewal.conflict_message(), lock->key.text(), lock.server().name());
     if (*renewal.outcome != Renewed::misplaced) return renewal.outcome == Renewed::done;
     if (!renewal.error.empty()) {
       failure = renewal.error;

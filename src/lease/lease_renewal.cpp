@@ -23,7 +23,7 @@ Server::Write LeaseRenewal::next() {
   const milliseconds lifetime = max_lifetime(lease_);
   const bool is_alone = own.record.entries.size() == 1;
   const bool is_due = own.record.is_long() || own.record.expiry < server.end_of(lifetime / 2);
-  const bool may_cas = own.cas.asked != Clock::time_point::min();
+  const bool may_cas = own.cas.sent_at != Clock::time_point::min();
   is_record_ = way_ == Way::record || is_alone || own.record.expiry == 0 ||
                (way_ == Way::any && is_due && may_cas);
   count_ = entry.count + 1;
@@ -84,7 +84,7 @@ bool LeaseRenewal::enter_again(const Snapshot& found) {
   return true;
 }
 
-LeaseRenewal::Answer LeaseRenewal::answer(Clock::time_point asked, const Snapshot& found) {
+LeaseRenewal::Answer LeaseRenewal::answer(Clock::time_point sent_at, const Snapshot& found) {
   HeldEntry& own = *own_;
   // A record that our `add` has written comes back without its value.
   const bool is_added = own.enters_again && found.as_sent;
@@ -94,7 +94,7 @@ LeaseRenewal::Answer LeaseRenewal::answer(Clock::time_point asked, const Snapsho
   }
   if (found.server_item && found.server_item->item)
     own.server_item_id = found.server_item->item->id;
-  asked_ = asked;
+  sent_at_ = sent_at;
   const std::int64_t end = is_record_ ? sent_.find(own.acquisition_id)->end : found.end;
   own.cas = found.lock->cas;
   own.record = *std::move(record);
@@ -117,13 +117,13 @@ LeaseRenewal::Answer LeaseRenewal::answer(Clock::time_point asked, const Snapsho
   if (has_landed && expiry != 0) {
     const milliseconds left = own.lock.server().time_left(expiry);
     partial_end_ = std::min<Clock::time_point>(
-        asked + lease_, Clock::now() + left - left / 100 - std::chrono::seconds(1));
+        sent_at + lease_, Clock::now() + left - left / 100 - std::chrono::seconds(1));
   }
   return Answer::again;
 }
 
 bool LeaseRenewal::begin() {
-  const auto end = asked_ + lease_;
+  const auto end = sent_at_ + lease_;
   // A late answer still shows that the lock was held until it was reserved.
   if (!reserves_ && Clock::now() >= end) return false;
   own_->until.store(end);

@@ -29,7 +29,7 @@ class LeaseRenewal {
     landed,  ///< memcached has the new lease
     lost     ///< the lock is not ours any more
   };
-  Answer answer(Clock::time_point asked, const Snapshot& found) MCL_NO_ANALYSIS;
+  Answer answer(Clock::time_point sent_at, const Snapshot& found) MCL_NO_ANALYSIS;
 
   /// After `landed`: makes the new lease count for the holder. False if the answer came too late.
   bool begin() MCL_NO_ANALYSIS;
@@ -55,7 +55,7 @@ class LeaseRenewal {
   bool is_record_ = false;   // whether the last request wrote a record
   Record sent_;              // that record
   std::uint64_t count_ = 0;  // COUNT of the entry in the last request
-  Clock::time_point asked_{};
+  Clock::time_point sent_at_{};
   Clock::time_point partial_end_{};
 };
 

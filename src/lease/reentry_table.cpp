@@ -58,7 +58,7 @@ SingleLease& reservable(KeyLease& lease) {
 
 }  // namespace
 
-LeaseLost lost_further_out(const LockAt& lock) {
+LeaseLost lost_in_outer_level(const LockAt& lock) {
   LeaseLost error(fmt::format("the lease of \"{}\" was lost further out; leave all its levels "
                               "before taking it again",
                               lock->key.text()),
@@ -75,20 +75,20 @@ ReentryTable::Entered ReentryTable::enter(const LockSpec& spec, const OwnerId& o
   const NameView name(spec, owner);
   Shard& part = shard(name);
   const MutexLock lock(part.mutex);
-  const auto found = part.inside.find(name);
-  if (found == part.inside.end()) return {};
+  const auto found = part.leases.find(name);
+  if (found == part.leases.end()) return {};
   const std::shared_ptr<KeyLease>& lease = found->second;
-  if (lease->reentry.is_resuming) return {nullptr, false, true};
+  if (lease->reentry.is_resuming) return {.is_busy = true};
   if (lease->reentry.levels == 0) {
     if (lease->state() != KeyLease::State::reserved) return {};
     lease->reentry.levels = 1;
     lease->reentry.is_resuming = true;
-    return {lease, true, false};
+    return {.lease = lease, .is_reserved = true};
   }
-  if (!lease->is_held()) return {lease, false, false, true};
+  if (!lease->is_held()) return {.lease = lease, .is_lost = true};
   if (!lease->spec().covers(spec)) raise_not_covered(lease->lock_at(), spec);
   ++lease->reentry.levels;
-  return {lease, false, false};
+  return {.lease = lease};
 }
 
 void ReentryTable::end_resume(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease) {
@@ -98,10 +98,10 @@ void ReentryTable::end_resume(const OwnerId& owner, const std::shared_ptr<KeyLea
   const MutexLock lock(part.mutex);
   lease->reentry.is_resuming = false;
   if (--lease->reentry.levels > 0) return;
-  const auto found = part.inside.find(name);
-  const bool is_there = found != part.inside.end() && found->second == lease;
+  const auto found = part.leases.find(name);
+  const bool is_there = found != part.leases.end() && found->second == lease;
   if (lease->state() != KeyLease::State::reserved) {
-    if (is_there) part.inside.erase(found);
+    if (is_there) part.leases.erase(found);
   } else if (!is_there) {
     displaced.add(lease);
   }
@@ -111,15 +111,15 @@ bool ReentryTable::has(const LockSpec& spec, const OwnerId& owner) {
   const NameView name(spec, owner);
   Shard& part = shard(name);
   const MutexLock lock(part.mutex);
-  return part.inside.contains(name);
+  return part.leases.contains(name);
 }
 
 bool ReentryTable::is_abandoned(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease) {
   const NameView name(lease->spec(), owner);
   Shard& part = shard(name);
   const MutexLock lock(part.mutex);
-  const auto found = part.inside.find(name);
-  const bool is_there = found != part.inside.end() && found->second == lease;
+  const auto found = part.leases.find(name);
+  const bool is_there = found != part.leases.end() && found->second == lease;
   return !is_there && lease->reentry.levels == 0 && !lease->reentry.is_resuming;
 }
 
@@ -129,10 +129,10 @@ std::shared_ptr<KeyLease> ReentryTable::put(const OwnerId& owner,
   Shard& part = shard(name);
   Displaced displaced;
   const MutexLock lock(part.mutex);
-  auto found = part.inside.find(name);
-  if (found == part.inside.end()) {
+  auto found = part.leases.find(name);
+  if (found == part.leases.end()) {
     Name own{lease->lock_at().spec(), name.number, std::string(name.owner)};
-    found = part.inside.emplace(std::move(own), nullptr).first;
+    found = part.leases.emplace(std::move(own), nullptr).first;
   }
   std::shared_ptr<KeyLease>& entry = found->second;
   if (std::exchange(lease->reentry.is_resuming, false)) {
@@ -154,9 +154,9 @@ bool ReentryTable::leave(const OwnerId& owner, const std::shared_ptr<KeyLease>& 
   const MutexLock lock(part.mutex);
   assert(lease->reentry.levels > 0);
   if (--lease->reentry.levels > 0) return false;
-  const auto found = part.inside.find(name);
-  if (how == Leaving::to_release && found != part.inside.end() && found->second == lease)
-    part.inside.erase(found);
+  const auto found = part.leases.find(name);
+  if (how == Leaving::to_release && found != part.leases.end() && found->second == lease)
+    part.leases.erase(found);
   return true;
 }
 
@@ -164,9 +164,9 @@ void ReentryTable::forget(const OwnerId& owner, const std::shared_ptr<KeyLease>&
   const NameView name(lease->spec(), owner);
   Shard& part = shard(name);
   const MutexLock lock(part.mutex);
-  const auto found = part.inside.find(name);
-  if (found != part.inside.end() && found->second == lease && lease->reentry.levels == 0) {
-    part.inside.erase(found);
+  const auto found = part.leases.find(name);
+  if (found != part.leases.end() && found->second == lease && lease->reentry.levels == 0) {
+    part.leases.erase(found);
   }
 }
 
@@ -174,7 +174,7 @@ std::shared_ptr<KeyLease> resume_reservation(const LockSpec& wanted, const Owner
                                              const std::shared_ptr<KeyLease>& reserved) {
   ReentryTable& table = ReentryTable::instance();
   bool is_back = false;
-  std::shared_ptr<KeyLease> inside;
+  std::shared_ptr<KeyLease> current;
   try {
     if (wanted.options.renew) prepare_renewal(reserved->lock_at());
     if (reserved->spec().covers(wanted)) {
@@ -182,7 +182,7 @@ std::shared_ptr<KeyLease> resume_reservation(const LockSpec& wanted, const Owner
     } else {
       reserved->remove_now();
     }
-    if (is_back) inside = table.put(owner, reserved);
+    if (is_back) current = table.put(owner, reserved);
   } catch (...) {
     table.end_resume(owner, reserved);
     if (is_back) reserved->remove_async();
@@ -193,8 +193,8 @@ std::shared_ptr<KeyLease> resume_reservation(const LockSpec& wanted, const Owner
     return nullptr;
   }
   // Another thread of the owner may have acquired the lock meanwhile.
-  if (inside != reserved) reserved->remove_now();
-  return inside;
+  if (current != reserved) reserved->remove_now();
+  return current;
 }
 
 void reserve_for(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease,

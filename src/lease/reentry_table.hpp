@@ -31,7 +31,7 @@ class ReentryTable {
 
   /// What enter() has found: the owner's lease, counted once more; null if there is none.
   struct Entered {
-    std::shared_ptr<KeyLease> lease;
+    std::shared_ptr<KeyLease> lease = {};
     /// The lease is a reservation. Until the caller calls put() or end_resume(), nobody else may
     /// resume it or give it up.
     bool is_reserved = false;
@@ -90,10 +90,10 @@ class ReentryTable {
     using is_transparent = void;
     bool operator()(const NameView& one, const NameView& other) const { return one == other; }
   };
-  using Inside = std::unordered_map<Name, std::shared_ptr<KeyLease>, Hash, Equal>;
+  using Leases = std::unordered_map<Name, std::shared_ptr<KeyLease>, Hash, Equal>;
   struct Shard {
     Mutex mutex;
-    Inside inside MCL_GUARDED_BY(mutex);
+    Leases leases MCL_GUARDED_BY(mutex);
   };
   Shard& shard(const NameView& name) { return shards_[name.hash() % shards_.size()]; }
 
@@ -101,7 +101,7 @@ class ReentryTable {
 };
 
 /// Returns the error for an owner that wants to enter a lock which it has lost.
-[[nodiscard]] LeaseLost lost_further_out(const LockAt& lock);
+[[nodiscard]] LeaseLost lost_in_outer_level(const LockAt& lock);
 
 /// Resumes an owner's reservation. Returns null if it has ended, or if its mode does not cover
 /// `wanted`. If another thread of the owner has acquired the lock meanwhile, returns that lease

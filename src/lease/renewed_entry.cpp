@@ -23,7 +23,7 @@ constexpr milliseconds confirm_after{50};
 
 }  // namespace
 
-std::string Renewal::why_crowded() const {
+std::string Renewal::conflict_message() const {
   const LockAt& lock = entry->own.lock;
   constexpr const char* text =
       "the lease of \"{}\" was not renewed: others change the lock at {} all the time, or it has "
@@ -33,7 +33,7 @@ std::string Renewal::why_crowded() const {
 
 void renew_together(std::vector<Renewal*> open, milliseconds limit, int rounds) {
   for (int tries = 0; tries < rounds && !open.empty(); ++tries) {
-    const auto asked = Clock::now();
+    const auto sent_at = Clock::now();
     std::vector<Server::Write> requests;
     requests.reserve(open.size());
     for (Renewal* one : open) requests.push_back(one->requests.next());
@@ -41,7 +41,7 @@ void renew_together(std::vector<Renewal*> open, milliseconds limit, int rounds) 
     const std::vector<Snapshot> found = server.write_and_read_all(requests, limit);
     for (std::size_t at = 0; at < open.size(); ++at) {
       Renewal& one = *open[at];
-      const auto answer = one.requests.answer(asked, found[at]);
+      const auto answer = one.requests.answer(sent_at, found[at]);
       if (answer == LeaseRenewal::Answer::lost) {
         one.outcome = Renewed::lost;
         continue;
@@ -64,9 +64,9 @@ struct RenewedEntry::InBackground {
   Renewal renewal;
   std::size_t index = 0;  // in the batch
   bool confirms = false;
-  bool answered = false;   // the server answered, but others wrote first each time
-  bool is_news = true;     // whether to report the error
-  std::string error = {};  // why the lease was not renewed
+  bool answered = false;      // the server answered, but others wrote first each time
+  bool should_report = true;  // whether to report the error
+  std::string error = {};     // why the lease was not renewed
   std::optional<Scheduler::Times> again = {};
 };
 
@@ -128,7 +128,8 @@ void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds limit,
   for (InBackground& one : renewals) {
     if (!one.renewal.outcome) {
       one.answered = failure.empty();
-      one.error = text_of([&] { return failure.empty() ? one.renewal.why_crowded() : failure; });
+      one.error =
+          text_of([&] { return failure.empty() ? one.renewal.conflict_message() : failure; });
     }
     one.renewal.entry->end(one, started);
   }
@@ -178,14 +179,14 @@ void RenewedEntry::end(InBackground& one, Clock::time_point started) {
     one.error = text_of([&] {
       return renewal.error.empty() ? siblings_.repair_placement_async(renewal) : renewal.error;
     });
-    one.is_news = last_error_ != one.error;
+    one.should_report = last_error_ != one.error;
     last_error_ = text_of([&] { return one.error; });
     constexpr milliseconds shortest{20};
     next_renewal_ = Clock::now() + std::clamp(lease / 50, shortest, milliseconds(500));
     one.confirms = true;  // so that no extension is reported
   } else if (one.error.empty()) {
     next_renewal_ = started + lease / 3;
-    crowded_pause_ = {};
+    conflict_pause_ = {};
   } else {
     // The old lease still runs, so try again, at shorter intervals than usual.
     constexpr milliseconds shortest_pause{5};
@@ -193,12 +194,12 @@ void RenewedEntry::end(InBackground& one, Clock::time_point started) {
     if (one.answered) {
       // The new lease counts as long as the item lasts.
       if (renewal.partial_end > own.until.load()) own.until.store(renewal.partial_end);
-      one.is_news = crowded_pause_.count() == 0;
+      one.should_report = conflict_pause_.count() == 0;
       // Try again soon if others wrote first. Otherwise the server accepts no writes, for example
       // because its memory is full.
-      const bool others_came = std::exchange(crowded_at_, own.cas.id) != own.cas.id;
-      crowded_pause_ = others_came ? shortest_pause : std::min(2 * crowded_pause_, longest_pause);
-      next_renewal_ = Clock::now() + crowded_pause_;
+      const bool others_came = std::exchange(conflict_cas_, own.cas.id) != own.cas.id;
+      conflict_pause_ = others_came ? shortest_pause : std::min(2 * conflict_pause_, longest_pause);
+      next_renewal_ = Clock::now() + conflict_pause_;
     } else {
       own.lock.server().health().pause_until(Clock::now() + std::min(retry_backoff, lease / 20));
       next_renewal_ = started + longest_pause;
@@ -217,7 +218,7 @@ void RenewedEntry::end(InBackground& one, Clock::time_point started) {
 std::optional<Scheduler::Times> RenewedEntry::report(const InBackground& one) {
   own.lock->cluster->announce(own.lock.server());
   Event event;
-  if (!one.error.empty() && one.is_news) {
+  if (!one.error.empty() && one.should_report) {
     event.kind = one.renewal.lists_differ ? EventKind::servers_differ : EventKind::unavailable;
     event.detail = one.error;
     lease_.notify(own.lock, event);

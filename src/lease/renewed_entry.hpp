@@ -35,7 +35,7 @@ struct Renewal {
   Clock::time_point partial_end = {};   ///< no outcome: until when the lease counts anyway
 
   /// Returns the error text for a renewal without an outcome.
-  [[nodiscard]] std::string why_crowded() const;
+  [[nodiscard]] std::string conflict_message() const;
 };
 
 /// Renews entries at one server in one round trip. Another round, up to `rounds`, follows for those
@@ -103,8 +103,8 @@ class RenewedEntry final : public Scheduler::Task {
   std::atomic<bool> was_scheduled_{false};
   Clock::time_point next_renewal_ MCL_GUARDED_BY(own.mutex){};
   // When others wrote before a renewal: the CAS id, and the pause after that (0: they did not).
-  std::uint64_t crowded_at_ MCL_GUARDED_BY(own.mutex) = 0;
-  std::chrono::milliseconds crowded_pause_ MCL_GUARDED_BY(own.mutex){0};
+  std::uint64_t conflict_cas_ MCL_GUARDED_BY(own.mutex) = 0;
+  std::chrono::milliseconds conflict_pause_ MCL_GUARDED_BY(own.mutex){0};
   std::string last_error_ MCL_GUARDED_BY(own.mutex);
   std::unique_ptr<RenewedEntry> next_;
   std::atomic<RenewedEntry*> next_seen_{nullptr};

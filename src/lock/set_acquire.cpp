@@ -228,7 +228,7 @@ void SetAcquire::end_from(std::size_t key) noexcept {
     }
     for (auto& [server, contenders] : granted) {
       for_each_part(contenders, Server::max_locks,
-                    [&at = *server](const auto part) { Contender::drop_prefetched(at, part); });
+                    [&at = *server](const auto part) { Contender::release_prefetched(at, part); });
     }
   } catch (const std::bad_alloc&) {  // the destructors remove the entries in the background
   }

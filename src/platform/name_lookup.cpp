@@ -71,7 +71,7 @@ void NameLookup::pause_all() noexcept MCL_NO_ANALYSIS {
   }
 }
 
-void NameLookup::go_on() noexcept MCL_NO_ANALYSIS { none_during_a_fork.unlock(); }
+void NameLookup::resume_all() noexcept MCL_NO_ANALYSIS { none_during_a_fork.unlock(); }
 
 void NameLookup::forget_all() noexcept {
   new (&none_during_a_fork) Mutex;

@@ -23,7 +23,7 @@ class NameLookup {
   /// latest has run for 300 ms. By then a look-up most likely waits for DNS, and holds no lock.
   static void pause_all() noexcept;
   /// To be called after a fork in the parent.
-  static void go_on() noexcept;
+  static void resume_all() noexcept;
   /// To be called in the child, which has none of the threads that were looking up names.
   static void forget_all() noexcept;
 };

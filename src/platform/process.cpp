@@ -55,7 +55,7 @@ void before_fork() MCL_NO_ANALYSIS {
 }
 void after_fork() MCL_NO_ANALYSIS {
   kept_over_fork.unlock();
-  NameLookup::go_on();
+  NameLookup::resume_all();
 }
 
 /// Runs before all static objects are made. So kept_over_fork is free while the program's own fork

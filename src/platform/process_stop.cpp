@@ -70,8 +70,8 @@ struct ProcessStops {
   };
   std::optional<std::stop_source> take_inherited() {
     const MutexLock lock(kept_over_fork);
-    const auto found = std::find_if(all.begin(), all.end(), [](const auto& entry) {
-      return entry.generation != process_generation();
+    const auto found = std::find_if(all.begin(), all.end(), [](const auto& registration) {
+      return registration.generation != process_generation();
     });
     if (found == all.end()) return std::nullopt;
     found->generation = process_generation();
@@ -83,26 +83,26 @@ struct ProcessStops {
     return !all.empty();
   }
 
-  std::list<ProcessStop::Entry> all MCL_GUARDED_BY(kept_over_fork);
+  std::list<ProcessStop::Registration> all MCL_GUARDED_BY(kept_over_fork);
   pid_t parent = 0;             // of the last fork
   bool notifies_child = false;  // of that fork
 };
 
 ProcessStop::ProcessStop(const std::stop_source& source)
-    : entry_([&] {
+    : registration_([&] {
         ProcessStops& stops = ProcessStops::instance();
-        std::list<Entry> fresh{{source, process_generation()}};
-        const auto entry = fresh.begin();
+        std::list<Registration> fresh{{source, process_generation()}};
+        const auto registration = fresh.begin();
         const MutexLock lock(kept_over_fork);
         stops.all.splice(stops.all.end(), fresh);
-        return entry;
+        return registration;
       }()) {}
 
 ProcessStop::~ProcessStop() {
   ProcessStops& stops = ProcessStops::instance();
-  std::list<Entry> gone;
+  std::list<Registration> gone;
   const MutexLock lock(kept_over_fork);
-  gone.splice(gone.end(), stops.all, entry_);
+  gone.splice(gone.end(), stops.all, registration_);
 }
 
 }  // namespace memcachedlock::detail

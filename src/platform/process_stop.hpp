@@ -19,15 +19,15 @@ class ProcessStop {
   ~ProcessStop();
   ProcessStop(const ProcessStop&) = delete;
   ProcessStop& operator=(const ProcessStop&) = delete;
-  [[nodiscard]] const std::stop_source& source() const noexcept { return entry_->source; }
+  [[nodiscard]] const std::stop_source& source() const noexcept { return registration_->source; }
 
  private:
   friend struct ProcessStops;
-  struct Entry {
+  struct Registration {
     std::stop_source source;
     unsigned generation;  ///< of the process that has it, or that has stopped it
   };
-  const std::list<Entry>::iterator entry_;
+  const std::list<Registration>::iterator registration_;
 };
 
 /// A token that is stopped already, for a forked child that asks about what only its parent has.

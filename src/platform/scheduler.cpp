@@ -42,18 +42,18 @@ struct Threads {
     for (const auto thread : {&OfServer::acquiring, &OfServer::renewing}) {
       // All at once, so that a silent server does not use up the time of the others.
       for_each([&](OfServer& one) { (one.*thread).request_stop(); });
-      for_each([&](OfServer& one) { (one.*thread).stop(true); });
+      for_each([&](OfServer& one) { (one.*thread).stop(Scheduler::Stop::permanent); });
     }
-    notifying.stop(true);
+    notifying.stop(Scheduler::Stop::permanent);
     // Last, because it may have to cut off requests of the others. Not for good, because static
     // objects that end later may make requests too.
-    prompt.stop(false);
+    watchdog.stop(Scheduler::Stop::temporary);
   }
 
   Mutex mutex;
   std::map<std::string, OfServer> by_server MCL_GUARDED_BY(mutex);  // its nodes stay where they are
   Scheduler notifying;
-  Scheduler prompt;
+  Scheduler watchdog;
   std::atomic<bool> stopped = false;
   std::atomic<std::size_t> running = 0;
 };
@@ -73,7 +73,7 @@ Threads& threads() {
 constexpr std::chrono::milliseconds min_limit{5};
 constexpr std::chrono::hours max_limit{1};
 
-constexpr std::chrono::milliseconds look_interval{1};
+constexpr std::chrono::milliseconds idle_poll_interval{1};
 
 // Longer than most requests take, so that a thread that was prepared for a request outlasts it.
 constexpr std::chrono::seconds max_idle{10};
@@ -84,7 +84,7 @@ Scheduler& Scheduler::renewing(const std::string& server) { return threads().of(
 Scheduler& Scheduler::acquiring(const std::string& server) {
   return threads().of(server).acquiring;
 }
-Scheduler& Scheduler::watchdog() { return threads().prompt; }
+Scheduler& Scheduler::watchdog() { return threads().watchdog; }
 Scheduler& Scheduler::notifying() { return threads().notifying; }
 bool Scheduler::is_background() noexcept { return current != nullptr; }
 std::size_t Scheduler::count() noexcept { return threads().running.load(); }
@@ -112,9 +112,9 @@ void* Scheduler::NodeAllocator::do_allocate(std::size_t size, std::size_t alignm
 }
 
 void Scheduler::insert(const std::shared_ptr<Task>& task, Times times) {
-  rooms_.use(task->by_due_);
+  nodes_.use(task->by_due_);
   const auto due = tasks_.emplace(times.due, task);
-  rooms_.use(task->by_latest_);
+  nodes_.use(task->by_latest_);
   task->scheduled_ = Task::Scheduled{this, due, latest_.insert(times.latest)};
 }
 
@@ -153,12 +153,12 @@ void Scheduler::wake() {
 
 void Scheduler::sleep_until(Clock::time_point until) {
   asleep_until_ = until;
-  if (const auto idle_work = idle_handler_) {
+  if (const auto handler = idle_handler_) {
     mutex_.unlock();
     try {
-      idle_work->wait_until(until);
+      handler->wait_until(until);
     } catch (const std::exception&) {  // no memory for a message
-      std::this_thread::sleep_for(look_interval);
+      std::this_thread::sleep_for(idle_poll_interval);
     }
     mutex_.lock();
   } else {
@@ -167,7 +167,7 @@ void Scheduler::sleep_until(Clock::time_point until) {
   asleep_until_.reset();
 }
 
-std::size_t Scheduler::take_due(Clock::time_point now, std::span<std::shared_ptr<Task>> batch) {
+std::size_t Scheduler::pop_due(Clock::time_point now, std::span<std::shared_ptr<Task>> batch) {
   std::size_t size = 0;
   auto first = tasks_.begin();
   while (first != tasks_.end() && first->first <= now && first->second->can_wait()) ++first;
@@ -216,7 +216,7 @@ void Scheduler::request_stop() {
   wake();
 }
 
-void Scheduler::stop(bool for_good) {
+void Scheduler::stop(Stop kind) {
   request_stop();
   std::thread thread;
   {
@@ -230,7 +230,7 @@ void Scheduler::stop(bool for_good) {
       thread.join();
     }
   }
-  if (!for_good) stopping_ = false;
+  if (kind == Stop::temporary) stopping_ = false;
 }
 
 void Scheduler::exit_if_forked(unsigned generation) {
@@ -239,7 +239,7 @@ void Scheduler::exit_if_forked(unsigned generation) {
 
 void Scheduler::run() {
   current = this;
-  Clock::time_point look_at{};
+  Clock::time_point next_idle_poll{};
   mutex_.lock();
   while (!stopping_) {
     if (tasks_.empty()) {
@@ -258,19 +258,19 @@ void Scheduler::run() {
       sleep_until(std::min<Clock::time_point>(due, now + max_sleep));
       continue;
     }
-    if (idle_handler_ && now >= look_at) {
-      look_at = now + look_interval;
-      const auto idle_work = idle_handler_;
+    if (idle_handler_ && now >= next_idle_poll) {
+      next_idle_poll = now + idle_poll_interval;
+      const auto handler = idle_handler_;
       mutex_.unlock();
       try {
-        idle_work->look();               // which may bring a task forward
+        handler->poll();                 // which may bring a task forward
       } catch (const std::exception&) {  // no memory for a message
       }
       mutex_.lock();
       if (stopping_ || tasks_.empty()) continue;
     }
     std::array<std::shared_ptr<Task>, largest_batch> due;
-    const Batch batch(due.data(), take_due(now, due));
+    const Batch batch(due.data(), pop_due(now, due));
     const auto next = latest_.empty() ? now + max_limit : *latest_.begin();
     const auto limit = std::chrono::ceil<std::chrono::milliseconds>(next - now);
     mutex_.unlock();
@@ -280,7 +280,7 @@ void Scheduler::run() {
   }
   while (!tasks_.empty()) {  // the process ends
     std::array<std::shared_ptr<Task>, largest_batch> left;
-    const Batch batch(left.data(), take_due(Clock::time_point::max(), left));
+    const Batch batch(left.data(), pop_due(Clock::time_point::max(), left));
     mutex_.unlock();
     batch.front()->on_stop_batch(batch);
     left.fill(nullptr);

@@ -103,7 +103,7 @@ class Scheduler {
     virtual void wait_until(Clock::time_point until) = 0;
     virtual void interrupt() = 0;
     /// Called between two tasks now and then; must not wait.
-    virtual void look() = 0;
+    virtual void poll() = 0;
 
    protected:
     IdleHandler() = default;
@@ -147,9 +147,11 @@ class Scheduler {
   void set_idle_handler(const std::function<std::shared_ptr<IdleHandler>()>& make);
   /// Takes `task` out of the schedule. A call under way goes on, and may schedule the task again.
   void cancel(const std::shared_ptr<Task>& task);
-  /// Joins the thread, which calls on_stop() of the tasks that are left. `for_good`: schedule()
-  /// returns false from now on.
-  void stop(bool for_good);
+  /// After a permanent stop, schedule() returns false. After a temporary one, it starts a new
+  /// thread.
+  enum class Stop { permanent, temporary };
+  /// Joins the thread, which calls on_stop() of the tasks that are left.
+  void stop(Stop kind);
   /// Begins stop(), without waiting for the thread.
   void request_stop();
 
@@ -166,7 +168,7 @@ class Scheduler {
   void remove(const std::shared_ptr<Task>& task) MCL_REQUIRES(mutex_);
   /// Moves the next task, and the due ones of its group, from the schedule to `batch`. Returns how
   /// many they are. A task that can wait is the next one only if no other kind is due.
-  std::size_t take_due(Clock::time_point now, std::span<std::shared_ptr<Task>> batch)
+  std::size_t pop_due(Clock::time_point now, std::span<std::shared_ptr<Task>> batch)
       MCL_REQUIRES(mutex_);
   void call(Batch batch, std::chrono::milliseconds limit);
 
@@ -174,11 +176,12 @@ class Scheduler {
   /// acquire has left must be removed even if there is none.
   class NodeAllocator final : public std::pmr::memory_resource {
    public:
-    void use(NodeMemory& room) noexcept { next_ = &room; }
+    void use(NodeMemory& memory) noexcept { next_ = &memory; }
 
    private:
     void* do_allocate(std::size_t size, std::size_t alignment) override;
-    void do_deallocate(void* /*room*/, std::size_t /*size*/, std::size_t /*alignment*/) override {}
+    void do_deallocate(void* /*memory*/, std::size_t /*size*/, std::size_t /*alignment*/) override {
+    }
     [[nodiscard]] bool do_is_equal(const memory_resource& other) const noexcept override {
       return this == &other;
     }
@@ -187,9 +190,9 @@ class Scheduler {
 
   Mutex mutex_;
   std::condition_variable_any changed_;
-  NodeAllocator rooms_ MCL_GUARDED_BY(mutex_);
-  ByDue tasks_ MCL_GUARDED_BY(mutex_){&rooms_};
-  LatestTimes latest_ MCL_GUARDED_BY(mutex_){&rooms_};
+  NodeAllocator nodes_ MCL_GUARDED_BY(mutex_);
+  ByDue tasks_ MCL_GUARDED_BY(mutex_){&nodes_};
+  LatestTimes latest_ MCL_GUARDED_BY(mutex_){&nodes_};
   std::thread thread_ MCL_GUARDED_BY(mutex_);
   std::shared_ptr<IdleHandler> idle_handler_ MCL_GUARDED_BY(mutex_);
   std::optional<Clock::time_point> asleep_until_ MCL_GUARDED_BY(mutex_);

@@ -102,7 +102,7 @@ Connection::Connection(const ServerAddress& server, const ClientOptions& options
 
 void Connection::begin(std::chrono::milliseconds limit) {
   if (!has_server_) find_server();
-  asked_ = Clock::now();
+  sent_at_ = Clock::now();
   set_limit(limit);
   if (!log_in_) return;
   // The login has a request of its own, because a later one would hide that it was refused.
@@ -129,7 +129,7 @@ void Connection::note_answer() noexcept {
 }
 
 bool Connection::may_use(const Cas& cas) const noexcept {
-  return cas.connection == number_ || open_since_ < cas.asked;
+  return cas.connection == number_ || open_since_ < cas.sent_at;
 }
 
 void Connection::cut() noexcept {
@@ -215,9 +215,9 @@ Statistics Connection::statistics(const char* which) {
 
 ClockReading Connection::read_clock() {
   ClockReading reading;
-  reading.asked = Clock::now();
+  reading.sent_at = Clock::now();
   const Statistics all = statistics("");
-  reading.answered = Clock::now();
+  reading.received_at = Clock::now();
   reading.wall = std::chrono::system_clock::now();
   const auto number = [&](const char* name) {
     const auto found = all.find(name);
@@ -278,7 +278,7 @@ void Connection::fetch(std::span<const std::string_view> keys, const Store& stor
     const std::string_view name(memcached_result_key_value(found),
                                 memcached_result_key_length(found));
     const std::string_view value(memcached_result_value(found), memcached_result_length(found));
-    if (!store(name, value, Cas{memcached_result_cas(found), number_, asked_})) {
+    if (!store(name, value, Cas{memcached_result_cas(found), number_, sent_at_})) {
       throw Failure(Failure::Kind::refused,
                     fmt::format("the server answered with another key{}", check_address));
     }
@@ -302,36 +302,36 @@ void Connection::write_and_read(std::span<const Write> all, std::string_view ite
                                 std::span<Snapshot> found) {
   std::array<std::string_view, max_keys> keys;
   std::size_t count = 0;
-  const auto ask_for = [&](std::string_view key) {
+  const auto add_key = [&](std::string_view key) {
     const auto end = keys.begin() + static_cast<std::ptrdiff_t>(count);
     if (std::find(keys.begin(), end, key) == end) keys.at(count++) = key;
   };
   {
     std::optional<NoReply> quiet;
     for (const Write& one : all) {
-      ask_for(one.key);
+      add_key(one.key);
       if (one.how == How::read) continue;
       if (!quiet) quiet.emplace(handle_.get());
       write(one);
     }
   }
-  if (!item_key.empty()) ask_for(item_key);
+  if (!item_key.empty()) add_key(item_key);
   std::optional<SeenItem> item;
   fetch(std::span(keys).first(count),
         [&](std::string_view name, std::string_view value, const Cas& cas) {
-          bool was_asked = name == item_key;
-          if (was_asked) item = seen_item(value, cas);
+          bool was_requested = name == item_key;
+          if (was_requested) item = seen_item(value, cas);
           // Two holders of this process may both believe that they have one lock. Both must see
           // whose it is.
           for (std::size_t at = 0; at < all.size(); ++at) {
             if (all[at].key != name) continue;
-            was_asked = true;
+            was_requested = true;
             const bool as_sent = !all[at].value.empty() && value == all[at].value;
             const bool is_known = as_sent && all[at].how != How::cas;
             found[at].lock = Item{is_known ? std::string() : std::string(value), cas};
             found[at].as_sent = as_sent;
           }
-          return was_asked;
+          return was_requested;
         });
   for (Snapshot& one : found) {
     one.server_item = item;

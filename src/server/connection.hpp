@@ -32,7 +32,7 @@ namespace memcachedlock::detail {
 struct Cas {
   std::uint64_t id = 0;
   std::uint64_t connection = 0;  ///< the number of the connection that learned it
-  Clock::time_point asked{};     ///< just before that request was sent
+  Clock::time_point sent_at{};   ///< just before that request was sent
 };
 
 /// The answer to `stats`, by name.
@@ -144,7 +144,7 @@ class Connection {
   const ClientOptions& options_;
   std::unique_ptr<memcached_st, Free> handle_;
   const std::uint64_t number_;
-  Clock::time_point asked_{};
+  Clock::time_point sent_at_{};
   Clock::time_point open_since_ = Clock::time_point::max();  // when the first request was answered
   std::chrono::milliseconds limit_;
   std::atomic<bool> is_cut_{false};

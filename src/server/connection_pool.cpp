@@ -20,11 +20,11 @@ bool ConnectionPool::has_idle() {
   return !idle_.empty();
 }
 
-std::optional<std::unique_ptr<Connection>> ConnectionPool::take(std::chrono::milliseconds limit,
-                                                                bool fresh) {
+std::optional<std::unique_ptr<Connection>> ConnectionPool::check_out(
+    std::chrono::milliseconds limit, Prefer prefer) {
   const MutexLock lock(mutex_);
   if (waiters_.empty()) {
-    if (!idle_.empty() && !(fresh && made_ < max_connections_)) {
+    if (!idle_.empty() && !(prefer == Prefer::fresh && made_ < max_connections_)) {
       auto connection = std::move(idle_.back());
       idle_.pop_back();
       return connection;
@@ -43,7 +43,7 @@ std::optional<std::unique_ptr<Connection>> ConnectionPool::take(std::chrono::mil
   return std::nullopt;
 }
 
-void ConnectionPool::remove_now(std::unique_ptr<Connection> connection) noexcept {
+void ConnectionPool::check_in(std::unique_ptr<Connection> connection) noexcept {
   const MutexLock lock(mutex_);
   if (!waiters_.empty()) {
     Waiter& next = *waiters_.front();
@@ -65,14 +65,14 @@ void ConnectionPool::remove_now(std::unique_ptr<Connection> connection) noexcept
 }
 
 std::optional<ConnectionPool::PooledConnection> ConnectionPool::borrow(
-    std::chrono::milliseconds limit, bool fresh) {
-  auto taken = take(limit, fresh);
+    std::chrono::milliseconds limit, Prefer prefer) {
+  auto taken = check_out(limit, prefer);
   if (!taken) return std::nullopt;
   const bool used_before = *taken != nullptr;
   try {
     if (!used_before) *taken = std::make_unique<Connection>(address_, options_);
   } catch (...) {
-    remove_now(nullptr);
+    check_in(nullptr);
     throw;
   }
   return PooledConnection(*this, *std::move(taken), used_before);
@@ -86,7 +86,7 @@ ConnectionPool::PooledConnection::PooledConnection(ConnectionPool& pool,
 ConnectionPool::PooledConnection::~PooledConnection() {
   if (connection_ == nullptr) return;  // moved from
   if (!keep_) connection_.reset();
-  pool_->remove_now(std::move(connection_));
+  pool_->check_in(std::move(connection_));
 }
 
 void ConnectionPool::discard_idle() {

@@ -26,9 +26,11 @@ class ConnectionPool {
   ConnectionPool(const ConnectionPool&) = delete;
   ConnectionPool& operator=(const ConnectionPool&) = delete;
 
+  /// Whether to reuse an idle connection, or to open a new one while the limit allows it.
+  enum class Prefer { idle, fresh };
   /// Returns nothing if all connections stayed in use for as long as `limit`. Makes no request.
-  /// With `fresh`, a new connection is preferred to an idle one.
-  std::optional<PooledConnection> borrow(std::chrono::milliseconds limit, bool fresh = false);
+  std::optional<PooledConnection> borrow(std::chrono::milliseconds limit,
+                                         Prefer prefer = Prefer::idle);
   /// The number of connections that are open or being opened.
   [[nodiscard]] std::size_t size();
   [[nodiscard]] bool has_idle();
@@ -44,10 +46,11 @@ class ConnectionPool {
   };
   /// Returns an idle connection, or null if the caller may open one. Returns nothing if the limit
   /// has passed.
-  std::optional<std::unique_ptr<Connection>> take(std::chrono::milliseconds limit, bool fresh);
+  std::optional<std::unique_ptr<Connection>> check_out(std::chrono::milliseconds limit,
+                                                       Prefer prefer);
   /// Gives the connection to the thread that has waited longest, or keeps it idle. Null means that
   /// the connection was closed.
-  void remove_now(std::unique_ptr<Connection> connection) noexcept;
+  void check_in(std::unique_ptr<Connection> connection) noexcept;
 
   const ServerAddress& address_;
   const ClientOptions& options_;

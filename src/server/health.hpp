@@ -57,7 +57,7 @@ class ServerHealth {
 
   /// While silence is expected, callers that can use other servers do not wait for this one.
   void avoid_until(Clock::time_point time) noexcept { avoided_until_.store(time); }
-  void avoid_no_more() noexcept { avoid_until(Clock::time_point::min()); }
+  void stop_avoiding() noexcept { avoid_until(Clock::time_point::min()); }
   [[nodiscard]] bool is_avoided() const { return Clock::now() < avoided_until_.load(); }
 
   /// Keeps the background thread from renewing and removing entries there before `time`.

@@ -106,17 +106,17 @@ struct SocketAddress {
  private:
   template <class Address>
   static SocketAddress copy(const Address& address) {
-    SocketAddress place;
-    std::memcpy(&place.storage, &address, sizeof address);
-    place.size = sizeof address;
-    return place;
+    SocketAddress endpoint;
+    std::memcpy(&endpoint.storage, &address, sizeof address);
+    endpoint.size = sizeof address;
+    return endpoint;
   }
 };
 
 template <class Address>
-Address as(const SocketAddress& place) {
+Address as(const SocketAddress& endpoint) {
   Address address;
-  std::memcpy(&address, &place.storage, sizeof address);
+  std::memcpy(&address, &endpoint.storage, sizeof address);
   return address;
 }
 
@@ -130,7 +130,7 @@ bool SocketAddress::is_local() const {
 
 /// Returns the address as a record contains it: the bytes of the host in hex, a point, and the
 /// port.
-std::string encode(const SocketAddress& place) {
+std::string encode(const SocketAddress& endpoint) {
   std::string text;
   const auto append = [&](const auto& host, in_port_t port) {
     std::array<unsigned char, sizeof host> bytes;  // NOLINT(*-member-init): all are copied into
@@ -138,11 +138,11 @@ std::string encode(const SocketAddress& place) {
     for (const unsigned char byte : bytes) text += fmt::format("{:02x}", byte);
     text += fmt::format(".{}", ntohs(port));
   };
-  if (place.family() == AF_INET) {
-    const auto address = as<sockaddr_in>(place);
+  if (endpoint.family() == AF_INET) {
+    const auto address = as<sockaddr_in>(endpoint);
     append(address.sin_addr, address.sin_port);
   } else {
-    const auto address = as<sockaddr_in6>(place);
+    const auto address = as<sockaddr_in6>(endpoint);
     append(address.sin6_addr, address.sin6_port);
   }
   return text;
@@ -179,7 +179,7 @@ int make_socket(int family) { return socket(family, SOCK_DGRAM | SOCK_CLOEXEC | 
 
 /// Returns the local address from which this host reaches a server, with port 0 for any free port.
 /// Sends nothing.
-std::optional<SocketAddress> local_place(const std::string& peer) {
+std::optional<SocketAddress> local_address(const std::string& peer) {
   if (peer.starts_with('/')) return SocketAddress::of(in_addr{htonl(INADDR_LOOPBACK)}, 0);
   addrinfo hints{};
   hints.ai_socktype = SOCK_DGRAM;
@@ -189,17 +189,17 @@ std::optional<SocketAddress> local_place(const std::string& peer) {
   const std::unique_ptr<addrinfo, decltype(&freeaddrinfo)> owner(found, &freeaddrinfo);
   const int probe = make_socket(found->ai_family);
   if (probe < 0) return std::nullopt;
-  SocketAddress place;
-  place.size = sizeof place.storage;
+  SocketAddress endpoint;
+  endpoint.size = sizeof endpoint.storage;
   const bool known = connect(probe, found->ai_addr, found->ai_addrlen) == 0 &&
-                     getsockname(probe, place.get(), &place.size) == 0;
+                     getsockname(probe, endpoint.get(), &endpoint.size) == 0;
   close(probe);
   if (!known) return std::nullopt;
-  if (place.family() == AF_INET) return SocketAddress::of(as<sockaddr_in>(place).sin_addr, 0);
-  const auto address = as<sockaddr_in6>(place);
+  if (endpoint.family() == AF_INET) return SocketAddress::of(as<sockaddr_in>(endpoint).sin_addr, 0);
+  const auto address = as<sockaddr_in6>(endpoint);
   // An address with a scope id is of no use to other hosts, which number their interfaces
   // differently.
-  if (place.family() != AF_INET6 || address.sin6_scope_id != 0) return std::nullopt;
+  if (endpoint.family() != AF_INET6 || address.sin6_scope_id != 0) return std::nullopt;
   return SocketAddress::of(address.sin6_addr, 0);
 }
 
@@ -231,7 +231,7 @@ struct NotificationSocket::Channel {
   }
   ~Channel() {
     for (const int end : {socket, wake_ends[0], wake_ends[1]}) {
-      if (end >= 0 && !is_others) close(end);
+      if (end >= 0 && !is_disowned) close(end);
     }
   }
   Channel(const Channel&) = delete;
@@ -247,7 +247,7 @@ struct NotificationSocket::Channel {
   std::string address;          // empty if the channel could not be opened
   bool is_local = false;        // a loopback address
   // The program has closed these descriptors, so their numbers may belong to others now.
-  std::atomic<bool> is_others{false};
+  std::atomic<bool> is_disowned{false};
 };
 
 std::shared_ptr<NotificationSocket::Channel> NotificationSocket::channel() const {
@@ -274,11 +274,11 @@ std::string NotificationSocket::known_address() const {
 
 /// Opens the channel, or replaces it if this host has another address now.
 void NotificationSocket::renew(const std::string& peer) {
-  const auto place = local_place(peer);
-  if (!place) return;
-  const std::string host = host_of(encode(*place));
+  const auto endpoint = local_address(peer);
+  if (!endpoint) return;
+  const std::string host = host_of(encode(*endpoint));
   if (channel_ && host_of(channel_->address) == host) return;
-  auto made = std::make_shared<Channel>(*place);
+  auto made = std::make_shared<Channel>(*endpoint);
   if (made->address.empty()) return;
   missed_.store(0);
   opened_.store(true);
@@ -286,8 +286,7 @@ void NotificationSocket::renew(const std::string& peer) {
 }
 
 /// Drops a channel that can't be read, because a wait for it would end at once.
-void NotificationSocket::give_up(const std::shared_ptr<Channel>& broken, bool is_others) {
-  if (is_others) broken->is_others.store(true);
+void NotificationSocket::close_channel(const std::shared_ptr<Channel>& broken) {
   const MutexLock lock(channel_mutex_);
   if (channel_ != broken) return;
   channel_.reset();
@@ -339,17 +338,17 @@ void NotificationSocket::send(const Entry& waiter, const Grant& grant) {
 }
 
 void NotificationSocket::send(std::string_view notify_address, const std::string& message) {
-  const auto place = decode(notify_address);
-  if (!place) return;
+  const auto endpoint = decode(notify_address);
+  if (!endpoint) return;
   // A loopback address is ours only if this process reaches the server over loopback, too.
-  if (place->is_local()) {
+  if (endpoint->is_local()) {
     const auto own = channel();
     if (!own || !own->is_local) return;
   }
-  const int from = sender(place->family());
+  const int from = sender(endpoint->family());
   if (message.size() > GrantMessage::max_size || from < 0) return;
-  (void)sendto(from, message.data(), message.size(), MSG_DONTWAIT | MSG_NOSIGNAL, place->get(),
-               place->size);
+  (void)sendto(from, message.data(), message.size(), MSG_DONTWAIT | MSG_NOSIGNAL, endpoint->get(),
+               endpoint->size);
 }
 
 void NotificationSocket::note_found() {
@@ -360,13 +359,13 @@ void NotificationSocket::note_notified() {
   if (missed_.load() > 0) missed_.fetch_sub(1);
 }
 
-bool NotificationSocket::join(Reader& reader) {
+bool NotificationSocket::add_reader(Reader& reader) {
   const MutexLock lock(mutex_);
   readers_.push_back(&reader);
   return readers_.size() == 1;
 }
 
-void NotificationSocket::leave(Reader& reader) {
+void NotificationSocket::remove_reader(Reader& reader) {
   const MutexLock lock(mutex_);
   const bool was_reading = readers_.front() == &reader;
   readers_.remove(&reader);
@@ -383,7 +382,7 @@ void NotificationSocket::receive(Clock::time_point until) {
                        static_cast<long>((left - seconds).count())};
   const int ready = ppoll(ends.data(), ends.size(), &limit, nullptr);
   if (ready < 0 && errno != EINTR) {
-    give_up(own, false);
+    close_channel(own);
     return;
   }
   if (ready <= 0) return;
@@ -396,7 +395,8 @@ void NotificationSocket::receive(Clock::time_point until) {
     [[maybe_unused]] const ssize_t count = read(own->wake_ends[0], bytes.data(), bytes.size());
   }
   if ((ends[0].revents & POLLIN) != 0) deliver_all(own->socket);
-  if ((events & wrong) != 0) give_up(own, (events & (POLLNVAL | POLLHUP)) != 0);
+  if ((events & (POLLNVAL | POLLHUP)) != 0) own->is_disowned.store(true);
+  if ((events & wrong) != 0) close_channel(own);
 }
 
 /// Delivers what has arrived, up to the first grant that a waiter expects. Reads at most 64

@@ -107,9 +107,9 @@ class NotificationSocket {
     Reader& operator=(const Reader&) = default;
   };
   /// Returns whether this thread must read now.
-  bool join(Reader& reader);
+  bool add_reader(Reader& reader);
   /// Lets another thread read from now on, if this one did.
-  void leave(Reader& reader);
+  void remove_reader(Reader& reader);
   /// Delivers messages as they arrive. For the thread that reads, if is_open(). Returns after a
   /// message, at `until`, or after interrupt(), and sometimes earlier.
   void receive(Clock::time_point until);
@@ -128,7 +128,7 @@ class NotificationSocket {
   struct Channel;
   [[nodiscard]] std::shared_ptr<Channel> channel() const;
   void renew(const std::string& peer) MCL_REQUIRES(channel_mutex_);
-  void give_up(const std::shared_ptr<Channel>& broken, bool is_others);
+  void close_channel(const std::shared_ptr<Channel>& broken);
   [[nodiscard]] int sender(int family);
   void send(std::string_view notify_address, const std::string& message);
   void deliver_all(int socket);

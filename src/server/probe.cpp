@@ -4,6 +4,7 @@
 
 #include <sstream>
 #include <string_view>
+#include <utility>
 
 #include "base/failure.hpp"
 #include "platform/clock.hpp"
@@ -17,14 +18,14 @@ using namespace std::string_view_literals;
 
 /// Returns the first bytes of the answer, or all of a list of nodes. The text is empty if the
 /// connection was closed without an answer.
-std::string ask(const ServerAddress& server, Clock::time_point deadline,
-                std::string_view question) {
+std::string query(const ServerAddress& server, Clock::time_point deadline,
+                  std::string_view request) {
   const auto left = std::chrono::ceil<std::chrono::milliseconds>(deadline - Clock::now());
   if (left.count() <= 0) throw Failure(Failure::Kind::timeout, "no time is left");
   const RawSocket socket(server, left);
   std::string answer;
   try {
-    socket.send(question, deadline);
+    socket.send(request, deadline);
     while (socket.receive(answer, deadline) && answer.starts_with("CONFIG ") &&
            !answer.ends_with("END\r\n")) {  // a long list of nodes comes in several parts
     }
@@ -54,31 +55,33 @@ constexpr std::string_view tls_hello =
     "0123456789abcdef0123456789abcdef"
     "\0\0\x04\xc0\x2f\0\x9c\x01\0"sv;
 
-/// For a server that has closed the connection instead of answering `version`.
-ServiceProblem silent_one(const ServerAddress& server, Clock::time_point deadline) {
-  const std::string binary = ask(server, deadline, binary_version);
+ServiceProblem transient(std::string text) {
+  return {.text = std::move(text), .is_transient = true};
+}
+
+/// Identifies a server that has closed the connection instead of answering `version`.
+ServiceProblem identify_after_close(const ServerAddress& server, Clock::time_point deadline) {
+  const std::string binary = query(server, deadline, binary_version);
   if (binary.starts_with('\x81')) {
     constexpr std::size_t status = 7;
     constexpr char asks_for_login = 0x20;
     if (binary.size() > status && binary[status] == asks_for_login) {
       return {"asks for a login (SASL): give ClientOptions::sasl_user, with Protocol::binary"};
     }
-    return {
+    return transient(
         "is unavailable: it has answered only in the binary protocol; if that stays so, choose "
-        "Protocol::binary",
-        true};
+        "Protocol::binary");
   }
-  const std::string tls = ask(server, deadline, tls_hello);
+  const std::string tls = query(server, deadline, tls_hello);
   if (tls.starts_with('\x15') || tls.starts_with('\x16')) {
     return {
         "speaks TLS, which libmemcached does not: connect through a Unix socket or a local "
         "tunnel, or let memcached listen without TLS too"};
   }
-  if (!ask(server, deadline, "get memcachedlock\r\n").empty()) return {closing_text, true};
-  return {
+  if (!query(server, deadline, "get memcachedlock\r\n").empty()) return transient(closing_text);
+  return transient(
       "is unavailable: it closes each connection without an answer, as a tunnel does whose server "
-      "is away; check memcached, and the log of the tunnel",
-      true};
+      "is away; check memcached, and the log of the tunnel");
 }
 
 }  // namespace
@@ -87,12 +90,11 @@ std::optional<ServiceProblem> identify_service(const ServerAddress& server,
                                                const ClientOptions& options) {
   const auto deadline = Clock::now() + options.operation_timeout;
   try {
-    const std::string answer = ask(server, deadline, "version\r\n");
+    const std::string answer = query(server, deadline, "version\r\n");
     if (answer.starts_with("ERROR Too many open connections")) {
-      return ServiceProblem{
+      return transient(
           "has no connection left: raise memcached's limit (-c), or lower "
-          "ClientOptions::connections",
-          true};
+          "ClientOptions::connections");
     }
     if (answer.starts_with("CLIENT_ERROR unauthenticated")) {
       return ServiceProblem{
@@ -105,9 +107,9 @@ std::optional<ServiceProblem> identify_service(const ServerAddress& server,
     if (answer.starts_with("HTTP/")) return ServiceProblem{"is a web server; give a memcached"};
     if (answer.empty()) {
       if (options.protocol == Protocol::binary) return std::nullopt;
-      const ServiceProblem problem = silent_one(server, deadline);
-      // If memcached has come back meanwhile, silent_one() has drawn a wrong conclusion.
-      const bool is_back = !ask(server, deadline, "version\r\n").empty();
+      const ServiceProblem problem = identify_after_close(server, deadline);
+      // If memcached has come back meanwhile, identify_after_close() has drawn a wrong conclusion.
+      const bool is_back = !query(server, deadline, "version\r\n").empty();
       return is_back ? std::nullopt : std::optional(problem);
     }
     if (answer.find("ERROR") < 8) return std::nullopt;  // `ERROR`, or `SERVER_ERROR ...`
@@ -115,17 +117,17 @@ std::optional<ServiceProblem> identify_service(const ServerAddress& server,
     if (!version.starts_with(answer.substr(0, version.size()))) {  // the answer may come in parts
       return ServiceProblem{"does not answer as memcached does: check the address"};
     }
-    const std::string statistics = ask(server, deadline, "stats\r\n");
-    if (statistics.empty()) return ServiceProblem{closing_text, true};
+    const std::string statistics = query(server, deadline, "stats\r\n");
+    if (statistics.empty()) return transient(closing_text);
     if (answer.find("mcrouter") != std::string::npos ||
         statistics.find("STAT proxy_conn_requests ") != std::string::npos) {
       return ServiceProblem{proxy_text};
     }
   } catch (const Failure& failure) {  // the error that is thrown in any case will do
     if (failure.kind == Failure::Kind::absent) {
-      return ServiceProblem{
-          "is unavailable: nothing listens there; check that memcached runs there, and the address",
-          true};
+      return transient(
+          "is unavailable: nothing listens there; check that memcached runs there, and the "
+          "address");
     }
   }
   return std::nullopt;
@@ -138,7 +140,7 @@ std::optional<std::string> nodes_of_cluster(const ServerAddress& server,
   if (server.is_unix_socket() || options.protocol == Protocol::binary) return std::nullopt;
   std::string answer;
   try {
-    answer = ask(server, Clock::now() + options.operation_timeout, "config get cluster\r\n");
+    answer = query(server, Clock::now() + options.operation_timeout, "config get cluster\r\n");
   } catch (const Failure&) {  // the next request reports it
   }
   if (!answer.starts_with("CONFIG cluster ")) return std::nullopt;

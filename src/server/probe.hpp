@@ -10,8 +10,8 @@
 namespace memcachedlock::detail {
 
 struct ServiceProblem {
-  std::string text;     ///< what it is, and what to do: follows the server's name
-  bool passes = false;  ///< the trouble may pass by itself
+  std::string text;           ///< what it is, and what to do: follows the server's name
+  bool is_transient = false;  ///< the trouble may pass by itself
 };
 
 /// Asks the server over plain connections, because libmemcached does not report what answered. The

@@ -13,7 +13,8 @@
 namespace memcachedlock::detail {
 
 /// Cuts off the requests of this process that have outlasted their limits.
-class TimeLimit::Watch final : public Scheduler::Task, public std::enable_shared_from_this<Watch> {
+class RequestDeadline::Watch final : public Scheduler::Task,
+                                     public std::enable_shared_from_this<Watch> {
  public:
   static Watch& instance() {
     struct Made {
@@ -27,7 +28,7 @@ class TimeLimit::Watch final : public Scheduler::Task, public std::enable_shared
     const auto deadline = now + limit;
     {
       const MutexLock lock(mutex_);
-      requests_.push_back({&connection, deadline, false});
+      requests_.push_back({&connection, deadline});
       limit_ = limit;
       used_ = true;
       if (next_check_ <= deadline) return;
@@ -84,7 +85,7 @@ class TimeLimit::Watch final : public Scheduler::Task, public std::enable_shared
   struct Request {
     Connection* connection;
     Clock::time_point deadline;
-    bool cut;
+    bool cut = false;
   };
   Mutex mutex_;
   std::vector<Request> requests_ MCL_GUARDED_BY(mutex_);
@@ -93,14 +94,14 @@ class TimeLimit::Watch final : public Scheduler::Task, public std::enable_shared
   bool used_ MCL_GUARDED_BY(mutex_) = false;  // a request has begun since the last check
 };
 
-TimeLimit::TimeLimit(Connection& connection, std::chrono::milliseconds limit)
+RequestDeadline::RequestDeadline(Connection& connection, std::chrono::milliseconds limit)
     : connection_(&connection) {
   Watch::instance().begin(connection, Clock::now(), limit);
 }
 
-TimeLimit::~TimeLimit() { (void)end(); }
+RequestDeadline::~RequestDeadline() { (void)end(); }
 
-bool TimeLimit::end() noexcept {
+bool RequestDeadline::end() noexcept {
   const Connection* const ended = std::exchange(connection_, nullptr);
   return ended == nullptr || Watch::instance().end(ended);
 }

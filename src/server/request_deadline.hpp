@@ -1,4 +1,4 @@
-// TimeLimit: how long one request may take.
+// RequestDeadline: how long one request may take.
 #pragma once
 
 #include <chrono>
@@ -13,13 +13,13 @@ namespace memcachedlock::detail {
 /// background thread cuts off slow requests, and signals are held back meanwhile.
 ///
 /// Used by the thread that makes the request.
-class TimeLimit {
+class RequestDeadline {
  public:
   /// Throws std::system_error if the thread that cuts off requests can't be made.
-  TimeLimit(Connection& connection, std::chrono::milliseconds limit);
-  ~TimeLimit();
-  TimeLimit(const TimeLimit&) = delete;
-  TimeLimit& operator=(const TimeLimit&) = delete;
+  RequestDeadline(Connection& connection, std::chrono::milliseconds limit);
+  ~RequestDeadline();
+  RequestDeadline(const RequestDeadline&) = delete;
+  RequestDeadline& operator=(const RequestDeadline&) = delete;
 
   /// Must be called after the request. Returns false if it was cut off, perhaps after its answer
   /// had come. The connection must not be used again then.

@@ -32,7 +32,7 @@ RestartTracker::Known RestartTracker::known() const {
   return known_;
 }
 
-void RestartTracker::note(std::uint64_t flushes, milliseconds lease) {
+void RestartTracker::note_flushes(std::uint64_t flushes, milliseconds lease) {
   const MutexLock lock(kept_over_fork);
   Known& next = known_;
   next.flushes = flushes;
@@ -50,8 +50,8 @@ bool RestartTracker::is_current(const ServerItem& item, std::uint64_t cas, milli
          std::max(lease, now.max_lease) <= item.max_lease && !is_before(item, now.flushes);
 }
 
-ServerItem RestartTracker::fresh(milliseconds longest, const ClockReading& reading,
-                                 std::int64_t made, std::uint64_t seen) const {
+ServerItem RestartTracker::make_item(milliseconds longest, const ClockReading& reading,
+                                     std::int64_t made, std::uint64_t seen) const {
   const Known before = known();
   ServerItem item;
   item.id = id_after(reading.flushes);
@@ -65,8 +65,8 @@ ServerItem RestartTracker::fresh(milliseconds longest, const ClockReading& readi
   return item;
 }
 
-std::optional<ServerItem> RestartTracker::wanted(const ServerItem& found, std::uint64_t cas,
-                                                 milliseconds lease, std::uint64_t start) const {
+std::optional<ServerItem> RestartTracker::corrected(const ServerItem& found, std::uint64_t cas,
+                                                    milliseconds lease, std::uint64_t start) const {
   const Known before = known();
   ServerItem next = found;
   next.max_lease = std::max({before.max_lease, lease, found.max_lease});
@@ -86,9 +86,9 @@ std::optional<ServerItem> RestartTracker::wanted(const ServerItem& found, std::u
   return std::nullopt;
 }
 
-std::optional<milliseconds> RestartTracker::see(const ServerItem& found, std::uint64_t cas,
-                                                milliseconds lease, std::uint64_t start,
-                                                Clock::time_point now) {
+std::optional<milliseconds> RestartTracker::observe(const ServerItem& found, std::uint64_t cas,
+                                                    milliseconds lease, std::uint64_t start,
+                                                    Clock::time_point now) {
   const MutexLock lock(kept_over_fork);
   Known& next = known_;
   std::optional<milliseconds> restart;
@@ -117,7 +117,7 @@ Admission RestartTracker::decide(RestartGuard guard, Clock::time_point now,
                                  std::optional<std::int64_t> time) {
   const MutexLock lock(kept_over_fork);
   Known& next = known_;
-  Admission admission{true, next.number, next.start, {}, {}};
+  Admission admission{.open = true, .epoch = next.number, .start = next.start};
   const bool guarded =
       guard == RestartGuard::strict || (guard == RestartGuard::known && next.follows_another);
   if (!guarded || next.waited_out) return admission;
@@ -156,10 +156,10 @@ std::uint64_t RestartTracker::id() const {
   return known_.id;
 }
 
-bool RestartTracker::has_come_back(const ServerItem& found, Clock::time_point asked) const {
+bool RestartTracker::has_come_back(const ServerItem& found, Clock::time_point sent_at) const {
   const MutexLock lock(kept_over_fork);
   const Known& now = known_;
-  return found.id != now.id && asked > now.first_seen &&
+  return found.id != now.id && sent_at > now.first_seen &&
          std::find(now.former.begin(), now.former.end(), found.id) != now.former.end();
 }
 

@@ -44,7 +44,7 @@ class RestartTracker {
   /// Notes how many flushes came before what the server remembers, and the longest lease of clients
   /// of earlier versions. Since 1.6.25, memcached may keep an item that is read during `flush_all`,
   /// and drop the locks. So an item from before a flush is made anew.
-  void note(std::uint64_t flushes, std::chrono::milliseconds lease);
+  void note_flushes(std::uint64_t flushes, std::chrono::milliseconds lease);
   /// Whether an item was made before the last of `flushes` flushes.
   [[nodiscard]] static bool is_before(const ServerItem& item, std::uint64_t flushes) noexcept;
   /// Whether an item is the one that was seen last, in the same start of the server, and allows a
@@ -55,20 +55,20 @@ class RestartTracker {
   /// least 2 above `seen`, the highest of the other servers, because a move may use the number
   /// between. Its longest lease is no shorter than `longest`. `reading` must be current. `made` is
   /// the latest time that the server's clock may show.
-  [[nodiscard]] ServerItem fresh(std::chrono::milliseconds longest, const ClockReading& reading,
-                                 std::int64_t made, std::uint64_t seen) const;
+  [[nodiscard]] ServerItem make_item(std::chrono::milliseconds longest, const ClockReading& reading,
+                                     std::int64_t made, std::uint64_t seen) const;
   /// Returns the item with the necessary corrections, or nothing if it needs none.
-  [[nodiscard]] std::optional<ServerItem> wanted(const ServerItem& found, std::uint64_t cas,
-                                                 std::chrono::milliseconds lease,
-                                                 std::uint64_t start) const;
+  [[nodiscard]] std::optional<ServerItem> corrected(const ServerItem& found, std::uint64_t cas,
+                                                    std::chrono::milliseconds lease,
+                                                    std::uint64_t start) const;
   /// Notes the item that was found. If the server has lost its locks since the last call, returns
   /// how long their leases may still run.
-  std::optional<std::chrono::milliseconds> see(const ServerItem& found, std::uint64_t cas,
-                                               std::chrono::milliseconds lease, std::uint64_t start,
-                                               Clock::time_point now);
-  /// Whether the item of an earlier epoch has come back. `asked` is when it was asked for. No
+  std::optional<std::chrono::milliseconds> observe(const ServerItem& found, std::uint64_t cas,
+                                                   std::chrono::milliseconds lease,
+                                                   std::uint64_t start, Clock::time_point now);
+  /// Whether the item of an earlier epoch has come back. `sent_at` is when it was asked for. No
   /// restart brings an item back, so two servers must have answered.
-  [[nodiscard]] bool has_come_back(const ServerItem& found, Clock::time_point asked) const;
+  [[nodiscard]] bool has_come_back(const ServerItem& found, Clock::time_point sent_at) const;
   /// Whether the item was written since it was last seen, but never lost. Its server list has then
   /// changed only by moves.
   [[nodiscard]] bool was_never_lost(std::uint64_t id, std::uint64_t cas) const;

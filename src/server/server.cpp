@@ -14,7 +14,7 @@
 #include "server/probe.hpp"
 #include "server/request_deadline.hpp"
 #include "server/socket.hpp"
-#include "server/take_back.hpp"
+#include "server/undo_append.hpp"
 #include "wire/words.hpp"
 
 namespace memcachedlock::detail {
@@ -55,13 +55,13 @@ Server::Server(ServerAddress address, const ClientOptions& options)
 void Server::raise(const Failure& failure, std::string_view key) {
   const std::string concerned = naming(key);
   // A server that has once answered as memcached is known to be one.
-  const bool known = epochs().knows_any();
+  const bool known = restart_tracker().knows_any();
   if (failure.kind != Failure::Kind::timeout && !Scheduler::is_background()) {
     if (const auto cause = known && failure.kind == Failure::Kind::disconnected
                                ? std::nullopt
                                : identify_service(address_, options_)) {
       const std::string what = fmt::format("{} {}{}", name_, cause->text, concerned);
-      if (cause->passes) throw Unavailable(what, std::string(key), name_);
+      if (cause->is_transient) throw Unavailable(what, std::string(key), name_);
       throw ServerError(what, std::string(key), name_);
     }
   }
@@ -91,18 +91,25 @@ void Server::raise_full(const Key& key) const {
                     key.text(), name_);
 }
 
-ConnectionPool& Server::pool(bool background) {
-  return background ? background_pool_.get(address_, options_, background_connections)
-                    : pool_.get(address_, options_, options_.connections);
+ConnectionPool& Server::caller_pool() {
+  return caller_pool_.get(address_, options_, options_.connections);
+}
+
+ConnectionPool& Server::background_pool() {
+  return background_pool_.get(address_, options_, background_connections);
+}
+
+ConnectionPool& Server::pool_of_this_thread() {
+  return Scheduler::is_background() ? background_pool() : caller_pool();
 }
 
 template <class Request>
-auto Server::ask(std::string_view key, milliseconds limit, Request&& request) {
+auto Server::send_request(std::string_view key, milliseconds limit, Request&& request) {
   health_.throw_if_shared(key);
   const auto began = Clock::now();
   try {
-    auto answer =
-        ask(pool(Scheduler::is_background()), false, key, limit, std::forward<Request>(request));
+    auto answer = send_request(pool_of_this_thread(), ConnectionPool::Prefer::idle, key, limit,
+                               std::forward<Request>(request));
     health_.end_sharing();
     return answer;
   } catch (const Unavailable& error) {
@@ -112,14 +119,14 @@ auto Server::ask(std::string_view key, milliseconds limit, Request&& request) {
 }
 
 template <class Request>
-auto Server::ask(ConnectionPool& own, bool fresh, std::string_view key, milliseconds limit,
-                 Request&& request) {
+auto Server::send_request(ConnectionPool& own, ConnectionPool::Prefer prefer, std::string_view key,
+                          milliseconds limit, Request&& request) {
   const milliseconds max_wait = std::clamp(limit, milliseconds(1), options_.operation_timeout);
   const auto began = Clock::now();
   ConnectionPool* from = &own;
   for (bool again = false;; again = true) {
     std::optional<ConnectionPool::PooledConnection> pooled =
-        from->borrow(max_wait, fresh && !again);
+        from->borrow(max_wait, again ? ConnectionPool::Prefer::idle : prefer);
     if (!pooled) {
       throw Unavailable(fmt::format("{}: all {} connections were in use for {} ms; raise "
                                     "ClientOptions::connections or find out why the server is slow",
@@ -130,7 +137,7 @@ auto Server::ask(ConnectionPool& own, bool fresh, std::string_view key, millisec
     std::optional<std::invoke_result_t<Request&, Connection&>> answer;
     Clock::duration took{};
     const auto connecting = pooled->used_before() ? milliseconds(0) : options_.connect_timeout;
-    std::optional<TimeLimit> time_limit;
+    std::optional<RequestDeadline> time_limit;
     try {
       time_limit.emplace(**pooled, max_wait + connecting);
     } catch (const std::system_error& no_thread) {
@@ -164,7 +171,7 @@ auto Server::ask(ConnectionPool& own, bool fresh, std::string_view key, millisec
     if (used_before && !again && error->kind == Failure::Kind::disconnected) continue;
     // If memcached takes no more connections, or this process has no file descriptor left, an idle
     // connection of the other pool will do.
-    ConnectionPool& other = pool(&own != &pool(true));
+    ConnectionPool& other = &own == &background_pool() ? caller_pool() : background_pool();
     const bool may_help = !used_before && from == &own && !took_long(Clock::now() - began);
     if (!may_help || !other.has_idle()) raise(*error, key);
     from = &other;
@@ -173,12 +180,12 @@ auto Server::ask(ConnectionPool& own, bool fresh, std::string_view key, millisec
 
 void Server::prepare_renewal(std::string_view key) {
   renewing().prepare();
-  ConnectionPool& connections = pool(true);
+  ConnectionPool& connections = background_pool();
   // The thread that acquires for event loops uses one connection while another thread renews.
   const std::size_t needed = Scheduler::is_background() ? 2 : 1;
   for (std::size_t count = connections.size(); count < needed; ++count) {
-    ask(connections, true, key, longest,
-        [&](Connection& connection) { return read_clock(connection); });
+    send_request(connections, ConnectionPool::Prefer::fresh, key, longest,
+                 [&](Connection& connection) { return read_clock(connection); });
   }
 }
 
@@ -197,7 +204,7 @@ ClockReading Server::read_clock(Connection& connection) {
     std::string_view text = kept ? kept->value : std::string_view();
     flushes = next_number(text).value_or(flushes);
   }
-  epochs().note(flushes, former ? former->max_lease : milliseconds(0));
+  restart_tracker().note_flushes(flushes, former ? former->max_lease : milliseconds(0));
   return reading;
 }
 
@@ -263,10 +270,11 @@ std::int64_t Server::prepare(Connection& connection, const Write& one, Connectio
   return end;
 }
 
-void Server::write_and_read(std::span<const Write> all, bool with_item, std::span<Snapshot> found,
+void Server::write_and_read(std::span<const Write> all, Read what, std::span<Snapshot> found,
                             milliseconds limit) {
+  const bool with_item = what == Read::locks_and_server_item;
   bool sent = false;
-  ask(all.front().key->text(), limit, [&](Connection& connection) {
+  send_request(all.front().key->text(), limit, [&](Connection& connection) {
     // The server's item counts only if it is known to which start of the server it belongs.
     if (with_item && !connection.has_read_clock()) read_clock(connection);
     const auto requests = connection.writes(all.size());
@@ -280,7 +288,7 @@ void Server::write_and_read(std::span<const Write> all, bool with_item, std::spa
     for (std::size_t at = 0; at < all.size(); ++at) {
       found[at].sent_again = again;
       if (requests[at].words.empty()) continue;
-      take_back(address_, options_, requests[at].key, found[at].lock, requests[at].words);
+      undo_append(address_, options_, requests[at].key, found[at].lock, requests[at].words);
     }
     return again;
   });
@@ -288,7 +296,7 @@ void Server::write_and_read(std::span<const Write> all, bool with_item, std::spa
 
 Snapshot Server::write_and_read(const Write& one, milliseconds limit) {
   Snapshot found;
-  write_and_read(std::span(&one, 1), true, std::span(&found, 1), limit);
+  write_and_read(std::span(&one, 1), Read::locks_and_server_item, std::span(&found, 1), limit);
   const bool is_dropped = one.how == How::add && !found.lock && !found.server_item;
   if (is_dropped && !is_for_another_start(one, found.start)) wait_for_flush();
   return found;
@@ -296,7 +304,7 @@ Snapshot Server::write_and_read(const Write& one, milliseconds limit) {
 
 std::vector<Snapshot> Server::write_and_read_all(std::span<const Write> all, milliseconds limit) {
   std::vector<Snapshot> found(all.size());
-  write_and_read(all, true, found, limit);
+  write_and_read(all, Read::locks_and_server_item, found, limit);
   return found;
 }
 
@@ -310,14 +318,14 @@ std::vector<Snapshot> Server::read_all(std::span<const Key> keys, milliseconds l
 Snapshot Server::read_lock(const Key& key) {
   const Write one{.key = &key};
   Snapshot found;
-  write_and_read(std::span(&one, 1), false, std::span(&found, 1), longest);
+  write_and_read(std::span(&one, 1), Read::locks, std::span(&found, 1), longest);
   return found;
 }
 
 CasResult Server::compare_and_swap(const Key& key, Record* record, const Lifetime& lifetime,
                                    const Cas& cas) {
   bool sent = false;
-  return ask(key.text(), longest, [&](Connection& connection) {
+  return send_request(key.text(), longest, [&](Connection& connection) {
     if (!connection.may_use(cas)) return sent ? CasResult::unknown : CasResult::changed;
     // From its first release on, this process has an address at which waiters can notify it.
     if (record == nullptr && options_.notify)
@@ -338,7 +346,7 @@ CasResult Server::compare_and_swap(const Key& key, Record* record, const Lifetim
 
 bool Server::send_removal(const Key& key, const Cas& cas) {
   constexpr milliseconds at_once{1};  // sending takes longer only if the buffer is full
-  auto pooled = pool(Scheduler::is_background()).borrow(milliseconds(0));
+  auto pooled = pool_of_this_thread().borrow(milliseconds(0));
   if (!pooled || !pooled->used_before()) return false;
   const bool may_use = (*pooled)->may_use(cas);
   try {
@@ -354,12 +362,13 @@ bool Server::send_removal(const Key& key, const Cas& cas) {
 }
 
 Statistics Server::statistics(const char* which) {
-  return ask({}, longest, [&](Connection& connection) { return connection.statistics(which); });
+  return send_request({}, longest,
+                      [&](Connection& connection) { return connection.statistics(which); });
 }
 
 std::int64_t Server::time(const Key& key) {
-  return ask(key.text(), longest,
-             [&](Connection& connection) { return read_clock(connection).time; });
+  return send_request(key.text(), longest,
+                      [&](Connection& connection) { return read_clock(connection).time; });
 }
 
 std::chrono::seconds Server::time_left(std::int64_t end) {
@@ -371,7 +380,7 @@ bool Server::seems_past(std::int64_t time) { return clock_.seems_past(time); }
 milliseconds Server::wall_clock_now() { return clock_.wall_clock_now(); }
 
 std::string Server::notify_address(const Key& key) {
-  return ask(key.text(), longest, [&](Connection& connection) {
+  return send_request(key.text(), longest, [&](Connection& connection) {
     return notification_socket().address(connection.peer());
   });
 }
@@ -409,12 +418,12 @@ bool Server::took_long(Clock::duration time) const {
 }
 
 bool Server::has_kept_memory_since(const Snapshot& snapshot, Clock::time_point time) {
-  return epochs().has_kept_memory_since(
+  return restart_tracker().has_kept_memory_since(
       snapshot.server_item ? snapshot.server_item->item.get() : nullptr, time);
 }
 
 Snapshot Server::read_item(std::string_view key, milliseconds limit) {
-  return ask(key, limit, [&](Connection& connection) {
+  return send_request(key, limit, [&](Connection& connection) {
     if (!connection.has_read_clock()) read_clock(connection);
     return connection.write_and_read({.key = item_key_}, item_key_);
   });
@@ -424,7 +433,7 @@ Snapshot Server::write_item(std::string_view key, const MakeItem& make,
                             const std::optional<Cas>& replaced,
                             std::optional<std::chrono::seconds> lifetime) {
   bool was_written = false;
-  Snapshot result = ask(key, longest, [&](Connection& connection) {
+  Snapshot result = send_request(key, longest, [&](Connection& connection) {
     ClockReading reading = read_clock(connection);
     const std::string epoch = FormerEpoch{reading.time_number(), milliseconds(0)}.encode();
     const std::array<Connection::Write, 2> requests{
@@ -488,14 +497,15 @@ void Server::wait_for_flush() {
 }
 
 std::uint64_t Server::time_number(std::chrono::seconds ahead) {
-  return ask({}, longest, [&](Connection& connection) {
+  return send_request({}, longest, [&](Connection& connection) {
     const ClockReading reading = read_clock(connection);
     return ClockReading{.time = reading.time + ahead.count()}.start_number();
   });
 }
 
 void Server::disconnect() {
-  for (const bool background : {false, true}) pool(background).discard_idle();
+  caller_pool().discard_idle();
+  background_pool().discard_idle();
 }
 
 std::vector<std::string> Server::all_addresses() {
@@ -512,7 +522,7 @@ std::vector<std::string> Server::all_addresses() {
 }
 
 void Server::remove_item(std::string_view key) {
-  ask(key, longest, [&](Connection& connection) {
+  send_request(key, longest, [&](Connection& connection) {
     connection.remove(item_key_);
     return 0;
   });

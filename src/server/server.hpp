@@ -150,7 +150,7 @@ class Server {
   /// Whether the server still has the memory that was known before `time`, by the item in
   /// `snapshot`.
   bool has_kept_memory_since(const Snapshot& snapshot, Clock::time_point time);
-  [[nodiscard]] RestartTracker& epochs() { return epochs_; }
+  [[nodiscard]] RestartTracker& restart_tracker() { return restart_tracker_; }
   /// Reads the server's item. `key` is for errors.
   Snapshot read_item(std::string_view key, std::chrono::milliseconds limit = longest);
   /// Returns the item to write, or nothing to leave it as it is. `made` is the latest time that the
@@ -199,12 +199,14 @@ class Server {
 
  private:
   template <class Request>
-  auto ask(std::string_view key, std::chrono::milliseconds limit, Request&& request);
-  /// ask() with the connections of `own`, over a new one if `fresh`.
+  auto send_request(std::string_view key, std::chrono::milliseconds limit, Request&& request);
+  /// Sends the request over a connection of the pool `own`.
   template <class Request>
-  auto ask(ConnectionPool& own, bool fresh, std::string_view key, std::chrono::milliseconds limit,
-           Request&& request);
-  ConnectionPool& pool(bool background);
+  auto send_request(ConnectionPool& own, ConnectionPool::Prefer prefer, std::string_view key,
+                    std::chrono::milliseconds limit, Request&& request);
+  ConnectionPool& caller_pool();
+  ConnectionPool& background_pool();
+  ConnectionPool& pool_of_this_thread();
   /// Returns the expiry for an item that must live at least as long as `lease`. Reads the server's
   /// clock if that is due.
   std::time_t expiry(Connection& connection, std::chrono::milliseconds lease);
@@ -212,7 +214,8 @@ class Server {
   /// reads the item of earlier versions.
   ClockReading read_clock(Connection& connection);
   void share(Connection& connection, const ServerItem& item, std::optional<Item> former);
-  void write_and_read(std::span<const Write> all, bool with_item, std::span<Snapshot> found,
+  enum class Read { locks, locks_and_server_item };
+  void write_and_read(std::span<const Write> all, Read what, std::span<Snapshot> found,
                       std::chrono::milliseconds limit);
   /// Makes the request for a change. Returns END in its words.
   std::int64_t prepare(Connection& connection, const Write& one, Connection::Write& request);
@@ -235,9 +238,9 @@ class Server {
   std::atomic<unsigned> released_in_{0};  // a process_generation()
   SeenAddresses addresses_;
   ServerHealth health_;
-  PerProcess<ConnectionPool> pool_;
+  PerProcess<ConnectionPool> caller_pool_;
   PerProcess<ConnectionPool> background_pool_;
-  RestartTracker epochs_{options_.restart_window};
+  RestartTracker restart_tracker_{options_.restart_window};
   ServerClock clock_;
   struct SharedNotificationSocket {
     explicit SharedNotificationSocket(const std::string& server)

@@ -51,16 +51,16 @@ std::uint64_t ClockReading::time_number() const noexcept {
 }
 
 bool ServerClock::add(const ClockReading& reading) {
-  const Offset offset = seconds(reading.time) - reading.asked.time_since_epoch();
+  const Offset offset = seconds(reading.time) - reading.sent_at.time_since_epoch();
   const std::int64_t started = reading.time - reading.uptime;
   const MutexLock lock(kept_over_fork);
-  if (reading.asked <= asked_) return false;
+  if (reading.sent_at <= sent_at_) return false;
   last_ = reading;
   const bool first =
-      asked_ == Clock::time_point::min() || started != started_ || reading.pid != pid_;
+      sent_at_ == Clock::time_point::min() || started != started_ || reading.pid != pid_;
   started_ = started;
   pid_ = reading.pid;
-  asked_ = reading.asked;
+  sent_at_ = reading.sent_at;
   if (first) {
     // The first reading may come from a clock that stood still. The server took its start time from
     // its wall clock, so ours can correct the reading if the two are close.
@@ -70,17 +70,17 @@ bool ServerClock::add(const ClockReading& reading) {
     const bool helps = by_wall > offset && by_wall < offset + max_help;
     before_ = helps ? by_wall : offset;
     latest_ = offset;
-    latest_since_ = reading.asked;
-  } else if (reading.asked < latest_since_ + kept_for) {
+    latest_since_ = reading.sent_at;
+  } else if (reading.sent_at < latest_since_ + kept_for) {
     latest_ = std::max(latest_, offset);
   } else {
     before_ = latest_;
     latest_ = offset;
-    latest_since_ = reading.asked;
+    latest_since_ = reading.sent_at;
   }
-  const bool was_due = first || wants_reading(reading.asked);
+  const bool was_due = first || wants_reading(reading.sent_at);
   offset_.store(std::max(before_, latest_), std::memory_order_relaxed);
-  next_reading_.store(reading.asked + (first ? until_second_reading : between_readings),
+  next_reading_.store(reading.sent_at + (first ? until_second_reading : between_readings),
                       std::memory_order_release);
   return was_due;
 }
@@ -96,8 +96,8 @@ std::time_t ServerClock::expiry(milliseconds lease) const {
 
 bool ServerClock::seems_past(std::int64_t expiry) const {
   const MutexLock lock(kept_over_fork);
-  if (asked_ == Clock::time_point::min()) return false;
-  const auto since = std::chrono::floor<seconds>(Clock::now() - last_.answered);
+  if (sent_at_ == Clock::time_point::min()) return false;
+  const auto since = std::chrono::floor<seconds>(Clock::now() - last_.received_at);
   // In seconds, because any program may have written `expiry`, and nanoseconds could overflow.
   return last_.time + since.count() >= expiry;
 }

@@ -18,10 +18,10 @@ struct ClockReading {
   std::int64_t time = 0;    ///< seconds; absolute expiry times refer to this clock
   std::int64_t uptime = 0;  ///< seconds; shows a restart, with `time` and `pid`
   std::int64_t pid = 0;
-  std::uint64_t flushes = 0;     ///< how often `flush_all` was called since its start
-  std::uint64_t epoch = 0;       ///< FormerEpoch::number, if it was read too
-  Clock::time_point asked{};     ///< before the request was sent
-  Clock::time_point answered{};  ///< after the answer had come
+  std::uint64_t flushes = 0;        ///< how often `flush_all` was called since its start
+  std::uint64_t epoch = 0;          ///< FormerEpoch::number, if it was read too
+  Clock::time_point sent_at{};      ///< before the request was sent
+  Clock::time_point received_at{};  ///< after the answer had come
   std::chrono::system_clock::time_point wall{};  ///< the same time by this host's wall clock
 
   /// Returns a number for this start of the server, the same for all clients. It rises with each
@@ -71,7 +71,7 @@ class ServerClock {
   ClockReading last_ MCL_GUARDED_BY(kept_over_fork);
   std::int64_t started_ MCL_GUARDED_BY(kept_over_fork) = 0;
   std::int64_t pid_ MCL_GUARDED_BY(kept_over_fork) = 0;
-  Clock::time_point asked_ MCL_GUARDED_BY(kept_over_fork) = Clock::time_point::min();
+  Clock::time_point sent_at_ MCL_GUARDED_BY(kept_over_fork) = Clock::time_point::min();
   Offset before_ MCL_GUARDED_BY(kept_over_fork){0};
   Offset latest_ MCL_GUARDED_BY(kept_over_fork){0};
   Clock::time_point latest_since_ MCL_GUARDED_BY(kept_over_fork){};

@@ -165,7 +165,7 @@ struct Answer {
   std::string error;
 };
 
-Answer ask_system(const std::string& host, int flags) {
+Answer call_getaddrinfo(const std::string& host, int flags) {
   addrinfo hints{};
   hints.ai_socktype = SOCK_STREAM;
   hints.ai_flags = flags;
@@ -235,7 +235,7 @@ struct Lookups {
     Answer answer;
     const auto look_up = [&] {
       try {
-        answer = ask_system(host, AI_ADDRCONFIG);
+        answer = call_getaddrinfo(host, AI_ADDRCONFIG);
       } catch (const std::exception&) {
         answer.error = "no memory";
       }
@@ -266,7 +266,7 @@ std::vector<std::string> resolve(const std::string& host, std::chrono::milliseco
   in_addr address{};
   if (inet_pton(AF_INET, host.c_str(), &address) == 1) return {host};
   if (host.find(':') != std::string::npos) {  // IPv6, perhaps with a scope
-    Answer numeric = ask_system(host, AI_NUMERICHOST);
+    Answer numeric = call_getaddrinfo(host, AI_NUMERICHOST);
     if (!numeric.addresses.empty()) return std::move(numeric.addresses);
   }
   const auto deadline = Clock::now() + limit;

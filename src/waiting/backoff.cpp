@@ -47,9 +47,9 @@ Clock::duration Backoff::while_notifiable(const Contention& contention) {
   const Clock::duration turn =
       std::max<Clock::duration>(contention.hold.usual, shortest_hold) + 2 * contention.round_trip;
   constexpr std::size_t far_back = 8;
-  const bool looks_soon = position < far_back || !contention.confirmed;
+  const bool polls_soon = position < far_back || !contention.confirmed;
   const Clock::duration most = position == 0 ? max_pause_of_next
-                               : looks_soon  ? max_pause_in_queue
+                               : polls_soon  ? max_pause_in_queue
                                              : max_pause_far_back_;
   const bool same = contention.holder == last_holder_ && last_position_ == position;
   last_holder_ = contention.holder;
@@ -108,7 +108,7 @@ void Backoff::estimate(const Contention& contention, Time now, Clock::duration h
     Time first = now - hold;
     Time last = now;
     if (last_position_) {
-      first = std::max(first, looked_at_);
+      first = std::max(first, polled_at_);
       if (*last_position_ > *contention.queue_position) {  // it was granted to others since
         const auto turns = static_cast<std::int64_t>(*last_position_ - *contention.queue_position);
         first = std::max(first, earliest_begin_ + turns * hold);
@@ -120,7 +120,7 @@ void Backoff::estimate(const Contention& contention, Time now, Clock::duration h
   }
   last_holder_ = contention.holder;
   last_position_ = contention.queue_position;
-  looked_at_ = now;
+  polled_at_ = now;
 }
 
 /// Outside the queue, as when that is full, a waiter polls less and less often. Its pauses are

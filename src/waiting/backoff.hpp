@@ -57,7 +57,7 @@ class Backoff {
   // For a queued waiter: when the holder acquired the lock, at the earliest and at the latest.
   Time earliest_begin_{};
   Time latest_begin_{};
-  Time looked_at_{};
+  Time polled_at_{};
   std::optional<std::size_t> last_position_;
 
   // The holder of this process that was seen last, and when its lease ends at the latest.

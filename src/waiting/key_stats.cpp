@@ -81,20 +81,22 @@ void KeyStats::note_contention(std::size_t waiters) {
 
 bool KeyStats::contended() const { return was_lately(contended_at_ns_); }
 
-/// If several threads ask, the last call counts.
-void KeyStats::note_request(bool asks) {
-  requested_at_ns_.store(asks ? now_ns() : 0, std::memory_order_relaxed);
-}
+/// If the requests of several threads overlap, the last call wins.
+void KeyStats::begin_request() { requested_at_ns_.store(now_ns(), std::memory_order_relaxed); }
+
+void KeyStats::end_request() { requested_at_ns_.store(0, std::memory_order_relaxed); }
 
 bool KeyStats::has_request() const { return was_lately(requested_at_ns_); }
 
 std::size_t KeyStats::waiters() const { return waiters_.load(std::memory_order_relaxed); }
 
-void KeyStats::note_item(std::size_t item, bool is_record) {
-  known_.store(is_record ? of_item(item, now_ms()) : 0, std::memory_order_relaxed);
+void KeyStats::note_record(std::size_t item) {
+  known_.store(of_item(item, now_ms()), std::memory_order_relaxed);
 }
 
-bool KeyStats::knows(std::size_t item) const {
+void KeyStats::forget_record() { known_.store(0, std::memory_order_relaxed); }
+
+bool KeyStats::is_known_record(std::size_t item) const {
   constexpr auto longest = std::chrono::duration_cast<std::chrono::milliseconds>(remembered);
   const std::uint64_t known = known_.load(std::memory_order_relaxed);
   const auto at = static_cast<std::uint32_t>(known);
@@ -106,7 +108,8 @@ void KeyStats::note_room(std::size_t item, Capacity capacity) {
 }
 
 bool KeyStats::had_room_for(std::size_t item, Capacity capacity) const {
-  return room_for_.load(std::memory_order_relaxed) == of_item(item, capacity) && knows(item);
+  return room_for_.load(std::memory_order_relaxed) == of_item(item, capacity) &&
+         is_known_record(item);
 }
 
 void KeyStats::note_dead_words(std::size_t count) {
@@ -130,9 +133,11 @@ bool KeyStats::was_held_by(std::size_t list_hash) const {
   return holder_.load(std::memory_order_relaxed) == list_hash;
 }
 
-void KeyStats::note_others_wrote(std::size_t item, bool any) {
-  others_wrote_.store(any ? of_item(item, 1) : 0, std::memory_order_relaxed);
+void KeyStats::note_others_wrote(std::size_t item) {
+  others_wrote_.store(of_item(item, 1), std::memory_order_relaxed);
 }
+
+void KeyStats::forget_others_wrote() { others_wrote_.store(0, std::memory_order_relaxed); }
 bool KeyStats::others_wrote(std::size_t item) const {
   return others_wrote_.load(std::memory_order_relaxed) == of_item(item, 1);
 }

@@ -31,15 +31,17 @@ class KeyStats {
   /// Whether that was seen within the last second.
   [[nodiscard]] bool contended() const;
   [[nodiscard]] std::size_t waiters() const;
-  /// A thread of this process begins, or ends, to ask for the lock outside the local queue.
-  void note_request(bool asks);
-  /// Whether a thread has begun to within the last second, and has not ended.
+  /// Mark the time in which a thread of this process requests the lock outside the local queue.
+  void begin_request();
+  void end_request();
+  /// Whether such a request has begun within the last second, and has not ended.
   [[nodiscard]] bool has_request() const;
-  /// Whether the item (LockAt::item_hash()) was a lock's record when it was last read.
-  void note_item(std::size_t item, bool is_record);
-  /// Whether it was a lock's record within the last second. Only then may a word be appended before
-  /// the item is read, because the item may be another program's.
-  [[nodiscard]] bool knows(std::size_t item) const;
+  /// Notes that the item (LockAt::item_hash()) was a lock's record when it was last read.
+  void note_record(std::size_t item);
+  void forget_record();
+  /// Whether the item was a lock's record within the last second. Only then may a word be appended
+  /// before the item is read, because the item may be another program's.
+  [[nodiscard]] bool is_known_record(std::size_t item) const;
   /// When the item was last read, one more lock of this capacity could have been held beside
   /// others. 0: none could.
   void note_room(std::size_t item, Capacity capacity);
@@ -52,9 +54,10 @@ class KeyStats {
   /// The server list by which this process last held the lock (LockSpec::list_hash).
   void note_holder(std::size_t list_hash);
   [[nodiscard]] bool was_held_by(std::size_t list_hash) const;
-  /// Whether others wrote to the item unexpectedly, while this process last held the lock. The next
-  /// release then takes a missing record for one that its waiters have deleted.
-  void note_others_wrote(std::size_t item, bool any);
+  /// Notes that other clients wrote to the item unexpectedly while this process held the lock. The
+  /// next release then takes a missing record for one that its waiters have deleted.
+  void note_others_wrote(std::size_t item);
+  void forget_others_wrote();
   [[nodiscard]] bool others_wrote(std::size_t item) const;
 
  private:

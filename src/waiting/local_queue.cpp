@@ -17,7 +17,7 @@ using std::chrono::milliseconds;
 
 // For how long the first waiter expects a hand-over from a holder of this process. Then it asks,
 // because that holder may have lost the lock.
-constexpr milliseconds held_here{50};
+constexpr milliseconds hand_over_wait{50};
 
 // The sleep of a waiter that others wake.
 constexpr std::chrono::hours long_sleep{24};
@@ -52,10 +52,10 @@ struct Queues {
 
 }  // namespace
 
-struct LocalQueue::Entry {
-  enum class State { busy, asleep, claimed, served, left };
+struct LocalQueue::Node {
+  enum class State { busy, asleep, claimed, served, dequeued };
 
-  Entry(LockRequest its_request, std::function<void()> its_wake)
+  Node(LockRequest its_request, std::function<void()> its_wake)
       : lock_request(std::move(its_request)), wake(std::move(its_wake)) {}
   const LockRequest lock_request;
   const std::function<void()> wake;
@@ -90,10 +90,10 @@ std::optional<LocalQueue::Claim> LocalQueue::claim(const LockSpec& spec) {
   auto queue = find(spec);
   if (!queue) return std::nullopt;
   const MutexLock lock(queue->mutex_);
-  if (queue->entries_.empty()) return std::nullopt;
-  const std::shared_ptr<Entry> first = queue->entries_.front();
-  if (first->state != Entry::State::asleep) return std::nullopt;
-  first->state = Entry::State::claimed;
+  if (queue->nodes_.empty()) return std::nullopt;
+  const std::shared_ptr<Node> first = queue->nodes_.front();
+  if (first->state != Node::State::asleep) return std::nullopt;
+  first->state = Node::State::claimed;
   return Claim(queue, first);
 }
 
@@ -103,78 +103,78 @@ void LocalQueue::wake(const LockSpec& spec) {
   const MutexLock lock(queue->mutex_);
   queue->poll_at_ = std::min(queue->poll_at_, Clock::now());
   ++queue->wakes_;
-  if (!queue->entries_.empty()) queue->entries_.front()->notify();
+  if (!queue->nodes_.empty()) queue->nodes_.front()->notify();
 }
 
 void LocalQueue::wake_overdue(Clock::time_point now) {
-  for (const std::shared_ptr<Entry>& entry : entries_) {
-    const bool may_poll = entry == entries_.front() && now >= poll_at_;
-    const bool is_over = may_poll || (entry->limit && now >= *entry->limit);
-    if (entry->state == Entry::State::served || (entry->state == Entry::State::asleep && is_over))
-      entry->notify();
+  for (const std::shared_ptr<Node>& node : nodes_) {
+    const bool may_poll = node == nodes_.front() && now >= poll_at_;
+    const bool is_over = may_poll || (node->limit && now >= *node->limit);
+    if (node->state == Node::State::served || (node->state == Node::State::asleep && is_over))
+      node->notify();
   }
 }
 
 LocalQueue::Waiter::Waiter(LockRequest lock_request, std::function<void()> wake)
     : generation_(process_generation()),
-      entry_(std::make_shared<Entry>(std::move(lock_request), std::move(wake))) {
+      node_(std::make_shared<Node>(std::move(lock_request), std::move(wake))) {
   Queues& queues = Queues::instance();
-  const SharedSpec& spec = entry_->lock_request.lock.spec();
+  const SharedSpec& spec = node_->lock_request.lock.spec();
   Queues::Shard& shard = queues.shard(*spec);
   const MutexLock lock(shard.mutex);
   auto& queue = shard.by_lock[spec];
   if (!queue) queue = std::make_shared<LocalQueue>();
   queue_ = queue;
   const MutexLock queue_lock(queue_->mutex_);
-  position_ = queue_->entries_.insert(queue_->entries_.end(), entry_);
+  position_ = queue_->nodes_.insert(queue_->nodes_.end(), node_);
   wakes_seen_ = queue_->wakes_;
   queues.waiting.fetch_add(1);
 }
 
-LocalQueue::Waiter::~Waiter() { (void)leave(std::nullopt, false); }
+LocalQueue::Waiter::~Waiter() { (void)dequeue(std::nullopt, Outcome::gave_up); }
 
-LocalQueue::Waiter::Left LocalQueue::Waiter::leave(std::optional<QueueEntry> queue_entry,
-                                                   bool acquired) {
-  if (std::exchange(left_, true) || generation_ != process_generation()) return {};
-  Left left{std::move(queue_entry), std::nullopt};
+LocalQueue::Waiter::Leftovers LocalQueue::Waiter::dequeue(std::optional<QueueEntry> queue_entry,
+                                                          Outcome outcome) {
+  if (std::exchange(is_dequeued_, true) || generation_ != process_generation()) return {};
+  Leftovers left{std::move(queue_entry), std::nullopt};
   Queues& queues = Queues::instance();
-  const SharedSpec& spec = entry_->lock_request.lock.spec();
+  const SharedSpec& spec = node_->lock_request.lock.spec();
   Queues::Shard& shard = queues.shard(*spec);
   const MutexLock lock(shard.mutex);
   const MutexLock queue_lock(queue_->mutex_);
   // A holder that has claimed this waiter learns from serve() that it has left.
-  if (entry_->state == Entry::State::served) {
-    Handoff& handoff = entry_->handoff;
-    left.unused = {LockAt(entry_->lock_request.lock.spec(), *handoff.server),
+  if (node_->state == Node::State::served) {
+    Handoff& handoff = node_->handoff;
+    left.unused = {LockAt(node_->lock_request.lock.spec(), *handoff.server),
                    std::move(handoff.acquisition_id)};
   }
-  entry_->state = Entry::State::left;
+  node_->state = Node::State::dequeued;
   const bool was_first = is_first();
-  queue_->entries_.erase(position_);
+  queue_->nodes_.erase(position_);
   queues.waiting.fetch_sub(1);
   if (!left.queue_entry) left.queue_entry = std::exchange(queue_->queue_entry_, std::nullopt);
-  if (queue_->entries_.empty()) {
+  if (queue_->nodes_.empty()) {
     shard.by_lock.erase(spec);
     return left;
   }
-  if (queue_->watch_ == entry_.get()) {
-    queue_->watch_ = queue_->entries_.back().get();
-    queue_->watch_->notify();
+  if (queue_->timekeeper_ == node_.get()) {
+    queue_->timekeeper_ = queue_->nodes_.back().get();
+    queue_->timekeeper_->notify();
   }
-  Entry& next = *queue_->entries_.front();
+  Node& next = *queue_->nodes_.front();
   if (left.queue_entry && left.queue_entry->fits(next.lock_request.lock)) {
     queue_->queue_entry_ = std::exchange(left.queue_entry, std::nullopt);
   }
-  if (!acquired) {
+  if (outcome == Outcome::gave_up) {
     // The next waiter asks at once, because the pause of this one has nothing to do with it.
     if (was_first) queue_->poll_at_ = std::min(queue_->poll_at_, Clock::now());
     next.notify();
     return left;
   }
-  queue_->poll_at_ = Clock::now() + held_here;
+  queue_->poll_at_ = Clock::now() + hand_over_wait;
   // The next waiter need not expect a hand-over if it can re-enter, or share the lock.
-  const OwnerId& owner = entry_->lock_request.owner;
-  const Capacity capacity = entry_->lock_request.lock->capacity;
+  const OwnerId& owner = node_->lock_request.owner;
+  const Capacity capacity = node_->lock_request.lock->capacity;
   const bool may_share = capacity != exclusive && next.lock_request.lock->capacity == capacity;
   if (may_share || (next.lock_request.owner == owner && owner != OwnerId::this_thread())) {
     queue_->poll_at_ = Clock::now();
@@ -183,7 +183,7 @@ LocalQueue::Waiter::Left LocalQueue::Waiter::leave(std::optional<QueueEntry> que
   return left;
 }
 
-bool LocalQueue::Waiter::is_first() const { return queue_->entries_.front() == entry_; }
+bool LocalQueue::Waiter::is_first() const { return queue_->nodes_.front() == node_; }
 
 bool LocalQueue::Waiter::may_poll() {
   const MutexLock lock(queue_->mutex_);
@@ -204,69 +204,67 @@ void LocalQueue::Waiter::poll_after(Clock::duration pause) {
   queue_->poll_at_ = Clock::now() + (woken ? Clock::duration(0) : pause);
 }
 
-std::optional<Clock::time_point> LocalQueue::Waiter::sleep_on(
-    std::optional<Clock::time_point> limit, bool stop) const {
-  if (entry_->state == Entry::State::served) return std::nullopt;
+std::optional<Clock::time_point> LocalQueue::Waiter::sleep_on(const Sleep& sleep) const {
+  if (node_->state == Node::State::served) return std::nullopt;
   const auto now = Clock::now();
-  if (entry_->state == Entry::State::claimed) return now + max_sleep;
-  if (stop || (limit && now >= *limit)) return std::nullopt;
+  if (node_->state == Node::State::claimed) return now + max_sleep;
+  if (sleep.stop || (sleep.limit && now >= *sleep.limit)) return std::nullopt;
   if (is_first() && now >= queue_->poll_at_) return std::nullopt;
   Clock::time_point until = now + long_sleep;
   if (is_first()) until = std::min(until, queue_->poll_at_);
-  return limit ? std::min(until, *limit) : until;
+  return sleep.limit ? std::min(until, *sleep.limit) : until;
 }
 
 std::optional<Handoff> LocalQueue::Waiter::end_sleep() {
-  const auto state = std::exchange(entry_->state, Entry::State::busy);
-  return state == Entry::State::served ? std::optional(std::move(entry_->handoff)) : std::nullopt;
+  const auto state = std::exchange(node_->state, Node::State::busy);
+  return state == Node::State::served ? std::optional(std::move(node_->handoff)) : std::nullopt;
 }
 
 std::optional<Clock::time_point> LocalQueue::Waiter::sleep_until_woken(
-    std::optional<Clock::time_point> limit, bool stop, bool queued,
-    std::optional<Handoff>& handoff) {
+    const Sleep& sleep, std::optional<Handoff>& handoff) {
   const MutexLock lock(queue_->mutex_);
-  const bool begins = entry_->state == Entry::State::busy;
+  const bool begins = node_->state == Node::State::busy;
   if (begins) {
-    entry_->queued = queued;
-    entry_->limit = limit;
-    entry_->state = Entry::State::asleep;
+    node_->queued = sleep.queued;
+    node_->limit = sleep.limit;
+    node_->state = Node::State::asleep;
     // Not the first waiter, because it is about to leave.
     const bool is_vacant =
-        queue_->watch_ == nullptr || queue_->watch_ == queue_->entries_.front().get();
-    if (is_vacant) queue_->watch_ = entry_.get();
+        queue_->timekeeper_ == nullptr || queue_->timekeeper_ == queue_->nodes_.front().get();
+    if (is_vacant) queue_->timekeeper_ = node_.get();
   }
-  const auto until = sleep_on(limit, stop);
+  const auto until = sleep_on(sleep);
   if (!until) handoff = end_sleep();
-  if (!until || queue_->watch_ != entry_.get()) return until;
+  if (!until || queue_->timekeeper_ != node_.get()) return until;
   // The first waiter may not know yet that it is, and the machine may have been suspended.
   const auto now = Clock::now();
   if (!begins) queue_->wake_overdue(now);
   return std::min<Clock::time_point>(*until, now + max_sleep);
 }
 
-LocalQueue::Claim::Claim(std::shared_ptr<LocalQueue> queue, std::shared_ptr<Entry> entry) noexcept
-    : queue_(std::move(queue)), entry_(std::move(entry)) {}
+LocalQueue::Claim::Claim(std::shared_ptr<LocalQueue> queue, std::shared_ptr<Node> node) noexcept
+    : queue_(std::move(queue)), node_(std::move(node)) {}
 
 LocalQueue::Claim::Claim(Claim&& other) noexcept = default;
 
 LocalQueue::Claim::~Claim() {
-  if (entry_ == nullptr) return;
+  if (node_ == nullptr) return;
   const MutexLock lock(queue_->mutex_);
-  if (entry_->state != Entry::State::claimed) return;
-  entry_->state = Entry::State::asleep;
-  entry_->notify();
+  if (node_->state != Node::State::claimed) return;
+  node_->state = Node::State::asleep;
+  node_->notify();
 }
 
-const LockRequest& LocalQueue::Claim::lock_request() const noexcept { return entry_->lock_request; }
+const LockRequest& LocalQueue::Claim::lock_request() const noexcept { return node_->lock_request; }
 
-bool LocalQueue::Claim::is_queued() const noexcept { return entry_->queued; }
+bool LocalQueue::Claim::is_queued() const noexcept { return node_->queued; }
 
 bool LocalQueue::Claim::serve(Handoff handoff) {
   const MutexLock lock(queue_->mutex_);
-  if (entry_->state != Entry::State::claimed) return false;
-  entry_->handoff = std::move(handoff);
-  entry_->state = Entry::State::served;
-  entry_->notify();
+  if (node_->state != Node::State::claimed) return false;
+  node_->handoff = std::move(handoff);
+  node_->state = Node::State::served;
+  node_->notify();
   return true;
 }
 

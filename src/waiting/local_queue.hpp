@@ -35,17 +35,17 @@ class LocalQueue {
   static void wake(const LockSpec& spec);
 
  private:
-  struct Entry;
+  struct Node;
   static std::shared_ptr<LocalQueue> find(const LockSpec& spec);
   /// Wakes the waiters whose sleep should have ended.
   void wake_overdue(Clock::time_point now) MCL_REQUIRES(mutex_);
 
   Mutex mutex_;
-  std::list<std::shared_ptr<Entry>> entries_ MCL_GUARDED_BY(mutex_);
+  std::list<std::shared_ptr<Node>> nodes_ MCL_GUARDED_BY(mutex_);
   Clock::time_point poll_at_ MCL_GUARDED_BY(mutex_){};  // when the first waiter may ask memcached
   unsigned wakes_ MCL_GUARDED_BY(mutex_) = 0;
   // The only sleeping waiter that checks the clock once a second, for all of them.
-  const Entry* watch_ MCL_GUARDED_BY(mutex_) = nullptr;
+  const Node* timekeeper_ MCL_GUARDED_BY(mutex_) = nullptr;
   // The entry in the record's queue that a waiter left to the next one when it gave up.
   std::optional<QueueEntry> queue_entry_ MCL_GUARDED_BY(mutex_);
 };
@@ -54,7 +54,7 @@ class LocalQueue {
 class LocalQueue::Waiter {
  public:
   /// What is left in the record, for the caller to remove.
-  struct Left {
+  struct Leftovers {
     std::optional<QueueEntry> queue_entry;  ///< its entry, if no waiter took it over
     std::optional<QueueEntry> unused;       ///< a lock that was handed over to it, and not used
   };
@@ -71,39 +71,40 @@ class LocalQueue::Waiter {
   [[nodiscard]] std::optional<QueueEntry> take_queue_entry();
   /// Sets the pause before the next request, after one that did not acquire the lock.
   void poll_after(Clock::duration pause);
+  struct Sleep {
+    std::optional<Clock::time_point> limit = {};
+    bool stop = false;    ///< end the sleep now, unless a holder has claimed the waiter
+    bool queued = false;  ///< the waiter has an entry in the record's queue
+  };
   /// Sleeps, by repeated calls. Returns when to call it again, at the latest; earlier if `wake` is
   /// called. Call nothing else until it returns nullopt. Then the waiter may ask memcached, `limit`
   /// has passed, or the lock was handed over and is in `handoff`.
-  ///
-  /// `queued`: whether the waiter has an entry in the record's queue. `stop`: end the sleep now,
-  /// unless a holder has claimed the waiter.
-  [[nodiscard]] std::optional<Clock::time_point> sleep_until_woken(
-      std::optional<Clock::time_point> limit, bool stop, bool queued,
-      std::optional<Handoff>& handoff);
-  /// Leaves the queue; later calls do nothing. The next waiter gets `queue_entry` if it can use
-  /// that. `acquired`: the lock is held now, so the next waiter expects a hand-over before it asks.
-  [[nodiscard]] Left leave(std::optional<QueueEntry> queue_entry, bool acquired);
+  [[nodiscard]] std::optional<Clock::time_point> sleep_until_woken(const Sleep& sleep,
+                                                                   std::optional<Handoff>& handoff);
+  /// After `acquired`, the next waiter expects a hand-over before it polls.
+  enum class Outcome { acquired, gave_up };
+  /// Leaves the queue; later calls do nothing. The next waiter gets `queue_entry` if it can use it.
+  [[nodiscard]] Leftovers dequeue(std::optional<QueueEntry> queue_entry, Outcome outcome);
 
  private:
   /// Until when the sleep goes on; nullopt if it is over.
-  [[nodiscard]] std::optional<Clock::time_point> sleep_on(std::optional<Clock::time_point> limit,
-                                                          bool stop) const
+  [[nodiscard]] std::optional<Clock::time_point> sleep_on(const Sleep& sleep) const
       MCL_REQUIRES(queue_->mutex_);
   [[nodiscard]] std::optional<Handoff> end_sleep() MCL_REQUIRES(queue_->mutex_);
   [[nodiscard]] bool is_first() const MCL_REQUIRES(queue_->mutex_);
 
   std::shared_ptr<LocalQueue> queue_;
-  const unsigned generation_;           // a forked child has no part in its parent's queue
-  const std::shared_ptr<Entry> entry_;  // shared with the holder that has claimed it
-  std::list<std::shared_ptr<Entry>>::iterator position_;  // guarded by the queue's mutex
+  const unsigned generation_;         // a forked child has no part in its parent's queue
+  const std::shared_ptr<Node> node_;  // shared with the holder that has claimed it
+  std::list<std::shared_ptr<Node>>::iterator position_;  // guarded by the queue's mutex
   unsigned wakes_seen_ = 0;
-  bool left_ = false;
+  bool is_dequeued_ = false;
 };
 
 /// A claim on a sleeping waiter. Unless serve() is called, its end lets the waiter sleep on.
 class LocalQueue::Claim {
  public:
-  Claim(std::shared_ptr<LocalQueue> queue, std::shared_ptr<Entry> entry) noexcept;
+  Claim(std::shared_ptr<LocalQueue> queue, std::shared_ptr<Node> node) noexcept;
   Claim(Claim&& other) noexcept;
   Claim& operator=(Claim&&) = delete;
   ~Claim();
@@ -115,7 +116,7 @@ class LocalQueue::Claim {
 
  private:
   std::shared_ptr<LocalQueue> queue_;
-  std::shared_ptr<Entry> entry_;
+  std::shared_ptr<Node> node_;
 };
 
 }  // namespace memcachedlock::detail

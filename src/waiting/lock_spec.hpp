@@ -24,16 +24,19 @@ constexpr std::size_t max_replicas = 3;
 /// What a lock is made with, for one key. Immutable. Shared by the lock object, those that it was
 /// moved to, its acquires, its lease, and the background work for it.
 struct LockSpec {
+  /// Whether this is the lock that the program has asked for, or one replica of a majority.
+  enum class Role { whole, replica };
+
   LockSpec(std::shared_ptr<Cluster> the_cluster, Key the_key, LockOptions the_options,
-           LockType the_type, bool as_replica = false)
+           LockType the_type, Role role = Role::whole)
       : cluster(std::move(the_cluster)),
         key(std::move(the_key)),
         options(std::move(the_options)),
         type(the_type),
-        is_replica(as_replica),
+        is_replica(role == Role::replica),
         list_hash(std::hash<std::string>{}(cluster->name())),
         key_hash(std::hash<std::string>{}(key.item())),
-        history(KeyStats::of(key)),
+        stats(KeyStats::of(key)),
         capacity(options.mode == Mode::shared ? unlimited : static_cast<Capacity>(options.slots)) {}
   /// The same lock in shared mode.
   [[nodiscard]] std::shared_ptr<const LockSpec> as_shared() const {
@@ -57,7 +60,7 @@ struct LockSpec {
     own.restart_guard = guard;
     return std::make_shared<const LockSpec>(
         cluster, key.copy(cluster->options().prefix, static_cast<int>(rank)), std::move(own),
-        LockType::lock, true);
+        LockType::lock, Role::replica);
   }
 
   /// Whether both name the same lock, for the tables of this process.
@@ -83,7 +86,7 @@ struct LockSpec {
   /// differently have different local queues.
   const std::size_t list_hash;
   const std::size_t key_hash;  ///< of the item's name
-  KeyStats& history;
+  KeyStats& stats;
   const Capacity capacity;
 };
 

@@ -29,25 +29,25 @@ void ThreadWaker::wait_until(Clock::time_point until, NotificationSocket* notifi
     return;
   }
   /// Leaves the socket at the end of its scope, also if the thread is cancelled.
-  class Joined {
+  class ReaderScope {
    public:
-    Joined(NotificationSocket& notification_socket, ThreadWaker& waker)
+    ReaderScope(NotificationSocket& notification_socket, ThreadWaker& waker)
         : socket_(notification_socket), waker_(waker) {
       {
         const std::lock_guard lock(waker.mutex_);
         waker.reads_ = false;
       }
-      if (notification_socket.join(waker)) waker.take_over();
+      if (notification_socket.add_reader(waker)) waker.take_over();
     }
-    ~Joined() { socket_.leave(waker_); }
-    Joined(const Joined&) = delete;
-    Joined& operator=(const Joined&) = delete;
+    ~ReaderScope() { socket_.remove_reader(waker_); }
+    ReaderScope(const ReaderScope&) = delete;
+    ReaderScope& operator=(const ReaderScope&) = delete;
 
    private:
     NotificationSocket& socket_;
     ThreadWaker& waker_;
   };
-  const Joined joined(*notification_socket, *this);
+  const ReaderScope scope(*notification_socket, *this);
   sleep(until, notification_socket, any);
 }
 

@@ -50,7 +50,7 @@ class LoopIdleHandler final : public Scheduler::IdleHandler {
                       notification_socket_.has_loop_waits() ? &notification_socket_ : nullptr);
   }
   void interrupt() override { waker_.wake(); }
-  void look() override {
+  void poll() override {
     if (notification_socket_.has_loop_waits()) notification_socket_.receive_now();
   }
 

@@ -140,7 +140,7 @@ bool have_same_owner_and_mode(const Entry& one, const Entry& other) {
 }
 
 /// Where a new entry belongs: behind the other members of its owner, else at the end.
-std::size_t place_for(const std::vector<Entry>& entries, const Entry& entry) {
+std::size_t insert_position(const std::vector<Entry>& entries, const Entry& entry) {
   if (entry.owner() == "-") return entries.size();
   std::size_t at = 0;
   while (at < entries.size() && !have_same_owner_and_mode(entries[at], entry)) ++at;
@@ -200,7 +200,7 @@ void Record::encode_into(std::string& text) const {
   if (hold.usual.count() > 0) append_hold_word(text, hold);
 }
 
-std::optional<Record> Record::parse(std::string_view text, std::string_view leaver) {
+std::optional<Record> Record::parse(std::string_view text, std::string_view removed_id) {
   if (next_word(text) != record_version) return {};
   const auto expiry = next_number(text);
   if (!expiry || *expiry > latest_second) return {};
@@ -212,8 +212,8 @@ std::optional<Record> Record::parse(std::string_view text, std::string_view leav
     comparisons += record.entries.size();
     if (comparisons > max_comparisons) return {};
     const std::string_view word = next_word(text);
-    if (!record.had_leaver.has_value() && word.starts_with('-') && word.substr(1) == leaver) {
-      record.had_leaver = record.includes(leaver);
+    if (!record.was_present.has_value() && word.starts_with('-') && word.substr(1) == removed_id) {
+      record.was_present = record.includes(removed_id);
     }
     record.apply(word, is_ours);
   }
@@ -237,7 +237,7 @@ void Record::apply(std::string_view word, bool& is_ours) {
     Entry entry;
     is_ours = parse_entry(word, entry) && entries.size() < max_entries;
     if (!is_ours || includes(entry.acquisition_id)) return;
-    const std::size_t at = place_for(entries, entry);
+    const std::size_t at = insert_position(entries, entry);
     if (at > 0 && have_same_owner_and_mode(entries[at - 1], entry))
       entry.fence = entries[at - 1].fence;
     entries.insert(entries.begin() + static_cast<std::ptrdiff_t>(at), std::move(entry));
@@ -257,8 +257,9 @@ void Record::apply(std::string_view word, bool& is_ours) {
     if (!is_ours || entry == nullptr) return;
     // A late renewal must not shorten the lease of a later one.
     const auto until = static_cast<std::int64_t>(end);
-    const bool counts = entry->confirmed && !entry->reserved && entry->end != 0 && until != 0;
-    entry->end = counts ? std::max(entry->end, until) : until;
+    const bool keeps_later_end =
+        entry->confirmed && !entry->reserved && entry->end != 0 && until != 0;
+    entry->end = keeps_later_end ? std::max(entry->end, until) : until;
     ++entry->count;
     entry->reserved = false;
     if (!entry->confirmed && holds(acquisition_id)) {

@@ -103,17 +103,18 @@ struct Record {
   std::vector<Entry> entries;
   HoldStatistics hold;
   std::size_t words = 0;  ///< in the text that was parsed, if there was one
-  /// Whether the `leaver` of parse() still had an entry just before its first `-TOKEN`. Nothing if
-  /// the text does not have that word (any more).
-  std::optional<bool> had_leaver;
+  /// Whether the `removed_id` of parse() still had an entry just before its first `-TOKEN`. Nothing
+  /// if the text does not have that word (any more).
+  std::optional<bool> was_present;
 
   /// The log of these entries, as short as it can be.
   [[nodiscard]] std::string encode() const;
   /// encode() into `text`, reusing its memory.
   void encode_into(std::string& text) const;
-  /// Nothing if the text is not a record that this version writes. `leaver` is for `had_leaver`.
+  /// Nothing if the text is not a record that this version writes. `removed_id` is for
+  /// `was_present`.
   [[nodiscard]] static std::optional<Record> parse(std::string_view text,
-                                                   std::string_view leaver = {});
+                                                   std::string_view removed_id = {});
   /// Whether the text begins like a record of this version. parse() may refuse it all the same.
   [[nodiscard]] static bool is_of_this_version(std::string_view text);
   /// Whether the text begins like a record of another version of this library.

@@ -18,65 +18,65 @@ TEST(KeyStatistics, AreOneAKey) {
 }
 
 TEST(KeyStatistics, AverageHowLongItWasHeld) {
-  KeyStats& history = fresh();
-  EXPECT_EQ(history.hold(), HoldStatistics{});
-  history.note_hold(100us);
-  EXPECT_EQ(history.hold(), (HoldStatistics{100us, 0us}));
-  history.note_hold(200us);
-  EXPECT_EQ(history.hold(), (HoldStatistics{125us, 100us}));  // (3 * 100 + 200 + 3) / 4
-  history.note_hold(126us);
-  EXPECT_EQ(history.hold().usual, 126us);  // rounded up, or small rises would be lost
-  EXPECT_LT(history.hold().deviation, 100us);
-  history.note_hold(0us);
-  EXPECT_GT(history.hold().usual, 0us);
-  for (int i = 0; i < 100; ++i) history.note_hold(std::chrono::hours(100));
-  EXPECT_LE(history.hold().usual, HoldStatistics::longest);
+  KeyStats& stats = fresh();
+  EXPECT_EQ(stats.hold(), HoldStatistics{});
+  stats.note_hold(100us);
+  EXPECT_EQ(stats.hold(), (HoldStatistics{100us, 0us}));
+  stats.note_hold(200us);
+  EXPECT_EQ(stats.hold(), (HoldStatistics{125us, 100us}));  // (3 * 100 + 200 + 3) / 4
+  stats.note_hold(126us);
+  EXPECT_EQ(stats.hold().usual, 126us);  // rounded up, or small rises would be lost
+  EXPECT_LT(stats.hold().deviation, 100us);
+  stats.note_hold(0us);
+  EXPECT_GT(stats.hold().usual, 0us);
+  for (int i = 0; i < 100; ++i) stats.note_hold(std::chrono::hours(100));
+  EXPECT_LE(stats.hold().usual, HoldStatistics::longest);
 }
 
 TEST(KeyStatistics, LearnFromRecords) {
-  KeyStats& history = fresh();
-  history.learn({30us, 3us});
-  EXPECT_EQ(history.hold(), (HoldStatistics{30us, 3us}));
-  history.learn({});  // a record without statistics
-  EXPECT_EQ(history.hold(), (HoldStatistics{30us, 3us}));
+  KeyStats& stats = fresh();
+  stats.learn({30us, 3us});
+  EXPECT_EQ(stats.hold(), (HoldStatistics{30us, 3us}));
+  stats.learn({});  // a record without statistics
+  EXPECT_EQ(stats.hold(), (HoldStatistics{30us, 3us}));
 }
 
 TEST(KeyStatistics, RememberContention) {
-  KeyStats& history = fresh();
-  EXPECT_FALSE(history.contended());
-  history.note_contention(3);
-  EXPECT_TRUE(history.contended());
-  EXPECT_EQ(history.waiters(), 3U);
+  KeyStats& stats = fresh();
+  EXPECT_FALSE(stats.contended());
+  stats.note_contention(3);
+  EXPECT_TRUE(stats.contended());
+  EXPECT_EQ(stats.waiters(), 3U);
   constexpr std::size_t item = 7;
-  EXPECT_FALSE(history.others_wrote(item));
-  history.note_others_wrote(item, true);
-  EXPECT_TRUE(history.others_wrote(item));
-  EXPECT_FALSE(history.others_wrote(item + 1));
-  history.note_others_wrote(item, false);
-  EXPECT_FALSE(history.others_wrote(item));
+  EXPECT_FALSE(stats.others_wrote(item));
+  stats.note_others_wrote(item);
+  EXPECT_TRUE(stats.others_wrote(item));
+  EXPECT_FALSE(stats.others_wrote(item + 1));
+  stats.forget_others_wrote();
+  EXPECT_FALSE(stats.others_wrote(item));
 }
 
 TEST(KeyStatistics, KnowOnlyItemsThatWereLocks) {
   constexpr std::size_t item = 7;
-  KeyStats& history = fresh();
-  EXPECT_FALSE(history.knows(item));
-  history.note_room(item, 3);
-  history.note_item(item, true);
-  EXPECT_TRUE(history.knows(item));
-  EXPECT_TRUE(history.had_room_for(item, 3));
-  EXPECT_FALSE(history.had_room_for(item, 2));
-  EXPECT_FALSE(history.knows(item + 1));
-  history.note_item(item, false);
-  EXPECT_FALSE(history.had_room_for(item, 3));
+  KeyStats& stats = fresh();
+  EXPECT_FALSE(stats.is_known_record(item));
+  stats.note_room(item, 3);
+  stats.note_record(item);
+  EXPECT_TRUE(stats.is_known_record(item));
+  EXPECT_TRUE(stats.had_room_for(item, 3));
+  EXPECT_FALSE(stats.had_room_for(item, 2));
+  EXPECT_FALSE(stats.is_known_record(item + 1));
+  stats.forget_record();
+  EXPECT_FALSE(stats.had_room_for(item, 3));
 }
 
 TEST(KeyStatistics, KnowWhetherAThreadAsks) {
-  KeyStats& history = fresh();
-  EXPECT_FALSE(history.has_request());
-  history.note_request(true);
-  EXPECT_TRUE(history.has_request());
-  history.note_request(false);
-  EXPECT_FALSE(history.has_request());
+  KeyStats& stats = fresh();
+  EXPECT_FALSE(stats.has_request());
+  stats.begin_request();
+  EXPECT_TRUE(stats.has_request());
+  stats.end_request();
+  EXPECT_FALSE(stats.has_request());
 }
 
 }  // namespace

@@ -18,12 +18,15 @@ using namespace std::chrono_literals;
 
 class LocalQueues : public testing::Test {
  protected:
+  using Outcome = LocalQueue::Waiter::Outcome;
+
   struct Waiting {
     explicit Waiting(const SharedSpec& spec, OwnerId owner = OwnerId::this_thread())
         : waiter({LockAt(spec), std::move(owner), "h:1:2"}, [this] { ++wakes; }) {}
     /// Until when it sleeps, or nothing if it must act now.
-    std::optional<Clock::time_point> sleep_until_woken(bool queued = false, bool stop = false) {
-      return waiter.sleep_until_woken(std::nullopt, stop, queued, woken);
+    std::optional<Clock::time_point> sleep_until_woken(
+        const LocalQueue::Waiter::Sleep& sleep = {}) {
+      return waiter.sleep_until_woken(sleep, woken);
     }
     int wakes = 0;
     std::optional<Handoff> woken;
@@ -90,10 +93,10 @@ TEST_F(LocalQueues, EndANapByALimitOrAStop) {
   first.waiter.poll_after(1h);
   std::optional<Handoff> woken;
   const auto soon = Clock::now() + 10min;
-  EXPECT_LE(first.waiter.sleep_until_woken(soon, false, false, woken), soon);
-  EXPECT_FALSE(first.waiter.sleep_until_woken(Clock::now(), false, false, woken));
+  EXPECT_LE(first.waiter.sleep_until_woken({.limit = soon}, woken), soon);
+  EXPECT_FALSE(first.waiter.sleep_until_woken({.limit = Clock::now()}, woken));
   EXPECT_TRUE(first.sleep_until_woken());
-  EXPECT_FALSE(first.sleep_until_woken(false, true));
+  EXPECT_FALSE(first.sleep_until_woken({.stop = true}));
 }
 
 TEST_F(LocalQueues, HandTheLockToTheFirstThatSleeps) {
@@ -103,14 +106,15 @@ TEST_F(LocalQueues, HandTheLockToTheFirstThatSleeps) {
   EXPECT_FALSE(LocalQueue::claim(*spec));  // the first asks memcached just now
   EXPECT_TRUE(first.waiter.may_poll());
   first.waiter.poll_after(1h);
-  EXPECT_TRUE(first.sleep_until_woken(true));
+  EXPECT_TRUE(first.sleep_until_woken({.queued = true}));
   {
     const auto claim = LocalQueue::claim(*spec);
     ASSERT_TRUE(claim);
     EXPECT_TRUE(claim->is_queued());
     EXPECT_EQ(claim->lock_request().lock.spec(), spec);
     EXPECT_FALSE(LocalQueue::claim(*spec));
-    EXPECT_TRUE(first.sleep_until_woken(true, true));  // the holder that has claimed it decides
+    EXPECT_TRUE(first.sleep_until_woken(
+        {.stop = true, .queued = true}));  // the holder that has claimed it decides
   }
   EXPECT_TRUE(first.sleep_until_woken());  // the holder gave the claim up, so it sleeps on
   auto claim = LocalQueue::claim(*spec);
@@ -133,7 +137,7 @@ TEST_F(LocalQueues, ReturnAHandOverThatNobodyTook) {
   handoff.server = &LockAt(spec).server();
   handoff.acquisition_id = "new";
   EXPECT_TRUE(LocalQueue::claim(*spec)->serve(std::move(handoff)));
-  const auto left = first->waiter.leave(std::nullopt, false);
+  const auto left = first->waiter.dequeue(std::nullopt, Outcome::gave_up);
   ASSERT_TRUE(left.unused);
   EXPECT_EQ(left.unused->acquisition_id, "new");
   EXPECT_FALSE(left.queue_entry);
@@ -158,16 +162,16 @@ TEST_F(LocalQueues, AHolderLearnsThatItsClaimedWaiterLeft) {
 TEST_F(LocalQueues, PassASeatToTheNextAndReturnTheLastOne) {
   std::optional<Waiting> first(std::in_place, spec);
   Waiting second(spec);
-  EXPECT_FALSE(first->waiter.leave(QueueEntry{LockAt(spec), "seat"}, false).queue_entry);
+  EXPECT_FALSE(first->waiter.dequeue(QueueEntry{LockAt(spec), "id"}, Outcome::gave_up).queue_entry);
   first.reset();
   EXPECT_TRUE(second.waiter.may_poll());
   const auto queue_entry = second.waiter.take_queue_entry();
   ASSERT_TRUE(queue_entry);
-  EXPECT_EQ(queue_entry->acquisition_id, "seat");
+  EXPECT_EQ(queue_entry->acquisition_id, "id");
   EXPECT_FALSE(second.waiter.take_queue_entry());
-  EXPECT_EQ(
-      second.waiter.leave(QueueEntry{LockAt(spec), "seat"}, false).queue_entry->acquisition_id,
-      "seat");
+  EXPECT_EQ(second.waiter.dequeue(QueueEntry{LockAt(spec), "id"}, Outcome::gave_up)
+                .queue_entry->acquisition_id,
+            "id");
 }
 
 TEST_F(LocalQueues, KeepTheNextAsleepWhenTheFirstHasTheLock) {
@@ -176,7 +180,7 @@ TEST_F(LocalQueues, KeepTheNextAsleepWhenTheFirstHasTheLock) {
   EXPECT_TRUE(first.waiter.may_poll());
   EXPECT_TRUE(second.sleep_until_woken());
   const auto awaits_hand_over_until = Clock::now() + 50ms;
-  (void)first.waiter.leave(std::nullopt, true);
+  (void)first.waiter.dequeue(std::nullopt, Outcome::acquired);
   EXPECT_EQ(second.wakes, 0);
   EXPECT_TRUE(!second.waiter.may_poll() || Clock::now() >= awaits_hand_over_until);
 }
@@ -190,7 +194,7 @@ TEST_F(LocalQueues, LetOneLookAtTheClock) {
   EXPECT_TRUE(first->waiter.may_poll());
   EXPECT_LT(last->sleep_until_woken(), Clock::now() + 1min);
   EXPECT_GT(second.sleep_until_woken(), Clock::now() + 1h);
-  (void)first->waiter.leave(std::nullopt, true);
+  (void)first->waiter.dequeue(std::nullopt, Outcome::acquired);
   for (int tries = 0; second.wakes == 0 && tries < 1'000; ++tries) {
     std::this_thread::sleep_for(10ms);
     EXPECT_TRUE(last->sleep_until_woken());
@@ -207,7 +211,7 @@ TEST_F(LocalQueues, LetOneLookAtTheClock) {
 TEST_F(LocalQueues, LeaveASeatOnlyToWhoMayTakeIt) {
   std::optional<Waiting> first(std::in_place, spec);
   const Waiting reader(spec->as_shared());
-  EXPECT_TRUE(first->waiter.leave(QueueEntry{LockAt(spec), "seat"}, false).queue_entry);
+  EXPECT_TRUE(first->waiter.dequeue(QueueEntry{LockAt(spec), "id"}, Outcome::gave_up).queue_entry);
 }
 
 TEST_F(LocalQueues, WakeTheNextOfTheSameOwner) {
@@ -215,7 +219,7 @@ TEST_F(LocalQueues, WakeTheNextOfTheSameOwner) {
   Waiting first(spec, owner);
   Waiting second(spec, owner);
   EXPECT_TRUE(second.sleep_until_woken());
-  (void)first.waiter.leave(std::nullopt, true);
+  (void)first.waiter.dequeue(std::nullopt, Outcome::acquired);
   EXPECT_EQ(second.wakes, 1);
   EXPECT_TRUE(second.waiter.may_poll());
 }

@@ -53,7 +53,7 @@ TEST(ResolverForks, WorkInACopyOfAProcessThatWasForking) {
     alarm(60);
     _exit(ended_well(in_child([] { return true; })) ? 0 : 1);
   }
-  NameLookup::go_on();
+  NameLookup::resume_all();
   EXPECT_TRUE(ended_well(static_cast<pid_t>(copy)));
 }
 

@@ -23,16 +23,17 @@ constexpr std::uint64_t second_start = 2'000;
 class RestartTrackers : public testing::Test {
  protected:
   Clock::time_point at(milliseconds time) const { return begin + time; }
-  std::optional<milliseconds> see(const ServerItem& epoch, milliseconds when, std::uint64_t cas = 1,
-                                  milliseconds lease = 1s, std::uint64_t start = first_start) {
-    return watch.see(epoch, cas, lease, start, at(when));
+  std::optional<milliseconds> observe(const ServerItem& epoch, milliseconds when,
+                                      std::uint64_t cas = 1, milliseconds lease = 1s,
+                                      std::uint64_t start = first_start) {
+    return tracker.observe(epoch, cas, lease, start, at(when));
   }
   bool is_open(RestartGuard guard, milliseconds when, std::optional<std::int64_t> time = {}) {
-    return watch.decide(guard, at(when), time).open;
+    return tracker.decide(guard, at(when), time).open;
   }
-  auto wanted(const ServerItem& found, std::uint64_t cas, milliseconds lease,
-              std::uint64_t start) const {
-    return watch.wanted(found, cas, lease, start);
+  auto corrected(const ServerItem& found, std::uint64_t cas, milliseconds lease,
+                 std::uint64_t start) const {
+    return tracker.corrected(found, cas, lease, start);
   }
   /// The item that a client makes at `now`, if the server was started at `start`. Both are seconds
   /// of the server's clock.
@@ -41,23 +42,23 @@ class RestartTrackers : public testing::Test {
     ClockReading reading;
     reading.time = now;
     reading.uptime = now - start;
-    return watch.fresh(lease, reading, now + 1, seen);
+    return tracker.make_item(lease, reading, now + 1, seen);
   }
   static constexpr std::uint64_t second = 1'000'000'000;  // the unit of ServerItem::number
   const Clock::time_point begin = Clock::now();
-  RestartTracker watch{10s};
+  RestartTracker tracker{10s};
 };
 
 TEST_F(RestartTrackers, OnlyStrictAcquiresWaitAtFirstContact) {
-  EXPECT_FALSE(watch.knows_any());
-  EXPECT_EQ(see({1, first_start, 1s}, 0ms), std::nullopt);
-  EXPECT_TRUE(watch.knows_any());
+  EXPECT_FALSE(tracker.knows_any());
+  EXPECT_EQ(observe({1, first_start, 1s}, 0ms), std::nullopt);
+  EXPECT_TRUE(tracker.knows_any());
   EXPECT_TRUE(is_open(RestartGuard::known, 0ms));
   EXPECT_TRUE(is_open(RestartGuard::off, 0ms));
   EXPECT_FALSE(is_open(RestartGuard::strict, 0ms));
   EXPECT_FALSE(is_open(RestartGuard::strict, 9'999ms));
-  EXPECT_EQ(watch.decide(RestartGuard::strict, at(0ms), {}).retry_at, at(10'010ms));
-  EXPECT_EQ(watch.decide(RestartGuard::strict, at(0ms), 4).retry_at, at(6'010ms));
+  EXPECT_EQ(tracker.decide(RestartGuard::strict, at(0ms), {}).retry_at, at(10'010ms));
+  EXPECT_EQ(tracker.decide(RestartGuard::strict, at(0ms), 4).retry_at, at(6'010ms));
   EXPECT_TRUE(is_open(RestartGuard::strict, 10'010ms));
   EXPECT_TRUE(is_open(RestartGuard::strict, 0ms));  // the guard stays open
 }
@@ -66,8 +67,8 @@ TEST_F(RestartTrackers, OnlyStrictAcquiresWaitAtFirstContact) {
 // the former one.
 TEST_F(RestartTrackers, IdleStrictAcquiresTrustANewerItemsAge) {
   constexpr std::int64_t made = 5'000;
-  see({1, first_start, 1s}, 0ms);
-  see({2, second_start, 1s, made}, 100s);
+  observe({1, first_start, 1s}, 0ms);
+  observe({2, second_start, 1s, made}, 100s);
   EXPECT_FALSE(is_open(RestartGuard::strict, 100s, made + 5));
   EXPECT_FALSE(is_open(RestartGuard::strict, 100s, made + 200)) << "another server's";
   EXPECT_FALSE(is_open(RestartGuard::known, 100s, {}));
@@ -75,7 +76,7 @@ TEST_F(RestartTrackers, IdleStrictAcquiresTrustANewerItemsAge) {
 }
 
 TEST_F(RestartTrackers, StrictAcquiresMayTrustTheItemsAge) {
-  see({1, first_start, 1s, 500}, 0ms);
+  observe({1, first_start, 1s, 500}, 0ms);
   EXPECT_FALSE(is_open(RestartGuard::strict, 0ms, 400));
   EXPECT_FALSE(is_open(RestartGuard::strict, 0ms, 510));
   EXPECT_TRUE(is_open(RestartGuard::strict, 0ms, 511));
@@ -84,29 +85,29 @@ TEST_F(RestartTrackers, StrictAcquiresMayTrustTheItemsAge) {
 // The new item is older than this client's last look at the former one. So the address leads to
 // another server, whose age says nothing.
 TEST_F(RestartTrackers, AnOlderServersAgeOpensNoGuard) {
-  see({1, first_start, 1s, 500}, 0ms);
-  see({2, second_start, 1s, 100}, 0ms, 1, 1s, second_start);
+  observe({1, first_start, 1s, 500}, 0ms);
+  observe({2, second_start, 1s, 100}, 0ms, 1, 1s, second_start);
   EXPECT_FALSE(is_open(RestartGuard::known, 9'999ms, 10'000));
   EXPECT_FALSE(is_open(RestartGuard::strict, 9'999ms, 10'000));
   EXPECT_TRUE(is_open(RestartGuard::known, 10'010ms, 10'000));
 }
 
 TEST_F(RestartTrackers, ANewServerIdCountsAsARestart) {
-  see({1, first_start, 15s}, 0ms);
-  EXPECT_EQ(see({2, second_start, 1s}, 1s, 1, 1s, second_start), 15s);
+  observe({1, first_start, 15s}, 0ms);
+  EXPECT_EQ(observe({2, second_start, 1s}, 1s, 1, 1s, second_start), 15s);
   EXPECT_FALSE(is_open(RestartGuard::known, 16'014ms));
   EXPECT_TRUE(is_open(RestartGuard::off, 1s));
   EXPECT_TRUE(is_open(RestartGuard::known, 16'015ms));  // a thousandth more, as clocks differ
   // The guard stays open, because a longer lease that is seen now began after the restart.
-  see({2, second_start, 1h}, 17s, 2, 1h, second_start);
+  observe({2, second_start, 1h}, 17s, 2, 1h, second_start);
   EXPECT_TRUE(is_open(RestartGuard::known, 17s));
 }
 
 TEST_F(RestartTrackers, ASecondRestartIsWaitedForToo) {
-  see({1, first_start, 15s}, 0ms);
-  see({2, second_start, 1s}, 1s, 1, 1s, second_start);
+  observe({1, first_start, 15s}, 0ms);
+  observe({2, second_start, 1s}, 1s, 1, 1s, second_start);
   EXPECT_TRUE(is_open(RestartGuard::known, 16'015ms));
-  EXPECT_EQ(see({3, second_start + 1, 1s}, 20s, 1, 1s, second_start + 1), 15s);
+  EXPECT_EQ(observe({3, second_start + 1, 1s}, 20s, 1, 1s, second_start + 1), 15s);
   EXPECT_FALSE(is_open(RestartGuard::known, 34'999ms));
   EXPECT_TRUE(is_open(RestartGuard::known, 35'015ms));
 }
@@ -114,49 +115,49 @@ TEST_F(RestartTrackers, ASecondRestartIsWaitedForToo) {
 // Other clients may have longer leases than this one knows of, so the guard waits for
 // `restart_window` at least.
 TEST_F(RestartTrackers, TheGuardWaitsAtLeastTheRestartWindow) {
-  see({1, first_start, 1s}, 0ms);
-  EXPECT_EQ(see({2, second_start, 1s}, 1s, 1, 1s, second_start), 10s);
+  observe({1, first_start, 1s}, 0ms);
+  EXPECT_EQ(observe({2, second_start, 1s}, 1s, 1, 1s, second_start), 10s);
   EXPECT_FALSE(is_open(RestartGuard::known, 10'999ms));
 }
 
 // Another client may report a longer lease from before the restart, for which the guard must then
 // wait.
 TEST_F(RestartTrackers, ALongerLeaseReportedLaterExtendsTheWait) {
-  see({1, first_start, 1s}, 0ms);
-  see({2, second_start, 1s}, 1s, 1, 1s, second_start);
-  EXPECT_EQ(see({2, second_start, 20s}, 2s, 2, 1s, second_start), std::nullopt);
+  observe({1, first_start, 1s}, 0ms);
+  observe({2, second_start, 1s}, 1s, 1, 1s, second_start);
+  EXPECT_EQ(observe({2, second_start, 20s}, 2s, 2, 1s, second_start), std::nullopt);
   EXPECT_FALSE(is_open(RestartGuard::known, 20'999ms));
   EXPECT_TRUE(is_open(RestartGuard::known, 21'020ms));
 }
 
 TEST_F(RestartTrackers, ClientsOfAnEarlierVersionMayTellOfALongerLease) {
   const ServerItem epoch{1, first_start, 1s};
-  see(epoch, 0ms);
-  watch.note(0, 15s);
-  EXPECT_FALSE(watch.is_current(epoch, 1, 1s, first_start));  // other clients must learn of it
-  EXPECT_EQ(wanted(epoch, 1, 1s, first_start)->max_lease, 15s);
-  EXPECT_EQ(see({2, second_start, 1s}, 1s, 1, 1s, second_start), 15s);
-  watch.note(0, 20s);
+  observe(epoch, 0ms);
+  tracker.note_flushes(0, 15s);
+  EXPECT_FALSE(tracker.is_current(epoch, 1, 1s, first_start));  // other clients must learn of it
+  EXPECT_EQ(corrected(epoch, 1, 1s, first_start)->max_lease, 15s);
+  EXPECT_EQ(observe({2, second_start, 1s}, 1s, 1, 1s, second_start), 15s);
+  tracker.note_flushes(0, 20s);
   EXPECT_FALSE(is_open(RestartGuard::known, 20'999ms));
   EXPECT_TRUE(is_open(RestartGuard::known, 21'020ms));
 }
 
 TEST_F(RestartTrackers, AnItemFromBeforeAFlushIsMadeAnew) {
   ServerItem epoch = fresh(1s, 100, 101);
-  see(epoch, 0ms);
-  EXPECT_TRUE(watch.is_current(epoch, 1, 1s, first_start));
-  watch.note(1, 0ms);
-  EXPECT_FALSE(watch.is_current(epoch, 1, 1s, first_start));
-  const auto next = wanted(epoch, 1, 1s, first_start);
+  observe(epoch, 0ms);
+  EXPECT_TRUE(tracker.is_current(epoch, 1, 1s, first_start));
+  tracker.note_flushes(1, 0ms);
+  EXPECT_FALSE(tracker.is_current(epoch, 1, 1s, first_start));
+  const auto next = corrected(epoch, 1, 1s, first_start);
   ASSERT_TRUE(next);
   EXPECT_NE(next->id, epoch.id);
-  EXPECT_FALSE(watch.is_before(*next, 1));
+  EXPECT_FALSE(tracker.is_before(*next, 1));
 }
 
 TEST_F(RestartTrackers, AChildKnowsWhatItsParentKnew) {
-  see({1, first_start, 15s}, 0ms);
+  observe({1, first_start, 15s}, 0ms);
   EXPECT_TRUE(ended_well(in_child([&] {
-    return see({2, second_start, 1s}, 1s, 1, 1s, second_start) == 15s &&
+    return observe({2, second_start, 1s}, 1s, 1, 1s, second_start) == 15s &&
            !is_open(RestartGuard::known, 15'999ms);
   })));
   EXPECT_TRUE(is_open(RestartGuard::known, 0ms));  // the parent saw no restart
@@ -169,7 +170,7 @@ TEST_F(RestartTrackers, WhatIsMadeHasALongerLeaseThanAnyKnownAndItsOwnId) {
   EXPECT_EQ(first.number, 101 * second);
   EXPECT_EQ(first.max_lease, 3s);
   EXPECT_EQ(first.made, 102);
-  see({1, first_start, 15s}, 0ms);
+  observe({1, first_start, 15s}, 0ms);
   EXPECT_EQ(fresh(3s, 100, 101).max_lease, 15s);
 }
 
@@ -177,60 +178,61 @@ TEST_F(RestartTrackers, AnItemMadeAnewHasAHigherNumberThanAnyThatIsKnown) {
   // The server may have lost only this item, after its number had been raised.
   EXPECT_EQ(fresh(1s, 100, 500).number, 500 * second);
   EXPECT_EQ(fresh(1s, 100, 500, 600 * second).number, 600 * second + 2);
-  see({1, 700 * second, 1s}, 0ms);
+  observe({1, 700 * second, 1s}, 0ms);
   EXPECT_EQ(fresh(1s, 100, 500).number, 700 * second + 1);
 }
 
 TEST_F(RestartTrackers, AnItemThatComesBackIsAnotherServers) {
-  see({1, first_start, 1s}, 0ms);
-  see({2, first_start, 1s}, 10ms, 2);
-  EXPECT_FALSE(watch.has_come_back({2, first_start, 1s}, at(20ms)));
-  EXPECT_FALSE(watch.has_come_back({3, first_start, 1s}, at(20ms)));
-  EXPECT_FALSE(watch.has_come_back({1, first_start, 1s}, at(5ms)));  // read before it was replaced
-  EXPECT_TRUE(watch.has_come_back({1, first_start, 1s}, at(20ms)));
+  observe({1, first_start, 1s}, 0ms);
+  observe({2, first_start, 1s}, 10ms, 2);
+  EXPECT_FALSE(tracker.has_come_back({2, first_start, 1s}, at(20ms)));
+  EXPECT_FALSE(tracker.has_come_back({3, first_start, 1s}, at(20ms)));
+  EXPECT_FALSE(
+      tracker.has_come_back({1, first_start, 1s}, at(5ms)));  // read before it was replaced
+  EXPECT_TRUE(tracker.has_come_back({1, first_start, 1s}, at(20ms)));
 }
 
 // An item with the known ID and a higher CAS id was never lost. So what it says now has come from
 // the known state by moves.
 TEST_F(RestartTrackers, RecognizeLaterStatesOfAKnownItem) {
-  see({1, first_start, 1s}, 0ms, 5);
-  EXPECT_TRUE(watch.was_never_lost(1, 6));
-  EXPECT_FALSE(watch.was_never_lost(1, 4));  // an earlier state of the item
-  EXPECT_FALSE(watch.was_never_lost(2, 6));
+  observe({1, first_start, 1s}, 0ms, 5);
+  EXPECT_TRUE(tracker.was_never_lost(1, 6));
+  EXPECT_FALSE(tracker.was_never_lost(1, 4));  // an earlier state of the item
+  EXPECT_FALSE(tracker.was_never_lost(2, 6));
 }
 
 TEST_F(RestartTrackers, NumbersFollowTheStartOfTheServerAndNeverFall) {
-  see({1, first_start, 1s}, 0ms, 5);
+  observe({1, first_start, 1s}, 0ms, 5);
   // The server restarted with its clock set back. Its CAS ids begin again, so the number must rise.
-  EXPECT_EQ(wanted(ServerItem{2, 500, 1s}, 9, 1s, 500)->number, first_start + 1);
-  EXPECT_EQ(wanted(ServerItem{1, 500, 1s}, 9, 1s, first_start)->number, first_start);
-  EXPECT_EQ(watch.number(), first_start);
+  EXPECT_EQ(corrected(ServerItem{2, 500, 1s}, 9, 1s, 500)->number, first_start + 1);
+  EXPECT_EQ(corrected(ServerItem{1, 500, 1s}, 9, 1s, first_start)->number, first_start);
+  EXPECT_EQ(tracker.number(), first_start);
 }
 
 // An answer may come late, with an item from before the one that is known.
 TEST_F(RestartTrackers, AnOlderReadingIsNoRestart) {
-  see({2, first_start, 1s}, 0ms, 50);  // after a flush
-  EXPECT_TRUE(wanted(ServerItem{1, first_start, 1s}, 40, 1s, first_start));
-  EXPECT_FALSE(wanted(ServerItem{3, first_start, 1s}, 60, 1s, first_start));
-  EXPECT_EQ(see({1, first_start - 1, 1s}, 1s), std::nullopt);
+  observe({2, first_start, 1s}, 0ms, 50);  // after a flush
+  EXPECT_TRUE(corrected(ServerItem{1, first_start, 1s}, 40, 1s, first_start));
+  EXPECT_FALSE(corrected(ServerItem{3, first_start, 1s}, 60, 1s, first_start));
+  EXPECT_EQ(observe({1, first_start - 1, 1s}, 1s), std::nullopt);
   const ServerItem former{1, first_start - 1, 1s};
   const ServerItem known{2, first_start, 1s};
-  EXPECT_FALSE(watch.has_kept_memory_since(&former, at(2s)));
-  EXPECT_TRUE(watch.has_kept_memory_since(&known, at(2s)));
-  EXPECT_FALSE(watch.has_kept_memory_since(&known, at(0ms)));
-  EXPECT_FALSE(watch.has_kept_memory_since(nullptr, at(2s)));
+  EXPECT_FALSE(tracker.has_kept_memory_since(&former, at(2s)));
+  EXPECT_TRUE(tracker.has_kept_memory_since(&known, at(2s)));
+  EXPECT_FALSE(tracker.has_kept_memory_since(&known, at(0ms)));
+  EXPECT_FALSE(tracker.has_kept_memory_since(nullptr, at(2s)));
 }
 
 TEST_F(RestartTrackers, ALongerLeaseIsWrittenBeforeItIsUsed) {
   const ServerItem epoch{1, first_start, 2s};
-  see(epoch, 0ms);
-  EXPECT_TRUE(watch.is_current(epoch, 1, 2s, first_start));
-  EXPECT_FALSE(watch.is_current(epoch, 2, 2s, first_start));  // another client has written it
-  EXPECT_FALSE(watch.is_current(epoch, 1, 2'001ms, first_start));
-  EXPECT_FALSE(watch.is_current(epoch, 1, 2s, second_start));  // restarted with its memory
-  EXPECT_FALSE(watch.is_current(ServerItem{2, first_start, 2s}, 1, 2s, first_start));
-  EXPECT_FALSE(wanted(epoch, 1, 2s, first_start));
-  const auto longer = wanted(epoch, 1, 3s, first_start);
+  observe(epoch, 0ms);
+  EXPECT_TRUE(tracker.is_current(epoch, 1, 2s, first_start));
+  EXPECT_FALSE(tracker.is_current(epoch, 2, 2s, first_start));  // another client has written it
+  EXPECT_FALSE(tracker.is_current(epoch, 1, 2'001ms, first_start));
+  EXPECT_FALSE(tracker.is_current(epoch, 1, 2s, second_start));  // restarted with its memory
+  EXPECT_FALSE(tracker.is_current(ServerItem{2, first_start, 2s}, 1, 2s, first_start));
+  EXPECT_FALSE(corrected(epoch, 1, 2s, first_start));
+  const auto longer = corrected(epoch, 1, 3s, first_start);
   ASSERT_TRUE(longer);
   EXPECT_EQ(longer->id, epoch.id);
   EXPECT_EQ(longer->number, epoch.number);

@@ -48,7 +48,7 @@ struct Task : Scheduler::Task {
 
 class Schedulers : public testing::Test {
  protected:
-  ~Schedulers() override { thread.stop(true); }
+  ~Schedulers() override { thread.stop(Scheduler::Stop::permanent); }
   static Times at(Clock::time_point time) { return {time, time}; }
   /// Keeps the thread busy until the promise is set; returns when it is busy.
   std::shared_ptr<Task> occupy(std::shared_future<void> until) {
@@ -184,7 +184,7 @@ TEST_F(Schedulers, CallDueTasksOfAGroupTogether) {
   }
   go.set_value();
   drain();
-  thread.stop(true);
+  thread.stop(Scheduler::Stop::permanent);
   for (std::size_t i = 0; i < 4; ++i) EXPECT_EQ(all[i]->calls, 1) << i;
   EXPECT_EQ(all[4]->calls + all[5]->calls, 0);
   EXPECT_EQ(all[0]->batches, std::vector<std::size_t>{2});
@@ -205,7 +205,7 @@ TEST_F(Schedulers, LimitABatch) {
   }
   go.set_value();
   drain();
-  thread.stop(true);
+  thread.stop(Scheduler::Stop::permanent);
   std::vector<std::size_t> batches;
   for (const auto& task : all) {
     EXPECT_EQ(task->calls, 1);
@@ -226,7 +226,7 @@ TEST_F(Schedulers, LimitATaskByTheLatestTimeOfAnother) {
   EXPECT_TRUE(thread.schedule(other, {Clock::now() + 1h, Clock::now() + 30min}));
   EXPECT_TRUE(thread.schedule(first, at(Clock::now())));
   called->get_future().wait();
-  thread.stop(true);
+  thread.stop(Scheduler::Stop::permanent);
   EXPECT_GT(first->limits.front(), 15min);
   EXPECT_LE(first->limits.front(), 30min);
 }
@@ -249,7 +249,7 @@ TEST_F(Schedulers, CallATaskAgainThatThrows) {
 TEST_F(Schedulers, TellTasksOfTheEnd) {
   auto task = std::make_shared<Task>();
   EXPECT_TRUE(thread.schedule(task, at(Clock::now() + 1h)));
-  thread.stop(true);
+  thread.stop(Scheduler::Stop::permanent);
   EXPECT_EQ(task->stops, 1);
   EXPECT_EQ(task->calls, 0);
   EXPECT_FALSE(thread.schedule(task, at(Clock::now())));
@@ -257,7 +257,7 @@ TEST_F(Schedulers, TellTasksOfTheEnd) {
 
 TEST_F(Schedulers, RunAgainAfterAStopThatIsNotForGood) {
   thread.prepare();
-  thread.stop(false);
+  thread.stop(Scheduler::Stop::temporary);
   auto task = std::make_shared<Task>();
   EXPECT_TRUE(thread.schedule(task, at(Clock::now())));
   drain();
@@ -271,7 +271,7 @@ TEST_F(Schedulers, CallATaskAfterAForkThatTheParentHasScheduledToo) {
     Scheduler own;
     own.cancel(task);
     (void)own.schedule(task, at(Clock::now() + 1h));
-    own.stop(true);
+    own.stop(Scheduler::Stop::permanent);
     std::_Exit(task->stops == 1 ? EXIT_SUCCESS : EXIT_FAILURE);
   };
   EXPECT_EXIT(in_child(), testing::ExitedWithCode(EXIT_SUCCESS), "");

@@ -9,12 +9,12 @@ namespace {
 
 using namespace std::chrono_literals;
 
-ClockReading reading(std::int64_t time, Clock::time_point asked, std::int64_t uptime = 1'000) {
+ClockReading reading(std::int64_t time, Clock::time_point sent_at, std::int64_t uptime = 1'000) {
   ClockReading result;
   result.time = time;
   result.uptime = uptime;
   result.pid = 42;
-  result.asked = result.answered = asked;
+  result.sent_at = result.received_at = sent_at;
   return result;
 }
 

@@ -1,4 +1,4 @@
-#include "server/take_back.hpp"
+#include "server/undo_append.hpp"
 
 #include <fmt/format.h>
 
@@ -13,8 +13,8 @@
 
 namespace memcachedlock::detail {
 
-void take_back(const ServerAddress& server, const ClientOptions& options, std::string_view key,
-               const std::optional<Item>& found, std::string_view words) {
+void undo_append(const ServerAddress& server, const ClientOptions& options, std::string_view key,
+                 const std::optional<Item>& found, std::string_view words) {
   if (!found || Record::is_of_this_version(found->value)) return;
   const std::size_t at = found->value.find(words);  // others may have appended more since
   if (at == std::string::npos) return;
@@ -23,15 +23,15 @@ void take_back(const ServerAddress& server, const ClientOptions& options, std::s
   try {
     const RawSocket socket(server, options.operation_timeout);
     std::string answer;
-    const auto ask = [&](const std::string& question) {
+    const auto query = [&](const std::string& request) {
       answer.clear();
-      socket.send(question + "mn\r\n", deadline);  // `mn` is answered by MN, which ends the answer
+      socket.send(request + "mn\r\n", deadline);  // `mn` is answered by MN, which ends the answer
       while (!answer.ends_with("MN\r\n") && !answer.starts_with("ERROR") &&
              socket.receive(answer, deadline)) {
       }
     };
     // The item is read again, because a CAS id is valid only on the connection that learned it.
-    ask(fmt::format("mg {} t f c v\r\n", key));
+    query(fmt::format("mg {} t f c v\r\n", key));
     if (!answer.ends_with("\r\n" + found->value + "\r\nMN\r\n")) return;
     std::istringstream figures(answer);
     std::string code;
@@ -45,7 +45,8 @@ void take_back(const ServerAddress& server, const ClientOptions& options, std::s
     constexpr long longest = 2'592'000;
     if (!figures || left == 0 || left > longest) return;
     const long expiry = left < 0 ? 0 : left;  // -1: it never expires
-    ask(fmt::format("ms {} {} C{} T{} F{}\r\n{}\r\n", key, rest.size(), cas, expiry, flags, rest));
+    query(
+        fmt::format("ms {} {} C{} T{} F{}\r\n{}\r\n", key, rest.size(), cas, expiry, flags, rest));
   } catch (const Failure&) {  // the words stay, and that program must cope with them
   }
 }

@@ -16,7 +16,7 @@ namespace memcachedlock::detail {
 /// replaced the lock by its own item, our words land there. The item keeps its flags and its
 /// expiry. If another client has written it meanwhile, it stays as it is. Without the meta commands
 /// of memcached 1.6 the words stay.
-void take_back(const ServerAddress& server, const ClientOptions& options, std::string_view key,
-               const std::optional<Item>& found, std::string_view words);
+void undo_append(const ServerAddress& server, const ClientOptions& options, std::string_view key,
+                 const std::optional<Item>& found, std::string_view words);
 
 }  // namespace memcachedlock::detail
