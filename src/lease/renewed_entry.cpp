@@ -76,6 +76,7 @@ void RenewedEntry::append(std::unique_ptr<RenewedEntry> next) noexcept {
 }
 
 void RenewedEntry::start() {
+  if (renewing_.load()) return;  // a renewal may keep the mutex for as long as its server hangs
   Scheduler::Times times{};
   {
     const MutexLock lock(own.mutex);
@@ -94,6 +95,18 @@ void RenewedEntry::stop() noexcept {
   renewing_.store(false);
   if (lease_.is_inherited()) return;
   if (was_scheduled_.load()) own.lock.server().renewing().cancel(task());
+}
+
+/// start() may have returned without the mutex after the limit had moved, so the limit is read once
+/// more after `renewing_` has changed.
+bool RenewedEntry::stop_at_limit() {
+  const auto is_renewable = [this] {
+    return lease_.is_renewed() && own.until.load() < lease_.renewal_limit();
+  };
+  if (is_renewable()) return false;
+  if (!renewing_.exchange(false) || !is_renewable()) return true;
+  renewing_.store(true);
+  return false;
 }
 
 Scheduler::Times RenewedEntry::next_times() const {
@@ -148,10 +161,9 @@ std::optional<Scheduler::Times> RenewedEntry::begin(Clock::time_point now, std::
   if (!own.mutex.try_lock()) {
     return Scheduler::Times{now + milliseconds(5), lease_.give_up_time()};
   }
+  if (own.confirmed) (void)stop_at_limit();  // an extension may have done the work meanwhile
   const auto limit = lease_.renewal_limit();
   const bool renews = lease_.is_renewed();
-  const bool is_done = own.confirmed && !(renews && own.until.load() < limit);
-  if (is_done) renewing_.store(false);  // done by an extension meanwhile
   std::optional<Scheduler::Times> again;
   if (lease_.state() == KeyLease::State::held && renewing_.load()) {
     const auto rest = own.lock.server().health().paused_until();
@@ -206,11 +218,8 @@ void RenewedEntry::end(InBackground& one, Clock::time_point started) {
     }
   }
   one.again = next_times();
-  const bool is_renewable = lease_.is_renewed() && own.until.load() < lease_.renewal_limit();
-  if (one.error.empty() && renewal.outcome != Renewed::misplaced && !is_renewable) {
-    renewing_.store(false);  // confirmed, or at its limit: nothing is left to do
+  if (one.error.empty() && renewal.outcome != Renewed::misplaced && stop_at_limit())
     one.again.reset();
-  }
   own.mutex.unlock();
 }
 

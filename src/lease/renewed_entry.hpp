@@ -92,6 +92,8 @@ class RenewedEntry final : public Scheduler::Task {
   /// Acts on the outcome, and unlocks the mutex.
   void end(InBackground& renewal, Clock::time_point started) MCL_NO_ANALYSIS;
   std::optional<Scheduler::Times> report(const InBackground& renewal);
+  /// Stops the renewal if the lease is not renewed, or has reached its limit. Returns whether so.
+  bool stop_at_limit() MCL_REQUIRES(own.mutex);
   [[nodiscard]] Scheduler::Times next_times() const MCL_REQUIRES(own.mutex);
   [[nodiscard]] std::shared_ptr<Scheduler::Task> task() {
     return {lease_.shared_from_this(), this};
