@@ -6,6 +6,17 @@
 
 namespace memcachedlock::detail {
 
+namespace {
+
+/// The thread of a server that hangs is busy with requests that time out. Steps that skip this
+/// server must not wait behind them, so they share a thread that belongs to no server.
+Scheduler& thread_for(const BackgroundOperation& operation, Server& server) {
+  const bool is_skipped = operation.skips_avoided_servers() && server.health().is_avoided();
+  return is_skipped ? Scheduler::acquiring({}) : server.acquiring();
+}
+
+}  // namespace
+
 /// Represents the operation in one background thread. Only the latest relay runs steps.
 class AsyncDriver::Relay final : public Scheduler::Task {
  public:
@@ -32,7 +43,7 @@ void AsyncDriver::drive(std::unique_ptr<BackgroundOperation> operation) {
   first_due_ = first.due;
   const MutexLock lock(mutex_);
   const MutexLock thread_lock(thread_mutex_);
-  thread_ = &first.server->acquiring();
+  thread_ = &thread_for(*operation, *first.server);
   operation_ = std::move(operation);
 }
 
@@ -123,7 +134,7 @@ bool AsyncDriver::schedule(Scheduler::Times times) {
 /// Returns false if that is this thread, or can't be started.
 bool AsyncDriver::move_to_thread_of(const Pending& next) {
   try {
-    Scheduler& other = next.server->acquiring();
+    Scheduler& other = thread_for(*operation_, *next.server);
     const MutexLock lock(thread_mutex_);
     if (thread_ == &other) return false;
     const auto relay = std::make_shared<Relay>(shared_from_this());

@@ -21,6 +21,9 @@ class BackgroundOperation : public Operation {
  public:
   /// Returns when the first step is due, and which server it asks.
   [[nodiscard]] virtual Pending first_step() const = 0;
+  /// Returns whether a step for a server that is avoided makes no request: see
+  /// LockAt::is_avoided().
+  [[nodiscard]] virtual bool skips_avoided_servers() const { return false; }
   /// Is called in place of all further steps when the process ends. May throw as step() does.
   virtual void finish_at_exit() = 0;
   /// Reports the end of the operation, with the exception of its last step. If this throws, it is
@@ -52,7 +55,7 @@ class AsyncDriver : public std::enable_shared_from_this<AsyncDriver> {
   void report() MCL_REQUIRES(mutex_);
   /// Returns false if the process ends.
   bool schedule(Scheduler::Times times);
-  bool move_to_thread_of(const Pending& next);
+  bool move_to_thread_of(const Pending& next) MCL_REQUIRES(mutex_);
   bool is_current(const Relay& relay);
 
   const unsigned generation_ = process_generation();

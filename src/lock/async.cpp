@@ -30,6 +30,7 @@ class LoopAcquire final : public BackgroundOperation {
         acquire_(*keys_, next_.level(), wait_) {}
 
   [[nodiscard]] Pending first_step() const override { return Pending::now_at(acquire_.server()); }
+  [[nodiscard]] bool skips_avoided_servers() const override { return keys_->first().is_majority(); }
 
   std::optional<Pending> step(bool cancelled) override {
     try {
@@ -81,6 +82,7 @@ class LoopBatches : public BackgroundOperation {
   [[nodiscard]] Pending first_step() const final {
     return {Scheduler::Times::high_priority().due, server_};
   }
+  [[nodiscard]] bool skips_avoided_servers() const final { return is_majority_; }
 
   std::optional<Pending> step(bool /*cancelled*/) final {
     const FailFastScope scope(asked_at_, QueueKind::one_thread);
@@ -105,6 +107,7 @@ class LoopBatches : public BackgroundOperation {
 
  private:
   LockCore& lock_;
+  const bool is_majority_ = lock_.keys()->first().is_majority();
   const ThreadLife thread_ = known_thread_life();  // the thread may end before the operation
   const Clock::time_point asked_at_ = Clock::now();
   Server* server_;
