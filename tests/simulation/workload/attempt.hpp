@@ -15,6 +15,7 @@ namespace workload {
 struct Attempt {
   std::vector<std::size_t> keys;
   memcachedlock::LockOptions options;
+  bool calls_lock_shared = false;  ///< The mode is not in the options of the lock object.
   const sim::Host* host = &sim::this_host();
 
   sim::Time asked = sim::now();

@@ -1,6 +1,5 @@
 #include "workload/client.hpp"
 
-#include <memcachedlock/detail/async_acquire.hpp>
 #include <thread>
 
 #include "simulator/random.hpp"
@@ -154,10 +153,14 @@ Attempt& Client::draw_attempt() {
   } else if (usage == Usage::owners && chance(0.7)) {
     options.owner = mcl::OwnerId::named(one_of({"ann", "bob"}));
     return attempt;
-  } else if (plan_.has_sets && !options.majority && chance(0.6)) {
+  }
+  if (plan_.has_sets && options.slots == 1 && chance(0.6)) {
     for (std::size_t other = 0; other < plan_.keys.size(); ++other) {
-      const bool fits = other != key && plan_.keys[other] != Usage::majority;
-      if (fits && chance(0.7)) attempt.keys.push_back(other);
+      const Usage its = plan_.keys[other];
+      const bool fits = options.majority      ? its == Usage::majority
+                        : attempt.is_shared() ? its == Usage::readers || its == Usage::exclusive
+                                              : its != Usage::majority;
+      if (other != key && fits && chance(0.7)) attempt.keys.push_back(other);
     }
   }
   if (plan_.has_at_least && chance(0.4))
@@ -175,19 +178,34 @@ bool Client::use_any_lock(Attempt& attempt) {
   sim::note("asks for {} and {} more: lease {} ms, renew {}, {}, {} slots, owner {}", key,
             attempt.keys.size() - 1, options.timeout.count(), options.renew,
             to_string(options.mode), options.slots, options.owner.word());
-  if (attempt.keys.size() > 1)
-    return use(attempt, mcl::LockSet(client_, names_of(attempt), options));
+  if (attempt.keys.size() > 1) return use_object(attempt);
   if (usage == Usage::store) return write_to_store(attempt);
   const bool may_lead = usage == Usage::leader || (options.majority && !attempt.is_shared());
   // A LockedWorker that is refused for its old server list tries again, and does not throw.
   const bool must_notice_move = world_.have_faults_ended() && list_ != world_.list;
   if (may_lead && chance(options.majority ? 0.1 : 0.8) && !must_notice_move) return lead(attempt);
-  if (chance(0.15)) return use_wrapper(attempt);
-  if (options.majority) return use(attempt, mcl::MajorityLock(client_, key, options));
-  if (plan_.has_event_loops && chance(0.6)) return use_event_loop(attempt);
-  if (options.owner.is_named() || chance(0.2))
-    return use(attempt, mcl::RLock(client_, key, options));
-  return use(attempt, mcl::Lock(client_, key, options));
+  return chance(0.15) ? use_wrapper(attempt) : use_object(attempt);
+}
+
+bool Client::use_object(Attempt& attempt) {
+  mcl::LockOptions options = attempt.options;
+  const bool is_on_loop = plan_.has_event_loops && chance(0.6);
+  attempt.calls_lock_shared = attempt.is_shared() && !is_on_loop && chance(0.5);
+  if (attempt.calls_lock_shared) options.mode = mcl::Mode::exclusive;
+  const auto use_as = [&](std::string_view name, auto lock) {
+    sim::count(fmt::format("ways: {}{}{}{}", name, options.majority ? ", majority" : "",
+                           attempt.calls_lock_shared ? ", lock_shared()" : "",
+                           is_on_loop ? ", on an event loop" : ""));
+    return is_on_loop ? use_event_loop(attempt, lock) : use(attempt, std::move(lock));
+  };
+  const std::string key = key_name(attempt.keys.front());
+  if (attempt.keys.size() > 1)
+    return use_as("LockSet", mcl::LockSet(client_, names_of(attempt), options));
+  if (options.majority && chance(0.4))
+    return use_as("MajorityLock", mcl::MajorityLock(client_, key, options));
+  if (options.owner.is_named() || chance(0.3))
+    return use_as("RLock", mcl::RLock(client_, key, options));
+  return use_as("Lock", mcl::Lock(client_, key, options));
 }
 
 template <class Lock>
@@ -219,15 +237,16 @@ bool Client::use(Attempt& attempt, Lock lock) {
 
 template <class Lock>
 bool Client::acquire(Attempt& attempt, Lock& lock) {
+  const bool shares = attempt.calls_lock_shared;
   if (world_.have_faults_ended() || chance(0.5)) {
-    lock.lock();
+    shares ? lock.lock_shared() : lock.lock();
     return true;
   }
   const Time limit = chance(0.2) ? 0s : between(1ms, 10s);
   attempt.gives_up = now() + limit;
-  if (chance(0.7)) return lock.try_lock_for(limit);
+  if (chance(0.7)) return shares ? lock.try_lock_shared_for(limit) : lock.try_lock_for(limit);
   const Alarm alarm(attempt.gives_up);
-  lock.lock(alarm.token());
+  shares ? lock.lock_shared(alarm.token()) : lock.lock(alarm.token());
   return true;
 }
 
@@ -255,10 +274,8 @@ void Client::release(Attempt& attempt, Lock& lock) {
   }
 }
 
-bool Client::use_event_loop(Attempt& attempt) {
+bool Client::use_event_loop(Attempt& attempt, mcl::detail::LockRef lock) {
   using namespace mcl::detail;
-  sim::count("ways: on an event loop");
-  mcl::RLock lock(client_, key_name(attempt.keys.front()), attempt.options);
   std::optional<Time> limit;
   if (!world_.have_faults_ended() && chance(0.5)) {
     attempt.gives_up = now() + between(1ms, 10s);
@@ -268,7 +285,7 @@ bool Client::use_event_loop(Attempt& attempt) {
     check_give_up(attempt);
     return false;
   }
-  const mcl::Lease lease = lock.lease();
+  const mcl::Lease lease = lock.visit([](const auto& object) { return object.lease(); });
   const bool was_held = work_under(world_, attempt, lease, lease.lost(), [&] {
     is_served(attempt, [&] { run_async<AsyncExtend, bool>(sim::never, lock); });
   });

@@ -2,6 +2,7 @@
 // offers.
 #pragma once
 
+#include <memcachedlock/detail/async_acquire.hpp>
 #include <memcachedlock/memcachedlock.hpp>
 
 #include "workload/world.hpp"
@@ -23,6 +24,7 @@ class Client {
   Outcome make_attempt();
   Attempt& draw_attempt();
   bool use_any_lock(Attempt& attempt);
+  bool use_object(Attempt& attempt);
 
   template <class Lock>
   bool use(Attempt& attempt, Lock lock);
@@ -30,7 +32,7 @@ class Client {
   bool acquire(Attempt& attempt, Lock& lock);
   template <class Lock>
   void release(Attempt& attempt, Lock& lock);
-  bool use_event_loop(Attempt& attempt);
+  bool use_event_loop(Attempt& attempt, memcachedlock::detail::LockRef lock);
   bool use_wrapper(Attempt& attempt);
   bool write_to_store(Attempt& attempt);
   bool lead(Attempt& attempt);

@@ -110,7 +110,7 @@ void LeaseChecker::check_tokens(const Attempt& earlier, const Attempt& hold,
   const bool may_be_equal = hold.is_shared() || hold.has_owner_of(earlier);
   bool is_comparable = false;
   for (const auto& [name, token] : hold.tokens) {
-    if (!token || (!hold.options.majority && name != key_name(key))) continue;
+    if (!token || !name.ends_with(key_name(key))) continue;
     const auto before = earlier.tokens.at(name);
     is_comparable = is_comparable || before;
     if (token > before || (token == before && may_be_equal)) continue;

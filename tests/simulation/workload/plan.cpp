@@ -40,9 +40,11 @@ Usage draw_usage() {
 }
 
 void draw_work(Plan& plan) {
-  plan.has_sets = uses("sets", 0.15);
+  plan.has_sets = uses("sets", 0.2);
   plan.keys.resize(plan.has_sets ? 3 : one_of({1U, 1U, 1U, 2U}));
   std::generate(plan.keys.begin(), plan.keys.end(), draw_usage);
+  if (plan.has_sets && uses("sets of majority keys", 0.3))
+    plan.keys[0] = plan.keys[1] = Usage::majority;
   plan.processes = one_of({2U, 3U, 3U, 4U});
   plan.threads = one_of({1, 1, 2, 3});
   plan.longest_lease = one_of({400ms, 400ms, 2'000ms, 2'000ms, 4'000ms, 10'000ms});
