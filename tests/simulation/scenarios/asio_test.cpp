@@ -1,33 +1,17 @@
 // The operations behind the functions for Asio, while servers hang.
 #include <deque>
-#include <exception>
-#include <future>
-#include <memory>
-#include <optional>
 #include <string>
 #include <vector>
 
-#include "memcachedlock/detail/async_acquire.hpp"
+#include "event_loop.hpp"
 #include "scenario.hpp"
 #include "support/lock_once.hpp"
+#include "three_servers.hpp"
 
 namespace asio_test {
 namespace {
 
-/// Starts an operation, and returns its future result.
-template <class Operation, class... Arguments>
-std::future<bool> start(mcl::BasicLock& lock, const Arguments&... arguments) {
-  const auto result = std::make_shared<std::promise<bool>>();
-  Operation(lock, arguments..., [result](const std::exception_ptr& error, bool is_held) {
-    if (error) return result->set_exception(error);
-    result->set_value(is_held);
-  }).start();
-  return result->get_future();
-}
-std::future<bool> acquire(mcl::BasicLock& lock) {
-  return start<mcl::detail::AsyncAcquire>(lock, std::nullopt);
-}
-std::future<bool> extend(mcl::BasicLock& lock) { return start<mcl::detail::AsyncExtend>(lock); }
+using event_loop::acquire, event_loop::extend, event_loop::release;
 
 class Asio : public testing::Test {
  protected:
@@ -64,7 +48,7 @@ TEST_F(Asio, AnErrorAffectsOnlyItsKey) {
 // its own key, and no other.
 TEST_F(Asio, ASharedErrorNamesItsOwnKey) {
   std::deque<mcl::Lock> locks;
-  std::deque<std::future<bool>> results;
+  std::deque<event_loop::Acquire> results;
   server.pause();
   for (int i = 0; i < 10; ++i) {
     results.push_back(acquire(locks.emplace_back(client, "key" + std::to_string(i))));
@@ -119,17 +103,110 @@ TEST_F(Asio, ManyLocksThatAreDroppedAtASilentServerCostOneLimit) {
     }
     server.pause();
     const sim::Time began = sim::now();
-    std::vector<std::future<bool>> results;
+    std::vector<event_loop::Extend> results;
     if (extends) {
       for (mcl::Lock& lock : locks) results.push_back(extend(lock));
     } else {
       locks.clear();
     }
     mcl::Lock next(client, "next");
-    results.push_back(acquire(next));
+    EXPECT_THROW(acquire(next).get(), mcl::Unavailable);
     for (auto& result : results) EXPECT_THROW(result.get(), mcl::Unavailable);
     EXPECT_TRUE(sim::is_within(sim::now() - began, 1s, 1'050ms)) << extends;
     server.resume();
+  }
+}
+
+/// Checks all the time that keys at the two other servers are acquired and released at once.
+class OneServerHangs : public ThreeServers {
+ protected:
+  OneServerHangs() {
+    for (const sim::Server& server : servers) lock_once(mcl::Lock(client, key_at(server)));
+  }
+
+  void hang() {
+    hanging.pause();
+    for (const sim::Server& server : servers) {
+      if (&server == &hanging) continue;
+      bystanders.emplace_back([this, &server](const std::stop_token& stop) {
+        for (mcl::Lock lock(client, key_at(server, "bystander")); !stop.stop_requested();) {
+          const sim::Time time = sim::time_of([&] {
+            EXPECT_TRUE(acquire(lock).get());
+            EXPECT_EQ(release(lock).get(), mcl::Release::released);
+          });
+          EXPECT_TRUE(sim::is_within(time, 0s, 20ms));
+          sim::sleep(100ms);
+        }
+      });
+    }
+  }
+  [[nodiscard]] std::vector<std::string> a_key_at_each(const std::string& prefix) const {
+    return {key_at(servers[0], prefix + "0"), key_at(servers[1], prefix + "1"),
+            key_at(servers[2], prefix + "2")};
+  }
+
+  sim::Server& hanging = sim::element_of(servers);
+  std::vector<std::jthread> bystanders;
+};
+
+TEST_F(OneServerHangs, ASetDelaysNoKeysAtOtherServers) {
+  mcl::LockSet held(client, a_key_at_each("held"));
+  ASSERT_TRUE(acquire(held).get());
+  hang();
+  EXPECT_THROW(extend(held).get(), mcl::Unavailable);
+  EXPECT_EQ(release(held).get(), mcl::Release::unavailable);
+  mcl::LockSet next(client, a_key_at_each("next"));
+  EXPECT_THROW(acquire(next).get(), mcl::Unavailable);
+  EXPECT_TRUE(sim::is_within(sim::time_of([&] { bystanders.clear(); }), 0s, 250ms));
+}
+
+// A set that waits for its last key extends the other ones.
+TEST_F(OneServerHangs, AWaitingSetDelaysNoKeysAtOtherServers) {
+  const sim::Server& healthy = servers[&hanging == servers.data() ? 1 : 0];
+  const std::string last = key_at(healthy, "z");
+  const sim::Process holder = hold_elsewhere(last, 10s);
+  mcl::LockSet set(client, {key_at(hanging), last}, {.timeout = 4s});
+  auto waiting = acquire(set);
+  sim::sleep(100ms);
+  hang();
+  EXPECT_THROW(waiting.get(), mcl::Unavailable);
+}
+
+TEST_F(OneServerHangs, MajoritiesGoOnAndDelayNoKeysAtOtherServers) {
+  const mcl::LockOptions options{.renew = true, .majority = true};
+  mcl::LockSet held(client, a_key_at_each("held"), options);
+  ASSERT_TRUE(acquire(held).get());
+  sim::sleep(sim::between(1s, 20s));  // the third replicas are acquired in the background
+  hang();
+  EXPECT_TRUE(extend(held).get());
+  EXPECT_EQ(release(held).get(), mcl::Release::released);
+  for (const std::string& key : a_key_at_each("next")) {
+    mcl::MajorityLock next(client, key, options);
+    EXPECT_TRUE(acquire(next).get());
+    sim::sleep(sim::between(1ms, 20s));
+    EXPECT_TRUE(extend(next).get());
+    EXPECT_EQ(release(next).get(), mcl::Release::released);
+  }
+  EXPECT_TRUE(acquire(held).get());
+}
+
+// The holder of other majority keys asks the hanging server for their replicas all the time.
+TEST_F(OneServerHangs, MajoritiesDoNotWaitForItOnceItIsKnownToHang) {
+  const mcl::LockOptions options{.timeout = 10s, .renew = true, .majority = true};
+  mcl::LockSet held(client, a_key_at_each("held"), options);
+  ASSERT_TRUE(acquire(held).get());
+  sim::sleep(1s);
+  hang();
+  ASSERT_TRUE(extend(held).get());
+  for (int round = 0; round < 5; ++round) {
+    for (const std::string& key : a_key_at_each("next")) {
+      sim::sleep(sim::between(500ms, 3s));
+      mcl::MajorityLock next(client, key, options);
+      EXPECT_TRUE(
+          sim::is_within(sim::time_of([&] { EXPECT_TRUE(acquire(next).get()); }), 0s, 50ms));
+      EXPECT_TRUE(sim::is_within(sim::time_of([&] { EXPECT_TRUE(extend(held).get()); }), 0s, 50ms));
+      EXPECT_TRUE(sim::is_within(sim::time_of([&] { release(next).get(); }), 0s, 50ms));
+    }
   }
 }
 
