@@ -15,6 +15,7 @@
 #if BOOST_VERSION >= 108600
 #include <boost/asio/cancel_after.hpp>
 #endif
+#include <array>
 #include <future>
 #include <memory>
 #include <thread>
@@ -259,6 +260,40 @@ TEST_F(AsioRules, CancelAfterEndsAWait) {
   EXPECT_TRUE(lock.owns_lock());
 }
 #endif
+
+/// Uses each operation with `lock`, which `other` must exclude.
+void use_all_operations(mcl::LockSet& lock, mcl::LockSet& other) {
+  asio::io_context loop;
+  const auto run = [&](auto future) {
+    loop.restart();
+    loop.run();
+    return future.get();
+  };
+  run(mcl::async_lock(loop, lock, asio::use_future));
+  EXPECT_FALSE(run(mcl::async_try_lock_for(loop, other, 20ms, asio::use_future)));
+  EXPECT_TRUE(run(mcl::async_extend(loop, lock, asio::use_future)));
+  EXPECT_EQ(run(mcl::async_release(loop, lock, asio::use_future)), mcl::Release::released);
+  const auto is_held = [](const mcl::Lease& lease) -> asio::awaitable<bool> {
+    co_return lease.owns_lock();
+  };
+  EXPECT_TRUE(run(mcl::async_with_lock(loop, other, is_held, asio::use_future)));
+  EXPECT_FALSE(other.owns_lock());
+  EXPECT_TRUE(run(mcl::async_try_lock_for(loop, lock, patience, asio::use_future)));
+}
+
+TEST(AsioOperations, TakeALockSetAndAMajorityLock) {
+  const std::array<LocalServer, 3> servers;
+  const mcl::MemcachedClient client =
+      patient_client(servers[0].address() + "," + servers[1].address() + "," + servers[2].address(),
+                     {.restart_window = 1s});
+  const mcl::LockOptions options{.timeout = 3s, .renew = true};  // also the restart guard
+  mcl::LockSet set(client, {"a", "b", "c"}, options);
+  mcl::LockSet other_set(client, {"d", "c"}, options);
+  use_all_operations(set, other_set);
+  mcl::MajorityLock majority(client, "key", options);
+  mcl::MajorityLock other_majority(client, "key", options);
+  use_all_operations(majority, other_majority);
+}
 
 }  // namespace
 }  // namespace asio_rules_test
