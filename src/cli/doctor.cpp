@@ -98,7 +98,7 @@ void judge_answers(const Diagnosis& found, const Warn& warn) {
 }
 
 std::vector<Finding> findings_of(const Diagnosis& found) {
-  if (!found.trouble.empty()) return {{Severity::error, text_of(found.trouble)}};
+  if (!found.problem().empty()) return {{Severity::error, text_of(found.problem())}};
   std::vector<Finding> findings;
   if (!found.compare_and_swap) {
     findings.push_back({Severity::error,
@@ -194,8 +194,8 @@ std::string facts(const Diagnosis& found) {
 
 nlohmann::json json_of(const ServerAddress& server, const Diagnosis& found,
                        const std::vector<Finding>& findings) {
-  nlohmann::json result{{"server", server.to_string()}, {"reachable", found.trouble.empty()}};
-  if (found.trouble.empty()) {
+  nlohmann::json result{{"server", server.to_string()}, {"reachable", found.problem().empty()}};
+  if (found.problem().empty()) {
     using Microseconds = std::chrono::duration<double, std::micro>;
     result.update({{"version", found.version},
                    {"round_trip_p50_us", Microseconds(found.round_trip_p50).count()},
@@ -242,7 +242,7 @@ int doctor(const CommonOptions& common) {
   for (const ServerAddress& server : client.servers()) {
     const Diagnosis found = diagnose(client, server);
     auto findings = findings_of(found);
-    if (!found.trouble.empty()) {
+    if (!found.problem().empty()) {
       if (auto way = advice_without(server, client.servers())) findings.push_back(*std::move(way));
     }
     if (is_local(server)) findings.insert(findings.end(), of_list.begin(), of_list.end());
@@ -259,7 +259,7 @@ int doctor(const CommonOptions& common) {
       continue;
     }
     print(fmt::format("{}\n", name));
-    if (found.trouble.empty()) print(facts(found));
+    if (found.problem().empty()) print(facts(found));
     for (const Finding& finding : findings) {
       const bool error = finding.severity == Severity::error;
       print(fmt::format("  {} {}\n",
@@ -268,7 +268,7 @@ int doctor(const CommonOptions& common) {
                         finding.text));
     }
     // Diagnosis has the cause only as a text. These words are from server/probe.cpp.
-    const bool is_absent = found.trouble.find("nothing listens there") != std::string::npos;
+    const bool is_absent = found.problem().find("nothing listens there") != std::string::npos;
     if (is_absent && is_local(server)) print(fmt::format("  {}\n", way_to_start(server)));
   }
   if (!common.json && overall != Severity::error) {

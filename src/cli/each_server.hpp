@@ -16,15 +16,15 @@ namespace memcachedlock::cli {
 /// in turn, which needs few threads and descriptors. But a call that lasts goes on beside the next
 /// ones, so that all begin in the first half of `limit`. If no thread can be made, a call runs when
 /// its result is read.
-template <class Ask>
-auto ask_each_server(const MemcachedClient& client, std::chrono::milliseconds limit,
-                     const Ask& ask) {
+template <class Query>
+auto query_each_server(const MemcachedClient& client, std::chrono::milliseconds limit,
+                       const Query& query) {
   constexpr std::chrono::milliseconds usual{100};
   const auto head_start =
       std::min<std::chrono::milliseconds>(usual, limit / 2 / std::ssize(client.servers()));
-  std::vector<std::future<std::invoke_result_t<Ask, ServerAddress>>> answers;
+  std::vector<std::future<std::invoke_result_t<Query, ServerAddress>>> answers;
   for (const ServerAddress& server : client.servers()) {
-    answers.push_back(std::async(std::launch::async | std::launch::deferred, ask, server));
+    answers.push_back(std::async(std::launch::async | std::launch::deferred, query, server));
     answers.back().wait_for(head_start);
   }
   return answers;

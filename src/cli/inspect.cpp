@@ -92,7 +92,7 @@ std::string table_of(const std::vector<LockStatus>& locks, bool several_servers,
 int list(const CommonOptions& common, const ListOptions& options) {
   const MemcachedClient client = common.connect();
   const auto end = std::chrono::steady_clock::now() + options.within;
-  auto answers = ask_each_server(client, options.within, [&](const ServerAddress& server) {
+  auto answers = query_each_server(client, options.within, [&](const ServerAddress& server) {
     const auto left = std::chrono::ceil<milliseconds>(end - std::chrono::steady_clock::now());
     return list_locks(client, server, std::max(left, milliseconds(1)));
   });
@@ -127,8 +127,8 @@ bool is_confirmed(const CommonOptions& common, const LockStatus& lock) {
   if (isatty(STDIN_FILENO) == 0) {
     throw UsageError("break asks before it frees a lock: without a terminal, give --yes");
   }
-  ask(description(lock, common.colour) +
-      "A holder that is alive goes on working until its next renewal.\nFree it? [y/N] ");
+  prompt(description(lock, common.colour) +
+         "A holder that is alive goes on working until its next renewal.\nFree it? [y/N] ");
   if (says_yes()) return true;
   warn("left as it was");
   if (common.json) {

@@ -18,13 +18,13 @@
 #include <system_error>
 #include <vector>
 
-#include "cli/child.hpp"
 #include "cli/commands.hpp"
 #include "cli/duration.hpp"
 #include "cli/exit_status.hpp"
 #include "cli/options.hpp"
 #include "cli/report_errors.hpp"
-#include "cli/run.hpp"
+#include "cli/run/child.hpp"
+#include "cli/run/run.hpp"
 #include "cli/show.hpp"
 #include "cli/streams.hpp"
 #include "memcachedlock/version.hpp"
@@ -273,30 +273,29 @@ void CommandLine::add_loss(CLI::App& command) {
 }
 
 void CommandLine::add_others() {
-  const auto add = [this](const char* name, const char* text, bool with_key,
-                          std::function<int()> what) {
+  const auto add = [this](const char* name, const char* text, std::function<int()> what) {
     CLI::App* command = app.add_subcommand(name, text);
-    if (with_key) add_key(*command, "name of the lock");
     command->callback([this, what = std::move(what)] { action = what; });
     return command;
   };
-  add("inspect", "Show the holder of a lock and its queue", true,
-      [this] { return inspect_lock(common, key); });
-  CLI::App* all = add("list", "Show all locks", false, [this] { return cli::list(common, list); });
+  CLI::App* one = add("inspect", "Show the holder of a lock and its queue",
+                      [this] { return inspect_lock(common, key); });
+  add_key(*one, "name of the lock");
+  CLI::App* all = add("list", "Show all locks", [this] { return cli::list(common, list); });
   all->add_flag("--names", list.names, "print only the keys, one a line");
   add_duration(*all, "--within", "longest time for all servers together (1m)",
                [this](milliseconds time) { list.within = time; });
-  CLI::App* live = add("top", "Show all locks, live, with queues and rates; q ends it", false,
+  CLI::App* live = add("top", "Show all locks, live, with queues and rates; q ends it",
                        [this] { return cli::top(common, top); });
   add_duration(*live, "--interval,-d", "time between two updates (1s)",
                [this](milliseconds time) { top.interval = time; });
   add_number(*live, "--count,-n", top.count, "number of updates (no limit)")
       ->check(CLI::Range(1, std::numeric_limits<int>::max()));
-  add("break", "Free a lock whose holder is gone or stuck", true, [this] {
-    return cli::break_lock(common, key, yes);
-  })->add_flag("--yes,-y", yes, "do not ask");
-  add("doctor", "Check whether the servers are fit for locks", false,
-      [this] { return doctor(common); });
+  CLI::App* breaking = add("break", "Free a lock whose holder is gone or stuck",
+                           [this] { return cli::break_lock(common, key, yes); });
+  add_key(*breaking, "name of the lock");
+  breaking->add_flag("--yes,-y", yes, "do not ask");
+  add("doctor", "Check whether the servers are fit for locks", [this] { return doctor(common); });
 }
 
 void CommandLine::add_servers() {
@@ -376,7 +375,7 @@ std::string explain(const CommandLine& line, const CLI::ParseError& error,
     return fmt::format("unknown command \"{}\"; the commands are: {}", word, all);
   }
   if (dynamic_cast<const CLI::ExtrasError*>(&error) != nullptr) {
-    const std::vector<std::string> extra = line.app.remaining(true);
+    const std::vector<std::string> extra = line.app.remaining(/*recurse=*/true);
     const bool any_option = std::any_of(extra.begin(), extra.end(), is_option);
     const bool has_command = !line.run.command.empty();
     const char* const of_run =

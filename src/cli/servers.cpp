@@ -20,7 +20,7 @@ namespace memcachedlock::cli {
 namespace {
 
 std::string state_of(const ServerState& one) {
-  if (!one.trouble.empty()) return "?";
+  if (!one.problem().empty()) return "?";
   if (one.list.empty()) return "not used yet";
   if (!one.confirmed) return "not confirmed";
   if (!one.next.empty()) return one.in_use ? "moving" : "moving, left out";
@@ -36,8 +36,8 @@ std::string summary(const std::vector<ServerState>& all) {
     if (std::find(lists.begin(), lists.end(), list) == lists.end())
       lists.push_back(std::move(list));
   }
-  const bool all_answered = std::all_of(all.begin(), all.end(),
-                                        [](const ServerState& one) { return one.trouble.empty(); });
+  const bool all_answered = std::all_of(
+      all.begin(), all.end(), [](const ServerState& one) { return one.problem().empty(); });
   if (lists.empty()) {
     return all_answered ? "no list of servers was used here yet"
                         : "those that have answered know of no list of servers";
@@ -59,8 +59,8 @@ std::string summary(const std::vector<ServerState>& all) {
 
 nlohmann::json json_of(const ServerState& one) {
   nlohmann::json result{{"server", one.server}, {"state", state_of(one)}};
-  if (!one.trouble.empty()) {
-    result["trouble"] = text_of(one.trouble);
+  if (!one.problem().empty()) {
+    result["trouble"] = text_of(one.problem());
     return result;
   }
   if (one.list.empty()) return result;
@@ -78,7 +78,7 @@ nlohmann::json json_of(const ServerState& one) {
 class Reporter {
  public:
   ~Reporter() {
-    if (in_line_) ask("\n");
+    if (in_line_) prompt("\n");
   }
   void operator()(const MoveProgress& progress) {
     const auto now = std::chrono::steady_clock::now();
@@ -93,7 +93,7 @@ class Reporter {
                         shown(std::chrono::ceil<std::chrono::seconds>(progress.left)));
         constexpr std::chrono::seconds between_lines{10};
         if (is_terminal_) {
-          ask(fmt::format("\r{:<79}", text));
+          prompt(fmt::format("\r{:<79}", text));
           in_line_ = true;
         } else if (now >= next_line_) {
           warn(text);
@@ -102,7 +102,7 @@ class Reporter {
         break;
       }
       case MoveProgress::Step::finish:
-        if (std::exchange(in_line_, false)) ask("\n");
+        if (std::exchange(in_line_, false)) prompt("\n");
         warn(fmt::format("step 3 of 3: all servers learn that only {} is valid", progress.to));
         break;
     }
@@ -120,8 +120,8 @@ int show_servers(const CommonOptions& common) {
   const auto all = memcachedlock::show_servers(common.connect());
   int result = status::fine;
   for (const ServerState& one : all) {
-    if (!one.trouble.empty()) {
-      warn(text_of(one.trouble));
+    if (!one.problem().empty()) {
+      warn(text_of(one.problem()));
       result = status::unavailable;
     }
   }
@@ -152,7 +152,7 @@ int move_servers(const CommonOptions& common, const MoveServersOptions& options)
     if (!options.move.gone.empty()) {
       question += "Those that are gone must be off, or empty, for good.\n";
     }
-    ask(question + fmt::format("Make all clients use {}? [y/N] ", options.to));
+    prompt(question + fmt::format("Make all clients use {}? [y/N] ", options.to));
     if (!says_yes()) {
       warn("left as it was");
       return status::no;

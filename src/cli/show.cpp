@@ -44,7 +44,7 @@ std::string shown_if_known(const std::optional<milliseconds>& time) {
   return time ? shown(*time) : std::string(unknown);
 }
 
-std::string shown_place(const Participant& one) {
+std::string shown_participant(const Participant& one) {
   return fmt::format("process {} on {}, thread {}", one.pid, one.host, one.thread);
 }
 
@@ -149,7 +149,7 @@ std::string description(const LockStatus& lock, bool colour) {
                 : lock.lease_left ? "held"
                                   : "granted to a waiter that has not confirmed yet");
   if (!lock.owner.empty()) line("owner", lock.owner);
-  for (const Participant& holder : lock.holders) line("holder", shown_place(holder));
+  for (const Participant& holder : lock.holders) line("holder", shown_participant(holder));
   if (!mode_of(lock).empty()) line("mode", mode_of(lock));
   if (!lock.owner.empty()) line("holds", std::to_string(lock.holders.size()));
   line("held for", shown_if_known(lock.held_for));
@@ -163,7 +163,7 @@ std::string description(const LockStatus& lock, bool colour) {
   if (lock.usual_hold.count() != 0) line("usual hold", shown(lock.usual_hold));
   if (lock.waiters.empty()) line("waiters", "none in the queue");
   for (std::size_t at = 0; at < lock.waiters.size(); ++at) {
-    line(at == 0 ? "waiters" : "", shown_place(lock.waiters[at]));
+    line(at == 0 ? "waiters" : "", shown_participant(lock.waiters[at]));
   }
   return text;
 }
@@ -198,8 +198,9 @@ std::string shown_waiters(const LockStatus& lock) {
   return text.empty() ? std::string(unknown) : text;
 }
 
-std::string text(const nlohmann::json& json, bool one_line) {
-  return json.dump(one_line ? -1 : 2, ' ', false, nlohmann::json::error_handler_t::replace);
+std::string text(const nlohmann::json& json, JsonLayout layout) {
+  return json.dump(layout == JsonLayout::one_line ? -1 : 2, ' ', /*ensure_ascii=*/false,
+                   nlohmann::json::error_handler_t::replace);
 }
 
 nlohmann::json to_json(const LockStatus& lock) {

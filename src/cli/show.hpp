@@ -51,8 +51,10 @@ void add_move(std::vector<std::vector<std::string>>& rows, const LockStatus& loc
 std::string shown_waiters(const LockStatus& lock);
 
 nlohmann::json to_json(const LockStatus& lock);
-/// Formats JSON on several lines, or on one. Replaces bytes that are not UTF-8, which a key may
+enum class JsonLayout { indented, one_line };
+
+/// Formats JSON. Replaces bytes that are not UTF-8, which a key may
 /// contain.
-std::string text(const nlohmann::json& json, bool one_line = false);
+std::string text(const nlohmann::json& json, JsonLayout layout = JsonLayout::indented);
 
 }  // namespace memcachedlock::cli

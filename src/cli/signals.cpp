@@ -86,7 +86,7 @@ ReceivedSignal read_signal(int descriptor) {
   return {number, of_keys && info.ssi_code == SI_KERNEL, static_cast<pid_t>(info.ssi_pid)};
 }
 
-bool stop_as_asked() noexcept {
+bool suspend_self() noexcept {
   // Don't use SIGSTOP, which always stops. The system ignores SIGTSTP in a process group without a
   // shell above it, which could never continue the process.
   std::raise(SIGTSTP);

@@ -33,7 +33,7 @@ ReceivedSignal read_signal(int descriptor);
 
 /// Stops this process, as ^Z does, until it is continued. If no shell could continue it, does not
 /// stop and returns false. SIGTSTP and SIGCONT must be blocked, and have their default actions.
-bool stop_as_asked() noexcept;
+bool suspend_self() noexcept;
 /// Ends this process by `signal`, so that its parent sees what has ended the command or the wait.
 /// Writes no core dump of its own.
 [[noreturn]] void end_by(int signal);

@@ -41,7 +41,9 @@ void print_now(std::string_view text) {
   if (std::fflush(stdout) != 0) refuse_output();
 }
 
-void ask(std::string_view text) noexcept { (void)!write(STDERR_FILENO, text.data(), text.size()); }
+void prompt(std::string_view text) noexcept {
+  (void)!write(STDERR_FILENO, text.data(), text.size());
+}
 
 bool says_yes() {
   std::string answer;

@@ -23,7 +23,7 @@ void print(std::string_view text);
 void print_now(std::string_view text);
 
 /// Writes a text to standard error, unchanged.
-void ask(std::string_view text) noexcept;
+void prompt(std::string_view text) noexcept;
 
 /// Returns whether the next line of standard input is "y" or "yes".
 bool says_yes();

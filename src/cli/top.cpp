@@ -43,7 +43,7 @@ class Screen {
   /// Stops this process, as ^Z does. The terminal is restored for the shell meanwhile.
   void stop() {
     leave();
-    stop_as_asked();
+    suspend_self();
   }
 
   /// Returns whether this process may use the terminal. That is also assumed if it is not the
@@ -118,68 +118,68 @@ class Screen {
 // have been asked.
 constexpr milliseconds max_listing{2'000};
 
-struct ServerView {
+struct ServerSample {
   std::string name;
-  std::string trouble;
+  std::string error;
   std::vector<LockStatus> locks;
   std::optional<Traffic> traffic;
   std::map<std::string, double> rates;  // per second; empty at first
 };
 
-ServerView view_of(const MemcachedClient& client, const ServerAddress& server) {
-  ServerView view;
-  view.name = server.to_string();
+ServerSample sample_of(const MemcachedClient& client, const ServerAddress& server) {
+  ServerSample sample;
+  sample.name = server.to_string();
   try {
-    view.locks = list_locks(client, server, max_listing);
-    view.traffic = traffic(client, server);
+    sample.locks = list_locks(client, server, max_listing);
+    sample.traffic = traffic(client, server);
   } catch (const Error& error) {
-    view.trouble = text_of(error);
+    sample.error = text_of(error);
   }
-  return view;
+  return sample;
 }
 
 class Observation {
  public:
   explicit Observation(const CommonOptions& common) : client_(common.connect()) {}
 
-  void look() {
+  void update() {
     const auto now = Clock::now();
-    const auto ask = [&](const ServerAddress& server) { return view_of(client_, server); };
-    for (auto& answer : ask_each_server(client_, milliseconds::max(), ask)) {
-      ServerView fresh = answer.get();
-      ServerView& view = views_[fresh.name];
-      if (view.traffic && fresh.traffic && !has_restarted(*view.traffic, *fresh.traffic)) {
-        fresh.rates = rates(*view.traffic, *fresh.traffic, now - looked_at_);
+    const auto query = [&](const ServerAddress& server) { return sample_of(client_, server); };
+    for (auto& answer : query_each_server(client_, milliseconds::max(), query)) {
+      ServerSample fresh = answer.get();
+      ServerSample& sample = samples_[fresh.name];
+      if (sample.traffic && fresh.traffic && !has_restarted(*sample.traffic, *fresh.traffic)) {
+        fresh.rates = rates(*sample.traffic, *fresh.traffic, now - updated_at_);
       }
-      view = std::move(fresh);
-      note(view, now);
+      sample = std::move(fresh);
+      note(sample, now);
     }
-    looked_at_ = now;
-    ++looks_;
+    updated_at_ = now;
+    ++updates_;
   }
 
   /// Returns the exit status: `unavailable` if no server has answered.
   [[nodiscard]] int status() const {
-    const bool all_down = std::all_of(views_.begin(), views_.end(), [](const auto& view) {
-      return !view.second.trouble.empty();
+    const bool all_down = std::all_of(samples_.begin(), samples_.end(), [](const auto& sample) {
+      return !sample.second.error.empty();
     });
     return all_down ? status::unavailable : status::fine;
   }
 
   [[nodiscard]] std::string text(bool colour) const {
     std::string result;
-    for (const auto& [name, view] : views_) {
+    for (const auto& [name, sample] : samples_) {
       result += coloured(name, Colour::bold, colour);
-      if (!view.trouble.empty()) {
-        result += "  " + coloured(view.trouble, Colour::red, colour) + '\n';
+      if (!sample.error.empty()) {
+        result += "  " + coloured(sample.error, Colour::red, colour) + '\n';
         continue;
       }
       const auto waited =
-          std::count_if(view.locks.begin(), view.locks.end(),
+          std::count_if(sample.locks.begin(), sample.locks.end(),
                         [](const LockStatus& lock) { return !lock.waiters.empty(); });
-      result += fmt::format("  {} lock{}, {} with a queue", view.locks.size(),
-                            view.locks.size() == 1 ? "" : "s", waited);
-      for (const auto& [what, rate] : view.rates) {
+      result += fmt::format("  {} lock{}, {} with a queue", sample.locks.size(),
+                            sample.locks.size() == 1 ? "" : "s", waited);
+      for (const auto& [what, rate] : sample.rates) {
         // "swaps" would read like memory that is swapped out.
         result += fmt::format("  {} {:.0f}/s", what == "swaps" ? "cas" : what, rate);
       }
@@ -206,10 +206,10 @@ class Observation {
 
   [[nodiscard]] nlohmann::json json() const {
     nlohmann::json result{{"servers", nlohmann::json::array()}, {"locks", nlohmann::json::array()}};
-    for (const auto& [name, view] : views_) {
-      nlohmann::json server{{"server", name}, {"locks", view.locks.size()}};
-      if (!view.trouble.empty()) server["trouble"] = view.trouble;
-      for (const auto& [what, rate] : view.rates) server[what + "_per_s"] = rate;
+    for (const auto& [name, sample] : samples_) {
+      nlohmann::json server{{"server", name}, {"locks", sample.locks.size()}};
+      if (!sample.error.empty()) server["trouble"] = sample.error;
+      for (const auto& [what, rate] : sample.rates) server[what + "_per_s"] = rate;
       result["servers"].push_back(server);
     }
     for (const LockStatus* lock : by_queue()) {
@@ -246,20 +246,20 @@ class Observation {
             {"evictions", rate(&Traffic::evictions)}};
   }
 
-  void note(const ServerView& view, Clock::time_point now) {
-    for (const LockStatus& lock : view.locks) {
-      auto [place, fresh] = seen_.try_emplace(lock.item);
-      Seen& seen = place->second;
-      if (fresh) seen.since = looks_;
+  void note(const ServerSample& sample, Clock::time_point now) {
+    for (const LockStatus& lock : sample.locks) {
+      auto [found, fresh] = seen_.try_emplace(lock.item);
+      Seen& seen = found->second;
+      if (fresh) seen.since = updates_;
       ++seen.held;
       // If nobody waited, the item may have been deleted in between, and its count of releases too.
-      const bool goes_on = seen.last_look == looks_ - 1 && seen.waiting && !lock.waiters.empty() &&
-                           lock.releases >= seen.releases;
+      const bool goes_on = seen.last_update == updates_ - 1 && seen.waiting &&
+                           !lock.waiters.empty() && lock.releases >= seen.releases;
       if (!goes_on) {
         seen.counted_since = now;
         seen.counted_from = lock.releases;
       }
-      seen.last_look = looks_;
+      seen.last_update = updates_;
       seen.waiting = !lock.waiters.empty();
       seen.was_waited_for = seen.was_waited_for || seen.waiting;
       seen.releases = lock.releases;
@@ -269,7 +269,7 @@ class Observation {
   /// Returns in what share of the updates the lock was held, since the first one that found it.
   [[nodiscard]] double busy(const LockStatus& lock) const {
     const Seen& seen = seen_.at(lock.item);
-    return static_cast<double>(seen.held) / static_cast<double>(looks_ - seen.since);
+    return static_cast<double>(seen.held) / static_cast<double>(updates_ - seen.since);
   }
 
   /// Returns how often per second the lock is acquired. If releases are not counted, estimates that
@@ -296,14 +296,14 @@ class Observation {
     const auto time = mean - lock.usual_hold;
     // An update may come just before a release or just after it, so the count may be off by one.
     const auto error = mean / seen.turns();
-    if (time < error) return HandOver{2 * error, true};
-    return HandOver{time, false};
+    if (time < error) return HandOver{.time = 2 * error, .is_bound = true};
+    return HandOver{.time = time, .is_bound = false};
   }
 
   /// Returns all locks, those with the longest queue first.
   [[nodiscard]] std::vector<const LockStatus*> by_queue() const {
     std::vector<const LockStatus*> result;
-    for (const auto& entry : views_) {
+    for (const auto& entry : samples_) {
       for (const LockStatus& lock : entry.second.locks) result.push_back(&lock);
     }
     std::stable_sort(result.begin(), result.end(), [](const auto* one, const auto* other) {
@@ -316,7 +316,7 @@ class Observation {
   struct Seen {
     int since = 0;
     int held = 0;
-    int last_look = 0;
+    int last_update = 0;
     bool waiting = false;
     bool was_waited_for = false;
     std::uint64_t releases = 0;
@@ -329,13 +329,13 @@ class Observation {
   };
   /// Returns the mean time from one release to the next.
   [[nodiscard]] std::chrono::duration<double> turn(const Seen& seen) const {
-    return (looked_at_ - seen.counted_since) / static_cast<double>(seen.turns());
+    return (updated_at_ - seen.counted_since) / static_cast<double>(seen.turns());
   }
   const MemcachedClient client_;
-  std::map<std::string, ServerView> views_;
+  std::map<std::string, ServerSample> samples_;
   std::map<std::string, Seen> seen_;
-  Clock::time_point looked_at_{};
-  int looks_ = 0;
+  Clock::time_point updated_at_{};
+  int updates_ = 0;
 };
 
 /// Waits until the next update is due, and then returns nothing. Returns earlier with a signal that
@@ -368,13 +368,13 @@ int top(const CommonOptions& common, const TopOptions& options) {
   std::optional<Screen> screen;
   if (live) screen.emplace();
   for (int shown = 1;; ++shown) {
-    observation.look();
+    observation.update();
     if (live) {
       screen->show(observation.text(common.colour));
     } else {
-      print_now(
-          (common.json ? cli::text(observation.json(), true) : observation.text(common.colour)) +
-          '\n');
+      print_now((common.json ? cli::text(observation.json(), JsonLayout::one_line)
+                             : observation.text(common.colour)) +
+                '\n');
     }
     if (shown == options.count) return observation.status();
     const auto end = pause(signals, options.interval, live && Screen::is_ours());
@@ -382,7 +382,7 @@ int top(const CommonOptions& common, const TopOptions& options) {
       if (screen) {
         screen->stop();
       } else {
-        stop_as_asked();
+        suspend_self();
       }
     } else if (end) {
       return *end == 0 ? status::fine : 128 + *end;

@@ -38,12 +38,15 @@ void close_session(Connection& connection) noexcept {
 
 #pragma GCC diagnostic push
 #pragma GCC diagnostic ignored "-Wdeprecated-declarations"
-/// With `on`, libpqxx 6 does not reconnect by itself when the session has ended, because it would
-/// go on without the session's locks.
+enum class Reconnect { allowed, forbidden };
+
+/// Sets whether libpqxx 6 reconnects by itself when the session has ended. It must not while the
+/// session has locks, because it would go on without them.
 template <class Connection>
-void stay_with_session([[maybe_unused]] Connection& connection, [[maybe_unused]] bool on) {
-  if constexpr (requires { connection.inhibit_reactivation(on); }) {
-    connection.inhibit_reactivation(on);
+void set_reconnect([[maybe_unused]] Connection& connection, Reconnect reconnect) {
+  [[maybe_unused]] const bool inhibit = reconnect == Reconnect::forbidden;
+  if constexpr (requires { connection.inhibit_reactivation(inhibit); }) {
+    connection.inhibit_reactivation(inhibit);
   }
 }
 #pragma GCC diagnostic pop
@@ -67,7 +70,7 @@ class LockedConnections {
   static void add(pqxx::connection& connection, const std::string& key) {
     const std::lock_guard lock(mutex);
     keys[&connection].insert(key);
-    stay_with_session(connection, true);
+    set_reconnect(connection, Reconnect::forbidden);
   }
   [[nodiscard]] static bool has(pqxx::connection& connection, const std::string& key) {
     const std::lock_guard lock(mutex);
@@ -89,7 +92,7 @@ class LockedConnections {
     keys.erase(found);
     if (for_good) return;
     try {
-      stay_with_session(connection, false);
+      set_reconnect(connection, Reconnect::allowed);
     } catch (const std::exception&) {  // its next statement reports what is wrong
     }
   }

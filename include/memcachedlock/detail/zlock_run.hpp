@@ -81,7 +81,7 @@ class ZLockRun {
       held.release();
       keep(lock_.defer_release());
     };
-    const auto run = [&]() -> decltype(auto) { return body(lock_.lease(), true); };
+    const auto run = [&]() -> decltype(auto) { return body(lock_.lease(), /*last=*/true); };
     return detail::watch_for<ConflictErrors...>(
         [&]() -> decltype(auto) { return detail::call_then(run, release_or_defer); },
         [&] {

@@ -1,7 +1,7 @@
 // memcachedlock run: executes a command while a lock is held.
 #pragma once
 
-#include "cli/run_options.hpp"
+#include "cli/run/run_options.hpp"
 
 namespace memcachedlock::cli {
 

@@ -1,4 +1,4 @@
-#include "cli/nesting.hpp"
+#include "cli/run/nesting.hpp"
 
 #include <fmt/format.h>
 
@@ -7,7 +7,7 @@
 #include <sstream>
 #include <vector>
 
-#include "cli/processes.hpp"
+#include "cli/run/processes.hpp"
 
 namespace memcachedlock::cli {
 

@@ -1,4 +1,4 @@
-#include "cli/child.hpp"
+#include "cli/run/child.hpp"
 
 #include <fcntl.h>
 #include <poll.h>
@@ -18,7 +18,7 @@
 #include <string_view>
 #include <system_error>
 
-#include "cli/nesting.hpp"
+#include "cli/run/nesting.hpp"
 
 namespace memcachedlock::cli {
 
@@ -201,7 +201,7 @@ void Child::guard(int alive, const std::string& holder, const std::function<void
 void Child::note_end() {
   has_ended_ = true;
   (void)!write(guard_pipe_, &command_has_ended, 1);
-  while (read(exec_failure_, &trouble_, sizeof trouble_) < 0 && errno == EINTR) {
+  while (read(exec_failure_, &exec_error_, sizeof exec_error_) < 0 && errno == EINTR) {
   }
 }
 
@@ -242,7 +242,7 @@ void Child::forward(ReceivedSignal signal) {
   if (has_ended_) {
     send_to_all(signal.number, signal.by_terminal ? getpgrp() : 0);
     if (signal.number == SIGTSTP) {
-      stop_as_asked();
+      suspend_self();
       send_to_all(SIGCONT);
     }
   } else if (signal.by_terminal && getpgid(pid_) == getpgrp()) {
@@ -255,7 +255,7 @@ void Child::forward(ReceivedSignal signal) {
   }
   if (wants_terminal_ && !has_ended_) kill(reached(), SIGCONT);
   if (ends_a_process(signal.number)) passed_ = passed;
-  if (signal.number == SIGTERM || signal.number == SIGINT) was_asked_to_end_ = true;
+  if (signal.number == SIGTERM || signal.number == SIGINT) has_end_request_ = true;
 }
 
 void Child::send(int signal) const {
@@ -270,10 +270,10 @@ void Child::send(int signal) const {
 bool Child::end_rest() const {
   // A command may handle a signal and exit. Signals such as SIGHUP often mean "reload", so success
   // after one of them is a normal exit.
-  const bool has_obeyed = was_asked_to_end_ || (passed_.signal != 0 && status_ != 0);
+  const bool has_obeyed = has_end_request_ || (passed_.signal != 0 && status_ != 0);
   if (!has_obeyed && !WIFSIGNALED(status_)) return false;
   const bool has_crashed = WIFSIGNALED(status_) && WTERMSIG(status_) != passed_.signal;
-  const pid_t spared = has_crashed && !was_asked_to_end_ ? 0 : passed_.group;
+  const pid_t spared = has_crashed && !has_end_request_ ? 0 : passed_.group;
   if (!passed_.to_all) send_to_all(SIGTERM, spared);
   // A shell makes its background jobs ignore these two signals, so no key could end the wait.
   if (passed_.signal == SIGINT || passed_.signal == SIGQUIT) {
@@ -315,7 +315,7 @@ bool Child::has_ended() {
     }
     const int why = WSTOPSIG(status_);
     if (why == SIGTSTP || why == SIGTTIN || why == SIGTTOU) {
-      const bool was_continued = stop_as_asked();
+      const bool was_continued = suspend_self();
       // A command that still has no terminal would stop again at once.
       wants_terminal_ = !was_continued && why != SIGTSTP;
       if (!wants_terminal_) kill(reached(), SIGCONT);

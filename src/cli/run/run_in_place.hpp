@@ -1,7 +1,7 @@
 // memcachedlock run --no-fork: the command replaces this process.
 #pragma once
 
-#include "cli/run_options.hpp"
+#include "cli/run/run_options.hpp"
 
 namespace memcachedlock::cli {
 

@@ -1,4 +1,4 @@
-#include "cli/run.hpp"
+#include "cli/run/run.hpp"
 
 #include <sys/wait.h>
 #include <unistd.h>
@@ -8,14 +8,14 @@
 #include <functional>
 #include <optional>
 
-#include "cli/child.hpp"
 #include "cli/exit_status.hpp"
-#include "cli/nesting.hpp"
-#include "cli/run_in_place.hpp"
-#include "cli/run_lock.hpp"
+#include "cli/run/child.hpp"
+#include "cli/run/nesting.hpp"
+#include "cli/run/run_in_place.hpp"
+#include "cli/run/run_lock.hpp"
+#include "cli/run/supervise.hpp"
 #include "cli/signals.hpp"
 #include "cli/streams.hpp"
-#include "cli/supervise.hpp"
 
 namespace memcachedlock::cli {
 
@@ -24,8 +24,8 @@ namespace {
 /// How the command has ended.
 struct Ending {
   bool begun = false;
-  int trouble = 0;  ///< errno of a failed exec()
-  int status = 0;   ///< as waitpid() reports it
+  int exec_error = 0;  ///< errno of a failed exec()
+  int status = 0;      ///< as waitpid() reports it
   bool lost = false;
 };
 
@@ -58,13 +58,13 @@ Ending run_under(RunLock& lock, int signals) {
                         [&] { return child.survivor(); }};
   Ending ending{.begun = true};
   ending.lost = supervise(command, lock, {.signals = signals});
-  ending.trouble = child.trouble();
+  ending.exec_error = child.exec_error();
   ending.status = child.status();
   // End the guard now, because it knows the command by its process id only. The system may soon
   // give that id to another process.
   begun.reset();
   const bool failed = ending.status != 0 && !keeps_key(options);
-  if (ending.trouble != 0 || failed) lock.set.waive_at_least();
+  if (ending.exec_error != 0 || failed) lock.set.waive_at_least();
   ending.lost = lock.release(ending.lost);
   return ending;
 }
@@ -78,11 +78,11 @@ int run(const CommonOptions& common, const RunOptions& options) {
   int signal = 0;
   const LockOutcome outcome = acquire(lock, {.signals = signals}, signal);
   if (outcome == LockOutcome::interrupted) end_by(signal);
-  if (outcome == LockOutcome::not_in_time) return options.conflict_status;
+  if (outcome == LockOutcome::timed_out) return options.conflict_status;
 
   export_lock(lock.tokens(), holder_name(), options.majority);
   const Ending ending = run_under(lock, signals);
-  if (ending.trouble != 0) return report_exec_failure(options, ending.trouble);
+  if (ending.exec_error != 0) return report_exec_failure(options, ending.exec_error);
   if (ending.lost && (!ending.begun || options.on_lost != OnLost::ignore)) return status::lost;
   if (WIFSIGNALED(ending.status)) end_by(WTERMSIG(ending.status));
   return WEXITSTATUS(ending.status);

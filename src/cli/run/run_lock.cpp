@@ -1,4 +1,4 @@
-#include "cli/run_lock.hpp"
+#include "cli/run/run_lock.hpp"
 
 #include <fmt/format.h>
 
@@ -13,8 +13,8 @@
 #include <thread>
 #include <utility>
 
-#include "cli/child.hpp"
-#include "cli/nesting.hpp"
+#include "cli/run/child.hpp"
+#include "cli/run/nesting.hpp"
 #include "cli/show.hpp"
 #include "cli/signals.hpp"
 #include "cli/streams.hpp"
@@ -51,7 +51,7 @@ void pause(const std::stop_token& stop, milliseconds time) {
 /// Waits until the lock is held, and returns true. Returns false if `stop` is requested before.
 /// Tries again while memcached is unavailable, for example during a restart. If it is still
 /// unavailable when `stop` is requested, throws Unavailable.
-bool wait_patiently(LockSet& set, const std::stop_token& stop) {
+bool lock_with_retries(LockSet& set, const std::stop_token& stop) {
   constexpr milliseconds between_tries{200};
   for (bool has_warned = false;;) {
     try {
@@ -72,7 +72,7 @@ bool wait_patiently(LockSet& set, const std::stop_token& stop) {
 /// Makes a last attempt if the lock was not acquired in time, and returns whether it is held now.
 /// The lock may have been granted to a waiter that has died and does not confirm. Another client
 /// may remove that waiter's entry only after watching it for 2 s.
-bool outlast_the_dead(RunLock& lock, const std::stop_token& stop) {
+bool retry_after_unconfirmed_grant(RunLock& lock, const std::stop_token& stop) {
   constexpr milliseconds longest{2'500};
   constexpr milliseconds between_checks{50};
   const auto end = Clock::now() + longest;
@@ -120,14 +120,14 @@ bool wait_for_lock(RunLock& lock, const std::stop_token& stop, const std::stop_t
     // Without a limit, a job with a wrong address would wait for ever, and nobody would know.
     if (!limit || !waits || stop.stop_requested()) throw;
   }
-  if (waits && wait_patiently(lock.set, stop)) return true;
-  return !end.stop_requested() && outlast_the_dead(lock, end);
+  if (waits && lock_with_retries(lock.set, stop)) return true;
+  return !end.stop_requested() && retry_after_unconfirmed_grant(lock, end);
 }
 
 using Deadline = std::optional<Clock::time_point>;
 
 /// Returns the outcome of the wait after a pause. A signal may have arrived, the process may have
-/// ended, or the deadline may have passed. LockOutcome::yes means that the wait goes on.
+/// ended, or the deadline may have passed. LockOutcome::acquired means that the wait goes on.
 LockOutcome next_outcome(LockOutcome before, const Sources& from, const Deadline& deadline,
                          int& signal) {
   const ReceivedSignal sent = read_signal(from.signals);
@@ -138,9 +138,9 @@ LockOutcome next_outcome(LockOutcome before, const Sources& from, const Deadline
     signal = sent.number;
     return LockOutcome::interrupted;
   }
-  if (is_ours && sent.number == SIGTSTP) stop_as_asked();
+  if (is_ours && sent.number == SIGTSTP) suspend_self();
   const bool is_late = deadline && Clock::now() >= *deadline;
-  return before == LockOutcome::yes && is_late ? LockOutcome::not_in_time : before;
+  return before == LockOutcome::acquired && is_late ? LockOutcome::timed_out : before;
 }
 
 /// Acquires the lock in a second thread, so that this one can react to signals.
@@ -149,7 +149,7 @@ LockOutcome wait_for_lock(RunLock& lock, const Sources& from, int& signal) {
   const bool is_limited = limit && *limit != milliseconds(0);
   const Deadline deadline = is_limited ? Deadline(Clock::now() + *limit) : std::nullopt;
   const WakeFd done;
-  std::exception_ptr trouble;
+  std::exception_ptr error;
   bool held = false;
   std::stop_source stop;
   std::stop_source end;
@@ -157,16 +157,16 @@ LockOutcome wait_for_lock(RunLock& lock, const Sources& from, int& signal) {
     try {
       held = wait_for_lock(lock, stop.get_token(), end.get_token());
     } catch (...) {
-      trouble = std::current_exception();
+      error = std::current_exception();
     }
-    done.ring();
+    done.notify();
   });
-  LockOutcome outcome = LockOutcome::yes;
+  LockOutcome outcome = LockOutcome::acquired;
   Sources open = from;
-  while (!done.rang()) {
-    wait_for(open, done, outcome == LockOutcome::yes ? deadline : std::nullopt);
+  while (!done.take_notification()) {
+    wait_for(open, done, outcome == LockOutcome::acquired ? deadline : std::nullopt);
     outcome = next_outcome(outcome, from, deadline, signal);
-    if (outcome != LockOutcome::yes) stop.request_stop();
+    if (outcome != LockOutcome::acquired) stop.request_stop();
     if (outcome == LockOutcome::interrupted) end.request_stop();
     if (outcome == LockOutcome::interrupted) open.process = -1;  // it would end each pause at once
   }
@@ -176,8 +176,8 @@ LockOutcome wait_for_lock(RunLock& lock, const Sources& from, int& signal) {
     if (held) (void)lock.set.release();  // the process ends before an unlock() is checked
     return outcome;
   }
-  if (trouble) std::rethrow_exception(trouble);
-  return held ? LockOutcome::yes : LockOutcome::not_in_time;
+  if (error) std::rethrow_exception(error);
+  return held ? LockOutcome::acquired : LockOutcome::timed_out;
 }
 
 /// Returns whether only the restart guard kept this run from the lock. Else another process holds
@@ -207,12 +207,13 @@ std::vector<LockStatus> RunLock::inspect_keys() const {
   return found;
 }
 
-std::string RunLock::name(bool together) const {
+std::string RunLock::name(About about) const {
   const std::size_t others = set.keys().size() - 1;
   const std::string first = printable(set.keys().front());
   if (others == 0) return fmt::format("the lock \"{}\"", first);
-  return fmt::format("the lock \"{}\" {} {} other{}", first, together ? "with" : "or one of",
-                     others, others == 1 ? "" : "s");
+  return fmt::format("the lock \"{}\" {} {} other{}", first,
+                     about == About::all_keys ? "with" : "or one of", others,
+                     others == 1 ? "" : "s");
 }
 
 std::string RunLock::tokens() const {
@@ -234,7 +235,7 @@ bool RunLock::release(bool was_lost) {
   constexpr std::chrono::seconds expiry_delay{4};  // memcached frees the item up to this much later
   switch (set.release()) {
     case Release::released:
-      if (options.verbose) warn(name(true) + " is released");
+      if (options.verbose) warn(name(About::all_keys) + " is released");
       return was_lost;
     case Release::lost:
       if (!was_lost) warn(name() + " was lost before the command ended");
@@ -258,18 +259,19 @@ void RunLock::free_after(const std::string& killed) const {
 LockOutcome acquire(RunLock& lock, const Sources& from, int& signal) {
   const auto began = Clock::now();
   const LockOutcome outcome = wait_for_lock(lock, from, signal);
-  if (outcome == LockOutcome::not_in_time && is_guarded(lock)) {
+  if (outcome == LockOutcome::timed_out && is_guarded(lock)) {
     warn(lock.name() +
          " seems free, but memcached has lost its memory or is new: the lock can be acquired when "
          "all leases from before have ended; use --wait to wait for that");
   }
   if (lock.options.verbose) {
     const Clock::duration took = Clock::now() - began;
-    warn(outcome == LockOutcome::yes
-             ? fmt::format("getting {} took {:.6f} s; token {}", lock.name(true),
+    warn(outcome == LockOutcome::acquired
+             ? fmt::format("getting {} took {:.6f} s; token {}",
+                           lock.name(RunLock::About::all_keys),
                            std::chrono::duration<double>(took).count(), lock.tokens())
              : fmt::format("could not get {} within {}", lock.name(), shown(took)));
-    if (outcome == LockOutcome::yes) warn("executing " + lock.options.command.front());
+    if (outcome == LockOutcome::acquired) warn("executing " + lock.options.command.front());
   }
   return outcome;
 }

@@ -1,4 +1,4 @@
-#include "cli/supervise.hpp"
+#include "cli/run/supervise.hpp"
 
 #include <fmt/format.h>
 
@@ -42,7 +42,7 @@ void forward_signals(const Command& command, const Sources& from) {
 class LossHandler {
  public:
   LossHandler(const Command& command, const RunLock& lock)
-      : command_(command), lock_(lock), on_loss_(lock.set.lost(), [this] { bell_.ring(); }) {}
+      : command_(command), lock_(lock), on_loss_(lock.set.lost(), [this] { wake_fd_.notify(); }) {}
 
   [[nodiscard]] bool is_lost() const { return is_lost_; }
   /// Returns whether the command's processes have been sent a signal because of the loss.
@@ -53,13 +53,13 @@ class LossHandler {
 
   /// Waits for an event of `from`, for the loss, or until `until`.
   void wait(const Sources& from, Clock::time_point until) const {
-    wait_for(from, bell_, std::min(until, kill_at_.value_or(until)));
+    wait_for(from, wake_fd_, std::min(until, kill_at_.value_or(until)));
   }
 
   /// Sends the signals that are due.
   void react() {
     const RunOptions& options = lock_.options;
-    if (bell_.rang()) {
+    if (wake_fd_.take_notification()) {
       is_lost_ = true;
       if (is_ending()) command_.send(options.on_lost == OnLost::kill ? SIGKILL : SIGTERM);
       if (options.on_lost == OnLost::terminate) kill_at_ = Clock::now() + options.grace;
@@ -75,7 +75,7 @@ class LossHandler {
   const Command& command_;
   const RunLock& lock_;
   const Clock::time_point began_ = Clock::now();
-  const WakeFd bell_;
+  const WakeFd wake_fd_;
   const std::stop_callback<std::function<void()>> on_loss_;
   bool is_lost_ = false;
   std::optional<Clock::time_point> kill_at_;
@@ -86,8 +86,8 @@ class LossHandler {
 void wait_for_rest(const Command& command, const RunLock& lock, const Sources& from,
                    LossHandler& loss) {
   constexpr std::chrono::seconds between_checks{1};  // SIGCHLD usually reports the last end
-  constexpr std::chrono::seconds silent_for{3};
-  auto warn_at = Clock::now() + silent_for;
+  constexpr std::chrono::seconds warn_after{3};
+  auto warn_at = Clock::now() + warn_after;
   while (!loss.has_killed()) {
     const pid_t survivor = command.survivor();
     if (survivor == 0) return;
@@ -96,7 +96,8 @@ void wait_for_rest(const Command& command, const RunLock& lock, const Sources& f
       warn(
           fmt::format("the command has ended, but {} is held until its other processes have ended, "
                       "such as {} {}",
-                      lock.name(true), survivor < 0 ? "group" : "process", std::abs(survivor)));
+                      lock.name(RunLock::About::all_keys), survivor < 0 ? "group" : "process",
+                      std::abs(survivor)));
     }
     loss.wait(from, Clock::now() + between_checks);
     forward_signals(command, from);
@@ -118,10 +119,10 @@ bool supervise(const Command& command, const RunLock& lock, const Sources& from)
   return loss.is_lost();
 }
 
-int report_exec_failure(const RunOptions& options, int trouble) {
+int report_exec_failure(const RunOptions& options, int exec_error) {
   return report_failure(
-      trouble == ENOENT ? status::not_found : status::not_executable,
-      fmt::format("{}: {}", options.command.front(), std::generic_category().message(trouble)));
+      exec_error == ENOENT ? status::not_found : status::not_executable,
+      fmt::format("{}: {}", options.command.front(), std::generic_category().message(exec_error)));
 }
 
 }  // namespace memcachedlock::cli

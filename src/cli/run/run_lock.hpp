@@ -6,8 +6,8 @@
 #include <string>
 #include <vector>
 
-#include "cli/run_options.hpp"
-#include "cli/wake.hpp"
+#include "cli/run/run_options.hpp"
+#include "cli/run/wake.hpp"
 #include "memcachedlock/inspect.hpp"
 #include "memcachedlock/lock_set.hpp"
 
@@ -18,9 +18,10 @@ struct RunLock {
 
   /// Returns the state in memcached of each key that is not free.
   [[nodiscard]] std::vector<LockStatus> inspect_keys() const;
-  /// Names the lock in a message. With several keys, set `together` if the message is about all of
-  /// them. Otherwise it is about at least one of them.
-  [[nodiscard]] std::string name(bool together = false) const;
+  /// Whether a message is about at least one of the keys, or about all of them.
+  enum class About { any_key, all_keys };
+  /// Names the lock in a message.
+  [[nodiscard]] std::string name(About about = About::any_key) const;
   /// Returns the fencing tokens, separated by spaces, in the order in which the keys were given. A
   /// majority lock has one for each of its servers.
   [[nodiscard]] std::string tokens() const;
@@ -37,7 +38,7 @@ struct RunLock {
   LockSet set;
 };
 
-enum class LockOutcome { yes, not_in_time, interrupted };
+enum class LockOutcome { acquired, timed_out, interrupted };
 
 /// Acquires the lock, and waits for it as long as the options allow. `signal` receives the signal
 /// that has interrupted the wait. Throws what LockSet::lock() throws. Throws UsageError if this

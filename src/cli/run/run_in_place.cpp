@@ -1,4 +1,4 @@
-#include "cli/run_in_place.hpp"
+#include "cli/run/run_in_place.hpp"
 
 #include <fcntl.h>
 #include <fmt/format.h>
@@ -20,13 +20,13 @@
 #include <thread>
 #include <vector>
 
-#include "cli/child.hpp"
 #include "cli/exit_status.hpp"
-#include "cli/nesting.hpp"
-#include "cli/processes.hpp"
 #include "cli/report_errors.hpp"
-#include "cli/run_lock.hpp"
-#include "cli/supervise.hpp"
+#include "cli/run/child.hpp"
+#include "cli/run/nesting.hpp"
+#include "cli/run/processes.hpp"
+#include "cli/run/run_lock.hpp"
+#include "cli/run/supervise.hpp"
 
 namespace memcachedlock::cli {
 
@@ -37,11 +37,11 @@ namespace {
 ///   held NAME TOKENS  from the keeper: it holds the lock
 ///   exit STATUS       from the keeper: it does not hold the lock, and the process is to exit
 ///   not begun         to the keeper: the command could not be executed
-struct Line {
+struct Channel {
   int command = -1;
   int keeper = -1;
 
-  Line() {
+  Channel() {
     std::array<int, 2> ends{};
     if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, ends.data()) != 0) {
       throw std::system_error(errno, std::generic_category(), "socketpair");
@@ -77,7 +77,7 @@ LockOutcome acquire_for(pid_t process, RunLock& lock, const Sources& from) {
   int signal = 0;
   for (;;) {
     const LockOutcome outcome = acquire(lock, from, signal);
-    if (outcome != LockOutcome::yes || !is_stopped(process)) return outcome;
+    if (outcome != LockOutcome::acquired || !is_stopped(process)) return outcome;
     lock.set.waive_at_least();
     lock.set.unlock();
     constexpr std::chrono::milliseconds between_checks{50};
@@ -87,13 +87,13 @@ LockOutcome acquire_for(pid_t process, RunLock& lock, const Sources& from) {
 
 /// Holds the lock for `process` until the command that it executes has ended. If the lock is not
 /// acquired, returns the status with which `process` is to exit.
-int keep_for(pid_t process, const Sources& from, int line, const CommonOptions& common,
+int keep_for(pid_t process, const Sources& from, int channel, const CommonOptions& common,
              const RunOptions& options) {
   RunLock lock(common, options);
   const LockOutcome outcome = acquire_for(process, lock, from);
   if (outcome == LockOutcome::interrupted) return status::fine;
-  if (outcome == LockOutcome::not_in_time) return options.conflict_status;
-  send_message(line, fmt::format("{}{} {}", lock_is_held, holder_name(), lock.tokens()));
+  if (outcome == LockOutcome::timed_out) return options.conflict_status;
+  send_message(channel, fmt::format("{}{} {}", lock_is_held, holder_name(), lock.tokens()));
   const Command command{[&](int number) {
                           send(from.process, number);
                           send(from.process, SIGCONT);  // the process may be stopped
@@ -104,7 +104,7 @@ int keep_for(pid_t process, const Sources& from, int line, const CommonOptions& 
                         [&] { return has_ended(from.process); }, [] { return false; },
                         [] { return pid_t{0}; }};
   const bool lost = supervise(command, lock, from);
-  if (!receive_message(line).empty()) lock.set.waive_at_least();
+  if (!receive_message(channel).empty()) lock.set.waive_at_least();
   (void)lock.release(lost);
   return status::fine;
 }
@@ -131,7 +131,7 @@ void close_all_but(std::array<int, 2> kept) {
 }
 
 /// Starts the process that keeps the lock for this one.
-void start_keeper(const Line& line, const CommonOptions& common, const RunOptions& options) {
+void start_keeper(const Channel& channel, const CommonOptions& common, const RunOptions& options) {
   const pid_t process = getpid();
   const int self = open_own_process();
   const pid_t between = fork();
@@ -142,16 +142,17 @@ void start_keeper(const Line& line, const CommonOptions& common, const RunOption
     const int null = open("/dev/null", O_RDWR | O_CLOEXEC);
     dup2(null, STDIN_FILENO);
     dup2(null, STDOUT_FILENO);
-    close_all_but({self, line.keeper});
+    close_all_but({self, channel.keeper});
     Child::hide();
     const int result = report_errors([&] {
-      return keep_for(process, {catch_signals_for_command(), self}, line.keeper, common, options);
+      return keep_for(process, {catch_signals_for_command(), self}, channel.keeper, common,
+                      options);
     });
-    send_message(line.keeper, fmt::format("{}{}", exits_with, result));
+    send_message(channel.keeper, fmt::format("{}{}", exits_with, result));
     // exit() lets background threads finish removing entries from memcached, _exit() would not.
     std::exit(0);
   }
-  close(line.keeper);
+  close(channel.keeper);
   while (waitpid(between, nullptr, 0) < 0 && errno == EINTR) {
   }
 }
@@ -166,9 +167,9 @@ int run_in_place(const CommonOptions& common, const RunOptions& options) {
         "--no-fork can't be used by a process that adopts other processes, such as the first one "
         "of a container: it would become the parent of the process that keeps the lock");
   }
-  const Line line;
-  start_keeper(line, common, options);
-  const std::string message = receive_message(line.command);
+  const Channel channel;
+  start_keeper(channel, common, options);
+  const std::string message = receive_message(channel.command);
   if (message.starts_with(exits_with)) return std::stoi(message.substr(exits_with.size()));
   if (!message.starts_with(lock_is_held)) {
     return report_failure(status::system, "the process that was to keep the lock has ended");
@@ -181,9 +182,9 @@ int run_in_place(const CommonOptions& common, const RunOptions& options) {
   for (std::string& word : words) arguments.push_back(word.data());
   arguments.push_back(nullptr);
   execvp(arguments.front(), arguments.data());
-  const int trouble = errno;
-  send_message(line.command, "not begun");
-  return report_exec_failure(options, trouble);
+  const int exec_error = errno;
+  send_message(channel.command, "not begun");
+  return report_exec_failure(options, exec_error);
 }
 
 }  // namespace memcachedlock::cli

@@ -1,4 +1,4 @@
-#include "cli/processes.hpp"
+#include "cli/run/processes.hpp"
 
 #include <fmt/format.h>
 #include <unistd.h>

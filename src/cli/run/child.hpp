@@ -7,7 +7,7 @@
 #include <string>
 #include <vector>
 
-#include "cli/processes.hpp"
+#include "cli/run/processes.hpp"
 #include "cli/signals.hpp"
 
 namespace memcachedlock::cli {
@@ -41,7 +41,7 @@ class Child {
   Child& operator=(const Child&) = delete;
 
   /// After the end: the errno of a failed exec(), or 0.
-  [[nodiscard]] int trouble() const noexcept { return trouble_; }
+  [[nodiscard]] int exec_error() const noexcept { return exec_error_; }
   /// Passes a signal on. A signal that the terminal has sent to both processes is not sent again.
   /// After the end, the signal goes to all processes that are left.
   void forward(ReceivedSignal signal);
@@ -85,13 +85,13 @@ class Child {
   bool has_ended_ = false;
   bool wants_terminal_ = false;  // stopped until it gets the terminal; we can't stop
   int exec_failure_ = -1;        // pipe for the errno of exec()
-  int trouble_ = 0;
+  int exec_error_ = 0;
   int status_ = 0;
   pid_t guard_ = -1;
   int guard_pipe_ = -1;
   bool had_children_ = false;  // before the command, such as a shell's >(tee)
   Passed passed_;
-  bool was_asked_to_end_ = false;  // by SIGTERM or SIGINT
+  bool has_end_request_ = false;  // by SIGTERM or SIGINT
 };
 
 }  // namespace memcachedlock::cli

@@ -3,9 +3,9 @@
 
 #include <functional>
 
-#include "cli/child.hpp"
-#include "cli/run_lock.hpp"
-#include "cli/wake.hpp"
+#include "cli/run/child.hpp"
+#include "cli/run/run_lock.hpp"
+#include "cli/run/wake.hpp"
 
 namespace memcachedlock::cli {
 
@@ -23,8 +23,8 @@ struct Command {
 /// RunOptions::on_lost says. Returns whether the lock was lost.
 bool supervise(const Command& command, const RunLock& lock, const Sources& from);
 
-/// Reports that the command could not be executed, and returns the exit status. `trouble` is the
+/// Reports that the command could not be executed, and returns the exit status. `exec_error` is the
 /// errno of exec().
-int report_exec_failure(const RunOptions& options, int trouble);
+int report_exec_failure(const RunOptions& options, int exec_error);
 
 }  // namespace memcachedlock::cli

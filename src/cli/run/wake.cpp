@@ -1,4 +1,4 @@
-#include "cli/wake.hpp"
+#include "cli/run/wake.hpp"
 
 #include <poll.h>
 #include <sys/eventfd.h>
@@ -28,9 +28,9 @@ WakeFd::WakeFd() : descriptor_(eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK)) {
 
 WakeFd::~WakeFd() { close(descriptor_); }
 
-void WakeFd::ring() const noexcept { eventfd_write(descriptor_, 1); }
+void WakeFd::notify() const noexcept { eventfd_write(descriptor_, 1); }
 
-bool WakeFd::rang() const noexcept {
+bool WakeFd::take_notification() const noexcept {
   eventfd_t count = 0;
   return eventfd_read(descriptor_, &count) == 0;
 }
@@ -52,10 +52,10 @@ void pass_on(ReceivedSignal signal, int process) {
   if (signal.number != 0 && signal.sender != getppid()) send(process, signal.number);
 }
 
-void wait_for(const Sources& from, const WakeFd& bell,
+void wait_for(const Sources& from, const WakeFd& wake_fd,
               std::optional<std::chrono::steady_clock::time_point> until) {
   std::array<pollfd, 3> all{
-      {{from.signals, POLLIN, 0}, {bell.descriptor(), POLLIN, 0}, {from.process, POLLIN, 0}}};
+      {{from.signals, POLLIN, 0}, {wake_fd.descriptor(), POLLIN, 0}, {from.process, POLLIN, 0}}};
   int limit = -1;
   if (until) {
     const auto left = std::chrono::ceil<milliseconds>(*until - std::chrono::steady_clock::now());

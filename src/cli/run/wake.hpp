@@ -17,9 +17,9 @@ class WakeFd {
   ~WakeFd();
   WakeFd(const WakeFd&) = delete;
   WakeFd& operator=(const WakeFd&) = delete;
-  void ring() const noexcept;
-  /// Returns whether ring() was called since the last call of rang().
-  [[nodiscard]] bool rang() const noexcept;
+  void notify() const noexcept;
+  /// Returns whether notify() was called since the last call of take_notification().
+  [[nodiscard]] bool take_notification() const noexcept;
   [[nodiscard]] int descriptor() const noexcept { return descriptor_; }
 
  private:
@@ -42,8 +42,8 @@ void send(int process, int signal);
 /// on. The parent is a service manager, which has sent them to that process too.
 void pass_on(ReceivedSignal signal, int process);
 
-/// Waits until a signal arrives, the process ends, `bell` rings, or `until` has passed.
-void wait_for(const Sources& from, const WakeFd& bell,
+/// Waits until a signal arrives, the process ends, `wake_fd` rings, or `until` has passed.
+void wait_for(const Sources& from, const WakeFd& wake_fd,
               std::optional<std::chrono::steady_clock::time_point> until);
 
 }  // namespace memcachedlock::cli
