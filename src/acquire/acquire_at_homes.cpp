@@ -50,7 +50,7 @@ Contender& AcquireAtHomes::contender() {
 }
 
 /// A server that does not answer may have been removed from the server list. If the list has
-/// changed, asks again by the new one.
+/// changed, retries with the new one.
 AcquireAtHomes::Result AcquireAtHomes::try_acquire(Contender::Queueing queueing,
                                                    HandedOverLock* given) {
   try {
@@ -129,7 +129,7 @@ std::optional<AcquireAtHomes::Result> AcquireAtHomes::try_second_home() {
     const auto waited = Clock::now() - first_home_->first.started;
     return Busy{std::clamp<Clock::duration>(waited / 4, milliseconds(1), longest_second_pause)};
   }
-  // Only the other server counts now, so the queue is there.
+  // Only the other server is needed now, so the waiter joins the queue there.
   const bool goes_there = is_held && waits;
   give_up_first_home();
   if (const auto* const guarded = std::get_if<Contender::Guarded>(&answer)) return *guarded;

@@ -47,13 +47,13 @@ class AcquireAtHomes {
     Granted first;
     std::optional<Granted> second;
   };
-  /// Ask again after `pause`, because another client holds the key at its second home server, or
-  /// the server list keeps changing.
+  /// The caller must retry after `pause`, because another client holds the key at its second home
+  /// server, or the server list keeps changing.
   struct Busy {
     Clock::duration pause;
   };
-  /// For event loops: ask again at once, in the background thread of server(). So a silent server
-  /// delays only its own thread.
+  /// An event loop must retry at once, in the background thread of server(). So an unresponsive
+  /// server delays only its own thread.
   struct RetryNow {};
   using Result = std::variant<Acquired, Contender::Contended, Contender::Guarded,
                               Contender::PauseFirst, Busy, RetryNow>;
@@ -61,9 +61,9 @@ class AcquireAtHomes {
   Result try_acquire(Contender::Queueing queueing) { return try_acquire(queueing, nullptr); }
   Result receive(HandedOverLock& given) { return try_acquire({.until = Contender::never}, &given); }
 
-  /// The lock at the server that is asked first.
+  /// The lock at its first home server.
   [[nodiscard]] const LockAt& lock() const noexcept { return lock_; }
-  /// The server that the next request asks.
+  /// The server to which the next request goes.
   [[nodiscard]] Server& server() const {
     return first_home_ ? *first_home_->other : lock_.server();
   }
@@ -93,7 +93,7 @@ class AcquireAtHomes {
  private:
   Result try_acquire(Contender::Queueing queueing, HandedOverLock* given);
   Result try_homes(Contender::Queueing queueing, HandedOverLock* given);
-  /// Acts on an answer of the first server. Returns nothing if a server is to be asked at once.
+  /// Acts on an answer of the first server. Returns nothing if another request must follow at once.
   std::optional<Result> act_on(Contender::Attempt answer);
   std::optional<Result> try_second_home();
   /// Continues at `where`; null: at the server that the client's server list names now.

@@ -20,8 +20,8 @@ struct FleetServer {
   Server* server = nullptr;
   std::optional<SeenItem> seen = {};
   std::string error = {};        ///< why its item can't be used
-  bool is_unresponsive = false;  ///< the trouble is that it does not answer
-  bool gone = false;             ///< the caller says that it is dead for good, so it is not asked
+  bool is_unresponsive = false;  ///< the error is a missing answer
+  bool gone = false;             ///< the caller says that it is dead for good, so it is not read
 
   /// Null if the server has no item, or one that is not ours.
   [[nodiscard]] const ServerItem* item() const { return seen ? seen->item.get() : nullptr; }
@@ -35,7 +35,7 @@ struct FleetServer {
   void write(const Server::MakeItem& make);
 };
 
-/// Reads the items of all that are not gone, so that silent servers cost one time limit together.
+/// Reads the items of all that are not gone, in parallel, so that their timeouts don't add up.
 void read_at_once(std::span<FleetServer> servers);
 /// Whether both items have the same id, so that the two addresses lead to one server.
 bool is_same_server(const FleetServer& one, const FleetServer& other);
@@ -47,7 +47,7 @@ bool has_server(const Routing& list, const Server& server);
 class Fleet {
  public:
   /// Reads the items of all servers in the lists `roots`, and in the lists that these items have.
-  /// Servers that are `gone` are not asked.
+  /// Servers that are `gone` are not read.
   Fleet(CurrentLists& lists, const std::vector<const Routing*>& roots,
         const std::vector<ServerAddress>& gone = {});
 

@@ -140,7 +140,7 @@ Signs read_signs(CurrentLists& lists, const Fleet& fleet, const Routing& to) {
   return signs;
 }
 
-/// Refuses to take a move back if the list to which it leads is already in force alone somewhere.
+/// Refuses to undo a move if the list to which it leads is already in force alone somewhere.
 void check_way_back(const Fleet& fleet, const Signs& signs) {
   const Routing& from = *signs.from;
   const bool has_ended =

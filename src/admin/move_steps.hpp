@@ -32,7 +32,7 @@ class MoveSteps {
   bool is_begun();
   /// Writes the new list alone to all servers of both lists.
   bool finish();
-  /// Takes back a move that leads from the new list to another one, before any lock is held by the
+  /// Undoes a move that leads from the new list to another one, before any lock is held by the
   /// other list alone.
   bool go_back();
   /// The longest lease that a server of the lists knows of.

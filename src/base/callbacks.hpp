@@ -12,8 +12,9 @@
 
 namespace memcachedlock::detail {
 
-/// Functions of the program that a thread calls on behalf of the threads that it waits for. Those
-/// must not call them, because a function may need a lock that the waiting thread holds.
+/// Functions of the program that a thread calls on behalf of the threads that it waits for. The
+/// helper threads must not call them, because a function may need a lock that the waiting thread
+/// holds.
 class Callbacks {
  public:
   /// While it lives, functions of the program that this thread would call go to `there`.
@@ -28,7 +29,7 @@ class Callbacks {
     Callbacks& there_;
   };
 
-  /// Where this thread forwards such functions to; null if it calls them itself.
+  /// Returns where this thread forwards callbacks to, or null if it calls them itself.
   [[nodiscard]] static Callbacks* of_this_thread() noexcept;
   void add(std::function<void()> callback);
   /// Calls the functions as they come, until `threads` threads have ended. Returns false in a child

@@ -48,7 +48,7 @@ void notify(const ClientOptions& options, const Deliver& deliver, const Own& own
     if (depth == 0) return forward({options.observer, own()});
     if (buffered_events == nullptr) buffered_events = new std::vector<BufferedEvent>;
     buffered_events->push_back({options.observer, own()});
-  } catch (const std::exception&) {  // no memory: the notice is lost
+  } catch (const std::exception&) {  // no memory: the event is lost
   }
 }
 
@@ -124,7 +124,7 @@ EventBuffer::~EventBuffer() {
     }
     try {
       forward(std::move(one));
-    } catch (const std::exception&) {  // no memory: the notice is lost
+    } catch (const std::exception&) {  // no memory: the event is lost
     }
   }
 }

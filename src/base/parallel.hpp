@@ -36,7 +36,7 @@ void in_parallel(Parts& parts, const F& what) {
   left.reserve(parts.size());
   for (Part& part : parts) {
     try {
-      const SignalMask none;  // inherited: signals are for the program's own threads
+      const SignalMask none;  // the new thread inherits the mask, and so gets no signals
       threads.emplace_back([&what, &part, &there = others->callbacks] {
         const Callbacks::Forwarding forwarding(there);
         what(part);
@@ -54,8 +54,8 @@ void in_parallel(Parts& parts, const F& what) {
   }
 }
 
-/// The same for a vector or a span, and a `what` that may throw. When all calls have ended, throws
-/// the error of the first part that has one.
+/// in_parallel() for a vector or a span, and a `what` that may throw. When all calls have ended,
+/// throws the error of the first part that has one.
 template <class Parts, class F>
 void in_parallel_or_throw(Parts& parts, const F& what) {
   std::vector<std::exception_ptr> errors(parts.size());

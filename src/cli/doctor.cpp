@@ -237,8 +237,8 @@ int doctor(const CommonOptions& common) {
   Severity overall = Severity::ok;
   nlohmann::json all = nlohmann::json::array();
   const auto of_list = findings_of(client.servers());
-  // In turn: checks that overlap could use up threads or descriptors, and a healthy server would be
-  // blamed for that.
+  // The servers are checked one by one, because overlapping checks could use up threads or
+  // descriptors, and a healthy server would be blamed for that.
   for (const ServerAddress& server : client.servers()) {
     const Diagnosis found = diagnose(client, server);
     auto findings = findings_of(found);

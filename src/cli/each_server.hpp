@@ -1,4 +1,4 @@
-// Asks all servers of a client, so that one that hangs does not use up the time of the others.
+// Queries all servers of a client, so that one that hangs does not use up the time of the others.
 #pragma once
 
 #include <algorithm>
@@ -12,10 +12,10 @@
 
 namespace memcachedlock::cli {
 
-/// Returns the results of `ask(server)`, in the order of MemcachedClient::servers(). The calls run
-/// in turn, which needs few threads and descriptors. But a call that lasts goes on beside the next
-/// ones, so that all begin in the first half of `limit`. If no thread can be made, a call runs when
-/// its result is read.
+/// Returns the results of `query(server)`, in the order of MemcachedClient::servers(). The calls
+/// run in turn, which needs few threads and descriptors. But a call that lasts goes on beside the
+/// next ones, so that all begin in the first half of `limit`. If no thread can be made, a call runs
+/// when its result is read.
 template <class Query>
 auto query_each_server(const MemcachedClient& client, std::chrono::milliseconds limit,
                        const Query& query) {

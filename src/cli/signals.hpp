@@ -20,8 +20,8 @@ struct ReceivedSignal {
 /// These signals are left alone: SIGKILL and SIGSTOP; those that a process causes itself by an
 /// error, such as SIGSEGV and SIGPIPE; SIGTTIN and SIGTTOU; and those that are ignored.
 int catch_signals();
-/// The same for a process that passes the signals on to a command. It always gets SIGCHLD, and
-/// ignores SIGPIPE.
+/// catch_signals() for a process that passes the signals on to a command. It always gets SIGCHLD,
+/// and ignores SIGPIPE.
 int catch_signals_for_command();
 /// Returns whether `signal` ends a process that does not handle it.
 bool ends_a_process(int signal);

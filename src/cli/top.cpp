@@ -115,7 +115,7 @@ class Screen {
 };
 
 // The longest time for the list of one server. Keys and signals are read only after all servers
-// have been asked.
+// have been queried.
 constexpr milliseconds max_listing{2'000};
 
 struct ServerSample {

@@ -69,7 +69,7 @@ void check_addresses(CurrentLists& lists, Server& server, const Key& key) {
   const std::vector<std::string> addresses = server.all_addresses();
   if (addresses.size() < 2) return;
   Ids before;
-  // The ids count only if two rounds are alike, because an item may be made or lost between two
+  // The ids are trusted only if two rounds agree, because an item may be made or lost between two
   // answers.
   for (int tries = 0; tries < 4; ++tries) {
     const Ids now = ids_at(addresses, server, key, lists.options());

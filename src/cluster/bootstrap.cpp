@@ -40,8 +40,8 @@ bool is_further(const ServerItem& one, const ServerItem& other) {
   return other.next && other.next->text == one.list.text;
 }
 
-/// Asks all other servers, except those in `unresponsive`, and adds those that do not answer. `id`
-/// is that of the item of `here`, which shows by what other names the lists know it.
+/// Reads the items of all other servers, except those in `unresponsive`, and adds those that do not
+/// answer. `id` is that of the item of `here`, which shows by what other names the lists know it.
 Known query_others(CurrentLists& lists, const Server& here, std::uint64_t id, const Key& key,
                    std::vector<const Server*>& unresponsive) {
   Known known;
@@ -126,9 +126,9 @@ void check_cas(Server& server, const SeenItem& made, const Key& key) {
   raise_no_cas(server, key);
 }
 
-/// Gives the list of the view to all of its servers, if none of them has a confirmed one. Writes
-/// all items unconfirmed first, and then confirms them with the highest of their numbers. Stops if
-/// another client interferes. Only the writes need the order of the list.
+/// Gives the client's current list to all of its servers, if none of them has a confirmed one.
+/// Writes all items unconfirmed first, and then confirms them with the highest of their numbers.
+/// Stops if another client interferes. Only the writes need the order of the list.
 void begin_list(CurrentLists& lists, const Key& key, milliseconds lease) {
   const Routing& list = *lists.membership().list;
   const auto check = [&](Server& server, const Snapshot& seen) {
@@ -215,14 +215,15 @@ void bootstrap_server_item(CurrentLists& lists, Server& here, const Key& key, mi
   if (!seen.server_item) return;
   check_cas(here, *seen.server_item, key);
   if (!seen.server_item->item || seen.server_item->item->confirmed) return;
-  // Asks again, now that this item exists. A client that moves the list will read this item, or has
-  // already written what is read here.
+  // The other servers are read again, now that this item exists. A client that moves the list will
+  // read this item, or has already written what is read here.
   ServerItem item = *seen.server_item->item;
   const Known second = query_others(lists, here, item.id, key, unresponsive);
   if (!second.best) return;
   check_one_server(lists, here, key);
-  // The other servers use a shared number at once, and may restart. So it is stored here first. An
-  // equal one is that of this item: to raise it would undo the work of the client that shares it.
+  // The other servers use a shared number at once, and may restart. So it is stored here first. If
+  // their number equals this item's, another client is sharing it, and raising it would undo that
+  // work.
   if (item.number < second.highest) {
     item.number = std::min(second.highest + 2, ServerItem::max_number);
     seen = replace_item(here, key.text(), item, seen.server_item->cas);

@@ -11,8 +11,8 @@
 namespace memcachedlock::detail {
 
 /// Makes or confirms the item of the server `here`, with the lists that the other servers have. If
-/// all of them answer and none has a list, all get that of the view. Another client may interfere.
-/// So the caller reads the item again, and calls this again if it is not confirmed.
+/// all of them answer and none has a list, all get the client's current list. Another client may
+/// interfere. So the caller reads the item again, and calls this again if it is not confirmed.
 ///
 /// Throws Unavailable if a server is needed that does not answer, ServersDiffer, ServerError.
 void bootstrap_server_item(CurrentLists& lists, Server& here, const Key& key,

@@ -28,9 +28,9 @@ namespace memcachedlock::detail {
 /// admit() returns only if this client and the server agree on the server lists.
 ///
 /// Each server keeps the server list in an item of its own. A client writes its lock at the server
-/// that its own list names, and reads that item in the same request. The lock counts only if it is
-/// held at all servers for which the item asks. As the write comes first, that lease began before
-/// any later change of the item. PROTOCOL.md, "One server list", says why that is enough.
+/// that its own list names, and reads that item in the same request. The lock is acquired only if
+/// it is held at all servers that the item requires. As the write comes first, that lease began
+/// before any later change of the item. PROTOCOL.md, "One server list", says why that is enough.
 ///
 /// Thread safe. No mutex is held during a request.
 class Cluster {
@@ -67,7 +67,7 @@ class Cluster {
   [[nodiscard]] bool is_item_current(Server& server, const std::optional<SeenItem>& seen,
                                      std::uint64_t start, std::chrono::milliseconds lease) const;
   /// Whether the server's item, as read with a renewal, allows a lease of this length. If not, the
-  /// caller asks admit(). Makes no request. Throws ServersDiffer.
+  /// caller must call admit(). Makes no request. Throws ServersDiffer.
   bool allows_renewal(Server& server, const std::optional<SeenItem>& seen,
                       std::chrono::milliseconds lease, const Key& key);
   /// Throws ServersDiffer or ServerError if the item contradicts the server lists of this client.

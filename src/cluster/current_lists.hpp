@@ -24,9 +24,9 @@ struct Membership {
   friend bool operator==(const Membership&, const Membership&) = default;
 };
 
-/// The view begins with the list that the client was given, and changes only by moves that the
-/// items of servers show. Views stay at their addresses, so they can be compared by address. Thread
-/// safe. Makes no requests.
+/// The membership begins with the list that the client was given, and changes only by moves that
+/// the items of servers show. Membership objects never move, so they can be compared by address.
+/// Thread safe. Makes no requests.
 class CurrentLists {
  public:
   /// `servers` is a server list, or `OLD>NEW` while it changes. Throws InvalidServers. `options`
@@ -49,7 +49,7 @@ class CurrentLists {
   /// Returns the list in an item of the server `at`. Throws ServerError if the text is no valid
   /// list.
   const Routing& routing_of(const MarkedList& list, const Server& at, const Key& key);
-  /// Whether the last move that this client has seen leads from `list` to the list of `view`.
+  /// Whether the last move that this client has seen leads from `list` to the list of `membership`.
   [[nodiscard]] bool precedes(const MarkedList& list, const Server& at,
                               const Membership& membership) const;
   /// Reports a move to the observer once it has ended. The caller must not hold a mutex.
@@ -60,11 +60,11 @@ class CurrentLists {
                                     const std::string& why, const Key& key);
 
  private:
-  /// Returns the list that an item means, or null. Looks among those of the view, and those that
-  /// the client was given.
+  /// Returns the list that an item means, or null. Searches the lists of the membership, and those
+  /// that the client was given.
   [[nodiscard]] const Routing* find_matching(const MarkedList& list, const Server& at) const;
   void check_mark(const Server& at, const MarkedList& list, const Key& key);
-  /// Returns the view that follows the current one, according to an item.
+  /// Returns the membership that follows the current one, according to an item.
   [[nodiscard]] Membership membership_after(Server& at, const SeenItem& seen, const Key& key);
   [[nodiscard]] Membership membership_in_move(const Server& at, const ServerItem& item,
                                               bool was_never_lost, const Key& key);

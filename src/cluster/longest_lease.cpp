@@ -36,8 +36,8 @@ void raise_longest_lease(CurrentLists& lists, Server& here, const Key& key,
                         key.text(), other.from->name());
     }
   };
-  // All are read before one is written to, because a lease that one server knows counts as known to
-  // all of them.
+  // All are read before one is written to, because clients assume that all servers know a lease
+  // that one of them knows.
   std::vector<OtherAnswer> others = send_to_all(other_servers(lists.membership(), &here), key);
   check(others);
   const auto own = here.read_item(key.text()).server_item;

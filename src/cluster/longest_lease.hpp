@@ -9,8 +9,8 @@
 
 namespace memcachedlock::detail {
 
-/// Raises ServerItem::max_lease to `lease` at all servers of the lists. Any of them may be asked
-/// for it later, when another server's item is made anew or the list is moved. The server `here`
+/// Raises ServerItem::max_lease to `lease` at all servers of the lists. Any of them may be its
+/// source later, when another server's item is made anew or the list is moved. The server `here`
 /// comes last, so its item shows that all servers know the lease.
 ///
 /// Throws Unavailable if `here` does not answer and, if `must`, if another one does not.

@@ -20,7 +20,7 @@ using std::chrono::seconds;
 
 constexpr seconds between_checks{1};
 constexpr seconds marker_lifetime{10};
-// The number of an item in use is a time, and so far higher.
+// No item in use has this number, because their numbers are times in nanoseconds.
 constexpr std::uint64_t marker_number = 1;
 
 class NameCheck final : public Scheduler::Task {

@@ -14,10 +14,10 @@ namespace memcachedlock::detail {
 /// A name may be moved to another server while the old one still runs. Clients that run keep their
 /// connections to the old one, and new clients go to the other. So a client that runs looks the
 /// name up in the background, once a second at most. If the other server is unused, the client
-/// leaves a sign there for 10 s, which keeps new clients from locking.
+/// leaves a marker there for 10 s, which keeps new clients from locking.
 bool has_name_moved(Server& server, const ClientOptions& options);
 
-/// Whether an item is such a sign. Its list is the address of the old server.
+/// Whether an item is the marker of has_name_moved(). Its list is the address of the old server.
 bool is_moved_marker(const ServerItem& item);
 
 }  // namespace memcachedlock::detail

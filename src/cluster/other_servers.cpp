@@ -20,8 +20,8 @@ void read_server_item(OtherAnswer& answer, const Key& key) {
     answer.item = server.read_item(key.text()).server_item;
   } catch (const Unavailable& error) {
     answer.error = error.what();
-    // Only a slow failure counts. A server that refuses at once costs no time, and may soon be
-    // back.
+    // Only a slow failure makes callers avoid the server. A server that refuses at once costs no
+    // time, and may soon be back.
     if (server.took_long(Clock::now() - began)) {
       server.health().avoid_until(Clock::now() + avoided_for);
     }
@@ -68,7 +68,7 @@ void learn_with_others(CurrentLists& lists, Server& at, const SeenItem& seen, co
       if (!is_confirmed(answer.item)) continue;
       try {
         lists.learn(*answer.from, *answer.item, key);
-      } catch (const Error&) {  // that server's own error
+      } catch (const Error&) {  // must not fail a request to another server
       }
       if (lists.membership() != before) break;
     }
@@ -88,7 +88,7 @@ bool find_move(CurrentLists& lists, const Server& unresponsive, const Key& key) 
       if (lists.membership() != before) return true;
     } catch (const ServersDiffer&) {
       throw;
-    } catch (const ServerError&) {  // that server's own error
+    } catch (const ServerError&) {  // must not fail a request to another server
     }
   }
   return false;

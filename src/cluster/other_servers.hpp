@@ -1,4 +1,4 @@
-// Asks the other servers of the lists what they know about the lists.
+// Reads the server lists that the other servers have.
 #pragma once
 
 #include <optional>
@@ -11,8 +11,8 @@
 
 namespace memcachedlock::detail {
 
-/// Returns the servers of the view except `but`. Those that are not known to be silent come first,
-/// and among them those of the new list.
+/// Returns the servers of `membership` except `but`. Those that are not avoided come first, and
+/// among them those of the new list.
 std::vector<Server*> other_servers(const Membership& membership, const Server* but);
 
 /// What a server keeps of itself, or why it could not be read.
@@ -21,11 +21,11 @@ struct OtherAnswer {
   std::optional<SeenItem> item = {};
   std::string error = {};  ///< why there is no answer
 };
-/// Asks all these servers at the same time. If one is slow to fail, its silence is expected for the
-/// next 5 s.
+/// Reads the items of all these servers in parallel. A server that is slow to fail is avoided for 5
+/// s.
 std::vector<OtherAnswer> send_to_all(const std::vector<Server*>& servers, const Key& key);
 
-/// Calls CurrentLists::learn(). Before that throws ServersDiffer, asks the servers that the client
+/// Calls CurrentLists::learn(). If the lists differ, first checks at the servers that the client
 /// has used whether a move explains the item.
 void learn_with_others(CurrentLists& lists, Server& at, const SeenItem& seen, const Key& key);
 /// Asks the other servers whether the lists have changed, because the server `unresponsive` did not

@@ -11,9 +11,9 @@ namespace memcachedlock::detail {
 /// The servers at which a key must be locked, by the item of one of them. While the server list
 /// changes, there may be two.
 struct Placement {
-  bool includes_this_server = false;  ///< at the server that has the item
-  Server* current_home = nullptr;     ///< at another one, by the current list or the old one
-  Server* next_home = nullptr;        ///< at another one, by the new list
+  bool includes_this_server = false;  ///< the server that has the item is a home
+  Server* current_home = nullptr;     ///< another server, by the current or the old list
+  Server* next_home = nullptr;        ///< another server, by the new list
   [[nodiscard]] bool is_only_this_server() const {
     return includes_this_server && current_home == nullptr && next_home == nullptr;
   }

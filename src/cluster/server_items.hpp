@@ -20,8 +20,8 @@ namespace memcachedlock::detail {
 bool is_confirmed(const std::optional<SeenItem>& seen);
 /// The id of an item; 0 if there is none, or if this version can't read it.
 std::uint64_t id_of(const std::optional<SeenItem>& seen);
-/// Replaces the server's item if it still has the CAS id `replaced`. Returns what is there then.
-/// `key` is for errors.
+/// Replaces the server's item if it still has the CAS id `replaced`. Returns the item that the
+/// server has afterwards. `key` is for errors.
 Snapshot replace_item(Server& server, std::string_view key, const ServerItem& item,
                       const Cas& replaced);
 /// Applies `change` to the server's item, which was read as `seen`, until that changes nothing.

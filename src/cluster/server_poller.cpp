@@ -25,8 +25,8 @@ Scheduler::Times poll_after(milliseconds pause) {
   return {due, due + std::chrono::hours(1)};  // no other request is cut short for a poll
 }
 
-/// Lets the server count as silent until the next poll has surely ended. A forked child, which has
-/// no poll, asks it then.
+/// Avoids the server until the next poll has surely ended. The time is limited, because a forked
+/// child has no poll that would end it.
 void avoid_server(const Cluster& cluster, Server& server) {
   const ClientOptions& options = cluster.options();
   const auto poll = shortest_poll_interval + options.connect_timeout + options.operation_timeout;

@@ -1,7 +1,7 @@
 // Polls the servers of majority locks in the background, for as long as their client lives.
 //
-// A restart guard counts from when the first client finds that the server has restarted. So a
-// server that no lock needs just now must be asked too, or it could not stand in for another.
+// A restart guard begins when the first client finds that the server has restarted. So a server
+// that no lock needs just now must be polled too, or it could not stand in for another.
 #pragma once
 
 #include <chrono>
@@ -16,8 +16,7 @@ namespace memcachedlock::detail {
 void poll_servers(const std::shared_ptr<Cluster>& cluster,
                   std::chrono::milliseconds lease) noexcept;
 
-/// Polls a server that was slow to fail twice a second. It is expected to be silent until it
-/// answers.
+/// Polls a server twice a second after a slow failure. Callers avoid the server until it answers.
 void poll_unresponsive_server(const std::shared_ptr<Cluster>& cluster, Server& server,
                               std::chrono::milliseconds lease) noexcept;
 

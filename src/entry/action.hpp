@@ -21,8 +21,7 @@ struct Situation {
   bool must_write = false;         ///< we must write soon, or our entry or the item expires
 };
 
-/// `enter` adds our entry to the record, and `take` replaces an empty record. `leave` removes our
-/// entry, and `stay` renews it.
+/// `refresh_wait` renews our entry, so that other waiters don't remove it as expired.
 enum class Action { remove_expired, enqueue, replace_empty_record, dequeue, refresh_wait, nothing };
 
 /// An acquire that does not wait leaves no entry in the record.

@@ -137,7 +137,7 @@ class PendingRemoval final : public Scheduler::Task {
   static constexpr int most = 10'000;
   /// A late removal only delays a waiter, but a late renewal loses a lock.
   [[nodiscard]] bool can_wait() const noexcept override { return true; }
-  /// An address that no other tasks use as their group.
+  /// Returns an address that is unique to the removals of this server.
   [[nodiscard]] const void* group() const noexcept override { return &lock_.server().name(); }
   /// The checks after unlock() may take as long as its answer would have.
   void on_stop_batch(Scheduler::Batch batch) override {

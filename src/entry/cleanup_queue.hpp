@@ -15,7 +15,7 @@ namespace memcachedlock::detail {
 enum class WasStored {
   yes,
   maybe,
-  removal_sent  ///< it was, and its removal was sent, which fails if others came first
+  removal_sent  ///< its removal was sent, but fails if another client has written first
 };
 
 /// remove_entry() in the background, by the thread that renews leases at that server. It tries
@@ -29,7 +29,7 @@ void schedule_removal(const LockAt& lock, const std::string& acquisition_id,
 /// when no memory is left. Each acquire calls this first, and only the first call allocates. Throws
 /// std::bad_alloc.
 void set_memory_aside();
-/// Whether schedule_removal() can do it: there is room for one more removal, and a thread.
+/// Whether schedule_removal() would succeed: there is room for one more removal, and a thread.
 bool can_schedule_removal(Server& server) noexcept;
 /// Whether unlock() may leave the checks of `count` more removals to the background thread. It may
 /// not in these cases:

@@ -411,7 +411,7 @@ std::optional<Reply> Contender::complete(const Record& found, const Snapshot& sn
           fmt::format("{} was restarted during a request; try again", lock_at().server().name()),
           spec().key.text(), lock_at().server().name());
     }
-    // If the lock must be held at another server too, the fencing token from there counts.
+    // If the lock must be held at another server too, the fencing token comes from there.
     const auto& seen = snapshot.server_item;
     if (seen && (homes_.needs_other_server(*seen) || homes_.is_second_outdated(*seen)))
       return std::nullopt;

@@ -38,16 +38,16 @@ class Contender {
   struct Guarded {
     Clock::time_point until;
   };
-  /// Pause first, so that others can rewrite the record, which has become long.
+  /// The record has become long. The caller must pause, so that other clients can rewrite it.
   struct PauseFirst {
     Clock::time_point until;
   };
-  /// The lock is held at this server, but counts only once it is held at `other`, too.
+  /// The lock is held at this server, but must be acquired at `other` too.
   struct HeldAtOneHome {
     Granted first;
     Server* other = nullptr;
     std::uint64_t floor = 0;    ///< of fencing tokens, while the server list changes
-    bool is_left_over = false;  ///< the new list is in force, so only `other` counts
+    bool is_left_over = false;  ///< the new list is in force, so only `other` is needed
   };
   /// The key must be locked at `where` first; null: at the server that the client's server list
   /// names now.
@@ -70,8 +70,8 @@ class Contender {
   /// Forgets the entry without removing it. Use it if the entry is gone, or belongs to another
   /// thread or the parent process.
   void forget() noexcept;
-  /// Lets granted waiters that the last read has shown unconfirmed expire after their grace. An
-  /// acquire that gives up calls this, because later ones may not watch them for that long either.
+  /// Makes the unconfirmed grants of the last read expire after their grace. An acquire that gives
+  /// up calls this, because later acquires may not watch them for that long either.
   void limit_grants() noexcept;
   [[nodiscard]] Homes& homes() noexcept { return homes_; }
 
@@ -89,12 +89,13 @@ class Contender {
   Attempt try_acquire(Queueing queueing);
   /// Takes over the lock that a holder in this process has handed over.
   Attempt receive(Handoff handoff);
-  /// Asks for several locks of one server, in as few round trips as possible. The next
+  /// Requests several locks of one server, in as few round trips as possible. The next
   /// try_acquire() of each contender acts on the answer, or throws the error. Returns false if
   /// there was an error.
   static bool prefetch(Server& server, std::span<Contender* const> all) noexcept;
   [[nodiscard]] bool has_answer() const noexcept { return answer_.has_value(); }
-  /// Whether that answer is an error, so that the server should not be asked again first.
+  /// Whether that answer is an error, so that no other request to the server should come before
+  /// try_acquire().
   [[nodiscard]] bool has_failed() const noexcept { return answer_ && answer_->error; }
   /// Releases the locks that prefetch() has acquired for these contenders.
   static void release_prefetched(Server& server, std::span<Contender* const> all) noexcept;
@@ -104,7 +105,7 @@ class Contender {
   [[nodiscard]] bool is_queued() const noexcept { return is_in_record_; }
   /// Whether a notification has come that the lock was granted. The next try_acquire() acts on it.
   [[nodiscard]] bool is_notified() const { return wait_.has_grant(); }
-  /// Gives up the entry in the queue, for another thread that takes it over.
+  /// Detaches the entry in the queue, so that another thread can adopt it.
   [[nodiscard]] std::optional<QueueEntry> detach_queue_entry() noexcept;
   void adopt_queue_entry(std::string acquisition_id);
 
@@ -123,7 +124,8 @@ class Contender {
   /// Returns Guarded if `snapshot` shows that the server has restarted, and its guard is closed.
   std::optional<Guarded> find_guard(const Snapshot& snapshot);
   [[nodiscard]] Situation situation(const Record& found, const Reply& reply);
-  /// Writes what is missing before a holder's lease counts. Returns nothing if nothing is missing.
+  /// Sends the next write that a holder's lease needs to be valid. Returns nothing if it needs
+  /// none.
   std::optional<Reply> complete(const Record& found, const Snapshot& snapshot);
   /// Renews the entry of a waiter, so that others don't remove it as expired.
   Reply renew_wait(const Record& found, const Cas& cas);

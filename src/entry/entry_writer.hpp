@@ -73,7 +73,7 @@ class EntryWriter {
   /// Joins the queue for `length`. The entry holds the lock at once if its mode is compatible with
   /// all entries before it.
   Reply enqueue(std::chrono::milliseconds length);
-  /// The same, or add() if there is no record.
+  /// enqueue(), or add() if there is no record.
   Reply enqueue_or_add(std::chrono::milliseconds length);
   /// Begins the lease or the wait of the entry anew. `own` is the entry as it was found.
   Reply extend(const Entry& own, std::chrono::milliseconds length);

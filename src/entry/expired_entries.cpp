@@ -156,7 +156,8 @@ void ExpiredEntries::find(const Record& found, const std::string& acquisition_id
       if (!seen_since_) seen_since_ = now;
       if (!is_our_turn()) expired_.clear();
     } else if (holders_alive) {
-      // Until then, keep the time: waiters that left one dead holder to us will leave us the next.
+      // The time is kept while any holder is doubtful, because waiters that left one expired holder
+      // to us will leave us the next.
       seen_since_.reset();
     }
   }

@@ -19,9 +19,8 @@ namespace memcachedlock::detail {
 /// Used by one thread at a time.
 class ExpiredEntries {
  public:
-  /// Finds the expired entries of a record. `acquisition_id` is our acquisition id. With
-  /// `takes_turns`, the waiters before us get time to remove them first. May ask the server for its
-  /// clock. Throws Unavailable, ServerError.
+  /// Finds the expired entries of a record. With `takes_turns`, the waiters before us get time to
+  /// remove them first. May read the server's clock. Throws Unavailable, ServerError.
   void find(const Record& found, const std::string& acquisition_id, bool takes_turns);
 
   /// Whether it is our turn to remove some.

@@ -39,12 +39,12 @@ struct KeptFence {
 };
 
 /// The home servers of a key. An acquire learns them from the item (`^server`) of each server that
-/// it asks. So clients with different views of the server list can't hold a lock at once.
+/// it contacts. So clients with different server lists can't hold a lock at once.
 class Homes {
  public:
   explicit Homes(const LockAt& lock) : lock_(lock) {}
 
-  /// The owner already holds the key at `first`, and now asks for it at this server. `floor` is the
+  /// The owner already holds the key at `first`, and now acquires it at this server. `floor` is the
   /// lowest epoch of a fencing token from here. If `fence` has no token, the owner gets one here.
   void set_first(Home first, std::uint64_t floor, KeptFence fence);
   [[nodiscard]] const std::optional<Home>& first() const noexcept { return first_; }
@@ -53,8 +53,7 @@ class Homes {
 
   /// Whether the key must be locked at another server, in addition to this one or instead.
   [[nodiscard]] bool needs_other_server(const SeenItem& seen) const;
-  /// Whether a lock at this second server does not count, because the server list has changed
-  /// again.
+  /// Whether a lock at this second server is invalid, because the server list has changed again.
   [[nodiscard]] bool is_second_outdated(const SeenItem& seen) const;
   [[nodiscard]] Placement placement(const ServerItem& item) const;
   /// The epoch for a fencing token. Tokens from servers of the new list are higher than all from

@@ -41,7 +41,7 @@ class QueueWait {
   void note(const Record& found, const Entry& own, const Reply& reply,
             const EntryWriter::Written& written);
   [[nodiscard]] bool has_polled() const noexcept { return polled_ != Clock::time_point{}; }
-  /// Whether others can notify us, and usually do.
+  /// Whether this waiter can be notified, and notifications usually arrive.
   [[nodiscard]] bool is_notifiable() const;
 
   [[nodiscard]] bool has_grant() const {

@@ -11,7 +11,8 @@ namespace memcachedlock::detail {
 
 namespace {
 
-/// The whole id, not only its hash, because a mistake would remove the entry of another holder.
+/// The ring keeps the whole id, not only its hash, because a mistake would remove the entry of
+/// another holder.
 struct ReleasedId {
   std::array<char, 56> text;  // has room for any id of next_acquisition_id()
   std::size_t size;

@@ -93,8 +93,8 @@ Removal remove_entry(Server& server, const Key& key, const std::string& acquisit
     const Snapshot snapshot = append(server, key, std::move(words));
     auto found = record_in(snapshot.lock, acquisition_id);
     if (!found) {
-      // If there is no item, others may have come after our word, and deleted the item when they
-      // left. If the item is another program's, the lock was lost before.
+      // If there is no item, other clients may have acquired the lock after our word, and deleted
+      // the item at their release. If the item is another program's, the lock was lost before.
       maybe_done = maybe_done || !snapshot.lock;
       others_wrote = true;
       return gone(snapshot);

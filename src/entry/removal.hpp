@@ -25,14 +25,15 @@ std::chrono::milliseconds max_lifetime(std::chrono::milliseconds lease);
 /// Returns the lifetime of a record that is rewritten without a new lease. The item's expiry stays.
 Lifetime same_lifetime(const Record& record);
 
-/// Returns the lifetime of a record in which the entry `acquisition_id` is alone and begins a
-/// lease. The item lives longer if others may share the lock, or have lately wanted it. Then they
-/// need not extend its expiry.
+/// Returns the lifetime of a record in which this entry is alone and begins a lease. The item lives
+/// longer if others may share the lock, or have lately wanted it. Then they need not extend its
+/// expiry.
 Lifetime lease_lifetime(std::string_view acquisition_id, const LockSpec& spec);
 
 /// How often an operation is tried again because others change the record at the same time.
 constexpr int max_tries = 64;
-/// The same limit for acquires and releases, because others may be faster for a while.
+/// The limit for acquires and releases. It is higher, because other clients may be faster for a
+/// while.
 constexpr int max_patient_tries = 1'000;
 
 /// Whether the caller's record is probably up to date. If it is `stale`, the entry is removed by a

@@ -39,7 +39,7 @@ bool may_hand_over(const HeldEntry& own, const LocalQueue::Claim& next, const Co
          !next.lock_request().owner.is_named();
 }
 
-/// Makes `lock_request` the holder instead of us, under the acquisition id `acquisition_id`.
+/// Makes `lock_request` the holder instead of us, under a new acquisition id.
 /// Replaces the record if it has only our entry, and appends a word otherwise.
 Handoff write_handoff(const HeldEntry& own, const LockRequest& lock_request,
                       const std::string& acquisition_id, bool& stored) MCL_REQUIRES(own.mutex) {

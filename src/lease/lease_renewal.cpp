@@ -45,7 +45,7 @@ Server::Write LeaseRenewal::next() {
   // expiry.
   if (is_alone && own.lock->capacity == exclusive) request.lifetime.item = lease_;
   request.lifetime.item = std::max(request.lifetime.item, same_lifetime(own.record).item);
-  // So that an earlier request that arrives late is not taken for this one.
+  // COUNT skips the unanswered requests, so that a late one is not mistaken for this one.
   count_ += own.unanswered++;
   sent_ = own.record;
   Entry& next = *sent_.find(own.acquisition_id);
@@ -69,7 +69,7 @@ bool LeaseRenewal::enter_again(const Snapshot& found) {
   const bool has_lost_memory =
       item != nullptr ? item->id != own.server_item_id && item->number > own.fence.epoch
                       : found.includes_server_item;
-  // Newcomers to a MajorityLock keep to the guard, even if this copy was acquired without it.
+  // Newcomers to a MajorityLock keep to the guard, even if this replica was acquired without it.
   const LockOptions& options = own.lock->options;
   const bool has_guard = options.restart_guard != RestartGuard::off || options.majority;
   // If the server's name leads to another server now, the old one may still grant the lock.

@@ -31,9 +31,10 @@ class LeaseRenewal {
   };
   Answer answer(Clock::time_point sent_at, const Snapshot& found) MCL_NO_ANALYSIS;
 
-  /// After `landed`: makes the new lease count for the holder. False if the answer came too late.
+  /// Starts the new lease after answer() has returned `landed`. Returns false if the answer came
+  /// too late.
   bool begin() MCL_NO_ANALYSIS;
-  /// Until when the lease counts if its entry was written, but the item may expire before its end.
+  /// Returns until when the lease is valid if its entry was written, but the item expires earlier.
   [[nodiscard]] Clock::time_point partial_end() const noexcept { return partial_end_; }
 
   [[nodiscard]] HeldEntry& entry() const noexcept { return *own_; }

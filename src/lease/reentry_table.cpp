@@ -14,7 +14,7 @@ namespace memcachedlock::detail {
 namespace {
 
 /// A reservation that its owner will not resume, because the owner has acquired the lock anew. The
-/// destructor gives it back by a request. So the object is made before the mutex is locked.
+/// destructor releases it by a request. So the object is made before the mutex is locked.
 class Displaced {
  public:
   Displaced() = default;

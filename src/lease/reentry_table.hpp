@@ -29,7 +29,7 @@ class ReentryTable {
  public:
   static ReentryTable& instance();
 
-  /// What enter() has found: the owner's lease, counted once more; null if there is none.
+  /// The result of enter(): the owner's lease with one more level, or null if it has none.
   struct Entered {
     std::shared_ptr<KeyLease> lease = {};
     /// The lease is a reservation. Until the caller calls put() or end_resume(), nobody else may
@@ -37,7 +37,7 @@ class ReentryTable {
     bool is_reserved = false;
     /// Another thread of the owner is resuming the reservation: try again soon.
     bool is_busy = false;
-    /// The lease is lost, so the lease was not counted once more.
+    /// The lease is lost, so no level was added.
     bool is_lost = false;
   };
   /// Throws SlotsDiffer or WouldDeadlock if the owner holds the lock in a mode that does not cover

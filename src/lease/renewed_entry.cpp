@@ -146,7 +146,7 @@ void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds limit,
     }
     one.renewal.entry->end(one, started);
   }
-  // Reported when all are unlocked, because an observer may release one of them.
+  // Events are reported when all entries are unlocked, because an observer may release one of them.
   for (const InBackground& one : renewals) again[one.index] = one.renewal.entry->report(one);
 }
 
@@ -169,7 +169,7 @@ std::optional<Scheduler::Times> RenewedEntry::begin(Clock::time_point now, std::
     const auto rest = own.lock.server().health().paused_until();
     if (now >= next_renewal_ && now >= rest) {
       auto lease = std::max(own.lease.load(), own.lock->options.timeout);
-      // No further than LockOptions::max_hold.
+      // The lease must not outlast LockOptions::max_hold.
       if (renews) lease = std::min(lease, std::chrono::ceil<milliseconds>(limit - now));
       renewals.push_back({.renewal = {this, LeaseRenewal(own, lease, RenewalKind::lease)},
                           .index = index,
@@ -204,7 +204,7 @@ void RenewedEntry::end(InBackground& one, Clock::time_point started) {
     constexpr milliseconds shortest_pause{5};
     const auto longest_pause = std::clamp(lease / 20, shortest_pause, milliseconds(1'000));
     if (one.answered) {
-      // The new lease counts as long as the item lasts.
+      // The new lease is valid as long as the item lasts.
       if (renewal.partial_end > own.until.load()) own.until.store(renewal.partial_end);
       one.should_report = conflict_pause_.count() == 0;
       // Try again soon if others wrote first. Otherwise the server accepts no writes, for example

@@ -32,7 +32,7 @@ struct Renewal {
   Server* missing_home = nullptr;       ///< misplaced: where the key must be held, too
   std::string error = {};               ///< misplaced: why the lease can't be renewed
   bool lists_differ = false;            ///< `error` is that of a ServersDiffer
-  Clock::time_point partial_end = {};   ///< no outcome: until when the lease counts anyway
+  Clock::time_point partial_end = {};   ///< no outcome: until when the lease is valid anyway
 
   /// Returns the error text for a renewal without an outcome.
   [[nodiscard]] std::string conflict_message() const;

@@ -35,8 +35,8 @@ constexpr Duration by_any_clock(Duration time) {
   return time + time / 1'000;
 }
 
-/// The longest wait at a time, if a wait must not end late after the machine was suspended. The
-/// system times waits on a clock that stands still meanwhile.
+/// The longest single sleep of a wait that must end on time. The system times sleeps on a clock
+/// that stands still while the machine is suspended.
 constexpr std::chrono::seconds max_sleep{1};
 
 }  // namespace memcachedlock::detail

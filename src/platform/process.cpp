@@ -140,8 +140,8 @@ std::uint64_t random_bits() {
 }
 
 std::string thread_label() {
-  // Has no destructor, because static objects may still use locks after the thread's objects have
-  // ended.
+  // Label has no destructor, because static objects may still use locks after the thread's objects
+  // have ended.
   struct Label {
     unsigned generation;
     std::size_t size;

@@ -55,7 +55,7 @@ class PerProcessForever {
   std::atomic<Node*> node_{nullptr};
 };
 
-/// The same for other objects: the destructor destroys the T of this process.
+/// A PerProcessForever for objects that end: the destructor destroys the T of this process.
 template <class T>
 class PerProcess : public PerProcessForever<T> {
  public:
@@ -75,7 +75,7 @@ std::string next_acquisition_id();
 /// 128 random bits of this process, in hex.
 std::string_view process_random_id();
 
-/// Whether an acquire of this process has made the acquisition id `acquisition_id`.
+/// Whether this process has made the acquisition id.
 bool is_of_this_process(std::string_view acquisition_id);
 
 /// 64 random bits; never 0.

@@ -47,7 +47,8 @@ struct ProcessStops {
     } catch (const std::exception&) {  // no thread, no memory
     }
   }
-  /// Whether all other threads are the library's. The directory has two links more than threads.
+  /// Whether all other threads are the library's. /proc/self/task has one link for each thread, and
+  /// two more.
   static bool is_alone() {
     struct stat tasks {};
     return stat("/proc/self/task", &tasks) == 0 && tasks.st_nlink <= 3 + Scheduler::count();

@@ -25,7 +25,7 @@ class ProcessStop {
   friend struct ProcessStops;
   struct Registration {
     std::stop_source source;
-    unsigned generation;  ///< of the process that has it, or that has stopped it
+    unsigned generation;  ///< of the process that owns the source, or has stopped it
   };
   const std::list<Registration>::iterator registration_;
 };

@@ -40,13 +40,13 @@ struct Threads {
   void stop_all() {
     stopped.store(true);
     for (const auto thread : {&OfServer::acquiring, &OfServer::renewing}) {
-      // All at once, so that a silent server does not use up the time of the others.
+      // All at once, so that an unresponsive server does not use up the time of the others.
       for_each([&](OfServer& one) { (one.*thread).request_stop(); });
       for_each([&](OfServer& one) { (one.*thread).stop(Scheduler::Stop::permanent); });
     }
     notifying.stop(Scheduler::Stop::permanent);
-    // Last, because it may have to cut off requests of the others. Not for good, because static
-    // objects that end later may make requests too.
+    // The watchdog stops last, because it may have to cut off requests of the other threads. It can
+    // start again, because static objects that end later may make requests too.
     watchdog.stop(Scheduler::Stop::temporary);
   }
 
@@ -100,14 +100,14 @@ void Scheduler::prepare() {
 void Scheduler::start() {
   wanted_ = Clock::now();
   if (thread_.joinable() || stopping_) return;
-  const SignalMask none;  // inherited: signals are for the program's own threads
+  const SignalMask none;  // the new thread inherits the mask, and so gets no signals
   thread_ = std::thread([this] { run(); });
   ++threads().running;
 }
 
 void* Scheduler::NodeAllocator::do_allocate(std::size_t size, std::size_t alignment) {
   if (size > sizeof(NodeMemory) || alignment > alignof(NodeMemory))
-    std::terminate();  // no known standard library
+    std::terminate();  // no known standard library has such nodes
   return std::exchange(next_, nullptr);
 }
 
@@ -254,7 +254,7 @@ void Scheduler::run() {
     }
     const auto now = Clock::now();
     if (const auto due = tasks_.begin()->first; due > now) {
-      // Without a pointer to the task, which may be cancelled meanwhile.
+      // The thread sleeps without a pointer to the task, which may be cancelled meanwhile.
       sleep_until(std::min<Clock::time_point>(due, now + max_sleep));
       continue;
     }
@@ -263,7 +263,7 @@ void Scheduler::run() {
       const auto handler = idle_handler_;
       mutex_.unlock();
       try {
-        handler->poll();                 // which may bring a task forward
+        handler->poll();                 // may reschedule a task for an earlier time
       } catch (const std::exception&) {  // no memory for a message
       }
       mutex_.lock();

@@ -1,9 +1,9 @@
 // The background threads of a process. They start when they are first needed, end after 10 s
 // without work, and are joined at exit.
 //
-// Each server has two, so that one server's trouble does not delay requests to others. The first
-// renews leases and removes what failed acquires may have left. The second acquires and releases
-// for event loops, and polls for majority locks.
+// Each server has two, so that a slow server does not delay requests to others. The first renews
+// leases and removes what failed acquires may have left. The second acquires and releases for event
+// loops, and polls for majority locks.
 //
 // Two more serve all. One cuts off slow requests (server/request_deadline.cpp) and runs no user
 // code. The other reports leases that can't be kept, to callbacks that may take their time.
@@ -99,10 +99,10 @@ class Scheduler {
    public:
     virtual ~IdleHandler() = default;
     /// Returns at `until`, or after interrupt(), sometimes earlier. An interrupt() before the call
-    /// counts too.
+    /// also ends the wait.
     virtual void wait_until(Clock::time_point until) = 0;
     virtual void interrupt() = 0;
-    /// Called between two tasks now and then; must not wait.
+    /// Does the handler's work without waiting. Called between tasks, at most once a millisecond.
     virtual void poll() = 0;
 
    protected:
@@ -123,7 +123,7 @@ class Scheduler {
   static bool is_background() noexcept;
   /// How many background threads run.
   static std::size_t count() noexcept;
-  /// Whether the calling thread is this one.
+  /// Whether the caller runs in this scheduler's thread.
   [[nodiscard]] bool is_current() const noexcept;
   /// Whether the process ends, so that no task is called any more.
   static bool are_stopped() noexcept;
@@ -140,7 +140,7 @@ class Scheduler {
   /// Calls `task` once at `times.due`, or earlier if it was already scheduled for an earlier time.
   /// False if the process ends, because no task is called then. Needs no memory while the thread
   /// runs. Throws if the thread can't be started. A task must not be in the schedules of two
-  /// threads; an AsyncTask can move between them.
+  /// threads.
   bool schedule(const std::shared_ptr<Task>& task, Times times);
   /// Lets the thread do some work while it waits for the next task, until it ends. Calls `make` if
   /// it has no such work yet.
@@ -173,7 +173,7 @@ class Scheduler {
   void call(Batch batch, std::chrono::milliseconds limit);
 
   /// Allocates each node in its task, so that scheduling needs no memory. What a failed
-  /// acquire has left must be removed even if there is none.
+  /// acquire has left must be removed even if no memory is left.
   class NodeAllocator final : public std::pmr::memory_resource {
    public:
     void use(NodeMemory& memory) noexcept { next_ = &memory; }

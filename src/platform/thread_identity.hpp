@@ -9,7 +9,7 @@ namespace memcachedlock::detail {
 /// It outlives the thread's thread_local objects, because their destructors may still use locks.
 /// Throws std::bad_alloc and std::system_error, but only at the thread's first call.
 std::shared_ptr<const void> this_thread_life();
-/// The same, but null in a thread that has never called this_thread_life().
+/// Like this_thread_life(), but returns null in a thread that has never called this_thread_life().
 std::shared_ptr<const void> known_thread_life() noexcept;
 
 }  // namespace memcachedlock::detail

@@ -89,7 +89,7 @@ Connection::Connection(const ServerAddress& server, const ClientOptions& options
   set(handle, MEMCACHED_BEHAVIOR_BINARY_PROTOCOL, options.protocol == Protocol::binary ? 1 : 0);
   set(handle, MEMCACHED_BEHAVIOR_SUPPORT_CAS, 1);
   set(handle, MEMCACHED_BEHAVIOR_TCP_NODELAY, 1);
-  // Firewalls forget connections that were silent for some minutes.
+  // Firewalls forget connections that were idle for some minutes.
   set(handle, MEMCACHED_BEHAVIOR_TCP_KEEPALIVE, 1);
   set(handle, MEMCACHED_BEHAVIOR_TCP_KEEPIDLE, 30);
   set(handle, MEMCACHED_BEHAVIOR_CONNECT_TIMEOUT,

@@ -1,5 +1,5 @@
-// One connection to one memcached, with the commands that a lock needs. Only this class and Routing
-// use libmemcached.
+// One connection to one memcached, with the commands that a lock needs. Only this class relies on
+// libmemcached's internals. Routing uses its public hash function.
 #pragma once
 
 #include <atomic>
@@ -55,7 +55,7 @@ struct Snapshot {
   std::optional<Item> lock;  ///< has no value if `as_sent`, unless `cas` wrote it
   std::optional<SeenItem> server_item;
   std::uint64_t start = 0;  ///< ClockReading::start_number() of the server; 0: not read yet
-  bool includes_server_item = false;  ///< `server_item` was asked for: if missing, there is none
+  bool includes_server_item = false;  ///< the request has read the server's item too
   bool as_sent = false;               ///< `lock` has the value that this request sent
   bool sent_again = false;  ///< the request was sent twice, because the first got no answer
   std::int64_t end = 0;     ///< END in the words that were sent
@@ -129,7 +129,7 @@ class Connection {
   void set_limit(std::chrono::milliseconds limit);
   void find_server();
   /// Reads at most `max_keys` by one `gets`. Calls `store(name, value, cas)` for each item that was
-  /// found. `store` returns whether the key was asked for.
+  /// found. `store` returns whether the key was requested.
   template <class Store>
   void fetch(std::span<const std::string_view> keys, const Store& store);
   SeenItem seen_item(std::string_view text, const Cas& cas);

@@ -1,4 +1,4 @@
-// Silence: what a client remembers of a server that does not answer, so that it waits less often.
+// What a client remembers of a server that does not answer, so that fewer requests time out.
 #pragma once
 
 #include <array>
@@ -13,15 +13,14 @@
 
 namespace memcachedlock::detail {
 
-/// Which requests are served one after the other, so that each would wait as long as the one
-/// before.
+/// A queue whose requests are sent one after the other, so that their timeouts would add up.
 enum class QueueKind {
   local_queue,  ///< threads behind the first in a local queue
-  one_thread    ///< what a background thread, or one call for several locks, does in turn
+  one_thread    ///< the requests of a background thread, or of one call for several locks
 };
 
-/// While this object lives, the requests of this thread count as wanted since `time`. They share
-/// the failures of requests that are served in the same way. Other requests share nothing.
+/// Requests in this scope were queued at `time`. If an earlier request of the same queue has timed
+/// out since then, they fail at once with its error. Requests outside a scope are always sent.
 class FailFastScope {
  public:
   FailFastScope(Clock::time_point time, QueueKind how) noexcept;
@@ -44,9 +43,9 @@ class FailFastScope {
 /// Thread safe.
 class ServerHealth {
  public:
-  /// Keeps a slow failure for requests that are served in the same way as this thread's request.
+  /// Keeps a slow failure for the other requests in the queue of this thread's FailFastScope.
   void share(const Error& error);
-  /// Throws that failure if the calling thread's request was wanted before the failure ended.
+  /// Throws that failure if the calling thread's request was queued before the failure ended.
   void throw_if_shared(std::string_view key) const;
   /// To be called when the server has answered.
   void end_sharing() noexcept {
@@ -55,7 +54,7 @@ class ServerHealth {
     }
   }
 
-  /// While silence is expected, callers that can use other servers do not wait for this one.
+  /// Until `time`, callers that can use other servers do not wait for this one.
   void avoid_until(Clock::time_point time) noexcept { avoided_until_.store(time); }
   void stop_avoiding() noexcept { avoid_until(Clock::time_point::min()); }
   [[nodiscard]] bool is_avoided() const { return Clock::now() < avoided_until_.load(); }

@@ -205,7 +205,7 @@ std::optional<SocketAddress> local_address(const std::string& peer) {
 
 }  // namespace
 
-/// The grant sockets of this process, by server.
+/// The notification sockets of this process, by server.
 struct NotificationSocket::All {
   Mutex mutex;
   // A map, because it never moves its elements.
@@ -246,7 +246,7 @@ struct NotificationSocket::Channel {
   int wake_ends[2] = {-1, -1};  // the ends of the pipe
   std::string address;          // empty if the channel could not be opened
   bool is_local = false;        // a loopback address
-  // The program has closed these descriptors, so their numbers may belong to others now.
+  // The program has closed these descriptors, so their numbers may have been reused.
   std::atomic<bool> is_disowned{false};
 };
 
@@ -285,7 +285,7 @@ void NotificationSocket::renew(const std::string& peer) {
   if (const auto before = std::exchange(channel_, std::move(made))) before->interrupt();
 }
 
-/// Drops a channel that can't be read, because a wait for it would end at once.
+/// Closes a channel that can't be read, because a wait for it would end at once.
 void NotificationSocket::close_channel(const std::shared_ptr<Channel>& broken) {
   const MutexLock lock(channel_mutex_);
   if (channel_ != broken) return;

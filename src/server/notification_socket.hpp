@@ -21,7 +21,7 @@
 
 namespace memcachedlock::detail {
 
-/// Takes the notification for one acquisition id, as long as that acquisition waits. Thread safe.
+/// Receives the notification for one acquisition id, as long as that acquire waits. Thread safe.
 class PendingGrant {
  public:
   /// `wake` is called in any thread once there is a grant, and must not block.
@@ -65,7 +65,7 @@ class NotificationSocket {
   /// Notifies a waiter that it holds the lock. Waiters of other processes are notified only if
   /// `others`. Does not block.
   void notify_waiter(const Entry& waiter, const Grant& grant, bool others);
-  /// Sends that datagram, even to a waiter of this process.
+  /// Sends the grant as a datagram, even to a waiter of this process.
   void send(const Entry& waiter, const Grant& grant);
 
   /// Notifies a holder that a client waits behind it, which saves a request when it releases. Does
@@ -98,7 +98,7 @@ class NotificationSocket {
   class Reader {
    public:
     virtual ~Reader() = default;
-    /// Makes this thread read from now on. Must not call the grant socket.
+    /// Makes this thread read from now on. Must not call the NotificationSocket.
     virtual void take_over() noexcept = 0;
 
    protected:
@@ -106,9 +106,9 @@ class NotificationSocket {
     Reader(const Reader&) = default;
     Reader& operator=(const Reader&) = default;
   };
-  /// Returns whether this thread must read now.
+  /// Adds a waiting thread, and returns whether it must read now.
   bool add_reader(Reader& reader);
-  /// Lets another thread read from now on, if this one did.
+  /// Removes a waiting thread. If it was reading, the next one takes over.
   void remove_reader(Reader& reader);
   /// Delivers messages as they arrive. For the thread that reads, if is_open(). Returns after a
   /// message, at `until`, or after interrupt(), and sometimes earlier.

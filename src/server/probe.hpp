@@ -10,13 +10,13 @@
 namespace memcachedlock::detail {
 
 struct ServiceProblem {
-  std::string text;           ///< what it is, and what to do: follows the server's name
-  bool is_transient = false;  ///< the trouble may pass by itself
+  std::string text;           ///< the cause and advice; follows the server's name
+  bool is_transient = false;  ///< the problem may end by itself
 };
 
-/// Asks the server over plain connections, because libmemcached does not report what answered. The
-/// result improves the text of an error that is thrown in any case. Returns nothing for a memcached
-/// without fault, or if there is no answer. Takes at most `operation_timeout`.
+/// Queries the server over plain connections, because libmemcached does not report what answered.
+/// The result improves the text of an error that is thrown in any case. Returns nothing for a
+/// memcached without fault, or if there is no answer. Takes at most `operation_timeout`.
 std::optional<ServiceProblem> identify_service(const ServerAddress& server,
                                                const ClientOptions& options);
 

@@ -126,7 +126,7 @@ Admission RestartTracker::decide(RestartGuard guard, Clock::time_point now,
   if (time) {
     const milliseconds age = std::chrono::seconds(std::max<std::int64_t>(*time - next.made, 0));
     constexpr std::chrono::seconds rounding{2};
-    // The server's age counts only if this epoch began after the one before was last seen.
+    // The item's age is used only if this epoch began after the previous one was last seen.
     // Otherwise the address may now lead to another server, whose age says nothing.
     const bool is_later = now - age - rounding > next.last_before;
     if (!next.follows_another || is_later) {

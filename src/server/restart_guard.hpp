@@ -30,8 +30,8 @@ struct Admission {
 /// A server that loses its memory loses the locks in it, whose leases still run. The guard
 /// therefore keeps acquires waiting until those leases have ended. It counts from when this process
 /// first saw the new epoch, on the process's own clock, so no other host's clock matters. A strict
-/// acquire may also go by the age of the item on the server's clock. That age does not count if the
-/// epoch before was still seen after the item was made. A forked child knows the epochs of its
+/// acquire may also go by the age of the item on the server's clock. That age is ignored if the
+/// previous epoch was still seen after the item was made. A forked child knows the epochs of its
 /// parent.
 ///
 /// Thread safe. Makes no requests. The number never falls. Once open, the guard stays open until
@@ -41,7 +41,7 @@ class RestartTracker {
   /// `least` is ClientOptions::restart_window.
   explicit RestartTracker(std::chrono::milliseconds least) : least_window_(least) {}
 
-  /// Notes how many flushes came before what the server remembers, and the longest lease of clients
+  /// Notes the number of flushes that the server has carried out, and the longest lease of clients
   /// of earlier versions. Since 1.6.25, memcached may keep an item that is read during `flush_all`,
   /// and drop the locks. So an item from before a flush is made anew.
   void note_flushes(std::uint64_t flushes, std::chrono::milliseconds lease);
@@ -66,7 +66,7 @@ class RestartTracker {
   std::optional<std::chrono::milliseconds> observe(const ServerItem& found, std::uint64_t cas,
                                                    std::chrono::milliseconds lease,
                                                    std::uint64_t start, Clock::time_point now);
-  /// Whether the item of an earlier epoch has come back. `sent_at` is when it was asked for. No
+  /// Whether the item of an earlier epoch has come back. `sent_at` is when it was requested. No
   /// restart brings an item back, so two servers must have answered.
   [[nodiscard]] bool has_come_back(const ServerItem& found, Clock::time_point sent_at) const;
   /// Whether the item was written since it was last seen, but never lost. Its server list has then
@@ -98,7 +98,7 @@ class RestartTracker {
     std::chrono::milliseconds max_lease{0};  // the longest one seen or used so far
     bool follows_another = false;            // an earlier epoch was known
     bool waited_out = false;                 // the leases from before this epoch have ended
-    std::uint64_t flushes = 0;               // how many came before what the server remembers
+    std::uint64_t flushes = 0;               // how many flushes the server has carried out
     std::array<std::uint64_t, 8> former{};   // the last ids before this one
     std::size_t replaced = 0;                // how many ids came before this one
   };

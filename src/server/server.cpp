@@ -23,8 +23,8 @@ namespace {
 
 using std::chrono::milliseconds;
 
-// One connection for each background thread that may ask a server: the server's own two, and those
-// of observers that make requests themselves.
+// One connection for each background thread that may send requests to a server: the server's own
+// two, and those of observers that make requests themselves.
 constexpr std::size_t background_connections = 4;
 
 constexpr std::time_t forever = 0;
@@ -70,8 +70,8 @@ void Server::raise(const Failure& failure, std::string_view key) {
         fmt::format("{} does not answer as memcached does: {}{}", name_, failure.what(), concerned),
         std::string(key), name_);
   }
-  // A server that does not understand a request may wait for more of it. It is then as silent as
-  // one that is down, so the error is the same.
+  // A server that does not understand a request may wait for more of it. It then times out like a
+  // server that is down, so the error is the same.
   throw Unavailable(unavailable_text(failure.what()) + concerned, std::string(key), name_);
 }
 
@@ -198,8 +198,8 @@ ClockReading Server::read_clock(Connection& connection) {
   if (found.server_item && found.server_item->item &&
       RestartTracker::is_before(*found.server_item->item, flushes)) {
     // memcached also counts a flush that it refuses or puts off. One that it has carried out has
-    // removed this item, which may have been made anew since. The item is read so rarely that no
-    // flush leaves it.
+    // removed this item, which may have been made anew since. No flush spares the item, because it
+    // is rarely read.
     const auto kept = connection.write_and_read({.key = flushes_key_}).lock;
     std::string_view text = kept ? kept->value : std::string_view();
     flushes = next_number(text).value_or(flushes);
@@ -257,8 +257,8 @@ std::int64_t Server::prepare(Connection& connection, const Write& one, Connectio
   if (!one.words.empty()) {
     request.words = one.words;
     end = end_of(connection, one.wait);
-    // The address is needed even if the words do not contain it, because address() opens the grant
-    // socket. Over loopback, a process without one can't notify the next holder.
+    // The address is needed even if the words do not contain it, because address() opens the
+    // notification socket. Over loopback, a process without one can't notify the next holder.
     fill_in(request.words, end,
             options_.notify ? notification_socket().address(connection.peer()) : "-");
   }
@@ -275,7 +275,7 @@ void Server::write_and_read(std::span<const Write> all, Read what, std::span<Sna
   const bool with_item = what == Read::locks_and_server_item;
   bool sent = false;
   send_request(all.front().key->text(), limit, [&](Connection& connection) {
-    // The server's item counts only if it is known to which start of the server it belongs.
+    // The server's item is useless without the start of the server, which the clock reading shows.
     if (with_item && !connection.has_read_clock()) read_clock(connection);
     const auto requests = connection.writes(all.size());
     for (std::size_t at = 0; at < all.size(); ++at) {

@@ -39,7 +39,7 @@ inline Key no_key() { return {"x", {}, "servers"}; }
 
 /// How long a record that is written must last.
 struct Lifetime {
-  std::string_view holder;             ///< the token whose lease begins with it; empty: none
+  std::string_view holder;             ///< the acquisition id whose lease begins; may be empty
   std::chrono::milliseconds lease{0};  ///< length of that lease
   std::chrono::milliseconds item{0};   ///< shortest lifetime of the item
 };
@@ -87,8 +87,8 @@ class Server {
     /// its entry may have come and gone meanwhile.
     bool is_sent_once = false;
   };
-  /// Returns what is there after the write. Only reads if the server may have restarted since `cas`
-  /// was learned, because that id is no longer valid.
+  /// Returns the items as they are after the write. Only reads if the server may have restarted
+  /// since `cas` was learned, because that id is no longer valid.
   Snapshot write_and_read(const Write& one, std::chrono::milliseconds limit = longest);
   /// Does several writes in one round trip, at most `max_locks`. An error names the first key.
   std::vector<Snapshot> write_and_read_all(std::span<const Write> all,
@@ -98,7 +98,7 @@ class Server {
   }
   std::vector<Snapshot> read_all(std::span<const Key> keys,
                                  std::chrono::milliseconds limit = longest);
-  /// Reads only the lock's item. The server's item would cost as much again.
+  /// Reads only the lock's item. Reading the server's item too would double the cost.
   Snapshot read_lock(const Key& key);
   /// Waits for the answer, which says whether the record was replaced. Returns `changed` also if
   /// the server may have restarted since `cas` was learned.
@@ -158,7 +158,8 @@ class Server {
   using MakeItem =
       std::function<std::optional<ServerItem>(const ClockReading& reading, std::int64_t made)>;
   /// Replaces the server's item if it still has the CAS id `replaced`. Without `replaced`, adds an
-  /// item if there is none. Returns what is there then. The item stays for `lifetime`, or for good.
+  /// item if there is none. Returns the item that the server has afterwards. The item stays for
+  /// `lifetime`, or for good.
   ///
   /// Clients of earlier versions use an item of their own, which gets the same number and longest
   /// lease. So tokens rise whichever version the holders have, and after a restart all clients wait
@@ -180,7 +181,8 @@ class Server {
   [[nodiscard]] unsigned moves() const noexcept { return addresses_.moves(); }
   /// Closes the idle connections, so that the next request looks the host name up.
   void disconnect();
-  /// What name_watch.hpp knows of the host name. Shared, because its tasks may outlive the server.
+  /// What cluster/name_watch.hpp knows of the host name. Shared, because its tasks may outlive the
+  /// server.
   struct Name {
     std::atomic<Clock::time_point> looked_up{Clock::time_point::min()};
     std::atomic<bool> leads_to_used_server{
@@ -189,9 +191,9 @@ class Server {
   [[nodiscard]] const std::shared_ptr<Name>& name_state() const noexcept { return name_state_; }
   /// Removes the server's item. Only for a server without compare-and-swap.
   void remove_item(std::string_view key);
-  /// The view of the client that agreed with the server's item when it was last checked.
+  /// The client's Membership that agreed with the server's item at the last check.
   std::atomic<const void*> agreed_membership{nullptr};
-  /// The task of server_watch.hpp, if the server is watched.
+  /// The task that polls this server, if any (cluster/server_poller.hpp).
   PerProcess<std::shared_ptr<Scheduler::Task>> watch;
 
   /// Throws ServerError, because the server does not have what was just stored.

@@ -19,8 +19,8 @@ constexpr nanoseconds reading_age = milliseconds(2'100);
 constexpr nanoseconds near_clocks = milliseconds(500);
 constexpr nanoseconds max_help = seconds(10);
 
-// All readings after a stop may come from a clock that stood still. So those of the last minute
-// count, and those of the minute before.
+// All readings after a stop may come from a clock that stood still. So the readings of the last two
+// minutes are kept.
 constexpr seconds until_second_reading{1};
 constexpr seconds between_readings{20};
 constexpr seconds kept_for{60};

@@ -16,7 +16,7 @@ namespace memcachedlock::detail {
 void undo_append(const ServerAddress& server, const ClientOptions& options, std::string_view key,
                  const std::optional<Item>& found, std::string_view words) {
   if (!found || Record::is_of_this_version(found->value)) return;
-  const std::size_t at = found->value.find(words);  // others may have appended more since
+  const std::size_t at = found->value.find(words);  // more may have been appended since
   if (at == std::string::npos) return;
   const std::string rest = std::string(found->value).erase(at, words.size());
   const auto deadline = Clock::now() + options.operation_timeout;
@@ -47,7 +47,7 @@ void undo_append(const ServerAddress& server, const ClientOptions& options, std:
     const long expiry = left < 0 ? 0 : left;  // -1: it never expires
     query(
         fmt::format("ms {} {} C{} T{} F{}\r\n{}\r\n", key, rest.size(), cas, expiry, flags, rest));
-  } catch (const Failure&) {  // the words stay, and that program must cope with them
+  } catch (const Failure&) {  // the words stay in the other program's item
   }
 }
 

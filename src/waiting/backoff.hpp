@@ -37,7 +37,7 @@ class Backoff {
   static constexpr std::chrono::milliseconds max_pause_in_queue{500};
   /// Longest pause of a waiter that can be notified and has eight others before it. If its
   /// notification is lost, it must see its grant within 2 s, or its lease if that is shorter. While
-  /// a holder is silent, others must see within these 2 s that it still waits.
+  /// a holder has not confirmed, the waiter must also show within these 2 s that it is alive.
   static constexpr std::chrono::milliseconds max_pause_far_back{1'000};
 
  private:

@@ -28,7 +28,7 @@ bool was_lately(const std::atomic<std::int64_t>& time_ns) {
 /// `number` together with a part of the item's hash, in one word.
 std::uint64_t of_item(std::size_t item, std::uint32_t number) {
   constexpr unsigned half = 32;
-  const std::uint64_t hash = item * 0x9e3779b97f4a7c15U;  // all bits of a small hash count
+  const std::uint64_t hash = item * 0x9e3779b97f4a7c15U;  // spreads a small hash over all bits
   return (hash >> half << half) | number;
 }
 

@@ -1,5 +1,5 @@
-// What this process remembers of a key: hints that steer requests and pauses. Only functions that
-// take an `item` answer about that item alone, so no result of a lock may depend on the others.
+// What this process remembers of a key: hints that steer requests and pauses. Keys may share their
+// statistics, so correctness may depend only on the functions that take an `item`.
 #pragma once
 
 #include <atomic>
@@ -26,9 +26,9 @@ class KeyStats {
   [[nodiscard]] HoldStatistics hold() const;
   /// The statistics for a record that had `before`, after one more release.
   [[nodiscard]] HoldStatistics after_release(const HoldStatistics& before) const;
-  /// Others hold the lock, and `waiters` entries wait in its queue.
+  /// Notes that another client holds the lock, with `waiters` entries in its queue.
   void note_contention(std::size_t waiters);
-  /// Whether that was seen within the last second.
+  /// Whether contention was seen within the last second.
   [[nodiscard]] bool contended() const;
   [[nodiscard]] std::size_t waiters() const;
   /// Mark the time in which a thread of this process requests the lock outside the local queue.
@@ -42,8 +42,8 @@ class KeyStats {
   /// Whether the item was a lock's record within the last second. Only then may a word be appended
   /// before the item is read, because the item may be another program's.
   [[nodiscard]] bool is_known_record(std::size_t item) const;
-  /// When the item was last read, one more lock of this capacity could have been held beside
-  /// others. 0: none could.
+  /// Notes that the record had room for one more holder of this capacity; 0 means that it had no
+  /// room.
   void note_room(std::size_t item, Capacity capacity);
   [[nodiscard]] bool had_room_for(std::size_t item, Capacity capacity) const;
   /// How many dead words the log had when it was last read (Record::dead_words()).

@@ -15,7 +15,7 @@ namespace {
 
 using std::chrono::milliseconds;
 
-// For how long the first waiter expects a hand-over from a holder of this process. Then it asks,
+// For how long the first waiter expects a hand-over from a holder of this process. Then it polls,
 // because that holder may have lost the lock.
 constexpr milliseconds hand_over_wait{50};
 
@@ -166,7 +166,7 @@ LocalQueue::Waiter::Leftovers LocalQueue::Waiter::dequeue(std::optional<QueueEnt
     queue_->queue_entry_ = std::exchange(left.queue_entry, std::nullopt);
   }
   if (outcome == Outcome::gave_up) {
-    // The next waiter asks at once, because the pause of this one has nothing to do with it.
+    // The next waiter polls at once, because the backoff of this waiter does not apply to it.
     if (was_first) queue_->poll_at_ = std::min(queue_->poll_at_, Clock::now());
     next.notify();
     return left;
@@ -200,7 +200,7 @@ std::optional<QueueEntry> LocalQueue::Waiter::take_queue_entry() {
 void LocalQueue::Waiter::poll_after(Clock::duration pause) {
   const MutexLock lock(queue_->mutex_);
   if (!is_first()) return;
-  const bool woken = queue_->wakes_ != wakes_seen_;  // woken while it asked memcached
+  const bool woken = queue_->wakes_ != wakes_seen_;  // woken during its request
   queue_->poll_at_ = Clock::now() + (woken ? Clock::duration(0) : pause);
 }
 
@@ -228,7 +228,7 @@ std::optional<Clock::time_point> LocalQueue::Waiter::sleep_until_woken(
     node_->queued = sleep.queued;
     node_->limit = sleep.limit;
     node_->state = Node::State::asleep;
-    // Not the first waiter, because it is about to leave.
+    // The first waiter is a poor timekeeper, because it is about to leave.
     const bool is_vacant =
         queue_->timekeeper_ == nullptr || queue_->timekeeper_ == queue_->nodes_.front().get();
     if (is_vacant) queue_->timekeeper_ = node_.get();
@@ -236,7 +236,7 @@ std::optional<Clock::time_point> LocalQueue::Waiter::sleep_until_woken(
   const auto until = sleep_on(sleep);
   if (!until) handoff = end_sleep();
   if (!until || queue_->timekeeper_ != node_.get()) return until;
-  // The first waiter may not know yet that it is, and the machine may have been suspended.
+  // The first waiter may not know yet that it is first, and the machine may have been suspended.
   const auto now = Clock::now();
   if (!begins) queue_->wake_overdue(now);
   return std::min<Clock::time_point>(*until, now + max_sleep);

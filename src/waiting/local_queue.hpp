@@ -1,5 +1,5 @@
 // The local queue of a lock: the threads of this process that wait for it. They are served first
-// come, first served, and only the first asks memcached. A holder hands the lock over to the first
+// come, first served, and only the first sends requests. A holder hands the lock over to the first
 // without releasing it in between. This is lock cohorting: Dice, Marathe, Shavit, "Lock Cohorting:
 // A General Technique for Designing NUMA Locks", PPoPP 2012.
 #pragma once
@@ -31,7 +31,7 @@ class LocalQueue {
   static bool has(const LockSpec& spec);
   /// Claims the first waiter, if it sleeps. No other holder can hand the lock over to it meanwhile.
   static std::optional<Claim> claim(const LockSpec& spec);
-  /// Lets the first waiter ask memcached at once, because the lock may be free.
+  /// Lets the first waiter poll at once, because the lock may be free.
   static void wake(const LockSpec& spec);
 
  private:
@@ -42,7 +42,7 @@ class LocalQueue {
 
   Mutex mutex_;
   std::list<std::shared_ptr<Node>> nodes_ MCL_GUARDED_BY(mutex_);
-  Clock::time_point poll_at_ MCL_GUARDED_BY(mutex_){};  // when the first waiter may ask memcached
+  Clock::time_point poll_at_ MCL_GUARDED_BY(mutex_){};  // when the first waiter may poll
   unsigned wakes_ MCL_GUARDED_BY(mutex_) = 0;
   // The only sleeping waiter that checks the clock once a second, for all of them.
   const Node* timekeeper_ MCL_GUARDED_BY(mutex_) = nullptr;
@@ -59,13 +59,13 @@ class LocalQueue::Waiter {
     std::optional<QueueEntry> unused;       ///< a lock that was handed over to it, and not used
   };
 
-  /// `wake` is called in any thread when nap() may have to return, under the queue's mutex.
+  /// `wake` is called in any thread when the sleep may have to end, under the queue's mutex.
   Waiter(LockRequest lock_request, std::function<void()> wake);
   ~Waiter();
   Waiter(const Waiter&) = delete;
   Waiter& operator=(const Waiter&) = delete;
 
-  /// Whether this waiter may ask memcached now.
+  /// Whether this waiter may send a request now.
   [[nodiscard]] bool may_poll();
   /// The entry in the record's queue that another waiter has left to the first one.
   [[nodiscard]] std::optional<QueueEntry> take_queue_entry();
@@ -77,8 +77,8 @@ class LocalQueue::Waiter {
     bool queued = false;  ///< the waiter has an entry in the record's queue
   };
   /// Sleeps, by repeated calls. Returns when to call it again, at the latest; earlier if `wake` is
-  /// called. Call nothing else until it returns nullopt. Then the waiter may ask memcached, `limit`
-  /// has passed, or the lock was handed over and is in `handoff`.
+  /// called. Call nothing else until it returns nullopt. Then the waiter may poll, `limit` has
+  /// passed, or the lock was handed over and is in `handoff`.
   [[nodiscard]] std::optional<Clock::time_point> sleep_until_woken(const Sleep& sleep,
                                                                    std::optional<Handoff>& handoff);
   /// After `acquired`, the next waiter expects a hand-over before it polls.

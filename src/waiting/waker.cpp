@@ -8,7 +8,7 @@ void ThreadWaker::wake() {
   if (generation_ != process_generation()) return;
   const std::lock_guard lock(mutex_);
   woken_ = true;
-  // Not if the reading thread itself calls this, to deliver what it has read.
+  // The reading thread needs no interrupt if it is the caller, delivering what it has read.
   if (reading_ != nullptr && reader_ != std::this_thread::get_id()) reading_->interrupt();
   changed_.notify_one();
 }
@@ -28,7 +28,7 @@ void ThreadWaker::wait_until(Clock::time_point until, NotificationSocket* notifi
     sleep(until, nullptr, any);
     return;
   }
-  /// Leaves the socket at the end of its scope, also if the thread is cancelled.
+  /// Registers the thread as a reader. The destructor undoes that, also if the thread is cancelled.
   class ReaderScope {
    public:
     ReaderScope(NotificationSocket& notification_socket, ThreadWaker& waker)

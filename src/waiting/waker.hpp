@@ -12,17 +12,16 @@
 
 namespace memcachedlock::detail {
 
-/// Lets a thread sleep until another thread wakes it. A wake() before wait_until() counts too: that
-/// wait returns at once. In a child that is forked meanwhile, the wait returns early, because
-/// nobody wakes it.
+/// Lets a thread sleep until another thread wakes it. After a wake(), the next wait_until() returns
+/// at once. In a child that is forked meanwhile, the wait returns early, because nobody wakes it.
 class ThreadWaker : private NotificationSocket::Reader {
  public:
   void wake();
   /// Returns at `until`, or after wake(). Checks the clock once a second, because the system
   /// times waits on a clock that stands still while the machine is suspended.
   void wait_until(Clock::time_point until);
-  /// The same without that check, because callers limit `until` where it matters. Meanwhile reads
-  /// the grant socket, if there is one and no other thread reads it.
+  /// Waits without checking the clock, because callers limit `until` where it matters. Meanwhile
+  /// reads the notification socket, if there is one and no other thread reads it.
   void wait_until(Clock::time_point until, NotificationSocket* notification_socket);
 
  private:

@@ -13,7 +13,7 @@ namespace memcachedlock::detail {
 /// What a process has read after it granted the lock to a waiter. With that, the waiter holds the
 /// lock without a request of its own.
 struct Grant {
-  std::string record;  ///< without the entries of others
+  std::string record;  ///< has only the waiter's own entry
   std::uint64_t cas = 0;
   std::uint64_t item_id = 0;  ///< ServerItem::id; 0: the item was not read
   std::uint64_t item_cas = 0;
@@ -21,7 +21,7 @@ struct Grant {
   bool by_datagram = false;  ///< whether another process has sent it
 };
 
-/// `mcl-grant1 TOKEN SERVER_ID ITEM_CAS CAS alone|others RECORD`
+/// `mcl-grant1 ID SERVER_ID ITEM_CAS CAS alone|others RECORD`
 struct GrantMessage {
   /// Longest datagram, so that none is fragmented on its way.
   static constexpr std::size_t max_size = 1'200;
@@ -30,13 +30,13 @@ struct GrantMessage {
   Grant grant;
 
   [[nodiscard]] static std::string encode(std::string_view acquisition_id, const Grant& grant);
-  /// Nothing unless the acquisition id begins with `process` (process_random_id()). That is
-  /// compared in constant time, and before the rest is read, because anybody may send a datagram.
+  /// Nothing unless the acquisition id begins with `process` (process_random_id()). The prefix is
+  /// compared in constant time, and before the rest is read, because any host may send a datagram.
   [[nodiscard]] static std::optional<GrantMessage> decode(std::string_view text,
                                                           std::string_view process);
 };
 
-/// `mcl-queue1 TOKEN`: notifies the holder with this acquisition id that a client waits.
+/// `mcl-queue1 ID`: notifies the holder with this acquisition id that a client waits.
 struct QueueMessage {
   [[nodiscard]] static std::string encode(std::string_view acquisition_id);
   /// The acquisition id, checked as by GrantMessage::decode().

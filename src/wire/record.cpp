@@ -264,8 +264,8 @@ void Record::apply(std::string_view word, bool& is_ours) {
     entry->reserved = false;
     if (!entry->confirmed && holds(acquisition_id)) {
       entry->confirmed = true;
-      // It has waited until now, so `since` becomes the beginning of its lease. END is some 2 s
-      // later than the lease's end, so this is for people only.
+      // The entry has waited until now, so `since` becomes the beginning of its lease. END is some
+      // 2 s later than the lease's end, so this is for people only.
       const std::chrono::milliseconds began = std::chrono::seconds(until - 2) - entry->lease;
       entry->since = std::max(entry->since, began);
     }

@@ -25,7 +25,7 @@ struct HoldStatistics {
   friend bool operator==(const HoldStatistics&, const HoldStatistics&) = default;
 };
 
-/// How many may hold a lock at once.
+/// How many holders a lock may have at once.
 using Capacity = std::uint32_t;
 constexpr Capacity exclusive = 1;
 /// The capacity of a shared lock: any number of shared holders.
@@ -43,7 +43,7 @@ constexpr Capacity max_slots = 1'000;
 constexpr char of_majority = '!';
 
 /// A holder or a waiter:
-/// `TOKEN:MODE:LEASE_MS:END:COUNT:SINCE_MS:NOTIFY_ADDRESS:OWNER@HOST:PID:THREAD`. TOKEN is its
+/// `ID:MODE:LEASE_MS:END:COUNT:SINCE_MS:NOTIFY_ADDRESS:OWNER@HOST:PID:THREAD`. ID is its
 /// acquisition id. MODE is `x` for an exclusive lock, `s` for a shared one, or a number of slots,
 /// from 2 on.
 struct Entry {
@@ -77,12 +77,12 @@ struct Entry {
 ///   ?ENTRY            new: holds the lock if it is compatible with all before it, else waits
 ///   +ENTRY            in a rewritten log: its END is that of a lease
 ///   *ENTRY            in a rewritten log: waits, or has not confirmed its grant
-///   =TOKEN:END        its lease or its wait begins anew
-///   >TOKEN:ENTRY      a holder without a named owner is replaced by ENTRY: a hand-over
-///   -TOKEN            leaves
-///   !TOKEN:COUNT      removed by others, if its COUNT is still this
-///   %TOKEN:COUNT:END  reserved for its owner, if its COUNT is still this
-///   #TOKEN:FENCE      its fencing token, for members of its owner
+///   =ID:END           its lease or its wait begins anew
+///   >ID:ENTRY         a holder without a named owner is replaced by ENTRY: a hand-over
+///   -ID               leaves
+///   !ID:COUNT         removed by another client, if its COUNT is still this
+///   %ID:COUNT:END     reserved for its owner, if its COUNT is still this
+///   #ID:FENCE         its fencing token, for members of its owner
 ///   ~HOLD_US:DEVIATION_US:RELEASES
 ///
 /// The holders are the first entries, as far as they are compatible:
@@ -92,7 +92,7 @@ struct Entry {
 ///
 /// Members of one named owner in one mode are adjacent, and count as one entry.
 ///
-/// A word about a TOKEN that is not there changes nothing. Words are added by memcached's `append`,
+/// A word about an ID that is not there changes nothing. Words are added by memcached's `append`,
 /// so they never conflict, and all clients that read a log agree on its holders. `cas` replaces a
 /// log by a shorter one of the same meaning.
 struct Record {
@@ -103,8 +103,8 @@ struct Record {
   std::vector<Entry> entries;
   HoldStatistics hold;
   std::size_t words = 0;  ///< in the text that was parsed, if there was one
-  /// Whether the `removed_id` of parse() still had an entry just before its first `-TOKEN`. Nothing
-  /// if the text does not have that word (any more).
+  /// Whether the entry `removed_id` of parse() was still in the record just before its first `-ID`.
+  /// Nothing if the text does not have that word (any more).
   std::optional<bool> was_present;
 
   /// The log of these entries, as short as it can be.
@@ -133,7 +133,7 @@ struct Record {
   [[nodiscard]] bool has_room_for(Capacity capacity) const;
   /// Whether a named owner, given by OwnerId::word(), holds the lock in this mode.
   [[nodiscard]] bool is_held_by(std::string_view owner, Capacity capacity) const;
-  /// Whether it holds the lock in another mode, not counting reservations.
+  /// Whether the owner holds the lock in another mode. Reservations are ignored.
   [[nodiscard]] bool is_held_in_other_mode(std::string_view owner, Capacity capacity) const;
   /// How many waiters precede this one; nothing if it is not a waiter.
   [[nodiscard]] std::optional<std::size_t> queue_position(std::string_view acquisition_id) const;

@@ -22,7 +22,7 @@ struct MarkedList {
 /// The value of the server's item:
 /// `mcl-server1 ID NUMBER LONGEST_LEASE_MS MADE_S [?]LIST`, or `LIST>LIST@FLOOR` in a move.
 struct ServerItem {
-  std::uint64_t id = 0;      ///< another one if the server has lost its memory
+  std::uint64_t id = 0;      ///< changes when the server loses its memory
   std::uint64_t number = 0;  ///< FencingToken::epoch; never falls
   std::chrono::milliseconds max_lease{0};
   std::int64_t made = 0;  ///< when, by the server's clock, rounded up; 0: the server was new in use

@@ -1,4 +1,4 @@
-// Silence: requests to a server that does not answer share one wait, instead of one wait each.
+// ServerHealth: requests to a server that does not answer share one wait, instead of one wait each.
 #include "server/health.hpp"
 
 #include <gtest/gtest.h>

@@ -10,7 +10,7 @@ using namespace std::chrono_literals;
 
 KeyStats& fresh() {
   static int number = 0;
-  return KeyStats::of(Key("history:", "", std::to_string(++number)));
+  return KeyStats::of(Key("stats:", "", std::to_string(++number)));
 }
 
 TEST(KeyStatistics, AreOneAKey) {

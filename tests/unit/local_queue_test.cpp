@@ -61,7 +61,7 @@ TEST_F(LocalQueues, LetOnlyTheFirstAsk) {
   first->waiter.poll_after(1h);
   third.reset();  // a waiter behind it does not wake the first
   EXPECT_FALSE(first->waiter.may_poll());
-  first.reset();  // the next one asks at once, however long the first would have paused
+  first.reset();  // the next one polls at once, however long the first would have paused
   EXPECT_EQ(second.wakes, 1);
   EXPECT_FALSE(second.sleep_until_woken());
   EXPECT_TRUE(second.waiter.may_poll());
@@ -103,7 +103,7 @@ TEST_F(LocalQueues, HandTheLockToTheFirstThatSleeps) {
   EXPECT_FALSE(LocalQueue::claim(*spec));
   Waiting first(spec);
   Waiting second(spec);
-  EXPECT_FALSE(LocalQueue::claim(*spec));  // the first asks memcached just now
+  EXPECT_FALSE(LocalQueue::claim(*spec));  // the first is sending a request
   EXPECT_TRUE(first.waiter.may_poll());
   first.waiter.poll_after(1h);
   EXPECT_TRUE(first.sleep_until_woken({.queued = true}));

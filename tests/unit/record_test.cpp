@@ -44,8 +44,8 @@ Record read(const std::string& text) {
   return record.value_or(Record());
 }
 
-/// The tokens of the entries, with a bar between holders and waiters. `*` marks an entry that is
-/// not confirmed, `%` a reserved one.
+/// The acquisition ids of the entries, with a bar between holders and waiters. `*` marks an entry
+/// that is not confirmed, `%` a reserved one.
 std::string order(const Record& record) {
   std::string text;
   for (std::size_t at = 0; at < record.entries.size(); ++at) {
@@ -381,7 +381,7 @@ TEST(Record, KnowsItsEntries) {
   EXPECT_FALSE(record.find("a")->has_ended(1795723980));
 }
 
-/// Words about a few tokens in random order, because several clients may write them.
+/// Words about a few acquisition ids in random order, because several clients may write them.
 std::vector<std::string> random_words(std::minstd_rand& random, std::size_t count) {
   const auto pick = [&](std::size_t most) { return random() % most; };
   // Entries often have the same mode, so that they hold together.
@@ -397,7 +397,7 @@ std::vector<std::string> random_words(std::minstd_rand& random, std::size_t coun
     switch (pick(9)) {
       case 0:
       case 1:
-      case 2:  // a token is of one owner, and of one mode
+      case 2:  // an acquisition id has one owner and one mode
         word = came(acquisition_id, places[who % 3], modes[who % modes.size()]);
         break;
       case 3:

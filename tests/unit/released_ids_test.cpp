@@ -1,4 +1,5 @@
-// An acquire removes an entry that this process has left. So no other entry may be taken for one.
+// An acquire removes an entry that this process has released. So no other entry may be taken for
+// one.
 #include "entry/released_ids.hpp"
 
 #include <gtest/gtest.h>

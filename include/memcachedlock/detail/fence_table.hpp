@@ -121,7 +121,7 @@ class FenceTable {
   }
 
   /// The row of a key is named by database_key(). The first versions name it by the key itself, so
-  /// that row counts too, unless another key or a lock may have that name today.
+  /// that row is checked too, unless another key or a lock may have that name today.
   [[nodiscard]] std::vector<std::string> rows_of_key(const std::string& key) const {
     std::vector<std::string> rows{database_key(key)};
     if (rows.front() == key || !is_utf8(key) || key.find('\0') != std::string::npos) return rows;

@@ -20,7 +20,7 @@ std::optional<std::chrono::nanoseconds> wait_limit(
   return std::chrono::ceil<std::chrono::nanoseconds>(seconds);
 }
 
-/// The same for the time from now until `deadline`.
+/// The limit of a wait from now until `deadline`.
 template <class Clock, class Duration>
 std::optional<std::chrono::nanoseconds> wait_limit(
     const std::chrono::time_point<Clock, Duration>& deadline) {

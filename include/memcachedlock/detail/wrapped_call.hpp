@@ -162,7 +162,7 @@ concept Leased = requires(AnyLock& lock) {
       name.text(), server);
 }
 
-/// The same for a lock whose release has found it lost. `lease` is from before the release.
+/// Throws LeaseLost for a lock whose release has found it lost. `lease` is from before the release.
 template <class AnyLock>
 [[noreturn]] void raise_lost(AnyLock& lock, const std::string& key, const Lease& lease) {
   if constexpr (std::derived_from<AnyLock, LockSet>) {

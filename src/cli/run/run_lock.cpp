@@ -180,8 +180,8 @@ LockOutcome wait_for_lock(RunLock& lock, const Sources& from, int& signal) {
   return held ? LockOutcome::acquired : LockOutcome::timed_out;
 }
 
-/// Returns whether only the restart guard kept this run from the lock. Else another process holds
-/// it, which needs no words.
+/// Returns whether only the restart guard kept this run from the lock. Otherwise another process
+/// holds it, which needs no message.
 bool is_guarded(const RunLock& lock) {
   if (!lock.options.strict && !lock.options.majority) return false;
   try {

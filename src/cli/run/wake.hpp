@@ -42,7 +42,7 @@ void send(int process, int signal);
 /// on. The parent is a service manager, which has sent them to that process too.
 void pass_on(ReceivedSignal signal, int process);
 
-/// Waits until a signal arrives, the process ends, `wake_fd` rings, or `until` has passed.
+/// Waits until a signal arrives, the process ends, `wake_fd` is notified, or `until` has passed.
 void wait_for(const Sources& from, const WakeFd& wake_fd,
               std::optional<std::chrono::steady_clock::time_point> until);
 
