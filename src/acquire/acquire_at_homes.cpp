@@ -1,6 +1,7 @@
 #include "acquire/acquire_at_homes.hpp"
 
 #include <algorithm>
+#include <cassert>
 #include <chrono>
 #include <utility>
 
@@ -30,6 +31,7 @@ HandedOverLock::~HandedOverLock() {
 }
 
 Handoff HandedOverLock::take() noexcept {
+  assert(handoff_);
   Handoff taken = *std::move(handoff_);
   handoff_.reset();
   return taken;
@@ -103,6 +105,7 @@ std::optional<AcquireAtHomes::Result> AcquireAtHomes::act_on(Contender::Attempt 
 /// If another client holds the key at the second server, tries again after a pause. Starts over
 /// after two thirds of the first lease, because nobody renews it.
 std::optional<AcquireAtHomes::Result> AcquireAtHomes::try_second_home() {
+  assert(first_home_ && first_home_->other != nullptr);
   Server& other = *first_home_->other;
   if (Clock::now() >= first_home_->first.started + first_home_->first.lease * 2 / 3) {
     give_up_first_home();

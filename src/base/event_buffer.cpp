@@ -1,5 +1,6 @@
 #include "base/event_buffer.hpp"
 
+#include <cassert>
 #include <functional>
 #include <memory>
 #include <utility>
@@ -113,6 +114,7 @@ void notify_grant(const ClientOptions& options, const std::string& server, Grant
 EventBuffer::EventBuffer() noexcept { ++depth; }
 
 EventBuffer::~EventBuffer() {
+  assert(depth > 0);
   if (--depth > 0 || buffered_events == nullptr) return;
   const std::unique_ptr<std::vector<BufferedEvent>> late(std::exchange(buffered_events, nullptr));
   const unsigned generation = process_generation();

@@ -2,6 +2,7 @@
 #pragma once
 
 #include <algorithm>
+#include <cassert>
 #include <cstddef>
 #include <exception>
 #include <iterator>
@@ -74,6 +75,7 @@ void in_parallel_or_throw(Parts& parts, const F& what) {
 /// Calls `f` with a span of the next `most` elements of `all`, until none is left.
 template <class Elements, class F>
 void for_each_part(Elements& all, std::size_t most, const F& f) {
+  assert(most > 0);
   for (std::span left(all); !left.empty();) {
     const auto part = left.first(std::min(most, left.size()));
     left = left.subspan(part.size());

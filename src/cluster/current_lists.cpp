@@ -2,6 +2,8 @@
 
 #include <fmt/format.h>
 
+#include <cassert>
+
 #include "base/event_buffer.hpp"
 #include "base/text.hpp"
 #include "cluster/name_watch.hpp"
@@ -36,6 +38,7 @@ CurrentLists::CurrentLists(std::string_view servers, const ClientOptions& option
 }
 
 void CurrentLists::learn(Server& at, const SeenItem& seen, const Key& key) {
+  assert(seen.item != nullptr);
   if (seen.item->next) floor_.store(seen.item->floor);
   const Membership next = membership_after(at, seen, key);
   if (membership() == next) return;

@@ -3,6 +3,7 @@
 #include <fmt/format.h>
 #include <libmemcached-1.0/memcached.h>
 
+#include <cassert>
 #include <new>
 #include <string>
 #include <utility>
@@ -27,6 +28,7 @@ Routing::Routing(std::vector<ServerAddress> addresses, std::vector<Server*> serv
       text_(list_text(addresses_)),
       servers_(std::move(servers)),
       ring_(memcached_create(nullptr)) {
+  assert(!servers_.empty() && servers_.size() == addresses_.size());
   if (ring_ == nullptr) throw std::bad_alloc();
   memcached_behavior_set(ring_, MEMCACHED_BEHAVIOR_KETAMA, 1);
   for (const ServerAddress& address : addresses_) {

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <array>
 #include <atomic>
+#include <cassert>
 #include <cstddef>
 #include <functional>
 #include <iterator>
@@ -27,6 +28,8 @@ namespace memcachedlock::detail {
 using std::chrono::milliseconds;
 
 namespace {
+
+static_assert(Scheduler::largest_batch <= Server::max_locks, "a batch must fit into one request");
 
 /// Memory that is set aside for removals, as the C++ runtime does for exceptions. So a lock can be
 /// given up when no other memory is left, and unlock() usually allocates nothing.
@@ -112,6 +115,7 @@ class PendingRemoval final : public Scheduler::Task {
       : lock_(std::move(lock)),
         size_(acquisition_id.copy(acquisition_id_.data(), acquisition_id_.size())),
         arrival_(arrival) {
+    assert(size_ == acquisition_id.size());
     pending_removals(+1);
   }
   ~PendingRemoval() override { pending_removals(-1); }

@@ -3,6 +3,7 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <cassert>
 #include <exception>
 #include <limits>
 #include <utility>
@@ -70,6 +71,7 @@ bool may_be_granted_in_time(const LockSpec& spec, Clock::time_point until, std::
 
 Contention contention_of(const Record& found, const Situation& at, Clock::duration round_trip,
                          bool is_notifiable) {
+  assert(!found.entries.empty());
   const Entry& holder = found.entries.front();
   return {.holder = fmt::format("{}:{}", holder.acquisition_id, holder.count),
           .confirmed = holder.confirmed,
@@ -380,11 +382,13 @@ Situation Contender::situation(const Record& found, const Reply& reply) {
 }
 
 Reply Contender::renew_wait(const Record& found, const Cas& cas) {
+  assert(found.queue_position(writer_.acquisition_id()));
   if (needs_renewal(found, lock_at())) return writer_.replace(found, cas);
   return writer_.extend(*found.find(writer_.acquisition_id()), wait_.prolong());
 }
 
 std::optional<Reply> Contender::complete(const Record& found, const Snapshot& snapshot) {
+  assert(found.holds(writer_.acquisition_id()));
   const Entry& own = *found.find(writer_.acquisition_id());
   const EntryWriter::Written& written = writer_.written();
   const milliseconds lease = spec().options.timeout;
@@ -459,6 +463,7 @@ Contender::Attempt Contender::accept(const Grant& grant) {
 Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found,
                                           Clock::time_point started, milliseconds lease,
                                           Confirmation confirmation) {
+  assert(snapshot.lock && found.includes(writer_.acquisition_id()));
   const bool confirmed = confirmation == Confirmation::done;
   wait_.end();
   if (cohort_.passes == 0) cohort_.since = confirmed ? started : Clock::now();

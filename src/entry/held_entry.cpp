@@ -1,5 +1,6 @@
 #include "entry/held_entry.hpp"
 
+#include <cassert>
 #include <utility>
 #include <vector>
 
@@ -142,6 +143,7 @@ bool refresh(HeldEntry& entry, const Snapshot& snapshot) MCL_NO_ANALYSIS {
 /// lock was still held.
 void release_together(std::span<HeldEntry* const> entries,
                       std::span<std::optional<Release>> outcomes) {
+  assert(!entries.empty() && outcomes.size() >= entries.size());
   const LockedEntries locked(entries);
   Server& server = entries.front()->lock.server();
   std::vector<Key> keys;

@@ -2,6 +2,8 @@
 
 #include <fmt/format.h>
 
+#include <cassert>
+
 #include "memcachedlock/error.hpp"
 
 namespace memcachedlock::detail {
@@ -26,6 +28,7 @@ bool fits(const Record& found, const LockRequest& lock_request) {
 }
 
 void refuse_wait(const Record& found, const LockRequest& lock_request) {
+  assert(!fits(found, lock_request));
   const Capacity theirs = found.entries.front().capacity;
   const Capacity ours = lock_request.lock->capacity;
   const std::string& key = lock_request.lock->key.text();

@@ -1,5 +1,6 @@
 #include "lease/hand_over.hpp"
 
+#include <cassert>
 #include <chrono>
 #include <string>
 #include <utility>
@@ -43,6 +44,7 @@ bool may_hand_over(const HeldEntry& own, const LocalQueue::Claim& next, const Co
 /// Replaces the record if it has only our entry, and appends a word otherwise.
 Handoff write_handoff(const HeldEntry& own, const LockRequest& lock_request,
                       const std::string& acquisition_id, bool& stored) MCL_REQUIRES(own.mutex) {
+  assert(own.record.holds(own.acquisition_id));
   Server& server = own.lock.server();
   const HoldStatistics hold = own.lock->stats.after_release(own.record.hold);
   Handoff handoff;

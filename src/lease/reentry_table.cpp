@@ -97,6 +97,7 @@ void ReentryTable::end_resume(const OwnerId& owner, const std::shared_ptr<KeyLea
   Displaced displaced;
   const MutexLock lock(part.mutex);
   lease->reentry.is_resuming = false;
+  assert(lease->reentry.levels > 0);
   if (--lease->reentry.levels > 0) return;
   const auto found = part.leases.find(name);
   const bool is_there = found != part.leases.end() && found->second == lease;

@@ -17,6 +17,8 @@ namespace {
 
 using std::chrono::milliseconds;
 
+static_assert(Scheduler::largest_batch <= Server::max_locks, "a batch must fit into one request");
+
 // A holder that was notified of its grant confirms it after this time. One that releases the lock
 // earlier saves the request.
 constexpr milliseconds confirm_after{50};

@@ -3,6 +3,7 @@
 #include <unistd.h>
 
 #include <algorithm>
+#include <cassert>
 #include <cstdlib>
 #include <exception>
 #include <iterator>
@@ -112,6 +113,7 @@ void* Scheduler::NodeAllocator::do_allocate(std::size_t size, std::size_t alignm
 }
 
 void Scheduler::insert(const std::shared_ptr<Task>& task, Times times) {
+  assert(!has(*task));
   nodes_.use(task->by_due_);
   const auto due = tasks_.emplace(times.due, task);
   nodes_.use(task->by_latest_);
@@ -119,6 +121,7 @@ void Scheduler::insert(const std::shared_ptr<Task>& task, Times times) {
 }
 
 void Scheduler::remove(const std::shared_ptr<Task>& task) {
+  assert(has(*task));
   tasks_.erase(task->scheduled_->due);
   latest_.erase(task->scheduled_->latest);
   task->scheduled_.reset();
@@ -168,6 +171,7 @@ void Scheduler::sleep_until(Clock::time_point until) {
 }
 
 std::size_t Scheduler::pop_due(Clock::time_point now, std::span<std::shared_ptr<Task>> batch) {
+  assert(!tasks_.empty() && !batch.empty());
   std::size_t size = 0;
   auto first = tasks_.begin();
   while (first != tasks_.end() && first->first <= now && first->second->can_wait()) ++first;

@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <array>
 #include <atomic>
+#include <cassert>
 #include <cerrno>
 #include <ctime>
 #include <system_error>
@@ -259,6 +260,7 @@ SeenItem Connection::seen_item(std::string_view text, const Cas& cas) {
 
 template <class Store>
 void Connection::fetch(std::span<const std::string_view> keys, const Store& store) {
+  assert(keys.size() <= max_keys);
   memcached_st* handle = handle_.get();
   std::array<const char*, max_keys> texts{};
   std::array<std::size_t, max_keys> lengths{};
@@ -300,6 +302,7 @@ std::span<Connection::Write> Connection::writes(std::size_t count) {
 
 void Connection::write_and_read(std::span<const Write> all, std::string_view item_key,
                                 std::span<Snapshot> found) {
+  assert(found.size() == all.size());
   std::array<std::string_view, max_keys> keys;
   std::size_t count = 0;
   const auto add_key = [&](std::string_view key) {

@@ -1,6 +1,7 @@
 #include "server/connection_pool.hpp"
 
 #include <algorithm>
+#include <cassert>
 #include <new>
 #include <utility>
 
@@ -45,6 +46,7 @@ std::optional<std::unique_ptr<Connection>> ConnectionPool::check_out(
 
 void ConnectionPool::check_in(std::unique_ptr<Connection> connection) noexcept {
   const MutexLock lock(mutex_);
+  assert(idle_.size() < made_ && made_ <= max_connections_);
   if (!waiters_.empty()) {
     Waiter& next = *waiters_.front();
     waiters_.pop_front();

@@ -11,6 +11,7 @@
 
 #include <algorithm>
 #include <array>
+#include <cassert>
 #include <cerrno>
 #include <cstring>
 #include <functional>
@@ -367,6 +368,7 @@ bool NotificationSocket::add_reader(Reader& reader) {
 
 void NotificationSocket::remove_reader(Reader& reader) {
   const MutexLock lock(mutex_);
+  assert(!readers_.empty());
   const bool was_reading = readers_.front() == &reader;
   readers_.remove(&reader);
   if (was_reading && !readers_.empty()) readers_.front()->take_over();

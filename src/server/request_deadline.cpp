@@ -1,6 +1,7 @@
 #include "server/request_deadline.hpp"
 
 #include <algorithm>
+#include <cassert>
 #include <memory>
 #include <optional>
 #include <utility>
@@ -50,6 +51,7 @@ class RequestDeadline::Watch final : public Scheduler::Task,
     const auto found =
         std::find_if(requests_.begin(), requests_.end(),
                      [&](const Request& request) { return request.connection == connection; });
+    assert(found != requests_.end());
     const bool cut = found->cut;
     requests_.erase(found);
     return !cut;

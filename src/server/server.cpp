@@ -3,6 +3,7 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <cassert>
 #include <limits>
 #include <system_error>
 #include <thread>
@@ -272,6 +273,7 @@ std::int64_t Server::prepare(Connection& connection, const Write& one, Connectio
 
 void Server::write_and_read(std::span<const Write> all, Read what, std::span<Snapshot> found,
                             milliseconds limit) {
+  assert(!all.empty());
   const bool with_item = what == Read::locks_and_server_item;
   bool sent = false;
   send_request(all.front().key->text(), limit, [&](Connection& connection) {

@@ -1,6 +1,7 @@
 #include "waiting/backoff.hpp"
 
 #include <algorithm>
+#include <cassert>
 #include <random>
 
 namespace memcachedlock::detail {
@@ -41,6 +42,7 @@ Clock::duration Backoff::behind_local_holder(const Contention& contention, Time 
 /// A waiter that can be notified polls only in case that the notification is lost. So it polls when
 /// its grant is long overdue, and then less and less often while nothing changes.
 Clock::duration Backoff::while_notifiable(const Contention& contention) {
+  assert(contention.queue_position);
   constexpr int patience = 4;
   constexpr std::chrono::milliseconds shortest_pause{5};
   const std::size_t position = *contention.queue_position;
@@ -66,6 +68,7 @@ Clock::duration Backoff::while_notifiable(const Contention& contention) {
 /// Without notifications, a waiter estimates when it will be granted the lock, and polls often only
 /// then.
 Clock::duration Backoff::while_queued(const Contention& contention, Time now) {
+  assert(contention.queue_position);
   const Clock::duration hold = std::max(contention.hold.usual, shortest_hold);
   const Clock::duration deviation =
       contention.hold.deviation.count() > 0

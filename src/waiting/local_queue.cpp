@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <array>
 #include <atomic>
+#include <cassert>
 #include <functional>
 #include <unordered_map>
 #include <utility>
@@ -186,6 +187,7 @@ LocalQueue::Waiter::Leftovers LocalQueue::Waiter::dequeue(std::optional<QueueEnt
 bool LocalQueue::Waiter::is_first() const { return queue_->nodes_.front() == node_; }
 
 bool LocalQueue::Waiter::may_poll() {
+  assert(!is_dequeued_);
   const MutexLock lock(queue_->mutex_);
   if (!is_first() || Clock::now() < queue_->poll_at_) return false;
   wakes_seen_ = queue_->wakes_;

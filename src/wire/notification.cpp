@@ -2,6 +2,8 @@
 
 #include <fmt/format.h>
 
+#include <cassert>
+
 #include "wire/words.hpp"
 
 namespace memcachedlock::detail {
@@ -12,6 +14,7 @@ constexpr std::string_view grant_heading = "mcl-grant1 ";
 constexpr std::string_view queue_heading = "mcl-queue1 ";
 
 bool equals(std::string_view one, std::string_view other) {
+  assert(one.size() == other.size());
   unsigned char differs = 0;
   for (std::size_t at = 0; at < one.size(); ++at) {
     differs = static_cast<unsigned char>(differs | (one[at] ^ other[at]));
