@@ -244,7 +244,7 @@ std::optional<LockStatus> inspect_replicas(const MemcachedClient& client, const 
 
 }  // namespace
 
-std::string own_id_prefix() { return std::string(detail::process_random_id()); }
+std::string own_token_prefix() { return std::string(detail::process_random_id()); }
 
 std::optional<LockStatus> inspect(const MemcachedClient& client, std::string_view text,
                                   std::string_view scope) {
