@@ -55,14 +55,17 @@ struct RunLockable {
       lock.lock();
       return true;
     }
-    auto left = max_wait.value_or(milliseconds::max());
-    if constexpr (requires { lock.lock(stop), lock.try_lock_for(left, stop); }) {
-      if (max_wait) return lock.try_lock_for(left, stop);
+    const auto limit = max_wait.value_or(milliseconds::max());
+    if constexpr (requires { lock.lock(stop), lock.try_lock_for(limit, stop); }) {
+      if (max_wait) return lock.try_lock_for(limit, stop);
       lock.lock(stop);
       return true;
     } else {
-      for (constexpr milliseconds slice{50}; !stop.stop_requested(); left -= slice) {
-        if (lock.try_lock_for(std::min(left, slice))) return true;
+      const auto began = std::chrono::steady_clock::now();
+      for (constexpr milliseconds slice{50}; !stop.stop_requested();) {
+        const auto left =
+            limit - std::chrono::floor<milliseconds>(std::chrono::steady_clock::now() - began);
+        if (lock.try_lock_for(std::clamp(left, milliseconds(0), slice))) return true;
         if (left <= slice) return false;
       }
       throw Cancelled("\"" + key + "\": the wait was cancelled", key);

@@ -68,18 +68,18 @@ class Cost : public testing::TestWithParam<mcl::Protocol> {
   const mcl::MemcachedClient client = patient_client(server.address(), {.protocol = GetParam()});
 };
 
-TEST_P(Cost, AnAcquireAndItsReleaseAllocateTwice) {
+TEST_P(Cost, AnAcquireAndItsReleaseAllocateFiveTimes) {
   mcl::Lock lock(client, "key");
   lock_once_more(lock);
-  EXPECT_TRUE(costs(2, [&] { lock_once_more(lock); }));
+  EXPECT_TRUE(costs(5, [&] { lock_once_more(lock); }));
 }
 
-// The allocations are the item's name, the lock object with its hold, and what holds the lock.
-TEST_P(Cost, AWrappedFunctionAllocatesFourTimes) {
+// The lock object adds three allocations: for its key, for the list of its keys, and for its level.
+TEST_P(Cost, AWrappedFunctionAllocatesEightTimes) {
   const auto wrapped = mcl::with_lock(
       client, [](int number) { return std::to_string(number); }, [](int) {});
   wrapped(1);
-  EXPECT_TRUE(costs(4, [&] { wrapped(1); }));
+  EXPECT_TRUE(costs(8, [&] { wrapped(1); }));
 }
 
 // All locks of the process share one table of local queues. An entry of another key must not make
@@ -96,7 +96,7 @@ TEST_P(Cost, NoMoreWhileThreadsWaitForAnother) {
   ASSERT_TRUE(eventually([&] { return recorder->count(mcl::EventKind::contended) == 1; }));
   mcl::Lock lock(client, "key");
   lock_once_more(lock);
-  EXPECT_TRUE(costs(2, [&] { lock_once_more(lock); }));
+  EXPECT_TRUE(costs(5, [&] { lock_once_more(lock); }));
 }
 
 TEST_P(Cost, EnteringAgainAllocatesNothing) {

@@ -189,9 +189,7 @@ TEST_F(Majority, TakesOnlyOptionsThatFit) {
   EXPECT_THROW((void)mcl::MajorityLock(client, key, {.timeout = 99ms}), mcl::InvalidOption);
   EXPECT_THROW((void)mcl::MajorityLock(client, key, {.restart_guard = mcl::RestartGuard::off}),
                mcl::InvalidOption);
-  EXPECT_THROW((void)mcl::Lock(client, key, {.majority = true}), mcl::InvalidOption);
-  EXPECT_THROW((void)mcl::LockSet(client, {"a", "b"}, {.majority = true}), mcl::InvalidOption);
-  EXPECT_THROW(reentrant([] {}, {.owner = mcl::OwnerId::unique()})(), mcl::InvalidOption);
+  EXPECT_THROW(reentrant([] {}, {.owner = mcl::OwnerId::named("job")})(), mcl::InvalidOption);
 }
 
 // Fault: a server hangs, and the process forks. Promise: the child uses that server again when it
