@@ -14,7 +14,7 @@ struct Situation {
   bool may_share = false;                    ///< there is room beside the holders
   bool is_full = false;                      ///< the queue takes no more waiters
   bool is_held_here = false;       ///< a thread of this process holds the lock, and will wake us
-  bool append_can_succeed = true;  ///< the record has room for our entry
+  bool append_can_succeed = true;  ///< false if our last append has left the record unchanged
   bool may_queue = false;          ///< the acquire may wait in the queue
   bool has_time = false;           ///< the lock may be granted in time
   bool is_new = false;             ///< this read is the first that shows us in the queue

@@ -28,7 +28,7 @@ using std::chrono::milliseconds;
 
 // Limits of waiters and of entries in a record, which must stay short because every poll reads it.
 // A client that finds the queue full polls.
-constexpr std::size_t max_waiters = 200;
+constexpr std::size_t max_queued_waiters = 200;
 constexpr std::size_t max_record_entries = 1'000;
 
 // With more time left than this, a waiter joins the queue even if that is long, because holders may
@@ -358,8 +358,8 @@ Situation Contender::situation(const Record& found, const Reply& reply) {
                  (!is_record_full && found.has_room_for(spec.capacity));
   at.append_can_succeed = entered_from_ != reply.snapshot.lock->cas.id;
   if (!at.position && at.may_share && at.append_can_succeed) return at;
-  at.is_full =
-      at.position.value_or(found.waiters()) >= max_waiters || (!at.position && is_record_full);
+  at.is_full = at.position.value_or(found.waiters()) >= max_queued_waiters ||
+               (!at.position && is_record_full);
   // A holder in this process wakes this waiter, unless it is in another local queue or has not
   // noticed its grant. Locks that are not exclusive may have other holders as well.
   const Entry& holder = found.entries.front();

@@ -132,8 +132,8 @@ void SingleLease::stop_holding(ReleaseCall& call, ReleaseOptions options) {
   State held = State::held;
   call.was_held =
       is_in_time && state_.compare_exchange_strong(held, keeps ? State::reserved : State::ended);
-  call.is_kept = call.was_held && keeps;
-  is_kept_.store(call.is_kept);
+  call.should_keep = call.was_held && keeps;
+  is_kept_for_at_least_.store(call.should_keep);
   if (call.was_held) {
     first_entry().note_hold();
   } else {
@@ -151,7 +151,7 @@ void SingleLease::keep_for_at_least(std::span<ReleaseCall> calls) noexcept {
   };
   std::vector<RenewalCall> renewals;
   for (std::size_t at = 0; at < calls.size(); ++at) {
-    if (!calls[at].is_kept) continue;
+    if (!calls[at].should_keep) continue;
     const SingleLease& lease = *calls[at].replica;
     const auto left = std::max(std::chrono::ceil<milliseconds>(lease.kept_until() - Clock::now()),
                                milliseconds(0));
@@ -232,12 +232,13 @@ void SingleLease::remove_or_hand_over(ReleaseCall& call, Await await) noexcept t
 
 void SingleLease::conclude_release(ReleaseCall& call) {
   stop_background_work();
-  // A reservation that was not answered may have arrived, so its key stays locked too.
-  const bool may_be_kept = call.outcome == Release::unavailable && Clock::now() < kept_until();
-  if (call.is_kept && (call.outcome == Release::released || may_be_kept)) {
+  // The timer frees a kept key when `at_least` ends. A reservation that was not answered may have
+  // arrived, so it gets the timer too.
+  const bool may_be_reserved = call.outcome == Release::unavailable && Clock::now() < kept_until();
+  if (call.should_keep && (call.outcome == Release::released || may_be_reserved)) {
     start_reservation_timer(kept_until());
   } else {
-    is_kept_.store(false);
+    is_kept_for_at_least_.store(false);
     state_.store(State::ended);
     if (call.outcome == Release::unavailable) entries_.remove_all_async();
   }
@@ -347,7 +348,7 @@ bool SingleLease::resume(milliseconds length) {
   const EventBuffer buffer;
   {
     const MutexLock lock(mutex_);
-    if (state() != State::reserved || is_kept_.load() || is_inherited()) return false;
+    if (state() != State::reserved || is_kept_for_at_least_.load() || is_inherited()) return false;
     const auto now = Clock::now();
     const bool is_resumed =
         now < valid_until() &&
@@ -377,7 +378,8 @@ std::optional<Scheduler::Times> SingleLease::ReservationTimer::run(milliseconds 
   std::function<void()> on_expiry;
   {
     const MutexLock lock(lease_.mutex_);
-    const auto end = lease_.is_kept_.load() ? lease_.kept_until() : lease_.valid_until();
+    const auto end =
+        lease_.is_kept_for_at_least_.load() ? lease_.kept_until() : lease_.valid_until();
     State reserved = State::reserved;
     if (lease_.state() == reserved && Clock::now() < end) return Scheduler::Times::at(end);
     if (!lease_.state_.compare_exchange_strong(reserved, State::ended)) return std::nullopt;
@@ -396,7 +398,8 @@ std::optional<Scheduler::Times> SingleLease::ReservationTimer::run(milliseconds 
 /// Removes an owner's reservation when the process ends. A key that is kept for `at_least` stays.
 /// The function that called exit() may have locked the mutex, so this does not wait for it.
 void SingleLease::ReservationTimer::on_stop() {
-  if (lease_.is_kept_.load() || lease_.is_inherited() || !lease_.mutex_.try_lock()) return;
+  if (lease_.is_kept_for_at_least_.load() || lease_.is_inherited() || !lease_.mutex_.try_lock())
+    return;
   State reserved = State::reserved;
   const bool ends = lease_.state_.compare_exchange_strong(reserved, State::ended);
   lease_.mutex_.unlock();

@@ -43,7 +43,7 @@ struct RenewalCall : ReplicaCall {
 
 struct ReleaseCall : ReplicaCall {
   bool was_held = false;        ///< the lease ran until the release began
-  bool is_kept = false;         ///< the key stays reserved for LockOptions::at_least
+  bool should_keep = false;     ///< the key stays reserved for LockOptions::at_least
   bool is_handed_over = false;  ///< the next thread of this process holds the lock
   std::optional<Release> outcome;
   std::string error;  ///< why the outcome is `unavailable`
@@ -125,7 +125,7 @@ class SingleLease final : public KeyLease {
   const Cohort cohort_;
   HomeEntries entries_;
   Mutex mutex_;  // one operation of the owner at a time; locked before those of the entries
-  std::atomic<bool> is_kept_{false};  // reserved after its release, for no owner
+  std::atomic<bool> is_kept_for_at_least_{false};  // reserved after its release, for no owner
   std::function<void()> on_expiry_ MCL_GUARDED_BY(mutex_);
   std::atomic<bool> has_timer_{false};
   ReservationTimer timer_{*this};

@@ -93,7 +93,7 @@ class LoopBatches : public BackgroundOperation {
     return std::nullopt;
   }
   void finish_at_exit() final {
-    while (step(false)) {
+    while (step(/*cancelled=*/false)) {
     }
   }
   void report(std::exception_ptr error) final { done_(std::move(error), result_); }
@@ -181,7 +181,7 @@ AsyncRelease::AsyncRelease(BasicLock& lock, Done done)
 AsyncRelease::~AsyncRelease() = default;
 
 AsyncExtend::AsyncExtend(LockRef lock, Done done) : AsyncOperation(std::make_shared<Task>()) {
-  task_->drive(std::make_unique<LoopExtend>(lock.core(), std::move(done), false));
+  task_->drive(std::make_unique<LoopExtend>(lock.core(), std::move(done), /*failed=*/false));
 }
 AsyncExtend::AsyncExtend(BasicLock& lock, Done done)
     : AsyncExtend(LockRef(lock), std::move(done)) {}

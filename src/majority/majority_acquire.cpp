@@ -18,7 +18,7 @@ namespace memcachedlock::detail {
 namespace {
 
 constexpr std::chrono::milliseconds pause_between_rounds{500};
-constexpr std::chrono::milliseconds longest_wait_with_replicas{500};
+constexpr std::chrono::milliseconds yield_replicas_after{500};
 
 /// Returns whether the other servers may stand in for one with this error. An item that can't be
 /// read may be the lock of an earlier version, whose holder knows of no other replicas.
@@ -104,7 +104,7 @@ std::optional<Pending> MajorityAcquire::step_replica() {
     replica_began_ = Clock::now();
     replica_->busy().throw_if_avoided();
   }
-  const auto pending = replica_->step(false);
+  const auto pending = replica_->step(/*cancelled=*/false);
   const auto guarded = replica_->guarded_until();
   if (pending && !guarded) return keep_waiting(*pending);
   held_[rank_] = std::static_pointer_cast<SingleLease>(replica_->result().lease);
@@ -128,7 +128,7 @@ Pending MajorityAcquire::keep_waiting(Pending pending) {
     round_->has_waited = true;
   }
   if (held_ == Replicas{} || round_->is_reclaiming) return pending;
-  const auto yield_at = replica_began_ + longest_wait_with_replicas;
+  const auto yield_at = replica_began_ + yield_replicas_after;
   if (Clock::now() < yield_at) {
     pending.due = std::min(pending.due, yield_at);
     return pending;

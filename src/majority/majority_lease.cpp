@@ -63,7 +63,7 @@ class MajorityLease::Repair final : public BackgroundOperation {
       if (!lease_->is_held()) return give_up();
       if (!is_running(replica_)) {
         if (!acquire_) acquire_.emplace(spec_, owner_, wait_);
-        if (const auto pending = acquire_->step(false)) return pending;
+        if (const auto pending = acquire_->step(/*cancelled=*/false)) return pending;
         replica_ = std::static_pointer_cast<SingleLease>(acquire_->result().lease);
         acquire_.reset();
         if (lease_->is_renewed()) replica_->renew_until(lease_->renewal_limit());
