@@ -415,10 +415,11 @@ auto initiation_of(const Executor& executor, LockRef lock, Results... failed) {
 /// associated executor. `executor` need not run if that has another execution context, or for a
 /// plain `use_future`.
 ///
-/// Cancelling the operation ends it with Cancelled. If the execution context of either executor is
-/// destroyed, the wait ends and the handler is not called. The lock may have been granted just
-/// before: check owns_lock(). In a forked child the operation ends with Cancelled after
-/// `notify_fork()`.
+/// Cancelling the operation ends it with Cancelled. After that, or after an error, the keys of a
+/// set that were acquired until then are freed in the background. If the execution context of
+/// either executor is destroyed, the wait ends and the handler is not called. The lock may have
+/// been granted just before: check owns_lock(). In a forked child the operation ends with Cancelled
+/// after `notify_fork()`.
 ///
 /// A coroutine is not a thread. With the default LockOptions::owner, each lock object is an owner
 /// of its own. So two coroutines exclude each other if each has an RLock or ZLock of the same key.

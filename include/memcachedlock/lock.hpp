@@ -241,9 +241,14 @@ class MEMCACHEDLOCK_EXPORT BasicLock {
   bool acquire_shared(Limit limit, const std::stop_token& stop);
   [[nodiscard]] MEMCACHEDLOCK_HIDDEN detail::LockCore& core() const noexcept;
 
-  /// Has the LockCore, so that a move needs no memory. Built programs rely on its size.
-  alignas(OwnerId) mutable std::array<std::byte, 10 * sizeof(void*) + 3 * sizeof(unsigned) +
-                                                     sizeof(OwnerId)> storage_;
+  /// Has the size that programs were built with.
+  struct Layout {
+    std::array<void*, 10> pointers;
+    std::array<unsigned, 3> numbers;
+    OwnerId owner;
+  };
+  /// Has the LockCore, so that a move needs no memory.
+  alignas(Layout) mutable std::array<std::byte, sizeof(Layout)> storage_;
 };
 
 /// A lock with one holder at a time, over all processes and hosts that use the same server list.

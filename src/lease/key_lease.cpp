@@ -84,20 +84,25 @@ void KeyLease::announce_loss() {
 void KeyLease::renew_until(Clock::time_point limit) noexcept {
   renewal_limit_.store(limit);
   is_renewed_.store(true);
+  try_to_start_renewal();
+}
+
+void KeyLease::renew_if_asked(const LockOptions& options) noexcept {
+  if (!options.renew) return;
+  if (!is_renewed_.exchange(true)) renewal_limit_.store(end_of_max_hold(options));
+  try_to_start_renewal();
+}
+
+void KeyLease::try_to_start_renewal() noexcept {
   try {
     start_renewal();
   } catch (const std::exception&) {  // without a thread the lease ends, and its loss is reported
   }
 }
 
-void KeyLease::renew_if_asked(const LockOptions& options) noexcept {
-  if (options.renew) renew_until(is_renewed() ? renewal_limit() : end_of_max_hold(options));
-}
-
 void KeyLease::restart_max_hold() noexcept {
-  const auto limit = end_of_max_hold(spec().options);
-  if (is_renewed()) return renew_until(limit);  // the renewal may have stopped at the former limit
-  renewal_limit_.store(limit);
+  renewal_limit_.store(end_of_max_hold(spec().options));
+  if (is_renewed()) try_to_start_renewal();  // the renewal may have stopped at the former limit
 }
 
 void KeyLease::notify(const LockAt& at, Event event) const noexcept {

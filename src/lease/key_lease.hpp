@@ -146,6 +146,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   };
 
   [[nodiscard]] Clock::duration time_left() const;
+  void try_to_start_renewal() noexcept;
 
   const LockAt lock_;
   const unsigned generation_ = process_generation();

@@ -33,7 +33,7 @@ class Displaced {
   std::shared_ptr<KeyLease> lease_;
 };
 
-/// Only a ZLock makes reservations, and it never has a majority.
+/// LockCore::reserve() refuses a majority.
 SingleLease& reservable(KeyLease& lease) {
   assert(!lease.spec().is_majority());
   return static_cast<SingleLease&>(lease);
@@ -207,7 +207,7 @@ void reserve_for(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease,
     };
   } catch (const std::bad_alloc&) {  // the owner has left, so nobody else releases it
     lease->remove_async();
-    throw;
+    return ReentryTable::instance().forget(owner, lease);
   }
   if (reservable(*lease).reserve(time, std::move(forget))) {
     // If another thread of the owner has acquired the lock meanwhile, the owner re-enters that

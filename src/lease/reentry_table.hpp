@@ -108,7 +108,8 @@ class ReentryTable {
 /// instead.
 std::shared_ptr<KeyLease> resume_reservation(const LockSpec& wanted, const OwnerId& owner,
                                              const std::shared_ptr<KeyLease>& reserved);
-/// Reserves a lease for its owner, which has left it with Leaving::to_reserve.
+/// Reserves a lease for its owner, which has left it with Leaving::to_reserve. Frees the key if
+/// that fails.
 void reserve_for(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease,
                  std::chrono::milliseconds time);
 

@@ -9,9 +9,14 @@ namespace memcachedlock {
 
 using detail::LockCore;
 
+#if defined(__GLIBCXX__) && defined(__LP64__)
+static_assert(sizeof(BasicLock) == 136 && sizeof(Lease) == 32,
+              "built programs rely on these sizes");
+#endif
+
 BasicLock::BasicLock(const MemcachedClient& client, std::string_view key, LockOptions options,
                      LockType type) {
-  static_assert(sizeof(LockCore) <= sizeof(storage_) && alignof(LockCore) <= alignof(OwnerId));
+  static_assert(sizeof(LockCore) <= sizeof(storage_) && alignof(LockCore) <= alignof(Layout));
   new (storage_.data()) LockCore(detail::make_key(client.cluster_, key, std::move(options), type));
 }
 

@@ -130,6 +130,8 @@ void LockCore::release_all() noexcept {
 /// If a server hangs, only the first of its keys waits for it.
 void LockCore::reserve(std::chrono::milliseconds time) {
   const KeepErrno unchanged;
+  if (keys_->first().is_majority())
+    throw InvalidOption("a lock with LockOptions::majority can't be reserved");
   const Departure left = leave(known_thread_life(), Leaving::to_reserve);
   std::optional<FailFastScope> scope;
   if (left.leases.size() > 1) scope.emplace(Clock::now(), QueueKind::one_thread);

@@ -38,7 +38,6 @@ class LockCore {
   enum class Access { as_configured, shared };
 
   explicit LockCore(std::shared_ptr<const LockKeys> keys) noexcept : keys_(std::move(keys)) {}
-  /// Releases what all threads hold.
   ~LockCore() { release_all(); }
   LockCore(const LockCore&) = delete;
   LockCore& operator=(const LockCore&) = delete;
@@ -54,6 +53,8 @@ class LockCore {
 
   [[nodiscard]] Release release();
   void unlock() noexcept;
+  /// Releases what all threads hold.
+  void release_all() noexcept;
   void reserve(std::chrono::milliseconds time);
   void waive_at_least() noexcept;
   [[nodiscard]] bool extend();
@@ -75,7 +76,6 @@ class LockCore {
   /// Returns the lock that was not free; nothing if all keys are held.
   [[nodiscard]] std::optional<LockAt> acquire(Access access, Limit limit,
                                               const std::stop_token& stop);
-  void release_all() noexcept;
 
   std::shared_ptr<const LockKeys> keys_;
   mutable LevelTable levels_;

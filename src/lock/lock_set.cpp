@@ -16,9 +16,9 @@ using detail::LockCore;
 
 struct LockSet::State {
   State(std::shared_ptr<const detail::LockKeys> set, std::vector<std::string> given)
-      : core(std::move(set)), keys(std::move(given)) {}
-  LockCore core;
+      : keys(std::move(given)), core(std::move(set)) {}
   const std::vector<std::string> keys;
+  LockCore core;
 };
 
 LockSet::LockSet(const MemcachedClient& client, std::vector<std::string> keys, LockOptions options,
@@ -35,10 +35,15 @@ LockSet::LockSet(const MemcachedClient& client, std::vector<std::string> keys, L
 }
 
 LockSet::LockSet(LockSet&& other) noexcept { *this = std::move(other); }
-LockSet::~LockSet() = default;
+
+/// The keys are released while the object is whole, because observers may use it.
+LockSet::~LockSet() {
+  if (state_) core().release_all();
+}
 
 LockSet& LockSet::operator=(LockSet&& other) noexcept {
   if (this == &other) return *this;
+  if (state_) core().release_all();
   state_ = std::move(other.state_);
   if (state_) core().levels().open();
   return *this;

@@ -5,7 +5,6 @@
 #include <utility>
 #include <vector>
 
-#include "lease/releasing.hpp"
 #include "memcachedlock/error.hpp"
 #include "platform/thread_guards.hpp"
 
@@ -47,6 +46,9 @@ std::optional<Pending> SetAcquire::step(bool cancelled) {
       if (!cancelled && !wait_.is_over() && Clock::now() < paused_until_)
         return Pending{wait_.next_check(paused_until_), server_};
       pending = begin_next_key();
+      break;
+    case Phase::give_back:
+      pending = step_give_back();
       break;
     case Phase::succeeded:
       break;
@@ -119,8 +121,8 @@ std::optional<Pending> SetAcquire::step_key(bool cancelled) {
   if (pending) return keep_waiting(*pending);
   if (acquire.result().kind == KeyLevel::Kind::none) {
     busy_ = acquire.busy();
-    give_back();
-    return std::nullopt;
+    phase_ = Phase::give_back;
+    return step_give_back();
   }
   level_.keys[next_] = acquire.result();
   end(next_);
@@ -218,35 +220,72 @@ void SetAcquire::end(std::size_t key) noexcept {
 
 /// Ends unfinished acquires, so that other clients can get their keys at once.
 void SetAcquire::end_from(std::size_t key) noexcept {
-  try {
-    GroupedBy<Server, Contender*> granted;
-    for (Member& member : std::span(members_).subspan(key)) {
-      auto* const acquire = std::get_if<SingleAcquire>(&member.storage);
-      if (acquire == nullptr || wait_.how == Waiting::event_loop) continue;
-      if (Contender* const contender = acquire->prefetched_contender())
-        group_of(acquire->server(), granted).push_back(contender);
-    }
-    for (auto& [server, contenders] : granted) {
-      for_each_part(contenders, Server::max_locks,
-                    [&at = *server](const auto part) { Contender::release_prefetched(at, part); });
-    }
-  } catch (const std::bad_alloc&) {  // the destructors remove the entries in the background
+  if (wait_.how != Waiting::event_loop) {
+    for (Server* server = server_; server != nullptr;) server = release_prefetched(key, *server);
   }
   for (; key < members_.size(); ++key) end(key);
+}
+
+/// Frees the keys from `key` on that a prefetch has acquired at `here`. Returns another server that
+/// has such keys, if any.
+Server* SetAcquire::release_prefetched(std::size_t key, Server& here) noexcept try {
+  std::vector<Contender*> granted;
+  Server* next = nullptr;
+  for (Member& member : std::span(members_).subspan(key)) {
+    auto* const acquire = std::get_if<SingleAcquire>(&member.storage);
+    Contender* const contender = acquire != nullptr ? acquire->prefetched_contender() : nullptr;
+    if (contender == nullptr) continue;
+    if (&acquire->server() == &here) {
+      granted.push_back(contender);
+    } else {
+      next = &acquire->server();
+    }
+  }
+  const NoCancellation meanwhile;
+  for_each_part(granted, Server::max_locks,
+                [&](const auto part) { Contender::release_prefetched(here, part); });
+  return next;
+} catch (const std::bad_alloc&) {  // the destructors remove the entries in the background
+  return nullptr;
+}
+
+/// After a timeout, the other keys are free before the acquire ends. An event loop needs a step at
+/// each of their servers for that.
+std::optional<Pending> SetAcquire::step_give_back() {
+  if (wait_.how == Waiting::event_loop && members_.size() > 1) {
+    if (!releasing_) {
+      if (Server* const next = release_prefetched(next_, *server_)) return Pending::now_at(*next);
+      end_from(next_);
+      leave();
+      releasing_.emplace(level_.leaving, ReleaseOptions{.honour_at_least = false});
+      std::ranges::fill(level_.leaving, nullptr);
+    }
+    if (Server* const next = releasing_->step(*server_)) return Pending::now_at(*next);
+  }
+  give_back();
+  return std::nullopt;
+}
+
+/// Moves the keys that were acquired from the level into its `leaving`.
+void SetAcquire::leave() noexcept {
+  if (std::ranges::any_of(level_.keys, &KeyLevel::is_locked))
+    (void)level_.leave(Leaving::to_release);
+  for (std::size_t key = 0; key < members_.size(); ++key) {
+    if (!members_[key].is_skipped) level_.keys[key] = {};
+  }
 }
 
 void SetAcquire::give_back() noexcept {
   const NoCancellation meanwhile;
   to_prefetch_.clear();
   extension_.reset();
+  if (releasing_) releasing_->abandon();
+  releasing_.reset();
   end_from(0);
-  (void)level_.leave(Leaving::to_release);
+  leave();
   const Await await = wait_.how == Waiting::event_loop ? Await::never : Await::always;
   (void)release(level_.leaving, {.await = await, .honour_at_least = false});
-  for (std::size_t key = 0; key < members_.size(); ++key) {
-    level_.leaving[key] = nullptr;
-    if (!members_[key].is_skipped) level_.keys[key] = {};
-  }
+  std::ranges::fill(level_.leaving, nullptr);
   next_ = 0;
   has_waited_ = false;
   extend_at_ = Clock::time_point::max();

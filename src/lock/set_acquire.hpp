@@ -10,6 +10,7 @@
 #include "base/parallel.hpp"
 #include "base/small_array.hpp"
 #include "lease/extension.hpp"
+#include "lease/releasing.hpp"
 #include "lock/lock_level.hpp"
 #include "majority/majority_acquire.hpp"
 
@@ -39,7 +40,7 @@ class SetAcquire final : public Operation {
   [[nodiscard]] LockAt busy() const { return busy_.value_or(LockAt(keys_.specs[0])); }
 
  private:
-  enum class Phase { prefetch, acquire, extend, pause, succeeded };
+  enum class Phase { prefetch, acquire, extend, pause, give_back, succeeded };
 
   struct Member {
     std::variant<std::monostate, SingleAcquire, MajorityAcquire> storage;
@@ -56,11 +57,14 @@ class SetAcquire final : public Operation {
   std::optional<Pending> step_extension();
   std::optional<Pending> finish();
   std::optional<Pending> begin_again(Clock::time_point time);
+  std::optional<Pending> step_give_back();
 
   void schedule_extension(const KeyLevel& key);
   [[nodiscard]] bool holds_all_so_far() const;
   void end(std::size_t key) noexcept;
   void end_from(std::size_t key) noexcept;
+  Server* release_prefetched(std::size_t key, Server& here) noexcept;
+  void leave() noexcept;
   void give_back() noexcept;
 
   const LockKeys& keys_;
@@ -78,6 +82,7 @@ class SetAcquire final : public Operation {
   bool has_waited_ = false;       // since the keys were last given back
   Clock::time_point extend_at_ = Clock::time_point::max();
   std::optional<Extension> extension_;
+  std::optional<Releasing> releasing_;
   Clock::time_point paused_until_{};
   bool is_last_round_ = false;
 };
