@@ -15,7 +15,7 @@ struct Unit {
 };
 
 // Capitals are refused, because "1M" is a month for systemd.
-constexpr std::array<Unit, 6> units{{
+constexpr std::array<Unit, 6> duration_units{{
     {1, {"ms", "msec", "msecs", "millisecond", "milliseconds"}},
     {1'000, {"s", "sec", "secs", "second", "seconds"}},
     {60'000, {"m", "min", "mins", "minute", "minutes"}},
@@ -45,7 +45,7 @@ std::optional<double> take_number(std::string_view& text) {
 std::optional<double> take_unit(std::string_view& text) {
   const std::string_view name = take(text, "abcdefghijklmnopqrstuvwxyz");
   if (name.empty()) return std::nullopt;
-  for (const Unit& unit : units) {
+  for (const Unit& unit : duration_units) {
     if (std::count(unit.names.begin(), unit.names.end(), name) > 0) return unit.milliseconds;
   }
   return std::nullopt;
