@@ -1,5 +1,6 @@
 // Sets, majorities and re-entry in combination.
 #include <algorithm>
+#include <atomic>
 #include <map>
 #include <vector>
 
@@ -61,7 +62,7 @@ TEST_F(Combination, AMajorityWaiterIsNotPassedAgainAndAgainAcrossABrokenLink) {
       const mcl::LockOptions options{.timeout = 3s, .renew = true};
       const std::string key = fmt::format("key{}/{}", of_a.port(), of_b.port());
       int turns = 0;
-      bool is_served = false;
+      std::atomic<bool> is_served = false;
       const auto take_turns = [&] {
         sim::partition(&sim::this_host(), &of_a.host());
         for (mcl::MajorityLock lock(new_client(), key, options); !is_served;) {
