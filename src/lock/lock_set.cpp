@@ -21,6 +21,7 @@ struct LockSet::State {
   LockCore core;
 };
 
+// NOLINTNEXTLINE(*-unnecessary-value-param): the signature is exported
 LockSet::LockSet(const MemcachedClient& client, std::vector<std::string> keys, LockOptions options,
                  LockType type) {
   if (keys.empty()) throw InvalidKey("a set of locks needs one key at least");

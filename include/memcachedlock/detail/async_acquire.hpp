@@ -19,14 +19,15 @@ namespace memcachedlock::detail {
 /// Refers to a lock object of any class.
 class LockRef {
  public:
+  // The constraints leave copies to the copy constructor.
+  // NOLINTBEGIN(*-forwarding-reference-overload)
   template <class AnyLock>
   requires std::convertible_to<AnyLock, BasicLock&>
-  explicit(false) LockRef(AnyLock&& lock) noexcept
-      : one_(&static_cast<BasicLock&>(lock)) {}  // NOLINT(*-forwarding-reference-overload)
+  explicit(false) LockRef(AnyLock&& lock) noexcept : one_(&static_cast<BasicLock&>(lock)) {}
   template <class AnyLock>
   requires std::convertible_to<AnyLock, LockSet&>
-  explicit(false) LockRef(AnyLock&& set) noexcept
-      : set_(&static_cast<LockSet&>(set)) {}  // NOLINT(*-forwarding-reference-overload)
+  explicit(false) LockRef(AnyLock&& set) noexcept : set_(&static_cast<LockSet&>(set)) {}
+  // NOLINTEND(*-forwarding-reference-overload)
 
   /// Calls `f` with the BasicLock or the LockSet.
   template <class F>
