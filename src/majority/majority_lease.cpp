@@ -168,20 +168,25 @@ std::optional<Clock::time_point> MajorityLease::watch() {
 
 /// A lost replica is acquired again only after the others were due for renewal, because an operator
 /// may have freed the whole lock.
+bool MajorityLease::needs_repair(std::size_t rank) {
+  const MutexLock lock(mutex_);
+  if (!repairs_[rank].expired() || is_running(replicas_[rank])) return false;
+  const auto now = Clock::now();
+  if (missing_since_[rank] == Clock::time_point{}) missing_since_[rank] = now;
+  return !replicas_[rank] || now >= missing_since_[rank] + length() / 3 + check_interval;
+}
+
+/// The driver is made without the mutex, because its steps lock that while they hold the driver's.
 void MajorityLease::start_repairs() {
   for (std::size_t rank = 0; rank < max_replicas; ++rank) {
-    std::shared_ptr<AsyncDriver> driver;
+    if (!needs_repair(rank)) continue;
+    const auto driver = std::make_shared<AsyncDriver>();
+    driver->drive(std::make_unique<Repair>(std::shared_ptr<MajorityLease>(shared_from_this(), this),
+                                           rank, driver->wait(std::nullopt)));
     {
       const MutexLock lock(mutex_);
       if (state() != State::held || !repairs_[rank].expired() || is_running(replicas_[rank]))
         continue;
-      const auto now = Clock::now();
-      if (missing_since_[rank] == Clock::time_point{}) missing_since_[rank] = now;
-      if (replicas_[rank] && now < missing_since_[rank] + length() / 3 + check_interval) continue;
-      driver = std::make_shared<AsyncDriver>();
-      driver->drive(
-          std::make_unique<Repair>(std::shared_ptr<MajorityLease>(shared_from_this(), this), rank,
-                                   driver->wait(std::nullopt)));
       repairs_[rank] = driver;
     }
     driver->start();

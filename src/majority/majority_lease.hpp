@@ -49,6 +49,7 @@ class MajorityLease final : public KeyLease {
   [[nodiscard]] Replicas replicas() const;
   /// Ends the lease, and returns its replicas.
   [[nodiscard]] Replicas end() noexcept;
+  [[nodiscard]] bool needs_repair(std::size_t rank);
   void start_repairs();
   void cancel_repairs() noexcept;
   /// Adds a replica that a Repair has acquired. Returns false if the lease is not held any more.
