@@ -1,6 +1,6 @@
 # Each folder but cli/ is a layer of the library, and includes only those before it (README.md). In
 # this order, so that in a unity build too no file sees the names of a later layer.
-foreach(layer IN ITEMS platform base wire server cluster waiting entry lease acquire majority
+foreach(layer IN ITEMS platform base wire net server cluster waiting entry lease acquire majority
     lock admin)
   file(GLOB sources CONFIGURE_DEPENDS ${layer}/*.cpp)
   target_sources(memcachedlock PRIVATE ${sources})

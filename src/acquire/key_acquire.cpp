@@ -3,9 +3,9 @@
 #include <cassert>
 #include <utility>
 
+#include "acquire/reentry_table.hpp"
 #include "base/event_buffer.hpp"
 #include "entry/cleanup_queue.hpp"
-#include "lease/reentry_table.hpp"
 #include "platform/thread_guards.hpp"
 
 namespace memcachedlock::detail {

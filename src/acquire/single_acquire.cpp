@@ -6,10 +6,10 @@
 #include <variant>
 
 #include "acquire/limits.hpp"
+#include "acquire/reentry_table.hpp"
 #include "base/failure.hpp"
 #include "entry/cleanup_queue.hpp"
 #include "entry/renewal_threads.hpp"
-#include "lease/reentry_table.hpp"
 #include "lease/single_lease.hpp"
 
 namespace memcachedlock::detail {

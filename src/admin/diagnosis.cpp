@@ -8,8 +8,8 @@
 #include "base/text.hpp"
 #include "cluster/cluster.hpp"
 #include "memcachedlock/error.hpp"
+#include "net/notification_socket.hpp"
 #include "platform/process.hpp"
-#include "server/notification_socket.hpp"
 #include "waiting/waker.hpp"
 
 namespace memcachedlock {

@@ -8,8 +8,8 @@
 
 #include "base/failure.hpp"
 #include "base/parallel.hpp"
-#include "cluster/server_items.hpp"
 #include "memcachedlock/error.hpp"
+#include "server/server_items.hpp"
 
 namespace memcachedlock::detail {
 

@@ -11,8 +11,8 @@
 #include "base/failure.hpp"
 #include "memcachedlock/detail/visible.hpp"
 #include "memcachedlock/error.hpp"
+#include "net/socket.hpp"
 #include "platform/clock.hpp"
-#include "server/socket.hpp"
 
 namespace memcachedlock::detail {
 

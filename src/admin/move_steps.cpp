@@ -9,8 +9,8 @@
 #include "base/parallel.hpp"
 #include "cluster/bootstrap.hpp"
 #include "cluster/current_lists.hpp"
-#include "cluster/server_items.hpp"
 #include "memcachedlock/error.hpp"
+#include "server/server_items.hpp"
 
 namespace memcachedlock::detail {
 

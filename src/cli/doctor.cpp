@@ -267,7 +267,7 @@ int doctor(const CommonOptions& common) {
                                  error ? Colour::red : Colour::yellow, common.colour),
                         finding.text));
     }
-    // Diagnosis has the cause only as a text. These words are from server/probe.cpp.
+    // Diagnosis has the cause only as a text. These words are from net/probe.cpp.
     const bool is_absent = found.problem().find("nothing listens there") != std::string::npos;
     if (is_absent && is_local(server)) print(fmt::format("  {}\n", way_to_start(server)));
   }

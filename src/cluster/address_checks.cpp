@@ -11,9 +11,9 @@
 #include <vector>
 
 #include "cluster/name_watch.hpp"
-#include "cluster/server_items.hpp"
 #include "memcachedlock/error.hpp"
-#include "server/probe.hpp"
+#include "net/probe.hpp"
+#include "server/server_items.hpp"
 
 namespace memcachedlock::detail {
 

@@ -9,8 +9,8 @@
 #include "cluster/bootstrap.hpp"
 #include "cluster/longest_lease.hpp"
 #include "cluster/other_servers.hpp"
-#include "cluster/server_items.hpp"
 #include "memcachedlock/error.hpp"
+#include "server/server_items.hpp"
 
 namespace memcachedlock::detail {
 

@@ -7,8 +7,8 @@
 #include "base/event_buffer.hpp"
 #include "base/text.hpp"
 #include "cluster/name_watch.hpp"
-#include "cluster/server_items.hpp"
 #include "memcachedlock/error.hpp"
+#include "server/server_items.hpp"
 
 namespace memcachedlock::detail {
 

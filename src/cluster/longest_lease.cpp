@@ -10,8 +10,8 @@
 
 #include "base/parallel.hpp"
 #include "cluster/other_servers.hpp"
-#include "cluster/server_items.hpp"
 #include "memcachedlock/error.hpp"
+#include "server/server_items.hpp"
 
 namespace memcachedlock::detail {
 

@@ -6,10 +6,10 @@
 #include <string>
 #include <utility>
 
-#include "cluster/server_items.hpp"
+#include "net/socket.hpp"
 #include "platform/process.hpp"
 #include "platform/scheduler.hpp"
-#include "server/socket.hpp"
+#include "server/server_items.hpp"
 
 namespace memcachedlock::detail {
 

@@ -5,8 +5,8 @@
 #include <exception>
 
 #include "base/parallel.hpp"
-#include "cluster/server_items.hpp"
 #include "memcachedlock/error.hpp"
+#include "server/server_items.hpp"
 
 namespace memcachedlock::detail {
 

@@ -9,8 +9,8 @@
 #include <utility>
 
 #include "entry/entry_writer.hpp"
+#include "net/notification_socket.hpp"
 #include "platform/clock.hpp"
-#include "server/notification_socket.hpp"
 #include "waiting/lock_spec.hpp"
 #include "wire/record.hpp"
 

@@ -4,7 +4,7 @@
 #include <utility>
 
 #include "lease/releasing.hpp"
-#include "lease/set_lease.hpp"
+#include "lock/set_lease.hpp"
 
 namespace memcachedlock::detail {
 

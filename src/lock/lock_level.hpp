@@ -7,8 +7,8 @@
 #include <vector>
 
 #include "acquire/key_acquire.hpp"
+#include "acquire/reentry_table.hpp"
 #include "base/small_array.hpp"
-#include "lease/reentry_table.hpp"
 #include "memcachedlock/release.hpp"
 #include "waiting/lock_spec.hpp"
 

@@ -5,8 +5,8 @@
 #include <algorithm>
 #include <utility>
 
-#include "lease/set_lease.hpp"
 #include "lock/lock_core.hpp"
+#include "lock/set_lease.hpp"
 #include "memcachedlock/error.hpp"
 #include "platform/thread_identity.hpp"
 

@@ -12,8 +12,8 @@
 #include <system_error>
 
 #include "base/text.hpp"
+#include "net/socket.hpp"
 #include "platform/thread_guards.hpp"
-#include "server/socket.hpp"
 
 namespace memcachedlock::detail {
 

@@ -12,9 +12,9 @@
 
 #include "base/event_buffer.hpp"
 #include "memcachedlock/error.hpp"
-#include "server/probe.hpp"
+#include "net/probe.hpp"
+#include "net/socket.hpp"
 #include "server/request_deadline.hpp"
-#include "server/socket.hpp"
 #include "server/undo_append.hpp"
 #include "wire/words.hpp"
 

@@ -7,8 +7,8 @@
 #include <string>
 
 #include "base/failure.hpp"
+#include "net/socket.hpp"
 #include "platform/clock.hpp"
-#include "server/socket.hpp"
 #include "wire/record.hpp"
 
 namespace memcachedlock::detail {

@@ -4,7 +4,7 @@
 # more than 25 files.
 set -euo pipefail
 cd "$1"
-layers="platform base wire server cluster waiting entry lease acquire majority lock admin"
+layers="platform base wire net server cluster waiting entry lease acquire majority lock admin"
 
 # Prints "FROM_LAYER FROM_UNIT TO_LAYER TO_UNIT" for each #include "…" within src/. A source and its
 # header are one unit.

@@ -5,7 +5,7 @@
 #include <cstdlib>
 #include <string>
 
-#include "server/notification_socket.hpp"
+#include "net/notification_socket.hpp"
 
 namespace notify_setting_test {
 namespace {

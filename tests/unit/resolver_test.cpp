@@ -10,8 +10,8 @@
 #include <thread>
 #include <vector>
 
+#include "net/socket.hpp"
 #include "platform/name_lookup.hpp"
-#include "server/socket.hpp"
 #include "support/child.hpp"
 #include "support/on_all_stacks.hpp"
 

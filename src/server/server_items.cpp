@@ -1,4 +1,4 @@
-#include "cluster/server_items.hpp"
+#include "server/server_items.hpp"
 
 #include <fmt/format.h>
 

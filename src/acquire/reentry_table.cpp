@@ -1,4 +1,4 @@
-#include "lease/reentry_table.hpp"
+#include "acquire/reentry_table.hpp"
 
 #include <fmt/format.h>
 

@@ -1,4 +1,4 @@
-#include "server/notify_setting.hpp"
+#include "net/notify_setting.hpp"
 
 #include <fmt/format.h>
 

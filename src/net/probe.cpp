@@ -1,4 +1,4 @@
-#include "server/probe.hpp"
+#include "net/probe.hpp"
 
 #include <fmt/format.h>
 
@@ -7,8 +7,8 @@
 #include <utility>
 
 #include "base/failure.hpp"
+#include "net/socket.hpp"
 #include "platform/clock.hpp"
-#include "server/socket.hpp"
 
 namespace memcachedlock::detail {
 

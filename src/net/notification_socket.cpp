@@ -1,4 +1,4 @@
-#include "server/notification_socket.hpp"
+#include "net/notification_socket.hpp"
 
 #include <arpa/inet.h>
 #include <fcntl.h>

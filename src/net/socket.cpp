@@ -1,4 +1,4 @@
-#include "server/socket.hpp"
+#include "net/socket.hpp"
 
 #include <arpa/inet.h>
 #include <fmt/format.h>

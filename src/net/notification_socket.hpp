@@ -13,9 +13,9 @@
 #include <string_view>
 #include <vector>
 
+#include "net/notify_setting.hpp"
 #include "platform/clock.hpp"
 #include "platform/mutex.hpp"
-#include "server/notify_setting.hpp"
 #include "wire/notification.hpp"
 #include "wire/record.hpp"
 

@@ -1,4 +1,4 @@
-#include "lease/set_lease.hpp"
+#include "lock/set_lease.hpp"
 
 #include <fmt/format.h>
 
