@@ -32,7 +32,8 @@ struct ClientOptions {
   /// Shortest time without new locks after a restart of a server. From 0 to 30 days. RestartGuard
   /// says which clients wait. They wait for the longest lease that they know of, and at least for
   /// this time, as other clients may have longer leases. Set it to the longest lease that any
-  /// client uses.
+  /// client uses. It also limits the pause at a server that has just started, so 0 switches that
+  /// off.
   std::chrono::milliseconds restart_window{30'000};
   /// Prefix of all keys in memcached. Printable ASCII without spaces and `^`, up to 64 bytes.
   /// Clients with different prefixes do not share locks.
@@ -44,7 +45,7 @@ struct ClientOptions {
   std::string sasl_user = {};
   /// Password of `sasl_user`. Errors and logs do not show it.
   std::string sasl_password = {};
-  /// Largest number of connections to one server. At least 1. Background threads use up to 4 more.
+  /// Largest number of connections to one server. At least 1. Background threads use up to 5 more.
   /// A request that gets no connection in time throws Unavailable.
   std::size_t connections = 8;
   /// Lets processes notify each other by UDP when a lock is granted. If false, waiters poll the

@@ -90,7 +90,8 @@ class MEMCACHEDLOCK_EXPORT BasicLock {
   /// Acquires the lock if it is free, without waiting.
   ///
   /// Returns false if there is another holder. It also returns false for a time after a restart of
-  /// memcached: see RestartGuard. Throws what lock() throws, except TimedOut.
+  /// memcached, and may pause at one that has just started: see RestartGuard. Throws what lock()
+  /// throws, except TimedOut.
   [[nodiscard]] bool try_lock();
   /// Acquires the lock if that is possible within `limit`.
   ///

@@ -62,11 +62,17 @@ enum class OnUnavailable {
 ///
 /// memcached forgets all locks when it restarts, but their holders may still work. So lock() waits,
 /// and try_lock() returns false, until the earlier leases have ended. That takes at least 30 s by
-/// default (ClientOptions::restart_window). A flush of memcached counts as a restart.
+/// default (ClientOptions::restart_window), from the first use of the restarted server. A flush of
+/// memcached counts as a restart.
+///
+/// Holders write their locks again at once. So that they come first, all other clients pause for up
+/// to 1.5 s at a memcached that has just started. The pause does not count towards any time limit,
+/// so even try_lock() sits it out.
 enum class RestartGuard {
-  known,   ///< Clients that had used the server. Each counts from its first request afterwards.
-  strict,  ///< All clients. Choose it for processes that start often, such as cron jobs.
-  off      ///< No clients. Choose it if a store protects its data itself.
+  known,   ///< Clients that had used the server.
+  strict,  ///< All clients. It also protects holders that are paused or cut off.
+  off  ///< No clients, and no pause. A restart loses the lock. Choose it if a store protects its
+       ///< data itself.
 };
 
 /// Whether a lock can have several holders.

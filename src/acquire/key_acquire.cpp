@@ -10,7 +10,7 @@
 
 namespace memcachedlock::detail {
 
-KeyAcquire::KeyAcquire(const OwnerId& owner, const Wait& wait) : owner_(owner), wait_(wait) {
+KeyAcquire::KeyAcquire(const OwnerId& owner, Wait& wait) : owner_(owner), wait_(wait) {
   set_memory_aside();
 }
 

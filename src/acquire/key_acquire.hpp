@@ -56,7 +56,7 @@ class KeyAcquire : public Operation {
 
  protected:
   /// Keeps references to `owner` and `wait`.
-  KeyAcquire(const OwnerId& owner, const Wait& wait);
+  KeyAcquire(const OwnerId& owner, Wait& wait);
 
   /// Does the work of step(). Observers are called only after it, because they may fork.
   virtual std::optional<Pending> advance(bool cancelled) = 0;
@@ -79,7 +79,7 @@ class KeyAcquire : public Operation {
   void notify_given_up(GiveUp reason, std::string_view detail = {});
 
   [[nodiscard]] const LockSpec& spec() const noexcept { return *lock_at(); }
-  [[nodiscard]] const Wait& wait() const noexcept { return wait_; }
+  [[nodiscard]] Wait& wait() const noexcept { return wait_; }
   [[nodiscard]] Clock::time_point started() const noexcept { return started_; }
   void set_guarded_until(Clock::time_point time) noexcept { guarded_until_ = time; }
 
@@ -89,7 +89,7 @@ class KeyAcquire : public Operation {
   [[nodiscard]] std::uint64_t wait_number() const noexcept;
 
   const OwnerId& owner_;
-  const Wait& wait_;
+  Wait& wait_;
   const Clock::time_point started_ = Clock::now();
   unsigned generation_ = process_generation();
   Clock::time_point guarded_until_{};

@@ -23,7 +23,7 @@ void raise_timed_out(const LockAt& lock) {
   RestartTracker& epochs = lock.server().restart_tracker();
   const bool is_guarded =
       epochs.knows_any() &&
-      !epochs.decide(lock->options.restart_guard, Clock::now(), std::nullopt).open;
+      !epochs.decide(lock->options.restart_guard, lock->options.timeout, Clock::now(), {}).open;
   throw TimedOut(
       fmt::format("\"{}\" at {} was not free within {} ms{}", lock->key.text(),
                   lock.server().name(), lock->options.max_wait.count(),

@@ -23,7 +23,17 @@ struct Wait {
   /// For event loops, whose steps run elsewhere: the thread_label() of the thread that began the
   /// acquire.
   std::string thread_label;
+  Clock::time_point paused_until = {};
 
+  /// Puts the deadline off by the pause at a server that has just started. A callback in a
+  /// background thread does not wait, because holders may need that thread to come back.
+  void sit_out(Clock::time_point end) {
+    const auto from = std::max(Clock::now(), paused_until);
+    const bool is_callback = how == Waiting::nothing && Scheduler::is_background();
+    if (!deadline || end <= from || is_callback) return;
+    deadline = std::max(*deadline, from) + (end - from);
+    paused_until = end;
+  }
   [[nodiscard]] bool is_over() const { return deadline && Clock::now() >= *deadline; }
   /// Returns when to look at the clock again on the way to `time`. That is within the deadline, and
   /// within max_sleep, because timers stand still while the machine is suspended.

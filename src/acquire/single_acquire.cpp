@@ -36,6 +36,7 @@ std::shared_ptr<SingleLease> make_lease(Granted first, std::optional<Granted> se
   try {
     lease = std::make_shared<SingleLease>(std::move(first));
     if (second) lease->add(std::move(*second));
+    lease->watch_for_restarts();
     if (renews) lease->start_renewal();
     return lease;
   } catch (const std::exception& error) {  // no memory, or no thread
@@ -52,7 +53,7 @@ std::shared_ptr<SingleLease> make_lease(Granted first, std::optional<Granted> se
 
 }  // namespace
 
-SingleAcquire::SingleAcquire(const SharedSpec& spec, const OwnerId& owner, const Wait& wait)
+SingleAcquire::SingleAcquire(const SharedSpec& spec, const OwnerId& owner, Wait& wait)
     : KeyAcquire(owner, wait),
       owner_(owner),
       at_homes_(spec, spec->reenters() ? owner : OwnerId::this_thread(), wait),
@@ -229,6 +230,10 @@ SingleAcquire::Step SingleAcquire::act_on(AcquireAtHomes::Result result) {
     if (const auto queue_entry = leave_local_queue()) remove_queue_entry(*queue_entry);
     poll_at_ = guarded->until;
     set_guarded_until(guarded->until);
+    if (guarded->is_pause) {
+      wait().sit_out(guarded->until);
+      has_asked_ = false;
+    }
     return Step::wait;
   }
   if (const auto* const later = std::get_if<Contender::PauseFirst>(&result)) {

@@ -20,7 +20,7 @@ class ThreadDriver {
   /// not wait at all, because callbacks run there and would delay other tasks.
   ThreadDriver(std::optional<std::chrono::nanoseconds> limit, std::stop_token stop);
 
-  [[nodiscard]] const Wait& wait() const noexcept { return wait_; }
+  [[nodiscard]] Wait& wait() noexcept { return wait_; }
   /// Calls step() until the operation has ended, and sleeps between two steps.
   void run(Operation& operation);
 

@@ -10,16 +10,18 @@
 #include <utility>
 #include <vector>
 
+#include "base/failure.hpp"
 #include "cluster/name_watch.hpp"
 #include "memcachedlock/error.hpp"
 #include "net/probe.hpp"
+#include "net/resolver.hpp"
 #include "server/server_items.hpp"
 
 namespace memcachedlock::detail {
 
 void check_name(CurrentLists& lists, Server& server, const Key& key) {
   if (!has_name_moved(server, lists.options())) return;
-  const std::string before = server.last_address();
+  const std::string before = server.starts()->last().address;
   server.disconnect();
   lists.raise_differing(
       server, {},
@@ -63,10 +65,9 @@ class Succession {
   std::vector<std::uint64_t> seen_;
 };
 
-}  // namespace
-
-void check_addresses(CurrentLists& lists, Server& server, const Key& key) {
-  const std::vector<std::string> addresses = server.all_addresses();
+/// Throws ServersDiffer if the addresses lead to several servers.
+void compare_items(const std::vector<std::string>& addresses, CurrentLists& lists, Server& server,
+                   const Key& key) {
   if (addresses.size() < 2) return;
   Ids before;
   // The ids are trusted only if two rounds agree, because an item may be made or lost between two
@@ -86,6 +87,24 @@ void check_addresses(CurrentLists& lists, Server& server, const Key& key) {
     }
     before = now;
   }
+}
+
+}  // namespace
+
+void check_addresses(CurrentLists& lists, Server& server, const Key& key) {
+  if (server.address().is_unix_socket()) return;
+  std::vector<std::string> addresses;
+  try {
+    addresses = resolve_or_recall(server.address().host, lists.options().connect_timeout).addresses;
+  } catch (const Failure&) {  // it has never been resolved, so the next request says why
+  }
+  compare_items(addresses, lists, server, key);
+}
+
+void check_former_addresses(CurrentLists& lists, Server& server, const Key& key) {
+  std::vector<std::string> addresses;
+  for (const ServerStart& start : server.starts()->running()) addresses.push_back(start.address);
+  compare_items(addresses, lists, server, key);
 }
 
 void check_one_server(CurrentLists& lists, Server& server, const Key& key) {

@@ -15,6 +15,7 @@
 #include "cluster/address_checks.hpp"
 #include "cluster/other_servers.hpp"
 #include "memcachedlock/error.hpp"
+#include "server/notes.hpp"
 #include "server/server_items.hpp"
 
 namespace memcachedlock::detail {
@@ -70,6 +71,7 @@ Known query_others(CurrentLists& lists, const Server& here, std::uint64_t id, co
     if (item.id == id) known.own_names.push_back(answer.from->name());
     known.highest = std::max({known.highest, item.number, item.floor});
     known.longest = std::max(known.longest, item.max_lease);
+    lists.check_marks(*answer.from, item, key);
     if (!item.confirmed) continue;
     known.confirmed.push_back(answer);
     learn_with_others(lists, *answer.from, *answer.item, key);
@@ -126,6 +128,27 @@ void check_cas(Server& server, const SeenItem& made, const Key& key) {
   raise_no_cas(server, key);
 }
 
+/// Adds an unconfirmed item with the lists of `fill`, unless the server has an item. `earlier` is
+/// the longest lease that other servers know. `fill` may return false to add nothing.
+template <class Fill>
+Snapshot add_item(Server& server, const Key& key, milliseconds lease, milliseconds earlier,
+                  std::uint64_t highest, const Fill& fill) {
+  RestartTracker& tracker = server.restart_tracker();
+  std::uint64_t id = 0;
+  const auto make = [&](const ClockReading& reading, std::int64_t made) {
+    earlier = std::max(earlier, tracker.longest_lease());
+    ServerItem item = tracker.make_item(std::max(lease, earlier), reading, made, highest);
+    item.confirmed = false;
+    id = item.id;
+    return fill(item, reading) ? std::optional(item) : std::nullopt;
+  };
+  Snapshot seen = server.write_item(key.text(), make, std::nullopt);
+  // A server without compare-and-swap is left as it was.
+  if (id != 0 && id_of(seen.server_item) == id && seen.server_item->cas.id != 0)
+    note_earlier_lease(server, key.text(), id, earlier, NoteAs::maker);
+  return seen;
+}
+
 /// Gives the client's current list to all of its servers, if none of them has a confirmed one.
 /// Writes all items unconfirmed first, and then confirms them with the highest of their numbers.
 /// Stops if another client interferes. Only the writes need the order of the list.
@@ -141,13 +164,11 @@ void begin_list(CurrentLists& lists, const Key& key, milliseconds lease) {
     return true;
   };
   for (Server* server : list.servers()) {
-    const auto make = [&](const ClockReading& reading, std::int64_t made) {
-      ServerItem item = server->restart_tracker().make_item(lease, reading, made, 0);
+    const auto fill = [&](ServerItem& item, const ClockReading& /*reading*/) {
       item.list = {list.text(), server->name()};
-      item.confirmed = false;
-      return std::optional(item);
+      return true;
     };
-    if (!check(*server, server->write_item(key.text(), make, std::nullopt))) return;
+    if (!check(*server, add_item(*server, key, lease, {}, 0, fill))) return;
   }
   struct Read {
     Server* server;
@@ -199,18 +220,13 @@ void bootstrap_server_item(CurrentLists& lists, Server& here, const Key& key, mi
   }
   lists.announce(here);
   if (!seen.server_item) {
-    const auto make = [&](const ClockReading& reading,
-                          std::int64_t made) -> std::optional<ServerItem> {
-      // After one more restart, the others may have a number that this server has used meanwhile.
-      if (reading.start_number() != seen.start) return std::nullopt;
-      ServerItem item = here.restart_tracker().make_item(std::max(lease, first.longest), reading,
-                                                         made, first.highest);
+    const auto fill = [&](ServerItem& item, const ClockReading& reading) {
       copy_lists(item, first, here);
       item.next.reset();
-      item.confirmed = false;
-      return item;
+      // After one more restart, the others may have a number that this server has used meanwhile.
+      return reading.start_number() == seen.start;
     };
-    seen = here.write_item(key.text(), make, std::nullopt);
+    seen = add_item(here, key, lease, first.longest, first.highest, fill);
   }
   if (!seen.server_item) return;
   check_cas(here, *seen.server_item, key);
@@ -218,6 +234,7 @@ void bootstrap_server_item(CurrentLists& lists, Server& here, const Key& key, mi
   // The other servers are read again, now that this item exists. A client that moves the list will
   // read this item, or has already written what is read here.
   ServerItem item = *seen.server_item->item;
+  lists.check_marks(here, item, key);
   const Known second = query_others(lists, here, item.id, key, unresponsive);
   if (!second.best) return;
   check_one_server(lists, here, key);

@@ -9,7 +9,9 @@
 #include "cluster/bootstrap.hpp"
 #include "cluster/longest_lease.hpp"
 #include "cluster/other_servers.hpp"
+#include "cluster/swapped_names.hpp"
 #include "memcachedlock/error.hpp"
+#include "server/notes.hpp"
 #include "server/server_items.hpp"
 
 namespace memcachedlock::detail {
@@ -40,7 +42,7 @@ void Cluster::notify(const Event& event) const noexcept { notify_observer(option
 Admission Cluster::prepare(Server& server, const Key& key, milliseconds lease, RestartGuard guard) {
   lists_.disagreement().raise_if_recent(key.text());
   const bool differed = lists_.disagreement().is_open();
-  if (server.restart_tracker().knows_any() && !differed) return decide(server, key, guard);
+  if (server.restart_tracker().knows_any() && !differed) return decide(server, key, lease, guard);
   Admission admission = admit(server, key, server.read(key), lease, guard);
   if (differed) lists_.disagreement().clear();
   return admission;
@@ -49,12 +51,23 @@ Admission Cluster::prepare(Server& server, const Key& key, milliseconds lease, R
 /// Holds no mutex, so other threads may do the same meanwhile, and an observer may acquire a lock.
 Admission Cluster::admit(Server& server, const Key& key, const Snapshot& snapshot,
                          milliseconds lease, RestartGuard guard) {
-  RestartTracker& tracker = server.restart_tracker();
-  if (is_item_current(server, snapshot.server_item, snapshot.start, lease)) {
-    Admission admission = decide(server, key, guard);
-    admission.item = snapshot.server_item->item;
-    return admission;
+  const bool is_current = is_item_current(server, snapshot.server_item, snapshot.start, lease);
+  auto item = is_current ? snapshot.server_item->item : nullptr;
+  try {
+    if (!item) item = agree_on_item(server, key, snapshot, lease);
+  } catch (const ServersDiffer& error) {
+    if (!settle_names(lists_, error, key)) throw;
+    item = agree_on_item(server, key, {}, lease);
   }
+  Admission admission = decide(server, key, lease, guard);
+  admission.item = std::move(item);
+  return admission;
+}
+
+std::shared_ptr<const ServerItem> Cluster::agree_on_item(Server& server, const Key& key,
+                                                         const Snapshot& snapshot,
+                                                         milliseconds lease) {
+  RestartTracker& tracker = server.restart_tracker();
   const bool was_requested = snapshot.server_item || snapshot.includes_server_item;
   Snapshot seen = was_requested ? snapshot : server.read_item(key.text());
   constexpr int max_tries = 16;  // each failed try means that another client has changed the item
@@ -96,36 +109,50 @@ Admission Cluster::admit(Server& server, const Key& key, const Snapshot& snapsho
       seen = server.write_item(key.text(), make, seen.server_item->cas);
       continue;
     }
-    const bool is_new = !tracker.knows_any();
+    if (item->id != tracker.id()) meet_epoch(server, key, *item);
     const auto restart =
         tracker.observe(*item, seen.server_item->cas.id, lease, seen.start, Clock::now());
     server.agreed_membership.store(&membership() == before ? before : nullptr,
                                    std::memory_order_release);
-    if (is_new || restart) check_addresses(server, key);
-    if (restart && options_.observer) {
-      Event event;
-      event.kind = EventKind::restart_seen;
-      event.server = server.name();
-      event.duration = *restart;
-      event.token = FencingToken{tracker.number(), 0};
-      notify(event);
-    }
-    Admission admission = decide(server, key, guard);
-    admission.item = item;
-    return admission;
+    if (restart) report_restart(server, key, *restart);
+    return item;
   }
   server.raise_full(key);
 }
 
-/// Decides by the restart guard. If that is closed to a strict acquire, the server's clock may show
-/// that the restart was long ago.
-Admission Cluster::decide(Server& server, const Key& key, RestartGuard guard) {
+/// Comes before the client takes note of the epoch, so it is repeated for as long as it throws.
+void Cluster::meet_epoch(Server& server, const Key& key, const ServerItem& item) {
+  check_addresses(server, key);
+  const milliseconds earlier = server.restart_tracker().longest_lease();
+  if (earlier.count() > 0)
+    note_earlier_lease(server, key.text(), item.id, earlier, NoteAs::witness);
+}
+
+void Cluster::report_restart(Server& server, const Key& key, milliseconds guard) {
+  check_former_addresses(lists_, server, key);
+  if (!options_.observer) return;
+  Event event;
+  event.kind = EventKind::restart_seen;
+  event.server = server.name();
+  event.duration = guard;
+  event.token = FencingToken{server.restart_tracker().number(), 0};
+  notify(event);
+}
+
+/// If the restart guard is closed, the server may show that the restart was long ago, or that its
+/// longest lease came afterwards.
+Admission Cluster::decide(Server& server, const Key& key, milliseconds lease, RestartGuard guard) {
   check_name(lists_, server, key);
   RestartTracker& tracker = server.restart_tracker();
-  Admission admission = tracker.decide(guard, Clock::now(), std::nullopt);
-  if (admission.open || guard != RestartGuard::strict) return admission;
-  const std::int64_t time = server.time(key);
-  return tracker.decide(guard, Clock::now(), time);
+  RestartTracker::Evidence evidence;
+  Admission admission = tracker.decide(guard, lease, Clock::now(), evidence);
+  if (admission.open || admission.is_pause) return admission;
+  const std::uint64_t id = tracker.id();
+  evidence.time = server.time(key);
+  admission = tracker.decide(guard, lease, Clock::now(), evidence);
+  if (admission.open || admission.is_pause) return admission;
+  evidence.earlier_lease = earlier_lease(server, key.text(), id);
+  return id == tracker.id() ? tracker.decide(guard, lease, Clock::now(), evidence) : admission;
 }
 
 bool Cluster::is_item_current(Server& server, const std::optional<SeenItem>& seen,
@@ -140,6 +167,7 @@ bool Cluster::allows_renewal(Server& server, const std::optional<SeenItem>& seen
   if (!is_confirmed(seen) || seen->item->max_lease < lease) return false;
   if (server.restart_tracker().has_come_back(*seen->item, seen->cas.sent_at)) return false;
   check_name(lists_, server, key);
+  server.restart_tracker().note_seen(*seen->item);
   lists_.learn(server, *seen, key);
   return true;
 }

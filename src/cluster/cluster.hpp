@@ -95,7 +95,14 @@ class Cluster {
   }
 
  private:
-  Admission decide(Server& server, const Key& key, RestartGuard guard);
+  /// Returns the server's item, once it is confirmed, has this client's lists, and allows `lease`.
+  std::shared_ptr<const ServerItem> agree_on_item(Server& server, const Key& key,
+                                                  const Snapshot& snapshot,
+                                                  std::chrono::milliseconds lease);
+  void meet_epoch(Server& server, const Key& key, const ServerItem& item);
+  void report_restart(Server& server, const Key& key, std::chrono::milliseconds guard);
+  Admission decide(Server& server, const Key& key, std::chrono::milliseconds lease,
+                   RestartGuard guard);
 
   const ClientOptions options_;
   CurrentLists lists_;

@@ -117,10 +117,14 @@ void CurrentLists::check_mark(const Server& at, const MarkedList& list, const Ke
                   key);
 }
 
-Membership CurrentLists::membership_after(Server& at, const SeenItem& seen, const Key& key) {
-  const ServerItem& item = *seen.item;
+void CurrentLists::check_marks(const Server& at, const ServerItem& item, const Key& key) {
   check_mark(at, item.list, key);
   if (item.next) check_mark(at, *item.next, key);
+}
+
+Membership CurrentLists::membership_after(Server& at, const SeenItem& seen, const Key& key) {
+  const ServerItem& item = *seen.item;
+  check_marks(at, item, key);
   // An item that was never lost changes its list only by a move.
   const bool was_never_lost = at.restart_tracker().was_never_lost(item.id, seen.cas.id);
   if (item.next) return membership_in_move(at, item, was_never_lost, key);

@@ -46,6 +46,8 @@ class CurrentLists {
   /// Follows the move that the item of the server `at` shows, if any. Throws ServersDiffer if the
   /// item has another list and no move explains it, and ServerError if it has no valid list.
   void learn(Server& at, const SeenItem& seen, const Key& key);
+  /// Throws ServersDiffer if the item calls the server `at` by another name of its lists.
+  void check_marks(const Server& at, const ServerItem& item, const Key& key);
   /// Returns the list in an item of the server `at`. Throws ServerError if the text is no valid
   /// list.
   const Routing& routing_of(const MarkedList& list, const Server& at, const Key& key);

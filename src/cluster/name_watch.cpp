@@ -6,6 +6,9 @@
 #include <string>
 #include <utility>
 
+#include "base/failure.hpp"
+#include "memcachedlock/error.hpp"
+#include "net/resolver.hpp"
 #include "net/socket.hpp"
 #include "platform/process.hpp"
 #include "platform/scheduler.hpp"
@@ -30,13 +33,13 @@ class NameCheck final : public Scheduler::Task {
         options_(std::move(options)),
         state_(server.name_state()),
         known_id_(server.restart_tracker().id()),
-        in_use_{server.last_address(), server_.port} {
+        in_use_{server.starts()->last().address, server_.port} {
     options_.observer = nullptr;
   }
 
-  std::optional<Scheduler::Times> run(milliseconds limit) override {
+  std::optional<Scheduler::Times> run(milliseconds /*limit*/) override {
     try {
-      check(std::clamp(limit, milliseconds(1), milliseconds(100)));
+      check(options_.operation_timeout);
     } catch (const std::exception&) {  // DNS or memory failed: the next check tries again
     }
     return std::nullopt;
@@ -44,7 +47,7 @@ class NameCheck final : public Scheduler::Task {
 
  private:
   void check(milliseconds limit) {
-    const std::vector<std::string> addresses = resolve(server_.host, limit);
+    const std::vector<std::string> addresses = resolve_or_recall(server_.host, limit).addresses;
     if (std::find(addresses.begin(), addresses.end(), in_use_.host) != addresses.end()) return;
     Server other({addresses.front(), server_.port}, options_);
     const auto there = other.read_item({}, limit).server_item;
@@ -74,7 +77,50 @@ class NameCheck final : public Scheduler::Task {
   const ServerAddress in_use_;
 };
 
+/// Finds out which of the starts that a client has seen have ended.
+class StartsCheck final : public Scheduler::Task {
+ public:
+  StartsCheck(const Server& server, ClientOptions options)
+      : starts_(server.starts()), port_(server.address().port), options_(std::move(options)) {
+    options_.observer = nullptr;
+  }
+
+  /// The latest start comes first, because its address may soon stop answering at all.
+  std::optional<Scheduler::Times> run(milliseconds /*limit*/) override {
+    const SeenStarts::Starts all = starts_->running();
+    for (auto start = all.rbegin(); start != all.rend() && !Scheduler::is_ending(); ++start) {
+      if (has_ended(*start)) starts_->note_end(*start);
+    }
+    return std::nullopt;
+  }
+
+ private:
+  [[nodiscard]] bool has_ended(const ServerStart& start) const try {
+    const ServerAddress address{start.address, port_};
+    (void)RawSocket(address, options_.connect_timeout);
+    return Server(address, options_).read_item({}).start != start.number;
+  } catch (const Failure& failure) {
+    return failure.kind == Failure::Kind::absent;
+  } catch (const Error&) {
+    return false;
+  }
+
+  const std::shared_ptr<SeenStarts> starts_;
+  const std::uint16_t port_;
+  ClientOptions options_;
+};
+
 }  // namespace
+
+void check_starts_async(Server& server, const ClientOptions& options) noexcept try {
+  if (!server.has_name()) return;
+  const auto now = Clock::now();
+  const auto* task = server.starts_check.find();
+  if (task == nullptr)
+    task = &server.starts_check.get(std::make_shared<StartsCheck>(server, options));
+  (void)server.checking().schedule(*task, {now, now + std::chrono::hours(1)});
+} catch (const std::exception&) {  // no thread or no memory: the next call tries again
+}
 
 bool is_moved_marker(const ServerItem& item) {
   return item.number == marker_number && item.list.self.empty();
@@ -92,7 +138,7 @@ bool has_name_moved(Server& server, const ClientOptions& options) {
   if (!state.looked_up.compare_exchange_strong(last, now) || is_first) return false;
   if (!server.restart_tracker().knows_any()) return false;
   try {
-    (void)server.renewing().schedule(std::make_shared<NameCheck>(server, options),
+    (void)server.checking().schedule(std::make_shared<NameCheck>(server, options),
                                      {now, now + between_checks});
   } catch (const std::exception&) {  // no thread or no memory: the next call tries again
   }

@@ -17,6 +17,10 @@ namespace memcachedlock::detail {
 /// leaves a marker there for 10 s, which keeps new clients from locking.
 bool has_name_moved(Server& server, const ClientOptions& options);
 
+/// Asks in the background whether the starts in Server::starts() still run. A name may lead to a
+/// new server while the old one still grants locks to other clients.
+void check_starts_async(Server& server, const ClientOptions& options) noexcept;
+
 /// Whether an item is the marker of has_name_moved(). Its list is the address of the old server.
 bool is_moved_marker(const ServerItem& item);
 

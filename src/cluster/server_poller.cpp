@@ -33,6 +33,37 @@ void avoid_server(const Cluster& cluster, Server& server) {
   server.health().avoid_until(Clock::now() + 2 * poll);
 }
 
+void poll_now(Cluster& cluster, Server& server, milliseconds lease, milliseconds limit) {
+  try {
+    const Snapshot seen = server.read_item({}, limit);
+    server.health().stop_avoiding();
+    (void)cluster.admit(server, no_key(), seen, lease, RestartGuard::off);
+  } catch (const Error& error) {
+    if (server.health().is_avoided()) avoid_server(cluster, server);
+    Event event;
+    const bool differs = is_a<ServersDiffer>(error);
+    event.kind = differs ? EventKind::servers_differ : EventKind::unavailable;
+    event.server = server.name();
+    event.detail = error.what();
+    cluster.notify(event);
+  }
+}
+
+class SinglePoll final : public Scheduler::Task {
+ public:
+  SinglePoll(const std::shared_ptr<Cluster>& cluster, Server& server)
+      : cluster_(cluster), server_(server) {}
+
+  std::optional<Scheduler::Times> run(milliseconds limit) override {
+    if (const auto cluster = cluster_.lock()) poll_now(*cluster, server_, {}, limit);
+    return std::nullopt;
+  }
+
+ private:
+  const std::weak_ptr<Cluster> cluster_;
+  Server& server_;  // lives as long as the cluster
+};
+
 class ServerPoll final : public Scheduler::Task {
  public:
   ServerPoll(const std::shared_ptr<Cluster>& cluster, Server& server, milliseconds lease)
@@ -43,29 +74,13 @@ class ServerPoll final : public Scheduler::Task {
     if (!cluster) return std::nullopt;
     const auto listed = other_servers(cluster->membership(), nullptr);
     const bool is_listed = std::find(listed.begin(), listed.end(), &server_) != listed.end();
-    if (is_listed) poll(*cluster, limit);
+    if (is_listed) poll_now(*cluster, server_, lease_, limit);
     poll_servers(cluster, lease_);  // schedules the next poll, and those of new servers
     if (is_listed && server_.health().is_avoided()) return poll_after(shortest_poll_interval);
     return std::nullopt;
   }
 
  private:
-  void poll(Cluster& cluster, milliseconds limit) {
-    try {
-      const Snapshot seen = server_.read_item({}, limit);
-      server_.health().stop_avoiding();
-      (void)cluster.admit(server_, no_key(), seen, lease_, RestartGuard::off);
-    } catch (const Error& error) {
-      if (server_.health().is_avoided()) avoid_server(cluster, server_);
-      Event event;
-      const bool differs = is_a<ServersDiffer>(error);
-      event.kind = differs ? EventKind::servers_differ : EventKind::unavailable;
-      event.server = server_.name();
-      event.detail = error.what();
-      cluster.notify(event);
-    }
-  }
-
   const std::weak_ptr<Cluster> cluster_;
   Server& server_;  // lives as long as the cluster
   const milliseconds lease_;
@@ -74,9 +89,9 @@ class ServerPoll final : public Scheduler::Task {
 void poll_within(milliseconds pause, const std::shared_ptr<Cluster>& cluster, Server& server,
                  milliseconds lease) noexcept {
   try {
-    const auto* poll = server.watch.find();
+    const auto* poll = server.poll.find();
     if (poll == nullptr) {
-      poll = &server.watch.get(std::make_shared<ServerPoll>(cluster, server, lease));
+      poll = &server.poll.get(std::make_shared<ServerPoll>(cluster, server, lease));
     }
     server.acquiring().schedule(*poll, poll_after(pause));
   } catch (const std::exception&) {  // no thread or memory: the next acquire tries again
@@ -90,10 +105,20 @@ void poll_servers(const std::shared_ptr<Cluster>& cluster, milliseconds lease) n
   for (const Routing* const list : {membership.list, membership.next}) {
     if (list == nullptr) continue;
     for (Server* const server : list->servers()) {
-      const bool is_new = server->watch.find() == nullptr && !server->restart_tracker().knows_any();
+      const bool is_new = server->poll.find() == nullptr && !server->restart_tracker().knows_any();
       poll_within(is_new ? milliseconds(0) : poll_interval(*cluster, lease), cluster, *server,
                   lease);
     }
+  }
+}
+
+void poll_restarted_server(const std::shared_ptr<Cluster>& cluster, Server& server) noexcept {
+  try {
+    // The first client makes the item, with several connections. The others need not try that too.
+    const milliseconds pause(random_bits() %
+                             static_cast<std::uint64_t>(shortest_poll_interval.count()));
+    server.acquiring().schedule(std::make_shared<SinglePoll>(cluster, server), poll_after(pause));
+  } catch (const std::exception&) {  // no thread or memory: the next request makes the item
   }
 }
 

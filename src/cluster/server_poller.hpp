@@ -1,4 +1,4 @@
-// Polls the servers of majority locks in the background, for as long as their client lives.
+// Polls servers in the background: those of majority locks for as long as their client lives.
 //
 // A restart guard begins when the first client finds that the server has restarted. So a server
 // that no lock needs just now must be polled too, or it could not stand in for another.
@@ -15,6 +15,9 @@ namespace memcachedlock::detail {
 /// Those that the client has not used yet are polled at once. Further calls add no polls.
 void poll_servers(const std::shared_ptr<Cluster>& cluster,
                   std::chrono::milliseconds lease) noexcept;
+
+/// Polls a server once, soon. That makes its item, from which all restart guards count.
+void poll_restarted_server(const std::shared_ptr<Cluster>& cluster, Server& server) noexcept;
 
 /// Polls a server twice a second after a slow failure. Callers avoid the server until it answers.
 void poll_unresponsive_server(const std::shared_ptr<Cluster>& cluster, Server& server,

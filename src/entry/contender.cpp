@@ -18,6 +18,7 @@
 #include "entry/renewal_threads.hpp"
 #include "memcachedlock/error.hpp"
 #include "platform/process.hpp"
+#include "server/notes.hpp"
 #include "waiting/local_queue.hpp"
 
 namespace memcachedlock::detail {
@@ -167,7 +168,7 @@ Contender::Attempt Contender::try_acquire(Queueing queueing) {
   const LockOptions& options = spec().options;
   const Admission before = spec().cluster->prepare(lock_at().server(), spec().key, options.timeout,
                                                    options.restart_guard);
-  if (!before.open) return Guarded{before.retry_at};
+  if (!before.open) return Guarded{before.retry_at, before.is_pause};
   writer_.note_open_in(before.start);
   return attempt([&]() -> Attempt {
     if (auto answer = std::exchange(answer_, std::nullopt)) return act_on(std::move(answer->reply));
@@ -235,7 +236,7 @@ std::optional<Contender::Guarded> Contender::find_guard(const Snapshot& snapshot
   const Admission now = lock_at().admit(snapshot, spec().options.restart_guard);
   if (!now.open) {
     forget();
-    return Guarded{now.retry_at};
+    return Guarded{now.retry_at, now.is_pause};
   }
   writer_.note_open_in(now.start);
   return std::nullopt;
@@ -460,6 +461,16 @@ Contender::Attempt Contender::accept(const Grant& grant) {
                      Confirmation::pending);
 }
 
+/// A lock without a guard leaves no note. It does not pause either, so it would be granted before
+/// any holder has come back.
+bool Contender::note_grant(const Admission& now) {
+  if (now.is_grant_noted || spec().options.restart_guard == RestartGuard::off) return true;
+  Server& server = lock_at().server();
+  if (!note_granted(server, spec().key.text(), now.start)) return false;
+  server.restart_tracker().note_grant(now.item->id);
+  return true;
+}
+
 Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found,
                                           Clock::time_point started, milliseconds lease,
                                           Confirmation confirmation) {
@@ -468,6 +479,8 @@ Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found
   wait_.end();
   if (cohort_.passes == 0) cohort_.since = confirmed ? started : Clock::now();
   const Admission now = lock_at().admit(snapshot, spec().options.restart_guard);
+  // If the server was restarted after the read, the record is gone.
+  const bool is_gone = now.start != snapshot.start || (now.open && !note_grant(now));
   const Placement placement = homes_.placement(*now.item);
   const std::uint64_t epoch = homes_.epoch(now);
   Granted granted{.lock = lock_at(),
@@ -475,6 +488,7 @@ Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found
                   .record = std::move(found),
                   .cas = snapshot.lock->cas,
                   .home = Home(lock_at().server(), now.item),
+                  .start = now.start,
                   .epoch = epoch,
                   .started = started,
                   .lease = lease,
@@ -482,11 +496,9 @@ Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found
                   .cohort = cohort_,
                   .suffices = placement.is_only_this_server()};
   forget();
-  // The server was restarted after the read, so the record is gone.
-  const bool is_gone = now.start != snapshot.start;
   if (is_gone || !now.open || Clock::now() >= granted.end()) {  // or the answer came too late
     granted.remove_now();
-    if (!now.open) return Guarded{now.retry_at};
+    if (!now.open) return Guarded{now.retry_at, now.is_pause};
     return Contended{};
   }
   if (const auto& first = homes_.first()) {

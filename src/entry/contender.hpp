@@ -37,6 +37,7 @@ class Contender {
   /// The server was restarted, and the restart guard grants no locks before `until`.
   struct Guarded {
     Clock::time_point until;
+    bool is_pause = false;  ///< see Admission
   };
   /// The record has become long. The caller must pause, so that other clients can rewrite it.
   struct PauseFirst {
@@ -131,6 +132,8 @@ class Contender {
   Reply renew_wait(const Record& found, const Cas& cas);
   /// Acts on a notification that the lock was granted.
   Attempt accept(const Grant& grant);
+  /// Calls note_granted(), once in each epoch. Returns false if the server has restarted.
+  [[nodiscard]] bool note_grant(const Admission& now);
   enum class Confirmation { done, pending };
   Attempt check_grant(const Snapshot& snapshot, Record found, Clock::time_point started,
                       std::chrono::milliseconds lease, Confirmation confirmation);

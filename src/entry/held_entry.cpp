@@ -45,7 +45,7 @@ HeldEntry::HeldEntry(Granted&& granted)
       record(std::move(granted.record)),
       cas(granted.cas),
       confirmed(granted.confirmed),
-      server_item_id(home.item().id) {
+      memory{granted.start, home.item().id} {
   lock->stats.note_holder(lock->list_hash);
 }
 
@@ -76,12 +76,12 @@ bool HeldEntry::can_detect_waiters() const {
 /// If others want the lock, appends a word at once. Deleting the item would fail then, and cost
 /// another round trip.
 Release HeldEntry::release() {
+  if (is_returning.load()) schedule_removal(lock, acquisition_id);  // it may still arrive
   // After the lease, the item may be another program's. So a holder that is alone does not append a
   // word before it has read the item.
   const bool is_changed = has_waiter() && Clock::now() < until.load();
   const Removal removal = remove_entry(lock.server(), lock->key, acquisition_id, record, cas,
-                                       is_changed ? CasHint::stale : CasHint::fresh,
-                                       since);  // the server's item was known by then
+                                       is_changed ? CasHint::stale : CasHint::fresh, memory);
   // A waiter that came unexpectedly may do so the next time, too.
   if (removal.others_wrote && !expects_waiter) {
     lock->stats.note_others_wrote(lock.item_hash());
@@ -93,8 +93,8 @@ Release HeldEntry::release() {
 
 bool HeldEntry::may_send_release() {
   const bool is_quiet = lock->cluster->options().protocol == Protocol::text;
-  return is_quiet && is_alone() && cas.id != 0 && !has_waiter() && can_detect_waiters() &&
-         !LocalQueue::has(*lock);
+  return is_quiet && !is_returning.load() && is_alone() && cas.id != 0 && !has_waiter() &&
+         can_detect_waiters() && !LocalQueue::has(*lock);
 }
 
 bool HeldEntry::send_release() {
@@ -109,6 +109,7 @@ bool HeldEntry::send_release() {
 void HeldEntry::remove_now() noexcept {
   const MutexLock guard(mutex);
   if (!is_needed.load()) return;
+  if (is_returning.load()) return schedule_removal(lock, acquisition_id);
   try {
     remove_entry(lock.server(), lock->key, acquisition_id, record, cas);
   } catch (const std::exception&) {  // no answer, or no memory
@@ -117,7 +118,8 @@ void HeldEntry::remove_now() noexcept {
 }
 
 void HeldEntry::remove_async() noexcept {
-  if (is_needed.exchange(false)) schedule_removal(lock, acquisition_id, WasStored::yes);
+  if (!is_needed.exchange(false)) return;
+  schedule_removal(lock, acquisition_id, is_returning.load() ? WasStored::maybe : WasStored::yes);
 }
 
 void HeldEntry::note_hold() const {
@@ -153,6 +155,7 @@ void release_together(std::span<HeldEntry* const> entries,
   std::vector<std::size_t> removed;  // the index in `entries` of each removal
   for (std::size_t at = 0; at < entries.size(); ++at) {
     HeldEntry& entry = *entries[at];
+    if (entry.is_returning.load() || before[at].start != entry.memory.start) continue;
     if (!refresh(entry, before[at])) {
       outcomes[at] = Release::lost;
     } else if (entry.is_alone()) {
@@ -164,8 +167,8 @@ void release_together(std::span<HeldEntry* const> entries,
   const std::vector<Snapshot> after = server.write_and_read_all(removals);
   for (std::size_t at = 0; at < removed.size(); ++at) {
     HeldEntry& entry = *entries[removed[at]];
-    if (refresh(entry, after[at])) continue;
-    const bool was_ours = server.has_kept_memory_since(after[at], entry.since);
+    if (refresh(entry, after[at]) || after[at].start != entry.memory.start) continue;
+    const bool was_ours = entry.memory.is_kept_in(after[at]);
     outcomes[removed[at]] = was_ours ? Release::released : Release::lost;
     entry.lock->stats.forget_others_wrote();
   }

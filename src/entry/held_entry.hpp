@@ -27,6 +27,7 @@ struct Granted {
   Record record;
   Cas cas;
   Home home;
+  std::uint64_t start = 0;      ///< ClockReading::start_number() of the server
   std::uint64_t epoch = 0;      ///< of the fencing token
   Clock::time_point started{};  ///< when the lease began: for a notified waiter, at its last poll
   std::chrono::milliseconds lease{0};  ///< `grace` at most, until it is `confirmed`
@@ -74,11 +75,11 @@ struct HeldEntry {
   const LockAt lock;
   const std::string acquisition_id;
   const Home home;
-  const unsigned server_moves =
-      lock.server().moves();  ///< Server::moves() when the lock was granted
   const Clock::time_point since = Clock::now();
   const Clock::time_point began;  ///< when the acquiring request was sent, if there was one
   std::atomic<bool> is_needed{true};
+  /// The entry was sent to a server that had lost it, and does not count there yet.
+  std::atomic<bool> is_returning{false};
   std::atomic<std::chrono::milliseconds> lease;
   std::atomic<Clock::time_point> until;
 
@@ -87,9 +88,10 @@ struct HeldEntry {
   Cas cas MCL_GUARDED_BY(mutex);
   unsigned unanswered MCL_GUARDED_BY(mutex) = 0;  ///< unanswered requests, which may still arrive
   bool confirmed MCL_GUARDED_BY(mutex);
-  std::uint64_t server_item_id MCL_GUARDED_BY(mutex);  ///< id of the server's item, as last seen
-  bool enters_again MCL_GUARDED_BY(mutex) = false;     ///< the server lost it: to be written again
-  bool expects_waiter MCL_GUARDED_BY(mutex) = false;   ///< a waiter has notified us
+  ServerMemory memory MCL_GUARDED_BY(mutex);  ///< in which the entry was last seen
+  /// The start of the server from which the entry has come back, until its next renewal; else 0.
+  std::uint64_t left_start MCL_GUARDED_BY(mutex) = 0;
+  bool expects_waiter MCL_GUARDED_BY(mutex) = false;  ///< a waiter has notified us
 
  private:
   /// Whether the hold is so short that a waiter's notification may still be on its way.
@@ -115,8 +117,8 @@ class LockedEntries {
 };
 
 /// Removes up to Server::max_locks entries at one server in two round trips, and sets their
-/// outcomes. An entry whose record other clients have joined gets no outcome, and still needs
-/// release(). Throws Unavailable, ServerError.
+/// outcomes. An entry gets no outcome if other clients have joined its record, or if the server has
+/// restarted. It still needs release() then. Throws Unavailable, ServerError.
 void release_together(std::span<HeldEntry* const> entries,
                       std::span<std::optional<Release>> outcomes) MCL_NO_ANALYSIS;
 

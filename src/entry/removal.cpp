@@ -54,15 +54,13 @@ void tidy_record(Server& server, const Key& key, const Record& found, const Cas&
 }
 
 Removal remove_entry(Server& server, const Key& key, const std::string& acquisition_id,
-                     Record& record, Cas cas, CasHint hint,
-                     std::optional<Clock::time_point> since) {
-  const Clock::time_point before = since.value_or(cas.sent_at);
+                     Record& record, Cas cas, CasHint hint, const ServerMemory& memory) {
   bool maybe_done = false;
   bool others_wrote = record.entries.size() > 1;
   const auto gone = [&](const Snapshot& snapshot) {
     // No waiter removes a holder within its lease. So if the server has kept its memory, an earlier
     // request of ours has removed the entry.
-    const bool done = maybe_done && server.has_kept_memory_since(snapshot, before);
+    const bool done = maybe_done && memory.is_kept_in(snapshot);
     return Removal{done ? Release::released : Release::lost, others_wrote};
   };
   for (int tries = 0; tries < max_patient_tries; ++tries) {
@@ -140,7 +138,8 @@ std::optional<Removal> remove_entry(Server& server, const Key& key,
                                     const std::string& acquisition_id, const Snapshot& snapshot) {
   auto record = record_in(snapshot.lock);
   if (!record || !record->includes(acquisition_id)) return std::nullopt;
-  return remove_entry(server, key, acquisition_id, *record, snapshot.lock->cas);
+  return remove_entry(server, key, acquisition_id, *record, snapshot.lock->cas, CasHint::fresh,
+                      ServerMemory::of(snapshot));
 }
 
 }  // namespace memcachedlock::detail

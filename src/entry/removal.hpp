@@ -50,10 +50,10 @@ struct Removal {
 /// has last seen; others may have written since.
 ///
 /// The item may be gone after an unanswered request that may have deleted it. The outcome is then
-/// `released` if the server has kept its memory since `since`, or since `cas` was learned.
+/// `released` if the server has kept `memory`.
 Removal remove_entry(Server& server, const Key& key, const std::string& acquisition_id,
                      Record& record, Cas cas, CasHint hint = CasHint::fresh,
-                     std::optional<Clock::time_point> since = std::nullopt);
+                     const ServerMemory& memory = {});
 
 /// Removes the entry of another process, if it still has this COUNT. True if the record exists and
 /// does not have the entry any more.

@@ -8,8 +8,10 @@
 #include <utility>
 
 #include "base/failure.hpp"
+#include "cluster/name_watch.hpp"
 #include "entry/contender.hpp"
 #include "entry/removal.hpp"
+#include "lease/entry_return.hpp"
 #include "memcachedlock/error.hpp"
 
 namespace memcachedlock::detail {
@@ -89,11 +91,34 @@ void HomeEntries::stop_renewal() noexcept {
   for (RenewedEntry* one = &first_; one != nullptr; one = one->next()) one->stop();
 }
 
+namespace {
+
+/// A holder that has come back at a new address renews its lease only once the server at the old
+/// one has ended. That server may be cut off, and grant the lock to others when the old lease ends.
+bool has_left_for_good(HeldEntry& own) MCL_NO_ANALYSIS {
+  Server& server = own.lock.server();
+  if (own.left_start != 0 && server.starts()->may_run_elsewhere(own.left_start)) {
+    check_starts_async(server, own.lock->cluster->options());
+    return false;
+  }
+  own.left_start = 0;
+  return true;
+}
+
+}  // namespace
+
 bool HomeEntries::reconcile_placement(Renewal& renewal, const std::optional<SeenItem>& seen) {
   const LockAt& lock = renewal.entry->own.lock;
   Cluster& cluster = *lock->cluster;
   renewal.missing_home = nullptr;
   renewal.error.clear();
+  if (!has_left_for_good(renewal.entry->own)) {
+    renewal.error = fmt::format(
+        "the lease of \"{}\" is not renewed: {} leads to a new server, and the old one may still "
+        "run, because its address does not refuse connections",
+        lock->key.text(), lock.server().name());
+    return false;
+  }
   try {
     if (!cluster.allows_renewal(lock.server(), seen, renewal.requests.lease(), lock->key))
       return false;
@@ -149,6 +174,7 @@ void HomeEntries::acquire_at(Server& other, RenewedEntry& beside) {
   }
   if (!is_live()) return taken->remove_async();
   RenewedEntry& added = add(*std::move(taken));
+  added.watched.begin();
   if (lease_.is_renewed()) {
     try {
       added.start();
@@ -263,23 +289,25 @@ bool HomeEntries::renew_at(RenewedEntry& one, milliseconds length, RenewalKind k
 
 /// A background thread serves only one server and must not wait for others. So it removes the
 /// entries at other servers later.
-Release HomeEntries::release() {
+Release HomeEntries::release(bool was_held) {
+  const auto release_one = [&](HeldEntry& own) {
+    const MutexLock lock(own.mutex);
+    return was_held ? release_over_restart(own) : own.release();
+  };
   Release there = Release::released;
   for_each([&](RenewedEntry& one) {
     if (&one == &first_) return;
     if (Scheduler::is_background()) return one.own.remove_async();
     Release outcome = Release::unavailable;
     try {
-      const MutexLock guard(one.own.mutex);
-      outcome = one.own.release();
+      outcome = release_one(one.own);
     } catch (const std::exception&) {  // also if there is no memory
     }
     if (outcome == Release::unavailable) one.own.remove_async();
     if (there != Release::lost && outcome != Release::released) there = outcome;
   });
   if (!first_.own.is_needed.load()) return there;
-  const MutexLock lock(first_.own.mutex);
-  const Release here = first_.own.release();
+  const Release here = release_one(first_.own);
   if (there == Release::lost || here == Release::lost) return Release::lost;
   return there == Release::unavailable ? there : here;
 }

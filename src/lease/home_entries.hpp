@@ -40,8 +40,9 @@ class HomeEntries final : private RenewedEntry::Siblings {
   /// Throws Unavailable, ServerError.
   [[nodiscard]] bool renew(std::chrono::milliseconds length, RenewalKind kind);
 
-  /// Removes the entries from all records. Throws Unavailable, ServerError.
-  Release release();
+  /// Removes the entries from all records. `was_held`: the lease ran until now. Throws Unavailable,
+  /// ServerError.
+  Release release(bool was_held);
   void remove_all_async() noexcept;
   void remove_others_async() noexcept;  ///< all but the first
   void stop_renewal() noexcept;

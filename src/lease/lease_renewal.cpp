@@ -38,7 +38,7 @@ Server::Write LeaseRenewal::next() {
     }
     return request;
   }
-  request.how = own.enters_again && own.cas.id == 0 ? Server::How::add : Server::How::cas;
+  request.how = Server::How::cas;
   request.record = &sent_;
   request.lifetime = {own.acquisition_id, lease_, lifetime};
   // The item of a shared lock lives longer, because others may join at any time and rely on its
@@ -56,56 +56,22 @@ Server::Write LeaseRenewal::next() {
   const milliseconds since = server.wall_clock_now() - held_for;
   next.since = std::max(since, milliseconds(0));  // the wall clock may be wrong by decades
   next.reserved = reserves_;
-  // An entry that is written again may come too late. No member may take its fencing token then.
-  next.fence = own.enters_again ? FencingToken{} : own.fence;
+  next.fence = own.fence;
   return request;
-}
-
-/// After a restart, the restart guard keeps others out while leases from before may run. So the
-/// holder writes its entry again, unless a client that did not know the server has got the lock.
-bool LeaseRenewal::enter_again(const Snapshot& found) {
-  HeldEntry& own = *own_;
-  const ServerItem* const item = found.server_item ? found.server_item->item.get() : nullptr;
-  const bool has_lost_memory =
-      item != nullptr ? item->id != own.server_item_id && item->number > own.fence.epoch
-                      : found.includes_server_item;
-  // Newcomers to a MajorityLock keep to the guard, even if this replica was acquired without it.
-  const LockOptions& options = own.lock->options;
-  const bool has_guard = options.restart_guard != RestartGuard::off || options.majority;
-  // If the server's name leads to another server now, the old one may still grant the lock.
-  const bool is_guarded = has_guard && own.server_moves == own.lock.server().moves();
-  if (found.lock || !has_lost_memory || !is_guarded) return false;
-  if (reserves_ || own.lock->capacity != exclusive) return false;
-  std::erase_if(own.record.entries,
-                [&](const Entry& one) { return one.acquisition_id != own.acquisition_id; });
-  own.record.expiry = 0;
-  own.cas = {};
-  own.enters_again = true;
-  return true;
 }
 
 LeaseRenewal::Answer LeaseRenewal::answer(Clock::time_point sent_at, const Snapshot& found) {
   HeldEntry& own = *own_;
-  // A record that our `add` has written comes back without its value.
-  const bool is_added = own.enters_again && found.as_sent;
-  auto record = is_added ? std::optional(sent_) : record_in(found.lock);
-  if (!record || !record->holds(own.acquisition_id)) {
-    return enter_again(found) ? Answer::again : Answer::lost;
-  }
-  if (found.server_item && found.server_item->item)
-    own.server_item_id = found.server_item->item->id;
+  auto record = record_in(found.lock);
+  if (!record || !record->holds(own.acquisition_id))
+    return own.memory.is_kept_in(found) ? Answer::lost : Answer::missing;
+  if (own.is_returning.load()) return Answer::missing;
+  own.memory = ServerMemory::of(found);
   sent_at_ = sent_at;
   const std::int64_t end = is_record_ ? sent_.find(own.acquisition_id)->end : found.end;
   own.cas = found.lock->cas;
   own.record = *std::move(record);
   own.unanswered = 0;
-  if (own.enters_again) {
-    // After the earlier lease, the restart guard may have allowed other clients to hold the lock.
-    if (Clock::now() >= own.until.load()) return Answer::lost;
-    own.enters_again = false;
-    way_ = Way::record;  // with the fencing token
-    return Answer::again;
-  }
   const Entry& entry = *own.record.find(own.acquisition_id);
   const std::int64_t expiry = own.record.expiry;
   const bool has_landed = entry.count >= count_ && entry.reserved == reserves_ && entry.end >= end;

@@ -25,9 +25,10 @@ class LeaseRenewal {
 
   [[nodiscard]] Server::Write next() MCL_NO_ANALYSIS;
   enum class Answer {
-    again,   ///< send next(): others wrote too, or the item expires too early
-    landed,  ///< memcached has the new lease
-    lost     ///< the lock is not ours any more
+    again,    ///< send next(): others wrote too, or the item expires too early
+    landed,   ///< memcached has the new lease
+    missing,  ///< the server has lost its memory: send next() after an EntryReturn
+    lost      ///< the lock is not ours any more
   };
   Answer answer(Clock::time_point sent_at, const Snapshot& found) MCL_NO_ANALYSIS;
 
@@ -44,10 +45,6 @@ class LeaseRenewal {
   /// A word is appended, which never conflicts with other writers. A record replaces the whole item
   /// by `cas`, and sets the item's expiry.
   enum class Way { any, word, record };
-
-  /// If the entry is missing because the server has lost its memory, makes the next request write
-  /// it again. Returns false if that is not allowed: the lock is lost.
-  [[nodiscard]] bool enter_again(const Snapshot& found) MCL_NO_ANALYSIS;
 
   HeldEntry* own_;
   std::chrono::milliseconds lease_;

@@ -8,6 +8,7 @@
 
 #include "base/event_buffer.hpp"
 #include "base/text.hpp"
+#include "lease/entry_return.hpp"
 #include "memcachedlock/error.hpp"
 #include "platform/process.hpp"
 
@@ -22,6 +23,18 @@ static_assert(Scheduler::largest_batch <= Server::max_locks, "a batch must fit i
 // A holder that was notified of its grant confirms it after this time. One that releases the lock
 // earlier saves the request.
 constexpr milliseconds confirm_after{50};
+
+/// Writes the entries again that the server has lost.
+void bring_back(const std::vector<Renewal*>& missing, milliseconds limit) {
+  std::vector<EntryReturn> returns;
+  returns.reserve(missing.size());
+  for (Renewal* one : missing)
+    returns.emplace_back(one->entry->own, EntryReturn::After::restart_or_flush);
+  EntryReturn::run(returns, limit);
+  for (std::size_t at = 0; at < missing.size(); ++at) {
+    if (returns[at].is_back() == false) missing[at]->outcome = Renewed::lost;
+  }
+}
 
 }  // namespace
 
@@ -41,11 +54,16 @@ void renew_together(std::vector<Renewal*> open, milliseconds limit, int rounds) 
     for (Renewal* one : open) requests.push_back(one->requests.next());
     Server& server = open.front()->entry->own.lock.server();
     const std::vector<Snapshot> found = server.write_and_read_all(requests, limit);
+    std::vector<Renewal*> missing;
     for (std::size_t at = 0; at < open.size(); ++at) {
       Renewal& one = *open[at];
       const auto answer = one.requests.answer(sent_at, found[at]);
       if (answer == LeaseRenewal::Answer::lost) {
         one.outcome = Renewed::lost;
+        continue;
+      }
+      if (answer == LeaseRenewal::Answer::missing) {
+        missing.push_back(&one);
         continue;
       }
       const bool has_landed = answer == LeaseRenewal::Answer::landed;
@@ -58,6 +76,7 @@ void renew_together(std::vector<Renewal*> open, milliseconds limit, int rounds) 
                     : one.requests.begin() ? Renewed::done
                                            : Renewed::lost;
     }
+    if (!missing.empty()) bring_back(missing, limit);
     std::erase_if(open, [](const Renewal* one) { return one->outcome.has_value(); });
   }
 }

@@ -12,6 +12,7 @@
 #include "entry/held_entry.hpp"
 #include "lease/key_lease.hpp"
 #include "lease/lease_renewal.hpp"
+#include "lease/restart_watch.hpp"
 #include "platform/scheduler.hpp"
 
 namespace memcachedlock::detail {
@@ -66,8 +67,9 @@ class RenewedEntry final : public Scheduler::Task {
   };
 
   RenewedEntry(KeyLease& lease, Siblings& siblings, Granted&& granted)
-      : own(std::move(granted)), lease_(lease), siblings_(siblings) {}
+      : own(std::move(granted)), watched(lease, own), lease_(lease), siblings_(siblings) {}
   HeldEntry own;
+  WatchedEntry watched;
 
   /// Throws std::system_error if the thread can't be started.
   void start();

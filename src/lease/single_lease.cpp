@@ -29,6 +29,10 @@ std::map<std::string, FencingToken> SingleLease::fencing_tokens() const {
   return {{spec().key.given(), only_token()}};
 }
 
+void SingleLease::watch_for_restarts() noexcept {
+  entries_.for_each([](RenewedEntry& one) { one.watched.begin(); });
+}
+
 void SingleLease::start_renewal() {
   if (state() != State::held || is_inherited()) return;
   entries_.for_each([](RenewedEntry& one) { one.start(); });
@@ -217,14 +221,14 @@ void SingleLease::remove_or_hand_over(ReleaseCall& call, Await await) noexcept t
   if (call.was_held && entries_.is_single()) {
     HeldEntry& own = first_entry();
     const MutexLock own_lock(own.mutex);
-    call.is_handed_over = hand_over(own, cohort_);
+    call.is_handed_over = !own.is_returning.load() && hand_over(own, cohort_);
     if (call.is_handed_over || (await == Await::if_contended && own.send_release())) {
       call.outcome = Release::released;
       return;
     }
   }
   // The entry is removed even if the lease is over, so that waiters need not wait longer.
-  call.outcome = entries_.release();
+  call.outcome = entries_.release(call.was_held);
 } catch (const std::exception& error) {  // also if there is no memory
   call.outcome = Release::unavailable;
   call.error = text_of([&] { return error.what(); });

@@ -57,6 +57,8 @@ class SingleLease final : public KeyLease {
   /// Adds the entry at a second home server, whose fencing token counts. Must be called before
   /// other threads know the lease.
   void add(Granted&& second);
+  /// Must be called once, after add(): see WatchedEntry.
+  void watch_for_restarts() noexcept;
 
   /// Begins new leases, which are never shorter than before, for replicas at one server. Use
   /// Extension (extension.hpp), which also judges the outcome for each key.

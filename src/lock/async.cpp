@@ -62,7 +62,7 @@ class LoopAcquire final : public BackgroundOperation {
  private:
   const std::shared_ptr<const LockKeys> keys_;
   const bool must_succeed_;
-  const Wait wait_;
+  Wait wait_;
   const AsyncAcquire::Done done_;
   LevelTable::NewLevel next_;
   SetAcquire acquire_;

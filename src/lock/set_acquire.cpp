@@ -10,7 +10,7 @@
 
 namespace memcachedlock::detail {
 
-SetAcquire::SetAcquire(const LockKeys& keys, LockLevel& level, const Wait& wait)
+SetAcquire::SetAcquire(const LockKeys& keys, LockLevel& level, Wait& wait)
     : keys_(keys), level_(level), wait_(wait), members_(keys.specs.size()) {
   for (std::size_t key = 0; key < members_.size(); ++key) {
     members_[key].is_skipped = level_.keys[key].kind == KeyLevel::Kind::unprotected;

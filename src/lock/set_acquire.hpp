@@ -25,7 +25,7 @@ class SetAcquire final : public Operation {
  public:
   /// Fills in `level`, and skips the keys that are unprotected there. Keeps references to all
   /// three. Makes no request.
-  SetAcquire(const LockKeys& keys, LockLevel& level, const Wait& wait);
+  SetAcquire(const LockKeys& keys, LockLevel& level, Wait& wait);
   /// Gives all keys back unless the acquire has succeeded. On an event loop that is done in the
   /// background.
   ~SetAcquire() override;
@@ -69,7 +69,7 @@ class SetAcquire final : public Operation {
 
   const LockKeys& keys_;
   LockLevel& level_;
-  const Wait& wait_;
+  Wait& wait_;
   SmallArray<Member> members_;
   Phase phase_ = Phase::acquire;
   std::size_t next_ = 0;  // the first key that is not held yet

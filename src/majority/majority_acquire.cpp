@@ -35,7 +35,7 @@ GiveUp reason_of(const Error& error) {
 
 }  // namespace
 
-MajorityAcquire::MajorityAcquire(const SharedSpec& spec, const OwnerId& owner, const Wait& wait)
+MajorityAcquire::MajorityAcquire(const SharedSpec& spec, const OwnerId& owner, Wait& wait)
     : KeyAcquire(owner, wait), lock_(spec), owner_(owner), busy_(lock_), server_(&lock_.server()) {}
 
 MajorityAcquire::~MajorityAcquire() {

@@ -20,7 +20,7 @@ namespace memcachedlock::detail {
 /// restart.
 class MajorityAcquire final : public KeyAcquire {
  public:
-  MajorityAcquire(const SharedSpec& spec, const OwnerId& owner, const Wait& wait);
+  MajorityAcquire(const SharedSpec& spec, const OwnerId& owner, Wait& wait);
   ~MajorityAcquire() override;
 
   void abandon() noexcept override;

@@ -95,7 +95,7 @@ class MajorityLease::Repair final : public BackgroundOperation {
   const std::size_t rank_;
   const SharedSpec spec_;
   const OwnerId owner_ = OwnerId::this_thread();
-  const Wait wait_;
+  Wait wait_;
   std::optional<SingleAcquire> acquire_;
   std::shared_ptr<SingleLease> replica_;
 };

@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "base/failure.hpp"
+#include "net/resolver.hpp"
 #include "net/socket.hpp"
 #include "platform/clock.hpp"
 
@@ -17,9 +18,10 @@ namespace {
 using namespace std::string_view_literals;
 
 /// Returns the first bytes of the answer, or all of a list of nodes. The text is empty if the
-/// connection was closed without an answer.
-std::string query(const ServerAddress& server, Clock::time_point deadline,
-                  std::string_view request) {
+/// connection was closed without an answer. Returns nothing if it was reset instead.
+std::optional<std::string> query_unless_reset(const ServerAddress& server,
+                                              Clock::time_point deadline,
+                                              std::string_view request) {
   const auto left = std::chrono::ceil<std::chrono::milliseconds>(deadline - Clock::now());
   if (left.count() <= 0) throw Failure(Failure::Kind::timeout, "no time is left");
   const RawSocket socket(server, left);
@@ -30,11 +32,16 @@ std::string query(const ServerAddress& server, Clock::time_point deadline,
            !answer.ends_with("END\r\n")) {  // a long list of nodes comes in several parts
     }
   } catch (const Failure& failure) {
-    // A server that does not understand the question may reset the connection. That is an answer,
-    // too.
     if (failure.kind == Failure::Kind::timeout) throw;
+    if (answer.empty()) return std::nullopt;
   }
   return answer;
+}
+
+/// A server that does not understand the question may reset the connection. That is an answer, too.
+std::string query(const ServerAddress& server, Clock::time_point deadline,
+                  std::string_view request) {
+  return query_unless_reset(server, deadline, request).value_or("");
 }
 
 constexpr const char* proxy_text =
@@ -45,6 +52,10 @@ constexpr const char* proxy_text =
 constexpr const char* closing_text =
     "is unavailable: it answers some requests and closes the connection at others; if it is a "
     "proxy, give the addresses of the memcached servers behind it";
+
+constexpr const char* reset_text =
+    "is unavailable: some of its connections are reset; check memcached, and the network on the "
+    "way";
 
 constexpr std::string_view binary_version =
     "\x80\x0b\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"sv;
@@ -60,7 +71,8 @@ ServiceProblem transient(std::string text) {
 }
 
 /// Identifies a server that has closed the connection instead of answering `version`.
-ServiceProblem identify_after_close(const ServerAddress& server, Clock::time_point deadline) {
+ServiceProblem identify_after_close(const ServerAddress& server, Clock::time_point deadline,
+                                    bool was_reset) {
   const std::string binary = query(server, deadline, binary_version);
   if (binary.starts_with('\x81')) {
     constexpr std::size_t status = 7;
@@ -78,7 +90,8 @@ ServiceProblem identify_after_close(const ServerAddress& server, Clock::time_poi
         "speaks TLS, which libmemcached does not: connect through a Unix socket or a local "
         "tunnel, or let memcached listen without TLS too"};
   }
-  if (!query(server, deadline, "get memcachedlock\r\n").empty()) return transient(closing_text);
+  if (!query(server, deadline, "get memcachedlock\r\n").empty())
+    return transient(was_reset ? reset_text : closing_text);
   return transient(
       "is unavailable: it closes each connection without an answer, as a tunnel does whose server "
       "is away; check memcached, and the log of the tunnel");
@@ -90,7 +103,8 @@ std::optional<ServiceProblem> identify_service(const ServerAddress& server,
                                                const ClientOptions& options) {
   const auto deadline = Clock::now() + options.operation_timeout;
   try {
-    const std::string answer = query(server, deadline, "version\r\n");
+    const auto first = query_unless_reset(server, deadline, "version\r\n");
+    const std::string answer = first.value_or("");
     if (answer.starts_with("ERROR Too many open connections")) {
       return transient(
           "has no connection left: raise memcached's limit (-c), or lower "
@@ -107,7 +121,7 @@ std::optional<ServiceProblem> identify_service(const ServerAddress& server,
     if (answer.starts_with("HTTP/")) return ServiceProblem{"is a web server; give a memcached"};
     if (answer.empty()) {
       if (options.protocol == Protocol::binary) return std::nullopt;
-      const ServiceProblem problem = identify_after_close(server, deadline);
+      const ServiceProblem problem = identify_after_close(server, deadline, !first);
       // If memcached has come back meanwhile, identify_after_close() has drawn a wrong conclusion.
       const bool is_back = !query(server, deadline, "version\r\n").empty();
       return is_back ? std::nullopt : std::optional(problem);
@@ -117,10 +131,11 @@ std::optional<ServiceProblem> identify_service(const ServerAddress& server,
     if (!version.starts_with(answer.substr(0, version.size()))) {  // the answer may come in parts
       return ServiceProblem{"does not answer as memcached does: check the address"};
     }
-    const std::string statistics = query(server, deadline, "stats\r\n");
-    if (statistics.empty()) return transient(closing_text);
+    const auto statistics = query_unless_reset(server, deadline, "stats\r\n");
+    if (!statistics) return transient(reset_text);
+    if (statistics->empty()) return transient(closing_text);
     if (answer.find("mcrouter") != std::string::npos ||
-        statistics.find("STAT proxy_conn_requests ") != std::string::npos) {
+        statistics->find("STAT proxy_conn_requests ") != std::string::npos) {
       return ServiceProblem{proxy_text};
     }
   } catch (const Failure& failure) {  // the error that is thrown in any case will do
@@ -134,12 +149,15 @@ std::optional<ServiceProblem> identify_service(const ServerAddress& server,
 }
 
 /// The answer is `CONFIG cluster 0 BYTES`, a version, and one line with a `HOST|IP|PORT` for each
-/// node.
+/// node. Each node gives that answer too, so only the name shows a configuration address.
 std::optional<std::string> nodes_of_cluster(const ServerAddress& server,
                                             const ClientOptions& options) {
   if (server.is_unix_socket() || options.protocol == Protocol::binary) return std::nullopt;
   std::string answer;
   try {
+    const std::string alias =
+        resolve_or_recall(server.host, options.connect_timeout).canonical_name;
+    if ((server.host + ' ' + alias).find(".cfg.") == std::string::npos) return std::nullopt;
     answer = query(server, Clock::now() + options.operation_timeout, "config get cluster\r\n");
   } catch (const Failure&) {  // the next request reports it
   }
@@ -154,8 +172,6 @@ std::optional<std::string> nodes_of_cluster(const ServerAddress& server,
     const std::string host = word.substr(0, first);
     const std::string address = word.substr(first + 1, second - first - 1);
     const std::string port = word.substr(second + 1);
-    const bool is_this = server.host == host || server.host == address;
-    if (is_this && port == fmt::format("{}", server.port)) return std::nullopt;
     if (count++ > 0) nodes += ',';
     nodes += fmt::format("{}:{}", host.empty() ? address : host, port);
   }

@@ -1,6 +1,5 @@
 #include "net/socket.hpp"
 
-#include <arpa/inet.h>
 #include <fmt/format.h>
 #include <netdb.h>
 #include <netinet/in.h>
@@ -12,20 +11,16 @@
 #include <algorithm>
 #include <array>
 #include <cerrno>
-#include <condition_variable>
 #include <cstring>
-#include <functional>
-#include <map>
 #include <memory>
+#include <optional>
 #include <system_error>
-#include <thread>
 #include <utility>
 
 #include "base/failure.hpp"
+#include "net/resolver.hpp"
 #include "platform/clock.hpp"
-#include "platform/mutex.hpp"
-#include "platform/name_lookup.hpp"
-#include "platform/process.hpp"
+#include "platform/scheduler.hpp"
 #include "platform/thread_guards.hpp"
 
 namespace memcachedlock::detail {
@@ -93,18 +88,27 @@ int connect_to(const std::string& numeric, std::uint16_t port, milliseconds limi
 }
 
 /// Returns the address and a connection to it. Each address gets an equal part of the time that is
-/// left.
+/// left. The error is that of the first one, because the host may have no route to the others.
 std::pair<std::string, int> connect_to_first(const std::vector<std::string>& addresses,
                                              std::uint16_t port, Clock::time_point deadline) {
+  std::optional<Failure> first;
   for (std::size_t at = 0;; ++at) {
     const auto left = std::chrono::ceil<milliseconds>(deadline - Clock::now());
     const auto addresses_left = static_cast<milliseconds::rep>(addresses.size() - at);
     try {
       return {addresses[at], connect_to(addresses[at], port, left / addresses_left)};
-    } catch (const Failure&) {
-      if (addresses_left == 1) throw;
+    } catch (const Failure& failure) {
+      if (!first) first = failure;
+      if (addresses_left == 1) throw Failure(*first);
     }
   }
+}
+
+std::string first_reachable(const Resolved& found, std::uint16_t port, Clock::time_point deadline) {
+  if (found.is_current && found.addresses.size() == 1) return found.addresses.front();
+  auto [address, descriptor] = connect_to_first(found.addresses, port, deadline);
+  close(descriptor);
+  return address;
 }
 
 }  // namespace
@@ -117,7 +121,8 @@ RawSocket::RawSocket(const ServerAddress& server, milliseconds limit) {
     descriptor_ = connect_to(reinterpret_cast<const sockaddr*>(&address), sizeof address, limit);
   } else {
     const auto deadline = Clock::now() + limit;
-    descriptor_ = connect_to_first(resolve(server.host, limit), server.port, deadline).second;
+    const Resolved found = resolve_or_recall(server.host, limit);
+    descriptor_ = connect_to_first(found.addresses, server.port, deadline).second;
   }
 }
 
@@ -149,148 +154,22 @@ bool RawSocket::receive(std::string& text, Clock::time_point deadline) const {
   }
 }
 
+bool RawSocket::is_quiet() const noexcept {
+  pollfd one{descriptor_, POLLIN, 0};
+  return poll(&one, 1, 0) <= 0;
+}
+
 std::string reachable_address(const std::string& host, std::uint16_t port, milliseconds limit) {
   const auto deadline = Clock::now() + limit;
-  std::vector<std::string> addresses = resolve(host, limit);
-  if (addresses.size() == 1) return std::move(addresses.front());
-  auto [address, descriptor] = connect_to_first(addresses, port, deadline);
-  close(descriptor);
-  return address;
-}
-
-namespace {
-
-struct Answer {
-  std::vector<std::string> addresses;
-  std::string error;
-};
-
-Answer call_getaddrinfo(const std::string& host, int flags) {
-  addrinfo hints{};
-  hints.ai_socktype = SOCK_STREAM;
-  hints.ai_flags = flags;
-  addrinfo* found = nullptr;
-  const int code = getaddrinfo(host.c_str(), nullptr, &hints, &found);
-  if (code != 0) {
-    return {{}, code == EAI_SYSTEM ? std::generic_category().message(errno) : gai_strerror(code)};
+  const Resolved found = resolve_or_recall(host, limit);
+  try {
+    return first_reachable(found, port, deadline);
+  } catch (const Failure&) {
+    // A background thread does not wait for DNS, because it tries again soon.
+    if (found.is_current || Scheduler::is_background()) throw;
   }
-  const std::unique_ptr<addrinfo, decltype(&freeaddrinfo)> owner(found, &freeaddrinfo);
-  std::vector<std::pair<int, std::string>> all;
-  for (const addrinfo* one = found; one != nullptr; one = one->ai_next) {
-    std::array<char, NI_MAXHOST> text{};
-    if (getnameinfo(one->ai_addr, one->ai_addrlen, text.data(), text.size(), nullptr, 0,
-                    NI_NUMERICHOST) == 0) {
-      all.emplace_back(one->ai_family == AF_INET ? 4 : 6, text.data());
-    }
-  }
-  std::sort(all.begin(), all.end());
-  all.erase(std::unique(all.begin(), all.end()), all.end());
-  Answer answer;
-  for (auto& one : all) answer.addresses.push_back(std::move(one.second));
-  if (answer.addresses.empty()) answer.error = "it has no address";
-  return answer;
-}
-
-/// One call of the system's resolver. All threads that need this name wait for it.
-struct Lookup {
-  Mutex mutex;
-  std::condition_variable_any answered;
-  bool done MCL_GUARDED_BY(mutex) = false;
-  Answer answer MCL_GUARDED_BY(mutex);
-};
-
-struct Lookups {
-  Mutex mutex;
-  std::map<std::string, std::shared_ptr<Lookup>> under_way MCL_GUARDED_BY(mutex);
-
-  static Lookups& instance() {
-    static constinit PerProcessForever<Lookups> all;
-    return all.get();
-  }
-
-  /// `joined` means that another thread began the look-up, perhaps before DNS was corrected.
-  std::shared_ptr<Lookup> begin(const std::string& host, bool& joined) {
-    const MutexLock lock(mutex);
-    std::shared_ptr<Lookup>& lookup = under_way[host];
-    joined = lookup != nullptr;
-    if (joined) return lookup;
-    lookup = std::make_shared<Lookup>();
-    try {
-      // The new thread inherits the mask, because signals are for the program's own threads.
-      const SignalMask none;
-      std::thread([this, host, mine = lookup] { run(host, *mine); }).detach();
-    } catch (const std::exception& error) {  // no thread, or no memory
-      under_way.erase(host);
-      throw Failure(
-          Failure::Kind::disconnected,
-          fmt::format("no thread can be made to look up the name ({}); raise the limit of "
-                      "threads",
-                      error.what()));
-    }
-    return lookup;
-  }
-
- private:
-  void run(const std::string& host, Lookup& lookup) {
-    Answer answer;
-    const auto look_up = [&] {
-      try {
-        answer = call_getaddrinfo(host, AI_ADDRCONFIG);
-      } catch (const std::exception&) {
-        answer.error = "no memory";
-      }
-    };
-    NameLookup::run(std::cref(look_up));  // by reference, which needs no memory
-    {
-      const MutexLock lock(mutex);
-      under_way.erase(host);  // later callers begin a new look-up
-    }
-    {
-      const MutexLock lock(lookup.mutex);
-      lookup.answer = std::move(answer);
-      lookup.done = true;
-    }
-    lookup.answered.notify_all();
-  }
-};
-
-}  // namespace
-
-bool is_name(const std::string& host) {
-  in_addr address{};
-  return inet_pton(AF_INET, host.c_str(), &address) != 1 && host.find(':') == std::string::npos &&
-         host != "localhost";
-}
-
-std::vector<std::string> resolve(const std::string& host, std::chrono::milliseconds limit) {
-  in_addr address{};
-  if (inet_pton(AF_INET, host.c_str(), &address) == 1) return {host};
-  if (host.find(':') != std::string::npos) {  // IPv6, perhaps with a scope
-    Answer numeric = call_getaddrinfo(host, AI_NUMERICHOST);
-    if (!numeric.addresses.empty()) return std::move(numeric.addresses);
-  }
-  const auto deadline = Clock::now() + limit;
-  for (;;) {
-    bool joined = false;
-    const auto lookup = Lookups::instance().begin(host, joined);
-    const MutexLock lock(lookup->mutex);
-    while (!lookup->done) {
-      if (Clock::now() >= deadline) {
-        throw Failure(
-            Failure::Kind::timeout,
-            fmt::format("the name \"{}\" was not resolved within {} ms; look at DNS, or give the "
-                        "address",
-                        host, limit.count()));
-      }
-      lookup->answered.wait_until(lookup->mutex, deadline);
-    }
-    if (!lookup->answer.addresses.empty()) return lookup->answer.addresses;
-    if (joined) continue;
-    throw Failure(Failure::Kind::disconnected,
-                  fmt::format("the name \"{}\" does not resolve ({}); correct it in the list of "
-                              "servers, or in DNS or /etc/hosts",
-                              host, lookup->answer.error));
-  }
+  const auto second_deadline = Clock::now() + limit;
+  return first_reachable(resolve(host, limit), port, second_deadline);
 }
 
 }  // namespace memcachedlock::detail

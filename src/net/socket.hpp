@@ -1,11 +1,10 @@
-// Looks host names up within a time limit, and makes plain connections for what libmemcached can't
-// do: list keys, use meta commands, and find out what answers.
+// Plain connections, for what libmemcached can't do: list keys, use meta commands, find out what
+// answers, and notice that a server has gone.
 #pragma once
 
 #include <chrono>
 #include <string>
 #include <string_view>
-#include <vector>
 
 #include "memcachedlock/servers.hpp"
 #include "platform/clock.hpp"
@@ -25,22 +24,16 @@ class RawSocket {
   void send(std::string_view text, Clock::time_point deadline) const;
   /// Appends the next bytes to `text`. Returns false at the end of the stream.
   bool receive(std::string& text, Clock::time_point deadline) const;
+  /// Whether the server has neither sent anything nor closed the connection. Does not wait.
+  [[nodiscard]] bool is_quiet() const noexcept;
 
  private:
   int descriptor_ = -1;
 };
 
-/// Returns the first of the host's addresses that accepts a connection. A single address is not
-/// tried.
+/// Returns the first of the host's addresses that accepts a connection. A single address that DNS
+/// has just given is not tried. While DNS is slow or fails, the addresses of its last answer serve.
 std::string reachable_address(const std::string& host, std::uint16_t port,
                               std::chrono::milliseconds limit);
-
-/// Returns the numeric addresses of a host, in the same order for all callers. The system's
-/// resolver has no time limit, so it runs in a thread of its own, one for all callers that need the
-/// same name. A numeric address needs no thread. Throws Failure.
-std::vector<std::string> resolve(const std::string& host, std::chrono::milliseconds limit);
-
-/// Whether the host is a name that may lead to another server later.
-bool is_name(const std::string& host);
 
 }  // namespace memcachedlock::detail

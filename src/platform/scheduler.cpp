@@ -22,6 +22,7 @@ struct Threads {
   struct OfServer {
     Scheduler renewing;
     Scheduler acquiring;
+    Scheduler checking;
   };
   OfServer& of(const std::string& server) {
     const MutexLock lock(mutex);
@@ -40,7 +41,7 @@ struct Threads {
   }
   void stop_all() {
     stopped.store(true);
-    for (const auto thread : {&OfServer::acquiring, &OfServer::renewing}) {
+    for (const auto thread : {&OfServer::acquiring, &OfServer::renewing, &OfServer::checking}) {
       // All at once, so that an unresponsive server does not use up the time of the others.
       for_each([&](OfServer& one) { (one.*thread).request_stop(); });
       for_each([&](OfServer& one) { (one.*thread).stop(Scheduler::Stop::permanent); });
@@ -85,6 +86,7 @@ Scheduler& Scheduler::renewing(const std::string& server) { return threads().of(
 Scheduler& Scheduler::acquiring(const std::string& server) {
   return threads().of(server).acquiring;
 }
+Scheduler& Scheduler::checking(const std::string& server) { return threads().of(server).checking; }
 Scheduler& Scheduler::watchdog() { return threads().watchdog; }
 Scheduler& Scheduler::notifying() { return threads().notifying; }
 bool Scheduler::is_background() noexcept { return current != nullptr; }

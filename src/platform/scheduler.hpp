@@ -1,9 +1,9 @@
 // The background threads of a process. They start when they are first needed, end after 10 s
 // without work, and are joined at exit.
 //
-// Each server has two, so that a slow server does not delay requests to others. The first renews
-// leases and removes what failed acquires may have left. The second acquires and releases for event
-// loops, and polls for majority locks.
+// Each server has three, so that a slow server does not delay requests to others. The first renews
+// leases, watches for restarts, and removes what failed acquires may have left. The second acquires
+// and releases for event loops, and polls for majority locks. The third checks a host name.
 //
 // Two more serve all. One cuts off slow requests (server/request_deadline.cpp) and runs no user
 // code. The other reports leases that can't be kept, to callbacks that may take their time.
@@ -115,6 +115,8 @@ class Scheduler {
   static Scheduler& renewing(const std::string& server);
   /// For requests to this server by callers that must not block.
   static Scheduler& acquiring(const std::string& server);
+  /// For requests to other addresses of this server's name, which may hang while it is well.
+  static Scheduler& checking(const std::string& server);
   /// For tasks that never wait and run no user code, so each runs on time.
   static Scheduler& watchdog();
   /// For tasks that make no request but run user callbacks.

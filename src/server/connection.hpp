@@ -61,6 +61,27 @@ struct Snapshot {
   std::int64_t end = 0;     ///< END in the words that were sent
 };
 
+/// Returns the server's item; null if there is none, or if this version can't read it.
+inline const ServerItem* item_in(const Snapshot& snapshot) {
+  return snapshot.server_item ? snapshot.server_item->item.get() : nullptr;
+}
+
+/// Names the memory of a server, which a restart or a flush replaces by another.
+struct ServerMemory {
+  std::uint64_t start = 0;    ///< ClockReading::start_number()
+  std::uint64_t item_id = 0;  ///< ServerItem::id; 0: the server had no item yet
+
+  static ServerMemory of(const Snapshot& snapshot) {
+    const ServerItem* const item = item_in(snapshot);
+    return {snapshot.start, item != nullptr ? item->id : 0};
+  }
+  /// Whether the server still had this memory at a request that has read its item. memcached may
+  /// keep its memory over a restart (-e).
+  [[nodiscard]] bool is_kept_in(const Snapshot& snapshot) const {
+    return item_id != 0 ? item_id == of(snapshot).item_id : start != 0 && start == snapshot.start;
+  }
+};
+
 /// The result of a compare-and-swap. `unknown`: it was sent twice, because the first got no answer,
 /// and the first may have been done.
 enum class CasResult { done, changed, absent, unknown };

@@ -37,11 +37,34 @@ void RestartTracker::note_flushes(std::uint64_t flushes, milliseconds lease) {
   Known& next = known_;
   next.flushes = flushes;
   next.max_lease = std::max(next.max_lease, lease);
-  if (!next.waited_out) next.window = std::max(next.window, lease);
+  next.earlier = std::max(next.earlier, lease);
+}
+
+void RestartTracker::note_uptime(const ClockReading& reading) {
+  // memcached's uptime begins at 2, and counts whole seconds.
+  const std::chrono::seconds age(std::clamp<std::int64_t>(reading.uptime, 2, 60) - 2);
+  const Clock::time_point until = reading.received_at + std::min(pause, least_window_) - age;
+  const MutexLock lock(kept_over_fork);
+  // A reading of an earlier start may come late.
+  const bool is_better =
+      reading.start_number() == paused_start_ ? until < paused_until_ : until > paused_until_;
+  if (!is_better) return;
+  paused_start_ = reading.start_number();
+  paused_until_ = until;
+}
+
+void RestartTracker::note_seen(const ServerItem& item) {
+  const MutexLock lock(kept_over_fork);
+  if (item.id == known_.id) last_seen_ = Clock::now();
+}
+
+void RestartTracker::note_grant(std::uint64_t id) {
+  const MutexLock lock(kept_over_fork);
+  granted_in_ = id;
 }
 
 bool RestartTracker::is_current(const ServerItem& item, std::uint64_t cas, milliseconds lease,
-                                std::uint64_t start) const {
+                                std::uint64_t start) {
   const MutexLock lock(kept_over_fork);
   const Known& now = known_;
   if (item.id == now.id) last_seen_ = Clock::now();
@@ -100,43 +123,51 @@ std::optional<milliseconds> RestartTracker::observe(const ServerItem& found, std
     next.first_seen = now;
     next.last_before = std::exchange(last_seen_, now);
     next.waited_out = false;
-    // The longest lease of the epoch before, as far as this process knows.
-    next.window = std::max(next.max_lease, least_window_);
-    if (next.follows_another) restart = std::max(next.window, found.max_lease);
+    next.earlier = next.max_lease;
+    if (next.follows_another) restart = std::max({least_window_, next.earlier, found.max_lease});
   }
   next.number = found.number;
   next.cas = cas;
   next.start = start;
   next.made = found.made;
   next.max_lease = std::max({next.max_lease, found.max_lease, lease});
-  if (!next.waited_out) next.window = std::max(next.window, found.max_lease);
   return restart;
 }
 
-Admission RestartTracker::decide(RestartGuard guard, Clock::time_point now,
-                                 std::optional<std::int64_t> time) {
+Clock::time_point RestartTracker::end_of_guard(milliseconds lease, Clock::time_point now,
+                                               const Evidence& evidence) const {
+  const milliseconds others =
+      std::min(known_.max_lease, evidence.earlier_lease.value_or(known_.max_lease));
+  const milliseconds window =
+      by_any_clock(std::max({least_window_, known_.earlier, lease, others}));
+  const Clock::time_point by_sight = known_.first_seen + window;
+  if (!evidence.time) return by_sight;
+  const std::chrono::seconds age(std::max<std::int64_t>(*evidence.time - known_.made, 0));
+  constexpr std::chrono::seconds rounding{2};
+  // The item's age is used only if this epoch began after the previous one was last seen.
+  // Otherwise the address may now lead to another server, whose age says nothing.
+  const bool is_later = now - age - rounding > known_.last_before;
+  if (known_.follows_another && !is_later) return by_sight;
+  return std::min<Clock::time_point>(by_sight, now + window - age);
+}
+
+Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::time_point now,
+                                 const Evidence& evidence) {
   const MutexLock lock(kept_over_fork);
-  Known& next = known_;
-  Admission admission{.open = true, .epoch = next.number, .start = next.start};
-  const bool guarded =
-      guard == RestartGuard::strict || (guard == RestartGuard::known && next.follows_another);
-  if (!guarded || next.waited_out) return admission;
-  const milliseconds window = by_any_clock(next.window);
-  admission.retry_at = next.first_seen + window;
-  if (time) {
-    const milliseconds age = std::chrono::seconds(std::max<std::int64_t>(*time - next.made, 0));
-    constexpr std::chrono::seconds rounding{2};
-    // The item's age is used only if this epoch began after the previous one was last seen.
-    // Otherwise the address may now lead to another server, whose age says nothing.
-    const bool is_later = now - age - rounding > next.last_before;
-    if (!next.follows_another || is_later) {
-      admission.retry_at = std::min<Clock::time_point>(admission.retry_at, now + window - age);
-    }
-  }
-  admission.open = now >= admission.retry_at;
-  if (admission.open) {
+  Admission admission{.open = true,
+                      .epoch = known_.number,
+                      .start = known_.start,
+                      .is_grant_noted = granted_in_ == known_.id};
+  if (guard == RestartGuard::off) return admission;
+  if (!known_.waited_out && (guard == RestartGuard::strict || known_.follows_another)) {
+    admission.retry_at = end_of_guard(lease, now, evidence);
     // The guard stays open, because a longer lease that is used from now on was not granted before.
-    next.waited_out = true;
+    known_.waited_out = admission.open = now >= admission.retry_at;
+  }
+  if (admission.open && known_.start == paused_start_ && now < paused_until_) {
+    admission.open = false;
+    admission.is_pause = true;
+    admission.retry_at = paused_until_;
   }
   return admission;
 }
@@ -166,11 +197,6 @@ bool RestartTracker::has_come_back(const ServerItem& found, Clock::time_point se
 bool RestartTracker::was_never_lost(std::uint64_t id, std::uint64_t cas) const {
   const MutexLock lock(kept_over_fork);
   return known_.id == id && cas > known_.cas;
-}
-
-bool RestartTracker::has_kept_memory_since(const ServerItem* found, Clock::time_point time) const {
-  const MutexLock lock(kept_over_fork);
-  return found != nullptr && found->id == known_.id && known_.first_seen < time;
 }
 
 }  // namespace memcachedlock::detail

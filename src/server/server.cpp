@@ -13,9 +13,10 @@
 #include "base/event_buffer.hpp"
 #include "memcachedlock/error.hpp"
 #include "net/probe.hpp"
-#include "net/socket.hpp"
+#include "net/resolver.hpp"
 #include "server/request_deadline.hpp"
 #include "server/undo_append.hpp"
+#include "wire/note.hpp"
 #include "wire/words.hpp"
 
 namespace memcachedlock::detail {
@@ -158,7 +159,6 @@ auto Server::send_request(ConnectionPool& own, ConnectionPool::Prefer prefer, st
     }
     time_limit.reset();
     if (answer) {
-      if (!pooled->used_before()) addresses_.note((*pooled)->peer());
       // The connection goes back first, because the observer may make a request itself.
       pooled.reset();
       notify_round_trip(options_, name_, took);
@@ -191,13 +191,23 @@ void Server::prepare_renewal(std::string_view key) {
 }
 
 ClockReading Server::read_clock(Connection& connection) {
+  const bool is_first = !connection.has_read_clock();
   const ClockReading reading = connection.read_clock();
+  if (is_first) starts_->note({connection.peer(), reading.start_number()});
+  restart_tracker().note_uptime(reading);
   if (!clock_.add(reading)) return reading;
-  const Snapshot found = connection.write_and_read({.key = former_key_}, item_key_);
+  // The note is read after the server's item, so it can't be from before that item was made.
+  const std::string note_key = options_.prefix + std::string(granted_note);
+  const std::array<Connection::Write, 3> reads{
+      {{.key = former_key_}, {.key = item_key_}, {.key = note_key}}};
+  std::array<Snapshot, 3> all;
+  connection.write_and_read(reads, item_key_, all);
+  const Snapshot& found = all.front();
   const auto former = former_epoch_in(found.lock);
+  const ServerItem* const item = item_in(found);
+  if (item != nullptr && all.back().lock) restart_tracker().note_grant(item->id);
   std::uint64_t flushes = reading.flushes;
-  if (found.server_item && found.server_item->item &&
-      RestartTracker::is_before(*found.server_item->item, flushes)) {
+  if (item != nullptr && RestartTracker::is_before(*item, flushes)) {
     // memcached also counts a flush that it refuses or puts off. One that it has carried out has
     // removed this item, which may have been made anew since. No flush spares the item, because it
     // is rarely read.
@@ -205,7 +215,9 @@ ClockReading Server::read_clock(Connection& connection) {
     std::string_view text = kept ? kept->value : std::string_view();
     flushes = next_number(text).value_or(flushes);
   }
-  restart_tracker().note_flushes(flushes, former ? former->max_lease : milliseconds(0));
+  // Our clients write their leases into the server's item first, so a longer one is not theirs.
+  const bool is_longer = former && (item == nullptr || former->max_lease > item->max_lease);
+  restart_tracker().note_flushes(flushes, is_longer ? former->max_lease : milliseconds(0));
   return reading;
 }
 
@@ -419,9 +431,15 @@ bool Server::took_long(Clock::duration time) const {
   return time >= std::min(options_.connect_timeout, options_.operation_timeout) / 2;
 }
 
-bool Server::has_kept_memory_since(const Snapshot& snapshot, Clock::time_point time) {
-  return restart_tracker().has_kept_memory_since(
-      snapshot.server_item ? snapshot.server_item->item.get() : nullptr, time);
+Snapshot Server::exchange_note(Connection::Write write, std::string_view key, std::uint64_t start,
+                               milliseconds limit) {
+  const std::string item = options_.prefix + std::string(write.key);
+  write.key = item;
+  return send_request(key, limit, [&](Connection& connection) {
+    if (!connection.has_read_clock()) read_clock(connection);
+    if (start != connection.start_number()) write.how = How::read;
+    return connection.write_and_read(write);
+  });
 }
 
 Snapshot Server::read_item(std::string_view key, milliseconds limit) {
@@ -508,19 +526,6 @@ std::uint64_t Server::time_number(std::chrono::seconds ahead) {
 void Server::disconnect() {
   caller_pool().discard_idle();
   background_pool().discard_idle();
-}
-
-std::vector<std::string> Server::all_addresses() {
-  if (address_.is_unix_socket()) return {address_.host};
-  std::vector<std::string> all;
-  try {
-    all = resolve(address_.host, options_.connect_timeout);
-  } catch (const Failure&) {  // the known addresses must do
-  }
-  for (const std::string& address : addresses_.all()) {
-    if (std::find(all.begin(), all.end(), address) == all.end()) all.push_back(address);
-  }
-  return all;
 }
 
 void Server::remove_item(std::string_view key) {

@@ -20,7 +20,6 @@
 #include "memcachedlock/release.hpp"
 #include "memcachedlock/servers.hpp"
 #include "net/notification_socket.hpp"
-#include "net/seen_addresses.hpp"
 #include "platform/mutex.hpp"
 #include "platform/process.hpp"
 #include "platform/scheduler.hpp"
@@ -28,6 +27,7 @@
 #include "server/connection_pool.hpp"
 #include "server/health.hpp"
 #include "server/restart_guard.hpp"
+#include "server/seen_starts.hpp"
 #include "server/server_clock.hpp"
 #include "wire/former_epoch.hpp"
 #include "wire/record.hpp"
@@ -66,6 +66,7 @@ class Server {
   /// made.
   void prepare_renewal(std::string_view key = {});
   [[nodiscard]] Scheduler& acquiring() const { return Scheduler::acquiring(name_); }
+  [[nodiscard]] Scheduler& checking() const { return Scheduler::checking(name_); }
 
   using How = Connection::How;
   /// A change of one lock's item. Some values are filled in only when it is sent: end_when_sent and
@@ -126,6 +127,8 @@ class Server {
   [[nodiscard]] std::chrono::milliseconds wall_clock_now();
   /// About how long a lease with this END still runs; 0 if it is over.
   std::chrono::seconds time_left(std::int64_t end);
+  /// Returns the latest time that the server's clock may show, without a request.
+  [[nodiscard]] std::int64_t latest_time() const { return clock_.latest_time(); }
   /// Returns END for a lease that begins now, by what is known of the server's clock.
   std::int64_t end_of(std::chrono::milliseconds lease);
 
@@ -147,10 +150,11 @@ class Server {
   /// Whether a failure took so long that other requests should not wait for the same.
   [[nodiscard]] bool took_long(Clock::duration time) const;
 
-  /// Whether the server still has the memory that was known before `time`, by the item in
-  /// `snapshot`.
-  bool has_kept_memory_since(const Snapshot& snapshot, Clock::time_point time);
   [[nodiscard]] RestartTracker& restart_tracker() { return restart_tracker_; }
+  /// Writes and reads one of the items of notes.hpp, whose name is given without the prefix. Only
+  /// reads unless the server has the ClockReading::start_number() `start`. `key` is for errors.
+  Snapshot exchange_note(Connection::Write write, std::string_view key, std::uint64_t start = 0,
+                         std::chrono::milliseconds limit = longest);
   /// Reads the server's item. `key` is for errors.
   Snapshot read_item(std::string_view key, std::chrono::milliseconds limit = longest);
   /// Returns the item to write, or nothing to leave it as it is. `made` is the latest time that the
@@ -170,15 +174,10 @@ class Server {
   /// Returns the number that a server would have if it started `ahead` from now: see
   /// ClockReading::start_number().
   std::uint64_t time_number(std::chrono::seconds ahead);
-  /// Returns the addresses that the host name has, and those at which the server was reached
-  /// before.
-  [[nodiscard]] std::vector<std::string> all_addresses();
   /// Whether the server is given by a host name, which may lead to another server later.
   [[nodiscard]] bool has_name() const noexcept { return has_name_; }
-  /// The address of the last new connection; empty if there was none.
-  [[nodiscard]] std::string last_address() const { return addresses_.last(); }
-  /// See SeenAddresses.
-  [[nodiscard]] unsigned moves() const noexcept { return addresses_.moves(); }
+  /// Shared, because the tasks that check them may outlive the server.
+  [[nodiscard]] const std::shared_ptr<SeenStarts>& starts() const noexcept { return starts_; }
   /// Closes the idle connections, so that the next request looks the host name up.
   void disconnect();
   /// What cluster/name_watch.hpp knows of the host name. Shared, because its tasks may outlive the
@@ -194,7 +193,11 @@ class Server {
   /// The client's Membership that agreed with the server's item at the last check.
   std::atomic<const void*> agreed_membership{nullptr};
   /// The task that polls this server, if any (cluster/server_poller.hpp).
-  PerProcess<std::shared_ptr<Scheduler::Task>> watch;
+  PerProcess<std::shared_ptr<Scheduler::Task>> poll;
+  /// The task of check_starts_async(), if any (cluster/name_watch.hpp).
+  PerProcess<std::shared_ptr<Scheduler::Task>> starts_check;
+  /// The task that watches it for holders, if any (lease/restart_watch.hpp).
+  PerProcess<std::shared_ptr<Scheduler::Task>> restart_watch;
 
   /// Throws ServerError, because the server does not have what was just stored.
   [[noreturn]] void raise_full(const Key& key) const;
@@ -238,7 +241,7 @@ class Server {
   const bool has_name_;
   const std::shared_ptr<Name> name_state_ = std::make_shared<Name>();
   std::atomic<unsigned> released_in_{0};  // a process_generation()
-  SeenAddresses addresses_;
+  const std::shared_ptr<SeenStarts> starts_ = std::make_shared<SeenStarts>();
   ServerHealth health_;
   PerProcess<ConnectionPool> caller_pool_;
   PerProcess<ConnectionPool> background_pool_;

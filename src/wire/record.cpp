@@ -189,14 +189,7 @@ void Record::encode_into(std::string& text) const {
   text.reserve(usual * std::max<std::size_t>(entries.size(), 1));
   text += record_version;
   append_number_after(text, ' ', static_cast<std::uint64_t>(expiry));
-  for (const Entry& entry : entries) {
-    // The word that reserves the entry raises its COUNT.
-    const bool reserved = entry.reserved && entry.count > 0;
-    text += entry.confirmed ? " +" : " *";
-    append_entry(text, entry, entry.count - (reserved ? 1 : 0));
-    if (reserved) append_reserve_word(text, entry.acquisition_id, entry.count - 1, entry.end);
-    if (entry.fence) append_fence_word(text, entry.acquisition_id, entry.fence);
-  }
+  for (const Entry& entry : entries) append_whole_entry(text, entry);
   if (hold.usual.count() > 0) append_hold_word(text, hold);
 }
 
@@ -212,8 +205,8 @@ std::optional<Record> Record::parse(std::string_view text, std::string_view remo
     comparisons += record.entries.size();
     if (comparisons > max_comparisons) return {};
     const std::string_view word = next_word(text);
-    if (!record.was_present.has_value() && word.starts_with('-') && word.substr(1) == removed_id) {
-      record.was_present = record.includes(removed_id);
+    if (word.starts_with('-') && word.substr(1) == removed_id) {
+      record.was_present = record.was_present.value_or(false) || record.includes(removed_id);
     }
     record.apply(word, is_ours);
   }
@@ -390,6 +383,15 @@ void fill_in(std::string& words, std::int64_t end, std::string_view notify_addre
 void append_entry_word(std::string& text, const Entry& entry) {
   text += " ?";
   append_entry(text, entry, entry.count);
+}
+
+void append_whole_entry(std::string& text, const Entry& entry) {
+  // The word that reserves the entry raises its COUNT.
+  const bool reserved = entry.reserved && entry.count > 0;
+  text += entry.confirmed ? " +" : " *";
+  append_entry(text, entry, entry.count - (reserved ? 1 : 0));
+  if (reserved) append_reserve_word(text, entry.acquisition_id, entry.count - 1, entry.end);
+  if (entry.fence) append_fence_word(text, entry.acquisition_id, entry.fence);
 }
 
 void append_handoff_word(std::string& text, std::string_view acquisition_id, const Entry& next) {

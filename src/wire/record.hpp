@@ -103,7 +103,7 @@ struct Record {
   std::vector<Entry> entries;
   HoldStatistics hold;
   std::size_t words = 0;  ///< in the text that was parsed, if there was one
-  /// Whether the entry `removed_id` of parse() was still in the record just before its first `-ID`.
+  /// Whether the entry `removed_id` of parse() was in the record just before a word `-ID`.
   /// Nothing if the text does not have that word (any more).
   std::optional<bool> was_present;
 
@@ -165,6 +165,8 @@ constexpr std::string_view address_when_sent = "\x02";
 /// Replaces the placeholders.
 void fill_in(std::string& words, std::int64_t end, std::string_view notify_address);
 
+/// Appends the words that describe an entry in a rewritten log.
+void append_whole_entry(std::string& text, const Entry& entry);
 /// Each of these appends one word, with a leading space.
 void append_entry_word(std::string& text, const Entry& entry);  ///< ?ENTRY
 void append_handoff_word(std::string& text, std::string_view acquisition_id, const Entry& next);

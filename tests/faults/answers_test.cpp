@@ -180,20 +180,6 @@ TEST_F(Answers, AFlushedServerIsNotTakenForTwo) {
   EXPECT_GT(asked, 3);
 }
 
-TEST_F(Answers, OfAManagedClusterNameItsNodes) {
-  answer("config get cluster",
-         "CONFIG cluster 0 60\r\n12\none.test|10.0.0.1|11211 two.test|10.0.0.2|11212\n\r\nEND\r\n");
-  const std::string error_text = notify_address(proxy.address());
-  EXPECT_NE(error_text.find("one.test:11211,two.test:11212"), std::string::npos) << error_text;
-}
-
-TEST_F(Answers, OfANodeOfAManagedClusterAreFine) {
-  const std::string port = proxy.address().substr(proxy.address().find(':') + 1);
-  answer("config get cluster", "CONFIG cluster 0 60\r\n12\none.test|127.0.0.1|" + port +
-                                   " two.test|10.0.0.2|11212\n\r\nEND\r\n");
-  EXPECT_TRUE(mcl::Lock(client, "key").try_lock());
-}
-
 TEST_F(Answers, OfMemcachedsOwnProxyAreReported) {
   answer("stats",
          "STAT pid 1\r\nSTAT uptime 5\r\nSTAT time 1700000000\r\nSTAT version 1.6.45\r\n"

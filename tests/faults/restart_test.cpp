@@ -44,12 +44,23 @@ TEST_F(Restart, AFlushIsARestart) {
   EXPECT_TRUE(holder.extend());
 }
 
-TEST_F(Restart, ANewClientDoesNotWaitUnlessStrict) {
-  mcl::Lock holder(client(), "key", with_guard(mcl::RestartGuard::known));
-  holder.lock();
+TEST_F(Restart, HoldersComeBackAndANewClientGetsOnlyFreeKeys) {
+  const mcl::LockOptions lasting{.timeout = 1h};
+  mcl::Lock writer(client(), "written", lasting);
+  mcl::Lock reader(client(), "read", lasting);
+  writer.lock();
+  reader.lock_shared();
   restart();
-  EXPECT_FALSE(mcl::Lock(client(), "key", with_guard(mcl::RestartGuard::strict)).try_lock());
-  EXPECT_TRUE(mcl::Lock(client(), "key", with_guard(mcl::RestartGuard::known)).try_lock());
+  for (const std::string key : {"written", "read"})
+    ASSERT_TRUE(eventually([&] { return server.get("memcachedlock:" + key) != ""; }));
+  EXPECT_TRUE(writer.extend());
+  EXPECT_TRUE(reader.extend());
+  EXPECT_FALSE(mcl::Lock(client(), "written").try_lock());
+  EXPECT_FALSE(mcl::Lock(client(), "read").try_lock());
+  EXPECT_FALSE(mcl::Lock(client(), "free", with_guard(mcl::RestartGuard::strict)).try_lock());
+  EXPECT_TRUE(mcl::Lock(client(), "free").try_lock());
+  EXPECT_EQ(writer.release(), mcl::Release::released);
+  EXPECT_EQ(reader.release(), mcl::Release::released);
 }
 
 // Fault: CAS ids begin again after a restart, so the next holder's may equal that of the one

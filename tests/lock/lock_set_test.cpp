@@ -536,8 +536,9 @@ TEST_F(Sets, AnObserverMayForkWhileSeveralServersAreAsked) {
 TEST_F(Sets, AnObserverMayForkWhileASetWaits) {
   LocalServer second;
   const auto calls = std::make_shared<Calls>();
-  const mcl::MemcachedClient of_both(server.address() + "," + second.address(),
-                                     {.operation_timeout = 200ms, .observer = calls});
+  const mcl::MemcachedClient of_both(
+      server.address() + "," + second.address(),
+      {.operation_timeout = 200ms, .restart_window = 0s, .observer = calls});
   const std::string last = "z";  // the last one in the order of locking
   LocalServer& silent = of_both.server_of(last).to_string() == server.address() ? second : server;
   LocalServer& well = &silent == &server ? second : server;

@@ -117,6 +117,12 @@ expect right "log: 2 clients, 1 fault" -DFAULTS=1
   expect wrong "log: NO_LOOK" -DNO_LOOK -DLIVE -DFAULTS=0 -DLEASE=4 -DGRACE=3
 }
 
+model=restart.pml
+expect right "restart: a holder that is prompt" -DPROMPT
+expect right "restart: a holder that may be late"
+expect wrong "restart: NO_PAUSE" -DPROMPT -DNO_PAUSE
+for variant in NO_NOTE NOTE_FIRST RENEW_IF_SILENT; do expect wrong "restart: $variant" -D$variant; done
+
 model=places.pml
 expect right "places: 2 clients, a move that may stop" -DCLIENTS=2
 for variant in NO_WAIT READ_FIRST EXTEND_ALONE TOKEN_FROM_O NO_ITEM NO_PLACE; do

@@ -1,4 +1,6 @@
 // Looking up host names.
+#include "net/resolver.hpp"
+
 #include <gtest/gtest.h>
 #include <resolv.h>
 #include <sys/syscall.h>
@@ -10,7 +12,6 @@
 #include <thread>
 #include <vector>
 
-#include "net/socket.hpp"
 #include "platform/name_lookup.hpp"
 #include "support/child.hpp"
 #include "support/on_all_stacks.hpp"
@@ -31,11 +32,11 @@ TEST(ResolverForks, LeaveTheChildAbleToResolve) {
   std::vector<std::thread> threads;
   for (int i = 0; i < 3; ++i) {
     threads.emplace_back([&] {
-      while (!ends) EXPECT_FALSE(resolve("localhost", 60s).empty());
+      while (!ends) EXPECT_FALSE(resolve("localhost", 60s).addresses.empty());
     });
   }
   for (int fork = 0; fork < 100; ++fork) {
-    if (!ended_well(in_child([] { return !resolve("localhost", 60s).empty(); }))) {
+    if (!ended_well(in_child([] { return !resolve("localhost", 60s).addresses.empty(); }))) {
       ADD_FAILURE() << "after fork " << fork;
       break;
     }
@@ -62,7 +63,7 @@ TEST(ResolverForks, WorkInACopyOfAProcessThatWasForking) {
 // that. Promise: a look-up leaves no state behind.
 TEST(Resolver, LeavesNoStateToLaterThreads) {
   for (int round = 0; round < 20; ++round) {
-    ASSERT_FALSE(resolve("localhost", 60s).empty());
+    ASSERT_FALSE(resolve("localhost", 60s).addresses.empty());
     on_all_stacks([] { EXPECT_EQ(_res.nscount, 0); });
   }
 }

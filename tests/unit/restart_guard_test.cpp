@@ -29,7 +29,7 @@ class RestartTrackers : public testing::Test {
     return tracker.observe(epoch, cas, lease, start, at(when));
   }
   bool is_open(RestartGuard guard, milliseconds when, std::optional<std::int64_t> time = {}) {
-    return tracker.decide(guard, at(when), time).open;
+    return tracker.decide(guard, 1s, at(when), {time}).open;
   }
   auto corrected(const ServerItem& found, std::uint64_t cas, milliseconds lease,
                  std::uint64_t start) const {
@@ -57,8 +57,8 @@ TEST_F(RestartTrackers, OnlyStrictAcquiresWaitAtFirstContact) {
   EXPECT_TRUE(is_open(RestartGuard::off, 0ms));
   EXPECT_FALSE(is_open(RestartGuard::strict, 0ms));
   EXPECT_FALSE(is_open(RestartGuard::strict, 9'999ms));
-  EXPECT_EQ(tracker.decide(RestartGuard::strict, at(0ms), {}).retry_at, at(10'010ms));
-  EXPECT_EQ(tracker.decide(RestartGuard::strict, at(0ms), 4).retry_at, at(6'010ms));
+  EXPECT_EQ(tracker.decide(RestartGuard::strict, 1s, at(0ms), {}).retry_at, at(10'010ms));
+  EXPECT_EQ(tracker.decide(RestartGuard::strict, 1s, at(0ms), {4}).retry_at, at(6'010ms));
   EXPECT_TRUE(is_open(RestartGuard::strict, 10'010ms));
   EXPECT_TRUE(is_open(RestartGuard::strict, 0ms));  // the guard stays open
 }
@@ -128,6 +128,30 @@ TEST_F(RestartTrackers, ALongerLeaseReportedLaterExtendsTheWait) {
   EXPECT_EQ(observe({2, second_start, 20s}, 2s, 2, 1s, second_start), std::nullopt);
   EXPECT_FALSE(is_open(RestartGuard::known, 20'999ms));
   EXPECT_TRUE(is_open(RestartGuard::known, 21'020ms));
+}
+
+TEST_F(RestartTrackers, ALongerLeaseFromAfterTheRestartDoesNotCount) {
+  observe({1, first_start, 23h}, 0ms);
+  const auto end = [&](milliseconds lease, std::optional<milliseconds> earlier) {
+    return tracker.decide(RestartGuard::strict, lease, at(0ms), {0, earlier}).retry_at;
+  };
+  EXPECT_GT(end(1s, std::nullopt), at(23h));
+  EXPECT_EQ(end(1s, 0s), at(10'010ms));
+  EXPECT_EQ(end(1s, 20s), at(20'020ms));
+  EXPECT_EQ(end(30s, 20s), at(30'030ms)) << "the last holder may have had our own lease";
+}
+
+TEST_F(RestartTrackers, ThePauseEndsWithTheFirstSecondsOfAServer) {
+  observe({1, first_start, 1s}, 0ms, 1, 1s, ClockReading{.time = 500}.start_number());
+  const auto read_clock = [&](std::int64_t uptime, milliseconds when) {
+    tracker.note_uptime({.time = 500 + uptime, .uptime = uptime, .received_at = at(when)});
+    return tracker.decide(RestartGuard::known, 1s, at(when), {});
+  };
+  EXPECT_TRUE(read_clock(2, 0ms).is_pause);
+  EXPECT_EQ(read_clock(2, 100ms).retry_at, at(1'500ms));
+  EXPECT_TRUE(is_open(RestartGuard::off, 100ms));
+  EXPECT_EQ(read_clock(3, 200ms).retry_at, at(700ms));
+  EXPECT_TRUE(read_clock(4, 300ms).open);
 }
 
 TEST_F(RestartTrackers, ClientsOfAnEarlierVersionMayTellOfALongerLease) {
@@ -215,12 +239,7 @@ TEST_F(RestartTrackers, AnOlderReadingIsNoRestart) {
   EXPECT_TRUE(corrected(ServerItem{1, first_start, 1s}, 40, 1s, first_start));
   EXPECT_FALSE(corrected(ServerItem{3, first_start, 1s}, 60, 1s, first_start));
   EXPECT_EQ(observe({1, first_start - 1, 1s}, 1s), std::nullopt);
-  const ServerItem former{1, first_start - 1, 1s};
-  const ServerItem known{2, first_start, 1s};
-  EXPECT_FALSE(tracker.has_kept_memory_since(&former, at(2s)));
-  EXPECT_TRUE(tracker.has_kept_memory_since(&known, at(2s)));
-  EXPECT_FALSE(tracker.has_kept_memory_since(&known, at(0ms)));
-  EXPECT_FALSE(tracker.has_kept_memory_since(nullptr, at(2s)));
+  EXPECT_EQ(tracker.id(), 2U);
 }
 
 TEST_F(RestartTrackers, ALongerLeaseIsWrittenBeforeItIsUsed) {

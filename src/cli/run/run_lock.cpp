@@ -48,24 +48,23 @@ void pause(const std::stop_token& stop, milliseconds time) {
   never.wait_for(guard, stop, time, [&] { return stop.stop_requested(); });
 }
 
-/// Waits until the lock is held, and returns true. Returns false if `stop` is requested before.
-/// Tries again while memcached is unavailable, for example during a restart. If it is still
-/// unavailable when `stop` is requested, throws Unavailable.
-bool lock_with_retries(LockSet& set, const std::stop_token& stop) {
+using Deadline = std::optional<Clock::time_point>;
+
+/// Waits until the lock is held, or until `deadline`. Tries again while memcached is unavailable,
+/// for example during a restart. If it is still unavailable at the end, throws Unavailable.
+bool lock_with_retries(LockSet& set, const Deadline& deadline, const std::stop_token& stop) {
   constexpr milliseconds between_tries{200};
   for (bool has_warned = false;;) {
     try {
+      if (deadline) return set.try_lock_until(*deadline, stop);
       set.lock(stop);
       return true;
-    } catch (const Cancelled&) {
-      return false;
     } catch (const Unavailable& error) {
-      if (stop.stop_requested()) throw;
+      if (deadline && Clock::now() >= *deadline) throw;
       if (!std::exchange(has_warned, true)) warn(text_of(error) + "; still waiting");
     }
-    pause(stop, between_tries);
-    if (stop.stop_requested()) (void)set.try_lock();  // throws if memcached is still unavailable
-    if (set.owns_lock()) return true;
+    const auto left = deadline ? *deadline - Clock::now() : between_tries;
+    pause(stop, std::min(between_tries, std::chrono::ceil<milliseconds>(left)));
   }
 }
 
@@ -108,73 +107,65 @@ bool would_wait_for_itself(const RunLock& lock) {
   return false;
 }
 
-/// Acquires the lock in the calling thread. `stop` ends the wait, and `end` also the last attempt
-/// after it.
-bool wait_for_lock(RunLock& lock, const std::stop_token& stop, const std::stop_token& end) {
+/// Acquires the lock in the calling thread. Throws Cancelled after `stop`.
+bool wait_for_lock(RunLock& lock, const std::stop_token& stop) {
   const auto& limit = lock.options.wait;
   const bool waits = limit != milliseconds(0);
+  auto began = Clock::now();
   try {
-    if (lock.set.try_lock()) return true;
+    if (lock.set.try_lock_for(milliseconds(0), stop)) return true;
+    began = Clock::now();  // the pause at a memcached that has just started does not count
     if (waits && would_wait_for_itself(lock)) return false;
   } catch (const Unavailable&) {
     // Without a limit, a job with a wrong address would wait for ever, and nobody would know.
-    if (!limit || !waits || stop.stop_requested()) throw;
+    if (!limit || Clock::now() >= began + *limit) throw;
   }
-  if (waits && lock_with_retries(lock.set, stop)) return true;
-  return !end.stop_requested() && retry_after_unconfirmed_grant(lock, end);
+  const Deadline deadline = limit ? Deadline(began + *limit) : std::nullopt;
+  if (waits && lock_with_retries(lock.set, deadline, stop)) return true;
+  return retry_after_unconfirmed_grant(lock, stop);
 }
 
-using Deadline = std::optional<Clock::time_point>;
-
-/// Returns the outcome of the wait after a pause. A signal may have arrived, the process may have
-/// ended, or the deadline may have passed. LockOutcome::acquired means that the wait goes on.
-LockOutcome next_outcome(LockOutcome before, const Sources& from, const Deadline& deadline,
-                         int& signal) {
+/// Returns whether a signal has ended the wait, or the process for which it waits has ended.
+bool is_interrupted(const Sources& from, int& signal) {
   const ReceivedSignal sent = read_signal(from.signals);
-  if (has_ended(from.process)) return LockOutcome::interrupted;
+  if (has_ended(from.process)) return true;
   const bool is_ours = from.process < 0;
   if (!is_ours) pass_on(sent, from.process);
   if (is_ours && ends_a_process(sent.number)) {
     signal = sent.number;
-    return LockOutcome::interrupted;
+    return true;
   }
   if (is_ours && sent.number == SIGTSTP) suspend_self();
-  const bool is_late = deadline && Clock::now() >= *deadline;
-  return before == LockOutcome::acquired && is_late ? LockOutcome::timed_out : before;
+  return false;
 }
 
 /// Acquires the lock in a second thread, so that this one can react to signals.
 LockOutcome wait_for_lock(RunLock& lock, const Sources& from, int& signal) {
-  const auto& limit = lock.options.wait;
-  const bool is_limited = limit && *limit != milliseconds(0);
-  const Deadline deadline = is_limited ? Deadline(Clock::now() + *limit) : std::nullopt;
   const WakeFd done;
   std::exception_ptr error;
   bool held = false;
-  std::stop_source stop;
-  std::stop_source end;
-  std::jthread waiter([&] {
+  std::jthread waiter([&](const std::stop_token& stop) {
     try {
-      held = wait_for_lock(lock, stop.get_token(), end.get_token());
+      held = wait_for_lock(lock, stop);
     } catch (...) {
       error = std::current_exception();
     }
     done.notify();
   });
-  LockOutcome outcome = LockOutcome::acquired;
+  bool interrupted = false;
   Sources open = from;
   while (!done.take_notification()) {
-    wait_for(open, done, outcome == LockOutcome::acquired ? deadline : std::nullopt);
-    outcome = next_outcome(outcome, from, deadline, signal);
-    if (outcome != LockOutcome::acquired) stop.request_stop();
-    if (outcome == LockOutcome::interrupted) end.request_stop();
-    if (outcome == LockOutcome::interrupted) open.process = -1;  // it would end each pause at once
+    wait_for(open, done, std::nullopt);
+    if (!is_interrupted(from, signal)) continue;
+    interrupted = true;
+    waiter.request_stop();
+    open.process = -1;  // it would end each pause at once
   }
   waiter.join();
-  if (outcome == LockOutcome::interrupted) {
+  if (interrupted) {
     lock.set.waive_at_least();
     if (held) (void)lock.set.release();  // the process ends before an unlock() is checked
-    return outcome;
+    return LockOutcome::interrupted;
   }
   if (error) std::rethrow_exception(error);
   return held ? LockOutcome::acquired : LockOutcome::timed_out;

@@ -70,7 +70,7 @@ std::map<std::string, std::string> Store::statistics() const {
   std::map<std::string, std::string> all{
       {"pid", std::to_string(startup_.pid)},
       {"time", std::to_string(time_)},
-      {"uptime", std::to_string(first_uptime + time_ - startup_.time)},
+      {"uptime", std::to_string(first_uptime + startup_.age + time_ - startup_.time)},
       {"version", std::string(version)}};
   for (const auto& [name, value] : figures_) all[name] = std::to_string(value);
   return all;

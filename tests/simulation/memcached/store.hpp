@@ -21,6 +21,7 @@ struct Startup {
   int pid = 1;
   std::int64_t time = 0;  ///< Seconds since 1970.
   std::uint64_t last_cas = 0;
+  std::int64_t age = 0;  ///< For how many seconds it has run already.
 };
 
 enum class Verb { set, add, replace, append, cas };

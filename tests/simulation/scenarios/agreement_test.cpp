@@ -466,7 +466,9 @@ TEST_F(Moving, AMoveIsNotTakenBackWhileLeasesOfItsLastStepRun) {
     if (progress.step == mcl::MoveProgress::Step::finish) second.pause();
   };
   EXPECT_THROW((void)move(ab, first.address(), options), mcl::Unavailable);
-  mcl::Lock one(mcl::MemcachedClient(first.address()), moving);
+  // It does not come back after the restart.
+  mcl::Lock one(mcl::MemcachedClient(first.address()), moving,
+                {.restart_guard = mcl::RestartGuard::off});
   ASSERT_TRUE(one.try_lock());
   first.restart();
   second.resume();

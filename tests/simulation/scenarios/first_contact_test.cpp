@@ -14,9 +14,9 @@ namespace {
 TEST(FirstContact, TakesTwoFlushesForNoBalancer) {
   sim::Server server;
   std::string item;
-  int connections = 0;  // of the check, which begins with the question for a managed cluster
+  int connections = 0;  // of the check, which begins when the item is made
   server.after_command = [&](std::string_view command, std::string_view /*key*/) {
-    if (command == "config" && item.empty()) item = server.get("memcachedlock:^server");
+    if (item.empty()) item = server.get("memcachedlock:^server");
     if (command != "version" || item.empty() || ++connections > 3) return;
     server.ask(connections == 2
                    ? fmt::format("set memcachedlock:^server 0 0 {}\r\n{}", item.size(), item)
@@ -41,6 +41,7 @@ TEST_P(Makers, OfLostItemsAllGetTheirLocks) {
   for (sim::Server& server : std::span(servers).first(static_cast<std::size_t>(GetParam()))) {
     server.restart();
   }
+  sim::sleep(2100ms);  // so that no client pauses
   servers.back().after_command = [](auto /*command*/, auto /*key*/) { sim::sleep(2ms); };
   std::deque<sim::Process> clients;
   for (int number = 0; number < 24; ++number) {

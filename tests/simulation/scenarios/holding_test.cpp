@@ -167,10 +167,10 @@ TEST(Decorated, AnObserverMayAskWhileItIsNotified) {
   const auto curious = std::make_shared<Curious>();
   const mcl::MemcachedClient client(server.address(), {.connections = 2, .observer = curious});
   curious->client = client;
-  mcl::Lock before(client, "key");  // a renewed one might survive the restart
+  mcl::Lock before(client, "key");
   before.lock();
   server.restart();
-  EXPECT_EQ(before.release(), mcl::Release::lost);
+  EXPECT_EQ(before.release(), mcl::Release::released);
   mcl::Lock lock(client, "key", {.renew = true});
   EXPECT_TRUE(sim::is_within(sim::time_of([&] { lock.lock(); }), 29'990ms, 30'100ms));
   sim::sleep(35s);

@@ -378,7 +378,7 @@ TEST_F(Majority, IsWaitedForThoughServersComeAndGo) {
   }
   EXPECT_FALSE(got);
   EXPECT_EQ(lock.release(), mcl::Release::released);
-  EXPECT_TRUE(sim::is_within(sim::time_of([&] { waiter.join(); }), 0s, restart_guard));
+  EXPECT_TRUE(sim::is_within(sim::time_of([&] { waiter.join(); }), 0s, restart_guard + 4s));
   EXPECT_TRUE(got);
 }
 

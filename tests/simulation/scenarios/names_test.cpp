@@ -5,6 +5,7 @@
 #include <array>
 
 #include "scenario.hpp"
+#include "support/fault_proxy.hpp"
 #include "support/message_of.hpp"
 
 namespace names_test {
@@ -17,6 +18,9 @@ const std::string name = "locks.test";
 class Names : public testing::Test {
  protected:
   Names() { sim::set_name(name, {first.ip()}); }
+  [[nodiscard]] static mcl::Lock new_lock(const mcl::LockOptions& options = {}) {
+    return {mcl::MemcachedClient(name), "key", options};
+  }
 
   sim::Server first{{.ip = "127.0.0.2", .port = port}};
   sim::Server second{{.ip = "127.0.0.3", .port = port}};
@@ -119,21 +123,214 @@ TEST_F(Names, MayLeadToAnotherAddressOfTheServer) {
 }
 
 // Fault: a new server replaces the old one at another address under the same name, as with
-// containers. Promise: the holder is notified of its loss, and the lock can be acquired again.
+// containers. The old address refuses connections. Promise: the holder keeps its lock.
 TEST_F(Names, MayLeadToANewServerWhenTheOldOneIsGone) {
   second.stop();
-  const mcl::MemcachedClient client(name);
-  mcl::Lock held(client, "key", {.renew = true});
+  mcl::Lock held(mcl::MemcachedClient(name), "key", {.renew = true});
   held.lock();
-  const auto before = held.fencing_token();
+  const auto token = held.fencing_token();
+  sim::sleep(sim::between(1s, 20s));
   first.stop();
-  sim::set_name(name, {second.ip()});
-  sim::sleep(1s);  // tokens rise with the time of a server's start
   second.start();
-  mcl::Lock next(client, "key");
-  EXPECT_TRUE(sim::is_within(sim::time_of([&] { next.lock(); }), 30s, 30'100ms));
-  EXPECT_TRUE(held.lost().stop_requested());
-  EXPECT_GT(next.fencing_token(), before);
+  sim::set_name(name, {second.ip()});
+  sim::Process([] { EXPECT_FALSE(new_lock().try_lock_for(2min)); }).join();
+  EXPECT_EQ(held.fencing_token(), token);
+  EXPECT_EQ(held.release(), mcl::Release::released);
+}
+
+// Fault: the same, but the old address refuses only for a moment, as that of a pod does.
+TEST_F(Names, NeedOneRefusalAtTheOldAddress) {
+  second.stop();
+  mcl::Lock held(mcl::MemcachedClient(name), "key", {.renew = true});
+  held.lock();
+  sim::sleep(sim::between(1s, 20s));
+  first.stop();
+  sim::sleep(150ms);
+  sim::partition(&first.host(), sim::anyone);
+  sim::sleep(5s);
+  second.start();
+  sim::set_name(name, {second.ip()});
+  sim::Process([] { EXPECT_FALSE(new_lock().try_lock_for(2min)); }).join();
+  EXPECT_EQ(held.release(), mcl::Release::released);
+}
+
+// Fault: the same, but the old address is silent. Its server may still grant locks to others.
+// Promise: the holder keeps newcomers out for the rest of its lease, and does not renew it.
+TEST_F(Names, WhoseOldAddressIsSilentAllowNoRenewal) {
+  second.stop();
+  mcl::Lock held(mcl::MemcachedClient(name), "key", {.renew = true});
+  held.lock();
+  sim::sleep(5s);
+  sim::partition(&first.host(), sim::anyone);
+  second.start();
+  sim::set_name(name, {second.ip()});
+  sim::sleep(1s);
+  sim::Process([] { EXPECT_FALSE(new_lock().try_lock_for(20s)); }).join();
+  EXPECT_TRUE(held.owns_lock());
+  sim::sleep(30s - sim::now());
+  EXPECT_FALSE(held.owns_lock());
+}
+
+// Fault: a name has the addresses of two servers. Promise: new clients are refused until that ends.
+TEST_F(Names, ThatLeadToTwoServersAreRefusedForAsLongAsThatLasts) {
+  mcl::Lock held(mcl::MemcachedClient(second.ip()), "key", {.renew = true});
+  held.lock();
+  sim::set_name(name, {first.ip(), second.ip()});
+  sim::Process([&] {
+    mcl::Lock lock = new_lock();
+    for (int tries = 0; tries < 60; ++tries, sim::sleep(700ms))
+      EXPECT_THROW((void)lock.try_lock(), mcl::ServersDiffer);
+    sim::set_name(name, {first.ip()});
+    sim::sleep(1s);
+    EXPECT_TRUE(lock.try_lock());
+  }).join();
+}
+
+// Fault: DNS fails, or takes seconds. Promise: new connections go to the known address at once.
+TEST_F(Names, MayStopResolving) {
+  const mcl::MemcachedClient client(name);
+  mcl::Lock held(client, "key", {.timeout = 600ms, .renew = true});
+  held.lock();
+  for (const bool is_slow : {false, true}) {
+    is_slow ? sim::set_name(name, {first.ip()}, 5s) : sim::set_name(name, {});
+    first.restart();
+    std::vector<std::jthread> threads;
+    for (int number = 0; number < 6; ++number) {
+      threads.emplace_back([&, number] {
+        mcl::Lock lock(client, std::to_string(number), {.restart_guard = mcl::RestartGuard::off});
+        EXPECT_LT(sim::time_of([&] { lock.lock(); }), 200ms);
+      });
+    }
+    sim::sleep(20s);
+    EXPECT_TRUE(held.owns_lock());
+  }
+}
+
+// Fault: each look-up takes longer than its limit. Promise: its late answer counts.
+TEST_F(Names, ThatResolveLateStillLeadToTheirServer) {
+  sim::set_name(name, {first.ip()}, 5s);
+  mcl::Lock lock = new_lock({.timeout = 3s, .renew = true});
+  EXPECT_THROW(lock.lock(), mcl::Unavailable);
+  sim::sleep(5s);
+  lock.lock();
+  sim::set_name(name, {second.ip()}, 5s);
+  sim::sleep(13s);
+  EXPECT_NE(second.get("memcachedlock:^server"), "") << "the marker that refuses new clients";
+}
+
+// Fault: the name leads to an address that is silent, while its server is well. Promise: the check
+// of that address delays no renewal.
+TEST_F(Names, ThatLeadToASilentAddressDelayNoRenewal) {
+  mcl::Lock held = new_lock({.timeout = 300ms, .renew = true});
+  held.lock();
+  sim::sleep(1s);
+  sim::partition(&second.host(), sim::anyone);
+  sim::set_name(name, {second.ip()});
+  sim::sleep(1min);
+  EXPECT_TRUE(held.owns_lock());
+}
+
+// Promise: each node of a managed cluster lists all nodes, but only the configuration address is
+// refused.
+TEST(ManagedCluster, IsRefusedOnlyAtItsConfigurationAddress) {
+  const sim::Server server;
+  FaultProxy node(server.port());
+  node.follow([](std::string& request) -> std::string {
+    if (!request.starts_with("config get cluster")) return "";
+    request.clear();
+    return "CONFIG cluster 0 60\r\n12\none.test|10.0.0.1|11211 "
+           "two.test|10.0.0.2|11212\n\r\nEND\r\n";
+  });
+  const auto try_lock_at = [&](const std::string& host) {
+    server.ask("flush_all");
+    sim::set_name(host, {"127.0.0.1"});
+    const std::string its_port = node.address().substr(node.address().find(':'));
+    EXPECT_TRUE(mcl::Lock(mcl::MemcachedClient(host + its_port), "key").try_lock());
+  };
+  try_lock_at("127.0.0.1");
+  try_lock_at("locks.test");
+  const std::string said = message_of<mcl::ServersDiffer>([&] { try_lock_at("c.cfg.cache.test"); });
+  EXPECT_NE(said.find("one.test:11211,two.test:11212"), std::string::npos) << said;
+}
+
+TEST(Resets, AreNotTakenForAProxy) {
+  const sim::Server server;
+  sim::faults.reset = 0.2;
+  int errors = 0;
+  for (int tries = 0; tries < 100; ++tries) {
+    try {
+      (void)mcl::Lock(mcl::MemcachedClient(server.address()), "key").try_lock();
+    } catch (const mcl::Unavailable& error) {
+      ++errors;
+      EXPECT_EQ(std::string(error.what()).find("proxy"), std::string::npos) << error.what();
+    }
+  }
+  EXPECT_GT(errors, 50);
+}
+
+/// Two servers whose items were made by a client with stale DNS, which had their names swapped.
+class SwappedNames : public Names {
+ protected:
+  void set_names(const sim::Server& one, const sim::Server& other) const {
+    sim::set_name("one.test", {one.ip()});
+    sim::set_name("other.test", {other.ip()});
+  }
+  [[nodiscard]] static mcl::Lock lock_of_list() {
+    return {mcl::MemcachedClient("one.test,other.test"), "key", {.timeout = 5s, .renew = true}};
+  }
+  /// Returns the token that a new process gets; none if it is refused.
+  [[nodiscard]] static mcl::FencingToken job() {
+    mcl::FencingToken token;
+    sim::Process([&] {
+      try {
+        mcl::Lock lock = lock_of_list();
+        if (lock.try_lock()) token = lock.fencing_token();
+      } catch (const mcl::ServersDiffer&) {
+      }
+    }).join();
+    return token;
+  }
+};
+
+TEST_F(SwappedNames, AreMendedWhenTheLeasesByThemHaveEnded) {
+  set_names(second, first);
+  mcl::FencingToken before;
+  sim::Process([&] {
+    mcl::Lock lock = lock_of_list();
+    lock.lock();
+    before = lock.fencing_token();
+    sim::this_process::kill();
+  }).join();
+  set_names(first, second);
+  mcl::FencingToken token;
+  const sim::Time refused = sim::time_of([&] {
+    while (!(token = job())) sim::sleep(sim::between(100ms, 1s));
+  });
+  EXPECT_TRUE(sim::is_within(refused, 5s, 12s));
+  EXPECT_GT(token, before);
+}
+
+// Fault: the client that made the items runs on, with its connections. Promise: all recover.
+TEST_F(SwappedNames, AreMendedUnderAClientThatRuns) {
+  set_names(second, first);
+  mcl::Lock lock = lock_of_list();
+  lock.lock();
+  set_names(first, second);
+  sim::await([&] {
+    EXPECT_FALSE(job() && lock.owns_lock());
+    sim::sleep(500ms);
+    return !lock.owns_lock();
+  });
+  lock.unlock();
+  const sim::Time refused = sim::time_of([&] {
+    for (;; sim::sleep(500ms)) {
+      try {
+        if (lock.try_lock()) return;
+      } catch (const mcl::ServersDiffer&) {
+      }
+    }
+  });
+  EXPECT_LT(refused, 45s);
 }
 
 }  // namespace

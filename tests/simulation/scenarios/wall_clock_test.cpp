@@ -41,7 +41,7 @@ TEST_P(WallClock, DoesNotAffectLeases) {
   unguarded.unlock();
   set(0s);
   second.lock();
-  EXPECT_TRUE(sim::is_within(sim::now() - restarted, 30s, 30'100ms));
+  EXPECT_TRUE(sim::is_within(sim::now() - restarted, 30s, 33'500ms));
 }
 
 // Fault: a holder renews its lease on a host whose clock is wrong. Promise: inspect() shows how

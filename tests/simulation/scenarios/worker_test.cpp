@@ -107,7 +107,7 @@ TEST_F(Worker, WaitsForMemcachedFromTheBeginning) {
   sim::sleep(9'500ms);
   EXPECT_EQ(recorder->count(mcl::EventKind::unavailable), 10);
   server.start();
-  sim::sleep(550ms);
+  sim::sleep(2'050ms);  // its next try, and the pause at a server that has just started
   EXPECT_TRUE(worker.is_leader());
 }
 

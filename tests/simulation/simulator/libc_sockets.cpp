@@ -213,6 +213,7 @@ int getaddrinfo(const char* host, const char* port, const addrinfo* hints, addri
   NameEntry entry{{host}};
   if (in_addr numeric{}; inet_pton(AF_INET, host, &numeric) != 1) {
     if ((hints->ai_flags & AI_NUMERICHOST) != 0) return EAI_NONAME;
+    if ((hints->ai_flags & AI_ADDRCONFIG) != 0) return EAI_NONAME;  // all addresses are loopback
     entry = look_up(host);
     sim::sleep(entry.delay);
   }

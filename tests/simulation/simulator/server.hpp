@@ -23,6 +23,7 @@ struct ServerOptions {
   int port = 0;  ///< 0: a new one.
   Clock clock = {};
   bool is_in_container = false;  ///< Its process id is 1 at each start.
+  bool is_new = false;  ///< Otherwise it has run for a minute at first, so clients do not pause.
 };
 
 /// Starts in the constructor. It speaks the text and the binary protocol.

@@ -25,6 +25,7 @@ struct Attempt {
   std::map<std::string, memcachedlock::FencingToken> tokens = {};
   sim::Time promised{};  ///< The latest end of its lease that the library has reported.
   sim::Time renewable_until = sim::never;  ///< By `max_hold`.
+  sim::Time displaced = sim::never;  ///< When a newcomer got the lock, after a loss of memory.
   bool is_released = false;
   bool is_overtaken = false;  ///< A later holder has come, rightly, after its lease.
 

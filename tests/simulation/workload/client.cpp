@@ -25,7 +25,9 @@ class Tracer final : public mcl::Observer {
 mcl::ClientOptions draw_client_options(const Plan& plan) {
   mcl::ClientOptions options;
   const bool awaits_delays = !plan.slow_command.empty() || plan.has_slow_starts;
-  options.operation_timeout = chance(awaits_delays ? 0.8 : 0.3) ? 10s : 1s;
+  // A renewal that waits for a host without power would keep its thread from the new server.
+  const bool is_patient = plan.weather != Weather::restarts && chance(awaits_delays ? 0.8 : 0.3);
+  options.operation_timeout = is_patient ? 10s : 1s;
   options.restart_window = plan.longest_lease;
   options.protocol = chance(0.15) ? mcl::Protocol::binary : mcl::Protocol::text;
   options.connections = one_of({1U, 8U, 8U});
@@ -265,7 +267,8 @@ void Client::release(Attempt& attempt, Lock& lock) {
   const bool may_be_lost = std::any_of(attempt.keys.begin(), attempt.keys.end(), [&](auto key) {
     return world_.fleet.next_memory_loss(attempt.entered, key) != sim::never;
   });
-  if (result == mcl::Release::lost && is_in_time && !may_be_lost) {
+  if (result == mcl::Release::lost && is_in_time &&
+      (!may_be_lost || plan_.weather == Weather::restarts)) {
     sim::fail("the release of {} reports a loss within the lease", attempt.host->name);
   }
   if (result == mcl::Release::released && !attempt.options.majority) {

@@ -1,5 +1,6 @@
 #include "workload/fleet.hpp"
 
+#include <algorithm>
 #include <memcachedlock/client.hpp>
 
 #include "simulator/network_faults.hpp"
@@ -27,7 +28,7 @@ sim::Clock draw_clock(const Plan& plan) {
 
 Fleet::Fleet(const Plan& plan) : has_names_(plan.has_names) {
   for (std::size_t at = 0; at <= plan.servers; ++at) {
-    servers_.push_back(&add(draw_clock(plan)));
+    servers_.push_back(&add(draw_clock(plan), /*is_new=*/false));
     publish_name(at);
   }
   const memcachedlock::MemcachedClient client(list(0, plan.servers));
@@ -37,11 +38,12 @@ Fleet::Fleet(const Plan& plan) : has_names_(plan.has_names) {
   }
 }
 
-sim::Server& Fleet::add(sim::Clock clock) {
+sim::Server& Fleet::add(sim::Clock clock, bool is_new) {
   return all_.emplace_back(sim::ServerOptions{.ip = fmt::format("127.0.0.{}", all_.size() + 1),
                                               .port = 11'211,
                                               .clock = clock,
-                                              .is_in_container = sim::chance(0.3)});
+                                              .is_in_container = sim::chance(0.3),
+                                              .is_new = is_new});
 }
 
 std::string Fleet::address(std::size_t at) const {
@@ -66,7 +68,8 @@ void Fleet::flush(std::size_t at) {
 
 void Fleet::replace(std::size_t at) {
   const sim::Server& former = *servers_.at(at);
-  servers_[at] = &add(former.host().clock);
+  servers_[at] = &add(former.host().clock, /*is_new=*/true);
+  is_one_silent_ = is_one_silent_ || former.host().is_off;
   servers_[at]->after_command = former.after_command;
   publish_name(at);
 }
@@ -79,6 +82,10 @@ void Fleet::withdraw_name(std::size_t at) const { sim::set_name(name_of(at), {})
 
 bool Fleet::may_keep(std::size_t at, std::size_t key) const {
   return !homes_.contains(key) || homes_.at(key) == address(at);
+}
+
+long Fleet::memory_losses_since(sim::Time time) const {
+  return std::ranges::count_if(memory_losses_, [&](const auto& one) { return one.first >= time; });
 }
 
 sim::Time Fleet::next_memory_loss(sim::Time since, std::optional<std::size_t> key) const {

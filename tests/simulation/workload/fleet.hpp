@@ -39,15 +39,19 @@ class Fleet {
   /// key, only servers count that may keep it.
   [[nodiscard]] sim::Time next_memory_loss(sim::Time since,
                                            std::optional<std::size_t> key = {}) const;
+  [[nodiscard]] long memory_losses_since(sim::Time time) const;
+  /// Whether a server was replaced whose address does not refuse connections.
+  [[nodiscard]] bool is_one_silent() const { return is_one_silent_; }
 
  private:
-  sim::Server& add(sim::Clock clock);
+  sim::Server& add(sim::Clock clock, bool is_new);
 
   const bool has_names_;
   std::deque<sim::Server> all_;
   std::vector<sim::Server*> servers_;
   std::map<std::size_t, std::string> homes_;  // of the keys that stay at one server
   std::vector<std::pair<sim::Time, std::size_t>> memory_losses_;
+  bool is_one_silent_ = false;
 };
 
 }  // namespace workload

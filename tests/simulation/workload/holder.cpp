@@ -21,7 +21,20 @@ bool holds_to_the_end(const World& world, const Attempt& hold) {
          !world.have_faults_ended() && world.plan.move == Move::none && chance(0.03);
 }
 
+/// A restart alone ends no lease early. A renewed one goes on, if the server is back in time.
+void check_loss_by_restart(const World& world, const Attempt& hold) {
+  constexpr Time outage_and_return = 3s + 2s;
+  const Time given_up = hold.promised - hold.options.timeout / 4;
+  if (now() < given_up) sim::fail("{} has lost its lock within the lease", hold.host->name);
+  const bool could_renew = hold.options.renew && hold.options.max_hold == 0s &&
+                           !world.fleet.is_one_silent() &&
+                           world.fleet.memory_losses_since(given_up - outage_and_return) == 0;
+  if (could_renew) sim::fail("{} has not renewed its lease after a restart", hold.host->name);
+}
+
 void check_cause_of_loss(const World& world, const Attempt& hold) {
+  if (world.plan.weather == Weather::restarts && !hold.options.owner.is_named())
+    check_loss_by_restart(world, hold);
   // A member may enter its owner's lock when it is too late to renew that.
   if (!world.is_calm_for(hold) || hold.options.owner.is_named()) return;
   const auto& options = hold.options;

@@ -37,6 +37,9 @@ bool LeaseChecker::look(Attempt& hold, const memcachedlock::Lease& lease) {
   }
   sim::note("holds {} until {:.6f}", key_name(hold.keys.front()), in_seconds(until));
   if (hold.is_overtaken) sim::fail("{} goes on after another holder", hold.host->name);
+  if (until - hold.options.timeout * 1.01 > hold.displaced &&
+      fleet_.memory_losses_since(hold.entered) == 1)
+    sim::fail("{} has renewed its lease after a newcomer", hold.host->name);
   if (until > hold.renewable_until) sim::fail("{} holds beyond max_hold", hold.host->name);
   if (hold.promised == Time(0)) {
     for (const std::size_t key : hold.keys) admit(hold, key);
@@ -68,6 +71,8 @@ void LeaseChecker::admit(Attempt& hold, std::size_t key) {
     const bool is_excused =
         may_not_know_of(*earlier, hold, key) || may_not_know_of(hold, *earlier, key);
     if (!is_excused || earlier->acquired < hold.entered) check_tokens(*earlier, hold, key);
+    if (is_excused && hold.excludes(*earlier) && leaves_a_trace(*earlier, hold, key))
+      earlier->displaced = std::min(earlier->displaced, now());
     if (is_excused || earlier->is_released) continue;
     const bool is_running = earlier->promised > now();
     if (!hold.excludes(*earlier)) {
@@ -86,11 +91,13 @@ void LeaseChecker::admit(Attempt& hold, std::size_t key) {
 }
 
 /// A server that has lost its memory grants the lock at once to a client without a restart guard.
-/// With RestartGuard::known, that is a client which had not used the server.
+/// With RestartGuard::known, that is a client which had not used the server, if the holder has not
+/// come back in time.
 bool LeaseChecker::may_not_know_of(const Attempt& earlier, const Attempt& hold,
                                    std::size_t key) const {
   const Time loss = fleet_.next_memory_loss(earlier.entered, key);
-  if (loss > hold.acquired || hold.options.majority) return false;
+  if (loss > hold.acquired || hold.options.majority || plan_.weather == Weather::restarts)
+    return false;
   switch (hold.options.restart_guard) {
     case RestartGuard::strict:
       return false;
@@ -99,6 +106,13 @@ bool LeaseChecker::may_not_know_of(const Attempt& earlier, const Attempt& hold,
     default:
       return true;
   }
+}
+
+/// Whether `hold` was granted after a loss of memory, so that `earlier` can find out about it.
+bool LeaseChecker::leaves_a_trace(const Attempt& earlier, const Attempt& hold,
+                                  std::size_t key) const {
+  return hold.options.restart_guard != RestartGuard::off && !earlier.options.owner.is_named() &&
+         fleet_.next_memory_loss(earlier.acquired, key) < hold.entered && plan_.move == Move::none;
 }
 
 void LeaseChecker::check_tokens(const Attempt& earlier, const Attempt& hold,

@@ -32,6 +32,8 @@ class LeaseChecker {
   void admit(Attempt& hold, std::size_t key);
   void check_tokens(const Attempt& earlier, const Attempt& hold, std::size_t key) const;
   [[nodiscard]] bool may_fall_below(const Attempt& hold, memcachedlock::FencingToken token) const;
+  [[nodiscard]] bool leaves_a_trace(const Attempt& earlier, const Attempt& hold,
+                                    std::size_t key) const;
   void check_entries(const Attempt& hold) const;
   [[nodiscard]] bool may_not_know_of(const Attempt& earlier, const Attempt& hold,
                                      std::size_t key) const;

@@ -101,22 +101,34 @@ void draw_rough_faults(Plan& plan) {
   if (uses("names that change", 0.5)) plan.blows.push_back(Blow::replace_server);
 }
 
+void draw_restarts(Plan& plan) {
+  note_choice("restarts alone");
+  plan.guard = RestartGuard::known;
+  plan.has_short_lived_processes = chance(0.7);
+  plan.blows = {Blow::restart_server};
+  if (plan.has_names) plan.blows.push_back(Blow::replace_server);
+}
+
 }  // namespace
 
-Plan Plan::draw() {
+Plan Plan::draw(std::optional<Weather> weather) {
   Plan plan;
   draw_work(plan);
-  plan.weather = uses("calm weather", 0.15)     ? Weather::calm
+  plan.weather = weather                        ? *weather
+                 : chance(0.1)                  ? Weather::restarts
+                 : uses("calm weather", 0.15)   ? Weather::calm
                  : uses("one bad server", 0.07) ? Weather::one_bad_server
                                                 : Weather::rough;
   plan.has_names = uses("host names", 0.15);
   draw_harmless_faults(plan);
   if (plan.weather == Weather::one_bad_server) draw_server_faults(plan, 0.7);
+  if (plan.weather == Weather::restarts) draw_restarts(plan);
   if (plan.weather == Weather::rough) draw_rough_faults(plan);
 
   const bool needs_three = plan.has(Usage::majority) || plan.weather == Weather::one_bad_server;
   plan.servers = needs_three ? 3 : one_of({1U, 1U, 1U, 2U, 3U});
-  if (plan.weather != Weather::one_bad_server && uses("a move", 0.25)) {
+  const bool may_move = plan.weather == Weather::calm || plan.weather == Weather::rough;
+  if (may_move && uses("a move", 0.25)) {
     const bool may_lose_one = plan.servers > 1 && plan.weather == Weather::rough;
     plan.move = may_lose_one && uses("a server that is gone", 0.3) ? Move::drop_dead_server
                 : plan.servers > 1 && chance(0.6)                  ? Move::replace_server

@@ -3,6 +3,7 @@
 #pragma once
 
 #include <memcachedlock/options.hpp>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -16,6 +17,7 @@ enum class Usage { exclusive, readers, slots, owners, majority, store, leader };
 enum class Weather {
   calm,            ///< Clients may die and datagrams get lost, but nothing excuses an error.
   one_bad_server,  ///< The same, except for the keys of the first server.
+  restarts,  ///< Only servers fail. With the default guards, no lock is freed or lost by that.
   rough
 };
 
@@ -46,8 +48,8 @@ constexpr bool delays_answers(Blow blow) {
 enum class Move { none, add_server, replace_server, drop_dead_server };
 
 struct Plan {
-  /// Draws a plan, and writes it into the trace.
-  static Plan draw();
+  /// Draws a plan, with any weather unless one is given, and writes it into the trace.
+  static Plan draw(std::optional<Weather> weather);
 
   // The system
   std::size_t servers = 1;  ///< In the first server list.

@@ -40,7 +40,7 @@ void put_into_service(World& world) {
 
 void find_calm_keys(World& world) {
   const Plan& plan = world.plan;
-  if (plan.weather == Weather::rough) return;
+  if (plan.weather == Weather::rough || plan.weather == Weather::restarts) return;
   for (std::size_t key = 0; key < plan.keys.size(); ++key) {
     if (plan.weather == Weather::calm || !world.fleet.may_keep(0, key)) world.calm_keys.insert(key);
   }
@@ -94,8 +94,8 @@ bool use_another_list(World& world) {
   }
 }
 
-TEST(Workload, KeepsAllPromises) {
-  World world;
+void run(std::optional<Weather> weather) {
+  World world{Plan::draw(weather)};
   const Plan& plan = world.plan;
   find_calm_keys(world);
   const bool is_first_use_tested = plan.weather != Weather::one_bad_server && !plan.lists_differ &&
@@ -125,6 +125,9 @@ TEST(Workload, KeepsAllPromises) {
     }
   }
 }
+
+TEST(Workload, KeepsAllPromises) { run(std::nullopt); }
+TEST(RestartWorkload, FreesAndLosesNoLock) { run(Weather::restarts); }
 
 }  // namespace
 }  // namespace workload

@@ -11,7 +11,9 @@
 namespace workload {
 
 struct World {
-  const Plan plan = Plan::draw();
+  explicit World(Plan its_plan) : plan(std::move(its_plan)) {}
+
+  const Plan plan;
   Fleet fleet{plan};
   std::string list = fleet.list(0, plan.servers);  ///< For a client that starts now.
   std::set<std::size_t> calm_keys;  ///< No fault excuses an error or a loss of these.

@@ -1,0 +1,200 @@
+#include "lease/entry_return.hpp"
+
+#include <algorithm>
+#include <cassert>
+#include <utility>
+#include <vector>
+
+#include "cluster/name_watch.hpp"
+#include "entry/cleanup_queue.hpp"
+#include "entry/lock_item.hpp"
+#include "entry/removal.hpp"
+#include "memcachedlock/error.hpp"
+#include "server/notes.hpp"
+
+namespace memcachedlock::detail {
+
+namespace {
+
+using std::chrono::milliseconds;
+
+/// Returns the server's item if locks may have been granted by it; else null.
+const ServerItem* item_in_use(const Snapshot& found) {
+  const ServerItem* const item = item_in(found);
+  return item != nullptr && item->confirmed && !is_moved_marker(*item) ? item : nullptr;
+}
+
+/// Whether all entries before `end` have come back, as their fencing tokens show.
+bool have_come_back(const Record& record, const Entry* end, const Snapshot& found) {
+  const ServerItem* const item = item_in_use(found);
+  return item == nullptr || std::all_of(record.entries.data(), end, [&](const Entry& one) {
+           return one.fence && one.fence.epoch != item->number;
+         });
+}
+
+}  // namespace
+
+/// Newcomers to a MajorityLock keep to the guard, even if this replica was acquired without it.
+bool may_return(const LockSpec& spec) {
+  return spec.options.restart_guard != RestartGuard::off || spec.options.majority;
+}
+
+void EntryReturn::run(std::span<EntryReturn> all, milliseconds limit) {
+  assert(!all.empty() && all.size() <= Server::max_locks);
+  const LockAt& first = all.front().own_->lock;
+  const auto waits_for_note = [](const EntryReturn& one) {
+    return !one.is_back_ && one.step_ == Step::check_note;
+  };
+  constexpr int rounds = 8;
+  for (int round = 0; round < rounds; ++round) {
+    std::vector<EntryReturn*> open;
+    std::vector<Server::Write> requests;
+    for (EntryReturn& one : all) {
+      if (one.is_back_) continue;
+      open.push_back(&one);
+      requests.push_back(one.next());
+    }
+    if (open.empty()) return;
+    const std::vector<Snapshot> found = first.server().write_and_read_all(requests, limit);
+    for (std::size_t at = 0; at < open.size(); ++at) open[at]->answer(found[at]);
+    if (std::ranges::none_of(all, waits_for_note)) continue;
+    const Snapshot note = read_granted(first.server(), first->key.text(), limit);
+    for (EntryReturn& one : all) {
+      if (waits_for_note(one)) one.found_note(note);
+    }
+  }
+}
+
+milliseconds EntryReturn::time_left() const {
+  return std::max(std::chrono::ceil<milliseconds>(own_->until.load() - Clock::now()),
+                  milliseconds(0));
+}
+
+Entry EntryReturn::entry_to_write() const {
+  HeldEntry& own = *own_;
+  assert(own.record.includes(own.acquisition_id));
+  Entry entry = *own.record.find(own.acquisition_id);
+  entry.end = own.lock.server().end_of(time_left());
+  entry.count += 1 + own.unanswered;
+  entry.confirmed = true;
+  // The entry may come too late, and no member of its owner may take its fencing token then.
+  entry.fence = entry.owner() == "-" ? own.fence : FencingToken{};
+  return entry;
+}
+
+Server::Write EntryReturn::next() {
+  HeldEntry& own = *own_;
+  Server::Write write{.key = &own.lock->key, .start = memory_.start};
+  const milliseconds left = time_left();
+  switch (step_) {
+    case Step::add:
+      sent_ = Record();
+      sent_.entries = {entry_to_write()};
+      write.how = Server::How::add;
+      write.record = &sent_;
+      write.lifetime = {own.acquisition_id, left,
+                        own.lock->capacity == exclusive ? left : max_lifetime(left)};
+      own.is_returning.store(true);
+      break;
+    case Step::join:
+      write.how = Server::How::append;
+      append_whole_entry(write.words, entry_to_write());
+      own.is_returning.store(true);
+      break;
+    case Step::prolong:
+      sent_ = own.record;
+      write.how = Server::How::cas;
+      write.record = &sent_;
+      write.lifetime.item = max_lifetime(left);
+      write.cas = own.cas;
+      break;
+    case Step::write_token:
+      write.how = Server::How::append;
+      append_fence_word(write.words, own.acquisition_id, own.fence);
+      break;
+    case Step::read:
+    case Step::check_note:
+      break;
+  }
+  return write;
+}
+
+bool EntryReturn::may_write(const Snapshot& found) const {
+  const HeldEntry& own = *own_;
+  if (!may_return(*own.lock) || own.memory.is_kept_in(found)) return false;
+  return after_ == After::restart_or_flush || found.start != own.memory.start;
+}
+
+void EntryReturn::answer(const Snapshot& found) {
+  HeldEntry& own = *own_;
+  // A record that our `add` has written comes back without its value.
+  auto record = found.as_sent ? std::optional(sent_) : record_in(found.lock);
+  memory_ = ServerMemory::of(found);
+  if (record && record->includes(own.acquisition_id)) return found_own(*std::move(record), found);
+  const Entry& entry = *own.record.find(own.acquisition_id);
+  const bool may_join =
+      record && have_come_back(*record, record->entries.data() + record->entries.size(), found) &&
+      (record->has_room_for(entry.capacity) ||
+       (entry.owner() != "-" && record->is_held_by(entry.owner(), entry.capacity)));
+  if (!may_write(found) || (found.lock && !may_join) || time_left().count() == 0) is_back_ = false;
+  step_ = found.lock ? Step::join : Step::add;
+}
+
+void EntryReturn::found_own(Record record, const Snapshot& found) {
+  HeldEntry& own = *own_;
+  own.record = std::move(record);
+  own.cas = found.lock->cas;
+  const Entry* const entry = own.record.find(own.acquisition_id);
+  if (!own.is_returning.load()) {  // the server has kept its memory, or has the token by now
+    own.memory = memory_;
+    is_back_ = own.record.holds(own.acquisition_id);
+  } else if (!own.record.holds(own.acquisition_id) || !have_come_back(own.record, entry, found)) {
+    schedule_removal(own.lock, own.acquisition_id, WasStored::yes);
+    is_back_ = false;
+  } else {
+    const bool item_lasts = own.record.expiry == 0 || own.record.expiry >= entry->end;
+    step_ = item_lasts ? Step::check_note : Step::prolong;
+  }
+}
+
+/// The note is read after the entry was written, and a newcomer writes it before it holds a lock.
+void EntryReturn::found_note(const Snapshot& note) {
+  HeldEntry& own = *own_;
+  step_ = Step::read;
+  if (note.start != memory_.start) return;
+  // After the lease, the restart guard may have allowed other clients to hold the lock.
+  if (note.lock || time_left().count() == 0) {
+    is_back_ = false;
+    return;
+  }
+  if (!own.lock.server().starts()->may_run_elsewhere(own.left_start))
+    own.left_start = own.memory.start;
+  own.memory = memory_;
+  own.unanswered = 0;
+  own.is_returning.store(false);
+  if (own.record.find(own.acquisition_id)->fence) {
+    is_back_ = true;
+  } else {
+    step_ = Step::write_token;
+  }
+}
+
+Release release_over_restart(HeldEntry& own) {
+  const bool was_sent = own.is_returning.load();
+  if (!was_sent) {
+    const Release outcome = own.release();
+    if (outcome != Release::lost || !may_return(*own.lock)) return outcome;
+  }
+  EntryReturn entry(own,
+                    was_sent ? EntryReturn::After::restart_or_flush : EntryReturn::After::restart);
+  try {
+    EntryReturn::run({&entry, 1}, Server::longest);
+  } catch (const Error&) {
+    if (own.is_returning.load()) throw;
+  }
+  if (entry.is_back() == true) return own.release();
+  if (own.is_returning.load()) (void)own.release();
+  return Release::lost;
+}
+
+}  // namespace memcachedlock::detail

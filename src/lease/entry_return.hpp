@@ -1,0 +1,57 @@
+// Writes the entries of holders again after their server has lost its memory.
+#pragma once
+
+#include <chrono>
+#include <optional>
+#include <span>
+
+#include "entry/held_entry.hpp"
+#include "memcachedlock/release.hpp"
+#include "server/server.hpp"
+#include "wire/record.hpp"
+
+namespace memcachedlock::detail {
+
+/// The return of one entry, with its fencing token and what remains of its lease. It counts only
+/// if no lock was granted at the server before, and if that is known within the lease.
+///
+/// The caller holds the entry's mutex while it uses this object.
+class EntryReturn {
+ public:
+  /// Which losses of memory allow the return.
+  enum class After { restart, restart_or_flush };
+  EntryReturn(HeldEntry& entry, After after) : own_(&entry), after_(after) {}
+
+  /// Brings up to Server::max_locks entries at one server back, in three round trips as a rule.
+  /// Throws Unavailable, ServerError.
+  static void run(std::span<EntryReturn> all, std::chrono::milliseconds limit) MCL_NO_ANALYSIS;
+  /// Returns whether the entry holds the lock. Nothing if other clients wrote first each time.
+  [[nodiscard]] std::optional<bool> is_back() const noexcept { return is_back_; }
+
+ private:
+  enum class Step { read, add, join, prolong, check_note, write_token };
+
+  [[nodiscard]] Server::Write next() MCL_NO_ANALYSIS;
+  void answer(const Snapshot& found) MCL_NO_ANALYSIS;
+  void found_own(Record record, const Snapshot& found) MCL_NO_ANALYSIS;
+  void found_note(const Snapshot& note) MCL_NO_ANALYSIS;
+  [[nodiscard]] bool may_write(const Snapshot& found) const MCL_NO_ANALYSIS;
+  [[nodiscard]] Entry entry_to_write() const MCL_NO_ANALYSIS;
+  [[nodiscard]] std::chrono::milliseconds time_left() const;
+
+  HeldEntry* own_;
+  After after_;
+  Step step_ = Step::read;
+  ServerMemory memory_;  // of the last answer
+  Record sent_;
+  std::optional<bool> is_back_;
+};
+
+/// Whether the options of a lock let its holder come back.
+[[nodiscard]] bool may_return(const LockSpec& spec);
+
+/// HeldEntry::release() for a lease that still runs. A holder that has not come back after a
+/// restart yet does so first, because only that shows whether the lock was its own until now.
+Release release_over_restart(HeldEntry& own) MCL_REQUIRES(own.mutex);
+
+}  // namespace memcachedlock::detail

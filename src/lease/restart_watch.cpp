@@ -1,0 +1,182 @@
+#include "lease/restart_watch.hpp"
+
+#include <algorithm>
+#include <exception>
+#include <memory>
+#include <mutex>
+#include <optional>
+#include <utility>
+#include <vector>
+
+#include "base/event_buffer.hpp"
+#include "base/parallel.hpp"
+#include "cluster/name_watch.hpp"
+#include "cluster/server_poller.hpp"
+#include "lease/entry_return.hpp"
+#include "net/socket.hpp"
+
+namespace memcachedlock::detail {
+
+using std::chrono::milliseconds;
+
+class RestartWatch final : public Scheduler::Task,
+                           public std::enable_shared_from_this<RestartWatch> {
+ public:
+  explicit RestartWatch(const LockAt& lock) : cluster_(lock->cluster), server_(lock.server()) {}
+
+  static RestartWatch& of(const LockAt& lock) {
+    auto& slot = lock.server().restart_watch;
+    const auto* watch = slot.find();
+    if (watch == nullptr) watch = &slot.get(std::make_shared<RestartWatch>(lock));
+    return static_cast<RestartWatch&>(**watch);
+  }
+
+  void add(WatchedEntry& entry) {
+    const MutexLock lock(mutex_);
+    entry.index_ = entries_.size();
+    entries_.push_back(&entry);
+    entry.watch_ = this;
+    if (!is_scheduled_)
+      is_scheduled_ = server_.renewing().schedule(shared_from_this(), next_look());
+  }
+
+  void remove(const WatchedEntry& entry) noexcept {
+    const MutexLock lock(mutex_);
+    entries_[entry.index_] = entries_.back();
+    entries_[entry.index_]->index_ = entry.index_;
+    entries_.pop_back();
+  }
+
+  std::optional<Scheduler::Times> run(milliseconds limit) override {
+    const auto cluster = cluster_.lock();
+    if (!cluster || !goes_on()) return std::nullopt;
+    const Scheduler::Times next = next_look();
+    if (idle_ && !idle_->is_quiet()) {
+      idle_.reset();
+      next_probe_ = {};
+      check_starts_async(server_, cluster->options());
+    }
+    try {
+      // Half of the time is left to the task that sets the limit.
+      if (Clock::now() >= next_probe_) probe(cluster, std::min(limit / 2, between_probes));
+    } catch (const std::exception&) {  // no answer, or no memory
+    }
+    return next;
+  }
+  [[nodiscard]] bool can_wait() const noexcept override { return true; }
+
+ private:
+  static constexpr milliseconds between_looks{100};
+  static constexpr milliseconds between_probes{1'000};
+  using Entries = std::vector<std::shared_ptr<WatchedEntry>>;
+
+  static Scheduler::Times next_look() {
+    const auto due = Clock::now() + between_looks;
+    return {due, due + std::chrono::hours(1)};  // no renewal is cut short for a look
+  }
+
+  bool goes_on() {
+    const MutexLock lock(mutex_);
+    return is_scheduled_ = std::ranges::any_of(entries_, &WatchedEntry::is_live);
+  }
+
+  /// The next look probes again, unless this one has done all.
+  void probe(const std::shared_ptr<Cluster>& cluster, milliseconds limit) {
+    const auto began = Clock::now();
+    const Snapshot found = server_.read_item({}, limit);
+    if (std::exchange(start_, found.start) != found.start) idle_.reset();
+    bool is_complete = true;
+    Entries all = live_entries();
+    for_each_part(all, Server::max_locks,
+                  [&](auto part) { is_complete &= bring_back(part, found, limit); });
+    if (std::exchange(has_restarted_, false)) {
+      check_starts_async(server_, cluster->options());
+      poll_restarted_server(cluster, server_);
+    }
+    if (is_complete) next_probe_ = began + between_probes - between_looks / 2;
+    // A server that has no connection left closes each new one at once.
+    if (idle_ || began < next_connection_) return;
+    next_connection_ = began + between_probes - between_looks;
+    idle_.emplace(ServerAddress{server_.starts()->last().address, server_.address().port}, limit);
+  }
+
+  Entries live_entries() {
+    Entries live;  // ends after the mutex is unlocked, because the end of a lease locks it
+    const MutexLock lock(mutex_);
+    live.reserve(entries_.size());
+    for (WatchedEntry* const entry : entries_) {
+      if (!entry->is_live()) continue;
+      if (auto lease = entry->lease_.weak_from_this().lock())
+        live.emplace_back(std::move(lease), entry);
+    }
+    return live;
+  }
+
+  /// Returns false if an entry must be looked at again.
+  bool bring_back(std::span<const std::shared_ptr<WatchedEntry>> part, const Snapshot& found,
+                  milliseconds limit) MCL_NO_ANALYSIS {
+    const EventBuffer buffer;
+    bool is_complete = true;
+    std::vector<std::unique_lock<Mutex>> locks;
+    std::vector<WatchedEntry*> missing;
+    std::vector<EntryReturn> returns;
+    for (const auto& entry : part) {
+      HeldEntry& own = entry->own_;
+      std::unique_lock lock(own.mutex, std::try_to_lock);
+      is_complete = is_complete && lock;
+      // A release changes the state before it locks the entry. So it either is seen here, or waits.
+      if (!lock || !entry->is_live()) continue;
+      if (own.memory.start == found.start && !own.is_returning.load()) {
+        if (own.memory.item_id == 0) own.memory = ServerMemory::of(found);
+        continue;
+      }
+      locks.push_back(std::move(lock));
+      missing.push_back(entry.get());
+      returns.emplace_back(own, EntryReturn::After::restart_or_flush);
+    }
+    if (returns.empty()) return is_complete;
+    has_restarted_ = true;
+    EntryReturn::run(returns, limit);
+    for (std::size_t at = 0; at < returns.size(); ++at) {
+      is_complete = is_complete && returns[at].is_back().has_value();
+      if (returns[at].is_back() == false && missing[at]->is_live()) missing[at]->lease_.mark_lost();
+    }
+    locks.clear();
+    for (WatchedEntry* const entry : missing) {
+      if (entry->lease_.state() == KeyLease::State::lost) entry->lease_.announce_loss();
+    }
+    return is_complete;
+  }
+
+  const std::weak_ptr<Cluster> cluster_;
+  Server& server_;  // lives as long as the cluster
+  Mutex mutex_;
+  std::vector<WatchedEntry*> entries_ MCL_GUARDED_BY(mutex_);
+  bool is_scheduled_ MCL_GUARDED_BY(mutex_) = false;
+
+  // Only the background thread uses these.
+  std::optional<RawSocket> idle_;
+  std::uint64_t start_ = 0;  // of the server at the last probe
+  bool has_restarted_ = false;
+  Clock::time_point next_probe_{};
+  Clock::time_point next_connection_{};
+};
+
+void WatchedEntry::begin() noexcept {
+  try {
+    if (may_return(*own_.lock)) RestartWatch::of(own_.lock).add(*this);
+  } catch (const std::exception&) {  // no thread, or no memory
+  }
+}
+
+WatchedEntry::~WatchedEntry() {
+  if (watch_ != nullptr && !lease_.is_inherited()) watch_->remove(*this);
+}
+
+bool WatchedEntry::is_live() const {
+  const KeyLease::State state = lease_.state();
+  return (state == KeyLease::State::held || state == KeyLease::State::reserved) &&
+         own_.is_needed.load() && Clock::now() < own_.until.load();
+}
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,39 @@
+// Notices that a server has restarted while this process holds locks there, and brings them back.
+#pragma once
+
+#include <cstddef>
+
+#include "entry/held_entry.hpp"
+#include "lease/key_lease.hpp"
+
+namespace memcachedlock::detail {
+
+class RestartWatch;
+
+/// An entry that the watch of its server brings back, from begin() until its lease ends.
+///
+/// The watch runs in the thread that renews leases. It keeps an idle connection, which a server
+/// closes as it ends, and then asks every 100 ms until it gets an answer. A host that loses its
+/// power closes nothing, so the watch also asks once a second.
+class WatchedEntry {
+ public:
+  WatchedEntry(KeyLease& lease, HeldEntry& own) : lease_(lease), own_(own) {}
+  ~WatchedEntry();
+  WatchedEntry(const WatchedEntry&) = delete;
+  WatchedEntry& operator=(const WatchedEntry&) = delete;
+
+  /// Must be called at most once, when a std::shared_ptr owns the lease. Makes no request. Without
+  /// a thread or memory, the entry comes back only with a renewal or its release.
+  void begin() noexcept;
+
+ private:
+  friend class RestartWatch;
+  [[nodiscard]] bool is_live() const;
+
+  KeyLease& lease_;
+  HeldEntry& own_;
+  RestartWatch* watch_ = nullptr;
+  std::size_t index_ = 0;  // among the entries of the watch, whose mutex guards it
+};
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,211 @@
+#include "net/resolver.hpp"
+
+#include <arpa/inet.h>
+#include <fmt/format.h>
+#include <netdb.h>
+
+#include <algorithm>
+#include <array>
+#include <cerrno>
+#include <condition_variable>
+#include <functional>
+#include <map>
+#include <memory>
+#include <optional>
+#include <system_error>
+#include <thread>
+#include <utility>
+
+#include "base/failure.hpp"
+#include "base/grow_only_list.hpp"
+#include "platform/clock.hpp"
+#include "platform/mutex.hpp"
+#include "platform/name_lookup.hpp"
+#include "platform/process.hpp"
+#include "platform/thread_guards.hpp"
+
+namespace memcachedlock::detail {
+
+namespace {
+
+struct DnsAnswer : Resolved {
+  std::string error = {};  // why there are no addresses
+};
+
+/// The last answer with addresses for one name. A forked child knows those of its parent.
+class LastAnswer {
+ public:
+  explicit LastAnswer(std::string host) : host_(std::move(host)) {}
+
+  static std::shared_ptr<const Resolved> of(const std::string& host) {
+    const LastAnswer* const one = all().find([&](const auto& its) { return its.host_ == host; });
+    const MutexLock lock(kept_over_fork);
+    return one != nullptr ? one->answer_ : nullptr;
+  }
+  static void keep(const std::string& host, const Resolved& answer) {
+    LastAnswer& one = all().find_or_add([&](const auto& its) { return its.host_ == host; }, host);
+    auto next = std::make_shared<const Resolved>(answer);
+    const MutexLock lock(kept_over_fork);
+    one.answer_.swap(next);
+  }
+
+ private:
+  static GrowOnlyList<LastAnswer>& all() {
+    static constinit MadeOnDemand<GrowOnlyList<LastAnswer>> list;
+    list.make();
+    return *list.find();
+  }
+
+  const std::string host_;
+  std::shared_ptr<const Resolved> answer_ MCL_GUARDED_BY(kept_over_fork);
+};
+
+DnsAnswer call_getaddrinfo(const std::string& host, int flags) {
+  addrinfo hints{};
+  hints.ai_socktype = SOCK_STREAM;
+  hints.ai_flags = flags;
+  addrinfo* found = nullptr;
+  const int code = getaddrinfo(host.c_str(), nullptr, &hints, &found);
+  DnsAnswer answer;
+  if (code != 0) {
+    answer.error = code == EAI_SYSTEM ? std::generic_category().message(errno) : gai_strerror(code);
+    return answer;
+  }
+  const std::unique_ptr<addrinfo, decltype(&freeaddrinfo)> owner(found, &freeaddrinfo);
+  std::vector<std::pair<int, std::string>> all;
+  for (const addrinfo* one = found; one != nullptr; one = one->ai_next) {
+    std::array<char, NI_MAXHOST> text{};
+    if (getnameinfo(one->ai_addr, one->ai_addrlen, text.data(), text.size(), nullptr, 0,
+                    NI_NUMERICHOST) == 0) {
+      all.emplace_back(one->ai_family == AF_INET ? 4 : 6, text.data());
+    }
+  }
+  std::sort(all.begin(), all.end());
+  all.erase(std::unique(all.begin(), all.end()), all.end());
+  if (found->ai_canonname != nullptr) answer.canonical_name = found->ai_canonname;
+  for (auto& one : all) answer.addresses.push_back(std::move(one.second));
+  if (answer.addresses.empty()) answer.error = "it has no address";
+  return answer;
+}
+
+/// One call of the system's resolver. All threads that need this name wait for it.
+struct Lookup {
+  /// Returns nothing if there is no answer by `deadline`.
+  std::optional<DnsAnswer> wait_until(Clock::time_point deadline) {
+    const MutexLock lock(mutex);
+    while (!answer && Clock::now() < deadline) answered.wait_until(mutex, deadline);
+    return answer;
+  }
+
+  const Clock::time_point began = Clock::now();
+  Mutex mutex;
+  std::condition_variable_any answered;
+  std::optional<DnsAnswer> answer MCL_GUARDED_BY(mutex);
+};
+
+struct Lookups {
+  Mutex mutex;
+  std::map<std::string, std::shared_ptr<Lookup>> under_way MCL_GUARDED_BY(mutex);
+
+  static Lookups& instance() {
+    static constinit PerProcessForever<Lookups> all;
+    return all.get();
+  }
+
+  /// `joined` means that another thread began the look-up, perhaps before DNS was corrected.
+  std::shared_ptr<Lookup> begin(const std::string& host, bool& joined) {
+    const MutexLock lock(mutex);
+    std::shared_ptr<Lookup>& lookup = under_way[host];
+    joined = lookup != nullptr;
+    if (joined) return lookup;
+    lookup = std::make_shared<Lookup>();
+    try {
+      // The new thread inherits the mask, because signals are for the program's own threads.
+      const SignalMask none;
+      std::thread([this, host, mine = lookup] { run(host, *mine); }).detach();
+    } catch (const std::exception& error) {  // no thread, or no memory
+      under_way.erase(host);
+      throw Failure(
+          Failure::Kind::disconnected,
+          fmt::format("no thread can be made to look up the name ({}); raise the limit of "
+                      "threads",
+                      error.what()));
+    }
+    return lookup;
+  }
+
+ private:
+  void run(const std::string& host, Lookup& lookup) {
+    DnsAnswer answer;
+    const auto look_up = [&] {
+      try {
+        // Not AI_ADDRCONFIG, which drops 127.0.0.1 on a host that has only IPv6 addresses besides.
+        answer = call_getaddrinfo(host, AI_CANONNAME);
+        if (!answer.addresses.empty()) LastAnswer::keep(host, answer);
+      } catch (const std::exception&) {
+        answer.error = "no memory";
+      }
+    };
+    NameLookup::run(std::cref(look_up));  // by reference, which needs no memory
+    {
+      const MutexLock lock(mutex);
+      under_way.erase(host);  // later callers begin a new look-up
+    }
+    {
+      const MutexLock lock(lookup.mutex);
+      lookup.answer = std::move(answer);
+    }
+    lookup.answered.notify_all();
+  }
+};
+
+}  // namespace
+
+bool is_name(const std::string& host) {
+  in_addr address{};
+  return inet_pton(AF_INET, host.c_str(), &address) != 1 && host.find(':') == std::string::npos &&
+         host != "localhost";
+}
+
+Resolved resolve(const std::string& host, std::chrono::milliseconds limit) {
+  in_addr address{};
+  if (inet_pton(AF_INET, host.c_str(), &address) == 1) return {{host}};
+  if (host.find(':') != std::string::npos) {  // IPv6, perhaps with a scope
+    DnsAnswer numeric = call_getaddrinfo(host, AI_NUMERICHOST);
+    if (!numeric.addresses.empty()) return {std::move(numeric.addresses)};
+  }
+  const auto deadline = Clock::now() + limit;
+  for (;;) {
+    bool joined = false;
+    auto answer = Lookups::instance().begin(host, joined)->wait_until(deadline);
+    if (!answer) {
+      throw Failure(
+          Failure::Kind::timeout,
+          fmt::format("the name \"{}\" was not resolved within {} ms; look at DNS, or give the "
+                      "address",
+                      host, limit.count()));
+    }
+    if (!answer->addresses.empty()) return *std::move(answer);
+    if (joined) continue;
+    throw Failure(Failure::Kind::disconnected,
+                  fmt::format("the name \"{}\" does not resolve ({}); correct it in the list of "
+                              "servers, or in DNS or /etc/hosts",
+                              host, answer->error));
+  }
+}
+
+Resolved resolve_or_recall(const std::string& host, std::chrono::milliseconds limit) {
+  constexpr std::chrono::milliseconds usual_lookup{20};
+  const auto last = LastAnswer::of(host);
+  if (!last) return resolve(host, limit);
+  try {
+    bool joined = false;
+    const auto lookup = Lookups::instance().begin(host, joined);
+    auto answer = lookup->wait_until(lookup->began + std::min(limit, usual_lookup));
+    if (answer && !answer->addresses.empty()) return *std::move(answer);
+  } catch (const Failure&) {  // no thread
+  }
+  return {last->addresses, last->canonical_name, /*is_current=*/false};
+}
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,89 @@
+// Where a client has reached a server, and which of its earlier starts may still run.
+#pragma once
+
+#include <algorithm>
+#include <cstddef>
+#include <cstdint>
+#include <memory>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "platform/kept_over_fork.hpp"
+
+namespace memcachedlock::detail {
+
+/// One start of a memcached, at one address.
+struct ServerStart {
+  std::string address;
+  std::uint64_t number = 0;  ///< ClockReading::start_number()
+
+  friend bool operator==(const ServerStart&, const ServerStart&) = default;
+};
+
+/// Keeps the last 8 starts that are not known to have ended. A start has ended if its address
+/// refuses connections, or has another start. An address that is silent may only be cut off.
+///
+/// Thread safe.
+class SeenStarts {
+ public:
+  using Starts = std::vector<ServerStart>;
+
+  void note(const ServerStart& start) {
+    constexpr std::size_t most = 8;
+    change([&](Seen& seen) {
+      std::erase_if(seen.running, [&](const auto& one) { return one.address == start.address; });
+      if (seen.running.size() == most) seen.running.erase(seen.running.begin());
+      seen.running.push_back(start);
+      seen.last = start;
+    });
+  }
+  void note_end(const ServerStart& start) {
+    change([&](Seen& seen) { std::erase(seen.running, start); });
+  }
+
+  /// Returns the start that the last new connection has reached. Its address is empty if there was
+  /// none.
+  [[nodiscard]] ServerStart last() const {
+    const auto seen = known();
+    return seen ? seen->last : ServerStart();
+  }
+  [[nodiscard]] Starts running() const {
+    const auto seen = known();
+    return seen ? seen->running : Starts();
+  }
+  /// Whether the start with this number may still run, at another address than that of last().
+  [[nodiscard]] bool may_run_elsewhere(std::uint64_t number) const {
+    const auto seen = known();
+    return seen && std::ranges::any_of(seen->running, [&](const ServerStart& one) {
+             return one.number == number && one != seen->last;
+           });
+  }
+
+ private:
+  struct Seen {
+    Starts running;
+    ServerStart last;
+  };
+
+  std::shared_ptr<const Seen> known() const {
+    const MutexLock lock(kept_over_fork);
+    return seen_;
+  }
+  /// Changes a copy, because no memory may be allocated or freed under the mutex.
+  template <class Change>
+  void change(const Change& apply) {
+    for (;;) {
+      const auto before = known();
+      Seen copy = before ? *before : Seen();
+      apply(copy);
+      auto next = std::make_shared<const Seen>(std::move(copy));
+      const MutexLock lock(kept_over_fork);
+      if (seen_ == before) return seen_.swap(next);
+    }
+  }
+
+  std::shared_ptr<const Seen> seen_ MCL_GUARDED_BY(kept_over_fork);
+};
+
+}  // namespace memcachedlock::detail

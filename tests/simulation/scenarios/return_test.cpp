@@ -1,0 +1,299 @@
+// After a restart, holders come back before newcomers get in.
+#include <deque>
+
+#include "event_loop.hpp"
+#include "scenario.hpp"
+#include "support/lock_once.hpp"
+#include "support/recorder.hpp"
+#include "three_servers.hpp"
+
+namespace return_test {
+namespace {
+
+class Return : public testing::Test {
+ protected:
+  [[nodiscard]] mcl::MemcachedClient client(const mcl::ClientOptions& options = {}) const {
+    return mcl::MemcachedClient(server.address(), options);
+  }
+  /// Returns whether a new process gets the key, which it releases again.
+  [[nodiscard]] bool newcomer_gets(const std::string& key,
+                                   const mcl::LockOptions& options = {}) const {
+    bool got = false;
+    sim::Process([&] { got = mcl::Lock(client(), key, options).try_lock(); }).join();
+    return got;
+  }
+  /// Returns a process that holds the key by now. Once `is_done`, it releases the key.
+  [[nodiscard]] sim::Process holder(const mcl::LockOptions& options, mcl::Release expected) {
+    bool holds = false;
+    sim::Process process([&, options, expected] {
+      mcl::Lock lock(client(), "key", options);
+      lock.lock();
+      const auto token = lock.fencing_token();
+      holds = true;
+      sim::await([&] { return is_done; });
+      EXPECT_EQ(lock.owns_lock(), expected == mcl::Release::released);
+      EXPECT_EQ(lock.lost().stop_requested(), expected == mcl::Release::lost);
+      EXPECT_EQ(lock.fencing_token(), token);
+      EXPECT_EQ(lock.release(), expected);
+    });
+    sim::await([&] { return holds; });
+    return process;
+  }
+
+  sim::Server server;
+  bool is_done = false;
+};
+
+struct Mode {
+  const char* name;
+  mcl::LockOptions options;
+  int holders;
+};
+void PrintTo(const Mode& mode, std::ostream* out) { *out << mode.name; }
+
+class ReturnOf : public Return, public testing::WithParamInterface<Mode> {};
+
+TEST_P(ReturnOf, ComesBeforeANewcomer) {
+  std::vector<sim::Process> holders;
+  for (int count = 0; count < GetParam().holders; ++count)
+    holders.push_back(holder(GetParam().options, mcl::Release::released));
+  for (int restarts = 0; restarts < 3; ++restarts) {
+    sim::sleep(sim::between(1ms, 2s));
+    sim::chance(0.5) ? server.stop() : server.power_off();
+    sim::sleep(sim::between(1ms, 3s));
+    server.start();
+    EXPECT_FALSE(newcomer_gets("key"));
+    EXPECT_TRUE(newcomer_gets("other"));
+  }
+  is_done = true;
+  holders.clear();
+  EXPECT_TRUE(newcomer_gets("key"));
+}
+
+// Fault: the holders are paused while a newcomer comes and goes.
+TEST_P(ReturnOf, IsReportedAsALossIfItIsTooLate) {
+  std::vector<sim::Process> holders;
+  for (int count = 0; count < GetParam().holders; ++count)
+    holders.push_back(holder(GetParam().options, mcl::Release::lost));
+  for (const sim::Process& one : holders) one.pause();
+  server.restart();
+  EXPECT_TRUE(newcomer_gets("key"));
+  for (const sim::Process& one : holders) one.resume();
+  sim::sleep(200ms);
+  is_done = true;
+}
+
+INSTANTIATE_TEST_SUITE_P(Modes, ReturnOf,
+                         testing::Values(Mode{"Exclusive", {}, 1},
+                                         Mode{"Renewed", {.renew = true}, 1},
+                                         Mode{"Readers", {.mode = mcl::Mode::shared}, 5},
+                                         Mode{"Slots", {.renew = true, .slots = 3}, 3}),
+                         testing::PrintToStringParamName());
+
+TEST_F(Return, TakesATenthOfASecondAndKeepsTheRestOfTheLease) {
+  const auto recorder = std::make_shared<Recorder>();
+  const auto shared = client({.observer = recorder});
+  std::deque<mcl::Lock> locks;
+  for (int number = 0; number < 100; ++number)
+    locks.emplace_back(shared, std::to_string(number)).lock();
+  sim::sleep(sim::between(5s, 10s));
+  const auto left = locks.back().remaining();
+  server.restart();
+  sim::sleep(115ms);
+  for (const mcl::Lock& lock : locks) EXPECT_NE(server.get("memcachedlock:" + lock.key()), "");
+  EXPECT_TRUE(sim::is_within(left - locks.back().remaining(), 114ms, 116ms));
+  sim::sleep(1s);
+  EXPECT_EQ(recorder->count(mcl::EventKind::restart_seen), 1);
+  sim::sleep(left + 3s);
+  EXPECT_EQ(server.get("memcachedlock:99"), "");
+}
+
+TEST_F(Return, KeepsAMinimumLockTimeWhileItsProcessRuns) {
+  lock_once(mcl::Lock(client(), "key", {.at_least = 20s}));
+  server.restart();
+  EXPECT_FALSE(newcomer_gets("key"));
+  sim::sleep(20'050ms - sim::now());
+  EXPECT_TRUE(newcomer_gets("key"));
+}
+
+// Fault: a reader without a guard holds the lock first. It leaves no note of its grant.
+TEST_F(Return, JoinsOnlyEntriesThatHaveComeBack) {
+  const sim::Process reader = holder({.mode = mcl::Mode::shared}, mcl::Release::lost);
+  sim::sleep(2s);
+  reader.pause();
+  server.restart();
+  mcl::Lock newcomer(client(), "key", {.restart_guard = mcl::RestartGuard::off});
+  newcomer.lock_shared();
+  reader.resume();
+  sim::sleep(200ms);
+  is_done = true;
+  reader.join();
+  EXPECT_EQ(newcomer.release(), mcl::Release::released);
+}
+
+TEST_F(Return, IsNotSpoiledByLocksWithoutAGuard) {
+  const sim::Process process = holder({}, mcl::Release::released);
+  process.pause(1s);
+  server.restart();
+  EXPECT_TRUE(newcomer_gets("other", {.restart_guard = mcl::RestartGuard::off}));
+  sim::sleep(2s);
+  is_done = true;
+}
+
+TEST_F(Return, OfAReaderMakesTheItemLastForItsLease) {
+  const sim::Process brief = holder({.mode = mcl::Mode::shared}, mcl::Release::lost);
+  const sim::Process lasting =
+      holder({.timeout = 1h, .mode = mcl::Mode::shared}, mcl::Release::released);
+  lasting.pause(500ms);
+  server.restart();
+  sim::sleep(9min);
+  brief.kill();
+  lasting.kill();
+  sim::sleep(40min);
+  EXPECT_FALSE(newcomer_gets("key"));
+}
+
+// Promise: a release reports a loss only if another client may have held the lock.
+TEST_F(Return, IsNotNeededBeforeARelease) {
+  mcl::LockSet set(client(), {"a", "b", "c", "d"});
+  set.lock();
+  server.restart();
+  EXPECT_EQ(set.release(), mcl::Release::released);
+  sim::sleep(2s);
+  EXPECT_TRUE(newcomer_gets("a"));
+}
+
+// Fault: the request that writes the entry again arrives after the release.
+TEST_F(Return, IsCancelledByARelease) {
+  mcl::Lock lock(client(), "key");
+  lock.lock();
+  sim::sleep(1s);
+  server.restart();
+  bool is_held_up = false;
+  server.after_command = [&](std::string_view command, std::string_view key) {
+    if (command == "gets" && key.ends_with(":key") && !std::exchange(is_held_up, true))
+      sim::sleep(sim::between(1ms, 3s));
+  };
+  sim::sleep(sim::between(90ms, 2s));
+  EXPECT_EQ(lock.release(), mcl::Release::released);
+  sim::sleep(5s);
+  EXPECT_EQ(server.get("memcachedlock:key"), "");
+}
+
+TEST_F(Return, DoesNotUndoABreak) {
+  const sim::Process process = holder({.renew = true}, mcl::Release::lost);
+  server.restart();
+  sim::sleep(2s);
+  ASSERT_EQ(server.ask("delete memcachedlock:key"), "DELETED\r\n");
+  sim::sleep(10s);
+  is_done = true;
+}
+
+TEST_F(Return, CostsOneRequestASecondAndNoneAfterTheLease) {
+  mcl::Lock lock(client(), "key");
+  lock.lock();
+  sim::sleep(1s);
+  const long before = server.counted({"cmd_get", "cmd_set", "total_connections"});
+  sim::sleep(1h);
+  EXPECT_TRUE(sim::is_within(
+      (server.counted({"cmd_get", "cmd_set", "total_connections"}) - before) * 1s, 27s, 31s));
+}
+
+class Pause : public Return {
+ protected:
+  Pause() { server.restart(); }
+};
+
+TEST_F(Pause, IsSatOutByShortLimits) {
+  mcl::Lock lock(client(), "key");
+  mcl::LockSet set(client(), {"a", "b"});
+  mcl::Lock on_loop(client(), "c");
+  mcl::Lock limited(client(), "d", {.max_wait = 1ms});
+  const auto expect_pause = [](const std::function<void()>& acquire) {
+    return std::jthread(
+        [=] { EXPECT_TRUE(sim::is_within(sim::time_of(acquire), 1'500ms, 1'520ms)); });
+  };
+  const std::array threads{
+      expect_pause([&] { EXPECT_TRUE(lock.try_lock()); }),
+      expect_pause([&] { EXPECT_TRUE(set.try_lock_for(10ms)); }),
+      expect_pause([&] { EXPECT_TRUE(event_loop::acquire(on_loop, 0s).get()); }),
+      expect_pause([&] { limited.lock(); })};
+}
+
+TEST_F(Pause, DoesNotCountTowardsALimit) {
+  std::deque<sim::Process> all;
+  for (int number = 0; number < 5; ++number) {
+    all.emplace_back([&] {
+      mcl::Lock lock(client(), "key");
+      EXPECT_TRUE(lock.try_lock_for(1s));
+      sim::sleep(100ms);
+    });
+  }
+}
+
+TEST_F(Pause, EndsWithTheFirstSecondsOfAServer) {
+  sim::sleep(2'010ms);
+  EXPECT_LT(sim::time_of([&] { EXPECT_TRUE(newcomer_gets("key")); }), 20ms);
+}
+
+TEST_F(Pause, CanBeSwitchedOff) {
+  lock_once(mcl::Lock(client({.restart_window = 0s}), "key"));
+  lock_once(mcl::Lock(client(), "key", {.restart_guard = mcl::RestartGuard::off}));
+  EXPECT_LT(sim::now(), 30ms);
+}
+
+TEST_F(Pause, EndsWithACancellation) {
+  const std::jthread thread([&](const std::stop_token& stop) {
+    EXPECT_THROW(lock_once(mcl::Lock(client(), "key"), stop), mcl::Cancelled);
+    EXPECT_LT(sim::now(), 101ms);
+  });
+  sim::sleep(100ms);
+}
+
+// Fault: a client is idle during a restart and long after it. Another one has used the server.
+TEST_F(Return, TheGuardOfAnIdleClientCountsFromTheFirstUse) {
+  const auto idle = client();
+  warm_up(idle);
+  sim::sleep(sim::between(1ms, 10s));
+  server.restart();
+  EXPECT_TRUE(newcomer_gets("other"));
+  sim::sleep(25s);
+  EXPECT_FALSE(mcl::Lock(idle, "key").try_lock());
+  sim::sleep(9s);
+  EXPECT_TRUE(mcl::Lock(idle, "key").try_lock());
+}
+
+class MajorityReturn : public ThreeServers {
+ protected:
+  [[nodiscard]] bool new_job_gets(const std::string& key, sim::Time limit = {}) const {
+    bool got = false;
+    sim::Process([&] { got = mcl::MajorityLock(new_client(), key).try_lock_for(limit); }).join();
+    return got;
+  }
+};
+
+TEST_F(MajorityReturn, OutlastsTheRestartOfAllServers) {
+  sim::sleep(11min);
+  mcl::MajorityLock lock(client, "key", {.timeout = 10min, .renew = sim::chance(0.5)});
+  lock.lock();
+  for (sim::Server& server : servers) server.restart();
+  EXPECT_FALSE(new_job_gets("key", 9min));
+  EXPECT_EQ(lock.release(), mcl::Release::released);
+}
+
+TEST_F(MajorityReturn, ALongLeaseOfAnotherKeyStopsNoJob) {
+  sim::Process([&] { lock_once(mcl::Lock(new_client(), "backup", {.timeout = 23h})); }).join();
+  EXPECT_TRUE(new_job_gets("key"));
+}
+
+// Fault: the holder of a long lease is gone, and two servers restart. The third knows that lease.
+TEST_F(MajorityReturn, ALongLeaseFromBeforeARestartIsWaitedFor) {
+  sim::Process([&] { lock_once(mcl::Lock(new_client(), "backup", {.timeout = 5min})); }).join();
+  servers[0].restart();
+  servers[1].restart();
+  EXPECT_FALSE(new_job_gets("key", 299s));
+  EXPECT_TRUE(new_job_gets("key", 10s));
+}
+
+}  // namespace
+}  // namespace return_test
