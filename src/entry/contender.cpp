@@ -200,6 +200,7 @@ Contender::Attempt Contender::receive(Handoff handoff) {
   // Nothing may throw until the writer knows the entry, because only then can it be removed.
   writer_.take_over(std::move(handoff.acquisition_id),
                     {handoff.started, handoff.end, 0, handoff.with_expiry});
+  writer_.note_open_in(handoff.snapshot.start);
   is_in_record_ = true;
   cohort_ = handoff.cohort;
   return attempt([&] {
@@ -235,7 +236,8 @@ std::optional<Contender::Guarded> Contender::find_guard(const Snapshot& snapshot
   if (snapshot.start == writer_.open_in()) return std::nullopt;
   const Admission now = lock_at().admit(snapshot, spec().options.restart_guard);
   if (!now.open) {
-    forget();
+    if (!snapshot.lock) forget();
+    dequeue_async();  // the server may have kept its memory
     return Guarded{now.retry_at, now.is_pause};
   }
   writer_.note_open_in(now.start);
@@ -248,10 +250,10 @@ Contender::Attempt Contender::act_on(Reply reply) {
   int refreshes = 0;
   bool has_removed = false;
   for (int tries = 0; tries < max_patient_tries; ++tries) {
+    if (const auto guarded = find_guard(reply.snapshot)) return *guarded;
     const std::string& acquisition_id = writer_.acquisition_id();
     if (!reply.snapshot.lock) {  // deleted between our two commands, or the server keeps nothing
       new_acquisition_id();
-      if (const auto guarded = find_guard(reply.snapshot)) return *guarded;
       if (added++ == max_tries) server.raise_full(spec().key);
       reply = writer_.add();
       continue;

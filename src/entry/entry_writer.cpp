@@ -101,6 +101,7 @@ Server::Write EntryWriter::entry_word(milliseconds length) const {
 
 Reply EntryWriter::enqueue(milliseconds length) {
   Server::Write write = entry_word(length);
+  write.start = open_in_;
   write.stored = &stored_;
   write.is_sent_once = true;
   Reply reply = send(write);

@@ -58,7 +58,7 @@ class EntryWriter {
   void take_over(std::string acquisition_id, const Written& written) noexcept;
 
   /// The start of the server (ClockReading::start_number()) in which the restart guard was found
-  /// open. In any other, the requests that would add a record only read.
+  /// open. In any other, the requests that would add an entry only read.
   [[nodiscard]] std::uint64_t open_in() const noexcept { return open_in_; }
   void note_open_in(std::uint64_t start) noexcept { open_in_ = start; }
 

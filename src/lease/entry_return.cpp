@@ -121,7 +121,7 @@ Server::Write EntryReturn::next() {
 
 bool EntryReturn::may_write(const Snapshot& found) const {
   const HeldEntry& own = *own_;
-  if (!may_return(*own.lock) || own.memory.is_kept_in(found)) return false;
+  if (!may_return(*own.lock) || own.memory.is_proven_by(found)) return false;
   return after_ == After::restart_or_flush || found.start != own.memory.start;
 }
 
@@ -132,12 +132,19 @@ void EntryReturn::answer(const Snapshot& found) {
   memory_ = ServerMemory::of(found);
   if (record && record->includes(own.acquisition_id)) return found_own(*std::move(record), found);
   const Entry& entry = *own.record.find(own.acquisition_id);
-  const bool may_join =
-      record && have_come_back(*record, record->entries.data() + record->entries.size(), found) &&
-      (record->has_room_for(entry.capacity) ||
-       (entry.owner() != "-" && record->is_held_by(entry.owner(), entry.capacity)));
-  if (!may_write(found) || (found.lock && !may_join) || time_left().count() == 0) is_back_ = false;
+  const bool is_member =
+      record && entry.owner() != "-" && record->is_held_by(entry.owner(), entry.capacity);
   step_ = found.lock ? Step::join : Step::add;
+  if (!may_write(found) || time_left().count() == 0) {
+    is_back_ = false;
+  } else if (is_member && !record->entries.front().fence) {
+    step_ = Step::read;  // until the first member has written its token
+  } else if (found.lock) {
+    const bool may_join =
+        record && (is_member || record->has_room_for(entry.capacity)) &&
+        have_come_back(*record, record->entries.data() + record->entries.size(), found);
+    if (!may_join) is_back_ = false;
+  }
 }
 
 void EntryReturn::found_own(Record record, const Snapshot& found) {
@@ -192,6 +199,7 @@ Release release_over_restart(HeldEntry& own) {
   } catch (const Error&) {
     if (own.is_returning.load()) throw;
   }
+  if (!entry.is_back() && own.is_returning.load()) return Release::unavailable;
   if (entry.is_back() == true) return own.release();
   if (own.is_returning.load()) (void)own.release();
   return Release::lost;

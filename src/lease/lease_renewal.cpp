@@ -64,7 +64,7 @@ LeaseRenewal::Answer LeaseRenewal::answer(Clock::time_point sent_at, const Snaps
   HeldEntry& own = *own_;
   auto record = record_in(found.lock);
   if (!record || !record->holds(own.acquisition_id))
-    return own.memory.is_kept_in(found) ? Answer::lost : Answer::missing;
+    return own.memory.is_proven_by(found) ? Answer::lost : Answer::missing;
   if (own.is_returning.load()) return Answer::missing;
   own.memory = ServerMemory::of(found);
   sent_at_ = sent_at;

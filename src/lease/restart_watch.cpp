@@ -54,12 +54,16 @@ class RestartWatch final : public Scheduler::Task,
     if (idle_ && !idle_->is_quiet()) {
       idle_.reset();
       next_probe_ = {};
+      was_interrupted_ = true;
       check_starts_async(server_, cluster->options());
     }
+    const auto now = Clock::now();
     try {
       // Half of the time is left to the task that sets the limit.
-      if (Clock::now() >= next_probe_) probe(cluster, std::min(limit / 2, between_probes));
+      if (now >= next_probe_) probe(cluster, std::min(limit / 2, between_probes));
     } catch (const std::exception&) {  // no answer, or no memory
+      // An extension over a dead connection would keep its entry locked, and so from its return.
+      if (server_.took_long(Clock::now() - now)) server_.disconnect();
     }
     return next;
   }
@@ -94,6 +98,7 @@ class RestartWatch final : public Scheduler::Task,
       poll_restarted_server(cluster, server_);
     }
     if (is_complete) next_probe_ = began + between_probes - between_looks / 2;
+    was_interrupted_ = was_interrupted_ && !is_complete;
     // A server that has no connection left closes each new one at once.
     if (idle_ || began < next_connection_) return;
     next_connection_ = began + between_probes - between_looks;
@@ -112,6 +117,14 @@ class RestartWatch final : public Scheduler::Task,
     return live;
   }
 
+  /// Two starts within a second may have the same number. A flush alone brings no entry back,
+  /// because new clients don't pause after it.
+  [[nodiscard]] bool may_be_missing(const HeldEntry& own,
+                                    const Snapshot& found) const MCL_NO_ANALYSIS {
+    if (own.is_returning.load() || own.memory.start != found.start) return true;
+    return (was_interrupted_ || own.memory.item_id == 0) && !own.memory.is_proven_by(found);
+  }
+
   /// Returns false if an entry must be looked at again.
   bool bring_back(std::span<const std::shared_ptr<WatchedEntry>> part, const Snapshot& found,
                   milliseconds limit) MCL_NO_ANALYSIS {
@@ -126,10 +139,7 @@ class RestartWatch final : public Scheduler::Task,
       is_complete = is_complete && lock;
       // A release changes the state before it locks the entry. So it either is seen here, or waits.
       if (!lock || !entry->is_live()) continue;
-      if (own.memory.start == found.start && !own.is_returning.load()) {
-        if (own.memory.item_id == 0) own.memory = ServerMemory::of(found);
-        continue;
-      }
+      if (!may_be_missing(own, found)) continue;
       locks.push_back(std::move(lock));
       missing.push_back(entry.get());
       returns.emplace_back(own, EntryReturn::After::restart_or_flush);
@@ -156,7 +166,8 @@ class RestartWatch final : public Scheduler::Task,
 
   // Only the background thread uses these.
   std::optional<RawSocket> idle_;
-  std::uint64_t start_ = 0;  // of the server at the last probe
+  std::uint64_t start_ = 0;       // of the server at the last probe
+  bool was_interrupted_ = false;  // the idle connection was closed since the last whole probe
   bool has_restarted_ = false;
   Clock::time_point next_probe_{};
   Clock::time_point next_connection_{};

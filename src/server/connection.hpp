@@ -54,7 +54,7 @@ struct SeenItem {
 struct Snapshot {
   std::optional<Item> lock;  ///< has no value if `as_sent`, unless `cas` wrote it
   std::optional<SeenItem> server_item;
-  std::uint64_t start = 0;  ///< ClockReading::start_number() of the server; 0: not read yet
+  std::uint64_t start = 0;            ///< ClockReading::start_number() of the server
   bool includes_server_item = false;  ///< the request has read the server's item too
   bool as_sent = false;               ///< `lock` has the value that this request sent
   bool sent_again = false;  ///< the request was sent twice, because the first got no answer
@@ -75,10 +75,14 @@ struct ServerMemory {
     const ServerItem* const item = item_in(snapshot);
     return {snapshot.start, item != nullptr ? item->id : 0};
   }
-  /// Whether the server still had this memory at a request that has read its item. memcached may
-  /// keep its memory over a restart (-e).
+  /// Whether the server's item in `snapshot` proves that it still has this memory. memcached may
+  /// keep that over a restart (-e).
+  [[nodiscard]] bool is_proven_by(const Snapshot& snapshot) const {
+    return item_id != 0 && item_id == of(snapshot).item_id;
+  }
+  /// The same, but without an item to compare, the same start suffices.
   [[nodiscard]] bool is_kept_in(const Snapshot& snapshot) const {
-    return item_id != 0 ? item_id == of(snapshot).item_id : start != 0 && start == snapshot.start;
+    return is_proven_by(snapshot) || (item_id == 0 && start == snapshot.start);
   }
 };
 

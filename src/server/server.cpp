@@ -289,8 +289,8 @@ void Server::write_and_read(std::span<const Write> all, Read what, std::span<Sna
   const bool with_item = what == Read::locks_and_server_item;
   bool sent = false;
   send_request(all.front().key->text(), limit, [&](Connection& connection) {
-    // The server's item is useless without the start of the server, which the clock reading shows.
-    if (with_item && !connection.has_read_clock()) read_clock(connection);
+    // Each answer must say which start of the server it is from, and the clock reading shows that.
+    if (!connection.has_read_clock()) read_clock(connection);
     const auto requests = connection.writes(all.size());
     for (std::size_t at = 0; at < all.size(); ++at) {
       const Write& one = all[at];

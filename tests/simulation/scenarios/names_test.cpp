@@ -115,7 +115,6 @@ TEST_F(Names, MayLeadToAnotherAddressOfTheServer) {
   sim::partition(&former.host(), sim::anyone);
   sim::sleep(1min);
   mcl::Lock lock(client, "key");
-  EXPECT_THROW((void)lock.try_lock(), mcl::Unavailable) << "by the connection to the old address";
   EXPECT_TRUE(lock.try_lock());
   EXPECT_TRUE(renewed.owns_lock());
   EXPECT_EQ(renewed.release(), mcl::Release::released);

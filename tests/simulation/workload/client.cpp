@@ -29,6 +29,7 @@ mcl::ClientOptions draw_client_options(const Plan& plan) {
   const bool is_patient = plan.weather != Weather::restarts && chance(awaits_delays ? 0.8 : 0.3);
   options.operation_timeout = is_patient ? 10s : 1s;
   options.restart_window = plan.longest_lease;
+  if (plan.weather == Weather::restarts) options.restart_window += 2s;  // for the whole pause
   options.protocol = chance(0.15) ? mcl::Protocol::binary : mcl::Protocol::text;
   options.connections = one_of({1U, 8U, 8U});
   options.notify = !plan.has_clients_without_udp || chance(0.5);

@@ -42,7 +42,9 @@ void strike_server(Fleet& fleet, Blow blow, std::size_t at, Time length) {
     fleet.flush(at);
   } else {
     fleet.stop(at);
-    sim::sleep(between(100us, 3s));
+    // Holders need 2 s to give up their connections to an address that stays silent.
+    const bool stays_silent = blow == Blow::replace_server && fleet[at].host().is_off;
+    sim::sleep(between(stays_silent ? 2'100ms : 100us, 3s));
     blow == Blow::restart_server ? fleet[at].start() : fleet.replace(at);
   }
 }
