@@ -117,14 +117,16 @@ std::optional<milliseconds> RestartTracker::observe(const ServerItem& found, std
   std::optional<milliseconds> restart;
   if (found.number < next.number) return restart;  // another thread has seen a later epoch
   if (found.id != next.id) {
-    next.follows_another = next.id != 0;
+    if (next.id != 0) restart = std::max({least_window_, next.max_lease, found.max_lease});
+    // A client that has seen the server only during its pause knows no more than a new one.
+    if (next.id != 0 && last_seen_ >= next.young_until) next.follows_another = true;
+    next.young_until = start == paused_start_ ? paused_until_ : Clock::time_point{};
     if (next.id != 0) next.former.at(next.replaced++ % next.former.size()) = next.id;
     next.id = found.id;
     next.first_seen = now;
     next.last_before = std::exchange(last_seen_, now);
     next.waited_out = false;
     next.earlier = next.max_lease;
-    if (next.follows_another) restart = std::max({least_window_, next.earlier, found.max_lease});
   }
   next.number = found.number;
   next.cas = cas;

@@ -113,6 +113,7 @@ class RestartTracker {
     std::uint64_t start = 0;   // ClockReading::start_number() of the server
     std::int64_t made = 0;     // when the item was made, by the server's clock
     Clock::time_point first_seen{};
+    Clock::time_point young_until{};         // the end of the pause, as it was known then
     Clock::time_point last_before{};         // when the epoch before was last seen
     std::chrono::milliseconds earlier{0};    // the longest lease that is known from before
     std::chrono::milliseconds max_lease{0};  // the longest one seen or used so far

@@ -236,6 +236,14 @@ TEST_F(Pause, EndsWithTheFirstSecondsOfAServer) {
   EXPECT_LT(sim::time_of([&] { EXPECT_TRUE(newcomer_gets("key")); }), 20ms);
 }
 
+// Fault: the server restarts again during the pause. Promise: the client is still a new one.
+TEST_F(Pause, IsFollowedByNoGuard) {
+  const sim::Process job([&] { lock_once(mcl::Lock(client(), "key")); });
+  sim::sleep(1'200ms);
+  server.restart();
+  EXPECT_LT(sim::time_of([&] { job.join(); }), 2s);
+}
+
 TEST_F(Pause, CanBeSwitchedOff) {
   lock_once(mcl::Lock(client({.restart_window = 0s}), "key"));
   lock_once(mcl::Lock(client(), "key", {.restart_guard = mcl::RestartGuard::off}));
