@@ -113,7 +113,7 @@ class StartsCheck final : public Scheduler::Task {
 }  // namespace
 
 void check_starts_async(Server& server, const ClientOptions& options) noexcept try {
-  if (!server.has_name()) return;
+  if (server.address().host == server.starts()->last().address) return;  // it has no other address
   const auto now = Clock::now();
   const auto* task = server.starts_check.find();
   if (task == nullptr)

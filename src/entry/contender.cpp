@@ -463,10 +463,8 @@ Contender::Attempt Contender::accept(const Grant& grant) {
                      Confirmation::pending);
 }
 
-/// A lock without a guard leaves no note. It does not pause either, so it would be granted before
-/// any holder has come back.
 bool Contender::note_grant(const Admission& now) {
-  if (now.is_grant_noted || spec().options.restart_guard == RestartGuard::off) return true;
+  if (!now.needs_note) return true;
   Server& server = lock_at().server();
   if (!note_granted(server, spec().key.text(), now.start)) return false;
   server.restart_tracker().note_grant(now.item->id);

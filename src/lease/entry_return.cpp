@@ -32,6 +32,16 @@ bool have_come_back(const Record& record, const Entry* end, const Snapshot& foun
          });
 }
 
+/// Whether the entries in the way of `own` were granted before it. Their locks had been broken
+/// then, which their holders have not noticed yet. The tokens of slots have no order.
+bool are_outdated(const Record& record, const HeldEntry& own) {
+  const Capacity capacity = own.lock->capacity;
+  return std::ranges::all_of(record.entries, [&](const Entry& one) {
+    return one.fence && one.fence < own.fence &&
+           (capacity == exclusive || one.capacity != capacity);
+  });
+}
+
 }  // namespace
 
 /// Newcomers to a MajorityLock keep to the guard, even if this replica was acquired without it.
@@ -88,9 +98,11 @@ Server::Write EntryReturn::next() {
   const milliseconds left = time_left();
   switch (step_) {
     case Step::add:
+    case Step::displace:
       sent_ = Record();
       sent_.entries = {entry_to_write()};
-      write.how = Server::How::add;
+      write.how = step_ == Step::add ? Server::How::add : Server::How::cas;
+      write.cas = displaced_;
       write.record = &sent_;
       write.lifetime = {own.acquisition_id, left,
                         own.lock->capacity == exclusive ? left : max_lifetime(left)};
@@ -122,7 +134,9 @@ Server::Write EntryReturn::next() {
 bool EntryReturn::may_write(const Snapshot& found) const {
   const HeldEntry& own = *own_;
   if (!may_return(*own.lock) || own.memory.is_proven_by(found)) return false;
-  return after_ == After::restart_or_flush || found.start != own.memory.start;
+  // A restart has erased the note of a grant that may have followed the flush.
+  if (found.start != own.memory.start) return !own.memory.is_flushed;
+  return after_ == After::restart_or_flush;
 }
 
 void EntryReturn::answer(const Snapshot& found) {
@@ -134,16 +148,20 @@ void EntryReturn::answer(const Snapshot& found) {
   const Entry& entry = *own.record.find(own.acquisition_id);
   const bool is_member =
       record && entry.owner() != "-" && record->is_held_by(entry.owner(), entry.capacity);
-  step_ = found.lock ? Step::join : Step::add;
   if (!may_write(found) || time_left().count() == 0) {
     is_back_ = false;
   } else if (is_member && !record->entries.front().fence) {
     step_ = Step::read;  // until the first member has written its token
-  } else if (found.lock) {
-    const bool may_join =
-        record && (is_member || record->has_room_for(entry.capacity)) &&
-        have_come_back(*record, record->entries.data() + record->entries.size(), found);
-    if (!may_join) is_back_ = false;
+  } else if (!found.lock) {
+    step_ = Step::add;
+  } else if (record &&
+             have_come_back(*record, record->entries.data() + record->entries.size(), found)) {
+    const bool has_room = is_member || record->has_room_for(entry.capacity);
+    step_ = has_room ? Step::join : Step::displace;
+    displaced_ = found.lock->cas;
+    if (!has_room && !are_outdated(*record, own)) is_back_ = false;
+  } else {
+    is_back_ = false;
   }
 }
 

@@ -29,7 +29,7 @@ class EntryReturn {
   [[nodiscard]] std::optional<bool> is_back() const noexcept { return is_back_; }
 
  private:
-  enum class Step { read, add, join, prolong, check_note, write_token };
+  enum class Step { read, add, displace, join, prolong, check_note, write_token };
 
   [[nodiscard]] Server::Write next() MCL_NO_ANALYSIS;
   void answer(const Snapshot& found) MCL_NO_ANALYSIS;
@@ -43,6 +43,7 @@ class EntryReturn {
   After after_;
   Step step_ = Step::read;
   ServerMemory memory_;  // of the last answer
+  Cas displaced_;
   Record sent_;
   std::optional<bool> is_back_;
 };

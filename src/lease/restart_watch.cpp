@@ -62,6 +62,7 @@ class RestartWatch final : public Scheduler::Task,
       // Half of the time is left to the task that sets the limit.
       if (now >= next_probe_) probe(cluster, std::min(limit / 2, between_probes));
     } catch (const std::exception&) {  // no answer, or no memory
+      check_starts_async(server_, cluster->options());
       // An extension over a dead connection would keep its entry locked, and so from its return.
       if (server_.took_long(Clock::now() - now)) server_.disconnect();
     }
@@ -96,6 +97,7 @@ class RestartWatch final : public Scheduler::Task,
     if (std::exchange(has_restarted_, false)) {
       check_starts_async(server_, cluster->options());
       poll_restarted_server(cluster, server_);
+      server_.disconnect();  // a release over a closed connection can't tell whether it was done
     }
     if (is_complete) next_probe_ = began + between_probes - between_looks / 2;
     was_interrupted_ = was_interrupted_ && !is_complete;
@@ -139,7 +141,10 @@ class RestartWatch final : public Scheduler::Task,
       is_complete = is_complete && lock;
       // A release changes the state before it locks the entry. So it either is seen here, or waits.
       if (!lock || !entry->is_live()) continue;
-      if (!may_be_missing(own, found)) continue;
+      if (!may_be_missing(own, found)) {
+        own.memory.is_flushed = !own.memory.is_kept_in(found);
+        continue;
+      }
       locks.push_back(std::move(lock));
       missing.push_back(entry.get());
       returns.emplace_back(own, EntryReturn::After::restart_or_flush);

@@ -156,10 +156,12 @@ Clock::time_point RestartTracker::end_of_guard(milliseconds lease, Clock::time_p
 Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::time_point now,
                                  const Evidence& evidence) {
   const MutexLock lock(kept_over_fork);
-  Admission admission{.open = true,
-                      .epoch = known_.number,
-                      .start = known_.start,
-                      .is_grant_noted = granted_in_ == known_.id};
+  Admission admission{
+      .open = true,
+      .epoch = known_.number,
+      .start = known_.start,
+      .needs_note = guard != RestartGuard::off && granted_in_ != known_.id &&
+                    now >= paused_until_ + (pause - std::min(pause, least_window_))};
   if (guard == RestartGuard::off) return admission;
   if (!known_.waited_out && (guard == RestartGuard::strict || known_.follows_another)) {
     admission.retry_at = end_of_guard(lease, now, evidence);

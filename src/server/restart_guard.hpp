@@ -19,11 +19,13 @@ namespace memcachedlock::detail {
 /// Whether a lease may be granted, by the restart guard and the server's item.
 struct Admission {
   bool open = false;
-  std::uint64_t epoch = 0;                      ///< the first part of the fencing token
-  std::uint64_t start = 0;                      ///< ClockReading::start_number() of the server
-  Clock::time_point retry_at{};                 ///< if not `open`: when the guard opens
-  bool is_pause = false;                        ///< if not `open`: the server is only too young
-  bool is_grant_noted = false;                  ///< note_granted() was called in this epoch
+  std::uint64_t epoch = 0;       ///< the first part of the fencing token
+  std::uint64_t start = 0;       ///< ClockReading::start_number() of the server
+  Clock::time_point retry_at{};  ///< if not `open`: when the guard opens
+  bool is_pause = false;         ///< if not `open`: the server is only too young
+  /// A grant needs note_granted(). That is left out if a client does not keep to the whole pause,
+  /// because it would come before all holders.
+  bool needs_note = false;
   std::shared_ptr<const ServerItem> item = {};  ///< the server's item, if it was read
 };
 

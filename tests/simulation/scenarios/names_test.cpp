@@ -142,7 +142,7 @@ TEST_F(Names, NeedOneRefusalAtTheOldAddress) {
   second.stop();
   mcl::Lock held(mcl::MemcachedClient(name), "key", {.renew = true});
   held.lock();
-  sim::sleep(sim::between(1s, 20s));
+  sim::sleep(sim::between(1ms, 20s));
   first.stop();
   sim::sleep(150ms);
   sim::partition(&first.host(), sim::anyone);

@@ -131,11 +131,12 @@ TEST_F(Return, JoinsOnlyEntriesThatHaveComeBack) {
   EXPECT_EQ(newcomer.release(), mcl::Release::released);
 }
 
-TEST_F(Return, IsNotSpoiledByLocksWithoutAGuard) {
+TEST_F(Return, IsNotSpoiledByClientsThatDoNotPause) {
   const sim::Process process = holder({}, mcl::Release::released);
   process.pause(1s);
   server.restart();
   EXPECT_TRUE(newcomer_gets("other", {.restart_guard = mcl::RestartGuard::off}));
+  lock_once(mcl::Lock(client({.restart_window = 0s}), "other"));
   sim::sleep(2s);
   is_done = true;
 }
@@ -186,6 +187,30 @@ TEST_F(Return, DoesNotUndoABreak) {
   sim::sleep(2s);
   ASSERT_EQ(server.ask("delete memcachedlock:key"), "DELETED\r\n");
   sim::sleep(10s);
+  is_done = true;
+}
+
+// Fault: a lock is broken, and the server restarts before its holder has noticed that.
+TEST_F(Return, OfABrokenLockYieldsToItsSuccessor) {
+  mcl::Lock broken(client(), "key");
+  broken.lock();
+  server.ask("delete memcachedlock:key");
+  const sim::Process successor = holder({}, mcl::Release::released);
+  sim::sleep(sim::between(1ms, 2s));
+  successor.pause(sim::between(1ms, 500ms));
+  server.restart();
+  sim::sleep(1s);
+  EXPECT_EQ(broken.release(), mcl::Release::lost);
+  is_done = true;
+}
+
+TEST_F(Return, DoesNotHideAFlushBeforeTheRestart) {
+  const sim::Process process = holder({}, mcl::Release::lost);
+  server.ask("flush_all");
+  EXPECT_TRUE(newcomer_gets("key"));
+  sim::sleep(1'100ms);
+  server.restart();
+  sim::sleep(1s);
   is_done = true;
 }
 
