@@ -41,7 +41,7 @@ find_package(PkgConfig REQUIRED)
 if(NOT TARGET fmt::fmt)  # a project may bring it itself
   find_package(fmt REQUIRED)
 endif()
-find_package(OpenSSL REQUIRED COMPONENTS Crypto)
+find_package(OpenSSL REQUIRED COMPONENTS Crypto SSL)
 find_package(Threads REQUIRED)
 # Before version 1.1.4 of libmemcached, `get` may give a wrong answer.
 pkg_check_modules(LIBMEMCACHED REQUIRED IMPORTED_TARGET libmemcached>=1.1.4)
@@ -61,12 +61,13 @@ target_include_directories(memcachedlock ${of_others} PUBLIC
   $<INSTALL_INTERFACE:${CMAKE_INSTALL_INCLUDEDIR}>)
 target_link_libraries(memcachedlock
   PUBLIC Threads::Threads
-  PRIVATE PkgConfig::LIBMEMCACHED fmt::fmt OpenSSL::Crypto)
+  PRIVATE PkgConfig::LIBMEMCACHED fmt::fmt OpenSSL::SSL OpenSSL::Crypto)
 # pkg-config also names libmemcachedutil and libsasl2, which the library does not call.
 target_link_options(memcachedlock PRIVATE LINKER:--as-needed)
+set(so_version 2)  # rises whenever programs must be built again, as after a new field of a struct
 set_target_properties(memcachedlock PROPERTIES
-  VERSION ${PROJECT_VERSION}
-  SOVERSION ${PROJECT_VERSION_MAJOR}
+  VERSION ${so_version}.${PROJECT_VERSION_MINOR}.${PROJECT_VERSION_PATCH}
+  SOVERSION ${so_version}
   CXX_EXTENSIONS OFF
   CXX_VISIBILITY_PRESET hidden
   VISIBILITY_INLINES_HIDDEN ON

@@ -25,7 +25,7 @@ install(FILES
   DESTINATION ${config_dir} COMPONENT development)
 
 # Only programs that link the static library need these packages.
-set(packages "libmemcached fmt libcrypto")
+set(packages "libmemcached fmt libssl libcrypto")
 if(library_type STREQUAL "SHARED_LIBRARY")
   set(packages "")
 endif()

@@ -50,11 +50,13 @@ class MEMCACHEDLOCK_EXPORT MemcachedClient {
   /// Shares the connections of the other client from now on.
   MemcachedClient& operator=(const MemcachedClient&) noexcept;
 
-  /// Returns a client of the servers in `MEMCACHEDLOCK_SERVERS`, with the default options.
+  /// Returns a client of the servers in `MEMCACHEDLOCK_SERVERS`, with the default options and
+  /// tls_from_environment().
   ///
   /// Without that variable the server is 127.0.0.1:11211, so each host has locks of its own. Calls
-  /// that find the same server list share one client.
+  /// that find the same settings share one client.
   /// @throws InvalidServers if the variable is empty or malformed.
+  /// @throws InvalidOption if the settings for TLS can't be used.
   [[nodiscard]] static MemcachedClient from_environment();
 
   /// Returns the servers of this client, sorted. Valid as long as a copy of the client exists.

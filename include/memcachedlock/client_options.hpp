@@ -1,4 +1,4 @@
-// ClientOptions: time limits, key prefix, login and observer of a client.
+// ClientOptions: time limits, key prefix, login, TLS and observer of a client.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -6,8 +6,10 @@
 #include <chrono>
 #include <cstddef>
 #include <memory>
+#include <optional>
 #include <string>
 
+#include "memcachedlock/error.hpp"
 #include "memcachedlock/observer.hpp"
 
 namespace memcachedlock {
@@ -17,6 +19,35 @@ enum class Protocol {
   text,   ///< Readable in a network trace. It has no login.
   binary  ///< Needed for a login: ClientOptions::sasl_user.
 };
+
+/// How a client uses TLS 1.2 or later. It always verifies the server's certificate and name.
+///
+/// The files are in PEM format. New connections read them again if they have changed.
+struct TlsOptions {
+  /// The authorities that may sign a server's certificate. Empty: those of the system.
+  std::string ca_file = {};
+  /// The client's own certificate, followed by its chain. Empty: none.
+  std::string certificate_file = {};
+  /// The key of that certificate, without a passphrase. Empty: it is in `certificate_file`.
+  std::string key_file = {};
+  /// The name that the certificates of all servers must have. Empty: each server's host, as the
+  /// server list has it.
+  std::string server_name = {};
+  /// Allows notifications (ClientOptions::notify), although their datagrams are not encrypted.
+  /// `MEMCACHEDLOCK_NOTIFY=on` does so too.
+  bool notify = false;
+
+  /// Returns whether all members are equal.
+  friend bool operator==(const TlsOptions&, const TlsOptions&) = default;
+};
+
+/// Returns the TLS settings of the environment, or no value if TLS is off.
+///
+/// `MEMCACHEDLOCK_TLS=on` switches it on. So does each of `MEMCACHEDLOCK_TLS_CA`,
+/// `MEMCACHEDLOCK_TLS_CERT`, `MEMCACHEDLOCK_TLS_KEY` and `MEMCACHEDLOCK_TLS_NAME`.
+/// @throws InvalidOption if `MEMCACHEDLOCK_TLS` is neither on nor off, or off beside one of the
+/// others.
+[[nodiscard]] MEMCACHEDLOCK_EXPORT std::optional<TlsOptions> tls_from_environment();
 
 /// Options of a MemcachedClient.
 struct ClientOptions {
@@ -46,7 +77,8 @@ struct ClientOptions {
   /// Password of `sasl_user`. Errors and logs do not show it.
   std::string sasl_password = {};
   /// Largest number of connections to one server. At least 1. Background threads use up to 5 more.
-  /// A request that gets no connection in time throws Unavailable.
+  /// While all are in use, the requests of further threads share round trips. A request that gets
+  /// no connection in time throws Unavailable.
   std::size_t connections = 8;
   /// Lets processes notify each other by UDP when a lock is granted. If false, waiters poll the
   /// lock, so they get it later and cost more requests. If true, a process opens one UDP socket for
@@ -58,6 +90,9 @@ struct ClientOptions {
   /// Receives the events of all locks of this client. Empty: none. Copies of the client and its
   /// background work keep the observer alive.
   std::shared_ptr<Observer> observer = {};
+  /// Encrypts all connections, except those to a Unix socket. No value: no TLS. memcached needs
+  /// `-Z`.
+  std::optional<TlsOptions> tls = {};
 };
 
 }  // namespace memcachedlock

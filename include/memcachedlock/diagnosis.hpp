@@ -57,6 +57,11 @@ struct Diagnosis {
   /// off.
   std::optional<bool> notified;
 
+  /// When the server's TLS certificate ends. No value without TLS.
+  std::optional<std::chrono::sys_seconds> certificate_end;
+  /// When the client's own certificate ends. No value if it has none.
+  std::optional<std::chrono::sys_seconds> client_certificate_end;
+
   /// Why the server can't be used for locks, and what to do about it. Empty if it can be used.
   /// If there is a problem, the other members may be unset.
   [[nodiscard]] const std::string& problem() const noexcept { return trouble; }

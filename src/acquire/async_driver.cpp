@@ -1,7 +1,10 @@
 #include "acquire/async_driver.hpp"
 
+#include <array>
+#include <mutex>
 #include <utility>
 
+#include "acquire/shared_requests.hpp"
 #include "base/event_buffer.hpp"
 
 namespace memcachedlock::detail {
@@ -21,12 +24,34 @@ Scheduler& thread_for(const BackgroundOperation& operation, Server& server) {
 class AsyncDriver::Relay final : public Scheduler::Task {
  public:
   explicit Relay(std::shared_ptr<AsyncDriver> driver) : driver_(std::move(driver)) {}
-  std::optional<Scheduler::Times> run(std::chrono::milliseconds /*limit*/) override {
-    return driver_->run(*this);
+  [[nodiscard]] const void* group() const noexcept override { return driver_->shares_at_.load(); }
+  void run_batch(Scheduler::Batch batch, std::chrono::milliseconds /*limit*/,
+                 std::span<std::optional<Scheduler::Times>> again) override MCL_NO_ANALYSIS {
+    const unsigned generation = process_generation();
+    if (Server* const server = driver_->shares_at_.load(); server != nullptr && batch.size() > 1)
+      send_shared(*server, batch);
+    for (std::size_t at = 0; at < batch.size(); ++at) {
+      Scheduler::exit_if_forked(generation);  // by an observer, or by a completion
+      const auto& relay = static_cast<const Relay&>(*batch[at]);
+      const MutexLock lock(relay.driver_->mutex_);
+      again[at] = relay.driver_->run(relay);
+    }
   }
   void on_stop() override { driver_->on_stop(); }
 
  private:
+  static void send_shared(Server& server, Scheduler::Batch batch) MCL_NO_ANALYSIS {
+    const EventBuffer buffer;  // an observer may abandon one of the operations
+    std::array<std::unique_lock<Mutex>, Scheduler::largest_batch> locks;
+    SharedRequests requests(server);
+    for (std::size_t at = 0; at < batch.size(); ++at) {
+      AsyncDriver& driver = *static_cast<const Relay&>(*batch[at]).driver_;
+      locks[at] = std::unique_lock(driver.mutex_, std::try_to_lock);
+      if (locks[at]) driver.share(requests);
+    }
+    requests.send();
+  }
+
   const std::shared_ptr<AsyncDriver> driver_;
 };
 
@@ -41,6 +66,7 @@ Wait AsyncDriver::wait(std::optional<std::chrono::nanoseconds> limit) {
 void AsyncDriver::drive(std::unique_ptr<BackgroundOperation> operation) {
   const Pending first = operation->first_step();
   first_due_ = first.due;
+  if (operation->can_share()) shares_at_.store(first.server);
   const MutexLock lock(mutex_);
   const MutexLock thread_lock(thread_mutex_);
   thread_ = &thread_for(*operation, *first.server);
@@ -75,8 +101,20 @@ void AsyncDriver::abandon() noexcept {
   if (operation && !has_ended_) operation->abandon();
 }
 
+void AsyncDriver::share(SharedRequests& requests) {
+  if (shares_at_.exchange(nullptr) == nullptr || !operation_ || forsaken_.load() ||
+      cancelled_.load())
+    return;
+  try {
+    operation_->share(requests);
+  } catch (const std::exception&) {
+    error_ = std::current_exception();
+    has_ended_ = true;
+  }
+}
+
 std::optional<Scheduler::Times> AsyncDriver::run(const Relay& relay) {
-  const MutexLock lock(mutex_);
+  shares_at_.store(nullptr);
   if (!operation_ || forsaken_.load()) return std::nullopt;
   if (!is_current(relay)) {  // woken while the operation moved to another thread
     (void)schedule(Scheduler::Times::at(Clock::now()));

@@ -16,6 +16,8 @@
 
 namespace memcachedlock::detail {
 
+class SharedRequests;
+
 /// An Operation that ends without a caller to return to.
 class BackgroundOperation : public Operation {
  public:
@@ -24,6 +26,10 @@ class BackgroundOperation : public Operation {
   /// Returns whether a step for a server that is avoided makes no request: see
   /// LockAt::is_avoided().
   [[nodiscard]] virtual bool skips_avoided_servers() const { return false; }
+  /// Returns whether the first request can be sent together with those of other operations.
+  [[nodiscard]] virtual bool can_share() const { return false; }
+  /// If so, this may be called before the first step. May throw as step() does.
+  virtual void share(SharedRequests& /*requests*/) {}
   /// Is called in place of all further steps when the process ends. May throw as step() does.
   virtual void finish_at_exit() = 0;
   /// Reports the end of the operation, with the exception of its last step. If this throws, it is
@@ -32,7 +38,8 @@ class BackgroundOperation : public Operation {
 };
 
 /// Runs each step of an operation in the background thread of the server that the step asks. So a
-/// server that hangs delays only operations that need it.
+/// server that hangs delays only operations that need it. First steps that are due together share
+/// their round trips.
 class AsyncDriver : public std::enable_shared_from_this<AsyncDriver> {
  public:
   /// Returns the Wait for an acquire that this object will drive.
@@ -49,7 +56,8 @@ class AsyncDriver : public std::enable_shared_from_this<AsyncDriver> {
  private:
   class Relay;
 
-  std::optional<Scheduler::Times> run(const Relay& relay);
+  void share(SharedRequests& requests) MCL_REQUIRES(mutex_);
+  std::optional<Scheduler::Times> run(const Relay& relay) MCL_REQUIRES(mutex_);
   void on_stop();
   std::optional<Pending> take_step() MCL_REQUIRES(mutex_);
   void report() MCL_REQUIRES(mutex_);
@@ -60,6 +68,7 @@ class AsyncDriver : public std::enable_shared_from_this<AsyncDriver> {
 
   const unsigned generation_ = process_generation();
   Clock::time_point first_due_{};
+  std::atomic<Server*> shares_at_{nullptr};  // until the first step, if the operation can share
   std::atomic<bool> cancelled_{false};
   std::atomic<bool> forsaken_{false};
   std::atomic<std::thread::id> stepping_thread_{};  // the thread that runs a step now

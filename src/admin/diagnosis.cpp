@@ -5,10 +5,12 @@
 #include <algorithm>
 #include <vector>
 
+#include "base/failure.hpp"
 #include "base/text.hpp"
 #include "cluster/cluster.hpp"
 #include "memcachedlock/error.hpp"
 #include "net/notification_socket.hpp"
+#include "net/socket.hpp"
 #include "platform/process.hpp"
 #include "waiting/waker.hpp"
 
@@ -131,8 +133,16 @@ Diagnosis diagnose(const MemcachedClient& client, const ServerAddress& address, 
       result.differs = error.what();
     }
     if (server.notifies()) result.notified = receives_own_datagram(server, unused);
+    if (const auto tls = detail::tls_for(address, client.options())) {
+      const auto ends =
+          detail::RawSocket(address, tls, client.options().connect_timeout).certificate_ends();
+      result.certificate_end = ends.server;
+      result.client_certificate_end = ends.client;
+    }
   } catch (const Error& error) {
     result.trouble = error.what();
+  } catch (const detail::Failure& failure) {
+    result.trouble = fmt::format("{} is unavailable: {}", server.name(), failure.what());
   }
   return result;
 }

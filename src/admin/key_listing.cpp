@@ -36,7 +36,7 @@ using std::chrono::milliseconds;
 
 /// Receives more of the answer. If nothing comes for a while, also asks for the version. An old
 /// server does not mark the end of its list, so the version shows it.
-bool receive(const RawSocket& socket, std::string& bytes, Clock::time_point deadline) {
+bool receive(RawSocket& socket, std::string& bytes, Clock::time_point deadline) {
   constexpr milliseconds while_silent{100};
   for (;;) {
     try {
@@ -56,7 +56,7 @@ bool receive(const RawSocket& socket, std::string& bytes, Clock::time_point dead
 KeyDump dump(std::string_view which, const ServerAddress& server, const ClientOptions& options,
              std::string_view prefix, Clock::time_point end) {
   const auto deadline = [&] { return std::min(Clock::now() + options.operation_timeout, end); };
-  const RawSocket socket(server, options.connect_timeout);
+  RawSocket socket(server, tls_for(server, options), options.connect_timeout);
   socket.send(fmt::format("lru_crawler metadump {}\r\n", which), deadline());
   KeyDump answer(prefix);
   for (bool answered = false; answer.state() == KeyDump::State::reading; answered = true) {

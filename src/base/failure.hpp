@@ -15,7 +15,8 @@ struct Failure : std::runtime_error {
     timeout,       // no answer within the limit
     disconnected,  // no connection, unknown host, closed
     absent,        // no connection, because nothing listens at the address
-    refused        // answered, but not as memcached should
+    refused,       // answered, but not as memcached should
+    tls            // one side has refused the other; the text says what to do
   };
   Failure(Kind what_kind, const std::string& what) : std::runtime_error(what), kind(what_kind) {}
   Kind kind;

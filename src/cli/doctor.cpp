@@ -168,6 +168,21 @@ Severity worst(const std::vector<Finding>& findings) {
   return result;
 }
 
+std::string date_of(std::chrono::sys_seconds time) {
+  const std::chrono::year_month_day date(std::chrono::floor<std::chrono::days>(time));
+  return fmt::format("{}-{:02}-{:02}", static_cast<int>(date.year()),
+                     static_cast<unsigned>(date.month()), static_cast<unsigned>(date.day()));
+}
+
+/// Returns a line about TLS; nothing without it.
+std::string certificates(const Diagnosis& found) {
+  if (!found.certificate_end) return {};
+  const auto& own = found.client_certificate_end;
+  return fmt::format("  TLS, the server's certificate ends on {}{}\n",
+                     date_of(*found.certificate_end),
+                     own ? ", and this client's on " + date_of(*own) : "");
+}
+
 std::string facts(const Diagnosis& found) {
   const auto setting = [&](const char* text) { return found.tells_settings ? text : "unknown"; };
   return fmt::format(
@@ -220,6 +235,9 @@ nlohmann::json json_of(const ServerAddress& server, const Diagnosis& found,
       for (const char* const name : {"compare_and_swap", "evicts", "login"}) result[name] = nullptr;
     }
     if (found.notified) result["notified"] = *found.notified;
+    if (found.certificate_end) result["certificate_end"] = date_of(*found.certificate_end);
+    if (const auto& own = found.client_certificate_end)
+      result["client_certificate_end"] = date_of(*own);
   }
   result["findings"] = nlohmann::json::array();
   for (const Finding& finding : findings) {
@@ -256,10 +274,11 @@ int doctor(const CommonOptions& common) {
                         coloured("fit for locks", Colour::green, common.colour),
                         printable(found.version), shown(found.round_trip_p50), shown(found.uptime),
                         is_moving ? ", moving from " + printable(found.list) : ""));
+      print(certificates(found));
       continue;
     }
     print(fmt::format("{}\n", name));
-    if (found.problem().empty()) print(facts(found));
+    if (found.problem().empty()) print(facts(found) + certificates(found));
     for (const Finding& finding : findings) {
       const bool error = finding.severity == Severity::error;
       print(fmt::format("  {} {}\n",

@@ -40,6 +40,7 @@ struct CommandLine {
   CommandLine& operator=(const CommandLine&) = delete;
 
   void add_common();
+  void add_tls();
   void add_run();
   void add_wait(CLI::App& command);
   void add_mode(CLI::App& command);
@@ -141,6 +142,7 @@ CommandLine::CommandLine() {
       "is "
       "seconds.");
   add_common();
+  add_tls();
   add_run();
   add_others();
   add_servers();
@@ -178,6 +180,26 @@ void CommandLine::add_common() {
   app.add_option("--colour,--color", colour, "auto, always or never")
       ->check(CLI::IsMember({"auto", "always", "never"}))
       ->type_name("WHEN");
+}
+
+void CommandLine::add_tls() {
+  app.add_flag("--tls", common.uses_tls,
+               "speak TLS, as the options below imply (MEMCACHEDLOCK_TLS=on)");
+  const auto add = [this](const char* name, std::string& value, const char* text,
+                          const char* type) {
+    // An empty value, as from a variable that is not set, must not leave TLS off.
+    app.add_option(name, value, text)
+        ->each([this](const std::string&) { common.uses_tls = true; })
+        ->type_name(type);
+  };
+  add("--tls-ca", common.tls.ca_file,
+      "authorities of the servers' certificates (MEMCACHEDLOCK_TLS_CA, or the system's)", "FILE");
+  add("--tls-cert", common.tls.certificate_file,
+      "this client's certificate (MEMCACHEDLOCK_TLS_CERT)", "FILE");
+  add("--tls-key", common.tls.key_file, "the key of that certificate (MEMCACHEDLOCK_TLS_KEY)",
+      "FILE");
+  add("--tls-name", common.tls.server_name,
+      "name in the servers' certificates (MEMCACHEDLOCK_TLS_NAME, or each server's host)", "NAME");
 }
 
 void CommandLine::add_run() {

@@ -31,10 +31,23 @@ std::string read_password(const std::string& file) {
   return line;
 }
 
+/// Each option replaces its variable of the environment.
+std::optional<TlsOptions> tls_of(const CommonOptions& common) {
+  const std::optional<TlsOptions> found = tls_from_environment();
+  if (!common.uses_tls) return found;
+  TlsOptions tls = found.value_or(TlsOptions{});
+  for (const auto text : {&TlsOptions::ca_file, &TlsOptions::certificate_file,
+                          &TlsOptions::key_file, &TlsOptions::server_name}) {
+    if (!(common.tls.*text).empty()) tls.*text = common.tls.*text;
+  }
+  return tls;
+}
+
 }  // namespace
 
 MemcachedClient CommonOptions::connect() const {
   ClientOptions options = client;
+  options.tls = tls_of(*this);
   if (options.sasl_user.empty() && !password_file.empty()) {
     throw UsageError("--password-file is for a login: give --sasl-user too");
   }

@@ -21,6 +21,8 @@ struct CommonOptions {
   std::string scope;
   std::string password_file;
   ClientOptions client;
+  bool uses_tls = false;
+  TlsOptions tls;  ///< what the options give; the environment has the rest
   bool json = false;
   bool colour = false;
 

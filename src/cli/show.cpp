@@ -16,7 +16,7 @@ namespace {
 constexpr std::string_view unknown = "-";
 
 /// Options that errors of the library name, and the corresponding options of the program.
-constexpr std::array<std::pair<std::string_view, std::string_view>, 8> options_of_the_library{
+constexpr std::array<std::pair<std::string_view, std::string_view>, 13> options_of_the_library{
     {{"LockOptions::timeout", "--lease"},
      {"LockOptions::at_least", "--at-least"},
      {"LockOptions::max_hold", "--max-hold"},
@@ -24,7 +24,12 @@ constexpr std::array<std::pair<std::string_view, std::string_view>, 8> options_o
      {"ClientOptions::prefix", "--prefix"},
      {"ClientOptions::connect_timeout", "--request-timeout"},
      {"ClientOptions::operation_timeout", "--request-timeout"},
-     {"ClientOptions::sasl_user", "--sasl-user"}}};
+     {"ClientOptions::sasl_user", "--sasl-user"},
+     {"ClientOptions::tls", "--tls"},
+     {"TlsOptions::ca_file", "--tls-ca"},
+     {"TlsOptions::certificate_file", "--tls-cert"},
+     {"TlsOptions::key_file", "--tls-key"},
+     {"TlsOptions::server_name", "--tls-name"}}};
 
 nlohmann::json json_of(const Participant& one) {
   return {{"host", one.host}, {"pid", one.pid}, {"thread", one.thread}};

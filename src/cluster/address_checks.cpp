@@ -73,7 +73,7 @@ void compare_items(const std::vector<std::string>& addresses, CurrentLists& list
   // The ids are trusted only if two rounds agree, because an item may be made or lost between two
   // answers.
   for (int tries = 0; tries < 4; ++tries) {
-    const Ids now = ids_at(addresses, server, key, lists.options());
+    const Ids now = ids_at(addresses, server, key, options_for_addresses(server, lists.options()));
     const auto other = std::find_if(
         now.begin(), now.end(), [&](const auto& one) { return one.second != now.front().second; });
     if (other == now.end()) return;

@@ -4,12 +4,15 @@
 
 #include <algorithm>
 #include <cstdlib>
-#include <map>
 #include <mutex>
+#include <optional>
 #include <utility>
+#include <vector>
 
 #include "cluster/cluster.hpp"
 #include "memcachedlock/error.hpp"
+#include "net/environment.hpp"
+#include "net/tls_context.hpp"
 #include "platform/process.hpp"
 
 namespace memcachedlock {
@@ -49,6 +52,12 @@ ClientOptions checked(ClientOptions options) {
       options.sasl_password.find('\0') != std::string::npos) {
     throw InvalidOption("ClientOptions::sasl_user and sasl_password can't hold a NUL byte");
   }
+  if (options.tls) {
+    detail::check_tls(*options.tls);
+    // A datagram has the secret by which its receiver's grants can be forged.
+    options.notify =
+        options.notify && (options.tls->notify || detail::notifications_are_asked_for());
+  }
   return options;
 }
 
@@ -81,16 +90,18 @@ MemcachedClient& MemcachedClient::operator=(const MemcachedClient&) noexcept = d
 MemcachedClient MemcachedClient::from_environment() {
   struct Clients {
     std::mutex mutex;
-    std::map<std::string, MemcachedClient> by_servers;
+    std::vector<std::pair<std::string, MemcachedClient>> by_servers;
   };
   // Never destroyed, because wrapped functions may be called after static objects are destroyed.
   static auto& all = *new detail::PerProcess<Clients>;
   Clients& clients = all.get();
   const std::string servers = servers_from_environment();
+  const std::optional<TlsOptions> tls = tls_from_environment();
   const std::lock_guard lock(clients.mutex);
-  const auto known = clients.by_servers.find(servers);
-  if (known != clients.by_servers.end()) return known->second;
-  return clients.by_servers.emplace(servers, MemcachedClient(servers)).first->second;
+  for (const auto& [its_servers, client] : clients.by_servers) {
+    if (its_servers == servers && client.options().tls == tls) return client;
+  }
+  return clients.by_servers.emplace_back(servers, MemcachedClient(servers, {.tls = tls})).second;
 }
 
 const std::vector<ServerAddress>& MemcachedClient::servers() const noexcept {

@@ -28,14 +28,12 @@ constexpr std::uint64_t marker_number = 1;
 
 class NameCheck final : public Scheduler::Task {
  public:
-  NameCheck(Server& server, ClientOptions options)
+  NameCheck(Server& server, const ClientOptions& options)
       : server_(server.address()),
-        options_(std::move(options)),
+        options_(options_for_addresses(server, options)),
         state_(server.name_state()),
         known_id_(server.restart_tracker().id()),
-        in_use_{server.starts()->last().address, server_.port} {
-    options_.observer = nullptr;
-  }
+        in_use_{server.starts()->last().address, server_.port} {}
 
   std::optional<Scheduler::Times> run(milliseconds /*limit*/) override {
     try {
@@ -71,7 +69,7 @@ class NameCheck final : public Scheduler::Task {
   }
 
   const ServerAddress server_;
-  ClientOptions options_;
+  const ClientOptions options_;
   const std::shared_ptr<Server::Name> state_;
   const std::uint64_t known_id_;
   const ServerAddress in_use_;
@@ -80,10 +78,10 @@ class NameCheck final : public Scheduler::Task {
 /// Finds out which of the starts that a client has seen have ended.
 class StartsCheck final : public Scheduler::Task {
  public:
-  StartsCheck(const Server& server, ClientOptions options)
-      : starts_(server.starts()), port_(server.address().port), options_(std::move(options)) {
-    options_.observer = nullptr;
-  }
+  StartsCheck(const Server& server, const ClientOptions& options)
+      : starts_(server.starts()),
+        port_(server.address().port),
+        options_(options_for_addresses(server, options)) {}
 
   /// The latest start comes first, because its address may soon stop answering at all.
   std::optional<Scheduler::Times> run(milliseconds /*limit*/) override {
@@ -97,7 +95,7 @@ class StartsCheck final : public Scheduler::Task {
  private:
   [[nodiscard]] bool has_ended(const ServerStart& start) const try {
     const ServerAddress address{start.address, port_};
-    (void)RawSocket(address, options_.connect_timeout);
+    (void)RawSocket(address, std::nullopt, options_.connect_timeout);  // sends nothing
     return Server(address, options_).read_item({}).start != start.number;
   } catch (const Failure& failure) {
     return failure.kind == Failure::Kind::absent;
@@ -107,10 +105,16 @@ class StartsCheck final : public Scheduler::Task {
 
   const std::shared_ptr<SeenStarts> starts_;
   const std::uint16_t port_;
-  ClientOptions options_;
+  const ClientOptions options_;
 };
 
 }  // namespace
+
+ClientOptions options_for_addresses(const Server& server, ClientOptions options) {
+  options.observer = nullptr;
+  options.tls = tls_for(server.address(), options);
+  return options;
+}
 
 void check_starts_async(Server& server, const ClientOptions& options) noexcept try {
   if (server.address().host == server.starts()->last().address) return;  // it has no other address

@@ -17,6 +17,9 @@ namespace memcachedlock::detail {
 /// leaves a marker there for 10 s, which keeps new clients from locking.
 bool has_name_moved(Server& server, const ClientOptions& options);
 
+/// Returns the options for a Server that stands for one address of `server`.
+ClientOptions options_for_addresses(const Server& server, ClientOptions options);
+
 /// Asks in the background whether the starts in Server::starts() still run. A name may lead to a
 /// new server while the old one still grants locks to other clients.
 void check_starts_async(Server& server, const ClientOptions& options) noexcept;

@@ -84,6 +84,17 @@ Contention contention_of(const Record& found, const Situation& at, Clock::durati
           .lease = holder.lease};
 }
 
+/// Returns the exception that is being handled. An error of a server names `key` then.
+std::exception_ptr current_error_for(const Key& key) noexcept try {
+  try {
+    throw;
+  } catch (const Error& error) {
+    SharedFailure::of(error).raise(key.text());
+  }
+} catch (...) {
+  return std::current_exception();
+}
+
 }  // namespace
 
 Contender::Contender(LockRequest lock_request, std::function<void()> wake, Waiting how)
@@ -548,8 +559,6 @@ std::optional<Granted> acquire_at_second_home(LockAt lock, std::string label, Ho
 }
 
 bool Contender::prefetch(Server& server, std::span<Contender* const> all) noexcept {
-  // If one part is not answered, the others fail without a request.
-  const FailFastScope scope(Clock::now(), QueueKind::one_thread);
   bool is_answered = true;
   for_each_part(all, Server::max_locks, [&](std::span<Contender* const> part) {
     try {
@@ -575,7 +584,7 @@ bool Contender::prefetch(Server& server, std::span<Contender* const> all) noexce
       }
     } catch (...) {
       is_answered = false;
-      for (Contender* one : part) one->answer_ = Answer{{}, std::current_exception()};
+      for (Contender* one : part) one->answer_ = Answer{{}, current_error_for(one->spec().key)};
     }
   });
   return is_answered;

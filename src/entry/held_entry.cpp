@@ -13,6 +13,52 @@
 
 namespace memcachedlock::detail {
 
+namespace {
+
+/// Takes the entry's record from `snapshot`. Returns false if the entry is not in it.
+bool refresh(HeldEntry& entry, const Snapshot& snapshot) MCL_NO_ANALYSIS {
+  auto record = record_in(snapshot.lock);
+  if (!record || !record->includes(entry.acquisition_id)) return false;
+  entry.record = *std::move(record);
+  entry.cas = snapshot.lock->cas;
+  return true;
+}
+
+/// The records are read first, because after the removal a missing record does not show whether the
+/// lock was still held.
+void remove_together(std::span<HeldEntry* const> entries,
+                     std::span<std::optional<Release>> outcomes) MCL_NO_ANALYSIS {
+  assert(!entries.empty() && outcomes.size() >= entries.size());
+  Server& server = entries.front()->lock.server();
+  std::vector<Server::Write> reads;
+  reads.reserve(entries.size());
+  for (const HeldEntry* entry : entries) reads.push_back({.key = &entry->lock->key});
+  const std::vector<Snapshot> before = server.write_and_read_all(reads);
+  std::vector<Server::Write> removals;
+  std::vector<std::size_t> removed;  // the index in `entries` of each removal
+  for (std::size_t at = 0; at < entries.size(); ++at) {
+    HeldEntry& entry = *entries[at];
+    if (entry.is_returning.load() || before[at].start != entry.memory.start) continue;
+    if (!refresh(entry, before[at])) {
+      outcomes[at] = Release::lost;
+    } else if (entry.is_alone()) {
+      removals.push_back({.key = &entry.lock->key, .how = Server::How::remove, .cas = entry.cas});
+      removed.push_back(at);
+    }
+  }
+  if (removals.empty()) return;
+  const std::vector<Snapshot> after = server.write_and_read_all(removals);
+  for (std::size_t at = 0; at < removed.size(); ++at) {
+    HeldEntry& entry = *entries[removed[at]];
+    if (refresh(entry, after[at]) || after[at].start != entry.memory.start) continue;
+    const bool was_ours = entry.memory.is_kept_in(after[at]);
+    outcomes[removed[at]] = was_ours ? Release::released : Release::lost;
+    entry.lock->stats.forget_others_wrote();
+  }
+}
+
+}  // namespace
+
 FencingToken Granted::agreed_token() const {
   const Entry* const entry = record.find(acquisition_id);
   return entry != nullptr ? entry->fence : FencingToken{};
@@ -80,6 +126,13 @@ Release HeldEntry::release() {
   // After the lease, the item may be another program's. So a holder that is alone does not append a
   // word before it has read the item.
   const bool is_changed = has_waiter() && Clock::now() < until.load();
+  // A `cas` with a reply needs a connection to itself.
+  if (!is_changed && is_alone() && lock.server().is_busy()) {
+    std::optional<Release> outcome;
+    HeldEntry* const self = this;
+    remove_together({&self, 1}, {&outcome, 1});
+    if (outcome) return *outcome;
+  }
   const Removal removal = remove_entry(lock.server(), lock->key, acquisition_id, record, cas,
                                        is_changed ? CasHint::stale : CasHint::fresh, memory);
   // A waiter that came unexpectedly may do so the next time, too.
@@ -99,6 +152,11 @@ bool HeldEntry::may_send_release() {
 
 bool HeldEntry::send_release() {
   if (!may_send_release()) return false;
+  if (Server& server = lock.server(); server.is_busy()) {  // the shared request checks at no cost
+    const Snapshot found =
+        server.write_and_read({.key = &lock->key, .how = Server::How::remove, .cas = cas});
+    return !refresh(*this, found);
+  }
   if (!can_schedule_removal(lock.server()) || !lock.server().send_removal(lock->key, cas))
     return false;
   note_released(acquisition_id);
@@ -128,50 +186,10 @@ void HeldEntry::note_hold() const {
   lock->stats.note_hold(std::chrono::duration_cast<std::chrono::microseconds>(hold));
 }
 
-namespace {
-
-/// Takes the entry's record from `snapshot`. Returns false if the entry is not in it.
-bool refresh(HeldEntry& entry, const Snapshot& snapshot) MCL_NO_ANALYSIS {
-  auto record = record_in(snapshot.lock);
-  if (!record || !record->includes(entry.acquisition_id)) return false;
-  entry.record = *std::move(record);
-  entry.cas = snapshot.lock->cas;
-  return true;
-}
-
-}  // namespace
-
-/// The records are read first, because after the removal a missing record does not show whether the
-/// lock was still held.
 void release_together(std::span<HeldEntry* const> entries,
                       std::span<std::optional<Release>> outcomes) {
-  assert(!entries.empty() && outcomes.size() >= entries.size());
   const LockedEntries locked(entries);
-  Server& server = entries.front()->lock.server();
-  std::vector<Key> keys;
-  for (const HeldEntry* entry : entries) keys.push_back(entry->lock->key);
-  const std::vector<Snapshot> before = server.read_all(keys);
-  std::vector<Server::Write> removals;
-  std::vector<std::size_t> removed;  // the index in `entries` of each removal
-  for (std::size_t at = 0; at < entries.size(); ++at) {
-    HeldEntry& entry = *entries[at];
-    if (entry.is_returning.load() || before[at].start != entry.memory.start) continue;
-    if (!refresh(entry, before[at])) {
-      outcomes[at] = Release::lost;
-    } else if (entry.is_alone()) {
-      removals.push_back({.key = &entry.lock->key, .how = Server::How::remove, .cas = entry.cas});
-      removed.push_back(at);
-    }
-  }
-  if (removals.empty()) return;
-  const std::vector<Snapshot> after = server.write_and_read_all(removals);
-  for (std::size_t at = 0; at < removed.size(); ++at) {
-    HeldEntry& entry = *entries[removed[at]];
-    if (refresh(entry, after[at]) || after[at].start != entry.memory.start) continue;
-    const bool was_ours = entry.memory.is_kept_in(after[at]);
-    outcomes[removed[at]] = was_ours ? Release::released : Release::lost;
-    entry.lock->stats.forget_others_wrote();
-  }
+  remove_together(entries, outcomes);
 }
 
 }  // namespace memcachedlock::detail

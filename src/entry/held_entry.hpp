@@ -61,7 +61,8 @@ struct HeldEntry {
   /// Whether the entry is alone as far as we know, so that send_release() may remove it.
   [[nodiscard]] bool may_send_release() MCL_REQUIRES(mutex);
   /// release() without waiting for the answer. Returns false if others may want the lock, or if the
-  /// removal can't be sent. The background thread soon checks whether the entry is gone.
+  /// removal can't be sent. The background thread soon checks whether the entry is gone. While all
+  /// connections are in use, it waits for one shared round trip, and may throw as release() does.
   [[nodiscard]] bool send_release() MCL_REQUIRES(mutex);
   /// Removes the entry; in the background if the server does not answer.
   void remove_now() noexcept;

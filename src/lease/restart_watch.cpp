@@ -104,7 +104,8 @@ class RestartWatch final : public Scheduler::Task,
     // A server that has no connection left closes each new one at once.
     if (idle_ || began < next_connection_) return;
     next_connection_ = began + between_probes - between_looks;
-    idle_.emplace(ServerAddress{server_.starts()->last().address, server_.address().port}, limit);
+    idle_.emplace(ServerAddress{server_.starts()->last().address, server_.address().port},
+                  tls_for(server_.address(), cluster->options()), limit);
   }
 
   Entries live_entries() {

@@ -5,6 +5,7 @@
 
 #include "acquire/async_driver.hpp"
 #include "acquire/limits.hpp"
+#include "acquire/shared_requests.hpp"
 #include "lease/extension.hpp"
 #include "lease/releasing.hpp"
 #include "lock/lock_core.hpp"
@@ -16,6 +17,10 @@
 namespace memcachedlock::detail {
 
 namespace {
+
+bool is_single(const LockKeys& keys) {
+  return keys.specs.size() == 1 && !keys.first().is_majority();
+}
 
 /// Does for an event loop what LockCore::acquire() does in a thread.
 class LoopAcquire final : public BackgroundOperation {
@@ -31,6 +36,11 @@ class LoopAcquire final : public BackgroundOperation {
 
   [[nodiscard]] Pending first_step() const override { return Pending::now_at(acquire_.server()); }
   [[nodiscard]] bool skips_avoided_servers() const override { return keys_->first().is_majority(); }
+  [[nodiscard]] bool can_share() const override { return is_single(*keys_); }
+  void share(SharedRequests& requests) override {
+    if (Contender* const contender = acquire_.contender_to_prefetch())
+      requests.add(*contender, asked_at_);
+  }
 
   std::optional<Pending> step(bool cancelled) override {
     try {
@@ -62,6 +72,7 @@ class LoopAcquire final : public BackgroundOperation {
  private:
   const std::shared_ptr<const LockKeys> keys_;
   const bool must_succeed_;
+  const Clock::time_point asked_at_ = Clock::now();
   Wait wait_;
   const AsyncAcquire::Done done_;
   LevelTable::NewLevel next_;
@@ -86,7 +97,7 @@ class LoopBatches : public BackgroundOperation {
 
   std::optional<Pending> step(bool /*cancelled*/) final {
     const FailFastScope scope(asked_at_, QueueKind::one_thread);
-    if (!batches_) begin(lock_, thread_);
+    if (!batches_) begin();
     server_ = batches_->step(*server_);
     if (server_ != nullptr) return first_step();
     result_ = finish();
@@ -100,16 +111,16 @@ class LoopBatches : public BackgroundOperation {
 
  protected:
   /// Makes `batches_`.
-  virtual void begin(LockCore& lock, const ThreadLife& thread) = 0;
+  virtual void begin() = 0;
   virtual Result finish() = 0;
 
+  LockCore& lock_;
+  const ThreadLife thread_ = known_thread_life();  // the thread may end before the operation
+  const Clock::time_point asked_at_ = Clock::now();
   std::optional<Batches> batches_;
 
  private:
-  LockCore& lock_;
   const bool is_majority_ = lock_.keys()->first().is_majority();
-  const ThreadLife thread_ = known_thread_life();  // the thread may end before the operation
-  const Clock::time_point asked_at_ = Clock::now();
   Server* server_;
   const Done done_;
   Result result_;
@@ -121,10 +132,15 @@ class LoopRelease final : public LoopBatches<Releasing, Release> {
   void abandon() noexcept override {
     if (batches_) batches_->abandon();
   }
+  [[nodiscard]] bool can_share() const override { return is_single(*lock_.keys()); }
+  void share(SharedRequests& requests) override {
+    begin();
+    requests.add(*batches_, asked_at_);
+  }
 
  private:
-  void begin(LockCore& lock, const ThreadLife& thread) override {
-    const Departure left = lock.leave(thread, Leaving::to_release);
+  void begin() override {
+    const Departure left = lock_.leave(thread_, Leaving::to_release);
     outcome_ = left.outcome;
     try {
       batches_.emplace(left.leases, ReleaseOptions{});
@@ -144,8 +160,8 @@ class LoopExtend final : public LoopBatches<Extension, bool> {
   void abandon() noexcept override {}
 
  private:
-  void begin(LockCore& lock, const ThreadLife& thread) override {
-    batches_.emplace(lock.leases(thread), lock.keys()->first().options.timeout,
+  void begin() override {
+    batches_.emplace(lock_.leases(thread_), lock_.keys()->first().options.timeout,
                      ExtendReason::by_caller);
   }
   bool finish() override { return batches_->finish(); }

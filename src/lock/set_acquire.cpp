@@ -85,6 +85,11 @@ void SetAcquire::begin(std::size_t key) {
   }
 }
 
+Contender* SetAcquire::contender_to_prefetch() {
+  auto* const acquire = std::get_if<SingleAcquire>(&members_[0].storage);
+  return acquire != nullptr && !wait_.is_over() ? acquire->contender_to_prefetch() : nullptr;
+}
+
 /// Sends the first requests to one server.
 std::optional<Pending> SetAcquire::prefetch() {
   if (to_prefetch_.empty()) {
@@ -96,6 +101,8 @@ std::optional<Pending> SetAcquire::prefetch() {
   }
   if (!to_prefetch_.empty() && to_prefetch_.front().first == server_) {
     const NoCancellation meanwhile;
+    // If one request is not answered, the others fail without being sent.
+    const FailFastScope scope(Clock::now(), QueueKind::one_thread);
     const unsigned generation = process_generation();
     const bool is_answered = Contender::prefetch(*server_, to_prefetch_.front().second);
     to_prefetch_.erase(to_prefetch_.begin());

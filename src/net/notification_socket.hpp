@@ -13,7 +13,7 @@
 #include <string_view>
 #include <vector>
 
-#include "net/notify_setting.hpp"
+#include "net/environment.hpp"
 #include "platform/clock.hpp"
 #include "platform/mutex.hpp"
 #include "wire/notification.hpp"

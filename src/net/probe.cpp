@@ -17,14 +17,24 @@ namespace {
 
 using namespace std::string_view_literals;
 
+/// Whom to ask, and until when.
+struct Target {
+  Target(const ServerAddress& its_address, const ClientOptions& options)
+      : address(its_address),
+        tls(tls_for(address, options)),
+        deadline(Clock::now() + options.operation_timeout) {}
+  const ServerAddress& address;
+  const std::optional<TlsOptions> tls;
+  const Clock::time_point deadline;
+};
+
 /// Returns the first bytes of the answer, or all of a list of nodes. The text is empty if the
 /// connection was closed without an answer. Returns nothing if it was reset instead.
-std::optional<std::string> query_unless_reset(const ServerAddress& server,
-                                              Clock::time_point deadline,
-                                              std::string_view request) {
+std::optional<std::string> query_unless_reset(const Target& target, std::string_view request) {
+  const auto deadline = target.deadline;
   const auto left = std::chrono::ceil<std::chrono::milliseconds>(deadline - Clock::now());
   if (left.count() <= 0) throw Failure(Failure::Kind::timeout, "no time is left");
-  const RawSocket socket(server, left);
+  RawSocket socket(target.address, target.tls, left);
   std::string answer;
   try {
     socket.send(request, deadline);
@@ -32,16 +42,15 @@ std::optional<std::string> query_unless_reset(const ServerAddress& server,
            !answer.ends_with("END\r\n")) {  // a long list of nodes comes in several parts
     }
   } catch (const Failure& failure) {
-    if (failure.kind == Failure::Kind::timeout) throw;
+    if (failure.kind == Failure::Kind::timeout || failure.kind == Failure::Kind::tls) throw;
     if (answer.empty()) return std::nullopt;
   }
   return answer;
 }
 
 /// A server that does not understand the question may reset the connection. That is an answer, too.
-std::string query(const ServerAddress& server, Clock::time_point deadline,
-                  std::string_view request) {
-  return query_unless_reset(server, deadline, request).value_or("");
+std::string query(const Target& target, std::string_view request) {
+  return query_unless_reset(target, request).value_or("");
 }
 
 constexpr const char* proxy_text =
@@ -71,9 +80,8 @@ ServiceProblem transient(std::string text) {
 }
 
 /// Identifies a server that has closed the connection instead of answering `version`.
-ServiceProblem identify_after_close(const ServerAddress& server, Clock::time_point deadline,
-                                    bool was_reset) {
-  const std::string binary = query(server, deadline, binary_version);
+ServiceProblem identify_after_close(const Target& target, bool was_reset) {
+  const std::string binary = query(target, binary_version);
   if (binary.starts_with('\x81')) {
     constexpr std::size_t status = 7;
     constexpr char asks_for_login = 0x20;
@@ -84,13 +92,13 @@ ServiceProblem identify_after_close(const ServerAddress& server, Clock::time_poi
         "is unavailable: it has answered only in the binary protocol; if that stays so, choose "
         "Protocol::binary");
   }
-  const std::string tls = query(server, deadline, tls_hello);
+  const std::string tls = query(target, tls_hello);
   if (tls.starts_with('\x15') || tls.starts_with('\x16')) {
     return {
-        "speaks TLS, which libmemcached does not: connect through a Unix socket or a local "
-        "tunnel, or let memcached listen without TLS too"};
+        "speaks TLS, and this client does not: set MEMCACHEDLOCK_TLS=on, or give "
+        "ClientOptions::tls"};
   }
-  if (!query(server, deadline, "get memcachedlock\r\n").empty())
+  if (!query(target, "get memcachedlock\r\n").empty())
     return transient(was_reset ? reset_text : closing_text);
   return transient(
       "is unavailable: it closes each connection without an answer, as a tunnel does whose server "
@@ -101,9 +109,9 @@ ServiceProblem identify_after_close(const ServerAddress& server, Clock::time_poi
 
 std::optional<ServiceProblem> identify_service(const ServerAddress& server,
                                                const ClientOptions& options) {
-  const auto deadline = Clock::now() + options.operation_timeout;
+  const Target target(server, options);
   try {
-    const auto first = query_unless_reset(server, deadline, "version\r\n");
+    const auto first = query_unless_reset(target, "version\r\n");
     const std::string answer = first.value_or("");
     if (answer.starts_with("ERROR Too many open connections")) {
       return transient(
@@ -121,9 +129,9 @@ std::optional<ServiceProblem> identify_service(const ServerAddress& server,
     if (answer.starts_with("HTTP/")) return ServiceProblem{"is a web server; give a memcached"};
     if (answer.empty()) {
       if (options.protocol == Protocol::binary) return std::nullopt;
-      const ServiceProblem problem = identify_after_close(server, deadline, !first);
+      const ServiceProblem problem = identify_after_close(target, !first);
       // If memcached has come back meanwhile, identify_after_close() has drawn a wrong conclusion.
-      const bool is_back = !query(server, deadline, "version\r\n").empty();
+      const bool is_back = !query(target, "version\r\n").empty();
       return is_back ? std::nullopt : std::optional(problem);
     }
     if (answer.find("ERROR") < 8) return std::nullopt;  // `ERROR`, or `SERVER_ERROR ...`
@@ -131,7 +139,7 @@ std::optional<ServiceProblem> identify_service(const ServerAddress& server,
     if (!version.starts_with(answer.substr(0, version.size()))) {  // the answer may come in parts
       return ServiceProblem{"does not answer as memcached does: check the address"};
     }
-    const auto statistics = query_unless_reset(server, deadline, "stats\r\n");
+    const auto statistics = query_unless_reset(target, "stats\r\n");
     if (!statistics) return transient(reset_text);
     if (statistics->empty()) return transient(closing_text);
     if (answer.find("mcrouter") != std::string::npos ||
@@ -139,6 +147,7 @@ std::optional<ServiceProblem> identify_service(const ServerAddress& server,
       return ServiceProblem{proxy_text};
     }
   } catch (const Failure& failure) {  // the error that is thrown in any case will do
+    if (failure.kind == Failure::Kind::tls) return ServiceProblem{failure.what()};
     if (failure.kind == Failure::Kind::absent) {
       return transient(
           "is unavailable: nothing listens there; check that memcached runs there, and the "
@@ -158,7 +167,7 @@ std::optional<std::string> nodes_of_cluster(const ServerAddress& server,
     const std::string alias =
         resolve_or_recall(server.host, options.connect_timeout).canonical_name;
     if ((server.host + ' ' + alias).find(".cfg.") == std::string::npos) return std::nullopt;
-    answer = query(server, Clock::now() + options.operation_timeout, "config get cluster\r\n");
+    answer = query(Target(server, options), "config get cluster\r\n");
   } catch (const Failure&) {  // the next request reports it
   }
   if (!answer.starts_with("CONFIG cluster ")) return std::nullopt;

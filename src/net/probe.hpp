@@ -14,9 +14,9 @@ struct ServiceProblem {
   bool is_transient = false;  ///< the problem may end by itself
 };
 
-/// Queries the server over plain connections, because libmemcached does not report what answered.
-/// The result improves the text of an error that is thrown in any case. Returns nothing for a
-/// memcached without fault, or if there is no answer. Takes at most `operation_timeout`.
+/// Queries the server over connections of its own, because libmemcached does not report what
+/// answered. The result improves the text of an error that is thrown in any case. Returns nothing
+/// for a memcached without fault, or if there is no answer. Takes at most `operation_timeout`.
 std::optional<ServiceProblem> identify_service(const ServerAddress& server,
                                                const ClientOptions& options);
 

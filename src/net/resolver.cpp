@@ -146,7 +146,7 @@ struct Lookups {
         answer.error = "no memory";
       }
     };
-    NameLookup::run(std::cref(look_up));  // by reference, which needs no memory
+    run_name_lookup(std::cref(look_up));  // by reference, which needs no memory
     {
       const MutexLock lock(mutex);
       under_way.erase(host);  // later callers begin a new look-up

@@ -1,34 +1,45 @@
-// Plain connections, for what libmemcached can't do: list keys, use meta commands, find out what
-// answers, and notice that a server has gone.
+// Connections for what libmemcached can't do: speak TLS, list keys, use meta commands, find out
+// what answers, and notice that a server has gone.
 #pragma once
 
 #include <chrono>
+#include <optional>
 #include <string>
 #include <string_view>
 
 #include "memcachedlock/servers.hpp"
+#include "net/descriptor.hpp"
+#include "net/tls_session.hpp"
 #include "platform/clock.hpp"
 
 namespace memcachedlock::detail {
 
-/// Used by one thread. All members throw Failure.
+/// A stream of bytes, with or without TLS. Used by one thread at a time. All members throw Failure.
 class RawSocket {
  public:
-  /// Connects to the first address of the host that accepts. `limit` is for the look-up and all
-  /// tries together.
-  RawSocket(const ServerAddress& server, std::chrono::milliseconds limit);
-  ~RawSocket();
-  RawSocket(const RawSocket&) = delete;
-  RawSocket& operator=(const RawSocket&) = delete;
+  /// Connects to the first address of the host that accepts. `tls` is from tls_for(). `limit` is
+  /// for the look-up, all tries and the handshake together.
+  RawSocket(const ServerAddress& server, const std::optional<TlsOptions>& tls,
+            std::chrono::milliseconds limit);
 
-  void send(std::string_view text, Clock::time_point deadline) const;
-  /// Appends the next bytes to `text`. Returns false at the end of the stream.
-  bool receive(std::string& text, Clock::time_point deadline) const;
+  void send(std::string_view text, Clock::time_point deadline);
+  /// Waits for the next bytes, and appends them to `text`. Returns false at the end of the stream.
+  bool receive(std::string& text, Clock::time_point deadline);
+  /// The same, but appends nothing if nothing has come.
+  bool receive_now(std::string& text);
   /// Whether the server has neither sent anything nor closed the connection. Does not wait.
-  [[nodiscard]] bool is_quiet() const noexcept;
+  [[nodiscard]] bool is_quiet() noexcept;
+
+  [[nodiscard]] int descriptor() const noexcept { return descriptor_.get(); }
+  [[nodiscard]] CertificateEnds certificate_ends() const {
+    return tls_ ? tls_->certificate_ends() : CertificateEnds{};
+  }
 
  private:
-  int descriptor_ = -1;
+  void shake_hands(Clock::time_point deadline);
+
+  Descriptor descriptor_;
+  std::optional<TlsSession> tls_;
 };
 
 /// Returns the first of the host's addresses that accepts a connection. A single address that DNS

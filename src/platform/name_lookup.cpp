@@ -5,22 +5,13 @@
 #include <unistd.h>
 
 #include <algorithm>
-#include <atomic>
-#include <chrono>
 #include <cstddef>
-#include <ctime>
-#include <new>
 
-#include "platform/clock.hpp"
-#include "platform/mutex.hpp"
+#include "platform/fork_gate.hpp"
 
 namespace memcachedlock::detail {
 
 namespace {
-
-constinit Mutex none_during_a_fork;
-std::atomic<int> running{0};
-std::atomic<Clock::rep> last_began{0};
 
 void* call(void* work) {
   (*static_cast<const std::function<void()>*>(work))();
@@ -51,31 +42,9 @@ bool run_on_new_stack(const std::function<void()>& work) noexcept {
 
 }  // namespace
 
-void NameLookup::run(const std::function<void()>& look_up) noexcept {
-  {
-    const MutexLock lock(none_during_a_fork);
-    last_began = Clock::now().time_since_epoch().count();
-    ++running;
-  }
+void run_name_lookup(const std::function<void()>& look_up) noexcept {
+  const NoFork meanwhile;
   if (!run_on_new_stack(look_up)) look_up();
-  --running;
-}
-
-void NameLookup::pause_all() noexcept MCL_NO_ANALYSIS {
-  none_during_a_fork.lock();
-  using std::chrono::milliseconds;
-  constexpr Clock::duration longest = milliseconds(300);
-  constexpr timespec pause{0, 1'000'000};
-  while (running > 0 && Clock::now().time_since_epoch().count() - last_began < longest.count()) {
-    nanosleep(&pause, nullptr);
-  }
-}
-
-void NameLookup::resume_all() noexcept MCL_NO_ANALYSIS { none_during_a_fork.unlock(); }
-
-void NameLookup::forget_all() noexcept {
-  new (&none_during_a_fork) Mutex;
-  running = 0;
 }
 
 }  // namespace memcachedlock::detail

@@ -12,20 +12,8 @@ namespace memcachedlock::detail {
 ///   stack to a later thread without clearing it. That thread would use the socket, and take a
 ///   lock as it ends. So each look-up has a stack that glibc does not reuse.
 ///
-/// A numeric address needs none of this.
-class NameLookup {
- public:
-  /// Calls `look_up` in a new thread, and waits until that has ended. If no thread can be made,
-  /// calls it in this one, whose stack glibc may reuse. `look_up` must not throw.
-  static void run(const std::function<void()>& look_up) noexcept;
-
-  /// To be called before a fork. Lets no look-up begin, and waits until there is none, or until the
-  /// latest has run for 300 ms. By then a look-up most likely waits for DNS, and holds no lock.
-  static void pause_all() noexcept;
-  /// To be called after a fork in the parent.
-  static void resume_all() noexcept;
-  /// To be called in the child, which has none of the threads that were looking up names.
-  static void forget_all() noexcept;
-};
+/// Calls `look_up` in a new thread, and waits until that has ended. If no thread can be made, calls
+/// it in this one, whose stack glibc may reuse. `look_up` must not throw.
+void run_name_lookup(const std::function<void()>& look_up) noexcept;
 
 }  // namespace memcachedlock::detail

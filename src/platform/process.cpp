@@ -16,8 +16,8 @@
 #include <new>
 #include <system_error>
 
+#include "platform/fork_gate.hpp"
 #include "platform/kept_over_fork.hpp"
-#include "platform/name_lookup.hpp"
 
 namespace memcachedlock::detail {
 
@@ -50,12 +50,12 @@ Mark* const fork_mark = make_mark();
 
 void before_fork() MCL_NO_ANALYSIS {
   (void)process_generation();  // a copy by clone(2) may have inherited the mutexes below locked
-  NameLookup::pause_all();     // first, because nobody may wait for kept_over_fork
+  NoFork::pause_all();         // first, because nobody may wait for kept_over_fork
   kept_over_fork.lock();
 }
 void after_fork() MCL_NO_ANALYSIS {
   kept_over_fork.unlock();
-  NameLookup::resume_all();
+  NoFork::resume_all();
 }
 
 /// Runs before all static objects are made. So kept_over_fork is free while the program's own fork
@@ -63,7 +63,7 @@ void after_fork() MCL_NO_ANALYSIS {
 [[gnu::constructor(101)]] void register_handlers() {
   pthread_atfork(before_fork, after_fork, [] {
     after_fork();
-    NameLookup::forget_all();
+    NoFork::forget_all();
     begin_generation();
     if (fork_mark != nullptr) fork_mark->store(1, std::memory_order_relaxed);
   });
@@ -103,7 +103,7 @@ unsigned process_generation() noexcept {
   if (fork_mark != nullptr && fork_mark->load(std::memory_order_relaxed) == 0 &&
       fork_mark->exchange(1, std::memory_order_relaxed) == 0) {
     new (&kept_over_fork) Mutex;  // a thread of the parent may have locked it
-    NameLookup::forget_all();
+    NoFork::forget_all();
     begin_generation();
   }
   return this_generation.load(std::memory_order_relaxed);

@@ -91,6 +91,9 @@ Scheduler& Scheduler::watchdog() { return threads().watchdog; }
 Scheduler& Scheduler::notifying() { return threads().notifying; }
 bool Scheduler::is_background() noexcept { return current != nullptr; }
 std::size_t Scheduler::count() noexcept { return threads().running.load(); }
+void Scheduler::count_other_thread(bool runs) noexcept {
+  runs ? ++threads().running : --threads().running;
+}
 bool Scheduler::is_current() const noexcept { return current == this; }
 bool Scheduler::are_stopped() noexcept { return threads().stopped.load(); }
 bool Scheduler::is_ending() noexcept { return current != nullptr && current->stopping_.load(); }

@@ -125,6 +125,8 @@ class Scheduler {
   static bool is_background() noexcept;
   /// How many background threads run.
   static std::size_t count() noexcept;
+  /// Lets count() include a thread of the library that is no scheduler's, or no longer.
+  static void count_other_thread(bool runs) noexcept;
   /// Whether the caller runs in this scheduler's thread.
   [[nodiscard]] bool is_current() const noexcept;
   /// Whether the process ends, so that no task is called any more.

@@ -12,6 +12,7 @@
 #include <system_error>
 
 #include "base/text.hpp"
+#include "net/cork.hpp"
 #include "net/socket.hpp"
 #include "platform/thread_guards.hpp"
 
@@ -44,6 +45,11 @@ class NoReply {
  private:
   memcached_st* handle_;
 };
+
+/// Returns the port from which libmemcached has connected.
+std::uint16_t port_of(const memcached_st* handle) {
+  return memcached_server_srcport(memcached_server_instance_by_position(handle, 0));
+}
 
 std::uint64_t next_number() {
   static std::atomic<std::uint64_t> number{0};
@@ -103,6 +109,7 @@ Connection::Connection(const ServerAddress& server, const ClientOptions& options
 
 void Connection::begin(std::chrono::milliseconds limit) {
   if (!has_server_) find_server();
+  if (relay_) relay_->begin();
   sent_at_ = Clock::now();
   set_limit(limit);
   if (!log_in_) return;
@@ -118,11 +125,26 @@ void Connection::find_server() {
   peer_ = server_.is_unix_socket()
               ? server_.host
               : reachable_address(server_.host, server_.port, options_.connect_timeout);
-  const auto code = server_.is_unix_socket()
-                        ? memcached_server_add_unix_socket(handle_.get(), peer_.c_str())
-                        : memcached_server_add(handle_.get(), peer_.c_str(), server_.port);
+  memcached_st* const handle = handle_.get();
+  if (const auto tls = tls_for(server_, options_)) {
+    relay_ = std::make_unique<TlsRelay>(ServerAddress{peer_, server_.port}, *tls, options_,
+                                        [handle] { return port_of(handle); });
+  }
+  const auto code = relay_ ? memcached_server_add(handle, "127.0.0.1", relay_->port())
+                    : server_.is_unix_socket()
+                        ? memcached_server_add_unix_socket(handle, peer_.c_str())
+                        : memcached_server_add(handle, peer_.c_str(), server_.port);
   if (memcached_failed(code)) fail(code);
   has_server_ = true;
+}
+
+int Connection::descriptor() {
+  if (!descriptor_ && is_open() && !server_.is_unix_socket()) {
+    const auto peer =
+        relay_ ? ServerAddress{"127.0.0.1", relay_->port()} : ServerAddress{peer_, server_.port};
+    descriptor_ = find_connection(port_of(handle_.get()), peer);
+  }
+  return descriptor_.value_or(-1);
 }
 
 void Connection::note_answer() noexcept {
@@ -152,6 +174,7 @@ void Connection::check_time() const {
 }
 
 void Connection::fail(int code_number) {
+  if (const Failure* const cause = relay_ ? relay_->failure() : nullptr) throw Failure(*cause);
   const auto code = static_cast<memcached_return_t>(code_number);
   const int system = memcached_last_error_errno(handle_.get());
   std::string what = memcached_strerror(handle_.get(), code);
@@ -258,8 +281,14 @@ SeenItem Connection::seen_item(std::string_view text, const Cas& cas) {
   return {item_, cas, item_ == nullptr ? item_text_ : std::string()};
 }
 
-template <class Store>
-void Connection::fetch(std::span<const std::string_view> keys, const Store& store) {
+template <class F>
+void Connection::send(std::size_t size, TlsRelay::Until until, const F& write) {
+  if (relay_ && is_open() && size <= TlsRelay::longest_request)
+    return relay_->pass_on(std::cref(write), until, limit_);
+  write();
+}
+
+void Connection::send_gets(std::span<const std::string_view> keys) {
   assert(keys.size() <= max_keys);
   memcached_st* handle = handle_.get();
   std::array<const char*, max_keys> texts{};
@@ -268,9 +297,14 @@ void Connection::fetch(std::span<const std::string_view> keys, const Store& stor
     texts[at] = keys[at].data();
     lengths[at] = keys[at].size();
   }
-  auto code = memcached_mget(handle, texts.data(), lengths.data(), keys.size());
+  const auto code = memcached_mget(handle, texts.data(), lengths.data(), keys.size());
   if (memcached_failed(code)) fail(code);
+}
 
+template <class Store>
+void Connection::fetch(const Store& store) {
+  memcached_st* handle = handle_.get();
+  memcached_return_t code{};
   Result result(handle);
   for (;;) {
     const memcached_result_st* found = memcached_fetch_result(handle, result.get(), &code);
@@ -309,33 +343,38 @@ void Connection::write_and_read(std::span<const Write> all, std::string_view ite
     const auto end = keys.begin() + static_cast<std::ptrdiff_t>(count);
     if (std::find(keys.begin(), end, key) == end) keys.at(count++) = key;
   };
-  {
-    std::optional<NoReply> quiet;
-    for (const Write& one : all) {
-      add_key(one.key);
-      if (one.how == How::read) continue;
-      if (!quiet) quiet.emplace(handle_.get());
-      write(one);
-    }
+  constexpr std::size_t commands = 128;  // the bytes of those for one key, at most
+  std::size_t size = 0;
+  for (const Write& one : all) {
+    add_key(one.key);
+    size += commands + 3 * one.key.size() + one.words.size() + one.value.size();
   }
   if (!item_key.empty()) add_key(item_key);
+  send(size, TlsRelay::Until::answered, [&] {
+    const auto stores =
+        std::ranges::count_if(all, [](const Write& one) { return one.how != How::read; });
+    const Cork cork(stores > 2 ? descriptor() : -1);  // which takes two system calls itself
+    for (const Write& one : all) {
+      if (one.how != How::read) write(one);
+    }
+    send_gets(std::span(keys).first(count));
+  });
   std::optional<SeenItem> item;
-  fetch(std::span(keys).first(count),
-        [&](std::string_view name, std::string_view value, const Cas& cas) {
-          bool was_requested = name == item_key;
-          if (was_requested) item = seen_item(value, cas);
-          // Two holders of this process may both believe that they have one lock. Both must see
-          // whose it is.
-          for (std::size_t at = 0; at < all.size(); ++at) {
-            if (all[at].key != name) continue;
-            was_requested = true;
-            const bool as_sent = !all[at].value.empty() && value == all[at].value;
-            const bool is_known = as_sent && all[at].how != How::cas;
-            found[at].lock = Item{is_known ? std::string() : std::string(value), cas};
-            found[at].as_sent = as_sent;
-          }
-          return was_requested;
-        });
+  fetch([&](std::string_view name, std::string_view value, const Cas& cas) {
+    bool was_requested = name == item_key;
+    if (was_requested) item = seen_item(value, cas);
+    // Two holders of this process may both believe that they have one lock. Both must see
+    // whose it is.
+    for (std::size_t at = 0; at < all.size(); ++at) {
+      if (all[at].key != name) continue;
+      was_requested = true;
+      const bool as_sent = !all[at].value.empty() && value == all[at].value;
+      const bool is_known = as_sent && all[at].how != How::cas;
+      found[at].lock = Item{is_known ? std::string() : std::string(value), cas};
+      found[at].as_sent = as_sent;
+    }
+    return was_requested;
+  });
   for (Snapshot& one : found) {
     one.server_item = item;
     one.includes_server_item = !item_key.empty();
@@ -351,6 +390,7 @@ Snapshot Connection::write_and_read(const Write& one, std::string_view item_key)
 
 void Connection::write(const Write& one) {
   memcached_st* const handle = handle_.get();
+  const NoReply quiet(handle);
   const std::string_view key = one.key;
   const auto check = [this](memcached_return_t code) {
     if (memcached_failed(code)) fail(code);
@@ -393,8 +433,8 @@ CasResult Connection::compare_and_delete(std::string_view key, const Cas& cas) {
 }
 
 void Connection::send_removal(std::string_view key, const Cas& cas) {
-  const NoReply quiet(handle_.get());
-  write({.key = key, .how = How::remove, .cas = cas});
+  send(key.size(), TlsRelay::Until::sent,
+       [&] { write({.key = key, .how = How::remove, .cas = cas}); });
 }
 
 void Connection::remove(std::string_view key) {

@@ -18,6 +18,7 @@
 #include "base/failure.hpp"
 #include "memcachedlock/client_options.hpp"
 #include "memcachedlock/servers.hpp"
+#include "net/tls_relay.hpp"
 #include "platform/clock.hpp"
 #include "server/server_clock.hpp"
 #include "wire/server_item.hpp"
@@ -98,8 +99,8 @@ class Connection {
   Connection(const ServerAddress& server, const ClientOptions& options);
 
   /// Must be called before each request. `limit` is for each wait for the server. The first call
-  /// also looks up the host name and, with SASL, logs in. ClientOptions::connect_timeout limits the
-  /// look-up and the connecting.
+  /// also looks up the host name, shakes hands for TLS and, with SASL, logs in.
+  /// ClientOptions::connect_timeout limits the look-up, and the connecting with the handshake.
   void begin(std::chrono::milliseconds limit);
   /// Whether the server has answered here. libmemcached connects only when it has something to
   /// send, so a connection that is not open may later lead to another start of the server.
@@ -154,10 +155,17 @@ class Connection {
   };
   void set_limit(std::chrono::milliseconds limit);
   void find_server();
-  /// Reads at most `max_keys` by one `gets`. Calls `store(name, value, cas)` for each item that was
-  /// found. `store` returns whether the key was requested.
+  /// Returns libmemcached's TCP socket; -1 if that is not known.
+  int descriptor();
+  /// Calls `write`, which sends `size` bytes at most without waiting, and sees them through TLS.
+  template <class F>
+  void send(std::size_t size, TlsRelay::Until until, const F& write);
+  /// Sends one `gets` for at most `max_keys`.
+  void send_gets(std::span<const std::string_view> keys);
+  /// Reads its answer. Calls `store(name, value, cas)` for each item that was found. `store`
+  /// returns whether the key was requested.
   template <class Store>
-  void fetch(std::span<const std::string_view> keys, const Store& store);
+  void fetch(const Store& store);
   SeenItem seen_item(std::string_view text, const Cas& cas);
   void write(const Write& one);
   [[noreturn]] void fail(int code);
@@ -169,6 +177,7 @@ class Connection {
   const ServerAddress& server_;
   const ClientOptions& options_;
   std::unique_ptr<memcached_st, Free> handle_;
+  std::unique_ptr<TlsRelay> relay_;  // null without TLS; ends first, because it uses the handle
   const std::uint64_t number_;
   Clock::time_point sent_at_{};
   Clock::time_point open_since_ = Clock::time_point::max();  // when the first request was answered
@@ -176,6 +185,7 @@ class Connection {
   std::atomic<bool> is_cut_{false};
   bool has_server_ = false;
   std::string peer_;
+  std::optional<int> descriptor_;
   bool log_in_;
   std::uint64_t start_number_ = 0;
   std::vector<Write> writes_;

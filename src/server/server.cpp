@@ -14,6 +14,7 @@
 #include "memcachedlock/error.hpp"
 #include "net/probe.hpp"
 #include "net/resolver.hpp"
+#include "platform/thread_guards.hpp"
 #include "server/request_deadline.hpp"
 #include "server/undo_append.hpp"
 #include "wire/note.hpp"
@@ -56,6 +57,10 @@ Server::Server(ServerAddress address, const ClientOptions& options)
 
 void Server::raise(const Failure& failure, std::string_view key) {
   const std::string concerned = naming(key);
+  if (failure.kind == Failure::Kind::tls) {
+    throw ServerError(fmt::format("{} {}{}", name_, failure.what(), concerned), std::string(key),
+                      name_);
+  }
   // A server that has once answered as memcached is known to be one.
   const bool known = restart_tracker().knows_any();
   if (failure.kind != Failure::Kind::timeout && !Scheduler::is_background()) {
@@ -93,6 +98,13 @@ void Server::raise_full(const Key& key) const {
                     key.text(), name_);
 }
 
+void Server::raise_all_in_use(std::string_view key, milliseconds waited) const {
+  throw Unavailable(fmt::format("{}: all {} connections were in use for {} ms; raise "
+                                "ClientOptions::connections or find out why the server is slow{}",
+                                name_, options_.connections, waited.count(), naming(key)),
+                    std::string(key), name_);
+}
+
 ConnectionPool& Server::caller_pool() {
   return caller_pool_.get(address_, options_, options_.connections);
 }
@@ -105,19 +117,25 @@ ConnectionPool& Server::pool_of_this_thread() {
   return Scheduler::is_background() ? background_pool() : caller_pool();
 }
 
-template <class Request>
-auto Server::send_request(std::string_view key, milliseconds limit, Request&& request) {
+template <class Send>
+auto Server::unless_failed(std::string_view key, const Send& send) {
   health_.throw_if_shared(key);
   const auto began = Clock::now();
   try {
-    auto answer = send_request(pool_of_this_thread(), ConnectionPool::Prefer::idle, key, limit,
-                               std::forward<Request>(request));
+    auto answer = send();
     health_.end_sharing();
     return answer;
   } catch (const Unavailable& error) {
     if (took_long(Clock::now() - began)) health_.share(error);
     throw;
   }
+}
+
+template <class Request>
+auto Server::send_request(std::string_view key, milliseconds limit, Request&& request) {
+  return unless_failed(key, [&] {
+    return send_request(pool_of_this_thread(), ConnectionPool::Prefer::idle, key, limit, request);
+  });
 }
 
 template <class Request>
@@ -129,12 +147,7 @@ auto Server::send_request(ConnectionPool& own, ConnectionPool::Prefer prefer, st
   for (bool again = false;; again = true) {
     std::optional<ConnectionPool::PooledConnection> pooled =
         from->borrow(max_wait, again ? ConnectionPool::Prefer::idle : prefer);
-    if (!pooled) {
-      throw Unavailable(fmt::format("{}: all {} connections were in use for {} ms; raise "
-                                    "ClientOptions::connections or find out why the server is slow",
-                                    name_, options_.connections, max_wait.count()),
-                        std::string(key), name_);
-    }
+    if (!pooled) raise_all_in_use(key, max_wait);
     std::optional<Failure> error;
     std::optional<std::invoke_result_t<Request&, Connection&>> answer;
     Clock::duration took{};
@@ -286,26 +299,61 @@ std::int64_t Server::prepare(Connection& connection, const Write& one, Connectio
 void Server::write_and_read(std::span<const Write> all, Read what, std::span<Snapshot> found,
                             milliseconds limit) {
   assert(!all.empty());
-  const bool with_item = what == Read::locks_and_server_item;
-  bool sent = false;
-  send_request(all.front().key->text(), limit, [&](Connection& connection) {
-    // Each answer must say which start of the server it is from, and the clock reading shows that.
-    if (!connection.has_read_clock()) read_clock(connection);
-    const auto requests = connection.writes(all.size());
-    for (std::size_t at = 0; at < all.size(); ++at) {
-      const Write& one = all[at];
-      found[at].end = sent && one.is_sent_once ? prepare(connection, {.key = one.key}, requests[at])
-                                               : prepare(connection, one, requests[at]);
-    }
-    const bool again = std::exchange(sent, true);
-    connection.write_and_read(requests, with_item ? item_key_ : std::string_view(), found);
-    for (std::size_t at = 0; at < all.size(); ++at) {
-      found[at].sent_again = again;
-      if (requests[at].words.empty()) continue;
-      undo_append(address_, options_, requests[at].key, found[at].lock, requests[at].words);
-    }
-    return again;
+  unless_failed(all.front().key->text(), [&] {
+    const bool may_combine = all.size() == 1 && limit == longest && !Scheduler::is_background();
+    may_combine ? send_combined({all.front(), what, found.front()})
+                : send_writes(all, what, found, limit);
+    return 0;
   });
+}
+
+void Server::send_combined(Job job) {
+  const auto send = [&](std::span<Job* const> jobs) {
+    if (jobs.size() == 1) return send_writes({&job.write, 1}, job.what, {&job.found, 1}, longest);
+    std::vector<Write> all;
+    all.reserve(jobs.size());
+    for (const Job* const one : jobs) all.push_back(one->write);
+    std::vector<Snapshot> found(all.size());
+    send_writes(all, Read::locks_and_server_item, found, longest);
+    for (std::size_t at = 0; at < jobs.size(); ++at) jobs[at]->found = std::move(found[at]);
+  };
+  const std::string& key = job.write.key->text();
+  const NoCancellation meanwhile;
+  const EventBuffer buffer;  // an observer may make a request, so it must not occupy a lane
+  try {
+    if (combiner().run(job, options_.operation_timeout, send)) return;
+  } catch (const Error& error) {
+    SharedFailure::of(error).raise(key);  // it may name the key of another thread
+  }
+  raise_all_in_use(key, options_.operation_timeout);
+}
+
+void Server::send_writes(std::span<const Write> all, Read what, std::span<Snapshot> found,
+                         milliseconds limit) {
+  const bool with_item = what == Read::locks_and_server_item;
+  const std::string& key = all.front().key->text();
+  bool sent = false;
+  send_request(
+      pool_of_this_thread(), ConnectionPool::Prefer::idle, key, limit, [&](Connection& connection) {
+        // Each answer must say which start of the server it is from, and the clock reading shows
+        // that.
+        if (!connection.has_read_clock()) read_clock(connection);
+        const auto requests = connection.writes(all.size());
+        for (std::size_t at = 0; at < all.size(); ++at) {
+          const Write& one = all[at];
+          found[at].end = sent && one.is_sent_once
+                              ? prepare(connection, {.key = one.key}, requests[at])
+                              : prepare(connection, one, requests[at]);
+        }
+        const bool again = std::exchange(sent, true);
+        connection.write_and_read(requests, with_item ? item_key_ : std::string_view(), found);
+        for (std::size_t at = 0; at < all.size(); ++at) {
+          found[at].sent_again = again;
+          if (requests[at].words.empty()) continue;
+          undo_append(address_, options_, requests[at].key, found[at].lock, requests[at].words);
+        }
+        return again;
+      });
 }
 
 Snapshot Server::write_and_read(const Write& one, milliseconds limit) {

@@ -23,6 +23,7 @@
 #include "platform/mutex.hpp"
 #include "platform/process.hpp"
 #include "platform/scheduler.hpp"
+#include "server/combiner.hpp"
 #include "server/connection.hpp"
 #include "server/connection_pool.hpp"
 #include "server/health.hpp"
@@ -47,7 +48,8 @@ struct Lifetime {
 /// Thread safe. Every request is limited by ClientOptions, and throws Unavailable or ServerError,
 /// which name key and server. If an idle connection turns out to be closed, the request is sent
 /// once more over another one. So no request may do harm if it is sent twice. Background threads
-/// use connections of their own, so that they never wait for callers.
+/// use connections of their own, so that they never wait for callers. While all connections of the
+/// callers are in use, their requests for one key each queue up, and are sent together.
 class Server {
  public:
   /// The limit of a request that has none but ClientOptions::operation_timeout.
@@ -109,6 +111,8 @@ class Server {
     return compare_and_swap(key, nullptr, {}, cas);
   }
 
+  /// Whether a request of the calling thread for one key would be sent together with others.
+  [[nodiscard]] bool is_busy() { return !Scheduler::is_background() && combiner().is_busy(); }
   /// compare_and_delete() without waiting for the answer. Returns false if nothing was sent,
   /// because no connection is idle or the server may have restarted since `cas` was learned.
   bool send_removal(const Key& key, const Cas& cas);
@@ -203,6 +207,9 @@ class Server {
   [[noreturn]] void raise_full(const Key& key) const;
 
  private:
+  /// Calls `send`, unless an earlier request of the same queue has just timed out (health.hpp).
+  template <class Send>
+  auto unless_failed(std::string_view key, const Send& send);
   template <class Request>
   auto send_request(std::string_view key, std::chrono::milliseconds limit, Request&& request);
   /// Sends the request over a connection of the pool `own`.
@@ -222,6 +229,16 @@ class Server {
   enum class Read { locks, locks_and_server_item };
   void write_and_read(std::span<const Write> all, Read what, std::span<Snapshot> found,
                       std::chrono::milliseconds limit);
+  void send_writes(std::span<const Write> all, Read what, std::span<Snapshot> found,
+                   std::chrono::milliseconds limit);
+  struct Job {
+    const Write& write;
+    Read what;
+    Snapshot& found;
+  };
+  Combiner<Job, max_locks>& combiner() { return combiner_.get(options_.connections); }
+  void send_combined(Job job);
+  [[noreturn]] void raise_all_in_use(std::string_view key, std::chrono::milliseconds waited) const;
   /// Makes the request for a change. Returns END in its words.
   std::int64_t prepare(Connection& connection, const Write& one, Connection::Write& request);
   /// END of a lease that begins now; 0 if the server takes no absolute times any more.
@@ -245,6 +262,7 @@ class Server {
   ServerHealth health_;
   PerProcess<ConnectionPool> caller_pool_;
   PerProcess<ConnectionPool> background_pool_;
+  PerProcess<Combiner<Job, max_locks>> combiner_;
   RestartTracker restart_tracker_{options_.restart_window};
   ServerClock clock_;
   struct SharedNotificationSocket {

@@ -21,7 +21,7 @@ void undo_append(const ServerAddress& server, const ClientOptions& options, std:
   const std::string rest = std::string(found->value).erase(at, words.size());
   const auto deadline = Clock::now() + options.operation_timeout;
   try {
-    const RawSocket socket(server, options.operation_timeout);
+    RawSocket socket(server, tls_for(server, options), options.operation_timeout);
     std::string answer;
     const auto query = [&](const std::string& request) {
       answer.clear();

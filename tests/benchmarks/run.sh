@@ -17,11 +17,12 @@ else
   build=build/benchmarks
   # shellcheck disable=SC2086  # words
   need $build_packages memcached libgtest-dev libbenchmark-dev curl redis-server libhiredis-dev postgresql \
-    libpqxx-dev libsqlite3-dev libcli11-dev etcd-server libcurl4-openssl-dev nlohmann-json3-dev gnuplot-nox jq
+    libpqxx-dev libsqlite3-dev libcli11-dev etcd-server libcurl4-openssl-dev nlohmann-json3-dev gnuplot-nox jq \
+    stunnel4 $boost_package
   cmake -S . -B $build -G Ninja -DCMAKE_BUILD_TYPE=Release -DCMAKE_UNITY_BUILD=ON \
     -DMEMCACHEDLOCK_BUILD_BENCHMARKS=ON -DMEMCACHEDLOCK_BUILD_EXAMPLES=OFF >/dev/null
   cmake --build $build --target uncontended_benchmark contended_benchmark scale_benchmark \
-    modes_benchmark failover_benchmark conflicts_benchmark memcachedlock_cli
+    modes_benchmark failover_benchmark threads_benchmark conflicts_benchmark memcachedlock_cli
 fi
 programs=$build/tests/benchmarks
 
@@ -97,6 +98,7 @@ if $brief; then
   }
   start $programs/failover_benchmark
   start $programs/modes_benchmark 1 20
+  start $programs/threads_benchmark 1 20
   start $programs/scale_benchmark "$work/scale.json"
   start $programs/conflicts_benchmark "$work/conflicts.json" 1 20
   start tests/benchmarks/startup.sh $build/src/cli/memcachedlock 1
@@ -118,6 +120,7 @@ fi
 
 $programs/uncontended_benchmark --benchmark_out=$build/uncontended.json
 $programs/modes_benchmark "$@"
+$programs/threads_benchmark
 $programs/failover_benchmark
 $programs/scale_benchmark $build/scale.json
 contended=$build/contended.json

@@ -27,6 +27,7 @@
 
 #include "cli/cli_fixture.hpp"
 #include "memcachedlock/memcachedlock.hpp"
+#include "support/certificates.hpp"
 #include "support/child.hpp"
 #include "support/fault_proxy.hpp"
 #include "support/local_server.hpp"
@@ -1379,6 +1380,31 @@ TEST_F(Cli, ListWaitsNoLongerThanAsked) {
   const auto began = std::chrono::steady_clock::now();
   EXPECT_EQ(run({"list", "--within", "100ms"}).status, 69);
   EXPECT_LT(std::chrono::steady_clock::now() - began, patience / 2);
+}
+
+TEST_F(Cli, SpeaksTlsByOptionsOrByTheEnvironment) {
+  const Certificates certificates;
+  const LocalServer secure(certificates.arguments());
+  const mcl::TlsOptions tls = certificates.of_client();
+  const auto with_options = [&](std::vector<std::string> words) {
+    words.insert(words.begin(), {"--tls-ca", tls.ca_file, "--tls-cert", tls.certificate_file,
+                                 "--tls-key", tls.key_file});
+    return run_at(secure.address(), words);
+  };
+  EXPECT_EQ(with_options({"run", "job", "--at-least", "1h", "--", "true"}).status, 0);
+  EXPECT_NE(with_options({"doctor"}).output.find("the server's certificate ends on 2"),
+            std::string::npos);
+  const Ended listed = Program({MEMCACHEDLOCK_PROGRAM, "--servers", secure.address(),
+                                "--request-timeout", "1m", "list", "--names"},
+                               {{"MEMCACHEDLOCK_TLS_CA", tls.ca_file},
+                                {"MEMCACHEDLOCK_TLS_CERT", tls.certificate_file},
+                                {"MEMCACHEDLOCK_TLS_KEY", tls.key_file}})
+                           .wait();
+  EXPECT_EQ(listed.output, "job\n") << listed.errors;
+  const Ended unknown = run_at(secure.address(), {"--tls", "inspect", "job"});
+  EXPECT_NE(unknown.errors.find("give that authority's certificate as --tls-ca"), std::string::npos)
+      << unknown.errors;
+  EXPECT_EQ(run_at(secure.address(), {"--tls-ca", "/no/file", "list"}).status, 64);
 }
 
 TEST_F(Cli, DoctorAdvisesToStartAServerOnlyWhereNoneListens) {

@@ -23,8 +23,8 @@ lintian --allow-root --fail-on error "${packages[@]}"
 
 echo "== symbols"
 mkdir "$work/library"
-dpkg-deb -x "$work"/packages/libmemcachedlock1_*.deb "$work/library"
-library=$(find "$work/library" -name 'libmemcachedlock.so.1.*')
+dpkg-deb -x "$work"/packages/libmemcachedlock2_*.deb "$work/library"
+library=$(find "$work/library" -name 'libmemcachedlock.so.2.*')
 nm -DC --defined-only "$library" >"$work/exported"
 if awk '$2 ~ /^[TDB]$/' "$work/exported" | grep -v memcachedlock::; then
   echo "not all exported symbols are ours"
@@ -39,8 +39,8 @@ cut -d' ' -f3- "$work/exported" |
 
 echo "== libraries that it needs"
 readelf -d "$library" | grep NEEDED >"$work/needed"
-if grep -vE '\[(lib(memcached|fmt|crypto|stdc\+\+|gcc_s|atomic|m|c)\.so|ld)' "$work/needed"; then
-  echo "it may need only libmemcached, fmt, libcrypto and the compiler's libraries"
+if grep -vE '\[(lib(memcached|fmt|ssl|crypto|stdc\+\+|gcc_s|atomic|m|c)\.so|ld)' "$work/needed"; then
+  echo "it may need only libmemcached, fmt, OpenSSL and the compiler's libraries"
   exit 1
 fi
 

@@ -8,11 +8,9 @@ test_packages="memcached libgtest-dev libbenchmark-dev libsqlite3-dev sasl2-bin 
 # 1.77 or later; Debian 12 has 1.74 by the plain name.
 # shellcheck disable=SC1091  # not a file of ours
 : "${debian:=$(source /etc/os-release && echo "${VERSION_CODENAME:-other}")}"  # or what a script says
-if [ "$debian" = bookworm ]; then
-  test_packages+=" libboost1.81-dev"
-else
-  test_packages+=" libboost-dev"
-fi
+boost_package=libboost-dev
+[ "$debian" != bookworm ] || boost_package=libboost1.81-dev
+test_packages+=" $boost_package"
 
 need() {
   local missing=() package

@@ -16,7 +16,7 @@ class SaslServer {
   static constexpr const char* user = "locker@local";
   static constexpr const char* password = "secret";
 
-  SaslServer() {
+  explicit SaslServer(std::vector<std::string> arguments = {}) {
     const std::string database = directory_.path() + "/sasldb";
     std::ofstream(directory_.path() + "/memcached.conf")
         << "mech_list: plain\npwcheck_method: auxprop\nauxprop_plugin: sasldb\nsasldb_path: "
@@ -26,7 +26,8 @@ class SaslServer {
                                 " locker";
     if (std::system(command.c_str()) != 0) throw std::runtime_error("saslpasswd2 failed");
     setenv("SASL_CONF_PATH", directory_.path().c_str(), 1);
-    server_.emplace(std::vector<std::string>{"-S"});
+    arguments.emplace_back("-S");
+    server_.emplace(arguments);
     unsetenv("SASL_CONF_PATH");
   }
   [[nodiscard]] std::string address() const { return server_->address(); }

@@ -9,10 +9,10 @@ _memcachedlock_where() {
     word=${words[at]}
     case $word in
       --) return ;;
-      --servers=* | --scope=* | --prefix=* | --sasl-user=* | --password-file=*)
+      --servers=* | --scope=* | --prefix=* | --sasl-user=* | --password-file=* | --tls | --tls-*=*)
         where+=("${word//[\"\'\\]/}")
         ;;
-      --servers | --scope | --prefix | --sasl-user | --password-file)
+      --servers | --scope | --prefix | --sasl-user | --password-file | --tls-*)
         ((at + 1 == cword || at + 1 >= ${#words[@]})) || where+=("$word=${words[at + 1]//[\"\'\\]/}")
         ;;
     esac
@@ -50,7 +50,7 @@ _memcachedlock() {
   word=${words[cword]}
   before=${words[cword - 1]}
   local common='--servers --scope --prefix --sasl-user --password-file --request-timeout --json
-    --colour --help'
+    --tls --tls-ca --tls-cert --tls-key --tls-name --colour --help'
   local command=''
   COMPREPLY=()
   for ((at = 1; at < COMP_CWORD; ++at)); do
@@ -76,11 +76,11 @@ _memcachedlock() {
     --wait | -w | --at-least | --lease | --timeout | --max-hold | --grace | --request-timeout | --interval | -d | --within)
       choices='500ms 30s 2m'
       ;;
-    --password-file)
+    --password-file | --tls-ca | --tls-cert | --tls-key)
       mapfile -t COMPREPLY < <(compgen -f -- "$word")
       return
       ;;
-    --servers | --to | --gone | --scope | --prefix | --sasl-user | --count | --conflict-exit-code | -E | --slots | --shell | --command | -c)
+    --servers | --to | --gone | --scope | --prefix | --sasl-user | --tls-name | --count | --conflict-exit-code | -E | --slots | --shell | --command | -c)
       return
       ;;
     *)

@@ -6,9 +6,9 @@ function __memcachedlock_keys
     set -l where
     for at in (seq 2 (count $words))
         switch $words[$at]
-            case '--servers=*' '--scope=*' '--prefix=*' '--sasl-user=*' '--password-file=*'
+            case '--servers=*' '--scope=*' '--prefix=*' '--sasl-user=*' '--password-file=*' --tls '--tls-*=*'
                 set -a where $words[$at]
-            case --servers --scope --prefix --sasl-user --password-file
+            case --servers --scope --prefix --sasl-user --password-file '--tls-*'
                 set -q words[(math $at + 1)]; and set -a where $words[$at]=$words[(math $at + 1)]
         end
     end
@@ -48,6 +48,11 @@ complete -c memcachedlock -l scope -x -d 'Text in front of the key'
 complete -c memcachedlock -l prefix -x -d 'Beginning of all names in memcached'
 complete -c memcachedlock -l sasl-user -x -d 'Log in as this user'
 complete -c memcachedlock -l password-file -r -F -d 'File whose first line is the password'
+complete -c memcachedlock -l tls -d 'Speak TLS'
+complete -c memcachedlock -l tls-ca -r -F -d 'Authorities of the certificates of servers'
+complete -c memcachedlock -l tls-cert -r -F -d 'Certificate of this client'
+complete -c memcachedlock -l tls-key -r -F -d 'Key of that certificate'
+complete -c memcachedlock -l tls-name -x -d 'Name in the certificates of servers'
 complete -c memcachedlock -l request-timeout -x -a '500ms 1s 5s' -d 'Longest wait for memcached'
 complete -c memcachedlock -l json -d 'Print JSON'
 complete -c memcachedlock -l colour -x -a 'auto always never' -d 'When to use colours'

@@ -269,7 +269,8 @@ TEST_F(Liveness, ThePoolServesInOrder) {
   server.resume();
   threads.clear();
   server.after_command = nullptr;
-  EXPECT_TRUE(order.starts_with("0011223344556677")) << order;  // `add` and `gets` for each
+  // The first has an `add` and a `gets` of its own. The others share the next request.
+  EXPECT_TRUE(order.starts_with("0012345671234567")) << order;
 }
 
 // Fault: a holder is killed, and no client waits for as long as its lease. Promise: the lock can be

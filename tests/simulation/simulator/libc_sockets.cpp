@@ -142,7 +142,12 @@ int shutdown(int descriptor, int how) noexcept {
   return with_errno(file_as<TcpSocket>(descriptor).shutdown(how));
 }
 
+/// The simulated connections have no port of their own, so the library does not find one to cork.
 int getsockname(int descriptor, sockaddr* address, socklen_t* size) noexcept {
+  const auto& files = running->process.files;
+  const auto at = static_cast<std::size_t>(descriptor - first_descriptor);
+  if (at >= files.size() || dynamic_cast<UdpSocket*>(files[at].get()) == nullptr)
+    return with_errno(-EBADF);
   const Endpoint local = file_as<Socket>(descriptor).local();
   const sockaddr_in own{AF_INET, htons(local.port), {htonl(local.ip)}, {}};
   *size = sizeof own;

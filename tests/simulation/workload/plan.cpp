@@ -46,7 +46,7 @@ void draw_work(Plan& plan) {
   if (plan.has_sets && uses("sets of majority keys", 0.3))
     plan.keys[0] = plan.keys[1] = Usage::majority;
   plan.processes = one_of({2U, 3U, 3U, 4U});
-  plan.threads = one_of({1, 1, 2, 3});
+  plan.threads = one_of({1, 1, 1, 2, 2, 3, 3, 5});
   plan.longest_lease = one_of({400ms, 400ms, 2'000ms, 2'000ms, 4'000ms, 10'000ms});
   plan.longest_work = one_of<Time>({plan.longest_lease / 2, 2 * plan.longest_lease});
   plan.longest_pause = one_of<Time>({plan.longest_work / 4, 4 * plan.longest_work});

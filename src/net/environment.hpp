@@ -1,4 +1,4 @@
-// The environment variable MEMCACHEDLOCK_NOTIFY.
+// The environment variables for notifications and TLS.
 #pragma once
 
 namespace memcachedlock::detail {
@@ -6,5 +6,7 @@ namespace memcachedlock::detail {
 /// Whether the environment switches notifications off. An unknown value does so too, because the
 /// switch is a defence against forged grants. The first such call writes a warning.
 bool notifications_are_off();
+/// Whether the environment switches them on explicitly.
+bool notifications_are_asked_for();
 
 }  // namespace memcachedlock::detail

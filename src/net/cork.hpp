@@ -1,0 +1,28 @@
+// Joins the small writes of libmemcached, which calls send() for each command, into one packet.
+#pragma once
+
+#include <cstdint>
+
+#include "memcachedlock/servers.hpp"
+
+namespace memcachedlock::detail {
+
+/// Returns the descriptor of this process's TCP connection from a port to a numeric address; -1 if
+/// there is none. It is searched for, because libmemcached does not give out its socket.
+[[nodiscard]] int find_connection(std::uint16_t own_port, const ServerAddress& peer);
+
+/// Holds back what is written to a TCP socket, until this object ends. Does nothing for -1.
+class Cork {
+ public:
+  explicit Cork(int descriptor) noexcept : descriptor_(descriptor) { set(1); }
+  ~Cork() { set(0); }
+  Cork(const Cork&) = delete;
+  Cork& operator=(const Cork&) = delete;
+
+ private:
+  void set(int is_on) const noexcept;
+
+  const int descriptor_;
+};
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,81 @@
+#include "net/environment.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <atomic>
+#include <cstdlib>
+#include <initializer_list>
+#include <string>
+#include <string_view>
+
+#include "base/standard_error.hpp"
+#include "base/text.hpp"
+#include "memcachedlock/client_options.hpp"
+#include "platform/thread_guards.hpp"
+
+namespace memcachedlock {
+
+namespace {
+
+enum class Switch { unset, on, off, unknown };
+
+std::string variable(const char* name) {
+  const char* const value = std::getenv(name);  // NOLINT(concurrency-mt-unsafe)
+  return value != nullptr ? value : "";
+}
+
+Switch switch_in(const std::string& setting) {
+  const std::string value = detail::lower_case(detail::bare(setting));
+  const auto is_one_of = [&](std::initializer_list<std::string_view> words) {
+    return std::find(words.begin(), words.end(), value) != words.end();
+  };
+  if (value.empty()) return Switch::unset;
+  if (is_one_of({"on", "true", "yes", "y", "1", "enabled"})) return Switch::on;
+  return is_one_of({"off", "false", "no", "n", "0", "disabled"}) ? Switch::off : Switch::unknown;
+}
+
+}  // namespace
+
+std::optional<TlsOptions> tls_from_environment() {
+  const TlsOptions tls{variable("MEMCACHEDLOCK_TLS_CA"), variable("MEMCACHEDLOCK_TLS_CERT"),
+                       variable("MEMCACHEDLOCK_TLS_KEY"), variable("MEMCACHEDLOCK_TLS_NAME")};
+  const std::string setting = variable("MEMCACHEDLOCK_TLS");
+  const Switch wish = switch_in(setting);
+  if (wish == Switch::unknown) {
+    throw InvalidOption(
+        fmt::format("MEMCACHEDLOCK_TLS is \"{}\"; it must be on or off", detail::excerpt(setting)));
+  }
+  if (wish != Switch::on && tls == TlsOptions{}) return std::nullopt;
+  if (wish == Switch::off) {
+    throw InvalidOption(
+        "MEMCACHEDLOCK_TLS is off, but MEMCACHEDLOCK_TLS_CA, _CERT, _KEY or _NAME is set; unset "
+        "one of them");
+  }
+  return tls;
+}
+
+}  // namespace memcachedlock
+
+namespace memcachedlock::detail {
+
+bool notifications_are_asked_for() {
+  return switch_in(variable("MEMCACHEDLOCK_NOTIFY")) == Switch::on;
+}
+
+bool notifications_are_off() {
+  const std::string setting = variable("MEMCACHEDLOCK_NOTIFY");
+  const Switch wish = switch_in(setting);
+  if (wish == Switch::unset || wish == Switch::on) return false;
+  static constinit std::atomic<bool> has_warned{false};
+  if (wish == Switch::unknown && !has_warned.exchange(true)) {
+    const NoCancellation meanwhile;
+    log_to_standard_error(
+        fmt::format("memcachedlock: MEMCACHEDLOCK_NOTIFY is \"{}\", neither on nor off; "
+                    "notifications are off\n",
+                    excerpt(setting)));
+  }
+  return true;
+}
+
+}  // namespace memcachedlock::detail

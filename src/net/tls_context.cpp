@@ -1,0 +1,142 @@
+#include "net/tls_context.hpp"
+
+#include <fmt/format.h>
+#include <openssl/err.h>
+#include <openssl/ssl.h>
+#include <sys/stat.h>
+
+#include <array>
+#include <map>
+#include <new>
+#include <system_error>
+#include <utility>
+
+#include "base/failure.hpp"
+#include "base/text.hpp"
+#include "memcachedlock/detail/visible.hpp"
+#include "platform/mutex.hpp"
+#include "platform/process.hpp"
+#include "platform/thread_guards.hpp"
+
+namespace memcachedlock::detail {
+
+namespace {
+
+using TlsFiles = std::array<std::string, 3>;
+
+/// Returns a text that changes when one of the files is written or replaced.
+std::string version_of(const TlsFiles& files) {
+  std::string all;
+  for (const std::string& file : files) {
+    struct stat found {};
+    if (stat(file.c_str(), &found) != 0) continue;
+    all += fmt::format("{} {} {}.{};", found.st_ino, found.st_size, found.st_ctim.tv_sec,
+                       found.st_ctim.tv_nsec);
+  }
+  return all;
+}
+
+std::shared_ptr<SSL_CTX> read_context(const TlsOptions& tls) {
+  std::shared_ptr<SSL_CTX> owner(SSL_CTX_new(TLS_client_method()), &SSL_CTX_free);
+  SSL_CTX* const context = owner.get();
+  if (context == nullptr) throw std::bad_alloc();
+  const auto check = [](int result, const std::string& file, std::string_view content) {
+    if (result == 1) return;
+    throw Failure(
+        Failure::Kind::tls,
+        fmt::format("the file \"{}\" can't be used for TLS ({}): give a readable file with "
+                    "{} in PEM format",
+                    visible(file), InOpenSsl::reason(), content));
+  };
+  if (SSL_CTX_get_min_proto_version(context) < TLS1_2_VERSION)
+    SSL_CTX_set_min_proto_version(context, TLS1_2_VERSION);
+  SSL_CTX_set_options(context, SSL_OP_NO_RENEGOTIATION);
+  SSL_CTX_set_verify(context, SSL_VERIFY_PEER, nullptr);
+  check(tls.ca_file.empty() ? SSL_CTX_set_default_verify_paths(context)
+                            : SSL_CTX_load_verify_locations(context, tls.ca_file.c_str(), nullptr),
+        tls.ca_file, "the certificates of authorities");
+  if (tls.certificate_file.empty()) return owner;
+  SSL_CTX_set_default_passwd_cb(context, [](char*, int, int, void*) { return 0; });  // no prompt
+  check(SSL_CTX_use_certificate_chain_file(context, tls.certificate_file.c_str()),
+        tls.certificate_file, "the client's certificate");
+  const std::string& key = tls.key_file.empty() ? tls.certificate_file : tls.key_file;
+  const bool fits = SSL_CTX_use_PrivateKey_file(context, key.c_str(), SSL_FILETYPE_PEM) == 1 &&
+                    SSL_CTX_check_private_key(context) == 1;
+  check(fits ? 1 : 0, key, "the key of the client's certificate, without a passphrase,");
+  return owner;
+}
+
+enum class IfUnusable { keep_former, fail };
+
+std::shared_ptr<SSL_CTX> context_of(const TlsOptions& tls, IfUnusable choice) {
+  struct Known {
+    std::string version;
+    std::shared_ptr<SSL_CTX> context;
+  };
+  struct Contexts {
+    Mutex mutex;
+    std::map<TlsFiles, Known> by_files MCL_GUARDED_BY(mutex);
+  };
+  static constinit PerProcessForever<Contexts> contexts;
+  const NoCancellation meanwhile;
+  const TlsFiles files{tls.ca_file, tls.certificate_file, tls.key_file};
+  std::string version = version_of(files);
+  Contexts& all = contexts.get();
+  const MutexLock lock(all.mutex);
+  Known& known = all.by_files[files];
+  try {
+    if (!known.context || known.version != version) known = {std::move(version), read_context(tls)};
+  } catch (const Failure&) {
+    if (!known.context || choice == IfUnusable::fail) throw;
+    ERR_clear_error();
+  }
+  return known.context;
+}
+
+}  // namespace
+
+// Without OpenSSL's handler for exit(), because locks are still released after it.
+InOpenSsl::InOpenSsl() noexcept
+    : is_usable_(OPENSSL_init_ssl(OPENSSL_INIT_NO_ATEXIT, nullptr) == 1) {
+  if (is_usable_ && ERR_peek_error() != 0) ERR_clear_error();
+}
+
+InOpenSsl::~InOpenSsl() {
+  if (is_usable_ && ERR_peek_error() != 0) ERR_clear_error();
+}
+
+std::string InOpenSsl::reason() {
+  const auto code = ERR_peek_error();
+  if (ERR_GET_LIB(code) == ERR_LIB_SYS)
+    return std::generic_category().message(ERR_GET_REASON(code));
+  const char* const text = ERR_reason_error_string(code);
+  return text != nullptr ? text : "no reason is known";
+}
+
+std::shared_ptr<SSL_CTX> tls_context(const TlsOptions& tls, const InOpenSsl& /*in_openssl*/) {
+  return context_of(tls, IfUnusable::keep_former);
+}
+
+void check_tls(const TlsOptions& tls) {
+  if (tls.certificate_file.empty() && !tls.key_file.empty()) {
+    throw InvalidOption("TlsOptions::key_file needs TlsOptions::certificate_file");
+  }
+  if ((tls.ca_file + tls.certificate_file + tls.key_file + tls.server_name).find('\0') !=
+      std::string::npos) {
+    throw InvalidOption("the texts of ClientOptions::tls can't hold a NUL byte");
+  }
+  constexpr std::size_t longest_host = 253;
+  // OpenSSL takes a name that begins with a dot for all names below it.
+  if (tls.server_name.size() > longest_host || tls.server_name.starts_with('.')) {
+    throw InvalidOption(
+        fmt::format("TlsOptions::server_name is \"{}\"; it must be a host name or an address",
+                    excerpt(tls.server_name)));
+  }
+  try {
+    if (const InOpenSsl in_openssl; in_openssl.is_usable()) (void)context_of(tls, IfUnusable::fail);
+  } catch (const Failure& failure) {
+    throw InvalidOption(failure.what());
+  }
+}
+
+}  // namespace memcachedlock::detail

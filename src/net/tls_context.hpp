@@ -1,0 +1,40 @@
+// OpenSSL's settings for one TlsOptions, which are read again when their files change.
+#pragma once
+
+#include <memory>
+#include <string>
+
+#include "memcachedlock/client_options.hpp"
+#include "platform/fork_gate.hpp"
+
+struct ssl_ctx_st;
+
+namespace memcachedlock::detail {
+
+/// Must live during each call of OpenSSL.
+class InOpenSsl {
+ public:
+  InOpenSsl() noexcept;
+  /// Leaves no error behind, because the program may use OpenSSL in this thread too.
+  ~InOpenSsl();
+  InOpenSsl(const InOpenSsl&) = delete;
+  InOpenSsl& operator=(const InOpenSsl&) = delete;
+
+  /// False once the program has ended OpenSSL, as the process exits. No call is allowed then.
+  [[nodiscard]] bool is_usable() const noexcept { return is_usable_; }
+  /// Returns the reason of the first error in this thread.
+  [[nodiscard]] static std::string reason();
+
+ private:
+  const NoFork no_fork_;
+  const bool is_usable_;
+};
+
+/// Returns the context for new connections. While changed files can't be used, for example between
+/// the renewals of a certificate and its key, returns the former one. Throws Failure.
+std::shared_ptr<ssl_ctx_st> tls_context(const TlsOptions& tls, const InOpenSsl& in_openssl);
+
+/// Throws InvalidOption if the options or their files can't be used.
+void check_tls(const TlsOptions& tls);
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,184 @@
+#include "net/tls_relay.hpp"
+
+#include <arpa/inet.h>
+#include <fmt/format.h>
+#include <netinet/in.h>
+#include <netinet/tcp.h>
+#include <poll.h>
+#include <sys/epoll.h>
+#include <sys/socket.h>
+
+#include <array>
+#include <cassert>
+#include <cerrno>
+#include <limits>
+#include <system_error>
+#include <utility>
+
+#include "platform/scheduler.hpp"
+#include "platform/thread_guards.hpp"
+
+namespace memcachedlock::detail {
+
+namespace {
+
+using std::chrono::milliseconds;
+
+constexpr milliseconds relay_idle_time{10'000};
+
+void set_option(int descriptor, int level, int name, int value) {
+  setsockopt(descriptor, level, name, &value, sizeof value);
+}
+
+int control_epoll(const Descriptor& epoll, int operation, int descriptor, std::uint32_t events) {
+  epoll_event event{events, {.fd = descriptor}};
+  return epoll_ctl(epoll.get(), operation, descriptor, &event);
+}
+
+}  // namespace
+
+TlsRelay::TlsRelay(const ServerAddress& address, const TlsOptions& tls,
+                   const ClientOptions& options, std::function<std::uint16_t()> own_port)
+    : limit_(options.operation_timeout),
+      own_port_(std::move(own_port)),
+      server_(address, tls, options.connect_timeout),
+      listener_(socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0)),
+      epoll_(epoll_create1(EPOLL_CLOEXEC)) {
+  // Firewalls forget connections that were idle for some minutes.
+  set_option(server_.descriptor(), SOL_SOCKET, SO_KEEPALIVE, 1);
+  set_option(server_.descriptor(), IPPROTO_TCP, TCP_KEEPIDLE, 30);
+  sockaddr_in own{AF_INET, 0, {htonl(INADDR_LOOPBACK)}, {}};
+  socklen_t size = sizeof own;
+  if (bind(listener_.get(), reinterpret_cast<sockaddr*>(&own), size) != 0 ||
+      listen(listener_.get(), SOMAXCONN) != 0 ||
+      getsockname(listener_.get(), reinterpret_cast<sockaddr*>(&own), &size) != 0 ||
+      control_epoll(epoll_, EPOLL_CTL_ADD, listener_.get(), EPOLLIN) != 0) {
+    raise_errno(errno);
+  }
+  port_ = ntohs(own.sin_port);
+}
+
+TlsRelay::~TlsRelay() {
+  const NoCancellation meanwhile;
+  // This wakes the thread, and ends the connection even if a forked child has a copy of it.
+  shutdown(server_.descriptor(), SHUT_RDWR);
+  {
+    const MutexLock lock(mutex_);
+    end();
+  }
+  shutdown(listener_.get(),
+           SHUT_RDWR);  // not before, because another program could get the port then
+  if (thread_.joinable()) thread_.join();
+}
+
+void TlsRelay::end() noexcept {
+  has_ended_.store(true);
+  shutdown(local_.get(), SHUT_RDWR);
+}
+
+void TlsRelay::begin() {
+  const MutexLock lock(mutex_);
+  if (has_ended_.load())
+    throw failure_.value_or(Failure(Failure::Kind::disconnected, "the connection is closed"));
+  needed_until_ = Clock::now() + 2 * limit_ + relay_idle_time;
+  if (is_running_) return;
+  if (thread_.joinable()) thread_.join();
+  try {
+    const SignalMask none;  // the new thread inherits the mask, and so gets no signals
+    thread_ = std::thread([this] { run(); });
+  } catch (const std::system_error& error) {
+    throw Failure(Failure::Kind::disconnected,
+                  fmt::format("no thread can be made for TLS ({}); raise the limit of threads",
+                              error.what()));
+  }
+  is_running_ = true;
+  Scheduler::count_other_thread(true);
+}
+
+void TlsRelay::run() noexcept {
+  for (;;) {
+    epoll_event event{};
+    const int ready =
+        epoll_wait(epoll_.get(), &event, 1, static_cast<int>(relay_idle_time.count()));
+    const MutexLock lock(mutex_);
+    const auto now = Clock::now();
+    try {
+      if (ready > 0 && !has_ended_.load()) {
+        if (event.data.fd == listener_.get()) accept_one();
+        if (event.data.fd == local_.get()) (void)pass_request(now + limit_);
+        if (event.data.fd == server_.descriptor()) (void)pass_answer(now + limit_);
+      }
+    } catch (const Failure& failure) {
+      failure_ = failure;
+      end();
+    } catch (const std::exception&) {  // no memory
+      end();
+    }
+    if (has_ended_.load() || now >= needed_until_) {
+      is_running_ = false;
+      return Scheduler::count_other_thread(false);
+    }
+  }
+}
+
+/// Any user of this host can connect, but only libmemcached may use our certificate.
+void TlsRelay::accept_one() {
+  sockaddr_in peer{};
+  socklen_t size = sizeof peer;
+  const int number = accept4(listener_.get(), reinterpret_cast<sockaddr*>(&peer), &size,
+                             SOCK_CLOEXEC | SOCK_NONBLOCK);
+  if (number < 0 && (errno == EAGAIN || errno == ECONNABORTED)) return;
+  Descriptor accepted(number);
+  constexpr auto not_connected = std::numeric_limits<std::uint16_t>::max();  // says `own_port_`
+  const std::uint16_t port = ntohs(peer.sin_port);
+  if (local_.get() >= 0 || peer.sin_addr.s_addr != htonl(INADDR_LOOPBACK) ||
+      port == not_connected || port != own_port_())
+    return;
+  local_ = std::move(accepted);
+  set_option(local_.get(), IPPROTO_TCP, TCP_NODELAY, 1);
+  listen_for(EPOLLIN, EPOLL_CTL_ADD);
+}
+
+void TlsRelay::listen_for(std::uint32_t events, int operation) noexcept {
+  for (const int descriptor : {local_.get(), server_.descriptor()}) {
+    if (control_epoll(epoll_, operation, descriptor, events) != 0) end();
+  }
+}
+
+bool TlsRelay::pass_request(Clock::time_point deadline) {
+  bytes_.clear();
+  if (!local_.receive_now(bytes_)) end();
+  server_.send(bytes_, deadline);
+  return !bytes_.empty();
+}
+
+bool TlsRelay::pass_answer(Clock::time_point deadline) {
+  bytes_.clear();
+  const bool is_open = server_.receive_now(bytes_);
+  local_.send(bytes_, deadline);
+  if (!is_open) end();
+  return !bytes_.empty();
+}
+
+void TlsRelay::pass_on(const std::function<void()>& write, Until until, milliseconds limit) {
+  const MutexLock lock(mutex_);
+  if (has_ended_.load()) throw Failure(Failure::Kind::disconnected, "the connection is closed");
+  assert(local_.get() >= 0);
+  listen_for(0, EPOLL_CTL_MOD);
+  // After an exception the connection is not used again.
+  write();
+  const auto deadline = Clock::now() + limit;
+  for (bool is_done = pass_request(deadline) && until == Until::sent;
+       !is_done && !has_ended_.load();) {
+    const auto left = std::chrono::ceil<milliseconds>(deadline - Clock::now());
+    if (left.count() <= 0)
+      throw Failure(Failure::Kind::timeout, fmt::format("no answer within {} ms", limit.count()));
+    std::array ends{pollfd{local_.get(), POLLIN, 0}, pollfd{server_.descriptor(), POLLIN, 0}};
+    poll(ends.data(), ends.size(), static_cast<int>(left.count()));
+    if (ends[0].revents != 0) is_done = pass_request(deadline) && until == Until::sent;
+    if (ends[1].revents != 0 && pass_answer(deadline) && until == Until::answered) is_done = true;
+  }
+  listen_for(EPOLLIN, EPOLL_CTL_MOD);
+}
+
+}  // namespace memcachedlock::detail

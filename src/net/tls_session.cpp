@@ -1,0 +1,166 @@
+#include "net/tls_session.hpp"
+
+#include <fmt/format.h>
+#include <openssl/err.h>
+#include <openssl/ssl.h>
+#include <openssl/x509v3.h>
+
+#include <array>
+#include <ctime>
+#include <new>
+
+#include "base/failure.hpp"
+#include "memcachedlock/detail/visible.hpp"
+#include "net/tls_context.hpp"
+
+namespace memcachedlock::detail {
+
+namespace {
+
+/// An InOpenSsl that throws if OpenSSL can't be used.
+struct UsingOpenSsl : InOpenSsl {
+  UsingOpenSsl() {
+    if (!is_usable()) throw Failure(Failure::Kind::disconnected, "OpenSSL has been shut down");
+  }
+};
+
+std::string certificate_advice(long verdict, const std::string& name) {
+  switch (verdict) {
+    case X509_V_ERR_HOSTNAME_MISMATCH:
+    case X509_V_ERR_IP_ADDRESS_MISMATCH:
+      return fmt::format(
+          "it is not for the name \"{}\"; list the server by a name that its "
+          "certificate has, or give that as TlsOptions::server_name",
+          visible(name));
+    case X509_V_ERR_CERT_HAS_EXPIRED:
+    case X509_V_ERR_CERT_NOT_YET_VALID:
+      return "renew it, or correct the clock of this host";
+    case X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT:
+    case X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY:
+    case X509_V_ERR_UNABLE_TO_VERIFY_LEAF_SIGNATURE:
+    case X509_V_ERR_DEPTH_ZERO_SELF_SIGNED_CERT:
+    case X509_V_ERR_SELF_SIGNED_CERT_IN_CHAIN:
+      return "its authority is unknown; give that authority's certificate as TlsOptions::ca_file";
+    default:
+      return "give the server another one";
+  }
+}
+
+/// Returns what the error of OpenSSL with this reason means for the user; null if nothing is known.
+const char* meaning_of(int reason) {
+  switch (reason) {
+    case SSL_R_WRONG_VERSION_NUMBER:
+    case SSL_R_PACKET_LENGTH_TOO_LONG:
+      return "speaks no TLS ({}): start memcached with -Z, or switch TLS off for this client";
+    case SSL_R_TLSV13_ALERT_CERTIFICATE_REQUIRED:
+    case SSL_R_SSLV3_ALERT_HANDSHAKE_FAILURE:
+      return "has refused the TLS handshake ({}): if it wants a client certificate, give "
+             "TlsOptions::certificate_file and TlsOptions::key_file";
+    case SSL_R_TLSV1_ALERT_UNKNOWN_CA:
+    case SSL_R_SSLV3_ALERT_BAD_CERTIFICATE:
+    case SSL_R_SSLV3_ALERT_CERTIFICATE_EXPIRED:
+    case SSL_R_SSLV3_ALERT_CERTIFICATE_REVOKED:
+    case SSL_R_SSLV3_ALERT_CERTIFICATE_UNKNOWN:
+    case SSL_R_SSLV3_ALERT_UNSUPPORTED_CERTIFICATE:
+      return "has refused this client's TLS certificate ({}): give a valid one as "
+             "TlsOptions::certificate_file, from an authority that the server knows";
+    case SSL_R_TLSV1_ALERT_PROTOCOL_VERSION:
+    case SSL_R_UNSUPPORTED_PROTOCOL:
+      return "speaks only an old version of TLS ({}): let it speak TLS 1.2 or later";
+    default:
+      return nullptr;
+  }
+}
+
+std::optional<std::chrono::sys_seconds> end_of_certificate(const X509* certificate) {
+  std::tm end{};
+  if (certificate == nullptr || ASN1_TIME_to_tm(X509_get0_notAfter(certificate), &end) != 1)
+    return std::nullopt;
+  using namespace std::chrono;
+  const sys_days date = year(end.tm_year + 1900) / (end.tm_mon + 1) / end.tm_mday;
+  return date + hours(end.tm_hour) + minutes(end.tm_min) + seconds(end.tm_sec);
+}
+
+}  // namespace
+
+void TlsSession::Free::operator()(SSL* ssl) const noexcept {
+  if (const InOpenSsl in_openssl; in_openssl.is_usable()) SSL_free(ssl);
+}
+
+TlsSession::TlsSession(const TlsOptions& tls) : name_(tls.server_name) {
+  const UsingOpenSsl in_openssl;
+  ssl_.reset(SSL_new(tls_context(tls, in_openssl).get()));
+  SSL* const ssl = ssl_.get();
+  if (ssl == nullptr) throw std::bad_alloc();
+  SSL_set_bio(ssl, BIO_new(BIO_s_mem()), BIO_new(BIO_s_mem()));
+  if (SSL_get_rbio(ssl) == nullptr || SSL_get_wbio(ssl) == nullptr) throw std::bad_alloc();
+  SSL_set_connect_state(ssl);
+  SSL_set_hostflags(ssl, X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS);
+  const std::string address = name_.substr(0, name_.find('%'));  // without the scope of IPv6
+  if (X509_VERIFY_PARAM_set1_ip_asc(SSL_get0_param(ssl), address.c_str()) == 1) return;
+  std::string name = name_.ends_with('.') ? name_.substr(0, name_.size() - 1) : name_;
+  // With an empty name, or one that begins with a dot, OpenSSL would accept other names too.
+  if (name.empty() || name.front() == '.' || SSL_set1_host(ssl, name.c_str()) != 1 ||
+      SSL_ctrl(ssl, SSL_CTRL_SET_TLSEXT_HOSTNAME, TLSEXT_NAMETYPE_host_name, name.data()) != 1) {
+    throw Failure(
+        Failure::Kind::tls,
+        fmt::format("can't be verified by the name \"{}\": give another as TlsOptions::server_name",
+                    visible(name_)));
+  }
+}
+
+void TlsSession::fail() const {
+  if (const long verdict = SSL_get_verify_result(ssl_.get()); verdict != X509_V_OK) {
+    throw Failure(Failure::Kind::tls, fmt::format("has a TLS certificate that is refused ({}): {}",
+                                                  X509_verify_cert_error_string(verdict),
+                                                  certificate_advice(verdict, name_)));
+  }
+  if (const char* const meaning = meaning_of(ERR_GET_REASON(ERR_peek_error())))
+    throw Failure(Failure::Kind::tls, fmt::format(fmt::runtime(meaning), InOpenSsl::reason()));
+  throw Failure(Failure::Kind::disconnected,
+                fmt::format("TLS has failed ({}); see the log of memcached", InOpenSsl::reason()));
+}
+
+bool TlsSession::decrypt(std::string_view bytes, std::string& text) {
+  const UsingOpenSsl in_openssl;
+  SSL* const ssl = ssl_.get();
+  const int size = static_cast<int>(bytes.size());
+  if (size > 0 && BIO_write(SSL_get_rbio(ssl), bytes.data(), size) != size) throw std::bad_alloc();
+  std::array<char, 16'384> plain;  // NOLINT(*-member-init): only what was written is read
+  int count = 0;
+  while ((count = SSL_read(ssl, plain.data(), plain.size())) > 0)
+    text.append(plain.data(), static_cast<std::size_t>(count));
+  const int why = SSL_get_error(ssl, count);
+  if (why != SSL_ERROR_WANT_READ && why != SSL_ERROR_ZERO_RETURN) fail();
+  is_established_ = is_established_ || SSL_is_init_finished(ssl) == 1;
+  return why == SSL_ERROR_WANT_READ;
+}
+
+void TlsSession::encrypt(std::string_view text) {
+  const UsingOpenSsl in_openssl;
+  const int size = static_cast<int>(text.size());
+  if (size > 0 && SSL_write(ssl_.get(), text.data(), size) != size) fail();
+}
+
+std::string TlsSession::take_output() {
+  const UsingOpenSsl in_openssl;
+  BIO* const output = SSL_get_wbio(ssl_.get());
+  std::string bytes(BIO_ctrl_pending(output), '\0');
+  if (!bytes.empty()) BIO_read(output, bytes.data(), static_cast<int>(bytes.size()));
+  return bytes;
+}
+
+CertificateEnds TlsSession::certificate_ends() const {
+  const UsingOpenSsl in_openssl;
+  const auto* const chain = SSL_get0_verified_chain(ssl_.get());
+  return {end_of_certificate(chain != nullptr ? sk_X509_value(chain, 0) : nullptr),
+          end_of_certificate(SSL_get_certificate(ssl_.get()))};
+}
+
+std::optional<TlsOptions> tls_for(const ServerAddress& server, const ClientOptions& options) {
+  std::optional<TlsOptions> tls = server.is_unix_socket() ? std::nullopt : options.tls;
+  if (tls && tls->server_name.empty()) tls->server_name = server.host;
+  return tls;
+}
+
+}  // namespace memcachedlock::detail

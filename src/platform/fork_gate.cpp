@@ -1,0 +1,46 @@
+#include "platform/fork_gate.hpp"
+
+#include <atomic>
+#include <chrono>
+#include <ctime>
+#include <new>
+
+#include "platform/clock.hpp"
+#include "platform/mutex.hpp"
+
+namespace memcachedlock::detail {
+
+namespace {
+
+constinit Mutex none_during_a_fork;
+std::atomic<int> running{0};
+std::atomic<Clock::rep> last_began{0};
+
+}  // namespace
+
+NoFork::NoFork() noexcept {
+  const MutexLock lock(none_during_a_fork);
+  last_began = Clock::now().time_since_epoch().count();
+  ++running;
+}
+
+NoFork::~NoFork() { --running; }
+
+void NoFork::pause_all() noexcept MCL_NO_ANALYSIS {
+  none_during_a_fork.lock();
+  using std::chrono::milliseconds;
+  constexpr Clock::duration longest = milliseconds(300);
+  constexpr timespec pause{0, 1'000'000};
+  while (running > 0 && Clock::now().time_since_epoch().count() - last_began < longest.count()) {
+    nanosleep(&pause, nullptr);
+  }
+}
+
+void NoFork::resume_all() noexcept MCL_NO_ANALYSIS { none_during_a_fork.unlock(); }
+
+void NoFork::forget_all() noexcept {
+  new (&none_during_a_fork) Mutex;
+  running = 0;
+}
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,52 @@
+// A semaphore by which one thread wakes another.
+#pragma once
+
+#include <semaphore.h>
+
+#include <cerrno>
+#include <chrono>
+#include <ctime>
+
+namespace memcachedlock::detail {
+
+/// Unlike a condition variable, it needs no mutex, at which the woken thread would block again.
+/// That thread may destroy it at once. The std::counting_semaphore of libstdc++ can miss a release.
+class Semaphore {
+ public:
+  Semaphore() noexcept { sem_init(&semaphore_, 0, 0); }
+  ~Semaphore() { sem_destroy(&semaphore_); }
+  Semaphore(const Semaphore&) = delete;
+  Semaphore& operator=(const Semaphore&) = delete;
+
+  void post() noexcept { sem_post(&semaphore_); }
+  void wait() {
+    while (sem_wait(&semaphore_) != 0) {
+    }
+  }
+  /// Returns false if `limit` has passed.
+  [[nodiscard]] bool wait_for(std::chrono::nanoseconds limit) {
+    timespec end{};
+    clock_gettime(clock_id, &end);
+    constexpr long second = 1'000'000'000;
+    const auto nanoseconds = end.tv_nsec + limit.count();
+    end.tv_sec += static_cast<time_t>(nanoseconds / second);
+    end.tv_nsec = static_cast<long>(nanoseconds % second);
+    while (wait_until(end) != 0) {
+      if (errno != EINTR) return false;
+    }
+    return true;
+  }
+
+ private:
+#if defined(__GLIBC__) && __GLIBC__ * 100 + __GLIBC_MINOR__ >= 230
+  static constexpr clockid_t clock_id = CLOCK_MONOTONIC;
+  int wait_until(const timespec& end) { return sem_clockwait(&semaphore_, clock_id, &end); }
+#else
+  static constexpr clockid_t clock_id = CLOCK_REALTIME;
+  int wait_until(const timespec& end) { return sem_timedwait(&semaphore_, &end); }
+#endif
+
+  sem_t semaphore_{};
+};
+
+}  // namespace memcachedlock::detail

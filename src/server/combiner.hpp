@@ -1,0 +1,107 @@
+// Lets threads share a request while all connections are in use.
+#pragma once
+
+#include <array>
+#include <atomic>
+#include <cstddef>
+#include <exception>
+#include <list>
+#include <span>
+
+#include "platform/clock.hpp"
+#include "platform/mutex.hpp"
+#include "platform/semaphore.hpp"
+
+namespace memcachedlock::detail {
+
+/// Up to `lanes` threads send at a time. Further threads queue, and the first of them then sends
+/// the jobs of up to `most`. No job waits for a batch to fill, and there is no thread or timer.
+///
+/// Thread safe. The threads must not be cancelled.
+template <class Job, std::size_t most>
+class Combiner {
+ public:
+  explicit Combiner(std::size_t lanes) : lanes_(lanes) {}
+
+  /// Whether a job would have to queue.
+  [[nodiscard]] bool is_busy() const noexcept { return senders_.load() >= lanes_; }
+
+  /// Returns true once this or another thread has called its `send` with `job` among a span of
+  /// jobs, and throws what that call has thrown. Returns false if no call has begun within `limit`.
+  template <class Send>
+  bool run(Job& job, Clock::duration limit, const Send& send) {
+    Waiter self(job);
+    if (!enter(self) && !wait(self, limit)) return false;
+    if (!self.is_sent) lead(self, send);
+    if (self.error) std::rethrow_exception(self.error);
+    return true;
+  }
+
+ private:
+  struct Waiter {
+    explicit Waiter(Job& its_job) : job(its_job) {}
+    Job& job;
+    Semaphore woken;
+    bool is_sent = false;  // a thread that is woken without this has got a lane
+    std::exception_ptr error;
+  };
+
+  /// Takes a lane, or else joins the queue and returns false.
+  bool enter(Waiter& self) {
+    const MutexLock lock(mutex_);
+    if (is_busy()) {
+      queue_.push_back(&self);
+      return false;
+    }
+    ++senders_;
+    return true;
+  }
+
+  bool wait(Waiter& self, Clock::duration limit) {
+    if (self.woken.wait_for(limit)) return true;
+    if (const MutexLock lock(mutex_); queue_.remove(&self) != 0) return false;
+    self.woken.wait();  // the job is being sent, within the limit of that request
+    return true;
+  }
+
+  template <class Send>
+  void lead(Waiter& self, const Send& send) {
+    std::array<Waiter*, most> batch;  // NOLINT(*-member-init): only `count` are used
+    std::array<Job*, most> jobs;      // NOLINT(*-member-init)
+    batch[0] = &self;
+    std::size_t count = 1;
+    for (const MutexLock lock(mutex_); count < most && !queue_.empty(); queue_.pop_front())
+      batch[count++] = queue_.front();
+    for (std::size_t at = 0; at < count; ++at) jobs[at] = &batch[at]->job;
+    try {
+      send(std::span<Job* const>(jobs.data(), count));
+    } catch (const std::exception&) {
+      self.error = std::current_exception();
+    }
+    if (Waiter* const next = pass_lane()) next->woken.post();
+    for (Waiter* const other : std::span(batch).subspan(1, count - 1)) {
+      other->is_sent = true;
+      other->error = self.error;
+      other->woken.post();
+    }
+  }
+
+  /// Returns the waiter that gets the caller's lane; null if the lane is free now.
+  Waiter* pass_lane() {
+    const MutexLock lock(mutex_);
+    if (queue_.empty()) {
+      --senders_;
+      return nullptr;
+    }
+    Waiter* const next = queue_.front();
+    queue_.pop_front();
+    return next;
+  }
+
+  const std::size_t lanes_;
+  Mutex mutex_;
+  std::list<Waiter*> queue_ MCL_GUARDED_BY(mutex_);
+  std::atomic<std::size_t> senders_{0};  // changed under the mutex
+};
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,252 @@
+// threads_benchmark [ROUNDS [MILLISECONDS]]: many threads or coroutines of one process lock free
+// keys, and one thread does so over TLS. The sides take turns. Each figure is the median over the
+// rounds of the rate, and of its ratio to the first side's rate in the same round.
+#include <fmt/format.h>
+#include <libmemcached-1.0/memcached.h>
+
+#include <atomic>
+#include <condition_variable>
+#include <fstream>
+#include <functional>
+#include <memcachedlock/memcachedlock.hpp>
+#include <mutex>
+#include <thread>
+
+#ifdef WITH_HIREDIS
+#include <hiredis/hiredis.h>
+#endif
+#ifdef WITH_ASIO
+#include <boost/asio.hpp>
+#include <memcachedlock/asio.hpp>
+#endif
+
+#include "delay_line.hpp"
+#include "measure.hpp"
+#include "support/certificates.hpp"
+#include "support/local_server.hpp"
+#include "support/patient_client.hpp"
+
+namespace {
+
+namespace mcl = memcachedlock;
+using namespace std::chrono_literals;
+using Clock = std::chrono::steady_clock;
+
+int rounds = 5;
+std::chrono::milliseconds length = 500ms;
+
+/// Locks until the given time, and returns how often.
+struct Contestant {
+  std::string name;
+  std::function<long(Clock::time_point end)> run;
+};
+using Step = std::function<void()>;
+
+void expect(bool is_well) {
+  if (!is_well) throw std::runtime_error("a command has failed");
+}
+
+/// `make` returns what one thread does for each lock, given its key.
+Contestant in_threads(std::string name, int count, const std::function<Step(std::string)>& make) {
+  std::vector<Step> steps;
+  for (int number = 0; number < count; ++number) steps.push_back(make(new_key()));
+  return {std::move(name), [steps](Clock::time_point end) {
+            std::atomic<long> done{0};
+            std::vector<std::jthread> threads;
+            for (const Step& step : steps) {
+              threads.emplace_back([&] {
+                std::this_thread::sleep_until(end - length);
+                long own = 0;
+                for (; Clock::now() < end; ++own) step();
+                done += own;
+              });
+            }
+            threads.clear();
+            return done.load();
+          }};
+}
+
+Contestant bare(int threads, int port) {
+  return in_threads("add + delete", threads, [port](const std::string& key) -> Step {
+    const std::shared_ptr<memcached_st> own(memcached_create(nullptr), &memcached_free);
+    memcached_server_add(own.get(), "127.0.0.1", static_cast<in_port_t>(port));
+    memcached_behavior_set(own.get(), MEMCACHED_BEHAVIOR_TCP_NODELAY, 1);
+    return [own, key] {
+      expect(memcached_add(own.get(), key.data(), key.size(), "token", 5, 30, 0) ==
+             MEMCACHED_SUCCESS);
+      expect(memcached_delete(own.get(), key.data(), key.size(), 0) == MEMCACHED_SUCCESS);
+    };
+  });
+}
+
+mcl::MemcachedClient client_at(int port, std::optional<mcl::TlsOptions> tls = {}) {
+  return patient_client(
+      fmt::format("127.0.0.1:{}", port),
+      {.restart_window = 0s, .prefix = fmt::format("{}:", port), .tls = std::move(tls)});
+}
+
+Contestant unlocking(std::string name, int threads, const mcl::MemcachedClient& client) {
+  return in_threads(std::move(name), threads, [&](const std::string& key) -> Step {
+    return [lock = std::make_shared<mcl::Lock>(client, key)] { const std::lock_guard held(*lock); };
+  });
+}
+
+Contestant wrapped(std::string name, int threads, const mcl::MemcachedClient& client) {
+  return in_threads(std::move(name), threads, [&](const std::string& key) -> Step {
+    return mcl::with_lock(
+        client, [key] { return key; }, [] {});
+  });
+}
+
+#ifdef WITH_HIREDIS
+/// `SET NX PX`, and a script that deletes the key if it has our token, over a pool of 8
+/// connections.
+Contestant redis(int threads, int port) {
+  struct Pool {
+    ~Pool() {
+      for (redisContext* const one : idle) redisFree(one);
+    }
+    void ask(std::vector<const char*> words, int type) {
+      std::unique_lock lock(mutex);
+      has_one.wait(lock, [&] { return !idle.empty(); });
+      redisContext* const own = idle.back();
+      idle.pop_back();
+      lock.unlock();
+      auto* const reply = static_cast<redisReply*>(
+          redisCommandArgv(own, static_cast<int>(words.size()), words.data(), nullptr));
+      expect(reply != nullptr && reply->type == type);
+      freeReplyObject(reply);
+      lock.lock();
+      idle.push_back(own);
+      has_one.notify_one();
+    }
+    std::mutex mutex;
+    std::condition_variable has_one;
+    std::vector<redisContext*> idle;
+  };
+  const auto pool = std::make_shared<Pool>();
+  for (int count = 0; count < 8; ++count) pool->idle.push_back(redisConnect("127.0.0.1", port));
+  return in_threads("Redis, 8 connections", threads, [pool](const std::string& key) -> Step {
+    return [pool, key] {
+      pool->ask({"SET", key.c_str(), "token", "NX", "PX", "30000"}, REDIS_REPLY_STATUS);
+      pool->ask({"EVAL",
+                 "if redis.call('get',KEYS[1])==ARGV[1] then return redis.call('del',KEYS[1]) end "
+                 "return 0",
+                 "1", key.c_str(), "token"},
+                REDIS_REPLY_INTEGER);
+    };
+  });
+}
+#endif
+
+#ifdef WITH_ASIO
+boost::asio::awaitable<void> lock_until(mcl::Lock lock, Clock::time_point end, long& done) {
+  namespace asio = boost::asio;
+  const auto loop = co_await asio::this_coro::executor;
+  co_await asio::steady_timer(loop, end - length).async_wait(asio::use_awaitable);
+  for (; Clock::now() < end; ++done) {
+    co_await mcl::async_lock(loop, lock, asio::use_awaitable);
+    (void)co_await mcl::async_release(loop, lock, asio::use_awaitable);
+  }
+}
+
+Contestant coroutines(int count, const mcl::MemcachedClient& client) {
+  return {fmt::format("{} coroutines on one loop", count), [=](Clock::time_point end) {
+            boost::asio::io_context loop;
+            long done = 0;
+            for (int number = 0; number < count; ++number) {
+              co_spawn(loop, lock_until(mcl::Lock(client, new_key()), end, done),
+                       [](const std::exception_ptr& error) { expect(!error); });
+            }
+            loop.run();
+            return done;
+          }};
+}
+#endif
+
+void compare(const std::string& title, const std::vector<Contestant>& all) {
+  struct Figures {
+    double rate;
+    double ratio;
+  };
+  std::vector<std::vector<Figures>> figures(all.size());
+  for (int round = -1; round < rounds; ++round) {  // the first one opens the connections
+    for (std::size_t at = 0; at < all.size(); ++at) {
+      const auto begin = Clock::now() + 50ms;  // when all threads have started
+      const auto count = static_cast<double>(all[at].run(begin + length));
+      const double rate = count / std::chrono::duration<double>(Clock::now() - begin).count();
+      if (round >= 0) figures[at].push_back({rate, at == 0 ? 1 : rate / figures[0].back().rate});
+    }
+  }
+  fmt::print("{}\n", title);
+  for (std::size_t at = 0; at < all.size(); ++at) {
+    fmt::print("  {:32} {:7.0f} locks a second {:6.2f}\n", all[at].name,
+               median(figures[at], &Figures::rate), median(figures[at], &Figures::ratio));
+  }
+}
+
+void compare_threads(int threads, bool is_delayed) {
+  const LocalServer server;
+  std::deque<DelayLine> lines;
+  const auto through_line = [&](int port) {
+    return is_delayed ? lines.emplace_back(port, 1ms).port() : port;
+  };
+  const int port = through_line(server.port());
+  [[maybe_unused]] const char* const redis_port = std::getenv("REDIS_PORT");
+  std::vector<Contestant> all{bare(threads, port),
+                              unlocking("lock() + unlock()", threads, client_at(port)),
+                              wrapped("with_lock", threads, client_at(port))};
+#ifdef WITH_HIREDIS
+  if (redis_port != nullptr) all.push_back(redis(threads, through_line(std::stoi(redis_port))));
+#endif
+#ifdef WITH_ASIO
+  if (threads >= 64) all.push_back(coroutines(brief ? 50 : 1'000, client_at(port)));
+#endif
+  compare(fmt::format("{} threads, {}", threads, is_delayed ? "1 ms of delay" : "loopback"), all);
+}
+
+/// stunnel takes part if it is installed.
+void compare_tls() {
+  const Certificates certificates;
+  const LocalServer plain;
+  const LocalServer server(certificates.arguments());
+  const auto inside = client_at(server.port(), certificates.of_client());
+  std::vector<Contestant> all{unlocking("lock() + unlock(), plain", 1, client_at(plain.port())),
+                              unlocking("lock() + unlock(), TLS", 1, inside),
+                              wrapped("with_lock, TLS", 1, inside)};
+  const int port = reserve_port();
+  std::ofstream(certificates.file("stunnel.conf")) << fmt::format(
+      "foreground = quiet\npid =\nsyslog = no\n[locks]\nclient = yes\naccept = "
+      "127.0.0.1:{}\nconnect = {}\n"
+      "cert = {}\nkey = {}\nCAfile = {}\nverifyChain = yes\nsessionResume = no\n",
+      port, server.address(), certificates.file("client.pem"), certificates.file("client.key"),
+      certificates.file("ca.pem"));
+  const pid_t tunnel = std::system("command -v stunnel >/dev/null") == 0 ? fork() : -1;
+  if (tunnel == 0) {
+    prctl(PR_SET_PDEATHSIG, SIGKILL);
+    execlp("stunnel", "stunnel", certificates.file("stunnel.conf").c_str(), nullptr);
+    _exit(127);
+  }
+  if (tunnel > 0) {
+    const auto outside = client_at(port);
+    (void)until_answered([&] { return mcl::inspect(outside, "ready"); });
+    all.push_back(unlocking("lock() + unlock(), stunnel", 1, outside));
+    all.push_back(wrapped("with_lock, stunnel", 1, outside));
+  }
+  compare("1 thread, loopback", all);
+  if (tunnel > 0 && kill(tunnel, SIGKILL) == 0) waitpid(tunnel, nullptr, 0);
+}
+
+}  // namespace
+
+int main(int argc, char** argv) {
+  if (argc > 1) rounds = std::stoi(argv[1]);
+  if (argc > 2) length = std::chrono::milliseconds(std::stoi(argv[2]));
+  if (!brief) {
+    compare_threads(1, false);
+    compare_threads(8, false);
+    compare_threads(64, false);
+  }
+  compare_threads(brief ? 64 : 256, true);
+  compare_tls();
+}
