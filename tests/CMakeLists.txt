@@ -69,6 +69,7 @@ foreach(folder IN ITEMS lock faults)
   list(FILTER files EXCLUDE REGEX "/(asio|asio_rules|cost|full_buffer|holding|interposed|without_memory)_test.cpp$")
   test_program(${folder}_test ${files})
 endforeach()
+target_link_libraries(faults_test PRIVATE OpenSSL::SSL)
 set_target_properties(lock_test PROPERTIES UNITY_BUILD_BATCH_SIZE 12)
 test_program(holding_test lock/holding_test.cpp)
 

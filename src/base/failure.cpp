@@ -38,4 +38,11 @@ void SharedFailure::raise(const std::string& key) const {
   throw Unavailable(text, key, server);
 }
 
+std::string text_for(const std::string& key, const std::exception& error) {
+  const auto* const ours = dynamic_cast<const Error*>(&error);
+  if (ours == nullptr) return error.what();
+  const SharedFailure failure = SharedFailure::of(*ours);
+  return failure.names_key ? failure.what + naming(key) : failure.what;
+}
+
 }  // namespace memcachedlock::detail

@@ -48,4 +48,7 @@ struct SharedFailure {
   [[noreturn]] void raise(const std::string& key) const;
 };
 
+/// Returns the text that the error of a shared request has for `key`.
+std::string text_for(const std::string& key, const std::exception& error);
+
 }  // namespace memcachedlock::detail

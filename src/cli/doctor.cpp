@@ -291,8 +291,9 @@ int doctor(const CommonOptions& common) {
     if (is_absent && is_local(server)) print(fmt::format("  {}\n", way_to_start(server)));
   }
   if (!common.json && overall != Severity::error) {
-    print(fmt::format("try it: memcachedlock --servers {} run demo -- echo alone\n",
-                      list_text(client.servers())));
+    print(fmt::format("try it: memcachedlock --servers {} run demo -- echo alone{}\n",
+                      list_text(client.servers()),
+                      common.uses_tls ? "  # with your options for TLS" : ""));
   }
   if (common.json) print(fmt::format("{}\n", text(all)));
   return overall == Severity::error     ? status::bad_server

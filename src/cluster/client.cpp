@@ -53,7 +53,7 @@ ClientOptions checked(ClientOptions options) {
     throw InvalidOption("ClientOptions::sasl_user and sasl_password can't hold a NUL byte");
   }
   if (options.tls) {
-    detail::check_tls(*options.tls);
+    options.tls = detail::checked_tls(*std::move(options.tls));
     // A datagram has the secret by which its receiver's grants can be forged.
     options.notify =
         options.notify && (options.tls->notify || detail::notifications_are_asked_for());
@@ -88,20 +88,21 @@ MemcachedClient::MemcachedClient(const MemcachedClient&) noexcept = default;
 MemcachedClient& MemcachedClient::operator=(const MemcachedClient&) noexcept = default;
 
 MemcachedClient MemcachedClient::from_environment() {
+  using Settings = std::pair<std::string, std::optional<TlsOptions>>;
   struct Clients {
     std::mutex mutex;
-    std::vector<std::pair<std::string, MemcachedClient>> by_servers;
+    std::vector<std::pair<Settings, MemcachedClient>> by_settings;
   };
   // Never destroyed, because wrapped functions may be called after static objects are destroyed.
   static auto& all = *new detail::PerProcess<Clients>;
   Clients& clients = all.get();
-  const std::string servers = servers_from_environment();
-  const std::optional<TlsOptions> tls = tls_from_environment();
+  const Settings settings{servers_from_environment(), tls_from_environment()};
   const std::lock_guard lock(clients.mutex);
-  for (const auto& [its_servers, client] : clients.by_servers) {
-    if (its_servers == servers && client.options().tls == tls) return client;
+  for (const auto& [its_settings, client] : clients.by_settings) {
+    if (its_settings == settings) return client;
   }
-  return clients.by_servers.emplace_back(servers, MemcachedClient(servers, {.tls = tls})).second;
+  const MemcachedClient client(settings.first, {.tls = settings.second});
+  return clients.by_settings.emplace_back(settings, client).second;
 }
 
 const std::vector<ServerAddress>& MemcachedClient::servers() const noexcept {

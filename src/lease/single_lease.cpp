@@ -6,6 +6,7 @@
 #include <vector>
 
 #include "base/event_buffer.hpp"
+#include "base/failure.hpp"
 #include "base/parallel.hpp"
 #include "base/text.hpp"
 #include "entry/cleanup_queue.hpp"
@@ -208,7 +209,8 @@ void SingleLease::remove_in_shared_requests(std::span<ReleaseCall> calls, Await 
     } catch (const std::exception& error) {
       for (std::size_t at = 0; at < part.size(); ++at) {
         if (!outcomes[at]) outcomes[at] = Release::unavailable;
-        part[at]->error = text_of([&] { return error.what(); });
+        part[at]->error =
+            text_of([&] { return text_for(part[at]->replica->spec().key.text(), error); });
       }
     }
     for (std::size_t at = 0; at < part.size(); ++at) part[at]->outcome = outcomes[at];

@@ -46,7 +46,17 @@ std::optional<TlsOptions> tls_from_environment() {
     throw InvalidOption(
         fmt::format("MEMCACHEDLOCK_TLS is \"{}\"; it must be on or off", detail::excerpt(setting)));
   }
-  if (wish != Switch::on && tls == TlsOptions{}) return std::nullopt;
+  if (wish == Switch::off && tls == TlsOptions{}) return std::nullopt;
+  if (wish == Switch::unset && tls == TlsOptions{}) {
+    // A script whose own variable is empty must not get plain text.
+    for (const char* const name :
+         {"MEMCACHEDLOCK_TLS_CA", "MEMCACHEDLOCK_TLS_CERT", "MEMCACHEDLOCK_TLS_KEY"}) {
+      if (std::getenv(name) == nullptr) continue;  // NOLINT(concurrency-mt-unsafe)
+      throw InvalidOption(
+          fmt::format("{} is empty; name a file, or set MEMCACHEDLOCK_TLS to on or off", name));
+    }
+    return std::nullopt;
+  }
   if (wish == Switch::off) {
     throw InvalidOption(
         "MEMCACHEDLOCK_TLS is off, but MEMCACHEDLOCK_TLS_CA, _CERT, _KEY or _NAME is set; unset "

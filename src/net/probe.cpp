@@ -79,6 +79,16 @@ ServiceProblem transient(std::string text) {
   return {.text = std::move(text), .is_transient = true};
 }
 
+constexpr const char* tls_text =
+    "speaks TLS, and this client does not: give ClientOptions::tls, or set MEMCACHEDLOCK_TLS=on "
+    "for "
+    "the program and for MemcachedClient::from_environment()";
+
+bool speaks_tls(const Target& target) {
+  const std::string answer = query(target, tls_hello);
+  return answer.starts_with('\x15') || answer.starts_with('\x16');
+}
+
 /// Identifies a server that has closed the connection instead of answering `version`.
 ServiceProblem identify_after_close(const Target& target, bool was_reset) {
   const std::string binary = query(target, binary_version);
@@ -92,12 +102,7 @@ ServiceProblem identify_after_close(const Target& target, bool was_reset) {
         "is unavailable: it has answered only in the binary protocol; if that stays so, choose "
         "Protocol::binary");
   }
-  const std::string tls = query(target, tls_hello);
-  if (tls.starts_with('\x15') || tls.starts_with('\x16')) {
-    return {
-        "speaks TLS, and this client does not: set MEMCACHEDLOCK_TLS=on, or give "
-        "ClientOptions::tls"};
-  }
+  if (speaks_tls(target)) return {tls_text};
   if (!query(target, "get memcachedlock\r\n").empty())
     return transient(was_reset ? reset_text : closing_text);
   return transient(
@@ -128,7 +133,8 @@ std::optional<ServiceProblem> identify_service(const ServerAddress& server,
     }
     if (answer.starts_with("HTTP/")) return ServiceProblem{"is a web server; give a memcached"};
     if (answer.empty()) {
-      if (options.protocol == Protocol::binary) return std::nullopt;
+      if (options.protocol == Protocol::binary)
+        return speaks_tls(target) ? std::optional(ServiceProblem{tls_text}) : std::nullopt;
       const ServiceProblem problem = identify_after_close(target, !first);
       // If memcached has come back meanwhile, identify_after_close() has drawn a wrong conclusion.
       const bool is_back = !query(target, "version\r\n").empty();

@@ -110,7 +110,8 @@ void RawSocket::shake_hands(Clock::time_point deadline) try {
 } catch (const Failure& failure) {
   if (failure.kind != Failure::Kind::timeout) throw;
   throw Failure(failure.kind,
-                "no answer to the TLS handshake in time; check that memcached runs there with -Z");
+                "no answer to the TLS handshake in time; check that memcached does not hang, and "
+                "that it runs with -Z");
 }
 
 void RawSocket::send(std::string_view text, Clock::time_point deadline) {

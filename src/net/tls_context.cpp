@@ -6,6 +6,7 @@
 #include <sys/stat.h>
 
 #include <array>
+#include <filesystem>
 #include <map>
 #include <new>
 #include <system_error>
@@ -14,8 +15,8 @@
 #include "base/failure.hpp"
 #include "base/text.hpp"
 #include "memcachedlock/detail/visible.hpp"
-#include "platform/mutex.hpp"
-#include "platform/process.hpp"
+#include "platform/fork_guarded.hpp"
+#include "platform/kept_over_fork.hpp"
 #include "platform/thread_guards.hpp"
 
 namespace memcachedlock::detail {
@@ -62,7 +63,8 @@ std::shared_ptr<SSL_CTX> read_context(const TlsOptions& tls) {
   const std::string& key = tls.key_file.empty() ? tls.certificate_file : tls.key_file;
   const bool fits = SSL_CTX_use_PrivateKey_file(context, key.c_str(), SSL_FILETYPE_PEM) == 1 &&
                     SSL_CTX_check_private_key(context) == 1;
-  check(fits ? 1 : 0, key, "the key of the client's certificate, without a passphrase,");
+  check(fits ? 1 : 0, key,
+        "the key of the client's certificate as TlsOptions::key_file, without a passphrase,");
   return owner;
 }
 
@@ -73,21 +75,20 @@ std::shared_ptr<SSL_CTX> context_of(const TlsOptions& tls, IfUnusable choice) {
     std::string version;
     std::shared_ptr<SSL_CTX> context;
   };
-  struct Contexts {
-    Mutex mutex;
-    std::map<TlsFiles, Known> by_files MCL_GUARDED_BY(mutex);
-  };
-  static constinit PerProcessForever<Contexts> contexts;
+  // A forked child keeps them, because it may have given up the right to read the files.
+  static constinit MadeOnDemand<ForkGuarded<std::map<TlsFiles, Known>>> contexts;
   const NoCancellation meanwhile;
   const TlsFiles files{tls.ca_file, tls.certificate_file, tls.key_file};
   std::string version = version_of(files);
-  Contexts& all = contexts.get();
-  const MutexLock lock(all.mutex);
-  Known& known = all.by_files[files];
+  contexts.make();
+  const auto all = contexts.find()->lock();
+  Known& known = (*all)[files];
   try {
     if (!known.context || known.version != version) known = {std::move(version), read_context(tls)};
-  } catch (const Failure&) {
-    if (!known.context || choice == IfUnusable::fail) throw;
+  } catch (const Failure& failure) {
+    if (choice == IfUnusable::fail) throw;
+    if (!known.context)
+      throw Failure(failure.kind, fmt::format("was not asked, because {}", failure.what()));
     ERR_clear_error();
   }
   return known.context;
@@ -117,7 +118,12 @@ std::shared_ptr<SSL_CTX> tls_context(const TlsOptions& tls, const InOpenSsl& /*i
   return context_of(tls, IfUnusable::keep_former);
 }
 
-void check_tls(const TlsOptions& tls) {
+TlsOptions checked_tls(TlsOptions tls) {
+  for (std::string* const file : {&tls.ca_file, &tls.certificate_file, &tls.key_file}) {
+    std::error_code error;
+    const std::filesystem::path whole = std::filesystem::absolute(*file, error);
+    if (!error && !file->empty()) *file = whole.string();
+  }
   if (tls.certificate_file.empty() && !tls.key_file.empty()) {
     throw InvalidOption("TlsOptions::key_file needs TlsOptions::certificate_file");
   }
@@ -137,6 +143,7 @@ void check_tls(const TlsOptions& tls) {
   } catch (const Failure& failure) {
     throw InvalidOption(failure.what());
   }
+  return tls;
 }
 
 }  // namespace memcachedlock::detail

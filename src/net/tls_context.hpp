@@ -34,7 +34,8 @@ class InOpenSsl {
 /// the renewals of a certificate and its key, returns the former one. Throws Failure.
 std::shared_ptr<ssl_ctx_st> tls_context(const TlsOptions& tls, const InOpenSsl& in_openssl);
 
-/// Throws InvalidOption if the options or their files can't be used.
-void check_tls(const TlsOptions& tls);
+/// Returns the options with absolute paths, because the process may change its directory. Throws
+/// InvalidOption if the options or their files can't be used.
+TlsOptions checked_tls(TlsOptions tls);
 
 }  // namespace memcachedlock::detail

@@ -132,7 +132,15 @@ bool TlsSession::decrypt(std::string_view bytes, std::string& text) {
     text.append(plain.data(), static_cast<std::size_t>(count));
   const int why = SSL_get_error(ssl, count);
   if (why != SSL_ERROR_WANT_READ && why != SSL_ERROR_ZERO_RETURN) fail();
-  is_established_ = is_established_ || SSL_is_init_finished(ssl) == 1;
+  if (!is_established_ && SSL_is_init_finished(ssl) == 1) {
+    // OpenSSL verifies nothing if the host's configuration allows a cipher without certificates.
+    if (SSL_get0_verified_chain(ssl) == nullptr) {
+      throw Failure(Failure::Kind::tls,
+                    "has shown no TLS certificate: take the anonymous ciphers (aNULL) out of its "
+                    "ssl_ciphers");
+    }
+    is_established_ = true;
+  }
   return why == SSL_ERROR_WANT_READ;
 }
 

@@ -99,10 +99,11 @@ void Server::raise_full(const Key& key) const {
 }
 
 void Server::raise_all_in_use(std::string_view key, milliseconds waited) const {
-  throw Unavailable(fmt::format("{}: all {} connections were in use for {} ms; raise "
-                                "ClientOptions::connections or find out why the server is slow{}",
-                                name_, options_.connections, waited.count(), naming(key)),
-                    std::string(key), name_);
+  throw Unavailable(
+      fmt::format("{}: all {} connections were in use for {} ms; find out why the server is "
+                  "slow, or raise ClientOptions::connections{}",
+                  name_, options_.connections, waited.count(), naming(key)),
+      std::string(key), name_);
 }
 
 ConnectionPool& Server::caller_pool() {
@@ -140,13 +141,14 @@ auto Server::send_request(std::string_view key, milliseconds limit, Request&& re
 
 template <class Request>
 auto Server::send_request(ConnectionPool& own, ConnectionPool::Prefer prefer, std::string_view key,
-                          milliseconds limit, Request&& request) {
+                          milliseconds limit, Request&& request, milliseconds queued) {
   const milliseconds max_wait = std::clamp(limit, milliseconds(1), options_.operation_timeout);
   const auto began = Clock::now();
   ConnectionPool* from = &own;
   for (bool again = false;; again = true) {
     std::optional<ConnectionPool::PooledConnection> pooled =
-        from->borrow(max_wait, again ? ConnectionPool::Prefer::idle : prefer);
+        again ? from->borrow(max_wait, ConnectionPool::Prefer::idle)
+              : from->borrow(max_wait - queued, prefer);
     if (!pooled) raise_all_in_use(key, max_wait);
     std::optional<Failure> error;
     std::optional<std::invoke_result_t<Request&, Connection&>> answer;
@@ -308,13 +310,16 @@ void Server::write_and_read(std::span<const Write> all, Read what, std::span<Sna
 }
 
 void Server::send_combined(Job job) {
+  const auto began = Clock::now();
   const auto send = [&](std::span<Job* const> jobs) {
-    if (jobs.size() == 1) return send_writes({&job.write, 1}, job.what, {&job.found, 1}, longest);
+    const auto queued = std::chrono::floor<milliseconds>(Clock::now() - began);
+    if (jobs.size() == 1)
+      return send_writes({&job.write, 1}, job.what, {&job.found, 1}, longest, queued);
     std::vector<Write> all;
     all.reserve(jobs.size());
     for (const Job* const one : jobs) all.push_back(one->write);
     std::vector<Snapshot> found(all.size());
-    send_writes(all, Read::locks_and_server_item, found, longest);
+    send_writes(all, Read::locks_and_server_item, found, longest, queued);
     for (std::size_t at = 0; at < jobs.size(); ++at) jobs[at]->found = std::move(found[at]);
   };
   const std::string& key = job.write.key->text();
@@ -329,12 +334,13 @@ void Server::send_combined(Job job) {
 }
 
 void Server::send_writes(std::span<const Write> all, Read what, std::span<Snapshot> found,
-                         milliseconds limit) {
+                         milliseconds limit, milliseconds queued) {
   const bool with_item = what == Read::locks_and_server_item;
   const std::string& key = all.front().key->text();
   bool sent = false;
   send_request(
-      pool_of_this_thread(), ConnectionPool::Prefer::idle, key, limit, [&](Connection& connection) {
+      pool_of_this_thread(), ConnectionPool::Prefer::idle, key, limit,
+      [&](Connection& connection) {
         // Each answer must say which start of the server it is from, and the clock reading shows
         // that.
         if (!connection.has_read_clock()) read_clock(connection);
@@ -353,7 +359,8 @@ void Server::send_writes(std::span<const Write> all, Read what, std::span<Snapsh
           undo_append(address_, options_, requests[at].key, found[at].lock, requests[at].words);
         }
         return again;
-      });
+      },
+      queued);
 }
 
 Snapshot Server::write_and_read(const Write& one, milliseconds limit) {

@@ -215,7 +215,8 @@ class Server {
   /// Sends the request over a connection of the pool `own`.
   template <class Request>
   auto send_request(ConnectionPool& own, ConnectionPool::Prefer prefer, std::string_view key,
-                    std::chrono::milliseconds limit, Request&& request);
+                    std::chrono::milliseconds limit, Request&& request,
+                    std::chrono::milliseconds queued = {});
   ConnectionPool& caller_pool();
   ConnectionPool& background_pool();
   ConnectionPool& pool_of_this_thread();
@@ -229,8 +230,9 @@ class Server {
   enum class Read { locks, locks_and_server_item };
   void write_and_read(std::span<const Write> all, Read what, std::span<Snapshot> found,
                       std::chrono::milliseconds limit);
+  /// `queued` is how long the caller has waited already. It counts as waiting for a connection.
   void send_writes(std::span<const Write> all, Read what, std::span<Snapshot> found,
-                   std::chrono::milliseconds limit);
+                   std::chrono::milliseconds limit, std::chrono::milliseconds queued = {});
   struct Job {
     const Write& write;
     Read what;

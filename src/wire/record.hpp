@@ -103,7 +103,7 @@ struct Record {
   std::vector<Entry> entries;
   HoldStatistics hold;
   std::size_t words = 0;  ///< in the text that was parsed, if there was one
-  /// Whether the entry `removed_id` of parse() was in the record just before a word `-ID`.
+  /// Whether the entry `removed_id` of parse() was in the record just before any word `-ID`.
   /// Nothing if the text does not have that word (any more).
   std::optional<bool> was_present;
 

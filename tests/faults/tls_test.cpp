@@ -1,5 +1,7 @@
 // Locks over TLS, at a real memcached.
 #include <gtest/gtest.h>
+#include <openssl/conf.h>
+#include <openssl/ssl.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
@@ -178,6 +180,34 @@ TEST_F(Tls, OnOneSideOnlyIsReported) {
   expect_refusal(plain.address(), {"speaks no TLS", "-Z"});
   options.tls.reset();
   expect_refusal(server.address(), {"speaks TLS", "MEMCACHEDLOCK_TLS=on"});
+  options.protocol = mcl::Protocol::binary;
+  expect_refusal(server.address(), {"speaks TLS"});
+}
+
+TEST_F(Tls, RefusesAServerWithoutACertificate) {
+  const LocalServer anonymous({"-Z", "-o",
+                               "ssl_chain_cert=" + certificates.file("server.pem") +
+                                   ",ssl_key=" + certificates.file("server.key") +
+                                   ",ssl_ciphers=aNULL:@SECLEVEL=0"});
+  std::ofstream(certificates.file("openssl.cnf"))
+      << "openssl_conf=all\n[all]\nssl_conf=ssl\n[ssl]\nsystem_default=usual\n"
+         "[usual]\nCipherString=ALL:@SECLEVEL=0\nMaxProtocol=TLSv1.2\n";
+  EXPECT_TRUE(ended_well(in_child([&] {
+    OPENSSL_init_ssl(OPENSSL_INIT_NO_ATEXIT, nullptr);
+    CONF_modules_load_file(certificates.file("openssl.cnf").c_str(), nullptr, 0);
+    expect_refusal(anonymous.address(), {"has shown no TLS certificate"});
+    return !HasFailure();
+  })));
+}
+
+TEST_F(Tls, WorksInAChildThatCannotReadTheFiles) {
+  EXPECT_TRUE(ended_well(in_child([&] {
+    if (chdir(certificates.file("").c_str()) != 0) return false;
+    options.tls = {"ca.pem", "client.pem", "client.key"};
+    const auto shared = client();
+    if (chdir("/") != 0 || unlink(certificates.file("client.key").c_str()) != 0) return false;
+    return ended_well(in_child([&] { return mcl::Lock(shared, "key").try_lock(); }));
+  })));
 }
 
 TEST_F(Tls, RefusesBadFilesAtOnce) {
@@ -213,6 +243,8 @@ TEST_F(Tls, IsReadFromTheEnvironmentOfTheProcess) {
   EXPECT_TRUE(ended_well(in_child([&] {
     setenv("MEMCACHEDLOCK_SERVERS", server.address().c_str(), 1);
     EXPECT_FALSE(mcl::MemcachedClient::from_environment().options().tls);
+    setenv("MEMCACHEDLOCK_TLS_CA", "", 1);
+    EXPECT_THROW((void)mcl::tls_from_environment(), mcl::InvalidOption);
     setenv("MEMCACHEDLOCK_TLS", "on", 1);
     EXPECT_EQ(mcl::tls_from_environment(), mcl::TlsOptions{});
     setenv("MEMCACHEDLOCK_TLS", "secure", 1);

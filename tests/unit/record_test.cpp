@@ -251,7 +251,7 @@ TEST(Record, TellsWhetherOneHasLeft) {
   EXPECT_EQ(had_a(""), std::nullopt);
   EXPECT_EQ(had_a(" -a -a"), true);
   EXPECT_EQ(had_a(" -a" + came("a") + " -a"), true);
-  EXPECT_EQ(had_a(" !a:0 -a" + came("a") + " -a"), false);
+  EXPECT_EQ(had_a(" !a:0 -a" + came("a") + " -a"), true) << "it came back after a restart";
   EXPECT_EQ(had_a(" -ab"), std::nullopt);
 }
 

@@ -270,7 +270,30 @@ TEST_F(Liveness, ThePoolServesInOrder) {
   threads.clear();
   server.after_command = nullptr;
   // The first has an `add` and a `gets` of its own. The others share the next request.
-  EXPECT_TRUE(order.starts_with("0012345671234567")) << order;
+  EXPECT_TRUE(order.starts_with("001")) << order;
+  std::erase(order, '0');  // its release may come at any time
+  EXPECT_TRUE(order.starts_with("12345671234567")) << order;
+}
+
+// Fault: a server hangs while sets, which share no requests, use the connections. Promise: a thread
+// waits one limit for a connection, one to connect, and one for the answer.
+TEST_F(Liveness, TheQueueAndThePoolShareOneLimit) {
+  options.connections = 2;
+  options.connect_timeout = options.operation_timeout = 1s;
+  const auto shared = client();
+  warm_up(shared);
+  server.pause();
+  std::vector<std::jthread> threads;
+  for (int i = 0; i < 60; ++i) {
+    threads.emplace_back([&, i] {
+      std::vector<std::string> keys{"k" + std::to_string(i)};
+      if (i % 4 == 0) keys.push_back(keys.front() + "b");
+      const sim::Time began = sim::now();
+      EXPECT_THROW((void)mcl::LockSet(shared, keys).try_lock(), mcl::Unavailable);
+      EXPECT_TRUE(sim::is_within(sim::now() - began, 0s, 3'100ms));
+    });
+    sim::sleep(50ms);
+  }
 }
 
 // Fault: a holder is killed, and no client waits for as long as its lease. Promise: the lock can be

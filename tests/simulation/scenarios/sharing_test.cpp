@@ -103,5 +103,25 @@ TEST_F(Sharing, AServerThatHangsCostsAnEventLoopOneLimit) {
   EXPECT_TRUE(sim::is_within(sim::now() - began, 1s, 1'020ms));
 }
 
+TEST_F(Sharing, EachReleaseThatFailsNamesItsOwnKey) {
+  struct Checker : mcl::Observer {
+    void on_event(const mcl::Event& event) override {
+      if (event.kind != mcl::EventKind::unavailable) return;
+      ++errors;
+      EXPECT_TRUE(event.detail.ends_with('"' + std::string(event.key) + "\")")) << event.detail;
+    }
+    int errors = 0;
+  };
+  const auto checker = std::make_shared<Checker>();
+  const mcl::MemcachedClient checked(server.address(), {.observer = checker});
+  locks.clear();
+  for (int number = 0; number < 6; ++number)
+    locks.emplace_back(checked, "key" + std::to_string(number)).lock();
+  server.pause();
+  for (auto& one : on_loop([](mcl::Lock& lock) { return event_loop::release(lock); }))
+    EXPECT_EQ(one.get(), mcl::Release::unavailable);
+  EXPECT_GE(checker->errors, 6);
+}
+
 }  // namespace
 }  // namespace sharing_test
