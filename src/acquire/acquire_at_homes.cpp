@@ -1,14 +1,14 @@
-#include "acquire/acquire_at_homes.hpp"
+#include "acquire_at_homes.hpp"
 
 #include <algorithm>
 #include <cassert>
 #include <chrono>
 #include <utility>
 
-#include "entry/cleanup_queue.hpp"
-#include "entry/renewal_threads.hpp"
+#include "../entry/cleanup_queue.hpp"
+#include "../entry/renewal_threads.hpp"
+#include "../platform/process.hpp"
 #include "memcachedlock/error.hpp"
-#include "platform/process.hpp"
 
 namespace memcachedlock::detail {
 

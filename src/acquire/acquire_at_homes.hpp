@@ -6,11 +6,11 @@
 #include <string>
 #include <variant>
 
-#include "acquire/operation.hpp"
-#include "entry/contender.hpp"
-#include "platform/clock.hpp"
-#include "waiting/handoff.hpp"
-#include "waiting/lock_spec.hpp"
+#include "../entry/contender.hpp"
+#include "../platform/clock.hpp"
+#include "../waiting/handoff.hpp"
+#include "../waiting/lock_spec.hpp"
+#include "operation.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,11 +1,11 @@
-#include "acquire/async_driver.hpp"
+#include "async_driver.hpp"
 
 #include <array>
 #include <mutex>
 #include <utility>
 
-#include "acquire/shared_requests.hpp"
-#include "base/event_buffer.hpp"
+#include "../base/event_buffer.hpp"
+#include "shared_requests.hpp"
 
 namespace memcachedlock::detail {
 

@@ -9,10 +9,10 @@
 #include <optional>
 #include <thread>
 
-#include "acquire/operation.hpp"
-#include "platform/mutex.hpp"
-#include "platform/process.hpp"
-#include "platform/scheduler.hpp"
+#include "../platform/mutex.hpp"
+#include "../platform/process.hpp"
+#include "../platform/scheduler.hpp"
+#include "operation.hpp"
 
 namespace memcachedlock::detail {
 

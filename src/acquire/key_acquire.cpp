@@ -1,12 +1,12 @@
-#include "acquire/key_acquire.hpp"
+#include "key_acquire.hpp"
 
 #include <cassert>
 #include <utility>
 
-#include "acquire/reentry_table.hpp"
-#include "base/event_buffer.hpp"
-#include "entry/cleanup_queue.hpp"
-#include "platform/thread_guards.hpp"
+#include "../base/event_buffer.hpp"
+#include "../entry/cleanup_queue.hpp"
+#include "../platform/thread_guards.hpp"
+#include "reentry_table.hpp"
 
 namespace memcachedlock::detail {
 

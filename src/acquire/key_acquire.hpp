@@ -5,12 +5,12 @@
 #include <optional>
 #include <string_view>
 
-#include "acquire/operation.hpp"
-#include "lease/key_lease.hpp"
+#include "../lease/key_lease.hpp"
+#include "../platform/process.hpp"
+#include "../waiting/lock_spec.hpp"
 #include "memcachedlock/observer.hpp"
 #include "memcachedlock/options.hpp"
-#include "platform/process.hpp"
-#include "waiting/lock_spec.hpp"
+#include "operation.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,4 +1,4 @@
-#include "acquire/limits.hpp"
+#include "limits.hpp"
 
 #include <fmt/format.h>
 

@@ -1,13 +1,13 @@
-#include "acquire/reentry_table.hpp"
+#include "reentry_table.hpp"
 
 #include <fmt/format.h>
 
 #include <cassert>
 
-#include "entry/renewal_threads.hpp"
-#include "lease/single_lease.hpp"
+#include "../entry/renewal_threads.hpp"
+#include "../lease/single_lease.hpp"
+#include "../platform/process.hpp"
 #include "memcachedlock/error.hpp"
-#include "platform/process.hpp"
 
 namespace memcachedlock::detail {
 

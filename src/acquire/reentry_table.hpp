@@ -13,10 +13,10 @@
 #include <utility>
 #include <vector>
 
-#include "lease/key_lease.hpp"
+#include "../lease/key_lease.hpp"
+#include "../platform/mutex.hpp"
 #include "memcachedlock/error.hpp"
 #include "memcachedlock/options.hpp"
-#include "platform/mutex.hpp"
 
 namespace memcachedlock::detail {
 

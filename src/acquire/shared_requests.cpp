@@ -1,4 +1,4 @@
-#include "acquire/shared_requests.hpp"
+#include "shared_requests.hpp"
 
 #include <algorithm>
 

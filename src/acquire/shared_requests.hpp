@@ -3,8 +3,8 @@
 
 #include <vector>
 
-#include "entry/contender.hpp"
-#include "lease/releasing.hpp"
+#include "../entry/contender.hpp"
+#include "../lease/releasing.hpp"
 
 namespace memcachedlock::detail {
 

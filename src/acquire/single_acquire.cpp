@@ -1,16 +1,16 @@
-#include "acquire/single_acquire.hpp"
+#include "single_acquire.hpp"
 
 #include <algorithm>
 #include <system_error>
 #include <utility>
 #include <variant>
 
-#include "acquire/limits.hpp"
-#include "acquire/reentry_table.hpp"
-#include "base/failure.hpp"
-#include "entry/cleanup_queue.hpp"
-#include "entry/renewal_threads.hpp"
-#include "lease/single_lease.hpp"
+#include "../base/failure.hpp"
+#include "../entry/cleanup_queue.hpp"
+#include "../entry/renewal_threads.hpp"
+#include "../lease/single_lease.hpp"
+#include "limits.hpp"
+#include "reentry_table.hpp"
 
 namespace memcachedlock::detail {
 

@@ -4,11 +4,11 @@
 #include <optional>
 #include <span>
 
-#include "acquire/acquire_at_homes.hpp"
-#include "acquire/key_acquire.hpp"
+#include "../waiting/backoff.hpp"
+#include "../waiting/local_queue.hpp"
+#include "acquire_at_homes.hpp"
+#include "key_acquire.hpp"
 #include "memcachedlock/error.hpp"
-#include "waiting/backoff.hpp"
-#include "waiting/local_queue.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,4 +1,4 @@
-#include "acquire/thread_driver.hpp"
+#include "thread_driver.hpp"
 
 #include <utility>
 

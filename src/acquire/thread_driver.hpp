@@ -6,8 +6,8 @@
 #include <optional>
 #include <stop_token>
 
-#include "acquire/operation.hpp"
-#include "waiting/waker.hpp"
+#include "../waiting/waker.hpp"
+#include "operation.hpp"
 
 namespace memcachedlock::detail {
 

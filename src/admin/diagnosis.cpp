@@ -5,14 +5,14 @@
 #include <algorithm>
 #include <vector>
 
-#include "base/failure.hpp"
-#include "base/text.hpp"
-#include "cluster/cluster.hpp"
+#include "../base/failure.hpp"
+#include "../base/text.hpp"
+#include "../cluster/cluster.hpp"
+#include "../net/notification_socket.hpp"
+#include "../net/socket.hpp"
+#include "../platform/process.hpp"
+#include "../waiting/waker.hpp"
 #include "memcachedlock/error.hpp"
-#include "net/notification_socket.hpp"
-#include "net/socket.hpp"
-#include "platform/process.hpp"
-#include "waiting/waker.hpp"
 
 namespace memcachedlock {
 

@@ -1,4 +1,4 @@
-#include "admin/fleet.hpp"
+#include "fleet.hpp"
 
 #include <fmt/format.h>
 
@@ -6,10 +6,10 @@
 #include <cstddef>
 #include <exception>
 
-#include "base/failure.hpp"
-#include "base/parallel.hpp"
+#include "../base/failure.hpp"
+#include "../base/parallel.hpp"
+#include "../server/server_items.hpp"
 #include "memcachedlock/error.hpp"
-#include "server/server_items.hpp"
 
 namespace memcachedlock::detail {
 

@@ -6,12 +6,12 @@
 #include <string>
 #include <vector>
 
-#include "cluster/current_lists.hpp"
-#include "cluster/routing.hpp"
+#include "../cluster/current_lists.hpp"
+#include "../cluster/routing.hpp"
+#include "../server/server.hpp"
+#include "../wire/server_item.hpp"
 #include "memcachedlock/key.hpp"
 #include "memcachedlock/servers.hpp"
-#include "server/server.hpp"
-#include "wire/server_item.hpp"
 
 namespace memcachedlock::detail {
 

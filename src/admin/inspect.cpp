@@ -8,19 +8,19 @@
 #include <span>
 #include <utility>
 
-#include "admin/key_listing.hpp"
-#include "base/key_name.hpp"
-#include "base/parallel.hpp"
-#include "base/text.hpp"
-#include "cluster/cluster.hpp"
-#include "entry/lock_item.hpp"
-#include "entry/removal.hpp"
+#include "../base/key_name.hpp"
+#include "../base/parallel.hpp"
+#include "../base/text.hpp"
+#include "../cluster/cluster.hpp"
+#include "../entry/lock_item.hpp"
+#include "../entry/removal.hpp"
+#include "../platform/process.hpp"
+#include "../waiting/lock_spec.hpp"
+#include "../wire/record.hpp"
+#include "../wire/server_item.hpp"
+#include "key_listing.hpp"
 #include "memcachedlock/detail/visible.hpp"
 #include "memcachedlock/error.hpp"
-#include "platform/process.hpp"
-#include "waiting/lock_spec.hpp"
-#include "wire/record.hpp"
-#include "wire/server_item.hpp"
 
 namespace memcachedlock {
 

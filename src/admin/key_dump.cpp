@@ -1,9 +1,9 @@
-#include "admin/key_dump.hpp"
+#include "key_dump.hpp"
 
 #include <cstddef>
 #include <utility>
 
-#include "base/text.hpp"
+#include "../base/text.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,4 +1,4 @@
-#include "admin/key_listing.hpp"
+#include "key_listing.hpp"
 
 #include <fmt/format.h>
 
@@ -7,12 +7,12 @@
 #include <thread>
 #include <utility>
 
-#include "admin/key_dump.hpp"
-#include "base/failure.hpp"
+#include "../base/failure.hpp"
+#include "../net/socket.hpp"
+#include "../platform/clock.hpp"
+#include "key_dump.hpp"
 #include "memcachedlock/detail/visible.hpp"
 #include "memcachedlock/error.hpp"
-#include "net/socket.hpp"
-#include "platform/clock.hpp"
 
 namespace memcachedlock::detail {
 

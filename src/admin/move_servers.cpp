@@ -4,13 +4,13 @@
 #include <condition_variable>
 #include <utility>
 
-#include "admin/fleet.hpp"
-#include "admin/move_state.hpp"
-#include "admin/move_steps.hpp"
-#include "cluster/cluster.hpp"
+#include "../cluster/cluster.hpp"
+#include "../platform/clock.hpp"
+#include "../platform/mutex.hpp"
+#include "fleet.hpp"
 #include "memcachedlock/error.hpp"
-#include "platform/clock.hpp"
-#include "platform/mutex.hpp"
+#include "move_state.hpp"
+#include "move_steps.hpp"
 
 namespace memcachedlock {
 

@@ -1,4 +1,4 @@
-#include "admin/move_state.hpp"
+#include "move_state.hpp"
 
 #include <fmt/format.h>
 #include <fmt/ranges.h>
@@ -8,7 +8,7 @@
 #include <set>
 #include <string>
 
-#include "cluster/address_checks.hpp"
+#include "../cluster/address_checks.hpp"
 #include "memcachedlock/error.hpp"
 
 namespace memcachedlock::detail {

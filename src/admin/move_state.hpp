@@ -5,9 +5,9 @@
 #include <cstdint>
 #include <vector>
 
-#include "admin/fleet.hpp"
-#include "cluster/current_lists.hpp"
-#include "cluster/routing.hpp"
+#include "../cluster/current_lists.hpp"
+#include "../cluster/routing.hpp"
+#include "fleet.hpp"
 #include "memcachedlock/servers.hpp"
 
 namespace memcachedlock::detail {

@@ -1,4 +1,4 @@
-#include "admin/move_steps.hpp"
+#include "move_steps.hpp"
 
 #include <fmt/format.h>
 
@@ -6,11 +6,11 @@
 #include <optional>
 #include <utility>
 
-#include "base/parallel.hpp"
-#include "cluster/bootstrap.hpp"
-#include "cluster/current_lists.hpp"
+#include "../base/parallel.hpp"
+#include "../cluster/bootstrap.hpp"
+#include "../cluster/current_lists.hpp"
+#include "../server/server_items.hpp"
 #include "memcachedlock/error.hpp"
-#include "server/server_items.hpp"
 
 namespace memcachedlock::detail {
 

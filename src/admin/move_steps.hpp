@@ -7,10 +7,10 @@
 #include <stop_token>
 #include <vector>
 
-#include "admin/fleet.hpp"
-#include "admin/move_state.hpp"
-#include "cluster/routing.hpp"
+#include "../cluster/routing.hpp"
+#include "fleet.hpp"
 #include "memcachedlock/client_options.hpp"
+#include "move_state.hpp"
 
 namespace memcachedlock::detail {
 

@@ -2,8 +2,8 @@
 
 #include <algorithm>
 
-#include "admin/fleet.hpp"
-#include "cluster/cluster.hpp"
+#include "../cluster/cluster.hpp"
+#include "fleet.hpp"
 #include "memcachedlock/move_servers.hpp"
 
 namespace memcachedlock {

@@ -1,8 +1,8 @@
-#include "base/callbacks.hpp"
+#include "callbacks.hpp"
 
 #include <utility>
 
-#include "platform/scheduler.hpp"
+#include "../platform/scheduler.hpp"
 
 namespace memcachedlock::detail {
 

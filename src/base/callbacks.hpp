@@ -8,7 +8,7 @@
 #include <mutex>
 #include <vector>
 
-#include "platform/process.hpp"
+#include "../platform/process.hpp"
 
 namespace memcachedlock::detail {
 

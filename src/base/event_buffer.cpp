@@ -1,4 +1,4 @@
-#include "base/event_buffer.hpp"
+#include "event_buffer.hpp"
 
 #include <cassert>
 #include <functional>
@@ -6,9 +6,9 @@
 #include <utility>
 #include <vector>
 
-#include "base/callbacks.hpp"
-#include "platform/process.hpp"
-#include "platform/thread_guards.hpp"
+#include "../platform/process.hpp"
+#include "../platform/thread_guards.hpp"
+#include "callbacks.hpp"
 
 namespace memcachedlock::detail {
 

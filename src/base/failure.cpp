@@ -1,4 +1,4 @@
-#include "base/failure.hpp"
+#include "failure.hpp"
 
 #include <fmt/format.h>
 

@@ -5,7 +5,7 @@
 #include <list>
 #include <utility>
 
-#include "platform/kept_over_fork.hpp"
+#include "../platform/kept_over_fork.hpp"
 
 namespace memcachedlock::detail {
 

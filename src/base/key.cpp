@@ -4,8 +4,8 @@
 
 #include <algorithm>
 
-#include "base/text.hpp"
 #include "memcachedlock/error.hpp"
+#include "text.hpp"
 
 namespace memcachedlock {
 

@@ -1,12 +1,12 @@
-#include "base/key_name.hpp"
+#include "key_name.hpp"
 
 #include <algorithm>
 #include <cstddef>
 #include <optional>
 #include <utility>
 
-#include "base/text.hpp"
 #include "memcachedlock/detail/visible.hpp"
+#include "text.hpp"
 
 namespace memcachedlock::detail {
 

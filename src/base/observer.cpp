@@ -6,9 +6,9 @@
 #include <array>
 #include <utility>
 
-#include "base/standard_error.hpp"
-#include "base/text.hpp"
 #include "memcachedlock/detail/visible.hpp"
+#include "standard_error.hpp"
+#include "text.hpp"
 
 namespace memcachedlock {
 

@@ -4,9 +4,9 @@
 
 #include <atomic>
 
-#include "base/text.hpp"
+#include "../platform/process.hpp"
 #include "memcachedlock/error.hpp"
-#include "platform/process.hpp"
+#include "text.hpp"
 
 namespace memcachedlock {
 

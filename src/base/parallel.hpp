@@ -12,9 +12,9 @@
 #include <utility>
 #include <vector>
 
-#include "base/callbacks.hpp"
-#include "platform/process.hpp"
-#include "platform/thread_guards.hpp"
+#include "../platform/process.hpp"
+#include "../platform/thread_guards.hpp"
+#include "callbacks.hpp"
 
 namespace memcachedlock::detail {
 

@@ -7,8 +7,8 @@
 #include <cstdlib>
 #include <set>
 
-#include "base/text.hpp"
 #include "memcachedlock/error.hpp"
+#include "text.hpp"
 
 namespace memcachedlock {
 

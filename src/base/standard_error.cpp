@@ -1,4 +1,4 @@
-#include "base/standard_error.hpp"
+#include "standard_error.hpp"
 
 #include <fmt/format.h>
 #include <poll.h>
@@ -10,7 +10,7 @@
 #include <climits>
 #include <string_view>
 
-#include "platform/process.hpp"
+#include "../platform/process.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,4 +1,4 @@
-#include "cluster/address_checks.hpp"
+#include "address_checks.hpp"
 
 #include <fmt/format.h>
 
@@ -10,12 +10,12 @@
 #include <utility>
 #include <vector>
 
-#include "base/failure.hpp"
-#include "cluster/name_watch.hpp"
+#include "../base/failure.hpp"
+#include "../net/probe.hpp"
+#include "../net/resolver.hpp"
+#include "../server/server_items.hpp"
 #include "memcachedlock/error.hpp"
-#include "net/probe.hpp"
-#include "net/resolver.hpp"
-#include "server/server_items.hpp"
+#include "name_watch.hpp"
 
 namespace memcachedlock::detail {
 

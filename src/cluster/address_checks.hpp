@@ -1,9 +1,9 @@
 // Checks that an address leads to one server, and always to the same one.
 #pragma once
 
-#include "cluster/current_lists.hpp"
+#include "../server/server.hpp"
+#include "current_lists.hpp"
 #include "memcachedlock/key.hpp"
-#include "server/server.hpp"
 
 namespace memcachedlock::detail {
 

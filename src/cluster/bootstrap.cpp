@@ -1,4 +1,4 @@
-#include "cluster/bootstrap.hpp"
+#include "bootstrap.hpp"
 
 #include <fmt/format.h>
 
@@ -11,12 +11,12 @@
 #include <utility>
 #include <vector>
 
-#include "base/parallel.hpp"
-#include "cluster/address_checks.hpp"
-#include "cluster/other_servers.hpp"
+#include "../base/parallel.hpp"
+#include "../server/notes.hpp"
+#include "../server/server_items.hpp"
+#include "address_checks.hpp"
 #include "memcachedlock/error.hpp"
-#include "server/notes.hpp"
-#include "server/server_items.hpp"
+#include "other_servers.hpp"
 
 namespace memcachedlock::detail {
 

@@ -4,9 +4,9 @@
 
 #include <chrono>
 
-#include "cluster/current_lists.hpp"
+#include "../server/server.hpp"
+#include "current_lists.hpp"
 #include "memcachedlock/key.hpp"
-#include "server/server.hpp"
 
 namespace memcachedlock::detail {
 

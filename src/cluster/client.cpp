@@ -9,11 +9,11 @@
 #include <utility>
 #include <vector>
 
-#include "cluster/cluster.hpp"
+#include "../net/environment.hpp"
+#include "../net/tls_context.hpp"
+#include "../platform/process.hpp"
+#include "cluster.hpp"
 #include "memcachedlock/error.hpp"
-#include "net/environment.hpp"
-#include "net/tls_context.hpp"
-#include "platform/process.hpp"
 
 namespace memcachedlock {
 

@@ -1,18 +1,18 @@
-#include "cluster/cluster.hpp"
+#include "cluster.hpp"
 
 #include <fmt/format.h>
 
 #include <utility>
 
-#include "base/event_buffer.hpp"
-#include "base/text.hpp"
-#include "cluster/bootstrap.hpp"
-#include "cluster/longest_lease.hpp"
-#include "cluster/other_servers.hpp"
-#include "cluster/swapped_names.hpp"
+#include "../base/event_buffer.hpp"
+#include "../base/text.hpp"
+#include "../server/notes.hpp"
+#include "../server/server_items.hpp"
+#include "bootstrap.hpp"
+#include "longest_lease.hpp"
 #include "memcachedlock/error.hpp"
-#include "server/notes.hpp"
-#include "server/server_items.hpp"
+#include "other_servers.hpp"
+#include "swapped_names.hpp"
 
 namespace memcachedlock::detail {
 

@@ -8,16 +8,16 @@
 #include <string>
 #include <string_view>
 
-#include "cluster/address_checks.hpp"
-#include "cluster/current_lists.hpp"
-#include "cluster/placement.hpp"
-#include "cluster/routing.hpp"
+#include "../platform/clock.hpp"
+#include "../server/server.hpp"
+#include "address_checks.hpp"
+#include "current_lists.hpp"
 #include "memcachedlock/client_options.hpp"
 #include "memcachedlock/key.hpp"
 #include "memcachedlock/options.hpp"
 #include "memcachedlock/servers.hpp"
-#include "platform/clock.hpp"
-#include "server/server.hpp"
+#include "placement.hpp"
+#include "routing.hpp"
 
 namespace memcachedlock {
 class MemcachedClient;

@@ -1,14 +1,14 @@
-#include "cluster/current_lists.hpp"
+#include "current_lists.hpp"
 
 #include <fmt/format.h>
 
 #include <cassert>
 
-#include "base/event_buffer.hpp"
-#include "base/text.hpp"
-#include "cluster/name_watch.hpp"
+#include "../base/event_buffer.hpp"
+#include "../base/text.hpp"
+#include "../server/server_items.hpp"
 #include "memcachedlock/error.hpp"
-#include "server/server_items.hpp"
+#include "name_watch.hpp"
 
 namespace memcachedlock::detail {
 

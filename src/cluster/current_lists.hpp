@@ -6,13 +6,13 @@
 #include <string>
 #include <string_view>
 
-#include "base/grow_only_list.hpp"
-#include "cluster/disagreement.hpp"
-#include "cluster/routing.hpp"
+#include "../base/grow_only_list.hpp"
+#include "../server/server.hpp"
+#include "../wire/server_item.hpp"
+#include "disagreement.hpp"
 #include "memcachedlock/client_options.hpp"
 #include "memcachedlock/key.hpp"
-#include "server/server.hpp"
-#include "wire/server_item.hpp"
+#include "routing.hpp"
 
 namespace memcachedlock::detail {
 

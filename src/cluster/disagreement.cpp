@@ -1,4 +1,4 @@
-#include "cluster/disagreement.hpp"
+#include "disagreement.hpp"
 
 #include <chrono>
 #include <memory>

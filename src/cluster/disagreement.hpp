@@ -4,9 +4,9 @@
 #include <memory>
 #include <string>
 
-#include "base/failure.hpp"
-#include "platform/clock.hpp"
-#include "platform/kept_over_fork.hpp"
+#include "../base/failure.hpp"
+#include "../platform/clock.hpp"
+#include "../platform/kept_over_fork.hpp"
 
 namespace memcachedlock::detail {
 

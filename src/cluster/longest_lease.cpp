@@ -1,4 +1,4 @@
-#include "cluster/longest_lease.hpp"
+#include "longest_lease.hpp"
 
 #include <fmt/format.h>
 
@@ -8,10 +8,10 @@
 #include <utility>
 #include <vector>
 
-#include "base/parallel.hpp"
-#include "cluster/other_servers.hpp"
+#include "../base/parallel.hpp"
+#include "../server/server_items.hpp"
 #include "memcachedlock/error.hpp"
-#include "server/server_items.hpp"
+#include "other_servers.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,4 +1,4 @@
-#include "cluster/name_watch.hpp"
+#include "name_watch.hpp"
 
 #include <algorithm>
 #include <exception>
@@ -6,13 +6,13 @@
 #include <string>
 #include <utility>
 
-#include "base/failure.hpp"
+#include "../base/failure.hpp"
+#include "../net/resolver.hpp"
+#include "../net/socket.hpp"
+#include "../platform/process.hpp"
+#include "../platform/scheduler.hpp"
+#include "../server/server_items.hpp"
 #include "memcachedlock/error.hpp"
-#include "net/resolver.hpp"
-#include "net/socket.hpp"
-#include "platform/process.hpp"
-#include "platform/scheduler.hpp"
-#include "server/server_items.hpp"
 
 namespace memcachedlock::detail {
 

@@ -3,8 +3,8 @@
 
 #include <cstdint>
 
+#include "../server/server.hpp"
 #include "memcachedlock/client_options.hpp"
-#include "server/server.hpp"
 
 namespace memcachedlock::detail {
 

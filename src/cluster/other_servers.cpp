@@ -1,12 +1,12 @@
-#include "cluster/other_servers.hpp"
+#include "other_servers.hpp"
 
 #include <algorithm>
 #include <chrono>
 #include <exception>
 
-#include "base/parallel.hpp"
+#include "../base/parallel.hpp"
+#include "../server/server_items.hpp"
 #include "memcachedlock/error.hpp"
-#include "server/server_items.hpp"
 
 namespace memcachedlock::detail {
 

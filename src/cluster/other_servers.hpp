@@ -5,9 +5,9 @@
 #include <string>
 #include <vector>
 
-#include "cluster/current_lists.hpp"
+#include "../server/server.hpp"
+#include "current_lists.hpp"
 #include "memcachedlock/key.hpp"
-#include "server/server.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,4 +1,4 @@
-#include "cluster/placement.hpp"
+#include "placement.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,10 +1,10 @@
 // The servers at which a key must be locked.
 #pragma once
 
-#include "cluster/current_lists.hpp"
+#include "../server/server.hpp"
+#include "../wire/server_item.hpp"
+#include "current_lists.hpp"
 #include "memcachedlock/key.hpp"
-#include "server/server.hpp"
-#include "wire/server_item.hpp"
 
 namespace memcachedlock::detail {
 

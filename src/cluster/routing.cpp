@@ -1,4 +1,4 @@
-#include "cluster/routing.hpp"
+#include "routing.hpp"
 
 #include <fmt/format.h>
 #include <libmemcached-1.0/memcached.h>
@@ -9,8 +9,8 @@
 #include <utility>
 #include <vector>
 
+#include "../wire/server_item.hpp"
 #include "memcachedlock/error.hpp"
-#include "wire/server_item.hpp"
 
 namespace memcachedlock::detail {
 

@@ -4,14 +4,14 @@
 #include <string>
 #include <vector>
 
+#include "../server/server.hpp"
 #include "memcachedlock/key.hpp"
 #include "memcachedlock/servers.hpp"
-#include "server/server.hpp"
 
 struct memcached_st;
 #include <string_view>
 
-#include "base/grow_only_list.hpp"
+#include "../base/grow_only_list.hpp"
 #include "memcachedlock/client_options.hpp"
 
 namespace memcachedlock::detail {

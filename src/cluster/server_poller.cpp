@@ -1,12 +1,12 @@
-#include "cluster/server_poller.hpp"
+#include "server_poller.hpp"
 
 #include <algorithm>
 #include <exception>
 #include <optional>
 
-#include "base/failure.hpp"
-#include "cluster/other_servers.hpp"
+#include "../base/failure.hpp"
 #include "memcachedlock/error.hpp"
+#include "other_servers.hpp"
 
 namespace memcachedlock::detail {
 

@@ -7,7 +7,7 @@
 #include <chrono>
 #include <memory>
 
-#include "cluster/cluster.hpp"
+#include "cluster.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,13 +1,13 @@
-#include "cluster/swapped_names.hpp"
+#include "swapped_names.hpp"
 
 #include <algorithm>
 #include <chrono>
 #include <set>
 #include <vector>
 
-#include "cluster/other_servers.hpp"
-#include "server/notes.hpp"
-#include "server/server_items.hpp"
+#include "../server/notes.hpp"
+#include "../server/server_items.hpp"
+#include "other_servers.hpp"
 
 namespace memcachedlock::detail {
 

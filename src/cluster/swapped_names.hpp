@@ -1,7 +1,7 @@
 // Mends the items of servers that a client with stale DNS has called by each other's names.
 #pragma once
 
-#include "cluster/current_lists.hpp"
+#include "current_lists.hpp"
 #include "memcachedlock/error.hpp"
 #include "memcachedlock/key.hpp"
 

@@ -1,4 +1,4 @@
-#include "entry/cleanup_queue.hpp"
+#include "cleanup_queue.hpp"
 
 #include <algorithm>
 #include <array>
@@ -14,14 +14,14 @@
 #include <utility>
 #include <vector>
 
-#include "entry/lock_item.hpp"
-#include "entry/released_ids.hpp"
-#include "entry/removal.hpp"
-#include "platform/kept_over_fork.hpp"
-#include "platform/process.hpp"
-#include "platform/scheduler.hpp"
-#include "waiting/key_stats.hpp"
-#include "waiting/local_queue.hpp"
+#include "../platform/kept_over_fork.hpp"
+#include "../platform/process.hpp"
+#include "../platform/scheduler.hpp"
+#include "../waiting/key_stats.hpp"
+#include "../waiting/local_queue.hpp"
+#include "lock_item.hpp"
+#include "released_ids.hpp"
+#include "removal.hpp"
 
 namespace memcachedlock::detail {
 

@@ -5,8 +5,8 @@
 #include <string>
 #include <string_view>
 
-#include "server/server.hpp"
-#include "waiting/lock_spec.hpp"
+#include "../server/server.hpp"
+#include "../waiting/lock_spec.hpp"
 
 namespace memcachedlock::detail {
 

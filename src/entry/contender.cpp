@@ -1,4 +1,4 @@
-#include "entry/contender.hpp"
+#include "contender.hpp"
 
 #include <fmt/format.h>
 
@@ -9,17 +9,17 @@
 #include <utility>
 #include <vector>
 
-#include "base/parallel.hpp"
-#include "entry/cleanup_queue.hpp"
-#include "entry/entry_writer.hpp"
-#include "entry/lock_item.hpp"
-#include "entry/mode_check.hpp"
-#include "entry/removal.hpp"
-#include "entry/renewal_threads.hpp"
+#include "../base/parallel.hpp"
+#include "../platform/process.hpp"
+#include "../server/notes.hpp"
+#include "../waiting/local_queue.hpp"
+#include "cleanup_queue.hpp"
+#include "entry_writer.hpp"
+#include "lock_item.hpp"
 #include "memcachedlock/error.hpp"
-#include "platform/process.hpp"
-#include "server/notes.hpp"
-#include "waiting/local_queue.hpp"
+#include "mode_check.hpp"
+#include "removal.hpp"
+#include "renewal_threads.hpp"
 
 namespace memcachedlock::detail {
 

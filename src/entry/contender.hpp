@@ -11,15 +11,15 @@
 #include <utility>
 #include <variant>
 
-#include "entry/action.hpp"
-#include "entry/entry_writer.hpp"
-#include "entry/expired_entries.hpp"
-#include "entry/held_entry.hpp"
-#include "entry/homes.hpp"
-#include "entry/queue_wait.hpp"
-#include "waiting/backoff.hpp"
-#include "waiting/handoff.hpp"
-#include "waiting/lock_spec.hpp"
+#include "../waiting/backoff.hpp"
+#include "../waiting/handoff.hpp"
+#include "../waiting/lock_spec.hpp"
+#include "action.hpp"
+#include "entry_writer.hpp"
+#include "expired_entries.hpp"
+#include "held_entry.hpp"
+#include "homes.hpp"
+#include "queue_wait.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,11 +1,11 @@
-#include "entry/entry_writer.hpp"
+#include "entry_writer.hpp"
 
 #include <algorithm>
 #include <utility>
 
-#include "base/key_name.hpp"
-#include "entry/removal.hpp"
-#include "platform/process.hpp"
+#include "../base/key_name.hpp"
+#include "../platform/process.hpp"
+#include "removal.hpp"
 
 namespace memcachedlock::detail {
 

@@ -8,10 +8,10 @@
 #include <string>
 #include <utility>
 
-#include "platform/clock.hpp"
-#include "server/server.hpp"
-#include "waiting/lock_spec.hpp"
-#include "wire/record.hpp"
+#include "../platform/clock.hpp"
+#include "../server/server.hpp"
+#include "../waiting/lock_spec.hpp"
+#include "../wire/record.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,13 +1,13 @@
-#include "entry/expired_entries.hpp"
+#include "expired_entries.hpp"
 
 #include <algorithm>
 #include <span>
 #include <unordered_map>
 
-#include "entry/released_ids.hpp"
-#include "entry/removal.hpp"
-#include "platform/mutex.hpp"
-#include "platform/process.hpp"
+#include "../platform/mutex.hpp"
+#include "../platform/process.hpp"
+#include "released_ids.hpp"
+#include "removal.hpp"
 
 namespace memcachedlock::detail {
 

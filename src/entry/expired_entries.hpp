@@ -8,9 +8,9 @@
 #include <utility>
 #include <vector>
 
-#include "platform/clock.hpp"
-#include "waiting/lock_spec.hpp"
-#include "wire/record.hpp"
+#include "../platform/clock.hpp"
+#include "../waiting/lock_spec.hpp"
+#include "../wire/record.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,15 +1,15 @@
-#include "entry/held_entry.hpp"
+#include "held_entry.hpp"
 
 #include <cassert>
 #include <utility>
 #include <vector>
 
-#include "base/event_buffer.hpp"
-#include "entry/cleanup_queue.hpp"
-#include "entry/lock_item.hpp"
-#include "entry/released_ids.hpp"
-#include "entry/removal.hpp"
-#include "waiting/local_queue.hpp"
+#include "../base/event_buffer.hpp"
+#include "../waiting/local_queue.hpp"
+#include "cleanup_queue.hpp"
+#include "lock_item.hpp"
+#include "released_ids.hpp"
+#include "removal.hpp"
 
 namespace memcachedlock::detail {
 

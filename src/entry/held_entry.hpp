@@ -8,14 +8,14 @@
 #include <span>
 #include <string>
 
-#include "entry/homes.hpp"
+#include "../platform/clock.hpp"
+#include "../platform/mutex.hpp"
+#include "../waiting/handoff.hpp"
+#include "../waiting/lock_spec.hpp"
+#include "../wire/record.hpp"
+#include "homes.hpp"
 #include "memcachedlock/fencing_token.hpp"
 #include "memcachedlock/release.hpp"
-#include "platform/clock.hpp"
-#include "platform/mutex.hpp"
-#include "waiting/handoff.hpp"
-#include "waiting/lock_spec.hpp"
-#include "wire/record.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,4 +1,4 @@
-#include "entry/homes.hpp"
+#include "homes.hpp"
 
 #include <algorithm>
 

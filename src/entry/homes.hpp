@@ -6,10 +6,10 @@
 #include <optional>
 #include <utility>
 
-#include "cluster/cluster.hpp"
+#include "../cluster/cluster.hpp"
+#include "../platform/clock.hpp"
+#include "../waiting/lock_spec.hpp"
 #include "memcachedlock/fencing_token.hpp"
-#include "platform/clock.hpp"
-#include "waiting/lock_spec.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,4 +1,4 @@
-#include "entry/lock_item.hpp"
+#include "lock_item.hpp"
 
 #include <fmt/format.h>
 

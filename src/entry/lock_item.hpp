@@ -4,10 +4,10 @@
 #include <optional>
 #include <string_view>
 
+#include "../server/server.hpp"
+#include "../wire/record.hpp"
 #include "memcachedlock/error.hpp"
 #include "memcachedlock/key.hpp"
-#include "server/server.hpp"
-#include "wire/record.hpp"
 
 namespace memcachedlock::detail {
 

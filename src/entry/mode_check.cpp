@@ -1,4 +1,4 @@
-#include "entry/mode_check.hpp"
+#include "mode_check.hpp"
 
 #include <fmt/format.h>
 

@@ -1,8 +1,8 @@
 // Checks whether an acquire and the holders of a lock use it in compatible ways.
 #pragma once
 
-#include "waiting/lock_spec.hpp"
-#include "wire/record.hpp"
+#include "../waiting/lock_spec.hpp"
+#include "../wire/record.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,11 +1,11 @@
-#include "entry/queue_wait.hpp"
+#include "queue_wait.hpp"
 
 #include <algorithm>
 #include <memory>
 #include <utility>
 
-#include "entry/removal.hpp"
-#include "waiting/waker.hpp"
+#include "../waiting/waker.hpp"
+#include "removal.hpp"
 
 namespace memcachedlock::detail {
 

@@ -8,11 +8,11 @@
 #include <string>
 #include <utility>
 
-#include "entry/entry_writer.hpp"
-#include "net/notification_socket.hpp"
-#include "platform/clock.hpp"
-#include "waiting/lock_spec.hpp"
-#include "wire/record.hpp"
+#include "../net/notification_socket.hpp"
+#include "../platform/clock.hpp"
+#include "../waiting/lock_spec.hpp"
+#include "../wire/record.hpp"
+#include "entry_writer.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,11 +1,11 @@
-#include "entry/released_ids.hpp"
+#include "released_ids.hpp"
 
 #include <algorithm>
 #include <array>
 #include <cstddef>
 #include <functional>
 
-#include "platform/kept_over_fork.hpp"
+#include "../platform/kept_over_fork.hpp"
 
 namespace memcachedlock::detail {
 

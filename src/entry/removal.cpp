@@ -1,13 +1,13 @@
-#include "entry/removal.hpp"
+#include "removal.hpp"
 
 #include <algorithm>
 #include <cstddef>
 #include <optional>
 #include <utility>
 
-#include "entry/lock_item.hpp"
+#include "../waiting/key_stats.hpp"
+#include "lock_item.hpp"
 #include "memcachedlock/error.hpp"
-#include "waiting/key_stats.hpp"
 
 namespace memcachedlock::detail {
 

@@ -7,11 +7,11 @@
 #include <string>
 #include <string_view>
 
+#include "../platform/clock.hpp"
+#include "../server/server.hpp"
+#include "../waiting/lock_spec.hpp"
+#include "../wire/record.hpp"
 #include "memcachedlock/release.hpp"
-#include "platform/clock.hpp"
-#include "server/server.hpp"
-#include "waiting/lock_spec.hpp"
-#include "wire/record.hpp"
 
 namespace memcachedlock::detail {
 

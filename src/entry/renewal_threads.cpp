@@ -1,9 +1,9 @@
-#include "entry/renewal_threads.hpp"
+#include "renewal_threads.hpp"
 
 #include <fmt/format.h>
 
+#include "../platform/scheduler.hpp"
 #include "memcachedlock/error.hpp"
-#include "platform/scheduler.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,16 +1,16 @@
-#include "lease/entry_return.hpp"
+#include "entry_return.hpp"
 
 #include <algorithm>
 #include <cassert>
 #include <utility>
 #include <vector>
 
-#include "cluster/name_watch.hpp"
-#include "entry/cleanup_queue.hpp"
-#include "entry/lock_item.hpp"
-#include "entry/removal.hpp"
+#include "../cluster/name_watch.hpp"
+#include "../entry/cleanup_queue.hpp"
+#include "../entry/lock_item.hpp"
+#include "../entry/removal.hpp"
+#include "../server/notes.hpp"
 #include "memcachedlock/error.hpp"
-#include "server/notes.hpp"
 
 namespace memcachedlock::detail {
 

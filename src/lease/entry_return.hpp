@@ -5,10 +5,10 @@
 #include <optional>
 #include <span>
 
-#include "entry/held_entry.hpp"
+#include "../entry/held_entry.hpp"
+#include "../server/server.hpp"
+#include "../wire/record.hpp"
 #include "memcachedlock/release.hpp"
-#include "server/server.hpp"
-#include "wire/record.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,4 +1,4 @@
-#include "lease/extension.hpp"
+#include "extension.hpp"
 
 #include <algorithm>
 #include <exception>

@@ -3,7 +3,7 @@
 
 #include <chrono>
 
-#include "lease/server_batches.hpp"
+#include "server_batches.hpp"
 
 namespace memcachedlock::detail {
 

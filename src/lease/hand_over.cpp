@@ -1,17 +1,17 @@
-#include "lease/hand_over.hpp"
+#include "hand_over.hpp"
 
 #include <cassert>
 #include <chrono>
 #include <string>
 #include <utility>
 
-#include "entry/cleanup_queue.hpp"
-#include "entry/entry_writer.hpp"
-#include "entry/lock_item.hpp"
-#include "entry/removal.hpp"
-#include "platform/process.hpp"
-#include "platform/scheduler.hpp"
-#include "waiting/local_queue.hpp"
+#include "../entry/cleanup_queue.hpp"
+#include "../entry/entry_writer.hpp"
+#include "../entry/lock_item.hpp"
+#include "../entry/removal.hpp"
+#include "../platform/process.hpp"
+#include "../platform/scheduler.hpp"
+#include "../waiting/local_queue.hpp"
 
 namespace memcachedlock::detail {
 

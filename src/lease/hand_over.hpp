@@ -1,8 +1,8 @@
 // Hands a lock to the next thread of the process, without freeing it in between.
 #pragma once
 
-#include "entry/held_entry.hpp"
-#include "waiting/handoff.hpp"
+#include "../entry/held_entry.hpp"
+#include "../waiting/handoff.hpp"
 
 namespace memcachedlock::detail {
 

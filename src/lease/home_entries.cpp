@@ -1,4 +1,4 @@
-#include "lease/home_entries.hpp"
+#include "home_entries.hpp"
 
 #include <fmt/format.h>
 
@@ -7,11 +7,11 @@
 #include <system_error>
 #include <utility>
 
-#include "base/failure.hpp"
-#include "cluster/name_watch.hpp"
-#include "entry/contender.hpp"
-#include "entry/removal.hpp"
-#include "lease/entry_return.hpp"
+#include "../base/failure.hpp"
+#include "../cluster/name_watch.hpp"
+#include "../entry/contender.hpp"
+#include "../entry/removal.hpp"
+#include "entry_return.hpp"
 #include "memcachedlock/error.hpp"
 
 namespace memcachedlock::detail {

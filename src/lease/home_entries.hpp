@@ -6,9 +6,9 @@
 #include <optional>
 #include <string>
 
-#include "lease/key_lease.hpp"
-#include "lease/renewed_entry.hpp"
-#include "platform/mutex.hpp"
+#include "../platform/mutex.hpp"
+#include "key_lease.hpp"
+#include "renewed_entry.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,11 +1,11 @@
-#include "lease/key_lease.hpp"
+#include "key_lease.hpp"
 
 #include <exception>
 #include <utility>
 
+#include "../waiting/local_queue.hpp"
 #include "memcachedlock/detail/wait_limit.hpp"
 #include "memcachedlock/error.hpp"
-#include "waiting/local_queue.hpp"
 
 namespace memcachedlock::detail {
 

@@ -10,13 +10,13 @@
 #include <stop_token>
 #include <string_view>
 
-#include "lease/lease_view.hpp"
-#include "lease/loss_signal.hpp"
+#include "../platform/process.hpp"
+#include "../platform/scheduler.hpp"
+#include "../waiting/lock_spec.hpp"
+#include "lease_view.hpp"
+#include "loss_signal.hpp"
 #include "memcachedlock/observer.hpp"
 #include "memcachedlock/release.hpp"
-#include "platform/process.hpp"
-#include "platform/scheduler.hpp"
-#include "waiting/lock_spec.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,12 +1,12 @@
-#include "lease/lease_renewal.hpp"
+#include "lease_renewal.hpp"
 
 #include <algorithm>
 #include <cassert>
 #include <string>
 #include <utility>
 
-#include "entry/lock_item.hpp"
-#include "entry/removal.hpp"
+#include "../entry/lock_item.hpp"
+#include "../entry/removal.hpp"
 
 namespace memcachedlock::detail {
 

@@ -5,9 +5,9 @@
 #include <cstdint>
 #include <optional>
 
-#include "entry/held_entry.hpp"
-#include "platform/clock.hpp"
-#include "server/server.hpp"
+#include "../entry/held_entry.hpp"
+#include "../platform/clock.hpp"
+#include "../server/server.hpp"
 
 namespace memcachedlock::detail {
 

@@ -7,8 +7,8 @@
 #include <string>
 #include <string_view>
 
+#include "../waiting/lock_spec.hpp"
 #include "memcachedlock/fencing_token.hpp"
-#include "waiting/lock_spec.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,8 +1,8 @@
-#include "lease/loss_signal.hpp"
+#include "loss_signal.hpp"
 
 #include <utility>
 
-#include "base/callbacks.hpp"
+#include "../base/callbacks.hpp"
 
 namespace memcachedlock::detail {
 

@@ -7,8 +7,8 @@
 #include <stop_token>
 #include <vector>
 
-#include "platform/mutex.hpp"
-#include "platform/process_stop.hpp"
+#include "../platform/mutex.hpp"
+#include "../platform/process_stop.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,4 +1,4 @@
-#include "lease/releasing.hpp"
+#include "releasing.hpp"
 
 #include <algorithm>
 #include <array>

@@ -1,8 +1,8 @@
 // The release of leases: of one key or several, at one server or at a majority.
 #pragma once
 
-#include "lease/server_batches.hpp"
 #include "memcachedlock/release.hpp"
+#include "server_batches.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,4 +1,4 @@
-#include "lease/renewed_entry.hpp"
+#include "renewed_entry.hpp"
 
 #include <fmt/format.h>
 
@@ -6,11 +6,11 @@
 #include <exception>
 #include <utility>
 
-#include "base/event_buffer.hpp"
-#include "base/text.hpp"
-#include "lease/entry_return.hpp"
+#include "../base/event_buffer.hpp"
+#include "../base/text.hpp"
+#include "../platform/process.hpp"
+#include "entry_return.hpp"
 #include "memcachedlock/error.hpp"
-#include "platform/process.hpp"
 
 namespace memcachedlock::detail {
 

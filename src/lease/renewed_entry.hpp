@@ -9,11 +9,11 @@
 #include <string>
 #include <vector>
 
-#include "entry/held_entry.hpp"
-#include "lease/key_lease.hpp"
-#include "lease/lease_renewal.hpp"
-#include "lease/restart_watch.hpp"
-#include "platform/scheduler.hpp"
+#include "../entry/held_entry.hpp"
+#include "../platform/scheduler.hpp"
+#include "key_lease.hpp"
+#include "lease_renewal.hpp"
+#include "restart_watch.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,4 +1,4 @@
-#include "lease/restart_watch.hpp"
+#include "restart_watch.hpp"
 
 #include <algorithm>
 #include <exception>
@@ -8,12 +8,12 @@
 #include <utility>
 #include <vector>
 
-#include "base/event_buffer.hpp"
-#include "base/parallel.hpp"
-#include "cluster/name_watch.hpp"
-#include "cluster/server_poller.hpp"
-#include "lease/entry_return.hpp"
-#include "net/socket.hpp"
+#include "../base/event_buffer.hpp"
+#include "../base/parallel.hpp"
+#include "../cluster/name_watch.hpp"
+#include "../cluster/server_poller.hpp"
+#include "../net/socket.hpp"
+#include "entry_return.hpp"
 
 namespace memcachedlock::detail {
 

@@ -3,8 +3,8 @@
 
 #include <cstddef>
 
-#include "entry/held_entry.hpp"
-#include "lease/key_lease.hpp"
+#include "../entry/held_entry.hpp"
+#include "key_lease.hpp"
 
 namespace memcachedlock::detail {
 

@@ -9,10 +9,10 @@
 #include <tuple>
 #include <vector>
 
-#include "base/parallel.hpp"
-#include "base/small_array.hpp"
-#include "lease/single_lease.hpp"
-#include "platform/thread_guards.hpp"
+#include "../base/parallel.hpp"
+#include "../base/small_array.hpp"
+#include "../platform/thread_guards.hpp"
+#include "single_lease.hpp"
 
 namespace memcachedlock::detail {
 

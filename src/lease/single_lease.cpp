@@ -1,19 +1,19 @@
-#include "lease/single_lease.hpp"
+#include "single_lease.hpp"
 
 #include <algorithm>
 #include <cassert>
 #include <utility>
 #include <vector>
 
-#include "base/event_buffer.hpp"
-#include "base/failure.hpp"
-#include "base/parallel.hpp"
-#include "base/text.hpp"
-#include "entry/cleanup_queue.hpp"
-#include "entry/removal.hpp"
-#include "lease/hand_over.hpp"
-#include "platform/thread_guards.hpp"
-#include "waiting/local_queue.hpp"
+#include "../base/event_buffer.hpp"
+#include "../base/failure.hpp"
+#include "../base/parallel.hpp"
+#include "../base/text.hpp"
+#include "../entry/cleanup_queue.hpp"
+#include "../entry/removal.hpp"
+#include "../platform/thread_guards.hpp"
+#include "../waiting/local_queue.hpp"
+#include "hand_over.hpp"
 
 namespace memcachedlock::detail {
 

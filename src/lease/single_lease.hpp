@@ -10,9 +10,9 @@
 #include <span>
 #include <string>
 
-#include "lease/home_entries.hpp"
-#include "lease/key_lease.hpp"
-#include "waiting/handoff.hpp"
+#include "../waiting/handoff.hpp"
+#include "home_entries.hpp"
+#include "key_lease.hpp"
 
 namespace memcachedlock::detail {
 

@@ -3,16 +3,16 @@
 
 #include <utility>
 
-#include "acquire/async_driver.hpp"
-#include "acquire/limits.hpp"
-#include "acquire/shared_requests.hpp"
-#include "lease/extension.hpp"
-#include "lease/releasing.hpp"
-#include "lock/lock_core.hpp"
-#include "lock/set_acquire.hpp"
+#include "../acquire/async_driver.hpp"
+#include "../acquire/limits.hpp"
+#include "../acquire/shared_requests.hpp"
+#include "../lease/extension.hpp"
+#include "../lease/releasing.hpp"
+#include "../platform/thread_identity.hpp"
+#include "lock_core.hpp"
 #include "memcachedlock/detail/async_acquire.hpp"
 #include "memcachedlock/error.hpp"
-#include "platform/thread_identity.hpp"
+#include "set_acquire.hpp"
 
 namespace memcachedlock::detail {
 

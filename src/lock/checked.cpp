@@ -1,12 +1,12 @@
-#include "lock/checked.hpp"
+#include "checked.hpp"
 
 #include <fmt/format.h>
 
 #include <chrono>
 #include <string_view>
 
+#include "../wire/record.hpp"
 #include "memcachedlock/error.hpp"
-#include "wire/record.hpp"
 
 namespace memcachedlock::detail {
 

@@ -3,7 +3,7 @@
 #include <string>
 #include <utility>
 
-#include "lease/lease_view.hpp"
+#include "../lease/lease_view.hpp"
 
 namespace memcachedlock {
 

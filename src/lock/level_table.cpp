@@ -1,4 +1,4 @@
-#include "lock/level_table.hpp"
+#include "level_table.hpp"
 
 #include <fmt/format.h>
 
@@ -6,9 +6,9 @@
 #include <system_error>
 #include <utility>
 
-#include "acquire/limits.hpp"
-#include "lease/releasing.hpp"
-#include "platform/thread_identity.hpp"
+#include "../acquire/limits.hpp"
+#include "../lease/releasing.hpp"
+#include "../platform/thread_identity.hpp"
 
 namespace memcachedlock::detail {
 

@@ -7,9 +7,9 @@
 #include <memory>
 #include <optional>
 
-#include "acquire/thread_driver.hpp"
-#include "lock/lock_level.hpp"
-#include "platform/fork_guarded.hpp"
+#include "../acquire/thread_driver.hpp"
+#include "../platform/fork_guarded.hpp"
+#include "lock_level.hpp"
 
 namespace memcachedlock::detail {
 

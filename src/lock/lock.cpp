@@ -3,7 +3,7 @@
 #include <new>
 #include <utility>
 
-#include "lock/lock_core.hpp"
+#include "lock_core.hpp"
 
 namespace memcachedlock {
 

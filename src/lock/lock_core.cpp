@@ -1,4 +1,4 @@
-#include "lock/lock_core.hpp"
+#include "lock_core.hpp"
 
 #include <fmt/format.h>
 
@@ -6,13 +6,13 @@
 #include <system_error>
 #include <utility>
 
-#include "acquire/limits.hpp"
-#include "acquire/thread_driver.hpp"
-#include "lease/extension.hpp"
-#include "lock/checked.hpp"
-#include "lock/set_acquire.hpp"
-#include "platform/thread_guards.hpp"
-#include "platform/thread_identity.hpp"
+#include "../acquire/limits.hpp"
+#include "../acquire/thread_driver.hpp"
+#include "../lease/extension.hpp"
+#include "../platform/thread_guards.hpp"
+#include "../platform/thread_identity.hpp"
+#include "checked.hpp"
+#include "set_acquire.hpp"
 
 namespace memcachedlock::detail {
 

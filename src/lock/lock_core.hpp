@@ -10,9 +10,9 @@
 #include <string_view>
 #include <vector>
 
-#include "lease/releasing.hpp"
-#include "lock/level_table.hpp"
-#include "lock/lock_level.hpp"
+#include "../lease/releasing.hpp"
+#include "level_table.hpp"
+#include "lock_level.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,10 +1,10 @@
-#include "lock/lock_level.hpp"
+#include "lock_level.hpp"
 
 #include <algorithm>
 #include <utility>
 
-#include "lease/releasing.hpp"
-#include "lock/set_lease.hpp"
+#include "../lease/releasing.hpp"
+#include "set_lease.hpp"
 
 namespace memcachedlock::detail {
 

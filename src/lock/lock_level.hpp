@@ -6,11 +6,11 @@
 #include <string>
 #include <vector>
 
-#include "acquire/key_acquire.hpp"
-#include "acquire/reentry_table.hpp"
-#include "base/small_array.hpp"
+#include "../acquire/key_acquire.hpp"
+#include "../acquire/reentry_table.hpp"
+#include "../base/small_array.hpp"
+#include "../waiting/lock_spec.hpp"
 #include "memcachedlock/release.hpp"
-#include "waiting/lock_spec.hpp"
 
 namespace memcachedlock::detail {
 

@@ -5,10 +5,10 @@
 #include <algorithm>
 #include <utility>
 
-#include "lock/lock_core.hpp"
-#include "lock/set_lease.hpp"
+#include "../platform/thread_identity.hpp"
+#include "lock_core.hpp"
 #include "memcachedlock/error.hpp"
-#include "platform/thread_identity.hpp"
+#include "set_lease.hpp"
 
 namespace memcachedlock {
 

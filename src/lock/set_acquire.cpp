@@ -1,12 +1,12 @@
-#include "lock/set_acquire.hpp"
+#include "set_acquire.hpp"
 
 #include <algorithm>
 #include <cassert>
 #include <utility>
 #include <vector>
 
+#include "../platform/thread_guards.hpp"
 #include "memcachedlock/error.hpp"
-#include "platform/thread_guards.hpp"
 
 namespace memcachedlock::detail {
 

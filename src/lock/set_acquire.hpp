@@ -5,14 +5,14 @@
 #include <optional>
 #include <variant>
 
-#include "acquire/operation.hpp"
-#include "acquire/single_acquire.hpp"
-#include "base/parallel.hpp"
-#include "base/small_array.hpp"
-#include "lease/extension.hpp"
-#include "lease/releasing.hpp"
-#include "lock/lock_level.hpp"
-#include "majority/majority_acquire.hpp"
+#include "../acquire/operation.hpp"
+#include "../acquire/single_acquire.hpp"
+#include "../base/parallel.hpp"
+#include "../base/small_array.hpp"
+#include "../lease/extension.hpp"
+#include "../lease/releasing.hpp"
+#include "../majority/majority_acquire.hpp"
+#include "lock_level.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,4 +1,4 @@
-#include "lock/set_lease.hpp"
+#include "set_lease.hpp"
 
 #include <fmt/format.h>
 

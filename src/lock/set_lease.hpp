@@ -6,11 +6,11 @@
 #include <utility>
 #include <vector>
 
-#include "lease/key_lease.hpp"
-#include "lease/lease_view.hpp"
-#include "platform/mutex.hpp"
-#include "platform/process.hpp"
-#include "platform/process_stop.hpp"
+#include "../lease/key_lease.hpp"
+#include "../lease/lease_view.hpp"
+#include "../platform/mutex.hpp"
+#include "../platform/process.hpp"
+#include "../platform/process_stop.hpp"
 
 namespace memcachedlock::detail {
 

@@ -10,13 +10,13 @@
 #include <mutex>
 #include <thread>
 
-#include "lease/lease_view.hpp"
-#include "lock/checked.hpp"
+#include "../lease/lease_view.hpp"
+#include "../platform/clock.hpp"
+#include "../platform/process.hpp"
+#include "checked.hpp"
 #include "memcachedlock/detail/thread_end.hpp"
 #include "memcachedlock/error.hpp"
 #include "memcachedlock/lock_set.hpp"
-#include "platform/clock.hpp"
-#include "platform/process.hpp"
 
 namespace memcachedlock {
 

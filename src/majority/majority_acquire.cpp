@@ -1,16 +1,16 @@
-#include "majority/majority_acquire.hpp"
+#include "majority_acquire.hpp"
 
 #include <algorithm>
 #include <bit>
 #include <system_error>
 #include <utility>
 
-#include "acquire/limits.hpp"
-#include "base/failure.hpp"
-#include "cluster/server_poller.hpp"
-#include "entry/lock_item.hpp"
-#include "entry/renewal_threads.hpp"
-#include "majority/majority_lease.hpp"
+#include "../acquire/limits.hpp"
+#include "../base/failure.hpp"
+#include "../cluster/server_poller.hpp"
+#include "../entry/lock_item.hpp"
+#include "../entry/renewal_threads.hpp"
+#include "majority_lease.hpp"
 #include "memcachedlock/error.hpp"
 
 namespace memcachedlock::detail {

@@ -6,9 +6,9 @@
 #include <memory>
 #include <optional>
 
-#include "acquire/key_acquire.hpp"
-#include "acquire/single_acquire.hpp"
-#include "lease/extension.hpp"
+#include "../acquire/key_acquire.hpp"
+#include "../acquire/single_acquire.hpp"
+#include "../lease/extension.hpp"
 
 namespace memcachedlock::detail {
 

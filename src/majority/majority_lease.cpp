@@ -1,4 +1,4 @@
-#include "majority/majority_lease.hpp"
+#include "majority_lease.hpp"
 
 #include <fmt/format.h>
 
@@ -6,9 +6,9 @@
 #include <exception>
 #include <utility>
 
-#include "acquire/single_acquire.hpp"
-#include "base/event_buffer.hpp"
-#include "lease/single_lease.hpp"
+#include "../acquire/single_acquire.hpp"
+#include "../base/event_buffer.hpp"
+#include "../lease/single_lease.hpp"
 #include "memcachedlock/detail/fence.hpp"
 #include "memcachedlock/error.hpp"
 

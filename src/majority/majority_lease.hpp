@@ -8,9 +8,9 @@
 #include <memory>
 #include <optional>
 
-#include "acquire/async_driver.hpp"
-#include "lease/key_lease.hpp"
-#include "platform/mutex.hpp"
+#include "../acquire/async_driver.hpp"
+#include "../lease/key_lease.hpp"
+#include "../platform/mutex.hpp"
 
 namespace memcachedlock::detail {
 

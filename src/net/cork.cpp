@@ -1,4 +1,4 @@
-#include "net/cork.hpp"
+#include "cork.hpp"
 
 #include <arpa/inet.h>
 #include <netdb.h>

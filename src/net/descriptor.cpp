@@ -1,4 +1,4 @@
-#include "net/descriptor.hpp"
+#include "descriptor.hpp"
 
 #include <poll.h>
 #include <sys/socket.h>
@@ -9,8 +9,8 @@
 #include <cerrno>
 #include <system_error>
 
-#include "base/failure.hpp"
-#include "platform/thread_guards.hpp"
+#include "../base/failure.hpp"
+#include "../platform/thread_guards.hpp"
 
 namespace memcachedlock::detail {
 

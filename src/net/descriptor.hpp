@@ -5,7 +5,7 @@
 #include <string_view>
 #include <utility>
 
-#include "platform/clock.hpp"
+#include "../platform/clock.hpp"
 
 namespace memcachedlock::detail {
 

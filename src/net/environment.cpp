@@ -1,4 +1,4 @@
-#include "net/environment.hpp"
+#include "environment.hpp"
 
 #include <fmt/format.h>
 
@@ -9,10 +9,10 @@
 #include <string>
 #include <string_view>
 
-#include "base/standard_error.hpp"
-#include "base/text.hpp"
+#include "../base/standard_error.hpp"
+#include "../base/text.hpp"
+#include "../platform/thread_guards.hpp"
 #include "memcachedlock/client_options.hpp"
-#include "platform/thread_guards.hpp"
 
 namespace memcachedlock {
 

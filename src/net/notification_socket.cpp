@@ -1,4 +1,4 @@
-#include "net/notification_socket.hpp"
+#include "notification_socket.hpp"
 
 #include <arpa/inet.h>
 #include <fcntl.h>
@@ -20,9 +20,9 @@
 #include <optional>
 #include <utility>
 
-#include "base/text.hpp"
-#include "platform/process.hpp"
-#include "wire/notification.hpp"
+#include "../base/text.hpp"
+#include "../platform/process.hpp"
+#include "../wire/notification.hpp"
 
 namespace memcachedlock::detail {
 

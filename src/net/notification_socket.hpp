@@ -13,11 +13,11 @@
 #include <string_view>
 #include <vector>
 
-#include "net/environment.hpp"
-#include "platform/clock.hpp"
-#include "platform/mutex.hpp"
-#include "wire/notification.hpp"
-#include "wire/record.hpp"
+#include "../platform/clock.hpp"
+#include "../platform/mutex.hpp"
+#include "../wire/notification.hpp"
+#include "../wire/record.hpp"
+#include "environment.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,4 +1,4 @@
-#include "net/probe.hpp"
+#include "probe.hpp"
 
 #include <fmt/format.h>
 
@@ -6,10 +6,10 @@
 #include <string_view>
 #include <utility>
 
-#include "base/failure.hpp"
-#include "net/resolver.hpp"
-#include "net/socket.hpp"
-#include "platform/clock.hpp"
+#include "../base/failure.hpp"
+#include "../platform/clock.hpp"
+#include "resolver.hpp"
+#include "socket.hpp"
 
 namespace memcachedlock::detail {
 

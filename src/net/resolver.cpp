@@ -1,4 +1,4 @@
-#include "net/resolver.hpp"
+#include "resolver.hpp"
 
 #include <arpa/inet.h>
 #include <fmt/format.h>
@@ -16,13 +16,13 @@
 #include <thread>
 #include <utility>
 
-#include "base/failure.hpp"
-#include "base/grow_only_list.hpp"
-#include "platform/clock.hpp"
-#include "platform/mutex.hpp"
-#include "platform/name_lookup.hpp"
-#include "platform/process.hpp"
-#include "platform/thread_guards.hpp"
+#include "../base/failure.hpp"
+#include "../base/grow_only_list.hpp"
+#include "../platform/clock.hpp"
+#include "../platform/mutex.hpp"
+#include "../platform/name_lookup.hpp"
+#include "../platform/process.hpp"
+#include "../platform/thread_guards.hpp"
 
 namespace memcachedlock::detail {
 

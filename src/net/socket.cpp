@@ -1,4 +1,4 @@
-#include "net/socket.hpp"
+#include "socket.hpp"
 
 #include <fmt/format.h>
 #include <netdb.h>
@@ -15,10 +15,10 @@
 #include <optional>
 #include <utility>
 
-#include "base/failure.hpp"
-#include "net/resolver.hpp"
-#include "platform/clock.hpp"
-#include "platform/scheduler.hpp"
+#include "../base/failure.hpp"
+#include "../platform/clock.hpp"
+#include "../platform/scheduler.hpp"
+#include "resolver.hpp"
 
 namespace memcachedlock::detail {
 

@@ -7,10 +7,10 @@
 #include <string>
 #include <string_view>
 
+#include "../platform/clock.hpp"
+#include "descriptor.hpp"
 #include "memcachedlock/servers.hpp"
-#include "net/descriptor.hpp"
-#include "net/tls_session.hpp"
-#include "platform/clock.hpp"
+#include "tls_session.hpp"
 
 namespace memcachedlock::detail {
 

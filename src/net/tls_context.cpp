@@ -1,4 +1,4 @@
-#include "net/tls_context.hpp"
+#include "tls_context.hpp"
 
 #include <fmt/format.h>
 #include <openssl/err.h>
@@ -12,12 +12,12 @@
 #include <system_error>
 #include <utility>
 
-#include "base/failure.hpp"
-#include "base/text.hpp"
+#include "../base/failure.hpp"
+#include "../base/text.hpp"
+#include "../platform/fork_guarded.hpp"
+#include "../platform/kept_over_fork.hpp"
+#include "../platform/thread_guards.hpp"
 #include "memcachedlock/detail/visible.hpp"
-#include "platform/fork_guarded.hpp"
-#include "platform/kept_over_fork.hpp"
-#include "platform/thread_guards.hpp"
 
 namespace memcachedlock::detail {
 

@@ -4,8 +4,8 @@
 #include <memory>
 #include <string>
 
+#include "../platform/fork_gate.hpp"
 #include "memcachedlock/client_options.hpp"
-#include "platform/fork_gate.hpp"
 
 struct ssl_ctx_st;
 

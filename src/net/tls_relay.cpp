@@ -1,4 +1,4 @@
-#include "net/tls_relay.hpp"
+#include "tls_relay.hpp"
 
 #include <arpa/inet.h>
 #include <fmt/format.h>
@@ -15,8 +15,8 @@
 #include <system_error>
 #include <utility>
 
-#include "platform/scheduler.hpp"
-#include "platform/thread_guards.hpp"
+#include "../platform/scheduler.hpp"
+#include "../platform/thread_guards.hpp"
 
 namespace memcachedlock::detail {
 

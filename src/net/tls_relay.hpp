@@ -9,10 +9,10 @@
 #include <string>
 #include <thread>
 
-#include "base/failure.hpp"
-#include "net/descriptor.hpp"
-#include "net/socket.hpp"
-#include "platform/mutex.hpp"
+#include "../base/failure.hpp"
+#include "../platform/mutex.hpp"
+#include "descriptor.hpp"
+#include "socket.hpp"
 
 namespace memcachedlock::detail {
 

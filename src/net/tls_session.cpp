@@ -1,4 +1,4 @@
-#include "net/tls_session.hpp"
+#include "tls_session.hpp"
 
 #include <fmt/format.h>
 #include <openssl/err.h>
@@ -9,9 +9,9 @@
 #include <ctime>
 #include <new>
 
-#include "base/failure.hpp"
+#include "../base/failure.hpp"
 #include "memcachedlock/detail/visible.hpp"
-#include "net/tls_context.hpp"
+#include "tls_context.hpp"
 
 namespace memcachedlock::detail {
 

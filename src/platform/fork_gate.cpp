@@ -1,12 +1,12 @@
-#include "platform/fork_gate.hpp"
+#include "fork_gate.hpp"
 
 #include <atomic>
 #include <chrono>
 #include <ctime>
 #include <new>
 
-#include "platform/clock.hpp"
-#include "platform/mutex.hpp"
+#include "clock.hpp"
+#include "mutex.hpp"
 
 namespace memcachedlock::detail {
 

@@ -4,7 +4,7 @@
 #include <atomic>
 #include <new>
 
-#include "platform/process.hpp"
+#include "process.hpp"
 
 namespace memcachedlock::detail {
 

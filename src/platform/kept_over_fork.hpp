@@ -3,7 +3,7 @@
 
 #include <atomic>
 
-#include "platform/mutex.hpp"
+#include "mutex.hpp"
 
 namespace memcachedlock::detail {
 

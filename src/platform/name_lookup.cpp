@@ -1,4 +1,4 @@
-#include "platform/name_lookup.hpp"
+#include "name_lookup.hpp"
 
 #include <pthread.h>
 #include <sys/mman.h>
@@ -7,7 +7,7 @@
 #include <algorithm>
 #include <cstddef>
 
-#include "platform/fork_gate.hpp"
+#include "fork_gate.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,4 +1,4 @@
-#include "platform/process.hpp"
+#include "process.hpp"
 
 #include <fmt/format.h>
 #include <pthread.h>
@@ -16,8 +16,8 @@
 #include <new>
 #include <system_error>
 
-#include "platform/fork_gate.hpp"
-#include "platform/kept_over_fork.hpp"
+#include "fork_gate.hpp"
+#include "kept_over_fork.hpp"
 
 namespace memcachedlock::detail {
 

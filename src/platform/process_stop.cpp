@@ -1,4 +1,4 @@
-#include "platform/process_stop.hpp"
+#include "process_stop.hpp"
 
 #include <pthread.h>
 #include <sys/stat.h>
@@ -11,10 +11,10 @@
 #include <memory>
 #include <optional>
 
-#include "platform/kept_over_fork.hpp"
-#include "platform/process.hpp"
-#include "platform/scheduler.hpp"
-#include "platform/thread_guards.hpp"
+#include "kept_over_fork.hpp"
+#include "process.hpp"
+#include "scheduler.hpp"
+#include "thread_guards.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,4 +1,4 @@
-#include "platform/scheduler.hpp"
+#include "scheduler.hpp"
 
 #include <unistd.h>
 
@@ -9,8 +9,8 @@
 #include <iterator>
 #include <map>
 
-#include "platform/process.hpp"
-#include "platform/thread_guards.hpp"
+#include "process.hpp"
+#include "thread_guards.hpp"
 
 namespace memcachedlock::detail {
 

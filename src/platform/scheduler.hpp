@@ -25,8 +25,8 @@
 #include <thread>
 #include <utility>
 
-#include "platform/clock.hpp"
-#include "platform/mutex.hpp"
+#include "clock.hpp"
+#include "mutex.hpp"
 
 namespace memcachedlock::detail {
 

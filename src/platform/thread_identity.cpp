@@ -1,4 +1,4 @@
-#include "platform/thread_identity.hpp"
+#include "thread_identity.hpp"
 
 #include <pthread.h>
 

@@ -8,9 +8,9 @@
 #include <list>
 #include <span>
 
-#include "platform/clock.hpp"
-#include "platform/mutex.hpp"
-#include "platform/semaphore.hpp"
+#include "../platform/clock.hpp"
+#include "../platform/mutex.hpp"
+#include "../platform/semaphore.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,4 +1,4 @@
-#include "server/connection.hpp"
+#include "connection.hpp"
 
 #include <fmt/format.h>
 #include <libmemcached-1.0/memcached.h>
@@ -11,10 +11,10 @@
 #include <ctime>
 #include <system_error>
 
-#include "base/text.hpp"
-#include "net/cork.hpp"
-#include "net/socket.hpp"
-#include "platform/thread_guards.hpp"
+#include "../base/text.hpp"
+#include "../net/cork.hpp"
+#include "../net/socket.hpp"
+#include "../platform/thread_guards.hpp"
 
 namespace memcachedlock::detail {
 

@@ -15,13 +15,13 @@
 #include <string_view>
 #include <vector>
 
-#include "base/failure.hpp"
+#include "../base/failure.hpp"
+#include "../net/tls_relay.hpp"
+#include "../platform/clock.hpp"
+#include "../wire/server_item.hpp"
 #include "memcachedlock/client_options.hpp"
 #include "memcachedlock/servers.hpp"
-#include "net/tls_relay.hpp"
-#include "platform/clock.hpp"
-#include "server/server_clock.hpp"
-#include "wire/server_item.hpp"
+#include "server_clock.hpp"
 
 struct memcached_st;
 

@@ -1,4 +1,4 @@
-#include "server/connection_pool.hpp"
+#include "connection_pool.hpp"
 
 #include <algorithm>
 #include <cassert>

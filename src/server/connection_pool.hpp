@@ -8,10 +8,10 @@
 #include <optional>
 #include <vector>
 
+#include "../platform/mutex.hpp"
+#include "connection.hpp"
 #include "memcachedlock/client_options.hpp"
 #include "memcachedlock/servers.hpp"
-#include "platform/mutex.hpp"
-#include "server/connection.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,4 +1,4 @@
-#include "server/health.hpp"
+#include "health.hpp"
 
 #include <string>
 #include <utility>

@@ -7,9 +7,9 @@
 #include <memory>
 #include <string_view>
 
-#include "base/failure.hpp"
-#include "platform/clock.hpp"
-#include "platform/kept_over_fork.hpp"
+#include "../base/failure.hpp"
+#include "../platform/clock.hpp"
+#include "../platform/kept_over_fork.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,4 +1,4 @@
-#include "server/notes.hpp"
+#include "notes.hpp"
 
 #include <algorithm>
 

@@ -8,8 +8,8 @@
 #include <optional>
 #include <string_view>
 
-#include "server/server.hpp"
-#include "wire/note.hpp"
+#include "../wire/note.hpp"
+#include "server.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,4 +1,4 @@
-#include "server/request_deadline.hpp"
+#include "request_deadline.hpp"
 
 #include <algorithm>
 #include <cassert>
@@ -7,9 +7,9 @@
 #include <utility>
 #include <vector>
 
-#include "platform/mutex.hpp"
-#include "platform/process.hpp"
-#include "platform/scheduler.hpp"
+#include "../platform/mutex.hpp"
+#include "../platform/process.hpp"
+#include "../platform/scheduler.hpp"
 
 namespace memcachedlock::detail {
 

@@ -3,8 +3,8 @@
 
 #include <chrono>
 
-#include "platform/thread_guards.hpp"
-#include "server/connection.hpp"
+#include "../platform/thread_guards.hpp"
+#include "connection.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,9 +1,9 @@
-#include "server/restart_guard.hpp"
+#include "restart_guard.hpp"
 
 #include <algorithm>
 #include <utility>
 
-#include "platform/process.hpp"
+#include "../platform/process.hpp"
 
 namespace memcachedlock::detail {
 

@@ -8,11 +8,11 @@
 #include <memory>
 #include <optional>
 
+#include "../platform/clock.hpp"
+#include "../platform/kept_over_fork.hpp"
+#include "../wire/server_item.hpp"
 #include "memcachedlock/options.hpp"
-#include "platform/clock.hpp"
-#include "platform/kept_over_fork.hpp"
-#include "server/server_clock.hpp"
-#include "wire/server_item.hpp"
+#include "server_clock.hpp"
 
 namespace memcachedlock::detail {
 

@@ -9,7 +9,7 @@
 #include <utility>
 #include <vector>
 
-#include "platform/kept_over_fork.hpp"
+#include "../platform/kept_over_fork.hpp"
 
 namespace memcachedlock::detail {
 

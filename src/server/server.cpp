@@ -1,4 +1,4 @@
-#include "server/server.hpp"
+#include "server.hpp"
 
 #include <fmt/format.h>
 
@@ -10,15 +10,15 @@
 #include <type_traits>
 #include <utility>
 
-#include "base/event_buffer.hpp"
+#include "../base/event_buffer.hpp"
+#include "../net/probe.hpp"
+#include "../net/resolver.hpp"
+#include "../platform/thread_guards.hpp"
+#include "../wire/note.hpp"
+#include "../wire/words.hpp"
 #include "memcachedlock/error.hpp"
-#include "net/probe.hpp"
-#include "net/resolver.hpp"
-#include "platform/thread_guards.hpp"
-#include "server/request_deadline.hpp"
-#include "server/undo_append.hpp"
-#include "wire/note.hpp"
-#include "wire/words.hpp"
+#include "request_deadline.hpp"
+#include "undo_append.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,4 +1,4 @@
-#include "server/server_clock.hpp"
+#include "server_clock.hpp"
 
 #include <algorithm>
 #include <limits>

@@ -6,8 +6,8 @@
 #include <cstdint>
 #include <ctime>
 
-#include "platform/clock.hpp"
-#include "platform/kept_over_fork.hpp"
+#include "../platform/clock.hpp"
+#include "../platform/kept_over_fork.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,4 +1,4 @@
-#include "server/server_items.hpp"
+#include "server_items.hpp"
 
 #include <fmt/format.h>
 

@@ -8,10 +8,10 @@
 #include <string>
 #include <string_view>
 
+#include "../wire/server_item.hpp"
 #include "memcachedlock/client_options.hpp"
 #include "memcachedlock/key.hpp"
-#include "server/server.hpp"
-#include "wire/server_item.hpp"
+#include "server.hpp"
 
 namespace memcachedlock::detail {
 

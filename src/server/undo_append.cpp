@@ -1,4 +1,4 @@
-#include "server/undo_append.hpp"
+#include "undo_append.hpp"
 
 #include <fmt/format.h>
 
@@ -6,10 +6,10 @@
 #include <sstream>
 #include <string>
 
-#include "base/failure.hpp"
-#include "net/socket.hpp"
-#include "platform/clock.hpp"
-#include "wire/record.hpp"
+#include "../base/failure.hpp"
+#include "../net/socket.hpp"
+#include "../platform/clock.hpp"
+#include "../wire/record.hpp"
 
 namespace memcachedlock::detail {
 

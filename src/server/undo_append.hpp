@@ -4,9 +4,9 @@
 #include <optional>
 #include <string_view>
 
+#include "connection.hpp"
 #include "memcachedlock/client_options.hpp"
 #include "memcachedlock/servers.hpp"
-#include "server/connection.hpp"
 
 namespace memcachedlock::detail {
 

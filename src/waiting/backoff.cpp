@@ -1,4 +1,4 @@
-#include "waiting/backoff.hpp"
+#include "backoff.hpp"
 
 #include <algorithm>
 #include <cassert>

@@ -6,9 +6,9 @@
 #include <optional>
 #include <string>
 
+#include "../platform/clock.hpp"
+#include "../wire/record.hpp"
 #include "memcachedlock/options.hpp"
-#include "platform/clock.hpp"
-#include "wire/record.hpp"
 
 namespace memcachedlock::detail {
 

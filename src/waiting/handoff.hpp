@@ -5,9 +5,9 @@
 #include <optional>
 #include <string>
 
-#include "platform/clock.hpp"
-#include "server/server.hpp"
-#include "wire/record.hpp"
+#include "../platform/clock.hpp"
+#include "../server/server.hpp"
+#include "../wire/record.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,4 +1,4 @@
-#include "waiting/key_stats.hpp"
+#include "key_stats.hpp"
 
 #include <algorithm>
 #include <array>
@@ -6,7 +6,7 @@
 #include <random>
 #include <utility>
 
-#include "platform/clock.hpp"
+#include "../platform/clock.hpp"
 
 namespace memcachedlock::detail {
 

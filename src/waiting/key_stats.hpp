@@ -7,8 +7,8 @@
 #include <cstddef>
 #include <cstdint>
 
+#include "../wire/record.hpp"
 #include "memcachedlock/key.hpp"
-#include "wire/record.hpp"
 
 namespace memcachedlock::detail {
 

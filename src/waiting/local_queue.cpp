@@ -1,4 +1,4 @@
-#include "waiting/local_queue.hpp"
+#include "local_queue.hpp"
 
 #include <algorithm>
 #include <array>
@@ -8,7 +8,7 @@
 #include <unordered_map>
 #include <utility>
 
-#include "platform/process.hpp"
+#include "../platform/process.hpp"
 
 namespace memcachedlock::detail {
 

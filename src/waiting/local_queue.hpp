@@ -11,10 +11,10 @@
 #include <optional>
 #include <string>
 
-#include "platform/clock.hpp"
-#include "platform/mutex.hpp"
-#include "waiting/handoff.hpp"
-#include "waiting/lock_spec.hpp"
+#include "../platform/clock.hpp"
+#include "../platform/mutex.hpp"
+#include "handoff.hpp"
+#include "lock_spec.hpp"
 
 namespace memcachedlock::detail {
 

@@ -8,13 +8,13 @@
 #include <string_view>
 #include <utility>
 
-#include "cluster/cluster.hpp"
-#include "cluster/server_poller.hpp"
+#include "../cluster/cluster.hpp"
+#include "../cluster/server_poller.hpp"
+#include "key_stats.hpp"
 #include "memcachedlock/error.hpp"
 #include "memcachedlock/key.hpp"
 #include "memcachedlock/observer.hpp"
 #include "memcachedlock/options.hpp"
-#include "waiting/key_stats.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,4 +1,4 @@
-#include "waiting/waker.hpp"
+#include "waker.hpp"
 
 #include <algorithm>
 

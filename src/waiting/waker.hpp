@@ -5,10 +5,10 @@
 #include <mutex>
 #include <thread>
 
-#include "net/notification_socket.hpp"
-#include "platform/clock.hpp"
-#include "platform/process.hpp"
-#include "platform/scheduler.hpp"
+#include "../net/notification_socket.hpp"
+#include "../platform/clock.hpp"
+#include "../platform/process.hpp"
+#include "../platform/scheduler.hpp"
 
 namespace memcachedlock::detail {
 

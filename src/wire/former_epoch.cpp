@@ -1,9 +1,9 @@
-#include "wire/former_epoch.hpp"
+#include "former_epoch.hpp"
 
 #include <fmt/format.h>
 
-#include "wire/server_item.hpp"
-#include "wire/words.hpp"
+#include "server_item.hpp"
+#include "words.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,8 +1,8 @@
-#include "wire/note.hpp"
+#include "note.hpp"
 
 #include <fmt/format.h>
 
-#include "wire/words.hpp"
+#include "words.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,10 +1,10 @@
-#include "wire/notification.hpp"
+#include "notification.hpp"
 
 #include <fmt/format.h>
 
 #include <cassert>
 
-#include "wire/words.hpp"
+#include "words.hpp"
 
 namespace memcachedlock::detail {
 

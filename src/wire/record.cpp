@@ -1,4 +1,4 @@
-#include "wire/record.hpp"
+#include "record.hpp"
 
 #include <algorithm>
 #include <array>
@@ -7,7 +7,7 @@
 #include <string>
 #include <utility>
 
-#include "wire/words.hpp"
+#include "words.hpp"
 
 namespace memcachedlock::detail {
 

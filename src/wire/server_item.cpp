@@ -1,11 +1,11 @@
-#include "wire/server_item.hpp"
+#include "server_item.hpp"
 
 #include <fmt/format.h>
 
 #include <iterator>
 #include <set>
 
-#include "wire/words.hpp"
+#include "words.hpp"
 
 namespace memcachedlock::detail {
 

@@ -6,7 +6,7 @@
 #include <optional>
 #include <string_view>
 
-#include "base/text.hpp"
+#include "../base/text.hpp"
 
 namespace memcachedlock::detail {
 

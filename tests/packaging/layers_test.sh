@@ -10,8 +10,9 @@ layers="platform base wire net server cluster waiting entry lease acquire majori
 # header are one unit.
 edges() {
   # shellcheck disable=SC2086  # words
-  (cd src && grep -rHE "^#include \"(${layers// /|})/" --include='*.?pp' $layers) |
-    sed -E 's,^([a-z]+)/([a-z_]+)\..pp:#include "([a-z]+)/([a-z_]+)\.hpp".*,\1 \2 \3 \4,' | LC_ALL=C sort -u
+  (cd src && grep -rHE '^#include "(\.\./[a-z]+/)?[a-z_]+\.hpp"' --include='*.?pp' $layers) |
+    sed -E 's,^([a-z]+)/([a-z_]+)\..pp:#include "([a-z_]+)\.hpp".*,\1 \2 \1 \3,
+      s,^([a-z]+)/([a-z_]+)\..pp:#include "\.\./([a-z]+)/([a-z_]+)\.hpp".*,\1 \2 \3 \4,' | LC_ALL=C sort -u
 }
 all=$(edges)
 
@@ -27,7 +28,7 @@ for layer in $layers; do
 done
 
 # The shared library exports no more.
-if grep -rnE "^#include \"(${layers// /|})/" src/cli include; then
+if grep -rnE "^#include \"(\.\./)?(${layers// /|})/" src/cli include; then
   echo "the program and the public headers may include public headers alone"
   status=1
 fi
