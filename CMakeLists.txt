@@ -56,12 +56,11 @@ if(NOT top_level)
   set(of_others SYSTEM)
   target_compile_options(memcachedlock PRIVATE -w)
 endif()
-target_include_directories(memcachedlock ${of_others} PUBLIC
-  $<BUILD_INTERFACE:${CMAKE_CURRENT_SOURCE_DIR}/include>
+set(headers $<BUILD_INTERFACE:${CMAKE_CURRENT_SOURCE_DIR}/include>
   $<INSTALL_INTERFACE:${CMAKE_INSTALL_INCLUDEDIR}>)
-target_link_libraries(memcachedlock
-  PUBLIC Threads::Threads
-  PRIVATE PkgConfig::LIBMEMCACHED fmt::fmt OpenSSL::SSL OpenSSL::Crypto)
+target_include_directories(memcachedlock ${of_others} PUBLIC ${headers})
+set(dependencies PkgConfig::LIBMEMCACHED fmt::fmt OpenSSL::SSL OpenSSL::Crypto)
+target_link_libraries(memcachedlock PUBLIC Threads::Threads PRIVATE ${dependencies})
 # pkg-config also names libmemcachedutil and libsasl2, which the library does not call.
 target_link_options(memcachedlock PRIVATE LINKER:--as-needed)
 set(so_version 2)  # rises whenever programs must be built again, as after a new field of a struct
@@ -73,6 +72,17 @@ set_target_properties(memcachedlock PROPERTIES
   VISIBILITY_INLINES_HIDDEN ON
   POSITION_INDEPENDENT_CODE ON)
 
+# For a program that includes <memcachedlock/implementation.hpp> in one of its sources.
+add_library(memcachedlock_header_only INTERFACE)
+add_library(memcachedlock::header_only ALIAS memcachedlock_header_only)
+set_target_properties(memcachedlock_header_only PROPERTIES EXPORT_NAME header_only)
+target_compile_features(memcachedlock_header_only INTERFACE cxx_std_20)
+target_include_directories(memcachedlock_header_only ${of_others} INTERFACE ${headers})
+target_link_libraries(memcachedlock_header_only INTERFACE Threads::Threads ${dependencies})
+if(NOT top_level AND NOT MEMCACHEDLOCK_INSTALL)  # built only if a target links it
+  set_target_properties(memcachedlock PROPERTIES EXCLUDE_FROM_ALL ON)
+endif()
+
 # Some 32-bit machines have atomics of 8 bytes in a library.
 include(CheckCXXSourceCompiles)
 set(atomics_program "#include <atomic>
@@ -82,6 +92,7 @@ int main() { return static_cast<int>(++number); }")
 check_cxx_source_compiles("${atomics_program}" MEMCACHEDLOCK_HAS_ATOMICS)
 if(NOT MEMCACHEDLOCK_HAS_ATOMICS)
   target_link_libraries(memcachedlock PUBLIC atomic)
+  target_link_libraries(memcachedlock_header_only INTERFACE atomic)
 endif()
 
 # Warnings for our own targets only.

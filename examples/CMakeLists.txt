@@ -3,6 +3,7 @@ find_package(PkgConfig)
 pkg_check_modules(PQXX QUIET IMPORTED_TARGET libpqxx)
 find_package(Boost 1.77 QUIET CONFIG)
 find_package(prometheus-cpp CONFIG QUIET)
+find_package(GTest QUIET)
 
 # memcachedlock_example(NAME SOURCE [PACKAGE TARGET]): left out where the target is not at hand.
 function(memcachedlock_example name source)
@@ -16,8 +17,8 @@ function(memcachedlock_example name source)
     PRIVATE memcachedlock::memcachedlock memcachedlock_warnings ${ARGV3})
 endfunction()
 
-foreach(name IN ITEMS first_lock guard operations readers service testing transfer with_lock with_rlock
-    with_zlock worker write_function)
+foreach(name IN ITEMS deadline first_lock guard operations readers service transfer with_lock with_rlock
+    with_zlock worker write_function zlock)
   memcachedlock_example(${name} ${name}.cpp)
 endforeach()
 memcachedlock_example(catalog catalog/main.cpp SQLite SQLite::SQLite3)
@@ -27,3 +28,4 @@ memcachedlock_example(outer_transaction outer_transaction.cpp SQLite SQLite::SQL
 memcachedlock_example(postgres postgres.cpp libpqxx PkgConfig::PQXX)
 memcachedlock_example(quickstart quickstart.cpp SQLite SQLite::SQLite3)
 memcachedlock_example(sqlite sqlite.cpp SQLite SQLite::SQLite3)
+memcachedlock_example(testing testing.cpp GoogleTest GTest::gtest_main)

@@ -44,6 +44,7 @@ int main() {
   const auto counter = std::make_shared<LossCounter>();
   memcachedlock::ClientOptions options;
   options.observer = counter;
+  options.tls = memcachedlock::tls_from_environment();
   const memcachedlock::MemcachedClient client(memcachedlock::servers_from_environment(), options);
 
   for (const memcachedlock::ServerAddress& server : client.servers()) {

@@ -1,32 +1,36 @@
-// A service that takes a lock, and a test of it that needs no memcached.
-#include <cstdio>
-#include <mutex>
-#include <utility>
+// A service that takes a lock, and tests of it that need no memcached.
+#include <gtest/gtest.h>
 
-#include "memcachedlock/memcachedlock.hpp"
+#include <functional>
+#include <memcachedlock/memcachedlock.hpp>
+#include <memcachedlock/testing.hpp>
 
 namespace {
 
-class Invoices {
- public:
-  explicit Invoices(const memcachedlock::MemcachedClient& client,
-                    memcachedlock::LockOptions options = {})
-      : lock_(client, "invoices", std::move(options)) {}
-  int next_number() {
-    const std::lock_guard held(lock_);
-    return ++number_;
+/// The code under test. Returns false if the invoices may have been sent twice, or not at all.
+bool send_invoices(const memcachedlock::MemcachedClient& client,
+                   const std::function<void()>& send) {
+  const auto key = [] { return "invoices"; };
+  try {
+    memcachedlock::with_lock(client, key, send)();
+    return true;
+  } catch (const memcachedlock::Error&) {
+    return false;
   }
+}
 
- private:
-  memcachedlock::Lock lock_;
-  int number_ = 0;
+class Invoices : public testing::Test {
+ protected:
+  memcachedlock::testing::Server server;
+  const memcachedlock::MemcachedClient client{server.address()};
 };
 
-}  // namespace
-
-int main() {
-  const memcachedlock::MemcachedClient nobody("/nonexistent/socket");
-  Invoices invoices(nobody, {.on_unavailable = memcachedlock::OnUnavailable::proceed});
-  const int first = invoices.next_number();
-  std::printf("%d, %d\n", first, invoices.next_number());
+TEST_F(Invoices, AreSentUnderTheLock) {
+  EXPECT_TRUE(send_invoices(client, [&] { EXPECT_TRUE(inspect(client, "invoices")); }));
 }
+
+TEST_F(Invoices, ALostLockIsReported) {
+  EXPECT_FALSE(send_invoices(client, [&] { server.take_away("invoices"); }));
+}
+
+}  // namespace

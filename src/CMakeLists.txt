@@ -1,7 +1,9 @@
 # Each folder but cli/ is a layer of the library, and includes only those before it (README.md). In
 # this order, so that in a unity build too no file sees the names of a later layer.
-foreach(layer IN ITEMS platform base wire net server cluster waiting entry lease acquire majority
-    lock admin)
+set(layers platform base wire net server cluster waiting entry lease acquire majority lock admin
+  testing)
+set(layers ${layers} PARENT_SCOPE)
+foreach(layer IN LISTS layers)
   file(GLOB sources CONFIGURE_DEPENDS ${layer}/*.cpp)
   target_sources(memcachedlock PRIVATE ${sources})
 endforeach()
@@ -10,4 +12,3 @@ if(top_level AND NOT CMAKE_UNITY_BUILD AND NOT CMAKE_EXPORT_COMPILE_COMMANDS)
   target_precompile_headers(memcachedlock PRIVATE
     <algorithm> <chrono> <condition_variable> <functional> <map> <memory> <mutex> <thread> <vector>)
 endif()
-target_include_directories(memcachedlock PRIVATE ${CMAKE_CURRENT_SOURCE_DIR})

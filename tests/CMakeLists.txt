@@ -166,6 +166,7 @@ endif()
 if(NOT CMAKE_CXX_FLAGS MATCHES "sanitize=address")
   file(GLOB headers RELATIVE ${PROJECT_SOURCE_DIR}/include CONFIGURE_DEPENDS
        ${PROJECT_SOURCE_DIR}/include/memcachedlock/*.hpp)
+  list(REMOVE_ITEM headers memcachedlock/implementation.hpp)  # packaging_test.sh compiles it
   set(of_packages "")
   foreach(part IN ITEMS "SQLite3:sqlite" "PQXX:postgres" "PQXX:postgres_lock"
       "prometheus-cpp:prometheus" "Boost:asio")
@@ -247,6 +248,8 @@ set(misuses
     "callable:what is to be wrapped is not callable"
     "key_result:the key function must take the arguments of the call and return text"
     "key_arguments:the key function must take the arguments of the call and return text"
+    "number:durations, not numbers" "number_with_client:durations, not numbers"
+    "other_options:the options of another lock" "zlock_options:the options of another lock"
     "conflict:name the exceptions that mean a conflict"
     "future:take the lock inside it" "awaitable:take the lock inside it"
     "coroutine:take the lock inside it" "zlock_body:take the lock inside it"
@@ -316,8 +319,8 @@ if(NOT CMAKE_CXX_FLAGS MATCHES "sanitize")
 endif()
 
 if(MEMCACHEDLOCK_BUILD_EXAMPLES)
-  foreach(file IN ITEMS event_loop guard monitoring/metrics operations outer_transaction
-      postgres readers service sqlite testing transfer with_lock with_rlock with_zlock worker)
+  foreach(file IN ITEMS deadline event_loop guard monitoring/metrics operations outer_transaction
+      postgres readers service sqlite transfer with_lock with_rlock with_zlock worker zlock)
     get_filename_component(name ${file} NAME)
     if(TARGET example_${name})
       add_test(NAME Guide.${name} COMMAND ${guide} ${file}.cpp $<TARGET_FILE:example_${name}>)
@@ -341,6 +344,7 @@ if(MEMCACHEDLOCK_BUILD_EXAMPLES)
           $<TARGET_FILE:example_${CMAKE_MATCH_1}> ${CMAKE_MATCH_2})
     endif()
   endforeach()
+  add_test(NAME Example.testing COMMAND example_testing)
   add_test(NAME Example.without_memcached COMMAND example_first_lock)
   set_tests_properties(Example.without_memcached PROPERTIES
     ENVIRONMENT MEMCACHEDLOCK_SERVERS=/nonexistent/socket

@@ -69,7 +69,7 @@ ended() {
 # Of the library, the program and the simulator, many sources at once, as they are built there.
 tidy() {
   run-clang-tidy -quiet -p build/asan -checks=-bugprone-suspicious-include \
-    "build/asan/(src|CMakeFiles|tests/simulation/CMakeFiles/(simulator|workload|memcached_model)\.dir)/.*Unity/" >build/clang-tidy.log 2>&1 ||
+    "build/asan/(src|CMakeFiles|tests/simulation/CMakeFiles/(simulator|workload)\.dir)/.*Unity/" >build/clang-tidy.log 2>&1 ||
     { grep -E 'error|warning:' build/clang-tidy.log; return 1; }
 }
 

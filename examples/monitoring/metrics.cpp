@@ -18,6 +18,7 @@ int main() {
 
   memcachedlock::ClientOptions options;
   options.observer = std::make_shared<memcachedlock::PrometheusObserver>(registry);
+  options.tls = memcachedlock::tls_from_environment();
   const memcachedlock::MemcachedClient client(memcachedlock::servers_from_environment(), options);
   for (int i = 0; i < 3; ++i) {
     memcachedlock::Lock lock(client, "report", {.scope = "example"});

@@ -25,6 +25,7 @@ struct Participant {
   std::string host;   ///< Host name, as gethostname() returns it.
   int pid = 0;        ///< Process id on that host.
   int thread = 0;     ///< Thread id of the thread that asked for the lock, as gettid() returns it.
+  std::string note = {};  ///< LockOptions::note, as it was given.
 
   /// Identifies this acquire. No two acquires have the same id.
   [[nodiscard]] const std::string& acquisition_id() const noexcept { return token; }

@@ -141,6 +141,10 @@ struct LockOptions {
   /// RestartGuard::off, a ZLock, or an RLock whose owner is OwnerId::named(). Each server has a
   /// fencing token of its own, so give the whole Lease to fence().
   bool majority = false;
+  /// A short text about the holder, such as its address, of up to 200 bytes. inspect() returns it
+  /// to any client, as Participant::note. If an owner enters an RLock several times, the first
+  /// acquire decides.
+  std::string note = {};
 };
 
 }  // namespace memcachedlock

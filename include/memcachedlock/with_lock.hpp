@@ -12,6 +12,7 @@
 
 #include "memcachedlock/client.hpp"
 #include "memcachedlock/detail/wrapped_call.hpp"
+#include "memcachedlock/detail/wrong_setting.hpp"
 #include "memcachedlock/dont_lock.hpp"
 #include "memcachedlock/lock.hpp"
 #include "memcachedlock/options.hpp"
@@ -145,6 +146,13 @@ template <detail::NotAClient KeyFn, class F>
                                               detail::with_times<LockOptions>(timeout, interval)},
                         std::forward<KeyFn>(key_fn), std::forward<F>(callable));
 }
+/// Wraps a function like with_lock(), with all options.
+template <detail::NotAClient KeyFn, class F>
+[[nodiscard]] auto with_lock(KeyFn&& key_fn, F&& callable, LockOptions options) {
+  return detail::locked(
+      detail::RunHeld<Lock>{detail::ClientSource(std::nullopt), std::move(options)},
+      std::forward<KeyFn>(key_fn), std::forward<F>(callable));
+}
 /// Wraps a function like with_lock(), with a client.
 template <class KeyFn, class F>
 [[nodiscard]] auto with_lock(const MemcachedClient& client, KeyFn&& key_fn, F&& callable,
@@ -174,6 +182,13 @@ template <detail::NotAClient KeyFn, class F>
                                                detail::with_times<LockOptions>(timeout, interval)},
                         std::forward<KeyFn>(key_fn), std::forward<F>(callable));
 }
+/// Wraps a function like with_rlock(), with all options.
+template <detail::NotAClient KeyFn, class F>
+[[nodiscard]] auto with_rlock(KeyFn&& key_fn, F&& callable, LockOptions options) {
+  return detail::locked(
+      detail::RunHeld<RLock>{detail::ClientSource(std::nullopt), std::move(options)},
+      std::forward<KeyFn>(key_fn), std::forward<F>(callable));
+}
 /// Wraps a function like with_rlock(), with a client.
 template <class KeyFn, class F>
 [[nodiscard]] auto with_rlock(const MemcachedClient& client, KeyFn&& key_fn, F&& callable,
@@ -196,7 +211,7 @@ template <class KeyFn, class F>
 /// Use it for writers in front of a store that reports conflicts, such as a database with
 /// optimistic transactions. If the function throws one of `ConflictErrors`, it runs again under the
 /// lock, up to ZLockOptions::max_attempts times. If memcached can't be used, it runs without the
-/// lock.
+/// lock. A client without an observer says so on standard error, once in each process.
 ///
 /// If the function can move from an argument, it gets a copy in each run but the last. It runs only
 /// once if such an argument can't be copied, or if the call has no key. The call does not throw
@@ -209,6 +224,13 @@ template <class... ConflictErrors, detail::NotAClient KeyFn, class F>
   return detail::locked(
       detail::RunZLocked<ConflictErrors...>{detail::ClientSource(std::nullopt),
                                             detail::with_times<ZLockOptions>(timeout, interval)},
+      std::forward<KeyFn>(key_fn), std::forward<F>(callable));
+}
+/// Wraps a function like with_zlock(), with all options.
+template <class... ConflictErrors, detail::NotAClient KeyFn, class F>
+[[nodiscard]] auto with_zlock(KeyFn&& key_fn, F&& callable, ZLockOptions options) {
+  return detail::locked(
+      detail::RunZLocked<ConflictErrors...>{detail::ClientSource(std::nullopt), std::move(options)},
       std::forward<KeyFn>(key_fn), std::forward<F>(callable));
 }
 /// Wraps a function like with_zlock(), with a client.
@@ -229,5 +251,18 @@ template <class... ConflictErrors, class KeyFn, class F>
       detail::RunZLocked<ConflictErrors...>{detail::ClientSource(client), std::move(options)},
       std::forward<KeyFn>(key_fn), std::forward<F>(callable));
 }
+
+/// @cond
+// Each of these explains a common mistake in one line, in place of a list of all overloads.
+template <class... Args>
+requires detail::HasWrongSetting<LockOptions, Args...>
+auto with_lock(Args&&... /*args*/) { return detail::WrongSetting<LockOptions, Args...>(); }
+template <class... Args>
+requires detail::HasWrongSetting<LockOptions, Args...>
+auto with_rlock(Args&&... /*args*/) { return detail::WrongSetting<LockOptions, Args...>(); }
+template <class... ConflictErrors, class... Args>
+requires detail::HasWrongSetting<ZLockOptions, Args...>
+auto with_zlock(Args&&... /*args*/) { return detail::WrongSetting<ZLockOptions, Args...>(); }
+/// @endcond
 
 }  // namespace memcachedlock

@@ -6,6 +6,7 @@
 #include <chrono>
 #include <concepts>
 #include <cstddef>
+#include <cstdint>
 #include <functional>
 #include <memory>
 #include <optional>
@@ -60,6 +61,27 @@ struct WorkerOptions {
   /// Keeps the lock on three servers, so that the leader continues if one of them fails or
   /// restarts.
   bool majority = false;
+  /// A short text by which other processes find the leader, such as its address
+  /// (LockOptions::note).
+  std::string note = {};
+};
+
+/// What a LockedWorker is doing.
+enum class WorkerState {
+  waiting,  ///< It waits for the lock, or pauses after its function has returned.
+  leading,  ///< Its function runs under the lock.
+  /// It could not ask for the lock, has lost it, or its function has thrown. The state lasts until
+  /// memcached answers the worker's next attempt.
+  failing
+};
+
+/// The result of LockedWorker::status().
+struct WorkerStatus {
+  WorkerState state = WorkerState::waiting;  ///< What the worker is doing.
+  /// Text of the latest error, also after the worker has recovered. Empty if there was none.
+  std::string last_error = {};
+  /// How often the worker has begun to fail, so that a rare check notices short failures too.
+  std::uint64_t failures = 0;
 };
 
 /// Runs a function in one process of a service at a time: the leader.
@@ -78,10 +100,10 @@ struct WorkerOptions {
 /// A function that runs on after its lease works beside the next leader. Only a fencing token can
 /// then keep its writes out of a store: see fence(). Callbacks of the stop token must be quick.
 ///
-/// Exceptions of the lock and of the function are reported to the observer (EventKind::unavailable,
-/// EventKind::stepped_down). If the function ends the process by `exit()`, the next leader follows
-/// when the lease has ended. A child that the function forks has no worker, and ends when it
-/// returns from the function. Thread safe.
+/// Exceptions of the lock and of the function are reported by status(), and to the observer
+/// (EventKind::unavailable, EventKind::stepped_down). If the function ends the process by `exit()`,
+/// the next leader follows when the lease has ended. A child that the function forks has no worker,
+/// and ends when it returns from the function. Thread safe.
 class MEMCACHEDLOCK_EXPORT LockedWorker {
  public:
   /// Starts the worker.
@@ -108,6 +130,8 @@ class MEMCACHEDLOCK_EXPORT LockedWorker {
 
   /// Returns whether this process leads: the function runs, and its lease has not ended.
   [[nodiscard]] bool is_leader() const;
+  /// Returns whether the worker leads, waits or fails, for a health check. Makes no request.
+  [[nodiscard]] WorkerStatus status() const;
   /// Returns since when this process leads, by the clock of this host. No value if it does not
   /// lead.
   [[nodiscard]] std::optional<std::chrono::system_clock::time_point> leading_since() const;

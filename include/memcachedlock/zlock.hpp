@@ -98,6 +98,12 @@ class ZLock : public BasicLock {
       -> std::invoke_result_t<Body&, const Lease&, bool> {
     return detail::ZLockRun<ZLock, ConflictErrors...>(*this, *options_, stop)(body);
   }
+  /// The same for a `body` without parameters.
+  template <class Body>
+  requires detail::TakesNothing<Body&>
+  decltype(auto) run(Body&& body, const std::stop_token& stop = {}) {
+    return run([&](const Lease&, bool) -> decltype(auto) { return body(); }, stop);
+  }
 
  private:
   friend class detail::ZLockRun<ZLock, ConflictErrors...>;

@@ -6,6 +6,7 @@
 #include <variant>
 
 #include "../base/failure.hpp"
+#include "../base/standard_error.hpp"
 #include "../entry/cleanup_queue.hpp"
 #include "../entry/renewal_threads.hpp"
 #include "../lease/single_lease.hpp"
@@ -184,6 +185,8 @@ SingleAcquire::Step SingleAcquire::attempt(HandedOverLock* given) {
       notify_given_up(GiveUp::unavailable);
       throw;
     }
+    if (spec().type == LockType::zlock && !spec().cluster->options().observer)
+      warn_of_unlocked_run(error.what());
     proceed_unlocked(error.what());
     return Step::done;
   }

@@ -8,6 +8,7 @@
 #include <span>
 #include <utility>
 
+#include "../base/holder_note.hpp"
 #include "../base/key_name.hpp"
 #include "../base/parallel.hpp"
 #include "../base/text.hpp"
@@ -44,6 +45,7 @@ Participant participant(const detail::Entry& entry) {
   result.thread = last_number(label);
   result.pid = last_number(label);
   result.host = detail::visible(label);  // any client can write an entry
+  result.note = detail::note_in(entry.who);
   return result;
 }
 
@@ -51,7 +53,7 @@ Participant participant(const detail::Entry& entry) {
 /// may have the name.
 std::string name_of(const Key& key, std::string_view prefix, const detail::Record& record) {
   for (const detail::Entry& entry : record.entries) {
-    std::string name = detail::noted_name(entry.who, prefix, key.item());
+    std::string name = detail::name_in(entry.who, prefix, key.item());
     if (!name.empty()) return name;
   }
   return key.text();

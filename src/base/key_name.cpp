@@ -1,10 +1,10 @@
 #include "key_name.hpp"
 
-#include <algorithm>
 #include <cstddef>
 #include <optional>
 #include <utility>
 
+#include "holder_note.hpp"
 #include "memcachedlock/detail/visible.hpp"
 #include "text.hpp"
 
@@ -31,20 +31,20 @@ std::optional<Key> key_of(std::string_view prefix, std::string_view name) {
 
 }  // namespace
 
-std::string name_note(std::string_view scope, const Key& key) {
+std::string name_suffix(std::string_view scope, const Key& key) {
   constexpr std::size_t longest = 400;
   const std::string& text = key.given();
   if (names_key(key.item(), scope, text) || scope.size() + text.size() > longest) return {};
-  std::string note = "/";
-  if (!scope.empty()) note += percent_encoded(scope) + scope_separator;
-  note += percent_encoded(text);
-  return note.size() <= longest ? note : std::string();
+  std::string suffix = "/";
+  if (!scope.empty()) suffix += percent_encoded(scope) + scope_separator;
+  suffix += percent_encoded(text);
+  return suffix.size() <= longest ? suffix : std::string();
 }
 
-std::string noted_name(std::string_view who, std::string_view prefix, std::string_view item) {
-  const auto note = who.find('/', std::min(who.find('@'), who.size()));
-  if (note == std::string_view::npos) return {};
-  std::string name = percent_decoded(who.substr(note + 1));
+std::string name_in(std::string_view who, std::string_view prefix, std::string_view item) {
+  const std::string_view suffix = without_note(who).substr(suffix_position(who));
+  if (suffix.empty()) return {};
+  std::string name = percent_decoded(suffix.substr(1));
   if (name.empty() || visible(name) != name) return {};
   const auto key = key_of(prefix, name);
   return key && key->item() == item ? std::move(name) : std::string();

@@ -268,7 +268,7 @@ void CommandLine::add_mode(CLI::App& command) {
       ->excludes(slots);
 }
 
-/// Adds the options for the length of the lease, and for how long the lock is held.
+/// Adds the options for the length of the lease, for how long the lock is held, and for its note.
 void CommandLine::add_lease(CLI::App& command) {
   add_duration(command, "--lease,--timeout",
                "length of the lease: how long others wait if this host dies (30s)",
@@ -279,6 +279,8 @@ void CommandLine::add_lease(CLI::App& command) {
                [this](milliseconds time) { run.at_least = time; });
   command.add_flag("--even-if-failed", run.even_if_failed,
                    "apply --at-least to a failed command too");
+  command.add_option("--note", run.note, "text about the holder that inspect, list and top show")
+      ->type_name("TEXT");
 }
 
 void CommandLine::add_loss(CLI::App& command) {

@@ -33,7 +33,7 @@ std::string read_password(const std::string& file) {
 
 /// Each option replaces its variable of the environment.
 std::optional<TlsOptions> tls_of(const CommonOptions& common) {
-  const std::optional<TlsOptions> found = tls_from_environment();
+  std::optional<TlsOptions> found = tls_from_environment();
   if (!common.uses_tls) return found;
   TlsOptions tls = found.value_or(TlsOptions{});
   for (const auto text : {&TlsOptions::ca_file, &TlsOptions::certificate_file,

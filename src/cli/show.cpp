@@ -16,10 +16,11 @@ namespace {
 constexpr std::string_view unknown = "-";
 
 /// Options that errors of the library name, and the corresponding options of the program.
-constexpr std::array<std::pair<std::string_view, std::string_view>, 13> options_of_the_library{
+constexpr std::array<std::pair<std::string_view, std::string_view>, 14> options_of_the_library{
     {{"LockOptions::timeout", "--lease"},
      {"LockOptions::at_least", "--at-least"},
      {"LockOptions::max_hold", "--max-hold"},
+     {"LockOptions::note", "--note"},
      {"LockOptions::slots", "--slots"},
      {"ClientOptions::prefix", "--prefix"},
      {"ClientOptions::connect_timeout", "--request-timeout"},
@@ -32,7 +33,10 @@ constexpr std::array<std::pair<std::string_view, std::string_view>, 13> options_
      {"TlsOptions::server_name", "--tls-name"}}};
 
 nlohmann::json json_of(const Participant& one) {
-  return {{"host", one.host}, {"pid", one.pid}, {"thread", one.thread}};
+  return {{"host", one.host},
+          {"pid", one.pid},
+          {"thread", one.thread},
+          {"note", one.note.empty() ? nlohmann::json(nullptr) : nlohmann::json(one.note)}};
 }
 
 nlohmann::json json_of(const std::vector<Participant>& all) {
@@ -49,8 +53,14 @@ std::string shown_if_known(const std::optional<milliseconds>& time) {
   return time ? shown(*time) : std::string(unknown);
 }
 
+/// Returns the note as the end of a text about its participant.
+std::string shown_note(const Participant& one) {
+  return one.note.empty() ? "" : fmt::format(" \"{}\"", printable(one.note));
+}
+
 std::string shown_participant(const Participant& one) {
-  return fmt::format("process {} on {}, thread {}", one.pid, one.host, one.thread);
+  return fmt::format("process {} on {}, thread {}{}", one.pid, one.host, one.thread,
+                     shown_note(one));
 }
 
 }  // namespace
@@ -113,7 +123,7 @@ std::string mode_of(const LockStatus& lock) {
 
 std::string shown_holder(const LockStatus& lock) {
   const Participant& first = lock.holders.front();
-  std::string text = fmt::format("{}:{}", first.host, first.pid);
+  std::string text = fmt::format("{}:{}{}", first.host, first.pid, shown_note(first));
   if (lock.holders.size() > 1) text += fmt::format(" and {} more", lock.holders.size() - 1);
   if (!lock.owner.empty()) text += fmt::format(" as {}", lock.owner);
   const std::string mode = mode_of(lock);
@@ -163,8 +173,7 @@ std::string description(const LockStatus& lock, bool colour) {
                             coloured(shown_if_known(lock.lease_left),
                                      over ? Colour::red : Colour::none, colour),
                             shown(lock.timeout)));
-  line("token",
-       lock.token ? lock.token.to_string() : "unknown, because others have joined the queue since");
+  line("token", lock.token ? lock.token.to_string() : "unknown, because the lock has had a queue");
   if (lock.usual_hold.count() != 0) line("usual hold", shown(lock.usual_hold));
   if (lock.waiters.empty()) line("waiters", "none in the queue");
   for (std::size_t at = 0; at < lock.waiters.size(); ++at) {

@@ -81,7 +81,7 @@ std::shared_ptr<const ServerItem> Cluster::agree_on_item(Server& server, const K
       seen = server.read_item(key.text());
       continue;
     }
-    const auto item = seen.server_item->item;
+    auto item = seen.server_item->item;
     if (tracker.has_come_back(*item, seen.server_item->cas.sent_at)) {
       lists_.raise_differing(
           server, item->lists(),

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "../base/holder_note.hpp"
 #include "../base/key_name.hpp"
 #include "../platform/process.hpp"
 #include "removal.hpp"
@@ -19,7 +20,8 @@ Entry entry_of(const LockRequest& lock_request, const std::string& acquisition_i
   entry.who += '@';
   entry.who += lock_request.thread_label;
   if (lock_request.lock->options.majority) entry.who += of_majority;
-  entry.who += name_note(lock_request.lock->options.scope, lock_request.lock->key);
+  entry.who += name_suffix(lock_request.lock->options.scope, lock_request.lock->key);
+  append_note(entry.who, lock_request.lock->options.note);
   return entry;
 }
 

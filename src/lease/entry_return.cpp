@@ -150,7 +150,9 @@ void EntryReturn::answer(const Snapshot& found) {
       record && entry.owner() != "-" && record->is_held_by(entry.owner(), entry.capacity);
   if (!may_write(found) || time_left().count() == 0) {
     is_back_ = false;
-  } else if (is_member && !record->entries.front().fence) {
+    return;
+  }
+  if (is_member && !record->entries.front().fence) {
     step_ = Step::read;  // until the first member has written its token
   } else if (!found.lock) {
     step_ = Step::add;

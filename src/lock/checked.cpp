@@ -16,6 +16,8 @@ using std::chrono::milliseconds;
 
 // memcached takes a TTL of more than 30 days for an absolute time. Rounding may add 2 s.
 constexpr milliseconds max_lease = std::chrono::hours(24 * 30) - std::chrono::seconds(2);
+// Each entry carries its note, and each waiter reads all entries.
+constexpr std::size_t longest_note = 200;
 
 void check_range(std::string_view name, milliseconds value) {
   if (value.count() > 0 && value <= max_lease) return;
@@ -85,6 +87,10 @@ void check_options(const LockOptions& options, LockType type) {
         "LockOptions::max_hold is {} ms; it must be 0 (no limit) or at least LockOptions::timeout, "
         "{} ms",
         options.max_hold.count(), options.timeout.count()));
+  }
+  if (options.note.size() > longest_note) {
+    throw InvalidOption(fmt::format("LockOptions::note has {} bytes; it may have {} at most",
+                                    options.note.size(), longest_note));
   }
   if (options.majority) check_majority(options, type);
   if (options.at_least.count() > 0 && options.owner.is_named()) {

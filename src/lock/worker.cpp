@@ -5,11 +5,14 @@
 
 #include <atomic>
 #include <condition_variable>
+#include <cstdint>
 #include <cstdlib>
 #include <exception>
 #include <mutex>
 #include <thread>
+#include <utility>
 
+#include "../base/text.hpp"
 #include "../lease/lease_view.hpp"
 #include "../platform/clock.hpp"
 #include "../platform/process.hpp"
@@ -34,6 +37,7 @@ LockOptions lock_options(const WorkerOptions& options) {
   all.restart_guard = options.restart_guard;
   all.max_hold = options.max_hold;
   all.majority = options.majority;
+  all.note = options.note;
   detail::check_options(all, LockType::lock);
   return all;
 }
@@ -63,6 +67,7 @@ class LockedWorker::State {
         timeout_(options.timeout),
         margin_(options.margin.count() > 0 ? options.margin : options.timeout / 3),
         pause_(options.pause),
+        max_hold_(options.max_hold),
         lock_(client, key, lock_options(options)) {}
 
   /// Starts the thread, which keeps the state alive until it ends.
@@ -97,6 +102,13 @@ class LockedWorker::State {
     const std::lock_guard guard(mutex_);
     return since_;
   }
+  [[nodiscard]] WorkerStatus status() const {
+    if (!is_of_this_process()) return {WorkerState::failing, "a forked child has no worker"};
+    const bool leads = lease().owns_lock();  // may notice a loss, whose callback locks the mutex
+    const std::lock_guard guard(mutex_);
+    const WorkerState usual = leads ? WorkerState::leading : WorkerState::waiting;
+    return {is_failing_ ? WorkerState::failing : usual, last_error_, failures_};
+  }
   void step_down() {
     if (!is_of_this_process()) return;
     std::optional<Leadership> leadership;
@@ -126,6 +138,11 @@ class LockedWorker::State {
     std::stop_source(leadership.stop).request_stop();
     asking_ = here.before;
   }
+  /// Asks the function to stop because of an error.
+  void give_up(const Leadership& leadership, const char* error) {
+    fail(error);
+    ask(leadership, error);
+  }
   [[nodiscard]] bool is_asking() const {
     const Asking* one = asking_;
     while (one != nullptr && one->whose != this) one = one->before;
@@ -143,10 +160,29 @@ class LockedWorker::State {
     if (!is_of_this_process()) _exit(EXIT_SUCCESS);
   }
 
+  void fail(std::string_view error) noexcept {
+    if (!is_of_this_process()) return;
+    const std::lock_guard guard(mutex_);
+    if (!std::exchange(is_failing_, true)) ++failures_;
+    last_error_ = detail::text_of([&] { return error; });
+  }
+
+  /// Waits for the lock. A failing worker first asks without waiting, because only an answer shows
+  /// that it has recovered.
+  void acquire(const std::stop_token& end) {
+    const bool is_held =
+        status().state == WorkerState::failing && lock_.try_lock_for(milliseconds(0), end);
+    if (is_of_this_process()) {
+      const std::lock_guard guard(mutex_);
+      is_failing_ = false;
+    }
+    if (!is_held) lock_.lock(end);
+  }
+
   void run(const std::stop_token& end) {
     while (!end.stop_requested()) {
       try {
-        lock_.lock(end);
+        acquire(end);
         const std::unique_lock held(lock_, std::adopt_lock);
         if (!is_of_this_process()) lock_.unlock();  // a child that was forked during the wait
         exit_if_forked();
@@ -154,7 +190,8 @@ class LockedWorker::State {
       } catch (const Cancelled&) {
         exit_if_forked();
         return;
-      } catch (const std::exception&) {  // the observer was notified; try again after a pause
+      } catch (const std::exception& error) {  // the observer was notified; try again after a pause
+        fail(error.what());
       }
       exit_if_forked();
       std::unique_lock guard(mutex_);
@@ -167,8 +204,10 @@ class LockedWorker::State {
       // A waiter that was notified has a short lease until it is confirmed, and extend() confirms
       // it.
       const milliseconds of_use = lock_.remaining() - margin_;
-      if (of_use >= (timeout_ - margin_) / 2 || lock_.extend()) lead(end);
+      if (of_use >= (timeout_ - margin_) / 2 || lock_.extend()) return lead(end);
+      fail("the lease was lost");
     } catch (const std::exception& error) {  // no thread, or no answer
+      fail(error.what());
       lock_.notify(EventKind::unavailable, 0, error.what());
     }
   }
@@ -177,7 +216,8 @@ class LockedWorker::State {
     const Leadership leadership;
     const Lease lease = lock_.lease();
     const std::stop_callback on_end(end, [&] { ask(leadership, "the worker ends"); });
-    const std::stop_callback on_loss(lease.lost(), [&] { ask(leadership, "the lease was lost"); });
+    const std::stop_callback on_loss(lease.lost(),
+                                     [&] { give_up(leadership, "the lease was lost"); });
     const std::jthread watch(
         [&](const std::stop_token& over) { watch_over(lease, leadership, over); });
     {
@@ -198,6 +238,7 @@ class LockedWorker::State {
       why = "its function threw what is no std::exception";
     }
     exit_if_forked();
+    if (!why.empty()) fail(why);
     {
       const std::lock_guard guard(mutex_);
       lease_ = {};
@@ -212,13 +253,18 @@ class LockedWorker::State {
 
   /// Asks the function to stop when no more than the margin is left of the lease.
   void watch_over(const Lease& lease, const Leadership& leadership, const std::stop_token& over) {
+    const auto began = detail::Clock::now();
     std::mutex mutex;
     std::condition_variable_any never;
     std::unique_lock guard(mutex);
     while (!over.stop_requested() && !leadership.stop.stop_requested()) {
       const milliseconds left = lease.remaining();
       if (left <= margin_) {
-        ask(leadership, "the lease was not renewed in time");
+        // Less than one lease before max_hold, no renewal could have helped for long.
+        const bool is_limit =
+            max_hold_.count() > 0 && detail::Clock::now() - began + timeout_ > max_hold_;
+        give_up(leadership, is_limit ? "WorkerOptions::max_hold was reached"
+                                     : "the lease was not renewed in time");
         return;
       }
       never.wait_for(guard, over, left - margin_, [] { return false; });
@@ -245,12 +291,16 @@ class LockedWorker::State {
   const milliseconds timeout_;
   const milliseconds margin_;
   const milliseconds pause_;
+  const milliseconds max_hold_;
   const unsigned generation_ = detail::process_generation();
   mutable std::mutex mutex_;
   std::condition_variable_any changed_;
-  Lease lease_;  // guarded by the mutex, as are the next two
+  Lease lease_;  // guarded by the mutex, as are the next five
   std::optional<std::chrono::system_clock::time_point> since_;
   std::optional<Leadership> leadership_;
+  bool is_failing_ = false;
+  std::string last_error_;
+  std::uint64_t failures_ = 0;
   OwnLock lock_;  // used by the worker's thread alone
   std::jthread thread_;
   std::shared_ptr<State> itself_;
@@ -279,6 +329,7 @@ LockedWorker::~LockedWorker() {
 
 bool LockedWorker::is_leader() const { return state_->lease().owns_lock(); }
 FencingToken LockedWorker::fencing_token() const { return state_->lease().fencing_token(); }
+WorkerStatus LockedWorker::status() const { return state_->status(); }
 void LockedWorker::step_down() { state_->step_down(); }
 
 std::optional<std::chrono::system_clock::time_point> LockedWorker::leading_since() const {

@@ -173,7 +173,8 @@ struct QueueEntry {
   LockAt lock;
   std::string acquisition_id;
   [[nodiscard]] bool fits(const LockAt& other) const noexcept {
-    return lock->capacity == other->capacity && &lock.server() == &other.server();
+    return lock->capacity == other->capacity && &lock.server() == &other.server() &&
+           lock->options.note == other->options.note;
   }
 };
 

@@ -168,7 +168,7 @@ std::string_view Entry::label() const {
   const auto at = who.find('@');
   if (at == std::string::npos) return {};
   const auto label = std::string_view(who).substr(at + 1);
-  // The key's name may follow, see name_note().
+  // The key's name may follow, see name_suffix().
   return label.substr(0, std::min(label.find(of_majority), label.find('/')));
 }
 

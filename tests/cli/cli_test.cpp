@@ -1255,6 +1255,22 @@ TEST_F(Cli, ListShowsTheLocksOfAllServers) {
   EXPECT_EQ(Json::parse(run({"list", "--prefix", "other:", "--json"}).output).size(), 0U);
 }
 
+TEST_F(Cli, TheNoteOfAHolderIsShownAsText) {
+  const auto shown_by = [&](const Words& command) {
+    Words all{"run", "job", "--note", "web-1:80\x1b[2J", "--"};
+    for (const std::string& word : line(command)) all.push_back(word);
+    return run(all).output;
+  };
+  for (const Words& command : {Words{"inspect", "job"}, Words{"list"}}) {
+    const std::string output = shown_by(command);
+    EXPECT_NE(output.find(R"("web-1:80\x1b[2J")"), std::string::npos) << output;
+  }
+  EXPECT_EQ(Json::parse(shown_by({"inspect", "job", "--json"}))["holders"][0]["note"],
+            "web-1:80\x1b[2J");
+  const Ended refused = run({"run", "job", "--note", std::string(201, 'x'), "--", "true"});
+  EXPECT_NE(refused.errors.find("--note has 201 bytes"), std::string::npos) << refused.errors;
+}
+
 // Promise: `inspect` and `break` accept what `list` shows. The item of a key with a blank, an
 // umlaut or more than 250 bytes is named by a digest.
 TEST_F(Cli, WhatListShowsCanBeUsed) {

@@ -12,6 +12,7 @@
 #include <vector>
 
 #include "memcachedlock/memcachedlock.hpp"
+#include "support/child.hpp"
 #include "support/local_server.hpp"
 #include "support/patient_client.hpp"
 #include "support/recorder.hpp"
@@ -184,6 +185,47 @@ TEST_F(Decorators, TheEnvironmentNamesTheServers) {
   EXPECT_EQ(mcl::servers_from_environment(), "127.0.0.1:0");
   unsetenv("MEMCACHEDLOCK_SERVERS");
   EXPECT_EQ(mcl::servers_from_environment(), "127.0.0.1:11211");
+}
+
+TEST_F(Decorators, OptionsNeedNoClient) {
+  EXPECT_TRUE(ended_well(in_child([&] {
+    setenv("MEMCACHEDLOCK_SERVERS", server.address().c_str(), 1);
+    const auto name = [] { return "key"; };
+    const auto is_scoped = [&] { return mcl::inspect(*client, "key", "shop").has_value(); };
+    return until_answered([&] {
+      return mcl::with_lock(name, is_scoped, mcl::LockOptions{.scope = "shop"})() &&
+             mcl::with_rlock(name, is_scoped, {.scope = "shop"})() &&
+             mcl::with_zlock<std::bad_cast>(name, is_scoped, {.scope = "shop"})();
+    });
+  })));
+}
+
+TEST_F(Decorators, ZlockSaysOnceThatItRunsUnlockedIfThereIsNoObserver) {
+  EXPECT_TRUE(ended_well(in_child([&] {
+    const auto said_by = [](const mcl::ClientOptions& options) {
+      const auto write = mcl::with_zlock<std::bad_cast>(
+          mcl::MemcachedClient("/nonexistent/socket", options), [] { return "key"; }, [] {});
+      testing::internal::CaptureStderr();
+      write();
+      return testing::internal::GetCapturedStderr();
+    };
+    EXPECT_EQ(said_by({.observer = std::make_shared<Recorder>()}), "");
+    EXPECT_NE(said_by({}).find("without its ZLock, which is said only once: /nonexistent/socket"),
+              std::string::npos);
+    EXPECT_EQ(said_by({}), "");
+    return !HasFailure();
+  })));
+}
+
+TEST_F(Decorators, ZlockRunsAFunctionWithoutParameters) {
+  mcl::ZLock<std::bad_cast> lock(*client, "key");
+  int runs = 0;
+  const int& result = lock.run([&]() -> int& {
+    if (++runs == 1) throw std::bad_cast();
+    return runs;
+  });
+  EXPECT_EQ(&result, &runs);
+  EXPECT_EQ(runs, 2);
 }
 
 TEST_F(Decorators, WrappedCallablesAreCopiedAndCalledFromManyThreads) {

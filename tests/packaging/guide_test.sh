@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # The manual is README.md and the pages in examples/guide/. Where a link stands alone in its line, with a colon
 # behind it, the block below it shows that file. If the file is a program, "It prints:" and its output follow.
+# A paragraph that begins with a link to a program may end with "It prints:" too.
 # guide_test.sh SOURCE: each block shows its file as it is.
 # guide_test.sh SOURCE --write: puts the files into the blocks.
 # guide_test.sh SOURCE FILE COMMAND...: COMMAND, which runs examples/FILE, prints what the manual says.
@@ -29,7 +30,7 @@ if [[ $# -eq 1 || $2 == --write ]]; then
 elif [[ ${4:-} != --session ]]; then
   expected=$(perl -0777 -ne '
     BEGIN { $file = shift }
-    print $1 if m{^\[[^\]]*\]\([^)]*/\Q$file\E\):\n```\w+\n(?:(?!^```).)*^```\nIt prints:\n```\n(.*?)^```$}ms
+    print $1 if m{^\[[^\]]*\]\([^)]*/\Q$file\E\)(?::\n```\w+\n(?:(?!^```).)*^```\n| (?:(?!\n\n).)*?)It prints:\n```\n(.*?)^```$}ms
     ' "$2" examples/guide/*.md)
   beside=()
   [ "$2" != postgres.cpp ] || beside=(pg_virtualenv -t -o fsync=off)

@@ -4,7 +4,7 @@
 # more than 25 files.
 set -euo pipefail
 cd "$1"
-layers="platform base wire net server cluster waiting entry lease acquire majority lock admin"
+layers="platform base wire net server cluster waiting entry lease acquire majority lock admin testing"
 
 # Prints "FROM_LAYER FROM_UNIT TO_LAYER TO_UNIT" for each #include "…" within src/. A source and its
 # header are one unit.
@@ -26,6 +26,10 @@ for layer in $layers; do
     tsort >/dev/null || { echo "a circle in $layer (above)"; status=1; }
   [ "$(find "src/$layer" -type f | wc -l)" -le 25 ] || { echo "$layer has more than 25 files"; status=1; }
 done
+
+for layer in $layers; do find "src/$layer" -name '*.cpp' | LC_ALL=C sort; done |
+  diff - <(sed -n 's|^#include "\.\./\.\./\(.*\)"$|\1|p' include/memcachedlock/implementation.hpp) ||
+  { echo "implementation.hpp must list the sources of the library"; status=1; }
 
 # The shared library exports no more.
 if grep -rnE "^#include \"(\.\./)?(${layers// /|})/" src/cli include; then

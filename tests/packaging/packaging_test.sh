@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # packaging_test.sh SOURCE COMPILER: installs the library into an empty prefix and builds a program with
-# it, both by the words of the README; the same by pkg-config, add_subdirectory and FetchContent. The
-# shared library is that of debian_test.sh.
+# it, both by the words of the README; the same by pkg-config, its headers alone, add_subdirectory and
+# FetchContent. The shared library is that of debian_test.sh.
 set -euo pipefail
 source=$1 compiler=$2
 work=$(mktemp -d)
@@ -47,6 +47,16 @@ export PKG_CONFIG_PATH
 "$compiler" -std=c++20 "$source/tests/packaging/consumer/main.cpp" -o "$work/by_pkg_config" \
   $(pkg-config --cflags --libs memcachedlock)
 "$work/by_pkg_config"
+
+echo "== the installed headers alone"
+find moved -name 'libmemcachedlock.a' -exec truncate -s 0 {} +
+configure -S "$source/tests/packaging/consumer" -B alone -DCMAKE_PREFIX_PATH="$work/moved" -DHEADER_ONLY=ON
+cmake --build alone >/dev/null
+alone/consumer
+
+echo "== the headers of a checkout, with warnings that are not ours"
+"$compiler" -std=c++20 -fsyntax-only -Wall -Wextra -Wshadow -Wold-style-cast -Werror -I"$source/include" \
+  "$source/tests/packaging/consumer/implementation.cpp"
 
 echo "== add_subdirectory, in a project with warnings that are not ours"
 configure -S "$source/tests/packaging/consumer" -B "$work/below" -DMEMCACHEDLOCK_SOURCE="$source" \

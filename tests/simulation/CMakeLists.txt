@@ -1,13 +1,16 @@
-# The model of memcached, and its comparison with a real one.
+add_executable(memcached_model_test model_test.cpp)
+target_include_directories(memcached_model_test PRIVATE ${PROJECT_SOURCE_DIR}/src)
+target_link_libraries(memcached_model_test PRIVATE memcachedlock_testing memcachedlock_warnings)
+tests_of(memcached_model_test LABELS sanitized)
+
+# The model of memcached once more, because the simulated library does not export it.
+set(model ${PROJECT_SOURCE_DIR}/src/testing)
 add_library(memcached_model OBJECT
-  memcached/binary_protocol.cpp memcached/store.cpp memcached/text_protocol.cpp)
-target_include_directories(memcached_model PUBLIC ${CMAKE_CURRENT_SOURCE_DIR})
+  ${model}/binary_protocol.cpp ${model}/store.cpp ${model}/text_protocol.cpp)
+target_include_directories(memcached_model
+  PUBLIC ${CMAKE_CURRENT_SOURCE_DIR} ${PROJECT_SOURCE_DIR}/src)
 target_compile_features(memcached_model PUBLIC cxx_std_20)
 target_link_libraries(memcached_model PRIVATE memcachedlock_warnings)
-add_executable(memcached_model_test memcached/model_test.cpp)
-target_link_libraries(memcached_model_test
-  PRIVATE memcached_model memcachedlock_testing memcachedlock_warnings)
-tests_of(memcached_model_test LABELS sanitized)
 
 # The library's own objects once more, as a shared object, so that its static data lies together.
 add_library(simulated_library SHARED $<TARGET_OBJECTS:memcachedlock>)

@@ -21,6 +21,9 @@
 
 namespace memcachedlock::detail {
 
+template <class Body>
+concept TakesNothing = !std::is_invocable_v<Body, const Lease&, bool> && std::is_invocable_v<Body>;
+
 /// Runs a callable under a ZLock, or under a class that has its members and befriends this one.
 template <class AnyLock, class... ConflictErrors>
 class ZLockRun {

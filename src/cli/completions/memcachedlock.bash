@@ -89,7 +89,7 @@ _memcachedlock() {
         run)
           choices="--wait --no-wait --nonblock --nb --conflict-exit-code --also --exclusive --shared --slots
             --majority --lease --timeout --max-hold --at-least --even-if-failed --strict --fair --on-lost --grace
-            --shell --command --no-fork --verbose --key -- $common"
+            --note --shell --command --no-fork --verbose --key -- $common"
           ;;
         inspect) choices="--key $common" ;;
         list) choices="--names --within $common" ;;

@@ -71,6 +71,7 @@ complete -c memcachedlock -n $run -l slots -x -d 'Number of processes that may h
 complete -c memcachedlock -n $run -l majority -d 'Three servers keep the lock, and two suffice'
 complete -c memcachedlock -n $run -l at-least -x -a '30s 2m' -d 'Minimum lock time'
 complete -c memcachedlock -n $run -l even-if-failed -d 'Apply --at-least to a failed command too'
+complete -c memcachedlock -n $run -l note -x -d 'Text about the holder'
 complete -c memcachedlock -n $run -l max-hold -x -a '30m 2h' -d 'Longest time to hold the lock'
 complete -c memcachedlock -n $run -l strict -d 'After a restart of memcached, wait for earlier leases'
 complete -c memcachedlock -n $run -s F -l no-fork -d 'Replace this process by the command'

@@ -36,6 +36,7 @@ LockOptions lock_options(const std::string& scope, const RunOptions& options) {
   all.majority = options.majority;
   all.at_least = options.at_least;
   all.max_hold = options.max_hold;
+  all.note = options.note;
   if (options.strict) all.restart_guard = RestartGuard::strict;
   return all;
 }

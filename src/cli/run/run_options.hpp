@@ -31,6 +31,7 @@ struct RunOptions {
   OnLost on_lost = OnLost::terminate;
   milliseconds grace{10'000};
   int conflict_status = 1;
+  std::string note;  ///< LockOptions::note
 
   /// Returns the length of the lease. By default that is 30 s, or `at_least` if that is longer, but
   /// not more than `max_hold`.

@@ -449,7 +449,8 @@ TEST_F(Restart, ConnectionsAreNeverMoreThanAllowed) {
   for (int i = 0; i < 4; ++i) {
     threads.emplace_back([&, key = "key" + std::to_string(i)] {
       const sim::Time begin = sim::now();
-      const auto text = message_of<mcl::Unavailable>([&] { lock_once(mcl::Lock(shared, key)); });
+      mcl::LockSet set(shared, {key, key + "b"});  // threads with one key would share a request
+      const auto text = message_of<mcl::Unavailable>([&] { set.lock(); });
       if (text.find("ClientOptions::connections") == std::string::npos) return;
       ++without_connection;
       EXPECT_TRUE(sim::is_within(sim::now() - begin, 1s, 1'010ms));

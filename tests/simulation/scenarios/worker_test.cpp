@@ -1,6 +1,7 @@
 // LockedWorker: another worker takes over in time, and the leader is asked to stop in time.
 #include <condition_variable>
 #include <mutex>
+#include <set>
 #include <stdexcept>
 
 #include "scenario.hpp"
@@ -36,6 +37,79 @@ class Worker : public testing::Test {
   const mcl::MemcachedClient client{server.address(), {.observer = recorder}};
   std::vector<sim::Time> terms;
 };
+
+TEST_F(Worker, OthersFindTheLeaderByItsNote) {
+  const auto leaders_note = [&] { return mcl::inspect(client, "key").value().holders.at(0).note; };
+  mcl::LockedWorker first(client, "key", work, {.note = "first:80"});
+  sim::sleep(1s);
+  const mcl::LockedWorker second(client, "key", work, {.note = "second:80"});
+  sim::sleep(1s);
+  EXPECT_EQ(leaders_note(), "first:80");
+  first.step_down();
+  sim::sleep(1s);
+  EXPECT_EQ(leaders_note(), "second:80");
+}
+
+// A thread that gives up leaves its entry to the next thread, but not with another note.
+TEST_F(Worker, ShowsNoNoteOfAThreadThatHasGivenUp) {
+  const sim::Process holder([&] {
+    mcl::Lock lock(new_client(), "key");
+    const std::lock_guard held(lock);
+    sim::sleep(5s);
+  });
+  sim::sleep(1s);
+  const std::jthread impatient(
+      [&] { EXPECT_FALSE(mcl::Lock(client, "key", {.note = "gone"}).try_lock_for(2s)); });
+  sim::sleep(1s);
+  const mcl::LockedWorker worker(client, "key", work, {.note = "leader"});
+  sim::sleep(5s);
+  EXPECT_EQ(mcl::inspect(client, "key").value().holders.at(0).note, "leader");
+}
+
+TEST_F(Worker, FailsUntilMemcachedAnswersAgain) {
+  using State = mcl::WorkerState;
+  const mcl::LockedWorker leader(client, "key", work, {.timeout = 6s});
+  sim::sleep(1s);
+  const mcl::LockedWorker other(new_client(), "key", work, {.timeout = 6s});
+  sim::sleep(1s);
+  EXPECT_EQ(leader.status().state, State::leading);
+  EXPECT_EQ(other.status().state, State::waiting);
+  EXPECT_EQ(other.status().last_error, "");
+  server.pause();
+  sim::sleep(20s);
+  for (int look = 0; look < 50; ++look) {
+    EXPECT_EQ(leader.status().state, State::failing);
+    EXPECT_EQ(other.status().state, State::failing);
+    sim::sleep(130ms);
+  }
+  server.resume();
+  sim::sleep(20s);
+  EXPECT_EQ((std::set{leader.status().state, other.status().state}),
+            (std::set{State::leading, State::waiting}));
+  EXPECT_NE(other.status().last_error.find(server.address()), std::string::npos);
+}
+
+TEST_F(Worker, CountsItsFailuresAndNamesMaxHold) {
+  const mcl::LockedWorker worker(client, "key", work, {.timeout = 3s, .max_hold = 10s});
+  sim::sleep(25s);
+  EXPECT_EQ(worker.status().state, mcl::WorkerState::leading);
+  EXPECT_EQ(worker.status().failures, 2U);
+  EXPECT_EQ(worker.status().last_error, "WorkerOptions::max_hold was reached");
+}
+
+TEST_F(Worker, FailsWithAWrongServerListOrAFunctionThatThrows) {
+  const mcl::LockedWorker throwing(
+      client, "key", [](const std::stop_token&) { throw std::runtime_error("no disk"); });
+  sim::sleep(500ms);
+  EXPECT_EQ(throwing.status().state, mcl::WorkerState::failing);
+  EXPECT_EQ(throwing.status().last_error, "its function threw: no disk");
+  const sim::Server second;
+  const mcl::LockedWorker astray(mcl::MemcachedClient(server.address() + "," + second.address()),
+                                 "other", work);
+  sim::sleep(5s);
+  EXPECT_EQ(astray.status().state, mcl::WorkerState::failing);
+  EXPECT_NE(astray.status().last_error, "");
+}
 
 TEST_F(Worker, ALeaderThatIsKilledIsFollowed) {
   const sim::Process leader([&] {

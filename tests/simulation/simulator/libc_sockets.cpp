@@ -205,6 +205,11 @@ ssize_t write(int descriptor, const void* bytes, size_t size) {
 
 int poll(pollfd* polled, nfds_t size, int limit_ms) {
   step();
+  if (size == 1 &&
+      polled->fd == STDERR_FILENO) {  // it is closed, so the library writes no warnings
+    polled->revents = POLLNVAL;
+    return 1;
+  }
   return poll_until({polled, size}, limit_ms < 0 ? never : deadline_after(limit_ms * 1ms));
 }
 

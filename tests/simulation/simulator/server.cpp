@@ -5,12 +5,12 @@
 
 #include <array>
 
-#include "memcached/session.hpp"
 #include "simulator/faults.hpp"
 #include "simulator/network.hpp"
 #include "simulator/random.hpp"
 #include "simulator/scheduler.hpp"
 #include "simulator/trace.hpp"
+#include "testing/session.hpp"
 
 namespace sim {
 
@@ -30,11 +30,11 @@ void Server::start() {
   process_ = &make_process(host_, Role::server);
   // CAS ids begin again. But other programs may write, so that those of a moment ago come back.
   const std::uint64_t former_cas = store_ != nullptr && chance(0.5) ? store_->last_cas() : 0;
-  store_ = std::make_shared<model::Store>(
-      model::Startup{.pid = options_.is_in_container ? 1 : 1'000 + ++starts_,
-                     .time = host_.clock.since_1970() / 1s,
-                     .last_cas = former_cas - std::min(former_cas, 5 + below(10)),
-                     .age = store_ == nullptr && !options_.is_new ? 60 : 0});
+  store_ = std::make_shared<memcachedlock::model::Store>(
+      memcachedlock::model::Startup{.pid = options_.is_in_container ? 1 : 1'000 + ++starts_,
+                                    .time = host_.clock.since_1970() / 1s,
+                                    .last_cas = former_cas - std::min(former_cas, 5 + below(10)),
+                                    .age = store_ == nullptr && !options_.is_new ? 60 : 0});
   const auto listener = std::make_shared<TcpSocket>(host_);
   const Endpoint local{ntohl(inet_addr(ip().c_str())), static_cast<std::uint16_t>(port())};
   if (listener->bind(local) != 0) fail("{} is in use", address());
@@ -82,7 +82,7 @@ void Server::run_main_thread(TcpSocket& listener) {
 
 void Server::serve(TcpSocket& connection) {
   store_->count("total_connections");
-  model::Session session(*store_);
+  memcachedlock::model::Session session(*store_);
   std::array<char, 4'096> buffer;  // NOLINT(*-member-init): only what was received is read
   while (!session.has_quit()) {
     while ((connection.events() & POLLIN) == 0) wait(&connection);
@@ -116,11 +116,12 @@ void Server::await_request(Time limit) const { wait(this, now() + limit); }
 std::string Server::ask(const std::string& command) const {
   note("asks {}: {}", host_.name, printable(command));
   if (!is_running()) fail("{} is asked while it is stopped", host_.name);
-  return model::Session(*store_).answer(command.ends_with("\r\n") ? command : command + "\r\n");
+  return memcachedlock::model::Session(*store_).answer(
+      command.ends_with("\r\n") ? command : command + "\r\n");
 }
 
 std::string Server::get(const std::string& item) const {
-  const model::Item* const found = is_running() ? store_->peek(item) : nullptr;
+  const memcachedlock::model::Item* const found = is_running() ? store_->peek(item) : nullptr;
   return found != nullptr ? found->value : "";
 }
 

@@ -10,7 +10,7 @@
 
 #include "simulator/process.hpp"
 
-namespace model {
+namespace memcachedlock::model {
 class Store;
 }
 
@@ -72,7 +72,7 @@ class Server {
   ServerOptions options_;
   Host& host_;
   ProcessState* process_ = nullptr;
-  std::shared_ptr<model::Store> store_;
+  std::shared_ptr<memcachedlock::model::Store> store_;
   int starts_ = 0;
 };
 

@@ -6,7 +6,7 @@
 #include <string>
 #include <string_view>
 
-namespace model {
+namespace memcachedlock::model {
 
 inline std::uint64_t from_big_endian(std::string_view bytes) {
   std::uint64_t number = 0;
@@ -83,4 +83,4 @@ struct Packet {
   }
 };
 
-}  // namespace model
+}  // namespace memcachedlock::model

@@ -1,5 +1,6 @@
 // The items, the clock and the counters of a model of memcached 1.6. It knows no network and no
-// real time. model_test.cpp compares it with a real server.
+// real time. The simulator and testing::Server run it, and tests/simulation/model_test.cpp compares
+// it with a real server.
 #pragma once
 
 #include <cstdint>
@@ -8,7 +9,7 @@
 #include <string>
 #include <string_view>
 
-namespace model {
+namespace memcachedlock::model {
 
 struct Item {
   std::string value;
@@ -48,7 +49,7 @@ class Store {
   Stored write(Write request);
   [[nodiscard]] const Item* get(const std::string& key);
   /// The same as get(), but not counted.
-  [[nodiscard]] const Item* peek(const std::string& key) { return find(key); }
+  [[nodiscard]] Item* peek(const std::string& key) { return find(key); }
   bool remove(const std::string& key);
   void flush();
 
@@ -66,4 +67,4 @@ class Store {
   std::map<std::string, std::uint64_t> figures_;
 };
 
-}  // namespace model
+}  // namespace memcachedlock::model

@@ -8,12 +8,12 @@
 #include <regex>
 #include <thread>
 
-#include "memcached/packet.hpp"
-#include "memcached/session.hpp"
 #include "support/local_server.hpp"
 #include "support/loopback.hpp"
+#include "testing/packet.hpp"
+#include "testing/session.hpp"
 
-namespace model {
+namespace memcachedlock::model {
 namespace {
 
 struct Command {
@@ -219,4 +219,4 @@ TEST(CountersOfTheModel, AreThoseOfARealServer) {
 }
 
 }  // namespace
-}  // namespace model
+}  // namespace memcachedlock::model

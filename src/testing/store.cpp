@@ -1,6 +1,6 @@
-#include "memcached/store.hpp"
+#include "store.hpp"
 
-namespace model {
+namespace memcachedlock::model {
 
 Store::Store(Startup startup)
     : startup_(startup), time_(startup.time), last_cas_(startup.last_cas) {
@@ -76,4 +76,4 @@ std::map<std::string, std::string> Store::statistics() const {
   return all;
 }
 
-}  // namespace model
+}  // namespace memcachedlock::model

@@ -3,9 +3,9 @@
 
 #include <utility>
 
-#include "memcached/protocol.hpp"
+#include "protocol.hpp"
 
-namespace model {
+namespace memcachedlock::model {
 
 class Session {
  public:
@@ -43,4 +43,4 @@ class Session {
   bool has_quit_ = false;
 };
 
-}  // namespace model
+}  // namespace memcachedlock::model

@@ -1,7 +1,7 @@
-#include "memcached/packet.hpp"
-#include "memcached/protocol.hpp"
+#include "packet.hpp"
+#include "protocol.hpp"
 
-namespace model {
+namespace memcachedlock::model {
 
 namespace {
 
@@ -113,4 +113,4 @@ std::optional<Done> advance_binary(Store& store, std::string& input, std::string
   return Exchange(store, *std::move(request), output).carry_out();
 }
 
-}  // namespace model
+}  // namespace memcachedlock::model

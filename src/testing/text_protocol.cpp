@@ -2,9 +2,9 @@
 #include <charconv>
 #include <vector>
 
-#include "memcached/protocol.hpp"
+#include "protocol.hpp"
 
-namespace model {
+namespace memcachedlock::model {
 
 namespace {
 
@@ -110,4 +110,4 @@ std::optional<Done> advance_text(Store& store, std::string& input, std::string& 
   return done;
 }
 
-}  // namespace model
+}  // namespace memcachedlock::model

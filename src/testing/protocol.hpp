@@ -5,9 +5,9 @@
 #include <string>
 #include <string_view>
 
-#include "memcached/store.hpp"
+#include "store.hpp"
 
-namespace model {
+namespace memcachedlock::model {
 
 /// A command that was carried out. `result` is empty unless the command writes.
 struct Done {
@@ -36,4 +36,4 @@ inline std::string_view to_string(Stored result) {
 std::optional<Done> advance_text(Store& store, std::string& input, std::string& output);
 std::optional<Done> advance_binary(Store& store, std::string& input, std::string& output);
 
-}  // namespace model
+}  // namespace memcachedlock::model

@@ -1,0 +1,47 @@
+// Recognizes arguments of with_lock() and its siblings that are no durations and not their options.
+#pragma once
+
+#include "memcachedlock/detail/export.hpp"
+
+#include <concepts>
+#include <type_traits>
+
+#include "memcachedlock/options.hpp"
+#include "memcachedlock/zlock_options.hpp"
+
+namespace memcachedlock {
+struct WorkerOptions;
+}  // namespace memcachedlock
+
+namespace memcachedlock::detail {
+
+template <class T>
+concept PlainNumber = std::is_arithmetic_v<std::remove_cvref_t<T>>;
+
+template <class T>
+concept AnyOptions =
+    std::same_as<T, LockOptions> || std::same_as<T, ZLockOptions> || std::same_as<T, WorkerOptions>;
+
+template <class T, class Options>
+concept OtherOptions = AnyOptions<std::remove_cvref_t<T>> && !std::convertible_to<T, Options>;
+
+template <class Options, class... Args>
+concept HasWrongSetting = (PlainNumber<Args> || ...) || (OtherOptions<Args, Options> || ...);
+
+/// Does not compile. It can be called like a wrapped function, so that no second error follows.
+template <class Options, class... Args>
+struct WrongSetting {
+  static_assert(!(PlainNumber<Args> || ...),
+                "memcachedlock: timeout and interval are durations, not numbers: write 30s, or "
+                "std::chrono::seconds(30)");
+  static_assert(!(OtherOptions<Args, Options> || ...),
+                "memcachedlock: these are the options of another lock: with_lock and with_rlock "
+                "take LockOptions, and with_zlock takes ZLockOptions");
+
+  template <class... Any>
+  WrongSetting operator()(Any&&...) const;
+  template <class Result>
+  operator Result() const;  // NOLINT(*-explicit-constructor): stands for any result
+};
+
+}  // namespace memcachedlock::detail

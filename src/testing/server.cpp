@@ -1,0 +1,148 @@
+#include <unistd.h>
+
+#include <cerrno>
+#include <chrono>
+#include <cstdlib>
+#include <mutex>
+#include <optional>
+#include <system_error>
+#include <tuple>
+
+#include "../platform/process.hpp"
+#include "../waiting/lock_spec.hpp"
+#include "../wire/record.hpp"
+#include "../wire/server_item.hpp"
+#include "memcachedlock/key.hpp"
+#include "memcachedlock/testing.hpp"
+#include "socket_server.hpp"
+
+namespace memcachedlock::testing {
+
+namespace {
+
+/// Makes a directory that only this user can enter. It lies in `TMPDIR` if that can be written,
+/// leaves room for the name of a socket, and has no character that divides a server list.
+std::string make_private_directory() {
+  const char* const given = secure_getenv("TMPDIR");
+  std::string path = given != nullptr ? given : "";
+  constexpr std::size_t longest = 70;
+  if (!path.starts_with('/') || path.size() > longest || access(path.c_str(), W_OK) != 0 ||
+      path.find_first_of(",;>\"' \t\r\n") != std::string::npos) {
+    path = "/tmp";
+  }
+  path += "/memcachedlock-XXXXXX";
+  if (mkdtemp(path.data()) == nullptr)
+    throw std::system_error(errno, std::generic_category(), path);
+  return path;
+}
+
+/// Dates a server item back to 1970, so that every restart guard has ended. That is safe at the
+/// first start, because no lock was granted before it.
+void backdate_server_item(model::Store& store, const model::Done& done) {
+  model::Item* const stored = done.result.empty() ? nullptr : store.peek(done.key);
+  auto item = stored != nullptr ? detail::ServerItem::parse(stored->value) : std::nullopt;
+  if (!item) return;
+  item->made = 0;
+  stored->value = item->encode();
+}
+
+/// Returns whether the record had holders.
+bool remove_all_holders(model::Store& store, const Key& key) {
+  const model::Item* const item = store.peek(key.item());
+  const auto record = item != nullptr ? detail::Record::parse(item->value) : std::nullopt;
+  if (!record || record->holders() == 0) return false;
+  std::string words;
+  for (std::size_t at = 0; at < record->holders(); ++at) {
+    const detail::Entry& holder = record->entries[at];
+    detail::append_removal_word(words, holder.acquisition_id, holder.count);
+  }
+  store.write({model::Verb::append, key.item(), std::move(words)});
+  return true;
+}
+
+}  // namespace
+
+class Server::State {
+ public:
+  State() = default;
+  ~State() {
+    running.reset();
+    rmdir(directory.c_str());
+  }
+  State(const State&) = delete;
+  State& operator=(const State&) = delete;
+
+  [[nodiscard]] bool is_inherited() const { return generation != detail::process_generation(); }
+  [[nodiscard]] std::unique_lock<std::mutex> lock() {
+    if (!is_inherited()) return std::unique_lock(mutex);
+    throw std::system_error(std::make_error_code(std::errc::operation_not_permitted),
+                            "memcachedlock: a forked child can't control a testing::Server");
+  }
+
+  void start() {
+    running.reset();
+    const auto now = std::chrono::system_clock::now().time_since_epoch() / std::chrono::seconds(1);
+    if (++starts == 1) {
+      constexpr int beyond_the_pause = 60;
+      running.emplace(address, model::Startup{.time = now, .age = beyond_the_pause},
+                      backdate_server_item);
+    } else {
+      running.emplace(address, model::Startup{.pid = starts, .time = now},
+                      [](model::Store&, const model::Done&) {});
+    }
+    running->resume();
+  }
+
+  const std::string directory = make_private_directory();
+  const std::string address = directory + "/socket";
+  const unsigned generation = detail::process_generation();
+  std::mutex mutex;
+  int starts = 0;  // guarded by the mutex, as is the next
+  std::optional<model::SocketServer> running;
+};
+
+Server::Server() : state_(std::make_unique<State>()) { state_->start(); }
+
+Server::~Server() {
+  // The thread and the socket belong to the parent.
+  if (state_->is_inherited()) std::ignore = state_.release();
+}
+
+const std::string& Server::address() const noexcept { return state_->address; }
+
+void Server::stop() {
+  const auto guard = state_->lock();
+  state_->running.reset();
+}
+
+void Server::restart() {
+  const auto guard = state_->lock();
+  state_->start();
+}
+
+void Server::pause() {
+  const auto guard = state_->lock();
+  if (state_->running) state_->running->pause();
+}
+
+void Server::resume() {
+  const auto guard = state_->lock();
+  if (state_->running) state_->running->resume();
+}
+
+bool Server::take_away(std::string_view key, std::string_view scope, std::string_view prefix) {
+  const Key name(prefix, scope, key);
+  const auto guard = state_->lock();
+  if (!state_->running) return false;
+  model::SocketServer& server = *state_->running;
+  const bool was_paused = server.is_paused();
+  server.pause();
+  bool was_held = remove_all_holders(server.store(), name);
+  for (int number = 1; number < static_cast<int>(detail::max_replicas); ++number) {
+    was_held = remove_all_holders(server.store(), name.copy(prefix, number)) || was_held;
+  }
+  if (!was_paused) server.resume();
+  return was_held;
+}
+
+}  // namespace memcachedlock::testing

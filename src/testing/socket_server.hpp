@@ -1,0 +1,60 @@
+// SocketServer: serves the model of memcached on a Unix socket, from one start to its end.
+#pragma once
+
+#include <chrono>
+#include <functional>
+#include <list>
+#include <stop_token>
+#include <string>
+#include <thread>
+
+#include "../net/descriptor.hpp"
+#include "session.hpp"
+
+namespace memcachedlock::model {
+
+/// Not thread safe. Throws std::system_error if the system refuses a resource.
+class SocketServer {
+ public:
+  /// Called in the server's thread after each command, before its answer is sent.
+  using Hook = std::function<void(Store&, const Done&)>;
+
+  /// Listens at `path`, and is paused.
+  SocketServer(std::string path, Startup startup, Hook after_command);
+  ~SocketServer();
+  SocketServer(const SocketServer&) = delete;
+  SocketServer& operator=(const SocketServer&) = delete;
+
+  void pause() { thread_ = {}; }
+  void resume();
+  [[nodiscard]] bool is_paused() const { return !thread_.joinable(); }
+  /// Returns the items, with their clock set. Other threads may use them only during a pause.
+  [[nodiscard]] Store& store();
+
+ private:
+  struct Connection {
+    Connection(int number, Store& store) : socket(number), session(store) {}
+    ~Connection();
+    Connection(const Connection&) = delete;
+    Connection& operator=(const Connection&) = delete;
+
+    detail::Descriptor socket;
+    Session session;
+    std::string unsent;
+  };
+
+  void serve(const std::stop_token& stop);
+  /// Answers what has come. Returns false if the connection has ended.
+  bool serve(Connection& connection);
+
+  const std::string path_;
+  const Hook after_command_;
+  const std::chrono::steady_clock::time_point started_ = std::chrono::steady_clock::now();
+  Store store_;
+  const detail::Descriptor wake_up_;
+  const detail::Descriptor listener_;
+  std::list<Connection> connections_;
+  std::jthread thread_;
+};
+
+}  // namespace memcachedlock::model

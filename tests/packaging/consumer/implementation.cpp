@@ -1,0 +1,1 @@
+#include <memcachedlock/implementation.hpp>
