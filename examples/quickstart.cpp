@@ -52,6 +52,7 @@ class Catalog {
   explicit Catalog(const std::string& file) {
     check(sqlite3_open(file.c_str(), &database_));
     sqlite3_busy_timeout(database_, 60'000);
+    run("PRAGMA synchronous = OFF");  // a slow disk would hide the time for computing
   }
   ~Catalog() { sqlite3_close(database_); }
   Catalog(const Catalog&) = delete;
@@ -180,6 +181,8 @@ int main(int argc, char** argv) try {
     return 2;
   }
   const std::string directory = argv[1];
+  // A memcached that has just started grants its first lock after a pause, which is not measured.
+  memcachedlock::with_lock([] { return "quickstart"; }, [] {})();
   std::printf("%d processes, %d writes each to %d objects, %d ms of computing a write\n\n",
               processes, writes_each, objects, computing_ms);
   std::printf("%-24s %8s %10s %20s %9s  %s\n", "", "commits", "conflicts", "computations wasted",
