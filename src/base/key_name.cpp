@@ -22,7 +22,7 @@ bool names_key(const std::string& item, std::string_view scope, std::string_view
 }
 
 /// The key with this name, which is `key` or `scope^key`. Nothing if scope or key is empty.
-std::optional<Key> key_of(std::string_view prefix, std::string_view name) {
+std::optional<Key> key_named(std::string_view prefix, std::string_view name) {
   const auto at = name.find(scope_separator);
   if (at == std::string_view::npos) return Key(prefix, {}, name);
   if (at == 0 || at + 1 == name.size()) return std::nullopt;
@@ -46,7 +46,7 @@ std::string name_in(std::string_view who, std::string_view prefix, std::string_v
   if (suffix.empty()) return {};
   std::string name = percent_decoded(suffix.substr(1));
   if (name.empty() || visible(name) != name) return {};
-  const auto key = key_of(prefix, name);
+  const auto key = key_named(prefix, name);
   return key && key->item() == item ? std::move(name) : std::string();
 }
 
@@ -58,7 +58,7 @@ std::vector<Key> keys_meant(std::string_view prefix, std::string_view scope,
   };
   const auto at = text.find(scope_separator);
   if (at != std::string_view::npos) {
-    add(key_of(prefix, text));
+    add(key_named(prefix, text));
     if (is_digest(text.substr(0, at)) || is_digest(text.substr(at + 1))) {
       add(Key::from_item(prefix, std::string(prefix).append(text)));
     }

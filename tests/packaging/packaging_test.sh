@@ -49,6 +49,7 @@ export PKG_CONFIG_PATH
 "$work/by_pkg_config"
 
 echo "== the installed headers alone"
+# In a unity build, the implementation stands behind the other headers and the program.
 find moved -name 'libmemcachedlock.a' -exec truncate -s 0 {} +
 configure -S "$source/tests/packaging/consumer" -B alone -DCMAKE_PREFIX_PATH="$work/moved" -DHEADER_ONLY=ON
 cmake --build alone >/dev/null

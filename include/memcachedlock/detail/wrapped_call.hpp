@@ -177,7 +177,7 @@ template <class AnyLock>
 }
 
 template <class AnyLock>
-void release(AnyLock& lock, const std::string& key) {
+void release_or_raise(AnyLock& lock, const std::string& key) {
   if constexpr (Leased<AnyLock>) {
     const Lease lease = lock.lease();
     if (lock.release() == Release::lost) raise_lost(lock, key, lease);
@@ -200,7 +200,7 @@ auto run_held(AnyLock& lock, const std::string& key, F& callable, Args&&... args
   }();
   return call_then(
       [&]() -> decltype(auto) { return call(callable, lease, std::forward<Args>(args)...); },
-      [&] { release(*held.release(), key); });
+      [&] { release_or_raise(*held.release(), key); });
 }
 
 /// The client of a wrapped callable and of its copies. If none is given, it is made from the
