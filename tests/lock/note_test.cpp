@@ -45,7 +45,7 @@ TEST_F(HolderNote, MayHaveAnyBytes) {
 }
 
 TEST_F(HolderNote, HasALimit) {
-  EXPECT_THROW(mcl::Lock(client, "key", {.note = std::string(201, 'x')}), mcl::InvalidOption);
+  EXPECT_THROW((void)mcl::Lock(client, "key", {.note = std::string(201, 'x')}), mcl::InvalidOption);
 }
 
 }  // namespace
