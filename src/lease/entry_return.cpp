@@ -24,11 +24,12 @@ const ServerItem* item_in_use(const Snapshot& found) {
   return item != nullptr && item->confirmed && !is_moved_marker(*item) ? item : nullptr;
 }
 
-/// Whether all entries before `end` have come back, as their fencing tokens show.
+/// Whether all entries before `end` have come back, as their fencing tokens show. A replica passes
+/// too, because no majority counts a new one until the restart guard is open.
 bool have_come_back(const Record& record, const Entry* end, const Snapshot& found) {
   const ServerItem* const item = item_in_use(found);
   return item == nullptr || std::all_of(record.entries.data(), end, [&](const Entry& one) {
-           return one.fence && one.fence.epoch != item->number;
+           return one.needs_majority() || (one.fence && one.fence.epoch != item->number);
          });
 }
 

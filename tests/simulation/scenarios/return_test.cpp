@@ -314,6 +314,28 @@ TEST_F(MajorityReturn, OutlastsTheRestartOfAllServers) {
   EXPECT_EQ(lock.release(), mcl::Release::released);
 }
 
+// Fault: a reader that lacks a replica acquires it at the restarted server, before another is back.
+TEST_F(MajorityReturn, AReaderJoinsOneThatHasAcquiredTheReplicaSince) {
+  const std::string key = key_at(servers[0]);
+  sim::Process slow([&] {
+    mcl::Lock lock(new_client(), key, {.mode = mcl::Mode::shared, .majority = true});
+    lock.lock();
+    sim::sleep(10s);
+    EXPECT_TRUE(lock.owns_lock());
+  });
+  sim::sleep(1s);
+  servers[0].stop();
+  mcl::Lock quick(client, key, {.renew = true, .mode = mcl::Mode::shared, .majority = true});
+  quick.lock();
+  sim::sleep(1s);
+  slow.pause();
+  servers[0].start();
+  sim::sleep(1'200ms);
+  EXPECT_NE(servers[0].get("memcachedlock:" + key), "");
+  slow.resume();
+  slow.join();
+}
+
 TEST_F(MajorityReturn, ALongLeaseOfAnotherKeyStopsNoJob) {
   sim::Process([&] { lock_once(mcl::Lock(new_client(), "backup", {.timeout = 23h})); }).join();
   EXPECT_TRUE(new_job_gets("key"));
