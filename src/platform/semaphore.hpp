@@ -3,6 +3,7 @@
 
 #include <semaphore.h>
 
+#include <atomic>
 #include <cerrno>
 #include <chrono>
 #include <ctime>
@@ -18,7 +19,10 @@ class Semaphore {
   Semaphore(const Semaphore&) = delete;
   Semaphore& operator=(const Semaphore&) = delete;
 
-  void post() noexcept { sem_post(&semaphore_); }
+  void post() noexcept {
+    is_posted_.store(true, std::memory_order_release);
+    sem_post(&semaphore_);
+  }
   void wait() {
     while (sem_wait(&semaphore_) != 0) {
     }
@@ -34,7 +38,7 @@ class Semaphore {
     while (wait_until(end) != 0) {
       if (errno != EINTR) return false;
     }
-    return true;
+    return is_posted_.load(std::memory_order_acquire);
   }
 
  private:
@@ -47,6 +51,7 @@ class Semaphore {
 #endif
 
   sem_t semaphore_{};
+  std::atomic<bool> is_posted_{false};  // for the thread sanitizer, which lacks sem_clockwait()
 };
 
 }  // namespace memcachedlock::detail
