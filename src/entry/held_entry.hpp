@@ -92,6 +92,7 @@ struct HeldEntry {
   ServerMemory memory MCL_GUARDED_BY(mutex);  ///< in which the entry was last seen
   /// The start of the server from which the entry has come back, until its next renewal; else 0.
   std::uint64_t left_start MCL_GUARDED_BY(mutex) = 0;
+  bool has_returned MCL_GUARDED_BY(mutex) = false;    ///< at any time since its grant
   bool expects_waiter MCL_GUARDED_BY(mutex) = false;  ///< a waiter has notified us
 
  private:

@@ -199,6 +199,7 @@ void EntryReturn::found_note(const Snapshot& note) {
     own.left_start = own.memory.start;
   own.memory = memory_;
   own.unanswered = 0;
+  own.has_returned = true;
   own.is_returning.store(false);
   if (own.record.find(own.acquisition_id)->fence) {
     is_back_ = true;

@@ -223,7 +223,7 @@ void SingleLease::remove_or_hand_over(ReleaseCall& call, Await await) noexcept t
   if (call.was_held && entries_.is_single()) {
     HeldEntry& own = first_entry();
     const MutexLock own_lock(own.mutex);
-    call.is_handed_over = !own.is_returning.load() && hand_over(own, cohort_);
+    call.is_handed_over = hand_over(own, cohort_);
     if (call.is_handed_over || (await == Await::if_contended && own.send_release())) {
       call.outcome = Release::released;
       return;

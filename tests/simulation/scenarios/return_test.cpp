@@ -70,6 +70,25 @@ TEST_P(ReturnOf, ComesBeforeANewcomer) {
   EXPECT_TRUE(newcomer_gets("key"));
 }
 
+// The guard would keep the next thread out, and other holders would take its entry for a
+// newcomer's.
+TEST_F(Return, IsNotHandedToAnotherThread) {
+  const auto shared = client();
+  mcl::Lock lock(shared, "key");
+  lock.lock();
+  const std::jthread waiter([&] {
+    EXPECT_FALSE(mcl::Lock(shared, "key", {.interval = 10s, .note = "waiter"}).try_lock_for(5s));
+  });
+  sim::sleep(10ms);
+  server.stop();
+  server.start();
+  sim::sleep(200ms);
+  server.after_command = [&](auto /*command*/, auto /*key*/) {
+    EXPECT_EQ(server.get("memcachedlock:key").find("waiter"), std::string::npos);
+  };
+  EXPECT_EQ(lock.release(), mcl::Release::released);
+}
+
 // Fault: the holders are paused while a newcomer comes and goes.
 TEST_P(ReturnOf, IsReportedAsALossIfItIsTooLate) {
   std::vector<sim::Process> holders;
