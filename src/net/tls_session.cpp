@@ -136,7 +136,7 @@ bool TlsSession::decrypt(std::string_view bytes, std::string& text) {
     // OpenSSL verifies nothing if the host's configuration allows a cipher without certificates.
     if (SSL_get0_verified_chain(ssl) == nullptr) {
       throw Failure(Failure::Kind::tls,
-                    "has shown no TLS certificate: take the anonymous ciphers (aNULL) out of its "
+                    "has shown no TLS certificate: take the anonymous ciphers out of its "
                     "ssl_ciphers");
     }
     is_established_ = true;
