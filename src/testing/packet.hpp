@@ -66,9 +66,9 @@ struct Packet {
     const auto field = [&](std::size_t at, std::size_t size) {
       return from_big_endian(std::string_view(input).substr(at, size));
     };
-    const auto key_at = header + field(4, 1);
-    const auto value_at = key_at + field(2, 2);
-    const auto end = header + field(8, 4);
+    const auto key_at = header + static_cast<std::size_t>(field(4, 1));
+    const auto value_at = key_at + static_cast<std::size_t>(field(2, 2));
+    const auto end = header + static_cast<std::size_t>(field(8, 4));
     if (input.size() < end) return std::nullopt;
     Packet packet{input[0],
                   static_cast<Opcode>(input[1]),
