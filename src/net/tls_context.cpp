@@ -3,6 +3,7 @@
 #include <fmt/format.h>
 #include <openssl/err.h>
 #include <openssl/ssl.h>
+#include <openssl/x509v3.h>
 #include <sys/stat.h>
 
 #include <array>
@@ -37,6 +38,17 @@ std::string version_of(const TlsFiles& files) {
   return all;
 }
 
+/// Otherwise the first handshake parses them, and publishes them by atomics that the thread
+/// sanitizer can't see. It would report a race to each program whose threads connect together.
+void parse_extensions_of_authorities(SSL_CTX* context) {
+  const auto* const all = X509_STORE_get0_objects(SSL_CTX_get_cert_store(context));
+  for (int at = 0; at < sk_X509_OBJECT_num(all); ++at) {
+    if (X509* const one = X509_OBJECT_get0_X509(sk_X509_OBJECT_value(all, at)))
+      (void)X509_get_extension_flags(one);
+  }
+  ERR_clear_error();  // a faulty authority matters only to a handshake that uses it
+}
+
 std::shared_ptr<SSL_CTX> read_context(const TlsOptions& tls) {
   std::shared_ptr<SSL_CTX> owner(SSL_CTX_new(TLS_client_method()), &SSL_CTX_free);
   SSL_CTX* const context = owner.get();
@@ -56,6 +68,7 @@ std::shared_ptr<SSL_CTX> read_context(const TlsOptions& tls) {
   check(tls.ca_file.empty() ? SSL_CTX_set_default_verify_paths(context)
                             : SSL_CTX_load_verify_locations(context, tls.ca_file.c_str(), nullptr),
         tls.ca_file, "the certificates of authorities");
+  parse_extensions_of_authorities(context);
   if (tls.certificate_file.empty()) return owner;
   SSL_CTX_set_default_passwd_cb(context, [](char*, int, int, void*) { return 0; });  // no prompt
   check(SSL_CTX_use_certificate_chain_file(context, tls.certificate_file.c_str()),
