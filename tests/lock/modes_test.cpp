@@ -156,7 +156,7 @@ TEST_F(Modes, ASelfDeadlockIsAnErrorAtOnce) {
 }
 
 TEST_F(Modes, SharedInsideExclusiveCountsInTheProcess) {
-  mcl::RLock outer(*client, "key");
+  mcl::RLock outer(*client, "key", {.restart_guard = unwatched});
   outer.lock();
   const int before = recorder->round_trips();
   mcl::RLock inner(*client, "key", {.mode = mcl::Mode::shared});

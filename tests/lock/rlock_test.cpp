@@ -38,7 +38,7 @@ class Reentry : public testing::Test {
 };
 
 TEST_F(Reentry, TheSameThreadEntersAgainWithoutACommand) {
-  mcl::RLock outer(*client, "key");
+  mcl::RLock outer(*client, "key", {.restart_guard = unwatched});
   outer.lock();
   const std::string before = commands();
   mcl::RLock inner(*client, "key");

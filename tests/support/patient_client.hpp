@@ -6,6 +6,7 @@
 
 #include "memcachedlock/client.hpp"
 #include "memcachedlock/error.hpp"
+#include "memcachedlock/options.hpp"
 
 /// The limit for servers that answer, or refuse at once. Only a request that hangs reaches it,
 /// because an answer may take seconds on a busy machine.
@@ -14,6 +15,9 @@ inline constexpr std::chrono::milliseconds patience = std::chrono::minutes(1);
 /// The limit for tests in which a server hangs. A request before or after the hang may reach it
 /// too, so it belongs in until_answered().
 inline constexpr std::chrono::milliseconds limit_of_hangs = std::chrono::seconds(1);
+
+/// For tests that count requests. A holder with a guard probes its server once a second.
+inline constexpr auto unwatched = memcachedlock::RestartGuard::off;
 
 inline memcachedlock::MemcachedClient patient_client(std::string_view servers,
                                                      memcachedlock::ClientOptions options = {}) {
