@@ -359,6 +359,10 @@ void Connection::write_and_read(std::span<const Write> all, std::string_view ite
     }
     send_gets(std::span(keys).first(count));
   });
+  for (Snapshot& one : found) {  // it may have a part of an answer that broke off
+    one.lock.reset();
+    one.as_sent = false;
+  }
   std::optional<SeenItem> item;
   fetch([&](std::string_view name, std::string_view value, const Cas& cas) {
     bool was_requested = name == item_key;
