@@ -38,7 +38,7 @@ void remove_together(std::span<HeldEntry* const> entries,
   std::vector<std::size_t> removed;  // the index in `entries` of each removal
   for (std::size_t at = 0; at < entries.size(); ++at) {
     HeldEntry& entry = *entries[at];
-    if (entry.is_returning.load() || before[at].start != entry.memory.start) continue;
+    if (entry.is_returning.load() || !entry.memory.is_proven_by(before[at])) continue;
     if (!refresh(entry, before[at])) {
       outcomes[at] = Release::lost;
     } else if (entry.is_alone()) {
@@ -50,9 +50,8 @@ void remove_together(std::span<HeldEntry* const> entries,
   const std::vector<Snapshot> after = server.write_and_read_all(removals);
   for (std::size_t at = 0; at < removed.size(); ++at) {
     HeldEntry& entry = *entries[removed[at]];
-    if (refresh(entry, after[at]) || after[at].start != entry.memory.start) continue;
-    const bool was_ours = entry.memory.is_kept_in(after[at]);
-    outcomes[removed[at]] = was_ours ? Release::released : Release::lost;
+    if (refresh(entry, after[at]) || !entry.memory.is_proven_by(after[at])) continue;
+    outcomes[removed[at]] = Release::released;
     entry.lock->stats.forget_others_wrote();
   }
 }

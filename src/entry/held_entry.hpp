@@ -92,7 +92,7 @@ struct HeldEntry {
   ServerMemory memory MCL_GUARDED_BY(mutex);  ///< in which the entry was last seen
   /// The start of the server from which the entry has come back, until its next renewal; else 0.
   std::uint64_t left_start MCL_GUARDED_BY(mutex) = 0;
-  bool has_returned MCL_GUARDED_BY(mutex) = false;    ///< at any time since its grant
+  bool has_returned MCL_GUARDED_BY(mutex) = false;    ///< or has begun to, since its grant
   bool expects_waiter MCL_GUARDED_BY(mutex) = false;  ///< a waiter has notified us
 
  private:
@@ -120,7 +120,7 @@ class LockedEntries {
 
 /// Removes up to Server::max_locks entries at one server in two round trips, and sets their
 /// outcomes. An entry gets no outcome if other clients have joined its record, or if the server has
-/// restarted. It still needs release() then. Throws Unavailable, ServerError.
+/// lost its memory. It still needs release() then. Throws Unavailable, ServerError.
 void release_together(std::span<HeldEntry* const> entries,
                       std::span<std::optional<Release>> outcomes) MCL_NO_ANALYSIS;
 

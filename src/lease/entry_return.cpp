@@ -107,12 +107,12 @@ Server::Write EntryReturn::next() {
       write.record = &sent_;
       write.lifetime = {own.acquisition_id, left,
                         own.lock->capacity == exclusive ? left : max_lifetime(left)};
-      own.is_returning.store(true);
+      own.is_returning = own.has_returned = true;
       break;
     case Step::join:
       write.how = Server::How::append;
       append_whole_entry(write.words, entry_to_write());
-      own.is_returning.store(true);
+      own.is_returning = own.has_returned = true;
       break;
     case Step::prolong:
       sent_ = own.record;
@@ -137,7 +137,7 @@ bool EntryReturn::may_write(const Snapshot& found) const {
   if (!may_return(*own.lock) || own.memory.is_proven_by(found)) return false;
   // A restart has erased the note of a grant that may have followed the flush.
   if (found.start != own.memory.start) return !own.memory.is_flushed;
-  return after_ == After::restart_or_flush;
+  return after_ == After::restart_or_flush || own.has_returned;
 }
 
 void EntryReturn::answer(const Snapshot& found) {
@@ -199,7 +199,6 @@ void EntryReturn::found_note(const Snapshot& note) {
     own.left_start = own.memory.start;
   own.memory = memory_;
   own.unanswered = 0;
-  own.has_returned = true;
   own.is_returning.store(false);
   if (own.record.find(own.acquisition_id)->fence) {
     is_back_ = true;
@@ -209,13 +208,11 @@ void EntryReturn::found_note(const Snapshot& note) {
 }
 
 Release release_over_restart(HeldEntry& own) {
-  const bool was_sent = own.is_returning.load();
-  if (!was_sent) {
+  if (!own.is_returning.load()) {
     const Release outcome = own.release();
     if (outcome != Release::lost || !may_return(*own.lock)) return outcome;
   }
-  EntryReturn entry(own,
-                    was_sent ? EntryReturn::After::restart_or_flush : EntryReturn::After::restart);
+  EntryReturn entry(own, EntryReturn::After::restart);
   try {
     EntryReturn::run({&entry, 1}, Server::longest);
   } catch (const Error&) {

@@ -18,7 +18,8 @@ namespace memcachedlock::detail {
 /// The caller holds the entry's mutex while it uses this object.
 class EntryReturn {
  public:
-  /// Which losses of memory allow the return.
+  /// Which losses of memory allow the return. An entry that has returned before takes each loss for
+  /// a restart, because two starts within a second may have the same number.
   enum class After { restart, restart_or_flush };
   EntryReturn(HeldEntry& entry, After after) : own_(&entry), after_(after) {}
 

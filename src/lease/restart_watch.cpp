@@ -54,7 +54,6 @@ class RestartWatch final : public Scheduler::Task,
     if (idle_ && !idle_->is_quiet()) {
       idle_.reset();
       next_probe_ = {};
-      was_interrupted_ = true;
       check_starts_async(server_, cluster->options());
     }
     const auto now = Clock::now();
@@ -100,7 +99,6 @@ class RestartWatch final : public Scheduler::Task,
       server_.disconnect();  // a release over a closed connection can't tell whether it was done
     }
     if (is_complete) next_probe_ = began + between_probes - between_looks / 2;
-    was_interrupted_ = was_interrupted_ && !is_complete;
     // A server that has no connection left closes each new one at once.
     if (idle_ || began < next_connection_) return;
     next_connection_ = began + between_probes - between_looks;
@@ -120,12 +118,11 @@ class RestartWatch final : public Scheduler::Task,
     return live;
   }
 
-  /// Two starts within a second may have the same number. A flush alone brings no entry back,
-  /// because new clients don't pause after it.
-  [[nodiscard]] bool may_be_missing(const HeldEntry& own,
-                                    const Snapshot& found) const MCL_NO_ANALYSIS {
+  /// A flush alone brings no entry back, because new clients don't pause after it.
+  [[nodiscard]] static bool may_be_missing(const HeldEntry& own,
+                                           const Snapshot& found) MCL_NO_ANALYSIS {
     if (own.is_returning.load() || own.memory.start != found.start) return true;
-    return (was_interrupted_ || own.memory.item_id == 0) && !own.memory.is_proven_by(found);
+    return own.has_returned && !own.memory.is_proven_by(found);
   }
 
   /// Returns false if an entry must be looked at again.
@@ -148,7 +145,7 @@ class RestartWatch final : public Scheduler::Task,
       }
       locks.push_back(std::move(lock));
       missing.push_back(entry.get());
-      returns.emplace_back(own, EntryReturn::After::restart_or_flush);
+      returns.emplace_back(own, EntryReturn::After::restart);
     }
     if (returns.empty()) return is_complete;
     has_restarted_ = true;
@@ -172,8 +169,7 @@ class RestartWatch final : public Scheduler::Task,
 
   // Only the background thread uses these.
   std::optional<RawSocket> idle_;
-  std::uint64_t start_ = 0;       // of the server at the last probe
-  bool was_interrupted_ = false;  // the idle connection was closed since the last whole probe
+  std::uint64_t start_ = 0;  // of the server at the last probe
   bool has_restarted_ = false;
   Clock::time_point next_probe_{};
   Clock::time_point next_connection_{};

@@ -233,6 +233,28 @@ TEST_F(Return, DoesNotHideAFlushBeforeTheRestart) {
   is_done = true;
 }
 
+// Fault: memcached is process 1, and starts twice within a second. `stats` shows the same both
+// times.
+TEST(Returns, FollowStartsThatLookAlike) {
+  sim::Server server({.is_in_container = true});
+  const mcl::MemcachedClient client(server.address());
+  mcl::Lock kept(client, "kept");
+  mcl::Lock released(client, "released");
+  mcl::LockSet set(client, {"a", "b"});
+  std::lock(kept, released, set);
+  sim::sleep(2s - sim::now());
+  server.restart();
+  sim::sleep(300ms);
+  server.power_off();
+  server.start();
+  EXPECT_EQ(released.release(), mcl::Release::released);
+  EXPECT_EQ(set.release(), mcl::Release::released);
+  sim::Process([&] {
+    EXPECT_FALSE(mcl::Lock(mcl::MemcachedClient(server.address()), "kept").try_lock());
+  }).join();
+  EXPECT_EQ(kept.release(), mcl::Release::released);
+}
+
 TEST_F(Return, CostsOneRequestASecondAndNoneAfterTheLease) {
   mcl::Lock lock(client(), "key");
   lock.lock();
