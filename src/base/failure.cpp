@@ -25,8 +25,12 @@ SharedFailure SharedFailure::of(const Error& error) {
   return failure;
 }
 
+std::string SharedFailure::text_for(const std::string& key) const {
+  return names_key ? what + naming(key) : what;
+}
+
 void SharedFailure::raise(const std::string& key) const {
-  const std::string text = names_key ? what + naming(key) : what;
+  const std::string text = text_for(key);
   switch (kind) {
     case Kind::servers_differ:
       throw ServersDiffer(text, ours, theirs, key, server);
@@ -40,9 +44,7 @@ void SharedFailure::raise(const std::string& key) const {
 
 std::string text_for(const std::string& key, const std::exception& error) {
   const auto* const ours = dynamic_cast<const Error*>(&error);
-  if (ours == nullptr) return error.what();
-  const SharedFailure failure = SharedFailure::of(*ours);
-  return failure.names_key ? failure.what + naming(key) : failure.what;
+  return ours != nullptr ? SharedFailure::of(*ours).text_for(key) : error.what();
 }
 
 }  // namespace memcachedlock::detail

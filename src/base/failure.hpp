@@ -44,6 +44,7 @@ struct SharedFailure {
 
   /// `error` is an Unavailable, a ServerError or a ServersDiffer.
   [[nodiscard]] static SharedFailure of(const Error& error);
+  [[nodiscard]] std::string text_for(const std::string& key) const;
   /// Throws the same error for `key`.
   [[noreturn]] void raise(const std::string& key) const;
 };

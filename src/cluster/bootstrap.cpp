@@ -12,7 +12,7 @@
 #include <vector>
 
 #include "../base/parallel.hpp"
-#include "../server/notes.hpp"
+#include "../server/memos.hpp"
 #include "../server/server_items.hpp"
 #include "address_checks.hpp"
 #include "memcachedlock/error.hpp"
@@ -145,7 +145,7 @@ Snapshot add_item(Server& server, const Key& key, milliseconds lease, millisecon
   Snapshot seen = server.write_item(key.text(), make, std::nullopt);
   // A server without compare-and-swap is left as it was.
   if (id != 0 && id_of(seen.server_item) == id && seen.server_item->cas.id != 0)
-    note_earlier_lease(server, key.text(), id, earlier, NoteAs::maker);
+    note_earlier_lease(server, key.text(), id, earlier, WriteAs::maker);
   return seen;
 }
 

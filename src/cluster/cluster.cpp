@@ -6,7 +6,7 @@
 
 #include "../base/event_buffer.hpp"
 #include "../base/text.hpp"
-#include "../server/notes.hpp"
+#include "../server/memos.hpp"
 #include "../server/server_items.hpp"
 #include "bootstrap.hpp"
 #include "longest_lease.hpp"
@@ -125,7 +125,7 @@ void Cluster::meet_epoch(Server& server, const Key& key, const ServerItem& item)
   check_addresses(server, key);
   const milliseconds earlier = server.restart_tracker().longest_lease();
   if (earlier.count() > 0)
-    note_earlier_lease(server, key.text(), item.id, earlier, NoteAs::witness);
+    note_earlier_lease(server, key.text(), item.id, earlier, WriteAs::witness);
 }
 
 void Cluster::report_restart(Server& server, const Key& key, milliseconds guard) {

@@ -5,7 +5,7 @@
 #include <set>
 #include <vector>
 
-#include "../server/notes.hpp"
+#include "../server/memos.hpp"
 #include "../server/server_items.hpp"
 #include "other_servers.hpp"
 
@@ -28,7 +28,7 @@ bool are_only_swapped(const std::vector<OtherAnswer>& all, const Routing& list) 
 /// Makes the item unconfirmed. Returns whether it has been so for longer than any lease.
 bool has_lapsed(Server& server, SeenItem seen, const Key& key) {
   const std::int64_t time = server.time(key);
-  const std::optional<Note> doubt = last_doubt(server, key.text());
+  const std::optional<Memo> doubt = last_doubt(server, key.text());
   const std::chrono::seconds age(doubt ? time - static_cast<std::int64_t>(doubt->number) : time);
   if (seen.item->confirmed) {
     // Each doubt costs the clients that agree some requests.

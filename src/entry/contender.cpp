@@ -11,7 +11,7 @@
 
 #include "../base/parallel.hpp"
 #include "../platform/process.hpp"
-#include "../server/notes.hpp"
+#include "../server/memos.hpp"
 #include "../waiting/local_queue.hpp"
 #include "cleanup_queue.hpp"
 #include "entry_writer.hpp"
@@ -475,7 +475,7 @@ Contender::Attempt Contender::accept(const Grant& grant) {
 }
 
 bool Contender::note_grant(const Admission& now) {
-  if (!now.needs_note) return true;
+  if (!now.needs_memo) return true;
   Server& server = lock_at().server();
   if (!note_granted(server, spec().key.text(), now.start)) return false;
   server.restart_tracker().note_grant(now.item->id);

@@ -9,7 +9,7 @@
 #include "../entry/cleanup_queue.hpp"
 #include "../entry/lock_item.hpp"
 #include "../entry/removal.hpp"
-#include "../server/notes.hpp"
+#include "../server/memos.hpp"
 #include "memcachedlock/error.hpp"
 
 namespace memcachedlock::detail {
@@ -53,8 +53,8 @@ bool may_return(const LockSpec& spec) {
 void EntryReturn::run(std::span<EntryReturn> all, milliseconds limit) {
   assert(!all.empty() && all.size() <= Server::max_locks);
   const LockAt& first = all.front().own_->lock;
-  const auto waits_for_note = [](const EntryReturn& one) {
-    return !one.is_back_ && one.step_ == Step::check_note;
+  const auto waits_for_memo = [](const EntryReturn& one) {
+    return !one.is_back_ && one.step_ == Step::check_memo;
   };
   constexpr int rounds = 8;
   for (int round = 0; round < rounds; ++round) {
@@ -68,10 +68,10 @@ void EntryReturn::run(std::span<EntryReturn> all, milliseconds limit) {
     if (open.empty()) return;
     const std::vector<Snapshot> found = first.server().write_and_read_all(requests, limit);
     for (std::size_t at = 0; at < open.size(); ++at) open[at]->answer(found[at]);
-    if (std::ranges::none_of(all, waits_for_note)) continue;
-    const Snapshot note = read_granted(first.server(), first->key.text(), limit);
+    if (std::ranges::none_of(all, waits_for_memo)) continue;
+    const Snapshot memo = read_granted(first.server(), first->key.text(), limit);
     for (EntryReturn& one : all) {
-      if (waits_for_note(one)) one.found_note(note);
+      if (waits_for_memo(one)) one.found_memo(memo);
     }
   }
 }
@@ -126,7 +126,7 @@ Server::Write EntryReturn::next() {
       append_fence_word(write.words, own.acquisition_id, own.fence);
       break;
     case Step::read:
-    case Step::check_note:
+    case Step::check_memo:
       break;
   }
   return write;
@@ -135,7 +135,7 @@ Server::Write EntryReturn::next() {
 bool EntryReturn::may_write(const Snapshot& found) const {
   const HeldEntry& own = *own_;
   if (!may_return(*own.lock) || own.memory.is_proven_by(found)) return false;
-  // A restart has erased the note of a grant that may have followed the flush.
+  // A restart has erased the memo of a grant that may have followed the flush.
   if (found.start != own.memory.start) return !own.memory.is_flushed;
   return after_ == After::restart_or_flush || own.has_returned;
 }
@@ -181,17 +181,17 @@ void EntryReturn::found_own(Record record, const Snapshot& found) {
     is_back_ = false;
   } else {
     const bool item_lasts = own.record.expiry == 0 || own.record.expiry >= entry->end;
-    step_ = item_lasts ? Step::check_note : Step::prolong;
+    step_ = item_lasts ? Step::check_memo : Step::prolong;
   }
 }
 
-/// The note is read after the entry was written, and a newcomer writes it before it holds a lock.
-void EntryReturn::found_note(const Snapshot& note) {
+/// The memo is read after the entry was written, and a newcomer writes it before it holds a lock.
+void EntryReturn::found_memo(const Snapshot& memo) {
   HeldEntry& own = *own_;
   step_ = Step::read;
-  if (note.start != memory_.start) return;
+  if (memo.start != memory_.start) return;
   // After the lease, the restart guard may have allowed other clients to hold the lock.
-  if (note.lock || time_left().count() == 0) {
+  if (memo.lock || time_left().count() == 0) {
     is_back_ = false;
     return;
   }

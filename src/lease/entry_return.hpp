@@ -30,12 +30,12 @@ class EntryReturn {
   [[nodiscard]] std::optional<bool> is_back() const noexcept { return is_back_; }
 
  private:
-  enum class Step { read, add, displace, join, prolong, check_note, write_token };
+  enum class Step { read, add, displace, join, prolong, check_memo, write_token };
 
   [[nodiscard]] Server::Write next() MCL_NO_ANALYSIS;
   void answer(const Snapshot& found) MCL_NO_ANALYSIS;
   void found_own(Record record, const Snapshot& found) MCL_NO_ANALYSIS;
-  void found_note(const Snapshot& note) MCL_NO_ANALYSIS;
+  void found_memo(const Snapshot& memo) MCL_NO_ANALYSIS;
   [[nodiscard]] bool may_write(const Snapshot& found) const MCL_NO_ANALYSIS;
   [[nodiscard]] Entry entry_to_write() const MCL_NO_ANALYSIS;
   [[nodiscard]] std::chrono::milliseconds time_left() const;

@@ -160,7 +160,7 @@ Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::
       .open = true,
       .epoch = known_.number,
       .start = known_.start,
-      .needs_note = guard != RestartGuard::off && granted_in_ != known_.id &&
+      .needs_memo = guard != RestartGuard::off && granted_in_ != known_.id &&
                     now >= paused_until_ + (pause - std::min(pause, least_window_))};
   if (guard == RestartGuard::off) return admission;
   if (!known_.waited_out && (guard == RestartGuard::strict || known_.follows_another)) {

@@ -25,7 +25,7 @@ struct Admission {
   bool is_pause = false;         ///< if not `open`: the server is only too young
   /// A grant needs note_granted(). That is left out if a client does not keep to the whole pause,
   /// because it would come before all holders.
-  bool needs_note = false;
+  bool needs_memo = false;
   std::shared_ptr<const ServerItem> item = {};  ///< the server's item, if it was read
 };
 
@@ -87,14 +87,14 @@ class RestartTracker {
   struct Evidence {
     /// The earliest time that its clock may show, read after the epoch was first seen.
     std::optional<std::int64_t> time = {};
-    /// See earlier_lease() in notes.hpp. Without it, all leases in the item count.
+    /// See earlier_lease() in memos.hpp. Without it, all leases in the item count.
     std::optional<std::chrono::milliseconds> earlier_lease = {};
   };
   /// Decides whether an acquire must wait. The last holder of its key may have had the same
   /// `lease`.
   [[nodiscard]] Admission decide(RestartGuard guard, std::chrono::milliseconds lease,
                                  Clock::time_point now, const Evidence& evidence);
-  /// Notes that the server with this item has the note of note_granted() (notes.hpp).
+  /// Notes that the server with this item has the memo of note_granted() (memos.hpp).
   void note_grant(std::uint64_t id);
   /// Notes that the server has shown this item just now.
   void note_seen(const ServerItem& item);

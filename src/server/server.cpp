@@ -14,7 +14,7 @@
 #include "../net/probe.hpp"
 #include "../net/resolver.hpp"
 #include "../platform/thread_guards.hpp"
-#include "../wire/note.hpp"
+#include "../wire/memo.hpp"
 #include "../wire/words.hpp"
 #include "memcachedlock/error.hpp"
 #include "request_deadline.hpp"
@@ -211,10 +211,10 @@ ClockReading Server::read_clock(Connection& connection) {
   if (is_first) starts_->note({connection.peer(), reading.start_number()});
   restart_tracker().note_uptime(reading);
   if (!clock_.add(reading)) return reading;
-  // The note is read after the server's item, so it can't be from before that item was made.
-  const std::string note_key = options_.prefix + std::string(granted_note);
+  // The memo is read after the server's item, so it can't be from before that item was made.
+  const std::string memo_key = options_.prefix + std::string(granted_memo);
   const std::array<Connection::Write, 3> reads{
-      {{.key = former_key_}, {.key = item_key_}, {.key = note_key}}};
+      {{.key = former_key_}, {.key = item_key_}, {.key = memo_key}}};
   std::array<Snapshot, 3> all;
   connection.write_and_read(reads, item_key_, all);
   const Snapshot& found = all.front();
@@ -486,7 +486,7 @@ bool Server::took_long(Clock::duration time) const {
   return time >= std::min(options_.connect_timeout, options_.operation_timeout) / 2;
 }
 
-Snapshot Server::exchange_note(Connection::Write write, std::string_view key, std::uint64_t start,
+Snapshot Server::exchange_memo(Connection::Write write, std::string_view key, std::uint64_t start,
                                milliseconds limit) {
   const std::string item = options_.prefix + std::string(write.key);
   write.key = item;

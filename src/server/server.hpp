@@ -155,9 +155,9 @@ class Server {
   [[nodiscard]] bool took_long(Clock::duration time) const;
 
   [[nodiscard]] RestartTracker& restart_tracker() { return restart_tracker_; }
-  /// Writes and reads one of the items of notes.hpp, whose name is given without the prefix. Only
+  /// Writes and reads one of the items of memos.hpp, whose name is given without the prefix. Only
   /// reads unless the server has the ClockReading::start_number() `start`. `key` is for errors.
-  Snapshot exchange_note(Connection::Write write, std::string_view key, std::uint64_t start = 0,
+  Snapshot exchange_memo(Connection::Write write, std::string_view key, std::uint64_t start = 0,
                          std::chrono::milliseconds limit = longest);
   /// Reads the server's item. `key` is for errors.
   Snapshot read_item(std::string_view key, std::chrono::milliseconds limit = longest);

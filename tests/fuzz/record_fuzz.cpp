@@ -5,7 +5,7 @@
 #include <cstdlib>
 #include <string_view>
 
-#include "wire/note.hpp"
+#include "wire/memo.hpp"
 #include "wire/record.hpp"
 #include "wire/server_item.hpp"
 
@@ -46,7 +46,7 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
       std::abort();
     }
   }
-  if (const auto note = Note::parse(text); note && Note::parse(note->encode()) != note)
+  if (const auto memo = Memo::parse(text); memo && Memo::parse(memo->encode()) != memo)
     std::abort();
   return 0;
 }

@@ -12,8 +12,8 @@
  *
  * Each of these names breaks the protocol in one way when defined, and spin finds the error:
  *   NO_PAUSE         with PROMPT: a newcomer that does not pause
- *   NO_NOTE          a newcomer that leaves no note of its grant
- *   NOTE_FIRST       a holder that reads the note before it writes its entry
+ *   NO_MEMO          a newcomer that leaves no memo of its grant
+ *   MEMO_FIRST       a holder that reads the memo before it writes its entry
  *   RENEW_IF_SILENT  a holder that renews at the new server, while the old one may still run
  */
 
@@ -29,7 +29,7 @@ byte left[2];            /* ticks until that entry expires */
 bool has_moved;          /* the name leads to the new server */
 bool old_has_ended;
 byte age;                /* of the new server, up to PAUSE */
-bool note;               /* a lock was granted at the new server */
+bool memo;               /* a lock was granted at the new server */
 
 byte lease;              /* ticks left to the holder */
 bool is_settled;         /* the holder has come back, or knows of its loss */
@@ -45,13 +45,13 @@ inline grant() {
 }
 
 proctype first_holder() {
-  bool is_there, has_note;
+  bool is_there, has_memo;
   do
   :: d_step { !has_moved && lease > 0 -> write(OLD, holder, LEASE); lease = LEASE }
   :: has_moved -> break
   od;
-#ifdef NOTE_FIRST
-  has_note = note;
+#ifdef MEMO_FIRST
+  has_memo = memo;
 #endif
   atomic { /* add and gets */
     is_there = entry[NEW] == nobody && lease > 0;
@@ -60,13 +60,13 @@ proctype first_holder() {
     :: else -> skip
     fi
   }
-#ifndef NOTE_FIRST
-  has_note = note;
+#ifndef MEMO_FIRST
+  has_memo = memo;
 #endif
   d_step {
     is_settled = true;
     if
-    :: is_there && !has_note && lease > 0 -> assert(!was_passed)
+    :: is_there && !has_memo && lease > 0 -> assert(!was_passed)
     :: else ->
 #ifdef PROMPT
        assert(lease == 0);
@@ -96,8 +96,8 @@ end:
 #else
   :: d_step { age == PAUSE && entry[NEW] == nobody -> write(NEW, other, LEASE) }
 #endif
-#ifndef NO_NOTE
-     note = true;
+#ifndef NO_MEMO
+     memo = true;
 #endif
      d_step {
        if

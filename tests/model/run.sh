@@ -121,7 +121,7 @@ model=restart.pml
 expect right "restart: a holder that is prompt" -DPROMPT
 expect right "restart: a holder that may be late"
 expect wrong "restart: NO_PAUSE" -DPROMPT -DNO_PAUSE
-for variant in NO_NOTE NOTE_FIRST RENEW_IF_SILENT; do expect wrong "restart: $variant" -D$variant; done
+for variant in NO_MEMO MEMO_FIRST RENEW_IF_SILENT; do expect wrong "restart: $variant" -D$variant; done
 
 model=places.pml
 expect right "places: 2 clients, a move that may stop" -DCLIENTS=2

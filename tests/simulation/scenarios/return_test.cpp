@@ -135,7 +135,7 @@ TEST_F(Return, KeepsAMinimumLockTimeWhileItsProcessRuns) {
   EXPECT_TRUE(newcomer_gets("key"));
 }
 
-// Fault: a reader without a guard holds the lock first. It leaves no note of its grant.
+// Fault: a reader without a guard holds the lock first. It leaves no memo of its grant.
 TEST_F(Return, JoinsOnlyEntriesThatHaveComeBack) {
   const sim::Process reader = holder({.mode = mcl::Mode::shared}, mcl::Release::lost);
   sim::sleep(2s);

@@ -1,4 +1,4 @@
-#include "note.hpp"
+#include "memo.hpp"
 
 #include <fmt/format.h>
 
@@ -8,18 +8,18 @@ namespace memcachedlock::detail {
 
 namespace {
 
-constexpr std::string_view note_version = "mcl-note1";
+constexpr std::string_view memo_version = "mcl-note1";
 
 }  // namespace
 
-std::string Note::encode() const { return fmt::format("{} {} {}", note_version, subject, number); }
+std::string Memo::encode() const { return fmt::format("{} {} {}", memo_version, subject, number); }
 
-std::optional<Note> Note::parse(std::string_view text) {
-  if (next_word(text) != note_version) return {};
+std::optional<Memo> Memo::parse(std::string_view text) {
+  if (next_word(text) != memo_version) return {};
   const auto subject = next_number(text);
   const auto number = next_number(text);
   if (!subject || !number || *number > latest_second || !text.empty()) return {};
-  return Note{*subject, *number};
+  return Memo{*subject, *number};
 }
 
 }  // namespace memcachedlock::detail

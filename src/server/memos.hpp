@@ -1,4 +1,4 @@
-// What clients note at a server about its present epoch (wire/note.hpp).
+// What clients note at a server about its present epoch (wire/memo.hpp).
 //
 // All functions throw Unavailable and ServerError, which name `key`.
 #pragma once
@@ -8,7 +8,7 @@
 #include <optional>
 #include <string_view>
 
-#include "../wire/note.hpp"
+#include "../wire/memo.hpp"
 #include "server.hpp"
 
 namespace memcachedlock::detail {
@@ -16,16 +16,16 @@ namespace memcachedlock::detail {
 /// Notes that a lock was granted in this epoch, so that no holder from before comes back any more.
 /// Returns false if the server has another start than `start` by now.
 [[nodiscard]] bool note_granted(Server& server, std::string_view key, std::uint64_t start);
-/// Reads that note, which is Snapshot::lock.
+/// Reads that memo, which is Snapshot::lock.
 [[nodiscard]] Snapshot read_granted(Server& server, std::string_view key,
                                     std::chrono::milliseconds limit);
 
-/// Whether note_earlier_lease() may write the first note for an item. Only the maker of the item
+/// Whether note_earlier_lease() may write the first memo for an item. Only the maker of the item
 /// knows all that it has inherited.
-enum class NoteAs { maker, witness };
+enum class WriteAs { maker, witness };
 /// Notes that a lease of this length may still run from before the server's item `id` was made.
 void note_earlier_lease(Server& server, std::string_view key, std::uint64_t id,
-                        std::chrono::milliseconds lease, NoteAs role);
+                        std::chrono::milliseconds lease, WriteAs role);
 /// Returns the longest of these leases. Nothing if an earlier version has made the item.
 [[nodiscard]] std::optional<std::chrono::milliseconds> earlier_lease(Server& server,
                                                                      std::string_view key,
@@ -34,7 +34,7 @@ void note_earlier_lease(Server& server, std::string_view key, std::uint64_t id,
 /// Notes that the server's item with the CAS id `cas` is unconfirmed at `time`, unless an earlier
 /// time is noted for it.
 void note_doubt(Server& server, std::string_view key, std::uint64_t cas, std::int64_t time);
-/// Returns the last such note.
-[[nodiscard]] std::optional<Note> last_doubt(Server& server, std::string_view key);
+/// Returns the last such memo.
+[[nodiscard]] std::optional<Memo> last_doubt(Server& server, std::string_view key);
 
 }  // namespace memcachedlock::detail

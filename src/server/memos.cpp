@@ -1,0 +1,71 @@
+#include "memos.hpp"
+
+#include <algorithm>
+
+namespace memcachedlock::detail {
+
+namespace {
+
+using std::chrono::milliseconds;
+
+std::optional<Memo> memo_in(const Snapshot& found) {
+  return found.lock ? Memo::parse(found.lock->value) : std::nullopt;
+}
+
+/// Writes what `change` makes of the memo, until it returns nothing.
+template <class Change>
+void update_memo(Server& server, std::string_view key, std::string_view name,
+                 const Change& change) {
+  constexpr int max_tries = 16;  // each failed try means that another client has written the memo
+  Snapshot found = server.exchange_memo({.key = name}, key);
+  for (int tries = 0; tries < max_tries; ++tries) {
+    const std::optional<Memo> next = change(memo_in(found));
+    if (!next) return;
+    found = server.exchange_memo({.key = name,
+                                  .how = found.lock ? Server::How::cas : Server::How::add,
+                                  .value = next->encode(),
+                                  .cas = found.lock ? found.lock->cas : Cas{}},
+                                 key, found.start);
+    if (found.as_sent || !found.lock) return;  // a full server keeps no memo
+  }
+}
+
+}  // namespace
+
+bool note_granted(Server& server, std::string_view key, std::uint64_t start) {
+  const Connection::Write add{.key = granted_memo, .how = Server::How::add, .value = "1"};
+  return server.exchange_memo(add, key, start).start == start;
+}
+
+Snapshot read_granted(Server& server, std::string_view key, milliseconds limit) {
+  return server.exchange_memo({.key = granted_memo}, key, 0, limit);
+}
+
+void note_earlier_lease(Server& server, std::string_view key, std::uint64_t id, milliseconds lease,
+                        WriteAs role) {
+  const Memo ours{id, static_cast<std::uint64_t>(lease.count())};
+  update_memo(server, key, earlier_memo, [&](const std::optional<Memo>& found) {
+    const bool is_needed =
+        found && found->subject == id ? found->number < ours.number : role == WriteAs::maker;
+    return is_needed ? std::optional(ours) : std::nullopt;
+  });
+}
+
+std::optional<milliseconds> earlier_lease(Server& server, std::string_view key, std::uint64_t id) {
+  const auto memo = memo_in(server.exchange_memo({.key = earlier_memo}, key));
+  if (!memo || memo->subject != id) return std::nullopt;
+  return milliseconds(memo->number);
+}
+
+void note_doubt(Server& server, std::string_view key, std::uint64_t cas, std::int64_t time) {
+  const Memo ours{cas, static_cast<std::uint64_t>(time)};
+  update_memo(server, key, doubt_memo, [&](const std::optional<Memo>& found) {
+    return found && found->subject == cas ? std::nullopt : std::optional(ours);
+  });
+}
+
+std::optional<Memo> last_doubt(Server& server, std::string_view key) {
+  return memo_in(server.exchange_memo({.key = doubt_memo}, key));
+}
+
+}  // namespace memcachedlock::detail

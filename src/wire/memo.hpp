@@ -1,0 +1,27 @@
+// The small items that clients keep beside the server's item, whose format can't be extended.
+#pragma once
+
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <string_view>
+
+namespace memcachedlock::detail {
+
+/// The names of these items, without the prefix.
+constexpr std::string_view granted_memo = "^granted";
+constexpr std::string_view earlier_memo = "^earlier";
+constexpr std::string_view doubt_memo = "^doubt";
+
+/// The value of such an item: `mcl-note1 SUBJECT NUMBER`. server/memos.hpp gives the meanings.
+struct Memo {
+  std::uint64_t subject = 0;  ///< the state of the server's item that the memo is about
+  std::uint64_t number = 0;
+
+  friend bool operator==(const Memo&, const Memo&) = default;
+
+  [[nodiscard]] std::string encode() const;
+  [[nodiscard]] static std::optional<Memo> parse(std::string_view text);
+};
+
+}  // namespace memcachedlock::detail
