@@ -249,6 +249,7 @@ set(misuses
     "key_result:the key function must take the arguments of the call and return text"
     "key_arguments:the key function must take the arguments of the call and return text"
     "number:durations, not numbers" "number_with_client:durations, not numbers"
+    "fine_duration:whole milliseconds"
     "other_options:the options of another lock" "zlock_options:the options of another lock"
     "conflict:name the exceptions that mean a conflict"
     "future:take the lock inside it" "awaitable:take the lock inside it"

@@ -4,6 +4,7 @@
 #include "memcachedlock/detail/export.hpp"
 
 #include <chrono>
+#include <concepts>
 #include <optional>
 #include <stop_token>
 #include <string>
@@ -147,8 +148,10 @@ template <detail::NotAClient KeyFn, class F>
                         std::forward<KeyFn>(key_fn), std::forward<F>(callable));
 }
 /// Wraps a function like with_lock(), with all options.
-template <detail::NotAClient KeyFn, class F>
-[[nodiscard]] auto with_lock(KeyFn&& key_fn, F&& callable, LockOptions options) {
+///
+/// `Options` is a parameter so that `{5s}` still means the timeout alone, and is not ambiguous.
+template <detail::NotAClient KeyFn, class F, std::convertible_to<LockOptions> Options = LockOptions>
+[[nodiscard]] auto with_lock(KeyFn&& key_fn, F&& callable, Options options) {
   return detail::locked(
       detail::RunHeld<Lock>{detail::ClientSource(std::nullopt), std::move(options)},
       std::forward<KeyFn>(key_fn), std::forward<F>(callable));
@@ -183,8 +186,8 @@ template <detail::NotAClient KeyFn, class F>
                         std::forward<KeyFn>(key_fn), std::forward<F>(callable));
 }
 /// Wraps a function like with_rlock(), with all options.
-template <detail::NotAClient KeyFn, class F>
-[[nodiscard]] auto with_rlock(KeyFn&& key_fn, F&& callable, LockOptions options) {
+template <detail::NotAClient KeyFn, class F, std::convertible_to<LockOptions> Options = LockOptions>
+[[nodiscard]] auto with_rlock(KeyFn&& key_fn, F&& callable, Options options) {
   return detail::locked(
       detail::RunHeld<RLock>{detail::ClientSource(std::nullopt), std::move(options)},
       std::forward<KeyFn>(key_fn), std::forward<F>(callable));
@@ -227,8 +230,9 @@ template <class... ConflictErrors, detail::NotAClient KeyFn, class F>
       std::forward<KeyFn>(key_fn), std::forward<F>(callable));
 }
 /// Wraps a function like with_zlock(), with all options.
-template <class... ConflictErrors, detail::NotAClient KeyFn, class F>
-[[nodiscard]] auto with_zlock(KeyFn&& key_fn, F&& callable, ZLockOptions options) {
+template <class... ConflictErrors, detail::NotAClient KeyFn, class F,
+          std::convertible_to<ZLockOptions> Options = ZLockOptions>
+[[nodiscard]] auto with_zlock(KeyFn&& key_fn, F&& callable, Options options) {
   return detail::locked(
       detail::RunZLocked<ConflictErrors...>{detail::ClientSource(std::nullopt), std::move(options)},
       std::forward<KeyFn>(key_fn), std::forward<F>(callable));

@@ -180,6 +180,8 @@ TEST_F(Decorators, TheEnvironmentNamesTheServers) {
   EXPECT_EQ(until_answered([&] { return mcl::with_lock(key, twice)(2); }), 4);
   EXPECT_EQ(until_answered([&] { return mcl::with_rlock(key, twice, 10s, 20ms)(3); }), 6);
   EXPECT_EQ((mcl::with_zlock<Conflict, Busy>(key, twice, 10s)(4)), 8);
+  const auto lease = [](const mcl::Lease& held, int) { return held.remaining(); };
+  EXPECT_GT(until_answered([&] { return mcl::with_lock(key, lease, {1h})(5); }), 30min);
   setenv("MEMCACHEDLOCK_SERVERS", "127.0.0.1:0", 1);
   EXPECT_THROW(mcl::with_lock(key, twice)(2), mcl::InvalidServers);
   EXPECT_EQ(mcl::servers_from_environment(), "127.0.0.1:0");

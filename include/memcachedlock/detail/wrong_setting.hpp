@@ -3,6 +3,7 @@
 
 #include "memcachedlock/detail/export.hpp"
 
+#include <chrono>
 #include <concepts>
 #include <type_traits>
 
@@ -18,6 +19,13 @@ namespace memcachedlock::detail {
 template <class T>
 concept PlainNumber = std::is_arithmetic_v<std::remove_cvref_t<T>>;
 
+/// Such as `1.5s` and `500us`, which milliseconds may not hold exactly.
+template <class T>
+concept FineDuration = requires(T value) {
+  std::chrono::duration_cast<std::chrono::milliseconds>(value);
+}
+&&!std::convertible_to<T, std::chrono::milliseconds>;
+
 template <class T>
 concept AnyOptions =
     std::same_as<T, LockOptions> || std::same_as<T, ZLockOptions> || std::same_as<T, WorkerOptions>;
@@ -26,7 +34,8 @@ template <class T, class Options>
 concept OtherOptions = AnyOptions<std::remove_cvref_t<T>> && !std::convertible_to<T, Options>;
 
 template <class Options, class... Args>
-concept HasWrongSetting = (PlainNumber<Args> || ...) || (OtherOptions<Args, Options> || ...);
+concept HasWrongSetting = (PlainNumber<Args> || ...) || (FineDuration<Args> || ...) ||
+                          (OtherOptions<Args, Options> || ...);
 
 /// Does not compile. It can be called like a wrapped function, so that no second error follows.
 template <class Options, class... Args>
@@ -34,6 +43,9 @@ struct WrongSetting {
   static_assert(!(PlainNumber<Args> || ...),
                 "memcachedlock: timeout and interval are durations, not numbers: write 30s, or "
                 "std::chrono::seconds(30)");
+  static_assert(!(FineDuration<Args> || ...),
+                "memcachedlock: timeout and interval are whole milliseconds: write 1500ms, or use "
+                "std::chrono::ceil");
   static_assert(!(OtherOptions<Args, Options> || ...),
                 "memcachedlock: these are the options of another lock: with_lock and with_rlock "
                 "take LockOptions, and with_zlock takes ZLockOptions");
