@@ -492,8 +492,8 @@ Snapshot Server::exchange_memo(Connection::Write write, std::string_view key, st
   write.key = item;
   return send_request(key, limit, [&](Connection& connection) {
     if (!connection.has_read_clock()) read_clock(connection);
-    if (start != connection.start_number()) write.how = How::read;
-    return connection.write_and_read(write);
+    return connection.write_and_read(
+        start == connection.start_number() ? write : Connection::Write{.key = item});
   });
 }
 

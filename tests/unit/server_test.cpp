@@ -1,8 +1,9 @@
-// Server: which connection may use a CAS id.
+// Server: which connection may use a CAS id, or write a memo.
 #include "server/server.hpp"
 
 #include <gtest/gtest.h>
 
+#include "server/memos.hpp"
 #include "support/local_server.hpp"
 #include "support/patient_client.hpp"
 
@@ -29,6 +30,19 @@ TEST(CasIds, AreNotUsedOverAConnectionThatOpensLater) {
   ASSERT_EQ(reader.read(key).lock->cas.id, before.id);
   EXPECT_EQ(remover.compare_and_delete(key, before), CasResult::changed);
   EXPECT_EQ(memcached.get(key.item()), "x");
+}
+
+// Fault: the idle connection still leads to the start before. Promise: the second try writes.
+TEST(Memos, AreWrittenAfterAClosedConnection) {
+  LocalServer memcached;
+  const ServerAddress address = parse_servers(memcached.address()).front();
+  const ClientOptions options{.connect_timeout = patience, .operation_timeout = patience};
+  Server writer(address, options);
+  (void)writer.read_item("key");
+  memcached.stop();
+  memcached.start();
+  EXPECT_TRUE(note_granted(writer, "key", Server(address, options).read_item("key").start));
+  EXPECT_EQ(memcached.get("memcachedlock:^granted"), "1");
 }
 
 }  // namespace
