@@ -80,9 +80,10 @@ bool ServerClock::add(const ClockReading& reading) {
   }
   const bool was_due = first || wants_reading(reading.sent_at);
   offset_.store(std::max(before_, latest_), std::memory_order_relaxed);
+  if (!was_due) return false;
   next_reading_.store(reading.sent_at + (first ? until_second_reading : between_readings),
                       std::memory_order_release);
-  return was_due;
+  return true;
 }
 
 std::time_t ServerClock::expiry(milliseconds lease) const {

@@ -20,6 +20,16 @@ ClockReading reading(std::int64_t time, Clock::time_point sent_at, std::int64_t 
 
 constexpr std::int64_t long_ago = 1'000'000;  // far from this host's wall clock
 
+// Each new connection reads the clock, but only a reading that is due looks for a flush.
+TEST(ServerClocks, AReadingInBetweenDoesNotPutOffTheNextOne) {
+  ServerClock clock;
+  const auto now = Clock::now();
+  EXPECT_TRUE(clock.add(reading(long_ago, now)));
+  EXPECT_TRUE(clock.add(reading(long_ago + 1, now + 1s, 1'001)));
+  EXPECT_FALSE(clock.add(reading(long_ago + 15, now + 15s, 1'015)));
+  EXPECT_TRUE(clock.add(reading(long_ago + 21, now + 21s, 1'021)));
+}
+
 TEST(ServerClocks, AnExpiryIsNoEarlierThanTheLease) {
   ServerClock clock;
   const auto now = Clock::now();
