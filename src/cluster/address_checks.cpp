@@ -130,10 +130,12 @@ void check_one_server(CurrentLists& lists, Server& server, const Key& key) {
   while (!is_enough()) {
     Server& one = *all.emplace_back(std::make_unique<Server>(server.address(), lists.options()));
     Snapshot seen;
+    const auto began = Clock::now();
     try {
       seen = one.read_item(key.text());
-    } catch (const Error&) {  // clients can't lock there either
-      continue;
+    } catch (const Error&) {
+      if (server.took_long(Clock::now() - began)) throw;  // so that the limits don't add up
+      continue;                                           // clients can't lock there either
     }
     if (starts.comes_back(seen.start) || items.comes_back(id_of(seen.server_item))) {
       lists.raise_differing(

@@ -28,6 +28,17 @@ TEST(FirstContact, TakesTwoFlushesForNoBalancer) {
   EXPECT_GT(connections, 3);
 }
 
+// Fault: the server hangs during that check. Promise: the client waits for it only once.
+TEST(FirstContact, EndsAtTheFirstTimeLimit) {
+  sim::Server server;
+  server.after_command = [&](std::string_view command, std::string_view /*key*/) {
+    if (command == "version" && !server.get("memcachedlock:^server").empty()) server.pause();
+  };
+  mcl::Lock lock(mcl::MemcachedClient(server.address()), "key");
+  const sim::Time took = sim::time_of([&] { EXPECT_THROW(lock.lock(), mcl::Unavailable); });
+  EXPECT_TRUE(sim::is_within(took, 1s, 2'020ms));
+}
+
 class Makers : public testing::TestWithParam<int> {};
 
 // Fault: one or two servers restart, and many clients make their items at the same time. Another
