@@ -107,12 +107,14 @@ Server::Write EntryReturn::next() {
       write.record = &sent_;
       write.lifetime = {own.acquisition_id, left,
                         own.lock->capacity == exclusive ? left : max_lifetime(left)};
-      own.is_returning = own.has_returned = true;
+      own.is_returning.store(true);
+      own.returned_at = Clock::now();
       break;
     case Step::join:
       write.how = Server::How::append;
       append_whole_entry(write.words, entry_to_write());
-      own.is_returning = own.has_returned = true;
+      own.is_returning.store(true);
+      own.returned_at = Clock::now();
       break;
     case Step::prolong:
       sent_ = own.record;
@@ -137,7 +139,7 @@ bool EntryReturn::may_write(const Snapshot& found) const {
   if (!may_return(*own.lock) || own.memory.is_proven_by(found)) return false;
   // A restart has erased the memo of a grant that may have followed the flush.
   if (found.start != own.memory.start) return !own.memory.is_flushed;
-  return after_ == After::restart_or_flush || own.has_returned;
+  return after_ == After::restart_or_flush || own.may_miss_a_start();
 }
 
 void EntryReturn::answer(const Snapshot& found) {

@@ -18,8 +18,7 @@ namespace memcachedlock::detail {
 /// The caller holds the entry's mutex while it uses this object.
 class EntryReturn {
  public:
-  /// Which losses of memory allow the return. An entry that has returned before takes each loss for
-  /// a restart, because two starts within a second may have the same number.
+  /// Which losses of memory allow the return.
   enum class After { restart, restart_or_flush };
   EntryReturn(HeldEntry& entry, After after) : own_(&entry), after_(after) {}
 

@@ -122,7 +122,7 @@ class RestartWatch final : public Scheduler::Task,
   [[nodiscard]] static bool may_be_missing(const HeldEntry& own,
                                            const Snapshot& found) MCL_NO_ANALYSIS {
     if (own.is_returning.load() || own.memory.start != found.start) return true;
-    return own.has_returned && !own.memory.is_proven_by(found);
+    return (own.may_miss_a_start() || own.memory.item_id == 0) && !own.memory.is_proven_by(found);
   }
 
   /// Returns false if an entry must be looked at again.
@@ -145,7 +145,7 @@ class RestartWatch final : public Scheduler::Task,
       }
       locks.push_back(std::move(lock));
       missing.push_back(entry.get());
-      returns.emplace_back(own, EntryReturn::After::restart);
+      returns.emplace_back(own, EntryReturn::After::restart_or_flush);
     }
     if (returns.empty()) return is_complete;
     has_restarted_ = true;

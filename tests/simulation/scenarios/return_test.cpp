@@ -255,6 +255,18 @@ TEST(Returns, FollowStartsThatLookAlike) {
   EXPECT_EQ(kept.release(), mcl::Release::released);
 }
 
+// Fault: long after a return, a flush lets a client in that leaves no memo.
+TEST_F(Return, DoesNotHideALaterFlush) {
+  mcl::Lock lock(client(), "key");
+  lock.lock();
+  server.restart();
+  sim::sleep(6s);
+  server.ask("flush_all");
+  EXPECT_TRUE(newcomer_gets("key", {.restart_guard = mcl::RestartGuard::off}));
+  sim::sleep(2s);
+  EXPECT_EQ(lock.release(), mcl::Release::lost);
+}
+
 TEST_F(Return, CostsOneRequestASecondAndNoneAfterTheLease) {
   mcl::Lock lock(client(), "key");
   lock.lock();
