@@ -42,7 +42,7 @@ struct Participant {
 ///
 /// If there are several holders, the times and the fencing token are those of the first one. The
 /// times are off by the difference between the clocks of the holder's host and this host. If that
-/// difference is large, the times follow the server's clock, and are exact to a few seconds.
+/// difference is large, or the lock has had waiters, the times are exact to a few seconds.
 struct LockStatus {
   /// Key as it was given to inspect(). list_locks() returns `scope^key` if there is a scope. A key
   /// with control characters or of more than 400 bytes is shown as 64 digits. inspect() accepts all
@@ -75,8 +75,8 @@ struct LockStatus {
   std::chrono::microseconds usual_hold{0};
   /// Number of releases since the lock was last free without waiters.
   std::uint64_t releases = 0;
-  /// Fencing token of the holder. {0, 0} if it is not known, for example after waiters have joined
-  /// the queue.
+  /// Fencing token of the holder. {0, 0} if it is not known, for example before the first renewal
+  /// of a lock that has had waiters.
   FencingToken token;
 };
 

@@ -35,6 +35,8 @@ Server::Write LeaseRenewal::next() {
       append_reserve_word(request.words, own.acquisition_id, entry.count, end_when_sent);
     } else {
       append_lease_word(request.words, own.acquisition_id, end_when_sent);
+      if (!entry.fence && entry.owner() == "-")
+        append_fence_word(request.words, own.acquisition_id, own.fence);  // for inspect()
     }
     return request;
   }

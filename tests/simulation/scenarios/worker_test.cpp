@@ -50,6 +50,17 @@ TEST_F(Worker, OthersFindTheLeaderByItsNote) {
   EXPECT_EQ(leaders_note(), "second:80");
 }
 
+TEST_F(Worker, ShowsItsTokenAfterARenewalThoughOthersWait) {
+  mcl::Lock leader(client, "key", {.renew = true});
+  leader.lock();
+  const sim::Process standby(
+      [&] { EXPECT_FALSE(mcl::Lock(new_client(), "key").try_lock_for(1min)); });
+  for (int renewals = 0; renewals < 4; ++renewals) {
+    sim::sleep(11s);
+    EXPECT_EQ(mcl::inspect(client, "key").value().token, leader.fencing_token());
+  }
+}
+
 // A thread that gives up leaves its entry to the next thread, but not with another note.
 TEST_F(Worker, ShowsNoNoteOfAThreadThatHasGivenUp) {
   const sim::Process holder([&] {
