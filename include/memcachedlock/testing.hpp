@@ -50,7 +50,7 @@ class MEMCACHEDLOCK_EXPORT Server {
   /// Takes a lock away from its holders, as an operator does with break_lock().
   ///
   /// A holder notices that at its next renewal, extend() or release(). For a MajorityLock, call
-  /// this on all three servers.
+  /// this on all three servers. One of them may have no holder, because two suffice.
   /// @param key The key of the lock.
   /// @param scope LockOptions::scope of the lock.
   /// @param prefix ClientOptions::prefix of its client.
