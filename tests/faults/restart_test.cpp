@@ -8,6 +8,7 @@
 #include "memcachedlock/memcachedlock.hpp"
 #include "support/child.hpp"
 #include "support/local_server.hpp"
+#include "support/lock_once.hpp"
 #include "support/patient_client.hpp"
 #include "support/recorder.hpp"
 #include "support/temporary_directory.hpp"
@@ -133,10 +134,12 @@ TEST(Eviction, CountsAsARestart) {
   const LocalServer small({"-m", "2"});
   const auto recorder = std::make_shared<Recorder>();
   const auto client = patient_client(small.address(), {.observer = recorder});
-  mcl::Lock renewed(client, "key", {.renew = true});
+  lock_once(mcl::Lock(client, "first"));  // a client knows its server only after the pause
+  // Probes would read the server's item all the time, and so keep it from being evicted.
+  mcl::Lock renewed(client, "key", {.renew = true, .restart_guard = unwatched});
   renewed.lock();
   const mcl::LockOptions long_lease{.timeout = 1h};
-  mcl::Lock idle(client, "idle", long_lease);
+  mcl::Lock idle(client, "idle", {.timeout = 1h, .restart_guard = unwatched});
   idle.lock();
   // Items of about the size of the library's, so that memcached evicts those from their slab
   // classes.
