@@ -10,6 +10,7 @@
 
 #include "../base/holder_note.hpp"
 #include "../base/key_name.hpp"
+#include "../base/owner_word.hpp"
 #include "../base/parallel.hpp"
 #include "../base/text.hpp"
 #include "../cluster/cluster.hpp"
@@ -93,7 +94,7 @@ std::optional<LockStatus> status_of(detail::Server& server, const Key& key, std:
   status.server = server.name();
   const detail::Entry& first = record->entries.front();
   status.reserved = first.reserved;
-  if (first.owner().starts_with("n:")) status.owner = detail::visible(first.owner().substr(2));
+  status.owner = detail::visible(detail::owner_name(first.owner()));
   const std::size_t holders = record->holders();
   for (std::size_t at = 0; at < record->entries.size(); ++at) {
     auto& all = at < holders ? status.holders : status.waiters;

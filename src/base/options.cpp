@@ -6,7 +6,7 @@
 
 #include "../platform/process.hpp"
 #include "memcachedlock/error.hpp"
-#include "text.hpp"
+#include "owner_word.hpp"
 
 namespace memcachedlock {
 
@@ -45,9 +45,6 @@ std::string_view to_string(Mode mode) noexcept {
   return mode == Mode::shared ? "shared" : "exclusive";
 }
 
-std::string OwnerId::word() const {
-  constexpr std::size_t longest = 64;
-  return is_named() ? "n:" + detail::to_word(name_, longest) : "-";
-}
+std::string OwnerId::word() const { return detail::owner_word(name_); }
 
 }  // namespace memcachedlock

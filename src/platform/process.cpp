@@ -81,7 +81,7 @@ struct Identity {
     if (gethostname(host.data(), host.size() - 1) != 0) host[0] = '\0';
     std::string name(host.data());
     for (char& c : name) {
-      if (c <= ' ' || c > '~' || c == '@') c = '?';
+      if (c <= ' ' || c > '~' || c == '@' || c == '!' || c == '/') c = '?';
     }
     description = fmt::format("{}:{}", name, getpid());
   }
