@@ -57,7 +57,7 @@ std::shared_ptr<SingleLease> make_lease(Granted first, std::optional<Granted> se
 SingleAcquire::SingleAcquire(const SharedSpec& spec, const OwnerId& owner, Wait& wait)
     : KeyAcquire(owner, wait),
       owner_(owner),
-      at_homes_(spec, spec->reenters() ? owner : OwnerId::this_thread(), wait),
+      at_homes_(spec, owner, wait),
       backoff_(spec->options) {}
 
 SingleAcquire::~SingleAcquire() {
@@ -82,8 +82,7 @@ void SingleAcquire::forget_parent() noexcept {
 }
 
 bool SingleAcquire::uses_local_queue() const {
-  return wait().how != Waiting::nothing &&
-         (!spec().reenters() || spec().options.owner == OwnerId::this_thread());
+  return wait().how != Waiting::nothing && !spec().has_common_owner();
 }
 
 Contender* SingleAcquire::contender_to_prefetch() {

@@ -102,6 +102,7 @@ Contender::Contender(LockRequest lock_request, std::function<void()> wake, Waiti
       homes_(lock_at()),
       wait_(lock_at(), std::move(wake), how == Waiting::event_loop),
       expired_(lock_at()),
+      guard_(spec().options.restart_guard),
       may_pause_(how != Waiting::nothing) {}
 
 Contender::~Contender() {
@@ -176,9 +177,8 @@ Contender::Attempt Contender::try_acquire(Queueing queueing) {
   if (has_failed()) {
     return attempt([&]() -> Attempt { std::rethrow_exception(std::exchange(answer_, {})->error); });
   }
-  const LockOptions& options = spec().options;
-  const Admission before = spec().cluster->prepare(lock_at().server(), spec().key, options.timeout,
-                                                   options.restart_guard);
+  const Admission before =
+      spec().cluster->prepare(lock_at().server(), spec().key, spec().options.timeout, guard_);
   if (!before.open) return Guarded{before.retry_at, before.is_pause};
   writer_.note_open_in(before.start);
   return attempt([&]() -> Attempt {
@@ -245,7 +245,7 @@ Record Contender::read(Reply& reply) {
 /// from before the restart would take it for a new holder, and give its lock up.
 std::optional<Contender::Guarded> Contender::find_guard(const Snapshot& snapshot) {
   if (snapshot.start == writer_.open_in()) return std::nullopt;
-  const Admission now = lock_at().admit(snapshot, spec().options.restart_guard);
+  const Admission now = lock_at().admit(snapshot, guard_);
   if (!now.open) {
     if (!snapshot.lock) forget();
     dequeue_async();  // the server may have kept its memory
@@ -489,7 +489,7 @@ Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found
   const bool confirmed = confirmation == Confirmation::done;
   wait_.end();
   if (cohort_.passes == 0) cohort_.since = confirmed ? started : Clock::now();
-  const Admission now = lock_at().admit(snapshot, spec().options.restart_guard);
+  const Admission now = lock_at().admit(snapshot, guard_);
   // If the server was restarted after the read, the record is gone.
   const bool is_gone = now.start != snapshot.start || (now.open && !note_grant(now));
   const Placement placement = homes_.placement(*now.item);
@@ -549,10 +549,11 @@ void remove_queue_entry(const QueueEntry& queue_entry) noexcept {
 
 std::optional<Granted> acquire_at_second_home(LockAt lock, std::string label, Home first,
                                               KeptFence fence) {
-  OwnerId owner = lock->options.owner.is_named() ? lock->options.owner : OwnerId::this_thread();
+  OwnerId owner = lock->options.owner;
   Contender second(
       {std::move(lock), std::move(owner), std::move(label)}, [] {}, Waiting::nothing);
   second.homes().set_first(std::move(first), 0, fence);
+  second.skip_restart_guard();
   auto result = second.try_acquire({.until = Contender::never});
   auto* const granted = std::get_if<Granted>(&result);
   return granted != nullptr ? std::optional(std::move(*granted)) : std::nullopt;
@@ -566,9 +567,8 @@ bool Contender::prefetch(Server& server, std::span<Contender* const> all) noexce
       std::vector<Server::Write> requests;
       for (Contender* one : part) {
         const LockSpec& spec = one->spec();
-        const LockOptions& options = spec.options;
         const Admission before =
-            spec.cluster->prepare(server, spec.key, options.timeout, options.restart_guard);
+            spec.cluster->prepare(server, spec.key, spec.options.timeout, one->guard_);
         if (!before.open || one->is_in_record_) continue;
         one->writer_.note_open_in(before.start);
         if (one->writer_.acquisition_id().empty()) one->writer_.new_acquisition_id();

@@ -75,6 +75,7 @@ class Contender {
   /// up calls this, because later acquires may not watch them for that long either.
   void limit_grants() noexcept;
   [[nodiscard]] Homes& homes() noexcept { return homes_; }
+  void skip_restart_guard() noexcept { guard_ = RestartGuard::off; }
 
   static constexpr Clock::time_point never = Clock::time_point::min();
   /// When an attempt may join the record's queue.
@@ -156,12 +157,14 @@ class Contender {
   LastRead last_read_ = LastRead::none;
   std::uint64_t entered_from_ = 0;  // the CAS id of the record to which we last appended our entry
   Queueing queueing_;
+  RestartGuard guard_;
   bool may_pause_;  // before the first request
 };
 
 /// Removes an entry from the queue that no other thread takes over.
 void remove_queue_entry(const QueueEntry& queue_entry) noexcept;
-/// Locks a key at one more server. Returns nothing if it is not free there. Throws Unavailable,
+/// Locks a held key at one more server. Returns nothing if it is not free there. It needs no
+/// restart guard, because the lease at `first` keeps other holders out. Throws Unavailable,
 /// ServerError.
 std::optional<Granted> acquire_at_second_home(LockAt lock, std::string label, Home first,
                                               KeptFence fence);

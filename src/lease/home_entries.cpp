@@ -194,7 +194,7 @@ class HomeEntries::RepairTask final : public Scheduler::Task {
   std::optional<Scheduler::Times> run(milliseconds /*limit*/) override {
     std::string failure;
     try {
-      entries_.repair_placement(kept_, missing_, kept_.own.lease.load());
+      entries_.repair_placement(kept_, missing_, lease_->length());
     } catch (const std::exception& error) {
       failure = error.what();
     }
@@ -235,10 +235,10 @@ std::string HomeEntries::repair_placement_async(const Renewal& renewal) {
 /// added meanwhile.
 bool HomeEntries::renew(milliseconds length, RenewalKind kind) {
   // After a restart, the guard of a server waits for the longest lease that the server knows.
-  for_each([&](RenewedEntry& one) {
-    if (kind == RenewalKind::lease && length > one.own.lease.load())
-      repair_placement(one, nullptr, length);
-  });
+  if (kind == RenewalKind::lease && length > lease_.length()) {
+    for_each([&](RenewedEntry& one) { repair_placement(one, nullptr, length); });
+    lease_.lengthen(length);
+  }
   std::vector<const RenewedEntry*> renewed;
   const RenewedEntry* failed = nullptr;
   std::exception_ptr failure;
@@ -266,7 +266,7 @@ bool HomeEntries::renew(milliseconds length, RenewalKind kind) {
 bool HomeEntries::renew_at(RenewedEntry& one, milliseconds length, RenewalKind kind) {
   constexpr int max_changes = 4;  // of the server list during one renewal
   const LockAt& lock = one.own.lock;
-  if (kind == RenewalKind::lease) length = std::max(length, one.own.lease.load());
+  if (kind == RenewalKind::lease) length = lease_.length();
   std::string failure = "the list of servers changes all the time";
   for (int tries = 0; tries < max_changes; ++tries) {
     Renewal renewal{&one, LeaseRenewal(one.own, length, kind)};

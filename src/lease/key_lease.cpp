@@ -14,8 +14,8 @@ using std::chrono::milliseconds;
 namespace {
 
 /// Returns the end of LockOptions::max_hold, counted from now.
-Clock::time_point end_of_max_hold(const LockOptions& options) {
-  const auto limit = options.max_hold.count() > 0 ? wait_limit(options.max_hold) : std::nullopt;
+Clock::time_point end_of_max_hold(milliseconds max_hold) {
+  const auto limit = max_hold.count() > 0 ? wait_limit(max_hold) : std::nullopt;
   return limit ? Clock::now() + *limit : Clock::time_point::max();
 }
 
@@ -24,7 +24,9 @@ Clock::time_point end_of_max_hold(const LockOptions& options) {
 KeyLease::KeyLease(LockAt lock)
     : lock_(std::move(lock)),
       is_renewed_(lock_->options.renew),
-      renewal_limit_(end_of_max_hold(lock_->options)),
+      length_(lock_->options.timeout),
+      max_hold_(lock_->options.max_hold),
+      renewal_limit_(end_of_max_hold(max_hold_.load())),
       kept_until_(since_ + lock_->options.at_least) {}
 
 /// The clock is read before the end of the lease, because a thread may stall between the two while
@@ -75,10 +77,16 @@ void KeyLease::announce_loss() {
   Event event;
   event.kind = EventKind::lost;
   event.duration = now - since_;
-  if (now + loss_margin(length()) >= renewal_limit()) {
+  if (now + loss_margin(last_term()) >= renewal_limit()) {
     event.detail = "it was held as long as LockOptions::max_hold allows";
   }
   notify(lock_, event);
+}
+
+void KeyLease::lengthen(milliseconds length) noexcept {
+  milliseconds before = length_.load();
+  while (before < length && !length_.compare_exchange_weak(before, length)) {
+  }
 }
 
 void KeyLease::renew_until(Clock::time_point limit) noexcept {
@@ -89,7 +97,10 @@ void KeyLease::renew_until(Clock::time_point limit) noexcept {
 
 void KeyLease::renew_if_asked(const LockOptions& options) noexcept {
   if (!options.renew) return;
-  if (!is_renewed_.exchange(true)) renewal_limit_.store(end_of_max_hold(options));
+  if (!is_renewed_.exchange(true)) {
+    max_hold_.store(options.max_hold);
+    renewal_limit_.store(end_of_max_hold(options.max_hold));
+  }
   try_to_start_renewal();
 }
 
@@ -101,7 +112,7 @@ void KeyLease::try_to_start_renewal() noexcept {
 }
 
 void KeyLease::restart_max_hold() noexcept {
-  renewal_limit_.store(end_of_max_hold(spec().options));
+  renewal_limit_.store(end_of_max_hold(max_hold_.load()));
   if (is_renewed()) try_to_start_renewal();  // the renewal may have stopped at the former limit
 }
 

@@ -59,7 +59,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   /// Returns when the lease is given up as lost. That is before its end, so that the holder can
   /// stop before another client holds the lock.
   [[nodiscard]] Clock::time_point give_up_time() const {
-    return valid_until() - loss_margin(length());
+    return valid_until() - loss_margin(last_term());
   }
 
   /// Also requests `source` to stop when the lease is lost.
@@ -70,6 +70,11 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   void announce_loss();
   /// Returns whether the lease was lost, also after its release.
   [[nodiscard]] bool was_lost() const { return state() == State::lost || loss_.is_given(); }
+
+  /// Returns the length that renewals ask for. It is the longest LockOptions::timeout of the
+  /// objects that have acquired, extended or resumed the lease.
+  [[nodiscard]] std::chrono::milliseconds length() const noexcept { return length_.load(); }
+  void lengthen(std::chrono::milliseconds length) noexcept;
 
   [[nodiscard]] bool is_renewed() const noexcept { return is_renewed_.load(); }
   /// Returns the time beyond which the lease is not renewed (LockOptions::max_hold).
@@ -116,8 +121,9 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
  protected:
   explicit KeyLease(LockAt lock);
 
-  /// Returns the length of the present lease.
-  [[nodiscard]] virtual std::chrono::milliseconds length() const = 0;
+  /// Returns for how long the lease was last granted or renewed. That may be less than length(),
+  /// before a confirmation and at the end of `max_hold`.
+  [[nodiscard]] virtual std::chrono::milliseconds last_term() const = 0;
   /// Returns when the watchdog must check the lease next; nothing if no more. Subclasses may do
   /// more work here, but make no request.
   virtual std::optional<Clock::time_point> watch();
@@ -152,6 +158,8 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   const unsigned generation_ = process_generation();
   const Clock::time_point since_ = Clock::now();
   std::atomic<bool> is_renewed_;
+  std::atomic<std::chrono::milliseconds> length_;
+  std::atomic<std::chrono::milliseconds> max_hold_;  // of the level that has started the renewal
   std::atomic<Clock::time_point> renewal_limit_;
   std::atomic<Clock::time_point> kept_until_;
   LossSignal loss_;

@@ -189,7 +189,7 @@ std::optional<Scheduler::Times> RenewedEntry::begin(Clock::time_point now, std::
   if (lease_.state() == KeyLease::State::held && renewing_.load()) {
     const auto rest = own.lock.server().health().paused_until();
     if (now >= next_renewal_ && now >= rest) {
-      auto lease = std::max(own.lease.load(), own.lock->options.timeout);
+      auto lease = lease_.length();
       // The lease must not outlast LockOptions::max_hold.
       if (renews) lease = std::min(lease, std::chrono::ceil<milliseconds>(limit - now));
       renewals.push_back({.renewal = {this, LeaseRenewal(own, lease, RenewalKind::lease)},

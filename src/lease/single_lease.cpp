@@ -160,12 +160,11 @@ void SingleLease::keep_for_at_least(std::span<ReleaseCall> calls) noexcept {
     const SingleLease& lease = *calls[at].replica;
     const auto left = std::max(std::chrono::ceil<milliseconds>(lease.kept_until() - Clock::now()),
                                milliseconds(0));
-    const auto longest = std::max(lease.length(), lease.spec().options.timeout);
     try {
       RenewalCall& renewal = renewals.emplace_back();
       renewal.replica = calls[at].replica;
       renewal.key = at;
-      renewal.length = std::min<milliseconds>(left + std::chrono::seconds(1), longest);
+      renewal.length = std::min<milliseconds>(left + std::chrono::seconds(1), lease.length());
     } catch (const std::bad_alloc& error) {
       fail(calls[at], error);
     }
@@ -356,9 +355,7 @@ bool SingleLease::resume(milliseconds length) {
     const MutexLock lock(mutex_);
     if (state() != State::reserved || is_kept_for_at_least_.load() || is_inherited()) return false;
     const auto now = Clock::now();
-    const bool is_resumed =
-        now < valid_until() &&
-        entries_.renew(std::max(length, spec().options.timeout), RenewalKind::lease);
+    const bool is_resumed = now < valid_until() && entries_.renew(length, RenewalKind::lease);
     state_.store(is_resumed ? State::held : State::ended);
     if (!is_resumed) {
       entries_.remove_all_async();  // the timer won't do it any more

@@ -104,7 +104,7 @@ class SingleLease final : public KeyLease {
     SingleLease& lease_;
   };
 
-  [[nodiscard]] std::chrono::milliseconds length() const override {
+  [[nodiscard]] std::chrono::milliseconds last_term() const override {
     return entries_.first().own.lease.load();
   }
   [[nodiscard]] std::shared_ptr<SingleLease> shared() { return {shared_from_this(), this}; }

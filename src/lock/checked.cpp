@@ -5,6 +5,7 @@
 #include <chrono>
 #include <string_view>
 
+#include "../waiting/lock_spec.hpp"
 #include "../wire/record.hpp"
 #include "memcachedlock/error.hpp"
 
@@ -27,6 +28,10 @@ void check_range(std::string_view name, milliseconds value) {
                   name, value.count(), max_lease.count()));
 }
 
+bool has_named_owner(const LockOptions& options, LockType type) {
+  return effective_options(options, type).owner.is_named();
+}
+
 [[noreturn]] void refuse_majority(std::string_view other, std::string_view reason) {
   throw InvalidOption(
       fmt::format("LockOptions::majority can't be combined with {}, because {}", other, reason));
@@ -37,7 +42,7 @@ void check_majority(const LockOptions& options, LockType type) {
     refuse_majority("a ZLock", "its store protects the data when a server fails");
   if (options.slots > 1)
     refuse_majority("slots", "more clients than slots could each hold two of the three servers");
-  if (type == LockType::rlock && options.owner.is_named()) {
+  if (has_named_owner(options, type)) {
     refuse_majority("OwnerId::named()",
                     "its processes could not agree on the fencing tokens of three servers");
   }
@@ -93,7 +98,7 @@ void check_options(const LockOptions& options, LockType type) {
                                     options.note.size(), longest_note));
   }
   if (options.majority) check_majority(options, type);
-  if (options.at_least.count() > 0 && options.owner.is_named()) {
+  if (options.at_least.count() > 0 && has_named_owner(options, type)) {
     throw InvalidOption(
         "LockOptions::at_least is not for a named owner, whose other members would enter");
   }

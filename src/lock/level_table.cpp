@@ -99,9 +99,7 @@ std::shared_ptr<const LockKeys> LevelTable::as_shared(const LockKeys& keys) {
 LevelTable::NewLevel::NewLevel(LevelTable& table, const LockKeys& keys, Waiting how)
     : table_(table),
       keys_(keys),
-      is_of_thread_(
-          how != Waiting::event_loop &&
-          (!keys.first().reenters() || keys.first().options.owner == OwnerId::this_thread())) {
+      is_of_thread_(how != Waiting::event_loop && !keys.first().has_common_owner()) {
   const LockSpec& spec = keys.first();
   const ThreadLife thread = is_of_thread_ ? this_thread_life() : known_thread_life();
   const auto levels = table.levels_.lock();
@@ -130,7 +128,7 @@ LevelTable::NewLevel::NewLevel(LevelTable& table, const LockKeys& keys, Waiting 
     for (std::size_t at = 0; at < keys.specs.size(); ++at) {
       if (!outer->keys[at].is_locked()) next->keys[at] = outer->keys[at];
     }
-  } else if (next->is_on_loop && spec.options.owner == OwnerId::this_thread()) {
+  } else if (next->is_on_loop && !spec.has_common_owner()) {
     if (!levels->loop_owner) levels->loop_owner = std::make_unique<OwnerId>(OwnerId::unique());
     next->owner = *levels->loop_owner;
   } else {

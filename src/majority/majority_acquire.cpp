@@ -68,7 +68,7 @@ std::optional<Pending> MajorityAcquire::advance(bool cancelled) try {
   if (!pending) return std::nullopt;
   server_ = pending->server;
   // No queue wakes this acquire if another thread of its owner gets the key.
-  if (spec().reenters() && spec().options.owner != OwnerId::this_thread()) {
+  if (spec().has_common_owner()) {
     pending->due =
         std::min<Clock::time_point>(pending->due, Clock::now() + spec().options.interval);
   }

@@ -66,6 +66,7 @@ class MajorityLease::Repair final : public BackgroundOperation {
         if (const auto pending = acquire_->step(/*cancelled=*/false)) return pending;
         replica_ = std::static_pointer_cast<SingleLease>(acquire_->result().lease);
         acquire_.reset();
+        replica_->lengthen(lease_->length());
         if (lease_->is_renewed()) replica_->renew_until(lease_->renewal_limit());
       }
       const Admission now = spec_->cluster->prepare(replica_->lock_at().server(), spec_->key,
@@ -145,7 +146,7 @@ void MajorityLease::start_renewal() {
 /// A replica may be lost at any renewal, so the quorum is checked regularly.
 Clock::time_point MajorityLease::first_check() const {
   const auto now = Clock::now();
-  return std::min(now + std::min(length() / 12, check_interval), give_up_time());
+  return std::min(now + std::min(last_term() / 12, check_interval), give_up_time());
 }
 
 std::optional<Clock::time_point> MajorityLease::watch() {

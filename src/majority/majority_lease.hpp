@@ -42,7 +42,9 @@ class MajorityLease final : public KeyLease {
  private:
   class Repair;
 
-  [[nodiscard]] std::chrono::milliseconds length() const override { return spec().options.timeout; }
+  [[nodiscard]] std::chrono::milliseconds last_term() const override {
+    return spec().options.timeout;
+  }
   [[nodiscard]] Clock::time_point first_check() const override;
   std::optional<Clock::time_point> watch() override;
 

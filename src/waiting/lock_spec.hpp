@@ -21,6 +21,13 @@ namespace memcachedlock::detail {
 /// The number of servers that keep a key with LockOptions::majority.
 constexpr std::size_t max_replicas = 3;
 
+/// Returns the options with a default in place of each one that such a lock ignores.
+inline LockOptions effective_options(LockOptions options, LockType type) {
+  if (type == LockType::lock) options.owner = OwnerId::this_thread();
+  if (!options.renew) options.max_hold = {};
+  return options;
+}
+
 /// What a lock is made with, for one key. Immutable. Shared by the lock object, those that it was
 /// moved to, its acquires, its lease, and the background work for it.
 struct LockSpec {
@@ -31,7 +38,7 @@ struct LockSpec {
            LockType the_type, Role role = Role::whole)
       : cluster(std::move(the_cluster)),
         key(std::move(the_key)),
-        options(std::move(the_options)),
+        options(effective_options(std::move(the_options), the_type)),
         type(the_type),
         is_replica(role == Role::replica),
         list_hash(std::hash<std::string>{}(cluster->name())),
@@ -72,6 +79,8 @@ struct LockSpec {
   /// Whether its owner may acquire it again while holding it.
   [[nodiscard]] bool reenters() const noexcept { return type != LockType::lock; }
 
+  /// Whether other threads or processes may enter the lock as the same owner.
+  [[nodiscard]] bool has_common_owner() const { return options.owner != OwnerId::this_thread(); }
   /// Whether a holder in this mode may also enter in the mode of `other`, without a request.
   [[nodiscard]] bool covers(const LockSpec& other) const noexcept {
     return capacity == exclusive || capacity == other.capacity;
@@ -79,7 +88,7 @@ struct LockSpec {
 
   const std::shared_ptr<Cluster> cluster;
   const Key key;
-  const LockOptions options;
+  const LockOptions options;  ///< see effective_options()
   const LockType type;
   const bool is_replica;  ///< the lock at one server of a key with LockOptions::majority
   /// Hash of the server list as the client was given it. Clients that write the same list

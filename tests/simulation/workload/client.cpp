@@ -47,6 +47,13 @@ std::vector<std::string> names_of(const Attempt& attempt) {
   return names;
 }
 
+/// The checkers don't learn of these options, so any effect of them fails the run.
+void set_ignored_options(mcl::LockOptions& options, bool reenters) {
+  if (!reenters && chance(0.5)) options.owner = mcl::OwnerId::named("ann");
+  if (!options.renew && chance(0.5)) options.max_hold = options.timeout;
+  options.fair = chance(0.5);
+}
+
 /// Requests a stop at a true time, unless it is destroyed before.
 class Alarm {
  public:
@@ -154,7 +161,7 @@ Attempt& Client::draw_attempt() {
   } else if (usage == Usage::slots && chance(0.8)) {
     options.slots = plan_.slots_differ && chance(0.2) ? 3 : 2;
   } else if (usage == Usage::owners && chance(0.7)) {
-    options.owner = mcl::OwnerId::named(one_of({"ann", "bob"}));
+    options.owner = mcl::OwnerId::named(one_of({"ann", "ann@bob"}));
     return attempt;
   }
   if (plan_.has_sets && options.slots == 1 && chance(0.6)) {
@@ -202,12 +209,13 @@ bool Client::use_object(Attempt& attempt) {
     return is_on_loop ? use_event_loop(attempt, lock) : use(attempt, std::move(lock));
   };
   const std::string key = key_name(attempt.keys.front());
+  const bool reenters = attempt.keys.size() == 1 && (options.owner.is_named() || chance(0.3));
+  set_ignored_options(options, reenters);
+  if (reenters) return use_as("RLock", mcl::RLock(client_, key, options));
   if (attempt.keys.size() > 1)
     return use_as("LockSet", mcl::LockSet(client_, names_of(attempt), options));
   if (options.majority && chance(0.4))
     return use_as("MajorityLock", mcl::MajorityLock(client_, key, options));
-  if (options.owner.is_named() || chance(0.3))
-    return use_as("RLock", mcl::RLock(client_, key, options));
   return use_as("Lock", mcl::Lock(client_, key, options));
 }
 
