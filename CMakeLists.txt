@@ -59,7 +59,7 @@ endif()
 set(headers $<BUILD_INTERFACE:${CMAKE_CURRENT_SOURCE_DIR}/include>
   $<INSTALL_INTERFACE:${CMAKE_INSTALL_INCLUDEDIR}>)
 target_include_directories(memcachedlock ${of_others} PUBLIC ${headers})
-set(dependencies PkgConfig::LIBMEMCACHED fmt::fmt OpenSSL::SSL OpenSSL::Crypto)
+set(dependencies PkgConfig::LIBMEMCACHED fmt::fmt OpenSSL::SSL OpenSSL::Crypto ${CMAKE_DL_LIBS})
 target_link_libraries(memcachedlock PUBLIC Threads::Threads PRIVATE ${dependencies})
 # pkg-config also names libmemcachedutil and libsasl2, which the library does not call.
 target_link_options(memcachedlock PRIVATE LINKER:--as-needed)

@@ -38,6 +38,7 @@
 #include "../../src/net/cork.cpp"
 #include "../../src/net/descriptor.cpp"
 #include "../../src/net/environment.cpp"
+#include "../../src/net/exit_handlers.cpp"
 #include "../../src/net/notification_socket.cpp"
 #include "../../src/net/probe.cpp"
 #include "../../src/net/resolver.cpp"

@@ -21,6 +21,19 @@ std::string_view trimmed(std::string_view text) {
   return text.substr(first, text.find_last_not_of(white_space) - first + 1);
 }
 
+// Only these functions work without OpenSSL's global state, which its exit handler frees.
+#pragma GCC diagnostic push
+#pragma GCC diagnostic ignored "-Wdeprecated-declarations"
+std::array<unsigned char, SHA256_DIGEST_LENGTH> sha256(std::string_view text) {
+  std::array<unsigned char, SHA256_DIGEST_LENGTH> digest{};
+  SHA256_CTX context;
+  SHA256_Init(&context);
+  SHA256_Update(&context, text.data(), text.size());
+  SHA256_Final(digest.data(), &context);
+  return digest;
+}
+#pragma GCC diagnostic pop
+
 }  // namespace
 
 std::string_view bare(std::string_view text) {
@@ -58,10 +71,8 @@ std::string to_word(std::string_view text, std::size_t most) {
   if (text.size() <= most && !is_digest(text) && std::all_of(text.begin(), text.end(), plain)) {
     return std::string(text);
   }
-  std::array<unsigned char, SHA256_DIGEST_LENGTH> digest{};
-  SHA256(reinterpret_cast<const unsigned char*>(text.data()), text.size(), digest.data());
   std::string result;
-  for (const unsigned char byte : digest)
+  for (const unsigned char byte : sha256(text))
     fmt::format_to(std::back_inserter(result), "{:02x}", byte);
   return result;
 }

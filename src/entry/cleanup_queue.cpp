@@ -243,7 +243,8 @@ class PendingRemoval final : public Scheduler::Task {
       if (removal->others_wrote) lock_->stats.note_others_wrote(lock_.item_hash());
     } else if (arrival_ != WasStored::maybe) {  // removed by an unanswered request
       is_done_ = true;
-      if (const auto record = record_in(snapshot.lock)) {
+      if (const auto record = record_in(snapshot.lock, acquisition_id())) {
+        if (record->was_present == true) lock_->stats.note_others_wrote(lock_.item_hash());
         server.notify_holders(*record, snapshot);
         tidy_record(server, lock_->key, *record, snapshot.lock->cas);
       }

@@ -15,7 +15,7 @@ namespace memcachedlock::detail {
 enum class WasStored {
   yes,
   maybe,
-  removal_sent  ///< its removal was sent, but fails if another client has written first
+  removal_sent  ///< its removal was sent, but may be lost, and has notified no waiter
 };
 
 /// remove_entry() in the background, by the thread that renews leases at that server. It tries

@@ -161,7 +161,8 @@ bool HeldEntry::send_release() {
         server.write_and_read({.key = &lock->key, .how = Server::How::remove, .cas = cas});
     return !refresh(*this, found);
   }
-  if (!can_schedule_removal(lock.server()) || !lock.server().send_removal(lock->key, cas))
+  if (!can_schedule_removal(lock.server()) ||
+      !lock.server().send_removal(lock->key, cas, acquisition_id))
     return false;
   note_released(acquisition_id);
   schedule_removal(lock, acquisition_id, WasStored::removal_sent);

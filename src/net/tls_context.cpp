@@ -109,14 +109,12 @@ std::shared_ptr<SSL_CTX> context_of(const TlsOptions& tls, IfUnusable choice) {
 
 }  // namespace
 
-// Without OpenSSL's handler for exit(), because locks are still released after it.
-InOpenSsl::InOpenSsl() noexcept
-    : is_usable_(OPENSSL_init_ssl(OPENSSL_INIT_NO_ATEXIT, nullptr) == 1) {
-  if (is_usable_ && ERR_peek_error() != 0) ERR_clear_error();
+InOpenSsl::InOpenSsl() noexcept {
+  if (is_usable() && ERR_peek_error() != 0) ERR_clear_error();
 }
 
 InOpenSsl::~InOpenSsl() {
-  if (is_usable_ && ERR_peek_error() != 0) ERR_clear_error();
+  if (is_usable() && ERR_peek_error() != 0) ERR_clear_error();
 }
 
 std::string InOpenSsl::reason() {

@@ -5,6 +5,7 @@
 #include <string>
 
 #include "../platform/fork_gate.hpp"
+#include "exit_handlers.hpp"
 #include "memcachedlock/client_options.hpp"
 
 struct ssl_ctx_st;
@@ -12,7 +13,7 @@ struct ssl_ctx_st;
 namespace memcachedlock::detail {
 
 /// Must live during each call of OpenSSL.
-class InOpenSsl {
+class InOpenSsl : private NoFork, public KeepOpenSsl {
  public:
   InOpenSsl() noexcept;
   /// Leaves no error behind, because the program may use OpenSSL in this thread too.
@@ -20,14 +21,8 @@ class InOpenSsl {
   InOpenSsl(const InOpenSsl&) = delete;
   InOpenSsl& operator=(const InOpenSsl&) = delete;
 
-  /// False once the program has ended OpenSSL, as the process exits. No call is allowed then.
-  [[nodiscard]] bool is_usable() const noexcept { return is_usable_; }
   /// Returns the reason of the first error in this thread.
   [[nodiscard]] static std::string reason();
-
- private:
-  const NoFork no_fork_;
-  const bool is_usable_;
 };
 
 /// Returns the context for new connections. While changed files can't be used, for example between

@@ -19,9 +19,7 @@ namespace {
 
 /// An InOpenSsl that throws if OpenSSL can't be used.
 struct UsingOpenSsl : InOpenSsl {
-  UsingOpenSsl() {
-    if (!is_usable()) throw Failure(Failure::Kind::disconnected, "OpenSSL has been shut down");
-  }
+  UsingOpenSsl() { require(); }
 };
 
 std::string certificate_advice(long verdict, const std::string& name) {

@@ -13,6 +13,7 @@
 
 #include "../base/text.hpp"
 #include "../net/cork.hpp"
+#include "../net/exit_handlers.hpp"
 #include "../net/socket.hpp"
 #include "../platform/thread_guards.hpp"
 
@@ -113,6 +114,9 @@ void Connection::begin(std::chrono::milliseconds limit) {
   sent_at_ = Clock::now();
   set_limit(limit);
   if (!log_in_) return;
+  const KeepOpenSsl openssl;  // for mechanisms such as SCRAM
+  openssl.require();
+  keep_sasl();
   // The login has a request of its own, because a later one would hide that it was refused.
   if (memcached_failed(memcached_version(handle_.get()))) {
     fail(memcached_last_error(handle_.get()));
@@ -399,7 +403,10 @@ void Connection::write(const Write& one) {
   const auto check = [this](memcached_return_t code) {
     if (memcached_failed(code)) fail(code);
   };
-  if (one.how == How::append || one.how == How::append_or_add) {
+  if (one.how == How::remove || one.how == How::remove_or_append) {
+    check(memcached_cas(handle, key.data(), key.size(), "", 0, in_the_past, 0, one.cas.id));
+  }
+  if (one.how == How::append || one.how == How::append_or_add || one.how == How::remove_or_append) {
     check(
         memcached_append(handle, key.data(), key.size(), one.words.data(), one.words.size(), 0, 0));
   }
@@ -410,9 +417,6 @@ void Connection::write(const Write& one) {
   if (one.how == How::cas) {
     check(memcached_cas(handle, key.data(), key.size(), one.value.data(), one.value.size(),
                         one.expiry, 0, one.cas.id));
-  }
-  if (one.how == How::remove) {
-    check(memcached_cas(handle, key.data(), key.size(), "", 0, in_the_past, 0, one.cas.id));
   }
 }
 
@@ -436,9 +440,8 @@ CasResult Connection::compare_and_delete(std::string_view key, const Cas& cas) {
   return compare_and_swap(key, "", in_the_past, cas);
 }
 
-void Connection::send_removal(std::string_view key, const Cas& cas) {
-  send(key.size(), TlsRelay::Until::sent,
-       [&] { write({.key = key, .how = How::remove, .cas = cas}); });
+void Connection::send_only(const Write& one) {
+  send(2 * one.key.size() + one.words.size(), TlsRelay::Until::sent, [&] { write(one); });
 }
 
 void Connection::remove(std::string_view key) {

@@ -119,9 +119,9 @@ class Connection {
   /// ClockReading::start_number() of the server; 0 if its clock was not read over this connection.
   [[nodiscard]] std::uint64_t start_number() const noexcept { return start_number_; }
 
-  /// How an item is written: always by commands without a reply. `append_or_add` sends both, of
-  /// which one takes effect. `remove` deletes by CAS id.
-  enum class How { read, append, add, append_or_add, cas, remove };
+  /// How an item is written: always by commands without a reply. `remove` deletes by CAS id. Those
+  /// with `or` send both commands, of which one takes effect.
+  enum class How { read, append, add, append_or_add, cas, remove, remove_or_append };
   struct Write {
     std::string_view key;
     How how = How::read;
@@ -144,8 +144,8 @@ class Connection {
                              const Cas& cas);
   /// Deletes the item if it still has this CAS id.
   CasResult compare_and_delete(std::string_view key, const Cas& cas);
-  /// compare_and_delete() without waiting for the answer, so its result stays unknown.
-  void send_removal(std::string_view key, const Cas& cas);
+  /// Writes without waiting for an answer, so the result stays unknown.
+  void send_only(const Write& one);
   /// Deletes an item whatever its CAS id. Only for servers without compare-and-swap.
   void remove(std::string_view key);
 

@@ -413,7 +413,7 @@ CasResult Server::compare_and_swap(const Key& key, Record* record, const Lifetim
   });
 }
 
-bool Server::send_removal(const Key& key, const Cas& cas) {
+bool Server::send_removal(const Key& key, const Cas& cas, std::string_view acquisition_id) {
   constexpr milliseconds at_once{1};  // sending takes longer only if the buffer is full
   auto pooled = pool_of_this_thread().borrow(milliseconds(0));
   if (!pooled || !pooled->used_before()) return false;
@@ -421,7 +421,13 @@ bool Server::send_removal(const Key& key, const Cas& cas) {
   try {
     if (may_use) {
       (*pooled)->begin(at_once);
-      (*pooled)->send_removal(key.item(), cas);
+      Connection::Write& request = (*pooled)->writes(1).front();
+      request.key = key.item();
+      request.how = How::remove_or_append;
+      request.cas = cas;
+      request.words.clear();
+      append_leave_word(request.words, acquisition_id);
+      (*pooled)->send_only(request);
     }
     pooled->keep();
     return may_use;

@@ -113,9 +113,10 @@ class Server {
 
   /// Whether a request of the calling thread for one key would be sent together with others.
   [[nodiscard]] bool is_busy() { return !Scheduler::is_background() && combiner().is_busy(); }
-  /// compare_and_delete() without waiting for the answer. Returns false if nothing was sent,
-  /// because no connection is idle or the server may have restarted since `cas` was learned.
-  bool send_removal(const Key& key, const Cas& cas);
+  /// Deletes the item if it still has this CAS id, and otherwise lets the entry leave its record.
+  /// Waits for no answer. Returns false if nothing was sent, because no connection is idle or the
+  /// server may have restarted since `cas` was learned.
+  bool send_removal(const Key& key, const Cas& cas, std::string_view acquisition_id);
   /// Whether this process has released a lock here, through this client.
   [[nodiscard]] bool has_released() const noexcept { return released_in_ == process_generation(); }
   void note_release() noexcept { released_in_ = process_generation(); }

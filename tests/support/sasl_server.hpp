@@ -16,11 +16,11 @@ class SaslServer {
   static constexpr const char* user = "locker@local";
   static constexpr const char* password = "secret";
 
-  explicit SaslServer(std::vector<std::string> arguments = {}) {
+  explicit SaslServer(std::vector<std::string> arguments = {}, const char* mechanism = "plain") {
     const std::string database = directory_.path() + "/sasldb";
     std::ofstream(directory_.path() + "/memcached.conf")
-        << "mech_list: plain\npwcheck_method: auxprop\nauxprop_plugin: sasldb\nsasldb_path: "
-        << database << "\n";
+        << "mech_list: " << mechanism
+        << "\npwcheck_method: auxprop\nauxprop_plugin: sasldb\nsasldb_path: " << database << "\n";
     const std::string command = std::string("echo ") + password +
                                 " | saslpasswd2 -p -c -a memcached -u local -f " + database +
                                 " locker";

@@ -210,6 +210,23 @@ TEST_F(Unlock, AnUnknownWaiterGetsTheLockSoon) {
   EXPECT_LE(sim::time_of([&] { other.join(); }), 60ms);  // it polls every 50 ms
 }
 
+// Fault: the process ends without its exit handlers, and knows of no waiter. Promise: what unlock()
+// has sent frees the key.
+TEST_F(Unlock, NeedsNoLaterStep) {
+  const sim::Process holder([this] {
+    const mcl::MemcachedClient its(server.address());
+    warm_up(its);
+    mcl::Lock lock(its, "key");
+    lock.lock();
+    sim::await([&] { return sim::waiters(server) == 1; });
+    sim::sleep(long_hold);
+    EXPECT_LE(sim::time_of([&] { lock.unlock(); }), 100us);
+    sim::this_process::kill();
+  });
+  sim::await([&] { return !server.get("memcachedlock:key").empty(); });
+  EXPECT_LE(sim::time_of([&] { waits_unnoticed().join(); }), 100ms);
+}
+
 // Fault: the removal is lost. Promise: this process can acquire the lock again at once. If it does
 // not, the lock is free soon.
 TEST_F(Unlock, ALostRemovalIsMadeUpFor) {

@@ -1,0 +1,97 @@
+// A process may exit at any moment, whatever its connections use, and whoever has started OpenSSL.
+#include <gtest/gtest.h>
+#include <openssl/ssl.h>
+#include <unistd.h>
+
+#include <cstdlib>
+#include <thread>
+
+#include "memcachedlock/memcachedlock.hpp"
+#include "support/certificates.hpp"
+#include "support/child.hpp"
+#include "support/local_server.hpp"
+#include "support/patient_client.hpp"
+#include "support/sasl_server.hpp"
+
+namespace exit_test {
+namespace {
+
+namespace mcl = memcachedlock;
+using namespace std::chrono_literals;
+
+struct Kind {
+  const char* name;
+  bool has_tls;
+  const char* mechanism;  // of the login, or null
+
+  friend std::ostream& operator<<(std::ostream& out, const Kind& kind) { return out << kind.name; }
+};
+
+/// Only forked children use the library, so each registers all exit handlers anew.
+class Exit : public testing::TestWithParam<Kind> {
+ protected:
+  Exit() {
+    std::vector<std::string> arguments;
+    if (GetParam().has_tls) {
+      arguments = certificates.emplace().arguments();
+      options.tls = certificates->of_client();
+    }
+    if (GetParam().mechanism == nullptr) {
+      address = without_login.emplace(arguments).address();
+      return;
+    }
+    address = with_login.emplace(arguments, GetParam().mechanism).address();
+    options.protocol = mcl::Protocol::binary;
+    options.sasl_user = SaslServer::user;
+    options.sasl_password = SaslServer::password;
+  }
+
+  [[nodiscard]] mcl::MemcachedClient client() const { return patient_client(address, options); }
+
+  std::optional<Certificates> certificates;
+  std::optional<LocalServer> without_login;
+  std::optional<SaslServer> with_login;
+  std::string address;
+  mcl::ClientOptions options{.restart_window = 0s};
+};
+
+// The first probe of a holder connects after 100 ms. The library's exit handler comes last here,
+// behind a slow one.
+TEST_P(Exit, EndsWellAtAnyMomentOfAHold) {
+  const LocalServer other;
+  for (int round = 0; round < 24; ++round) {
+    EXPECT_TRUE(ended_well(in_child([&]() -> bool {
+      alarm(120);
+      (void)mcl::inspect(patient_client(other.address()), "key");
+      std::atexit([] { std::this_thread::sleep_for(30ms); });
+      if (round % 2 == 0) OPENSSL_init_ssl(0, nullptr);
+      mcl::Lock lock(client(), std::to_string(round), {.renew = true});
+      mcl::Lock watched(client(), "watched " + std::to_string(round));
+      lock.lock();
+      watched.lock();
+      std::this_thread::sleep_for(80ms + round * 2ms);
+      std::exit(0);
+    }))) << round;
+  }
+}
+
+TEST_P(Exit, LetsTheLastHandlerConnectAndFindItsKey) {
+  static std::function<void()> at_exit;
+  constexpr const char* key = "a key that needs a digest";
+  EXPECT_TRUE(ended_well(in_child([&]() -> bool {
+    at_exit = [this] { _exit(mcl::inspect(client(), key) ? 0 : 1); };
+    std::atexit([] { at_exit(); });
+    mcl::Lock lock(client(), key, {.timeout = 1h});
+    lock.lock();
+    std::exit(1);
+  })));
+}
+
+INSTANTIATE_TEST_SUITE_P(Connections, Exit,
+                         testing::Values(Kind{"bare", false, nullptr}, Kind{"tls", true, nullptr},
+                                         Kind{"plain", false, "plain"},
+                                         Kind{"scram", false, "scram-sha-512"},
+                                         Kind{"tls_scram", true, "scram-sha-512"}));
+
+}  // namespace
+}  // namespace exit_test
