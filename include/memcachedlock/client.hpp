@@ -67,10 +67,6 @@ class MEMCACHEDLOCK_EXPORT MemcachedClient {
   /// @throws InvalidKey if `key` is empty.
   [[nodiscard]] const ServerAddress& server_of(std::string_view key,
                                                std::string_view scope = {}) const;
-  /// Deleted, because two literals in braces are no key.
-  void server_of(detail::TwoLiterals, std::string_view = {}) const = delete;
-  /// Deleted, because two literals in braces are no scope.
-  void server_of(std::string_view, detail::TwoLiterals) const = delete;
 
  private:
   friend class BasicLock;

@@ -10,7 +10,6 @@
 #include <vector>
 
 #include "memcachedlock/client.hpp"
-#include "memcachedlock/detail/two_literals.hpp"
 #include "memcachedlock/fencing_token.hpp"
 #include "memcachedlock/options.hpp"
 
@@ -90,10 +89,6 @@ struct LockStatus {
 [[nodiscard]] MEMCACHEDLOCK_EXPORT std::optional<LockStatus> inspect(const MemcachedClient& client,
                                                                      std::string_view key,
                                                                      std::string_view scope = {});
-/// Deleted, because two literals in braces are no key.
-void inspect(const MemcachedClient&, detail::TwoLiterals, std::string_view = {}) = delete;
-/// Deleted, because two literals in braces are no scope.
-void inspect(const MemcachedClient&, std::string_view, detail::TwoLiterals) = delete;
 
 /// Returns all locks of one server, sorted by key.
 ///

@@ -63,11 +63,6 @@ class MEMCACHEDLOCK_EXPORT Key {
   Key(detail::TwoLiterals, std::string_view, std::string_view) = delete;
   Key(std::string_view, detail::TwoLiterals, std::string_view) = delete;
   Key(std::string_view, std::string_view, detail::TwoLiterals) = delete;
-  void copy(detail::TwoLiterals, int) const = delete;
-  static void from_item(detail::TwoLiterals, std::string_view) = delete;
-  static void from_item(std::string_view, detail::TwoLiterals) = delete;
-  static void server_item(detail::TwoLiterals) = delete;
-  static void epoch_item(detail::TwoLiterals) = delete;
   /// @}
 
  private:

@@ -159,8 +159,6 @@ class MEMCACHEDLOCK_EXPORT LockSet {
   /// Returns the fencing token of one of the keys. See BasicLock::fencing_token().
   /// @throws InvalidKey if `key` is none of the keys, or is held with LockOptions::majority.
   [[nodiscard]] FencingToken fencing_token(std::string_view key) const;
-  /// Deleted, because two literals in braces are no key.
-  void fencing_token(detail::TwoLiterals) const = delete;
   /// Returns a stop token that is stopped when one of the keys is lost: see BasicLock::lost().
   [[nodiscard]] std::stop_token lost() const;
   /// Returns one lease for all keys, for the code that works under the locks.

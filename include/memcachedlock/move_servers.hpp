@@ -13,7 +13,6 @@
 #include <vector>
 
 #include "memcachedlock/client.hpp"
-#include "memcachedlock/detail/two_literals.hpp"
 
 namespace memcachedlock {
 
@@ -108,7 +107,5 @@ enum class Moved {
 /// @throws Cancelled if MoveOptions::stop was requested.
 MEMCACHEDLOCK_EXPORT Moved move_servers(const MemcachedClient& client, std::string_view to,
                                         const MoveOptions& options = {});
-/// Deleted, because two literals in braces are no server list.
-void move_servers(const MemcachedClient&, detail::TwoLiterals, const MoveOptions& = {}) = delete;
 
 }  // namespace memcachedlock

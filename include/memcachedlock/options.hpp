@@ -8,7 +8,6 @@
 #include <string>
 #include <string_view>
 
-#include "memcachedlock/detail/two_literals.hpp"
 #include "memcachedlock/error.hpp"
 
 #pragma push_macro("slots")  // a keyword of Qt
@@ -30,8 +29,6 @@ class MEMCACHEDLOCK_EXPORT OwnerId {
   /// Returns an owner that is shared by all processes that give the same text.
   /// @throws InvalidOption if `text` is empty.
   [[nodiscard]] static OwnerId named(std::string_view text);
-  /// Deleted, because two literals in braces are no name.
-  static void named(detail::TwoLiterals) = delete;
 
   /// Returns whether both are the same owner. this_thread() only equals itself.
   friend bool operator==(const OwnerId&, const OwnerId&) = default;

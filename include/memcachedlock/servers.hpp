@@ -8,7 +8,6 @@
 #include <string_view>
 #include <vector>
 
-#include "memcachedlock/detail/two_literals.hpp"
 #include "memcachedlock/error.hpp"
 
 namespace memcachedlock {
@@ -39,8 +38,6 @@ struct MEMCACHEDLOCK_EXPORT ServerAddress {
 /// @throws InvalidServers if an entry is empty, malformed or listed twice, or if the list has more
 ///   than 64 KiB. The text names the entry and the cause.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT std::vector<ServerAddress> parse_servers(std::string_view list);
-/// Deleted, because two literals in braces are no server list.
-void parse_servers(detail::TwoLiterals) = delete;
 
 /// Returns the server list in the environment variable `MEMCACHEDLOCK_SERVERS`.
 ///
