@@ -110,8 +110,12 @@ inline constexpr const char* postgres_fence_table =
 /// @endcode
 /// @throws LeaseLost if the writer is late. Abort the transaction and begin again.
 inline void fence(pqxx::transaction_base& work, const std::string& key, const FencingToken& token,
-                  const FenceOptions& options = {}) {
+                  const FenceOptions& options) {
   detail::FenceTable(detail::PostgresRows{&work}, options).fence(key, token);
+}
+/// Refuses a late writer by a token, with the default options.
+inline void fence(pqxx::transaction_base& work, const std::string& key, const FencingToken& token) {
+  fence(work, key, token, {});
 }
 /// Deleted, because two literals in braces are no key.
 void fence(pqxx::transaction_base&, detail::TwoLiterals, const FencingToken&,
@@ -121,9 +125,12 @@ void fence(pqxx::transaction_base&, detail::TwoLiterals, const FencingToken&,
 ///
 /// Unlike a token, a lease names its scope and prefix. So holders of the same key in another scope
 /// don't refuse this writer, if they give their leases too.
-inline void fence(pqxx::transaction_base& work, const Lease& lease,
-                  const FenceOptions& options = {}) {
+inline void fence(pqxx::transaction_base& work, const Lease& lease, const FenceOptions& options) {
   detail::FenceTable(detail::PostgresRows{&work}, options).fence(lease);
+}
+/// Refuses a late writer by a lease, with the default options.
+inline void fence(pqxx::transaction_base& work, const Lease& lease) {
+  fence(work, lease, FenceOptions{});
 }
 
 /// Refuses a late writer of some of the keys of a LockSet. `lease` is that of the set.
@@ -133,18 +140,12 @@ void fence(pqxx::transaction_base& work, const Keys& keys, const Lease& lease,
   detail::FenceTable(detail::PostgresRows{&work}, options).fence_some(keys, lease);
 }
 
-/// Creates the table of fence(), unless the connection finds one. Several processes may do so at
-/// the same time.
-///
-/// Without FenceOptions::schema, a new table is in the first schema of the `search_path`, which may
-/// be the role's own. PostgreSQL sends a warning then if another schema has such a table. If the
-/// table exists, the call needs no privilege to create it.
-///
-/// The table is `memcachedlock_fence`. It shows unprintable bytes of a key as `\xHH`, and a long
-/// key as its digest.
-inline void create_fence_table(pqxx::transaction_base& work, const FenceOptions& options = {}) {
-  const std::string table = detail::fence_table_name(options);
-  if (!detail::exec_params(work, "SELECT to_regclass($1)", table)[0][0].is_null()) return;
+namespace detail {
+
+inline void create_fence_table_in(StoreTag, pqxx::transaction_base& work,
+                                  const FenceOptions& options) {
+  const std::string table = fence_table_name(options);
+  if (!exec_params(work, "SELECT to_regclass($1)", table)[0][0].is_null()) return;
   if (options.schema.empty()) {
     work.exec(postgres_fence_table);
     return;
@@ -155,17 +156,10 @@ inline void create_fence_table(pqxx::transaction_base& work, const FenceOptions&
       table + " (key text PRIMARY KEY, token text COLLATE \"C\" NOT NULL)");
 }
 
-/// Forgets the fencing tokens of `key` in all scopes, so that fence() accepts lower ones again.
-///
-/// This is needed if all memcached servers were replaced at once, because tokens begin anew then.
-/// It is also needed once if the key was fenced by tokens of several scopes. Call it when no
-/// earlier holder can still be at work, because its writes are not refused afterwards. It reads the
-/// whole table.
-inline void reset_fence(pqxx::transaction_base& work, const std::string& key,
-                        const FenceOptions& options = {}) {
-  detail::FenceTable(detail::PostgresRows{&work}, options).reset(key);
+inline void reset_fence_in(StoreTag, pqxx::transaction_base& work, const std::string& key,
+                           const FenceOptions& options) {
+  FenceTable(PostgresRows{&work}, options).reset(key);
 }
-/// Deleted, because two literals in braces are no key.
-void reset_fence(pqxx::transaction_base&, detail::TwoLiterals, const FenceOptions& = {}) = delete;
 
+}  // namespace detail
 }  // namespace memcachedlock

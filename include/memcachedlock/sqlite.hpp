@@ -182,8 +182,12 @@ inline constexpr const char* sqlite_fence_table =
 /// @throws LeaseLost if the writer is late. Abort the transaction and begin again.
 /// @throws SqliteConflict if another connection has the write lock.
 inline void fence(sqlite3* database, const std::string& key, const FencingToken& token,
-                  const FenceOptions& options = {}) {
+                  const FenceOptions& options) {
   detail::FenceTable(detail::SqliteRows{database}, options).fence(key, token);
+}
+/// Refuses a late writer by a token, with the default options.
+inline void fence(sqlite3* database, const std::string& key, const FencingToken& token) {
+  fence(database, key, token, {});
 }
 /// Deleted, because two literals in braces are no key.
 void fence(sqlite3*, detail::TwoLiterals, const FencingToken&, const FenceOptions& = {}) = delete;
@@ -192,9 +196,11 @@ void fence(sqlite3*, detail::TwoLiterals, const FencingToken&, const FenceOption
 ///
 /// Unlike a token, a lease names its scope and prefix. So holders of the same key in another scope
 /// don't refuse this writer, if they give their leases too.
-inline void fence(sqlite3* database, const Lease& lease, const FenceOptions& options = {}) {
+inline void fence(sqlite3* database, const Lease& lease, const FenceOptions& options) {
   detail::FenceTable(detail::SqliteRows{database}, options).fence(lease);
 }
+/// Refuses a late writer by a lease, with the default options.
+inline void fence(sqlite3* database, const Lease& lease) { fence(database, lease, FenceOptions{}); }
 
 /// Refuses a late writer of some of the keys of a LockSet. `lease` is that of the set.
 template <class Keys>
@@ -203,19 +209,16 @@ void fence(sqlite3* database, const Keys& keys, const Lease& lease,
   detail::FenceTable(detail::SqliteRows{database}, options).fence_some(keys, lease);
 }
 
-/// Creates the table of fence(), unless the connection finds one. No transaction may be open.
-///
-/// Several processes may do so at the same time. If the database file is locked, the function waits
-/// for up to 10 s.
-/// @throws SqliteConflict if the file is still locked then.
-inline void create_fence_table(sqlite3* database, const FenceOptions& options = {}) {
-  const std::string table = detail::fence_table_name(options);
+namespace detail {
+
+inline void create_fence_table_in(StoreTag, sqlite3* database, const FenceOptions& options) {
+  const std::string table = fence_table_name(options);
   const std::string create =
       "CREATE TABLE IF NOT EXISTS " + table + " (key TEXT PRIMARY KEY, token TEXT NOT NULL)";
   const auto end = std::chrono::steady_clock::now() + std::chrono::seconds(10);
   for (int attempt = 1;; ++attempt) {
     try {
-      if (detail::has_table(database, table)) return;
+      if (has_table(database, table)) return;
       SqliteTransaction transaction(database, SqliteBegin::immediate);
       check_sqlite(database, sqlite3_exec(database, create.c_str(), nullptr, nullptr, nullptr));
       transaction.commit();
@@ -223,21 +226,14 @@ inline void create_fence_table(sqlite3* database, const FenceOptions& options = 
     } catch (const SqliteConflict&) {
       if (std::chrono::steady_clock::now() >= end) throw;
     }
-    std::this_thread::sleep_for(detail::retry_pause(attempt));
+    std::this_thread::sleep_for(retry_pause(attempt));
   }
 }
 
-/// Forgets the fencing tokens of `key` in all scopes, so that fence() accepts lower ones again.
-///
-/// This is needed if all memcached servers were replaced at once, because tokens begin anew then.
-/// It is also needed once if the key was fenced by tokens of several scopes. Call it when no
-/// earlier holder can still be at work, because its writes are not refused afterwards. It reads the
-/// whole table.
-inline void reset_fence(sqlite3* database, const std::string& key,
-                        const FenceOptions& options = {}) {
-  detail::FenceTable(detail::SqliteRows{database}, options).reset(key);
+inline void reset_fence_in(StoreTag, sqlite3* database, const std::string& key,
+                           const FenceOptions& options) {
+  FenceTable(SqliteRows{database}, options).reset(key);
 }
-/// Deleted, because two literals in braces are no key.
-void reset_fence(sqlite3*, detail::TwoLiterals, const FenceOptions& = {}) = delete;
 
+}  // namespace detail
 }  // namespace memcachedlock

@@ -1,0 +1,27 @@
+// A function object that programs can use as they use a function.
+#pragma once
+
+#include "memcachedlock/detail/export.hpp"
+
+#include <concepts>
+#include <utility>
+
+namespace memcachedlock::detail {
+
+/// Lets the empty function object `F` convert to function pointers, also behind `&` and `*`. Unlike
+/// a function, it keeps its default arguments and overloads when it is passed as a callable.
+template <class F>
+struct LikeFunction : F {
+  template <class... Args>
+  using Pointer = void (*)(Args...);
+
+  template <class... Args>
+  requires std::invocable<F, Args...>
+  constexpr operator Pointer<Args...>() const noexcept {
+    return [](Args... args) { F()(std::forward<Args>(args)...); };
+  }
+  constexpr LikeFunction operator&() const noexcept { return {}; }
+  constexpr LikeFunction operator*() const noexcept { return {}; }
+};
+
+}  // namespace memcachedlock::detail
