@@ -214,6 +214,9 @@ class MEMCACHEDLOCK_EXPORT BasicLock {
   [[nodiscard]] Lease lease() const;
 
  protected:
+  /// A time of the steady clock, for derived classes.
+  using SteadyTime = std::chrono::steady_clock::time_point;
+
   /// Makes a free lock.
   /// @throws InvalidKey if `key` is empty.
   /// @throws InvalidOption if an option is out of its range.
