@@ -198,50 +198,9 @@ if(NOT CMAKE_CXX_FLAGS MATCHES "sanitize=address")
     PRIVATE memcachedlock::memcachedlock memcachedlock_warnings ${of_packages})
 endif()
 
-# Programs that were written for earlier versions, as they were. Once is enough: what they call is
-# tested with the sanitizers elsewhere.
+# Once is enough: what these programs call is tested with the sanitizers elsewhere.
 if(NOT CMAKE_CXX_FLAGS MATCHES "sanitize")
-  foreach(version IN ITEMS cac2c38 97e8db7)
-    set(earlier ${CMAKE_CURRENT_SOURCE_DIR}/compatibility/${version})
-    set(with_memcached ${CMAKE_CURRENT_SOURCE_DIR}/support/with_memcached.sh)
-    add_executable(locks_${version} ${earlier}/locks.cpp)
-    target_link_libraries(locks_${version} PRIVATE memcachedlock::memcachedlock)
-    target_compile_options(locks_${version} PRIVATE -O0 -Wno-deprecated-declarations)
-    add_test(NAME Compatibility.locks_${version} COMMAND ${with_memcached} $<TARGET_FILE:locks_${version}>)
-    if(TARGET memcachedlock_cli)
-      add_test(NAME Compatibility.program_${version}
-        COMMAND ${with_memcached} ${earlier}/program.sh $<TARGET_FILE:memcachedlock_cli>)
-    endif()
-  endforeach()
-  set(earlier ${CMAKE_CURRENT_SOURCE_DIR}/compatibility/d3d1db5)
-  set(with_three_servers ${CMAKE_CURRENT_SOURCE_DIR}/support/with_three_servers.sh)
-  add_executable(locks_d3d1db5 ${earlier}/locks.cpp)
-  target_link_libraries(locks_d3d1db5 PRIVATE memcachedlock::memcachedlock)
-  target_compile_options(locks_d3d1db5 PRIVATE -O0 -Wno-deprecated-declarations)
-  add_test(NAME Compatibility.locks_d3d1db5 COMMAND ${with_three_servers} $<TARGET_FILE:locks_d3d1db5>)
-  if(TARGET memcachedlock_cli)
-    add_test(NAME Compatibility.program_d3d1db5
-      COMMAND ${with_three_servers} ${earlier}/program.sh $<TARGET_FILE:memcachedlock_cli>)
-  endif()
-  if(SQLite3_FOUND AND PQXX_FOUND AND Boost_FOUND)
-    add_executable(others_d3d1db5 ${earlier}/others.cpp)
-    target_link_libraries(others_d3d1db5 PRIVATE memcachedlock::memcachedlock SQLite::SQLite3
-      PkgConfig::PQXX Boost::headers)
-    target_compile_options(others_d3d1db5 PRIVATE -O0)
-    add_test(NAME Compatibility.others_d3d1db5 COMMAND ${with_three_servers}
-      pg_virtualenv -t -o fsync=off $<TARGET_FILE:others_d3d1db5> ${earlier})
-    set_tests_properties(Compatibility.others_d3d1db5 PROPERTIES RESOURCE_LOCK pg_virtualenv)
-  endif()
-  if(SQLite3_FOUND AND PQXX_FOUND AND prometheus-cpp_FOUND AND Boost_FOUND)
-    add_executable(others_cac2c38 compatibility/cac2c38/others.cpp)
-    target_link_libraries(others_cac2c38 PRIVATE memcachedlock::memcachedlock SQLite::SQLite3
-      PkgConfig::PQXX prometheus-cpp::core Boost::headers)
-    target_compile_options(others_cac2c38 PRIVATE -O0)
-    add_test(NAME Compatibility.others_cac2c38
-      COMMAND ${with_memcached} pg_virtualenv -t -o fsync=off $<TARGET_FILE:others_cac2c38>)
-    # Two calls of pg_virtualenv at once may choose the same port.
-    set_tests_properties(Compatibility.others_cac2c38 PROPERTIES RESOURCE_LOCK pg_virtualenv)
-  endif()
+  add_subdirectory(compatibility)
 endif()
 
 set(misuses

@@ -1,0 +1,47 @@
+# Programs that were written for earlier releases, as they were.
+set(releases cac2c38 97e8db7 d3d1db5 e2fcf34)
+set(here ${CMAKE_CURRENT_SOURCE_DIR})
+add_compile_options(-O0 -Wno-deprecated-declarations)
+link_libraries(memcachedlock::memcachedlock)
+set(packages "")
+if(SQLite3_FOUND AND PQXX_FOUND AND prometheus-cpp_FOUND AND Boost_FOUND)
+  set(packages SQLite::SQLite3 PkgConfig::PQXX prometheus-cpp::core Boost::headers)
+endif()
+
+foreach(release IN LISTS releases)
+  set(with_servers ${here}/../support/with_three_servers.sh)
+  if(release MATCHES "cac2c38|97e8db7")
+    set(with_servers ${here}/../support/with_memcached.sh)
+  endif()
+  add_executable(locks_${release} ${release}/locks.cpp)
+  add_test(NAME Compatibility.locks_${release} COMMAND ${with_servers} $<TARGET_FILE:locks_${release}>)
+  if(TARGET memcachedlock_cli)
+    add_test(NAME Compatibility.program_${release}
+      COMMAND ${with_servers} ${here}/${release}/program.sh $<TARGET_FILE:memcachedlock_cli>)
+  endif()
+  if(packages AND EXISTS ${here}/${release}/others.cpp)
+    add_executable(others_${release} ${release}/others.cpp)
+    target_link_libraries(others_${release} PRIVATE ${packages})
+    add_test(NAME Compatibility.others_${release} COMMAND ${with_servers}
+      pg_virtualenv -t -o fsync=off $<TARGET_FILE:others_${release}> ${here}/${release})
+    # Two calls of pg_virtualenv at once may choose the same port.
+    set_tests_properties(Compatibility.others_${release} PROPERTIES RESOURCE_LOCK pg_virtualenv)
+  endif()
+endforeach()
+
+# api_with(NAME MACRO...): checks the files api.cpp of all releases in one run of the compiler.
+list(TRANSFORM releases APPEND /api.cpp OUTPUT_VARIABLE api_files)
+function(api_with name)
+  add_library(api_${name} OBJECT ${api_files})
+  set_target_properties(api_${name} PROPERTIES UNITY_BUILD ON)
+  target_compile_definitions(api_${name} PRIVATE ${ARGN})
+  target_link_libraries(api_${name} PRIVATE ${packages})
+endfunction()
+if(packages)
+  api_with(sqlite WITH_SQLITE WITH_OTHERS)
+  api_with(postgres WITH_POSTGRES)
+else()
+  api_with(core)
+endif()
+add_test(NAME Compatibility.breaks_are_noticed
+  COMMAND ${here}/breaks_test.sh ${CMAKE_CXX_COMPILER} ${PROJECT_SOURCE_DIR}/include)
