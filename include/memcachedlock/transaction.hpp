@@ -152,7 +152,8 @@ auto watch_transaction(const Call& call, const OnConflict& on_conflict)
 /// transaction and comes after a short pause. Returns what `body` returns.
 ///
 /// Exceptions other than conflicts leave the function at once, and so does the conflict of the last
-/// attempt. The transaction is aborted then, and the last attempt reserves no lock.
+/// attempt. The transaction is aborted then, and its locks are released. Only a lock for which the
+/// attempt had to wait stays reserved, so that the caller can try again in a loop of its own.
 /// @tparam Transaction A LockedTransaction.
 /// @param begin The only argument of the constructor of `Transaction`, such as a connection.
 /// @param body Called as `body(transaction)`.

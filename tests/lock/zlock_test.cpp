@@ -2,11 +2,13 @@
 #include <gtest/gtest.h>
 
 #include <stdexcept>
+#include <thread>
 
 #include "memcachedlock/memcachedlock.hpp"
 #include "support/child.hpp"
 #include "support/local_server.hpp"
 #include "support/patient_client.hpp"
+#include "support/queued.hpp"
 #include "support/recorder.hpp"
 
 namespace mcl = memcachedlock;
@@ -55,6 +57,32 @@ TEST_F(Outside, AConflictOfTheCallableKeepsTheReservation) {
   EXPECT_EQ(recorder->count(mcl::EventKind::reserved), 1);
   EXPECT_FALSE(mcl::Lock(*client, "key").try_lock());
   EXPECT_EQ(write(), 2);
+}
+
+// Promise: a caller's own loop around run_transaction() gets a key that others keep busy.
+TEST_F(Outside, AWaitInTheLastAttemptReservesTheLock) {
+  struct Change {
+    explicit Change(int /*store*/) {}
+    void commit() {}
+    void abort() {}
+  };
+  const auto write = [&] {
+    int store = 0;
+    mcl::run_transaction<mcl::LockedTransaction<Change, Conflict>>(
+        store, [&](auto& /*change*/) { mcl::ZLock<Conflict>(*client, "key", options).run([] {}); },
+        1);
+  };
+  mcl::Lock other(patient_client(server.address()), "key");
+  other.lock();
+  std::thread writer([&] {
+    EXPECT_THROW(write(), Conflict);
+    EXPECT_FALSE(mcl::Lock(*client, "key").try_lock());
+    EXPECT_NO_THROW(write());
+  });
+  EXPECT_TRUE(eventually([&] { return queued(server) == 1; }));
+  other.unlock();
+  writer.join();
+  EXPECT_TRUE(other.try_lock_for(10s));
 }
 
 TEST_F(Outside, ANamedOwnersReservationIsFoundByAnotherProcess) {

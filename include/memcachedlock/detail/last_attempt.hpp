@@ -7,8 +7,8 @@
 
 namespace memcachedlock::detail {
 
-/// Marks the last attempt of run_transaction() in its thread. No retry follows, so a conflict must
-/// not leave a lock reserved.
+/// Marks the last attempt of run_transaction() in its thread. No retry follows, so a conflict in
+/// the store must not leave a lock reserved.
 class LastAttempt {
  public:
   explicit LastAttempt(bool is_last) noexcept : outer_(std::exchange(running, is_last)) {}

@@ -72,7 +72,9 @@ class ZLockRun {
           "itself; name one before it that can be made from a std::string, or from nothing");
     } else if (!lock_.try_lock_for(std::chrono::seconds(0), stop_)) {
       lock_.lock(stop_);
-      reserve_for_retry();
+      // Also in a last attempt, because a caller's own retry would otherwise have to wait again.
+      lock_.reserve();
+      lock_.notify(EventKind::conflict);
       detail::throw_conflict<First>(
           "memcachedlock: had to wait for the lock, so this transaction is out of date; begin it "
           "anew, the lock is reserved");
@@ -90,18 +92,9 @@ class ZLockRun {
         [&] {
           if (!held.owns_lock()) return;
           held.release();
-          reserve_for_retry();
+          LastAttempt::is_running() ? lock_.unlock() : lock_.reserve();
+          lock_.notify(EventKind::conflict);
         });
-  }
-
-  /// Ends the hold after a conflict of the outer transaction.
-  void reserve_for_retry() {
-    if (LastAttempt::is_running()) {
-      lock_.unlock();
-    } else {
-      lock_.reserve();
-    }
-    lock_.notify(EventKind::conflict);
   }
 
   void renew_or_lock_again(std::unique_lock<AnyLock>& held) {
