@@ -165,6 +165,29 @@ TEST_F(StartScript, ANormalExitLeavesADaemonAlone) {
   EXPECT_FALSE(is_asked());
 }
 
+class OwnSignal : public StartScript, public testing::WithParamInterface<int> {};
+
+INSTANTIATE_TEST_SUITE_P(Run, OwnSignal, testing::Values(SIGPIPE, SIGTERM, SIGKILL));
+
+TEST_P(OwnSignal, ADaemonOutlivesAShellThatEndsWithoutASignalToRun) {
+  Words words = job("echo $$; setsid -f", {}, "; " + wait_for(file("never")));
+  words.insert(words.begin(), {"env", "--default-signal=PIPE"});
+  Program program(words);
+  ASSERT_TRUE(program.says("up"));
+  kill(std::stoi(program.output()), GetParam());
+  ASSERT_TRUE(becomes_free("job"));
+  EXPECT_EQ(program.wait().status, 128 + GetParam());
+  EXPECT_TRUE(is_running(worker()));
+  EXPECT_FALSE(is_asked());
+}
+
+TEST_F(StartScript, TheLockOutlastsAKilledShellWhoseWorkerHasItsOwnGroup) {
+  Program program(job("echo $$; perl -e 'setpgrp; exec @ARGV'"));
+  ASSERT_TRUE(program.says("up"));
+  kill(std::stoi(program.output()), SIGKILL);
+  expect_lock_until_the_end(program, 128 + SIGKILL);
+}
+
 TEST_F(StartScript, AChildFromBeforeTheCommandIsLeftAlone) {
   Words words{"sh", "-c", "sh " + file("worker") + " & exec \"$@\"", "sh"};
   for (const std::string& word :

@@ -219,6 +219,7 @@ std::vector<Process> Child::processes() const {
   const std::string holder = holder_name();
   return without_helpers(process_trees([&](const Process& one) {
     if (one.parent != self || one.id == guard_) return false;
+    if (spares_daemons_ && one.session != getsid(0) && one.session != pid_) return false;
     // The orphans of earlier children are adopted too, so then a process must show whose it is.
     return !had_children_ || (one.id == pid_ && !has_ended_) || (led != 0 && one.group == led) ||
            runs_under(one.id, holder);
@@ -267,11 +268,12 @@ void Child::send(int signal) const {
   }
 }
 
-bool Child::end_rest() const {
+bool Child::end_rest() {
   // A command may handle a signal and exit. Signals such as SIGHUP often mean "reload", so success
   // after one of them is a normal exit.
   const bool has_obeyed = has_end_request_ || (passed_.signal != 0 && status_ != 0);
   if (!has_obeyed && !WIFSIGNALED(status_)) return false;
+  spares_daemons_ = !has_obeyed;
   const bool has_crashed = WIFSIGNALED(status_) && WTERMSIG(status_) != passed_.signal;
   const pid_t spared = has_crashed && !has_end_request_ ? 0 : passed_.group;
   if (!passed_.to_all) send_to_all(SIGTERM, spared);

@@ -48,8 +48,9 @@ class Child {
   /// Sends a signal to all processes of the command. Continues them if they are stopped.
   void send(int signal) const;
   /// After the end: returns whether a signal has ended the command. If so, sends SIGTERM to the
-  /// processes that the signal has not reached, or that ignore ^C.
-  [[nodiscard]] bool end_rest() const;
+  /// processes that the signal has not reached, or that ignore ^C. If this process was not
+  /// signalled, daemons no longer count as processes of the command.
+  [[nodiscard]] bool end_rest();
   /// After the end: returns a process of the command that still runs, as a target for kill(), or 0.
   [[nodiscard]] pid_t survivor();
   /// Returns whether the command has ended. Call it after SIGCHLD. If job control has stopped the
@@ -92,6 +93,7 @@ class Child {
   bool had_children_ = false;  // before the command, such as a shell's >(tee)
   Passed passed_;
   bool has_end_request_ = false;  // by SIGTERM or SIGINT
+  bool spares_daemons_ = false;   // which are orphans in sessions of their own
 };
 
 }  // namespace memcachedlock::cli

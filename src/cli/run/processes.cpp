@@ -51,8 +51,8 @@ std::optional<Process> find_process(pid_t id) {
   std::istringstream fields(text.substr(name_end + 1));
   char state = 0;
   int threads = 0;
-  fields >> state >> process.parent >> process.group;
-  constexpr int before_threads = 14;
+  fields >> state >> process.parent >> process.group >> process.session;
+  constexpr int before_threads = 13;
   skip(fields, before_threads);
   fields >> threads;
   constexpr int before_ignored = 12;

@@ -15,6 +15,7 @@ struct Process {
   pid_t id = 0;
   pid_t parent = 0;
   pid_t group = 0;
+  pid_t session = 0;
   std::string name;
   bool ignores_interrupt = false;  ///< SIGINT, as the background jobs of a script do
   bool is_stopped = false;         ///< by ^Z or by SIGSTOP
