@@ -30,10 +30,12 @@
 #include <condition_variable>
 #include <exception>
 #include <initializer_list>
+#include <map>
 #include <memory>
 #include <mutex>
 #include <optional>
 #include <set>
+#include <thread>
 #include <tuple>
 #include <type_traits>
 #include <utility>
@@ -75,6 +77,8 @@ class AsioOperations : public boost::asio::execution_context::service {
     int inside = 0;
     bool closed = false;
     std::set<std::shared_ptr<AsioPending>> pending;
+    /// The work guards of operations whose handlers run in threads of their own.
+    std::map<const AsioPending*, std::shared_ptr<void>> work;
 
     /// Returns false if the context has ended.
     bool add(std::shared_ptr<AsioPending> operation) {
@@ -124,6 +128,7 @@ class AsioOperations : public boost::asio::execution_context::service {
       lock.lock();
     }
     state_->left.wait(lock, [this] { return state_->inside == 0; });
+    state_->work.clear();
   }
 
   void notify_fork(boost::asio::execution_context::fork_event event) override {
@@ -136,6 +141,7 @@ class AsioOperations : public boost::asio::execution_context::service {
     const auto pending = state_->pending;
     state_->mutex.unlock();
     if (event != boost::asio::execution_context::fork_child) return;
+    state_->work.clear();
     for (const auto& one : pending) one->end_copy();
   }
 
@@ -148,10 +154,25 @@ inline constexpr bool runs_anywhere = std::same_as<Executor, boost::asio::system
 template <class T, class Allocator>
 inline constexpr bool runs_anywhere<boost::asio::detail::promise_executor<T, Allocator>> = true;
 
+/// Whether this is a handler of use_future, by itself or in a binder.
+template <class Handler>
+inline constexpr bool sets_a_future = requires(Handler& handler) {
+  handler.get_future();
+};
+template <class Binder>
+requires std::is_class_v<typename Binder::target_type>
+inline constexpr bool sets_a_future<Binder> = sets_a_future<typename Binder::target_type>;
+
+template <class Handler>
+concept StepOfAsyncCompose = requires(Handler& handler) {
+  handler.get_cancellation_state();
+};
+
 /// Brings the end of an operation from the background thread to its handler, as Asio's own
 /// operations do. The completion is posted to the loop, which is the executor that the caller
 /// passed, and dispatched from there to the handler's executor. Both have work until then. If the
 /// handler has a context of its own, the completion is posted there, so the loop need not run.
+/// For the same reason, a handler that may run anywhere gets a thread.
 template <class Handler, class Executor, class... Results>
 class AsioOperation final
     : public AsioPending,
@@ -216,11 +237,11 @@ class AsioOperation final
   struct Caller {
     Caller(Handler&& own, const Executor& executor)
         : handler(std::move(own)),
-          loop_work(std::make_unique<LoopWork>(executor)),
+          loop_work(std::make_shared<LoopWork>(executor)),
           handler_work(boost::asio::get_associated_executor(handler, executor)) {}
 
     Handler handler;                      // is destroyed last, because it may keep a context alive
-    std::unique_ptr<LoopWork> loop_work;  // null after post_to_handler()
+    std::shared_ptr<LoopWork> loop_work;  // null if the completion bypasses the loop
     boost::asio::executor_work_guard<HandlerExecutor> handler_work;
   };
 
@@ -230,6 +251,13 @@ class AsioOperation final
       std::same_as<Handler, typename boost::asio::async_result<
                                 boost::asio::use_future_t<>,
                                 void(std::exception_ptr, Results...)>::completion_handler_type>;
+
+  /// A step of a composed operation only inherits an executor that runs anywhere. It stays in the
+  /// loop, because it may use the loop's sockets and timers.
+  static constexpr bool gets_a_thread =
+      std::same_as<HandlerExecutor, boost::asio::system_executor>
+          ? !StepOfAsyncCompose<Handler> && !runs_anywhere<Executor>
+          : runs_anywhere<HandlerExecutor> && sets_a_future<Handler>;
 
   static constexpr bool may_have_own_context =
       AsioOperations::has_context<HandlerExecutor> && !runs_anywhere<HandlerExecutor>;
@@ -276,10 +304,26 @@ class AsioOperation final
 
   template <class Completion>
   void post(Completion completion) {
-    if constexpr (may_have_own_context) {
+    if constexpr (gets_a_thread) {
+      return run_in_thread(std::move(completion));
+    } else if constexpr (may_have_own_context) {
       if (handler_context_) return post_to_handler(std::move(completion));
     }
     boost::asio::post(caller_->loop_work->get_executor(), std::move(completion));
+  }
+
+  /// Starts a thread, because a forked child does not have those of the system_executor. The loop
+  /// has work until the handler returns. It owns that work, because it may be destroyed earlier.
+  template <class Completion>
+  void run_in_thread(Completion completion) {
+    const std::lock_guard lock(loop_->mutex);  // the thread waits for it in take_caller()
+    auto& work = loop_->work[this];
+    std::thread([self = this->shared_from_this(), run = std::move(completion)] {
+      run();
+      const std::lock_guard ending(self->loop_->mutex);
+      self->loop_->work.erase(self.get());
+    }).detach();
+    work = std::move(caller_->loop_work);
   }
 
   /// The loop may end before the handler runs, so its work ends here.
@@ -412,8 +456,9 @@ auto initiation_of(const Executor& executor, LockRef lock, Results... failed) {
 /// lock, set LockOptions::mode.
 ///
 /// The operation is work for `executor`, which must run to complete it. The handler runs on its
-/// associated executor. `executor` need not run if that has another execution context, or for a
-/// plain `use_future`.
+/// associated executor. `executor` need not run if that has another execution context, or for
+/// `use_future`. A function in `use_future`, or a handler on the `system_executor`, runs in a
+/// thread of its own. The steps of `async_compose` stay on `executor` in both cases.
 ///
 /// Cancelling the operation ends it with Cancelled. After that, or after an error, the keys of a
 /// set that were acquired until then are freed in the background. If the execution context of

@@ -4,6 +4,7 @@
 #include <boost/asio/bind_cancellation_slot.hpp>
 #include <boost/asio/bind_executor.hpp>
 #include <boost/asio/cancellation_signal.hpp>
+#include <boost/asio/compose.hpp>
 #include <boost/asio/io_context.hpp>
 #include <boost/asio/strand.hpp>
 #include <boost/asio/system_executor.hpp>
@@ -168,15 +169,61 @@ TEST_F(AsioRules, AHandlerOfAnotherContextOutlivesTheLoopThatHasCompletedIt) {
 
 // Promise: the steps of a composed operation stay in the loop's thread, though their executor would
 // run them anywhere, as that of use_future does.
-TEST_F(AsioRules, AHandlerThatMayRunAnywhereRunsInTheLoop) {
-  std::promise<std::thread::id> thread;
+TEST_F(AsioRules, AStepOfAComposedOperationRunsInTheLoop) {
+  const auto thread_of_step = [&](auto token) {
+    std::thread::id thread;
+    const auto steps = [&](auto& self, const auto&... error) -> void {
+      if constexpr (sizeof...(error) == 0) {
+        mcl::async_lock(loop, lock, std::move(self));
+      } else {
+        thread = std::this_thread::get_id();
+        self.complete();
+      }
+    };
+    asio::async_compose<decltype(token), void()>(steps, token);
+    loop.restart();
+    loop.run();
+    lock.unlock();
+    return thread;
+  };
   holder.unlock();
+  EXPECT_EQ(thread_of_step(asio::use_future), std::this_thread::get_id());
+  EXPECT_EQ(thread_of_step([] {}), std::this_thread::get_id());
+}
+
+TEST_F(AsioRules, AnAdaptedFutureNeedsNoThreadInItsLoop) {
+  const auto completes = [&](auto token) {
+    return mcl::async_extend(loop, holder, token).wait_for(patience) == std::future_status::ready;
+  };
+  asio::cancellation_signal signal;
+  ASSERT_TRUE(completes(asio::use_future([](const std::exception_ptr&, bool) {})));
+  ASSERT_TRUE(completes(asio::use_future.rebind(std::allocator<int>())));
+  ASSERT_TRUE(completes(asio::bind_cancellation_slot(signal.slot(), asio::use_future)));
+}
+
+TEST_F(AsioRules, AHandlerOnTheSystemExecutorMayBlockAndDestroyItsIdleLoop) {
+  auto idle = std::make_unique<asio::io_context>();
+  const auto called = std::make_shared<std::promise<void>>();
+  mcl::async_lock(
+      *idle, lock,
+      asio::bind_executor(asio::system_executor(), [&, called](const std::exception_ptr&) {
+        mcl::async_release(*idle, lock, asio::use_future).get();
+        idle.reset();
+        called->set_value();
+      }));
+  holder.unlock();
+  EXPECT_EQ(called->get_future().wait_for(patience), std::future_status::ready);
+}
+
+TEST_F(AsioRules, ALoopRunsUntilAHandlerOnTheSystemExecutorHasReturned) {
+  bool had_work = false;
   mcl::async_lock(loop, lock,
                   asio::bind_executor(asio::system_executor(), [&](const std::exception_ptr&) {
-                    thread.set_value(std::this_thread::get_id());
+                    had_work = !loop.stopped();
                   }));
+  holder.unlock();
   loop.run();
-  EXPECT_EQ(thread.get_future().get(), std::this_thread::get_id());
+  EXPECT_TRUE(had_work);
 }
 
 class AsioRulesOfTwoLoops : public AsioRules, public testing::WithParamInterface<bool> {};
