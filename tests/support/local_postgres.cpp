@@ -20,6 +20,7 @@
 
 #include "support/child.hpp"
 #include "support/local_server.hpp"
+#include "support/reserved_port.hpp"
 
 namespace {
 
@@ -84,7 +85,7 @@ std::string LocalPostgres::log() const {
 
 pid_t LocalPostgres::run(const std::string& program, const std::string& arguments) const {
   std::istringstream stream(arguments);
-  std::vector<std::string> words{programs_ + program};
+  std::vector<std::string> words{fs::path(programs_) / program};  // or its absolute path
   for (std::string word; stream >> word;) words.push_back(word);
   std::vector<char*> argv;
   for (std::string& word : words) argv.push_back(word.data());
@@ -108,4 +109,29 @@ pid_t LocalPostgres::run(const std::string& program, const std::string& argument
   if (chdir(directory_.path().c_str()) != 0) _exit(125);
   execv(argv[0], argv.data());
   _exit(127);
+}
+
+LocalPgBouncer::LocalPgBouncer(const LocalPostgres& database, const std::string& settings)
+    : port_(std::to_string(reserve_port())) {
+  const std::string file = database.directory_.path() + "/pgbouncer.ini";
+  std::ofstream(file) << "[databases]\npostgres = user=test host=" << database.directory_.path()
+                      << "\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = " << port_
+                      << "\nunix_socket_dir =\nauth_type = any\n"
+                      << settings << '\n';
+  fs::permissions(file, fs::perms::others_read, fs::perm_options::add);
+  pid_ = database.run("/usr/sbin/pgbouncer", file);
+  const bool up =
+      pid_ > 0 && eventually([&] {
+        return ended_well(database.run("pg_isready", "-q -h 127.0.0.1 -d postgres -p " + port_));
+      });
+  if (!up) throw std::runtime_error("PgBouncer did not start: " + database.log());
+}
+
+LocalPgBouncer::~LocalPgBouncer() {
+  kill(pid_, SIGKILL);
+  waitpid(pid_, nullptr, 0);
+}
+
+std::string LocalPgBouncer::address() const {
+  return "host=127.0.0.1 port=" + port_ + " user=test dbname=postgres connect_timeout=10";
 }

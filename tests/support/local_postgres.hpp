@@ -27,7 +27,9 @@ class LocalPostgres {
   void start();
 
  private:
-  /// Starts a program of PostgreSQL in a child, as the user postgres if this process is root's.
+  friend class LocalPgBouncer;
+
+  /// Starts a program in a child, as the user postgres if this process is root's.
   [[nodiscard]] pid_t run(const std::string& program, const std::string& arguments) const;
 
   /// What the programs of PostgreSQL have written.
@@ -36,5 +38,22 @@ class LocalPostgres {
   const std::string arguments_;
   const TemporaryDirectory directory_;
   std::string programs_;
+  pid_t pid_ = -1;
+};
+
+/// A PgBouncer on the loopback, in front of a LocalPostgres.
+class LocalPgBouncer {
+ public:
+  /// `settings` are lines for the section [pgbouncer], such as "pool_mode = session".
+  LocalPgBouncer(const LocalPostgres& database, const std::string& settings);
+  ~LocalPgBouncer();
+  LocalPgBouncer(const LocalPgBouncer&) = delete;
+  LocalPgBouncer& operator=(const LocalPgBouncer&) = delete;
+
+  /// The connection string for libpq.
+  [[nodiscard]] std::string address() const;
+
+ private:
+  const std::string port_;
   pid_t pid_ = -1;
 };

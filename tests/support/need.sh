@@ -3,7 +3,7 @@
 # shellcheck disable=SC2034  # for scripts that source this
 build_packages="g++ cmake ninja-build pkg-config libmemcached-dev libfmt-dev libssl-dev"
 test_packages="memcached libgtest-dev libbenchmark-dev libsqlite3-dev sasl2-bin libsasl2-modules
-  postgresql libpqxx-dev libcli11-dev nlohmann-json3-dev zsh fish groff-base
+  postgresql pgbouncer libpqxx-dev libcli11-dev nlohmann-json3-dev zsh fish groff-base
   prometheus prometheus-cpp-dev codespell curl doxygen doxygen-awesome-css graphviz git mmdebstrap dpkg-dev locales openssl util-linux redis-server nutcracker iproute2 nftables"
 # 1.77 or later; Debian 12 has 1.74 by the plain name.
 # shellcheck disable=SC1091  # not a file of ours
