@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <chrono>
 #include <cstdint>
+#include <cstdio>
 #include <limits>
 #include <optional>
 #include <pqxx/pqxx>
@@ -13,6 +14,7 @@
 #include <string>
 #include <string_view>
 #include <system_error>
+#include <thread>
 #include <utility>
 
 #include "memcachedlock/detail/plain_text.hpp"
@@ -35,7 +37,8 @@ namespace memcachedlock {
 /// - It must lead to the primary. A standby has locks of its own, so an acquire there throws
 ///   pqxx::sql_error.
 /// - `idle_session_timeout` ends the session of an idle holder, and with it the lock.
-/// - A pooler must not share its session: PgBouncer needs `pool_mode = session`.
+/// - A pooler must not share its session: PgBouncer needs `pool_mode = session`. An acquire
+///   throws pqxx::sql_error if it sees a shared session, which it can't always do.
 /// - While a lock on it is held, it does not reconnect after the end of its session.
 /// - `connect_timeout` and `tcp_user_timeout` in its connection string limit the wait for a server
 ///   that does not answer.
@@ -56,20 +59,31 @@ class PostgresLock {
   /// Acquires the lock, and waits for it as long as necessary.
   ///
   /// The limits of the database apply: `lock_timeout` and `statement_timeout`.
-  /// @throws std::system_error if this object, or another one of the connection, holds the lock.
+  /// If this thread holds the key by another object of the connection, the locks nest: the key is
+  /// held until both are released.
+  /// @throws std::system_error if this object, or another thread on the connection, holds the lock.
   void lock() { lock({}); }
   /// Acquires the lock like lock(), but throws Cancelled once `stop` is requested.
   void lock(const std::stop_token& stop) {
-    if (is_held_on_connection()) refuse_to_wait_for_itself();
+    const auto outer = Connections::find(connection_, key_);
+    if (held_ || (outer && !is_of_this_thread(*outer))) refuse_to_wait_for_itself();
+    throw_if_cancelled(stop);
+    if (outer) return nest_in(*outer);
     acquire(stop, "SELECT pg_advisory_lock(hashtextextended($1, 0)) IS NOT NULL");
   }
 
   /// Acquires the lock if it is free. Returns false if another object or session has it.
+  ///
+  /// Under a nested lock() on the connection it nests too, because std::scoped_lock would otherwise
+  /// try for ever.
   /// @throws std::system_error if this object already holds the lock.
   [[nodiscard]] bool try_lock() {
     if (held_) refuse_to_wait_for_itself();
-    return !is_held_on_connection() &&
-           acquire({}, "SELECT pg_try_advisory_lock(hashtextextended($1, 0))");
+    const auto outer = Connections::find(connection_, key_);
+    if (!outer) return acquire({}, "SELECT pg_try_advisory_lock(hashtextextended($1, 0))");
+    const auto is_nested = [](const Hold& hold) { return hold.levels > 1; };
+    if (is_of_this_thread(*outer) && Connections::find_if(connection_, is_nested)) nest_in(*outer);
+    return held_;
   }
 
   /// Acquires the lock if that is possible within `limit`. Returns false otherwise.
@@ -106,21 +120,30 @@ class PostgresLock {
   /// lock.
   void unlock() noexcept {
     if (!std::exchange(held_, false)) return;
-    const bool in_transaction = release();
-    detail::LockedConnections::remove(connection_, key_, in_transaction);
+    const auto hold = Connections::find(connection_, key_);
+    const bool is_last = !hold || hold->levels == 1;
+    const bool in_transaction = is_last && release();
+    Connections::remove(connection_, key_, in_transaction);
   }
 
   /// Returns whether the lock is held. A broken connection is only noticed at its next statement.
   [[nodiscard]] bool owns_lock() const {
-    return held_ && connection_.is_open() && connection_.backendpid() == session_;
+    return held_ && connection_.is_open() && connection_.backendpid() == session_.announced;
   }
 
  private:
+  using Connections = detail::LockedConnections;
+  using Hold = Connections::Hold;
+
+  static constexpr const char* shared_session =
+      "memcachedlock: a pooler shares the session between its clients, so a PostgresLock can have "
+      "two holders or stay locked; set pool_mode = session, or use with_zlock";
+
   bool try_within(std::optional<std::chrono::nanoseconds> limit, const std::stop_token& stop) {
     using std::chrono::milliseconds;
     using Clock = std::chrono::steady_clock;
     throw_if_cancelled(stop);
-    if (is_held_on_connection()) return try_lock();
+    if (held_ || Connections::find(connection_, key_)) return try_lock();
     if (!limit) {
       lock(stop);
       return true;
@@ -134,7 +157,7 @@ class PostgresLock {
         // The setting ends with the statement.
         return acquire(stop,
                        "SELECT pg_advisory_lock(hashtextextended($1, 0)) IS NOT NULL"
-                       " FROM set_config('lock_timeout', $2, true)",
+                       " FROM set_config('lock_timeout', $3, true)",
                        std::to_string(std::min(left, longest).count()));
       } catch (const pqxx::sql_error& error) {
         constexpr std::string_view lock_not_available = "55P03";
@@ -148,13 +171,58 @@ class PostgresLock {
   template <class... Texts>
   bool acquire(const std::stop_token& stop, const std::string& select, const Texts&... texts) {
     throw_if_cancelled(stop);
-    detail::LockedConnections::prepare(connection_);
-    const std::string statement = select + " WHERE NOT pg_is_in_recovery()";
+    Connections::prepare(connection_);
+    session_ = {.announced = connection_.backendpid(), .backend = connection_.backendpid()};
+    const auto is_current = [&](const Hold& hold) {
+      return hold.session.announced == session_.announced;
+    };
+    if (const auto other = Connections::find_if(connection_, is_current)) session_ = other->session;
+    pqxx::result result = run_in_session(stop, select, texts...);
+    if (result[0]["acquired"].is_null() && !session_.is_pooled()) {
+      // The first statement behind a pooler only finds out which session the connection has.
+      session_ = {.announced = connection_.backendpid(), .backend = result[0]["backend"].as<int>()};
+      result = run_in_session(stop, select, texts...);
+    }
+    if (result[0]["acquired"].is_null()) refuse_shared_session();
+    if (result[0]["acquired"].as<bool>()) begin_hold();
+    return held_;
+  }
+
+  /// Shares the advisory lock of `outer`, after a check that its session is still there.
+  void nest_in(const Hold& outer) {
+    pqxx::nontransaction work(connection_);
+    const int backend = work.exec("SELECT pg_backend_pid()")[0][0].as<int>();
+    if (connection_.backendpid() != outer.session.announced) refuse_to_wait_for_itself();
+    if (backend != outer.session.backend) refuse_shared_session();
+    session_ = outer.session;
+    begin_hold();
+  }
+
+  void begin_hold() {
+    held_ = true;
+    Connections::add(connection_, key_, session_);
+  }
+
+  /// Returns a row with the columns `backend` and `acquired`. The latter is null, and `select` does
+  /// not run, in another session than `session_`, or if another client of a pooler has the lock
+  /// there.
+  template <class... Texts>
+  pqxx::result run_in_session(const std::stop_token& stop, const std::string& select,
+                              const Texts&... texts) {
+    std::string is_ours = "pg_backend_pid() = $2";
+    if (session_.is_pooled()) {
+      is_ours +=
+          " AND NOT EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND pid = $2"
+          " AND objsubid = 1 AND ((classid::int8 << 32) | objid::int8) = hashtextextended($1, 0))";
+    }
+    const std::string statement = "SELECT pg_backend_pid() AS backend, CASE WHEN " + is_ours +
+                                  " THEN (" + select +
+                                  ") END AS acquired WHERE NOT pg_is_in_recovery()";
     pqxx::result result;
     try {
       pqxx::nontransaction work(connection_);
       const detail::CancelOnStop cancel(connection_, stop);
-      result = detail::exec_params(work, statement, key_, texts...);
+      result = detail::exec_params(work, statement, key_, session_.backend, texts...);
     } catch (const pqxx::sql_error&) {
       // PostgreSQL may grant the lock and still end the statement by a timeout or a cancellation.
       release();
@@ -168,11 +236,7 @@ class PostgresLock {
           "primary; connect with target_session_attrs=read-write",
           statement, read_only_transaction);
     }
-    if (!result[0][0].as<bool>()) return false;
-    session_ = connection_.backendpid();
-    held_ = true;
-    detail::LockedConnections::add(connection_, key_);
-    return true;
+    return result;
   }
 
   /// Makes sure that the session does not have the lock, if necessary by ending the session.
@@ -182,10 +246,14 @@ class PostgresLock {
       pqxx::nontransaction work(connection_);
       if (connection_.is_open()) {
         // PostgreSQL would warn if the session does not have the lock.
-        detail::exec_params(work,
-                            "SELECT pg_advisory_unlock(hashtextextended($1, 0))"
-                            " FROM set_config('client_min_messages', 'error', true)",
-                            key_);
+        const pqxx::result result = detail::exec_params(
+            work,
+            "SELECT pg_advisory_unlock(hashtextextended($1, 0))"
+            " FROM set_config('client_min_messages', 'error', true) WHERE pg_backend_pid() = $2",
+            key_, session_.backend);
+        if (result.empty() && session_.is_pooled()) {
+          (void)std::fputs((std::string(shared_session) + '\n').c_str(), stderr);
+        }
       }
     } catch (const pqxx::usage_error&) {
       detail::close_session(connection_);
@@ -196,9 +264,12 @@ class PostgresLock {
     return false;
   }
 
-  /// PostgreSQL would grant the lock again to the session that has it.
-  [[nodiscard]] bool is_held_on_connection() const {
-    return held_ || detail::LockedConnections::has(connection_, key_);
+  static bool is_of_this_thread(const Hold& hold) {
+    return hold.thread == std::this_thread::get_id();
+  }
+  [[noreturn]] static void refuse_shared_session() {
+    constexpr const char* feature_not_supported = "0A000";
+    throw pqxx::sql_error(shared_session, "", feature_not_supported);
   }
   void throw_if_cancelled(const std::stop_token& stop) const {
     if (stop.stop_requested()) throw Cancelled("\"" + key_ + "\": the wait was cancelled", key_);
@@ -210,7 +281,7 @@ class PostgresLock {
 
   pqxx::connection& connection_;
   const std::string key_;
-  int session_ = 0;
+  detail::PostgresSession session_;
   bool held_ = false;
 };
 

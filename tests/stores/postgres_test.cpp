@@ -823,10 +823,151 @@ TEST_F(Postgres, PostgresLocksOfOneConnectionExcludeEachOther) {
   first.lock();
   ASSERT_FALSE(second.try_lock());
   EXPECT_FALSE(second.try_lock_for(24h));
-  EXPECT_THROW(second.lock(), std::system_error);
+  std::thread([&] { EXPECT_THROW(second.lock(), std::system_error); }).join();
   EXPECT_TRUE(first.owns_lock());
   first.unlock();
   EXPECT_TRUE(second.try_lock());
+}
+
+TEST_F(Postgres, NestedPostgresLocksHoldTheKeyUntilTheLastUnlock) {
+  pqxx::connection connection(database->address());
+  pqxx::connection other(database->address());
+  mcl::PostgresLock outer(connection, "job");
+  mcl::PostgresLock inner(connection, "job");
+  for (const auto& [first, last] : {std::pair(&inner, &outer), std::pair(&outer, &inner)}) {
+    outer.lock();
+    inner.lock();
+    first->unlock();
+    EXPECT_TRUE(last->owns_lock());
+    EXPECT_FALSE(mcl::PostgresLock(other, "job").try_lock());
+    last->unlock();
+    EXPECT_TRUE(mcl::PostgresLock(other, "job").try_lock());
+  }
+}
+
+TEST_F(Postgres, NestedPostgresLocksWorkInAScopedLock) {
+  pqxx::connection connection(database->address());
+  const auto with_both = [&](const auto& function) {
+    mcl::PostgresLock from(connection, "from");
+    mcl::PostgresLock to(connection, "to");
+    const std::scoped_lock both(from, to);
+    function();
+  };
+  with_both([&] { with_both([&] { add_one(connection); }); });
+  EXPECT_EQ(value(), 1);
+}
+
+TEST_F(Postgres, ANestedPostgresLockThatFailsLeavesTheOuterHold) {
+  run("CREATE SCHEMA failing; CREATE FUNCTION failing.pg_backend_pid() RETURNS int AS"
+      " $$BEGIN RAISE SQLSTATE '57014'; END$$ LANGUAGE plpgsql");
+  pqxx::connection connection(database->address());
+  pqxx::connection other(database->address());
+  mcl::PostgresLock outer(connection, "job");
+  outer.lock();
+  pqxx::nontransaction(connection).exec("SET search_path = failing, pg_catalog");
+  EXPECT_THROW(mcl::PostgresLock(connection, "job").lock(), pqxx::sql_error);
+  pqxx::nontransaction(connection).exec("RESET search_path");
+  EXPECT_TRUE(outer.owns_lock());
+  EXPECT_FALSE(mcl::PostgresLock(other, "job").try_lock());
+}
+
+TEST_F(Postgres, ANestedPostgresLockNoticesTheEndOfTheSession) {
+  pqxx::connection connection(database->address());
+  pqxx::connection other(database->address());
+  mcl::PostgresLock outer(connection, "job");
+  outer.lock();
+  run("SELECT pg_terminate_backend(" + std::to_string(connection.backendpid()) + ")");
+  ASSERT_TRUE(mcl::PostgresLock(other, "job").try_lock_for(60s));
+  EXPECT_THROW(mcl::PostgresLock(connection, "job").lock(), pqxx::failure);
+}
+
+TEST_F(Postgres, APostgresLockWorksBehindAPoolerInSessionMode) {
+  const LocalPgBouncer pooler(*database, "pool_mode = session");
+  for (int round = 0; round < 2; ++round) {  // the second one gets used sessions
+    pqxx::connection one(pooler.address());
+    pqxx::connection two(pooler.address());
+    mcl::PostgresLock lock(one, "job");
+    lock.lock();
+    mcl::PostgresLock(one, "job").lock();
+    EXPECT_TRUE(mcl::PostgresLock(one, "another").try_lock());
+    EXPECT_TRUE(lock.owns_lock());
+    EXPECT_FALSE(mcl::PostgresLock(two, "job").try_lock_for(50ms));
+    lock.unlock();
+    EXPECT_TRUE(mcl::PostgresLock(two, "job").try_lock());
+  }
+}
+
+/// PostgresLock behind a PgBouncer whose clients share sessions. The parameter is its pool_mode.
+class SharedSessions : public Postgres, public testing::WithParamInterface<std::string> {
+ protected:
+  SharedSessions() {
+    EXPECT_TRUE(eventually([&] { return advisory_locks() == 0; }));
+  }
+
+  int advisory_locks() {
+    pqxx::nontransaction work(direct);
+    return work.exec("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'")[0][0].as<int>();
+  }
+
+  /// Calls `function` while another client occupies the only session, so the pooler opens a second.
+  void in_second_session(const auto& function) {
+    const int before = advisory_locks();
+    pqxx::nontransaction(direct).exec("SELECT pg_advisory_lock(1)");
+    const std::jthread blocked(
+        [&] { pqxx::nontransaction(two).exec("SELECT pg_advisory_xact_lock(1)"); });
+    EXPECT_TRUE(eventually([&] { return advisory_locks() == before + 2; }));
+    EXPECT_NO_THROW(function());
+    pqxx::nontransaction(direct).exec("SELECT pg_advisory_unlock(1)");
+  }
+
+  static void expect_refusal(const auto& acquire) {
+    try {
+      acquire();
+      ADD_FAILURE() << "not refused";
+    } catch (const pqxx::sql_error& error) {
+      for (const char* const word : {"pooler", "pool_mode = session", "with_zlock"}) {
+        EXPECT_NE(std::string(error.what()).find(word), std::string::npos) << error.what();
+      }
+    }
+  }
+
+  LocalPgBouncer pooler{*database, "server_round_robin = 1\npool_mode = " + GetParam()};
+  pqxx::connection direct{database->address()};
+  pqxx::connection one{pooler.address()};
+  pqxx::connection two{pooler.address()};
+};
+INSTANTIATE_TEST_SUITE_P(Postgres, SharedSessions, testing::Values("transaction", "statement"));
+
+TEST_P(SharedSessions, ASecondHolderIsRefused) {
+  for (const char* const name : {"a", "b", "c", "d", "job"}) {  // with hashes of either sign
+    mcl::PostgresLock lock(one, name);
+    lock.lock();
+    expect_refusal([&] { mcl::PostgresLock(two, name).lock(); });
+    expect_refusal([&] { (void)mcl::PostgresLock(two, name).try_lock(); });
+    expect_refusal([&] { (void)mcl::PostgresLock(two, name).try_lock_for(1s); });
+    EXPECT_EQ(advisory_locks(), 1);
+    lock.unlock();
+    EXPECT_EQ(advisory_locks(), 0);
+  }
+}
+
+TEST_P(SharedSessions, AChangeOfSessionInAnAcquireIsRefused) {
+  in_second_session([&] { pqxx::nontransaction(one).exec("SELECT 1"); });
+  expect_refusal([&] { mcl::PostgresLock(one, "job").lock(); });
+  EXPECT_EQ(advisory_locks(), 0);
+}
+
+TEST_P(SharedSessions, AChangeOfSessionUnderALockIsReported) {
+  mcl::PostgresLock lock(one, "job");
+  lock.lock();
+  in_second_session([&] {
+    expect_refusal([&] { mcl::PostgresLock(one, "another").lock(); });
+    expect_refusal([&] { mcl::PostgresLock(one, "job").lock(); });
+    testing::internal::CaptureStderr();
+    lock.unlock();
+    EXPECT_NE(testing::internal::GetCapturedStderr().find("with_zlock"), std::string::npos);
+  });
+  EXPECT_EQ(advisory_locks(), 1);
 }
 
 TEST_F(Postgres, UnlockingInATransactionClosesTheConnection) {

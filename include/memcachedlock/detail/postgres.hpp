@@ -7,8 +7,8 @@
 #include <condition_variable>
 #include <map>
 #include <mutex>
+#include <optional>
 #include <pqxx/pqxx>
-#include <set>
 #include <stop_token>
 #include <string>
 #include <thread>
@@ -62,20 +62,49 @@ void connect_again([[maybe_unused]] Connection& connection) {
 }
 #pragma GCC diagnostic pop
 
+/// The process ids of a session. They differ behind a pooler, which makes up the one for its
+/// client.
+struct PostgresSession {
+  int announced = 0;  ///< as the connection has learned it at its start
+  int backend = 0;    ///< as a statement sees it
+
+  [[nodiscard]] bool is_pooled() const { return announced != backend; }
+};
+
 /// The keys that are locked on each connection of the process. While a connection has any, it does
 /// not reconnect. After the last one it can be used again, even if its session has ended meanwhile.
 /// Thread safe.
 class LockedConnections {
  public:
-  static void add(pqxx::connection& connection, const std::string& key) {
+  /// One advisory lock of a session.
+  struct Hold {
+    PostgresSession session;
+    std::thread::id thread = std::this_thread::get_id();
+    int levels = 0;  ///< the number of nested objects that share it
+  };
+
+  static void add(pqxx::connection& connection, const std::string& key, PostgresSession session) {
     const std::lock_guard lock(mutex);
-    keys[&connection].insert(key);
+    ++keys[&connection].try_emplace(key, Hold{.session = session}).first->second.levels;
     set_reconnect(connection, Reconnect::forbidden);
   }
-  [[nodiscard]] static bool has(pqxx::connection& connection, const std::string& key) {
+  [[nodiscard]] static std::optional<Hold> find(pqxx::connection& connection,
+                                                const std::string& key) {
     const std::lock_guard lock(mutex);
     const auto found = keys.find(&connection);
-    return found != keys.end() && found->second.contains(key);
+    if (found == keys.end() || !found->second.contains(key)) return std::nullopt;
+    return found->second.at(key);
+  }
+  template <class Predicate>
+  [[nodiscard]] static std::optional<Hold> find_if(pqxx::connection& connection,
+                                                   const Predicate& matches) {
+    const std::lock_guard lock(mutex);
+    const auto found = keys.find(&connection);
+    if (found == keys.end()) return std::nullopt;
+    for (const auto& [key, hold] : found->second) {
+      if (matches(hold)) return hold;
+    }
+    return std::nullopt;
   }
   /// Reconnects if the session has ended, unless the connection has locks.
   static void prepare(pqxx::connection& connection) {
@@ -87,7 +116,8 @@ class LockedConnections {
     const std::lock_guard lock(mutex);
     const auto found = keys.find(&connection);
     if (found == keys.end()) return;
-    found->second.erase(key);
+    const auto hold = found->second.find(key);
+    if (hold != found->second.end() && --hold->second.levels == 0) found->second.erase(hold);
     if (!found->second.empty()) return;
     keys.erase(found);
     if (for_good) return;
@@ -99,7 +129,7 @@ class LockedConnections {
 
  private:
   static inline std::mutex mutex;
-  static inline std::map<pqxx::connection*, std::set<std::string>> keys;
+  static inline std::map<pqxx::connection*, std::map<std::string, Hold>> keys;
 };
 
 /// Cancels the statement that runs on a connection while this object lives, once `stop` is
