@@ -22,6 +22,7 @@
 #include <thread>
 
 #include "memcachedlock/asio.hpp"
+#include "memcachedlock/memcachedlock.hpp"
 #include "support/child.hpp"
 #include "support/local_server.hpp"
 #include "support/patient_client.hpp"
