@@ -165,7 +165,7 @@ class MEMCACHEDLOCK_EXPORT BasicLock {
   /// Releases the lock. Does not throw: errors are reported to the observer.
   ///
   /// It may return before the server has released the lock. Use release() if the lock must be free
-  /// at once, for example before `_exit()` or `exec()`.
+  /// at once.
   void unlock() noexcept;
   /// Releases the lock, whatever its mode: the same as unlock().
   void unlock_shared() noexcept { unlock(); }
