@@ -61,10 +61,9 @@ struct ClientOptions {
   /// memcached does not answer, each call waits that long, and then runs without the lock.
   std::chrono::milliseconds operation_timeout{1'000};
   /// Shortest time without new locks after a restart of a server. From 0 to 30 days. RestartGuard
-  /// says which clients wait. They wait for the longest lease that they know of, and at least for
-  /// this time, as other clients may have longer leases. Set it to the longest lease that any
-  /// client uses. It also limits the pause at a server that has just started, so 0 switches that
-  /// off.
+  /// says which acquires wait. They wait for this time, or for their own lease if that is longer.
+  /// If one key is locked with different leases, set it to the longest of them. It also limits the
+  /// pause after a restart, so 0 switches that off.
   std::chrono::milliseconds restart_window{30'000};
   /// Prefix of all keys in memcached. Printable ASCII without spaces and `^`, up to 64 bytes.
   /// Clients with different prefixes do not share locks.

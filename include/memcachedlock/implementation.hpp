@@ -48,6 +48,8 @@
 #include "../../src/net/tls_session.cpp"
 #include "../../src/server/connection.cpp"
 #include "../../src/server/connection_pool.cpp"
+#include "../../src/server/first_contact.cpp"
+#include "../../src/server/handshakes.cpp"
 #include "../../src/server/health.cpp"
 #include "../../src/server/memos.cpp"
 #include "../../src/server/request_deadline.cpp"

@@ -51,25 +51,32 @@ class MEMCACHEDLOCK_EXPORT OwnerId {
 
 /// What an acquire does if memcached can't be used.
 enum class OnUnavailable {
-  fail,    ///< Throws Unavailable or ServerError.
-  proceed  ///< Continues without the lock, and notifies the observer.
+  fail,     ///< Throws Unavailable or ServerError.
+  proceed,  ///< Continues without the lock, and notifies the observer.
+  /// Tries again until the acquire's own limit or its cancellation, and throws Unavailable only if
+  /// the server is still away at that limit. A ServerError is thrown at once.
+  retry
 };
 
 /// Which clients get no new lock for a time after a restart of memcached.
 ///
-/// memcached forgets all locks when it restarts, but their holders may still work. So lock() waits,
-/// and try_lock() returns false, until the earlier leases have ended. That takes at least 30 s by
-/// default (ClientOptions::restart_window), from the first use of the restarted server. A flush of
-/// memcached counts as a restart.
+/// memcached forgets all locks when it restarts or is flushed, but their holders may still work.
+/// Running holders write their locks again at once. So that they come first, all other clients
+/// pause for up to 1.5 s. The pause does not count towards any time limit, so even try_lock() sits
+/// it out.
 ///
-/// Holders write their locks again at once. So that they come first, all other clients pause for up
-/// to 1.5 s at a memcached that has just started. The pause does not count towards any time limit,
-/// so even try_lock() sits it out.
+/// The guard also protects holders that are paused or cut off. Under it, lock() waits and
+/// try_lock() returns false. It lasts for the longer of ClientOptions::restart_window and the
+/// acquire's own lease, from the first use of the restarted server.
 enum class RestartGuard {
   known,   ///< Clients that had used the server.
-  strict,  ///< All clients. It also protects holders that are paused or cut off.
-  off  ///< No clients, and no pause. A restart loses the lock. Choose it if a store protects its
-       ///< data itself.
+  strict,  ///< All clients. A lock with LockOptions::majority always has this guard.
+  /// No clients, and no pause. A restart loses the lock. Choose it if a store protects its data
+  /// itself.
+  off,
+  /// No clients, but all of them pause, and running holders keep their locks. Choose it if a store
+  /// checks the fencing token.
+  pause
 };
 
 /// Whether a lock can have several holders.
@@ -120,11 +127,12 @@ struct LockOptions {
   /// An exclusive lock with 1 slot may be mixed with any number: it takes all slots. Fencing tokens
   /// of slots have no order.
   int slots = 1;
-  /// Minimum lock time, from 0 to `timeout`. A release that comes earlier keeps the key locked
-  /// until then, for its owner, too. Use it with try_lock() so that a short job runs once, although
-  /// several hosts start it at slightly different times. If the process ends meanwhile, the key is
-  /// free up to 5 s later. It can't be combined with OwnerId::named(). If an owner enters an RLock
-  /// several times, the first acquire decides.
+  /// Minimum lock time, from 0 to 30 days less 2 s. A release that comes earlier keeps the key
+  /// locked until then, for its owner, too. Use it with try_lock() so that a short job runs once,
+  /// although several hosts start it at slightly different times. If the process ends meanwhile,
+  /// the key is free up to 5 s later. A holder that dies before its release keeps the key only for
+  /// its lease. A move of the server list ends what lies beyond the lease. It can't be combined
+  /// with OwnerId::named(). If an owner enters an RLock several times, the first acquire decides.
   std::chrono::milliseconds at_least{0};
   /// Longest wait of lock(), with_lock() and with_rlock(), which then throw TimedOut. 0: no limit.
   /// For a deadline use try_lock_until(), because the time that is left may be rounded to 0.

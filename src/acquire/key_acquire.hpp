@@ -45,7 +45,7 @@ class KeyAcquire : public Operation {
   /// After the last step: the level, which the caller must leave unless its kind is `none`.
   [[nodiscard]] const KeyLevel& result() const noexcept { return result_; }
   [[nodiscard]] bool is_contended() const noexcept { return is_contended_; }
-  /// After a restart of a server: until when the acquire can't go on, because older leases may run.
+  /// Returns until when the acquire can't go on, because its server has restarted or is away.
   [[nodiscard]] std::optional<Clock::time_point> guarded_until() const {
     return guarded_until_ > Clock::now() ? std::optional(guarded_until_) : std::nullopt;
   }

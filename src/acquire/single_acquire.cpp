@@ -62,6 +62,7 @@ SingleAcquire::SingleAcquire(const SharedSpec& spec, const OwnerId& owner, Wait&
 
 SingleAcquire::~SingleAcquire() {
   (void)notice_fork();
+  if (outage_) SingleAcquire::abandon();
   at_homes_.give_up_first_home();
   if (const auto queue_entry = leave_local_queue()) remove_queue_entry(*queue_entry);
 }
@@ -82,7 +83,7 @@ void SingleAcquire::forget_parent() noexcept {
 }
 
 bool SingleAcquire::uses_local_queue() const {
-  return wait().how != Waiting::nothing && !spec().has_common_owner();
+  return wait().how != Waiting::nothing && !spec().has_common_owner() && !has_retried_;
 }
 
 Contender* SingleAcquire::contender_to_prefetch() {
@@ -138,6 +139,10 @@ std::optional<Clock::time_point> SingleAcquire::take_turn(bool cancelled) {
   if (is_early && !wait().is_over()) return wait().next_check(poll_at_);
   if (is_my_turn() && attempt(nullptr) == Step::done) return std::nullopt;
   if (!continues_ && wait().is_over()) {
+    if (outage_) {
+      notify_given_up(GiveUp::unavailable);
+      std::rethrow_exception(outage_);
+    }
     at_homes_.give_up_first_home();
     at_homes_.limit_grants();
     notify_given_up(GiveUp::timed_out);
@@ -168,7 +173,9 @@ bool SingleAcquire::is_my_turn() {
 
 SingleAcquire::Step SingleAcquire::attempt(HandedOverLock* given) {
   try {
-    return try_acquire(given);
+    const Step step = try_acquire(given);
+    outage_ = nullptr;
+    return step;
   } catch (const Error& error) {
     at_homes_.give_up_first_home();
     if (is_a<SlotsDiffer>(error) || is_a<WouldDeadlock>(error))
@@ -178,9 +185,10 @@ SingleAcquire::Step SingleAcquire::attempt(HandedOverLock* given) {
     Event event;
     event.kind = lists_differ ? EventKind::servers_differ : EventKind::unavailable;
     event.detail = error.what();
-    lock_at().notify(event);
+    if (!outage_ || !spec().retries(error)) lock_at().notify(event);
+    if (spec().retries(error)) return retry_later();
     // OnUnavailable::proceed is for outages, not for a wrong configuration.
-    if (lists_differ || spec().options.on_unavailable == OnUnavailable::fail) {
+    if (lists_differ || spec().options.on_unavailable != OnUnavailable::proceed) {
       notify_given_up(GiveUp::unavailable);
       throw;
     }
@@ -253,6 +261,18 @@ SingleAcquire::Step SingleAcquire::act_on(AcquireAtHomes::Result result) {
   return back_off(std::get<Contender::Contended>(result).contention);
 }
 
+/// The acquire leaves the local queue, because the threads behind it may not want to wait for the
+/// server. It keeps its entry in the record.
+SingleAcquire::Step SingleAcquire::retry_later() {
+  outage_ = std::current_exception();
+  has_retried_ = true;
+  if (const auto unused = leave_local_queue())
+    schedule_removal(unused->lock, unused->acquisition_id, WasStored::yes);
+  poll_at_ = Clock::now() + retry_backoff + random_time_below(2 * retry_backoff);
+  set_guarded_until(poll_at_);
+  return Step::wait;
+}
+
 SingleAcquire::Step SingleAcquire::pause_for(Clock::duration time) {
   poll_at_ = Clock::now() + time;
   if (waiter_) waiter_->poll_after(time);
@@ -270,7 +290,7 @@ SingleAcquire::Step SingleAcquire::back_off(const Contention& contention) {
 std::optional<QueueEntry> SingleAcquire::leave_local_queue() noexcept {
   if (!waiter_) return std::nullopt;
   using Outcome = LocalQueue::Waiter::Outcome;
-  auto left = waiter_->dequeue(at_homes_.detach_queue_entry(),
+  auto left = waiter_->dequeue(has_retried_ ? std::nullopt : at_homes_.detach_queue_entry(),
                                result().is_locked() ? Outcome::acquired : Outcome::gave_up);
   waiter_.reset();
   if (left.unused) schedule_removal(left.unused->lock, left.unused->acquisition_id, WasStored::yes);

@@ -47,6 +47,8 @@ class SingleAcquire final : public KeyAcquire {
   Step attempt(HandedOverLock* given);
   Step try_acquire(HandedOverLock* given);
   Step act_on(AcquireAtHomes::Result result);
+  /// To be called while Unavailable is handled, for OnUnavailable::retry.
+  Step retry_later();
   Step pause_for(Clock::duration time);
   Step back_off(const Contention& contention);
   /// Returns the entry in the queue, if no other thread takes it over.
@@ -58,6 +60,8 @@ class SingleAcquire final : public KeyAcquire {
   Backoff backoff_;
   bool continues_ = false;  // the next step is due at once, perhaps in another thread
   bool has_asked_ = false;
+  bool has_retried_ = false;
+  std::exception_ptr outage_;          // the error of the last attempt, if another one is to follow
   Clock::time_point poll_at_{};        // outside the local queue
   Clock::time_point due_ = started();  // when the next step is due
 };

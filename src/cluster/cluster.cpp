@@ -53,11 +53,18 @@ Admission Cluster::admit(Server& server, const Key& key, const Snapshot& snapsho
                          milliseconds lease, RestartGuard guard) {
   const bool is_current = is_item_current(server, snapshot.server_item, snapshot.start, lease);
   auto item = is_current ? snapshot.server_item->item : nullptr;
-  try {
-    if (!item) item = agree_on_item(server, key, snapshot, lease);
-  } catch (const ServersDiffer& error) {
-    if (!settle_names(lists_, error, key)) throw;
-    item = agree_on_item(server, key, {}, lease);
+  const auto agree = [&] {
+    try {
+      item = agree_on_item(server, key, snapshot, lease);
+    } catch (const ServersDiffer& error) {
+      if (!settle_names(lists_, error, key)) throw;
+      item = agree_on_item(server, key, {}, lease);
+    }
+  };
+  if (!item) {
+    const bool is_known = is_confirmed(snapshot.server_item) &&
+                          id_of(snapshot.server_item) == server.restart_tracker().id();
+    is_known ? agree() : server.first_contact().run(key.text(), agree);
   }
   Admission admission = decide(server, key, lease, guard);
   admission.item = std::move(item);
@@ -144,15 +151,14 @@ void Cluster::report_restart(Server& server, const Key& key, milliseconds guard)
 Admission Cluster::decide(Server& server, const Key& key, milliseconds lease, RestartGuard guard) {
   check_name(lists_, server, key);
   RestartTracker& tracker = server.restart_tracker();
-  RestartTracker::Evidence evidence;
-  Admission admission = tracker.decide(guard, lease, Clock::now(), evidence);
+  Admission admission = tracker.decide(guard, lease, Clock::now());
   if (admission.open || admission.is_pause) return admission;
-  const std::uint64_t id = tracker.id();
-  evidence.time = server.time(key);
-  admission = tracker.decide(guard, lease, Clock::now(), evidence);
-  if (admission.open || admission.is_pause) return admission;
-  evidence.earlier_lease = earlier_lease(server, key.text(), id);
-  return id == tracker.id() ? tracker.decide(guard, lease, Clock::now(), evidence) : admission;
+  (void)server.time(key);
+  admission = tracker.decide(guard, lease, Clock::now());
+  if (admission.open || lease <= options_.restart_window) return admission;
+  const std::uint64_t id = admission.memory.item_id;
+  const auto earlier = earlier_lease(server, key.text(), id);
+  return id == tracker.id() ? tracker.decide(guard, lease, Clock::now(), earlier) : admission;
 }
 
 bool Cluster::is_item_current(Server& server, const std::optional<SeenItem>& seen,

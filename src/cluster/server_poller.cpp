@@ -115,8 +115,7 @@ void poll_servers(const std::shared_ptr<Cluster>& cluster, milliseconds lease) n
 void poll_restarted_server(const std::shared_ptr<Cluster>& cluster, Server& server) noexcept {
   try {
     // The first client makes the item, with several connections. The others need not try that too.
-    const milliseconds pause(random_bits() %
-                             static_cast<std::uint64_t>(shortest_poll_interval.count()));
+    const milliseconds pause = random_time_below(shortest_poll_interval);
     server.acquiring().schedule(std::make_shared<SinglePoll>(cluster, server), poll_after(pause));
   } catch (const std::exception&) {  // no thread or memory: the next request makes the item
   }

@@ -163,7 +163,12 @@ template <class F>
 Contender::Attempt Contender::attempt(const F& part) {
   try {
     return part();
-  } catch (...) {
+  } catch (const std::exception& error) {
+    if (is_in_record_ && spec().retries(error)) {
+      has_unanswered_request_ = true;
+      adopt_queue_entry(writer_.take_acquisition_id());
+      throw;
+    }
     if (is_in_record_ || writer_.may_have_stored())
       schedule_removal(lock_at(), writer_.acquisition_id());
     forget();
@@ -179,8 +184,11 @@ Contender::Attempt Contender::try_acquire(Queueing queueing) {
   }
   const Admission before =
       spec().cluster->prepare(lock_at().server(), spec().key, spec().options.timeout, guard_);
-  if (!before.open) return Guarded{before.retry_at, before.is_pause};
-  writer_.note_open_in(before.start);
+  if (!before.open) {
+    dequeue_async();
+    return Guarded{before.retry_at, before.is_pause};
+  }
+  writer_.note_open_in(before.memory);
   return attempt([&]() -> Attempt {
     if (auto answer = std::exchange(answer_, std::nullopt)) return act_on(std::move(answer->reply));
     if (const auto grant = wait_.take_grant()) return accept(*grant);
@@ -211,7 +219,7 @@ Contender::Attempt Contender::receive(Handoff handoff) {
   // Nothing may throw until the writer knows the entry, because only then can it be removed.
   writer_.take_over(std::move(handoff.acquisition_id),
                     {handoff.started, handoff.end, 0, handoff.with_expiry});
-  writer_.note_open_in(handoff.snapshot.start);
+  writer_.note_open_in(ServerMemory::of(handoff.snapshot));
   is_in_record_ = true;
   cohort_ = handoff.cohort;
   return attempt([&] {
@@ -241,18 +249,39 @@ Record Contender::read(Reply& reply) {
   return *std::move(found);
 }
 
-/// The acquire must not write an entry during the restart guard, not even for a moment. A holder
-/// from before the restart would take it for a new holder, and give its lock up.
-std::optional<Contender::Guarded> Contender::find_guard(const Snapshot& snapshot) {
-  if (snapshot.start == writer_.open_in()) return std::nullopt;
-  const Admission now = lock_at().admit(snapshot, guard_);
-  if (!now.open) {
-    if (!snapshot.lock) forget();
-    dequeue_async();  // the server may have kept its memory
-    return Guarded{now.retry_at, now.is_pause};
+/// The acquire must have no entry during the restart guard or the pause. A holder from before would
+/// take it for a new holder, and give its lock up. A flush shows only after the entry was written,
+/// so its removal comes before all other requests.
+std::optional<Contender::Guarded> Contender::find_guard(Reply& reply) {
+  for (int tries = 0; tries < max_tries; ++tries) {
+    // A queue that has gone may mean a flush.
+    if (is_in_record_ && !reply.snapshot.lock && !reply.snapshot.includes_server_item)
+      reply = writer_.read_with_server_item();
+    const Snapshot& snapshot = reply.snapshot;
+    const bool is_new_epoch = guard_ != RestartGuard::off && snapshot.includes_server_item &&
+                              !writer_.open_in().is_proven_by(snapshot);
+    if (!is_new_epoch && snapshot.start == writer_.open_in().start) return std::nullopt;
+    if (is_new_epoch) withdraw(reply);
+    const Admission now = lock_at().admit(snapshot, guard_);
+    if (!now.open) {
+      if (!snapshot.lock) forget();
+      dequeue_async();  // the server may have kept its memory
+      return Guarded{now.retry_at, now.is_pause};
+    }
+    writer_.note_open_in(now.memory);
+    if (!is_new_epoch) return std::nullopt;
+    reply = writer_.read_with_server_item();
   }
-  writer_.note_open_in(now.start);
-  return std::nullopt;
+  lock_at().server().raise_full(spec().key);
+}
+
+void Contender::withdraw(Reply& reply) {
+  is_in_record_ = false;  // after an error, the entry must not be kept
+  if (const std::optional<Item>& item = reply.snapshot.lock) {
+    if (Record found = read(reply); found.includes(writer_.acquisition_id()))
+      remove_entry(lock_at().server(), spec().key, writer_.acquisition_id(), found, item->cas);
+  }
+  new_acquisition_id();
 }
 
 Contender::Attempt Contender::act_on(Reply reply) {
@@ -261,7 +290,7 @@ Contender::Attempt Contender::act_on(Reply reply) {
   int refreshes = 0;
   bool has_removed = false;
   for (int tries = 0; tries < max_patient_tries; ++tries) {
-    if (const auto guarded = find_guard(reply.snapshot)) return *guarded;
+    if (const auto guarded = find_guard(reply)) return *guarded;
     const std::string& acquisition_id = writer_.acquisition_id();
     if (!reply.snapshot.lock) {  // deleted between our two commands, or the server keeps nothing
       new_acquisition_id();
@@ -317,6 +346,7 @@ Contender::Attempt Contender::act_on(Reply reply) {
       case Action::dequeue: {
         std::string word;
         append_leave_word(word, acquisition_id);
+        is_in_record_ = false;  // after an error, the entry must not be kept
         reply = writer_.append(std::move(word));
         new_acquisition_id();
         has_removed = true;  // waiters behind it may hold the lock now
@@ -424,7 +454,7 @@ std::optional<Reply> Contender::complete(const Record& found, const Snapshot& sn
   if (!own.fence) {
     if (!snapshot.includes_server_item) return writer_.read_with_server_item();
     const Admission now = lock_at().admit(snapshot, RestartGuard::off);
-    if (now.start != snapshot.start) {
+    if (now.memory.start != snapshot.start) {
       throw Unavailable(
           fmt::format("{} was restarted during a request; try again", lock_at().server().name()),
           spec().key.text(), lock_at().server().name());
@@ -462,8 +492,9 @@ Contender::Attempt Contender::accept(const Grant& grant) {
   // A holder that renews counts on a long lease, which must not depend on a background thread that
   // gets processor time within the grace. The replicas of a majority may be renewed later.
   const bool is_renewed = spec().options.renew || spec().options.majority;
-  if (!lease || is_renewed || homes_.first() || homes_.needs_other_server(*wait_.item()) ||
-      lock_request().owner.is_named() || !can_renew(lock_at())) {
+  if (!lease || is_renewed || has_unanswered_request_ || homes_.first() ||
+      homes_.needs_other_server(*wait_.item()) || lock_request().owner.is_named() ||
+      !can_renew(lock_at())) {
     return act_on(writer_.extend(*own, spec().options.timeout));
   }
   if (!grant.alone) {  // one entry represents all others, which may wait or hold
@@ -477,7 +508,7 @@ Contender::Attempt Contender::accept(const Grant& grant) {
 bool Contender::note_grant(const Admission& now) {
   if (!now.needs_memo) return true;
   Server& server = lock_at().server();
-  if (!note_granted(server, spec().key.text(), now.start)) return false;
+  if (!note_granted(server, spec().key.text(), now.memory.start)) return false;
   server.restart_tracker().note_grant(now.item->id);
   return true;
 }
@@ -491,7 +522,7 @@ Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found
   if (cohort_.passes == 0) cohort_.since = confirmed ? started : Clock::now();
   const Admission now = lock_at().admit(snapshot, guard_);
   // If the server was restarted after the read, the record is gone.
-  const bool is_gone = now.start != snapshot.start || (now.open && !note_grant(now));
+  const bool is_gone = now.memory.start != snapshot.start || (now.open && !note_grant(now));
   const Placement placement = homes_.placement(*now.item);
   const std::uint64_t epoch = homes_.epoch(now);
   Granted granted{.lock = lock_at(),
@@ -499,7 +530,7 @@ Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found
                   .record = std::move(found),
                   .cas = snapshot.lock->cas,
                   .home = Home(lock_at().server(), now.item),
-                  .start = now.start,
+                  .start = now.memory.start,
                   .epoch = epoch,
                   .started = started,
                   .lease = lease,
@@ -570,7 +601,7 @@ bool Contender::prefetch(Server& server, std::span<Contender* const> all) noexce
         const Admission before =
             spec.cluster->prepare(server, spec.key, spec.options.timeout, one->guard_);
         if (!before.open || one->is_in_record_) continue;
-        one->writer_.note_open_in(before.start);
+        one->writer_.note_open_in(before.memory);
         if (one->writer_.acquisition_id().empty()) one->writer_.new_acquisition_id();
         requests.push_back(one->writer_.prepare_add());
         senders.push_back(one);

@@ -118,13 +118,17 @@ class Contender {
     std::exception_ptr error = {};
   };
 
-  /// Runs `part`. After an error, removes what it may have written.
+  /// Runs `part`. After an error, removes what it may have written, unless the acquire
+  /// keeps its place in the queue for a retry.
   template <class F>
   Attempt attempt(const F& part);
   /// Acts on the record that came back. Sends more requests until there is a result.
   Attempt act_on(Reply reply);
-  /// Returns Guarded if `snapshot` shows that the server has restarted, and its guard is closed.
-  std::optional<Guarded> find_guard(const Snapshot& snapshot);
+  /// Returns Guarded if `reply` shows that the server has lost its memory, and its guard is closed.
+  /// May replace `reply` by a later one.
+  std::optional<Guarded> find_guard(Reply& reply);
+  /// Removes the entry if `reply` shows it.
+  void withdraw(Reply& reply);
   [[nodiscard]] Situation situation(const Record& found, const Reply& reply);
   /// Sends the next write that a holder's lease needs to be valid. Returns nothing if it needs
   /// none.
@@ -154,6 +158,7 @@ class Contender {
   std::optional<Answer> answer_;                // to prefetch()
   std::optional<std::pair<Record, Cas>> busy_;  // the last read, if others held the lock
   bool is_in_record_ = false;                   // our entry was in the record when it was last read
+  bool has_unanswered_request_ = false;         // it could set back the END of an unconfirmed grant
   LastRead last_read_ = LastRead::none;
   std::uint64_t entered_from_ = 0;  // the CAS id of the record to which we last appended our entry
   Queueing queueing_;

@@ -78,7 +78,7 @@ Server::Write EntryWriter::prepare_add() {
           .how = Server::How::add,
           .record = &*sent_,
           .lifetime = lease_lifetime(acquisition_id_, *lock_),
-          .start = open_in_,
+          .start = open_in_.start,
           .stored = &stored_};
 }
 
@@ -103,7 +103,7 @@ Server::Write EntryWriter::entry_word(milliseconds length) const {
 
 Reply EntryWriter::enqueue(milliseconds length) {
   Server::Write write = entry_word(length);
-  write.start = open_in_;
+  write.start = open_in_.start;
   write.stored = &stored_;
   write.is_sent_once = true;
   Reply reply = send(write);

@@ -57,10 +57,10 @@ class EntryWriter {
   /// Goes on with an entry that another thread has written.
   void take_over(std::string acquisition_id, const Written& written) noexcept;
 
-  /// The start of the server (ClockReading::start_number()) in which the restart guard was found
-  /// open. In any other, the requests that would add an entry only read.
-  [[nodiscard]] std::uint64_t open_in() const noexcept { return open_in_; }
-  void note_open_in(std::uint64_t start) noexcept { open_in_ = start; }
+  /// The memory for which the restart guard was found open. At any other start of the server, the
+  /// requests that would add an entry only read.
+  [[nodiscard]] const ServerMemory& open_in() const noexcept { return open_in_; }
+  void note_open_in(const ServerMemory& memory) noexcept { open_in_ = memory; }
 
   /// Only reads the record, which costs least.
   Reply read();
@@ -92,7 +92,7 @@ class EntryWriter {
   const LockRequest lock_request_;
   const LockAt& lock_ = lock_request_.lock;
   std::string acquisition_id_;
-  std::uint64_t open_in_ = 0;
+  ServerMemory open_in_;
   bool stored_ = false;
   Written written_;
   std::optional<Record> sent_;  // the last whole record that was written

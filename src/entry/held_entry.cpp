@@ -98,11 +98,6 @@ bool HeldEntry::is_alone() const {
   return record.entries.size() == 1 && record.includes(acquisition_id);
 }
 
-bool HeldEntry::may_miss_a_start() const {
-  constexpr std::chrono::seconds until_noticed{5};  // the second start, and some probes
-  return is_returning.load() || (returned_at && Clock::now() < *returned_at + until_noticed);
-}
-
 bool HeldEntry::is_short_hold() const {
   return Clock::now() - since < std::chrono::milliseconds(5);
 }

@@ -53,9 +53,6 @@ struct HeldEntry {
 
   /// Whether the record has no other entry.
   [[nodiscard]] bool is_alone() const MCL_REQUIRES(mutex);
-  /// Whether a loss of the server's memory must count as a restart, though the start looks the
-  /// same. Two starts within a second may have one number, and the entry may have seen the first.
-  [[nodiscard]] bool may_miss_a_start() const MCL_REQUIRES(mutex);
   /// Whether a waiter is expected, or came unexpectedly during the last hold of this process.
   [[nodiscard]] bool has_waiter() MCL_REQUIRES(mutex);
   /// Removes the entry, which passes the lock to the next in the queue. Throws Unavailable,
@@ -95,8 +92,8 @@ struct HeldEntry {
   ServerMemory memory MCL_GUARDED_BY(mutex);  ///< in which the entry was last seen
   /// The start of the server from which the entry has come back, until its next renewal; else 0.
   std::uint64_t left_start MCL_GUARDED_BY(mutex) = 0;
-  std::optional<Clock::time_point> returned_at MCL_GUARDED_BY(mutex);  ///< when it was sent again
-  bool expects_waiter MCL_GUARDED_BY(mutex) = false;                   ///< a waiter has notified us
+  bool was_sent_again MCL_GUARDED_BY(mutex) = false;  ///< after a loss of the server's memory
+  bool expects_waiter MCL_GUARDED_BY(mutex) = false;  ///< a waiter has notified us
 
  private:
   /// Whether the hold is so short that a waiter's notification may still be on its way.

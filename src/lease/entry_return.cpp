@@ -51,12 +51,10 @@ bool may_return(const LockSpec& spec) {
 }
 
 void EntryReturn::run(std::span<EntryReturn> all, milliseconds limit) {
-  assert(!all.empty() && all.size() <= Server::max_locks);
+  assert(!all.empty() && all.size() <= most);
   const LockAt& first = all.front().own_->lock;
-  const auto waits_for_memo = [](const EntryReturn& one) {
-    return !one.is_back_ && one.step_ == Step::check_memo;
-  };
-  constexpr int rounds = 8;
+  const Key memo = granted_key(first->cluster->options().prefix);
+  constexpr int rounds = 12;
   for (int round = 0; round < rounds; ++round) {
     std::vector<EntryReturn*> open;
     std::vector<Server::Write> requests;
@@ -66,13 +64,11 @@ void EntryReturn::run(std::span<EntryReturn> all, milliseconds limit) {
       requests.push_back(one.next());
     }
     if (open.empty()) return;
+    // The memo is read after the entries, and a newcomer writes it before it holds a lock.
+    requests.push_back({.key = &memo});
     const std::vector<Snapshot> found = first.server().write_and_read_all(requests, limit);
-    for (std::size_t at = 0; at < open.size(); ++at) open[at]->answer(found[at]);
-    if (std::ranges::none_of(all, waits_for_memo)) continue;
-    const Snapshot memo = read_granted(first.server(), first->key.text(), limit);
-    for (EntryReturn& one : all) {
-      if (waits_for_memo(one)) one.found_memo(memo);
-    }
+    const bool has_granted = found.back().lock.has_value();
+    for (std::size_t at = 0; at < open.size(); ++at) open[at]->answer(found[at], has_granted);
   }
 }
 
@@ -108,13 +104,13 @@ Server::Write EntryReturn::next() {
       write.lifetime = {own.acquisition_id, left,
                         own.lock->capacity == exclusive ? left : max_lifetime(left)};
       own.is_returning.store(true);
-      own.returned_at = Clock::now();
+      own.was_sent_again = true;
       break;
     case Step::join:
       write.how = Server::How::append;
       append_whole_entry(write.words, entry_to_write());
       own.is_returning.store(true);
-      own.returned_at = Clock::now();
+      own.was_sent_again = true;
       break;
     case Step::prolong:
       sent_ = own.record;
@@ -128,30 +124,23 @@ Server::Write EntryReturn::next() {
       append_fence_word(write.words, own.acquisition_id, own.fence);
       break;
     case Step::read:
-    case Step::check_memo:
       break;
   }
   return write;
 }
 
-bool EntryReturn::may_write(const Snapshot& found) const {
-  const HeldEntry& own = *own_;
-  if (!may_return(*own.lock) || own.memory.is_proven_by(found)) return false;
-  // A restart has erased the memo of a grant that may have followed the flush.
-  if (found.start != own.memory.start) return !own.memory.is_flushed;
-  return after_ == After::restart_or_flush || own.may_miss_a_start();
-}
-
-void EntryReturn::answer(const Snapshot& found) {
+void EntryReturn::answer(const Snapshot& found, bool has_granted) {
   HeldEntry& own = *own_;
   // A record that our `add` has written comes back without its value.
   auto record = found.as_sent ? std::optional(sent_) : record_in(found.lock);
   memory_ = ServerMemory::of(found);
-  if (record && record->includes(own.acquisition_id)) return found_own(*std::move(record), found);
+  if (record && record->includes(own.acquisition_id))
+    return found_own(*std::move(record), found, has_granted);
   const Entry& entry = *own.record.find(own.acquisition_id);
   const bool is_member =
       record && entry.owner() != "-" && record->is_held_by(entry.owner(), entry.capacity);
-  if (!may_write(found) || time_left().count() == 0) {
+  if (!may_return(*own.lock) || own.memory.is_proven_by(found) || has_granted ||
+      time_left().count() == 0) {
     is_back_ = false;
     return;
   }
@@ -166,11 +155,18 @@ void EntryReturn::answer(const Snapshot& found) {
     displaced_ = found.lock->cas;
     if (!has_room && !are_outdated(*record, own)) is_back_ = false;
   } else {
-    is_back_ = false;
+    wait_for_newcomer();
   }
 }
 
-void EntryReturn::found_own(Record record, const Snapshot& found) {
+/// An acquire learns of a flush only after it has written its entry, which it then removes at once.
+void EntryReturn::wait_for_newcomer() {
+  constexpr int patience = 6;  // round trips
+  step_ = Step::read;
+  if (++blocked_reads_ == patience) is_back_ = false;
+}
+
+void EntryReturn::found_own(Record record, const Snapshot& found, bool has_granted) {
   HeldEntry& own = *own_;
   own.record = std::move(record);
   own.cas = found.lock->cas;
@@ -178,25 +174,21 @@ void EntryReturn::found_own(Record record, const Snapshot& found) {
   if (!own.is_returning.load()) {  // the server has kept its memory, or has the token by now
     own.memory = memory_;
     is_back_ = own.record.holds(own.acquisition_id);
+  } else if (has_granted || time_left().count() == 0) {
+    is_back_ = false;  // after the lease, the restart guard may have allowed other holders
   } else if (!own.record.holds(own.acquisition_id) || !have_come_back(own.record, entry, found)) {
-    schedule_removal(own.lock, own.acquisition_id, WasStored::yes);
-    is_back_ = false;
+    wait_for_newcomer();
+  } else if (own.record.expiry != 0 && own.record.expiry < entry->end) {
+    step_ = Step::prolong;
   } else {
-    const bool item_lasts = own.record.expiry == 0 || own.record.expiry >= entry->end;
-    step_ = item_lasts ? Step::check_memo : Step::prolong;
+    settle();
   }
+  if (is_back_ == false && !own.record.holds(own.acquisition_id))
+    schedule_removal(own.lock, own.acquisition_id, WasStored::yes);
 }
 
-/// The memo is read after the entry was written, and a newcomer writes it before it holds a lock.
-void EntryReturn::found_memo(const Snapshot& memo) {
+void EntryReturn::settle() {
   HeldEntry& own = *own_;
-  step_ = Step::read;
-  if (memo.start != memory_.start) return;
-  // After the lease, the restart guard may have allowed other clients to hold the lock.
-  if (memo.lock || time_left().count() == 0) {
-    is_back_ = false;
-    return;
-  }
   if (!own.lock.server().starts()->may_run_elsewhere(own.left_start))
     own.left_start = own.memory.start;
   own.memory = memory_;
@@ -214,7 +206,7 @@ Release release_over_restart(HeldEntry& own) {
     const Release outcome = own.release();
     if (outcome != Release::lost || !may_return(*own.lock)) return outcome;
   }
-  EntryReturn entry(own, EntryReturn::After::restart);
+  EntryReturn entry(own);
   try {
     EntryReturn::run({&entry, 1}, Server::longest);
   } catch (const Error&) {

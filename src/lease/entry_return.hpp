@@ -18,31 +18,32 @@ namespace memcachedlock::detail {
 /// The caller holds the entry's mutex while it uses this object.
 class EntryReturn {
  public:
-  /// Which losses of memory allow the return.
-  enum class After { restart, restart_or_flush };
-  EntryReturn(HeldEntry& entry, After after) : own_(&entry), after_(after) {}
+  /// How many entries share a request, beside the memo of the first grant.
+  static constexpr std::size_t most = Server::max_locks - 1;
 
-  /// Brings up to Server::max_locks entries at one server back, in three round trips as a rule.
+  explicit EntryReturn(HeldEntry& entry) : own_(&entry) {}
+
+  /// Brings up to `most` entries at one server back, in two round trips as a rule.
   /// Throws Unavailable, ServerError.
   static void run(std::span<EntryReturn> all, std::chrono::milliseconds limit) MCL_NO_ANALYSIS;
   /// Returns whether the entry holds the lock. Nothing if other clients wrote first each time.
   [[nodiscard]] std::optional<bool> is_back() const noexcept { return is_back_; }
 
  private:
-  enum class Step { read, add, displace, join, prolong, check_memo, write_token };
+  enum class Step { read, add, displace, join, prolong, write_token };
 
   [[nodiscard]] Server::Write next() MCL_NO_ANALYSIS;
-  void answer(const Snapshot& found) MCL_NO_ANALYSIS;
-  void found_own(Record record, const Snapshot& found) MCL_NO_ANALYSIS;
-  void found_memo(const Snapshot& memo) MCL_NO_ANALYSIS;
-  [[nodiscard]] bool may_write(const Snapshot& found) const MCL_NO_ANALYSIS;
+  void answer(const Snapshot& found, bool has_granted) MCL_NO_ANALYSIS;
+  void found_own(Record record, const Snapshot& found, bool has_granted) MCL_NO_ANALYSIS;
+  void wait_for_newcomer();
+  void settle() MCL_NO_ANALYSIS;
   [[nodiscard]] Entry entry_to_write() const MCL_NO_ANALYSIS;
   [[nodiscard]] std::chrono::milliseconds time_left() const;
 
   HeldEntry* own_;
-  After after_;
   Step step_ = Step::read;
   ServerMemory memory_;  // of the last answer
+  int blocked_reads_ = 0;
   Cas displaced_;
   Record sent_;
   std::optional<bool> is_back_;
@@ -52,7 +53,8 @@ class EntryReturn {
 [[nodiscard]] bool may_return(const LockSpec& spec);
 
 /// HeldEntry::release() for a lease that still runs. A holder that has not come back after a
-/// restart yet does so first, because only that shows whether the lock was its own until now.
+/// loss of memory yet does so first, because only that shows whether the lock was its own until
+/// now.
 Release release_over_restart(HeldEntry& own) MCL_REQUIRES(own.mutex);
 
 }  // namespace memcachedlock::detail

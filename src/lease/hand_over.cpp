@@ -81,7 +81,7 @@ Handoff write_handoff(const HeldEntry& own, const LockRequest& lock_request,
 bool hand_over(HeldEntry& own, const Cohort& cohort) {
   if (Scheduler::are_stopped()) return false;  // the waiting threads end with the process
   // After a restart, other holders would take the next thread's entry for a newcomer's.
-  if (own.returned_at) return false;
+  if (own.was_sent_again) return false;
   auto next = LocalQueue::claim(*own.lock);
   if (!next) return false;
   const LockRequest& lock_request = next->lock_request();

@@ -120,8 +120,9 @@ bool HomeEntries::reconcile_placement(Renewal& renewal, const std::optional<Seen
     return false;
   }
   try {
-    if (!cluster.allows_renewal(lock.server(), seen, renewal.requests.lease(), lock->key))
-      return false;
+    // The servers don't record a longer reservation, because each move would wait for it.
+    const milliseconds recorded = std::min(renewal.requests.lease(), lease_.length());
+    if (!cluster.allows_renewal(lock.server(), seen, recorded, lock->key)) return false;
     const Placement placement = cluster.placement(*seen->item, lock.server(), lock->key);
     for (Server* other : {placement.current_home, placement.next_home}) {
       if (other == nullptr || is_held_at(*other)) continue;
@@ -282,7 +283,7 @@ bool HomeEntries::renew_at(RenewedEntry& one, milliseconds length, RenewalKind k
       failure = renewal.error;
       break;
     }
-    repair_placement(one, renewal.missing_home, length);
+    repair_placement(one, renewal.missing_home, lease_.length());
   }
   throw Unavailable(failure, lock->key.text(), lock.server().name());
 }

@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "../base/event_buffer.hpp"
+#include "../base/parallel.hpp"
 #include "../base/text.hpp"
 #include "../platform/process.hpp"
 #include "entry_return.hpp"
@@ -28,9 +29,9 @@ constexpr milliseconds confirm_after{50};
 void bring_back(const std::vector<Renewal*>& missing, milliseconds limit) {
   std::vector<EntryReturn> returns;
   returns.reserve(missing.size());
-  for (Renewal* one : missing)
-    returns.emplace_back(one->entry->own, EntryReturn::After::restart_or_flush);
-  EntryReturn::run(returns, limit);
+  for (Renewal* one : missing) returns.emplace_back(one->entry->own);
+  missing.front()->entry->watched.hurry();
+  for_each_part(returns, EntryReturn::most, [&](auto part) { EntryReturn::run(part, limit); });
   for (std::size_t at = 0; at < missing.size(); ++at) {
     if (returns[at].is_back() == false) missing[at]->outcome = Renewed::lost;
   }

@@ -1,6 +1,7 @@
 #include "restart_watch.hpp"
 
 #include <algorithm>
+#include <atomic>
 #include <exception>
 #include <memory>
 #include <mutex>
@@ -47,7 +48,13 @@ class RestartWatch final : public Scheduler::Task,
     entries_.pop_back();
   }
 
+  void hurry() {
+    is_urgent_ = true;
+    (void)server_.renewing().schedule(shared_from_this(), {{}, next_look().latest});
+  }
+
   std::optional<Scheduler::Times> run(milliseconds limit) override {
+    if (is_urgent_.exchange(false)) next_probe_ = {};
     const auto cluster = cluster_.lock();
     if (!cluster || !goes_on()) return std::nullopt;
     const Scheduler::Times next = next_look();
@@ -67,12 +74,13 @@ class RestartWatch final : public Scheduler::Task,
     }
     return next;
   }
-  [[nodiscard]] bool can_wait() const noexcept override { return true; }
+  [[nodiscard]] bool can_wait() const noexcept override { return !is_urgent_; }
 
  private:
   static constexpr milliseconds between_looks{100};
   static constexpr milliseconds between_probes{1'000};
   using Entries = std::vector<std::shared_ptr<WatchedEntry>>;
+  using Part = std::span<const std::shared_ptr<WatchedEntry>>;
 
   static Scheduler::Times next_look() {
     const auto due = Clock::now() + between_looks;
@@ -84,19 +92,26 @@ class RestartWatch final : public Scheduler::Task,
     return is_scheduled_ = std::ranges::any_of(entries_, &WatchedEntry::is_live);
   }
 
-  /// The next look probes again, unless this one has done all.
+  /// Is repeated in 100 ms if any entry remains unchecked.
   void probe(const std::shared_ptr<Cluster>& cluster, milliseconds limit) {
     const auto began = Clock::now();
     const Snapshot found = server_.read_item({}, limit);
-    if (std::exchange(start_, found.start) != found.start) idle_.reset();
+    if (std::exchange(start_, found.start) != found.start) {
+      idle_.reset();
+      // A release over a closed connection can't tell whether it was done.
+      server_.disconnect(found.start);
+    }
     bool is_complete = true;
-    Entries all = live_entries();
-    for_each_part(all, Server::max_locks,
-                  [&](auto part) { is_complete &= bring_back(part, found, limit); });
-    if (std::exchange(has_restarted_, false)) {
+    Entries missing = live_entries();
+    std::erase_if(missing, [&](const auto& entry) MCL_NO_ANALYSIS {
+      const std::unique_lock lock(entry->own_.mutex, std::try_to_lock);
+      is_complete = is_complete && lock;
+      return !lock || !may_be_missing(entry->own_, found);
+    });
+    if (!missing.empty()) {
+      is_complete &= bring_back(missing, cluster->options().connections, limit);
       check_starts_async(server_, cluster->options());
       poll_restarted_server(cluster, server_);
-      server_.disconnect();  // a release over a closed connection can't tell whether it was done
     }
     if (is_complete) next_probe_ = began + between_probes - between_looks / 2;
     // A server that has no connection left closes each new one at once.
@@ -118,16 +133,29 @@ class RestartWatch final : public Scheduler::Task,
     return live;
   }
 
-  /// A flush alone brings no entry back, because new clients don't pause after it.
   [[nodiscard]] static bool may_be_missing(const HeldEntry& own,
                                            const Snapshot& found) MCL_NO_ANALYSIS {
-    if (own.is_returning.load() || own.memory.start != found.start) return true;
-    return (own.may_miss_a_start() || own.memory.item_id == 0) && !own.memory.is_proven_by(found);
+    return own.is_returning.load() || own.memory.start != found.start ||
+           !own.memory.is_proven_by(found);
   }
 
-  /// Returns false if an entry must be looked at again.
-  bool bring_back(std::span<const std::shared_ptr<WatchedEntry>> part, const Snapshot& found,
-                  milliseconds limit) MCL_NO_ANALYSIS {
+  /// Returns false if an entry must be looked at again. Many entries use the connections of the
+  /// callers side by side, so that all are back within the pause.
+  static bool bring_back(const Entries& missing, std::size_t connections, milliseconds limit) {
+    constexpr std::size_t shortest_lane = 16 * EntryReturn::most;
+    std::vector<Part> lanes;
+    for_each_part(missing, std::max(shortest_lane, missing.size() / connections + 1),
+                  [&](Part lane) { lanes.push_back(lane); });
+    std::atomic<bool> is_complete = true;
+    in_parallel_or_throw(lanes, [&](Part lane) {
+      for_each_part(lane, EntryReturn::most, [&](Part part) {
+        if (!bring_back_together(part, limit)) is_complete = false;
+      });
+    });
+    return is_complete;
+  }
+
+  static bool bring_back_together(Part part, milliseconds limit) MCL_NO_ANALYSIS {
     const EventBuffer buffer;
     bool is_complete = true;
     std::vector<std::unique_lock<Mutex>> locks;
@@ -139,16 +167,11 @@ class RestartWatch final : public Scheduler::Task,
       is_complete = is_complete && lock;
       // A release changes the state before it locks the entry. So it either is seen here, or waits.
       if (!lock || !entry->is_live()) continue;
-      if (!may_be_missing(own, found)) {
-        own.memory.is_flushed = !own.memory.is_kept_in(found);
-        continue;
-      }
       locks.push_back(std::move(lock));
       missing.push_back(entry.get());
-      returns.emplace_back(own, EntryReturn::After::restart_or_flush);
+      returns.emplace_back(own);
     }
     if (returns.empty()) return is_complete;
-    has_restarted_ = true;
     EntryReturn::run(returns, limit);
     for (std::size_t at = 0; at < returns.size(); ++at) {
       is_complete = is_complete && returns[at].is_back().has_value();
@@ -167,10 +190,10 @@ class RestartWatch final : public Scheduler::Task,
   std::vector<WatchedEntry*> entries_ MCL_GUARDED_BY(mutex_);
   bool is_scheduled_ MCL_GUARDED_BY(mutex_) = false;
 
+  std::atomic<bool> is_urgent_ = false;
   // Only the background thread uses these.
   std::optional<RawSocket> idle_;
   std::uint64_t start_ = 0;  // of the server at the last probe
-  bool has_restarted_ = false;
   Clock::time_point next_probe_{};
   Clock::time_point next_connection_{};
 };
@@ -178,6 +201,13 @@ class RestartWatch final : public Scheduler::Task,
 void WatchedEntry::begin() noexcept {
   try {
     if (may_return(*own_.lock)) RestartWatch::of(own_.lock).add(*this);
+  } catch (const std::exception&) {  // no thread, or no memory
+  }
+}
+
+void WatchedEntry::hurry() const {
+  try {
+    RestartWatch::of(own_.lock).hurry();
   } catch (const std::exception&) {  // no thread, or no memory
   }
 }

@@ -1,4 +1,5 @@
-// Notices that a server has restarted while this process holds locks there, and brings them back.
+// Notices that a server has lost its memory while this process holds locks there, and brings them
+// back.
 #pragma once
 
 #include <cstddef>
@@ -13,8 +14,8 @@ class RestartWatch;
 /// An entry that the watch of its server brings back, from begin() until its lease ends.
 ///
 /// The watch runs in the thread that renews leases. It keeps an idle connection, which a server
-/// closes as it ends, and then asks every 100 ms until it gets an answer. A host that loses its
-/// power closes nothing, so the watch also asks once a second.
+/// closes as it ends, and then asks every 100 ms until it gets an answer. A flush, or a host that
+/// loses its power, closes nothing, so the watch also asks once a second.
 class WatchedEntry {
  public:
   WatchedEntry(KeyLease& lease, HeldEntry& own) : lease_(lease), own_(own) {}
@@ -25,6 +26,9 @@ class WatchedEntry {
   /// Must be called at most once, when a std::shared_ptr owns the lease. Makes no request. Without
   /// a thread or memory, the entry comes back only with a renewal or its release.
   void begin() noexcept;
+  /// To be called if the server has lost this entry. The watch then brings all others back before
+  /// the next renewal.
+  void hurry() const;
 
  private:
   friend class RestartWatch;

@@ -147,8 +147,7 @@ void SingleLease::stop_holding(ReleaseCall& call, ReleaseOptions options) {
 }
 
 /// Reserves the keys for what is left of LockOptions::at_least. A second is added, because the
-/// answer may take that long. If the process ends meanwhile, the key is free that much later. The
-/// reservation must not be longer than the leases that the server knows.
+/// answer may take that long. If the process ends meanwhile, the key is free that much later.
 void SingleLease::keep_for_at_least(std::span<ReleaseCall> calls) noexcept {
   const auto fail = [](ReleaseCall& call, const std::exception& error) {
     call.outcome = Release::unavailable;
@@ -164,7 +163,8 @@ void SingleLease::keep_for_at_least(std::span<ReleaseCall> calls) noexcept {
       RenewalCall& renewal = renewals.emplace_back();
       renewal.replica = calls[at].replica;
       renewal.key = at;
-      renewal.length = std::min<milliseconds>(left + std::chrono::seconds(1), lease.length());
+      renewal.length = std::min<milliseconds>(
+          left + std::chrono::seconds(1), std::max(lease.length(), lease.spec().options.at_least));
     } catch (const std::bad_alloc& error) {
       fail(calls[at], error);
     }
@@ -324,6 +324,7 @@ bool SingleLease::reserve(milliseconds time, std::function<void()> on_expiry) {
     const bool was_held = is_held() && state_.compare_exchange_strong(held, State::reserved);
     entries_.stop_renewal();
     try {
+      lengthen(time);  // the owner relies on this reservation, so the servers must record it
       is_reserved = was_held && entries_.renew(time, RenewalKind::reservation);
     } catch (const std::exception&) {  // the reservation may not be there, so it does not count
     }

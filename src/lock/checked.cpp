@@ -46,7 +46,7 @@ void check_majority(const LockOptions& options, LockType type) {
     refuse_majority("OwnerId::named()",
                     "its processes could not agree on the fencing tokens of three servers");
   }
-  if (options.on_unavailable != OnUnavailable::fail) {
+  if (options.on_unavailable == OnUnavailable::proceed) {
     refuse_majority("OnUnavailable::proceed",
                     "clients that reach one server would work beside the holder");
   }
@@ -77,10 +77,10 @@ void check_options(const LockOptions& options, LockType type) {
         fmt::format("LockOptions::slots is {}; it must be from 1 to {}", options.slots, most));
   }
   if (options.slots > 1 && options.mode == Mode::shared) refuse_shared(options.slots);
-  if (options.at_least.count() < 0 || options.at_least > options.timeout) {
-    throw InvalidOption(fmt::format(
-        "LockOptions::at_least is {} ms; it must be from 0 to LockOptions::timeout, {} ms",
-        options.at_least.count(), options.timeout.count()));
+  if (options.at_least.count() < 0 || options.at_least > max_lease) {
+    throw InvalidOption(
+        fmt::format("LockOptions::at_least is {} ms; it must be from 0 to {} ms (30 days less 2 s)",
+                    options.at_least.count(), max_lease.count()));
   }
   if (options.max_wait.count() < 0) {
     throw InvalidOption(

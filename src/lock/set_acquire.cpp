@@ -107,7 +107,7 @@ std::optional<Pending> SetAcquire::prefetch() {
     const bool is_answered = Contender::prefetch(*server_, to_prefetch_.front().second);
     to_prefetch_.erase(to_prefetch_.begin());
     const bool is_in_vain =
-        !is_answered && keys_.first().options.on_unavailable == OnUnavailable::fail;
+        !is_answered && keys_.first().options.on_unavailable != OnUnavailable::proceed;
     if (is_in_vain || generation != process_generation()) to_prefetch_.clear();
   }
   if (!to_prefetch_.empty()) return Pending::now_at(*to_prefetch_.front().first);
@@ -144,7 +144,7 @@ std::optional<Pending> SetAcquire::keep_waiting(Pending pending) {
   const auto guarded = acquire.guarded_until();
   has_waited_ = has_waited_ || acquire.is_contended() || guarded;
   if (std::ranges::none_of(level_.keys, &KeyLevel::is_locked)) return pending;
-  // The wait for one restarted server must not block the keys at the others.
+  // The wait for one restarted or absent server must not block the keys at the others.
   if (guarded) return begin_again(*guarded);
   pending.due = std::min<Clock::time_point>({pending.due, extend_at_, Clock::now() + max_sleep});
   return pending;

@@ -94,7 +94,8 @@ std::optional<Pending> MajorityAcquire::continue_round() {
     replica_->busy().avoid_if_slow(replica_began_);
     end_replica();
     if (++round_->unavailable <= max_replicas - spec().quorum_size()) return begin_next_replica();
-    if (!round_->has_waited || wait().is_over()) throw;
+    if (wait().is_over() || !(round_->has_waited || spec().retries(error))) throw;
+    if (spec().retries(error)) round_->guarded_until = Clock::now() + pause_between_rounds;
     return end_round();  // servers that failed before the wait may answer again
   }
 }

@@ -2,6 +2,7 @@
 #pragma once
 
 #include <atomic>
+#include <chrono>
 #include <cstdint>
 #include <string>
 #include <string_view>
@@ -80,6 +81,10 @@ bool is_of_this_process(std::string_view acquisition_id);
 
 /// 64 random bits; never 0.
 std::uint64_t random_bits();
+
+inline std::chrono::milliseconds random_time_below(std::chrono::milliseconds limit) {
+  return std::chrono::milliseconds(random_bits() % static_cast<std::uint64_t>(limit.count()));
+}
 
 /// "host:pid:thread" of the calling thread as one word, for people who read a record.
 std::string thread_label();

@@ -71,7 +71,6 @@ inline const ServerItem* item_in(const Snapshot& snapshot) {
 struct ServerMemory {
   std::uint64_t start = 0;    ///< ClockReading::start_number()
   std::uint64_t item_id = 0;  ///< ServerItem::id; 0: the server had no item yet
-  bool is_flushed = false;    ///< the same start has shown another item since
 
   static ServerMemory of(const Snapshot& snapshot) {
     const ServerItem* const item = item_in(snapshot);

@@ -8,8 +8,12 @@
 namespace memcachedlock::detail {
 
 ConnectionPool::ConnectionPool(const ServerAddress& address, const ClientOptions& options,
-                               std::size_t most)
-    : address_(address), options_(options), max_connections_(most) {}
+                               std::size_t most, Handshakes* handshakes)
+    : address_(address),
+      options_(options),
+      max_connections_(most),
+      handshakes_(handshakes),
+      renewing_(Scheduler::renewing(address.to_string())) {}
 
 std::size_t ConnectionPool::size() {
   const MutexLock lock(mutex_);
@@ -21,40 +25,59 @@ bool ConnectionPool::has_idle() {
   return !idle_.empty();
 }
 
-std::optional<std::unique_ptr<Connection>> ConnectionPool::check_out(
-    std::chrono::milliseconds limit, Prefer prefer) {
-  const MutexLock lock(mutex_);
-  if (waiters_.empty()) {
-    if (!idle_.empty() && !(prefer == Prefer::fresh && made_ < max_connections_)) {
-      auto connection = std::move(idle_.back());
-      idle_.pop_back();
-      return connection;
-    }
-    if (made_ < max_connections_) {
-      ++made_;
-      return nullptr;
-    }
+/// The thread that renews leases waits for no other handshake, because holders must return first.
+std::optional<ConnectionPool::Loan> ConnectionPool::try_to_open() {
+  if (made_ == max_connections_) return std::nullopt;
+  Loan loan;
+  if (handshakes_ != nullptr) {
+    loan.handshake = handshakes_->try_begin(renewing_.is_current(), Clock::now());
+    if (!loan.handshake) return std::nullopt;
   }
+  ++made_;
+  return loan;
+}
+
+std::optional<ConnectionPool::Loan> ConnectionPool::check_out(std::chrono::milliseconds limit,
+                                                              Prefer prefer) {
+  const MutexLock lock(mutex_);
+  std::optional<Loan> loan;
+  if (idle_.empty() || prefer == Prefer::fresh) loan = try_to_open();
+  if (!loan && !idle_.empty()) {
+    loan = Loan{std::move(idle_.back())};
+    idle_.pop_back();
+  }
+  if (loan) return loan;
+
   const auto deadline = Clock::now() + limit;
   Waiter self;
   const auto own = waiters_.insert(waiters_.end(), &self);
-  while (!self.is_served && Clock::now() < deadline) self.served.wait_until(mutex_, deadline);
-  if (self.is_served) return std::move(self.connection);
+  while (!loan && Clock::now() < deadline) {
+    // The first waiter polls for its turn to shake hands, which the other pool may have.
+    constexpr std::chrono::milliseconds poll{2};
+    const bool polls = own == waiters_.begin() && made_ < max_connections_;
+    self.woken.wait_until(mutex_, polls ? Clock::now() + poll : deadline);
+    if (self.connection) return Loan{std::move(self.connection)};
+    loan = try_to_open();
+  }
   waiters_.erase(own);
-  return std::nullopt;
+  wake_first_waiter();
+  return loan;
+}
+
+void ConnectionPool::wake_first_waiter() {
+  if (!waiters_.empty() && made_ < max_connections_) waiters_.front()->woken.notify_one();
 }
 
 void ConnectionPool::check_in(std::unique_ptr<Connection> connection) noexcept {
   const MutexLock lock(mutex_);
   assert(idle_.size() < made_ && made_ <= max_connections_);
-  if (!waiters_.empty()) {
+  if (connection != nullptr && !waiters_.empty()) {
     Waiter& next = *waiters_.front();
     waiters_.pop_front();
     next.connection = std::move(connection);
-    next.is_served = true;
     // Under the mutex, because `next` is destroyed soon after.
-    next.served.notify_one();
-    return;
+    next.woken.notify_one();
+    return wake_first_waiter();
   }
   try {
     if (connection != nullptr) {
@@ -64,15 +87,16 @@ void ConnectionPool::check_in(std::unique_ptr<Connection> connection) noexcept {
   } catch (const std::bad_alloc&) {  // the connection is closed instead
   }
   --made_;
+  wake_first_waiter();
 }
 
 std::optional<ConnectionPool::PooledConnection> ConnectionPool::borrow(
     std::chrono::milliseconds limit, Prefer prefer) {
   auto taken = check_out(limit, prefer);
   if (!taken) return std::nullopt;
-  const bool used_before = *taken != nullptr;
+  const bool used_before = taken->connection != nullptr;
   try {
-    if (!used_before) *taken = std::make_unique<Connection>(address_, options_);
+    if (!used_before) taken->connection = std::make_unique<Connection>(address_, options_);
   } catch (...) {
     check_in(nullptr);
     throw;
@@ -80,10 +104,23 @@ std::optional<ConnectionPool::PooledConnection> ConnectionPool::borrow(
   return PooledConnection(*this, *std::move(taken), used_before);
 }
 
-ConnectionPool::PooledConnection::PooledConnection(ConnectionPool& pool,
-                                                   std::unique_ptr<Connection> connection,
+ConnectionPool::PooledConnection::PooledConnection(ConnectionPool& pool, Loan loan,
                                                    bool used_before) noexcept
-    : pool_(&pool), connection_(std::move(connection)), used_before_(used_before) {}
+    : pool_(&pool),
+      connection_(std::move(loan.connection)),
+      handshake_(std::move(loan.handshake)),
+      used_before_(used_before) {}
+
+void ConnectionPool::PooledConnection::begin(std::chrono::milliseconds limit) {
+  const Handshakes::Turn handshake = std::move(handshake_);
+  try {
+    connection_->begin(limit);
+  } catch (const Failure& failure) {
+    if (handshake && failure.kind == Failure::Kind::timeout) handshake->note_timeout(Clock::now());
+    throw;
+  }
+  if (handshake) handshake->note_success();
+}
 
 ConnectionPool::PooledConnection::~PooledConnection() {
   if (connection_ == nullptr) return;  // moved from
@@ -91,11 +128,14 @@ ConnectionPool::PooledConnection::~PooledConnection() {
   pool_->check_in(std::move(connection_));
 }
 
-void ConnectionPool::discard_idle() {
+void ConnectionPool::discard_idle(std::optional<std::uint64_t> kept_start) {
   std::vector<std::unique_ptr<Connection>> broken;
   const MutexLock lock(mutex_);
-  made_ -= idle_.size();
-  broken.swap(idle_);
+  broken.reserve(idle_.size());
+  for (auto& one : idle_) {
+    if (one->start_number() != kept_start) broken.push_back(std::move(one));
+  }
+  made_ -= std::erase(idle_, nullptr);
 }
 
 }  // namespace memcachedlock::detail

@@ -9,7 +9,9 @@
 #include <vector>
 
 #include "../platform/mutex.hpp"
+#include "../platform/scheduler.hpp"
 #include "connection.hpp"
+#include "handshakes.hpp"
 #include "memcachedlock/client_options.hpp"
 #include "memcachedlock/servers.hpp"
 
@@ -20,34 +22,44 @@ class ConnectionPool {
  public:
   class PooledConnection;
 
-  /// `most` is the limit of connections that are open at once.
-  ConnectionPool(const ServerAddress& address, const ClientOptions& options, std::size_t most);
+  /// `most` is the limit of connections that are open at once. `handshakes` is null if a new
+  /// connection needs none.
+  ConnectionPool(const ServerAddress& address, const ClientOptions& options, std::size_t most,
+                 Handshakes* handshakes);
   ~ConnectionPool() = default;
   ConnectionPool(const ConnectionPool&) = delete;
   ConnectionPool& operator=(const ConnectionPool&) = delete;
 
   /// Whether to reuse an idle connection, or to open a new one while the limit allows it.
   enum class Prefer { idle, fresh };
-  /// Returns nothing if all connections stayed in use for as long as `limit`. Makes no request.
+  /// Returns nothing if no connection became idle, or could be opened, within `limit`. Makes no
+  /// request.
   std::optional<PooledConnection> borrow(std::chrono::milliseconds limit,
                                          Prefer prefer = Prefer::idle);
   /// The number of connections that are open or being opened.
   [[nodiscard]] std::size_t size();
   [[nodiscard]] bool has_idle();
-  /// Closes the idle connections.
-  void discard_idle();
+  [[nodiscard]] bool is_full() { return size() == max_connections_; }
+
+  /// Closes the idle connections, but for those that lead to this ClockReading::start_number().
+  void discard_idle(std::optional<std::uint64_t> kept_start = {});
 
  private:
+  /// An idle connection, or else the right to open one.
+  struct Loan {
+    std::unique_ptr<Connection> connection = {};
+    Handshakes::Turn handshake = {};
+  };
   /// A thread that waits for a connection.
   struct Waiter {
-    std::condition_variable_any served;
-    bool is_served = false;                  // it may take `connection`, or open one
-    std::unique_ptr<Connection> connection;  // null: the thread may open one
+    std::condition_variable_any woken;
+    std::unique_ptr<Connection> connection;  // handed to it, which ends its wait
   };
-  /// Returns an idle connection, or null if the caller may open one. Returns nothing if the limit
-  /// has passed.
-  std::optional<std::unique_ptr<Connection>> check_out(std::chrono::milliseconds limit,
-                                                       Prefer prefer);
+
+  /// Returns nothing if the limit has passed.
+  std::optional<Loan> check_out(std::chrono::milliseconds limit, Prefer prefer);
+  std::optional<Loan> try_to_open() MCL_REQUIRES(mutex_);
+  void wake_first_waiter() MCL_REQUIRES(mutex_);
   /// Gives the connection to the thread that has waited longest, or keeps it idle. Null means that
   /// the connection was closed.
   void check_in(std::unique_ptr<Connection> connection) noexcept;
@@ -55,6 +67,8 @@ class ConnectionPool {
   const ServerAddress& address_;
   const ClientOptions& options_;
   const std::size_t max_connections_;
+  Handshakes* const handshakes_;
+  const Scheduler& renewing_;
   Mutex mutex_;
   std::list<Waiter*> waiters_ MCL_GUARDED_BY(mutex_);
   std::vector<std::unique_ptr<Connection>> idle_ MCL_GUARDED_BY(mutex_);
@@ -72,6 +86,8 @@ class ConnectionPool::PooledConnection {
   Connection& operator*() const { return *connection_; }
   Connection* operator->() const { return connection_.get(); }
   [[nodiscard]] bool used_before() const noexcept { return used_before_; }
+  /// Calls Connection::begin(), and ends the turn for its handshake.
+  void begin(std::chrono::milliseconds limit);
   /// Lets the connection go back to the pool. Must be called only if the request was answered.
   void keep() noexcept { keep_ = true; }
   /// Closes the idle connections after this one failed. They are probably broken too, because the
@@ -80,11 +96,11 @@ class ConnectionPool::PooledConnection {
 
  private:
   friend class ConnectionPool;
-  PooledConnection(ConnectionPool& pool, std::unique_ptr<Connection> connection,
-                   bool used_before) noexcept;
+  PooledConnection(ConnectionPool& pool, Loan loan, bool used_before) noexcept;
 
   ConnectionPool* pool_;
   std::unique_ptr<Connection> connection_;
+  Handshakes::Turn handshake_;
   bool used_before_;
   bool keep_ = false;
 };

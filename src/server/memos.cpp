@@ -37,8 +37,8 @@ bool note_granted(Server& server, std::string_view key, std::uint64_t start) {
   return server.exchange_memo(add, key, start).start == start;
 }
 
-Snapshot read_granted(Server& server, std::string_view key, milliseconds limit) {
-  return server.exchange_memo({.key = granted_memo}, key, 0, limit);
+Key granted_key(const std::string& prefix) {
+  return Key::from_item(prefix, prefix + std::string(granted_memo)).value();
 }
 
 void note_earlier_lease(Server& server, std::string_view key, std::uint64_t id, milliseconds lease,

@@ -16,9 +16,8 @@ namespace memcachedlock::detail {
 /// Notes that a lock was granted in this epoch, so that no holder from before comes back any more.
 /// Returns false if the server has another start than `start` by now.
 [[nodiscard]] bool note_granted(Server& server, std::string_view key, std::uint64_t start);
-/// Reads that memo, which is Snapshot::lock.
-[[nodiscard]] Snapshot read_granted(Server& server, std::string_view key,
-                                    std::chrono::milliseconds limit);
+/// Returns the name of that memo, so that it can be read together with records.
+[[nodiscard]] Key granted_key(const std::string& prefix);
 
 /// Whether note_earlier_lease() may write the first memo for an item. Only the maker of the item
 /// knows all that it has inherited.

@@ -21,6 +21,14 @@ std::uint64_t id_after(std::uint64_t flushes) {
   return (random_bits() & ~(id_mark_bits | flush_bits)) | id_mark | (flushes & flush_bits);
 }
 
+/// Whether the server can't have lost any locks lately, because it has run for long without a
+/// flush.
+bool is_first_use(const ServerItem& item, std::uint64_t start, const ClockReading& reading) {
+  const bool follows_flush = (item.id & id_mark_bits) == id_mark && (item.id & flush_bits) != 0;
+  return reading.start_number() == start && reading.flushes == 0 && !follows_flush &&
+         reading.uptime >= RestartTracker::long_uptime.count();
+}
+
 }  // namespace
 
 bool RestartTracker::is_before(const ServerItem& item, std::uint64_t flushes) noexcept {
@@ -40,17 +48,11 @@ void RestartTracker::note_flushes(std::uint64_t flushes, milliseconds lease) {
   next.earlier = std::max(next.earlier, lease);
 }
 
-void RestartTracker::note_uptime(const ClockReading& reading) {
-  // memcached's uptime begins at 2, and counts whole seconds.
-  const std::chrono::seconds age(std::clamp<std::int64_t>(reading.uptime, 2, 60) - 2);
-  const Clock::time_point until = reading.received_at + std::min(pause, least_window_) - age;
+void RestartTracker::note_reading(const ClockReading& reading) {
   const MutexLock lock(kept_over_fork);
-  // A reading of an earlier start may come late.
-  const bool is_better =
-      reading.start_number() == paused_start_ ? until < paused_until_ : until > paused_until_;
-  if (!is_better) return;
-  paused_start_ = reading.start_number();
-  paused_until_ = until;
+  if (reading.sent_at < reading_.sent_at) return;  // a late answer, perhaps of an earlier start
+  reading_ = reading;
+  date_epoch();
 }
 
 void RestartTracker::note_seen(const ServerItem& item) {
@@ -61,6 +63,7 @@ void RestartTracker::note_seen(const ServerItem& item) {
 void RestartTracker::note_grant(std::uint64_t id) {
   const MutexLock lock(kept_over_fork);
   granted_in_ = id;
+  if (id == known_.id) known_.has_granted = true;
 }
 
 bool RestartTracker::is_current(const ServerItem& item, std::uint64_t cas, milliseconds lease,
@@ -119,13 +122,14 @@ std::optional<milliseconds> RestartTracker::observe(const ServerItem& found, std
   if (found.id != next.id) {
     if (next.id != 0) restart = std::max({least_window_, next.max_lease, found.max_lease});
     // A client that has seen the server only during its pause knows no more than a new one.
-    if (next.id != 0 && last_seen_ >= next.young_until) next.follows_another = true;
-    next.young_until = start == paused_start_ ? paused_until_ : Clock::time_point{};
+    if (next.id != 0 && last_seen_ >= end_of_pause(least_window_)) next.follows_another = true;
+    next.expects_holders = next.id != 0 || !is_first_use(found, start, reading_);
+    next.has_granted = granted_in_ == found.id;
     if (next.id != 0) next.former.at(next.replaced++ % next.former.size()) = next.id;
     next.id = found.id;
-    next.first_seen = now;
+    next.began = next.first_seen = now;
     next.last_before = std::exchange(last_seen_, now);
-    next.waited_out = false;
+    next.longest_guarded.reset();
     next.earlier = next.max_lease;
   }
   next.number = found.number;
@@ -133,46 +137,48 @@ std::optional<milliseconds> RestartTracker::observe(const ServerItem& found, std
   next.start = start;
   next.made = found.made;
   next.max_lease = std::max({next.max_lease, found.max_lease, lease});
+  date_epoch();
   return restart;
 }
 
-Clock::time_point RestartTracker::end_of_guard(milliseconds lease, Clock::time_point now,
-                                               const Evidence& evidence) const {
-  const milliseconds others =
-      std::min(known_.max_lease, evidence.earlier_lease.value_or(known_.max_lease));
-  const milliseconds window =
-      by_any_clock(std::max({least_window_, known_.earlier, lease, others}));
-  const Clock::time_point by_sight = known_.first_seen + window;
-  if (!evidence.time) return by_sight;
-  const std::chrono::seconds age(std::max<std::int64_t>(*evidence.time - known_.made, 0));
+/// The item's age is used only if this epoch began after the previous one was last seen. Otherwise
+/// the address may now lead to another server, whose age says nothing.
+void RestartTracker::date_epoch() {
+  if (reading_.start_number() != known_.start || reading_.time <= known_.made) return;
+  constexpr std::chrono::seconds oldest = std::chrono::hours(24 * 365);  // more could overflow
   constexpr std::chrono::seconds rounding{2};
-  // The item's age is used only if this epoch began after the previous one was last seen.
-  // Otherwise the address may now lead to another server, whose age says nothing.
-  const bool is_later = now - age - rounding > known_.last_before;
-  if (known_.follows_another && !is_later) return by_sight;
-  return std::min<Clock::time_point>(by_sight, now + window - age);
+  const Clock::time_point made =
+      reading_.received_at - std::min(std::chrono::seconds(reading_.time - known_.made), oldest);
+  if (!known_.follows_another || made - rounding > known_.last_before)
+    known_.began = std::min(known_.began, made);
+}
+
+/// No holder returns after the first grant, so that ends the pause for all clients.
+Clock::time_point RestartTracker::end_of_pause(milliseconds limit) const {
+  if (!known_.expects_holders || known_.has_granted) return {};
+  return known_.began + std::min(pause, limit);
 }
 
 Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::time_point now,
-                                 const Evidence& evidence) {
+                                 std::optional<milliseconds> earlier_lease) {
   const MutexLock lock(kept_over_fork);
-  Admission admission{
-      .open = true,
-      .epoch = known_.number,
-      .start = known_.start,
-      .needs_memo = guard != RestartGuard::off && granted_in_ != known_.id &&
-                    now >= paused_until_ + (pause - std::min(pause, least_window_))};
+  Admission admission{.open = true, .epoch = known_.number, .memory = {known_.start, known_.id}};
   if (guard == RestartGuard::off) return admission;
-  if (!known_.waited_out && (guard == RestartGuard::strict || known_.follows_another)) {
-    admission.retry_at = end_of_guard(lease, now, evidence);
-    // The guard stays open, because a longer lease that is used from now on was not granted before.
-    known_.waited_out = admission.open = now >= admission.retry_at;
+  admission.needs_memo = !known_.has_granted && now >= end_of_pause(pause);
+  admission.is_pause =
+      guard == RestartGuard::pause || (guard == RestartGuard::known && !known_.follows_another);
+  if (admission.is_pause) {
+    admission.retry_at = end_of_pause(least_window_);
+  } else {
+    // A lease that is first used after the guard has opened was not granted before the epoch.
+    std::optional<milliseconds>& longest = known_.longest_guarded;
+    if (longest && earlier_lease)
+      longest = std::min(*longest, std::max(known_.earlier, *earlier_lease));
+    const milliseconds guarded = std::min(lease, longest.value_or(lease));
+    admission.retry_at = known_.began + by_any_clock(std::max(least_window_, guarded));
+    if (!longest && now >= admission.retry_at) longest = known_.max_lease;
   }
-  if (admission.open && known_.start == paused_start_ && now < paused_until_) {
-    admission.open = false;
-    admission.is_pause = true;
-    admission.retry_at = paused_until_;
-  }
+  admission.open = now >= admission.retry_at;
   return admission;
 }
 

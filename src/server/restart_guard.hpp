@@ -11,6 +11,7 @@
 #include "../platform/clock.hpp"
 #include "../platform/kept_over_fork.hpp"
 #include "../wire/server_item.hpp"
+#include "connection.hpp"
 #include "memcachedlock/options.hpp"
 #include "server_clock.hpp"
 
@@ -20,9 +21,9 @@ namespace memcachedlock::detail {
 struct Admission {
   bool open = false;
   std::uint64_t epoch = 0;       ///< the first part of the fencing token
-  std::uint64_t start = 0;       ///< ClockReading::start_number() of the server
+  ServerMemory memory = {};      ///< for which this was decided
   Clock::time_point retry_at{};  ///< if not `open`: when the guard opens
-  bool is_pause = false;         ///< if not `open`: the server is only too young
+  bool is_pause = false;         ///< if not `open`: only the pause blocks this acquire
   /// A grant needs note_granted(). That is left out if a client does not keep to the whole pause,
   /// because it would come before all holders.
   bool needs_memo = false;
@@ -32,26 +33,26 @@ struct Admission {
 /// The restart guard of one server.
 ///
 /// A server that loses its memory loses the locks in it, whose leases still run. The guard
-/// therefore keeps acquires waiting until those leases have ended. It counts from when the new
-/// epoch's item was made, by the server's clock. If the previous epoch was still seen after that,
-/// it counts from when this process first saw the new one. A forked child knows the epochs of its
-/// parent.
+/// therefore keeps an acquire waiting until a lease like its own has ended. An acquire without a
+/// guard still pauses, so that holders can write their entries again.
 ///
-/// An acquire without a guard still pauses at a server that has just started, so that holders can
-/// write their entries again.
+/// Both count from when a client first reached the server in the new epoch. That was when this
+/// process first saw the server's item, unless the item's age proves an earlier time. A forked
+/// child knows the epochs of its parent.
 ///
-/// Thread safe. Makes no requests. The number never falls. Once open, the guard stays open until
-/// the next epoch.
+/// Thread safe. Makes no requests. The number never falls.
 class RestartTracker {
  public:
   /// `least` is ClientOptions::restart_window.
   explicit RestartTracker(std::chrono::milliseconds least) : least_window_(least) {}
 
-  /// The pause counts from the start of the server. A holder needs up to a second to notice that a
-  /// host without power is back (lease/restart_watch.hpp), and then some round trips.
+  /// A holder needs up to a second to notice a loss of memory (lease/restart_watch.hpp), and then
+  /// some round trips.
   static constexpr std::chrono::milliseconds pause{1'500};
+  /// A server that is first used after this time, and was never flushed, counts as new.
+  static constexpr std::chrono::seconds long_uptime{60};
   /// Must be called with each reading of the server's clock.
-  void note_uptime(const ClockReading& reading);
+  void note_reading(const ClockReading& reading);
   /// Notes the number of flushes that the server has carried out, and the longest lease of clients
   /// of earlier versions. Since 1.6.25, memcached may keep an item that is read during `flush_all`,
   /// and drop the locks. So an item from before a flush is made anew.
@@ -83,17 +84,11 @@ class RestartTracker {
   /// Whether the item was written since it was last seen, but never lost. Its server list has then
   /// changed only by moves.
   [[nodiscard]] bool was_never_lost(std::uint64_t id, std::uint64_t cas) const;
-  /// What the server can tell to shorten the guard.
-  struct Evidence {
-    /// The earliest time that its clock may show, read after the epoch was first seen.
-    std::optional<std::int64_t> time = {};
-    /// See earlier_lease() in memos.hpp. Without it, all leases in the item count.
-    std::optional<std::chrono::milliseconds> earlier_lease = {};
-  };
   /// Decides whether an acquire must wait. The last holder of its key may have had the same
-  /// `lease`.
+  /// `lease`. For `earlier_lease` see memos.hpp; without it, any lease in the item may be earlier.
   [[nodiscard]] Admission decide(RestartGuard guard, std::chrono::milliseconds lease,
-                                 Clock::time_point now, const Evidence& evidence);
+                                 Clock::time_point now,
+                                 std::optional<std::chrono::milliseconds> earlier_lease = {});
   /// Notes that the server with this item has the memo of note_granted() (memos.hpp).
   void note_grant(std::uint64_t id);
   /// Notes that the server has shown this item just now.
@@ -115,29 +110,30 @@ class RestartTracker {
     std::uint64_t start = 0;   // ClockReading::start_number() of the server
     std::int64_t made = 0;     // when the item was made, by the server's clock
     Clock::time_point first_seen{};
-    Clock::time_point young_until{};         // the end of the pause, as it was known then
+    Clock::time_point began{};               // the latest time at which the epoch may have begun
     Clock::time_point last_before{};         // when the epoch before was last seen
     std::chrono::milliseconds earlier{0};    // the longest lease that is known from before
     std::chrono::milliseconds max_lease{0};  // the longest one seen or used so far
     bool follows_another = false;            // an earlier epoch was known
-    bool waited_out = false;                 // the leases from before this epoch have ended
-    std::uint64_t flushes = 0;               // how many flushes the server has carried out
-    std::array<std::uint64_t, 8> former{};   // the last ids before this one
-    std::size_t replaced = 0;                // how many ids came before this one
+    bool expects_holders = false;            // holders from before this epoch may return
+    bool has_granted = false;                // the server has the memo of note_granted()
+    // Once the guard has opened for an acquire: the longest lease that may be from before.
+    std::optional<std::chrono::milliseconds> longest_guarded;
+    std::uint64_t flushes = 0;              // how many flushes the server has carried out
+    std::array<std::uint64_t, 8> former{};  // the last ids before this one
+    std::size_t replaced = 0;               // how many ids came before this one
   };
 
   Known known() const;
-  [[nodiscard]] Clock::time_point end_of_guard(std::chrono::milliseconds lease,
-                                               Clock::time_point now,
-                                               const Evidence& evidence) const
+  void date_epoch() MCL_REQUIRES(kept_over_fork);
+  [[nodiscard]] Clock::time_point end_of_pause(std::chrono::milliseconds limit) const
       MCL_REQUIRES(kept_over_fork);
 
   const std::chrono::milliseconds least_window_;
   // When the known epoch was last seen.
   Clock::time_point last_seen_ MCL_GUARDED_BY(kept_over_fork){};
   std::uint64_t granted_in_ MCL_GUARDED_BY(kept_over_fork) = 0;  // the id of an item
-  std::uint64_t paused_start_ MCL_GUARDED_BY(kept_over_fork) = 0;
-  Clock::time_point paused_until_ MCL_GUARDED_BY(kept_over_fork){};
+  ClockReading reading_ MCL_GUARDED_BY(kept_over_fork);          // the latest one
   Known known_ MCL_GUARDED_BY(kept_over_fork);
 };
 

@@ -98,7 +98,13 @@ void Server::raise_full(const Key& key) const {
                     key.text(), name_);
 }
 
-void Server::raise_all_in_use(std::string_view key, milliseconds waited) const {
+void Server::raise_no_connection(std::string_view key, milliseconds waited) {
+  if (handshakes() != nullptr && !pool_of_this_thread().is_full()) {
+    raise({Failure::Kind::timeout,
+           fmt::format("no answer within {} ms, to the handshake of another request",
+                       waited.count())},
+          key);
+  }
   throw Unavailable(
       fmt::format("{}: all {} connections were in use for {} ms; find out why the server is "
                   "slow, or raise ClientOptions::connections{}",
@@ -106,12 +112,16 @@ void Server::raise_all_in_use(std::string_view key, milliseconds waited) const {
       std::string(key), name_);
 }
 
+Handshakes* Server::handshakes() {
+  return options_.tls || !options_.sasl_user.empty() ? &handshakes_.get() : nullptr;
+}
+
 ConnectionPool& Server::caller_pool() {
-  return caller_pool_.get(address_, options_, options_.connections);
+  return caller_pool_.get(address_, options_, options_.connections, handshakes());
 }
 
 ConnectionPool& Server::background_pool() {
-  return background_pool_.get(address_, options_, background_connections);
+  return background_pool_.get(address_, options_, background_connections, handshakes());
 }
 
 ConnectionPool& Server::pool_of_this_thread() {
@@ -149,7 +159,7 @@ auto Server::send_request(ConnectionPool& own, ConnectionPool::Prefer prefer, st
     std::optional<ConnectionPool::PooledConnection> pooled =
         again ? from->borrow(max_wait, ConnectionPool::Prefer::idle)
               : from->borrow(max_wait - queued, prefer);
-    if (!pooled) raise_all_in_use(key, max_wait);
+    if (!pooled) raise_no_connection(key, max_wait);
     std::optional<Failure> error;
     std::optional<std::invoke_result_t<Request&, Connection&>> answer;
     Clock::duration took{};
@@ -164,7 +174,7 @@ auto Server::send_request(ConnectionPool& own, ConnectionPool::Prefer prefer, st
                         std::string(key), name_);
     }
     try {
-      (*pooled)->begin(max_wait);
+      pooled->begin(max_wait);
       const auto started = options_.observer ? Clock::now() : Clock::time_point{};
       answer.emplace(request(**pooled));
       if (options_.observer) took = Clock::now() - started;
@@ -209,7 +219,7 @@ ClockReading Server::read_clock(Connection& connection) {
   const bool is_first = !connection.has_read_clock();
   const ClockReading reading = connection.read_clock();
   if (is_first) starts_->note({connection.peer(), reading.start_number()});
-  restart_tracker().note_uptime(reading);
+  restart_tracker().note_reading(reading);
   if (!clock_.add(reading)) return reading;
   // The memo is read after the server's item, so it can't be from before that item was made.
   const std::string memo_key = options_.prefix + std::string(granted_memo);
@@ -330,7 +340,7 @@ void Server::send_combined(Job job) {
   } catch (const Error& error) {
     SharedFailure::of(error).raise(key);  // it may name the key of another thread
   }
-  raise_all_in_use(key, options_.operation_timeout);
+  raise_no_connection(key, options_.operation_timeout);
 }
 
 void Server::send_writes(std::span<const Write> all, Read what, std::span<Snapshot> found,
@@ -492,11 +502,10 @@ bool Server::took_long(Clock::duration time) const {
   return time >= std::min(options_.connect_timeout, options_.operation_timeout) / 2;
 }
 
-Snapshot Server::exchange_memo(Connection::Write write, std::string_view key, std::uint64_t start,
-                               milliseconds limit) {
+Snapshot Server::exchange_memo(Connection::Write write, std::string_view key, std::uint64_t start) {
   const std::string item = options_.prefix + std::string(write.key);
   write.key = item;
-  return send_request(key, limit, [&](Connection& connection) {
+  return send_request(key, longest, [&](Connection& connection) {
     if (!connection.has_read_clock()) read_clock(connection);
     return connection.write_and_read(
         start == connection.start_number() ? write : Connection::Write{.key = item});
@@ -584,9 +593,9 @@ std::uint64_t Server::time_number(std::chrono::seconds ahead) {
   });
 }
 
-void Server::disconnect() {
-  caller_pool().discard_idle();
-  background_pool().discard_idle();
+void Server::disconnect(std::optional<std::uint64_t> kept_start) {
+  caller_pool().discard_idle(kept_start);
+  background_pool().discard_idle(kept_start);
 }
 
 void Server::remove_item(std::string_view key) {

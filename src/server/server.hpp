@@ -22,6 +22,7 @@
 #include "combiner.hpp"
 #include "connection.hpp"
 #include "connection_pool.hpp"
+#include "first_contact.hpp"
 #include "health.hpp"
 #include "memcachedlock/client_options.hpp"
 #include "memcachedlock/key.hpp"
@@ -156,10 +157,10 @@ class Server {
   [[nodiscard]] bool took_long(Clock::duration time) const;
 
   [[nodiscard]] RestartTracker& restart_tracker() { return restart_tracker_; }
+  [[nodiscard]] FirstContact& first_contact() { return first_contact_.get(name_, options_); }
   /// Writes and reads one of the items of memos.hpp, whose name is given without the prefix. Only
   /// reads unless the server has the ClockReading::start_number() `start`. `key` is for errors.
-  Snapshot exchange_memo(Connection::Write write, std::string_view key, std::uint64_t start = 0,
-                         std::chrono::milliseconds limit = longest);
+  Snapshot exchange_memo(Connection::Write write, std::string_view key, std::uint64_t start = 0);
   /// Reads the server's item. `key` is for errors.
   Snapshot read_item(std::string_view key, std::chrono::milliseconds limit = longest);
   /// Returns the item to write, or nothing to leave it as it is. `made` is the latest time that the
@@ -183,8 +184,9 @@ class Server {
   [[nodiscard]] bool has_name() const noexcept { return has_name_; }
   /// Shared, because the tasks that check them may outlive the server.
   [[nodiscard]] const std::shared_ptr<SeenStarts>& starts() const noexcept { return starts_; }
-  /// Closes the idle connections, so that the next request looks the host name up.
-  void disconnect();
+  /// Closes the idle connections, so that the next request looks the host name up. Spares those
+  /// that lead to this ClockReading::start_number().
+  void disconnect(std::optional<std::uint64_t> kept_start = {});
   /// What cluster/name_watch.hpp knows of the host name. Shared, because its tasks may outlive the
   /// server.
   struct Name {
@@ -218,6 +220,8 @@ class Server {
   auto send_request(ConnectionPool& own, ConnectionPool::Prefer prefer, std::string_view key,
                     std::chrono::milliseconds limit, Request&& request,
                     std::chrono::milliseconds queued = {});
+  /// Returns null if new connections need neither TLS nor a login.
+  Handshakes* handshakes();
   ConnectionPool& caller_pool();
   ConnectionPool& background_pool();
   ConnectionPool& pool_of_this_thread();
@@ -241,7 +245,7 @@ class Server {
   };
   Combiner<Job, max_locks>& combiner() { return combiner_.get(options_.connections); }
   void send_combined(Job job);
-  [[noreturn]] void raise_all_in_use(std::string_view key, std::chrono::milliseconds waited) const;
+  [[noreturn]] void raise_no_connection(std::string_view key, std::chrono::milliseconds waited);
   /// Makes the request for a change. Returns END in its words.
   std::int64_t prepare(Connection& connection, const Write& one, Connection::Write& request);
   /// END of a lease that begins now; 0 if the server takes no absolute times any more.
@@ -263,6 +267,8 @@ class Server {
   std::atomic<unsigned> released_in_{0};  // a process_generation()
   const std::shared_ptr<SeenStarts> starts_ = std::make_shared<SeenStarts>();
   ServerHealth health_;
+  PerProcess<FirstContact> first_contact_;
+  PerProcess<Handshakes> handshakes_;
   PerProcess<ConnectionPool> caller_pool_;
   PerProcess<ConnectionPool> background_pool_;
   PerProcess<Combiner<Job, max_locks>> combiner_;

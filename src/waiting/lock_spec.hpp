@@ -64,6 +64,7 @@ struct LockSpec {
                                                         RestartGuard guard) const {
     LockOptions own = options;
     own.renew = false;
+    own.on_unavailable = OnUnavailable::fail;
     own.restart_guard = guard;
     return std::make_shared<const LockSpec>(
         cluster, key.copy(cluster->options().prefix, static_cast<int>(rank)), std::move(own),
@@ -81,6 +82,10 @@ struct LockSpec {
 
   /// Whether other threads or processes may enter the lock as the same owner.
   [[nodiscard]] bool has_common_owner() const { return options.owner != OwnerId::this_thread(); }
+  /// Whether an acquire goes on after this error, if it has time left.
+  [[nodiscard]] bool retries(const std::exception& error) const noexcept {
+    return options.on_unavailable == OnUnavailable::retry && is_a<Unavailable>(error);
+  }
   /// Whether a holder in this mode may also enter in the mode of `other`, without a request.
   [[nodiscard]] bool covers(const LockSpec& other) const noexcept {
     return capacity == exclusive || capacity == other.capacity;

@@ -1,0 +1,53 @@
+#include "first_contact.hpp"
+
+#include <utility>
+
+#include "../platform/clock.hpp"
+#include "../platform/process.hpp"
+#include "../platform/thread_guards.hpp"
+
+namespace memcachedlock::detail {
+
+FirstContact::FirstContact(std::string server, const ClientOptions& options)
+    : server_(std::move(server)),
+      patience_(2 * (options.connect_timeout + options.operation_timeout)) {}
+
+void FirstContact::run(const std::string& key, const std::function<void()>& contact) {
+  const NoCancellation meanwhile;
+  const std::shared_ptr<Call> call = take_turn(key);
+  if (!call) return contact();
+  struct Turn {
+    FirstContact& of;
+    unsigned generation = process_generation();  // an observer may fork
+    ~Turn() {
+      if (generation == process_generation()) of.end_turn();
+    }
+  } const turn{*this};
+  try {
+    contact();
+    call->has_succeeded = true;
+  } catch (const Unavailable& error) {
+    if (error.server() == server_) call->outage = SharedFailure::of(error);
+    throw;
+  }
+}
+
+std::shared_ptr<FirstContact::Call> FirstContact::take_turn(const std::string& key) {
+  const auto deadline = Clock::now() + patience_;
+  const MutexLock lock(mutex_);
+  while (const std::shared_ptr<const Call> other = running_) {
+    if (other->thread == std::this_thread::get_id()) return nullptr;  // its observer locks
+    while (running_ == other && Clock::now() < deadline) ended_.wait_until(mutex_, deadline);
+    if (running_ == other || other->has_succeeded) return nullptr;
+    if (other->outage) other->outage->raise(key);
+  }
+  return running_ = std::make_shared<Call>();
+}
+
+void FirstContact::end_turn() noexcept {
+  const MutexLock lock(mutex_);
+  running_.reset();
+  ended_.notify_all();
+}
+
+}  // namespace memcachedlock::detail

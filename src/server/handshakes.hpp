@@ -1,0 +1,41 @@
+// Paces the TLS handshakes and logins of a client at one server.
+#pragma once
+
+#include <chrono>
+#include <memory>
+
+#include "../platform/clock.hpp"
+#include "../platform/mutex.hpp"
+
+namespace memcachedlock::detail {
+
+/// A handshake costs the server much, even if its client has given up. Many at once can all time
+/// out, again and again. So a client makes one at a time, and a random and growing pause follows
+/// each one that times out.
+///
+/// Thread safe.
+class Handshakes {
+  struct End {
+    void operator()(Handshakes* all) const noexcept;
+  };
+
+ public:
+  /// The right to shake hands, until it is destroyed.
+  using Turn = std::unique_ptr<Handshakes, End>;
+
+  static constexpr std::chrono::milliseconds first_pause{500};
+  static constexpr std::chrono::milliseconds longest_pause{2'000};
+
+  /// Returns null while another handshake runs, and during a pause, unless this one is urgent.
+  [[nodiscard]] Turn try_begin(bool is_urgent, Clock::time_point now);
+  void note_timeout(Clock::time_point now);
+  void note_success();
+
+ private:
+  Mutex mutex_;
+  unsigned running_ MCL_GUARDED_BY(mutex_) = 0;
+  std::chrono::milliseconds pause_ MCL_GUARDED_BY(mutex_) = first_pause;  // the next one, at most
+  Clock::time_point paused_until_ MCL_GUARDED_BY(mutex_){};
+};
+
+}  // namespace memcachedlock::detail
