@@ -121,6 +121,10 @@ std::optional<AcquireAtHomes::Result> AcquireAtHomes::try_second_home() {
   Contender::Attempt answer = contender.try_acquire({.until = Contender::never});
   auto* const granted = std::get_if<Granted>(&answer);
   if (granted != nullptr || std::holds_alternative<Contender::SameServer>(answer)) {
+    if (first_home_->first.is_spent()) {
+      if (granted != nullptr) granted->remove_async();
+      return Busy{{}};  // the next attempt starts over
+    }
     Acquired held{std::move(first_home_->first), {}};
     if (granted != nullptr) held.second = std::move(*granted);
     first_home_.reset();

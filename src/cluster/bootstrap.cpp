@@ -215,7 +215,9 @@ void bootstrap_server_item(CurrentLists& lists, Server& here, const Key& key, mi
                       advice_without(list, *unresponsive.front())),
           key.text(), unresponsive.front()->name());
     }
-    begin_list(lists, key, lease);
+    // Threads with keys at different servers would each check all servers.
+    Server& first_server = *lists.membership().list->servers().front();
+    first_server.first_contact().run(key.text(), [&] { begin_list(lists, key, lease); });
     return;
   }
   lists.announce(here);

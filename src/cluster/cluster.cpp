@@ -48,23 +48,16 @@ Admission Cluster::prepare(Server& server, const Key& key, milliseconds lease, R
   return admission;
 }
 
-/// Holds no mutex, so other threads may do the same meanwhile, and an observer may acquire a lock.
+/// Other threads may do the same meanwhile, and an observer may acquire a lock.
 Admission Cluster::admit(Server& server, const Key& key, const Snapshot& snapshot,
                          milliseconds lease, RestartGuard guard) {
   const bool is_current = is_item_current(server, snapshot.server_item, snapshot.start, lease);
   auto item = is_current ? snapshot.server_item->item : nullptr;
-  const auto agree = [&] {
-    try {
-      item = agree_on_item(server, key, snapshot, lease);
-    } catch (const ServersDiffer& error) {
-      if (!settle_names(lists_, error, key)) throw;
-      item = agree_on_item(server, key, {}, lease);
-    }
-  };
-  if (!item) {
-    const bool is_known = is_confirmed(snapshot.server_item) &&
-                          id_of(snapshot.server_item) == server.restart_tracker().id();
-    is_known ? agree() : server.first_contact().run(key.text(), agree);
+  try {
+    if (!item) item = agree_on_item(server, key, snapshot, lease);
+  } catch (const ServersDiffer& error) {
+    if (!settle_names(lists_, error, key)) throw;
+    item = agree_on_item(server, key, {}, lease);
   }
   Admission admission = decide(server, key, lease, guard);
   admission.item = std::move(item);
@@ -84,7 +77,8 @@ std::shared_ptr<const ServerItem> Cluster::agree_on_item(Server& server, const K
       reject_server_item(server, seen.server_item->text, options_, key);
     }
     if (!is_confirmed(seen.server_item)) {
-      bootstrap_server_item(lists_, server, key, lease);
+      server.first_contact().run(key.text(),
+                                 [&] { bootstrap_server_item(lists_, server, key, lease); });
       seen = server.read_item(key.text());
       continue;
     }
@@ -116,9 +110,7 @@ std::shared_ptr<const ServerItem> Cluster::agree_on_item(Server& server, const K
       seen = server.write_item(key.text(), make, seen.server_item->cas);
       continue;
     }
-    if (item->id != tracker.id()) meet_epoch(server, key, *item);
-    const auto restart =
-        tracker.observe(*item, seen.server_item->cas.id, lease, seen.start, Clock::now());
+    const auto restart = observe(server, key, seen, lease);
     server.agreed_membership.store(&membership() == before ? before : nullptr,
                                    std::memory_order_release);
     if (restart) report_restart(server, key, *restart);
@@ -127,12 +119,26 @@ std::shared_ptr<const ServerItem> Cluster::agree_on_item(Server& server, const K
   server.raise_full(key);
 }
 
-/// Comes before the client takes note of the epoch, so it is repeated for as long as it throws.
-void Cluster::meet_epoch(Server& server, const Key& key, const ServerItem& item) {
-  check_addresses(server, key);
-  const milliseconds earlier = server.restart_tracker().longest_lease();
-  if (earlier.count() > 0)
-    note_earlier_lease(server, key.text(), item.id, earlier, WriteAs::witness);
+/// A new epoch is checked before the client takes note of it, so that is repeated while it throws.
+std::optional<milliseconds> Cluster::observe(Server& server, const Key& key, const Snapshot& seen,
+                                             milliseconds lease) {
+  RestartTracker& tracker = server.restart_tracker();
+  const ServerItem& item = *seen.server_item->item;
+  std::optional<milliseconds> restart;
+  const auto take_note = [&] {
+    restart = tracker.observe(item, seen.server_item->cas.id, lease, seen.start, Clock::now());
+  };
+  const auto meet_epoch = [&] {
+    check_addresses(server, key);
+    if (const milliseconds earlier = tracker.longest_lease(); earlier.count() > 0)
+      note_earlier_lease(server, key.text(), item.id, earlier, WriteAs::witness);
+    take_note();
+  };
+  while (item.id != tracker.id()) {
+    if (server.first_contact().run(key.text(), meet_epoch)) return restart;
+  }
+  take_note();
+  return restart;
 }
 
 void Cluster::report_restart(Server& server, const Key& key, milliseconds guard) {

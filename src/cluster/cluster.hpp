@@ -99,7 +99,10 @@ class Cluster {
   std::shared_ptr<const ServerItem> agree_on_item(Server& server, const Key& key,
                                                   const Snapshot& snapshot,
                                                   std::chrono::milliseconds lease);
-  void meet_epoch(Server& server, const Key& key, const ServerItem& item);
+  /// RestartTracker::observe() for the confirmed item in `seen`.
+  std::optional<std::chrono::milliseconds> observe(Server& server, const Key& key,
+                                                   const Snapshot& seen,
+                                                   std::chrono::milliseconds lease);
   void report_restart(Server& server, const Key& key, std::chrono::milliseconds guard);
   Admission decide(Server& server, const Key& key, std::chrono::milliseconds lease,
                    RestartGuard guard);

@@ -508,7 +508,7 @@ Contender::Attempt Contender::accept(const Grant& grant) {
 bool Contender::note_grant(const Admission& now) {
   if (!now.needs_memo) return true;
   Server& server = lock_at().server();
-  if (!note_granted(server, spec().key.text(), now.memory.start)) return false;
+  if (!note_granted(server, spec().key.text(), now.memory)) return false;
   server.restart_tracker().note_grant(now.item->id);
   return true;
 }
@@ -538,7 +538,7 @@ Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found
                   .cohort = cohort_,
                   .suffices = placement.is_only_this_server()};
   forget();
-  if (is_gone || !now.open || Clock::now() >= granted.end()) {  // or the answer came too late
+  if (is_gone || !now.open || granted.is_spent()) {  // or the answer came too late
     granted.remove_now();
     if (!now.open) return Guarded{now.retry_at, now.is_pause};
     return Contended{};

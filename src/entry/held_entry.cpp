@@ -63,6 +63,8 @@ FencingToken Granted::agreed_token() const {
   return entry != nullptr ? entry->fence : FencingToken{};
 }
 
+bool Granted::is_spent() const { return Clock::now() >= end() - loss_margin(lease); }
+
 void Granted::remove_now() noexcept {
   const EventBuffer late;
   try {

@@ -1,6 +1,7 @@
 // A holder's entry in the lock's record at one server, from when the lock is granted.
 #pragma once
 
+#include <algorithm>
 #include <atomic>
 #include <chrono>
 #include <cstdint>
@@ -18,6 +19,12 @@
 #include "memcachedlock/release.hpp"
 
 namespace memcachedlock::detail {
+
+/// Returns how long before its end a lease is given up as lost. In this time the holder can stop
+/// its work before another may get the lock.
+[[nodiscard]] constexpr std::chrono::milliseconds loss_margin(std::chrono::milliseconds lease) {
+  return std::min(lease / 8, std::chrono::milliseconds(500));
+}
 
 /// A lock that was granted to an acquire at one server. `acquisition_id` names its entry in
 /// `record`.
@@ -38,6 +45,8 @@ struct Granted {
   /// Returns the fencing token that all members of a named owner use; {0, 0} if they have none yet.
   [[nodiscard]] FencingToken agreed_token() const;
   [[nodiscard]] Clock::time_point end() const noexcept { return started + lease; }
+  /// Whether so little is left of the lease that a holder would give it up at once.
+  [[nodiscard]] bool is_spent() const;
   /// Releases a lock that is not used after all. If the server does not answer, a background thread
   /// does it.
   void remove_now() noexcept;

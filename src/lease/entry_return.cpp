@@ -67,8 +67,8 @@ void EntryReturn::run(std::span<EntryReturn> all, milliseconds limit) {
     // The memo is read after the entries, and a newcomer writes it before it holds a lock.
     requests.push_back({.key = &memo});
     const std::vector<Snapshot> found = first.server().write_and_read_all(requests, limit);
-    const bool has_granted = found.back().lock.has_value();
-    for (std::size_t at = 0; at < open.size(); ++at) open[at]->answer(found[at], has_granted);
+    const bool is_late = has_granted(found.back());
+    for (std::size_t at = 0; at < open.size(); ++at) open[at]->answer(found[at], is_late);
   }
 }
 
@@ -129,17 +129,17 @@ Server::Write EntryReturn::next() {
   return write;
 }
 
-void EntryReturn::answer(const Snapshot& found, bool has_granted) {
+void EntryReturn::answer(const Snapshot& found, bool is_late) {
   HeldEntry& own = *own_;
   // A record that our `add` has written comes back without its value.
   auto record = found.as_sent ? std::optional(sent_) : record_in(found.lock);
   memory_ = ServerMemory::of(found);
   if (record && record->includes(own.acquisition_id))
-    return found_own(*std::move(record), found, has_granted);
+    return found_own(*std::move(record), found, is_late);
   const Entry& entry = *own.record.find(own.acquisition_id);
   const bool is_member =
       record && entry.owner() != "-" && record->is_held_by(entry.owner(), entry.capacity);
-  if (!may_return(*own.lock) || own.memory.is_proven_by(found) || has_granted ||
+  if (!may_return(*own.lock) || own.memory.is_proven_by(found) || is_late ||
       time_left().count() == 0) {
     is_back_ = false;
     return;
@@ -153,7 +153,7 @@ void EntryReturn::answer(const Snapshot& found, bool has_granted) {
     const bool has_room = is_member || record->has_room_for(entry.capacity);
     step_ = has_room ? Step::join : Step::displace;
     displaced_ = found.lock->cas;
-    if (!has_room && !are_outdated(*record, own)) is_back_ = false;
+    if (!has_room && !are_outdated(*record, own)) wait_for_newcomer();
   } else {
     wait_for_newcomer();
   }
@@ -166,7 +166,7 @@ void EntryReturn::wait_for_newcomer() {
   if (++blocked_reads_ == patience) is_back_ = false;
 }
 
-void EntryReturn::found_own(Record record, const Snapshot& found, bool has_granted) {
+void EntryReturn::found_own(Record record, const Snapshot& found, bool is_late) {
   HeldEntry& own = *own_;
   own.record = std::move(record);
   own.cas = found.lock->cas;
@@ -174,7 +174,7 @@ void EntryReturn::found_own(Record record, const Snapshot& found, bool has_grant
   if (!own.is_returning.load()) {  // the server has kept its memory, or has the token by now
     own.memory = memory_;
     is_back_ = own.record.holds(own.acquisition_id);
-  } else if (has_granted || time_left().count() == 0) {
+  } else if (is_late || time_left().count() == 0) {
     is_back_ = false;  // after the lease, the restart guard may have allowed other holders
   } else if (!own.record.holds(own.acquisition_id) || !have_come_back(own.record, entry, found)) {
     wait_for_newcomer();

@@ -33,8 +33,8 @@ class EntryReturn {
   enum class Step { read, add, displace, join, prolong, write_token };
 
   [[nodiscard]] Server::Write next() MCL_NO_ANALYSIS;
-  void answer(const Snapshot& found, bool has_granted) MCL_NO_ANALYSIS;
-  void found_own(Record record, const Snapshot& found, bool has_granted) MCL_NO_ANALYSIS;
+  void answer(const Snapshot& found, bool is_late) MCL_NO_ANALYSIS;
+  void found_own(Record record, const Snapshot& found, bool is_late) MCL_NO_ANALYSIS;
   void wait_for_newcomer();
   void settle() MCL_NO_ANALYSIS;
   [[nodiscard]] Entry entry_to_write() const MCL_NO_ANALYSIS;

@@ -10,6 +10,7 @@
 #include <stop_token>
 #include <string_view>
 
+#include "../entry/held_entry.hpp"
 #include "../platform/process.hpp"
 #include "../platform/scheduler.hpp"
 #include "../waiting/lock_spec.hpp"

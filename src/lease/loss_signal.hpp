@@ -1,8 +1,6 @@
 // The signal that reports the loss of a lock.
 #pragma once
 
-#include <algorithm>
-#include <chrono>
 #include <optional>
 #include <stop_token>
 #include <vector>
@@ -11,12 +9,6 @@
 #include "../platform/process_stop.hpp"
 
 namespace memcachedlock::detail {
-
-/// Returns how long before its end a lease is given up as lost. In this time the holder can stop
-/// its work before another may get the lock.
-[[nodiscard]] constexpr std::chrono::milliseconds loss_margin(std::chrono::milliseconds lease) {
-  return std::min(lease / 8, std::chrono::milliseconds(500));
-}
 
 /// Reports one loss by std::stop_token and std::stop_source. A loss is final: a token that is asked
 /// for afterwards is already stopped.

@@ -142,7 +142,7 @@ class RestartWatch final : public Scheduler::Task,
   /// Returns false if an entry must be looked at again. Many entries use the connections of the
   /// callers side by side, so that all are back within the pause.
   static bool bring_back(const Entries& missing, std::size_t connections, milliseconds limit) {
-    constexpr std::size_t shortest_lane = 16 * EntryReturn::most;
+    constexpr std::size_t shortest_lane = 4 * EntryReturn::most;
     std::vector<Part> lanes;
     for_each_part(missing, std::max(shortest_lane, missing.size() / connections + 1),
                   [&](Part lane) { lanes.push_back(lane); });

@@ -189,8 +189,11 @@ std::optional<Pending> SetAcquire::step_extension() {
 }
 
 bool SetAcquire::holds_all_so_far() const {
-  return std::ranges::all_of(
-      level_.keys, [](const KeyLevel& key) { return !key.is_locked() || key.lease->is_held(); });
+  return std::ranges::all_of(level_.keys, [](const KeyLevel& key) {
+    const bool is_spent =
+        key.kind == KeyLevel::Kind::acquired && Clock::now() >= key.lease->give_up_time();
+    return !key.is_locked() || (key.lease->is_held() && !is_spent);
+  });
 }
 
 /// LockOptions::at_least and max_hold count from when all keys are held.

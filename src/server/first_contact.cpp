@@ -12,20 +12,21 @@ FirstContact::FirstContact(std::string server, const ClientOptions& options)
     : server_(std::move(server)),
       patience_(2 * (options.connect_timeout + options.operation_timeout)) {}
 
-void FirstContact::run(const std::string& key, const std::function<void()>& contact) {
+bool FirstContact::run(const std::string& key, const std::function<void()>& contact) {
   const NoCancellation meanwhile;
   const std::shared_ptr<Call> call = take_turn(key);
-  if (!call) return contact();
+  if (!call) return false;
   struct Turn {
     FirstContact& of;
+    const Call& own;
     unsigned generation = process_generation();  // an observer may fork
     ~Turn() {
-      if (generation == process_generation()) of.end_turn();
+      if (generation == process_generation()) of.end_turn(own);
     }
-  } const turn{*this};
+  } const turn{*this, *call};
   try {
     contact();
-    call->has_succeeded = true;
+    return call->has_succeeded = true;
   } catch (const Unavailable& error) {
     if (error.server() == server_) call->outage = SharedFailure::of(error);
     throw;
@@ -36,16 +37,18 @@ std::shared_ptr<FirstContact::Call> FirstContact::take_turn(const std::string& k
   const auto deadline = Clock::now() + patience_;
   const MutexLock lock(mutex_);
   while (const std::shared_ptr<const Call> other = running_) {
-    if (other->thread == std::this_thread::get_id()) return nullptr;  // its observer locks
+    if (other->thread == std::this_thread::get_id()) return std::make_shared<Call>();  // nested
     while (running_ == other && Clock::now() < deadline) ended_.wait_until(mutex_, deadline);
-    if (running_ == other || other->has_succeeded) return nullptr;
+    if (running_ == other) return std::make_shared<Call>();
+    if (other->has_succeeded) return nullptr;
     if (other->outage) other->outage->raise(key);
   }
   return running_ = std::make_shared<Call>();
 }
 
-void FirstContact::end_turn() noexcept {
+void FirstContact::end_turn(const Call& call) noexcept {
   const MutexLock lock(mutex_);
+  if (running_.get() != &call) return;
   running_.reset();
   ended_.notify_all();
 }

@@ -23,9 +23,10 @@ class FirstContact {
  public:
   FirstContact(std::string server, const ClientOptions& options);
 
-  /// Calls `contact`, but first waits for the call of another thread, which leaves it little to do.
-  /// If that call finds this server unavailable, throws its error for `key` instead.
-  void run(const std::string& key, const std::function<void()>& contact);
+  /// Calls `contact` and returns true, unless another thread is making a call. Waits for that call
+  /// then, and returns false if it succeeds. If it finds this server unavailable, throws its error
+  /// for `key`.
+  bool run(const std::string& key, const std::function<void()>& contact);
 
  private:
   struct Call {
@@ -34,9 +35,9 @@ class FirstContact {
     std::optional<SharedFailure> outage;
   };
 
-  /// Returns the call that this thread must make for all; null if it calls only for itself.
+  /// Returns the call that this thread must make; null if that of another thread has succeeded.
   std::shared_ptr<Call> take_turn(const std::string& key);
-  void end_turn() noexcept;
+  void end_turn(const Call& call) noexcept;
 
   const std::string server_;
   const std::chrono::milliseconds patience_;  // an observer may keep the first thread for any time

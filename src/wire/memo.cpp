@@ -12,6 +12,12 @@ constexpr std::string_view memo_version = "mcl-note1";
 
 }  // namespace
 
+std::string granted_word(std::uint64_t id) { return fmt::format(" {:016x}", id); }
+
+bool shows_grant(std::string_view value, std::uint64_t id) {
+  return !value.starts_with(' ') || value.find(granted_word(id)) != std::string_view::npos;
+}
+
 std::string Memo::encode() const { return fmt::format("{} {} {}", memo_version, subject, number); }
 
 std::optional<Memo> Memo::parse(std::string_view text) {

@@ -13,7 +13,13 @@ constexpr std::string_view granted_memo = "^granted";
 constexpr std::string_view earlier_memo = "^earlier";
 constexpr std::string_view doubt_memo = "^doubt";
 
-/// The value of such an item: `mcl-note1 SUBJECT NUMBER`. server/memos.hpp gives the meanings.
+/// Returns what a client appends to `^granted` before its first lock under the server item `id`.
+[[nodiscard]] std::string granted_word(std::uint64_t id);
+/// Whether the value of `^granted` has that word, or is the `1` of earlier versions. A word may be
+/// that of another item, because a flush can overtake it.
+[[nodiscard]] bool shows_grant(std::string_view value, std::uint64_t id);
+
+/// The value of the other items: `mcl-note1 SUBJECT NUMBER`. server/memos.hpp gives the meanings.
 struct Memo {
   std::uint64_t subject = 0;  ///< the state of the server's item that the memo is about
   std::uint64_t number = 0;

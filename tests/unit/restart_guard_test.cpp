@@ -18,18 +18,26 @@ using namespace std::chrono_literals;
 using std::chrono::milliseconds;
 
 constexpr std::uint64_t first_start = 1'000;
-constexpr std::uint64_t second_start = 2'000;
+constexpr std::uint64_t second_start = 2'000;  // as process ids, which read_clock() relies on
 
 class RestartTrackers : public testing::Test {
  protected:
+  RestartTrackers() { tracker.note_grant(1); }  // so the epoch with this id has no pause
+
   Clock::time_point at(milliseconds time) const { return begin + time; }
   std::optional<milliseconds> observe(const ServerItem& epoch, milliseconds when,
                                       std::uint64_t cas = 1, milliseconds lease = 1s,
                                       std::uint64_t start = first_start) {
     return tracker.observe(epoch, cas, lease, start, at(when));
   }
+  void read_clock(std::int64_t time, milliseconds when) {
+    const auto start =
+        static_cast<std::int64_t>(tracker.decide(RestartGuard::off, 1s, {}).memory.start);
+    tracker.note_reading({.time = time, .uptime = time, .pid = start, .received_at = at(when)});
+  }
   bool is_open(RestartGuard guard, milliseconds when, std::optional<std::int64_t> time = {}) {
-    return tracker.decide(guard, 1s, at(when), {time}).open;
+    if (time) read_clock(*time, when);
+    return tracker.decide(guard, lease_of_acquires, at(when)).open;
   }
   auto corrected(const ServerItem& found, std::uint64_t cas, milliseconds lease,
                  std::uint64_t start) const {
@@ -46,6 +54,7 @@ class RestartTrackers : public testing::Test {
   }
   static constexpr std::uint64_t second = 1'000'000'000;  // the unit of ServerItem::number
   const Clock::time_point begin = Clock::now();
+  milliseconds lease_of_acquires = 1s;
   RestartTracker tracker{10s};
 };
 
@@ -58,9 +67,9 @@ TEST_F(RestartTrackers, OnlyStrictAcquiresWaitAtFirstContact) {
   EXPECT_FALSE(is_open(RestartGuard::strict, 0ms));
   EXPECT_FALSE(is_open(RestartGuard::strict, 9'999ms));
   EXPECT_EQ(tracker.decide(RestartGuard::strict, 1s, at(0ms), {}).retry_at, at(10'010ms));
-  EXPECT_EQ(tracker.decide(RestartGuard::strict, 1s, at(0ms), {4}).retry_at, at(6'010ms));
+  read_clock(4, 0ms);
+  EXPECT_EQ(tracker.decide(RestartGuard::strict, 1s, at(0ms)).retry_at, at(6'010ms));
   EXPECT_TRUE(is_open(RestartGuard::strict, 10'010ms));
-  EXPECT_TRUE(is_open(RestartGuard::strict, 0ms));  // the guard stays open
 }
 
 // A strict acquire may trust the age of a new item if the item was made after this client last saw
@@ -93,6 +102,7 @@ TEST_F(RestartTrackers, AnOlderServersAgeOpensNoGuard) {
 }
 
 TEST_F(RestartTrackers, ANewServerIdCountsAsARestart) {
+  lease_of_acquires = 15s;
   observe({1, first_start, 15s}, 0ms);
   EXPECT_EQ(observe({2, second_start, 1s}, 1s, 1, 1s, second_start), 15s);
   EXPECT_FALSE(is_open(RestartGuard::known, 16'014ms));
@@ -100,10 +110,12 @@ TEST_F(RestartTrackers, ANewServerIdCountsAsARestart) {
   EXPECT_TRUE(is_open(RestartGuard::known, 16'015ms));  // a thousandth more, as clocks differ
   // The guard stays open, because a longer lease that is seen now began after the restart.
   observe({2, second_start, 1h}, 17s, 2, 1h, second_start);
+  lease_of_acquires = 1h;
   EXPECT_TRUE(is_open(RestartGuard::known, 17s));
 }
 
 TEST_F(RestartTrackers, ASecondRestartIsWaitedForToo) {
+  lease_of_acquires = 15s;
   observe({1, first_start, 15s}, 0ms);
   observe({2, second_start, 1s}, 1s, 1, 1s, second_start);
   EXPECT_TRUE(is_open(RestartGuard::known, 16'015ms));
@@ -120,12 +132,14 @@ TEST_F(RestartTrackers, TheGuardWaitsAtLeastTheRestartWindow) {
   EXPECT_FALSE(is_open(RestartGuard::known, 10'999ms));
 }
 
-// Another client may report a longer lease from before the restart, for which the guard must then
-// wait.
+// Another client may report a longer lease from before the restart, for which a long lease must
+// then wait.
 TEST_F(RestartTrackers, ALongerLeaseReportedLaterExtendsTheWait) {
   observe({1, first_start, 1s}, 0ms);
   observe({2, second_start, 1s}, 1s, 1, 1s, second_start);
   EXPECT_EQ(observe({2, second_start, 20s}, 2s, 2, 1s, second_start), std::nullopt);
+  EXPECT_TRUE(is_open(RestartGuard::known, 11'010ms));
+  lease_of_acquires = 1h;
   EXPECT_FALSE(is_open(RestartGuard::known, 20'999ms));
   EXPECT_TRUE(is_open(RestartGuard::known, 21'020ms));
 }
@@ -133,25 +147,25 @@ TEST_F(RestartTrackers, ALongerLeaseReportedLaterExtendsTheWait) {
 TEST_F(RestartTrackers, ALongerLeaseFromAfterTheRestartDoesNotCount) {
   observe({1, first_start, 23h}, 0ms);
   const auto end = [&](milliseconds lease, std::optional<milliseconds> earlier) {
-    return tracker.decide(RestartGuard::strict, lease, at(0ms), {0, earlier}).retry_at;
+    return tracker.decide(RestartGuard::strict, lease, at(11s), earlier).retry_at;
   };
-  EXPECT_GT(end(1s, std::nullopt), at(23h));
-  EXPECT_EQ(end(1s, 0s), at(10'010ms));
-  EXPECT_EQ(end(1s, 20s), at(20'020ms));
   EXPECT_EQ(end(30s, 20s), at(30'030ms)) << "the last holder may have had our own lease";
+  EXPECT_EQ(end(1s, std::nullopt), at(10'010ms));
+  EXPECT_GT(end(23h, std::nullopt), at(23h));
+  EXPECT_EQ(end(23h, 20s), at(20'020ms));
 }
 
-TEST_F(RestartTrackers, ThePauseEndsWithTheFirstSecondsOfAServer) {
-  observe({1, first_start, 1s}, 0ms, 1, 1s, ClockReading{.time = 500}.start_number());
-  const auto read_clock = [&](std::int64_t uptime, milliseconds when) {
-    tracker.note_uptime({.time = 500 + uptime, .uptime = uptime, .received_at = at(when)});
-    return tracker.decide(RestartGuard::known, 1s, at(when), {});
+TEST_F(RestartTrackers, ThePauseCountsFromTheFirstUse) {
+  observe({2, first_start, 1s, 20}, 0ms);
+  const auto decide = [&](std::int64_t time, milliseconds when) {
+    read_clock(time, when);
+    return tracker.decide(RestartGuard::known, 1s, at(when));
   };
-  EXPECT_TRUE(read_clock(2, 0ms).is_pause);
-  EXPECT_EQ(read_clock(2, 100ms).retry_at, at(1'500ms));
+  EXPECT_TRUE(decide(20, 0ms).is_pause);
+  EXPECT_EQ(decide(20, 100ms).retry_at, at(1'500ms));
   EXPECT_TRUE(is_open(RestartGuard::off, 100ms));
-  EXPECT_EQ(read_clock(3, 200ms).retry_at, at(700ms));
-  EXPECT_TRUE(read_clock(4, 300ms).open);
+  EXPECT_EQ(decide(21, 200ms).retry_at, at(700ms));
+  EXPECT_TRUE(decide(22, 300ms).open);
 }
 
 TEST_F(RestartTrackers, ClientsOfAnEarlierVersionMayTellOfALongerLease) {
@@ -162,6 +176,8 @@ TEST_F(RestartTrackers, ClientsOfAnEarlierVersionMayTellOfALongerLease) {
   EXPECT_EQ(corrected(epoch, 1, 1s, first_start)->max_lease, 15s);
   EXPECT_EQ(observe({2, second_start, 1s}, 1s, 1, 1s, second_start), 15s);
   tracker.note_flushes(0, 20s);
+  EXPECT_TRUE(is_open(RestartGuard::known, 11'010ms));
+  lease_of_acquires = 1h;
   EXPECT_FALSE(is_open(RestartGuard::known, 20'999ms));
   EXPECT_TRUE(is_open(RestartGuard::known, 21'020ms));
 }
@@ -179,6 +195,7 @@ TEST_F(RestartTrackers, AnItemFromBeforeAFlushIsMadeAnew) {
 }
 
 TEST_F(RestartTrackers, AChildKnowsWhatItsParentKnew) {
+  lease_of_acquires = 15s;
   observe({1, first_start, 15s}, 0ms);
   EXPECT_TRUE(ended_well(in_child([&] {
     return observe({2, second_start, 1s}, 1s, 1, 1s, second_start) == 15s &&

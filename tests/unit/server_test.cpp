@@ -41,8 +41,8 @@ TEST(Memos, AreWrittenAfterAClosedConnection) {
   (void)writer.read_item("key");
   memcached.stop();
   memcached.start();
-  EXPECT_TRUE(note_granted(writer, "key", Server(address, options).read_item("key").start));
-  EXPECT_EQ(memcached.get("memcachedlock:^granted"), "1");
+  EXPECT_TRUE(note_granted(writer, "key", {Server(address, options).read_item("key").start, 7}));
+  EXPECT_EQ(memcached.get("memcachedlock:^granted"), " 0000000000000007");
 }
 
 }  // namespace

@@ -5,10 +5,11 @@
 namespace epoch_test {
 namespace {
 
-// Promise: after a restart, clients also wait for the leases of an earlier version's clients.
+// Promise: after a restart, the leases of an earlier version's clients count as earlier ones.
 TEST(Epochs, KnowTheLeasesOfClientsOfAnEarlierVersion) {
   sim::Server server;
-  mcl::Lock lock(mcl::MemcachedClient(server.address()), "key");
+  const mcl::MemcachedClient client(server.address());
+  mcl::Lock lock(client, "key");
   lock.lock();
   const std::string former = fmt::format("mcl-epoch1 {} 300000", lock.fencing_token().epoch);
   lock.unlock();
@@ -19,7 +20,9 @@ TEST(Epochs, KnowTheLeasesOfClientsOfAnEarlierVersion) {
   EXPECT_TRUE(lock.try_lock());
   lock.unlock();
   server.restart();
-  EXPECT_TRUE(sim::is_within(sim::time_of([&] { lock.lock(); }), 300s, 300'400ms));
+  EXPECT_TRUE(sim::is_within(sim::time_of([&] { lock.lock(); }), 30s, 30'100ms));
+  mcl::Lock longer(client, "other", {.timeout = 1h});
+  EXPECT_TRUE(sim::is_within(sim::time_of([&] { longer.lock(); }), 270s, 270'400ms));
 }
 
 }  // namespace

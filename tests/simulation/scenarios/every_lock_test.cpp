@@ -164,6 +164,30 @@ class EveryLock : public ThreeServers, public testing::WithParamInterface<Case> 
 
   const int keys = static_cast<int>(GetParam().keys().size());
 };
+
+TEST_P(EveryLock, RetriesUntilTheServersAreBack) {
+  const AnyLock lock = make({.on_unavailable = mcl::OnUnavailable::retry});
+  const sim::Process other = hold_last_key(8s);
+  const std::jthread stall([&] {
+    sim::sleep(sim::between(1us, 1s));
+    for (sim::Server& server : servers) server.pause(5s);
+  });
+  EXPECT_TRUE(sim::is_within(sim::time_of([&] { EXPECT_TRUE(lock.acquire(30s)); }), 7s, 10s));
+  EXPECT_EQ(lock.release(), Release::released);
+}
+
+TEST_P(EveryLock, RetriesOnlyUntilItsLimit) {
+  const AnyLock lock = make({.on_unavailable = mcl::OnUnavailable::retry});
+  const sim::Process other = hold_last_key(12s);
+  for (sim::Server& server : servers) server.pause(3s);
+  EXPECT_FALSE(lock.acquire(10s)) << "the servers are back by then";
+  other.join();
+  for (sim::Server& server : servers) server.stop();
+  for (const sim::Time limit : {0s, 10s}) {
+    const auto acquire = [&] { EXPECT_THROW(lock.acquire(limit), mcl::Unavailable); };
+    EXPECT_TRUE(sim::is_within(sim::time_of(acquire), limit, limit + 50ms));
+  }
+}
 class EveryLockInAThread : public EveryLock {};
 class EveryLockOnALoop : public EveryLock {};
 class EveryLockWithLockOptions : public EveryLock {};

@@ -52,7 +52,7 @@ TEST_P(Makers, OfLostItemsAllGetTheirLocks) {
   for (sim::Server& server : std::span(servers).first(static_cast<std::size_t>(GetParam()))) {
     server.restart();
   }
-  sim::sleep(2100ms);  // so that no client pauses
+  sim::sleep(1min);  // so that no client pauses
   servers.back().after_command = [](auto /*command*/, auto /*key*/) { sim::sleep(2ms); };
   std::deque<sim::Process> clients;
   for (int number = 0; number < 24; ++number) {

@@ -462,7 +462,7 @@ TEST_F(Liveness, ThreadsThatWaitForTheGuardShareNoToken) {
   EXPECT_EQ(recorder->count(Kind::contended), 4);
   server.ask("flush_all");
   EXPECT_FALSE(mcl::Lock(shared, "another").try_lock());  // which closes the guard
-  EXPECT_TRUE(sim::is_within(sim::time_of([&] { threads.clear(); }), 34s, 34'200ms));
+  EXPECT_TRUE(sim::is_within(sim::time_of([&] { threads.clear(); }), 34s, 38'500ms));
 }
 
 // Fault: the answer to a release is lost, and another client acquires the lock at once. Promise:

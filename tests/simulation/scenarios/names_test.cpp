@@ -7,6 +7,7 @@
 #include "scenario.hpp"
 #include "support/fault_proxy.hpp"
 #include "support/message_of.hpp"
+#include "support/recorder.hpp"
 
 namespace names_test {
 namespace {
@@ -55,7 +56,8 @@ TEST_F(Names, ThatLeadToANewServerAreWatchedByClientsThatRun) {
 // Fault: a name leads to another server, at which other clients lock already. Promise: a holder is
 // notified of its loss, and the client then locks at the new server.
 TEST_F(Names, ThatLeadToAnotherServerInUseAreFollowed) {
-  const mcl::MemcachedClient client(name);
+  const auto seen = std::make_shared<Recorder>();
+  const mcl::MemcachedClient client(name, {.observer = seen});
   mcl::Lock held(client, "key", {.renew = true});
   held.lock();
   sim::Process([&] {
@@ -66,9 +68,9 @@ TEST_F(Names, ThatLeadToAnotherServerInUseAreFollowed) {
   EXPECT_TRUE(held.lost().stop_requested());
   sim::sleep(1s);
   mcl::Lock next(client, "other");
-  EXPECT_THROW(next.lock(), mcl::ServersDiffer) << "the old server still answers";
+  EXPECT_EQ(seen->count(mcl::EventKind::servers_differ), 2) << "the old server still answers";
   sim::sleep(1s);
-  EXPECT_TRUE(sim::is_within(sim::time_of([&] { next.lock(); }), 29s, 29'100ms))
+  EXPECT_TRUE(sim::is_within(sim::time_of([&] { next.lock(); }), 27'400ms, 28'100ms))
       << "the rest of the guard";
   EXPECT_NE(second.get("memcachedlock:other"), "");
 }

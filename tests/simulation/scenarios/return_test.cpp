@@ -70,6 +70,37 @@ TEST_P(ReturnOf, ComesBeforeANewcomer) {
   EXPECT_TRUE(newcomer_gets("key"));
 }
 
+// A running client, and one that waits, learn of the flush only by their next requests.
+TEST_P(ReturnOf, FollowsAFlush) {
+  std::vector<sim::Process> holders;
+  for (int count = 0; count < GetParam().holders; ++count)
+    holders.push_back(holder(GetParam().options, mcl::Release::released));
+  const mcl::LockOptions pausing{.restart_guard = mcl::RestartGuard::pause};
+  const sim::Process waiter([&] {
+    lock_once(mcl::Lock(client(), "key", pausing));
+    EXPECT_TRUE(is_done);
+  });
+  mcl::Lock running(client(), "key", pausing);
+  for (int flushes = 0; flushes < 3; ++flushes) {
+    EXPECT_TRUE(newcomer_gets("other"));
+    sim::sleep(sim::between(1ms, 2s));
+    server.ask("flush_all");
+    EXPECT_FALSE(sim::chance(0.5) ? running.try_lock() : newcomer_gets("key"));
+  }
+  is_done = true;
+}
+
+// Fault: a restarted server can be reached only some time after its start.
+TEST_F(Return, ComesFirstAtAServerThatIsReachableLate) {
+  const sim::Process process = holder({.renew = true}, mcl::Release::released);
+  sim::partition(sim::anyone, &server.host());
+  server.restart();
+  sim::sleep(sim::between(2s, 20s));
+  sim::heal_network();
+  EXPECT_FALSE(newcomer_gets("key"));
+  is_done = true;
+}
+
 // The guard would keep the next thread out, and other holders would take its entry for a
 // newcomer's.
 TEST_F(Return, IsNotHandedToAnotherThread) {
@@ -225,8 +256,10 @@ TEST_F(Return, OfABrokenLockYieldsToItsSuccessor) {
 
 TEST_F(Return, DoesNotHideAFlushBeforeTheRestart) {
   const sim::Process process = holder({}, mcl::Release::lost);
+  process.pause();
   server.ask("flush_all");
   EXPECT_TRUE(newcomer_gets("key"));
+  process.resume();
   sim::sleep(1'100ms);
   server.restart();
   sim::sleep(1s);
@@ -255,15 +288,17 @@ TEST(Returns, FollowStartsThatLookAlike) {
   EXPECT_EQ(kept.release(), mcl::Release::released);
 }
 
-// Fault: long after a return, a flush lets a client in that leaves no memo.
+// Fault: long after a return, a flush lets a client in that leaves no memo, and stays.
 TEST_F(Return, DoesNotHideALaterFlush) {
   mcl::Lock lock(client(), "key");
   lock.lock();
   server.restart();
   sim::sleep(6s);
   server.ask("flush_all");
-  EXPECT_TRUE(newcomer_gets("key", {.restart_guard = mcl::RestartGuard::off}));
-  sim::sleep(2s);
+  mcl::Lock newcomer(client(), "key", {.restart_guard = mcl::RestartGuard::off});
+  EXPECT_TRUE(newcomer.try_lock());
+  sim::sleep(1'100ms);
+  EXPECT_FALSE(lock.owns_lock());
   EXPECT_EQ(lock.release(), mcl::Release::lost);
 }
 
@@ -309,8 +344,20 @@ TEST_F(Pause, DoesNotCountTowardsALimit) {
   }
 }
 
-TEST_F(Pause, EndsWithTheFirstSecondsOfAServer) {
-  sim::sleep(2'010ms);
+TEST_F(Pause, EndsForAllWithTheFirstGrant) {
+  sim::sleep(10s);
+  EXPECT_GT(sim::time_of([&] { EXPECT_TRUE(newcomer_gets("key")); }), 1'500ms);
+  EXPECT_LT(sim::time_of([&] { EXPECT_TRUE(newcomer_gets("key")); }), 20ms);
+}
+
+TEST_F(Pause, EndsSoonAfterTheFirstUse) {
+  EXPECT_TRUE(newcomer_gets("key", {.restart_guard = mcl::RestartGuard::off}));
+  sim::sleep(7s);
+  EXPECT_LT(sim::time_of([&] { EXPECT_TRUE(newcomer_gets("key")); }), 20ms);
+}
+
+TEST_F(Pause, IsNotNeededAtAServerThatHasRunForLong) {
+  sim::sleep(1min);
   EXPECT_LT(sim::time_of([&] { EXPECT_TRUE(newcomer_gets("key")); }), 20ms);
 }
 
@@ -395,11 +442,11 @@ TEST_F(MajorityReturn, ALongLeaseOfAnotherKeyStopsNoJob) {
 }
 
 // Fault: the holder of a long lease is gone, and two servers restart. The third knows that lease.
-TEST_F(MajorityReturn, ALongLeaseFromBeforeARestartIsWaitedFor) {
+TEST_F(MajorityReturn, ALongLeaseFromBeforeARestartStopsNoOtherKey) {
   sim::Process([&] { lock_once(mcl::Lock(new_client(), "backup", {.timeout = 5min})); }).join();
   servers[0].restart();
   servers[1].restart();
-  EXPECT_FALSE(new_job_gets("key", 299s));
+  EXPECT_FALSE(new_job_gets("key", 29s));
   EXPECT_TRUE(new_job_gets("key", 10s));
 }
 

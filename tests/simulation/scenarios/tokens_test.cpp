@@ -41,7 +41,16 @@ TEST(TokenOfAnOwner, IsNotKeptByALateRenewal) {
   sim::sleep(2s);
   holder.pause();
   server.restart();
-  const auto before = next_token(server.address(), "key");
+  (void)next_token(server.address(), "other", {.restart_guard = mcl::RestartGuard::off});
+  sim::sleep(6s);  // so that no client pauses
+  bool has_read = false;
+  server.after_command = [&](std::string_view command, std::string_view key) {
+    if (command == "gets" && key.ends_with(":key") && !std::exchange(has_read, true))
+      holder.pause();
+  };
+  holder.resume();
+  sim::await([&] { return has_read; });
+  const auto before = next_token(server.address(), "key", {});
   holder.resume();
   sim::await([&] { return server.get("memcachedlock:key").find(":team@") != std::string::npos; });
   EXPECT_GT(next_token(server.address(), "key", of_team()), before);
@@ -124,7 +133,7 @@ TEST_F(Tokens, AreMadeFromNoNumberThatOnlyOneServerHas) {
   (void)next_token(old_list, key);
   restart(staying);
   restart(leaving);
-  sim::sleep(2s);  // so that no client pauses
+  sim::sleep(1min);  // so that no client pauses
   staying.after_command = [](std::string_view command, std::string_view item) {
     if (command == "add" && item.ends_with("^server")) sim::sleep(500ms);
   };

@@ -1,0 +1,185 @@
+// A short fault causes a short outage.
+#include <deque>
+
+#include "scenario.hpp"
+#include "support/lock_once.hpp"
+
+namespace recovery_test {
+namespace {
+
+using mcl::OnUnavailable, mcl::RestartGuard;
+
+class Recovery : public testing::Test {
+ protected:
+  [[nodiscard]] mcl::MemcachedClient new_client() const {
+    return mcl::MemcachedClient(server.address());
+  }
+  [[nodiscard]] sim::Time time_to_lock(const mcl::LockOptions& options) const {
+    return sim::time_of([&] { lock_once(mcl::Lock(client, "free", options)); });
+  }
+  [[nodiscard]] bool new_job_gets_key() const {
+    bool got = false;
+    sim::Process([&] { got = mcl::Lock(new_client(), "key").try_lock(); }).join();
+    return got;
+  }
+  void lose_memory() {
+    if (sim::chance(0.5)) return server.restart();
+    server.ask("flush_all");
+  }
+
+  sim::Server server;
+  const mcl::MemcachedClient client = new_client();
+};
+
+TEST_F(Recovery, EachAcquireIsGuardedForItsOwnLease) {
+  const auto guard = sim::one_of({RestartGuard::known, RestartGuard::strict});
+  lock_once(mcl::Lock(client, "nightly", {.timeout = 6h}));
+  sim::sleep(1min);  // a strict guard applies to a new server too
+  lose_memory();
+  EXPECT_TRUE(sim::is_within(time_to_lock({.timeout = 1s, .restart_guard = guard}), 30s, 31s));
+  EXPECT_TRUE(sim::is_within(time_to_lock({.timeout = 50s, .restart_guard = guard}), 19s, 21s));
+}
+
+TEST_F(Recovery, ALeaseThatIsNewAfterTheGuardNeedsNone) {
+  warm_up(client);
+  lose_memory();
+  EXPECT_GT(time_to_lock({}), 30s);
+  EXPECT_LT(time_to_lock({.timeout = 6h}), 20ms);
+}
+
+TEST_F(Recovery, TakesOnlyThePauseIfAsked) {
+  mcl::Lock held(client, "key", {.timeout = 6h, .restart_guard = RestartGuard::pause});
+  held.lock();
+  lose_memory();
+  EXPECT_TRUE(
+      sim::is_within(time_to_lock({.restart_guard = RestartGuard::pause}), 1'500ms, 1'550ms));
+  EXPECT_FALSE(new_job_gets_key());
+  EXPECT_EQ(held.release(), mcl::Release::released);
+}
+
+// The round trip takes 50 ms, so this is as 10,000 locks at 5 ms.
+TEST_F(Recovery, BringsManyLocksBackWithinThePause) {
+  std::deque<mcl::Lock> locks;
+  for (int number = 0; number < 1'000; ++number)
+    locks.emplace_back(client, std::to_string(number), mcl::LockOptions{.renew = true}).lock();
+  sim::sleep(sim::chance(0.5) ? 3s : 10s - sim::now());  // then all renewals are due
+  sim::faults.latency = 17ms;
+  server.restart();
+  EXPECT_TRUE(new_job_gets_key());
+  sim::sleep(5s);
+  EXPECT_TRUE(std::ranges::all_of(locks, &mcl::Lock::owns_lock));
+}
+
+// Fault: a flush comes between the first grant after a restart and its memo.
+TEST_F(Recovery, AMemoThatAFlushOvertakesStopsNoReturn) {
+  mcl::Lock held(client, "key");
+  held.lock();
+  server.restart();
+  bool has_flushed = false;
+  server.after_command = [&](std::string_view /*command*/, std::string_view key) {
+    if (key.ends_with("^granted") && !std::exchange(has_flushed, true)) server.ask("flush_all");
+  };
+  sim::Process([&] { lock_once(mcl::Lock(new_client(), "other")); }).join();
+  EXPECT_NE(server.get("memcachedlock:^granted"), "");
+  EXPECT_FALSE(new_job_gets_key());
+  EXPECT_EQ(held.release(), mcl::Release::released);
+}
+
+TEST_F(Recovery, TheMemoOfAnEarlierVersionEndsAllReturns) {
+  mcl::Lock held(client, "key");
+  held.lock();
+  lose_memory();
+  server.ask("add memcachedlock:^granted 0 0 1\r\n1");
+  EXPECT_EQ(held.release(), mcl::Release::lost);
+}
+
+// Fault: the second home server of a move is so slow that the lease at the first one ends.
+TEST_F(Recovery, AnAcquireInAMoveReturnsNoExpiredLease) {
+  sim::Server next;
+  warm_up(client);
+  (void)mcl::move_servers(client, next.address(), {.part = mcl::MoveOptions::Part::begin});
+  warm_up(client);
+  server.delay_after("add", 200ms);
+  next.delay_after("add", 300ms);
+  mcl::Lock lock(client, "key", {.timeout = 400ms});
+  lock.lock();
+  EXPECT_TRUE(lock.owns_lock());
+}
+
+TEST_F(Recovery, OneThreadMakesTheFirstContactForAll) {
+  for (int start = 0; start < 2; ++start) {
+    server.restart();
+    std::vector<std::jthread> threads;
+    for (int number = 0; number < 100; ++number) {
+      threads.emplace_back([this, number] {
+        lock_once(
+            mcl::Lock(client, std::to_string(number), {.restart_guard = RestartGuard::pause}));
+      });
+    }
+    threads.clear();
+    constexpr int of_the_check = 8;
+    EXPECT_LE(server.counted({"total_connections"}), 13 + of_the_check);
+  }
+}
+
+TEST_F(Recovery, WaitersThatRetryKeepTheirPlaces) {
+  mcl::Lock held(client, "key");
+  held.lock();
+  int served = 0;
+  std::deque<sim::Process> waiters;
+  for (int number = 0; number < 4; ++number) {
+    waiters.emplace_back([&, number] {
+      mcl::Lock lock(new_client(), "key", {.on_unavailable = OnUnavailable::retry});
+      lock.lock();
+      EXPECT_EQ(served++, number);
+      EXPECT_GT(lock.remaining(), 29s);
+    });
+    sim::await([&] { return sim::waiters(server) == number + 1; });
+  }
+  server.pause(sim::between(2s, 8s));
+  sim::sleep(10s);
+  EXPECT_EQ(held.release(), mcl::Release::released);
+  EXPECT_LT(sim::time_of([&] { waiters.clear(); }), 50ms);
+}
+
+TEST_F(Recovery, AThreadThatRetriesHoldsUpNoOther) {
+  mcl::Lock held(client, "key");
+  held.lock();
+  const std::jthread patient([&](const std::stop_token& stop) {
+    mcl::Lock lock(client, "key", {.on_unavailable = OnUnavailable::retry});
+    EXPECT_THROW(lock.lock(stop), mcl::Cancelled);
+  });
+  sim::sleep(1s);
+  server.stop();
+  mcl::Lock other(client, "key");
+  EXPECT_LT(sim::time_of([&] { EXPECT_THROW(other.lock(), mcl::Unavailable); }), 300ms);
+}
+
+TEST_F(Recovery, AWrappedCallRetries) {
+  const auto call = mcl::with_lock(
+      client, [] { return "key"; }, [] { return 1; },
+      {.on_unavailable = OnUnavailable::retry, .max_wait = 10s});
+  server.pause(15s);
+  EXPECT_THROW((void)call(), mcl::Unavailable);
+  EXPECT_EQ(call(), 1);
+}
+
+TEST_F(Recovery, ADailyJobKeepsItsKeyOnlyIfItEnds) {
+  const mcl::LockOptions daily{.renew = true, .at_least = 2h, .max_hold = 1h};
+  sim::Process([&] {
+    mcl::Lock lock(new_client(), "key", daily);
+    lock.lock();
+    sim::this_process::kill();
+  }).join();
+  const sim::Process retry([&] { lock_once(mcl::Lock(new_client(), "key", daily)); });
+  EXPECT_TRUE(sim::is_within(sim::time_of([&] { retry.join(); }), 30s, 35s));
+  EXPECT_NE(server.get("memcachedlock:^server").find(" 30000 "), std::string::npos)
+      << "a move waits for the longest lease there";
+  sim::sleep(2h - 1s);
+  EXPECT_FALSE(new_job_gets_key());
+  sim::sleep(15s);  // a thousandth, as clocks differ, and the rounding
+  EXPECT_TRUE(new_job_gets_key());
+}
+
+}  // namespace
+}  // namespace recovery_test

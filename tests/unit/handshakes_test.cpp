@@ -1,0 +1,62 @@
+// Handshakes lets a client open one expensive connection at a time.
+#include "server/handshakes.hpp"
+
+#include <gtest/gtest.h>
+
+#include <set>
+#include <thread>
+
+#include "server/connection_pool.hpp"
+
+namespace memcachedlock::detail::handshakes_test {
+namespace {
+
+using namespace std::chrono_literals;
+
+TEST(Handshakes, RunOneAtATimeUnlessOneIsUrgent) {
+  Handshakes all;
+  Handshakes::Turn first = all.try_begin(false, {});
+  EXPECT_TRUE(first);
+  EXPECT_FALSE(all.try_begin(false, {}));
+  Handshakes::Turn urgent = all.try_begin(true, {});
+  first.reset();
+  EXPECT_FALSE(all.try_begin(false, {}));
+  urgent.reset();
+  EXPECT_TRUE(all.try_begin(false, {}));
+}
+
+TEST(Handshakes, PauseForARandomAndGrowingTime) {
+  Handshakes all;
+  const auto next_pause = [&] {
+    all.note_timeout({});
+    EXPECT_TRUE(all.try_begin(true, {}));
+    auto pause = 0ms;
+    while (!all.try_begin(false, Clock::time_point(pause))) pause += 10ms;
+    return pause;
+  };
+  std::set<std::chrono::milliseconds> pauses;
+  for (int count = 0; count < 100; ++count) pauses.insert(next_pause());
+  EXPECT_GT(pauses.size(), 10U);
+  EXPECT_GT(*pauses.rbegin(), Handshakes::longest_pause / 2);
+  EXPECT_LE(*pauses.rbegin(), Handshakes::longest_pause);
+  all.note_success();
+  EXPECT_TRUE(all.try_begin(false, {}));
+  EXPECT_LE(next_pause(), Handshakes::first_pause);
+}
+
+TEST(Handshakes, AreSharedByThePoolsOfAServer) {
+  const ServerAddress address{"/nonexistent", 0};
+  const ClientOptions options;
+  Handshakes all;
+  ConnectionPool one(address, options, 8, &all);
+  ConnectionPool other(address, options, 8, &all);
+  auto first = one.borrow(0ms);
+  EXPECT_TRUE(first);
+  EXPECT_FALSE(one.borrow(5ms));
+  EXPECT_FALSE(other.borrow(5ms));
+  const std::jthread ending([&] { first.reset(); });
+  EXPECT_TRUE(other.borrow(1min));
+}
+
+}  // namespace
+}  // namespace memcachedlock::detail::handshakes_test
