@@ -46,7 +46,9 @@ struct WorkerOptions {
   /// How many processes lead at the same time (LockOptions::slots). With more than 1, the fencing
   /// tokens have no order.
   int slots = 1;
-  /// Whether a worker waits after a restart of memcached until earlier leases have ended.
+  /// Whether a worker waits after a restart of memcached until earlier leases have ended. With
+  /// RestartGuard::pause it waits only for up to 1.5 s, in which a running leader restores its
+  /// lock.
   RestartGuard restart_guard = RestartGuard::known;
   /// Time that the function needs to return once it is asked to stop. From 0 to half of `timeout`.
   /// If the lease could not be renewed, the function is asked to stop when only this time is left.
@@ -82,6 +84,9 @@ struct WorkerStatus {
   std::string last_error = {};
   /// How often the worker has begun to fail, so that a rare check notices short failures too.
   std::uint64_t failures = 0;
+  /// Time for which the server still grants this worker no lock after a restart (RestartGuard).
+  /// With WorkerOptions::majority, the longest time of the three servers. 0 if the worker leads.
+  std::chrono::milliseconds restart_guard_left{0};
 };
 
 /// Runs a function in one process of a service at a time: the leader.

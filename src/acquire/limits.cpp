@@ -2,6 +2,9 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
+#include <string>
+
 #include "memcachedlock/detail/wait_limit.hpp"
 #include "memcachedlock/error.hpp"
 
@@ -9,6 +12,22 @@ namespace memcachedlock::detail {
 
 std::optional<std::chrono::nanoseconds> longest_wait(const LockSpec& spec) {
   return spec.options.max_wait.count() > 0 ? wait_limit(spec.options.max_wait) : std::nullopt;
+}
+
+std::chrono::milliseconds restart_guard_left(const LockAt& lock) {
+  const auto left_at = [now = Clock::now()](const LockAt& one) -> std::chrono::milliseconds {
+    RestartTracker& tracker = one.server().restart_tracker();
+    if (!tracker.knows_any()) return {};
+    const Admission admission =
+        tracker.decide(one->options.restart_guard, one->options.timeout, now);
+    if (admission.open || admission.is_pause) return {};
+    return std::chrono::ceil<std::chrono::milliseconds>(admission.retry_at - now);
+  };
+  if (!lock->is_majority()) return left_at(lock);
+  std::chrono::milliseconds longest{0};
+  for (std::size_t rank = 0; rank < max_replicas; ++rank)
+    longest = std::max(longest, left_at(LockAt(lock->replica(rank, RestartGuard::strict))));
+  return longest;
 }
 
 void refuse_to_wait(const LockAt& lock) {
@@ -20,17 +39,15 @@ void refuse_to_wait(const LockAt& lock) {
 }
 
 void raise_timed_out(const LockAt& lock) {
-  RestartTracker& epochs = lock.server().restart_tracker();
-  const bool is_guarded =
-      epochs.knows_any() &&
-      !epochs.decide(lock->options.restart_guard, lock->options.timeout, Clock::now(), {}).open;
-  throw TimedOut(
-      fmt::format("\"{}\" at {} was not free within {} ms{}", lock->key.text(),
-                  lock.server().name(), lock->options.max_wait.count(),
-                  is_guarded
-                      ? ": the server has lost its memory, and leases from before must end first"
-                      : "; wait longer, or find the holder"),
-      lock->key.text(), lock.server().name());
+  const auto left = restart_guard_left(lock).count();
+  const std::string why = left > 0 ? fmt::format(
+                                         ": the server has lost its memory, and leases from before "
+                                         "must end first; the restart guard ends in {} ms",
+                                         left)
+                                   : "; wait longer, or find the holder";
+  throw TimedOut(fmt::format("\"{}\" at {} was not free within {} ms{}", lock->key.text(),
+                             lock.server().name(), lock->options.max_wait.count(), why),
+                 lock->key.text(), lock.server().name());
 }
 
 void raise_cancelled(const LockAt& lock) {

@@ -11,6 +11,10 @@ namespace memcachedlock::detail {
 /// The limit of lock(): LockOptions::max_wait, if there is one.
 [[nodiscard]] std::optional<std::chrono::nanoseconds> longest_wait(const LockSpec& spec);
 
+/// Returns how long the restart guard still refuses this lock, as far as is known without a
+/// request. For a majority, returns the longest time of its servers. The pause does not count.
+[[nodiscard]] std::chrono::milliseconds restart_guard_left(const LockAt& lock);
+
 /// Throws WouldDeadlock, for a callback that asked to wait without a limit.
 [[noreturn]] void refuse_to_wait(const LockAt& lock);
 /// Throws TimedOut, once longest_wait() has passed.

@@ -12,11 +12,14 @@
 #include <thread>
 #include <utility>
 
+#include "../acquire/limits.hpp"
 #include "../base/text.hpp"
 #include "../lease/lease_view.hpp"
 #include "../platform/clock.hpp"
 #include "../platform/process.hpp"
 #include "checked.hpp"
+#include "lock_core.hpp"
+#include "memcachedlock/detail/async_acquire.hpp"
 #include "memcachedlock/detail/thread_end.hpp"
 #include "memcachedlock/error.hpp"
 #include "memcachedlock/lock_set.hpp"
@@ -68,7 +71,8 @@ class LockedWorker::State {
         margin_(options.margin.count() > 0 ? options.margin : options.timeout / 3),
         pause_(options.pause),
         max_hold_(options.max_hold),
-        lock_(client, key, lock_options(options)) {}
+        lock_(client, key, lock_options(options)),
+        spec_(detail::LockRef(lock_).core().keys()->specs[0]) {}
 
   /// Starts the thread, which keeps the state alive until it ends.
   static void start(const std::shared_ptr<State>& state) {
@@ -105,9 +109,11 @@ class LockedWorker::State {
   [[nodiscard]] WorkerStatus status() const {
     if (!is_of_this_process()) return {WorkerState::failing, "a forked child has no worker"};
     const bool leads = lease().owns_lock();  // may notice a loss, whose callback locks the mutex
+    const milliseconds guard_left =
+        leads ? milliseconds(0) : detail::restart_guard_left(detail::LockAt(spec_));
     const std::lock_guard guard(mutex_);
     const WorkerState usual = leads ? WorkerState::leading : WorkerState::waiting;
-    return {is_failing_ ? WorkerState::failing : usual, last_error_, failures_};
+    return {is_failing_ ? WorkerState::failing : usual, last_error_, failures_, guard_left};
   }
   void step_down() {
     if (!is_of_this_process()) return;
@@ -302,6 +308,7 @@ class LockedWorker::State {
   std::string last_error_;
   std::uint64_t failures_ = 0;
   OwnLock lock_;  // used by the worker's thread alone
+  const detail::SharedSpec spec_;
   std::jthread thread_;
   std::shared_ptr<State> itself_;
 };

@@ -23,8 +23,8 @@ lintian --allow-root --fail-on error "${packages[@]}"
 
 echo "== symbols"
 mkdir "$work/library"
-dpkg-deb -x "$work"/packages/libmemcachedlock2_*.deb "$work/library"
-library=$(find "$work/library" -name 'libmemcachedlock.so.2.*')
+dpkg-deb -x "$work"/packages/libmemcachedlock3_*.deb "$work/library"
+library=$(find "$work/library" -name 'libmemcachedlock.so.3.*')
 nm -DC --defined-only "$library" >"$work/exported"
 if awk '$2 ~ /^[TDB]$/' "$work/exported" | grep -v memcachedlock::; then
   echo "not all exported symbols are ours"
