@@ -62,6 +62,13 @@ struct Diagnosis {
   /// When the client's own certificate ends. No value if it has none.
   std::optional<std::chrono::sys_seconds> client_certificate_end;
 
+  /// Calls of `flush_all` since the server's start, including refused and delayed ones.
+  std::uint64_t flushes = 0;
+  /// Time since the restart guard began (RestartGuard). It is measured by the server's clock, and
+  /// may be a few seconds too low. No value before the first use, and if a move added the server.
+  std::optional<std::chrono::seconds> guard_age;
+  std::chrono::milliseconds longest_lease{0};  ///< Longest lease that clients have used.
+
   /// Why the server can't be used for locks, and what to do about it. Empty if it can be used.
   /// If there is a problem, the other members may be unset.
   [[nodiscard]] const std::string& problem() const noexcept { return trouble; }

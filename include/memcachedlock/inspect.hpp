@@ -80,6 +80,8 @@ struct LockStatus {
 };
 
 /// Returns the holders and waiters of a lock. No value if the lock is free. Thread safe.
+///
+/// After a restart, even a free lock may not be granted yet: see Diagnosis::guard_age.
 /// @param key The key, or LockStatus::key of a lock that list_locks() has returned.
 /// @param scope LockOptions::scope of the lock.
 /// @throws InvalidKey if `key` is empty.

@@ -104,6 +104,7 @@ Diagnosis diagnose(const MemcachedClient& client, const ServerAddress& address, 
     result.login = text(settings, "auth_enabled_sasl") == "yes" ||
                    text(settings, "auth_enabled_ascii") == "yes";
     result.evictions = number(general, "evictions");
+    result.flushes = number(general, "cmd_flush");
     result.out_of_memory = number(general, "store_no_memory");
     result.memory = number(general, "limit_maxbytes");
     result.memory_used = number(general, "bytes");
@@ -119,6 +120,9 @@ Diagnosis diagnose(const MemcachedClient& client, const ServerAddress& address, 
     result.used = item.has_value();
     if (item && item->item) {
       result.list = item->item->lists();
+      result.longest_lease = item->item->max_lease;
+      if (const seconds began{item->item->made}; began > seconds(0))
+        result.guard_age = std::max(count(general, "time") - began, seconds(0));
       // An item's number begins as the time in nanoseconds when locks were first used there.
       const auto made = std::chrono::nanoseconds(item->item->number);
       const auto wall = std::chrono::system_clock::now().time_since_epoch();

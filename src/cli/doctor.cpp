@@ -183,6 +183,13 @@ std::string certificates(const Diagnosis& found) {
                      own ? ", and this client's on " + date_of(*own) : "");
 }
 
+/// Returns a line about the restart guard; nothing without one. The guard is no finding, because a
+/// new server has one too, and the exit status must call that server fit.
+std::string guard_line(const Diagnosis& found) {
+  const std::string note = guard_note(found);
+  return note.empty() ? note : fmt::format("  note: {}\n", note);
+}
+
 std::string facts(const Diagnosis& found) {
   const auto setting = [&](const char* text) { return found.tells_settings ? text : "unknown"; };
   return fmt::format(
@@ -231,6 +238,8 @@ nlohmann::json json_of(const ServerAddress& server, const Diagnosis& found,
                    {"list", printable(found.list)}});
     result["epoch_age_ms"] = nullptr;
     if (found.epoch_age) result["epoch_age_ms"] = found.epoch_age->count();
+    result["restart_guard"] = nullptr;
+    if (const std::string note = guard_note(found); !note.empty()) result["restart_guard"] = note;
     if (!found.tells_settings) {
       for (const char* const name : {"compare_and_swap", "evicts", "login"}) result[name] = nullptr;
     }
@@ -274,11 +283,11 @@ int doctor(const CommonOptions& common) {
                         coloured("fit for locks", Colour::green, common.colour),
                         printable(found.version), shown(found.round_trip_p50), shown(found.uptime),
                         is_moving ? ", moving from " + printable(found.list) : ""));
-      print(certificates(found));
+      print(certificates(found) + guard_line(found));
       continue;
     }
     print(fmt::format("{}\n", name));
-    if (found.problem().empty()) print(facts(found) + certificates(found));
+    if (found.problem().empty()) print(facts(found) + certificates(found) + guard_line(found));
     for (const Finding& finding : findings) {
       const bool error = finding.severity == Severity::error;
       print(fmt::format("  {} {}\n",

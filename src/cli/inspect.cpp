@@ -26,7 +26,10 @@
 namespace memcachedlock::cli {
 
 int inspect_lock(const CommonOptions& common, const std::string& key) {
-  const auto lock = inspect(common.connect(), key, common.scope);
+  CommonOptions options = common;
+  options.client.notify = false;  // or diagnose() would wait for a datagram
+  const MemcachedClient client = options.connect();
+  const auto lock = inspect(client, key, common.scope);
   if (common.json) {
     print(fmt::format("{}\n", text(lock ? to_json(*lock) : nlohmann::json(nullptr))));
   } else if (lock) {
@@ -34,7 +37,11 @@ int inspect_lock(const CommonOptions& common, const std::string& key) {
   } else {
     print(fmt::format("{} is free\n", printable(key)));
   }
-  return lock ? status::fine : status::no;
+  if (lock) return status::fine;
+  const ServerAddress& home = client.server_of(key, common.scope);
+  const std::string note = guard_note(diagnose(client, home, /*rounds=*/1));
+  if (!note.empty()) warn(fmt::format("{}: {}", home.to_string(), note));
+  return status::no;
 }
 
 namespace {

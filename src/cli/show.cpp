@@ -212,6 +212,33 @@ std::string shown_waiters(const LockStatus& lock) {
   return text.empty() ? std::string(unknown) : text;
 }
 
+std::string guard_note(const Diagnosis& found) {
+  if (!found.problem().empty()) return {};
+  const milliseconds window = ClientOptions().restart_window;
+  const auto& age = found.guard_age;
+  std::string refused;
+  if (!found.has_served_locks()) {
+    refused =
+        fmt::format("for {} from the next attempt to lock, or for their lease if that is longer",
+                    shown(window));
+  } else if (age && *age < window) {
+    refused = fmt::format("for about {} more, or longer with a lease of more than {}",
+                          shown(window - *age), shown(window));
+  } else if (age && *age < found.longest_lease) {
+    refused = fmt::format("with a lease of more than {}, for up to {} more", shown(*age),
+                          shown(found.longest_lease - *age));
+  } else {
+    return {};
+  }
+  // A flush is dated by the first use that followed it.
+  const std::string flush_time =
+      age && age->count() > 0 ? fmt::format("at least {} ago", shown(*age)) : "since";
+  return fmt::format(
+      "memcached was started {} ago{}, so any earlier locks are lost; under the restart guard, "
+      "clients that used it before, --strict and majorities may get no new lock {}",
+      shown(found.uptime), found.flushes > 0 ? " and flushed " + flush_time : "", refused);
+}
+
 std::string text(const nlohmann::json& json, JsonLayout layout) {
   return json.dump(layout == JsonLayout::one_line ? -1 : 2, ' ', /*ensure_ascii=*/false,
                    nlohmann::json::error_handler_t::replace);

@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "cli/options.hpp"
+#include "memcachedlock/diagnosis.hpp"
 #include "memcachedlock/inspect.hpp"
 
 namespace memcachedlock::cli {
@@ -49,6 +50,10 @@ std::vector<std::string> row(const LockStatus& lock);
 void add_move(std::vector<std::vector<std::string>>& rows, const LockStatus& lock);
 /// Returns the first waiters of the queue, and the number of others.
 std::string shown_waiters(const LockStatus& lock);
+
+/// Says when the server lost its locks, and which clients wait because of that. Returns an empty
+/// string if none do. Assumes that clients have the default ClientOptions::restart_window.
+std::string guard_note(const Diagnosis& found);
 
 nlohmann::json to_json(const LockStatus& lock);
 enum class JsonLayout { indented, one_line };

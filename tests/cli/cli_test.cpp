@@ -1660,6 +1660,62 @@ TEST(CliServers, AreTakenFromTheEnvironment) {
   EXPECT_NE(program.wait().output.find(server.address()), std::string::npos);
 }
 
+// ---- Why locks are not granted.
+
+using testing::IsNotSubstring;
+using testing::IsSubstring;
+
+class CliOutage : public Cli {
+ protected:
+  /// Changes the server's item as if it had been made `seconds` ago.
+  void set_first_use(long seconds) const {
+    const std::string name = "memcachedlock:^server";
+    std::istringstream item(server.get(name));
+    Words words{std::istream_iterator<std::string>(item), {}};
+    words.at(4) = std::to_string(server.counted({"time"}) - seconds);
+    std::string value;
+    for (const std::string& word : words) value += word + ' ';
+    value.pop_back();
+    server.ask("set " + name + " 0 0 " + std::to_string(value.size()) + "\r\n" + value);
+  }
+  void expect_note(const std::string& text) const {
+    const Ended inspected = run({"inspect", "job"});
+    EXPECT_EQ(inspected.status, 1);
+    EXPECT_EQ(inspected.output, "job is free\n");
+    EXPECT_PRED_FORMAT2(IsSubstring, text, inspected.errors);
+    EXPECT_PRED_FORMAT2(IsSubstring, text, run({"doctor"}).output);
+    Json found = Json::parse(run({"doctor", "--json"}).output)[0];
+    EXPECT_PRED_FORMAT2(IsSubstring, text, found["restart_guard"].dump());
+    EXPECT_PRED_FORMAT2(IsNotSubstring, text, found["findings"].dump());
+  }
+};
+
+TEST_F(CliOutage, AGuardIsShownBeforeTheFirstUse) {
+  expect_note("ago, so any earlier locks are lost");
+  expect_note("for 30 s from the next attempt to lock");
+  EXPECT_EQ(server.counted({"curr_items"}), 0);
+}
+
+TEST_F(CliOutage, AGuardIsShownAfterAFlushUntilItEnds) {
+  ASSERT_EQ(run({"run", "job", "--", "true"}).status, 0);
+  server.ask("flush_all");
+  expect_note("and flushed since");
+  ASSERT_EQ(run({"run", "job", "--", "true"}).status, 0);
+  set_first_use(-3'600);  // keeps the guard at its beginning, however slow the machine is
+  expect_note("no new lock for about 30 s more");
+  set_first_use(60);
+  EXPECT_EQ(run({"inspect", "job"}).errors, "");
+  EXPECT_TRUE(Json::parse(run({"doctor", "--json"}).output)[0].at("restart_guard").is_null());
+}
+
+TEST_F(CliOutage, TheGuardOfALongLeaseIsShown) {
+  server.ask("flush_all");
+  ASSERT_EQ(run({"run", "job", "--lease", "6h", "--", "true"}).status, 0);
+  set_first_use(5'400);
+  expect_note("and flushed at least 1 h 3");
+  expect_note("a lease of more than 1 h 3");
+}
+
 // ---- The server list.
 
 class CliList : public Cli {
