@@ -68,8 +68,9 @@ struct MoveOptions {
     finish  ///< The rest, after `begin`.
   };
   Part part = Part::all;  ///< Which part of the move is made.
-  /// Time to wait for leases of the old list. By default it is the longest lease that clients use.
-  /// A shorter time is safe only if no lease runs longer. Less than 2 s counts as 2 s.
+  /// Time to wait for leases of the old list. By default it is the longest lease that clients have
+  /// used, even long ago. A shorter time is safe only if no lease runs longer. Less than 2 s counts
+  /// as 2 s.
   std::optional<std::chrono::milliseconds> wait = {};
   /// Servers of the old list that have failed for good. They must stay switched off or empty; the
   /// library can't check that. Their keys are unavailable until the move has ended. When a move is

@@ -77,6 +77,7 @@ nlohmann::json json_of(const ServerState& one) {
 /// Reports the progress of a move. On a terminal, the time that is left is updated in place.
 class Reporter {
  public:
+  explicit Reporter(const MoveOptions& options) : may_advise_(!options.wait) {}
   ~Reporter() {
     if (in_line_) prompt("\n");
   }
@@ -88,6 +89,13 @@ class Reporter {
                          progress.from.empty() ? "none" : progress.from));
         break;
       case MoveProgress::Step::wait: {
+        constexpr std::chrono::minutes long_wait{5};
+        if (progress.left > long_wait && std::exchange(may_advise_, false)) {
+          warn(
+              "the move waits for the longest lease that was used, which may have ended long ago: "
+              "to shorten that, interrupt it, and run it again with --wait and the longest lease "
+              "that still runs");
+        }
         const std::string text =
             fmt::format("step 2 of 3: waiting until leases of the old list have ended: {} left",
                         shown(std::chrono::ceil<std::chrono::seconds>(progress.left)));
@@ -110,6 +118,7 @@ class Reporter {
 
  private:
   const bool is_terminal_ = isatty(STDERR_FILENO) != 0;
+  bool may_advise_;
   bool in_line_ = false;
   std::chrono::steady_clock::time_point next_line_{};
 };
@@ -158,7 +167,7 @@ int move_servers(const CommonOptions& common, const MoveServersOptions& options)
       return status::no;
     }
   }
-  Reporter report;
+  Reporter report(options.move);
   MoveOptions move = options.move;
   move.progress = [&](const MoveProgress& progress) { report(progress); };
   const Moved outcome = memcachedlock::move_servers(client, options.to, move);

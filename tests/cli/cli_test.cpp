@@ -1716,6 +1716,19 @@ TEST_F(CliOutage, TheGuardOfALongLeaseIsShown) {
   expect_note("a lease of more than 1 h 3");
 }
 
+TEST_F(CliOutage, ALongMoveNamesTheOptionThatShortensIt) {
+  ASSERT_EQ(run({"run", "job", "--lease", "6h", "--", "true"}).status, 0);
+  const LocalServer other;
+  const auto output_with = [&](Words words) {
+    words.insert(words.begin(), {"servers", "move", "--to", other.address(), "--yes"});
+    Program move(line(words), {}, Program::On::terminal);
+    EXPECT_TRUE(move.says("step 2 of 3"));
+    return move.output();
+  };
+  EXPECT_PRED_FORMAT2(IsSubstring, "--wait", output_with({}));
+  EXPECT_PRED_FORMAT2(IsNotSubstring, "--wait", output_with({"--wait", "1h"}));
+}
+
 // ---- The server list.
 
 class CliList : public Cli {
