@@ -66,7 +66,7 @@ struct LockStatus {
   /// Length of the lease.
   std::chrono::milliseconds timeout{0};
   /// Time until the lease ends. 0 if it has ended. No value if the lock was just granted to a
-  /// waiter that has not confirmed it yet.
+  /// waiter that has not confirmed it yet. For a reservation it may be more than `timeout`.
   std::optional<std::chrono::milliseconds> lease_left;
   /// Time since the lock was acquired. No value if `lease_left` has none.
   std::optional<std::chrono::milliseconds> held_for;

@@ -96,7 +96,8 @@ enum class Moved {
 /// old list or the new one.
 ///
 /// The call takes about as long as the longest lease that clients use: see MoveOptions::wait. If
-/// all servers seem to have lost their memory, it takes ClientOptions::restart_window.
+/// all servers seem to have lost their memory, it takes ClientOptions::restart_window. A key that
+/// changes its home server loses what is left of its LockOptions::at_least.
 ///
 /// The move can be stopped at any time, even by `kill -9`. Locks stay safe, and the same call
 /// continues it. Until its last step, a call with the old list as `to` undoes it.

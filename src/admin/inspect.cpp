@@ -60,6 +60,11 @@ std::string name_of(const Key& key, std::string_view prefix, const detail::Recor
   return key.text();
 }
 
+/// END is a little late on purpose, and in whole seconds. Returns by how much at most.
+milliseconds slack_of_end(const detail::Entry& holder) {
+  return std::chrono::seconds(5) + holder.lease / 500;
+}
+
 struct Times {
   milliseconds held_for;
   milliseconds lease_left;
@@ -73,9 +78,7 @@ Times times_of(const detail::Entry& holder, detail::Server& server) {
   if (holder.end == 0) return {age, holder.lease - age};
   const milliseconds left = server.time_left(holder.end);
   if (holder.count != 0) return {age, left};  // renewed since
-  // END is a little late on purpose, and in whole seconds.
-  const milliseconds most_apart = std::chrono::seconds(5) + holder.lease / 500;
-  const bool agree = std::chrono::abs(holder.lease - age - left) <= most_apart;
+  const bool agree = std::chrono::abs(holder.lease - age - left) <= slack_of_end(holder);
   return agree ? Times{age, holder.lease - age} : Times{holder.lease - left, left};
 }
 
@@ -111,7 +114,10 @@ std::optional<LockStatus> status_of(detail::Server& server, const Key& key, std:
   if (first.confirmed) {
     const Times times = times_of(first, server);
     if (first.since.count() != 0) status.held_for = std::max(times.held_for, milliseconds(0));
-    status.lease_left = std::clamp(times.lease_left, milliseconds(0), first.lease);
+    const bool outlasts_lease =
+        first.reserved && times.lease_left > first.lease + slack_of_end(first);
+    status.lease_left = outlasts_lease ? times.lease_left
+                                       : std::clamp(times.lease_left, milliseconds(0), first.lease);
   }
   const bool knows_epoch = snapshot.server_item && snapshot.server_item->item;
   // If nothing was written to the item since the acquire, its CAS id is that of the fencing token.

@@ -104,7 +104,7 @@ TEST_F(Cli, BadInputIsReportedInOneLineAndChangesNothing) {
       {{"run", "job", "--slots", "0", "--", "true"}, "slots"},
       {{"run", "job", "--slots", "1001", "--", "true"}, "slots"},
       {{"run", "job", "--slots", "2", "--shared", "--", "true"}, "slots"},
-      {{"run", "job", "--at-least", "2s", "--lease", "1s", "--", "true"}, "--at-least"},
+      {{"run", "job", "--at-least", "31d", "--lease", "1s", "--", "true"}, "--at-least"},
       {{"run", "job", "--also", "", "--", "true"}, "key"},
       {{"run", "job", "-E", "256", "--", "true"}, "conflict-exit-code"},
       {{"run", "job", "-E", "0256", "--", "true"}, "conflict-exit-code"},  // not octal
@@ -1727,6 +1727,18 @@ TEST_F(CliOutage, ALongMoveNamesTheOptionThatShortensIt) {
   };
   EXPECT_PRED_FORMAT2(IsSubstring, "--wait", output_with({}));
   EXPECT_PRED_FORMAT2(IsNotSubstring, "--wait", output_with({"--wait", "1h"}));
+}
+
+TEST_F(CliOutage, AReservationOutlastsTheLeaseAndTheLongestHold) {
+  for (const std::string limit : {"lease", "max-hold"}) {
+    const Words job{"run", limit, "-n", "--" + limit, "5m", "--at-least", "23h", "--", "true"};
+    EXPECT_EQ(run(job).status, 0);
+    EXPECT_EQ(run(job).status, 1);
+    EXPECT_EQ(inspect(limit)["state"], "reserved");
+    EXPECT_GT(inspect(limit)["lease_left_ms"], 22 * 3'600'000);
+    EXPECT_PRED_FORMAT2(IsSubstring, "of the reservation left", run({"inspect", limit}).output);
+  }
+  EXPECT_EQ(Json::parse(run({"servers", "show", "--json"}).output)[0]["longest_lease_ms"], 300'000);
 }
 
 // ---- The server list.
