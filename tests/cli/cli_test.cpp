@@ -1332,11 +1332,8 @@ TEST_F(Cli, AWrongClockOfTheHolderIsNoticed) {
 // Fault: one of several servers is down. Promise: `list` shows the locks of the others, and names
 // the one that is down.
 TEST_F(Cli, ListShowsWhatCanBeAsked) {
-  mcl::Lock lock(patient_client(server.address()), "here");
-  lock.lock();
   LocalServer down;
   const std::string gone = down.address();
-  server.ask("flush_all");  // so that the list with both can begin
   const std::string both = server.address() + "," + gone;
   std::string key;  // a key of the server that runs
   const auto client = patient_client(both);
