@@ -8,10 +8,10 @@
 #include <optional>
 #include <vector>
 
+#include "../net/handshakes.hpp"
 #include "../platform/mutex.hpp"
 #include "../platform/scheduler.hpp"
 #include "connection.hpp"
-#include "handshakes.hpp"
 #include "memcachedlock/client_options.hpp"
 #include "memcachedlock/servers.hpp"
 

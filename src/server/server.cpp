@@ -102,8 +102,8 @@ void Server::raise_full(const Key& key) const {
 void Server::raise_no_connection(std::string_view key, milliseconds waited) {
   if (handshakes() != nullptr && !pool_of_this_thread().is_full()) {
     raise({Failure::Kind::timeout,
-           fmt::format("no answer within {} ms, to the handshake of another request",
-                       waited.count())},
+           fmt::format("no answer to the {} of another request within {} ms",
+                       options_.tls ? "TLS handshake" : "login", waited.count())},
           key);
   }
   throw Unavailable(

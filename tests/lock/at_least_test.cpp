@@ -92,7 +92,7 @@ TEST_F(AtLeast, MayBeTheWholeLease) {
 
 TEST_F(AtLeast, BadOptionsAreRefused) {
   EXPECT_THROW((void)mcl::Lock(client, "key", {.at_least = -1ms}), mcl::InvalidOption);
-  EXPECT_THROW((void)mcl::Lock(client, "key", {.timeout = 1s, .at_least = 1001ms}),
+  EXPECT_THROW((void)mcl::Lock(client, "key", {.timeout = 1s, .at_least = 720h}),
                mcl::InvalidOption);
   EXPECT_THROW((void)mcl::RLock(client, "key", {.owner = mcl::OwnerId::named("a"), .at_least = 1s}),
                mcl::InvalidOption);

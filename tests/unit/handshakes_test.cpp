@@ -1,5 +1,5 @@
 // Handshakes lets a client open one expensive connection at a time.
-#include "server/handshakes.hpp"
+#include "net/handshakes.hpp"
 
 #include <gtest/gtest.h>
 
