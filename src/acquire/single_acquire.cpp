@@ -243,6 +243,8 @@ SingleAcquire::Step SingleAcquire::act_on(AcquireAtHomes::Result result) {
     if (guarded->is_pause) {
       wait().sit_out(guarded->until);
       has_asked_ = false;
+    } else if (!spec().is_replica) {  // a majority polls all of its servers
+      poll_restarted_server(spec().cluster, server(), guarded->until);
     }
     return Step::wait;
   }

@@ -49,19 +49,25 @@ void poll_now(Cluster& cluster, Server& server, milliseconds lease, milliseconds
   }
 }
 
-class SinglePoll final : public Scheduler::Task {
+class RestartPoll final : public Scheduler::Task {
  public:
-  SinglePoll(const std::shared_ptr<Cluster>& cluster, Server& server)
+  RestartPoll(const std::shared_ptr<Cluster>& cluster, Server& server)
       : cluster_(cluster), server_(server) {}
 
+  void repeat_until(Clock::time_point end) noexcept { end_ = std::max(end_.load(), end); }
+
   std::optional<Scheduler::Times> run(milliseconds limit) override {
-    if (const auto cluster = cluster_.lock()) poll_now(*cluster, server_, {}, limit);
-    return std::nullopt;
+    const auto cluster = cluster_.lock();
+    if (!cluster) return std::nullopt;
+    poll_now(*cluster, server_, {}, limit);
+    const Scheduler::Times next = poll_after(2 * shortest_poll_interval);
+    return next.due < end_.load() ? std::optional(next) : std::nullopt;
   }
 
  private:
   const std::weak_ptr<Cluster> cluster_;
   Server& server_;  // lives as long as the cluster
+  std::atomic<Clock::time_point> end_{};
 };
 
 class ServerPoll final : public Scheduler::Task {
@@ -112,11 +118,14 @@ void poll_servers(const std::shared_ptr<Cluster>& cluster, milliseconds lease) n
   }
 }
 
-void poll_restarted_server(const std::shared_ptr<Cluster>& cluster, Server& server) noexcept {
+void poll_restarted_server(const std::shared_ptr<Cluster>& cluster, Server& server,
+                           Clock::time_point until) noexcept {
   try {
+    const auto& poll = server.restart_poll.get(std::make_shared<RestartPoll>(cluster, server));
+    static_cast<RestartPoll&>(*poll).repeat_until(until);
     // The first client makes the item, with several connections. The others need not try that too.
     const milliseconds pause = random_time_below(shortest_poll_interval);
-    server.acquiring().schedule(std::make_shared<SinglePoll>(cluster, server), poll_after(pause));
+    server.acquiring().schedule(poll, poll_after(pause));
   } catch (const std::exception&) {  // no thread or memory: the next request makes the item
   }
 }

@@ -17,7 +17,9 @@ void poll_servers(const std::shared_ptr<Cluster>& cluster,
                   std::chrono::milliseconds lease) noexcept;
 
 /// Polls a server once, soon. That makes its item, from which all restart guards count.
-void poll_restarted_server(const std::shared_ptr<Cluster>& cluster, Server& server) noexcept;
+/// Repeats that each second before `until`, so that the guards of two restarts don't add up.
+void poll_restarted_server(const std::shared_ptr<Cluster>& cluster, Server& server,
+                           Clock::time_point until = {}) noexcept;
 
 /// Polls a server twice a second after a slow failure. Callers avoid the server until it answers.
 void poll_unresponsive_server(const std::shared_ptr<Cluster>& cluster, Server& server,

@@ -17,7 +17,6 @@
 #include "../wire/memo.hpp"
 #include "../wire/words.hpp"
 #include "memcachedlock/error.hpp"
-#include "memos.hpp"
 #include "request_deadline.hpp"
 #include "undo_append.hpp"
 
@@ -231,7 +230,9 @@ ClockReading Server::read_clock(Connection& connection) {
   const Snapshot& found = all.front();
   const auto former = former_epoch_in(found.lock);
   const ServerItem* const item = item_in(found);
-  if (item != nullptr && has_granted(all.back())) restart_tracker().note_grant(item->id);
+  const std::optional<Item>& memo = all.back().lock;
+  if (item != nullptr && memo && shows_grant(memo->value, item->id))
+    restart_tracker().note_grant(item->id);
   std::uint64_t flushes = reading.flushes;
   if (item != nullptr && RestartTracker::is_before(*item, flushes)) {
     // memcached also counts a flush that it refuses or puts off. One that it has carried out has

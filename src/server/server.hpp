@@ -199,7 +199,8 @@ class Server {
   void remove_item(std::string_view key);
   /// The client's Membership that agreed with the server's item at the last check.
   std::atomic<const void*> agreed_membership{nullptr};
-  /// The task that polls this server, if any (cluster/server_poller.hpp).
+  /// The tasks that poll this server, if any (cluster/server_poller.hpp).
+  PerProcess<std::shared_ptr<Scheduler::Task>> restart_poll;
   PerProcess<std::shared_ptr<Scheduler::Task>> poll;
   /// The task of check_starts_async(), if any (cluster/name_watch.hpp).
   PerProcess<std::shared_ptr<Scheduler::Task>> starts_check;

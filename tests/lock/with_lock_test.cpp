@@ -168,9 +168,9 @@ TEST_F(Decorators, TheCallablesExceptionLeavesUnchangedAndTheLockIsFree) {
 
 TEST_F(Decorators, ALostLeaseIsReportedToTheCaller) {
   const auto key = [] { return "key"; };
-  const auto flush = [&] { server.ask("flush_all"); };
-  EXPECT_THROW(mcl::with_lock(*client, key, flush)(), mcl::LeaseLost);
-  EXPECT_NO_THROW(mcl::with_zlock<Conflict>(*client, key, flush)());
+  const auto lose = [&] { server.ask("delete memcachedlock:key"); };
+  EXPECT_THROW(mcl::with_lock(*client, key, lose)(), mcl::LeaseLost);
+  EXPECT_NO_THROW(mcl::with_zlock<Conflict>(*client, key, lose)());
 }
 
 TEST_F(Decorators, TheEnvironmentNamesTheServers) {

@@ -47,6 +47,16 @@ TEST_F(Recovery, ALeaseThatIsNewAfterTheGuardNeedsNone) {
   EXPECT_LT(time_to_lock({.timeout = 6h}), 20ms);
 }
 
+TEST_F(Recovery, TheGuardsOfTwoRestartsDoNotAddUp) {
+  warm_up(client);
+  lose_memory();
+  const std::jthread again([&] {
+    sim::sleep(5s);
+    lose_memory();
+  });
+  EXPECT_TRUE(sim::is_within(time_to_lock({}), 35s, 36'200ms));
+}
+
 TEST_F(Recovery, TakesOnlyThePauseIfAsked) {
   mcl::Lock held(client, "key", {.timeout = 6h, .restart_guard = RestartGuard::pause});
   held.lock();
