@@ -1,17 +1,22 @@
-/* The return of a holder after a restart (src/PROTOCOL.md), checked exhaustively by spin (run.sh).
+/* The return of a holder after a restart or a flush (src/PROTOCOL.md), checked exhaustively by spin (run.sh).
  *
  * A holder has the lock at the OLD start of a server, and renews it. Then its name leads to a NEW
  * start, which is empty. The old one has ended, or it is only cut off and serves a client of its
- * own. A newcomer, which has no restart guard, acquires and releases at the new one. Time passes in
- * ticks between any two steps.
+ * own. Clients can reach the new one only some time later. A newcomer acquires and releases there.
+ * Time passes in ticks between any two steps.
  *
  * Assertions check:
  * - A holder that counts on its return, or renews its lease, has had no other holder beside it.
  * - With PROMPT, the holder reaches the new server within the pause. Then no other client gets the
  *   lock within its lease, and the return succeeds unless the lease has ended.
+ * - With GUARDED, the newcomer waits for its own lease, which is longer than the window. Then it
+ *   gets no lock within the holder's lease, however late that is.
  *
  * Each of these names breaks the protocol in one way when defined, and spin finds the error:
  *   NO_PAUSE         with PROMPT: a newcomer that does not pause
+ *   FROM_START       with PROMPT: a pause that counts from the server's start, or not for a flush
+ *   ANY_MEMO         with PROMPT: a memo that counts though it names the epoch before
+ *   SHORT_OPENS      with GUARDED: a guard that a shorter lease has opened for all
  *   NO_MEMO          a newcomer that leaves no memo of its grant
  *   MEMO_FIRST       a holder that reads the memo before it writes its entry
  *   RENEW_IF_SILENT  a holder that renews at the new server, while the old one may still run
@@ -22,13 +27,31 @@
 #define OLD 0
 #define NEW 1
 
+#if defined(NO_PAUSE)
+#define IS_OPEN true
+#elif defined(SHORT_OPENS)
+#define IS_OPEN (age >= LEASE - 1)
+#elif defined(GUARDED)
+#define IS_OPEN (age == LEASE)
+#else
+#define IS_OPEN (age >= PAUSE || GRANTED)
+#endif
+
+#ifdef ANY_MEMO
+#define GRANTED (memo || late_memo)
+#else
+#define GRANTED memo
+#endif
+
 mtype = { nobody, holder, other };
 
 mtype entry[2] = nobody; /* who holds the key at each server */
 byte left[2];            /* ticks until that entry expires */
 bool has_moved;          /* the name leads to the new server */
 bool old_has_ended;
-byte age;                /* of the new server, up to PAUSE */
+bool is_reachable;       /* clients can reach the new server */
+byte age;                /* since then, up to LEASE */
+bool late_memo;          /* the memo of an old grant has arrived after a flush */
 bool memo;               /* a lock was granted at the new server */
 
 byte lease;              /* ticks left to the holder */
@@ -38,7 +61,7 @@ bool was_passed;         /* another client has held the lock */
 inline write(at, who, ticks) { entry[at] = who; left[at] = ticks }
 
 inline grant() {
-#ifdef PROMPT
+#if defined(PROMPT) || defined(GUARDED)
   assert(lease == 0);
 #endif
   was_passed = true
@@ -48,10 +71,10 @@ proctype first_holder() {
   bool is_there, has_memo;
   do
   :: d_step { !has_moved && lease > 0 -> write(OLD, holder, LEASE); lease = LEASE }
-  :: has_moved -> break
+  :: is_reachable -> break
   od;
 #ifdef MEMO_FIRST
-  has_memo = memo;
+  has_memo = GRANTED;
 #endif
   atomic { /* add and gets */
     is_there = entry[NEW] == nobody && lease > 0;
@@ -61,7 +84,7 @@ proctype first_holder() {
     fi
   }
 #ifndef MEMO_FIRST
-  has_memo = memo;
+  has_memo = GRANTED;
 #endif
   d_step {
     is_settled = true;
@@ -91,11 +114,7 @@ end:
 proctype newcomer() {
 end:
   do
-#ifdef NO_PAUSE
-  :: d_step { has_moved && entry[NEW] == nobody -> write(NEW, other, LEASE) }
-#else
-  :: d_step { age == PAUSE && entry[NEW] == nobody -> write(NEW, other, LEASE) }
-#endif
+  :: d_step { is_reachable && IS_OPEN && entry[NEW] == nobody -> write(NEW, other, LEASE) }
 #ifndef NO_MEMO
      memo = true;
 #endif
@@ -124,11 +143,15 @@ proctype time() {
   byte at;
   do
 #ifdef PROMPT
-  :: d_step { is_settled || age + 1 < PAUSE ->
+  :: d_step { is_settled || !is_reachable || age + 1 < PAUSE ->
 #else
   :: d_step {
 #endif
-       if :: has_moved && age < PAUSE -> age++ :: else -> skip fi;
+#ifdef FROM_START
+       if :: has_moved && age < LEASE -> age++ :: else -> skip fi;
+#else
+       if :: is_reachable && age < LEASE -> age++ :: else -> skip fi;
+#endif
        if :: lease > 0 -> lease-- :: else -> skip fi;
        for (at : OLD .. NEW) {
          if
@@ -151,6 +174,8 @@ init {
     run time()
   }
   has_moved = true;
+  is_reachable = true;
+  late_memo = true;
   if
   :: old_has_ended = true /* at any later time, its address refuses a connection */
   :: skip

@@ -120,7 +120,9 @@ expect right "log: 2 clients, 1 fault" -DFAULTS=1
 model=restart.pml
 expect right "restart: a holder that is prompt" -DPROMPT
 expect right "restart: a holder that may be late"
-expect wrong "restart: NO_PAUSE" -DPROMPT -DNO_PAUSE
+expect right "restart: a newcomer with a guard" -DGUARDED
+expect wrong "restart: SHORT_OPENS" -DGUARDED -DSHORT_OPENS
+for variant in NO_PAUSE FROM_START ANY_MEMO; do expect wrong "restart: $variant" -DPROMPT -D$variant; done
 for variant in NO_MEMO MEMO_FIRST RENEW_IF_SILENT; do expect wrong "restart: $variant" -D$variant; done
 
 model=places.pml
