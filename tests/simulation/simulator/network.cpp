@@ -26,6 +26,7 @@ std::map<std::string, NameEntry> names;
 std::map<Endpoint, std::weak_ptr<UdpSocket>> udp_ports;
 // A closed socket stays here, because it shows which host has the address.
 std::map<Endpoint, std::shared_ptr<TcpSocket>> tcp_ports;
+std::map<std::pair<int, Endpoint>, std::size_t> open_connections;  // by client host and server
 
 bool is_cut_off(const Host& from, const Host& to) {
   std::erase_if(partitions, [](const Partition& one) { return one.until <= now(); });
@@ -179,6 +180,7 @@ void TcpSocket::close() {
   if (state_ == State::connecting || state_ == State::connected) {
     send(aborts_ || !received_.empty() ? Kind::reset : Kind::end);
   }
+  if (state_ != State::closed && remote_ != Endpoint()) --open_connections[{host_.number, remote_}];
   state_ = State::closed;
   wake_all(this);
 }
@@ -196,6 +198,8 @@ int TcpSocket::connect(Endpoint remote) {
   static int connections = 0;
   number_ = ++connections;
   remote_ = remote;
+  host_.most_connections =
+      std::max(host_.most_connections, ++open_connections[{host_.number, remote}]);
   state_ = State::connecting;
   note("c{} connects to {}", number_, remote_host() != nullptr ? remote_host()->name : "nobody");
   send(Kind::open);

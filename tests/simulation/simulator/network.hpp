@@ -97,6 +97,8 @@ class TcpSocket final : public Socket, public std::enable_shared_from_this<TcpSo
   /// Lets close() send a reset.
   void abort_at_close() { aborts_ = true; }
   int take_error() { return std::exchange(error_, 0); }
+  /// Returns the host at the other end, or null.
+  [[nodiscard]] const Host* remote_host() const;
 
  private:
   enum class State { fresh, listening, connecting, connected, broken, closed };
@@ -110,7 +112,6 @@ class TcpSocket final : public Socket, public std::enable_shared_from_this<TcpSo
   void send(Kind kind, std::string_view bytes = {});
   void await_first_segment();
   void deliver_first_segment();
-  [[nodiscard]] const Host* remote_host() const;
   void open_remote_end();
   void receive(const Segment& segment);
 

@@ -1,6 +1,7 @@
 // Simulated hosts and processes, as a scenario sees them.
 #pragma once
 
+#include <cstddef>
 #include <functional>
 #include <string>
 #include <utility>
@@ -14,8 +15,9 @@ struct Host {
   std::string name;  ///< For the trace: `p0` has the scenario, `p1` a Process, `s1` a Server.
   int number = 0;
   Clock clock;
-  bool is_off = false;   ///< It answers no packet, not even to refuse it.
-  Time stalled_until{};  ///< The latest end of a stall or a pause of its threads.
+  bool is_off = false;               ///< It answers no packet, not even to refuse it.
+  Time stalled_until{};              ///< The latest end of a stall or a pause of its threads.
+  std::size_t most_connections = 0;  ///< That it has had open to one server at a time.
 };
 /// The host of the calling thread.
 [[nodiscard]] Host& this_host();

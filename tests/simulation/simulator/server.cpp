@@ -87,7 +87,7 @@ void Server::serve(TcpSocket& connection) {
   while (!session.has_quit()) {
     while ((connection.events() & POLLIN) == 0) wait(&connection);
     const long size = connection.read(buffer);
-    if (size <= 0) return;
+    if (size <= 0 || !lets_pass(*connection.remote_host())) return;
     session.receive({buffer.data(), static_cast<std::size_t>(size)});
     wake_all(this);
     while (const auto done = session.advance()) {
@@ -99,7 +99,10 @@ void Server::serve(TcpSocket& connection) {
         sleep(between(faults.shortest, faults.longest));
       }
     }
-    if (const std::string answer = session.take_output(); !answer.empty()) connection.write(answer);
+    const std::string answer = session.take_output();
+    if (answer.empty()) continue;
+    if (!lets_pass(*connection.remote_host())) return;
+    connection.write(answer);
   }
 }
 

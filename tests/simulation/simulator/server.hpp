@@ -51,6 +51,9 @@ class Server {
   /// Is called after each command, in the server's thread for that connection, with the name of the
   /// command and its first key. So a sleep() there delays the rest of this connection alone.
   std::function<void(std::string_view command, std::string_view key)> after_command;
+  /// Is called in the same thread before each request and before each answer. If it returns false,
+  /// the connection is closed instead.
+  std::function<bool(const Host& client)> lets_pass = [](const Host&) { return true; };
   /// Delays the connection that next sends this command, just after it.
   void delay_after(std::string command, Time length);
   /// Blocks until the server begins on a request, so that a fault can strike just then.
