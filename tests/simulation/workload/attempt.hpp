@@ -22,6 +22,8 @@ struct Attempt {
   sim::Time entered = asked;        ///< Earlier if it has entered a hold of its owner again.
   sim::Time gives_up = sim::never;  ///< By its time limit, or by a cancellation.
   sim::Time acquired = sim::never;
+  sim::Time ended = sim::never;  ///< When its wait, its work or its process did.
+  bool was_killed = false;
   std::map<std::string, memcachedlock::FencingToken> tokens = {};
   sim::Time promised{};  ///< The latest end of its lease that the library has reported.
   sim::Time renewable_until = sim::never;  ///< By `max_hold`.
@@ -32,6 +34,7 @@ struct Attempt {
   [[nodiscard]] bool has(std::size_t key) const {
     return std::find(keys.begin(), keys.end(), key) != keys.end();
   }
+  [[nodiscard]] bool spans_servers() const { return options.majority || keys.size() > 1; }
   [[nodiscard]] bool is_shared() const { return options.mode == memcachedlock::Mode::shared; }
   [[nodiscard]] bool has_owner_of(const Attempt& other) const {
     return options.owner.is_named() && options.owner == other.options.owner;

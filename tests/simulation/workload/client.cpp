@@ -6,6 +6,8 @@
 #include "simulator/scheduler.hpp"
 #include "simulator/trace.hpp"
 #include "workload/holder.hpp"
+#include "workload/recovery_checker.hpp"
+#include "workload/result_checker.hpp"
 
 namespace workload {
 
@@ -24,12 +26,10 @@ class Tracer final : public mcl::Observer {
 
 mcl::ClientOptions draw_client_options(const Plan& plan) {
   mcl::ClientOptions options;
-  const bool awaits_delays = !plan.slow_command.empty() || plan.has_slow_starts;
-  // A renewal that waits for a host without power would keep its thread from the new server.
-  const bool is_patient = plan.weather != Weather::restarts && chance(awaits_delays ? 0.8 : 0.3);
-  options.operation_timeout = is_patient ? 10s : 1s;
-  options.restart_window = plan.longest_lease;
-  if (plan.weather == Weather::restarts) options.restart_window += 2s;  // for the whole pause
+  const bool awaits_delays =
+      !plan.slow_command.empty() || plan.has_slow_starts || plan.has_aimed_faults;
+  options.operation_timeout = chance(awaits_delays ? 0.8 : 0.3) ? plan.longest_request() : 1s;
+  options.restart_window = plan.restart_window;
   options.protocol = chance(0.15) ? mcl::Protocol::binary : mcl::Protocol::text;
   options.connections = one_of({1U, 8U, 8U});
   options.notify = !plan.has_clients_without_udp || chance(0.5);
@@ -106,8 +106,10 @@ bool Client::run() {
 
 bool Client::run_thread() {
   for (int attempts = 1;; ++attempts) {
+    await_batch();
     const bool is_last = world_.have_faults_ended();
     const Outcome outcome = make_attempt();
+    check_connections();
     if (outcome == Outcome::held && is_last) return true;
     if (outcome == Outcome::outdated) return false;
     if (plan_.has_short_lived_processes && !world_.have_faults_ended() && attempts > 2)
@@ -122,6 +124,7 @@ Client::Outcome Client::make_attempt() {
   Attempt& attempt = draw_attempt();
   Outcome outcome = Outcome::not_held;
   world_.queues.note_asked(attempt);
+  aim_at(attempt, "an acquire", 12);
   try {
     is_served(attempt, [&] {
       if (use_any_lock(attempt)) outcome = Outcome::held;
@@ -138,12 +141,13 @@ Client::Outcome Client::make_attempt() {
     sim::count("refused: slots differ");
   } catch (const mcl::ServersDiffer& error) {
     // A client that first asks after the end of a move is refused, if it has the old list.
-    if (list_ == world_.list && (plan_.move == Move::none || world_.has_moved)) throw;
+    if (list_ == world_.list && (plan_.move == Move::none || world_.moved != sim::never)) throw;
     sim::note("is refused: {}", error.what());
     sim::count("refused: lists differ");
     outcome = Outcome::outdated;
   }
   world_.queues.note_ended(attempt);
+  attempt.ended = now();
   return outcome;
 }
 
@@ -152,7 +156,8 @@ Attempt& Client::draw_attempt() {
   const Usage usage = plan_.keys[key];
   Attempt& attempt = world_.attempts.emplace_back(Attempt{.keys = {key}, .options = {}});
   mcl::LockOptions& options = attempt.options;
-  options.timeout = plan_.longest_lease / one_of({1, 1, 2});
+  options.timeout = std::max(plan_.lease_of(key) / one_of({1, 1, 2}), 100ms);
+  if (plan_.has_retries && chance(0.7)) options.on_unavailable = mcl::OnUnavailable::retry;
   options.renew = chance(0.5);
   options.majority = usage == Usage::majority;
   options.restart_guard = options.majority ? mcl::RestartGuard::strict : plan_.guard;
@@ -164,17 +169,18 @@ Attempt& Client::draw_attempt() {
     options.owner = mcl::OwnerId::named(one_of({"ann", "ann@bob"}));
     return attempt;
   }
-  if (plan_.has_sets && options.slots == 1 && chance(0.6)) {
+  if (plan_.has_sets && usage != Usage::daily && options.slots == 1 && chance(0.6)) {
     for (std::size_t other = 0; other < plan_.keys.size(); ++other) {
       const Usage its = plan_.keys[other];
       const bool fits = options.majority      ? its == Usage::majority
                         : attempt.is_shared() ? its == Usage::readers || its == Usage::exclusive
                                               : its != Usage::majority;
-      if (other != key && fits && chance(0.7)) attempt.keys.push_back(other);
+      if (other != key && fits && its != Usage::daily && chance(0.7)) attempt.keys.push_back(other);
     }
   }
   if (plan_.has_at_least && chance(0.4))
-    options.at_least = draw_milliseconds(20ms, options.timeout);
+    options.at_least =
+        draw_milliseconds(chance(0.3) ? plan_.longest_lease : 20ms, 3 * plan_.longest_lease);
   if (plan_.has_max_hold && options.renew && chance(0.6)) {
     options.max_hold = draw_milliseconds(options.timeout, 2 * options.timeout);
   }
@@ -199,7 +205,7 @@ bool Client::use_any_lock(Attempt& attempt) {
 
 bool Client::use_object(Attempt& attempt) {
   mcl::LockOptions options = attempt.options;
-  const bool is_on_loop = plan_.has_event_loops && chance(0.6);
+  const bool is_on_loop = plan_.has_event_loops && chance(plan_.has_batches ? 0.9 : 0.6);
   attempt.calls_lock_shared = attempt.is_shared() && !is_on_loop && chance(0.5);
   if (attempt.calls_lock_shared) options.mode = mcl::Mode::exclusive;
   const auto use_as = [&](std::string_view name, auto lock) {
@@ -225,19 +231,16 @@ bool Client::use(Attempt& attempt, Lock lock) {
     check_give_up(attempt);
     return false;
   }
-  const auto extend = [&] {
-    const Time began = now();
-    is_served(attempt, [&] { (void)lock.extend(); });
-    check_end(attempt, began);
-  };
   const mcl::Lease lease = lock.lease();
+  check_acquired(world_, attempt, lease);
   const bool was_held =
-      work_under(world_, attempt, lease, chance(0.6) ? lease.lost() : std::stop_token(), extend);
+      work_under(world_, attempt, lease, chance(0.6) ? lease.lost() : std::stop_token(),
+                 [&] { extend(attempt, lease, [&] { return lock.extend(); }); });
   std::jthread extender;
   if (attempt.options.at_least == 0s && chance(0.1)) {
     extender = std::jthread([&] {
       try {
-        extend();
+        is_served(attempt, [&] { (void)lock.extend(); });
       } catch (const std::system_error&) {  // the release came first
       }
     });
@@ -249,7 +252,7 @@ bool Client::use(Attempt& attempt, Lock lock) {
 template <class Lock>
 bool Client::acquire(Attempt& attempt, Lock& lock) {
   const bool shares = attempt.calls_lock_shared;
-  if (world_.have_faults_ended() || chance(0.5)) {
+  if (!has_limit(attempt)) {
     shares ? lock.lock_shared() : lock.lock();
     return true;
   }
@@ -265,31 +268,27 @@ template <class Lock>
 void Client::release(Attempt& attempt, Lock& lock) {
   const Time began = now();
   world_.queues.note_ended(attempt);
+  aim_at(attempt, "a release", 4);
   if (chance(0.5)) {
     lock.unlock();
-    return check_end(attempt, began);
+  } else {
+    check_release(world_, attempt, lock.lease(), [&] { return lock.release(); });
   }
-  const mcl::Release result = lock.release();
   check_end(attempt, began);
-  // The library gives a lease up shortly before its end.
-  const bool is_in_time = now() < attempt.promised - attempt.options.timeout / 4;
-  const bool may_be_lost = std::any_of(attempt.keys.begin(), attempt.keys.end(), [&](auto key) {
-    return world_.fleet.next_memory_loss(attempt.entered, key) != sim::never;
-  });
-  if (result == mcl::Release::lost && is_in_time &&
-      (!may_be_lost || plan_.weather == Weather::restarts)) {
-    sim::fail("the release of {} reports a loss within the lease", attempt.host->name);
-  }
-  if (result == mcl::Release::released && !attempt.options.majority) {
-    const Time counts_from = attempt.has_run_throughout() ? attempt.acquired : attempt.asked;
-    world_.leases.expect_kept(attempt, counts_from + attempt.options.at_least * 99 / 100 - 1ms);
-  }
+}
+
+void Client::extend(const Attempt& attempt, const mcl::Lease& lease,
+                    const std::function<bool()>& call) {
+  const Time began = now();
+  aim_at(attempt, "an extension", 4);
+  is_served(attempt, [&] { check_extend(world_, attempt, lease, call); });
+  check_end(attempt, began);
 }
 
 bool Client::use_event_loop(Attempt& attempt, mcl::detail::LockRef lock) {
   using namespace mcl::detail;
   std::optional<Time> limit;
-  if (!world_.have_faults_ended() && chance(0.5)) {
+  if (has_limit(attempt)) {
     attempt.gives_up = now() + between(1ms, 10s);
     if (chance(0.5)) limit = attempt.gives_up - now();
   }
@@ -298,18 +297,22 @@ bool Client::use_event_loop(Attempt& attempt, mcl::detail::LockRef lock) {
     return false;
   }
   const mcl::Lease lease = lock.visit([](const auto& object) { return object.lease(); });
+  check_acquired(world_, attempt, lease);
   const bool was_held = work_under(world_, attempt, lease, lease.lost(), [&] {
-    is_served(attempt, [&] { run_async<AsyncExtend, bool>(sim::never, lock); });
+    extend(attempt, lease, [&] { return run_async<AsyncExtend, bool>(sim::never, lock); });
   });
   world_.queues.note_ended(attempt);
-  run_async<AsyncRelease, mcl::Release>(sim::never, lock);
+  await_batch();
+  aim_at(attempt, "a release", 4);
+  check_release(world_, attempt, lease,
+                [&] { return run_async<AsyncRelease, mcl::Release>(sim::never, lock); });
   return was_held;
 }
 
 /// The work runs in an inner call, so the owner enters its lock again.
 bool Client::use_wrapper(Attempt& attempt) {
   sim::count("ways: with_rlock");
-  if (!world_.have_faults_ended() && chance(0.4)) {
+  if (has_limit(attempt)) {
     attempt.options.max_wait = draw_milliseconds(1ms, 10s);
     attempt.gives_up = now() + attempt.options.max_wait;
   }
@@ -345,6 +348,7 @@ bool Client::write_to_store(Attempt& attempt) {
     } else if (world_.is_calm_for(attempt)) {
       sim::fail("{} runs unlocked without a fault", attempt.host->name);
     }
+    run->ended = now();
     store.commit(version, lease.fencing_token());
     sim::count(lease.fencing_token() ? "store: commits" : "store: commits without the lock");
     ++commits;
@@ -391,6 +395,21 @@ bool Client::lead(Attempt& attempt) {
   return has_led;
 }
 
+bool Client::has_limit(const Attempt& attempt) const {
+  return plan_.keys[attempt.keys.front()] == Usage::daily ||
+         (!world_.have_faults_ended() && chance(0.5));
+}
+
+void Client::aim_at(const Attempt& attempt, std::string_view step, unsigned requests) {
+  if ((attempt.spans_servers() || plan_.move != Move::none) && chance(0.15))
+    world_.aimed_faults.aim_at(*attempt.host, step, requests);
+}
+
+void Client::await_batch() const {
+  const Time period = std::clamp<Time>(plan_.longest_lease / 2, 200ms, 1s);
+  if (plan_.has_batches && !world_.have_faults_ended()) sim::sleep(period - now() % period);
+}
+
 bool Client::is_served(const Attempt& attempt, const std::function<void()>& request) const {
   try {
     request();
@@ -398,12 +417,18 @@ bool Client::is_served(const Attempt& attempt, const std::function<void()>& requ
   } catch (const mcl::Unavailable& error) {
     // In a move, an extension may meet another client's attempt at the new server.
     const bool extends_in_move = attempt.acquired != sim::never && plan_.move != Move::none;
-    if (world_.is_calm_for(attempt) && !extends_in_move) {
+    // Only a request shows that an idle connection leads to a host without power.
+    const bool has_recovered = attempt.asked > quiet_since(world_) && !world_.fleet.is_one_silent();
+    const bool is_calm = world_.is_calm_for(attempt) || has_recovered;
+    if (is_calm && !extends_in_move) {
       sim::fail("an error without a fault: {}", error.what());
     }
     sim::note("is not served: {}", error.what());
     sim::count("refused: unavailable");
-    if (attempt.gives_up != sim::never && attempt.acquired == sim::never) {
+    if (attempt.acquired != sim::never) return false;
+    if (attempt.options.on_unavailable == mcl::OnUnavailable::retry) {
+      check_give_up(attempt);
+    } else if (attempt.gives_up != sim::never) {
       check_end(attempt, attempt.gives_up);
     }
     return false;
@@ -424,6 +449,14 @@ void Client::check_give_up(const Attempt& attempt) const {
   const Time drift = (now() - attempt.asked) / 1'000;
   if (now() + drift < attempt.gives_up) sim::fail("{} gives up early", attempt.host->name);
   check_end(attempt, attempt.gives_up);
+}
+
+void Client::check_connections() const {
+  constexpr std::size_t in_background = 5;
+  constexpr std::size_t of_first_contact = 16;
+  const sim::Host& host = sim::this_host();
+  if (host.most_connections > client_.options().connections + in_background + of_first_contact)
+    sim::fail("{} has had {} connections to one server", host.name, host.most_connections);
 }
 
 }  // namespace workload

@@ -32,16 +32,25 @@ class Client {
   bool acquire(Attempt& attempt, Lock& lock);
   template <class Lock>
   void release(Attempt& attempt, Lock& lock);
+  void extend(const Attempt& attempt, const memcachedlock::Lease& lease,
+              const std::function<bool()>& call);
   bool use_event_loop(Attempt& attempt, memcachedlock::detail::LockRef lock);
   bool use_wrapper(Attempt& attempt);
   bool write_to_store(Attempt& attempt);
   bool lead(Attempt& attempt);
+
+  /// Draws whether an acquire has a time limit.
+  [[nodiscard]] bool has_limit(const Attempt& attempt) const;
+  void aim_at(const Attempt& attempt, std::string_view step, unsigned requests);
+  /// Sleeps until other threads begin their operations too, if the plan has batches.
+  void await_batch() const;
 
   /// Calls `request`, and returns whether memcached was available.
   bool is_served(const Attempt& attempt, const std::function<void()>& request) const;
   /// Fails the run if a call that was due to end at that time has taken too long.
   void check_end(const Attempt& attempt, sim::Time due) const;
   void check_give_up(const Attempt& attempt) const;
+  void check_connections() const;
 
   World& world_;
   const Plan& plan_ = world_.plan;

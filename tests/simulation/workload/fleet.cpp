@@ -17,18 +17,20 @@ std::string name_of(std::size_t at) { return fmt::format("memcached-{}", at); }
 
 }  // namespace
 
-sim::Clock draw_clock(const Plan& plan) {
+sim::Clock draw_clock(const Plan& plan, sim::Role role) {
   sim::Clock clock{.boot = sim::between(100s, 1'000h)};
+  constexpr int most_ppm = 499;  // so that two clocks differ by just under 0.1 %
+  if (plan.clocks_use_margin) clock.ppm = role == sim::Role::server ? most_ppm : -most_ppm;
   if (!plan.clocks_differ) return clock;
   clock.wall = sim::between(1ms, 24h);
   clock.wall *= sim::one_of({-1, 1});
-  clock.ppm = sim::one_of({-499, 0, 499});
+  if (!plan.clocks_use_margin) clock.ppm = sim::one_of({-most_ppm, 0, most_ppm});
   return clock;
 }
 
 Fleet::Fleet(const Plan& plan) : has_names_(plan.has_names) {
   for (std::size_t at = 0; at <= plan.servers; ++at) {
-    servers_.push_back(&add(draw_clock(plan), /*is_new=*/false));
+    servers_.push_back(&add(draw_clock(plan, sim::Role::server), /*is_new=*/false));
     publish_name(at);
   }
   const memcachedlock::MemcachedClient client(list(0, plan.servers));
@@ -71,6 +73,7 @@ void Fleet::replace(std::size_t at) {
   servers_[at] = &add(former.host().clock, /*is_new=*/true);
   is_one_silent_ = is_one_silent_ || former.host().is_off;
   servers_[at]->after_command = former.after_command;
+  servers_[at]->lets_pass = former.lets_pass;
   publish_name(at);
 }
 

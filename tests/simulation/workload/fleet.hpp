@@ -7,13 +7,14 @@
 #include <string>
 #include <vector>
 
+#include "simulator/scheduler.hpp"
 #include "simulator/server.hpp"
 #include "workload/plan.hpp"
 
 namespace workload {
 
 /// Returns clocks for a new host, as the plan allows them.
-[[nodiscard]] sim::Clock draw_clock(const Plan& plan);
+[[nodiscard]] sim::Clock draw_clock(const Plan& plan, sim::Role role);
 
 class Fleet {
  public:

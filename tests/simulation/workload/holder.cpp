@@ -67,6 +67,7 @@ bool work_under(World& world, Attempt& hold, const memcachedlock::Lease& lease,
                 const std::stop_token& stop, const std::function<void()>& extend) {
   hold.acquired = std::min(hold.acquired, now());
   hold.is_released = false;
+  hold.ended = sim::never;
   hold.tokens = lease.fencing_tokens();
   const auto restart_max_hold = [&] {
     // The last renewal may be sent late, and its lease counts from then.
@@ -90,7 +91,8 @@ bool work_under(World& world, Attempt& hold, const memcachedlock::Lease& lease,
                            : now() + between(chance(0.2) ? 10us : longest / 100, longest);
   bool holds = was_held;
   while (holds && now() < end) {
-    const Time next_look = now() + between(hold.options.timeout / 8, hold.options.timeout);
+    const Time period = std::min(hold.options.timeout, world.plan.longest_lease);
+    const Time next_look = now() + between(period / 8, period);
     sim::sleep(std::max<Time>(std::min({next_look, end, hold.promised + 1ms}) - now(), 1ms));
     if (extend && chance(0.15)) {
       extend();
@@ -113,6 +115,7 @@ bool work_under(World& world, Attempt& hold, const memcachedlock::Lease& lease,
   }
   sim::note("has done its work");
   hold.is_released = true;
+  hold.ended = now();
   return was_held;
 }
 

@@ -21,7 +21,8 @@ bool is_holder_at(const sim::Server& server, const std::string& item, const Atte
     if (!entry.label().starts_with(hold.host->name + ':')) continue;
     const std::chrono::seconds end(std::min(entry.end, record->expiry));
     if (left < 1ms || end == 0s) return true;  // 0: not known
-    if (left <= end - std::chrono::seconds(server.counted({"time"}))) return true;
+    const Time lasts = end - std::chrono::seconds(server.counted({"time"}));
+    if (left <= server.host().clock.true_length(lasts)) return true;
   }
   return false;
 }
@@ -92,12 +93,15 @@ void LeaseChecker::admit(Attempt& hold, std::size_t key) {
 
 /// A server that has lost its memory grants the lock at once to a client without a restart guard.
 /// With RestartGuard::known, that is a client which had not used the server, if the holder has not
-/// come back in time.
+/// come back in time. A guard does not protect a longer lease beyond its own end.
 bool LeaseChecker::may_not_know_of(const Attempt& earlier, const Attempt& hold,
                                    std::size_t key) const {
   const Time loss = fleet_.next_memory_loss(earlier.entered, key);
-  if (loss > hold.acquired || hold.options.majority || plan_.weather == Weather::restarts)
-    return false;
+  if (loss > hold.acquired || plan_.weather == Weather::restarts) return false;
+  const Time guard = guard_of(hold, key, loss);
+  const Time lease =
+      earlier.options.owner.is_named() ? plan_.lease_of(key) : earlier.options.timeout;
+  if (lease > guard && hold.acquired >= loss + guard) return true;
   switch (hold.options.restart_guard) {
     case RestartGuard::strict:
       return false;
@@ -108,10 +112,26 @@ bool LeaseChecker::may_not_know_of(const Attempt& earlier, const Attempt& hold,
   }
 }
 
+/// Returns how long the guard of an acquire lasts at least. A shorter lease of its process opens
+/// the guard for it too, unless the process has used the longer one before the loss.
+Time LeaseChecker::guard_of(const Attempt& hold, std::size_t key, Time loss) const {
+  Time shortest = hold.options.timeout;
+  Time known{};
+  for (const Attempt& other : attempts_) {
+    if (other.host != hold.host) continue;
+    shortest = std::min<Time>(shortest, other.options.timeout);
+    if (other.acquired < loss && other.has(key) && plan_.move == Move::none)
+      known = std::max<Time>(known, other.options.timeout);
+  }
+  return std::max<Time>(plan_.restart_window,
+                        std::clamp<Time>(known, shortest, hold.options.timeout));
+}
+
 /// Whether `hold` was granted after a loss of memory, so that `earlier` can find out about it.
 bool LeaseChecker::leaves_a_trace(const Attempt& earlier, const Attempt& hold,
                                   std::size_t key) const {
   return hold.options.restart_guard != RestartGuard::off && !earlier.options.owner.is_named() &&
+         plan_.restart_window >= restart_pause && !hold.options.majority &&
          fleet_.next_memory_loss(earlier.acquired, key) < hold.entered && plan_.move == Move::none;
 }
 

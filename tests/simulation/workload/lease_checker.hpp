@@ -1,6 +1,7 @@
 // LeaseChecker: fails a run at the moment at which a promise about holders is broken.
 #pragma once
 
+#include <deque>
 #include <map>
 #include <memcachedlock/lease.hpp>
 #include <vector>
@@ -18,7 +19,8 @@ namespace workload {
 /// The promise to a process that is killed or paused stands, too.
 class LeaseChecker {
  public:
-  LeaseChecker(const Plan& plan, const Fleet& fleet) : plan_(plan), fleet_(fleet) {}
+  LeaseChecker(const Plan& plan, const Fleet& fleet, const std::deque<Attempt>& attempts)
+      : plan_(plan), fleet_(fleet), attempts_(attempts) {}
 
   /// Asks how long the lease still runs, and checks that. Returns false if it is over.
   bool look(Attempt& hold, const memcachedlock::Lease& lease);
@@ -35,11 +37,13 @@ class LeaseChecker {
   [[nodiscard]] bool leaves_a_trace(const Attempt& earlier, const Attempt& hold,
                                     std::size_t key) const;
   void check_entries(const Attempt& hold) const;
+  [[nodiscard]] sim::Time guard_of(const Attempt& hold, std::size_t key, sim::Time loss) const;
   [[nodiscard]] bool may_not_know_of(const Attempt& earlier, const Attempt& hold,
                                      std::size_t key) const;
 
   const Plan& plan_;
   const Fleet& fleet_;
+  const std::deque<Attempt>& attempts_;
   std::map<std::size_t, std::vector<Attempt*>> holds_;            // by key, in their order
   std::map<std::pair<int, std::size_t>, sim::Time> first_holds_;  // by host and key
 };

@@ -21,6 +21,11 @@ void cut_link(const sim::Host* client, const sim::Host* server, Time length) {
 void strike_process(World& world, Blow blow, const sim::Process& process, Time length) {
   if (blow == Blow::kill_client) {
     world.queues.note_killed(process.host());
+    for (Attempt& attempt : world.attempts) {
+      if (attempt.host != &process.host()) continue;
+      attempt.ended = std::min(attempt.ended, sim::now());
+      attempt.was_killed = true;
+    }
     process.kill();
   } else if (blow == Blow::set_wall_clock) {
     sim::note("the wall clock of {} is set", process.host().name);
@@ -49,10 +54,20 @@ void strike_server(Fleet& fleet, Blow blow, std::size_t at, Time length) {
   }
 }
 
-/// Returns a length just above a grace, or above a lease and the margin of its END.
-Time draw_long_delay(const Plan& plan) {
-  const Time lease = chance(0.5) ? Time(0) : plan.longest_lease;
-  return lease + between(2s, 5s);
+bool is_at_work(const Attempt& hold) {
+  return hold.promised > sim::now() && hold.ended == sim::never;
+}
+
+/// Waits for up to 2 s, because only a holder has a return at which a fault can aim.
+void await_holder(const World& world) {
+  for (int looks = 0; looks < 40 && std::ranges::none_of(world.attempts, is_at_work); ++looks)
+    sim::sleep(50ms);
+}
+
+void aim_at_returns(World& world) {
+  for (const Attempt& hold : world.attempts) {
+    if (is_at_work(hold)) world.aimed_faults.aim_at(*hold.host, "a return", 8);
+  }
 }
 
 /// Delays connections between two commands, or before an answer. Some of them break afterwards.
@@ -68,7 +83,7 @@ void slow_down(const World& world, sim::Server& server) {
                                                        : 0.15;
     if (world.have_faults_ended() || key.find(":k") == key.npos || !chance(rate)) return;
     sim::count("fault: slow command");
-    sim::sleep(draw_long_delay(plan));
+    sim::sleep(plan.draw_long_delay());
     if (world.have_faults_ended() || !chance(0.2)) return;
     sim::faults.reset = 1;
     sim::at(sim::now() + 2 * plan.faults.latency, [&world] {
@@ -103,8 +118,12 @@ void deal_blows(World& world, std::span<const sim::Process* const> processes) {
     const std::size_t first = plan.move == Move::drop_dead_server ? 1 : 0;
     const std::size_t end = has_one_target ? 1 : plan.servers + (plan.move != Move::none ? 1 : 0);
     const std::size_t server = first + sim::below(end - first);
-    if (chance(0.6)) world.fleet[server].await_request(1s);
     const Blow blow = sim::element_of(blows);
+    if (plan.has_aimed_faults && erases_memory(blow)) {
+      await_holder(world);
+    } else if (chance(0.6)) {
+      world.fleet[server].await_request(1s);
+    }
     const sim::Process* const process = sim::element_of(processes);
     const Time length = between(50ms, 2 * plan.longest_lease + 4s);
     if (blow == Blow::partition) {
@@ -115,6 +134,7 @@ void deal_blows(World& world, std::span<const sim::Process* const> processes) {
     } else if (!strikes_a_client(blow)) {
       if (blow == Blow::restart_server && plan.has_outages) kill_all(world, processes);
       strike_server(world.fleet, blow, server, length);
+      if (erases_memory(blow)) aim_at_returns(world);
     } else if (process != nullptr) {
       strike_process(world, blow, *process, length);
     }

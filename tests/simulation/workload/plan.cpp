@@ -47,18 +47,47 @@ void draw_work(Plan& plan) {
     plan.keys[0] = plan.keys[1] = Usage::majority;
   plan.processes = one_of({2U, 3U, 3U, 4U});
   plan.threads = one_of({1, 1, 1, 2, 2, 3, 3, 5});
-  plan.longest_lease = one_of({400ms, 400ms, 2'000ms, 2'000ms, 4'000ms, 10'000ms});
+  plan.longest_lease = one_of({100ms, 400ms, 400ms, 2'000ms, 2'000ms, 4'000ms, 10'000ms});
   plan.longest_work = one_of<Time>({plan.longest_lease / 2, 2 * plan.longest_lease});
   plan.longest_pause = one_of<Time>({plan.longest_work / 4, 4 * plan.longest_work});
   plan.guard = one_of({RestartGuard::known, RestartGuard::known, RestartGuard::strict,
-                       RestartGuard::strict, RestartGuard::off});
+                       RestartGuard::strict, RestartGuard::pause, RestartGuard::off});
   plan.has_event_loops = uses("event loops", 0.25);
+  plan.has_retries = uses("retries", 0.3);
   plan.has_at_least = uses("at_least", 0.15);
   plan.has_max_hold = uses("max_hold", 0.15);
   plan.has_short_lived_processes = uses("short-lived processes", 0.15);
   plan.has_clients_without_udp = uses("clients without UDP", 0.15);
   plan.slots_differ = plan.has(Usage::slots) && uses("slots that differ", 0.2);
-  plan.length = 8s + 4 * plan.longest_lease;
+  plan.length = std::min<Time>(8s, 40 * plan.longest_lease) + 4 * plan.longest_lease;
+}
+
+/// A batch needs several operations of one process for different keys.
+void draw_batches(Plan& plan) {
+  plan.has_batches =
+      plan.move != Move::none ? uses("batches in a move", 0.2) : uses("batches", 0.02);
+  if (!plan.has_batches) return;
+  plan.has_event_loops = true;
+  plan.keys.resize(5, Usage::exclusive);
+  plan.processes = 2;
+  plan.threads = 4;
+}
+
+/// A move would wait for the daily lease.
+void draw_daily_key(Plan& plan) {
+  if (plan.move != Move::none || !uses("a daily key", 0.25)) return;
+  plan.keys.push_back(Usage::daily);
+  plan.daily_lease = one_of<std::chrono::milliseconds>({1min, 1h, 6h, 24h, 24h});
+}
+
+std::chrono::milliseconds draw_restart_window(const Plan& plan) {
+  const bool has_guard = plan.guard == RestartGuard::known || plan.guard == RestartGuard::strict ||
+                         plan.has(Usage::majority) || plan.move != Move::none;
+  if (!has_guard && uses("a long window", 0.5)) return 1h;
+  const auto window =
+      uses("a short window", 0.4) ? one_of({0ms, plan.longest_lease / 4}) : plan.longest_lease;
+  const bool has_whole_pause = plan.weather == Weather::restarts || chance(0.3);
+  return has_whole_pause ? std::max(window, restart_pause) : window;
 }
 
 void draw_harmless_faults(Plan& plan) {
@@ -69,6 +98,7 @@ void draw_harmless_faults(Plan& plan) {
   faults.udp_double = rate_of("doubled datagrams", 0.3, {0.1, 0.5});
   faults.server_yield = rate_of("servers that yield", 0.4, {0.1, 0.5});
   plan.clocks_differ = uses("clocks that differ", 0.5);
+  plan.clocks_use_margin = uses("clocks that use their margin", 0.25);
   if (uses("kills", 0.3)) plan.blows.push_back(Blow::kill_client);
   if (uses("wall clocks that are set", 0.1)) plan.blows.push_back(Blow::set_wall_clock);
 }
@@ -94,6 +124,7 @@ void draw_rough_faults(Plan& plan) {
   if (uses("pauses of clients", 0.3)) plan.blows.push_back(Blow::pause_client);
   if (uses("a slow command", 0.35)) plan.slow_command = one_of({"append", "append", "cas", "gets"});
   draw_server_faults(plan, 0.35);
+  plan.has_aimed_faults = uses("aimed faults", plan.loses_memory() ? 0.5 : 0.25);
   plan.has_slow_starts = plan.loses_memory() && uses("slow starts", 0.4);
   plan.has_outages = plan.loses_memory() && uses("outages", 0.2);
   if (!plan.has_names) return;
@@ -103,9 +134,10 @@ void draw_rough_faults(Plan& plan) {
 
 void draw_restarts(Plan& plan) {
   note_choice("restarts alone");
-  plan.guard = RestartGuard::known;
+  plan.guard = one_of({RestartGuard::known, RestartGuard::pause});
   plan.has_short_lived_processes = chance(0.7);
   plan.blows = {Blow::restart_server};
+  if (uses("flushes", 0.5)) plan.blows.push_back(Blow::flush_server);
   if (plan.has_names) plan.blows.push_back(Blow::replace_server);
 }
 
@@ -136,9 +168,13 @@ Plan Plan::draw(std::optional<Weather> weather) {
   }
   plan.lists_differ =
       plan.move == Move::none && !plan.loses_memory() && uses("lists that differ", 0.1);
-  sim::note("plan: {} servers, {} processes of {} threads, leases up to {} ms, guard {}",
-            plan.servers, plan.processes, plan.threads, plan.longest_lease.count(),
-            static_cast<int>(plan.guard));
+  draw_batches(plan);
+  draw_daily_key(plan);
+  plan.restart_window = draw_restart_window(plan);
+  sim::note(
+      "plan: {} servers, {} processes of {} threads, leases up to {} ms, guard {}, window {} ms",
+      plan.servers, plan.processes, plan.threads, plan.longest_lease.count(),
+      static_cast<int>(plan.guard), plan.restart_window.count());
   return plan;
 }
 
@@ -148,8 +184,24 @@ bool Plan::loses_memory() const { return std::any_of(blows.begin(), blows.end(),
 
 bool Plan::may_miss_answers() const {
   return faults.stall + faults.freeze + faults.delay + faults.reset + faults.server_stall > 0 ||
-         !slow_command.empty() || has_slow_starts ||
+         !slow_command.empty() || has_slow_starts || has_aimed_faults ||
          std::any_of(blows.begin(), blows.end(), delays_answers);
+}
+
+std::chrono::milliseconds Plan::lease_of(std::size_t key) const {
+  return keys.at(key) == Usage::daily ? daily_lease : longest_lease;
+}
+
+/// A renewal that waits long for a host without power would keep its thread from the new server.
+std::chrono::milliseconds Plan::longest_request() const {
+  return weather == Weather::restarts ? 1s : 10s;
+}
+
+Time Plan::clock_slack() const { return clocks_differ ? 10s : 0s; }
+
+Time Plan::draw_long_delay() const {
+  const Time lease = chance(0.5) ? Time(0) : longest_lease;
+  return lease + between(2s, 5s);
 }
 
 }  // namespace workload

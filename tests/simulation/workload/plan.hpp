@@ -12,12 +12,16 @@
 namespace workload {
 
 /// How the clients use a key. Besides, any key but a majority's may be locked exclusively.
-enum class Usage { exclusive, readers, slots, owners, majority, store, leader };
+/// A `daily` key has a lease that outlasts the run, so no thread waits for it without a limit.
+enum class Usage { exclusive, readers, slots, owners, majority, store, leader, daily };
+
+/// How long clients pause after a loss of memory, if their `restart_window` allows it.
+constexpr std::chrono::milliseconds restart_pause{1'500};
 
 enum class Weather {
   calm,            ///< Clients may die and datagrams get lost, but nothing excuses an error.
   one_bad_server,  ///< The same, except for the keys of the first server.
-  restarts,  ///< Only servers fail. With the default guards, no lock is freed or lost by that.
+  restarts,        ///< Servers only restart or are flushed. No lock is freed or lost by that.
   rough
 };
 
@@ -55,17 +59,23 @@ struct Plan {
   std::size_t servers = 1;  ///< In the first server list.
   bool has_names = false;
   bool clocks_differ = false;
+  bool clocks_use_margin =
+      false;  ///< All servers are as fast, and all clients as slow, as allowed.
   std::size_t processes = 2;
   int threads = 1;
 
   // The work
   std::vector<Usage> keys;
-  std::chrono::milliseconds longest_lease{};
+  std::chrono::milliseconds longest_lease{};  ///< Of all keys but a daily one.
+  std::chrono::milliseconds daily_lease{};
+  std::chrono::milliseconds restart_window{};
   sim::Time longest_work{};
   sim::Time longest_pause{};
   memcachedlock::RestartGuard guard{};
   bool has_sets = false;
   bool has_event_loops = false;
+  bool has_batches = false;  ///< Operations on event loops begin at the same moments.
+  bool has_retries = false;
   bool has_at_least = false;
   bool has_max_hold = false;
   bool has_short_lived_processes = false;
@@ -80,12 +90,21 @@ struct Plan {
   std::vector<Blow> blows;
   std::string slow_command;      ///< A connection often stands still just after this command.
   bool has_slow_starts = false;  ///< The same after any command, soon after a loss of memory.
-  bool has_outages = false;      ///< A restart of a server kills all clients too.
-  sim::Time length{};            ///< When they end.
+  bool has_aimed_faults = false;
+  bool has_outages = false;  ///< A restart of a server kills all clients too.
+  sim::Time length{};        ///< When they end.
 
   [[nodiscard]] bool has(Usage usage) const;
   [[nodiscard]] bool loses_memory() const;
   [[nodiscard]] bool may_miss_answers() const;
+  /// Returns the longest lease with which a key is locked.
+  [[nodiscard]] std::chrono::milliseconds lease_of(std::size_t key) const;
+  /// Returns the longest `operation_timeout` of a client.
+  [[nodiscard]] std::chrono::milliseconds longest_request() const;
+  /// Returns how much later the times may be that a new client writes, if its wall clock is ahead.
+  [[nodiscard]] sim::Time clock_slack() const;
+  /// Returns a length just above a grace, or above a lease and the margin of its END.
+  [[nodiscard]] sim::Time draw_long_delay() const;
 };
 
 inline std::string key_name(std::size_t key) { return "k" + std::to_string(key); }

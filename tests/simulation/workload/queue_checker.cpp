@@ -24,17 +24,15 @@ bool QueueChecker::judges(std::size_t key) const {
   const Usage usage = plan_.keys[key];
   const bool has_modes = usage == Usage::readers || usage == Usage::slots;
   return plan_.weather == Weather::calm && plan_.move == Move::none && !plan_.has_sets &&
-         !plan_.slots_differ && (usage == Usage::exclusive || (has_modes && plan_.threads == 1));
+         !plan_.slots_differ && !plan_.has_batches &&
+         (usage == Usage::exclusive || (has_modes && plan_.threads == 1));
 }
-
-/// A new client whose wall clock is ahead of the server's writes later times.
-Time QueueChecker::clock_slack() const { return plan_.clocks_differ ? 10s : 0s; }
 
 /// The first use of a server list takes a while, and a strict restart guard applies to it. Neither
 /// has a queue.
 Time QueueChecker::first_grant() const {
   return plan_.guard == memcachedlock::RestartGuard::strict
-             ? plan_.longest_lease + 7s + clock_slack()
+             ? plan_.longest_lease + 7s + plan_.clock_slack()
              : 200ms;
 }
 
@@ -110,15 +108,15 @@ void QueueChecker::note_ended(const Attempt& attempt) {
   queue.released[attempt.host->number] = now();
   // A process that exits leaves its reservation to memcached.
   const bool may_exit = plan_.has_short_lived_processes || queue.free_at >= plan_.length;
-  if (attempt.options.at_least > 0s && may_exit) queue.free_at += 5s + clock_slack();
+  if (attempt.options.at_least > 0s && may_exit) queue.free_at += 5s + plan_.clock_slack();
 }
 
 /// What a dead process leaves behind may keep the key for a lease and 4 s, and then for a grace.
 void QueueChecker::note_killed(const sim::Host& host) {
   for (auto& [key, queue] : queues_) {
     queue.attempts.remove_if([&](const Attempt* attempt) { return attempt->host == &host; });
-    queue.free_at = std::max(queue.free_at,
-                             now() + std::max<Time>(plan_.longest_lease, 10s) + 6s + clock_slack());
+    queue.free_at = std::max(
+        queue.free_at, now() + std::max<Time>(plan_.longest_lease, 10s) + 6s + plan_.clock_slack());
   }
 }
 

@@ -32,7 +32,6 @@ class QueueChecker {
   };
 
   [[nodiscard]] bool judges(std::size_t key) const;
-  [[nodiscard]] sim::Time clock_slack() const;
   [[nodiscard]] sim::Time first_grant() const;
   [[nodiscard]] bool keeps_its_place(const Attempt& waiter) const;
   const Attempt* find_passed(Queue& queue, const Attempt& hold) const;

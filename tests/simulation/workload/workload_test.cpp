@@ -5,6 +5,7 @@
 #include "scenario.hpp"
 #include "workload/client.hpp"
 #include "workload/nemesis.hpp"
+#include "workload/recovery_checker.hpp"
 
 namespace workload {
 namespace {
@@ -15,7 +16,8 @@ class Service {
   Service(const World& world, const sim::Process*& present, std::function<bool()> main)
       : supervisor_([this, &world, &present, main = std::move(main)] {
           while (true) {
-            const sim::Process process([&] { is_done_ = main(); }, draw_clock(world.plan));
+            const sim::Process process([&] { is_done_ = main(); },
+                                       draw_clock(world.plan, sim::Role::client));
             present = &process;
             process.join();
             present = nullptr;
@@ -33,7 +35,8 @@ class Service {
 /// Uses the first server list once, as a running system has done long ago.
 void put_into_service(World& world) {
   const mcl::MemcachedClient client(world.list);
-  mcl::Lock first(client, "first", {.timeout = world.plan.longest_lease});
+  mcl::Lock first(client, "first",
+                  {.timeout = std::max(world.plan.longest_lease, world.plan.daily_lease)});
   first.lock();
   EXPECT_EQ(first.release(), mcl::Release::released);
 }
@@ -60,6 +63,7 @@ bool change_server_list(World& world) {
   if (drops && world.fleet[0].is_running()) world.fleet.stop(0);
   try {
     sim::note("moves to {}", to);
+    world.aimed_faults.aim_at(sim::this_host(), "a move", 100);
     if (sim::chance(0.3)) {
       options.part = mcl::MoveOptions::Part::begin;
       mcl::move_servers(client, to, options);
@@ -75,7 +79,7 @@ bool change_server_list(World& world) {
   }
   sim::count("moves");
   world.list = to;
-  world.has_moved = true;
+  world.moved = sim::now();
   return true;
 }
 
@@ -121,6 +125,7 @@ void run(std::optional<Weather> weather) {
         sim::fail("no progress after the faults: {} is not served",
                   processes[at] != nullptr ? processes[at]->host().name : "a service");
       }
+      check_recovery(world);
       sim::sleep(200ms);
     }
   }

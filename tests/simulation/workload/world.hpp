@@ -4,6 +4,7 @@
 #include <deque>
 #include <set>
 
+#include "workload/aimed_faults.hpp"
 #include "workload/lease_checker.hpp"
 #include "workload/queue_checker.hpp"
 #include "workload/store.hpp"
@@ -15,13 +16,14 @@ struct World {
 
   const Plan plan;
   Fleet fleet{plan};
+  AimedFaults aimed_faults{plan, fleet};
   std::string list = fleet.list(0, plan.servers);  ///< For a client that starts now.
   std::set<std::size_t> calm_keys;  ///< No fault excuses an error or a loss of these.
-  bool has_moved = false;
+  sim::Time moved = sim::never;     ///< When the move ended.
   sim::Time faults_ended = sim::never;
 
   std::deque<Attempt> attempts;
-  LeaseChecker leases{plan, fleet};
+  LeaseChecker leases{plan, fleet, attempts};
   QueueChecker queues{plan};
   std::map<std::size_t, Store> stores;  ///< By key.
 
