@@ -72,6 +72,9 @@ foreach(part RANGE 1 4)
     COMMAND simulation_test --gtest_filter=Workload.* --seed=${first} --seeds=${workload_seeds})
   set_tests_properties(Simulation.seeds_${part}_of_4 PROPERTIES TIMEOUT 900 COST 100)
 endforeach()
+add_test(NAME Simulation.restart_seeds
+  COMMAND simulation_test --gtest_filter=RestartWorkload.* --seeds=${workload_seeds})
+set_tests_properties(Simulation.restart_seeds PROPERTIES TIMEOUT 900 COST 100)
 add_test(NAME Simulation.planted_faults COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/plant_faults.sh --check)
 add_test(NAME Simulation.replay
   COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/replay_test.sh $<TARGET_FILE:simulation_test>)
