@@ -453,7 +453,9 @@ void Client::check_give_up(const Attempt& attempt) const {
 
 void Client::check_connections() const {
   constexpr std::size_t in_background = 5;
-  constexpr std::size_t of_first_contact = 16;
+  const bool meets_new_servers =
+      plan_.has_first_use || plan_.loses_memory() || plan_.move != Move::none;
+  const std::size_t of_first_contact = meets_new_servers ? 16 : 0;
   const sim::Host& host = sim::this_host();
   if (host.most_connections > client_.options().connections + in_background + of_first_contact)
     sim::fail("{} has had {} connections to one server", host.name, host.most_connections);

@@ -168,6 +168,8 @@ Plan Plan::draw(std::optional<Weather> weather) {
   }
   plan.lists_differ =
       plan.move == Move::none && !plan.loses_memory() && uses("lists that differ", 0.1);
+  plan.has_first_use = plan.weather != Weather::one_bad_server && !plan.lists_differ &&
+                       plan.move == Move::none && uses("a first use", 0.5);
   draw_batches(plan);
   draw_daily_key(plan);
   plan.restart_window = draw_restart_window(plan);

@@ -58,6 +58,7 @@ struct Plan {
   // The system
   std::size_t servers = 1;  ///< In the first server list.
   bool has_names = false;
+  bool has_first_use = false;  ///< No client has used the servers before.
   bool clocks_differ = false;
   bool clocks_use_margin =
       false;  ///< All servers are as fast, and all clients as slow, as allowed.

@@ -102,9 +102,7 @@ void run(std::optional<Weather> weather) {
   World world{Plan::draw(weather)};
   const Plan& plan = world.plan;
   find_calm_keys(world);
-  const bool is_first_use_tested = plan.weather != Weather::one_bad_server && !plan.lists_differ &&
-                                   plan.move == Move::none && sim::chance(0.5);
-  if (!is_first_use_tested) put_into_service(world);
+  if (!plan.has_first_use) put_into_service(world);
   sim::faults = plan.faults;
 
   std::vector<std::function<bool()>> programs(plan.processes,
