@@ -258,8 +258,7 @@ std::optional<Contender::Guarded> Contender::find_guard(Reply& reply) {
     if (is_in_record_ && !reply.snapshot.lock && !reply.snapshot.includes_server_item)
       reply = writer_.read_with_server_item();
     const Snapshot& snapshot = reply.snapshot;
-    const bool is_new_epoch = guard_ != RestartGuard::off && snapshot.includes_server_item &&
-                              !writer_.open_in().is_proven_by(snapshot);
+    const bool is_new_epoch = may_be_guarded(snapshot);
     if (!is_new_epoch && snapshot.start == writer_.open_in().start) return std::nullopt;
     if (is_new_epoch) withdraw(reply);
     const Admission now = lock_at().admit(snapshot, guard_);
@@ -273,6 +272,11 @@ std::optional<Contender::Guarded> Contender::find_guard(Reply& reply) {
     reply = writer_.read_with_server_item();
   }
   lock_at().server().raise_full(spec().key);
+}
+
+bool Contender::may_be_guarded(const Snapshot& snapshot) const {
+  return guard_ != RestartGuard::off && snapshot.includes_server_item &&
+         !writer_.open_in().is_proven_by(snapshot);
 }
 
 void Contender::withdraw(Reply& reply) {
@@ -613,6 +617,11 @@ bool Contender::prefetch(Server& server, std::span<Contender* const> all) noexce
         senders[at]->answer_ =
             Answer{senders[at]->writer_.accept_add(std::move(found[at]), sent_at), nullptr};
       }
+      // As in find_guard(), which some of them would reach only after the first contact.
+      std::erase_if(senders, [](const Contender* one) {
+        return !one->may_be_guarded(one->answer_->reply.snapshot);
+      });
+      release_prefetched(server, senders);
     } catch (...) {
       is_answered = false;
       for (Contender* one : part) one->answer_ = Answer{{}, current_error_for(one->spec().key)};

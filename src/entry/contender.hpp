@@ -127,6 +127,8 @@ class Contender {
   /// Returns Guarded if `reply` shows that the server has lost its memory, and its guard is closed.
   /// May replace `reply` by a later one.
   std::optional<Guarded> find_guard(Reply& reply);
+  /// Whether `snapshot` shows another epoch than the one whose guard was found open.
+  [[nodiscard]] bool may_be_guarded(const Snapshot& snapshot) const;
   /// Removes the entry if `reply` shows it.
   void withdraw(Reply& reply);
   [[nodiscard]] Situation situation(const Record& found, const Reply& reply);

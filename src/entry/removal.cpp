@@ -105,8 +105,9 @@ Removal remove_entry(Server& server, const Key& key, const std::string& acquisit
       KeyStats::of(key).note_dead_words(found->entries.empty() ? 0 : found->dead_words());
       server.notify_holders(*found, snapshot);
       tidy_record(server, key, *found, cas);
-      if (found->was_present.value_or(true)) return {Release::released, others_wrote};
-      maybe_done = maybe_done || snapshot.sent_again;
+      if (found->was_present == true) return {Release::released, others_wrote};
+      // Our word is gone if another client has rewritten the record, or after a flush.
+      maybe_done = maybe_done || snapshot.sent_again || !found->was_present;
       return gone(snapshot);
     }
     // The item is too large for another word.

@@ -95,6 +95,35 @@ TEST_F(Recovery, AMemoThatAFlushOvertakesStopsNoReturn) {
   EXPECT_EQ(held.release(), mcl::Release::released);
 }
 
+TEST_F(Recovery, ASetRemovesAllItsEntriesAtOnceAfterAFlush) {
+  warm_up(client);
+  server.ask("flush_all");
+  server.after_command = [&](std::string_view command, std::string_view key) {
+    if (command != "add" || !key.ends_with("^server")) return;
+    EXPECT_EQ(server.get("memcachedlock:a") + server.get("memcachedlock:b"), "");
+  };
+  EXPECT_FALSE(mcl::LockSet(client, {"a", "b"}).try_lock());
+  EXPECT_NE(server.get("memcachedlock:^server"), "");
+}
+
+// Fault: after a flush, a waiter gets the lock between the two commands of the old holder's
+// release.
+TEST_F(Recovery, ANewRecordIsNotTakenForARelease) {
+  const mcl::LockOptions unguarded{.restart_guard = RestartGuard::off};
+  mcl::Lock held(client, "key", unguarded);
+  held.lock();
+  const sim::Process waiter([&] {
+    mcl::Lock lock(new_client(), "key", unguarded);
+    lock.lock();
+    sim::sleep(2s);
+  });
+  sim::sleep(1s);
+  EXPECT_TRUE(held.extend());  // so that it knows of the waiter
+  server.ask("flush_all");
+  server.delay_after("append", 800ms);
+  EXPECT_EQ(held.release(), mcl::Release::lost);
+}
+
 TEST_F(Recovery, TheMemoOfAnEarlierVersionEndsAllReturns) {
   mcl::Lock held(client, "key");
   held.lock();
