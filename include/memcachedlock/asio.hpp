@@ -10,6 +10,7 @@
 #include <boost/asio/associated_executor.hpp>
 #include <boost/asio/async_result.hpp>
 #include <boost/asio/awaitable.hpp>
+#include <boost/asio/bind_executor.hpp>
 #include <boost/asio/cancellation_state.hpp>
 #include <boost/asio/cancellation_type.hpp>
 #include <boost/asio/co_spawn.hpp>
@@ -28,9 +29,10 @@
 #include <chrono>
 #include <concepts>
 #include <condition_variable>
+#include <csignal>
 #include <exception>
 #include <initializer_list>
-#include <map>
+#include <list>
 #include <memory>
 #include <mutex>
 #include <optional>
@@ -65,11 +67,20 @@ class AsioPending {
 
 /// The operations of an execution context that have not ended. They end with the context. It waits
 /// for background threads that are posting a completion, because a completion may destroy it at
-/// once.
+/// once. It also waits for the threads of handlers, unless one of them destroys it.
 class AsioOperations : public boost::asio::execution_context::service {
  public:
   using key_type = AsioOperations;
   static inline boost::asio::execution_context::id id;
+
+  struct HandlerThread {
+    std::thread::id id;
+    std::shared_ptr<void> work;  // a work guard of the context
+
+    static bool is_current(const HandlerThread& one) {
+      return one.id == std::this_thread::get_id();
+    }
+  };
 
   struct State {
     std::mutex mutex;
@@ -77,8 +88,7 @@ class AsioOperations : public boost::asio::execution_context::service {
     int inside = 0;
     bool closed = false;
     std::set<std::shared_ptr<AsioPending>> pending;
-    /// The work guards of operations whose handlers run in threads of their own.
-    std::map<const AsioPending*, std::shared_ptr<void>> work;
+    std::list<HandlerThread> threads;
 
     /// Returns false if the context has ended.
     bool add(std::shared_ptr<AsioPending> operation) {
@@ -128,7 +138,8 @@ class AsioOperations : public boost::asio::execution_context::service {
       lock.lock();
     }
     state_->left.wait(lock, [this] { return state_->inside == 0; });
-    state_->work.clear();
+    if (std::ranges::any_of(state_->threads, HandlerThread::is_current)) state_->threads.clear();
+    state_->left.wait(lock, [this] { return state_->threads.empty(); });
   }
 
   void notify_fork(boost::asio::execution_context::fork_event event) override {
@@ -141,7 +152,7 @@ class AsioOperations : public boost::asio::execution_context::service {
     const auto pending = state_->pending;
     state_->mutex.unlock();
     if (event != boost::asio::execution_context::fork_child) return;
-    state_->work.clear();
+    state_->threads.clear();
     for (const auto& one : pending) one->end_copy();
   }
 
@@ -154,25 +165,25 @@ inline constexpr bool runs_anywhere = std::same_as<Executor, boost::asio::system
 template <class T, class Allocator>
 inline constexpr bool runs_anywhere<boost::asio::detail::promise_executor<T, Allocator>> = true;
 
-/// Whether this is a handler of use_future, by itself or in a binder.
+/// Whether this is a handler of use_future or is bound to the system_executor, also inside other
+/// binders. A step of a composed operation only inherits its executor, and may use the loop's data.
 template <class Handler>
-inline constexpr bool sets_a_future = requires(Handler& handler) {
+inline constexpr bool needs_no_loop = requires(Handler& handler) {
   handler.get_future();
 };
 template <class Binder>
 requires std::is_class_v<typename Binder::target_type>
-inline constexpr bool sets_a_future<Binder> = sets_a_future<typename Binder::target_type>;
-
-template <class Handler>
-concept StepOfAsyncCompose = requires(Handler& handler) {
-  handler.get_cancellation_state();
-};
+inline constexpr bool needs_no_loop<Binder> = needs_no_loop<typename Binder::target_type>;
+template <class T>
+inline constexpr bool needs_no_loop<boost::asio::executor_binder<T, boost::asio::system_executor>> =
+    true;
 
 /// Brings the end of an operation from the background thread to its handler, as Asio's own
 /// operations do. The completion is posted to the loop, which is the executor that the caller
 /// passed, and dispatched from there to the handler's executor. Both have work until then. If the
 /// handler has a context of its own, the completion is posted there, so the loop need not run.
-/// For the same reason, a handler that may run anywhere gets a thread.
+/// For the same reason, a handler that needs no loop gets a thread, unless the loop itself has
+/// begun the operation.
 template <class Handler, class Executor, class... Results>
 class AsioOperation final
     : public AsioPending,
@@ -184,7 +195,8 @@ class AsioOperation final
         failed_(failed...),
         caller_(std::make_unique<Caller>(std::move(handler), executor)),
         loop_(AsioOperations::of(executor)),
-        handler_context_(own_context_of(caller_->handler_work.get_executor())) {}
+        handler_context_(own_context_of(caller_->handler_work.get_executor())),
+        thread_mask_(mask_of_thread(executor)) {}
 
   /// Starts `Async(lock, arguments..., done)`. The handler gets its exceptions, too.
   template <class Async, class... Arguments>
@@ -252,12 +264,20 @@ class AsioOperation final
                                 boost::asio::use_future_t<>,
                                 void(std::exception_ptr, Results...)>::completion_handler_type>;
 
-  /// A step of a composed operation only inherits an executor that runs anywhere. It stays in the
-  /// loop, because it may use the loop's sockets and timers.
-  static constexpr bool gets_a_thread =
-      std::same_as<HandlerExecutor, boost::asio::system_executor>
-          ? !StepOfAsyncCompose<Handler> && !runs_anywhere<Executor>
-          : runs_anywhere<HandlerExecutor> && sets_a_future<Handler>;
+  static constexpr bool may_get_a_thread =
+      needs_no_loop<Handler> && runs_anywhere<HandlerExecutor> && !runs_anywhere<Executor>;
+
+  /// Returns the caller's signal mask if the handler gets a thread. That thread, and the processes
+  /// that it starts, must not inherit the mask of the background thread, which blocks all signals.
+  static std::optional<sigset_t> mask_of_thread([[maybe_unused]] const Executor& executor) {
+    if (!may_get_a_thread) return std::nullopt;
+    if constexpr (requires { executor.running_in_this_thread(); }) {
+      if (executor.running_in_this_thread()) return std::nullopt;
+    }
+    sigset_t mask{};
+    pthread_sigmask(SIG_SETMASK, nullptr, &mask);
+    return mask;
+  }
 
   static constexpr bool may_have_own_context =
       AsioOperations::has_context<HandlerExecutor> && !runs_anywhere<HandlerExecutor>;
@@ -304,8 +324,8 @@ class AsioOperation final
 
   template <class Completion>
   void post(Completion completion) {
-    if constexpr (gets_a_thread) {
-      return run_in_thread(std::move(completion));
+    if constexpr (may_get_a_thread) {
+      if (thread_mask_) return run_in_thread(std::move(completion), *thread_mask_);
     } else if constexpr (may_have_own_context) {
       if (handler_context_) return post_to_handler(std::move(completion));
     }
@@ -313,17 +333,22 @@ class AsioOperation final
   }
 
   /// Starts a thread, because a forked child does not have those of the system_executor. The loop
-  /// has work until the handler returns. It owns that work, because it may be destroyed earlier.
+  /// has work until the handler returns. It owns that work, because the handler may destroy it.
   template <class Completion>
-  void run_in_thread(Completion completion) {
+  void run_in_thread(Completion completion, const sigset_t& mask) {
+    using HandlerThread = AsioOperations::HandlerThread;
+    std::list<HandlerThread> entry(1);         // nothing may throw once the thread runs
     const std::lock_guard lock(loop_->mutex);  // the thread waits for it in take_caller()
-    auto& work = loop_->work[this];
-    std::thread([self = this->shared_from_this(), run = std::move(completion)] {
+    std::thread thread([loop = loop_, run = std::move(completion), mask] {
+      pthread_sigmask(SIG_SETMASK, &mask, nullptr);
       run();
-      const std::lock_guard ending(self->loop_->mutex);
-      self->loop_->work.erase(self.get());
-    }).detach();
-    work = std::move(caller_->loop_work);
+      const std::lock_guard ending(loop->mutex);
+      loop->threads.remove_if(HandlerThread::is_current);
+      loop->left.notify_all();
+    });
+    entry.front() = {.id = thread.get_id(), .work = std::move(caller_->loop_work)};
+    loop_->threads.splice(loop_->threads.end(), entry);
+    thread.detach();
   }
 
   /// The loop may end before the handler runs, so its work ends here.
@@ -395,6 +420,7 @@ class AsioOperation final
   // The operation ends with either context.
   const std::shared_ptr<AsioOperations::State> loop_;
   const std::shared_ptr<AsioOperations::State> handler_context_;  // see own_context_of()
+  const std::optional<sigset_t> thread_mask_;                     // see mask_of_thread()
   bool posted_ = false;  // guarded by the loop's mutex; also true in a child forked after the post
   std::exception_ptr error_;
   std::shared_ptr<AsyncOperation> operation_;
@@ -457,8 +483,9 @@ auto initiation_of(const Executor& executor, LockRef lock, Results... failed) {
 ///
 /// The operation is work for `executor`, which must run to complete it. The handler runs on its
 /// associated executor. `executor` need not run if that has another execution context, or for
-/// `use_future`. A function in `use_future`, or a handler on the `system_executor`, runs in a
-/// thread of its own. The steps of `async_compose` stay on `executor` in both cases.
+/// `use_future`. A function in `use_future`, or a handler bound to the `system_executor`, runs in a
+/// thread of its own, unless `executor.running_in_this_thread()`. The destructor of the execution
+/// context waits for that thread. The steps of a composed operation stay on `executor`.
 ///
 /// Cancelling the operation ends it with Cancelled. After that, or after an error, the keys of a
 /// set that were acquired until then are freed in the background. If the execution context of

@@ -17,6 +17,8 @@
 #include <boost/asio/cancel_after.hpp>
 #endif
 #include <array>
+#include <atomic>
+#include <csignal>
 #include <future>
 #include <memory>
 #include <thread>
@@ -190,6 +192,63 @@ TEST_F(AsioRules, AStepOfAComposedOperationRunsInTheLoop) {
   holder.unlock();
   EXPECT_EQ(thread_of_step(asio::use_future), std::this_thread::get_id());
   EXPECT_EQ(thread_of_step([] {}), std::this_thread::get_id());
+}
+
+/// Has the executor of a final handler without one, as a hand-written composed operation does.
+struct InheritingStep {
+  using executor_type = asio::associated_executor_t<void (*)()>;
+  static executor_type get_executor() noexcept { return {}; }
+  void operator()(const std::exception_ptr& /*error*/) const {
+    *thread = std::this_thread::get_id();
+  }
+
+  std::thread::id* thread;
+};
+
+TEST_F(AsioRules, AHandWrittenStepRunsInTheLoop) {
+  std::thread::id thread;
+  mcl::async_lock(loop, lock, InheritingStep{&thread});
+  holder.unlock();
+  loop.run();
+  EXPECT_EQ(thread, std::this_thread::get_id());
+}
+
+TEST_F(AsioRules, AnOperationThatTheLoopBeginsEndsInTheLoop) {
+  const auto get_id = [](const std::exception_ptr&, bool) { return std::this_thread::get_id(); };
+  std::future<std::thread::id> thread;
+  asio::post(loop, [&] { thread = mcl::async_extend(loop, holder, asio::use_future(get_id)); });
+  loop.run();
+  EXPECT_EQ(thread.get(), std::this_thread::get_id());
+}
+
+TEST_F(AsioRules, TheThreadOfAHandlerHasTheCallersSignalMask) {
+  sigset_t mask;
+  sigemptyset(&mask);
+  sigaddset(&mask, SIGUSR1);
+  const auto read_mask = [&](const std::exception_ptr&, bool) {
+    pthread_sigmask(SIG_SETMASK, nullptr, &mask);
+  };
+  std::thread([&] {
+    pthread_sigmask(SIG_SETMASK, &mask, nullptr);
+    mcl::async_extend(loop, holder, asio::use_future(read_mask)).get();
+  }).join();
+  EXPECT_EQ(sigismember(&mask, SIGUSR1), 1);
+  EXPECT_EQ(sigismember(&mask, SIGTERM), 0);
+}
+
+TEST_F(AsioRules, TheEndOfALoopWaitsForTheThreadOfAHandler) {
+  const auto has_returned = std::make_shared<std::atomic<bool>>(false);
+  {
+    asio::io_context brief;
+    const auto handler = [&brief, has_returned](const std::exception_ptr&, bool) {
+      brief.stop();
+      std::this_thread::sleep_for(100ms);
+      *has_returned = true;
+    };
+    mcl::async_extend(brief, holder, asio::bind_executor(asio::system_executor(), handler));
+    brief.run();
+  }
+  EXPECT_TRUE(*has_returned);
 }
 
 TEST_F(AsioRules, AnAdaptedFutureNeedsNoThreadInItsLoop) {
