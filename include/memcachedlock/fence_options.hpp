@@ -8,6 +8,13 @@
 #include "memcachedlock/detail/like_function.hpp"
 #include "memcachedlock/detail/two_literals.hpp"
 
+/// @cond
+struct sqlite3;
+namespace pqxx {
+class transaction_base;
+}  // namespace pqxx
+/// @endcond
+
 namespace memcachedlock {
 
 struct FenceOptions;
@@ -33,12 +40,23 @@ struct FenceOptions {
 
   /// @cond
   // Argument-dependent lookup finds these functions, but not the objects of the same names.
-  friend void create_fence_table(detail::FenceStore auto&& store, const FenceOptions& options) {
-    create_fence_table_in(detail::StoreTag(), store, options);
+  // They name the stores, because a deduced parameter would beat a program's own overloads.
+  template <class Tag = detail::StoreTag>
+  friend void create_fence_table(sqlite3* store, const FenceOptions& options) {
+    create_fence_table_in(Tag(), store, options);
   }
-  friend void reset_fence(detail::FenceStore auto&& store, const std::string& key,
+  template <class Tag = detail::StoreTag>
+  friend void create_fence_table(pqxx::transaction_base& store, const FenceOptions& options) {
+    create_fence_table_in(Tag(), store, options);
+  }
+  template <class Tag = detail::StoreTag>
+  friend void reset_fence(sqlite3* store, const std::string& key, const FenceOptions& options) {
+    reset_fence_in(Tag(), store, key, options);
+  }
+  template <class Tag = detail::StoreTag>
+  friend void reset_fence(pqxx::transaction_base& store, const std::string& key,
                           const FenceOptions& options) {
-    reset_fence_in(detail::StoreTag(), store, key, options);
+    reset_fence_in(Tag(), store, key, options);
   }
   /// @endcond
 };
@@ -46,14 +64,14 @@ struct FenceOptions {
 namespace detail {
 struct CreateFenceTable {
   void operator()(FenceStore auto&& store, const FenceOptions& options = {}) const {
-    create_fence_table(store, options);
+    create_fence_table_in(StoreTag(), store, options);
   }
 };
 
 struct ResetFence {
   void operator()(FenceStore auto&& store, const std::string& key,
                   const FenceOptions& options = {}) const {
-    reset_fence(store, key, options);
+    reset_fence_in(StoreTag(), store, key, options);
   }
   void operator()(FenceStore auto&&, TwoLiterals, const FenceOptions& = {}) const = delete;
 };

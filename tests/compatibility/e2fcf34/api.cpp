@@ -130,3 +130,35 @@ void unqualified_at_e2fcf34() {
   fence(some<Store>(), "key", {1, 1}, options);
 #endif
 }
+
+#ifdef WITH_STORE
+/// A program's own overloads win for its own type, and the library's functions win for the store.
+namespace overloads_at_e2fcf34 {
+
+struct Db {
+  Db(Store store);
+  operator Store() const;
+};
+int create_fence_table(const Db&, const memcachedlock::FenceOptions&);
+int reset_fence(const Db&, const std::string&, const memcachedlock::FenceOptions&);
+
+void calls(Db& db, Store store, const memcachedlock::FenceOptions& options) {
+  use(create_fence_table(db, options), reset_fence(db, "key", options));
+  static_assert(std::is_void_v<decltype(create_fence_table(store, options))>);
+  static_assert(std::is_void_v<decltype(reset_fence(store, "key", options))>);
+}
+
+/// A qualified call never reaches the program's overloads, which may be its callers.
+struct Wrapper {
+  operator Store() const;
+};
+void create_fence_table(const Wrapper&, const memcachedlock::FenceOptions&) = delete;
+void reset_fence(const Wrapper&, const std::string&, const memcachedlock::FenceOptions&) = delete;
+
+void qualified(const Wrapper& wrapper) {
+  memcachedlock::create_fence_table(wrapper);
+  memcachedlock::reset_fence(wrapper, "key");
+}
+
+}  // namespace overloads_at_e2fcf34
+#endif
