@@ -14,7 +14,6 @@
 #include <string>
 #include <string_view>
 #include <system_error>
-#include <thread>
 #include <utility>
 
 #include "memcachedlock/detail/plain_text.hpp"
@@ -74,8 +73,8 @@ class PostgresLock {
 
   /// Acquires the lock if it is free. Returns false if another object or session has it.
   ///
-  /// Under a nested lock() on the connection it nests too, because std::scoped_lock would otherwise
-  /// try for ever.
+  /// It nests like lock() only while some key of the connection is held by two objects, because a
+  /// nested std::scoped_lock would otherwise try for ever.
   /// @throws std::system_error if this object already holds the lock.
   [[nodiscard]] bool try_lock() {
     if (held_) refuse_to_wait_for_itself();
@@ -265,7 +264,7 @@ class PostgresLock {
   }
 
   static bool is_of_this_thread(const Hold& hold) {
-    return hold.thread == std::this_thread::get_id();
+    return hold.thread == Connections::this_thread();
   }
   [[noreturn]] static void refuse_shared_session() {
     constexpr const char* feature_not_supported = "0A000";

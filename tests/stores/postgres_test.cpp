@@ -829,6 +829,15 @@ TEST_F(Postgres, PostgresLocksOfOneConnectionExcludeEachOther) {
   EXPECT_TRUE(second.try_lock());
 }
 
+// The second thread usually gets the id of the first.
+TEST_F(Postgres, APostgresLockDoesNotNestInThatOfAnEndedThread) {
+  pqxx::connection connection(database->address());
+  mcl::PostgresLock first(connection, "job");
+  mcl::PostgresLock second(connection, "job");
+  std::thread([&] { first.lock(); }).join();
+  std::thread([&] { EXPECT_THROW(second.lock(), std::system_error); }).join();
+}
+
 TEST_F(Postgres, NestedPostgresLocksHoldTheKeyUntilTheLastUnlock) {
   pqxx::connection connection(database->address());
   pqxx::connection other(database->address());

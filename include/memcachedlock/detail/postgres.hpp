@@ -3,8 +3,10 @@
 
 #include "memcachedlock/detail/export.hpp"
 
+#include <atomic>
 #include <chrono>
 #include <condition_variable>
+#include <cstdint>
 #include <map>
 #include <mutex>
 #include <optional>
@@ -76,10 +78,17 @@ struct PostgresSession {
 /// Thread safe.
 class LockedConnections {
  public:
+  /// Returns a serial number of the calling thread, because a later thread may get the same id.
+  [[nodiscard]] static std::uint64_t this_thread() {
+    static std::atomic<std::uint64_t> last{0};
+    thread_local const std::uint64_t serial = ++last;
+    return serial;
+  }
+
   /// One advisory lock of a session.
   struct Hold {
     PostgresSession session;
-    std::thread::id thread = std::this_thread::get_id();
+    std::uint64_t thread = this_thread();
     int levels = 0;  ///< the number of nested objects that share it
   };
 
