@@ -8,6 +8,7 @@
 #include <cstddef>
 #include <iterator>
 #include <optional>
+#include <stdexcept>
 
 #include "memcachedlock/detail/visible.hpp"
 
@@ -21,15 +22,22 @@ std::string_view trimmed(std::string_view text) {
   return text.substr(first, text.find_last_not_of(white_space) - first + 1);
 }
 
-// Only these functions work without OpenSSL's global state, which its exit handler frees.
+// Only the deprecated functions work without OpenSSL's global state, which its exit handler frees.
 #pragma GCC diagnostic push
 #pragma GCC diagnostic ignored "-Wdeprecated-declarations"
 std::array<unsigned char, SHA256_DIGEST_LENGTH> sha256(std::string_view text) {
   std::array<unsigned char, SHA256_DIGEST_LENGTH> digest{};
+#ifdef OPENSSL_NO_DEPRECATED_3_0
+  // Without the check, all long keys would have one digest after OpenSSL's clean-up.
+  if (SHA256(reinterpret_cast<const unsigned char*>(text.data()), text.size(), digest.data()) ==
+      nullptr)
+    throw std::runtime_error("OpenSSL has been shut down");
+#else
   SHA256_CTX context;
   SHA256_Init(&context);
   SHA256_Update(&context, text.data(), text.size());
   SHA256_Final(digest.data(), &context);
+#endif
   return digest;
 }
 #pragma GCC diagnostic pop
