@@ -17,6 +17,7 @@
 #include <string>
 #include <string_view>
 #include <system_error>
+#include <utility>
 
 #include "cli/run/nesting.hpp"
 
@@ -239,6 +240,7 @@ void Child::send_to_all(int signal, pid_t spared) const {
 }
 
 void Child::forward(ReceivedSignal signal) {
+  const bool adds_daemons = ends_a_process(signal.number) && std::exchange(spares_daemons_, false);
   Passed passed{.signal = signal.number, .to_all = has_ended_};
   if (has_ended_) {
     send_to_all(signal.number, signal.by_terminal ? getpgrp() : 0);
@@ -257,9 +259,11 @@ void Child::forward(ReceivedSignal signal) {
   if (wants_terminal_ && !has_ended_) kill(reached(), SIGCONT);
   if (ends_a_process(signal.number)) passed_ = passed;
   if (signal.number == SIGTERM || signal.number == SIGINT) has_end_request_ = true;
+  if (adds_daemons) (void)end_rest();  // they may ignore ^C
 }
 
-void Child::send(int signal) const {
+void Child::send(int signal) {
+  spares_daemons_ = false;
   send_to_all(signal);
   if (signal == SIGKILL) {
     kill_all([this] { return processes(); });

@@ -46,10 +46,10 @@ class Child {
   /// After the end, the signal goes to all processes that are left.
   void forward(ReceivedSignal signal);
   /// Sends a signal to all processes of the command. Continues them if they are stopped.
-  void send(int signal) const;
+  void send(int signal);
   /// After the end: returns whether a signal has ended the command. If so, sends SIGTERM to the
   /// processes that the signal has not reached, or that ignore ^C. If this process was not
-  /// signalled, daemons no longer count as processes of the command.
+  /// signalled, daemons do not count as processes of the command until it is, or until send().
   [[nodiscard]] bool end_rest();
   /// After the end: returns a process of the command that still runs, as a target for kill(), or 0.
   [[nodiscard]] pid_t survivor();
