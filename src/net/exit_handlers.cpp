@@ -7,6 +7,7 @@
 
 #include <atomic>
 #include <chrono>
+#include <cstdlib>
 #include <thread>
 
 #include "../base/failure.hpp"
@@ -16,10 +17,37 @@ namespace memcachedlock::detail {
 namespace {
 
 std::atomic<int> openssl_users{0};
+std::atomic<int> logins{0};
+std::atomic<bool> process_exits{false};
+thread_local bool this_thread_exits = false;
 
-/// OpenSSL calls this when it refuses new users, and before it frees anything.
-void await_openssl_users() {
-  while (openssl_users > 0) std::this_thread::sleep_for(std::chrono::milliseconds(1));
+void await_zero(const std::atomic<int>& count) {
+  while (count > 0) std::this_thread::sleep_for(std::chrono::milliseconds(1));
+}
+
+/// OpenSSL must have been started, so that its exit handler runs after this one.
+void end_logins_at_exit() {
+  pthread_atfork(nullptr, nullptr, [] {
+    logins = 0;
+    process_exits = this_thread_exits;
+  });
+  std::atexit([] {
+    process_exits = this_thread_exits = true;
+    await_zero(logins);
+  });
+}
+
+/// SASL counts its users, and the exit handler of libmemcached ends only one of them. The function
+/// is looked up, so that programs need not link SASL.
+void add_sasl_user() {
+  using Init = int (*)(const void* callbacks);
+  if (const auto init = reinterpret_cast<Init>(dlsym(RTLD_DEFAULT, "sasl_client_init")))
+    init(nullptr);
+}
+
+/// Any other kind of failure would delay the exit by a search for its cause at the server.
+[[noreturn]] void refuse_login() {
+  throw Failure(Failure::Kind::timeout, "no login while the process exits; end the thread earlier");
 }
 
 }  // namespace
@@ -30,7 +58,8 @@ KeepOpenSsl::KeepOpenSsl() noexcept {
   is_usable_ = OPENSSL_init_ssl(OPENSSL_INIT_NO_ATEXIT, nullptr) == 1;
   if (!is_usable_ || is_registered.exchange(true)) return;
   pthread_atfork(nullptr, nullptr, [] { openssl_users = 0; });
-  OPENSSL_atexit(await_openssl_users);
+  // OpenSSL calls this when it refuses new users, and before it frees anything.
+  OPENSSL_atexit([] { await_zero(openssl_users); });
 }
 
 KeepOpenSsl::~KeepOpenSsl() { --openssl_users; }
@@ -39,15 +68,20 @@ void KeepOpenSsl::require() const {
   if (!is_usable_) throw Failure(Failure::Kind::disconnected, "OpenSSL has been shut down");
 }
 
-/// SASL counts its users, and the exit handler of libmemcached ends only one of them. The function
-/// is looked up, so that programs need not link SASL.
-void keep_sasl() noexcept {
+KeepSasl::KeepSasl() {
+  if (!openssl_.is_usable()) refuse_login();
   static pthread_once_t once = PTHREAD_ONCE_INIT;
   pthread_once(&once, [] {
-    using Init = int (*)(const void* callbacks);
-    if (const auto init = reinterpret_cast<Init>(dlsym(RTLD_DEFAULT, "sasl_client_init")))
-      init(nullptr);
+    end_logins_at_exit();
+    add_sasl_user();
   });
+  ++logins;
+  // OpenSSL is asked again, because its clean-up may have begun before our handler was registered.
+  if ((!process_exits || this_thread_exits) && KeepOpenSsl().is_usable()) return;
+  --logins;
+  refuse_login();
 }
+
+KeepSasl::~KeepSasl() { --logins; }
 
 }  // namespace memcachedlock::detail

@@ -22,7 +22,18 @@ class KeepOpenSsl {
   bool is_usable_;
 };
 
-/// Keeps SASL usable until the process has ended. Must be called before each login.
-void keep_sasl() noexcept;
+/// Must live during each login, and keeps SASL usable until the process has ended. SCRAM crashes
+/// once OpenSSL has begun its clean-up, so exit() waits for all objects before that.
+class KeepSasl {
+ public:
+  /// Throws Failure if another thread is in exit(), or if OpenSSL has been shut down.
+  KeepSasl();
+  ~KeepSasl();
+  KeepSasl(const KeepSasl&) = delete;
+  KeepSasl& operator=(const KeepSasl&) = delete;
+
+ private:
+  const KeepOpenSsl openssl_;
+};
 
 }  // namespace memcachedlock::detail

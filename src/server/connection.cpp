@@ -114,9 +114,7 @@ void Connection::begin(std::chrono::milliseconds limit) {
   sent_at_ = Clock::now();
   set_limit(limit);
   if (!log_in_) return;
-  const KeepOpenSsl openssl;  // for mechanisms such as SCRAM
-  openssl.require();
-  keep_sasl();
+  const KeepSasl meanwhile;
   // The login has a request of its own, because a later one would hide that it was refused.
   if (memcached_failed(memcached_version(handle_.get()))) {
     fail(memcached_last_error(handle_.get()));

@@ -3,6 +3,7 @@
 #include <openssl/ssl.h>
 #include <unistd.h>
 
+#include <atomic>
 #include <cstdlib>
 #include <thread>
 
@@ -73,6 +74,45 @@ TEST_P(Exit, EndsWellAtAnyMomentOfAHold) {
       std::exit(0);
     }))) << round;
   }
+}
+
+// The threads are joined after all exit handlers, because their vector is older than these.
+// OpenSSL allows no thread to end during its clean-up.
+TEST_P(Exit, EndsWellWhileOtherThreadsConnect) {
+  for (int round = 0; round < 6; ++round) {
+    EXPECT_TRUE(ended_well(in_child([&]() -> bool {
+      alarm(120);
+      static std::vector<std::jthread> threads(3);
+      OPENSSL_init_ssl(0, nullptr);
+      (void)mcl::inspect(client(), "key");
+      std::atomic<int> answers = 0;
+      const auto connect = [&](const std::stop_token& stop) {
+        while (!stop.stop_requested()) {
+          try {
+            (void)mcl::inspect(client(), "key");
+            ++answers;
+          } catch (const mcl::Error&) {
+            std::this_thread::sleep_for(1ms);
+          }
+        }
+      };
+      for (auto& thread : threads) thread = std::jthread(connect);
+      while (answers <= round) std::this_thread::sleep_for(1ms);
+      std::exit(0);
+    }))) << round;
+  }
+}
+
+TEST_P(Exit, LetsAnotherThreadUseItsOpenConnection) {
+  static std::function<void()> at_exit;
+  EXPECT_TRUE(ended_well(in_child([&]() -> bool {
+    OPENSSL_init_ssl(0, nullptr);
+    std::atexit([] { std::thread(at_exit).join(); });
+    const auto connected = client();
+    at_exit = [&] { (void)mcl::inspect(connected, "key"); };
+    at_exit();
+    std::exit(0);
+  })));
 }
 
 TEST_P(Exit, LetsTheLastHandlerConnectAndFindItsKey) {
