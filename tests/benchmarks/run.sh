@@ -22,7 +22,7 @@ else
   cmake -S . -B $build -G Ninja -DCMAKE_BUILD_TYPE=Release -DCMAKE_UNITY_BUILD=ON \
     -DMEMCACHEDLOCK_BUILD_BENCHMARKS=ON -DMEMCACHEDLOCK_BUILD_EXAMPLES=OFF >/dev/null
   cmake --build $build --target uncontended_benchmark contended_benchmark scale_benchmark \
-    modes_benchmark failover_benchmark threads_benchmark conflicts_benchmark memcachedlock_cli
+    modes_benchmark failover_benchmark outage_benchmark threads_benchmark conflicts_benchmark memcachedlock_cli
 fi
 programs=$build/tests/benchmarks
 
@@ -97,6 +97,7 @@ if $brief; then
     names[$!]=${1##*/}
   }
   start $programs/failover_benchmark
+  start $programs/outage_benchmark
   start $programs/modes_benchmark 1 20
   start $programs/threads_benchmark 1 20
   start $programs/scale_benchmark "$work/scale.json"
@@ -122,6 +123,7 @@ $programs/uncontended_benchmark --benchmark_out=$build/uncontended.json
 $programs/modes_benchmark "$@"
 $programs/threads_benchmark
 $programs/failover_benchmark
+$programs/outage_benchmark
 $programs/scale_benchmark $build/scale.json
 contended=$build/contended.json
 $programs/contended_benchmark $contended "$@"
