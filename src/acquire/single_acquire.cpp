@@ -83,7 +83,7 @@ void SingleAcquire::forget_parent() noexcept {
 }
 
 bool SingleAcquire::uses_local_queue() const {
-  return wait().how != Waiting::nothing && !spec().has_common_owner() && !has_retried_;
+  return wait().how != Waiting::nothing && !spec().has_common_owner() && !keeps_own_entry_;
 }
 
 Contender* SingleAcquire::contender_to_prefetch() {
@@ -206,7 +206,8 @@ SingleAcquire::Step SingleAcquire::try_acquire(HandedOverLock* given) {
     if (how == Reentry::busy) return pause_for(milliseconds(1));
     if (how == Reentry::entered) return Step::done;
   }
-  if (!waiter_ && uses_local_queue() && !has_answer && should_join_local_queue(spec())) {
+  if (!waiter_ && uses_local_queue() && !has_answer && !outage_ &&
+      should_join_local_queue(spec())) {
     waiter_.emplace(at_homes_.lock_request(), wait().wake);
     if (!waiter_->may_poll()) {
       notify_contended();
@@ -264,10 +265,10 @@ SingleAcquire::Step SingleAcquire::act_on(AcquireAtHomes::Result result) {
 }
 
 /// The acquire leaves the local queue, because the threads behind it may not want to wait for the
-/// server. It keeps its entry in the record.
+/// server. It joins again after the next answer, unless it has an entry in the record.
 SingleAcquire::Step SingleAcquire::retry_later() {
   outage_ = std::current_exception();
-  has_retried_ = true;
+  keeps_own_entry_ = at_homes_.is_queued();
   if (const auto unused = leave_local_queue())
     schedule_removal(unused->lock, unused->acquisition_id, WasStored::yes);
   poll_at_ = Clock::now() + retry_backoff + random_time_below(2 * retry_backoff);
@@ -292,7 +293,7 @@ SingleAcquire::Step SingleAcquire::back_off(const Contention& contention) {
 std::optional<QueueEntry> SingleAcquire::leave_local_queue() noexcept {
   if (!waiter_) return std::nullopt;
   using Outcome = LocalQueue::Waiter::Outcome;
-  auto left = waiter_->dequeue(has_retried_ ? std::nullopt : at_homes_.detach_queue_entry(),
+  auto left = waiter_->dequeue(keeps_own_entry_ ? std::nullopt : at_homes_.detach_queue_entry(),
                                result().is_locked() ? Outcome::acquired : Outcome::gave_up);
   waiter_.reset();
   if (left.unused) schedule_removal(left.unused->lock, left.unused->acquisition_id, WasStored::yes);

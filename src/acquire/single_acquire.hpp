@@ -60,7 +60,7 @@ class SingleAcquire final : public KeyAcquire {
   Backoff backoff_;
   bool continues_ = false;  // the next step is due at once, perhaps in another thread
   bool has_asked_ = false;
-  bool has_retried_ = false;
+  bool keeps_own_entry_ = false;       // outside the local queue, after an outage
   std::exception_ptr outage_;          // the error of the last attempt, if another one is to follow
   Clock::time_point poll_at_{};        // outside the local queue
   Clock::time_point due_ = started();  // when the next step is due

@@ -191,9 +191,15 @@ void begin_list(CurrentLists& lists, const Key& key, milliseconds lease) {
   if (generation != process_generation()) return;  // an observer has forked during the checks
   for (const auto& [server, seen] : all) {
     ServerItem item = *seen.server_item->item;
-    item.number = highest;
     item.confirmed = true;
-    const Snapshot written = replace_item(*server, key.text(), item, seen.server_item->cas);
+    const auto confirm = [&](const ClockReading& reading, std::int64_t /*made*/) {
+      // If a flush has overtaken the item, an epoch with a higher number may have come between.
+      if (RestartTracker::is_before(item, reading.flushes))
+        highest = std::max(highest, reading.time_number());
+      item.number = highest;
+      return std::optional(item);
+    };
+    const Snapshot written = server->write_item(key.text(), confirm, seen.server_item->cas);
     if (!is_confirmed(written.server_item)) return;
   }
 }

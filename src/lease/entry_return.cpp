@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <cassert>
+#include <thread>
 #include <utility>
 #include <vector>
 
@@ -64,6 +65,7 @@ void EntryReturn::run(std::span<EntryReturn> all, milliseconds limit) {
       requests.push_back(one.next());
     }
     if (open.empty()) return;
+    std::this_thread::sleep_for(std::ranges::min(open, {}, &EntryReturn::pause_)->pause_);
     // The memo is read after the entries, and a newcomer writes it before it holds a lock.
     requests.push_back({.key = &memo});
     const std::vector<Snapshot> found = first.server().write_and_read_all(requests, limit);
@@ -161,9 +163,10 @@ void EntryReturn::answer(const Snapshot& found, bool is_late) {
 
 /// An acquire learns of a flush only after it has written its entry, which it then removes at once.
 void EntryReturn::wait_for_newcomer() {
-  constexpr int patience = 6;  // round trips
+  constexpr milliseconds longest_pause{32};
   step_ = Step::read;
-  if (++blocked_reads_ == patience) is_back_ = false;
+  pause_ = std::max(2 * pause_, milliseconds(1));
+  if (pause_ > longest_pause) is_back_ = false;
 }
 
 void EntryReturn::found_own(Record record, const Snapshot& found, bool is_late) {

@@ -42,8 +42,8 @@ class EntryReturn {
 
   HeldEntry* own_;
   Step step_ = Step::read;
-  ServerMemory memory_;  // of the last answer
-  int blocked_reads_ = 0;
+  ServerMemory memory_;                 // of the last answer
+  std::chrono::milliseconds pause_{0};  // before the next request, once a newcomer was in the way
   Cas displaced_;
   Record sent_;
   std::optional<bool> is_back_;

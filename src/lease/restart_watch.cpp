@@ -79,6 +79,7 @@ class RestartWatch final : public Scheduler::Task,
  private:
   static constexpr milliseconds between_looks{100};
   static constexpr milliseconds between_probes{1'000};
+  static constexpr std::size_t many_entries = 1'000;
   using Entries = std::vector<std::shared_ptr<WatchedEntry>>;
   using Part = std::span<const std::shared_ptr<WatchedEntry>>;
 
@@ -92,7 +93,8 @@ class RestartWatch final : public Scheduler::Task,
     return is_scheduled_ = std::ranges::any_of(entries_, &WatchedEntry::is_live);
   }
 
-  /// Is repeated in 100 ms if any entry remains unchecked.
+  /// Is repeated in 100 ms if any entry remains unchecked, or if so many would have to return that
+  /// a flush must be noticed at once.
   void probe(const std::shared_ptr<Cluster>& cluster, milliseconds limit) {
     const auto began = Clock::now();
     const Snapshot found = server_.read_item({}, limit);
@@ -101,8 +103,9 @@ class RestartWatch final : public Scheduler::Task,
       // A release over a closed connection can't tell whether it was done.
       server_.disconnect(found.start);
     }
-    bool is_complete = true;
     Entries missing = live_entries();
+    const bool needs_whole_pause = missing.size() > many_entries;
+    bool is_complete = true;
     std::erase_if(missing, [&](const auto& entry) MCL_NO_ANALYSIS {
       const std::unique_lock lock(entry->own_.mutex, std::try_to_lock);
       is_complete = is_complete && lock;
@@ -113,7 +116,7 @@ class RestartWatch final : public Scheduler::Task,
       check_starts_async(server_, cluster->options());
       poll_restarted_server(cluster, server_);
     }
-    if (is_complete) next_probe_ = began + between_probes - between_looks / 2;
+    if (is_complete && !needs_whole_pause) next_probe_ = began + between_probes - between_looks / 2;
     // A server that has no connection left closes each new one at once.
     if (idle_ || began < next_connection_) return;
     next_connection_ = began + between_probes - between_looks;

@@ -169,10 +169,15 @@ void SingleLease::keep_for_at_least(std::span<ReleaseCall> calls) noexcept {
       fail(calls[at], error);
     }
   }
+  if (renewals.empty()) return;
+  const auto began = Clock::now();
   renew(renewals, RenewalKind::reservation);
   for (const RenewalCall& renewal : renewals) {
     try {
       if (renewal.error) std::rethrow_exception(renewal.error);
+      // The entry may be missing only because its reservation is over.
+      if (!renewal.is_renewed && Clock::now() - began >= renewal.length)
+        throw Unavailable("no answer within the minimum lock time");
       calls[renewal.key].outcome = renewal.is_renewed ? Release::released : Release::lost;
     } catch (const std::exception& error) {
       fail(calls[renewal.key], error);

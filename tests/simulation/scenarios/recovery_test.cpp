@@ -70,11 +70,11 @@ TEST_F(Recovery, TakesOnlyThePauseIfAsked) {
 // The round trip takes 50 ms, so this is as 10,000 locks at 5 ms.
 TEST_F(Recovery, BringsManyLocksBackWithinThePause) {
   std::deque<mcl::Lock> locks;
-  for (int number = 0; number < 1'000; ++number)
+  for (int number = 0; number < 1'024; ++number)
     locks.emplace_back(client, std::to_string(number), mcl::LockOptions{.renew = true}).lock();
   sim::sleep(sim::chance(0.5) ? 3s : 10s - sim::now());  // then all renewals are due
   sim::faults.latency = 17ms;
-  server.restart();
+  lose_memory();
   EXPECT_TRUE(new_job_gets_key());
   sim::sleep(5s);
   EXPECT_TRUE(std::ranges::all_of(locks, &mcl::Lock::owns_lock));
@@ -192,6 +192,55 @@ TEST_F(Recovery, AThreadThatRetriesHoldsUpNoOther) {
   server.stop();
   mcl::Lock other(client, "key");
   EXPECT_LT(sim::time_of([&] { EXPECT_THROW(other.lock(), mcl::Unavailable); }), 300ms);
+}
+
+TEST_F(Recovery, ThreadsThatRetryJoinTheLocalQueueAgain) {
+  mcl::Lock held(client, "key");
+  held.lock();
+  std::vector<std::jthread> threads(20);
+  for (std::jthread& one : threads) {
+    one = std::jthread(
+        [this] { lock_once(mcl::Lock(client, "key", {.on_unavailable = OnUnavailable::retry})); });
+  }
+  server.pause(3s);
+  sim::sleep(5s);
+  EXPECT_LE(sim::waiters(server), 1);
+  held.unlock();
+}
+
+// Fault: a client stalls while it makes the server's item, over a whole epoch and a flush.
+TEST_F(Recovery, AnItemThatAFlushOvertakesLowersNoToken) {
+  mcl::FencingToken before;
+  const sim::Process slow([&] {
+    mcl::Lock lock(mcl::MemcachedClient(server.address(), {.operation_timeout = 1min}), "key");
+    lock.lock();
+    EXPECT_GT(lock.fencing_token(), before);
+  });
+  bool has_stalled = false;
+  server.after_command = [&](std::string_view command, std::string_view /*key*/) {
+    const bool is_next = command == "gets" && !server.get("memcachedlock:^epoch").empty();
+    if (is_next && !std::exchange(has_stalled, true)) slow.pause(10s);
+  };
+  sim::sleep(3s);
+  server.ask("flush_all");
+  mcl::Lock lock(client, "key");
+  lock.lock();
+  before = lock.fencing_token();
+  EXPECT_EQ(lock.release(), mcl::Release::released);
+  server.ask("flush_all");
+  slow.join();
+}
+
+TEST_F(Recovery, AReservationThatEndsBeforeItsAnswerIsNoLoss) {
+  const mcl::MemcachedClient patient(server.address(), {.operation_timeout = 1min});
+  mcl::Lock lock(patient, "key", {.at_least = 1s});
+  lock.lock();
+  server.delay_after("cas", 10s);
+  const std::jthread next([&] {
+    sim::sleep(8s);
+    EXPECT_TRUE(new_job_gets_key());
+  });
+  EXPECT_EQ(lock.release(), mcl::Release::unavailable);
 }
 
 TEST_F(Recovery, AWrappedCallRetries) {

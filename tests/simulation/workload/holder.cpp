@@ -72,7 +72,8 @@ bool work_under(World& world, Attempt& hold, const memcachedlock::Lease& lease,
   const auto restart_max_hold = [&] {
     // The last renewal may be sent late, and its lease counts from then.
     const Time slack = world.is_calm_for(hold) ? 30ms : hold.options.timeout;
-    if (hold.options.max_hold > 0s) hold.renewable_until = now() + hold.options.max_hold + slack;
+    if (hold.options.max_hold > 0s)
+      hold.renewable_until = now() + hold.host->clock.true_length(hold.options.max_hold) + slack;
   };
   restart_max_hold();
   Time reported = sim::never;
