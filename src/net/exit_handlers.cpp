@@ -11,6 +11,7 @@
 #include <thread>
 
 #include "../base/failure.hpp"
+#include "../platform/fork_gate.hpp"
 
 namespace memcachedlock::detail {
 
@@ -66,6 +67,11 @@ KeepOpenSsl::~KeepOpenSsl() { --openssl_users; }
 
 void KeepOpenSsl::require() const {
   if (!is_usable_) throw Failure(Failure::Kind::disconnected, "OpenSSL has been shut down");
+}
+
+void KeepOpenSsl::forget_this_thread() const noexcept {
+  const NoFork meanwhile;
+  if (is_usable_) OPENSSL_thread_stop();
 }
 
 KeepSasl::KeepSasl() {

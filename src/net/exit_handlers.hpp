@@ -17,6 +17,9 @@ class KeepOpenSsl {
   [[nodiscard]] bool is_usable() const noexcept { return is_usable_; }
   /// Throws Failure unless is_usable().
   void require() const;
+  /// Frees what OpenSSL keeps for the calling thread. The thread's end would do so otherwise,
+  /// perhaps during the clean-up.
+  void forget_this_thread() const noexcept;
 
  private:
   bool is_usable_;

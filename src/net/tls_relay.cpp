@@ -17,6 +17,7 @@
 
 #include "../platform/scheduler.hpp"
 #include "../platform/thread_guards.hpp"
+#include "exit_handlers.hpp"
 
 namespace memcachedlock::detail {
 
@@ -102,6 +103,7 @@ void TlsRelay::run() noexcept {
         epoll_wait(epoll_.get(), &event, 1, static_cast<int>(relay_idle_time.count()));
     const MutexLock lock(mutex_);
     const auto now = Clock::now();
+    const KeepOpenSsl openssl;
     try {
       if (ready > 0 && !has_ended_.load()) {
         if (event.data.fd == listener_.get()) accept_one();
@@ -114,6 +116,7 @@ void TlsRelay::run() noexcept {
     } catch (const std::exception&) {  // no memory
       end();
     }
+    openssl.forget_this_thread();  // a clean-up ends the connection, and so this thread
     if (has_ended_.load() || now >= needed_until_) {
       is_running_ = false;
       return Scheduler::count_other_thread(false);
