@@ -11,9 +11,10 @@ void Handshakes::End::operator()(Handshakes* all) const noexcept {
   --all->running_;
 }
 
-Handshakes::Turn Handshakes::try_begin(bool is_urgent, Clock::time_point now) {
+Handshakes::Turn Handshakes::try_begin(Need need, Clock::time_point now) {
   const MutexLock lock(mutex_);
-  if (!is_urgent && (running_ > 0 || now < paused_until_)) return nullptr;
+  if (need != Need::urgent && (running_ > 0 || now < paused_until_)) return nullptr;
+  if (need == Need::optional && now < next_optional_) return nullptr;
   ++running_;
   return Turn(this);
 }
@@ -24,8 +25,10 @@ void Handshakes::note_timeout(Clock::time_point now) {
   pause_ = std::min(2 * pause_, longest_pause);
 }
 
-void Handshakes::note_success() {
+void Handshakes::note_success(Clock::time_point began, Clock::time_point now) {
+  constexpr int turns_of_others = 8;
   const MutexLock lock(mutex_);
+  next_optional_ = now + turns_of_others * (now - began);
   paused_until_ = {};
   pause_ = first_pause;
 }

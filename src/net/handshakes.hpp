@@ -26,16 +26,23 @@ class Handshakes {
   static constexpr std::chrono::milliseconds first_pause{500};
   static constexpr std::chrono::milliseconds longest_pause{2'000};
 
-  /// Returns null while another handshake runs, and during a pause, unless this one is urgent.
-  [[nodiscard]] Turn try_begin(bool is_urgent, Clock::time_point now);
+  enum class Need {
+    urgent,   ///< waits for nothing
+    usual,    ///< waits for other handshakes, and for the pause after a timeout
+    optional  ///< an open connection can serve too, so it also leaves time to other clients
+  };
+
+  /// Returns null if the handshake must wait.
+  [[nodiscard]] Turn try_begin(Need need, Clock::time_point now);
   void note_timeout(Clock::time_point now);
-  void note_success();
+  void note_success(Clock::time_point began, Clock::time_point now);
 
  private:
   Mutex mutex_;
   unsigned running_ MCL_GUARDED_BY(mutex_) = 0;
   std::chrono::milliseconds pause_ MCL_GUARDED_BY(mutex_) = first_pause;  // the next one, at most
   Clock::time_point paused_until_ MCL_GUARDED_BY(mutex_){};
+  Clock::time_point next_optional_ MCL_GUARDED_BY(mutex_){};
 };
 
 }  // namespace memcachedlock::detail

@@ -26,11 +26,14 @@ bool ConnectionPool::has_idle() {
 }
 
 /// The thread that renews leases waits for no other handshake, because holders must return first.
-std::optional<ConnectionPool::Loan> ConnectionPool::try_to_open() {
+std::optional<ConnectionPool::Loan> ConnectionPool::try_to_open(Prefer prefer) {
   if (made_ == max_connections_) return std::nullopt;
   Loan loan;
   if (handshakes_ != nullptr) {
-    loan.handshake = handshakes_->try_begin(renewing_.is_current(), Clock::now());
+    using Need = Handshakes::Need;
+    const Need need = made_ > 0 && prefer == Prefer::idle ? Need::optional : Need::usual;
+    loan.handshake =
+        handshakes_->try_begin(renewing_.is_current() ? Need::urgent : need, Clock::now());
     if (!loan.handshake) return std::nullopt;
   }
   ++made_;
@@ -41,7 +44,7 @@ std::optional<ConnectionPool::Loan> ConnectionPool::check_out(std::chrono::milli
                                                               Prefer prefer) {
   const MutexLock lock(mutex_);
   std::optional<Loan> loan;
-  if (idle_.empty() || prefer == Prefer::fresh) loan = try_to_open();
+  if (idle_.empty() || prefer == Prefer::fresh) loan = try_to_open(prefer);
   if (!loan && !idle_.empty()) {
     loan = Loan{std::move(idle_.back())};
     idle_.pop_back();
@@ -57,7 +60,7 @@ std::optional<ConnectionPool::Loan> ConnectionPool::check_out(std::chrono::milli
     const bool polls = own == waiters_.begin() && made_ < max_connections_;
     self.woken.wait_until(mutex_, polls ? Clock::now() + poll : deadline);
     if (self.connection) return Loan{std::move(self.connection)};
-    loan = try_to_open();
+    loan = try_to_open(prefer);
   }
   waiters_.erase(own);
   wake_first_waiter();
@@ -113,13 +116,14 @@ ConnectionPool::PooledConnection::PooledConnection(ConnectionPool& pool, Loan lo
 
 void ConnectionPool::PooledConnection::begin(std::chrono::milliseconds limit) {
   const Handshakes::Turn handshake = std::move(handshake_);
+  const auto began = handshake ? Clock::now() : Clock::time_point{};
   try {
     connection_->begin(limit);
   } catch (const Failure& failure) {
     if (handshake && failure.kind == Failure::Kind::timeout) handshake->note_timeout(Clock::now());
     throw;
   }
-  if (handshake) handshake->note_success();
+  if (handshake) handshake->note_success(began, Clock::now());
 }
 
 ConnectionPool::PooledConnection::~PooledConnection() {

@@ -58,7 +58,7 @@ class ConnectionPool {
 
   /// Returns nothing if the limit has passed.
   std::optional<Loan> check_out(std::chrono::milliseconds limit, Prefer prefer);
-  std::optional<Loan> try_to_open() MCL_REQUIRES(mutex_);
+  std::optional<Loan> try_to_open(Prefer prefer) MCL_REQUIRES(mutex_);
   void wake_first_waiter() MCL_REQUIRES(mutex_);
   /// Gives the connection to the thread that has waited longest, or keeps it idle. Null means that
   /// the connection was closed.

@@ -12,26 +12,27 @@ namespace memcachedlock::detail::handshakes_test {
 namespace {
 
 using namespace std::chrono_literals;
+using Need = Handshakes::Need;
 
 TEST(Handshakes, RunOneAtATimeUnlessOneIsUrgent) {
   Handshakes all;
-  Handshakes::Turn first = all.try_begin(false, {});
+  Handshakes::Turn first = all.try_begin(Need::usual, {});
   EXPECT_TRUE(first);
-  EXPECT_FALSE(all.try_begin(false, {}));
-  Handshakes::Turn urgent = all.try_begin(true, {});
+  EXPECT_FALSE(all.try_begin(Need::usual, {}));
+  Handshakes::Turn urgent = all.try_begin(Need::urgent, {});
   first.reset();
-  EXPECT_FALSE(all.try_begin(false, {}));
+  EXPECT_FALSE(all.try_begin(Need::usual, {}));
   urgent.reset();
-  EXPECT_TRUE(all.try_begin(false, {}));
+  EXPECT_TRUE(all.try_begin(Need::usual, {}));
 }
 
 TEST(Handshakes, PauseForARandomAndGrowingTime) {
   Handshakes all;
   const auto next_pause = [&] {
     all.note_timeout({});
-    EXPECT_TRUE(all.try_begin(true, {}));
+    EXPECT_TRUE(all.try_begin(Need::urgent, {}));
     auto pause = 0ms;
-    while (!all.try_begin(false, Clock::time_point(pause))) pause += 10ms;
+    while (!all.try_begin(Need::usual, Clock::time_point(pause))) pause += 10ms;
     return pause;
   };
   std::set<std::chrono::milliseconds> pauses;
@@ -39,9 +40,17 @@ TEST(Handshakes, PauseForARandomAndGrowingTime) {
   EXPECT_GT(pauses.size(), 10U);
   EXPECT_GT(*pauses.rbegin(), Handshakes::longest_pause / 2);
   EXPECT_LE(*pauses.rbegin(), Handshakes::longest_pause);
-  all.note_success();
-  EXPECT_TRUE(all.try_begin(false, {}));
+  all.note_success({}, {});
+  EXPECT_TRUE(all.try_begin(Need::usual, {}));
   EXPECT_LE(next_pause(), Handshakes::first_pause);
+}
+
+TEST(Handshakes, ThatAreOptionalLeaveTimeToOtherClients) {
+  Handshakes all;
+  all.note_success({}, Clock::time_point(100ms));
+  EXPECT_TRUE(all.try_begin(Need::usual, Clock::time_point(100ms)));
+  EXPECT_FALSE(all.try_begin(Need::optional, Clock::time_point(899ms)));
+  EXPECT_TRUE(all.try_begin(Need::optional, Clock::time_point(900ms)));
 }
 
 TEST(Handshakes, AreSharedByThePoolsOfAServer) {
