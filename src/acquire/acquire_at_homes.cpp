@@ -116,8 +116,11 @@ std::optional<AcquireAtHomes::Result> AcquireAtHomes::try_second_home() {
   second.lock = LockAt(lock_.spec(), other);
   Contender contender(
       std::move(second), [] {}, Waiting::nothing);
+  // After the move, a token at the old server may be that of a member whose lease has ended.
+  const FencingToken kept =
+      first_home_->is_left_over ? FencingToken{} : first_home_->first.agreed_token();
   contender.homes().set_first(first_home_->first.home, first_home_->floor,
-                              {first_home_->first.agreed_token(), first_home_->first.end()});
+                              {kept, first_home_->first.end()});
   Contender::Attempt answer = contender.try_acquire({.until = Contender::never});
   auto* const granted = std::get_if<Granted>(&answer);
   if (granted != nullptr || std::holds_alternative<Contender::SameServer>(answer)) {

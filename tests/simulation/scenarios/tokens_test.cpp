@@ -56,6 +56,24 @@ TEST(TokenOfAnOwner, IsNotKeptByALateRenewal) {
   EXPECT_GT(next_token(server.address(), "key", of_team()), before);
 }
 
+// Fault: the entry of a dead member outlasts a move, and another member still knows the old list.
+TEST(TokenOfAnOwner, IsNotTakenFromTheOldServerAfterAMove) {
+  const sim::Server server;
+  const sim::Server next;
+  mcl::RLock member(mcl::MemcachedClient(server.address()), "key", of_team());
+  member.lock();
+  member.unlock();
+  sim::Process([&] {
+    mcl::RLock lock(mcl::MemcachedClient(server.address()), "key", of_team());
+    lock.lock();
+    sim::this_process::kill();
+  }).join();
+  (void)mcl::move_servers(mcl::MemcachedClient(server.address()), next.address());
+  const auto before = next_token(next.address(), "key");
+  member.lock();
+  EXPECT_GT(member.fencing_token(), before);
+}
+
 TEST(TokenOfAnOwner, IsKeptOverARestartWithinItsLease) {
   sim::Server server;
   mcl::RLock lock(mcl::MemcachedClient(server.address()), "key",
