@@ -167,15 +167,21 @@ TEST(Names, ThatChangeWhileTheOldServerRunsFail) {
     if (!mcl::Lock(client, "before", brief).try_lock()) return "not acquired before";
     names.lead_to({"127.0.0.3"});
     // A child must connect anew, as a client must whose connections a firewall has closed.
-    if (!ended_well(in_child([&] {
-          return message_of<mcl::ServersDiffer>([&] {
-                   mcl::Lock lock(client, "key", brief);
-                   (void)eventually([&] { return lock.try_lock(); });
-                 }).find("leads to two servers") != std::string::npos;
-        }))) {
-      return "a child that connects anew was not refused";
+    const auto is_refused = [&] {
+      const std::string said = message_of<mcl::ServersDiffer>([&] {
+        mcl::Lock lock(client, "key", brief);
+        if (eventually([&] { return lock.try_lock(); })) _exit(1);  // so that its record stays
+      });
+      // After a second, the check of the name in the background may come first.
+      return said.find("leads to two servers") != std::string::npos ||
+             said.find("clients that run still lock at") != std::string::npos;
+    };
+    // After a slow look-up, a child uses the address that it knows, and locks there.
+    for (int tries = 0; tries < 5; ++tries) {
+      if (ended_well(in_child(is_refused))) return "";
+      if (!second.get("memcachedlock:key").empty()) break;
     }
-    return "";
+    return "a child that connects anew was not refused";
   });
 }
 
