@@ -13,7 +13,7 @@ ConnectionPool::ConnectionPool(const ServerAddress& address, const ClientOptions
       options_(options),
       max_connections_(most),
       handshakes_(handshakes),
-      renewing_(Scheduler::renewing(address.to_string())) {}
+      renewing_(&Scheduler::renewing(address.to_string())) {}
 
 std::size_t ConnectionPool::size() {
   const MutexLock lock(mutex_);
@@ -33,7 +33,7 @@ std::optional<ConnectionPool::Loan> ConnectionPool::try_to_open(Prefer prefer) {
     using Need = Handshakes::Need;
     const Need need = made_ > 0 && prefer == Prefer::idle ? Need::optional : Need::usual;
     loan.handshake =
-        handshakes_->try_begin(renewing_.is_current() ? Need::urgent : need, Clock::now());
+        handshakes_->try_begin(renewing_->is_current() ? Need::urgent : need, Clock::now());
     if (!loan.handshake) return std::nullopt;
   }
   ++made_;

@@ -68,7 +68,7 @@ class ConnectionPool {
   const ClientOptions& options_;
   const std::size_t max_connections_;
   Handshakes* const handshakes_;
-  const Scheduler& renewing_;
+  const Scheduler* const renewing_;
   Mutex mutex_;
   std::list<Waiter*> waiters_ MCL_GUARDED_BY(mutex_);
   std::vector<std::unique_ptr<Connection>> idle_ MCL_GUARDED_BY(mutex_);
