@@ -271,7 +271,8 @@ SingleAcquire::Step SingleAcquire::retry_later() {
   keeps_own_entry_ = at_homes_.is_queued();
   if (const auto unused = leave_local_queue())
     schedule_removal(unused->lock, unused->acquisition_id, WasStored::yes);
-  poll_at_ = Clock::now() + retry_backoff + random_time_below(2 * retry_backoff);
+  const milliseconds pause = retry_backoff + random_time_below(2 * retry_backoff);
+  poll_at_ = Clock::now() + pause;
   set_guarded_until(poll_at_);
   return Step::wait;
 }

@@ -63,6 +63,11 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
     return valid_until() - loss_margin(last_term());
   }
 
+  /// Whether that time has come.
+  [[nodiscard]] bool is_spent() const {
+    const auto now = Clock::now();  // first, because a renewal may come between the two
+    return now >= give_up_time();
+  }
   /// Also requests `source` to stop when the lease is lost.
   void on_loss(const std::stop_source& source);
   /// Changes the state from held to lost. The watchdog or the release announces that.

@@ -190,8 +190,7 @@ std::optional<Pending> SetAcquire::step_extension() {
 
 bool SetAcquire::holds_all_so_far() const {
   return std::ranges::all_of(level_.keys, [](const KeyLevel& key) {
-    const bool is_spent =
-        key.kind == KeyLevel::Kind::acquired && Clock::now() >= key.lease->give_up_time();
+    const bool is_spent = key.kind == KeyLevel::Kind::acquired && key.lease->is_spent();
     return !key.is_locked() || (key.lease->is_held() && !is_spent);
   });
 }

@@ -182,7 +182,7 @@ std::optional<Pending> MajorityAcquire::step_extension() {
 std::optional<Pending> MajorityAcquire::finish() {
   const auto lease = std::exchange(lease_, nullptr);
   // The process may have been paused.
-  if (!lease->is_held() || Clock::now() >= lease->give_up_time()) return end_round();
+  if (!lease->is_held() || lease->is_spent()) return end_round();
   held_ = {};
   try {
     lease->keep_until(Clock::now() + spec().options.at_least);
