@@ -1,57 +1,49 @@
 #include "async_driver.hpp"
 
-#include <array>
 #include <mutex>
 #include <utility>
 
 #include "../base/event_buffer.hpp"
-#include "shared_requests.hpp"
+#include "../waiting/waker.hpp"
 
 namespace memcachedlock::detail {
 
 namespace {
 
-/// The thread of a server that hangs is busy with requests that time out. Steps that skip this
-/// server must not wait behind them, so they share a thread that belongs to no server.
-Scheduler& thread_for(const BackgroundOperation& operation, Server& server) {
+/// The pool of a server that hangs is busy with requests that time out. Steps that skip this server
+/// must not wait behind them, so they share a pool that belongs to no server.
+std::shared_ptr<Scheduler> pool_for(const BackgroundOperation& operation, Server& server) {
+  static constinit PerProcessForever<ServerThreads> of_no_server;
   const bool is_skipped = operation.skips_avoided_servers() && server.health().is_avoided();
-  return is_skipped ? Scheduler::acquiring({}) : server.acquiring();
+  return is_skipped ? of_no_server.get().acquiring : server.acquiring().shared_from_this();
 }
+
+/// Lets a pool receive the notifications for its waiters.
+class ReceiveGrants final : public Scheduler::IdleHandler {
+ public:
+  explicit ReceiveGrants(NotificationSocket& socket) : socket_(socket.shared_from_this()) {}
+  void wait_until(Clock::time_point until) override { waker_.wait_until(until, socket_.get()); }
+  void interrupt() override { waker_.wake(); }
+  void poll() override { socket_->receive_now(); }
+
+ private:
+  const std::shared_ptr<NotificationSocket> socket_;
+  ThreadWaker waker_;
+};
 
 }  // namespace
 
-/// Represents the operation in one background thread. Only the latest relay runs steps.
+/// Represents the operation in one pool. Only the latest relay runs steps.
 class AsyncDriver::Relay final : public Scheduler::Task {
  public:
   explicit Relay(std::shared_ptr<AsyncDriver> driver) : driver_(std::move(driver)) {}
-  [[nodiscard]] const void* group() const noexcept override { return driver_->shares_at_.load(); }
-  void run_batch(Scheduler::Batch batch, std::chrono::milliseconds /*limit*/,
-                 std::span<std::optional<Scheduler::Times>> again) override MCL_NO_ANALYSIS {
-    const unsigned generation = process_generation();
-    if (Server* const server = driver_->shares_at_.load(); server != nullptr && batch.size() > 1)
-      send_shared(*server, batch);
-    for (std::size_t at = 0; at < batch.size(); ++at) {
-      Scheduler::exit_if_forked(generation);  // by an observer, or by a completion
-      const auto& relay = static_cast<const Relay&>(*batch[at]);
-      const MutexLock lock(relay.driver_->mutex_);
-      again[at] = relay.driver_->run(relay);
-    }
+  std::optional<Scheduler::Times> run(std::chrono::milliseconds /*limit*/) override {
+    const MutexLock lock(driver_->mutex_);
+    return driver_->run(*this);
   }
   void on_stop() override { driver_->on_stop(); }
 
  private:
-  static void send_shared(Server& server, Scheduler::Batch batch) MCL_NO_ANALYSIS {
-    const EventBuffer buffer;  // an observer may abandon one of the operations
-    std::array<std::unique_lock<Mutex>, Scheduler::largest_batch> locks;
-    SharedRequests requests(server);
-    for (std::size_t at = 0; at < batch.size(); ++at) {
-      AsyncDriver& driver = *static_cast<const Relay&>(*batch[at]).driver_;
-      locks[at] = std::unique_lock(driver.mutex_, std::try_to_lock);
-      if (locks[at]) driver.share(requests);
-    }
-    requests.send();
-  }
-
   const std::shared_ptr<AsyncDriver> driver_;
 };
 
@@ -66,10 +58,9 @@ Wait AsyncDriver::wait(std::optional<std::chrono::nanoseconds> limit) {
 void AsyncDriver::drive(std::unique_ptr<BackgroundOperation> operation) {
   const Pending first = operation->first_step();
   first_due_ = first.due;
-  if (operation->can_share()) shares_at_.store(first.server);
   const MutexLock lock(mutex_);
-  const MutexLock thread_lock(thread_mutex_);
-  thread_ = &thread_for(*operation, *first.server);
+  const MutexLock pool_lock(pool_mutex_);
+  pool_ = pool_for(*operation, *first.server);
   operation_ = std::move(operation);
 }
 
@@ -101,28 +92,21 @@ void AsyncDriver::abandon() noexcept {
   if (operation && !has_ended_) operation->abandon();
 }
 
-void AsyncDriver::share(SharedRequests& requests) {
-  if (shares_at_.exchange(nullptr) == nullptr || !operation_ || forsaken_.load() ||
-      cancelled_.load())
-    return;
-  try {
-    operation_->share(requests);
-  } catch (const std::exception&) {
-    error_ = std::current_exception();
-    has_ended_ = true;
-  }
-}
-
 std::optional<Scheduler::Times> AsyncDriver::run(const Relay& relay) {
-  shares_at_.store(nullptr);
   if (!operation_ || forsaken_.load()) return std::nullopt;
-  if (!is_current(relay)) {  // woken while the operation moved to another thread
+  if (!is_current(relay)) {  // woken while the operation moved to another pool
     (void)schedule(Scheduler::Times::at(Clock::now()));
     return std::nullopt;
   }
   if (const auto next = has_ended_ ? std::nullopt : take_step()) {
-    if (move_to_thread_of(*next)) return std::nullopt;
-    return Scheduler::Times::at(next->due);
+    if (NotificationSocket* const socket = next->socket) {
+      next->server->acquiring().set_idle_handler(
+          [socket] { return std::make_shared<ReceiveGrants>(*socket); });
+    }
+    // An operation that goes on at once may hold keys, so it must not wait behind new ones again.
+    const auto times = next->due <= Clock::now() ? Scheduler::Times::high_priority()
+                                                 : Scheduler::Times::at(next->due);
+    return move_to_pool_of(*next->server, times) ? std::nullopt : std::optional(times);
   }
   report();
   return std::nullopt;
@@ -163,21 +147,21 @@ void AsyncDriver::report() {
 }
 
 bool AsyncDriver::schedule(Scheduler::Times times) {
-  const MutexLock lock(thread_mutex_);
+  const MutexLock lock(pool_mutex_);
   auto relay = relay_.lock();
   if (!relay) relay_ = relay = std::make_shared<Relay>(shared_from_this());
-  return thread_->schedule(relay, times);
+  return pool_->schedule(relay, times);
 }
 
-/// Returns false if that is this thread, or can't be started.
-bool AsyncDriver::move_to_thread_of(const Pending& next) {
+/// Returns false if that is this pool, or can't be started.
+bool AsyncDriver::move_to_pool_of(Server& server, Scheduler::Times times) {
   try {
-    Scheduler& other = thread_for(*operation_, *next.server);
-    const MutexLock lock(thread_mutex_);
-    if (thread_ == &other) return false;
+    const auto other = pool_for(*operation_, server);
+    const MutexLock lock(pool_mutex_);
+    if (pool_ == other) return false;
     const auto relay = std::make_shared<Relay>(shared_from_this());
-    if (!other.schedule(relay, Scheduler::Times::at(next.due))) return false;
-    thread_ = &other;
+    if (!other->schedule(relay, times)) return false;
+    pool_ = other;
     relay_ = relay;
     return true;
   } catch (const std::exception&) {
@@ -186,7 +170,7 @@ bool AsyncDriver::move_to_thread_of(const Pending& next) {
 }
 
 bool AsyncDriver::is_current(const Relay& relay) {
-  const MutexLock lock(thread_mutex_);
+  const MutexLock lock(pool_mutex_);
   return relay_.lock().get() == &relay;
 }
 

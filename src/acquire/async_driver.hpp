@@ -16,8 +16,6 @@
 
 namespace memcachedlock::detail {
 
-class SharedRequests;
-
 /// An Operation that ends without a caller to return to.
 class BackgroundOperation : public Operation {
  public:
@@ -26,10 +24,6 @@ class BackgroundOperation : public Operation {
   /// Returns whether a step for a server that is avoided makes no request: see
   /// LockAt::is_avoided().
   [[nodiscard]] virtual bool skips_avoided_servers() const { return false; }
-  /// Returns whether the first request can be sent together with those of other operations.
-  [[nodiscard]] virtual bool can_share() const { return false; }
-  /// If so, this may be called before the first step. May throw as step() does.
-  virtual void share(SharedRequests& /*requests*/) {}
   /// Is called in place of all further steps when the process ends. May throw as step() does.
   virtual void finish_at_exit() = 0;
   /// Reports the end of the operation, with the exception of its last step. If this throws, it is
@@ -37,9 +31,9 @@ class BackgroundOperation : public Operation {
   virtual void report(std::exception_ptr error) = 0;
 };
 
-/// Runs each step of an operation in the background thread of the server that the step asks. So a
-/// server that hangs delays only operations that need it. First steps that are due together share
-/// their round trips.
+/// Runs each step of an operation in the thread pool of the server that the step asks. So a server
+/// that hangs delays only operations that need it. The threads of a pool share their round trips as
+/// those of the program do (server/combiner.hpp). An operation that waits occupies no thread.
 class AsyncDriver : public std::enable_shared_from_this<AsyncDriver> {
  public:
   /// Returns the Wait for an acquire that this object will drive.
@@ -56,19 +50,17 @@ class AsyncDriver : public std::enable_shared_from_this<AsyncDriver> {
  private:
   class Relay;
 
-  void share(SharedRequests& requests) MCL_REQUIRES(mutex_);
   std::optional<Scheduler::Times> run(const Relay& relay) MCL_REQUIRES(mutex_);
   void on_stop();
   std::optional<Pending> take_step() MCL_REQUIRES(mutex_);
   void report() MCL_REQUIRES(mutex_);
   /// Returns false if the process ends.
   bool schedule(Scheduler::Times times);
-  bool move_to_thread_of(const Pending& next) MCL_REQUIRES(mutex_);
+  bool move_to_pool_of(Server& server, Scheduler::Times times) MCL_REQUIRES(mutex_);
   bool is_current(const Relay& relay);
 
   const unsigned generation_ = process_generation();
   Clock::time_point first_due_{};
-  std::atomic<Server*> shares_at_{nullptr};  // until the first step, if the operation can share
   std::atomic<bool> cancelled_{false};
   std::atomic<bool> forsaken_{false};
   std::atomic<std::thread::id> stepping_thread_{};  // the thread that runs a step now
@@ -78,9 +70,9 @@ class AsyncDriver : public std::enable_shared_from_this<AsyncDriver> {
   bool has_ended_ MCL_GUARDED_BY(mutex_) = false;
   std::exception_ptr error_ MCL_GUARDED_BY(mutex_);
 
-  Mutex thread_mutex_;
-  Scheduler* thread_ MCL_GUARDED_BY(thread_mutex_) = nullptr;
-  std::weak_ptr<Relay> relay_ MCL_GUARDED_BY(thread_mutex_);  // the current one, in `thread_`
+  Mutex pool_mutex_;
+  std::shared_ptr<Scheduler> pool_ MCL_GUARDED_BY(pool_mutex_);
+  std::weak_ptr<Relay> relay_ MCL_GUARDED_BY(pool_mutex_);  // the current one, in `pool_`
 };
 
 }  // namespace memcachedlock::detail

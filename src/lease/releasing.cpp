@@ -28,20 +28,6 @@ void Releasing::send(std::span<ReleaseCall> batch) noexcept {
   if (batch.back().outcome == Release::unavailable) lock.avoid_if_slow(began);
 }
 
-void Releasing::send_together(std::span<Releasing* const> all) noexcept {
-  std::array<ReleaseCall*, Server::max_locks> own{};
-  std::array<ReleaseCall, Server::max_locks> batch;
-  const std::span calls = std::span(own).first(all.size());
-  std::ranges::transform(all, calls.begin(), [](Releasing* one) { return &one->take_one_call(); });
-  // All threads lock the mutexes of entries in the order of their keys.
-  std::ranges::sort(calls, {}, [](const ReleaseCall* call) -> const std::string& {
-    return call->replica->spec().key.item();
-  });
-  for (std::size_t at = 0; at < calls.size(); ++at) batch[at] = std::move(*calls[at]);
-  SingleLease::release(std::span(batch).first(calls.size()), {});
-  for (std::size_t at = 0; at < calls.size(); ++at) *calls[at] = std::move(batch[at]);
-}
-
 Release Releasing::finish() noexcept {
   Release outcome = Release::released;
   for_each_key([&](KeyLease& lease, std::span<const ReleaseCall> replicas) {

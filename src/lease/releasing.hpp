@@ -16,9 +16,6 @@ class Releasing final : public ServerBatches<ReleaseCall> {
   [[nodiscard]] Release finish() noexcept;
   /// Leaves the batches that are not sent yet to background threads, and finishes.
   void abandon() noexcept;
-  /// Sends the releases of up to Server::max_locks objects as one batch. Each has the default
-  /// options, and has_one_call_at() the same server.
-  static void send_together(std::span<Releasing* const> all) noexcept;
 
  private:
   void send(std::span<ReleaseCall> batch) noexcept override;

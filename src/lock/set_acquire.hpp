@@ -38,8 +38,6 @@ class SetAcquire final : public Operation {
   [[nodiscard]] Server& server() const noexcept { return *server_; }
   /// After a timeout: returns the lock that was not free.
   [[nodiscard]] LockAt busy() const { return busy_.value_or(LockAt(keys_.specs[0])); }
-  /// See SingleAcquire::contender_to_prefetch(). For a set of one key, before the first step.
-  [[nodiscard]] Contender* contender_to_prefetch();
 
  private:
   enum class Phase { prefetch, acquire, extend, pause, give_back, succeeded };

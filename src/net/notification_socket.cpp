@@ -22,6 +22,7 @@
 
 #include "../base/text.hpp"
 #include "../platform/process.hpp"
+#include "../platform/thread_guards.hpp"
 #include "../wire/notification.hpp"
 
 namespace memcachedlock::detail {
@@ -206,20 +207,6 @@ std::optional<SocketAddress> local_address(const std::string& peer) {
 
 }  // namespace
 
-/// The notification sockets of this process, by server.
-struct NotificationSocket::All {
-  Mutex mutex;
-  // A map, because it never moves its elements.
-  std::map<std::string, NotificationSocket> by_server MCL_GUARDED_BY(mutex);
-};
-
-NotificationSocket& NotificationSocket::of(const std::string& server) {
-  static constinit PerProcessForever<All> all;
-  All& mine = all.get();
-  const MutexLock lock(mine.mutex);
-  return mine.by_server[server];
-}
-
 /// The socket, and a pipe that ends a wait for it.
 struct NotificationSocket::Channel {
   /// Leaves `address` empty if the system refuses anything.
@@ -250,6 +237,14 @@ struct NotificationSocket::Channel {
   // The program has closed these descriptors, so their numbers may have been reused.
   std::atomic<bool> is_disowned{false};
 };
+
+NotificationSocket::~NotificationSocket() {
+  const NoCancellation meanwhile;
+  channel_.reset();
+  for (const int one : {ipv4_sender_, ipv6_sender_}) {
+    if (one >= 0) close(one);
+  }
+}
 
 std::shared_ptr<NotificationSocket::Channel> NotificationSocket::channel() const {
   const MutexLock lock(channel_mutex_);
@@ -396,17 +391,15 @@ void NotificationSocket::receive(Clock::time_point until) {
     // its own, on which a second read would block.
     [[maybe_unused]] const ssize_t count = read(own->wake_ends[0], bytes.data(), bytes.size());
   }
-  if ((ends[0].revents & POLLIN) != 0) deliver_all(own->socket);
+  if ((ends[0].revents & POLLIN) != 0) deliver(own->socket, Until::first_grant);
   if ((events & (POLLNVAL | POLLHUP)) != 0) own->is_disowned.store(true);
   if ((events & wrong) != 0) close_channel(own);
 }
 
-/// Delivers what has arrived, up to the first grant that a waiter expects. Reads at most 64
-/// messages, so that a flood does not keep the thread from polling the lock.
-void NotificationSocket::deliver_all(int socket) {
+/// Reads at most 64 messages, so that a flood does not keep the thread from polling the lock.
+void NotificationSocket::deliver(int socket, Until until) {
   constexpr int most = 64;
-  bool any = false;
-  for (int count = 0; count < most && !any; ++count) {
+  for (int count = 0; count < most; ++count) {
     std::array<char, GrantMessage::max_size + 1> bytes;  // NOLINT(*-member-init)
     const ssize_t size = recv(socket, bytes.data(), bytes.size(), MSG_DONTWAIT);
     if (size < 0) break;
@@ -414,8 +407,10 @@ void NotificationSocket::deliver_all(int socket) {
     if (const auto holder = QueueMessage::decode(text, process_random_id())) note_queued(*holder);
     auto message = GrantMessage::decode(text, process_random_id());
     if (!message) continue;
-    any = PendingGrant::deliver(message->acquisition_id, std::move(message->grant));
-    if (any) continue;
+    if (PendingGrant::deliver(message->acquisition_id, std::move(message->grant))) {
+      if (until == Until::first_grant) return;
+      continue;
+    }
     // The waiter has gone, but notifications do arrive.
     note_notified();
     late_.fetch_add(1);
@@ -423,7 +418,7 @@ void NotificationSocket::deliver_all(int socket) {
 }
 
 void NotificationSocket::receive_now() {
-  if (const auto own = channel()) deliver_all(own->socket);
+  if (const auto own = channel()) deliver(own->socket, Until::empty);
 }
 
 void NotificationSocket::interrupt() noexcept {

@@ -47,12 +47,10 @@ class PendingGrant {
 
 /// The UDP socket of a process for the locks of one server. It is opened when it is first needed,
 /// at the address from which this host reaches that server. Thread safe.
-class NotificationSocket {
+class NotificationSocket : public std::enable_shared_from_this<NotificationSocket> {
  public:
   NotificationSocket() = default;
-  /// Returns the socket for a server, by the server's name. All clients of the process share it,
-  /// and it lasts as long as the process.
-  static NotificationSocket& of(const std::string& server);
+  ~NotificationSocket();
   NotificationSocket(const NotificationSocket&) = delete;
   NotificationSocket& operator=(const NotificationSocket&) = delete;
 
@@ -89,11 +87,6 @@ class NotificationSocket {
   /// Returns how many notifications came too late for their waiters since the last call.
   [[nodiscard]] unsigned take_late() { return late_.exchange(0); }
 
-  /// Adds to the number of event loops' waits. While there are any, the thread that serves them
-  /// reads the socket if no other thread does.
-  void add_loop_wait(int count) { loop_waits_.fetch_add(count); }
-  [[nodiscard]] bool has_loop_waits() const { return loop_waits_.load() > 0; }
-
   /// A thread that waits for a notification. One of these threads reads for all.
   class Reader {
    public:
@@ -124,21 +117,20 @@ class NotificationSocket {
   static constexpr int most_missed = 8;
   static constexpr std::chrono::seconds retry_pause{5};
 
-  struct All;
   struct Channel;
   [[nodiscard]] std::shared_ptr<Channel> channel() const;
   void renew(const std::string& peer) MCL_REQUIRES(channel_mutex_);
   void close_channel(const std::shared_ptr<Channel>& broken);
   [[nodiscard]] int sender(int family);
   void send(std::string_view notify_address, const std::string& message);
-  void deliver_all(int socket);
+  enum class Until { first_grant, empty };
+  void deliver(int socket, Until until);
   void note_queued(std::string_view holder);
 
   const bool is_off_ = notifications_are_off();
   std::atomic<bool> opened_{false};  // whether there is a channel
   std::atomic<int> missed_{0};
   std::atomic<unsigned> late_{0};
-  std::atomic<int> loop_waits_{0};
   mutable Mutex channel_mutex_;  // no other mutex is locked under it
   std::shared_ptr<Channel> channel_ MCL_GUARDED_BY(channel_mutex_);
   Clock::time_point next_try_ MCL_GUARDED_BY(channel_mutex_){};  // to open a channel

@@ -1,12 +1,9 @@
 // The background threads of a process. They start when they are first needed, end after 10 s
 // without work, and are joined at exit.
 //
-// Each server has three, so that a slow server does not delay requests to others. The first renews
-// leases, watches for restarts, and removes what failed acquires may have left. The second acquires
-// and releases for event loops, and polls for majority locks. The third checks a host name.
-//
-// Two more serve all. One cuts off slow requests (server/request_deadline.cpp) and runs no user
-// code. The other reports leases that can't be kept, to callbacks that may take their time.
+// Each server has its own (server_threads.hpp). Two more serve all. One cuts off slow requests
+// (server/request_deadline.cpp) and runs no user code. The other reports leases that can't be kept,
+// to callbacks that may take their time.
 #pragma once
 
 #include <array>
@@ -15,6 +12,7 @@
 #include <condition_variable>
 #include <cstddef>
 #include <functional>
+#include <list>
 #include <map>
 #include <memory>
 #include <memory_resource>
@@ -33,15 +31,25 @@ namespace memcachedlock::detail {
 /// How long the background thread pauses for a server that did not answer.
 constexpr std::chrono::milliseconds retry_backoff{100};
 
-class Scheduler {
+/// Calls tasks when they are due, in one thread or in a pool. One idle thread is the watcher, which
+/// waits for the next task. A pool calls in another thread when it has tasks and no watcher. No
+/// task runs in two threads at once.
+///
+/// Thread safe.
+class Scheduler : public std::enable_shared_from_this<Scheduler> {
  public:
+  /// What the tasks do. At exit, schedulers stop in this order, because each leaves work to the
+  /// later ones. `acquiring` has a pool of up to `largest_pool` threads, and the others have one.
+  enum class Role { acquiring, renewing, checking, other };
+  static constexpr std::size_t largest_pool = 64;
+
   /// When a task is due, and the latest time at which it must be called.
   struct Times {
     Clock::time_point due;
     Clock::time_point latest;
     static Times at(Clock::time_point time) { return {time, time}; }
-    /// Runs a task before all others that are due. Releases and grants use this, so that the polls
-    /// of many waiters can't delay them.
+    /// Runs a task before others that are due. Releases and grants use this, so that a backlog of
+    /// new acquires can't delay them. The others still get every eighth turn.
     static Times high_priority() { return {{}, Clock::now()}; }
   };
 
@@ -68,7 +76,8 @@ class Scheduler {
     virtual std::optional<Times> run(std::chrono::milliseconds /*limit*/) { return std::nullopt; }
     /// Whether other tasks that are due come first, even if they were due later.
     [[nodiscard]] virtual bool can_wait() const noexcept { return false; }
-    /// Due tasks of one group are called together; null: the task is called alone.
+    /// Due tasks of one group are called together; null: the task is called alone, as all of a
+    /// pool must be.
     [[nodiscard]] virtual const void* group() const noexcept { return nullptr; }
     /// Called in place of run() for several tasks of one group. `batch` has this task first.
     /// `again` takes what run() would return for each.
@@ -94,7 +103,7 @@ class Scheduler {
     NodeMemory by_latest_;
   };
 
-  /// What the thread does while it waits for the next task.
+  /// What the watcher does while it waits for the next task.
   class IdleHandler {
    public:
     virtual ~IdleHandler() = default;
@@ -111,18 +120,18 @@ class Scheduler {
     IdleHandler& operator=(const IdleHandler&) = default;
   };
 
-  /// For requests to this server that no caller waits for.
-  static Scheduler& renewing(const std::string& server);
-  /// For requests to this server by callers that must not block.
-  static Scheduler& acquiring(const std::string& server);
-  /// For requests to other addresses of this server's name, which may hang while it is well.
-  static Scheduler& checking(const std::string& server);
+  explicit Scheduler(Role role = Role::other) : role_(role) {}
+  /// Returns a scheduler that is stopped at exit. Its threads keep it alive.
+  static std::shared_ptr<Scheduler> make(Role role);
+
   /// For tasks that never wait and run no user code, so each runs on time.
   static Scheduler& watchdog();
   /// For tasks that make no request but run user callbacks.
   static Scheduler& notifying();
   /// Whether the calling thread is a background thread of the library.
   static bool is_background() noexcept;
+  /// Whether the calling thread is a background thread with this role.
+  static bool is_in(Role role) noexcept;
   /// How many background threads run.
   static std::size_t count() noexcept;
   /// Lets count() include a thread of the library that is no scheduler's, or no longer.
@@ -146,32 +155,54 @@ class Scheduler {
   /// runs. Throws if the thread can't be started. A task must not be in the schedules of two
   /// threads.
   bool schedule(const std::shared_ptr<Task>& task, Times times);
-  /// Lets the thread do some work while it waits for the next task, until it ends. Calls `make` if
-  /// it has no such work yet.
+  /// Gives the watcher some work, until the last thread ends. Calls `make` if it has none yet.
   void set_idle_handler(const std::function<std::shared_ptr<IdleHandler>()>& make);
   /// Takes `task` out of the schedule. A call under way goes on, and may schedule the task again.
   void cancel(const std::shared_ptr<Task>& task);
   /// After a permanent stop, schedule() returns false. After a temporary one, it starts a new
   /// thread.
   enum class Stop { permanent, temporary };
-  /// Joins the thread, which calls on_stop() of the tasks that are left.
+  /// Joins the threads, which call on_stop() of the tasks that are left.
   void stop(Stop kind);
-  /// Begins stop(), without waiting for the thread.
+  /// Begins stop(), without waiting for the threads.
   void request_stop();
 
  private:
-  void run();
+  struct Worker {
+    std::thread thread;
+    std::condition_variable_any called;
+    bool is_resting = false;
+    const Task* task = nullptr;  // the one that it runs now
+  };
+  using Workers = std::list<Worker>;
+
+  void run(Workers::iterator self);
+  /// Waits as the watcher, or rests if there is one. Returns false if the thread is to end.
+  bool idle(Workers::iterator self, Clock::time_point now) MCL_REQUIRES(mutex_);
+  void poll_idle_handler() MCL_REQUIRES(mutex_);
+  void run_due(Worker& self, Clock::time_point now) MCL_REQUIRES(mutex_);
+  void stop_tasks() MCL_REQUIRES(mutex_);
+  /// Starts the first thread, unless one runs.
   void start() MCL_REQUIRES(mutex_);
+  void add_worker() MCL_REQUIRES(mutex_);
+  /// Sees to it that a thread looks at the schedule at `due`, or as soon as one is free.
+  void attend(Clock::time_point due) noexcept MCL_REQUIRES(mutex_);
+  void call_in_resting() noexcept MCL_REQUIRES(mutex_);
   void sleep_until(Clock::time_point until) MCL_REQUIRES(mutex_);
   void wake() MCL_REQUIRES(mutex_);
   /// A task that a forked child has inherited may be in the schedule of its parent's thread.
   [[nodiscard]] bool has(const Task& task) const MCL_REQUIRES(mutex_) {
     return task.scheduled_ && task.scheduled_->thread == this;
   }
+  /// Keeps the earlier times of a task that is scheduled already.
   void insert(const std::shared_ptr<Task>& task, Times times) MCL_REQUIRES(mutex_);
   void remove(const std::shared_ptr<Task>& task) MCL_REQUIRES(mutex_);
-  /// Moves the next task, and the due ones of its group, from the schedule to `batch`. Returns how
-  /// many they are. A task that can wait is the next one only if no other kind is due.
+  /// Returns the first task from `at` on that no thread runs.
+  [[nodiscard]] ByDue::iterator skip_running(ByDue::iterator at) MCL_REQUIRES(mutex_);
+  /// Returns the due task whose turn it is. One must be due.
+  [[nodiscard]] ByDue::iterator choose(Clock::time_point now) MCL_REQUIRES(mutex_);
+  /// Moves that task, and the due ones of its group, from the schedule to `batch`. Returns how many
+  /// they are.
   std::size_t pop_due(Clock::time_point now, std::span<std::shared_ptr<Task>> batch)
       MCL_REQUIRES(mutex_);
   void call(Batch batch, std::chrono::milliseconds limit);
@@ -192,16 +223,22 @@ class Scheduler {
     NodeMemory* next_ = nullptr;
   };
 
+  const Role role_;
   Mutex mutex_;
-  std::condition_variable_any changed_;
+  std::condition_variable_any changed_;  // for the watcher
+  std::condition_variable_any ended_;    // for stop()
   NodeAllocator nodes_ MCL_GUARDED_BY(mutex_);
   ByDue tasks_ MCL_GUARDED_BY(mutex_){&nodes_};
   LatestTimes latest_ MCL_GUARDED_BY(mutex_){&nodes_};
-  std::thread thread_ MCL_GUARDED_BY(mutex_);
+  // Resting workers come first. The latest of them is called in first, so that the others can end.
+  Workers workers_ MCL_GUARDED_BY(mutex_);
+  bool is_worker_coming_ MCL_GUARDED_BY(mutex_) = false;
+  unsigned high_priority_turns_ MCL_GUARDED_BY(mutex_) = 0;  // in a row
+  Clock::time_point next_idle_poll_ MCL_GUARDED_BY(mutex_){};
   std::shared_ptr<IdleHandler> idle_handler_ MCL_GUARDED_BY(mutex_);
-  std::optional<Clock::time_point> asleep_until_ MCL_GUARDED_BY(mutex_);
-  Clock::time_point wanted_ MCL_GUARDED_BY(mutex_){};  // when it was last needed
-  std::atomic<bool> stopping_{false};                  // set under the mutex
+  std::optional<Clock::time_point> asleep_until_ MCL_GUARDED_BY(mutex_);  // of the watcher
+  Clock::time_point wanted_ MCL_GUARDED_BY(mutex_){};                     // when it was last needed
+  std::atomic<bool> stopping_{false};                                     // set under the mutex
 };
 
 }  // namespace memcachedlock::detail

@@ -9,11 +9,7 @@ namespace memcachedlock::detail {
 
 ConnectionPool::ConnectionPool(const ServerAddress& address, const ClientOptions& options,
                                std::size_t most, Handshakes* handshakes)
-    : address_(address),
-      options_(options),
-      max_connections_(most),
-      handshakes_(handshakes),
-      renewing_(&Scheduler::renewing(address.to_string())) {}
+    : address_(address), options_(options), max_connections_(most), handshakes_(handshakes) {}
 
 std::size_t ConnectionPool::size() {
   const MutexLock lock(mutex_);
@@ -26,29 +22,28 @@ bool ConnectionPool::has_idle() {
 }
 
 /// The thread that renews leases waits for no other handshake, because holders must return first.
-std::optional<ConnectionPool::Loan> ConnectionPool::try_to_open(Prefer prefer) {
+std::optional<ConnectionPool::Loan> ConnectionPool::try_to_open() {
   if (made_ == max_connections_) return std::nullopt;
   Loan loan;
   if (handshakes_ != nullptr) {
     using Need = Handshakes::Need;
-    const Need need = made_ > 0 && prefer == Prefer::idle ? Need::optional : Need::usual;
-    loan.handshake =
-        handshakes_->try_begin(renewing_->is_current() ? Need::urgent : need, Clock::now());
+    const Need need = made_ > 0 ? Need::optional : Need::usual;
+    loan.handshake = handshakes_->try_begin(
+        Scheduler::is_in(Scheduler::Role::renewing) ? Need::urgent : need, Clock::now());
     if (!loan.handshake) return std::nullopt;
   }
   ++made_;
   return loan;
 }
 
-std::optional<ConnectionPool::Loan> ConnectionPool::check_out(std::chrono::milliseconds limit,
-                                                              Prefer prefer) {
+std::optional<ConnectionPool::Loan> ConnectionPool::check_out(std::chrono::milliseconds limit) {
   const MutexLock lock(mutex_);
-  std::optional<Loan> loan;
-  if (idle_.empty() || prefer == Prefer::fresh) loan = try_to_open(prefer);
-  if (!loan && !idle_.empty()) {
-    loan = Loan{std::move(idle_.back())};
+  if (!idle_.empty()) {
+    Loan idle{std::move(idle_.back())};
     idle_.pop_back();
+    return idle;
   }
+  std::optional<Loan> loan = try_to_open();
   if (loan) return loan;
 
   const auto deadline = Clock::now() + limit;
@@ -60,7 +55,7 @@ std::optional<ConnectionPool::Loan> ConnectionPool::check_out(std::chrono::milli
     const bool polls = own == waiters_.begin() && made_ < max_connections_;
     self.woken.wait_until(mutex_, polls ? Clock::now() + poll : deadline);
     if (self.connection) return Loan{std::move(self.connection)};
-    loan = try_to_open(prefer);
+    loan = try_to_open();
   }
   waiters_.erase(own);
   wake_first_waiter();
@@ -94,8 +89,8 @@ void ConnectionPool::check_in(std::unique_ptr<Connection> connection) noexcept {
 }
 
 std::optional<ConnectionPool::PooledConnection> ConnectionPool::borrow(
-    std::chrono::milliseconds limit, Prefer prefer) {
-  auto taken = check_out(limit, prefer);
+    std::chrono::milliseconds limit) {
+  auto taken = check_out(limit);
   if (!taken) return std::nullopt;
   const bool used_before = taken->connection != nullptr;
   try {

@@ -30,12 +30,9 @@ class ConnectionPool {
   ConnectionPool(const ConnectionPool&) = delete;
   ConnectionPool& operator=(const ConnectionPool&) = delete;
 
-  /// Whether to reuse an idle connection, or to open a new one while the limit allows it.
-  enum class Prefer { idle, fresh };
   /// Returns nothing if no connection became idle, or could be opened, within `limit`. Makes no
   /// request.
-  std::optional<PooledConnection> borrow(std::chrono::milliseconds limit,
-                                         Prefer prefer = Prefer::idle);
+  std::optional<PooledConnection> borrow(std::chrono::milliseconds limit);
   /// The number of connections that are open or being opened.
   [[nodiscard]] std::size_t size();
   [[nodiscard]] bool has_idle();
@@ -57,8 +54,8 @@ class ConnectionPool {
   };
 
   /// Returns nothing if the limit has passed.
-  std::optional<Loan> check_out(std::chrono::milliseconds limit, Prefer prefer);
-  std::optional<Loan> try_to_open(Prefer prefer) MCL_REQUIRES(mutex_);
+  std::optional<Loan> check_out(std::chrono::milliseconds limit);
+  std::optional<Loan> try_to_open() MCL_REQUIRES(mutex_);
   void wake_first_waiter() MCL_REQUIRES(mutex_);
   /// Gives the connection to the thread that has waited longest, or keeps it idle. Null means that
   /// the connection was closed.
@@ -68,7 +65,6 @@ class ConnectionPool {
   const ClientOptions& options_;
   const std::size_t max_connections_;
   Handshakes* const handshakes_;
-  const Scheduler* const renewing_;
   Mutex mutex_;
   std::list<Waiter*> waiters_ MCL_GUARDED_BY(mutex_);
   std::vector<std::unique_ptr<Connection>> idle_ MCL_GUARDED_BY(mutex_);

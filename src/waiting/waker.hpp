@@ -8,7 +8,6 @@
 #include "../net/notification_socket.hpp"
 #include "../platform/clock.hpp"
 #include "../platform/process.hpp"
-#include "../platform/scheduler.hpp"
 
 namespace memcachedlock::detail {
 
@@ -36,26 +35,6 @@ class ThreadWaker : private NotificationSocket::Reader {
   bool reads_ = false;
   NotificationSocket* reading_ = nullptr;  // the socket that reader_ reads now
   std::thread::id reader_;
-};
-
-/// What the thread for event loops does while no step is due: it receives the notifications for the
-/// waiters that it serves.
-class LoopIdleHandler final : public Scheduler::IdleHandler {
- public:
-  explicit LoopIdleHandler(NotificationSocket& notification_socket)
-      : notification_socket_(notification_socket) {}
-  void wait_until(Clock::time_point until) override {
-    waker_.wait_until(until,
-                      notification_socket_.has_loop_waits() ? &notification_socket_ : nullptr);
-  }
-  void interrupt() override { waker_.wake(); }
-  void poll() override {
-    if (notification_socket_.has_loop_waits()) notification_socket_.receive_now();
-  }
-
- private:
-  NotificationSocket& notification_socket_;
-  ThreadWaker waker_;
 };
 
 }  // namespace memcachedlock::detail

@@ -16,7 +16,7 @@ class NotifySetting : public testing::Test {
   ~NotifySetting() override { unsetenv("MEMCACHEDLOCK_NOTIFY"); }
   static bool is_off(const std::string& value) {
     setenv("MEMCACHEDLOCK_NOTIFY", value.c_str(), 1);
-    return memcachedlock::detail::NotificationSocket::of("a server for " + value).is_off();
+    return memcachedlock::detail::NotificationSocket().is_off();
   }
   static std::string warnings() { return testing::internal::GetCapturedStderr(); }
 };

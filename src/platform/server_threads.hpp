@@ -1,0 +1,30 @@
+// The background threads of one server, so that a slow server does not delay requests to others.
+#pragma once
+
+#include <memory>
+
+#include "scheduler.hpp"
+
+namespace memcachedlock::detail {
+
+/// All clients of the server share this object, and its threads end with the last of them. So a
+/// task that must be done keeps its client alive.
+struct ServerThreads {
+  ServerThreads() = default;
+  ServerThreads(const ServerThreads&) = delete;
+  ServerThreads& operator=(const ServerThreads&) = delete;
+  /// Does not wait for the threads, because it may run in one of them.
+  ~ServerThreads() {
+    for (Scheduler* const one : {acquiring.get(), renewing.get(), checking.get()})
+      one->request_stop();
+  }
+
+  /// Acquires and releases for callers that must not block, and polls for majority locks.
+  const std::shared_ptr<Scheduler> acquiring = Scheduler::make(Scheduler::Role::acquiring);
+  /// Renews leases, watches for restarts, and removes what failed acquires may have left.
+  const std::shared_ptr<Scheduler> renewing = Scheduler::make(Scheduler::Role::renewing);
+  /// Asks other addresses of the server's name, which may hang while the server is well.
+  const std::shared_ptr<Scheduler> checking = Scheduler::make(Scheduler::Role::checking);
+};
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,30 @@
+// Objects that all clients of a process share, for as long as one of them needs them.
+#pragma once
+
+#include <map>
+#include <memory>
+#include <string>
+
+#include "mutex.hpp"
+#include "process.hpp"
+
+namespace memcachedlock::detail {
+
+/// Returns this process's T for `name`, and makes it if no such object is alive. Thread safe.
+template <class T>
+std::shared_ptr<T> shared_by_name(const std::string& name) {
+  struct Known {
+    Mutex mutex;
+    std::map<std::string, std::weak_ptr<T>> by_name MCL_GUARDED_BY(mutex);
+  };
+  static constinit PerProcessForever<Known> all;
+  Known& known = all.get();
+  const MutexLock lock(known.mutex);
+  if (auto found = known.by_name[name].lock()) return found;
+  std::erase_if(known.by_name, [](const auto& one) { return one.second.expired(); });
+  auto made = std::make_shared<T>();
+  known.by_name[name] = made;
+  return made;
+}
+
+}  // namespace memcachedlock::detail
