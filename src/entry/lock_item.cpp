@@ -7,7 +7,9 @@
 namespace memcachedlock::detail {
 
 std::optional<Record> record_in(const std::optional<Item>& item, std::string_view removed_id) {
-  return item ? Record::parse(item->value, removed_id) : std::nullopt;
+  if (!item) return std::nullopt;
+  return item->parsed ? item->parsed->record_for(removed_id)
+                      : Record::parse(item->value, removed_id);
 }
 
 void reject_item(const Key& key, const Server& server, std::string_view value) {

@@ -163,6 +163,13 @@ bool TlsRelay::pass_answer(Clock::time_point deadline) {
   return !bytes_.empty();
 }
 
+void TlsRelay::flush(milliseconds limit) {
+  const auto deadline = Clock::now() + limit;
+  const MutexLock lock(mutex_);
+  while (local_.get() >= 0 && pass_request(deadline)) {
+  }
+}
+
 void TlsRelay::pass_on(const std::function<void()>& write, Until until, milliseconds limit) {
   const MutexLock lock(mutex_);
   if (has_ended_.load()) throw Failure(Failure::Kind::disconnected, "the connection is closed");

@@ -40,8 +40,11 @@ class TlsRelay {
   }
 
   enum class Until { sent, answered };
-  /// The most bytes for pass_on(). They must fit into the buffers of a socket.
-  static constexpr std::size_t longest_request = 32'768;
+  /// The bytes of a TLS record. pass_on() takes up to twice as many, which fit into the buffers of
+  /// a socket.
+  static constexpr std::size_t record_size = 16'384;
+  /// Sends what libmemcached has written and the thread has not read yet. Throws Failure.
+  void flush(std::chrono::milliseconds limit);
   /// Must not be used for the first request. Calls `write`, in which libmemcached sends a request
   /// without waiting. Passes that on in the calling thread, and then the beginning of the answer.
   /// This saves waking the relay's thread twice, and the request is sent even if the process ends

@@ -39,9 +39,13 @@ constexpr std::chrono::milliseconds retry_backoff{100};
 class Scheduler : public std::enable_shared_from_this<Scheduler> {
  public:
   /// What the tasks do. At exit, schedulers stop in this order, because each leaves work to the
-  /// later ones. `acquiring` has a pool of up to `largest_pool` threads, and the others have one.
+  /// later ones. `acquiring` has a pool of threads, and the others have one.
   enum class Role { acquiring, renewing, checking, other };
-  static constexpr std::size_t largest_pool = 64;
+  /// Each pool may have `assured_threads`, whatever another server's trouble has used up. It gets
+  /// more while count() is below `most_threads`, which fill 8 connections with 32 locks each. Their
+  /// stacks would not fit into an address space of 32 bits.
+  static constexpr std::size_t assured_threads = 16;
+  static constexpr std::size_t most_threads = sizeof(void*) > 4 ? 256 : 32;
 
   /// When a task is due, and the latest time at which it must be called.
   struct Times {
@@ -97,6 +101,7 @@ class Scheduler : public std::enable_shared_from_this<Scheduler> {
       ByDue::iterator due;
       LatestTimes::iterator latest;
     };
+    std::atomic<const Scheduler*> runs_in_{nullptr};
     std::optional<Scheduled> scheduled_;  // guarded by the thread's mutex, like the members below
     // Memory for the task's nodes in the thread's containers.
     NodeMemory by_due_;
@@ -172,7 +177,6 @@ class Scheduler : public std::enable_shared_from_this<Scheduler> {
     std::thread thread;
     std::condition_variable_any called;
     bool is_resting = false;
-    const Task* task = nullptr;  // the one that it runs now
   };
   using Workers = std::list<Worker>;
 
@@ -180,13 +184,14 @@ class Scheduler : public std::enable_shared_from_this<Scheduler> {
   /// Waits as the watcher, or rests if there is one. Returns false if the thread is to end.
   bool idle(Workers::iterator self, Clock::time_point now) MCL_REQUIRES(mutex_);
   void poll_idle_handler() MCL_REQUIRES(mutex_);
-  void run_due(Worker& self, Clock::time_point now) MCL_REQUIRES(mutex_);
+  void run_due(Clock::time_point now) MCL_REQUIRES(mutex_);
   void stop_tasks() MCL_REQUIRES(mutex_);
   /// Starts the first thread, unless one runs.
   void start() MCL_REQUIRES(mutex_);
   void add_worker() MCL_REQUIRES(mutex_);
   /// Sees to it that a thread looks at the schedule at `due`, or as soon as one is free.
   void attend(Clock::time_point due) noexcept MCL_REQUIRES(mutex_);
+  [[nodiscard]] bool needs_worker() const noexcept MCL_REQUIRES(mutex_);
   void call_in_resting() noexcept MCL_REQUIRES(mutex_);
   void sleep_until(Clock::time_point until) MCL_REQUIRES(mutex_);
   void wake() MCL_REQUIRES(mutex_);
@@ -232,6 +237,7 @@ class Scheduler : public std::enable_shared_from_this<Scheduler> {
   LatestTimes latest_ MCL_GUARDED_BY(mutex_){&nodes_};
   // Resting workers come first. The latest of them is called in first, so that the others can end.
   Workers workers_ MCL_GUARDED_BY(mutex_);
+  std::size_t busy_ MCL_GUARDED_BY(mutex_) = 0;  // workers that run a task
   bool is_worker_coming_ MCL_GUARDED_BY(mutex_) = false;
   unsigned high_priority_turns_ MCL_GUARDED_BY(mutex_) = 0;  // in a row
   Clock::time_point next_idle_poll_ MCL_GUARDED_BY(mutex_){};

@@ -21,6 +21,11 @@ bool ConnectionPool::has_idle() {
   return !idle_.empty();
 }
 
+bool ConnectionPool::is_exhausted() {
+  const MutexLock lock(mutex_);
+  return idle_.empty() && made_ == max_connections_;
+}
+
 /// The thread that renews leases waits for no other handshake, because holders must return first.
 std::optional<ConnectionPool::Loan> ConnectionPool::try_to_open() {
   if (made_ == max_connections_) return std::nullopt;

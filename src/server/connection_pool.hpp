@@ -38,6 +38,8 @@ class ConnectionPool {
   [[nodiscard]] bool has_idle();
   [[nodiscard]] bool is_full() { return size() == max_connections_; }
 
+  /// Whether a request would have to wait for a connection that is in use.
+  [[nodiscard]] bool is_exhausted();
   /// Closes the idle connections, but for those that lead to this ClockReading::start_number().
   void discard_idle(std::optional<std::uint64_t> kept_start = {});
 

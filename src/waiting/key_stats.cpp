@@ -112,17 +112,21 @@ bool KeyStats::had_room_for(std::size_t item, Capacity capacity) const {
          is_known_record(item);
 }
 
-void KeyStats::note_dead_words(std::size_t count) {
-  dead_words_.store(static_cast<std::uint32_t>(count), std::memory_order_relaxed);
+void KeyStats::note_length(const Record& found) {
+  constexpr std::size_t crowd = 32;
+  const std::size_t dead = found.entries.empty() ? 0 : found.dead_words();
+  excess_.store(dead / found.dead_words_allowed(), std::memory_order_relaxed);
+  is_crowded_.store(found.holders() >= crowd, std::memory_order_relaxed);
 }
 
+void KeyStats::note_near_expiry() { excess_.fetch_add(10, std::memory_order_relaxed); }
+
 microseconds KeyStats::take_pause() {
-  constexpr std::uint32_t step = Record::max_dead_words;
-  constexpr std::uint32_t most_steps = 9;
-  const std::uint32_t dead = dead_words_.exchange(0, std::memory_order_relaxed);
-  if (dead <= 2 * step) return microseconds(0);
+  constexpr std::size_t most_steps = 9;
+  const std::size_t excess = excess_.exchange(0, std::memory_order_relaxed);
+  if (excess < 2) return microseconds(0);
   thread_local std::minstd_rand random(std::random_device{}());
-  const std::int64_t longest = 2'000LL << std::min((dead - 2 * step) / step, most_steps);
+  const std::int64_t longest = 2'000LL << std::min(excess - 2, most_steps);
   return microseconds(std::uniform_int_distribution<std::int64_t>(0, longest)(random));
 }
 

@@ -46,10 +46,14 @@ class KeyStats {
   /// room.
   void note_room(std::size_t item, Capacity capacity);
   [[nodiscard]] bool had_room_for(std::size_t item, Capacity capacity) const;
-  /// How many dead words the log had when it was last read (Record::dead_words()).
-  void note_dead_words(std::size_t count);
+  /// Notes how many holders and dead words the record had when it was last read.
+  void note_length(const Record& found);
+  /// Asks for a long pause, so that others can put off the expiry of the item.
+  void note_near_expiry();
+  /// Whether the record had so many holders that reading it costs more than a round trip.
+  [[nodiscard]] bool is_crowded() const { return is_crowded_.load(std::memory_order_relaxed); }
   /// How long an acquire should pause before its first request, so that others can shorten a log
-  /// that is far too long; else 0. Each note_dead_words() leads to one pause at most.
+  /// that is far too long; else 0. Each note leads to one pause at most.
   [[nodiscard]] std::chrono::microseconds take_pause();
   /// The server list by which this process last held the lock (LockSpec::list_hash).
   void note_holder(std::size_t list_hash);
@@ -65,7 +69,8 @@ class KeyStats {
   std::atomic<std::int64_t> deviation_us_{0};
   std::atomic<std::int64_t> contended_at_ns_{0};
   std::atomic<std::size_t> holder_{0};
-  std::atomic<std::uint32_t> dead_words_{0};
+  std::atomic<std::size_t> excess_{0};  // dead words, in multiples of those allowed
+  std::atomic<bool> is_crowded_{false};
   std::atomic<std::uint32_t> waiters_{0};
   std::atomic<std::int64_t> requested_at_ns_{0};
   // Each with a hash of the item that it is about.

@@ -39,6 +39,9 @@ class LocalQueue {
   static std::shared_ptr<LocalQueue> find(const LockSpec& spec);
   /// Wakes the waiters whose sleep should have ended.
   void wake_overdue(Clock::time_point now) MCL_REQUIRES(mutex_);
+  /// Lets the readers ahead of the first writer ask at once. One after the other, they would need a
+  /// round trip each, and the queue might never drain.
+  void let_readers_follow() MCL_REQUIRES(mutex_);
 
   Mutex mutex_;
   std::list<std::shared_ptr<Node>> nodes_ MCL_GUARDED_BY(mutex_);
@@ -67,6 +70,8 @@ class LocalQueue::Waiter {
 
   /// Whether this waiter may send a request now.
   [[nodiscard]] bool may_poll();
+  /// False if may_poll() has found it behind others. It must not stay in the record's queue then.
+  [[nodiscard]] bool leads() const noexcept { return leads_; }
   /// The entry in the record's queue that another waiter has left to the first one.
   [[nodiscard]] std::optional<QueueEntry> take_queue_entry();
   /// Sets the pause before the next request, after one that did not acquire the lock.
@@ -98,6 +103,7 @@ class LocalQueue::Waiter {
   const std::shared_ptr<Node> node_;  // shared with the holder that has claimed it
   std::list<std::shared_ptr<Node>>::iterator position_;  // guarded by the queue's mutex
   unsigned wakes_seen_ = 0;
+  bool leads_ = true;
   bool is_dequeued_ = false;
 };
 

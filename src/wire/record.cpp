@@ -193,7 +193,8 @@ void Record::encode_into(std::string& text) const {
   if (hold.usual.count() > 0) append_hold_word(text, hold);
 }
 
-std::optional<Record> Record::parse(std::string_view text, std::string_view removed_id) {
+template <class OnLeave>
+std::optional<Record> Record::parse_with(std::string_view text, const OnLeave& on_leave) {
   if (next_word(text) != record_version) return {};
   const auto expiry = next_number(text);
   if (!expiry || *expiry > latest_second) return {};
@@ -205,13 +206,29 @@ std::optional<Record> Record::parse(std::string_view text, std::string_view remo
     comparisons += record.entries.size();
     if (comparisons > max_comparisons) return {};
     const std::string_view word = next_word(text);
-    if (word.starts_with('-') && word.substr(1) == removed_id) {
-      record.was_present = record.was_present.value_or(false) || record.includes(removed_id);
-    }
+    if (word.starts_with('-')) on_leave(record, word.substr(1));
     record.apply(word, is_ours);
   }
   if (!is_ours) return {};
   return record;
+}
+
+std::optional<Record> Record::parse(std::string_view text, std::string_view removed_id) {
+  return parse_with(text, [&](Record& so_far, std::string_view id) {
+    if (id == removed_id) so_far.was_present = so_far.was_present == true || so_far.includes(id);
+  });
+}
+
+ParsedLog::ParsedLog(std::string_view text)
+    : record(Record::parse_with(text, [this](const Record& so_far, std::string_view id) {
+        was_present[std::string(id)] |= so_far.includes(id);
+      })) {}
+
+std::optional<Record> ParsedLog::record_for(std::string_view removed_id) const {
+  std::optional<Record> own = record;
+  if (const auto found = was_present.find(removed_id); own && found != was_present.end())
+    own->was_present = found->second;
+  return own;
 }
 
 void Record::apply(std::string_view word, bool& is_ours) {
@@ -288,7 +305,7 @@ void Record::apply(std::string_view word, bool& is_ours) {
               take_number(word, max_number, fence.sequence) && word.empty() && fence.epoch != 0;
     if (!is_ours || entry == nullptr || entry->fence) return;
     entry->fence = fence;
-    share_fence(entries, Entry(*entry));
+    if (entry->owner() != "-") share_fence(entries, Entry(*entry));
   } else {
     is_ours = false;
   }
@@ -363,6 +380,12 @@ std::optional<std::size_t> Record::queue_position(std::string_view acquisition_i
   const std::size_t first = holders();
   if (at < first) return {};
   return at - first;
+}
+
+std::size_t Record::dead_words() const {
+  std::size_t needed = 0;
+  for (const Entry& entry : entries) needed += entry.fence ? 2U : 1U;
+  return words > needed ? words - needed : 0;
 }
 
 void Record::remove(std::string_view acquisition_id) {

@@ -6,6 +6,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <limits>
+#include <map>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -138,14 +139,13 @@ struct Record {
   /// How many waiters precede this one; nothing if it is not a waiter.
   [[nodiscard]] std::optional<std::size_t> queue_position(std::string_view acquisition_id) const;
   [[nodiscard]] std::size_t waiters() const { return entries.size() - holders(); }
-  /// How many words the log has beyond one for each entry.
-  [[nodiscard]] std::size_t dead_words() const {
-    return words > entries.size() ? words - entries.size() : 0;
+  /// How many words the log has beyond those for its entries and their fencing tokens.
+  [[nodiscard]] std::size_t dead_words() const;
+  [[nodiscard]] std::size_t dead_words_allowed() const {
+    return std::max(max_dead_words, entries.size() / 2);
   }
   /// Whether the next client that reads the log and may write should replace it by a shorter one.
-  [[nodiscard]] bool is_long() const {
-    return dead_words() > std::max(max_dead_words, entries.size() / 4);
-  }
+  [[nodiscard]] bool is_long() const { return dead_words() > dead_words_allowed(); }
   void remove(std::string_view acquisition_id);
   struct Holders {
     std::size_t entries = 0;
@@ -154,8 +154,23 @@ struct Record {
   [[nodiscard]] Holders count_holders() const;
 
  private:
+  friend struct ParsedLog;
+
+  /// Calls `on_leave(record, id)` before each word `-ID`.
+  template <class OnLeave>
+  static std::optional<Record> parse_with(std::string_view text, const OnLeave& on_leave);
   /// Applies one more word. Sets `is_ours` to false if this library does not write such words.
   void apply(std::string_view word, bool& is_ours);
+};
+
+/// A log that is parsed once for many threads, each of which may ask about another removed entry.
+struct ParsedLog {
+  explicit ParsedLog(std::string_view text);
+  /// Returns what Record::parse() would.
+  [[nodiscard]] std::optional<Record> record_for(std::string_view removed_id) const;
+
+  std::map<std::string, bool, std::less<>> was_present;  ///< by the ID of each word `-ID`
+  std::optional<Record> record;
 };
 
 /// Placeholders for END and NOTIFY_ADDRESS, in words that are made before it is known when they are
