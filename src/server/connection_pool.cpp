@@ -41,7 +41,7 @@ std::optional<ConnectionPool::Loan> ConnectionPool::try_to_open() {
   return loan;
 }
 
-std::optional<ConnectionPool::Loan> ConnectionPool::check_out(std::chrono::milliseconds limit) {
+std::optional<ConnectionPool::Loan> ConnectionPool::check_out(const WaitLimit& limit) {
   const MutexLock lock(mutex_);
   if (!idle_.empty()) {
     Loan idle{std::move(idle_.back())};
@@ -51,14 +51,13 @@ std::optional<ConnectionPool::Loan> ConnectionPool::check_out(std::chrono::milli
   std::optional<Loan> loan = try_to_open();
   if (loan) return loan;
 
-  const auto deadline = Clock::now() + limit;
   Waiter self;
   const auto own = waiters_.insert(waiters_.end(), &self);
-  while (!loan && Clock::now() < deadline) {
+  while (!loan && Clock::now() < limit.end()) {
     // The first waiter polls for its turn to shake hands, which the other pool may have.
     constexpr std::chrono::milliseconds poll{2};
     const bool polls = own == waiters_.begin() && made_ < max_connections_;
-    self.woken.wait_until(mutex_, polls ? Clock::now() + poll : deadline);
+    self.woken.wait_until(mutex_, polls ? Clock::now() + poll : limit.end());
     if (self.connection) return Loan{std::move(self.connection)};
     loan = try_to_open();
   }
@@ -93,8 +92,7 @@ void ConnectionPool::check_in(std::unique_ptr<Connection> connection) noexcept {
   wake_first_waiter();
 }
 
-std::optional<ConnectionPool::PooledConnection> ConnectionPool::borrow(
-    std::chrono::milliseconds limit) {
+std::optional<ConnectionPool::PooledConnection> ConnectionPool::borrow(const WaitLimit& limit) {
   auto taken = check_out(limit);
   if (!taken) return std::nullopt;
   const bool used_before = taken->connection != nullptr;

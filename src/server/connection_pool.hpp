@@ -14,6 +14,7 @@
 #include "connection.hpp"
 #include "memcachedlock/client_options.hpp"
 #include "memcachedlock/servers.hpp"
+#include "wait_limit.hpp"
 
 namespace memcachedlock::detail {
 
@@ -32,7 +33,7 @@ class ConnectionPool {
 
   /// Returns nothing if no connection became idle, or could be opened, within `limit`. Makes no
   /// request.
-  std::optional<PooledConnection> borrow(std::chrono::milliseconds limit);
+  std::optional<PooledConnection> borrow(const WaitLimit& limit);
   /// The number of connections that are open or being opened.
   [[nodiscard]] std::size_t size();
   [[nodiscard]] bool has_idle();
@@ -56,7 +57,7 @@ class ConnectionPool {
   };
 
   /// Returns nothing if the limit has passed.
-  std::optional<Loan> check_out(std::chrono::milliseconds limit);
+  std::optional<Loan> check_out(const WaitLimit& limit);
   std::optional<Loan> try_to_open() MCL_REQUIRES(mutex_);
   void wake_first_waiter() MCL_REQUIRES(mutex_);
   /// Gives the connection to the thread that has waited longest, or keeps it idle. Null means that

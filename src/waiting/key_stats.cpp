@@ -113,11 +113,13 @@ bool KeyStats::had_room_for(std::size_t item, Capacity capacity) const {
 }
 
 void KeyStats::note_length(const Record& found) {
-  constexpr std::size_t crowd = 32;
+  constexpr std::size_t crowd = 8;
   const std::size_t dead = found.entries.empty() ? 0 : found.dead_words();
   excess_.store(dead / found.dead_words_allowed(), std::memory_order_relaxed);
-  is_crowded_.store(found.holders() >= crowd, std::memory_order_relaxed);
+  if (found.holders() >= crowd) crowded_at_ns_.store(now_ns(), std::memory_order_relaxed);
 }
+
+bool KeyStats::is_crowded() const { return was_lately(crowded_at_ns_); }
 
 void KeyStats::note_near_expiry() { excess_.fetch_add(10, std::memory_order_relaxed); }
 

@@ -50,8 +50,8 @@ class KeyStats {
   void note_length(const Record& found);
   /// Asks for a long pause, so that others can put off the expiry of the item.
   void note_near_expiry();
-  /// Whether the record had so many holders that reading it costs more than a round trip.
-  [[nodiscard]] bool is_crowded() const { return is_crowded_.load(std::memory_order_relaxed); }
+  /// Whether the record had 8 holders or more within the last second: see crowd.hpp.
+  [[nodiscard]] bool is_crowded() const;
   /// How long an acquire should pause before its first request, so that others can shorten a log
   /// that is far too long; else 0. Each note leads to one pause at most.
   [[nodiscard]] std::chrono::microseconds take_pause();
@@ -70,7 +70,7 @@ class KeyStats {
   std::atomic<std::int64_t> contended_at_ns_{0};
   std::atomic<std::size_t> holder_{0};
   std::atomic<std::size_t> excess_{0};  // dead words, in multiples of those allowed
-  std::atomic<bool> is_crowded_{false};
+  std::atomic<std::int64_t> crowded_at_ns_{0};
   std::atomic<std::uint32_t> waiters_{0};
   std::atomic<std::int64_t> requested_at_ns_{0};
   // Each with a hash of the item that it is about.

@@ -113,6 +113,7 @@ TEST_F(Asio, ManyLocksThatAreDroppedAtASilentServerCostOneLimit) {
     EXPECT_THROW(acquire(next).get(), mcl::Unavailable);
     for (auto& result : results) EXPECT_THROW(result.get(), mcl::Unavailable);
     EXPECT_TRUE(sim::is_within(sim::now() - began, 1s, 1'050ms)) << extends;
+    sim::sleep(5ms);  // the requests over the other connections time out too
     server.resume();
   }
 }

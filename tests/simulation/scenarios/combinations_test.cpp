@@ -50,6 +50,7 @@ TEST_F(Combination, AnOwnerEntersAMajorityAgainFromAThreadAndFromALoop) {
   EXPECT_EQ(in_thread.release(), mcl::Release::released);
   EXPECT_FALSE(other.try_lock());
   EXPECT_EQ(event_loop::release(on_loop).get(), mcl::Release::released);
+  sim::sleep(5ms);  // the loop's unused entry leaves the queue in the background
   EXPECT_TRUE(other.try_lock());
 }
 

@@ -1,0 +1,22 @@
+// How long a request waits for its turn at a connection.
+#pragma once
+
+#include <algorithm>
+#include <atomic>
+
+#include "../platform/clock.hpp"
+
+namespace memcachedlock::detail {
+
+struct WaitLimit {
+  Clock::time_point began{};
+  Clock::duration length{0};
+  /// If set, the time counts anew from each answer of the server.
+  const std::atomic<Clock::time_point>* answered_at = nullptr;
+
+  [[nodiscard]] Clock::time_point end() const noexcept {
+    return (answered_at != nullptr ? std::max(began, answered_at->load()) : began) + length;
+  }
+};
+
+}  // namespace memcachedlock::detail
