@@ -56,16 +56,26 @@ Wait AsyncDriver::wait(std::optional<std::chrono::nanoseconds> limit) {
 }
 
 void AsyncDriver::drive(std::unique_ptr<BackgroundOperation> operation) {
-  const Pending first = operation->first_step();
-  first_due_ = first.due;
+  first_ = operation->first_step();
   const MutexLock lock(mutex_);
   const MutexLock pool_lock(pool_mutex_);
-  pool_ = pool_for(*operation, *first.server);
+  pool_ = pool_for(*operation, *first_.server);
   operation_ = std::move(operation);
 }
 
 void AsyncDriver::start() {
-  if (!schedule({first_due_, Clock::now()})) on_stop();
+  auto due = first_.due;
+  if (const MutexLock lock(mutex_); operation_) {
+    operation_->take_ticket(ticket_);
+    if (ticket_ && !ticket_->may_start()) due = Clock::now() + max_sleep;
+  }
+  try {
+    if (!schedule(Scheduler::Times::at(due))) on_stop();
+  } catch (const std::exception&) {
+    const MutexLock lock(mutex_);
+    ticket_.reset();
+    throw;
+  }
 }
 
 void AsyncDriver::cancel() noexcept {
@@ -88,6 +98,7 @@ void AsyncDriver::abandon() noexcept {
   std::unique_ptr<BackgroundOperation> operation;  // may own this object, so it ends last
   const EventBuffer buffer;
   const MutexLock lock(mutex_);
+  ticket_.reset();
   operation = std::move(operation_);
   if (operation && !has_ended_) operation->abandon();
 }
@@ -98,18 +109,24 @@ std::optional<Scheduler::Times> AsyncDriver::run(const Relay& relay) {
     (void)schedule(Scheduler::Times::at(Clock::now()));
     return std::nullopt;
   }
-  if (const auto next = has_ended_ ? std::nullopt : take_step()) {
-    if (NotificationSocket* const socket = next->socket) {
-      next->server->acquiring().set_idle_handler(
-          [socket] { return std::make_shared<ReceiveGrants>(*socket); });
-    }
-    // An operation that goes on at once may hold keys, so it must not wait behind new ones again.
-    const auto times = next->due <= Clock::now() ? Scheduler::Times::high_priority()
-                                                 : Scheduler::Times::at(next->due);
-    return move_to_pool_of(*next->server, times) ? std::nullopt : std::optional(times);
-  }
+  if (ticket_ && !ticket_->may_start() && !cancelled_.load())
+    return Scheduler::Times::at(Clock::now() + max_sleep);
+  if (const auto next = has_ended_ ? std::nullopt : take_step()) return plan(*next);
   report();
   return std::nullopt;
+}
+
+/// Returns when this pool runs the next step; nothing if another pool does.
+std::optional<Scheduler::Times> AsyncDriver::plan(const Pending& next) {
+  const bool waits = next.due > Clock::now();
+  if (waits || next.server != first_.server) ticket_.reset();
+  if (next.socket != nullptr) {
+    next.server->acquiring().set_idle_handler(
+        [&] { return std::make_shared<ReceiveGrants>(*next.socket); });
+  }
+  // An operation that goes on at once may hold keys, so it must not wait behind new ones again.
+  const auto times = waits ? Scheduler::Times::at(next.due) : Scheduler::Times::high_priority();
+  return move_to_pool_of(*next.server, times) ? std::nullopt : std::optional(times);
 }
 
 void AsyncDriver::on_stop() {
@@ -142,6 +159,7 @@ std::optional<Pending> AsyncDriver::take_step() {
 /// If the report throws, the background thread tries again later.
 void AsyncDriver::report() {
   has_ended_ = true;
+  ticket_.reset();
   operation_->report(std::move(error_));
   operation_.reset();
 }

@@ -12,6 +12,7 @@
 #include "../platform/mutex.hpp"
 #include "../platform/process.hpp"
 #include "../platform/scheduler.hpp"
+#include "../waiting/start_order.hpp"
 #include "operation.hpp"
 
 namespace memcachedlock::detail {
@@ -24,6 +25,8 @@ class BackgroundOperation : public Operation {
   /// Returns whether a step for a server that is avoided makes no request: see
   /// LockAt::is_avoided().
   [[nodiscard]] virtual bool skips_avoided_servers() const { return false; }
+  /// Makes `ticket`, if the order of the operation among those of its key matters.
+  virtual void take_ticket(std::optional<StartTicket>& /*ticket*/) const {}
   /// Is called in place of all further steps when the process ends. May throw as step() does.
   virtual void finish_at_exit() = 0;
   /// Reports the end of the operation, with the exception of its last step. If this throws, it is
@@ -51,6 +54,7 @@ class AsyncDriver : public std::enable_shared_from_this<AsyncDriver> {
   class Relay;
 
   std::optional<Scheduler::Times> run(const Relay& relay) MCL_REQUIRES(mutex_);
+  std::optional<Scheduler::Times> plan(const Pending& next) MCL_REQUIRES(mutex_);
   void on_stop();
   std::optional<Pending> take_step() MCL_REQUIRES(mutex_);
   void report() MCL_REQUIRES(mutex_);
@@ -60,13 +64,14 @@ class AsyncDriver : public std::enable_shared_from_this<AsyncDriver> {
   bool is_current(const Relay& relay);
 
   const unsigned generation_ = process_generation();
-  Clock::time_point first_due_{};
+  Pending first_{};
   std::atomic<bool> cancelled_{false};
   std::atomic<bool> forsaken_{false};
   std::atomic<std::thread::id> stepping_thread_{};  // the thread that runs a step now
 
   Mutex mutex_;  // locked during a step or the report, so that abandon() waits for its end
   std::unique_ptr<BackgroundOperation> operation_ MCL_GUARDED_BY(mutex_);  // null after its report
+  std::optional<StartTicket> ticket_ MCL_GUARDED_BY(mutex_);
   bool has_ended_ MCL_GUARDED_BY(mutex_) = false;
   std::exception_ptr error_ MCL_GUARDED_BY(mutex_);
 

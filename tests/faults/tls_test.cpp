@@ -7,6 +7,7 @@
 
 #include <array>
 #include <atomic>
+#include <deque>
 #include <fstream>
 #include <set>
 #include <string>
@@ -65,6 +66,24 @@ TEST_F(Tls, LetsThreadsTakeTurnsOverBothProtocols) {
           --inside.at(number % 4);
           round % 2 == 0 ? lock.unlock() : (void)lock.release();
         }
+      });
+    }
+  }
+}
+
+// memcached before 1.6.39 stalls if a record has the rest of a value and further commands.
+TEST_F(Tls, CarriesTheLongRequestsOfManyReaders) {
+  for (const auto protocol : {mcl::Protocol::text, mcl::Protocol::binary}) {
+    options.protocol = protocol;
+    const mcl::MemcachedClient shared = client();
+    std::deque<mcl::Lock> readers;
+    for (int number = 0; number < 150; ++number)
+      readers.emplace_back(shared, std::string(200, 'k'), lasting).lock_shared();
+    std::deque<std::jthread> threads;
+    for (mcl::Lock& reader : readers) {
+      threads.emplace_back([&] {
+        EXPECT_TRUE(reader.extend());
+        EXPECT_EQ(reader.release(), mcl::Release::released);
       });
     }
   }

@@ -38,6 +38,10 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
     }
     const auto watched = Record::parse(text, "t.1");
     if (!watched || watched->entries != record->entries) std::abort();
+    const auto shared = ParsedLog(text).record_for("t.1");
+    if (!shared || shared->entries != watched->entries ||
+        shared->was_present != watched->was_present)
+      std::abort();
   }
   (void)Record::is_of_another_version(text);
   if (const auto item = ServerItem::parse(text)) {
