@@ -1,4 +1,4 @@
-// Connections for what libmemcached can't do: speak TLS, list keys, use meta commands, find out
+// Connections for what libmemcached can't do: speak TLS, list keys, find out
 // what answers, and notice that a server has gone.
 #pragma once
 

@@ -1,7 +1,7 @@
 // The local queue of a lock: the threads of this process that wait for it. They are served first
-// come, first served, and only the first sends requests. A holder hands the lock over to the first
-// without releasing it in between. This is lock cohorting: Dice, Marathe, Shavit, "Lock Cohorting:
-// A General Technique for Designing NUMA Locks", PPoPP 2012.
+// come, first served, and only the first sends requests, or the first readers. A holder hands the
+// lock over to the first without releasing it in between. This is lock cohorting: Dice, Marathe,
+// Shavit, "Lock Cohorting: A General Technique for Designing NUMA Locks", PPoPP 2012.
 #pragma once
 
 #include <chrono>

@@ -22,7 +22,8 @@ else
   cmake -S . -B $build -G Ninja -DCMAKE_BUILD_TYPE=Release -DCMAKE_UNITY_BUILD=ON \
     -DMEMCACHEDLOCK_BUILD_BENCHMARKS=ON -DMEMCACHEDLOCK_BUILD_EXAMPLES=OFF >/dev/null
   cmake --build $build --target uncontended_benchmark contended_benchmark scale_benchmark \
-    modes_benchmark failover_benchmark outage_benchmark threads_benchmark conflicts_benchmark memcachedlock_cli
+    modes_benchmark failover_benchmark outage_benchmark threads_benchmark service_benchmark \
+    conflicts_benchmark memcachedlock_cli
 fi
 programs=$build/tests/benchmarks
 
@@ -100,6 +101,7 @@ if $brief; then
   start $programs/outage_benchmark
   start $programs/modes_benchmark 1 20
   start $programs/threads_benchmark 1 20
+  start $programs/service_benchmark 1 20
   start $programs/scale_benchmark "$work/scale.json"
   start $programs/conflicts_benchmark "$work/conflicts.json" 1 20
   start tests/benchmarks/startup.sh $build/src/cli/memcachedlock 1
@@ -122,6 +124,7 @@ fi
 $programs/uncontended_benchmark --benchmark_out=$build/uncontended.json
 $programs/modes_benchmark "$@"
 $programs/threads_benchmark
+$programs/service_benchmark
 $programs/failover_benchmark
 $programs/outage_benchmark
 $programs/scale_benchmark $build/scale.json

@@ -73,6 +73,15 @@ void draw_batches(Plan& plan) {
   plan.threads = 4;
 }
 
+void draw_crowd(Plan& plan) {
+  plan.has_crowd = !plan.has_batches && uses("a crowd of readers", 0.03);
+  if (!plan.has_crowd) return;
+  plan.keys = {Usage::readers};
+  plan.processes = 2;
+  plan.threads = 8;
+  plan.longest_pause = plan.longest_work / 16;
+}
+
 /// A move would wait for the daily lease.
 void draw_daily_key(Plan& plan) {
   if (plan.move != Move::none || !uses("a daily key", 0.25)) return;
@@ -171,6 +180,7 @@ Plan Plan::draw(std::optional<Weather> weather) {
   plan.has_first_use = plan.weather != Weather::one_bad_server && !plan.lists_differ &&
                        plan.move == Move::none && uses("a first use", 0.5);
   draw_batches(plan);
+  draw_crowd(plan);
   draw_daily_key(plan);
   plan.restart_window = draw_restart_window(plan);
   sim::note(

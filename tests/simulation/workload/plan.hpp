@@ -76,6 +76,7 @@ struct Plan {
   bool has_sets = false;
   bool has_event_loops = false;
   bool has_batches = false;  ///< Operations on event loops begin at the same moments.
+  bool has_crowd = false;    ///< Many threads read one key, and few write it.
   bool has_retries = false;
   bool has_at_least = false;
   bool has_max_hold = false;
