@@ -1,6 +1,5 @@
 #include "async_driver.hpp"
 
-#include <mutex>
 #include <utility>
 
 #include "../base/event_buffer.hpp"

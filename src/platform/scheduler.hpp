@@ -87,7 +87,7 @@ class Scheduler : public std::enable_shared_from_this<Scheduler> {
     /// `again` takes what run() would return for each.
     virtual void run_batch(Batch batch, std::chrono::milliseconds limit,
                            std::span<std::optional<Times>> again);
-    /// Called in place of run() if the process ends.
+    /// Called in place of run() if the scheduler stops, as at the end of the process.
     virtual void on_stop() {}
     /// Called in place of on_stop() for several tasks of one group.
     virtual void on_stop_batch(Batch batch) {
@@ -156,7 +156,7 @@ class Scheduler : public std::enable_shared_from_this<Scheduler> {
   /// Throws std::system_error.
   void prepare();
   /// Calls `task` once at `times.due`, or earlier if it was already scheduled for an earlier time.
-  /// False if the process ends, because no task is called then. Needs no memory while the thread
+  /// False after a stop, because no task is called then. Needs no memory while the thread
   /// runs. Throws if the thread can't be started. A task must not be in the schedules of two
   /// threads.
   bool schedule(const std::shared_ptr<Task>& task, Times times);
@@ -191,7 +191,6 @@ class Scheduler : public std::enable_shared_from_this<Scheduler> {
   void add_worker() MCL_REQUIRES(mutex_);
   /// Sees to it that a thread looks at the schedule at `due`, or as soon as one is free.
   void attend(Clock::time_point due) noexcept MCL_REQUIRES(mutex_);
-  [[nodiscard]] bool needs_worker() const noexcept MCL_REQUIRES(mutex_);
   void call_in_resting() noexcept MCL_REQUIRES(mutex_);
   void sleep_until(Clock::time_point until) MCL_REQUIRES(mutex_);
   void wake() MCL_REQUIRES(mutex_);
@@ -237,7 +236,6 @@ class Scheduler : public std::enable_shared_from_this<Scheduler> {
   LatestTimes latest_ MCL_GUARDED_BY(mutex_){&nodes_};
   // Resting workers come first. The latest of them is called in first, so that the others can end.
   Workers workers_ MCL_GUARDED_BY(mutex_);
-  std::size_t busy_ MCL_GUARDED_BY(mutex_) = 0;  // workers that run a task
   bool is_worker_coming_ MCL_GUARDED_BY(mutex_) = false;
   unsigned high_priority_turns_ MCL_GUARDED_BY(mutex_) = 0;  // in a row
   Clock::time_point next_idle_poll_ MCL_GUARDED_BY(mutex_){};

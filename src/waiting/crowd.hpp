@@ -7,8 +7,8 @@
 #pragma once
 
 #include <chrono>
+#include <optional>
 #include <span>
-#include <vector>
 
 #include "../server/server.hpp"
 #include "key_stats.hpp"
@@ -18,9 +18,14 @@ namespace memcachedlock::detail {
 /// Server::write_and_read(), together with other threads if the key is crowded.
 Snapshot write_record(Server& server, const Server::Write& write, const KeyStats& stats);
 
-/// Server::write_and_read_all(). Parses the record of each crowded key once, and shortens it if it
-/// is long. The snapshots show it as it was before.
-std::vector<Snapshot> write_records(Server& server, std::span<const Server::Write> all,
-                                    std::chrono::milliseconds limit);
+/// Sets Item::parsed in the answers to `all`, once for each crowded key.
+void parse_crowded(std::span<const Server::Write> all, std::span<Snapshot> found);
+
+/// Whether the item has been parsed for a crowd, and its log is long.
+[[nodiscard]] bool needs_shortening(const std::optional<Item>& item);
+
+/// Rewrites such a log, and puts its expiry off. Returns whether the log is short now. Throws no
+/// Error, because the writes before were answered.
+bool shorten_log(Server& server, const Key& key, const Item& item, std::chrono::milliseconds limit);
 
 }  // namespace memcachedlock::detail

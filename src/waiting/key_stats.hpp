@@ -50,7 +50,7 @@ class KeyStats {
   void note_length(const Record& found);
   /// Asks for a long pause, so that others can put off the expiry of the item.
   void note_near_expiry();
-  /// Whether the record had 8 holders or more within the last second: see crowd.hpp.
+  /// Whether a record had 8 holders or more within the last second: see crowd.hpp.
   [[nodiscard]] bool is_crowded() const;
   /// How long an acquire should pause before its first request, so that others can shorten a log
   /// that is far too long; else 0. Each note leads to one pause at most.

@@ -13,14 +13,24 @@ struct StartTicket::Gate {
   [[nodiscard]] bool has_room_for(const StartTicket& ticket) const {
     return started == 0 || (ticket.capacity_ == capacity && started < capacity);
   }
-  void admit(StartTicket& ticket) {
+  void admit(const StartTicket& ticket) {
     capacity = started++ == 0 || ticket.capacity_ == capacity ? ticket.capacity_ : exclusive;
-    ticket.may_start_.store(true);
+  }
+  void admit_waiting() noexcept {
+    for (; !waiting.empty() && has_room_for(*waiting.front()->ticket); waiting.pop_front()) {
+      StartTicket& next = *waiting.front()->ticket;
+      waiting.front()->in_queue.reset();
+      admit(next);
+      try {
+        if (--next.closed_gates_ == 0) next.wake_();
+      } catch (const std::exception&) {  // no memory: it looks at its ticket once a second
+      }
+    }
   }
 
   std::size_t started = 0;
   Capacity capacity = exclusive;  // of those that have started, if they all have the same
-  std::list<StartTicket*> waiting;
+  std::list<Place*> waiting;
 };
 
 struct StartTicket::Gates {
@@ -30,18 +40,35 @@ struct StartTicket::Gates {
   }
 
   Mutex mutex;
-  std::unordered_map<std::size_t, Gate> by_lock_hash MCL_GUARDED_BY(mutex);
+  std::unordered_map<std::string, Gate> by_lock MCL_GUARDED_BY(mutex);
 };
 
-StartTicket::StartTicket(const LockSpec& spec, std::function<void()> wake)
-    : lock_hash_(spec.lock_hash()), capacity_(spec.capacity), wake_(std::move(wake)) {
+/// An acquire may need the very slot that is being released, so such a release counts as exclusive.
+/// All places are taken at once, so tickets can't wait in a circle.
+StartTicket::StartTicket(std::span<const SharedSpec> keys, const Server& first,
+                         std::function<void()> wake)
+    : wake_(std::move(wake)),
+      capacity_(wake_ || keys.front()->capacity == unlimited ? keys.front()->capacity : exclusive) {
+  places_.reserve(keys.size());
   Gates& gates = Gates::instance();
   const MutexLock lock(gates.mutex);
-  Gate& gate = gates.by_lock_hash[lock_hash_];
-  if (!wake_ || (gate.waiting.empty() && gate.has_room_for(*this))) {
-    gate.admit(*this);
-  } else {
-    position_ = gate.waiting.insert(gate.waiting.end(), this);
+  try {
+    for (const SharedSpec& key : keys) {
+      if (keys.size() > 1 && &LockAt(key).server() != &first) continue;
+      std::string name = key->cluster->name() + ' ' + key->key.item();
+      Gate& gate = gates.by_lock[name];
+      if (!wake_ || (gate.waiting.empty() && gate.has_room_for(*this))) {
+        gate.admit(*this);
+        places_.push_back({this, std::move(name)});
+        continue;
+      }
+      const auto position = gate.waiting.emplace(gate.waiting.end());
+      *position = &places_.emplace_back(Place{this, std::move(name), position});
+      ++closed_gates_;
+    }
+  } catch (const std::bad_alloc&) {
+    leave_all(gates);
+    throw;
   }
 }
 
@@ -49,22 +76,20 @@ StartTicket::~StartTicket() {
   if (generation_ != process_generation()) return;
   Gates& gates = Gates::instance();
   const MutexLock lock(gates.mutex);
-  Gate& gate = gates.by_lock_hash[lock_hash_];
-  if (may_start()) {
-    --gate.started;
-  } else {
-    gate.waiting.erase(position_);
-  }
-  while (!gate.waiting.empty() && gate.has_room_for(*gate.waiting.front())) {
-    StartTicket& next = *gate.waiting.front();
-    gate.waiting.pop_front();
-    gate.admit(next);
-    try {
-      next.wake_();
-    } catch (const std::exception&) {  // no memory: it looks at its ticket once a second
+  leave_all(gates);
+}
+
+void StartTicket::leave_all(Gates& gates) noexcept {
+  for (const Place& place : places_) {
+    Gate& gate = gates.by_lock[place.lock];
+    if (place.in_queue) {
+      gate.waiting.erase(*place.in_queue);
+    } else {
+      --gate.started;
     }
+    gate.admit_waiting();
+    if (gate.started == 0) gates.by_lock.erase(place.lock);
   }
-  if (gate.started == 0) gates.by_lock_hash.erase(lock_hash_);
 }
 
 }  // namespace memcachedlock::detail

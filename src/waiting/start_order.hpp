@@ -1,4 +1,4 @@
-// Keeps the order in which event loops have begun their operations on one key.
+// Keeps the order in which event loops have begun their operations on a key.
 //
 // The first steps run in a pool, where they could pass each other. Then waiters would reach the
 // local queue in another order, and an acquire could fail at a lock whose release was begun before.
@@ -7,36 +7,48 @@
 #include <atomic>
 #include <functional>
 #include <list>
+#include <optional>
+#include <span>
+#include <vector>
 
 #include "../platform/process.hpp"
 #include "lock_spec.hpp"
 
 namespace memcachedlock::detail {
 
-/// An operation's place in that order, until it has ended or waits. As many acquires may start
-/// together as the key has room for holders. Thread safe.
+/// An operation's place in that order, until it has ended, waits, or goes on at another server. As
+/// many acquires may start together as a key has room for holders. Thread safe.
 class StartTicket {
  public:
-  /// For a release, which waits for nobody.
-  explicit StartTicket(const LockSpec& spec) : StartTicket(spec, nullptr) {}
-  /// For an acquire. If it must wait, `wake` is called later in any thread, and must not block.
-  StartTicket(const LockSpec& spec, std::function<void()> wake);
+  /// Takes a place at those of `keys` that have their home at `first`. The others are left out, so
+  /// that nobody waits for a server which it does not need.
+  ///
+  /// If an acquire must wait, its `wake` is called later in any thread, and must not block. A
+  /// release has no `wake`, and waits for nobody.
+  StartTicket(std::span<const SharedSpec> keys, const Server& first,
+              std::function<void()> wake = {});
   ~StartTicket();
   StartTicket(const StartTicket&) = delete;
   StartTicket& operator=(const StartTicket&) = delete;
 
-  [[nodiscard]] bool may_start() const noexcept { return may_start_.load(); }
+  [[nodiscard]] bool may_start() const noexcept { return closed_gates_.load() == 0; }
 
  private:
   struct Gate;
   struct Gates;
+  struct Place {
+    StartTicket* ticket;
+    std::string lock;
+    std::optional<std::list<Place*>::iterator> in_queue = {};
+  };
+
+  void leave_all(Gates& gates) noexcept MCL_NO_ANALYSIS;
 
   const unsigned generation_ = process_generation();
-  const std::size_t lock_hash_;
-  const Capacity capacity_;
   const std::function<void()> wake_;
-  std::atomic<bool> may_start_{false};
-  std::list<StartTicket*>::iterator position_;  // while it waits
+  const Capacity capacity_;
+  std::vector<Place> places_;
+  std::atomic<std::size_t> closed_gates_{0};
 };
 
 }  // namespace memcachedlock::detail

@@ -8,7 +8,6 @@
 #include <memcachedlock/memcachedlock.hpp>
 #include <memcachedlock/testing.hpp>
 
-#include "support/child.hpp"
 #include "support/local_server.hpp"
 #include "support/patient_client.hpp"
 

@@ -141,6 +141,34 @@ TEST_F(LoopUnderLoad, FindsAKeyFreeWhoseReleaseItHasBegun) {
   }
 }
 
+TEST_F(LoopUnderLoad, FindsASlotAndEachKeyOfASetFreeAfterTheirDestructors) {
+  const mcl::LockOptions two_slots{.slots = 2};
+  mcl::Lock other_slot(client, "slots", two_slots);
+  other_slot.lock();
+  const auto try_and_drop = [](auto lock) { EXPECT_TRUE(event_loop::acquire(lock, 0s).get()); };
+  for (int round = 0; round < 10; ++round) try_and_drop(mcl::Lock(client, "slots", two_slots));
+  for (int round = 0; round < 10; ++round) {
+    try_and_drop(mcl::Lock(client, "b"));
+    try_and_drop(mcl::LockSet(client, {"a", "b"}));
+  }
+}
+
+// The thread's request is in one batch with steps that share the timeout before them.
+TEST_F(LoopUnderLoad, DoesNotPassItsFailureOnToAThread) {
+  const mcl::MemcachedClient narrow(server.address(), {.connections = 1});
+  warm_up(narrow);
+  server.pause(1'200ms);
+  mcl::Lock first(narrow, "first");
+  mcl::Lock second(narrow, "second");
+  auto sent = event_loop::acquire(first);
+  sim::sleep(300ms);
+  auto queued = event_loop::acquire(second);
+  sim::sleep(300ms);
+  EXPECT_TRUE(mcl::Lock(narrow, "third").try_lock());
+  EXPECT_THROW(sent.get(), mcl::Unavailable);
+  EXPECT_THROW(queued.get(), mcl::Unavailable);
+}
+
 using LoopAtThreeServers = ThreeServers;
 
 TEST_F(LoopAtThreeServers, OverlapsTheStepsOfSetsAndMajorities) {
