@@ -25,6 +25,7 @@
 
 #include "clock.hpp"
 #include "mutex.hpp"
+#include "semaphore.hpp"
 
 namespace memcachedlock::detail {
 
@@ -42,10 +43,10 @@ class Scheduler : public std::enable_shared_from_this<Scheduler> {
   /// later ones. `acquiring` has a pool of threads, and the others have one.
   enum class Role { acquiring, renewing, checking, other };
   /// Each pool may have `assured_threads`, whatever another server's trouble has used up. It gets
-  /// more while count() is below `most_threads`, which fill 8 connections with 32 locks each. Their
-  /// stacks would not fit into an address space of 32 bits.
+  /// more while count() is below `most_threads`. With a round trip of 1 ms, further threads cost
+  /// more than they bring. So many stacks would crowd an address space of 32 bits.
   static constexpr std::size_t assured_threads = 16;
-  static constexpr std::size_t most_threads = sizeof(void*) > 4 ? 256 : 32;
+  static constexpr std::size_t most_threads = sizeof(void*) > 4 ? 160 : 32;
 
   /// When a task is due, and the latest time at which it must be called.
   struct Times {
@@ -175,10 +176,16 @@ class Scheduler : public std::enable_shared_from_this<Scheduler> {
  private:
   struct Worker {
     std::thread thread;
-    std::condition_variable_any called;
+    Semaphore called;
     bool is_resting = false;
   };
   using Workers = std::list<Worker>;
+  struct Post {
+    void operator()(Worker* worker) const noexcept { worker->called.post(); }
+  };
+  /// Wakes a resting worker when it ends. That should be after the mutex is unlocked, or the worker
+  /// would block again at once.
+  using Call = std::unique_ptr<Worker, Post>;
 
   void run(Workers::iterator self);
   /// Waits as the watcher, or rests if there is one. Returns false if the thread is to end.
@@ -190,8 +197,8 @@ class Scheduler : public std::enable_shared_from_this<Scheduler> {
   void start() MCL_REQUIRES(mutex_);
   void add_worker() MCL_REQUIRES(mutex_);
   /// Sees to it that a thread looks at the schedule at `due`, or as soon as one is free.
-  void attend(Clock::time_point due) noexcept MCL_REQUIRES(mutex_);
-  void call_in_resting() noexcept MCL_REQUIRES(mutex_);
+  Call attend(Clock::time_point due) noexcept MCL_REQUIRES(mutex_);
+  Call call_in_resting() noexcept MCL_REQUIRES(mutex_);
   void sleep_until(Clock::time_point until) MCL_REQUIRES(mutex_);
   void wake() MCL_REQUIRES(mutex_);
   /// A task that a forked child has inherited may be in the schedule of its parent's thread.

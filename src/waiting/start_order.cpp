@@ -1,6 +1,8 @@
 #include "start_order.hpp"
 
+#include <algorithm>
 #include <exception>
+#include <memory_resource>
 #include <unordered_map>
 #include <utility>
 
@@ -40,7 +42,9 @@ struct StartTicket::Gates {
   }
 
   Mutex mutex;
-  std::unordered_map<std::string, Gate> by_lock MCL_GUARDED_BY(mutex);
+  // A pool, because malloc() could block while the mutex is locked.
+  std::pmr::unsynchronized_pool_resource memory{std::pmr::new_delete_resource()};
+  std::pmr::unordered_map<std::size_t, Gate> by_hash MCL_GUARDED_BY(mutex){&memory};
 };
 
 /// An acquire may need the very slot that is being released, so such a release counts as exclusive.
@@ -48,23 +52,31 @@ struct StartTicket::Gates {
 StartTicket::StartTicket(std::span<const SharedSpec> keys, const Server& first,
                          std::function<void()> wake)
     : wake_(std::move(wake)),
-      capacity_(wake_ || keys.front()->capacity == unlimited ? keys.front()->capacity : exclusive) {
-  places_.reserve(keys.size());
+      capacity_(wake_ || keys.front()->capacity == unlimited ? keys.front()->capacity : exclusive),
+      places_(keys.size()) {
+  std::size_t count = 0;
+  for (const SharedSpec& key : keys) {
+    if (keys.size() == 1 || &LockAt(key).server() == &first)
+      places_[count++] = {this, key->lock_hash()};
+  }
+  const auto wanted = std::span(places_).first(count);
+  std::ranges::sort(wanted, {}, &Place::hash);
+  const auto is_same = [](const Place& one, const Place& other) { return one.hash == other.hash; };
+  count =
+      static_cast<std::size_t>(std::unique(wanted.begin(), wanted.end(), is_same) - wanted.begin());
+
   Gates& gates = Gates::instance();
   const MutexLock lock(gates.mutex);
   try {
-    for (const SharedSpec& key : keys) {
-      if (keys.size() > 1 && &LockAt(key).server() != &first) continue;
-      std::string name = key->cluster->name() + ' ' + key->key.item();
-      Gate& gate = gates.by_lock[name];
+    for (; taken_ < count; ++taken_) {
+      Place& place = places_[taken_];
+      Gate& gate = gates.by_hash[place.hash];
       if (!wake_ || (gate.waiting.empty() && gate.has_room_for(*this))) {
         gate.admit(*this);
-        places_.push_back({this, std::move(name)});
-        continue;
+      } else {
+        place.in_queue = gate.waiting.insert(gate.waiting.end(), &place);
+        ++closed_gates_;
       }
-      const auto position = gate.waiting.emplace(gate.waiting.end());
-      *position = &places_.emplace_back(Place{this, std::move(name), position});
-      ++closed_gates_;
     }
   } catch (const std::bad_alloc&) {
     leave_all(gates);
@@ -80,15 +92,15 @@ StartTicket::~StartTicket() {
 }
 
 void StartTicket::leave_all(Gates& gates) noexcept {
-  for (const Place& place : places_) {
-    Gate& gate = gates.by_lock[place.lock];
+  for (const Place& place : std::span(places_).first(taken_)) {
+    Gate& gate = gates.by_hash[place.hash];
     if (place.in_queue) {
       gate.waiting.erase(*place.in_queue);
     } else {
       --gate.started;
     }
     gate.admit_waiting();
-    if (gate.started == 0) gates.by_lock.erase(place.lock);
+    if (gate.started == 0) gates.by_hash.erase(place.hash);
   }
 }
 

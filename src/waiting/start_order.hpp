@@ -9,8 +9,8 @@
 #include <list>
 #include <optional>
 #include <span>
-#include <vector>
 
+#include "../base/small_array.hpp"
 #include "../platform/process.hpp"
 #include "lock_spec.hpp"
 
@@ -37,8 +37,8 @@ class StartTicket {
   struct Gate;
   struct Gates;
   struct Place {
-    StartTicket* ticket;
-    std::string lock;
+    StartTicket* ticket = nullptr;
+    std::size_t hash = 0;  // of the lock
     std::optional<std::list<Place*>::iterator> in_queue = {};
   };
 
@@ -47,7 +47,8 @@ class StartTicket {
   const unsigned generation_ = process_generation();
   const std::function<void()> wake_;
   const Capacity capacity_;
-  std::vector<Place> places_;
+  SmallArray<Place> places_;
+  std::size_t taken_ = 0;
   std::atomic<std::size_t> closed_gates_{0};
 };
 
