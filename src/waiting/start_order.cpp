@@ -24,7 +24,7 @@ struct StartTicket::Gate {
       waiting.front()->in_queue.reset();
       admit(next);
       try {
-        if (--next.closed_gates_ == 0) next.wake_();
+        if (--next.closed_gates_ == 0 && next.wake_) next.wake_();
       } catch (const std::exception&) {  // no memory: it looks at its ticket once a second
       }
     }
@@ -71,7 +71,7 @@ StartTicket::StartTicket(std::span<const SharedSpec> keys, const Server& first,
     for (; taken_ < count; ++taken_) {
       Place& place = places_[taken_];
       Gate& gate = gates.by_hash[place.hash];
-      if (!wake_ || (gate.waiting.empty() && gate.has_room_for(*this))) {
+      if (gate.waiting.empty() && gate.has_room_for(*this)) {
         gate.admit(*this);
       } else {
         place.in_queue = gate.waiting.insert(gate.waiting.end(), &place);

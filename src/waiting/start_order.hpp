@@ -24,14 +24,14 @@ class StartTicket {
   /// that nobody waits for a server which it does not need.
   ///
   /// If an acquire must wait, its `wake` is called later in any thread, and must not block. A
-  /// release has no `wake`, and waits for nobody.
+  /// release has no `wake`, and starts at once. Its place only holds back later acquires.
   StartTicket(std::span<const SharedSpec> keys, const Server& first,
               std::function<void()> wake = {});
   ~StartTicket();
   StartTicket(const StartTicket&) = delete;
   StartTicket& operator=(const StartTicket&) = delete;
 
-  [[nodiscard]] bool may_start() const noexcept { return closed_gates_.load() == 0; }
+  [[nodiscard]] bool may_start() const noexcept { return !wake_ || closed_gates_.load() == 0; }
 
  private:
   struct Gate;

@@ -30,7 +30,7 @@ void wait_on_a_loop(const mcl::MemcachedClient& client) {
   mcl::detail::AsyncAcquire(writer, std::nullopt, [held](const std::exception_ptr&, bool is_held) {
     held->set_value(is_held);
   }).start();
-  EXPECT_TRUE(eventually([&] { return !mcl::inspect(client, "key").waiters.empty(); }));
+  EXPECT_TRUE(eventually([&] { return !mcl::inspect(client, "key").value().waiters.empty(); }));
   reader.unlock_shared();
   EXPECT_TRUE(held->get_future().get());
   EXPECT_EQ(writer.release(), mcl::Release::released);

@@ -59,12 +59,12 @@ TEST(Handshakes, AreSharedByThePoolsOfAServer) {
   Handshakes all;
   ConnectionPool one(address, options, 8, &all);
   ConnectionPool other(address, options, 8, &all);
-  auto first = one.borrow(0ms);
+  auto first = one.borrow({Clock::now(), 0ms});
   EXPECT_TRUE(first);
-  EXPECT_FALSE(one.borrow(5ms));
-  EXPECT_FALSE(other.borrow(5ms));
+  EXPECT_FALSE(one.borrow({Clock::now(), 5ms}));
+  EXPECT_FALSE(other.borrow({Clock::now(), 5ms}));
   const std::jthread ending([&] { first.reset(); });
-  EXPECT_TRUE(other.borrow(1min));
+  EXPECT_TRUE(other.borrow({Clock::now(), 1min}));
 }
 
 }  // namespace
