@@ -139,6 +139,8 @@ std::uint64_t random_bits() {
   return bits;
 }
 
+int thread_number() noexcept { return gettid(); }
+
 std::string thread_label() {
   // Label has no destructor, because static objects may still use locks after the thread's objects
   // have ended.

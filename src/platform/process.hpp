@@ -86,6 +86,9 @@ inline std::chrono::milliseconds random_time_below(std::chrono::milliseconds lim
   return std::chrono::milliseconds(random_bits() % static_cast<std::uint64_t>(limit.count()));
 }
 
+/// The system's id of the calling thread.
+int thread_number() noexcept;
+
 /// "host:pid:thread" of the calling thread as one word, for people who read a record.
 std::string thread_label();
 

@@ -192,6 +192,7 @@ class Scheduler : public std::enable_shared_from_this<Scheduler> {
   bool idle(Workers::iterator self, Clock::time_point now) MCL_REQUIRES(mutex_);
   void poll_idle_handler() MCL_REQUIRES(mutex_);
   void run_due(Clock::time_point now) MCL_REQUIRES(mutex_);
+  void begin_stop() MCL_REQUIRES(mutex_);
   void stop_tasks() MCL_REQUIRES(mutex_);
   /// Starts the first thread, unless one runs.
   void start() MCL_REQUIRES(mutex_);
@@ -243,6 +244,7 @@ class Scheduler : public std::enable_shared_from_this<Scheduler> {
   LatestTimes latest_ MCL_GUARDED_BY(mutex_){&nodes_};
   // Resting workers come first. The latest of them is called in first, so that the others can end.
   Workers workers_ MCL_GUARDED_BY(mutex_);
+  Workers* to_join_ MCL_GUARDED_BY(mutex_) = nullptr;  // takes those that end during stop()
   bool is_worker_coming_ MCL_GUARDED_BY(mutex_) = false;
   unsigned high_priority_turns_ MCL_GUARDED_BY(mutex_) = 0;  // in a row
   Clock::time_point next_idle_poll_ MCL_GUARDED_BY(mutex_){};
