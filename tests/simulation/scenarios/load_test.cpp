@@ -169,6 +169,24 @@ TEST_F(LoopUnderLoad, DoesNotPassItsFailureOnToAThread) {
   EXPECT_THROW(queued.get(), mcl::Unavailable);
 }
 
+TEST_F(LoopUnderLoad, DoesNotFloodAServerAfterAFirstContactHasStalled) {
+  const std::jthread stalled([&] {
+    sim::stall_at_step(150, 20s);
+    try {
+      lock_once(mcl::Lock(client, "stalled"));
+    } catch (const mcl::Unavailable&) {  // the stall has used up the limit of a request
+    }
+  });
+  sim::sleep(100ms);
+  std::deque<mcl::Lock> locks;
+  std::deque<event_loop::Acquire> all;
+  for (int number = 0; number < 100; ++number)
+    all.push_back(event_loop::acquire(locks.emplace_back(client, std::to_string(number))));
+  for (auto& one : all) EXPECT_TRUE(one.get());
+  EXPECT_GT(sim::now(), 4s);  // they have waited for the stalled thread
+  EXPECT_LE(sim::this_host().most_connections, 8U + 5 + 16);
+}
+
 using LoopAtThreeServers = ThreeServers;
 
 TEST_F(LoopAtThreeServers, OverlapsTheStepsOfSetsAndMajorities) {

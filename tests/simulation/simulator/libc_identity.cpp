@@ -22,6 +22,11 @@ pid_t gettid() noexcept {
   return running != nullptr ? static_cast<pid_t>(running->number) : SIM_REAL(gettid)();
 }
 
+/// A run sees no files, because the ids of its threads could name real ones in /proc.
+int access(const char* name, int type) noexcept {
+  return running != nullptr ? -1 : SIM_REAL(access)(name, type);
+}
+
 int gethostname(char* name, size_t size) noexcept {
   std::snprintf(name, size, "%s", this_host().name.c_str());
   return 0;
