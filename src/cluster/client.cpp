@@ -81,11 +81,22 @@ Cluster& Cluster::of(const MemcachedClient& client) { return *client.cluster_; }
 }  // namespace detail
 
 MemcachedClient::MemcachedClient(std::string_view servers, ClientOptions options)
-    : cluster_(make_cluster(servers, checked(std::move(options)))) {}
+    : cluster_(make_cluster(servers, checked(std::move(options)))) {
+  ++cluster_->client_objects;
+}
 
-MemcachedClient::~MemcachedClient() = default;
-MemcachedClient::MemcachedClient(const MemcachedClient&) noexcept = default;
-MemcachedClient& MemcachedClient::operator=(const MemcachedClient&) noexcept = default;
+MemcachedClient::~MemcachedClient() { --cluster_->client_objects; }
+
+MemcachedClient::MemcachedClient(const MemcachedClient& other) noexcept : cluster_(other.cluster_) {
+  ++cluster_->client_objects;
+}
+
+MemcachedClient& MemcachedClient::operator=(const MemcachedClient& other) noexcept {
+  if (this == &other) return *this;
+  MemcachedClient copy(other);
+  cluster_.swap(copy.cluster_);
+  return *this;
+}
 
 MemcachedClient MemcachedClient::from_environment() {
   using Settings = std::pair<std::string, std::optional<TlsOptions>>;

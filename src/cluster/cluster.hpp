@@ -94,6 +94,9 @@ class Cluster {
     detail::check_one_server(lists_, server, key);
   }
 
+  /// How many MemcachedClients refer to this object. Locks and background work keep it alive too.
+  std::atomic<int> client_objects{0};
+
  private:
   /// Returns the server's item, once it is confirmed, has this client's lists, and allows `lease`.
   std::shared_ptr<const ServerItem> agree_on_item(Server& server, const Key& key,

@@ -40,13 +40,8 @@ constexpr std::chrono::milliseconds retry_backoff{100};
 class Scheduler : public std::enable_shared_from_this<Scheduler> {
  public:
   /// What the tasks do. At exit, schedulers stop in this order, because each leaves work to the
-  /// later ones. `acquiring` has a pool of threads, and the others have one.
+  /// later ones. `acquiring` has a pool of threads (pool_budget.hpp), and the others have one.
   enum class Role { acquiring, renewing, checking, other };
-  /// Each pool may have `assured_threads`, whatever another server's trouble has used up. It gets
-  /// more while count() is below `most_threads`. With a round trip of 1 ms, further threads cost
-  /// more than they bring. So many stacks would crowd an address space of 32 bits.
-  static constexpr std::size_t assured_threads = 16;
-  static constexpr std::size_t most_threads = sizeof(void*) > 4 ? 160 : 32;
 
   /// When a task is due, and the latest time at which it must be called.
   struct Times {

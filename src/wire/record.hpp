@@ -32,6 +32,8 @@ constexpr Capacity exclusive = 1;
 /// The capacity of a shared lock: any number of shared holders.
 constexpr Capacity unlimited = std::numeric_limits<Capacity>::max();
 constexpr Capacity max_slots = 1'000;
+/// A client that finds so many entries in a record does not join it, and polls.
+constexpr std::size_t max_record_entries = 1'000;
 
 /// The mode for people: `exclusively`, `shared`, `with N slots`.
 [[nodiscard]] std::string mode_text(Capacity capacity);

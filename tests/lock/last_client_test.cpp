@@ -48,6 +48,19 @@ TEST(LastClient, TakesDescriptorsAndThreadsWithIt) {
   EXPECT_TRUE(eventually([&] { return entries_in("/proc/self/task") <= threads + 3; }));
 }
 
+TEST(LastClient, EndsTheRemovalsAtAServerThatIsGone) {
+  const auto descriptors = entries_in("/proc/self/fd");
+  {
+    mcl::testing::Server server;
+    const mcl::MemcachedClient client = patient_client(server.address());
+    wait_on_a_loop(client);
+    mcl::LockSet set(client, {"a", "b"}, {.timeout = 1h});
+    set.lock();
+    server.stop();
+  }
+  EXPECT_TRUE(eventually([&] { return entries_in("/proc/self/fd") <= descriptors; }));
+}
+
 TEST(LastClient, LeavesThemToAnotherClientOfTheServer) {
   const mcl::testing::Server server;
   wait_on_a_loop(patient_client(server.address()));

@@ -139,5 +139,19 @@ TEST_F(Crowd, WaitsOnceForAServerThatHangs) {
   server.pause();
 }
 
+TEST_F(Crowd, DoesNotOverfillItsRecord) {
+  mcl::Lock first(client, "key");
+  first.lock_shared();
+  std::string others;
+  for (int number = 0; number < 979; ++number)
+    others += " +" + std::to_string(number) + ":s:30000:0:0:0:-:-@h:1:1";
+  server.ask("append memcachedlock:key 0 0 " + std::to_string(others.size()) + "\r\n" + others);
+  readers(40, [&](mcl::Lock& lock) {
+    reads += lock.try_lock() ? 1 : 0;
+    sim::sleep(1s);
+  }).join();
+  EXPECT_EQ(reads, 20);
+}
+
 }  // namespace
 }  // namespace crowd_test

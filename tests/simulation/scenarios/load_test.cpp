@@ -213,5 +213,16 @@ TEST_F(LoopAtThreeServers, OverlapsTheStepsOfSetsAndMajorities) {
   }
 }
 
+TEST_F(LoopAtThreeServers, LeavesThreadsForRenewalsAndForTheProgram) {
+  sim::this_host().threads_left = 30;
+  const mcl::LockOptions options{.renew = true, .majority = true};
+  std::deque<mcl::Lock> locks;
+  std::deque<event_loop::Acquire> all;
+  for (int number = 0; number < 200; ++number)
+    all.push_back(event_loop::acquire(locks.emplace_back(client, std::to_string(number), options)));
+  for (auto& one : all) EXPECT_TRUE(one.get());
+  EXPECT_GE(sim::this_host().threads_left, 10);
+}
+
 }  // namespace
 }  // namespace load_test

@@ -17,6 +17,7 @@ struct Host {
   Clock clock;
   bool is_off = false;               ///< It answers no packet, not even to refuse it.
   Time stalled_until{};              ///< The latest end of a stall or a pause of its threads.
+  int threads_left = 1 << 30;        ///< That it may start. Each one that ends adds one.
   std::size_t most_connections = 0;  ///< That it has had open to one server at a time.
 };
 /// The host of the calling thread.
