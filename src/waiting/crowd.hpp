@@ -15,8 +15,8 @@
 
 namespace memcachedlock::detail {
 
-/// Server::write_and_read(), together with other threads if the key is crowded.
-Snapshot write_record(Server& server, const Server::Write& write, const KeyStats& stats);
+/// Server::write_and_read(), together with the other threads of a crowd if it appends words.
+Snapshot write_record(Server& server, const Server::Write& write, bool expects_crowd);
 
 /// Sets Item::parsed in the answers to `all`, once for each crowded key.
 void parse_crowded(std::span<const Server::Write> all, std::span<Snapshot> found);
