@@ -1,4 +1,4 @@
-// threads_benchmark [ROUNDS [MILLISECONDS]]: many threads or coroutines of one process lock free
+// threads_benchmark [ROUNDS [MILLISECONDS]]: many threads of one process lock free
 // keys, and one thread does so over TLS. The sides take turns. Each figure is the median over the
 // rounds of the rate, and of its ratio to the first side's rate in the same round.
 #include <fmt/format.h>
@@ -14,10 +14,6 @@
 
 #ifdef WITH_HIREDIS
 #include <hiredis/hiredis.h>
-#endif
-#ifdef WITH_ASIO
-#include <boost/asio.hpp>
-#include <memcachedlock/asio.hpp>
 #endif
 
 #include "delay_line.hpp"
@@ -139,31 +135,6 @@ Contestant redis(int threads, int port) {
 }
 #endif
 
-#ifdef WITH_ASIO
-boost::asio::awaitable<void> lock_until(mcl::Lock lock, Clock::time_point end, long& done) {
-  namespace asio = boost::asio;
-  const auto loop = co_await asio::this_coro::executor;
-  co_await asio::steady_timer(loop, end - length).async_wait(asio::use_awaitable);
-  for (; Clock::now() < end; ++done) {
-    co_await mcl::async_lock(loop, lock, asio::use_awaitable);
-    (void)co_await mcl::async_release(loop, lock, asio::use_awaitable);
-  }
-}
-
-Contestant coroutines(int count, const mcl::MemcachedClient& client) {
-  return {fmt::format("{} coroutines on one loop", count), [=](Clock::time_point end) {
-            boost::asio::io_context loop;
-            long done = 0;
-            for (int number = 0; number < count; ++number) {
-              co_spawn(loop, lock_until(mcl::Lock(client, new_key()), end, done),
-                       [](const std::exception_ptr& error) { expect(!error); });
-            }
-            loop.run();
-            return done;
-          }};
-}
-#endif
-
 void compare(const std::string& title, const std::vector<Contestant>& all) {
   struct Figures {
     double rate;
@@ -198,9 +169,6 @@ void compare_threads(int threads, bool is_delayed) {
                               wrapped("with_lock", threads, client_at(port))};
 #ifdef WITH_HIREDIS
   if (redis_port != nullptr) all.push_back(redis(threads, through_line(std::stoi(redis_port))));
-#endif
-#ifdef WITH_ASIO
-  if (threads >= 64) all.push_back(coroutines(brief ? 50 : 1'000, client_at(port)));
 #endif
   compare(fmt::format("{} threads, {}", threads, is_delayed ? "1 ms of delay" : "loopback"), all);
 }
