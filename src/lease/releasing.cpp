@@ -1,7 +1,5 @@
 #include "releasing.hpp"
 
-#include <algorithm>
-#include <array>
 #include <cassert>
 #include <new>
 

@@ -180,7 +180,7 @@ class Scheduler : public std::enable_shared_from_this<Scheduler> {
   };
   /// Wakes a resting worker when it ends. That should be after the mutex is unlocked, or the worker
   /// would block again at once.
-  using Call = std::unique_ptr<Worker, Post>;
+  using Wakeup = std::unique_ptr<Worker, Post>;
 
   void run(Workers::iterator self);
   /// Waits as the watcher, or rests if there is one. Returns false if the thread is to end.
@@ -193,8 +193,8 @@ class Scheduler : public std::enable_shared_from_this<Scheduler> {
   void start() MCL_REQUIRES(mutex_);
   void add_worker() MCL_REQUIRES(mutex_);
   /// Sees to it that a thread looks at the schedule at `due`, or as soon as one is free.
-  Call attend(Clock::time_point due) noexcept MCL_REQUIRES(mutex_);
-  Call call_in_resting() noexcept MCL_REQUIRES(mutex_);
+  Wakeup attend(Clock::time_point due) noexcept MCL_REQUIRES(mutex_);
+  Wakeup call_in_resting() noexcept MCL_REQUIRES(mutex_);
   void sleep_until(Clock::time_point until) MCL_REQUIRES(mutex_);
   void wake() MCL_REQUIRES(mutex_);
   /// A task that a forked child has inherited may be in the schedule of its parent's thread.

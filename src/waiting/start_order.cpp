@@ -16,7 +16,8 @@ struct StartTicket::Gate {
     return started == 0 || (ticket.capacity_ == capacity && started < capacity);
   }
   void admit(const StartTicket& ticket) {
-    capacity = started++ == 0 || ticket.capacity_ == capacity ? ticket.capacity_ : exclusive;
+    ++started;
+    capacity = ticket.capacity_;
   }
   void admit_waiting() noexcept {
     for (; !waiting.empty() && has_room_for(*waiting.front()->ticket); waiting.pop_front()) {
@@ -31,7 +32,7 @@ struct StartTicket::Gate {
   }
 
   std::size_t started = 0;
-  Capacity capacity = exclusive;  // of those that have started, if they all have the same
+  Capacity capacity = exclusive;  // of those that have started
   std::list<Place*> waiting;
 };
 
