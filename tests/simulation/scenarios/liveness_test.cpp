@@ -158,7 +158,7 @@ TEST_F(Liveness, AsyncAcquiresShareAFailedRequest) {
   }
   sim::sleep(1'010ms);
   EXPECT_EQ(ended, acquires_at_once);
-  EXPECT_LE(lines_through(proxy), 8 + 2);  // one for each connection
+  EXPECT_LE(lines_through(proxy), 6);
 }
 
 // Fault: the server hangs while event loops wait for locks and release others. Promise: all of them
@@ -198,7 +198,7 @@ TEST_F(Liveness, EventLoopsShareOneTimeLimit) {
   }
   sim::sleep(1'010ms);
   EXPECT_EQ(ended, 2 * keys);
-  EXPECT_LT(lines_through(proxy), keys);
+  EXPECT_LE(lines_through(proxy), 9);
   server.resume();
   sim::sleep(200ms);
   for (const std::string& key : wanted) {

@@ -105,10 +105,13 @@ TEST_F(LoopUnderLoad, WaitsForAConnectionAsLongAsTheServerAnswers) {
   const mcl::MemcachedClient narrow(server.address(), {.connections = 1});
   warm_up(narrow);
   sim::faults.latency = 60ms;
-  std::deque<mcl::Lock> locks;
+  std::deque<mcl::LockSet> sets;  // of two keys, so that the pool's threads fill ten requests
   std::deque<event_loop::Acquire> all;
-  for (int number = 0; number < 250; ++number)
-    all.push_back(event_loop::acquire(locks.emplace_back(narrow, std::to_string(number))));
+  for (int number = 0; number < 250; ++number) {
+    const std::string key = std::to_string(number);
+    all.push_back(
+        event_loop::acquire(sets.emplace_back(narrow, std::vector{key + "a", key + "b"})));
+  }
   EXPECT_GT(sim::time_of([&] {
               for (auto& one : all) EXPECT_TRUE(one.get());
             }),
