@@ -22,9 +22,12 @@ Release LockLevel::leave(Leaving how) noexcept {
     leaving[at] = nullptr;
     if (key.kind == KeyLevel::Kind::unprotected) outcome = worst(outcome, Release::unavailable);
     if (!key.is_locked() || key.lease->is_inherited()) continue;
-    if (!key.lease->spec().reenters() || ReentryTable::instance().leave(owner, key.lease, how)) {
+    const bool reenters = key.lease->spec().reenters();
+    // Once this level has left, another thread of the owner may end the lease.
+    const bool is_lost = reenters && !key.lease->is_held();
+    if (!reenters || ReentryTable::instance().leave(owner, key.lease, how)) {
       leaving[at] = key.lease;
-    } else if (!key.lease->is_held()) {
+    } else if (is_lost) {
       outcome = Release::lost;
     }
   }
