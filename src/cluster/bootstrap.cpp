@@ -41,12 +41,13 @@ bool is_further(const ServerItem& one, const ServerItem& other) {
   return other.next && other.next->text == one.list.text;
 }
 
-/// Reads the items of all other servers, except those in `unresponsive`, and adds those that do not
-/// answer. `id` is that of the item of `here`, which shows by what other names the lists know it.
-Known query_others(CurrentLists& lists, const Server& here, std::uint64_t id, const Key& key,
-                   std::vector<const Server*>& unresponsive) {
+/// Reads the items of the other servers of `asked`, except those in `unresponsive`, and adds those
+/// that do not answer. `id` is that of the item of `here`, which shows by what other names the
+/// lists know it.
+Known query_others(CurrentLists& lists, Membership asked, const Server& here, std::uint64_t id,
+                   const Key& key, std::vector<const Server*>& unresponsive) {
   Known known;
-  std::vector<Server*> others = other_servers(lists.membership(), &here);
+  std::vector<Server*> others = other_servers(asked, &here);
   std::erase_if(others, [&](Server* other) {
     if (std::find(unresponsive.begin(), unresponsive.end(), other) != unresponsive.end())
       return true;
@@ -210,7 +211,7 @@ void bootstrap_server_item(CurrentLists& lists, Server& here, const Key& key, mi
   Snapshot seen = here.read_item(key.text());
   if (is_confirmed(seen.server_item)) return;
   std::vector<const Server*> unresponsive;
-  const Known first = query_others(lists, here, 0, key, unresponsive);
+  const Known first = query_others(lists, lists.membership(), here, 0, key, unresponsive);
   if (!first.best) {
     if (!unresponsive.empty()) {
       const Routing& list = *lists.membership().list;
@@ -243,7 +244,12 @@ void bootstrap_server_item(CurrentLists& lists, Server& here, const Key& key, mi
   // read this item, or has already written what is read here.
   ServerItem item = *seen.server_item->item;
   lists.check_marks(here, item, key);
-  const Known second = query_others(lists, here, item.id, key, unresponsive);
+  // To the client, a move that has reached only some servers may seem to have gone back. This item
+  // gets both lists all the same, so the servers of both need its number.
+  Membership asked = lists.membership();
+  if (asked.next == nullptr && first.best->next)
+    asked.next = &lists.routing_of(*first.best->next, here, key);
+  const Known second = query_others(lists, asked, here, item.id, key, unresponsive);
   if (!second.best) return;
   check_one_server(lists, here, key);
   // The other servers use a shared number at once, and may restart. So it is stored here first. If

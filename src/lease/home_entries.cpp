@@ -48,6 +48,11 @@ bool HomeEntries::is_live() const {
   return state == KeyLease::State::held || state == KeyLease::State::reserved;
 }
 
+bool HomeEntries::has_lasted() const {
+  const auto now = Clock::now();
+  return is_live() && now < valid_until();
+}
+
 bool HomeEntries::is_held_at(const Server& server) {
   bool is_there = false;
   for_each([&](const RenewedEntry& one) { is_there = is_there || one.own.home.is(server); });
@@ -153,7 +158,8 @@ void HomeEntries::repair_placement(RenewedEntry& one, Server* missing_home, mill
                              RestartGuard::off);
 }
 
-/// The lease keeps its fencing token.
+/// The lease keeps its fencing token. So the new entry counts only if no other client can have held
+/// the lock in between.
 void HomeEntries::acquire_at(Server& other, RenewedEntry& beside) {
   if (is_held_at(other)) return;
   const LockAt& lock = beside.own.lock;
@@ -173,7 +179,7 @@ void HomeEntries::acquire_at(Server& other, RenewedEntry& beside) {
                     lock->key.text(), other.name()),
         lock->key.text(), other.name());
   }
-  if (!is_live()) return taken->remove_async();
+  if (!has_lasted()) return taken->remove_async();
   RenewedEntry& added = add(*std::move(taken));
   added.watched.begin();
   if (lease_.is_renewed()) {
@@ -284,6 +290,7 @@ bool HomeEntries::renew_at(RenewedEntry& one, milliseconds length, RenewalKind k
       break;
     }
     repair_placement(one, renewal.missing_home, lease_.length());
+    if (!has_lasted()) return false;
   }
   throw Unavailable(failure, lock->key.text(), lock.server().name());
 }

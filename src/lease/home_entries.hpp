@@ -57,6 +57,7 @@ class HomeEntries final : private RenewedEntry::Siblings {
   void repair_placement(RenewedEntry& one, Server* missing_home, std::chrono::milliseconds length);
   void acquire_at(Server& other, RenewedEntry& beside);
   [[nodiscard]] bool is_live() const;
+  [[nodiscard]] bool has_lasted() const;
   [[nodiscard]] bool is_held_at(const Server& server);
   void keep_only(RenewedEntry& one);
 

@@ -223,6 +223,43 @@ TEST_F(TokensByEqualClocks, RiseIfTheOnlyServerWithAHigherFloorRestarts) {
   EXPECT_GT(next_token(old_list, key), before);
 }
 
+// Fault: a mover dies after the first server. The number of the added server is shared, so the
+// others seem to have gone back. One of them grants the key alone, and restarts.
+TEST_F(TokensByEqualClocks, RiseIfAServerRestartsThatAMoveHasNotReached) {
+  (void)next_token(old_list, "key");
+  const sim::Process mover([&] { begin_move(); });
+  while (leaving.get("memcachedlock:^server").find('>') == std::string::npos) sim::sleep(10us);
+  mover.kill();
+  sim::sleep(2s);
+  (void)next_token(old_list, key_at(leaving, added));
+  const std::string key = key_at(ahead, added);
+  mcl::FencingToken before;
+  for (int hold = 0; hold < 20; ++hold) before = next_token(old_list, key);  // raises the CAS id
+  restart(ahead);
+  EXPECT_GT(next_token(old_list, key), before);
+}
+
+// Fault: an extension reaches the new home server only after the move, when another client has held
+// the lock. Promise: the lease, which has ended unseen, does not go on with its old token.
+TEST_F(Tokens, AreNotKeptByALateExtensionAtTheNewServer) {
+  const std::string key = key_at(leaving, staying);
+  bool holds = false;
+  const sim::Process holder([&] {
+    mcl::Lock lock(
+        mcl::MemcachedClient(old_list, {.connect_timeout = 5min, .operation_timeout = 5min}), key);
+    lock.lock();
+    holds = true;
+    sim::sleep(5s);
+    EXPECT_FALSE(lock.extend());
+    EXPECT_EQ(lock.release(), mcl::Release::lost);
+  });
+  sim::await([&] { return holds; });
+  sim::partition(&holder.host(), &staying.host());
+  move_to(new_list);
+  (void)next_token(new_list, key);
+  sim::heal_network();
+}
+
 // Fault: the holder of a named owner reaches the new home server only after the move, when another
 // client has held the lock. Promise: a member that joins its entry there gets a new token.
 TEST_F(Tokens, OfAnOwnerAreNotKeptByALateEntryAtTheNewServer) {
