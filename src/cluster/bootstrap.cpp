@@ -41,6 +41,23 @@ bool is_further(const ServerItem& one, const ServerItem& other) {
   return other.next && other.next->text == one.list.text;
 }
 
+/// Asks the servers that are avoided only if no other has a list. No lock is granted without them
+/// then, and they may be back.
+std::vector<OtherAnswer> ask_for_list(std::vector<Server*> servers, const Key& key) {
+  std::vector<Server*> avoided;
+  std::erase_if(servers, [&](Server* server) {
+    if (!server->health().is_avoided()) return false;
+    avoided.push_back(server);
+    return true;
+  });
+  std::vector<OtherAnswer> answers = send_to_all(servers, key);
+  const auto has_list = [](const OtherAnswer& answer) { return is_confirmed(answer.item); };
+  if (!avoided.empty() && std::ranges::none_of(answers, has_list)) {
+    for (OtherAnswer& answer : send_to_all(avoided, key)) answers.push_back(std::move(answer));
+  }
+  return answers;
+}
+
 /// Reads the items of the other servers of `asked`, except those in `unresponsive`, and adds those
 /// that do not answer. `id` is that of the item of `here`, which shows by what other names the
 /// lists know it.
@@ -48,15 +65,10 @@ Known query_others(CurrentLists& lists, Membership asked, const Server& here, st
                    const Key& key, std::vector<const Server*>& unresponsive) {
   Known known;
   std::vector<Server*> others = other_servers(asked, &here);
-  std::erase_if(others, [&](Server* other) {
-    if (std::find(unresponsive.begin(), unresponsive.end(), other) != unresponsive.end())
-      return true;
-    if (!other->health().is_avoided()) return false;
-    unresponsive.push_back(other);
-    known.error = fmt::format("{} has not answered lately", other->name());
-    return true;
+  std::erase_if(others, [&](const Server* other) {
+    return std::find(unresponsive.begin(), unresponsive.end(), other) != unresponsive.end();
   });
-  for (const OtherAnswer& answer : send_to_all(others, key)) {
+  for (const OtherAnswer& answer : ask_for_list(std::move(others), key)) {
     try {
       if (!answer.error.empty()) throw Unavailable(answer.error);
       if (answer.item && !answer.item->item) {

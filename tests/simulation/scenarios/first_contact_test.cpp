@@ -66,5 +66,20 @@ TEST_P(Makers, OfLostItemsAllGetTheirLocks) {
 
 INSTANTIATE_TEST_SUITE_P(Restarts, Makers, testing::Values(1, 2));
 
+// Fault: a new list needs a server that hangs for a moment. Promise: the outage ends with the
+// fault.
+TEST(FirstContact, AsksAnAvoidedServerIfNoOtherHasTheList) {
+  const sim::Server home;
+  sim::Server other;
+  const mcl::MemcachedClient client(home.address() + ',' + other.address());
+  std::string key = "key";
+  while (client.server_of(key).to_string() != home.address()) key += '+';
+  mcl::Lock lock(client, key);
+  other.pause(2'500ms);
+  EXPECT_THROW(lock.lock(), mcl::Unavailable);
+  sim::sleep(2s);
+  EXPECT_TRUE(lock.try_lock());
+}
+
 }  // namespace
 }  // namespace first_contact_test
