@@ -1,6 +1,8 @@
 // A service with far more operations on its event loop than the library has threads.
 #include <algorithm>
 #include <deque>
+#include <string>
+#include <vector>
 
 #include "event_loop.hpp"
 #include "scenario.hpp"
@@ -170,6 +172,19 @@ TEST_F(LoopUnderLoad, DoesNotPassItsFailureOnToAThread) {
   EXPECT_TRUE(mcl::Lock(narrow, "third").try_lock());
   EXPECT_THROW(sent.get(), mcl::Unavailable);
   EXPECT_THROW(queued.get(), mcl::Unavailable);
+}
+
+TEST_F(LoopUnderLoad, WaitsOnceForAHangingServerWithSetsOfTheSameKeys) {
+  warm_up(client);
+  server.pause(1min);
+  std::deque<mcl::LockSet> sets;
+  int ended = 0;
+  for (int number = 0; number < 8; ++number) {
+    AsyncAcquire(sets.emplace_back(client, std::vector<std::string>{"a", "b"}), std::nullopt,
+                 [&](const std::exception_ptr&, bool) { ++ended; })
+        .start();
+  }
+  EXPECT_LT(sim::time_of([&] { sim::await([&] { return ended == 8; }); }), 1'500ms);
 }
 
 TEST_F(LoopUnderLoad, DoesNotFloodAServerAfterAFirstContactHasStalled) {
