@@ -1,4 +1,6 @@
 // A service with far more operations on its event loop than the library has threads.
+#include <unistd.h>
+
 #include <algorithm>
 #include <deque>
 #include <string>
@@ -185,6 +187,22 @@ TEST_F(LoopUnderLoad, WaitsOnceForAHangingServerWithSetsOfTheSameKeys) {
         .start();
   }
   EXPECT_LT(sim::time_of([&] { sim::await([&] { return ended == 8; }); }), 1'500ms);
+}
+
+// The cancellation makes the step due again while it runs. The simulator numbers threads in order.
+TEST_F(LoopUnderLoad, StartsNoThreadsForAStepThatStillRuns) {
+  const mcl::MemcachedClient patient(server.address(), {.operation_timeout = 1min});
+  warm_up(patient);
+  server.pause(11s);
+  mcl::Lock lock(patient, "key");
+  bool has_ended = false;
+  AsyncAcquire acquire(lock, std::nullopt,
+                       [&](const std::exception_ptr&, bool) { has_ended = true; });
+  acquire.start();
+  sim::sleep(10ms);
+  acquire.cancel();
+  sim::await([&] { return has_ended; });
+  std::jthread([first = gettid()] { EXPECT_LT(gettid() - first, 100); }).join();
 }
 
 TEST_F(LoopUnderLoad, DoesNotFloodAServerAfterAFirstContactHasStalled) {
