@@ -17,9 +17,13 @@
 
 namespace memcachedlock {
 
+class Lease;
+
 namespace detail {
 class Holding;
 class LeaseView;
+/// Returns what the LeaseLost for this lease advises.
+[[nodiscard]] MEMCACHEDLOCK_EXPORT const char* loss_advice(const Lease& lease) noexcept;
 }  // namespace detail
 
 /// The lease of a held lock: time left, fencing token, and notice of its loss.
@@ -68,6 +72,9 @@ class MEMCACHEDLOCK_EXPORT Lease {
   friend class BasicLock;
   friend class LockSet;
   friend class LockedWorker;
+  /// @cond
+  friend const char* detail::loss_advice(const Lease& lease) noexcept;
+  /// @endcond
   MEMCACHEDLOCK_HIDDEN explicit Lease(std::shared_ptr<detail::LeaseView> view) noexcept;
   std::shared_ptr<detail::LeaseView> view_;
 

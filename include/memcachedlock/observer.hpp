@@ -42,7 +42,10 @@ enum class EventKind {
   servers_moved,   ///< This client uses a new server list from now on. `detail`: `OLD > NEW`.
   leading,         ///< A LockedWorker has begun to lead.
   /// A LockedWorker has stopped leading. `detail`: why; empty if its function returned by itself.
-  stepped_down
+  stepped_down,
+  /// A thread waits for a lock that it holds, a restart guard holds an acquire back, or an option
+  /// has no effect. `detail`: which of these, and what to do.
+  warning
 };
 
 /// Returns the name of the enumerator.

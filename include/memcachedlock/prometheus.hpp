@@ -178,6 +178,7 @@ class PrometheusObserver : public Observer {
       case EventKind::restart_seen:
       case EventKind::servers_differ:
       case EventKind::servers_moved:
+      case EventKind::warning:
         break;
     }
   }

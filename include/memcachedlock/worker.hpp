@@ -106,9 +106,9 @@ struct WorkerStatus {
 /// then keep its writes out of a store: see fence(). Callbacks of the stop token must be quick.
 ///
 /// Exceptions of the lock and of the function are reported by status(), and to the observer
-/// (EventKind::unavailable, EventKind::stepped_down). If the function ends the process by `exit()`,
-/// the next leader follows when the lease has ended. A child that the function forks has no worker,
-/// and ends when it returns from the function. Thread safe.
+/// (EventKind::unavailable, EventKind::stepped_down) or else on standard error. If the function
+/// ends the process by `exit()`, the next leader follows when the lease has ended. A child that the
+/// function forks has no worker, and ends when it returns from the function. Thread safe.
 class MEMCACHEDLOCK_EXPORT LockedWorker {
  public:
   /// Starts the worker.

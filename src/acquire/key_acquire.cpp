@@ -6,7 +6,9 @@
 #include "../base/event_buffer.hpp"
 #include "../entry/cleanup_queue.hpp"
 #include "../platform/thread_guards.hpp"
+#include "limits.hpp"
 #include "reentry_table.hpp"
+#include "self_wait.hpp"
 
 namespace memcachedlock::detail {
 
@@ -52,6 +54,7 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
       proceed_unlocked(error.what(), std::move(lease));
       return Reentry::entered;
     }
+    lease->note_reported_loss();
     notify_given_up(GiveUp::lost);
     throw error;
   }
@@ -100,6 +103,32 @@ void KeyAcquire::notify_contended() {
   event.kind = EventKind::contended;
   event.wait = wait_number();
   lock_at().notify(event);
+  warn_of_self_wait();
+}
+
+void KeyAcquire::warn_of_self_wait() {
+  const auto own = wait_.how == Waiting::thread ? own_lease_that_blocks(spec()) : nullptr;
+  if (!own) return;
+  own->self_wait.has_happened = true;
+  lock_at().warn(
+      Warning::self_wait,
+      "this thread holds \"{}\" already, and now waits for itself; use with_rlock, or an "
+      "RLock, for both of the nested calls",
+      spec().key.text());
+}
+
+void KeyAcquire::warn_of_guard() {
+  const auto left = std::chrono::ceil<std::chrono::seconds>(restart_guard_left(lock_at())).count();
+  if (left == 0 || std::exchange(has_warned_of_guard_, true)) return;
+  lock_at().warn(
+      Warning::restart_guard,
+      "the restart guard holds \"{}\" back for up to {} s: memcached is new to locks or has "
+      "lost its memory, and leases from before must end first",
+      spec().key.text(), left);
+}
+
+void KeyAcquire::warn_of_outage(const std::exception& error) const {
+  lock_at().warn(Warning::outage, "an acquire waits for memcached: {}", error.what());
 }
 
 void KeyAcquire::notify_given_up(GiveUp reason, std::string_view detail) {

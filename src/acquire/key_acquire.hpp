@@ -77,6 +77,10 @@ class KeyAcquire : public Operation {
 
   void notify_contended();
   void notify_given_up(GiveUp reason, std::string_view detail = {});
+  /// Warns once if a restart guard holds the lock back.
+  void warn_of_guard();
+  /// For OnUnavailable::retry.
+  void warn_of_outage(const std::exception& error) const;
 
   [[nodiscard]] const LockSpec& spec() const noexcept { return *lock_at(); }
   [[nodiscard]] Wait& wait() const noexcept { return wait_; }
@@ -85,6 +89,7 @@ class KeyAcquire : public Operation {
 
  private:
   void notify_end(EventKind kind, std::string_view detail = {}, GiveUp reason = GiveUp::none);
+  void warn_of_self_wait();
   /// For Event::wait.
   [[nodiscard]] std::uint64_t wait_number() const noexcept;
 
@@ -94,6 +99,7 @@ class KeyAcquire : public Operation {
   unsigned generation_ = process_generation();
   Clock::time_point guarded_until_{};
   bool is_contended_ = false;
+  bool has_warned_of_guard_ = false;
   KeyLevel result_;
 };
 

@@ -7,6 +7,7 @@
 
 #include "memcachedlock/detail/wait_limit.hpp"
 #include "memcachedlock/error.hpp"
+#include "self_wait.hpp"
 
 namespace memcachedlock::detail {
 
@@ -39,12 +40,15 @@ void refuse_to_wait(const LockAt& lock) {
 }
 
 void raise_timed_out(const LockAt& lock) {
-  const auto left = restart_guard_left(lock).count();
-  const std::string why = left > 0 ? fmt::format(
-                                         ": the server has lost its memory, and leases from before "
-                                         "must end first; the restart guard ends in {} ms",
-                                         left)
-                                   : "; wait longer, or find the holder";
+  std::string why = "; wait longer, or find the holder";
+  if (own_lease_that_blocks(*lock)) {
+    why = fmt::format(": {}", self_wait_advice);
+  } else if (const auto left = restart_guard_left(lock).count(); left > 0) {
+    why = fmt::format(
+        ": the server has lost its memory, and leases from before must end first; the restart "
+        "guard ends in {} ms",
+        left);
+  }
   throw TimedOut(fmt::format("\"{}\" at {} was not free within {} ms{}", lock->key.text(),
                              lock.server().name(), lock->options.max_wait.count(), why),
                  lock->key.text(), lock.server().name());

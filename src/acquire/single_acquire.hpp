@@ -48,7 +48,7 @@ class SingleAcquire final : public KeyAcquire {
   Step try_acquire(HandedOverLock* given);
   Step act_on(AcquireAtHomes::Result result);
   /// To be called while Unavailable is handled, for OnUnavailable::retry.
-  Step retry_later();
+  Step retry_later(const Error& error);
   Step pause_for(Clock::duration time);
   Step back_off(const Contention& contention);
   /// Returns the entry in the queue, if no other thread takes it over.

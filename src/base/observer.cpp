@@ -47,7 +47,7 @@ std::string_view to_string(EventKind kind) noexcept {
   constexpr auto names = std::to_array<std::string_view>(
       {"acquired", "contended", "given_up", "released", "extended", "lost", "reserved", "conflict",
        "retried", "unavailable", "misused", "proceeded_unlocked", "restart_seen", "servers_differ",
-       "servers_moved", "leading", "stepped_down"});
+       "servers_moved", "leading", "stepped_down", "warning"});
   return name_in(names, kind);
 }
 

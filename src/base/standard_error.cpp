@@ -11,7 +11,6 @@
 #include <string_view>
 
 #include "../platform/process.hpp"
-#include "memcachedlock/detail/visible.hpp"
 
 namespace memcachedlock::detail {
 
@@ -19,7 +18,6 @@ namespace {
 
 /// The number of lines that could not be written, and that no line has reported yet.
 constinit PerProcessForever<std::atomic<unsigned>> unwritten;
-constinit PerProcessForever<std::atomic<bool>> has_warned;
 
 /// Writes a line to standard error. False if that would block for longer than `patience`. Does not
 /// use stdio, because a thread that is blocked there may hold its lock. A pipe that poll() calls
@@ -44,20 +42,10 @@ bool report_unwritten() noexcept {
   return written;
 }
 
-void log_to_standard_error(std::string line) {
+void log_to_standard_error(std::string line, std::chrono::milliseconds patience) {
   constexpr std::string_view cut = "...\n";
   if (line.size() > PIPE_BUF) line.replace(PIPE_BUF - cut.size(), std::string::npos, cut);
-  // Only the first line that can't be written waits, in case its reader is merely slow.
-  constexpr std::chrono::milliseconds patience{100};
   if (!report_unwritten() || !write_line(line, patience)) ++unwritten.get();
-}
-
-void warn_of_unlocked_run(std::string_view why) {
-  if (has_warned.get().exchange(true)) return;
-  constexpr std::string_view name = "memcachedlock: ";
-  if (why.starts_with(name)) why.remove_prefix(name.size());
-  log_to_standard_error(fmt::format(
-      "{}a writer runs without its ZLock, which is said only once: {}\n", name, visible(why)));
 }
 
 }  // namespace memcachedlock::detail

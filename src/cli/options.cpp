@@ -45,8 +45,9 @@ std::optional<TlsOptions> tls_of(const CommonOptions& common) {
 
 }  // namespace
 
-MemcachedClient CommonOptions::connect() const {
+MemcachedClient CommonOptions::connect(std::shared_ptr<Observer> observer) const {
   ClientOptions options = client;
+  options.observer = std::move(observer);
   options.tls = tls_of(*this);
   if (options.sasl_user.empty() && !password_file.empty()) {
     throw UsageError("--password-file is for a login: give --sasl-user too");

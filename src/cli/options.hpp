@@ -27,7 +27,7 @@ struct CommonOptions {
   bool colour = false;
 
   /// Makes a client with these options. Throws InvalidServers, InvalidOption and UsageError.
-  [[nodiscard]] MemcachedClient connect() const;
+  [[nodiscard]] MemcachedClient connect(std::shared_ptr<Observer> observer = nullptr) const;
 };
 
 }  // namespace memcachedlock::cli

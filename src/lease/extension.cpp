@@ -38,6 +38,8 @@ bool Extension::finish() {
     const bool is_for_caller = reason_ == ExtendReason::by_caller;
     if (!lease.is_held()) {
       is_lost = true;
+      // ZLock::run() keeps the result to itself.
+      if (is_for_caller && lease.spec().type != LockType::zlock) lease.note_reported_loss();
       // The observer has not heard of a majority that is still being acquired.
       if (is_for_caller && !lease.is_inherited() && lease.state() == KeyLease::State::lost)
         lease.announce_loss();

@@ -51,7 +51,10 @@ FencingToken KeyLease::token_of(std::string_view key) const {
 std::stop_token KeyLease::lost() {
   if (is_inherited()) return stopped_token();
   if (const auto now = Clock::now(); now >= give_up_time()) mark_lost();
-  if (state() == State::lost) announce_loss();
+  if (state() == State::lost) {
+    note_reported_loss();
+    announce_loss();
+  }
   try {
     start_watchdog();
   } catch (const std::exception&) {  // without a thread, the next call reports the loss
@@ -77,10 +80,39 @@ void KeyLease::announce_loss() {
   Event event;
   event.kind = EventKind::lost;
   event.duration = now - since_;
-  if (now + loss_margin(last_term()) >= renewal_limit()) {
+  if (has_reached_max_hold(now)) {
     event.detail = "it was held as long as LockOptions::max_hold allows";
   }
   notify(lock_, event);
+}
+
+void KeyLease::announce_if_lost() {
+  if (state() != State::lost) return;
+  if (loss_.has_token()) note_reported_loss();
+  announce_loss();
+  warn_if_lost();
+}
+
+void KeyLease::warn_if_lost() noexcept {
+  if (is_inherited() || !was_lost() || is_loss_reported_.exchange(true)) return;
+  lock_.warn(Warning::lost_lease,
+             "the lease of \"{}\" was lost during {} ms of work, so another may have worked at the "
+             "same time; {}",
+             spec().key.text(), (Clock::now() - since_) / milliseconds(1), loss_advice());
+}
+
+bool KeyLease::has_reached_max_hold(Clock::time_point now) const {
+  return now + loss_margin(last_term()) >= renewal_limit();
+}
+
+const char* KeyLease::loss_advice() const noexcept {
+  const auto now = Clock::now();
+  if (self_wait.has_happened) return self_wait_advice;
+  if (has_reached_max_hold(now)) return "it was held as long as LockOptions::max_hold allows";
+  if (!is_renewed() && now + loss_margin(length()) >= since_ + length()) return short_lease_advice;
+  return "look for an outage or a restart of memcached, a pause of this process, or an operator "
+         "who "
+         "broke the lock";
 }
 
 void KeyLease::lengthen(milliseconds length) noexcept {
@@ -131,18 +163,27 @@ void KeyLease::notify_released(Release outcome) const noexcept {
 }
 
 void KeyLease::start_watchdog() {
-  if (state() != State::held || is_inherited() || is_watched_.exchange(true)) return;
+  if (state() != State::held || is_inherited() ||
+      watched_.exchange(Watched::closely) == Watched::closely)
+    return;
   try {
     Scheduler::notifying().schedule({shared_from_this(), &watchdog_},
                                     Scheduler::Times::at(first_check()));
   } catch (const std::exception&) {
-    is_watched_.store(false);
+    watched_.store(Watched::no);
     throw;
   }
 }
 
+void KeyLease::watch_overrun() {
+  constexpr std::chrono::seconds patience{10};
+  if (auto no = Watched::no; !watched_.compare_exchange_strong(no, Watched::for_overrun)) return;
+  Scheduler::notifying().schedule({shared_from_this(), &watchdog_},
+                                  Scheduler::Times::at(valid_until() + patience));
+}
+
 void KeyLease::stop_watchdog() noexcept {
-  if (is_inherited() || !is_watched_.exchange(false)) return;
+  if (is_inherited() || watched_.exchange(Watched::no) == Watched::no) return;
   Scheduler::notifying().cancel({shared_from_this(), &watchdog_});
 }
 
@@ -157,7 +198,7 @@ std::optional<Clock::time_point> KeyLease::watch() {
 std::optional<Scheduler::Times> KeyLease::Watchdog::run(milliseconds /*limit*/) {
   if (const auto now = Clock::now(); now >= lease_.give_up_time()) lease_.mark_lost();
   const auto next = lease_.watch();
-  if (lease_.state() == State::lost) lease_.announce_loss();
+  lease_.announce_if_lost();
   return next ? std::optional(Scheduler::Times::at(*next)) : std::nullopt;
 }
 

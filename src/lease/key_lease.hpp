@@ -33,6 +33,10 @@ enum class ExtendReason {
   by_acquire  ///< keeps what an acquire has got while it waits for the rest
 };
 
+inline constexpr const char* self_wait_advice =
+    "this thread has waited for itself in a nested call with the same key; use with_rlock, or an "
+    "RLock, for both calls";
+
 /// One owner's lease on one key. This class has the state, the loss signal, the watchdog, the times
 /// of `at_least` and `max_hold`, and the events. Its subclasses know what memcached keeps.
 ///
@@ -48,6 +52,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   [[nodiscard]] FencingToken token_of(std::string_view key) const final;
   [[nodiscard]] std::stop_token lost() final;
   [[nodiscard]] bool is_reporting_loss() const final { return loss_.is_reporting(); }
+  [[nodiscard]] const char* loss_advice() const noexcept final;
 
   /// Returns the lock at the server where it was acquired first.
   [[nodiscard]] const LockAt& lock_at() const noexcept { return lock_; }
@@ -74,6 +79,16 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   void mark_lost() const noexcept;
   /// Stops the tokens of lost(), and notifies the observer. Only the first call does so.
   void announce_loss();
+  /// Does that if a background thread finds the lease lost. Warns if the holder has not asked for
+  /// lost(), because it may never release the lock.
+  void announce_if_lost();
+  /// Warns if the lease was lost, unless the program knows that.
+  void warn_if_lost() noexcept;
+  /// Notes that a result, an exception or a token of lost() has told the program of the loss.
+  void note_reported_loss() noexcept { is_loss_reported_.store(true); }
+  /// Announces the end of the lease in 10 s, unless a release reports it first. For leases without
+  /// a watchdog, which would slow every acquire down. Throws as start_watchdog() does.
+  void watch_overrun();
   /// Returns whether the lease was lost, also after its release.
   [[nodiscard]] bool was_lost() const { return state() == State::lost || loss_.is_given(); }
 
@@ -123,6 +138,11 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
     unsigned levels = 0;
     bool is_resuming = false;  ///< a thread of the owner is resuming the reservation
   } reentry;
+  /// See acquire/self_wait.hpp.
+  struct SelfWait {
+    std::atomic<bool> is_possible{true};  ///< no longer once the lock object has moved
+    std::atomic<bool> has_happened{false};
+  } self_wait;
 
  protected:
   explicit KeyLease(LockAt lock);
@@ -158,6 +178,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   };
 
   [[nodiscard]] Clock::duration time_left() const;
+  [[nodiscard]] bool has_reached_max_hold(Clock::time_point now) const;
   void try_to_start_renewal() noexcept;
 
   const LockAt lock_;
@@ -169,7 +190,9 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   std::atomic<Clock::time_point> renewal_limit_;
   std::atomic<Clock::time_point> kept_until_;
   LossSignal loss_;
-  std::atomic<bool> is_watched_{false};
+  std::atomic<bool> is_loss_reported_{false};
+  enum class Watched { no, for_overrun, closely };
+  std::atomic<Watched> watched_{Watched::no};
   Watchdog watchdog_{*this};
 };
 

@@ -12,6 +12,8 @@
 
 namespace memcachedlock::detail {
 
+inline constexpr const char* short_lease_advice = "take a longer timeout, or renew";
+
 /// What the code under a lock can ask about the lease of one key (KeyLease) or of several
 /// (SetLease). Thread safe; makes no requests.
 class LeaseView {
@@ -34,6 +36,8 @@ class LeaseView {
   [[nodiscard]] virtual std::stop_token lost() = 0;
   /// Returns whether the calling thread runs a callback of lost().
   [[nodiscard]] virtual bool is_reporting_loss() const = 0;
+  /// After a loss: returns its cause as far as that is known, and what to do about it.
+  [[nodiscard]] virtual const char* loss_advice() const noexcept = 0;
 
  protected:
   LeaseView() = default;

@@ -35,6 +35,7 @@ Release Releasing::finish() noexcept {
     const bool is_parents = lease.is_inherited();
     outcome = worst(outcome, is_parents ? outcomes.front().value_or(Release::lost)
                                         : lease.end_release(outcomes));
+    if (options_.warn_of_loss && outcome == Release::lost) lease.warn_if_lost();
   });
   return outcome;
 }

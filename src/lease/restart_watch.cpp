@@ -56,7 +56,10 @@ class RestartWatch final : public Scheduler::Task,
   std::optional<Scheduler::Times> run(milliseconds limit) override {
     if (is_urgent_.exchange(false)) next_probe_ = {};
     const auto cluster = cluster_.lock();
-    if (!cluster || !goes_on()) return std::nullopt;
+    if (!cluster) return std::nullopt;
+    const bool is_last_look = !goes_on();
+    if (is_last_look || Clock::now() >= next_probe_) watch_overruns();
+    if (is_last_look) return std::nullopt;
     const Scheduler::Times next = next_look();
     if (idle_ && !idle_->is_quiet()) {
       idle_.reset();
@@ -103,7 +106,7 @@ class RestartWatch final : public Scheduler::Task,
       // A release over a closed connection can't tell whether it was done.
       server_.disconnect(found.start);
     }
-    Entries missing = live_entries();
+    Entries missing = entries_that(&WatchedEntry::is_live);
     const bool needs_whole_pause = missing.size() > many_entries;
     bool is_complete = true;
     std::erase_if(missing, [&](const auto& entry) MCL_NO_ANALYSIS {
@@ -124,16 +127,21 @@ class RestartWatch final : public Scheduler::Task,
                   tls_for(server_.address(), cluster->options()), limit);
   }
 
-  Entries live_entries() {
-    Entries live;  // ends after the mutex is unlocked, because the end of a lease locks it
+  void watch_overruns() noexcept try {
+    for (const auto& entry : entries_that(&WatchedEntry::is_overrun)) entry->lease_.watch_overrun();
+  } catch (const std::exception&) {  // no thread, or no memory: the release reports the loss
+  }
+
+  Entries entries_that(bool (WatchedEntry::*matches)() const) {
+    Entries found;  // ends after the mutex is unlocked, because the end of a lease locks it
     const MutexLock lock(mutex_);
-    live.reserve(entries_.size());
+    found.reserve(entries_.size());
     for (WatchedEntry* const entry : entries_) {
-      if (!entry->is_live()) continue;
+      if (!(entry->*matches)()) continue;
       if (auto lease = entry->lease_.weak_from_this().lock())
-        live.emplace_back(std::move(lease), entry);
+        found.emplace_back(std::move(lease), entry);
     }
-    return live;
+    return found;
   }
 
   [[nodiscard]] static bool may_be_missing(const HeldEntry& own,
@@ -181,9 +189,7 @@ class RestartWatch final : public Scheduler::Task,
       if (returns[at].is_back() == false && missing[at]->is_live()) missing[at]->lease_.mark_lost();
     }
     locks.clear();
-    for (WatchedEntry* const entry : missing) {
-      if (entry->lease_.state() == KeyLease::State::lost) entry->lease_.announce_loss();
-    }
+    for (WatchedEntry* const entry : missing) entry->lease_.announce_if_lost();
     return is_complete;
   }
 
@@ -217,6 +223,11 @@ void WatchedEntry::hurry() const {
 
 WatchedEntry::~WatchedEntry() {
   if (watch_ != nullptr && !lease_.is_inherited()) watch_->remove(*this);
+}
+
+bool WatchedEntry::is_overrun() const {
+  return lease_.state() == KeyLease::State::held && !own_.lock->is_replica &&
+         own_.is_needed.load() && Clock::now() >= own_.until.load();
 }
 
 bool WatchedEntry::is_live() const {

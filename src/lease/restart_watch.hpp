@@ -33,6 +33,8 @@ class WatchedEntry {
  private:
   friend class RestartWatch;
   [[nodiscard]] bool is_live() const;
+  /// Whether the lease has ended, and its holder has not noticed.
+  [[nodiscard]] bool is_overrun() const;
 
   KeyLease& lease_;
   HeldEntry& own_;

@@ -26,6 +26,7 @@ enum class Await {
 struct ReleaseOptions {
   Await await = Await::always;
   bool honour_at_least = true;
+  bool warn_of_loss = false;  ///< because the program does not get the outcome
 };
 
 /// One replica's part in an extension or a release.

@@ -38,4 +38,8 @@ std::string Lease::key_space() const {
 
 std::stop_token Lease::lost() const { return view_ ? view_->lost() : std::stop_token{}; }
 
+const char* detail::loss_advice(const Lease& lease) noexcept {
+  return lease.view_ ? lease.view_->loss_advice() : short_lease_advice;
+}
+
 }  // namespace memcachedlock

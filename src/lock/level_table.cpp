@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "../acquire/limits.hpp"
+#include "../acquire/self_wait.hpp"
 #include "../lease/releasing.hpp"
 #include "../platform/thread_identity.hpp"
 
@@ -24,7 +25,12 @@ LevelTable::List::iterator LevelTable::Levels::find(List& levels, const ThreadLi
 }
 
 void LevelTable::Levels::open() noexcept {
-  for (LockLevel& level : held) level.thread.reset();
+  for (LockLevel& level : held) {
+    level.thread.reset();
+    for (const KeyLevel& key : level.keys) {
+      if (key.kind == KeyLevel::Kind::acquired) key.lease->self_wait.is_possible = false;
+    }
+  }
   is_shared = false;
 }
 
@@ -156,6 +162,9 @@ void LevelTable::NewLevel::commit(Levels& levels) noexcept {
       level().keys, [](const KeyLevel& key) { return key.kind == KeyLevel::Kind::none; }));
   level().generation = process_generation();
   if (is_of_thread_) --levels.acquiring;
+  for (const KeyLevel& key : level().keys) {
+    if (is_of_thread_ && key.kind == KeyLevel::Kind::acquired) note_own_lease(key.lease);
+  }
   levels.held.splice(levels.held.begin(), level_);
 }
 

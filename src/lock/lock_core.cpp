@@ -23,16 +23,27 @@ namespace {
                           fmt::format("memcachedlock: \"{}\" is not held", spec.key.text()));
 }
 
+/// `max_hold` is what the program has given.
+void warn_if_ignored(std::chrono::milliseconds max_hold, const SharedSpec& spec) {
+  if (max_hold == spec->options.max_hold) return;
+  LockAt(spec).warn(Warning::ignored_option,
+                    "LockOptions::max_hold has no effect on \"{}\", whose lease ends after its "
+                    "timeout; set renew too",
+                    spec->key.text());
+}
+
 }  // namespace
 
 std::shared_ptr<const LockKeys> make_key(std::shared_ptr<Cluster> cluster, std::string_view key,
                                          LockOptions options, LockType type) {
   Key name(cluster->options().prefix, options.scope, key);
   check_options(options, type);
+  const auto max_hold = options.max_hold;
   auto keys = std::make_shared<LockKeys>();
   keys->specs = SmallArray<SharedSpec>(1);
   keys->specs[0] = std::make_shared<const LockSpec>(std::move(cluster), std::move(name),
                                                     std::move(options), type);
+  warn_if_ignored(max_hold, keys->specs[0]);
   return keys;
 }
 
@@ -51,6 +62,7 @@ std::shared_ptr<const LockKeys> make_key_set(const std::shared_ptr<Cluster>& clu
   auto set = std::make_shared<LockKeys>();
   *set = {SmallArray<SharedSpec>(by_item.size()), true};
   std::ranges::transform(by_item, set->specs.begin(), [](const auto& one) { return one.second; });
+  warn_if_ignored(options.max_hold, set->specs[0]);
   return set;
 }
 
@@ -109,8 +121,9 @@ void LockCore::unlock() noexcept {
   const NoCancellation meanwhile;
   try {
     (void)detail::release(leave(known_thread_life(), Leaving::to_release).leases,
-                          {.await = Await::if_contended});
+                          {.await = Await::if_contended, .warn_of_loss = true});
   } catch (const std::exception& not_held) {
+    lock_at().warn(Warning::not_held, "unlock() has no effect: {}", not_held.what());
     notify(EventKind::misused, 0, not_held.what());
   }
 }
@@ -122,8 +135,9 @@ void LockCore::release_all() noexcept {
     const KeepErrno unchanged;
     const NoCancellation meanwhile;
     const FailFastScope scope(Clock::now() - std::chrono::seconds(1), QueueKind::one_thread);
-    (void)detail::release(left->leases,
-                          {.await = left->was_on_loop ? Await::never : Await::if_contended});
+    (void)detail::release(
+        left->leases,
+        {.await = left->was_on_loop ? Await::never : Await::if_contended, .warn_of_loss = true});
   }
 }
 
@@ -136,7 +150,9 @@ void LockCore::reserve(std::chrono::milliseconds time) {
   std::optional<FailFastScope> scope;
   if (left.leases.size() > 1) scope.emplace(Clock::now(), QueueKind::one_thread);
   for (const auto& lease : left.leases) {
-    if (lease) reserve_for(left.owner, lease, time);
+    if (!lease) continue;
+    if (!lease->is_held()) lease->warn_if_lost();
+    reserve_for(left.owner, lease, time);
   }
 }
 

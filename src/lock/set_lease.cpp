@@ -60,6 +60,16 @@ bool SetLease::is_reporting_loss() const {
       parts_, [](const Part& part) { return part.lease && part.lease->is_reporting_loss(); });
 }
 
+/// All keys expire while a thread waits for one of them, so that cause comes first.
+const char* SetLease::loss_advice() const noexcept {
+  const KeyLease* lost = nullptr;
+  for (const Part& part : parts_) {
+    if (!part.lease || part.lease->is_inherited() || !part.lease->was_lost()) continue;
+    if (lost == nullptr || part.lease->self_wait.has_happened) lost = part.lease.get();
+  }
+  return lost != nullptr ? lost->loss_advice() : short_lease_advice;
+}
+
 std::stop_token SetLease::lost() {
   // In a forked child, the mutex may stay locked by a thread of the parent.
   if (generation_ != process_generation()) return stopped_token();

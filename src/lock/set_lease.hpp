@@ -33,6 +33,7 @@ class SetLease final : public LeaseView {
   [[nodiscard]] std::map<std::string, FencingToken> fencing_tokens() const override;
   [[nodiscard]] std::stop_token lost() override;
   [[nodiscard]] bool is_reporting_loss() const override;
+  [[nodiscard]] const char* loss_advice() const noexcept override;
 
  private:
   const std::vector<Part> parts_;

@@ -168,6 +168,8 @@ class LockedWorker::State {
 
   void fail(std::string_view error) noexcept {
     if (!is_of_this_process()) return;
+    detail::LockAt(spec_).warn(detail::Warning::failing_worker, "the worker for \"{}\" fails: {}",
+                               spec_->key.text(), error);
     const std::lock_guard guard(mutex_);
     if (!std::exchange(is_failing_, true)) ++failures_;
     last_error_ = detail::text_of([&] { return error; });

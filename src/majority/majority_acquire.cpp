@@ -95,7 +95,10 @@ std::optional<Pending> MajorityAcquire::continue_round() {
     end_replica();
     if (++round_->unavailable <= max_replicas - spec().quorum_size()) return begin_next_replica();
     if (wait().is_over() || !(round_->has_waited || spec().retries(error))) throw;
-    if (spec().retries(error)) round_->guarded_until = Clock::now() + pause_between_rounds;
+    if (spec().retries(error)) {
+      round_->guarded_until = Clock::now() + pause_between_rounds;
+      warn_of_outage(error);
+    }
     return end_round();  // servers that failed before the wait may answer again
   }
 }
@@ -201,12 +204,14 @@ std::optional<Pending> MajorityAcquire::finish() {
 /// follows after a pause, unless replicas that this round has yielded may be free now.
 std::optional<Pending> MajorityAcquire::end_round() {
   const Round round = *std::exchange(round_, std::nullopt);
+  const bool is_guarded = round.guarded_until != Clock::time_point::max();
+  if (is_guarded && round.yielded.none()) warn_of_guard();
   if (wait().is_over()) return time_out();
   give_back();
   next_round_ = Clock::now();
   if (round.yielded.none()) {
     next_round_ = std::min(round.guarded_until, next_round_ + pause_between_rounds);
-    if (round.guarded_until != Clock::time_point::max()) set_guarded_until(next_round_);
+    if (is_guarded) set_guarded_until(next_round_);
   }
   return Pending{wait().next_check(next_round_), &LockAt(lock_.spec()).server()};
 }

@@ -11,6 +11,11 @@ namespace {
 
 using Life = std::shared_ptr<const void>;
 
+struct ThreadData {
+  Life life = std::make_shared<const char>();
+  ThreadBelongings belongings;
+};
+
 // The key plus one; 0 until a thread needs it. Not a static variable of a function, because a child
 // that is forked while another thread initializes that would wait for ever.
 constinit std::atomic<unsigned> key_made{0};
@@ -24,26 +29,34 @@ pthread_key_t key() {
   if (known != 0) return known - 1;
   pthread_key_t fresh{};
   // POSIX threads call this after the destructors of thread_local objects.
-  check(pthread_key_create(&fresh, [](void* life) { delete static_cast<Life*>(life); }));
+  check(pthread_key_create(&fresh, [](void* data) { delete static_cast<ThreadData*>(data); }));
   if (key_made.compare_exchange_strong(known, fresh + 1)) return fresh;
   pthread_key_delete(fresh);
   return known - 1;
 }
 
+ThreadData* known_thread_data() noexcept {
+  const unsigned known = key_made.load();
+  return known != 0 ? static_cast<ThreadData*>(pthread_getspecific(known - 1)) : nullptr;
+}
+
 }  // namespace
 
 Life known_thread_life() noexcept {
-  const unsigned known = key_made.load();
-  const auto* const life =
-      known != 0 ? static_cast<const Life*>(pthread_getspecific(known - 1)) : nullptr;
-  return life != nullptr ? *life : nullptr;
+  const ThreadData* const data = known_thread_data();
+  return data != nullptr ? data->life : nullptr;
 }
 
 Life this_thread_life() {
   if (auto known = known_thread_life()) return known;
-  auto life = std::make_unique<Life>(std::make_shared<const char>());
-  check(pthread_setspecific(key(), life.get()));
-  return *life.release();
+  auto data = std::make_unique<ThreadData>();
+  check(pthread_setspecific(key(), data.get()));
+  return data.release()->life;
+}
+
+ThreadBelongings* belongings_of_this_thread() noexcept {
+  ThreadData* const data = known_thread_data();
+  return data != nullptr ? &data->belongings : nullptr;
 }
 
 }  // namespace memcachedlock::detail

@@ -1,7 +1,8 @@
-// Finds out whether a thread has ended.
+// Finds out whether a thread has ended, and what it holds.
 #pragma once
 
 #include <memory>
+#include <vector>
 
 namespace memcachedlock::detail {
 
@@ -11,5 +12,9 @@ namespace memcachedlock::detail {
 std::shared_ptr<const void> this_thread_life();
 /// Like this_thread_life(), but returns null in a thread that has never called this_thread_life().
 std::shared_ptr<const void> known_thread_life() noexcept;
+
+using ThreadBelongings = std::vector<std::weak_ptr<void>>;
+/// Returns a list that lives as long as that object; null if known_thread_life() is.
+ThreadBelongings* belongings_of_this_thread() noexcept;
 
 }  // namespace memcachedlock::detail

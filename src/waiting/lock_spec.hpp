@@ -1,6 +1,8 @@
 // Describes a lock: its key and options, the server of its record, and the waiter that wants it.
 #pragma once
 
+#include <fmt/format.h>
+
 #include <cstddef>
 #include <functional>
 #include <memory>
@@ -8,6 +10,7 @@
 #include <string_view>
 #include <utility>
 
+#include "../base/default_observer.hpp"
 #include "../cluster/cluster.hpp"
 #include "../cluster/server_poller.hpp"
 #include "key_stats.hpp"
@@ -164,6 +167,19 @@ class LockAt {
     event.mode = spec_->options.mode;
     event.slots = spec_->options.slots;
     spec_->cluster->notify(event);
+  }
+  /// Gives a warning to the observer, or to the default one. A majority warns for its replicas.
+  template <class... Args>
+  void warn(Warning kind, fmt::format_string<Args...> format, Args&&... args) const noexcept try {
+    const bool has_observer = spec_->cluster->options().observer != nullptr;
+    if (spec_->is_replica || (has_observer && !is_warning_event(kind))) return;
+    const std::string text = fmt::format(format, std::forward<Args>(args)...);
+    if (!has_observer) return observe_by_default(kind, text);
+    Event event;
+    event.kind = EventKind::warning;
+    event.detail = text;
+    notify(event);
+  } catch (const std::exception&) {  // no memory: the warning is lost
   }
 
  private:

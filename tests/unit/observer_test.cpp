@@ -16,7 +16,7 @@ namespace mcl = memcachedlock;
 
 namespace {
 
-constexpr auto last_kind = mcl::EventKind::stepped_down;
+constexpr auto last_kind = mcl::EventKind::warning;
 
 TEST(Observer, EveryKindHasAName) {
   for (int kind = 0; kind <= static_cast<int>(last_kind); ++kind) {

@@ -153,12 +153,12 @@ concept Leased = requires(AnyLock& lock) {
 
 /// Throws LeaseLost after the work, because another holder may have worked at the same time.
 [[noreturn]] inline void raise_lost(const std::string& key, const std::string& server,
-                                    const FencingToken& token) {
+                                    const FencingToken& token, const Lease& lease) {
   const Key name({}, {}, key);
   throw LeaseLost(
       "the lease of \"" + name.text() + "\" (token " + token.to_string() +
-          ") was lost before the work had ended, so another may have worked at the same "
-          "time; take a longer timeout, or renew",
+          ") was lost before the work had ended, so another may have worked at the same time; " +
+          loss_advice(lease),
       name.text(), server);
 }
 
@@ -167,12 +167,12 @@ template <class AnyLock>
 [[noreturn]] void raise_lost(AnyLock& lock, const std::string& key, const Lease& lease) {
   if constexpr (std::derived_from<AnyLock, LockSet>) {
     const std::string& lost = lock.lost_keys().empty() ? key : lock.lost_keys().front();
-    raise_lost(lost, std::string(), lease.fencing_tokens()[lost]);
+    raise_lost(lost, std::string(), lease.fencing_tokens()[lost], lease);
   } else {
     std::string server;
     if constexpr (requires { lock.server(); }) server = lock.server();
     const auto tokens = lease.fencing_tokens();  // a majority has three
-    raise_lost(key, server, tokens.empty() ? FencingToken{} : tokens.begin()->second);
+    raise_lost(key, server, tokens.empty() ? FencingToken{} : tokens.begin()->second, lease);
   }
 }
 

@@ -3,6 +3,7 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <atomic>
 #include <chrono>
 #include <condition_variable>
 #include <csignal>
@@ -40,6 +41,19 @@ LockOptions lock_options(const std::string& scope, const RunOptions& options) {
   if (options.strict) all.restart_guard = RestartGuard::strict;
   return all;
 }
+
+/// Replaces the library's warnings, because the program has messages of its own. Only a wait for a
+/// restart guard has none.
+class RunObserver final : public Observer {
+ public:
+  explicit RunObserver(const RunOptions& options) : is_silent_(options.wait == milliseconds(0)) {}
+  void on_event(const Event& event) override {
+    if (event.kind == EventKind::warning && !is_silent_.exchange(true)) warn(text_of(event.detail));
+  }
+
+ private:
+  std::atomic<bool> is_silent_;
+};
 
 /// Sleeps for `time`, or until `stop` is requested.
 void pause(const std::stop_token& stop, milliseconds time) {
@@ -188,7 +202,7 @@ bool is_guarded(const RunLock& lock) {
 RunLock::RunLock(const CommonOptions& common, const RunOptions& its_options)
     : options(its_options),
       scope(common.scope),
-      client(common.connect()),
+      client(common.connect(std::make_shared<RunObserver>(options))),
       set(client, options.keys, lock_options(scope, options)) {}
 
 std::vector<LockStatus> RunLock::inspect_keys() const {

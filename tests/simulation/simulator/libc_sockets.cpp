@@ -199,15 +199,18 @@ ssize_t read(int descriptor, void* bytes, size_t size) {
 }
 
 ssize_t write(int descriptor, const void* bytes, size_t size) {
+  if (running != nullptr && descriptor == STDERR_FILENO) {
+    standard_error().append(static_cast<const char*>(bytes), size);
+    return static_cast<ssize_t>(size);
+  }
   if (!is_simulated(descriptor)) return SIM_REAL(write)(descriptor, bytes, size);
   return send(descriptor, bytes, size, 0);
 }
 
 int poll(pollfd* polled, nfds_t size, int limit_ms) {
   step();
-  if (size == 1 &&
-      polled->fd == STDERR_FILENO) {  // it is closed, so the library writes no warnings
-    polled->revents = POLLNVAL;
+  if (size == 1 && polled->fd == STDERR_FILENO) {
+    polled->revents = POLLOUT;
     return 1;
   }
   return poll_until({polled, size}, limit_ms < 0 ? never : deadline_after(limit_ms * 1ms));

@@ -39,6 +39,11 @@ std::string printable(std::string_view bytes) {
   return text;
 }
 
+std::string& standard_error() {
+  static std::string text;
+  return text;
+}
+
 void count(std::string_view name) {
   name = name.substr(0, sizeof Report::Counter::name - 1);
   for (Report::Counter& counter : report().counters) {

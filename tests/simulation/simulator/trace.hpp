@@ -42,6 +42,9 @@ void note(fmt::format_string<Args...> format, Args&&... args) {
   if (report().is_tracing) print_trace_line(fmt::format(format, std::forward<Args>(args)...));
 }
 
+/// What the library has written to standard error in all processes of this run.
+[[nodiscard]] std::string& standard_error();
+
 /// Counts an event over all runs, for `--counts`.
 void count(std::string_view name);
 

@@ -1,0 +1,68 @@
+#include "default_observer.hpp"
+
+#include <fmt/format.h>
+
+#include <chrono>
+#include <map>
+#include <optional>
+#include <set>
+#include <string>
+#include <utility>
+
+#include "../platform/clock.hpp"
+#include "../platform/mutex.hpp"
+#include "../platform/process.hpp"
+#include "../platform/thread_guards.hpp"
+#include "memcachedlock/detail/visible.hpp"
+#include "memcachedlock/error.hpp"
+#include "standard_error.hpp"
+
+namespace memcachedlock::detail {
+
+namespace {
+
+/// Allows five different lines a minute for each kind, so that a frequent kind hides no other.
+/// Kinds that would come with every call get one line in all.
+class WarningRates {
+ public:
+  /// If the text may be written, returns how many of its kind were left out since the last line.
+  std::optional<unsigned> admit(Warning kind, std::string_view text) {
+    const bool is_said_once = kind == Warning::unlocked_run || kind == Warning::ignored_option;
+    const std::size_t most = is_said_once ? 1 : 5;
+    const auto now = Clock::now();
+    const MutexLock lock(mutex_);
+    Minute& minute = minutes_[kind];
+    if (!is_said_once && now >= minute.end) {
+      minute.end = now + std::chrono::minutes(1);
+      minute.written.clear();
+    }
+    if (minute.written.size() < most && minute.written.emplace(text).second)
+      return std::exchange(minute.left_out, 0);
+    ++minute.left_out;
+    return std::nullopt;
+  }
+
+ private:
+  struct Minute {
+    Clock::time_point end = Clock::time_point::min();
+    std::set<std::string> written;
+    unsigned left_out = 0;
+  };
+  Mutex mutex_;
+  std::map<Warning, Minute> minutes_ MCL_GUARDED_BY(mutex_);
+};
+
+}  // namespace
+
+void observe_by_default(Warning kind, std::string_view text) {
+  static constinit PerProcessForever<WarningRates> rates;
+  const auto left_out = rates.get().admit(kind, text);
+  if (!left_out) return;
+  std::string line = Error(visible(text)).what();  // has the library's name once, in front
+  if (*left_out > 0) line += fmt::format(" (such warnings left out before: {})", *left_out);
+  const KeepErrno unchanged;
+  const NoCancellation meanwhile;
+  log_to_standard_error(line + '\n', std::chrono::milliseconds(0));
+}
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,207 @@
+// What a client without an observer writes to standard error, and when it stays silent.
+#include <algorithm>
+#include <mutex>
+#include <stdexcept>
+#include <utility>
+
+#include "scenario.hpp"
+#include "support/contains.hpp"
+#include "support/lock_types.hpp"
+#include "support/message_of.hpp"
+#include "three_servers.hpp"
+
+namespace warnings_test {
+namespace {
+
+/// Returns what was written since the last call.
+std::string said() { return std::exchange(sim::standard_error(), {}); }
+auto lines_said() { return std::ranges::count(said(), '\n'); }
+
+std::string key() { return "key"; }
+void outlast_the_lease() { sim::sleep(31s); }
+
+class Warnings : public ThreeServers {
+ protected:
+  void break_key() const {
+    if (const auto found = mcl::inspect(client, "key")) (void)mcl::break_lock(client, *found);
+  }
+
+  const std::string at_first_use = said();
+  const mcl::MemcachedClient plain = new_client();
+};
+
+TEST_F(Warnings, NameALossUnderAGuardOrAtTheDestructor) {
+  for (const bool majority : {false, true}) {
+    {
+      mcl::LockSet set(plain, {"a", "b"}, {.majority = majority});
+      const std::lock_guard held(set);
+      outlast_the_lease();
+    }
+    EXPECT_EQ(lines_said(), 2);
+    {
+      mcl::RLock lock(plain, "key", {.majority = majority});
+      lock.lock();
+      outlast_the_lease();
+    }
+    const std::string line = said();
+    EXPECT_TRUE(contains(line, "memcachedlock: the lease of \"key\" was lost"));
+    EXPECT_TRUE(contains(line, "or renew"));
+  }
+}
+
+TEST_F(Warnings, NameALossThatAWrapperDoesNotThrow) {
+  mcl::with_zlock<Conflict>(plain, key, outlast_the_lease)();
+  EXPECT_TRUE(contains(said(), "was lost"));
+  const auto fail_late = [] {
+    outlast_the_lease();
+    throw std::range_error("another error");
+  };
+  EXPECT_THROW(mcl::with_lock(plain, key, fail_late)(), std::range_error);
+  EXPECT_TRUE(contains(said(), "was lost"));
+}
+
+TEST_F(Warnings, NameTheLossOfAHolderThatNeverReleases) {
+  for (const bool renew : {false, true}) {
+    mcl::Lock lock(plain, "key", {.renew = renew});
+    lock.lock();
+    if (renew) break_key();
+    sim::sleep(41s);
+    EXPECT_TRUE(contains(said(), renew ? "broke the lock" : "or renew"));
+    lock.unlock();
+    EXPECT_EQ(said(), "");
+  }
+}
+
+TEST_F(Warnings, LeaveALossToWhatReportsIt) {
+  EXPECT_THROW(mcl::with_lock(plain, key, outlast_the_lease)(), mcl::LeaseLost);
+  mcl::RLock lock(plain, "key");
+  {
+    const std::lock_guard held(lock);
+    outlast_the_lease();
+    EXPECT_FALSE(lock.extend());
+  }
+  {
+    const std::lock_guard held(lock);
+    outlast_the_lease();
+    EXPECT_THROW(lock.lock(), mcl::LeaseLost);
+  }
+  {
+    const std::lock_guard held(lock);
+    const std::stop_token lost = lock.lost();
+    outlast_the_lease();
+    EXPECT_TRUE(lost.stop_requested());
+  }
+  EXPECT_EQ(said(), "");
+}
+
+TEST_F(Warnings, NameALeadersErrorOnceAMinute) {
+  const mcl::LockedWorker worker(
+      plain, "audit", [](const std::stop_token&) { throw std::runtime_error("no\ntable"); });
+  sim::sleep(59s);
+  EXPECT_EQ(said(),
+            "memcachedlock: the worker for \"audit\" fails: its function threw: no\\x0atable\n");
+  sim::sleep(10s);
+  EXPECT_TRUE(contains(said(), "left out before: 5"));
+}
+
+TEST_F(Warnings, NameAnOutageThatIsWaitedOut) {
+  for (sim::Server& server : servers) server.stop();
+  const mcl::LockedWorker worker(plain, "audit", [](const std::stop_token&) {});
+  sim::sleep(1s);
+  EXPECT_TRUE(contains(said(), "nothing listens there"));
+  for (const bool majority : {false, true}) {
+    mcl::Lock lock(plain, majority ? "a" : "b",
+                   {.on_unavailable = mcl::OnUnavailable::retry, .majority = majority});
+    EXPECT_THROW((void)lock.try_lock_for(5s), mcl::Unavailable);
+    EXPECT_TRUE(contains(said(), "waits for memcached"));
+  }
+}
+
+TEST_F(Warnings, NameASelfWaitAtOnceAndInItsError) {
+  const auto inner = mcl::with_lock(plain, key, [] {});
+  const auto outer = mcl::with_lock(
+      plain,
+      [] {
+        return std::array{"a", "key"};
+      },
+      inner);
+  std::string error;
+  std::jthread caller([&] { error = message_of<mcl::LeaseLost>(outer); });
+  sim::sleep(1s);
+  EXPECT_TRUE(contains(said(), "waits for itself; use with_rlock"));
+  caller.join();
+  EXPECT_TRUE(contains(error, "with_rlock"));
+  EXPECT_FALSE(contains(error, "renew"));
+}
+
+TEST_F(Warnings, NameASelfWaitThatTimesOut) {
+  for (const bool majority : {false, true}) {
+    const auto inner = mcl::with_rlock(plain, key, [] {}, {.max_wait = 61s, .majority = majority});
+    const auto outer = mcl::with_lock(plain, key, inner, {.renew = true, .majority = majority});
+    EXPECT_TRUE(contains(message_of<mcl::TimedOut>(outer), "waited for itself"));
+    EXPECT_EQ(lines_said(), 1);
+  }
+}
+
+TEST_F(Warnings, NameASelfWaitForTheLastSlotOnly) {
+  const auto slot = [&] { return mcl::Lock(plain, "key", {.slots = 2}); };
+  std::array locks{slot(), slot(), slot()};
+  locks[0].lock();
+  std::jthread([&] { locks[1].lock(); }).join();
+  EXPECT_FALSE(locks[2].try_lock_for(1s));
+  EXPECT_EQ(said(), "");
+  locks[1].unlock();
+  locks[1].lock();
+  EXPECT_FALSE(locks[2].try_lock_for(1s));
+  EXPECT_TRUE(contains(said(), "waits for itself"));
+}
+
+TEST_F(Warnings, TakeNoOtherWaitForASelfWait) {
+  mcl::Lock lock(plain, "key");
+  lock.lock();
+  EXPECT_FALSE(mcl::Lock(plain, "key").try_lock());
+  const std::jthread helper([held = std::move(lock)] { sim::sleep(1s); });
+  const auto inner = mcl::with_rlock(plain, key, [] {});
+  mcl::with_rlock(plain, key, inner)();
+  const sim::Process holder = hold_elsewhere("key", 1s);
+  inner();
+  EXPECT_EQ(said(), "");
+}
+
+TEST_F(Warnings, NameARestartGuard) {
+  EXPECT_TRUE(contains(at_first_use, "the restart guard holds \"first\" back for up to 3"));
+  EXPECT_EQ(std::ranges::count(at_first_use, '\n'), 1);
+  const auto write = mcl::with_lock(
+      plain, [&] { return key_at(servers[0]); }, [] {});
+  write();
+  servers[0].restart();
+  EXPECT_TRUE(mcl::MajorityLock(plain, key_at(servers[0], "m")).try_lock());
+  EXPECT_EQ(said(), "");
+  write();
+  EXPECT_TRUE(contains(said(), "restart guard"));
+}
+
+TEST_F(Warnings, OfOneKindAreLimitedAndHideNoOther) {
+  for (int number = 0; number < 100; ++number) mcl::Lock(plain, std::to_string(number)).unlock();
+  EXPECT_EQ(lines_said(), 5);
+  const mcl::Lock renewed(plain, "a", {.renew = true, .max_hold = 1h});
+  const mcl::Lock first(plain, "b", {.max_hold = 1h});
+  EXPECT_TRUE(contains(said(), "max_hold has no effect on \"b\""));
+  sim::sleep(2min);
+  const mcl::Lock second(plain, "c", {.max_hold = 1h});
+  EXPECT_EQ(said(), "");
+}
+
+TEST_F(Warnings, GoToAnObserverInstead) {
+  {
+    mcl::Lock lock(client, "key", {.max_hold = 1h});
+    const std::lock_guard held(lock);
+    mcl::with_lock(client, key, [] {})();
+  }
+  EXPECT_EQ(recorder->count(mcl::EventKind::warning), 2);
+  EXPECT_EQ(recorder->count(mcl::EventKind::lost), 1);
+  EXPECT_EQ(said(), "");
+}
+
+}  // namespace
+}  // namespace warnings_test
