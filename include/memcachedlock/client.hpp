@@ -5,6 +5,7 @@
 
 #include <cstddef>
 #include <memory>
+#include <optional>
 #include <string_view>
 #include <vector>
 
@@ -50,8 +51,7 @@ class MEMCACHEDLOCK_EXPORT MemcachedClient {
   /// Shares the connections of the other client from now on.
   MemcachedClient& operator=(const MemcachedClient&) noexcept;
 
-  /// Returns a client of the servers in `MEMCACHEDLOCK_SERVERS`, with the default options and
-  /// tls_from_environment().
+  /// Returns a client of the servers in `MEMCACHEDLOCK_SERVERS`, with options_from_environment().
   ///
   /// Without that variable the server is 127.0.0.1:11211, so each host has locks of its own. Calls
   /// that find the same settings share one client.
@@ -74,5 +74,18 @@ class MEMCACHEDLOCK_EXPORT MemcachedClient {
   friend class detail::Cluster;
   std::shared_ptr<detail::Cluster> cluster_;
 };
+
+/// Chooses the client of all wrapped functions that were given none, also of those that exist
+/// already.
+///
+/// Use it to give them an observer or a login, or a testing::Server in each test. Calls under way
+/// keep their client. With std::nullopt, the functions use MemcachedClient::from_environment()
+/// again. A forked child keeps the choice. Thread safe.
+MEMCACHEDLOCK_EXPORT void set_default_client(const std::optional<MemcachedClient>& client);
+
+namespace detail {
+/// Returns what set_default_client() was last given.
+[[nodiscard]] MEMCACHEDLOCK_EXPORT std::optional<MemcachedClient> default_client() noexcept;
+}  // namespace detail
 
 }  // namespace memcachedlock

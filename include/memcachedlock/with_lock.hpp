@@ -128,8 +128,9 @@ auto locked(Runner runner, KeyFn&& key_fn, F&& callable) {
 /// before its other parameters. Its work must be done when it returns, so a coroutine or a function
 /// that returns a future does not compile.
 ///
-/// Without a client, calls use MemcachedClient::from_environment(). They throw what `callable` and
-/// BasicLock::lock() throw, and the errors below.
+/// Without a client, calls use that of set_default_client(), or else
+/// MemcachedClient::from_environment(). They throw what `callable` and BasicLock::lock() throw, and
+/// the errors below.
 /// @param key_fn Returns the key for the arguments of a call. To run the call without a lock, it
 ///   returns std::nullopt or throws DontLock. To lock several keys, it returns a range of them.
 /// @param callable The function to wrap.

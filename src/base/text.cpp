@@ -44,10 +44,14 @@ std::array<unsigned char, SHA256_DIGEST_LENGTH> sha256(std::string_view text) {
 
 }  // namespace
 
-std::string_view bare(std::string_view text) {
+std::string_view without_file_marks(std::string_view text) {
   constexpr std::string_view byte_order_mark = "\xef\xbb\xbf";
   if (text.starts_with(byte_order_mark)) text.remove_prefix(byte_order_mark.size());
-  text = trimmed(text);
+  return text.substr(0, text.find_last_not_of("\r\n") + 1);
+}
+
+std::string_view bare(std::string_view text) {
+  text = trimmed(without_file_marks(text));
   const bool is_quoted = (text.starts_with('"') || text.starts_with('\'')) &&
                          text.find(text.front(), 1) == text.size() - 1;
   return is_quoted ? trimmed(text.substr(1, text.size() - 2)) : text;

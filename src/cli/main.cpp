@@ -163,19 +163,16 @@ void CommandLine::add_common() {
   app.add_option("--scope", common.scope,
                  "text in front of the key, to separate locks with the same key")
       ->type_name("TEXT");
-  app.add_option("--prefix", common.client.prefix,
-                 "beginning of all names in memcached (memcachedlock:)")
+  app.add_option("--prefix", common.prefix, "beginning of all names in memcached (memcachedlock:)")
       ->type_name("TEXT");
-  app.add_option("--sasl-user", common.client.sasl_user,
-                 "log in as this user, by the binary protocol")
+  app.add_option("--sasl-user", common.sasl_user,
+                 "log in as this user, by the binary protocol (MEMCACHEDLOCK_SASL_USER)")
       ->type_name("NAME");
   app.add_option("--password-file", common.password_file,
                  "file whose first line is the password (MEMCACHEDLOCK_PASSWORD)")
       ->type_name("FILE");
   add_duration(app, "--request-timeout", "longest wait for a connection, and for an answer (1s)",
-               [this](milliseconds limit) {
-                 common.client.operation_timeout = common.client.connect_timeout = limit;
-               });
+               [this](milliseconds limit) { common.request_timeout = limit; });
   app.add_flag("--json", common.json, "print JSON");
   app.add_option("--colour,--color", colour, "auto, always or never")
       ->check(CLI::IsMember({"auto", "always", "never"}))

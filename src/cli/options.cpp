@@ -2,60 +2,68 @@
 
 #include <fmt/format.h>
 
+#include <cerrno>
 #include <cstdlib>
 #include <fstream>
-#include <stdexcept>
+#include <system_error>
 #include <utility>
 
 namespace memcachedlock::cli {
 
 namespace {
 
-/// Reads the password from the file, or from the environment if `file` is empty. No option takes
-/// the password itself, because all users of the machine can see command lines.
+/// Returns the first line of the file. No option takes the password itself, because all users of
+/// the machine can see command lines.
 std::string read_password(const std::string& file) {
-  if (file.empty()) {
-    const char* variable = std::getenv("MEMCACHEDLOCK_PASSWORD");
-    if (variable == nullptr) {
-      throw UsageError(
-          "--sasl-user needs a password: give --password-file, or set "
-          "MEMCACHEDLOCK_PASSWORD");
-    }
-    return variable;
-  }
   std::ifstream in(file);
+  const std::string cause = in ? "it has no text" : std::generic_category().message(errno);
   std::string line;
-  if (!in || !std::getline(in, line)) {
-    throw UsageError(fmt::format("no password can be read from \"{}\"", file));
+  if (!std::getline(in, line)) {
+    // A password may have been given in place of its file.
+    const bool is_path = in.is_open() || (file.starts_with('/') && file.rfind('/') > 0);
+    throw UsageError(fmt::format("no password can be read from {}: {}",
+                                 is_path ? '"' + file + '"' : "--password-file", cause));
   }
+  if (line.find('\0') != std::string::npos)
+    throw UsageError(fmt::format("\"{}\" has a NUL byte, as UTF-16 does; save it as UTF-8", file));
   return line;
 }
 
-/// Each option replaces its variable of the environment.
-std::optional<TlsOptions> tls_of(const CommonOptions& common) {
-  std::optional<TlsOptions> found = tls_from_environment();
-  if (!common.uses_tls) return found;
-  TlsOptions tls = found.value_or(TlsOptions{});
+// In these two, each option replaces its variable of the environment.
+
+void add_tls(const CommonOptions& common, ClientOptions& options) {
+  if (!common.uses_tls) return;
+  TlsOptions& tls = options.tls ? *options.tls : options.tls.emplace();
   for (const auto text : {&TlsOptions::ca_file, &TlsOptions::certificate_file,
                           &TlsOptions::key_file, &TlsOptions::server_name}) {
     if (!(common.tls.*text).empty()) tls.*text = common.tls.*text;
   }
-  return tls;
+}
+
+void add_login(const CommonOptions& common, ClientOptions& options) {
+  if (!common.sasl_user.empty()) options.sasl_user = common.sasl_user;
+  if (options.sasl_user.empty()) {
+    if (common.password_file.empty()) return;
+    throw UsageError("--password-file is for a login: give --sasl-user too");
+  }
+  options.protocol = Protocol::binary;
+  if (!common.password_file.empty()) {
+    options.sasl_password = read_password(common.password_file);
+  } else if (std::getenv("MEMCACHEDLOCK_PASSWORD") == nullptr) {
+    throw UsageError(
+        "a login needs a password: give --password-file, or set MEMCACHEDLOCK_PASSWORD");
+  }
 }
 
 }  // namespace
 
 MemcachedClient CommonOptions::connect(std::shared_ptr<Observer> observer) const {
-  ClientOptions options = client;
+  ClientOptions options = options_from_environment();
+  if (request_timeout) options.connect_timeout = options.operation_timeout = *request_timeout;
+  options.prefix = prefix;
   options.observer = std::move(observer);
-  options.tls = tls_of(*this);
-  if (options.sasl_user.empty() && !password_file.empty()) {
-    throw UsageError("--password-file is for a login: give --sasl-user too");
-  }
-  if (!options.sasl_user.empty()) {
-    options.protocol = Protocol::binary;
-    options.sasl_password = read_password(password_file);
-  }
+  add_tls(*this, options);
+  add_login(*this, options);
   return MemcachedClient(servers ? *servers : servers_from_environment(), std::move(options));
 }
 

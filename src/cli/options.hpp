@@ -19,8 +19,10 @@ struct UsageError : std::runtime_error {
 struct CommonOptions {
   std::optional<std::string> servers;  ///< default: MEMCACHEDLOCK_SERVERS, or 127.0.0.1:11211
   std::string scope;
+  std::string prefix = ClientOptions{}.prefix;
+  std::string sasl_user;
   std::string password_file;
-  ClientOptions client;
+  std::optional<milliseconds> request_timeout;
   bool uses_tls = false;
   TlsOptions tls;  ///< what the options give; the environment has the rest
   bool json = false;

@@ -6,11 +6,13 @@
 #include <cstdlib>
 #include <mutex>
 #include <optional>
+#include <tuple>
 #include <utility>
 #include <vector>
 
 #include "../net/environment.hpp"
 #include "../net/tls_context.hpp"
+#include "../platform/kept_over_fork.hpp"
 #include "../platform/process.hpp"
 #include "cluster.hpp"
 #include "memcachedlock/error.hpp"
@@ -18,6 +20,10 @@
 namespace memcachedlock {
 
 namespace {
+
+// The last one is never destroyed, because wrapped functions may be called after static objects
+// are.
+constinit const MemcachedClient* chosen_client MCL_GUARDED_BY(detail::kept_over_fork) = nullptr;
 
 ClientOptions checked(ClientOptions options) {
   const auto check_limit = [](std::string_view name, std::chrono::milliseconds limit) {
@@ -78,7 +84,19 @@ namespace detail {
 
 Cluster& Cluster::of(const MemcachedClient& client) { return *client.cluster_; }
 
+std::optional<MemcachedClient> default_client() noexcept {
+  const MutexLock lock(kept_over_fork);
+  if (chosen_client == nullptr) return std::nullopt;
+  return *chosen_client;
+}
+
 }  // namespace detail
+
+void set_default_client(const std::optional<MemcachedClient>& client) {
+  auto other = client ? std::make_unique<const MemcachedClient>(*client) : nullptr;
+  const detail::MutexLock lock(detail::kept_over_fork);  // ends before the former client does
+  other.reset(std::exchange(chosen_client, other.release()));
+}
 
 MemcachedClient::MemcachedClient(std::string_view servers, ClientOptions options)
     : cluster_(make_cluster(servers, checked(std::move(options)))) {
@@ -99,7 +117,7 @@ MemcachedClient& MemcachedClient::operator=(const MemcachedClient& other) noexce
 }
 
 MemcachedClient MemcachedClient::from_environment() {
-  using Settings = std::pair<std::string, std::optional<TlsOptions>>;
+  using Settings = std::tuple<std::string, std::string, std::string, std::optional<TlsOptions>>;
   struct Clients {
     std::mutex mutex;
     std::vector<std::pair<Settings, MemcachedClient>> by_settings;
@@ -107,12 +125,14 @@ MemcachedClient MemcachedClient::from_environment() {
   // Never destroyed, because wrapped functions may be called after static objects are destroyed.
   static auto& all = *new detail::PerProcess<Clients>;
   Clients& clients = all.get();
-  const Settings settings{servers_from_environment(), tls_from_environment()};
+  const std::string servers = servers_from_environment();
+  const ClientOptions options = options_from_environment();
+  const Settings settings{servers, options.sasl_user, options.sasl_password, options.tls};
   const std::lock_guard lock(clients.mutex);
   for (const auto& [its_settings, client] : clients.by_settings) {
     if (its_settings == settings) return client;
   }
-  const MemcachedClient client(settings.first, {.tls = settings.second});
+  const MemcachedClient client(servers, options);
   return clients.by_settings.emplace_back(settings, client).second;
 }
 

@@ -20,9 +20,13 @@ namespace {
 
 enum class Switch { unset, on, off, unknown };
 
-std::string variable(const char* name) {
+std::string exact_variable(const char* name) {
   const char* const value = std::getenv(name);  // NOLINT(concurrency-mt-unsafe)
   return value != nullptr ? value : "";
+}
+
+std::string variable(const char* name) {
+  return std::string(detail::without_file_marks(exact_variable(name)));
 }
 
 Switch switch_in(const std::string& setting) {
@@ -63,6 +67,15 @@ std::optional<TlsOptions> tls_from_environment() {
         "one of them");
   }
   return tls;
+}
+
+ClientOptions options_from_environment() {
+  ClientOptions options;
+  options.sasl_user = variable("MEMCACHEDLOCK_SASL_USER");
+  options.sasl_password = exact_variable("MEMCACHEDLOCK_PASSWORD");
+  if (!options.sasl_user.empty()) options.protocol = Protocol::binary;
+  options.tls = tls_from_environment();
+  return options;
 }
 
 }  // namespace memcachedlock

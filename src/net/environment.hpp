@@ -1,4 +1,4 @@
-// The environment variables for notifications and TLS.
+// The environment variables for notifications, TLS and the login.
 #pragma once
 
 namespace memcachedlock::detail {

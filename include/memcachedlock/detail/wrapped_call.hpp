@@ -203,8 +203,9 @@ auto run_held(AnyLock& lock, const std::string& key, F& callable, Args&&... args
       [&] { release_or_raise(*held.release(), key); });
 }
 
-/// The client of a wrapped callable and of its copies. If none is given, it is made from the
-/// environment at the first call. Thread safe.
+/// The client of a wrapped callable and of its copies. If none is given, it is that of
+/// set_default_client(). Without that too, it is made from the environment at the first call.
+/// Thread safe.
 class ClientSource {
  public:
   explicit ClientSource(std::optional<MemcachedClient> client)
@@ -215,8 +216,10 @@ class ClientSource {
   ClientSource(const ClientSource&) = default;
   ClientSource& operator=(const ClientSource&) = default;
   ~ClientSource() = default;
-  [[nodiscard]] const MemcachedClient& get() const {
-    return source_->given ? *source_->given : source_->from_environment();
+  [[nodiscard]] MemcachedClient current() const {
+    if (source_->given) return *source_->given;
+    const auto chosen = default_client();
+    return chosen ? *chosen : source_->from_environment();
   }
 
  private:
@@ -274,14 +277,14 @@ struct RunHeld {
   template <class F, class... Args>
   decltype(auto) operator()(std::vector<std::string> keys, const std::stop_token& stop, F& callable,
                             Args&&... args) const {
-    LockSet locks(client.get(), std::move(keys), options, type_of<AnyLock>);
+    LockSet locks(client.current(), std::move(keys), options, type_of<AnyLock>);
     locks.lock(stop);
     return run_held(locks, name_of(locks.keys()), callable, std::forward<Args>(args)...);
   }
   template <class F, class... Args>
   decltype(auto) operator()(const std::string& key, const std::stop_token& stop, F& callable,
                             Args&&... args) const {
-    AnyLock lock(client.get(), key, options);
+    AnyLock lock(client.current(), key, options);
     lock.lock(stop);
     return run_held(lock, key, callable, std::forward<Args>(args)...);
   }
@@ -333,7 +336,7 @@ struct RunZLocked {
     if constexpr (!repeatable) mine.max_attempts = 1;
     using AnyLock = std::conditional_t<std::same_as<Keys, std::string>, ZLock<ConflictErrors...>,
                                        ZLockSet<ConflictErrors...>>;
-    AnyLock lock(client.get(), keys, std::move(mine));
+    AnyLock lock(client.current(), keys, std::move(mine));
     return lock.run(
         [&](const Lease& lease, bool last) -> decltype(auto) {
           if constexpr (only_reads) {
