@@ -24,7 +24,8 @@ namespace memcachedlock::testing {
 /// Thread safe. In a forked child, the members that change the server throw std::system_error.
 class MEMCACHEDLOCK_EXPORT Server {
  public:
-  /// Starts the server. It grants locks at once, without a pause or a restart guard.
+  /// Starts the server. It grants locks at once, without a pause or a restart guard. Its fencing
+  /// tokens are higher than those of servers that were used before.
   /// @throws std::system_error if the system can't make its directory, socket or thread.
   Server();
   /// Stops the server, and removes its socket. In a forked child it leaves the server alone.

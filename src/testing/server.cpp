@@ -7,6 +7,7 @@
 #include <optional>
 #include <system_error>
 #include <tuple>
+#include <utility>
 
 #include "../platform/process.hpp"
 #include "../waiting/lock_spec.hpp"
@@ -79,16 +80,20 @@ class Server::State {
                             "memcachedlock: a forked child can't control a testing::Server");
   }
 
+  /// Within a second, fencing tokens rise with the process id of memcached. The microsecond serves
+  /// as that id, so that they rise from test to test, also from one process to the next.
   void start() {
     running.reset();
-    const auto now = std::chrono::system_clock::now().time_since_epoch() / std::chrono::seconds(1);
-    if (++starts == 1) {
-      constexpr int beyond_the_pause = 60;
-      running.emplace(address, model::Startup{.time = now, .age = beyond_the_pause},
-                      backdate_server_item);
+    constexpr std::chrono::seconds second{1};
+    const auto now = std::chrono::system_clock::now().time_since_epoch();
+    model::Startup startup{.pid = 1 + static_cast<int>(now % second / std::chrono::microseconds(1)),
+                           .time = now / second};
+    if (std::exchange(has_started, true)) {
+      running.emplace(address, startup, [](model::Store&, const model::Done&) {});
     } else {
-      running.emplace(address, model::Startup{.pid = starts, .time = now},
-                      [](model::Store&, const model::Done&) {});
+      constexpr int beyond_the_pause = 60;
+      startup.age = beyond_the_pause;
+      running.emplace(address, startup, backdate_server_item);
     }
     running->resume();
   }
@@ -97,7 +102,7 @@ class Server::State {
   const std::string address = directory + "/socket";
   const unsigned generation = detail::process_generation();
   std::mutex mutex;
-  int starts = 0;  // guarded by the mutex, as is the next
+  bool has_started = false;  // guarded by the mutex, as is the next
   std::optional<model::SocketServer> running;
 };
 

@@ -118,5 +118,17 @@ TEST_F(TestingServer, OutlivesAChildAndLeavesNoFile) {
   EXPECT_FALSE(exists(socket.parent_path()));
 }
 
+TEST_F(TestingServer, GivesHigherTokensThanTheServersOfEarlierTests) {
+  mcl::FencingToken highest;
+  for (int test = 0; test < 50; ++test) {
+    mcl::testing::Server own;
+    if (test % 5 == 0) own.restart();
+    mcl::Lock lock(patient_client(own.address(), {.restart_window = 0s}), "key", lasting);
+    const std::lock_guard held(lock);
+    ASSERT_GT(lock.fencing_token(), highest) << test;
+    highest = lock.fencing_token();
+  }
+}
+
 }  // namespace
 }  // namespace testing_server_test
