@@ -210,6 +210,7 @@ set(misuses
     "number:durations, not numbers" "number_with_client:durations, not numbers"
     "fine_duration:whole milliseconds"
     "other_options:the options of another lock" "zlock_options:the options of another lock"
+    "worker:the function of a LockedWorker must take"
     "conflict:name the exceptions that mean a conflict"
     "future:take the lock inside it" "awaitable:take the lock inside it"
     "coroutine:take the lock inside it" "zlock_body:take the lock inside it"

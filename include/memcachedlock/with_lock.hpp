@@ -105,14 +105,22 @@ namespace detail {
 
 template <class Runner, class KeyFn, class F>
 auto locked(Runner runner, KeyFn&& key_fn, F&& callable) {
-  static_assert(CallableThing<KeyFn>,
-                "memcachedlock: the key function is not callable: give a function, a lambda or a "
-                "member pointer that returns the key");
+  static_assert(
+      CallableThing<KeyFn>,
+      "memcachedlock: the key function is not callable: give a text, or a function, a lambda or a "
+      "member pointer that returns the key");
   static_assert(CallableThing<F>,
                 "memcachedlock: what is to be wrapped is not callable: give a function, a function "
                 "object or a member pointer");
   return Locked<Runner, std::decay_t<KeyFn>, std::decay_t<F>>(
       std::move(runner), std::forward<KeyFn>(key_fn), std::forward<F>(callable));
+}
+
+template <class Runner, FixedKey KeyFn, class F>
+auto locked(Runner runner, KeyFn&& key, F&& callable) {
+  auto own = detail::to_key(std::forward<KeyFn>(key));
+  return detail::locked(std::move(runner), Always<decltype(own)>{std::move(own)},
+                        std::forward<F>(callable));
 }
 
 }  // namespace detail
@@ -133,6 +141,7 @@ auto locked(Runner runner, KeyFn&& key_fn, F&& callable) {
 /// the errors below.
 /// @param key_fn Returns the key for the arguments of a call. To run the call without a lock, it
 ///   returns std::nullopt or throws DontLock. To lock several keys, it returns a range of them.
+///   If all calls have the same key, give that key in place of a function. It is copied.
 /// @param callable The function to wrap.
 /// @param timeout LockOptions::timeout: length of the lease.
 /// @param interval LockOptions::interval.

@@ -118,7 +118,7 @@ class MEMCACHEDLOCK_EXPORT LockedWorker {
   /// @throws InvalidKey if `key` is empty.
   /// @throws InvalidOption if an option is out of its range, or the function is empty.
   /// @throws std::system_error if the system can't start a thread.
-  template <detail::WorkerFunction F>
+  template <class F>
   LockedWorker(const MemcachedClient& client, std::string_view key, F function,
                WorkerOptions options = {})
       : LockedWorker(client, key, options, as_function(std::move(function))) {}
@@ -126,7 +126,7 @@ class MEMCACHEDLOCK_EXPORT LockedWorker {
   template <class F>
   LockedWorker(const MemcachedClient&, std::nullptr_t, F, WorkerOptions = {}) = delete;
   /// Deleted, because two literals in braces are no key.
-  template <detail::WorkerFunction F>
+  template <class F>
   LockedWorker(const MemcachedClient&, detail::TwoLiterals, F, WorkerOptions = {}) = delete;
   /// Asks the function to stop, waits until it has returned, and releases the lock.
   ~LockedWorker();
@@ -157,35 +157,35 @@ class MEMCACHEDLOCK_EXPORT LockedWorker {
                Function function);
 
   template <class F>
-  static void check_result() {
-    static_assert(
-        !detail::NotDoneYet<F>,
-        "memcachedlock: the function returns a coroutine, an awaitable or a future, whose "
-        "work would not be done when it returns");
-  }
-  template <class F>
   static Function as_function(F function) {
+    static_assert(
+        detail::WorkerFunction<F>,
+        "memcachedlock: the function of a LockedWorker must take a std::stop_token, a const "
+        "Lease&, or both: (const Lease&, std::stop_token)");
     if constexpr (std::is_pointer_v<F>) {
       if (function == nullptr) return {};
     } else if constexpr (requires { function.operator bool(); }) {
       if (!function) return {};
     }
-    if constexpr (std::invocable<F&, const Lease&, std::stop_token>) {
-      check_result<std::invoke_result_t<F&, const Lease&, std::stop_token>>();
-      return [f = std::move(function)](const Lease& lease, std::stop_token stop) mutable {
-        (void)f(lease, std::move(stop));
-      };
-    } else if constexpr (std::invocable<F&, std::stop_token>) {
-      check_result<std::invoke_result_t<F&, std::stop_token>>();
-      return [f = std::move(function)](const Lease&, std::stop_token stop) mutable {
-        (void)f(std::move(stop));
-      };
-    } else {
-      check_result<std::invoke_result_t<F&, const Lease&>>();
-      return [f = std::move(function)](const Lease& lease, const std::stop_token&) mutable {
-        (void)f(lease);
-      };
-    }
+    // Behind a pointer, because std::function takes nothing that can only be moved.
+    return [f = std::make_shared<F>(std::move(function))]([[maybe_unused]] const Lease& lease,
+                                                          [[maybe_unused]] std::stop_token stop) {
+      if constexpr (std::invocable<F&, const Lease&, std::stop_token>) {
+        call(*f, lease, std::move(stop));
+      } else if constexpr (std::invocable<F&, std::stop_token>) {
+        call(*f, std::move(stop));
+      } else if constexpr (std::invocable<F&, const Lease&>) {
+        call(*f, lease);
+      }
+    };
+  }
+  template <class F, class... Args>
+  static void call(F& function, Args&&... args) {
+    static_assert(
+        !detail::NotDoneYet<std::invoke_result_t<F&, Args...>>,
+        "memcachedlock: the function returns a coroutine, an awaitable or a future, whose "
+        "work would not be done when it returns");
+    (void)function(std::forward<Args>(args)...);
   }
 
   const std::shared_ptr<State> state_;

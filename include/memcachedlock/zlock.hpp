@@ -98,11 +98,13 @@ class ZLock : public BasicLock {
       -> std::invoke_result_t<Body&, const Lease&, bool> {
     return detail::ZLockRun<ZLock, ConflictErrors...>(*this, *options_, stop)(body);
   }
-  /// The same for a `body` without parameters.
+  /// The same for a `body` that takes only the lease, or nothing, as with_zlock() allows.
   template <class Body>
-  requires detail::TakesNothing<Body&>
+  requires detail::TakesAtMostALease<Body&>
   decltype(auto) run(Body&& body, const std::stop_token& stop = {}) {
-    return run([&](const Lease&, bool) -> decltype(auto) { return body(); }, stop);
+    return run(
+        [&](const Lease& lease, bool) -> decltype(auto) { return detail::call(body, lease); },
+        stop);
   }
 
  private:

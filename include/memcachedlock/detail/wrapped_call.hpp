@@ -21,6 +21,7 @@
 
 #include "memcachedlock/client.hpp"
 #include "memcachedlock/detail/awaitable.hpp"
+#include "memcachedlock/detail/call.hpp"
 #include "memcachedlock/detail/call_then.hpp"
 #include "memcachedlock/dont_lock.hpp"
 #include "memcachedlock/error.hpp"
@@ -75,34 +76,6 @@ concept CallableThing =
     std::is_function_v<std::remove_pointer_t<std::remove_cvref_t<F>>> ||
     std::is_member_pointer_v<std::remove_cvref_t<F>>;
 
-// A callable that can be called without a Lease, as a generic one can, is not given one.
-template <class F, class... Args>
-concept TakesArguments = std::invocable<F, Args...>;
-template <class F, class... Args>
-concept TakesLease = !TakesArguments<F, Args...> && std::invocable<F, const Lease&, Args...>;
-template <class F, class... Args>
-concept Wrappable = TakesArguments<F, Args...> || TakesLease<F, Args...>;
-template <class F, class... Args>
-concept CallableOnlyWhenMutable = Wrappable<F&, Args...> && !Wrappable<const F&, Args...>;
-template <class F, class... Args>
-concept NotCallable = !Wrappable<F&, Args...> && !Wrappable<const F&, Args...>;
-
-template <class F, class... Args>
-struct ResultOf : std::invoke_result<F, Args...> {};
-template <class F, class... Args>
-requires TakesLease<F, Args...>
-struct ResultOf<F, Args...> : std::invoke_result<F, const Lease&, Args...> {
-};
-
-template <class F, class... Args>
-decltype(auto) call(F& callable, const Lease& lease, Args&&... args) {
-  if constexpr (TakesArguments<F&, Args...>) {
-    return std::invoke(callable, std::forward<Args>(args)...);
-  } else {
-    return std::invoke(callable, lease, std::forward<Args>(args)...);
-  }
-}
-
 template <Text T>
 std::string to_key(T&& text) {
   if constexpr (std::is_pointer_v<std::remove_cvref_t<T>>) {
@@ -120,6 +93,20 @@ std::vector<std::string> to_key(T&& texts) {
   for (auto&& text : texts) keys.push_back(to_key(std::forward<decltype(text)>(text)));
   return keys;
 }
+
+/// A key, or a range of keys, in place of a key function.
+template <class T>
+concept FixedKey = (Text<T> || Texts<T>)&&!std::is_null_pointer_v<std::remove_cvref_t<T>> &&
+                   !requires {
+  &std::remove_cvref_t<T>::operator();
+};
+
+/// The key function for a FixedKey.
+template <class Keys>
+struct Always {
+  Keys keys;
+  const Keys& operator()(const auto&... /*args*/) const { return keys; }
+};
 
 /// The key of a call, or its keys; nothing if it is to run without a lock.
 template <class KeyFn, class... Args>

@@ -11,6 +11,7 @@
 
 #include "memcachedlock/any_of.hpp"
 #include "memcachedlock/detail/awaitable.hpp"
+#include "memcachedlock/detail/call.hpp"
 #include "memcachedlock/detail/call_then.hpp"
 #include "memcachedlock/detail/conflict.hpp"
 #include "memcachedlock/detail/last_attempt.hpp"
@@ -22,7 +23,7 @@
 namespace memcachedlock::detail {
 
 template <class Body>
-concept TakesNothing = !std::is_invocable_v<Body, const Lease&, bool> && std::is_invocable_v<Body>;
+concept TakesAtMostALease = !std::is_invocable_v<Body, const Lease&, bool> && Wrappable<Body>;
 
 /// Runs a callable under a ZLock, or under a class that has its members and befriends this one.
 template <class AnyLock, class... ConflictErrors>
