@@ -17,10 +17,32 @@ namespace {
 constexpr std::uint16_t default_port = 11211;
 constexpr std::size_t longest_list = 65'536;  // far more than the longest list of a client needs
 
+/// Where the host of an entry begins.
+std::size_t behind_scheme(std::string_view entry) {
+  const auto mark = entry.find_first_of(":=?");
+  return mark != entry.npos && entry.substr(mark).starts_with("://") ? mark + 3 : 0;
+}
+
+/// The entry for an error. What follows the host may be a password, as in `host:1?password=x` and
+/// `user:x`. So it is shown only if it could be a mistyped port.
+std::string shown_entry(std::string_view entry) {
+  constexpr std::size_t longest_port = 5;
+  const auto host = behind_scheme(entry);
+  const auto bracket = entry.substr(host).starts_with('[') ? entry.find(']') : entry.npos;
+  const auto end = entry.find_first_of(":=?#", bracket != entry.npos ? bracket : host);
+  if (end == entry.npos) return detail::shown_setting(entry);
+  const std::string_view rest = entry.substr(end + 1);
+  const auto is_no_digit = [](char c) { return c < '0' || c > '9'; };
+  if (entry[end] == ':' && rest.size() <= longest_port &&
+      std::ranges::count_if(rest, is_no_digit) <= 1)
+    return detail::shown_setting(entry);
+  return detail::shown_setting(entry.substr(0, end + 1)) + "...";
+}
+
 [[noreturn]] void reject(std::string_view entry, std::string_view why) {
   throw InvalidServers(
       fmt::format("server entry \"{}\": {}; expected host, host:port, [ipv6]:port or /path/to.sock",
-                  detail::excerpt(entry), why));
+                  shown_entry(entry), why));
 }
 
 /// The bare parts of the text between any of the separators.
@@ -72,9 +94,13 @@ void reject_login(const std::vector<std::string_view>& entries) {
   };
   if (std::none_of(entries.begin(), entries.end(), has_login)) return;
   const std::string_view last = *std::find_if(entries.rbegin(), entries.rend(), has_at);
+  const std::string_view login = last.substr(0, last.rfind('@'));
+  // In `password=a@b` and `host:1:user:a@b`, the password goes on behind the '@'.
+  const bool host_follows = login.find('=') == login.npos &&
+                            std::ranges::count(login.substr(behind_scheme(login)), ':') <= 1;
   throw InvalidServers(fmt::format(
       "server entry \"...{}\": an address has no login; give it by ClientOptions::sasl_user",
-      detail::excerpt(last.substr(last.rfind('@')))));
+      host_follows ? shown_entry(last.substr(login.size())) : ""));
 }
 
 /// Whether the list begins with a bracket that holds no IPv6 address, but texts or several entries.
@@ -86,10 +112,7 @@ bool is_array(std::string_view list) {
 
 std::uint16_t parse_port(std::string_view entry, std::string_view text) {
   const auto port = detail::number_in<std::uint16_t>(text.substr(0, text.find_first_of(":=?/")));
-  if (!port || *port == 0) {
-    reject(entry,
-           fmt::format("the port \"{}\" is not a number from 1 to 65535", detail::excerpt(text)));
-  }
+  if (!port || *port == 0) reject(entry, "the port is not a number from 1 to 65535");
   if (text.find_first_not_of("0123456789") != std::string_view::npos) {
     reject(entry, "a weight or an option follows the port, but servers have none");
   }
@@ -173,6 +196,7 @@ std::vector<ServerAddress> parse_servers(std::string_view list) {
                                      list.size(), longest_list));
   }
   list = detail::bare(list);
+  if (list.find("-----BEGIN ") != list.npos) reject("...", "a key or a certificate");
   if (is_array(list)) {
     throw InvalidServers("the server list is a JSON or YAML array; leave out its brackets");
   }

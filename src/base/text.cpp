@@ -78,6 +78,20 @@ std::string excerpt(std::string_view text) {
   return result;
 }
 
+bool may_be_private_key(std::string_view text) {
+  constexpr int shortest_line = 60;  // of Base64
+  int run = 0;
+  for (const char c : lower_case(text)) {
+    run = (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9') || c == '+' || c == '/' ? run + 1 : 0;
+    if (run == shortest_line) return true;
+  }
+  return text.find("-----BEGIN") != std::string_view::npos;
+}
+
+std::string shown_setting(std::string_view text) {
+  return may_be_private_key(text) ? "..." : excerpt(text);
+}
+
 std::string to_word(std::string_view text, std::size_t most) {
   const auto plain = [](char c) { return c > ' ' && c <= '~' && c != '^'; };
   if (text.size() <= most && !is_digest(text) && std::all_of(text.begin(), text.end(), plain)) {

@@ -25,6 +25,11 @@ std::string lower_case(std::string_view text);
 /// The beginning of `text` for messages, up to 80 bytes, without half a character at its end.
 std::string excerpt(std::string_view text);
 
+/// Whether the text may be a private key, in PEM format or in Base64, where a setting should be.
+bool may_be_private_key(std::string_view text);
+/// The excerpt() of a setting, or "..." if it may_be_private_key().
+std::string shown_setting(std::string_view text);
+
 /// The text itself if it is printable ASCII without spaces and '^', no longer than `most`, and not
 /// 64 digits 0-9a-f. Otherwise its SHA-256 in hex. Different texts give different words.
 std::string to_word(std::string_view text, std::size_t most);

@@ -383,25 +383,38 @@ void CommandLine::parse(std::vector<std::string> arguments) {
   }
 }
 
+/// Returns the words up to the first option, without its value. The rest may be a secret, as in
+/// `--password x`, `-px`, or the text of a key that the shell has split.
+std::string up_to_first_option(const std::vector<std::string>& words) {
+  std::vector<std::string> shown;
+  for (const std::string& word : words) {
+    const bool is_short = word.starts_with('-') && !word.starts_with("--");
+    shown.push_back(word.substr(0, is_short ? 2 : word.find_first_of("=\n")));
+    if (word.starts_with('-') || word.ends_with("--")) break;
+  }
+  return fmt::format("{}", fmt::join(shown, " "));
+}
+
 /// Explains a parse error: what is wrong, and what to write instead.
 std::string explain(const CommandLine& line, const CLI::ParseError& error,
                     const std::vector<std::string>& arguments) {
   constexpr const char* dash = "; a key that begins with - is given as --key=-NAME";
   const auto is_option = [](const std::string& word) { return word.starts_with('-'); };
   if (dynamic_cast<const CLI::ArgumentMismatch*>(&error) != nullptr) return error.what();
+  const std::vector<std::string> extra = line.app.remaining(/*recurse=*/true);
   if (line.app.get_subcommands().empty()) {
     const std::string word = subcommand(line.app, arguments.begin(), arguments.end());
     constexpr const char* all = "run, inspect, list, top, break, doctor, servers";
-    if (word.empty()) return fmt::format("a command is missing: {}", all);
+    const bool may_be_value = !extra.empty() && is_option(extra.front());
+    if (word.empty() || may_be_value) return fmt::format("a command is missing: {}", all);
     return fmt::format("unknown command \"{}\"; the commands are: {}", word, all);
   }
   if (dynamic_cast<const CLI::ExtrasError*>(&error) != nullptr) {
-    const std::vector<std::string> extra = line.app.remaining(/*recurse=*/true);
     const bool any_option = std::any_of(extra.begin(), extra.end(), is_option);
     const bool has_command = !line.run.command.empty();
     const char* const of_run =
         has_command && any_option ? "; run has no such option" : "; put the command after --";
-    return fmt::format("unexpected arguments: {}{}", fmt::join(extra, " "),
+    return fmt::format("unexpected arguments: {}{}", up_to_first_option(extra),
                        line.app.got_subcommand("run") ? of_run
                        : any_option                   ? dash
                                                       : "");

@@ -47,8 +47,8 @@ std::optional<TlsOptions> tls_from_environment() {
   const std::string setting = variable("MEMCACHEDLOCK_TLS");
   const Switch wish = switch_in(setting);
   if (wish == Switch::unknown) {
-    throw InvalidOption(
-        fmt::format("MEMCACHEDLOCK_TLS is \"{}\"; it must be on or off", detail::excerpt(setting)));
+    throw InvalidOption(fmt::format("MEMCACHEDLOCK_TLS is \"{}\"; it must be on or off",
+                                    detail::shown_setting(setting)));
   }
   if (wish == Switch::off && tls == TlsOptions{}) return std::nullopt;
   if (wish == Switch::unset && tls == TlsOptions{}) {
@@ -96,7 +96,7 @@ bool notifications_are_off() {
     log_to_standard_error(
         fmt::format("memcachedlock: MEMCACHEDLOCK_NOTIFY is \"{}\", neither on nor off; "
                     "notifications are off\n",
-                    excerpt(setting)));
+                    shown_setting(setting)));
   }
   return true;
 }

@@ -107,6 +107,19 @@ std::shared_ptr<SSL_CTX> context_of(const TlsOptions& tls, IfUnusable choice) {
   return known.context;
 }
 
+/// Makes the path absolute. Throws InvalidOption for a text that later errors must not show.
+void check_path(std::string& file, std::string_view option) {
+  std::error_code error;
+  if (may_be_private_key(file) && !std::filesystem::exists(file, error)) {
+    throw InvalidOption(
+        fmt::format("{} names no file, and is not shown because it may be a secret; give the path "
+                    "of a file, and not its content",
+                    option));
+  }
+  const std::filesystem::path whole = std::filesystem::absolute(file, error);
+  if (!error && !file.empty()) file = whole.string();
+}
+
 }  // namespace
 
 InOpenSsl::InOpenSsl() noexcept {
@@ -130,11 +143,9 @@ std::shared_ptr<SSL_CTX> tls_context(const TlsOptions& tls, const InOpenSsl& /*i
 }
 
 TlsOptions checked_tls(TlsOptions tls) {
-  for (std::string* const file : {&tls.ca_file, &tls.certificate_file, &tls.key_file}) {
-    std::error_code error;
-    const std::filesystem::path whole = std::filesystem::absolute(*file, error);
-    if (!error && !file->empty()) *file = whole.string();
-  }
+  check_path(tls.ca_file, "TlsOptions::ca_file");
+  check_path(tls.certificate_file, "TlsOptions::certificate_file");
+  check_path(tls.key_file, "TlsOptions::key_file");
   if (tls.certificate_file.empty() && !tls.key_file.empty()) {
     throw InvalidOption("TlsOptions::key_file needs TlsOptions::certificate_file");
   }
@@ -147,7 +158,7 @@ TlsOptions checked_tls(TlsOptions tls) {
   if (tls.server_name.size() > longest_host || tls.server_name.starts_with('.')) {
     throw InvalidOption(
         fmt::format("TlsOptions::server_name is \"{}\"; it must be a host name or an address",
-                    excerpt(tls.server_name)));
+                    shown_setting(tls.server_name)));
   }
   try {
     if (const InOpenSsl in_openssl; in_openssl.is_usable()) (void)context_of(tls, IfUnusable::fail);

@@ -10,6 +10,7 @@
 #include <new>
 
 #include "../base/failure.hpp"
+#include "../base/text.hpp"
 #include "memcachedlock/detail/visible.hpp"
 #include "tls_context.hpp"
 
@@ -29,7 +30,7 @@ std::string certificate_advice(long verdict, const std::string& name) {
       return fmt::format(
           "it is not for the name \"{}\"; list the server by a name that its "
           "certificate has, or give that as TlsOptions::server_name",
-          visible(name));
+          shown_setting(name));
     case X509_V_ERR_CERT_HAS_EXPIRED:
     case X509_V_ERR_CERT_NOT_YET_VALID:
       return "renew it, or correct the clock of this host";
@@ -103,7 +104,7 @@ TlsSession::TlsSession(const TlsOptions& tls) : name_(tls.server_name) {
     throw Failure(
         Failure::Kind::tls,
         fmt::format("can't be verified by the name \"{}\": give another as TlsOptions::server_name",
-                    visible(name_)));
+                    shown_setting(name_)));
   }
 }
 

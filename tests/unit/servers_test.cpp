@@ -161,4 +161,24 @@ TEST(Servers, TheOrderOfTheListChangesNoRoute) {
   EXPECT_EQ(used.size(), 4U);
 }
 
+TEST(Servers, APasswordIsShownInNoMessageHoweverItIsWritten) {
+  std::mt19937 random(1);
+  const std::string_view marks = ":=?#@>/&![]";
+  const std::vector<std::pair<std::string, std::string>> forms{
+      {"me:", "@h:1"},         {"tcp://me:", "@h"},   {"h:1:me:", ""},
+      {"[::1]:1:me:", ""},     {"h:1,password=", ""}, {"memcached://h?password=", "&user=me"},
+      {"me@h:1?password=", ""}};
+  for (int round = 0; round < 2'000; ++round) {
+    const auto& [before, behind] = forms[random() % forms.size()];
+    std::string list = before + "ZZ";
+    for (auto left = random() % 4; left > 0; --left)
+      (list += marks[random() % marks.size()]) += "ZZ";
+    list += behind;
+    const std::string message =
+        message_of<mcl::InvalidServers>([&] { (void)mcl::MemcachedClient(list); });
+    ASSERT_NE(message.find("server entry"), std::string::npos) << list << ": " << message;
+    ASSERT_EQ(message.find("ZZ"), std::string::npos) << list << ": " << message;
+  }
+}
+
 }  // namespace
