@@ -5,6 +5,7 @@
 
 #include <chrono>
 #include <cstdint>
+#include <map>
 #include <optional>
 #include <string>
 
@@ -68,6 +69,9 @@ struct Diagnosis {
   /// may be a few seconds too low. No value before the first use, and if a move added the server.
   std::optional<std::chrono::seconds> guard_age;
   std::chrono::milliseconds longest_lease{0};  ///< Longest lease that clients have used.
+  /// When the certificates of the authorities end, by their subjects. It has those in the chains of
+  /// the server's certificate and of the client's, as far as the client knows them.
+  std::map<std::string, std::chrono::sys_seconds> authority_ends = {};
 
   /// Why the server can't be used for locks, and what to do about it. Empty if it can be used.
   /// If there is a problem, the other members may be unset.

@@ -142,6 +142,7 @@ Diagnosis diagnose(const MemcachedClient& client, const ServerAddress& address, 
           detail::RawSocket(address, tls, client.options().connect_timeout).certificate_ends();
       result.certificate_end = ends.server;
       result.client_certificate_end = ends.client;
+      result.authority_ends = ends.authorities;
     }
   } catch (const Error& error) {
     result.trouble = error.what();

@@ -21,7 +21,9 @@ int list(const CommonOptions& common, const ListOptions& options);
 /// Frees a lock. Asks on the terminal first, unless `yes` is set.
 int break_lock(const CommonOptions& common, const std::string& key, bool yes);
 
-int doctor(const CommonOptions& common);
+/// With `fails_on_expiry`, a certificate that ends soon changes the exit status as other warnings
+/// do.
+int doctor(const CommonOptions& common, bool fails_on_expiry);
 
 int show_servers(const CommonOptions& common);
 

@@ -183,6 +183,22 @@ std::string certificates(const Diagnosis& found) {
                      own ? ", and this client's on " + date_of(*own) : "");
 }
 
+/// Returns a warning for each certificate that ends within two weeks.
+std::vector<Finding> expiring_certificates(const Diagnosis& found) {
+  const auto soon = std::chrono::floor<std::chrono::seconds>(std::chrono::system_clock::now()) +
+                    std::chrono::weeks(2);
+  std::vector<Finding> all;
+  const auto judge = [&](std::string_view whose, std::optional<std::chrono::sys_seconds> end) {
+    if (!end || *end > soon) return;
+    all.push_back({Severity::warning, fmt::format("the certificate of {} expires on {}: renew it",
+                                                  whose, date_of(*end))});
+  };
+  judge("the server", found.certificate_end);
+  judge("this client", found.client_certificate_end);
+  for (const auto& [subject, end] : found.authority_ends) judge("the authority " + subject, end);
+  return all;
+}
+
 /// Returns a line about the restart guard; nothing without one. The guard is no finding, because a
 /// new server has one too, and the exit status must call that server fit.
 std::string guard_line(const Diagnosis& found) {
@@ -257,9 +273,22 @@ nlohmann::json json_of(const ServerAddress& server, const Diagnosis& found,
   return result;
 }
 
+/// Returns one line about a server that is fit, and else all that is known of it.
+std::string summary(const ServerAddress& server, const Diagnosis& found, bool is_fit, bool colour) {
+  const std::string name = coloured(server.to_string(), Colour::bold, colour);
+  if (!found.problem().empty()) return name + '\n';
+  const std::string notes = certificates(found) + guard_line(found);
+  if (!is_fit) return name + '\n' + facts(found) + notes;
+  const bool is_moving = found.list.find(" > ") != std::string::npos;
+  return fmt::format("{}  {}: memcached {}, round trip {}, up {}{}\n{}", name,
+                     coloured("fit for locks", Colour::green, colour), printable(found.version),
+                     shown(found.round_trip_p50), shown(found.uptime),
+                     is_moving ? ", moving from " + printable(found.list) : "", notes);
+}
+
 }  // namespace
 
-int doctor(const CommonOptions& common) {
+int doctor(const CommonOptions& common, bool fails_on_expiry) {
   const MemcachedClient client = common.connect();
   Severity overall = Severity::ok;
   nlohmann::json all = nlohmann::json::array();
@@ -273,21 +302,14 @@ int doctor(const CommonOptions& common) {
       if (auto way = advice_without(server, client.servers())) findings.push_back(*std::move(way));
     }
     if (is_local(server)) findings.insert(findings.end(), of_list.begin(), of_list.end());
-    overall = std::max(overall, worst(findings));
+    // Certificates that are renewed every few days always end soon, and their server is fit.
+    const auto expiring = expiring_certificates(found);
+    const bool is_fit = findings.empty() && (expiring.empty() || !fails_on_expiry);
+    findings.insert(findings.end(), expiring.begin(), expiring.end());
+    if (!is_fit) overall = std::max(overall, worst(findings));
     all.push_back(json_of(server, found, findings));
     if (common.json) continue;
-    const std::string name = coloured(server.to_string(), Colour::bold, common.colour);
-    if (findings.empty()) {
-      const bool is_moving = found.list.find(" > ") != std::string::npos;
-      print(fmt::format("{}  {}: memcached {}, round trip {}, up {}{}\n", name,
-                        coloured("fit for locks", Colour::green, common.colour),
-                        printable(found.version), shown(found.round_trip_p50), shown(found.uptime),
-                        is_moving ? ", moving from " + printable(found.list) : ""));
-      print(certificates(found) + guard_line(found));
-      continue;
-    }
-    print(fmt::format("{}\n", name));
-    if (found.problem().empty()) print(facts(found) + certificates(found) + guard_line(found));
+    print(summary(server, found, is_fit, common.colour));
     for (const Finding& finding : findings) {
       const bool error = finding.severity == Severity::error;
       print(fmt::format("  {} {}\n",
@@ -295,7 +317,7 @@ int doctor(const CommonOptions& common) {
                                  error ? Colour::red : Colour::yellow, common.colour),
                         finding.text));
     }
-    // Diagnosis has the cause only as a text. These words are from net/probe.cpp.
+    // Diagnosis has the cause only as a text. These words are from net/descriptor.cpp.
     const bool is_absent = found.problem().find("nothing listens there") != std::string::npos;
     if (is_absent && is_local(server)) print(fmt::format("  {}\n", way_to_start(server)));
   }

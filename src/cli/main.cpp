@@ -64,6 +64,7 @@ struct CommandLine {
   std::vector<std::string> also;
   std::string shell;
   bool yes = false;
+  bool fails_on_expiry = false;
   std::function<int()> action;
 };
 
@@ -316,7 +317,10 @@ void CommandLine::add_others() {
                            [this] { return cli::break_lock(common, key, yes); });
   add_key(*breaking, "name of the lock");
   breaking->add_flag("--yes,-y", yes, "do not ask");
-  add("doctor", "Check whether the servers are fit for locks", [this] { return doctor(common); });
+  add("doctor", "Check whether the servers are fit for locks",
+      [this] { return doctor(common, fails_on_expiry); })
+      ->add_flag("--fail-on-expiry", fails_on_expiry,
+                 "exit with 1 if a certificate ends within two weeks");
 }
 
 void CommandLine::add_servers() {

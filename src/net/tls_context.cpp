@@ -65,6 +65,8 @@ std::shared_ptr<SSL_CTX> read_context(const TlsOptions& tls) {
     SSL_CTX_set_min_proto_version(context, TLS1_2_VERSION);
   SSL_CTX_set_options(context, SSL_OP_NO_RENEGOTIATION);
   SSL_CTX_set_verify(context, SSL_VERIFY_PEER, nullptr);
+  // An authority need not be a root.
+  X509_VERIFY_PARAM_set_flags(SSL_CTX_get0_param(context), X509_V_FLAG_PARTIAL_CHAIN);
   check(tls.ca_file.empty() ? SSL_CTX_set_default_verify_paths(context)
                             : SSL_CTX_load_verify_locations(context, tls.ca_file.c_str(), nullptr),
         tls.ca_file, "the certificates of authorities");

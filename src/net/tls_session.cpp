@@ -5,6 +5,7 @@
 #include <openssl/ssl.h>
 #include <openssl/x509v3.h>
 
+#include <algorithm>
 #include <array>
 #include <ctime>
 #include <new>
@@ -78,6 +79,23 @@ std::optional<std::chrono::sys_seconds> end_of_certificate(const X509* certifica
   using namespace std::chrono;
   const sys_days date = year(end.tm_year + 1900) / (end.tm_mon + 1) / end.tm_mday;
   return date + hours(end.tm_hour) + minutes(end.tm_min) + seconds(end.tm_sec);
+}
+
+std::string subject_of(const X509* certificate) {
+  std::array<char, 200> text{};
+  X509_NAME_oneline(X509_get_subject_name(certificate), text.data(), text.size());
+  return visible(text.data());
+}
+
+/// Adds the certificates of a chain from the index `first` on.
+void add_authorities(const STACK_OF(X509) * chain, int first, CertificateEnds& ends) {
+  for (int at = first; at < sk_X509_num(chain); ++at) {
+    const X509* const one = sk_X509_value(chain, at);
+    const auto end = end_of_certificate(one);
+    if (!end) continue;
+    auto& known = ends.authorities.try_emplace(subject_of(one), *end).first->second;
+    known = std::min(known, *end);
+  }
 }
 
 }  // namespace
@@ -160,8 +178,17 @@ std::string TlsSession::take_output() {
 CertificateEnds TlsSession::certificate_ends() const {
   const UsingOpenSsl in_openssl;
   const auto* const chain = SSL_get0_verified_chain(ssl_.get());
-  return {end_of_certificate(chain != nullptr ? sk_X509_value(chain, 0) : nullptr),
-          end_of_certificate(SSL_get_certificate(ssl_.get()))};
+  CertificateEnds ends{end_of_certificate(sk_X509_value(chain, 0)),
+                       end_of_certificate(SSL_get_certificate(ssl_.get())),
+                       {}};
+  add_authorities(chain, 1, ends);
+  // The client's chain may go on in the file of the authorities.
+  SSL_build_cert_chain(ssl_.get(),
+                       SSL_BUILD_CHAIN_FLAG_UNTRUSTED | SSL_BUILD_CHAIN_FLAG_IGNORE_ERROR);
+  STACK_OF(X509)* own = nullptr;
+  SSL_get0_chain_certs(ssl_.get(), &own);
+  add_authorities(own, 0, ends);
+  return ends;
 }
 
 std::optional<TlsOptions> tls_for(const ServerAddress& server, const ClientOptions& options) {

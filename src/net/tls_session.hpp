@@ -2,6 +2,7 @@
 #pragma once
 
 #include <chrono>
+#include <map>
 #include <memory>
 #include <optional>
 #include <string>
@@ -18,6 +19,7 @@ namespace memcachedlock::detail {
 struct CertificateEnds {
   std::optional<std::chrono::sys_seconds> server;
   std::optional<std::chrono::sys_seconds> client;
+  std::map<std::string, std::chrono::sys_seconds> authorities;  ///< of both, by subject
 };
 
 /// Used by one thread at a time. All members throw Failure.

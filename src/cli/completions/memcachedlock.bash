@@ -95,6 +95,7 @@ _memcachedlock() {
         list) choices="--names --within $common" ;;
         top) choices="--interval --count $common" ;;
         break) choices="--yes --key $common" ;;
+        doctor) choices="--fail-on-expiry $common" ;;
         servers) choices="show move --to --wait --gone --begin --finish --yes $common" ;;
         *) choices=$common ;;
       esac

@@ -99,3 +99,4 @@ complete -c memcachedlock -n $servers -l gone -x -d 'A server that has failed fo
 complete -c memcachedlock -n $servers -l begin -d 'Only make both lists known'
 complete -c memcachedlock -n $servers -l finish -d 'Do the rest after --begin'
 complete -c memcachedlock -n $servers -s y -l yes -d 'Do not ask'
+complete -c memcachedlock -n '__fish_seen_subcommand_from doctor' -l fail-on-expiry -d 'Exit with 1 if a certificate ends soon'
