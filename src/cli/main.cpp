@@ -212,6 +212,15 @@ void CommandLine::add_run() {
   add_mode(command);
   add_lease(command);
   add_loss(command);
+  command
+      .add_option_function<std::string>(
+          "--kill-mode",
+          [this](const std::string& mode) {
+            if (mode == "mixed") run.kill_mode = KillMode::mixed;
+          },
+          "mixed passes signals on to the command alone, and not to its processes (control-group)")
+      ->check(CLI::IsMember({"control-group", "mixed"}))
+      ->type_name("MODE");
   command.add_flag("--no-fork,-F", run.in_place,
                    "replace this process by the command; another process keeps the lock");
   command.add_flag("--verbose", run.verbose, "print how long it took to acquire the lock");

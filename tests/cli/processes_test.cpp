@@ -109,6 +109,28 @@ TEST_P(Started, AKilledRunTakesTheWorkerAlong) {
   EXPECT_FALSE(is_running(worker()));
 }
 
+TEST_F(StartScript, InMixedModeOnlyTheEndOfTheCommandSignalsItsWorker) {
+  Program program(job("trap 'echo reloads' HUP; trap 'echo drains' TERM; trap 'exit 0' USR1;",
+                      {"--kill-mode", "mixed"}, " & until wait; do :; done"));
+  ASSERT_TRUE(program.says("up"));
+  program.signal(SIGHUP);
+  ASSERT_TRUE(program.says("reloads"));
+  program.signal(SIGTERM);
+  ASSERT_TRUE(program.says("drains"));
+  EXPECT_FALSE(is_asked());
+  program.signal(SIGUSR1);  // it would kill the worker
+  expect_lock_until_the_end(program, 0);
+}
+
+TEST_F(StartScript, InMixedModeALostLockEndsTheWorker) {
+  Program program(job("trap : TERM;", {"--kill-mode", "mixed", "--lease", "3s", "--grace", "1h"}));
+  ASSERT_TRUE(program.says("up"));
+  EXPECT_EQ(run({"break", "job", "--yes"}).status, 0);
+  ASSERT_TRUE(eventually([&] { return is_asked(); }));
+  std::ofstream(file("end")).put('\n');
+  EXPECT_EQ(program.wait().status, 75);
+}
+
 TEST_F(StartScript, TheLockOutlastsAShellThatExitsOnASignal) {
   Program program(job("trap 'exit 0' TERM;", {}, " & wait"));
   ASSERT_TRUE(program.says("up"));

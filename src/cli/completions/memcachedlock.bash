@@ -72,6 +72,7 @@ _memcachedlock() {
   local choices
   case $before in
     --on-lost) choices='term kill ignore' ;;
+    --kill-mode) choices='control-group mixed' ;;
     --colour) choices='auto always never' ;;
     --wait | -w | --at-least | --lease | --timeout | --max-hold | --grace | --request-timeout | --interval | -d | --within)
       choices='500ms 30s 2m'
@@ -89,7 +90,7 @@ _memcachedlock() {
         run)
           choices="--wait --no-wait --nonblock --nb --conflict-exit-code --also --exclusive --shared --slots
             --majority --lease --timeout --max-hold --at-least --even-if-failed --strict --fair --on-lost --grace
-            --note --shell --command --no-fork --verbose --key -- $common"
+            --kill-mode --note --shell --command --no-fork --verbose --key -- $common"
           ;;
         inspect) choices="--key $common" ;;
         list) choices="--names --within $common" ;;

@@ -45,6 +45,12 @@ bool has_terminal() {
   return true;
 }
 
+/// All processes stop together in each mode, because the lease is not renewed while the command is
+/// stopped.
+bool is_for_group(int signal, KillMode mode) {
+  return mode == KillMode::control_group || signal == SIGTSTP || signal == SIGCONT;
+}
+
 struct Pipe {
   Pipe() {
     std::array<int, 2> ends{};
@@ -239,7 +245,7 @@ void Child::send_to_all(int signal, pid_t spared) const {
   }
 }
 
-void Child::forward(ReceivedSignal signal) {
+void Child::forward(ReceivedSignal signal, KillMode mode) {
   const bool adds_daemons = ends_a_process(signal.number) && std::exchange(spares_daemons_, false);
   Passed passed{.signal = signal.number, .to_all = has_ended_};
   if (has_ended_) {
@@ -253,7 +259,8 @@ void Child::forward(ReceivedSignal signal) {
   } else {
     // The command may have left our process group, as timeout(1) does. A signal of the terminal is
     // then meant for the whole group that the command leads.
-    if (signal.by_terminal || own_group_) passed.group = group();
+    if (signal.by_terminal || (own_group_ && is_for_group(signal.number, mode)))
+      passed.group = group();
     kill(passed.group != 0 ? -passed.group : pid_, signal.number);
   }
   if (wants_terminal_ && !has_ended_) kill(reached(), SIGCONT);

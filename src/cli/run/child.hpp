@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "cli/run/processes.hpp"
+#include "cli/run/run_options.hpp"
 #include "cli/signals.hpp"
 
 namespace memcachedlock::cli {
@@ -44,7 +45,7 @@ class Child {
   [[nodiscard]] int exec_error() const noexcept { return exec_error_; }
   /// Passes a signal on. A signal that the terminal has sent to both processes is not sent again.
   /// After the end, the signal goes to all processes that are left.
-  void forward(ReceivedSignal signal);
+  void forward(ReceivedSignal signal, KillMode mode);
   /// Sends a signal to all processes of the command. Continues them if they are stopped.
   void send(int signal);
   /// After the end: returns whether a signal has ended the command. If so, sends SIGTERM to the

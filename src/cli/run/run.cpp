@@ -53,7 +53,7 @@ Ending run_under(RunLock& lock, int signals) {
   }
   Child& child = *begun;
   const Command command{[&](int signal) { child.send(signal); },
-                        [&](ReceivedSignal signal) { child.forward(signal); },
+                        [&](ReceivedSignal signal) { child.forward(signal, options.kill_mode); },
                         [&] { return child.has_ended(); }, [&] { return child.end_rest(); },
                         [&] { return child.survivor(); }};
   Ending ending{.begun = true};

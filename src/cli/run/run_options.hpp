@@ -14,6 +14,9 @@ namespace memcachedlock::cli {
 /// SIGKILL at once, or nothing.
 enum class OnLost { terminate, kill, ignore };
 
+/// Whether signals are passed on to the command's process group, or to the command alone.
+enum class KillMode { control_group, mixed };
+
 struct RunOptions {
   std::vector<std::string> keys;
   std::vector<std::string> command;
@@ -29,6 +32,7 @@ struct RunOptions {
   bool in_place = false;        ///< --no-fork: the command replaces this process
   bool verbose = false;
   OnLost on_lost = OnLost::terminate;
+  KillMode kill_mode = KillMode::control_group;
   milliseconds grace{10'000};
   int conflict_status = 1;
   std::string note;  ///< LockOptions::note
