@@ -62,9 +62,11 @@ KeyDump dump(std::string_view which, const ServerAddress& server, const ClientOp
   for (bool answered = false; answer.state() == KeyDump::State::reading; answered = true) {
     std::string bytes;
     if (receive(socket, bytes, deadline())) {
+      if (!answered && bytes.starts_with(at_connection_limit))
+        throw Failure(Failure::Kind::disconnected, connection_limit_text);
       answer.read(bytes);
     } else if (answered) {
-      throw Failure(Failure::Kind::disconnected, "the connection was closed");
+      throw Failure(Failure::Kind::disconnected, closed_text);
     } else {
       refuse(server.to_string(), "(the connection was closed)");
     }
@@ -99,26 +101,14 @@ std::vector<std::string> items_of(const ServerAddress& server, const ClientOptio
 }
 
 /// `passed` is the limit of the whole list if its time is over; otherwise 0.
-[[noreturn]] void raise(const Failure& failure, const std::string& server,
-                        const ClientOptions& options, milliseconds passed) {
+[[noreturn]] void raise(const Failure& failure, const std::string& server, milliseconds passed) {
   if (passed.count() > 0) {
     throw Unavailable(
         fmt::format("{} did not list its keys within {} ms, as it has many items; allow more time",
                     server, passed.count()),
         {}, server);
   }
-  const std::string cause =
-      failure.kind == Failure::Kind::timeout
-          ? fmt::format("no answer within {} ms", options.operation_timeout.count())
-          : failure.what();
-  // Some causes already say what to do, after a semicolon.
-  const bool has_advice = cause.find("; ") != std::string::npos;
-  throw Unavailable(
-      fmt::format("{} is unavailable: {}{}", server, cause,
-                  has_advice
-                      ? ""
-                      : "; check that memcached runs there and that the network lets it through"),
-      {}, server);
+  throw Unavailable(fmt::format("{} is unavailable: {}", server, failure.what()), {}, server);
 }
 
 }  // namespace
@@ -130,7 +120,7 @@ std::vector<std::string> list_items(const ServerAddress& server, const ClientOpt
   try {
     items = items_of(server, options, prefix, end);
   } catch (const Failure& failure) {
-    raise(failure, server.to_string(), options, Clock::now() >= end ? limit : milliseconds(0));
+    raise(failure, server.to_string(), Clock::now() >= end ? limit : milliseconds(0));
   }
   std::sort(items.begin(), items.end());
   items.erase(std::unique(items.begin(), items.end()), items.end());

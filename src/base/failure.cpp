@@ -4,6 +4,13 @@
 
 namespace memcachedlock::detail {
 
+void raise_no_answer(std::chrono::milliseconds limit) {
+  throw Failure(Failure::Kind::timeout,
+                fmt::format("no answer within {} ms; check whether memcached hangs or is "
+                            "overloaded, and the network on the way",
+                            limit.count()));
+}
+
 std::string naming(std::string_view key) {
   return key.empty() ? std::string() : fmt::format(" (key \"{}\")", key);
 }

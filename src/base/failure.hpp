@@ -1,6 +1,7 @@
 // Failed requests: one without the names of key and server, and one that several waiters share.
 #pragma once
 
+#include <chrono>
 #include <stdexcept>
 #include <string>
 #include <string_view>
@@ -10,17 +11,26 @@
 namespace memcachedlock::detail {
 
 /// A failed request. Its connection must not be used again, because a late reply may still come.
+/// The text has the cause, and the advice that fits it.
 struct Failure : std::runtime_error {
   enum class Kind {
     timeout,       // no answer within the limit
     disconnected,  // no connection, unknown host, closed
     absent,        // no connection, because nothing listens at the address
+    garbled,       // a new connection got an answer that libmemcached can't read
     refused,       // answered, but not as memcached should
-    tls            // one side has refused the other; the text says what to do
+    setting,       // TLS or the login can't work as they are set up
+    password       // the server has refused the login
   };
   Failure(Kind what_kind, const std::string& what) : std::runtime_error(what), kind(what_kind) {}
   Kind kind;
+  bool is_first_request = false;  ///< of a timeout: the server may not have understood the request
 };
+
+inline constexpr const char* closed_text =
+    "the connection was closed; check whether memcached has restarted, and the network on the way";
+/// Throws the timeout of a connection on which the server has answered before.
+[[noreturn]] void raise_no_answer(std::chrono::milliseconds limit);
 
 /// Whether the error is of this class, or of one that is derived from it.
 template <class Kind>

@@ -27,7 +27,7 @@ namespace memcachedlock::cli {
 
 int inspect_lock(const CommonOptions& common, const std::string& key) {
   CommonOptions options = common;
-  options.client.notify = false;  // or diagnose() would wait for a datagram
+  options.notify = false;  // or diagnose() would wait for a datagram
   const MemcachedClient client = options.connect();
   const auto lock = inspect(client, key, common.scope);
   if (common.json) {

@@ -61,6 +61,7 @@ MemcachedClient CommonOptions::connect(std::shared_ptr<Observer> observer) const
   ClientOptions options = options_from_environment();
   if (request_timeout) options.connect_timeout = options.operation_timeout = *request_timeout;
   options.prefix = prefix;
+  options.notify = notify;
   options.observer = std::move(observer);
   add_tls(*this, options);
   add_login(*this, options);

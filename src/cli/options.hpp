@@ -25,6 +25,7 @@ struct CommonOptions {
   std::optional<milliseconds> request_timeout;
   bool uses_tls = false;
   TlsOptions tls;  ///< what the options give; the environment has the rest
+  bool notify = true;
   bool json = false;
   bool colour = false;
 

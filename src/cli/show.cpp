@@ -16,7 +16,7 @@ namespace {
 constexpr std::string_view unknown = "-";
 
 /// Options that errors of the library name, and the corresponding options of the program.
-constexpr std::array<std::pair<std::string_view, std::string_view>, 14> options_of_the_library{
+constexpr std::array<std::pair<std::string_view, std::string_view>, 18> options_of_the_library{
     {{"LockOptions::timeout", "--lease"},
      {"LockOptions::at_least", "--at-least"},
      {"LockOptions::max_hold", "--max-hold"},
@@ -26,6 +26,10 @@ constexpr std::array<std::pair<std::string_view, std::string_view>, 14> options_
      {"ClientOptions::connect_timeout", "--request-timeout"},
      {"ClientOptions::operation_timeout", "--request-timeout"},
      {"ClientOptions::sasl_user", "--sasl-user"},
+     {"ClientOptions::sasl_password", "the password"},
+     {", with Protocol::binary", ""},
+     {"choose Protocol::binary, or ", ""},
+     {" for the program and for MemcachedClient::from_environment()", ""},
      {"ClientOptions::tls", "--tls"},
      {"TlsOptions::ca_file", "--tls-ca"},
      {"TlsOptions::certificate_file", "--tls-cert"},

@@ -14,11 +14,60 @@
 
 namespace memcachedlock::detail {
 
+namespace {
+
+bool means_absent(int error) {
+  return error == ECONNREFUSED || error == ENOENT ||
+         error == ENOTDIR;  // the last two: no Unix socket
+}
+
+const char* advice_for(int error) {
+  switch (error) {
+    case EMFILE:
+      return "; raise the limit of open files (ulimit -n) of this process";
+    case ENFILE:
+      return "; raise the limit of open files (fs.file-max) of this host";
+    case EADDRINUSE:
+    case EADDRNOTAVAIL:
+      return "; this host has no free port, or no address, to connect from";
+    case ENOBUFS:
+    case ENOMEM:
+      return "; this host has no memory left for a connection";
+    case EACCES:
+    case EPERM:
+    case EAFNOSUPPORT:
+      return "; this host forbids the connection: check the sandbox of this process, or the "
+             "permissions of a Unix socket (memcached -a)";
+    case ENETDOWN:
+    case ENETUNREACH:
+    case EHOSTDOWN:
+    case EHOSTUNREACH:
+      return "; check the address, that its host is up, and the routes and firewalls on the way";
+    case EAGAIN:
+    case ENOTCONN:
+      return "; memcached accepts no connections: check whether it hangs";
+    default:
+      return "; check memcached, and the network on the way";
+  }
+}
+
+}  // namespace
+
+std::string explain_errno(int error) {
+  if (means_absent(error))
+    return "nothing listens there; check that memcached runs there, and the address";
+  return std::generic_category().message(error) + advice_for(error);
+}
+
+bool lacks_descriptors(int error) { return error == EMFILE || error == ENFILE; }
+
 void raise_errno(int error) {
-  const bool is_absent = error == ECONNREFUSED || error == ENOENT;  // ENOENT: no Unix socket
-  std::string text = std::generic_category().message(error);
-  if (error == EMFILE || error == ENFILE) text += "; raise the limit of open files (ulimit -n)";
-  throw Failure(is_absent ? Failure::Kind::absent : Failure::Kind::disconnected, text);
+  throw Failure(means_absent(error) ? Failure::Kind::absent : Failure::Kind::disconnected,
+                explain_errno(error));
+}
+
+Descriptor Descriptor::placeholder() {
+  return Descriptor(socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0));
 }
 
 Descriptor::Descriptor(int number) : number_(number) {
@@ -34,7 +83,10 @@ Descriptor::~Descriptor() {
 void Descriptor::wait(short events, Clock::time_point deadline) const {
   for (;;) {
     const auto left = std::chrono::ceil<std::chrono::milliseconds>(deadline - Clock::now());
-    if (left.count() <= 0) throw Failure(Failure::Kind::timeout, "no answer in time");
+    if (left.count() <= 0)
+      throw Failure(Failure::Kind::timeout,
+                    "no answer in time; check that memcached runs there, and that no firewall "
+                    "drops its packets");
     pollfd one{number_, events, 0};
     const auto time = std::min<std::chrono::milliseconds>(left, max_sleep);
     const int ready = poll(&one, 1, static_cast<int>(time.count()));

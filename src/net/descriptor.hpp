@@ -15,6 +15,8 @@ class Descriptor {
   Descriptor() = default;
   /// Takes the result of the call that has just made the descriptor, or failed.
   explicit Descriptor(int number);
+  /// Returns a descriptor that only keeps its number free for a later use.
+  static Descriptor placeholder();
   ~Descriptor();
   Descriptor(Descriptor&& other) noexcept : number_(std::exchange(other.number_, -1)) {}
   Descriptor& operator=(Descriptor&& other) noexcept {
@@ -34,6 +36,9 @@ class Descriptor {
   int number_ = -1;
 };
 
+/// Returns what the `errno` of a connection means, and what to do.
+std::string explain_errno(int error);
+bool lacks_descriptors(int error);
 /// Throws the Failure for an `errno`.
 [[noreturn]] void raise_errno(int error);
 

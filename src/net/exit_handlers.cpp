@@ -5,6 +5,7 @@
 #include <openssl/ssl.h>
 #include <pthread.h>
 
+#include <array>
 #include <atomic>
 #include <chrono>
 #include <cstdlib>
@@ -12,6 +13,7 @@
 
 #include "../base/failure.hpp"
 #include "../platform/fork_gate.hpp"
+#include "descriptor.hpp"
 
 namespace memcachedlock::detail {
 
@@ -66,7 +68,9 @@ KeepOpenSsl::KeepOpenSsl() noexcept {
 KeepOpenSsl::~KeepOpenSsl() { --openssl_users; }
 
 void KeepOpenSsl::require() const {
-  if (!is_usable_) throw Failure(Failure::Kind::disconnected, "OpenSSL has been shut down");
+  if (!is_usable_)
+    throw Failure(Failure::Kind::disconnected,
+                  "OpenSSL has been shut down; end the thread earlier");
 }
 
 void KeepOpenSsl::forget_this_thread() const noexcept {
@@ -76,6 +80,12 @@ void KeepOpenSsl::forget_this_thread() const noexcept {
 
 KeepSasl::KeepSasl() {
   if (!openssl_.is_usable()) refuse_login();
+  // Without descriptors SASL would find no mechanism, and it never looks for them again.
+  if (static std::atomic<bool> has_had_room{false}; !has_had_room) {
+    const std::array room{Descriptor::placeholder(), Descriptor::placeholder(),
+                          Descriptor::placeholder()};
+    has_had_room = true;
+  }
   static pthread_once_t once = PTHREAD_ONCE_INIT;
   pthread_once(&once, [] {
     end_logins_at_exit();

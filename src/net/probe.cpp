@@ -2,6 +2,7 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <sstream>
 #include <string_view>
 #include <utility>
@@ -25,7 +26,7 @@ struct Target {
         deadline(Clock::now() + options.operation_timeout) {}
   const ServerAddress& address;
   const std::optional<TlsOptions> tls;
-  const Clock::time_point deadline;
+  Clock::time_point deadline;
 };
 
 /// Returns the first bytes of the answer, or all of a list of nodes. The text is empty if the
@@ -42,7 +43,7 @@ std::optional<std::string> query_unless_reset(const Target& target, std::string_
            !answer.ends_with("END\r\n")) {  // a long list of nodes comes in several parts
     }
   } catch (const Failure& failure) {
-    if (failure.kind == Failure::Kind::timeout || failure.kind == Failure::Kind::tls) throw;
+    if (failure.kind == Failure::Kind::timeout || failure.kind == Failure::Kind::setting) throw;
     if (answer.empty()) return std::nullopt;
   }
   return answer;
@@ -59,15 +60,22 @@ constexpr const char* proxy_text =
 
 // A connection may also break by chance, so an answer that is missing proves nothing.
 constexpr const char* closing_text =
-    "is unavailable: it answers some requests and closes the connection at others; if it is a "
+    "it answers some requests and closes the connection at others; if it is a "
     "proxy, give the addresses of the memcached servers behind it";
 
 constexpr const char* reset_text =
-    "is unavailable: some of its connections are reset; check memcached, and the network on the "
+    "some of its connections are reset; check memcached, and the network on the "
     "way";
 
-constexpr std::string_view binary_version =
-    "\x80\x0b\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"sv;
+constexpr std::string_view list_sasl_mechanisms =
+    "\x80\x20\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"sv;
+
+constexpr const char* no_login_text =
+    "it takes no login; start memcached with -S, or leave ClientOptions::sasl_user out";
+
+constexpr const char* only_binary_text =
+    "it has answered only in the binary protocol; if that stays so, choose Protocol::binary, or "
+    "start it with another protocol (-B)";
 
 // A greeting of TLS 1.2. Every TLS server answers it, if only by an alert.
 constexpr std::string_view tls_hello =
@@ -81,32 +89,47 @@ ServiceProblem transient(std::string text) {
 
 constexpr const char* tls_text =
     "speaks TLS, and this client does not: give ClientOptions::tls, or set MEMCACHEDLOCK_TLS=on "
-    "for "
-    "the program and for MemcachedClient::from_environment()";
+    "for the program and for MemcachedClient::from_environment()";
 
 bool speaks_tls(const Target& target) {
   const std::string answer = query(target, tls_hello);
   return answer.starts_with('\x15') || answer.starts_with('\x16');
 }
 
+/// Returns whether the server wants a login; nothing if it does not answer in the binary protocol.
+std::optional<bool> wants_login(const Target& target) {
+  constexpr std::size_t status = 7;
+  constexpr char unknown_command = '\x81';
+  const std::string answer = query(target, list_sasl_mechanisms);
+  if (!answer.starts_with('\x81') || answer.size() <= status) return std::nullopt;
+  return answer[status] != unknown_command;
+}
+
+/// Returns what a server with this answer to `version` is; null if it may be a memcached for locks.
+const char* wrong_service(std::string_view answer) {
+  if (answer.starts_with("CLIENT_ERROR unauthenticated")) {
+    return "asks for a login of the text protocol (-Y), which libmemcached does not "
+           "know: use SASL (-S), or give locks a memcached without it";
+  }
+  if (answer.starts_with("-"))
+    return "is a Redis, or something that speaks its protocol; give a memcached";
+  if (answer.starts_with("HTTP/")) return "is a web server; give a memcached";
+  constexpr std::string_view version = "VERSION";
+  const bool is_version =
+      version.starts_with(answer.substr(0, version.size()));  // it may come in parts
+  const bool is_error = answer.find("ERROR") < 8;             // `ERROR`, or `SERVER_ERROR ...`
+  return is_version || is_error ? nullptr : "does not answer as memcached does: check the address";
+}
+
 /// Identifies a server that has closed the connection instead of answering `version`.
 ServiceProblem identify_after_close(const Target& target, bool was_reset) {
-  const std::string binary = query(target, binary_version);
-  if (binary.starts_with('\x81')) {
-    constexpr std::size_t status = 7;
-    constexpr char asks_for_login = 0x20;
-    if (binary.size() > status && binary[status] == asks_for_login) {
-      return {"asks for a login (SASL): give ClientOptions::sasl_user, with Protocol::binary"};
-    }
-    return transient(
-        "is unavailable: it has answered only in the binary protocol; if that stays so, choose "
-        "Protocol::binary");
-  }
+  if (const auto login = wants_login(target))
+    return *login ? ServiceProblem{login_text} : transient(only_binary_text);
   if (speaks_tls(target)) return {tls_text};
   if (!query(target, "get memcachedlock\r\n").empty())
     return transient(was_reset ? reset_text : closing_text);
   return transient(
-      "is unavailable: it closes each connection without an answer, as a tunnel does whose server "
+      "it closes each connection without an answer, as a tunnel does whose server "
       "is away; check memcached, and the log of the tunnel");
 }
 
@@ -116,22 +139,14 @@ std::optional<ServiceProblem> identify_service(const ServerAddress& server,
                                                const ClientOptions& options) {
   const Target target(server, options);
   try {
+    if (!options.sasl_user.empty() && !server.is_unix_socket()) {
+      if (const auto login = wants_login(target))
+        return *login ? std::nullopt : std::optional(transient(no_login_text));
+    }
     const auto first = query_unless_reset(target, "version\r\n");
     const std::string answer = first.value_or("");
-    if (answer.starts_with("ERROR Too many open connections")) {
-      return transient(
-          "has no connection left: raise memcached's limit (-c), or lower "
-          "ClientOptions::connections");
-    }
-    if (answer.starts_with("CLIENT_ERROR unauthenticated")) {
-      return ServiceProblem{
-          "asks for a login of the text protocol (-Y), which libmemcached does not "
-          "know: use SASL (-S), or give locks a memcached without it"};
-    }
-    if (answer.starts_with("-")) {
-      return ServiceProblem{"is a Redis, or something that speaks its protocol; give a memcached"};
-    }
-    if (answer.starts_with("HTTP/")) return ServiceProblem{"is a web server; give a memcached"};
+    if (answer.starts_with(at_connection_limit)) return transient(connection_limit_text);
+    if (const char* const what = wrong_service(answer)) return ServiceProblem{what};
     if (answer.empty()) {
       if (options.protocol == Protocol::binary)
         return speaks_tls(target) ? std::optional(ServiceProblem{tls_text}) : std::nullopt;
@@ -140,11 +155,7 @@ std::optional<ServiceProblem> identify_service(const ServerAddress& server,
       const bool is_back = !query(target, "version\r\n").empty();
       return is_back ? std::nullopt : std::optional(problem);
     }
-    if (answer.find("ERROR") < 8) return std::nullopt;  // `ERROR`, or `SERVER_ERROR ...`
-    constexpr std::string_view version = "VERSION";
-    if (!version.starts_with(answer.substr(0, version.size()))) {  // the answer may come in parts
-      return ServiceProblem{"does not answer as memcached does: check the address"};
-    }
+    if (!answer.starts_with('V')) return std::nullopt;
     const auto statistics = query_unless_reset(target, "stats\r\n");
     if (!statistics) return transient(reset_text);
     if (statistics->empty()) return transient(closing_text);
@@ -153,13 +164,29 @@ std::optional<ServiceProblem> identify_service(const ServerAddress& server,
       return ServiceProblem{proxy_text};
     }
   } catch (const Failure& failure) {  // the error that is thrown in any case will do
-    if (failure.kind == Failure::Kind::tls) return ServiceProblem{failure.what()};
-    if (failure.kind == Failure::Kind::absent) {
-      return transient(
-          "is unavailable: nothing listens there; check that memcached runs there, and the "
-          "address");
-    }
+    if (failure.kind == Failure::Kind::setting) return ServiceProblem{failure.what()};
+    if (failure.kind != Failure::Kind::timeout) return transient(failure.what());
   }
+  return std::nullopt;
+}
+
+std::optional<ServiceProblem> identify_silent_service(const ServerAddress& server,
+                                                      const ClientOptions& options) try {
+  Target target(server, options);
+  target.deadline =
+      Clock::now() + std::min(options.operation_timeout / 10, std::chrono::milliseconds(100));
+  if (options.protocol == Protocol::text) {
+    const auto login = wants_login(target);
+    if (!login) return std::nullopt;
+    return transient(*login ? fmt::format("it {}", login_text) : only_binary_text);
+  }
+  const std::string answer = query(target, "version\r\n");
+  if (const char* const what = wrong_service(answer)) return transient(fmt::format("it {}", what));
+  if (!answer.starts_with('V')) return std::nullopt;
+  return transient(
+      "it has answered only in the text protocol; if that stays so, start it with another protocol "
+      "(-B)");
+} catch (const Failure&) {  // the timeout is all that is known
   return std::nullopt;
 }
 

@@ -9,8 +9,12 @@
 
 namespace memcachedlock::detail {
 
+inline constexpr const char* login_text =
+    "asks for a login (SASL): give ClientOptions::sasl_user, with Protocol::binary";
+
 struct ServiceProblem {
-  std::string text;           ///< the cause and advice; follows the server's name
+  /// The cause and advice. It follows the server's name, and "is unavailable:" if it is transient.
+  std::string text;
   bool is_transient = false;  ///< the problem may end by itself
 };
 
@@ -19,6 +23,12 @@ struct ServiceProblem {
 /// for a memcached without fault, or if there is no answer. Takes at most `operation_timeout`.
 std::optional<ServiceProblem> identify_service(const ServerAddress& server,
                                                const ClientOptions& options);
+
+/// The same after a timeout, because a server that speaks only the other protocol waits for the
+/// rest of a request. Takes at most a tenth of `operation_timeout`, and 100 ms. The problem is
+/// always transient, because the server may only have been slow.
+std::optional<ServiceProblem> identify_silent_service(const ServerAddress& server,
+                                                      const ClientOptions& options);
 
 /// Returns the nodes of a managed cluster, such as ElastiCache, as a server list. Returns nothing
 /// unless `server` is the configuration address of a cluster with several nodes.

@@ -23,13 +23,14 @@
 #include "../platform/name_lookup.hpp"
 #include "../platform/process.hpp"
 #include "../platform/thread_guards.hpp"
+#include "descriptor.hpp"
 
 namespace memcachedlock::detail {
 
 namespace {
 
 struct DnsAnswer : Resolved {
-  std::string error = {};  // why there are no addresses
+  std::string error = {};  // why there are no addresses, and what to do
 };
 
 /// The last answer with addresses for one name. A forked child knows those of its parent.
@@ -60,15 +61,28 @@ class LastAnswer {
   std::shared_ptr<const Resolved> answer_ MCL_GUARDED_BY(kept_over_fork);
 };
 
+/// Without descriptors, the resolver says that the name is unknown. Only `error`, its errno, shows
+/// the cause.
+std::string explain_lookup(int code, int error) {
+  if (lacks_descriptors(error)) return explain_errno(error);
+  if (code == EAI_NONAME || code == EAI_NODATA)
+    return fmt::format("{}; correct it in the list of servers, or in DNS or /etc/hosts",
+                       gai_strerror(code));
+  return fmt::format(
+      "{}; look at DNS, or give the address",
+      code == EAI_SYSTEM ? std::generic_category().message(error) : gai_strerror(code));
+}
+
 DnsAnswer call_getaddrinfo(const std::string& host, int flags) {
   addrinfo hints{};
   hints.ai_socktype = SOCK_STREAM;
   hints.ai_flags = flags;
   addrinfo* found = nullptr;
+  errno = 0;
   const int code = getaddrinfo(host.c_str(), nullptr, &hints, &found);
   DnsAnswer answer;
   if (code != 0) {
-    answer.error = code == EAI_SYSTEM ? std::generic_category().message(errno) : gai_strerror(code);
+    answer.error = explain_lookup(code, errno);
     return answer;
   }
   const std::unique_ptr<addrinfo, decltype(&freeaddrinfo)> owner(found, &freeaddrinfo);
@@ -188,9 +202,7 @@ Resolved resolve(const std::string& host, std::chrono::milliseconds limit) {
     if (!answer->addresses.empty()) return *std::move(answer);
     if (joined) continue;
     throw Failure(Failure::Kind::disconnected,
-                  fmt::format("the name \"{}\" does not resolve ({}); correct it in the list of "
-                              "servers, or in DNS or /etc/hosts",
-                              host, answer->error));
+                  fmt::format("the name \"{}\" does not resolve: {}", host, answer->error));
   }
 }
 

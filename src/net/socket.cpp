@@ -73,6 +73,15 @@ std::string first_reachable(const Resolved& found, std::uint16_t port, Clock::ti
   return connect_to_first(found.addresses, port, deadline).first;
 }
 
+/// Throws Failure if the first bytes of a handshake are text, for which OpenSSL has only one error.
+void check_first_answer(std::string_view bytes) {
+  if (bytes.empty() || bytes.front() < ' ') return;
+  if (bytes.starts_with(at_connection_limit))
+    throw Failure(Failure::Kind::disconnected, connection_limit_text);
+  if (!bytes.starts_with("ERROR") && !bytes.starts_with("CLIENT_ERROR"))
+    throw Failure(Failure::Kind::setting, "does not answer as memcached does: check the address");
+}
+
 }  // namespace
 
 RawSocket::RawSocket(const ServerAddress& server, const std::optional<TlsOptions>& tls,
@@ -96,7 +105,7 @@ RawSocket::RawSocket(const ServerAddress& server, const std::optional<TlsOptions
 void RawSocket::shake_hands(Clock::time_point deadline) try {
   std::string none;
   bool is_open = tls_->decrypt({}, none);
-  for (;;) {
+  for (bool is_first = true;; is_first = false) {
     descriptor_.send(tls_->take_output(), deadline);
     if (tls_->is_established()) return;
     if (!is_open) {
@@ -105,7 +114,10 @@ void RawSocket::shake_hands(Clock::time_point deadline) try {
                     "there with -Z");
     }
     descriptor_.wait(POLLIN, deadline);
-    is_open = receive_now(none);
+    std::string bytes;
+    is_open = descriptor_.receive_now(bytes);
+    if (is_first) check_first_answer(bytes);
+    is_open = is_open && tls_->decrypt(bytes, none);
   }
 } catch (const Failure& failure) {
   if (failure.kind != Failure::Kind::timeout) throw;

@@ -18,6 +18,7 @@
 #include "../platform/fork_guarded.hpp"
 #include "../platform/kept_over_fork.hpp"
 #include "../platform/thread_guards.hpp"
+#include "descriptor.hpp"
 #include "memcachedlock/detail/visible.hpp"
 
 namespace memcachedlock::detail {
@@ -49,37 +50,48 @@ void parse_extensions_of_authorities(SSL_CTX* context) {
   ERR_clear_error();  // a faulty authority matters only to a handshake that uses it
 }
 
+/// Throws Failure unless `result` says that OpenSSL has read the file.
+void check_file(int result, const std::string& file, std::string_view content) {
+  if (result == 1) return;
+  const auto code = ERR_peek_error();
+  std::string advice = fmt::format("give a file with {} in PEM format", content);
+  if (ERR_GET_LIB(code) == ERR_LIB_SYS) {
+    advice = lacks_descriptors(ERR_GET_REASON(code))
+                 ? "raise the limit of open files"
+                 : "give the path of a file that this user can read";
+  } else if (ERR_GET_LIB(code) == ERR_LIB_X509 &&
+             ERR_GET_REASON(code) == X509_R_KEY_VALUES_MISMATCH) {
+    advice = "it belongs to another certificate; give the key of the client's certificate";
+  }
+  throw Failure(Failure::Kind::setting,
+                fmt::format("the file \"{}\" can't be used for TLS ({}): {}", visible(file),
+                            InOpenSsl::reason(), advice));
+}
+
 std::shared_ptr<SSL_CTX> read_context(const TlsOptions& tls) {
   std::shared_ptr<SSL_CTX> owner(SSL_CTX_new(TLS_client_method()), &SSL_CTX_free);
   SSL_CTX* const context = owner.get();
   if (context == nullptr) throw std::bad_alloc();
-  const auto check = [](int result, const std::string& file, std::string_view content) {
-    if (result == 1) return;
-    throw Failure(
-        Failure::Kind::tls,
-        fmt::format("the file \"{}\" can't be used for TLS ({}): give a readable file with "
-                    "{} in PEM format",
-                    visible(file), InOpenSsl::reason(), content));
-  };
   if (SSL_CTX_get_min_proto_version(context) < TLS1_2_VERSION)
     SSL_CTX_set_min_proto_version(context, TLS1_2_VERSION);
   SSL_CTX_set_options(context, SSL_OP_NO_RENEGOTIATION);
   SSL_CTX_set_verify(context, SSL_VERIFY_PEER, nullptr);
   // An authority need not be a root.
   X509_VERIFY_PARAM_set_flags(SSL_CTX_get0_param(context), X509_V_FLAG_PARTIAL_CHAIN);
-  check(tls.ca_file.empty() ? SSL_CTX_set_default_verify_paths(context)
-                            : SSL_CTX_load_verify_locations(context, tls.ca_file.c_str(), nullptr),
-        tls.ca_file, "the certificates of authorities");
+  check_file(tls.ca_file.empty()
+                 ? SSL_CTX_set_default_verify_paths(context)
+                 : SSL_CTX_load_verify_locations(context, tls.ca_file.c_str(), nullptr),
+             tls.ca_file, "the certificates of authorities");
   parse_extensions_of_authorities(context);
   if (tls.certificate_file.empty()) return owner;
   SSL_CTX_set_default_passwd_cb(context, [](char*, int, int, void*) { return 0; });  // no prompt
-  check(SSL_CTX_use_certificate_chain_file(context, tls.certificate_file.c_str()),
-        tls.certificate_file, "the client's certificate");
+  check_file(SSL_CTX_use_certificate_chain_file(context, tls.certificate_file.c_str()),
+             tls.certificate_file, "the client's certificate");
   const std::string& key = tls.key_file.empty() ? tls.certificate_file : tls.key_file;
   const bool fits = SSL_CTX_use_PrivateKey_file(context, key.c_str(), SSL_FILETYPE_PEM) == 1 &&
                     SSL_CTX_check_private_key(context) == 1;
-  check(fits ? 1 : 0, key,
-        "the key of the client's certificate as TlsOptions::key_file, without a passphrase,");
+  check_file(fits ? 1 : 0, key,
+             "the key of the client's certificate as TlsOptions::key_file, without a passphrase,");
   return owner;
 }
 

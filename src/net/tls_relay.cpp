@@ -79,8 +79,7 @@ void TlsRelay::end() noexcept {
 
 void TlsRelay::begin() {
   const MutexLock lock(mutex_);
-  if (has_ended_.load())
-    throw failure_.value_or(Failure(Failure::Kind::disconnected, "the connection is closed"));
+  if (has_ended_.load()) throw failure_.value_or(Failure(Failure::Kind::disconnected, closed_text));
   needed_until_ = Clock::now() + 2 * limit_ + relay_idle_time;
   if (is_running_) return;
   if (thread_.joinable()) thread_.join();
@@ -128,6 +127,7 @@ void TlsRelay::run() noexcept {
 void TlsRelay::accept_one() {
   sockaddr_in peer{};
   socklen_t size = sizeof peer;
+  room_for_local_ = {};
   const int number = accept4(listener_.get(), reinterpret_cast<sockaddr*>(&peer), &size,
                              SOCK_CLOEXEC | SOCK_NONBLOCK);
   if (number < 0 && (errno == EAGAIN || errno == ECONNABORTED)) return;
@@ -138,6 +138,7 @@ void TlsRelay::accept_one() {
       port == not_connected || port != own_port_())
     return;
   local_ = std::move(accepted);
+  is_reached_.store(true);
   set_option(local_.get(), IPPROTO_TCP, TCP_NODELAY, 1);
   listen_for(EPOLLIN, EPOLL_CTL_ADD);
 }
@@ -172,7 +173,7 @@ void TlsRelay::flush(milliseconds limit) {
 
 void TlsRelay::pass_on(const std::function<void()>& write, Until until, milliseconds limit) {
   const MutexLock lock(mutex_);
-  if (has_ended_.load()) throw Failure(Failure::Kind::disconnected, "the connection is closed");
+  if (has_ended_.load()) throw Failure(Failure::Kind::disconnected, closed_text);
   assert(local_.get() >= 0);
   listen_for(0, EPOLL_CTL_MOD);
   // After an exception the connection is not used again.
@@ -181,8 +182,7 @@ void TlsRelay::pass_on(const std::function<void()>& write, Until until, millisec
   for (bool is_done = pass_request(deadline) && until == Until::sent;
        !is_done && !has_ended_.load();) {
     const auto left = std::chrono::ceil<milliseconds>(deadline - Clock::now());
-    if (left.count() <= 0)
-      throw Failure(Failure::Kind::timeout, fmt::format("no answer within {} ms", limit.count()));
+    if (left.count() <= 0) raise_no_answer(limit);
     std::array ends{pollfd{local_.get(), POLLIN, 0}, pollfd{server_.descriptor(), POLLIN, 0}};
     poll(ends.data(), ends.size(), static_cast<int>(left.count()));
     if (ends[0].revents != 0) is_done = pass_request(deadline) && until == Until::sent;

@@ -39,6 +39,9 @@ class TlsRelay {
     return has_ended_.load() && failure_ ? &*failure_ : nullptr;
   }
 
+  /// Whether libmemcached's connection has arrived.
+  [[nodiscard]] bool is_reached() const noexcept { return is_reached_.load(); }
+
   enum class Until { sent, answered };
   /// The bytes of a TLS record. pass_on() takes up to twice as many, which fit into the buffers of
   /// a socket.
@@ -68,10 +71,13 @@ class TlsRelay {
   RawSocket server_;  // the mutex guards all but its descriptor
   const Descriptor listener_;
   const Descriptor epoll_;
+  // If accept() lacked a descriptor, libmemcached would wait for its whole limit.
+  Descriptor room_for_local_ MCL_GUARDED_BY(mutex_) = Descriptor::placeholder();
   Descriptor local_ MCL_GUARDED_BY(mutex_);
   std::string bytes_ MCL_GUARDED_BY(mutex_);
   std::uint16_t port_ = 0;
   std::optional<Failure> failure_;  // constant once `has_ended_`
+  std::atomic<bool> is_reached_{false};
   std::atomic<bool> has_ended_{false};
   bool is_running_ MCL_GUARDED_BY(mutex_) = false;
   Clock::time_point needed_until_ MCL_GUARDED_BY(mutex_){};

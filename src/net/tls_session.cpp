@@ -33,14 +33,18 @@ std::string certificate_advice(long verdict, const std::string& name) {
           "certificate has, or give that as TlsOptions::server_name",
           shown_setting(name));
     case X509_V_ERR_CERT_HAS_EXPIRED:
-    case X509_V_ERR_CERT_NOT_YET_VALID:
       return "renew it, or correct the clock of this host";
+    case X509_V_ERR_CERT_NOT_YET_VALID:
+      return "correct the clock of this host, or wait until it is valid";
     case X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT:
     case X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY:
     case X509_V_ERR_UNABLE_TO_VERIFY_LEAF_SIGNATURE:
     case X509_V_ERR_DEPTH_ZERO_SELF_SIGNED_CERT:
     case X509_V_ERR_SELF_SIGNED_CERT_IN_CHAIN:
-      return "its authority is unknown; give that authority's certificate as TlsOptions::ca_file";
+      return "its authority is unknown; give that authority's certificate as TlsOptions::ca_file, "
+             "or add missing intermediates to the server's ssl_chain_cert";
+    case X509_V_ERR_INVALID_PURPOSE:
+      return "issue it for servers (extendedKeyUsage=serverAuth)";
     default:
       return "give the server another one";
   }
@@ -53,15 +57,20 @@ const char* meaning_of(int reason) {
     case SSL_R_PACKET_LENGTH_TOO_LONG:
       return "speaks no TLS ({}): start memcached with -Z, or switch TLS off for this client";
     case SSL_R_TLSV13_ALERT_CERTIFICATE_REQUIRED:
+      return "wants a client certificate ({}): give TlsOptions::certificate_file and "
+             "TlsOptions::key_file";
     case SSL_R_SSLV3_ALERT_HANDSHAKE_FAILURE:
       return "has refused the TLS handshake ({}): if it wants a client certificate, give "
-             "TlsOptions::certificate_file and TlsOptions::key_file";
+             "TlsOptions::certificate_file, and else check its ssl_ciphers";
+    case SSL_R_SSLV3_ALERT_CERTIFICATE_EXPIRED:
+      return "has refused this client's TLS certificate ({}): renew it, or that of its authority";
+    case SSL_R_SSLV3_ALERT_UNSUPPORTED_CERTIFICATE:
+      return "has refused this client's TLS certificate ({}): issue it for clients "
+             "(extendedKeyUsage=clientAuth)";
     case SSL_R_TLSV1_ALERT_UNKNOWN_CA:
     case SSL_R_SSLV3_ALERT_BAD_CERTIFICATE:
-    case SSL_R_SSLV3_ALERT_CERTIFICATE_EXPIRED:
     case SSL_R_SSLV3_ALERT_CERTIFICATE_REVOKED:
     case SSL_R_SSLV3_ALERT_CERTIFICATE_UNKNOWN:
-    case SSL_R_SSLV3_ALERT_UNSUPPORTED_CERTIFICATE:
       return "has refused this client's TLS certificate ({}): give a valid one as "
              "TlsOptions::certificate_file, from an authority that the server knows";
     case SSL_R_TLSV1_ALERT_PROTOCOL_VERSION:
@@ -85,6 +94,19 @@ std::string subject_of(const X509* certificate) {
   std::array<char, 200> text{};
   X509_NAME_oneline(X509_get_subject_name(certificate), text.data(), text.size());
   return visible(text.data());
+}
+
+/// A callback that changes no verdict. OpenSSL does not keep which certificate of a chain it has
+/// refused.
+int note_refused_authority(int is_valid, X509_STORE_CTX* check) {
+  const X509* const certificate = X509_STORE_CTX_get_current_cert(check);
+  if (is_valid == 0 && certificate != nullptr && X509_STORE_CTX_get_error_depth(check) > 0) {
+    const auto* const ssl =
+        static_cast<SSL*>(X509_STORE_CTX_get_ex_data(check, SSL_get_ex_data_X509_STORE_CTX_idx()));
+    *static_cast<std::string*>(SSL_get_ex_data(ssl, 0)) =
+        text_of([&] { return subject_of(certificate); });
+  }
+  return is_valid;
 }
 
 /// Adds the certificates of a chain from the index `first` on.
@@ -112,6 +134,8 @@ TlsSession::TlsSession(const TlsOptions& tls) : name_(tls.server_name) {
   SSL_set_bio(ssl, BIO_new(BIO_s_mem()), BIO_new(BIO_s_mem()));
   if (SSL_get_rbio(ssl) == nullptr || SSL_get_wbio(ssl) == nullptr) throw std::bad_alloc();
   SSL_set_connect_state(ssl);
+  SSL_set_ex_data(ssl, 0, &refused_authority_);
+  SSL_set_verify(ssl, SSL_VERIFY_PEER, &note_refused_authority);
   SSL_set_hostflags(ssl, X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS);
   const std::string address = name_.substr(0, name_.find('%'));  // without the scope of IPv6
   if (X509_VERIFY_PARAM_set1_ip_asc(SSL_get0_param(ssl), address.c_str()) == 1) return;
@@ -120,7 +144,7 @@ TlsSession::TlsSession(const TlsOptions& tls) : name_(tls.server_name) {
   if (name.empty() || name.front() == '.' || SSL_set1_host(ssl, name.c_str()) != 1 ||
       SSL_ctrl(ssl, SSL_CTRL_SET_TLSEXT_HOSTNAME, TLSEXT_NAMETYPE_host_name, name.data()) != 1) {
     throw Failure(
-        Failure::Kind::tls,
+        Failure::Kind::setting,
         fmt::format("can't be verified by the name \"{}\": give another as TlsOptions::server_name",
                     shown_setting(name_)));
   }
@@ -128,12 +152,14 @@ TlsSession::TlsSession(const TlsOptions& tls) : name_(tls.server_name) {
 
 void TlsSession::fail() const {
   if (const long verdict = SSL_get_verify_result(ssl_.get()); verdict != X509_V_OK) {
-    throw Failure(Failure::Kind::tls, fmt::format("has a TLS certificate that is refused ({}): {}",
-                                                  X509_verify_cert_error_string(verdict),
-                                                  certificate_advice(verdict, name_)));
+    throw Failure(
+        Failure::Kind::setting,
+        fmt::format("has a TLS certificate {} is refused ({}): {}",
+                    refused_authority_.empty() ? "that" : "whose authority " + refused_authority_,
+                    X509_verify_cert_error_string(verdict), certificate_advice(verdict, name_)));
   }
   if (const char* const meaning = meaning_of(ERR_GET_REASON(ERR_peek_error())))
-    throw Failure(Failure::Kind::tls, fmt::format(fmt::runtime(meaning), InOpenSsl::reason()));
+    throw Failure(Failure::Kind::setting, fmt::format(fmt::runtime(meaning), InOpenSsl::reason()));
   throw Failure(Failure::Kind::disconnected,
                 fmt::format("TLS has failed ({}); see the log of memcached", InOpenSsl::reason()));
 }
@@ -152,7 +178,7 @@ bool TlsSession::decrypt(std::string_view bytes, std::string& text) {
   if (!is_established_ && SSL_is_init_finished(ssl) == 1) {
     // OpenSSL verifies nothing if the host's configuration allows a cipher without certificates.
     if (SSL_get0_verified_chain(ssl) == nullptr) {
-      throw Failure(Failure::Kind::tls,
+      throw Failure(Failure::Kind::setting,
                     "has shown no TLS certificate: take the anonymous ciphers out of its "
                     "ssl_ciphers");
     }

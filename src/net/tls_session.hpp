@@ -27,6 +27,8 @@ class TlsSession {
  public:
   /// `tls` must have a `server_name`: see tls_for().
   explicit TlsSession(const TlsOptions& tls);
+  TlsSession(const TlsSession&) = delete;
+  TlsSession& operator=(const TlsSession&) = delete;
 
   /// Takes bytes from the server, which may be none, and appends what they contain to `text`. Also
   /// carries out the handshake. Returns false if the server has ended the session.
@@ -46,6 +48,7 @@ class TlsSession {
   [[noreturn]] void fail() const;
 
   const std::string name_;
+  std::string refused_authority_;  // OpenSSL has its address
   std::unique_ptr<ssl_st, Free> ssl_;
   bool is_established_ = false;
 };

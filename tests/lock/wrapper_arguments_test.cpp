@@ -12,6 +12,7 @@
 #include "support/child.hpp"
 #include "support/local_server.hpp"
 #include "support/patient_client.hpp"
+#include "support/sasl_server.hpp"
 
 namespace mcl = memcachedlock;
 using namespace std::chrono_literals;
@@ -85,6 +86,18 @@ TEST_F(WrapperArguments, AWorkerRunsAFunctionThatCannotBeCopied) {
   const mcl::LockedWorker worker(
       client, "key", [&, own = std::make_unique<int>(7)](const mcl::Lease&) { seen = *own; });
   EXPECT_TRUE(eventually([&] { return seen == 7; }));
+}
+
+TEST_F(WrapperArguments, TheEnvironmentGivesALogin) {
+  const SaslServer with_login;
+  EXPECT_TRUE(ended_well(in_child([&] {
+    setenv("MEMCACHEDLOCK_SERVERS", with_login.address().c_str(), 1);
+    setenv("MEMCACHEDLOCK_PASSWORD", SaslServer::password, 1);
+    EXPECT_EQ(mcl::MemcachedClient::from_environment().options().protocol, mcl::Protocol::text);
+    setenv("MEMCACHEDLOCK_SASL_USER", SaslServer::user, 1);
+    EXPECT_EQ(mcl::options_from_environment().sasl_user, SaslServer::user);
+    return until_answered(mcl::with_lock("key", &mcl::Lease::owns_lock)) && !HasFailure();
+  })));
 }
 
 }  // namespace

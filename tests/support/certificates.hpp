@@ -24,9 +24,11 @@ class Certificates {
   /// later.
   void issue(const std::string& name, const std::string& names, const std::string& authority = "ca",
              int days = 2) const {
-    run("req -new " + new_key(name) + " -addext subjectAltName=" + names + " -out request");
-    run("x509 -req -in request -copy_extensions copy -days " + std::to_string(days) + " -CA " +
-        authority + ".pem -CAkey " + authority + ".key -out " + name + ".pem");
+    sign(name, "subjectAltName=" + names, authority, days);
+  }
+  /// Makes an intermediate authority below `ca`.
+  void issue_authority(const std::string& name, int days) const {
+    sign(name, "basicConstraints=critical,CA:TRUE", "ca", days);
   }
 
   [[nodiscard]] std::string file(const std::string& name) const {
@@ -46,6 +48,12 @@ class Certificates {
   static std::string new_key(const std::string& name) {
     return "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=" + name + " -keyout " +
            name + ".key";
+  }
+  void sign(const std::string& name, const std::string& extension, const std::string& authority,
+            int days) const {
+    run("req -new " + new_key(name) + " -addext " + extension + " -out request");
+    run("x509 -req -in request -copy_extensions copy -days " + std::to_string(days) + " -CA " +
+        authority + ".pem -CAkey " + authority + ".key -out " + name + ".pem");
   }
   void run(const std::string& arguments) const {
     const std::string command =

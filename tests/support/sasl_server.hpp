@@ -16,13 +16,14 @@ class SaslServer {
   static constexpr const char* user = "locker@local";
   static constexpr const char* password = "secret";
 
-  explicit SaslServer(std::vector<std::string> arguments = {}, const char* mechanism = "plain") {
+  explicit SaslServer(std::vector<std::string> arguments = {}, const char* mechanism = "plain",
+                      const std::string& its_password = password) {
     const std::string database = directory_.path() + "/sasldb";
     std::ofstream(directory_.path() + "/memcached.conf")
         << "mech_list: " << mechanism
         << "\npwcheck_method: auxprop\nauxprop_plugin: sasldb\nsasldb_path: " << database << "\n";
-    const std::string command = std::string("echo ") + password +
-                                " | saslpasswd2 -p -c -a memcached -u local -f " + database +
+    const std::string command = "echo '" + its_password +
+                                "' | saslpasswd2 -p -c -a memcached -u local -f " + database +
                                 " locker";
     if (std::system(command.c_str()) != 0) throw std::runtime_error("saslpasswd2 failed");
     setenv("SASL_CONF_PATH", directory_.path().c_str(), 1);

@@ -95,6 +95,20 @@ TEST(LogObserver, GoesOnWhereNobodyReadsAndSaysWhatIsMissing) {
   })));
 }
 
+TEST(DefaultObserver, GoesOnInAProcessWhoseStandardErrorIsFull) {
+  EXPECT_TRUE(ended_well(in_child([] {
+    const Collector collector;
+    const mcl::MemcachedClient client("/nonexistent/socket");
+    collector.fill();
+    mcl::Lock(client, "a").unlock();
+    (void)collector.read_all();
+    mcl::Lock(client, "b").unlock();
+    return collector.read_all() ==
+           "memcachedlock unwritten lines=1\nmemcachedlock: unlock() has no effect: \"b\" is not "
+           "held\n";
+  })));
+}
+
 TEST(LogObserver, SaysWhatIsMissingAtItsEndOnceAndNotInAForkedChild) {
   EXPECT_TRUE(ended_well(in_child([] {
     const Collector collector;

@@ -1,0 +1,32 @@
+// Which form of the client's password a server accepts.
+#pragma once
+
+#include <atomic>
+#include <string>
+
+#include "../base/text.hpp"
+
+namespace memcachedlock::detail {
+
+/// A password from a file often has a line end or a byte order mark. The server's password usually
+/// lacks them, but it may be from the same file. So both forms are tried. Thread safe.
+class Password {
+ public:
+  /// Keeps a reference to `given`.
+  explicit Password(const std::string& given)
+      : given_(given), trimmed_(without_file_marks(given)) {}
+
+  [[nodiscard]] const std::string* likely_form() const noexcept { return likely_.load(); }
+  /// Returns the other form, which is the likely one from now on. Null if there is none.
+  const std::string* after_refusal(const std::string* refused) noexcept {
+    if (given_ == trimmed_) return nullptr;
+    return likely_ = refused == &given_ ? &trimmed_ : &given_;
+  }
+
+ private:
+  const std::string& given_;
+  const std::string trimmed_;
+  std::atomic<const std::string*> likely_{&trimmed_};
+};
+
+}  // namespace memcachedlock::detail
