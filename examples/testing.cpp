@@ -10,9 +10,8 @@ namespace {
 /// The code under test. Returns false if the invoices may have been sent twice, or not at all.
 bool send_invoices(const memcachedlock::MemcachedClient& client,
                    const std::function<void()>& send) {
-  const auto key = [] { return "invoices"; };
   try {
-    memcachedlock::with_lock(client, key, send)();
+    memcachedlock::with_lock(client, "invoices", send)();
     return true;
   } catch (const memcachedlock::Error&) {
     return false;

@@ -16,9 +16,8 @@ int main() {
   prometheus::Exposer exposer("127.0.0.1:0");  // a free port
   exposer.RegisterCollectable(registry);
 
-  memcachedlock::ClientOptions options;
+  auto options = memcachedlock::options_from_environment();
   options.observer = std::make_shared<memcachedlock::PrometheusObserver>(registry);
-  options.tls = memcachedlock::tls_from_environment();
   const memcachedlock::MemcachedClient client(memcachedlock::servers_from_environment(), options);
   for (int i = 0; i < 3; ++i) {
     memcachedlock::Lock lock(client, "report", {.scope = "example"});
