@@ -17,14 +17,13 @@ struct Failure : std::runtime_error {
     timeout,       // no answer within the limit
     disconnected,  // no connection, unknown host, closed
     absent,        // no connection, because nothing listens at the address
-    garbled,       // a new connection got an answer that libmemcached can't read
+    turned_away,   // a new connection was closed, or got an answer that can't be read
     refused,       // answered, but not as memcached should
     setting,       // TLS or the login can't work as they are set up
     password       // the server has refused the login
   };
   Failure(Kind what_kind, const std::string& what) : std::runtime_error(what), kind(what_kind) {}
   Kind kind;
-  bool is_first_request = false;  ///< of a timeout: the server may not have understood the request
 };
 
 inline constexpr const char* closed_text =

@@ -2,7 +2,6 @@
 
 #include <fmt/format.h>
 
-#include <algorithm>
 #include <sstream>
 #include <string_view>
 #include <utility>
@@ -20,13 +19,12 @@ using namespace std::string_view_literals;
 
 /// Whom to ask, and until when.
 struct Target {
-  Target(const ServerAddress& its_address, const ClientOptions& options)
-      : address(its_address),
-        tls(tls_for(address, options)),
-        deadline(Clock::now() + options.operation_timeout) {}
+  Target(const ServerAddress& its_address, const ClientOptions& options,
+         std::chrono::milliseconds limit)
+      : address(its_address), tls(tls_for(address, options)), deadline(Clock::now() + limit) {}
   const ServerAddress& address;
   const std::optional<TlsOptions> tls;
-  Clock::time_point deadline;
+  const Clock::time_point deadline;
 };
 
 /// Returns the first bytes of the answer, or all of a list of nodes. The text is empty if the
@@ -124,7 +122,7 @@ const char* wrong_service(std::string_view answer) {
 /// Identifies a server that has closed the connection instead of answering `version`.
 ServiceProblem identify_after_close(const Target& target, bool was_reset) {
   if (const auto login = wants_login(target))
-    return *login ? ServiceProblem{login_text} : transient(only_binary_text);
+    return transient(*login ? fmt::format("it {}", login_text) : only_binary_text);
   if (speaks_tls(target)) return {tls_text};
   if (!query(target, "get memcachedlock\r\n").empty())
     return transient(was_reset ? reset_text : closing_text);
@@ -136,14 +134,17 @@ ServiceProblem identify_after_close(const Target& target, bool was_reset) {
 }  // namespace
 
 std::optional<ServiceProblem> identify_service(const ServerAddress& server,
-                                               const ClientOptions& options) {
-  const Target target(server, options);
+                                               const ClientOptions& options,
+                                               std::chrono::milliseconds limit) {
+  const Target target(server, options, limit);
+  const std::string version = fmt::format("version{}\r\n", command_padding);
   try {
-    if (!options.sasl_user.empty() && !server.is_unix_socket()) {
-      if (const auto login = wants_login(target))
-        return *login ? std::nullopt : std::optional(transient(no_login_text));
+    const bool may_log_in = options.protocol == Protocol::binary && !server.is_unix_socket();
+    if (const auto login = may_log_in ? wants_login(target) : std::nullopt) {
+      if (*login && options.sasl_user.empty()) return ServiceProblem{login_text};
+      if (!*login && !options.sasl_user.empty()) return transient(no_login_text);
     }
-    const auto first = query_unless_reset(target, "version\r\n");
+    const auto first = query_unless_reset(target, version);
     const std::string answer = first.value_or("");
     if (answer.starts_with(at_connection_limit)) return transient(connection_limit_text);
     if (const char* const what = wrong_service(answer)) return ServiceProblem{what};
@@ -152,7 +153,7 @@ std::optional<ServiceProblem> identify_service(const ServerAddress& server,
         return speaks_tls(target) ? std::optional(ServiceProblem{tls_text}) : std::nullopt;
       const ServiceProblem problem = identify_after_close(target, !first);
       // If memcached has come back meanwhile, identify_after_close() has drawn a wrong conclusion.
-      const bool is_back = !query(target, "version\r\n").empty();
+      const bool is_back = !query(target, version).empty();
       return is_back ? std::nullopt : std::optional(problem);
     }
     if (!answer.starts_with('V')) return std::nullopt;
@@ -170,26 +171,6 @@ std::optional<ServiceProblem> identify_service(const ServerAddress& server,
   return std::nullopt;
 }
 
-std::optional<ServiceProblem> identify_silent_service(const ServerAddress& server,
-                                                      const ClientOptions& options) try {
-  Target target(server, options);
-  target.deadline =
-      Clock::now() + std::min(options.operation_timeout / 10, std::chrono::milliseconds(100));
-  if (options.protocol == Protocol::text) {
-    const auto login = wants_login(target);
-    if (!login) return std::nullopt;
-    return transient(*login ? fmt::format("it {}", login_text) : only_binary_text);
-  }
-  const std::string answer = query(target, "version\r\n");
-  if (const char* const what = wrong_service(answer)) return transient(fmt::format("it {}", what));
-  if (!answer.starts_with('V')) return std::nullopt;
-  return transient(
-      "it has answered only in the text protocol; if that stays so, start it with another protocol "
-      "(-B)");
-} catch (const Failure&) {  // the timeout is all that is known
-  return std::nullopt;
-}
-
 /// The answer is `CONFIG cluster 0 BYTES`, a version, and one line with a `HOST|IP|PORT` for each
 /// node. Each node gives that answer too, so only the name shows a configuration address.
 std::optional<std::string> nodes_of_cluster(const ServerAddress& server,
@@ -200,7 +181,7 @@ std::optional<std::string> nodes_of_cluster(const ServerAddress& server,
     const std::string alias =
         resolve_or_recall(server.host, options.connect_timeout).canonical_name;
     if ((server.host + ' ' + alias).find(".cfg.") == std::string::npos) return std::nullopt;
-    answer = query(Target(server, options), "config get cluster\r\n");
+    answer = query(Target(server, options, options.operation_timeout), "config get cluster\r\n");
   } catch (const Failure&) {  // the next request reports it
   }
   if (!answer.starts_with("CONFIG cluster ")) return std::nullopt;

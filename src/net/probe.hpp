@@ -1,6 +1,7 @@
 // Finds out what answers at an address, if it is not a memcached that is fit for locks.
 #pragma once
 
+#include <chrono>
 #include <optional>
 #include <string>
 
@@ -8,6 +9,11 @@
 #include "memcachedlock/servers.hpp"
 
 namespace memcachedlock::detail {
+
+/// Makes the first text command of a connection as long as a binary header. A memcached that speaks
+/// only binary, as with a login, then closes the connection. Otherwise it would wait like one that
+/// hangs.
+inline constexpr const char* command_padding = "                ";
 
 inline constexpr const char* login_text =
     "asks for a login (SASL): give ClientOptions::sasl_user, with Protocol::binary";
@@ -20,15 +26,10 @@ struct ServiceProblem {
 
 /// Queries the server over connections of its own, because libmemcached does not report what
 /// answered. The result improves the text of an error that is thrown in any case. Returns nothing
-/// for a memcached without fault, or if there is no answer. Takes at most `operation_timeout`.
+/// for a memcached without fault, or if there is no answer. Takes at most `limit`.
 std::optional<ServiceProblem> identify_service(const ServerAddress& server,
-                                               const ClientOptions& options);
-
-/// The same after a timeout, because a server that speaks only the other protocol waits for the
-/// rest of a request. Takes at most a tenth of `operation_timeout`, and 100 ms. The problem is
-/// always transient, because the server may only have been slow.
-std::optional<ServiceProblem> identify_silent_service(const ServerAddress& server,
-                                                      const ClientOptions& options);
+                                               const ClientOptions& options,
+                                               std::chrono::milliseconds limit);
 
 /// Returns the nodes of a managed cluster, such as ElastiCache, as a server list. Returns nothing
 /// unless `server` is the configuration address of a cluster with several nodes.

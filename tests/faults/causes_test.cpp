@@ -99,9 +99,21 @@ TEST(Causes, OnlyOneSideHasALogin) {
   EXPECT_TRUE(contains(error_of<mcl::ServerError>(
                            patient_client(server.address(), {.protocol = mcl::Protocol::binary})),
                        "asks for a login"));
-  const mcl::MemcachedClient of_text(server.address());
-  EXPECT_TRUE(
-      eventually([&] { return bool(contains(error_of(of_text), "it asks for a login (SASL)")); }));
+  EXPECT_TRUE(contains(error_of(patient_client(server.address())), "it asks for a login (SASL)"));
+}
+
+TEST(Causes, AKnownServerHasNoConnectionLeft) {
+  const LocalServer server({"-c", "100"});
+  for (const auto protocol : {mcl::Protocol::text, mcl::Protocol::binary}) {
+    const auto client = patient_client(server.address(), {.protocol = protocol});
+    until_answered([&] { warm_up(client); });
+    EXPECT_TRUE(ended_well(in_child([&] {  // a child needs new connections
+      return eventually([&] {
+        return use_up_connections(server.port()) &&
+               contains(error_of(client), "no connection left");
+      });
+    })));
+  }
 }
 
 TEST(Causes, AServerThatHangsGetsNoAdviceAboutLogins) {
