@@ -6,12 +6,14 @@
 #include <openssl/x509v3.h>
 #include <sys/stat.h>
 
+#include <algorithm>
 #include <array>
 #include <filesystem>
 #include <map>
 #include <new>
 #include <system_error>
 #include <utility>
+#include <vector>
 
 #include "../base/failure.hpp"
 #include "../base/text.hpp"
@@ -39,15 +41,33 @@ std::string version_of(const TlsFiles& files) {
   return all;
 }
 
-/// Otherwise the first handshake parses them, and publishes them by atomics that the thread
-/// sanitizer can't see. It would report a race to each program whose threads connect together.
-void parse_extensions_of_authorities(SSL_CTX* context) {
+/// Returns them with their extensions parsed. Otherwise the first handshake would parse them, and
+/// publish them by atomics that the thread sanitizer can't see. It would report a race to each
+/// program whose threads connect together.
+std::vector<X509*> authorities_of(SSL_CTX* context) {
+  std::vector<X509*> authorities;
   const auto* const all = X509_STORE_get0_objects(SSL_CTX_get_cert_store(context));
   for (int at = 0; at < sk_X509_OBJECT_num(all); ++at) {
-    if (X509* const one = X509_OBJECT_get0_X509(sk_X509_OBJECT_value(all, at)))
-      (void)X509_get_extension_flags(one);
+    X509* const one = X509_OBJECT_get0_X509(sk_X509_OBJECT_value(all, at));
+    if (one == nullptr) continue;
+    (void)X509_get_extension_flags(one);
+    authorities.push_back(one);
   }
   ERR_clear_error();  // a faulty authority matters only to a handshake that uses it
+  return authorities;
+}
+
+/// Lets a chain end at an intermediate, but only if one was given without its issuer. OpenSSL then
+/// ignores the constraints of roots above any of the authorities.
+void trust_intermediates_without_root(SSL_CTX* context) {
+  const std::vector<X509*> all = authorities_of(context);
+  const auto has_issuer = [&](const X509* one) {
+    return std::ranges::any_of(all, [&](const X509* other) {
+      return X509_NAME_cmp(X509_get_issuer_name(one), X509_get_subject_name(other)) == 0;
+    });
+  };
+  if (!std::ranges::all_of(all, has_issuer))
+    X509_VERIFY_PARAM_set_flags(SSL_CTX_get0_param(context), X509_V_FLAG_PARTIAL_CHAIN);
 }
 
 /// Throws Failure unless `result` says that OpenSSL has read the file.
@@ -76,13 +96,11 @@ std::shared_ptr<SSL_CTX> read_context(const TlsOptions& tls) {
     SSL_CTX_set_min_proto_version(context, TLS1_2_VERSION);
   SSL_CTX_set_options(context, SSL_OP_NO_RENEGOTIATION);
   SSL_CTX_set_verify(context, SSL_VERIFY_PEER, nullptr);
-  // An authority need not be a root.
-  X509_VERIFY_PARAM_set_flags(SSL_CTX_get0_param(context), X509_V_FLAG_PARTIAL_CHAIN);
   check_file(tls.ca_file.empty()
                  ? SSL_CTX_set_default_verify_paths(context)
                  : SSL_CTX_load_verify_locations(context, tls.ca_file.c_str(), nullptr),
              tls.ca_file, "the certificates of authorities");
-  parse_extensions_of_authorities(context);
+  trust_intermediates_without_root(context);
   if (tls.certificate_file.empty()) return owner;
   SSL_CTX_set_default_passwd_cb(context, [](char*, int, int, void*) { return 0; });  // no prompt
   check_file(SSL_CTX_use_certificate_chain_file(context, tls.certificate_file.c_str()),
