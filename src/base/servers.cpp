@@ -161,6 +161,8 @@ ServerAddress parse_ipv6(std::string_view entry, std::string_view text) {
 
 ServerAddress parse_entry(std::string_view entry) {
   if (entry.empty()) reject(entry, "empty");
+  // A secret may follow, as in `--password x` and in the text of a key.
+  if (entry.starts_with("--")) reject(entry, "not a host name");
   if (const std::string_view path = path_of(entry); !path.empty()) {
     if (path.size() >= sizeof(sockaddr_un::sun_path)) reject(entry, "the path is too long");
     if (path.find('\0') != std::string_view::npos) reject(entry, "not a path");
@@ -196,7 +198,6 @@ std::vector<ServerAddress> parse_servers(std::string_view list) {
                                      list.size(), longest_list));
   }
   list = detail::bare(list);
-  if (list.find("-----BEGIN ") != list.npos) reject("...", "a key or a certificate");
   if (is_array(list)) {
     throw InvalidServers("the server list is a JSON or YAML array; leave out its brackets");
   }

@@ -78,14 +78,21 @@ std::string excerpt(std::string_view text) {
   return result;
 }
 
+/// A path may have only the characters of Base64 too, but not as many capitals.
 bool may_be_private_key(std::string_view text) {
-  constexpr int shortest_line = 60;  // of Base64
-  int run = 0;
-  for (const char c : lower_case(text)) {
-    run = (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9') || c == '+' || c == '/' ? run + 1 : 0;
-    if (run == shortest_line) return true;
+  constexpr int shortest_line = 60;
+  constexpr int fewest_capitals = 10;
+  int length = 0;
+  int capitals = 0;
+  for (const char c : text) {
+    const bool is_capital = c >= 'A' && c <= 'Z';
+    ++length;
+    if (is_capital) ++capitals;
+    if (!is_capital && (c < 'a' || c > 'z') && (c < '0' || c > '9') && c != '+' && c != '/')
+      length = capitals = 0;
+    if (length >= shortest_line && capitals >= fewest_capitals) return true;
   }
-  return text.find("-----BEGIN") != std::string_view::npos;
+  return text.find("-----BEGIN") != std::string_view::npos || text.starts_with("pkcs11:");
 }
 
 std::string shown_setting(std::string_view text) {

@@ -415,11 +415,14 @@ std::string explain(const CommandLine& line, const CLI::ParseError& error,
   const auto is_option = [](const std::string& word) { return word.starts_with('-'); };
   if (dynamic_cast<const CLI::ArgumentMismatch*>(&error) != nullptr) return error.what();
   const std::vector<std::string> extra = line.app.remaining(/*recurse=*/true);
+  if (up_to_first_option(extra) == "--password")
+    return "other users could read --password: give --password-file, or set MEMCACHEDLOCK_PASSWORD";
   if (line.app.get_subcommands().empty()) {
     const std::string word = subcommand(line.app, arguments.begin(), arguments.end());
     constexpr const char* all = "run, inspect, list, top, break, doctor, servers";
-    const bool may_be_value = !extra.empty() && is_option(extra.front());
-    if (word.empty() || may_be_value) return fmt::format("a command is missing: {}", all);
+    if (!extra.empty() && is_option(extra.front()))
+      return fmt::format("unknown option {}; the commands are: {}", up_to_first_option(extra), all);
+    if (word.empty()) return fmt::format("a command is missing: {}", all);
     return fmt::format("unknown command \"{}\"; the commands are: {}", word, all);
   }
   if (dynamic_cast<const CLI::ExtrasError*>(&error) != nullptr) {

@@ -9,7 +9,9 @@
 namespace memcachedlock::cli {
 
 int report_failure(int status, const std::string& line) {
-  warn(printable(line));
+  // Errors quote wrong values, and a private key may have been given to any option.
+  const auto key = line.find("PRIVATE KEY-----");
+  warn(printable(key == std::string::npos ? line : line.substr(0, key) + "..."));
   return status;
 }
 

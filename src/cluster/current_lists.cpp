@@ -29,7 +29,13 @@ CurrentLists::CurrentLists(std::string_view servers, const ClientOptions& option
     : options_(options), known_(options) {
   servers = bare(servers);  // quotation marks may enclose both lists
   const auto arrow = servers.find('>');
-  configured_ = &known_.routing(servers.substr(0, arrow));
+  try {
+    configured_ = &known_.routing(servers.substr(0, arrow));
+  } catch (const InvalidServers&) {
+    // The arrow may be part of a password, which only an error about the whole text hides.
+    if (servers.find('@', arrow) != std::string_view::npos) (void)parse_servers(servers);
+    throw;
+  }
   if (arrow != std::string_view::npos) {
     configured_next_ = &known_.routing(servers.substr(arrow + 1));
   }

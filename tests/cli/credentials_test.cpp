@@ -30,6 +30,9 @@ TEST_F(Credentials, AKeyInPlaceOfASettingIsNotShown) {
     expect_refusal(run({"list", "--password=" + text}));
     expect_refusal(run({"list", "-p" + text}));
   }
+  expect_refusal(run({"list", "--tls=" + key}));
+  const std::string path = "/srv/deploy/applications/billing/releases/current/config/certs/ca.pem";
+  EXPECT_TRUE(contains(run({"list", "--tls-ca", path}).errors, path));
   expect_refusal(run_at(key, {"list"}));
   Words unquoted{"list", "--tls-key"};
   std::istringstream words(key);
