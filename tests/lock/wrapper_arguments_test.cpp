@@ -72,6 +72,15 @@ TEST_F(WrapperArguments, AFixedKeyIsCopied) {
   EXPECT_THROW(mcl::with_lock(client, "", holds)("a"), mcl::InvalidKey);
 }
 
+struct NamedKeyFunction : std::string_view {
+  auto operator()(const auto& key) const { return key; }
+};
+
+TEST_F(WrapperArguments, AKeyFunctionThatIsAlsoATextIsCalled) {
+  const auto holds = [&](const char* key) { return is_held(key); };
+  EXPECT_TRUE(mcl::with_lock(client, NamedKeyFunction{{"name"}}, holds, 1h)("a"));
+}
+
 TEST_F(WrapperArguments, ZLockRunsAFunctionOfTheLease) {
   mcl::ZLock<std::bad_cast> lock(client, "key", {.timeout = 1h});
   EXPECT_TRUE(lock.run([runs = 0](const mcl::Lease& lease) mutable {

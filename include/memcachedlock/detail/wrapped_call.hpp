@@ -94,12 +94,21 @@ std::vector<std::string> to_key(T&& texts) {
   return keys;
 }
 
+struct CallOperator {
+  void operator()();
+};
+template <class T>
+struct WithCallOperator : T, CallOperator {};
+
+/// Any call operator of T, also a template, makes that name ambiguous.
+template <class T>
+concept LacksCallOperator =
+    !std::is_class_v<T> || (!std::is_final_v<T> && requires { &WithCallOperator<T>::operator(); });
+
 /// A key, or a range of keys, in place of a key function.
 template <class T>
-concept FixedKey = (Text<T> || Texts<T>)&&!std::is_null_pointer_v<std::remove_cvref_t<T>> &&
-                   !requires {
-  &std::remove_cvref_t<T>::operator();
-};
+concept FixedKey = !std::is_null_pointer_v<std::remove_cvref_t<T>> &&
+                   (Text<T> || Texts<T>)&&LacksCallOperator<std::remove_cvref_t<T>>;
 
 /// The key function for a FixedKey.
 template <class Keys>
