@@ -122,6 +122,13 @@ TEST_F(StartScript, InMixedModeOnlyTheEndOfTheCommandSignalsItsWorker) {
   expect_lock_until_the_end(program, 0);
 }
 
+TEST_F(StartScript, InMixedModeTheLockOutlastsAShellThatQuits) {
+  Program program(job("trap 'exit 0' QUIT;", {"--kill-mode", "mixed"}, " & wait"));
+  ASSERT_TRUE(program.says("up"));
+  program.signal(SIGQUIT);
+  expect_lock_until_the_end(program, 0);
+}
+
 TEST_F(StartScript, InMixedModeALostLockEndsTheWorker) {
   Program program(job("trap : TERM;", {"--kill-mode", "mixed", "--lease", "3s", "--grace", "1h"}));
   ASSERT_TRUE(program.says("up"));

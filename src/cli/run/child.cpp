@@ -266,6 +266,8 @@ void Child::forward(ReceivedSignal signal, KillMode mode) {
   if (wants_terminal_ && !has_ended_) kill(reached(), SIGCONT);
   if (ends_a_process(signal.number)) passed_ = passed;
   if (signal.number == SIGTERM || signal.number == SIGINT) has_end_request_ = true;
+  // SIGQUIT is the graceful stop of many daemons.
+  if (signal.number == SIGQUIT && mode == KillMode::mixed) has_end_request_ = true;
   if (adds_daemons) (void)end_rest();  // they may ignore ^C
 }
 

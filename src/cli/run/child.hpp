@@ -93,7 +93,7 @@ class Child {
   int guard_pipe_ = -1;
   bool had_children_ = false;  // before the command, such as a shell's >(tee)
   Passed passed_;
-  bool has_end_request_ = false;  // by SIGTERM or SIGINT
+  bool has_end_request_ = false;  // by a signal such as SIGTERM
   bool spares_daemons_ = false;   // which are orphans in sessions of their own
 };
 
