@@ -42,9 +42,8 @@ int write_while_it_is_broken(const memcachedlock::MemcachedClient& client) {
 
 int main() {
   const auto counter = std::make_shared<LossCounter>();
-  memcachedlock::ClientOptions options;
+  auto options = memcachedlock::options_from_environment();
   options.observer = counter;
-  options.tls = memcachedlock::tls_from_environment();
   const memcachedlock::MemcachedClient client(memcachedlock::servers_from_environment(), options);
 
   for (const memcachedlock::ServerAddress& server : client.servers()) {

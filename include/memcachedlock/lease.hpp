@@ -24,6 +24,8 @@ class Holding;
 class LeaseView;
 /// Returns what the LeaseLost for this lease advises.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT const char* loss_advice(const Lease& lease) noexcept;
+/// For a caller that can't throw that LeaseLost.
+MEMCACHEDLOCK_EXPORT void warn_if_lost(const Lease& lease) noexcept;
 }  // namespace detail
 
 /// The lease of a held lock: time left, fencing token, and notice of its loss.
@@ -74,6 +76,7 @@ class MEMCACHEDLOCK_EXPORT Lease {
   friend class LockedWorker;
   /// @cond
   friend const char* detail::loss_advice(const Lease& lease) noexcept;
+  friend void detail::warn_if_lost(const Lease& lease) noexcept;
   /// @endcond
   MEMCACHEDLOCK_HIDDEN explicit Lease(std::shared_ptr<detail::LeaseView> view) noexcept;
   std::shared_ptr<detail::LeaseView> view_;

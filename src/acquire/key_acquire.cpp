@@ -16,6 +16,10 @@ KeyAcquire::KeyAcquire(const OwnerId& owner, Wait& wait) : owner_(owner), wait_(
   set_memory_aside();
 }
 
+KeyAcquire::~KeyAcquire() {
+  if (own_lease_ && own_lease_->is_held()) own_lease_->self_wait.advice = nullptr;
+}
+
 std::optional<Pending> KeyAcquire::step(bool cancelled) {
   const NoCancellation meanwhile;  // pthread_cancel() takes effect while the thread sleeps
   (void)notice_fork();
@@ -24,6 +28,7 @@ std::optional<Pending> KeyAcquire::step(bool cancelled) {
   {
     const EventBuffer buffer;
     next = advance(cancelled);
+    if (next && is_contended_) warn_of_self_wait();
   }
   return notice_fork() ? Pending::now_at(server()) : next;
 }
@@ -103,18 +108,19 @@ void KeyAcquire::notify_contended() {
   event.kind = EventKind::contended;
   event.wait = wait_number();
   lock_at().notify(event);
-  warn_of_self_wait();
 }
 
 void KeyAcquire::warn_of_self_wait() {
-  const auto own = wait_.how == Waiting::thread ? own_lease_that_blocks(spec()) : nullptr;
+  if (wait_.how != Waiting::thread || own_lease_) return;
+  const auto own = own_lease_that_blocks(spec());
   if (!own) return;
-  own->self_wait.has_happened = true;
-  lock_at().warn(
-      Warning::self_wait,
-      "this thread holds \"{}\" already, and now waits for itself; use with_rlock, or an "
-      "RLock, for both of the nested calls",
-      spec().key.text());
+  // A short wait of a reader may be only for the request of another reader.
+  const bool are_readers = spec().capacity == unlimited && own->spec().capacity == unlimited;
+  if (are_readers && Clock::now() < started_ + std::chrono::seconds(1)) return;
+  own_lease_ = own;
+  own->self_wait.advice = self_wait_advice(*own, spec());
+  lock_at().warn(Warning::self_wait, "this thread holds \"{}\" already: {}", spec().key.text(),
+                 self_wait_advice(*own, spec()));
 }
 
 void KeyAcquire::warn_of_guard() {

@@ -37,6 +37,8 @@ struct KeyLevel {
 /// The observer hears at most once that the acquire waits, and if so, also how it ended.
 class KeyAcquire : public Operation {
  public:
+  ~KeyAcquire() override;
+
   /// Throws what BasicLock::lock() throws, except TimedOut.
   std::optional<Pending> step(bool cancelled) final;
   /// Abandons the acquire, and reports its end if its wait was reported.
@@ -100,6 +102,7 @@ class KeyAcquire : public Operation {
   Clock::time_point guarded_until_{};
   bool is_contended_ = false;
   bool has_warned_of_guard_ = false;
+  std::shared_ptr<KeyLease> own_lease_;  // for which this thread waits
   KeyLevel result_;
 };
 

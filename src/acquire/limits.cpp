@@ -41,8 +41,8 @@ void refuse_to_wait(const LockAt& lock) {
 
 void raise_timed_out(const LockAt& lock) {
   std::string why = "; wait longer, or find the holder";
-  if (own_lease_that_blocks(*lock)) {
-    why = fmt::format(": {}", self_wait_advice);
+  if (const auto own = own_lease_that_blocks(*lock)) {
+    why = fmt::format(": {}", self_wait_advice(*own, *lock));
   } else if (const auto left = restart_guard_left(lock).count(); left > 0) {
     why = fmt::format(
         ": the server has lost its memory, and leases from before must end first; the restart "

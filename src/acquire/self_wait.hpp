@@ -12,7 +12,11 @@ namespace memcachedlock::detail {
 /// Remembers that the calling thread has acquired the lease.
 void note_own_lease(const std::shared_ptr<KeyLease>& lease) noexcept;
 
-/// Returns a lease of the calling thread that keeps it from this lock, or null.
+/// Returns a lease of the calling thread that keeps it from this lock, or null. A reader keeps
+/// itself out once a writer has joined the queue. The holder of a slot may get another one.
 [[nodiscard]] std::shared_ptr<KeyLease> own_lease_that_blocks(const LockSpec& wanted) noexcept;
+
+/// Returns the cause of the wait, and what to do.
+[[nodiscard]] const char* self_wait_advice(const KeyLease& own, const LockSpec& wanted) noexcept;
 
 }  // namespace memcachedlock::detail

@@ -1,7 +1,9 @@
 #include "standard_error.hpp"
 
+#include <fcntl.h>
 #include <fmt/format.h>
 #include <poll.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include <array>
@@ -19,10 +21,19 @@ namespace {
 /// The number of lines that could not be written, and that no line has reported yet.
 constinit PerProcessForever<std::atomic<unsigned>> unwritten;
 
+/// If the program has closed standard error, a connection to memcached may have its number. Unlike
+/// ours, an inherited socket is not closed on exec.
+bool has_become_a_connection() noexcept {
+  struct stat found {};
+  return fstat(STDERR_FILENO, &found) == 0 && S_ISSOCK(found.st_mode) &&
+         (fcntl(STDERR_FILENO, F_GETFD) & FD_CLOEXEC) != 0;
+}
+
 /// Writes a line to standard error. False if that would block for longer than `patience`. Does not
 /// use stdio, because a thread that is blocked there may hold its lock. A pipe that poll() calls
 /// writable takes PIPE_BUF bytes at once, and does not mix them with others.
 bool write_line(std::string_view line, std::chrono::milliseconds patience) noexcept {
+  if (has_become_a_connection()) return false;
   pollfd error{STDERR_FILENO, POLLOUT, 0};
   return poll(&error, 1, static_cast<int>(patience.count())) == 1 && error.revents == POLLOUT &&
          write(STDERR_FILENO, line.data(), line.size()) >= 0;

@@ -107,12 +107,11 @@ bool KeyLease::has_reached_max_hold(Clock::time_point now) const {
 
 const char* KeyLease::loss_advice() const noexcept {
   const auto now = Clock::now();
-  if (self_wait.has_happened) return self_wait_advice;
+  if (const char* const advice = self_wait.advice) return advice;
   if (has_reached_max_hold(now)) return "it was held as long as LockOptions::max_hold allows";
   if (!is_renewed() && now + loss_margin(length()) >= since_ + length()) return short_lease_advice;
-  return "look for an outage or a restart of memcached, a pause of this process, or an operator "
-         "who "
-         "broke the lock";
+  return "look for an outage or a restart of memcached, a pause of this process, "
+         "or an operator who broke the lock";
 }
 
 void KeyLease::lengthen(milliseconds length) noexcept {

@@ -33,10 +33,6 @@ enum class ExtendReason {
   by_acquire  ///< keeps what an acquire has got while it waits for the rest
 };
 
-inline constexpr const char* self_wait_advice =
-    "this thread has waited for itself in a nested call with the same key; use with_rlock, or an "
-    "RLock, for both calls";
-
 /// One owner's lease on one key. This class has the state, the loss signal, the watchdog, the times
 /// of `at_least` and `max_hold`, and the events. Its subclasses know what memcached keeps.
 ///
@@ -53,6 +49,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   [[nodiscard]] std::stop_token lost() final;
   [[nodiscard]] bool is_reporting_loss() const final { return loss_.is_reporting(); }
   [[nodiscard]] const char* loss_advice() const noexcept final;
+  void warn_if_lost() noexcept final;
 
   /// Returns the lock at the server where it was acquired first.
   [[nodiscard]] const LockAt& lock_at() const noexcept { return lock_; }
@@ -82,8 +79,6 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   /// Does that if a background thread finds the lease lost. Warns if the holder has not asked for
   /// lost(), because it may never release the lock.
   void announce_if_lost();
-  /// Warns if the lease was lost, unless the program knows that.
-  void warn_if_lost() noexcept;
   /// Notes that a result, an exception or a token of lost() has told the program of the loss.
   void note_reported_loss() noexcept { is_loss_reported_.store(true); }
   /// Announces the end of the lease in 10 s, unless a release reports it first. For leases without
@@ -141,7 +136,8 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   /// See acquire/self_wait.hpp.
   struct SelfWait {
     std::atomic<bool> is_possible{true};  ///< no longer once the lock object has moved
-    std::atomic<bool> has_happened{false};
+    std::atomic<const char*> advice{
+        nullptr};  ///< while such a wait lasts, or has outlasted the lease
   } self_wait;
 
  protected:

@@ -38,6 +38,8 @@ class LeaseView {
   [[nodiscard]] virtual bool is_reporting_loss() const = 0;
   /// After a loss: returns its cause as far as that is known, and what to do about it.
   [[nodiscard]] virtual const char* loss_advice() const noexcept = 0;
+  /// Warns if the lease was lost, unless the program knows that.
+  virtual void warn_if_lost() noexcept = 0;
 
  protected:
   LeaseView() = default;

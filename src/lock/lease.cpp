@@ -42,4 +42,8 @@ const char* detail::loss_advice(const Lease& lease) noexcept {
   return lease.view_ ? lease.view_->loss_advice() : short_lease_advice;
 }
 
+void detail::warn_if_lost(const Lease& lease) noexcept {
+  if (lease.view_) lease.view_->warn_if_lost();
+}
+
 }  // namespace memcachedlock

@@ -123,7 +123,8 @@ void LockCore::unlock() noexcept {
     (void)detail::release(leave(known_thread_life(), Leaving::to_release).leases,
                           {.await = Await::if_contended, .warn_of_loss = true});
   } catch (const std::exception& not_held) {
-    lock_at().warn(Warning::not_held, "unlock() has no effect: {}", not_held.what());
+    lock_at().warn(Warning::not_held, "unlock() has no effect: \"{}\" is not held",
+                   keys_->first().key.text());
     notify(EventKind::misused, 0, not_held.what());
   }
 }

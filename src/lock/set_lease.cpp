@@ -65,9 +65,15 @@ const char* SetLease::loss_advice() const noexcept {
   const KeyLease* lost = nullptr;
   for (const Part& part : parts_) {
     if (!part.lease || part.lease->is_inherited() || !part.lease->was_lost()) continue;
-    if (lost == nullptr || part.lease->self_wait.has_happened) lost = part.lease.get();
+    if (lost == nullptr || part.lease->self_wait.advice != nullptr) lost = part.lease.get();
   }
   return lost != nullptr ? lost->loss_advice() : short_lease_advice;
+}
+
+void SetLease::warn_if_lost() noexcept {
+  for (const Part& part : parts_) {
+    if (part.lease) part.lease->warn_if_lost();
+  }
 }
 
 std::stop_token SetLease::lost() {

@@ -34,6 +34,7 @@ class SetLease final : public LeaseView {
   [[nodiscard]] std::stop_token lost() override;
   [[nodiscard]] bool is_reporting_loss() const override;
   [[nodiscard]] const char* loss_advice() const noexcept override;
+  void warn_if_lost() noexcept override;
 
  private:
   const std::vector<Part> parts_;

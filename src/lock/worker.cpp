@@ -170,6 +170,9 @@ class LockedWorker::State {
     if (!is_of_this_process()) return;
     detail::LockAt(spec_).warn(detail::Warning::failing_worker, "the worker for \"{}\" fails: {}",
                                spec_->key.text(), error);
+    note_failure(error);
+  }
+  void note_failure(std::string_view error) noexcept {
     const std::lock_guard guard(mutex_);
     if (!std::exchange(is_failing_, true)) ++failures_;
     last_error_ = detail::text_of([&] { return error; });
@@ -237,16 +240,18 @@ class LockedWorker::State {
     lock_.notify(EventKind::leading);
     exit_if_forked();
     std::string why;
+    bool has_obeyed = false;
     try {
       function_(lease, leadership.stop.get_token());
     } catch (const std::exception& error) {
       why = fmt::format("its function threw: {}", error.what());
+      has_obeyed = leadership.stop.stop_requested() && detail::is_a<Cancelled>(error);
     } catch (...) {
       if (detail::thread_ends()) throw;
       why = "its function threw what is no std::exception";
     }
     exit_if_forked();
-    if (!why.empty()) fail(why);
+    if (!why.empty()) has_obeyed ? note_failure(why) : fail(why);
     {
       const std::lock_guard guard(mutex_);
       lease_ = {};

@@ -13,7 +13,11 @@ std::shared_ptr<const void> this_thread_life();
 /// Like this_thread_life(), but returns null in a thread that has never called this_thread_life().
 std::shared_ptr<const void> known_thread_life() noexcept;
 
-using ThreadBelongings = std::vector<std::weak_ptr<void>>;
+struct Belonging {
+  std::size_t hash;
+  std::weak_ptr<void> object;
+};
+using ThreadBelongings = std::vector<Belonging>;
 /// Returns a list that lives as long as that object; null if known_thread_life() is.
 ThreadBelongings* belongings_of_this_thread() noexcept;
 

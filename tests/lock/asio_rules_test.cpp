@@ -25,7 +25,9 @@
 
 #include "memcachedlock/asio.hpp"
 #include "memcachedlock/memcachedlock.hpp"
+#include "memcachedlock/testing.hpp"
 #include "support/child.hpp"
+#include "support/contains.hpp"
 #include "support/local_server.hpp"
 #include "support/patient_client.hpp"
 #include "support/recorder.hpp"
@@ -400,6 +402,21 @@ TEST(AsioOperations, TakeALockSetAndAMajorityLock) {
   mcl::MajorityLock majority(client, "key", options);
   mcl::MajorityLock other_majority(client, "key", options);
   use_all_operations(majority, other_majority);
+}
+
+TEST(AsioWarnings, NameALossIfTheWorkThrows) {
+  mcl::testing::Server server;
+  mcl::Lock lock(patient_client(server.address()), "key", {.timeout = 1h});
+  asio::io_context loop;
+  const auto work = [&]() -> asio::awaitable<void> {
+    if (server.take_away("key")) throw std::range_error("another error");
+    co_return;
+  };
+  testing::internal::CaptureStderr();
+  auto done = mcl::async_with_lock(loop, lock, work, asio::use_future);
+  loop.run();
+  EXPECT_TRUE(contains(testing::internal::GetCapturedStderr(), "was lost"));
+  EXPECT_THROW(done.get(), std::range_error);
 }
 
 }  // namespace

@@ -3,12 +3,14 @@
 
 #include <fcntl.h>
 #include <gtest/gtest.h>
+#include <sys/socket.h>
 #include <unistd.h>
 
 #include <array>
 #include <climits>
 #include <string>
 
+#include "memcachedlock/lock.hpp"
 #include "support/child.hpp"
 #include "support/local_server.hpp"
 
@@ -106,6 +108,20 @@ TEST(DefaultObserver, GoesOnInAProcessWhoseStandardErrorIsFull) {
     return collector.read_all() ==
            "memcachedlock unwritten lines=1\nmemcachedlock: unlock() has no effect: \"b\" is not "
            "held\n";
+  })));
+}
+
+TEST(DefaultObserver, WritesIntoNoConnectionOfAProcessWithoutStandardError) {
+  EXPECT_TRUE(ended_well(in_child([] {
+    std::array<int, 2> ends{};
+    if (socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0, ends.data()) != 0) return false;
+    const auto is_written = [&](int flags) {
+      dup3(ends[0], STDERR_FILENO, flags);
+      mcl::Lock(mcl::MemcachedClient("/nonexistent/socket"), std::to_string(flags)).unlock();
+      char byte = 0;
+      return read(ends[1], &byte, 1) == 1;
+    };
+    return !is_written(O_CLOEXEC) && is_written(0);
   })));
 }
 

@@ -56,7 +56,7 @@ TEST_F(Warnings, NameALossThatAWrapperDoesNotThrow) {
     outlast_the_lease();
     throw std::range_error("another error");
   };
-  EXPECT_THROW(mcl::with_lock(plain, key, fail_late)(), std::range_error);
+  EXPECT_THROW(mcl::with_lock(plain, "other", fail_late)(), std::range_error);
   EXPECT_TRUE(contains(said(), "was lost"));
 }
 
@@ -128,7 +128,7 @@ TEST_F(Warnings, NameASelfWaitAtOnceAndInItsError) {
   std::string error;
   std::jthread caller([&] { error = message_of<mcl::LeaseLost>(outer); });
   sim::sleep(1s);
-  EXPECT_TRUE(contains(said(), "waits for itself; use with_rlock"));
+  EXPECT_TRUE(contains(said(), "wait for itself; use with_rlock"));
   caller.join();
   EXPECT_TRUE(contains(error, "with_rlock"));
   EXPECT_FALSE(contains(error, "renew"));
@@ -138,22 +138,36 @@ TEST_F(Warnings, NameASelfWaitThatTimesOut) {
   for (const bool majority : {false, true}) {
     const auto inner = mcl::with_rlock(plain, key, [] {}, {.max_wait = 61s, .majority = majority});
     const auto outer = mcl::with_lock(plain, key, inner, {.renew = true, .majority = majority});
-    EXPECT_TRUE(contains(message_of<mcl::TimedOut>(outer), "waited for itself"));
+    EXPECT_TRUE(contains(message_of<mcl::TimedOut>(outer), "wait for itself"));
     EXPECT_EQ(lines_said(), 1);
   }
 }
 
-TEST_F(Warnings, NameASelfWaitForTheLastSlotOnly) {
-  const auto slot = [&] { return mcl::Lock(plain, "key", {.slots = 2}); };
-  std::array locks{slot(), slot(), slot()};
-  locks[0].lock();
-  std::jthread([&] { locks[1].lock(); }).join();
-  EXPECT_FALSE(locks[2].try_lock_for(1s));
+TEST_F(Warnings, NameTheSelfWaitOfAReader) {
+  mcl::Lock outer(plain, "key");
+  outer.lock_shared();
+  EXPECT_FALSE(mcl::Lock(plain, "key").try_lock_for(10ms));
+  EXPECT_TRUE(contains(said(), "exclusively from the beginning"));
+  EXPECT_TRUE(mcl::Lock(plain, "key").try_lock_shared_for(5s));
+  const std::jthread writer(mcl::with_lock(plain, key, [] {}));
+  sim::sleep(1s);
   EXPECT_EQ(said(), "");
-  locks[1].unlock();
-  locks[1].lock();
-  EXPECT_FALSE(locks[2].try_lock_for(1s));
-  EXPECT_TRUE(contains(said(), "waits for itself"));
+  EXPECT_FALSE(mcl::Lock(plain, "key").try_lock_shared_for(5s));
+  EXPECT_TRUE(contains(said(), "use with_rlock"));
+  outlast_the_lease();
+  outer.unlock_shared();
+  EXPECT_TRUE(contains(said(), "or renew")) << "the waits ended within the lease";
+}
+
+TEST_F(Warnings, SpareALeaderWhoseWaitIsStopped) {
+  const sim::Process holder = hold_elsewhere("key", 5s);
+  {
+    mcl::Lock lock(plain, "key");
+    const mcl::LockedWorker worker(plain, "audit",
+                                   [&](const std::stop_token& stop) { lock.lock(stop); });
+    sim::sleep(1s);
+  }
+  EXPECT_EQ(said(), "");
 }
 
 TEST_F(Warnings, TakeNoOtherWaitForASelfWait) {
