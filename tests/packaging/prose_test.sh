@@ -8,6 +8,11 @@ mapfile -t documents < <(find . -name '*.md' -not -path './build*')
 # Not the tests' sources: they have words of odd bytes. `AtLeast` is a suite of theirs.
 codespell -L atleast README.md LICENSE .github cmake examples include src || status=1
 
+if grep -nE 'cmake --build.* (--parallel|-j) *($|[&;`-])' "${documents[@]}"; then
+  echo "without a number of jobs, make starts all compilers at once"
+  status=1
+fi
+
 # headings FILE: by the ids that a forge gives them.
 headings() {
   perl -ne '
