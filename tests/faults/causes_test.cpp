@@ -15,6 +15,7 @@
 #include "support/child.hpp"
 #include "support/contains.hpp"
 #include "support/local_server.hpp"
+#include "support/lock_once.hpp"
 #include "support/loopback.hpp"
 #include "support/message_of.hpp"
 #include "support/patient_client.hpp"
