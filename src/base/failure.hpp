@@ -24,6 +24,7 @@ struct Failure : std::runtime_error {
   };
   Failure(Kind what_kind, const std::string& what) : std::runtime_error(what), kind(what_kind) {}
   Kind kind;
+  bool is_first_request = false;  ///< of a timeout: the server may not have understood it
 };
 
 inline constexpr const char* closed_text =

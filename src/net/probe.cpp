@@ -65,6 +65,9 @@ constexpr const char* reset_text =
     "some of its connections are reset; check memcached, and the network on the "
     "way";
 
+// As long as a binary header, so that a memcached which speaks only binary does not wait for more.
+constexpr std::string_view padded_version = "version                \r\n";
+
 constexpr std::string_view list_sasl_mechanisms =
     "\x80\x20\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"sv;
 
@@ -137,23 +140,22 @@ std::optional<ServiceProblem> identify_service(const ServerAddress& server,
                                                const ClientOptions& options,
                                                std::chrono::milliseconds limit) {
   const Target target(server, options, limit);
-  const std::string version = fmt::format("version{}\r\n", command_padding);
   try {
+    const auto first = query_unless_reset(target, padded_version);
+    const std::string answer = first.value_or("");
+    if (answer.starts_with(at_connection_limit)) return transient(connection_limit_text);
+    if (const char* const what = wrong_service(answer)) return ServiceProblem{what};
     const bool may_log_in = options.protocol == Protocol::binary && !server.is_unix_socket();
     if (const auto login = may_log_in ? wants_login(target) : std::nullopt) {
       if (*login && options.sasl_user.empty()) return ServiceProblem{login_text};
       if (!*login && !options.sasl_user.empty()) return transient(no_login_text);
     }
-    const auto first = query_unless_reset(target, version);
-    const std::string answer = first.value_or("");
-    if (answer.starts_with(at_connection_limit)) return transient(connection_limit_text);
-    if (const char* const what = wrong_service(answer)) return ServiceProblem{what};
     if (answer.empty()) {
       if (options.protocol == Protocol::binary)
         return speaks_tls(target) ? std::optional(ServiceProblem{tls_text}) : std::nullopt;
       const ServiceProblem problem = identify_after_close(target, !first);
       // If memcached has come back meanwhile, identify_after_close() has drawn a wrong conclusion.
-      const bool is_back = !query(target, version).empty();
+      const bool is_back = !query(target, padded_version).empty();
       return is_back ? std::nullopt : std::optional(problem);
     }
     if (!answer.starts_with('V')) return std::nullopt;
@@ -169,6 +171,13 @@ std::optional<ServiceProblem> identify_service(const ServerAddress& server,
     if (failure.kind != Failure::Kind::timeout) return transient(failure.what());
   }
   return std::nullopt;
+}
+
+std::optional<ServiceProblem> explain_outage(const ServerAddress& server,
+                                             const ClientOptions& options) {
+  auto cause = identify_service(server, options, options.operation_timeout / 20);
+  if (cause && !cause->is_transient) cause = transient("it " + cause->text);
+  return cause;
 }
 
 /// The answer is `CONFIG cluster 0 BYTES`, a version, and one line with a `HOST|IP|PORT` for each

@@ -10,11 +10,6 @@
 
 namespace memcachedlock::detail {
 
-/// Makes the first text command of a connection as long as a binary header. A memcached that speaks
-/// only binary, as with a login, then closes the connection. Otherwise it would wait like one that
-/// hangs.
-inline constexpr const char* command_padding = "                ";
-
 inline constexpr const char* login_text =
     "asks for a login (SASL): give ClientOptions::sasl_user, with Protocol::binary";
 
@@ -30,6 +25,11 @@ struct ServiceProblem {
 std::optional<ServiceProblem> identify_service(const ServerAddress& server,
                                                const ClientOptions& options,
                                                std::chrono::milliseconds limit);
+
+/// The same for a failure that counts as an outage in any case, so the result is transient. Takes
+/// at most a twentieth of `operation_timeout`.
+std::optional<ServiceProblem> explain_outage(const ServerAddress& server,
+                                             const ClientOptions& options);
 
 /// Returns the nodes of a managed cluster, such as ElastiCache, as a server list. Returns nothing
 /// unless `server` is the configuration address of a cluster with several nodes.

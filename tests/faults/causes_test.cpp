@@ -100,7 +100,9 @@ TEST(Causes, OnlyOneSideHasALogin) {
   EXPECT_TRUE(contains(error_of<mcl::ServerError>(
                            patient_client(server.address(), {.protocol = mcl::Protocol::binary})),
                        "asks for a login"));
-  EXPECT_TRUE(contains(error_of(patient_client(server.address())), "it asks for a login (SASL)"));
+  const mcl::MemcachedClient of_text(server.address());
+  EXPECT_TRUE(
+      eventually([&] { return bool(contains(error_of(of_text), "it asks for a login (SASL)")); }));
 }
 
 TEST(Causes, AKnownServerHasNoConnectionLeft) {
