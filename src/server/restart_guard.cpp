@@ -35,6 +35,13 @@ bool RestartTracker::is_before(const ServerItem& item, std::uint64_t flushes) no
   return (item.id & id_mark_bits) == id_mark && (item.id & flush_bits) < (flushes & flush_bits);
 }
 
+/// Epochs of one start may have the same number. The CAS ids show their order then.
+bool RestartTracker::Known::is_later_than(const ServerItem& item, std::uint64_t its_cas,
+                                          std::uint64_t its_start) const {
+  return item.number < number ||
+         (item.id != id && item.number == number && its_start == start && its_cas < cas);
+}
+
 RestartTracker::Known RestartTracker::known() const {
   const MutexLock lock(kept_over_fork);
   return known_;
@@ -103,8 +110,7 @@ std::optional<ServerItem> RestartTracker::corrected(const ServerItem& found, std
   // The number is too low if the server's clock was set back before a restart. It is also too low
   // if the item is older than the one that is known.
   const bool other = found.id != before.id;
-  if (found.number < before.number ||
-      (other && found.number == before.number && start == before.start && cas < before.cas)) {
+  if (before.is_later_than(found, cas, start)) {
     next.number = before.number + (other ? 1 : 0);
     return next;
   }
@@ -118,7 +124,7 @@ std::optional<milliseconds> RestartTracker::observe(const ServerItem& found, std
   const MutexLock lock(kept_over_fork);
   Known& next = known_;
   std::optional<milliseconds> restart;
-  if (found.number < next.number) return restart;  // another thread has seen a later epoch
+  if (next.is_later_than(found, cas, start)) return restart;  // another thread was faster
   if (found.id != next.id) {
     if (next.id != 0) restart = std::max({least_window_, next.max_lease, found.max_lease});
     // A client that has seen the server only during its pause knows no more than a new one.

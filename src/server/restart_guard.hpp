@@ -104,6 +104,9 @@ class RestartTracker {
 
  private:
   struct Known {
+    [[nodiscard]] bool is_later_than(const ServerItem& item, std::uint64_t its_cas,
+                                     std::uint64_t its_start) const;
+
     std::uint64_t id = 0;      // of the server's item; 0: none was seen yet
     std::uint64_t number = 0;  // the highest one seen
     std::uint64_t cas = 0;     // CAS id of the item

@@ -275,5 +275,13 @@ TEST_F(RestartTrackers, ALongerLeaseIsWrittenBeforeItIsUsed) {
   EXPECT_EQ(longer->max_lease, 3s);
 }
 
+TEST_F(RestartTrackers, IgnoreAnEpochThatAStalledThreadReadBeforeAFlush) {
+  const ServerItem flushed{1, first_start, 1s};
+  const ServerItem current{2, first_start, 1s};
+  observe(current, 0ms, /*cas=*/9);
+  EXPECT_EQ(observe(flushed, 1s, /*cas=*/5), std::nullopt);
+  EXPECT_FALSE(tracker.has_come_back(current, at(2s)));
+}
+
 }  // namespace
 }  // namespace memcachedlock::detail
