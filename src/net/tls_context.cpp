@@ -41,9 +41,9 @@ std::string version_of(const TlsFiles& files) {
   return all;
 }
 
-/// Returns them with their extensions parsed. Otherwise the first handshake would parse them, and
-/// publish them by atomics that the thread sanitizer can't see. It would report a race to each
-/// program whose threads connect together.
+/// Returns the authorities with their extensions parsed. Otherwise the first handshake would parse
+/// these, and publish them by atomics that the thread sanitizer can't see. It would report a race
+/// to each program whose threads connect together.
 std::vector<X509*> authorities_of(SSL_CTX* context) {
   std::vector<X509*> authorities;
   const auto* const all = X509_STORE_get0_objects(SSL_CTX_get_cert_store(context));
@@ -53,21 +53,23 @@ std::vector<X509*> authorities_of(SSL_CTX* context) {
     (void)X509_get_extension_flags(one);
     authorities.push_back(one);
   }
-  ERR_clear_error();  // a faulty authority matters only to a handshake that uses it
   return authorities;
 }
 
-/// Lets a chain end at an intermediate, but only if one was given without its issuer. OpenSSL then
-/// ignores the constraints of roots above any of the authorities.
-void trust_intermediates_without_root(SSL_CTX* context) {
+/// Lets a chain end at an intermediate that was given without its issuer. With
+/// X509_V_FLAG_PARTIAL_CHAIN, OpenSSL would also ignore the constraints of the roots that were
+/// given.
+void trust_intermediates_without_issuer(SSL_CTX* context) {
   const std::vector<X509*> all = authorities_of(context);
-  const auto has_issuer = [&](const X509* one) {
-    return std::ranges::any_of(all, [&](const X509* other) {
-      return X509_NAME_cmp(X509_get_issuer_name(one), X509_get_subject_name(other)) == 0;
-    });
-  };
-  if (!std::ranges::all_of(all, has_issuer))
-    X509_VERIFY_PARAM_set_flags(SSL_CTX_get0_param(context), X509_V_FLAG_PARTIAL_CHAIN);
+  for (X509* const one : all) {
+    const auto is_issuer = [&](X509* other) { return X509_check_issued(other, one) == X509_V_OK; };
+    if (std::ranges::any_of(all, is_issuer)) continue;
+    // Explicit trust would override what the certificate says of its purpose.
+    if (X509_check_purpose(one, X509_PURPOSE_SSL_SERVER, /*ca=*/1) == 1 &&
+        X509_get0_trust_objects(one) == nullptr)
+      X509_add1_trust_object(one, OBJ_nid2obj(NID_server_auth));
+  }
+  ERR_clear_error();  // a faulty authority matters only to a handshake that uses it
 }
 
 /// Throws Failure unless `result` says that OpenSSL has read the file.
@@ -100,7 +102,7 @@ std::shared_ptr<SSL_CTX> read_context(const TlsOptions& tls) {
                  ? SSL_CTX_set_default_verify_paths(context)
                  : SSL_CTX_load_verify_locations(context, tls.ca_file.c_str(), nullptr),
              tls.ca_file, "the certificates of authorities");
-  trust_intermediates_without_root(context);
+  trust_intermediates_without_issuer(context);
   if (tls.certificate_file.empty()) return owner;
   SSL_CTX_set_default_passwd_cb(context, [](char*, int, int, void*) { return 0; });  // no prompt
   check_file(SSL_CTX_use_certificate_chain_file(context, tls.certificate_file.c_str()),

@@ -341,12 +341,14 @@ TEST_F(Tls, CarriesALogin) {
 
 TEST_F(Tls, VerifiesUpToTheRootIfThatIsGiven) {
   certificates.issue_authority("issuing", 2);
+  certificates.issue_authority("unrelated", 2, "other-ca");
   certificates.issue("below", "IP:127.0.0.1", "issuing");
   auto arguments = certificates.arguments("below");
   arguments.back() += ",ssl_verify_mode=0";
   const LocalServer below(arguments);
   options.tls = {certificates.file("both.pem")};
   std::ofstream(options.tls->ca_file) << std::ifstream(certificates.file("issuing.pem")).rdbuf()
+                                      << std::ifstream(certificates.file("unrelated.pem")).rdbuf()
                                       << std::ifstream(certificates.file("ca.pem")).rdbuf();
   const auto both = client(below.address());
   EXPECT_TRUE(mcl::diagnose(both, both.servers().front(), 1).authority_ends.contains("/CN=ca"));

@@ -26,9 +26,9 @@ class Certificates {
              int days = 2) const {
     sign(name, "subjectAltName=" + names, authority, days);
   }
-  /// Makes an intermediate authority below `ca`.
-  void issue_authority(const std::string& name, int days) const {
-    sign(name, "basicConstraints=critical,CA:TRUE", "ca", days);
+  /// Makes an intermediate authority.
+  void issue_authority(const std::string& name, int days, const std::string& root = "ca") const {
+    sign(name, "basicConstraints=critical,CA:TRUE", root, days);
   }
 
   [[nodiscard]] std::string file(const std::string& name) const {
