@@ -24,7 +24,7 @@ class Holding;
 class LeaseView;
 /// Returns what the LeaseLost for this lease advises.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT const char* loss_advice(const Lease& lease) noexcept;
-/// For a caller that can't throw that LeaseLost.
+/// Writes the warning of a lost lease, for a caller that can't throw LeaseLost.
 MEMCACHEDLOCK_EXPORT void warn_if_lost(const Lease& lease) noexcept;
 }  // namespace detail
 

@@ -41,13 +41,13 @@ void refuse_to_wait(const LockAt& lock) {
 
 void raise_timed_out(const LockAt& lock) {
   std::string why = "; wait longer, or find the holder";
-  if (const auto own = own_lease_that_blocks(*lock)) {
-    why = fmt::format(": {}", self_wait_advice(*own, *lock));
-  } else if (const auto left = restart_guard_left(lock).count(); left > 0) {
+  if (const auto left = restart_guard_left(lock).count(); left > 0) {
     why = fmt::format(
         ": the server has lost its memory, and leases from before must end first; the restart "
         "guard ends in {} ms",
         left);
+  } else if (const auto own = own_lease_that_blocks(*lock)) {
+    why = fmt::format(": {}", self_wait_advice(*own, *lock));
   }
   throw TimedOut(fmt::format("\"{}\" at {} was not free within {} ms{}", lock->key.text(),
                              lock.server().name(), lock->options.max_wait.count(), why),

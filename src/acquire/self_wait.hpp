@@ -13,7 +13,8 @@ namespace memcachedlock::detail {
 void note_own_lease(const std::shared_ptr<KeyLease>& lease) noexcept;
 
 /// Returns a lease of the calling thread that keeps it from this lock, or null. A reader keeps
-/// itself out once a writer has joined the queue. The holder of a slot may get another one.
+/// itself out once a writer has joined the queue. Slots don't count against each other, because one
+/// thread often acquires them for others.
 [[nodiscard]] std::shared_ptr<KeyLease> own_lease_that_blocks(const LockSpec& wanted) noexcept;
 
 /// Returns the cause of the wait, and what to do.

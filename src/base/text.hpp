@@ -25,7 +25,8 @@ std::string lower_case(std::string_view text);
 /// The beginning of `text` for messages, up to 80 bytes, without half a character at its end.
 std::string excerpt(std::string_view text);
 
-/// Whether the text may be a private key, in PEM format or in Base64, or its URI with a PIN.
+/// Whether the text may be a private key, in PEM format or in Base64, or a URI that may have its
+/// PIN.
 bool may_be_private_key(std::string_view text);
 /// The excerpt() of a setting, or "..." if it may_be_private_key().
 std::string shown_setting(std::string_view text);

@@ -421,7 +421,7 @@ std::string explain(const CommandLine& line, const CLI::ParseError& error,
     const std::string word = subcommand(line.app, arguments.begin(), arguments.end());
     constexpr const char* all = "run, inspect, list, top, break, doctor, servers";
     if (!extra.empty() && is_option(extra.front()))
-      return fmt::format("unknown option {}; the commands are: {}", up_to_first_option(extra), all);
+      return fmt::format("a command must come before {}: {}", up_to_first_option(extra), all);
     if (word.empty()) return fmt::format("a command is missing: {}", all);
     return fmt::format("unknown command \"{}\"; the commands are: {}", word, all);
   }

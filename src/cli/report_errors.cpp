@@ -1,5 +1,7 @@
 #include "cli/report_errors.hpp"
 
+#include <algorithm>
+
 #include "cli/exit_status.hpp"
 #include "cli/options.hpp"
 #include "cli/show.hpp"
@@ -10,7 +12,8 @@ namespace memcachedlock::cli {
 
 int report_failure(int status, const std::string& line) {
   // Errors quote wrong values, and a private key may have been given to any option.
-  const auto key = line.find("PRIVATE KEY-----");
+  const auto key =
+      std::min(line.find("PRIVATE KEY-----"), line.find("LS0tLS1CRUdJT"));  // PEM in Base64
   warn(printable(key == std::string::npos ? line : line.substr(0, key) + "..."));
   return status;
 }

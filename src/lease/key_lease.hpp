@@ -76,7 +76,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   void mark_lost() const noexcept;
   /// Stops the tokens of lost(), and notifies the observer. Only the first call does so.
   void announce_loss();
-  /// Does that if a background thread finds the lease lost. Warns if the holder has not asked for
+  /// Announces a loss for a background thread. Warns if the holder has not asked for
   /// lost(), because it may never release the lock.
   void announce_if_lost();
   /// Notes that a result, an exception or a token of lost() has told the program of the loss.

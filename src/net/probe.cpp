@@ -62,8 +62,7 @@ constexpr const char* closing_text =
     "proxy, give the addresses of the memcached servers behind it";
 
 constexpr const char* reset_text =
-    "some of its connections are reset; check memcached, and the network on the "
-    "way";
+    "some of its connections are reset; check memcached, and the network on the way";
 
 // As long as a binary header, so that a memcached which speaks only binary does not wait for more.
 constexpr std::string_view padded_version = "version                \r\n";
@@ -122,6 +121,20 @@ const char* wrong_service(std::string_view answer) {
   return is_version || is_error ? nullptr : "does not answer as memcached does: check the address";
 }
 
+/// Returns how the server disagrees with a client of the binary protocol, if it does.
+std::optional<ServiceProblem> check_binary(const Target& target, const ClientOptions& options,
+                                           bool speaks_text) try {
+  const auto login = wants_login(target);
+  if (!login || target.address.is_unix_socket() || *login != options.sasl_user.empty())
+    return std::nullopt;
+  return *login ? ServiceProblem{login_text} : transient(no_login_text);
+} catch (const Failure& failure) {
+  if (failure.kind != Failure::Kind::timeout || !speaks_text) throw;
+  return transient(
+      "it has answered in time only in the text protocol; if that stays so, start it with another "
+      "protocol (-B)");
+}
+
 /// Identifies a server that has closed the connection instead of answering `version`.
 ServiceProblem identify_after_close(const Target& target, bool was_reset) {
   if (const auto login = wants_login(target))
@@ -145,10 +158,8 @@ std::optional<ServiceProblem> identify_service(const ServerAddress& server,
     const std::string answer = first.value_or("");
     if (answer.starts_with(at_connection_limit)) return transient(connection_limit_text);
     if (const char* const what = wrong_service(answer)) return ServiceProblem{what};
-    const bool may_log_in = options.protocol == Protocol::binary && !server.is_unix_socket();
-    if (const auto login = may_log_in ? wants_login(target) : std::nullopt) {
-      if (*login && options.sasl_user.empty()) return ServiceProblem{login_text};
-      if (!*login && !options.sasl_user.empty()) return transient(no_login_text);
+    if (options.protocol == Protocol::binary) {
+      if (auto problem = check_binary(target, options, answer.starts_with('V'))) return problem;
     }
     if (answer.empty()) {
       if (options.protocol == Protocol::binary)

@@ -119,6 +119,13 @@ TEST(Causes, AKnownServerHasNoConnectionLeft) {
   }
 }
 
+TEST(Causes, AServerSpeaksOnlyText) {
+  const LocalServer server({"-B", "ascii"});
+  const mcl::MemcachedClient client(server.address(), login());
+  EXPECT_TRUE(
+      eventually([&] { return bool(contains(error_of(client), "only in the text protocol")); }));
+}
+
 TEST(Causes, AServerThatHangsGetsNoAdviceAboutLogins) {
   LocalServer server;
   server.pause();
