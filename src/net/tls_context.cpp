@@ -6,14 +6,12 @@
 #include <openssl/x509v3.h>
 #include <sys/stat.h>
 
-#include <algorithm>
 #include <array>
 #include <filesystem>
 #include <map>
 #include <new>
 #include <system_error>
 #include <utility>
-#include <vector>
 
 #include "../base/failure.hpp"
 #include "../base/text.hpp"
@@ -41,35 +39,35 @@ std::string version_of(const TlsFiles& files) {
   return all;
 }
 
-/// Returns the authorities with their extensions parsed. Otherwise the first handshake would parse
-/// these, and publish them by atomics that the thread sanitizer can't see. It would report a race
-/// to each program whose threads connect together.
-std::vector<X509*> authorities_of(SSL_CTX* context) {
-  std::vector<X509*> authorities;
+/// Otherwise the first handshake parses them, and publishes them by atomics that the thread
+/// sanitizer can't see. It would report a race to each program whose threads connect together.
+void parse_extensions_of_authorities(SSL_CTX* context) {
   const auto* const all = X509_STORE_get0_objects(SSL_CTX_get_cert_store(context));
   for (int at = 0; at < sk_X509_OBJECT_num(all); ++at) {
-    X509* const one = X509_OBJECT_get0_X509(sk_X509_OBJECT_value(all, at));
-    if (one == nullptr) continue;
-    (void)X509_get_extension_flags(one);
-    authorities.push_back(one);
-  }
-  return authorities;
-}
-
-/// Lets a chain end at an intermediate that was given without its issuer. With
-/// X509_V_FLAG_PARTIAL_CHAIN, OpenSSL would also ignore the constraints of the roots that were
-/// given.
-void trust_intermediates_without_issuer(SSL_CTX* context) {
-  const std::vector<X509*> all = authorities_of(context);
-  for (X509* const one : all) {
-    const auto is_issuer = [&](X509* other) { return X509_check_issued(other, one) == X509_V_OK; };
-    if (std::ranges::any_of(all, is_issuer)) continue;
-    // Explicit trust would override what the certificate says of its purpose.
-    if (X509_check_purpose(one, X509_PURPOSE_SSL_SERVER, /*ca=*/1) == 1 &&
-        X509_get0_trust_objects(one) == nullptr)
-      X509_add1_trust_object(one, OBJ_nid2obj(NID_server_auth));
+    if (X509* const one = X509_OBJECT_get0_X509(sk_X509_OBJECT_value(all, at)))
+      (void)X509_get_extension_flags(one);
   }
   ERR_clear_error();  // a faulty authority matters only to a handshake that uses it
+}
+
+/// Returns whether the server's chain leads to one of our authorities, but not on to a root.
+bool ends_at_intermediate(X509_STORE_CTX* check) {
+  const std::unique_ptr<X509_STORE_CTX, decltype(&X509_STORE_CTX_free)> trial(X509_STORE_CTX_new(),
+                                                                              &X509_STORE_CTX_free);
+  return trial &&
+         X509_STORE_CTX_init(trial.get(), X509_STORE_CTX_get0_store(check),
+                             X509_STORE_CTX_get0_cert(check),
+                             X509_STORE_CTX_get0_untrusted(check)) == 1 &&
+         X509_verify_cert(trial.get()) != 1 &&
+         X509_STORE_CTX_get_error(trial.get()) == X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT;
+}
+
+/// Allows a partial chain only where no root was given, because OpenSSL would then ignore the
+/// root's constraints and its end.
+int verify_chain(X509_STORE_CTX* check, void* /*unused*/) {
+  if (ends_at_intermediate(check)) X509_STORE_CTX_set_flags(check, X509_V_FLAG_PARTIAL_CHAIN);
+  ERR_clear_error();
+  return X509_verify_cert(check) == 1 ? 1 : 0;
 }
 
 /// Throws Failure unless `result` says that OpenSSL has read the file.
@@ -98,11 +96,12 @@ std::shared_ptr<SSL_CTX> read_context(const TlsOptions& tls) {
     SSL_CTX_set_min_proto_version(context, TLS1_2_VERSION);
   SSL_CTX_set_options(context, SSL_OP_NO_RENEGOTIATION);
   SSL_CTX_set_verify(context, SSL_VERIFY_PEER, nullptr);
+  SSL_CTX_set_cert_verify_callback(context, &verify_chain, nullptr);
   check_file(tls.ca_file.empty()
                  ? SSL_CTX_set_default_verify_paths(context)
                  : SSL_CTX_load_verify_locations(context, tls.ca_file.c_str(), nullptr),
              tls.ca_file, "the certificates of authorities");
-  trust_intermediates_without_issuer(context);
+  parse_extensions_of_authorities(context);
   if (tls.certificate_file.empty()) return owner;
   SSL_CTX_set_default_passwd_cb(context, [](char*, int, int, void*) { return 0; });  // no prompt
   check_file(SSL_CTX_use_certificate_chain_file(context, tls.certificate_file.c_str()),
