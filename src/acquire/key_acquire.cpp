@@ -118,9 +118,10 @@ void KeyAcquire::warn_of_self_wait() {
   const bool are_readers = spec().capacity == unlimited && own->spec().capacity == unlimited;
   if (are_readers && Clock::now() < started_ + std::chrono::seconds(1)) return;
   own_lease_ = own;
-  own->self_wait.advice = self_wait_advice(*own, spec());
+  const char* const advice = self_wait_advice(*own, spec());
+  own->self_wait.advice = advice;
   lock_at().warn(Warning::self_wait, "this thread holds \"{}\" already: {}", spec().key.text(),
-                 self_wait_advice(*own, spec()));
+                 advice);
 }
 
 void KeyAcquire::warn_of_guard() {

@@ -13,6 +13,8 @@ using std::chrono::milliseconds;
 
 namespace {
 
+constexpr const char* max_hold_text = "it was held as long as LockOptions::max_hold allows";
+
 /// Returns the end of LockOptions::max_hold, counted from now.
 Clock::time_point end_of_max_hold(milliseconds max_hold) {
   const auto limit = max_hold.count() > 0 ? wait_limit(max_hold) : std::nullopt;
@@ -80,9 +82,7 @@ void KeyLease::announce_loss() {
   Event event;
   event.kind = EventKind::lost;
   event.duration = now - since_;
-  if (has_reached_max_hold(now)) {
-    event.detail = "it was held as long as LockOptions::max_hold allows";
-  }
+  if (has_reached_max_hold(now)) event.detail = max_hold_text;
   notify(lock_, event);
 }
 
@@ -108,7 +108,7 @@ bool KeyLease::has_reached_max_hold(Clock::time_point now) const {
 const char* KeyLease::loss_advice() const noexcept {
   const auto now = Clock::now();
   if (const char* const advice = self_wait.advice) return advice;
-  if (has_reached_max_hold(now)) return "it was held as long as LockOptions::max_hold allows";
+  if (has_reached_max_hold(now)) return max_hold_text;
   if (!is_renewed() && now + loss_margin(length()) >= since_ + length()) return short_lease_advice;
   return "look for an outage or a restart of memcached, a pause of this process, "
          "or an operator who broke the lock";

@@ -125,9 +125,11 @@ const char* wrong_service(std::string_view answer) {
 std::optional<ServiceProblem> check_binary(const Target& target, const ClientOptions& options,
                                            bool speaks_text) try {
   const auto login = wants_login(target);
-  if (!login || target.address.is_unix_socket() || *login != options.sasl_user.empty())
-    return std::nullopt;
-  return *login ? ServiceProblem{login_text} : transient(no_login_text);
+  if (!login || target.address.is_unix_socket()) return std::nullopt;
+  const bool has_user = !options.sasl_user.empty();
+  if (*login && !has_user) return ServiceProblem{login_text};
+  if (!*login && has_user) return transient(no_login_text);
+  return std::nullopt;
 } catch (const Failure& failure) {
   if (failure.kind != Failure::Kind::timeout || !speaks_text) throw;
   return transient(

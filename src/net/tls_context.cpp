@@ -62,8 +62,8 @@ bool ends_at_intermediate(X509_STORE_CTX* check) {
          X509_STORE_CTX_get_error(trial.get()) == X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT;
 }
 
-/// Allows a partial chain only where no root was given, because OpenSSL would then ignore the
-/// root's constraints and its end.
+/// Allows a partial chain only where no root was given. With that flag, OpenSSL stops at the first
+/// trusted certificate, and ignores the constraints and the end of a root above it.
 int verify_chain(X509_STORE_CTX* check, void* /*unused*/) {
   if (ends_at_intermediate(check)) X509_STORE_CTX_set_flags(check, X509_V_FLAG_PARTIAL_CHAIN);
   ERR_clear_error();
