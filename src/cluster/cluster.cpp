@@ -192,6 +192,7 @@ void Cluster::check(Server& server, const std::optional<SeenItem>& seen, const K
 }
 
 bool Cluster::refresh_membership(const Server& unresponsive, const Key& key) {
+  lists_.disagreement().raise_if_recent(key.text());
   constexpr std::chrono::seconds between_checks{1};
   const auto now = Clock::now();
   auto last = refreshed_at_.load();

@@ -368,6 +368,36 @@ TEST_F(Moving, AServerThatIsDeadForGoodIsLeftOut) {
   }
 }
 
+// Fault: a client has the list from before a move, and the server that was left out hangs. Promise:
+// once the client knows of the new list, no thread takes that for an outage and works unlocked.
+TEST_F(Moving, AnOutdatedListIsNoOutage) {
+  const std::string moving = moving_key(abc, ab);
+  ASSERT_TRUE(mcl::Lock(mcl::MemcachedClient(abc), "first").try_lock());
+  ASSERT_EQ(move(abc, ab), mcl::Moved::moved);
+  c.pause(1min);
+  const mcl::MemcachedClient outdated(abc);
+  const auto expect_refusal = [&] {
+    mcl::Lock lock(outdated, moving, {.on_unavailable = mcl::OnUnavailable::proceed});
+    EXPECT_THROW((void)lock.try_lock_shared(), mcl::ServersDiffer);
+  };
+  const std::jthread first(expect_refusal);
+  sim::sleep(500ms);
+  expect_refusal();
+}
+
+TEST_F(Moving, WaitsForALeaseThatAnExtensionHasLengthened) {
+  const mcl::MemcachedClient client(ab);
+  const std::string moving = moving_key(ab, abc);
+  mcl::RLock outer(client, moving);
+  mcl::RLock inner(client, moving, {.timeout = 5min});
+  outer.lock();
+  inner.lock();
+  ASSERT_TRUE(inner.extend());
+  ASSERT_EQ(move(ab, abc), mcl::Moved::moved);
+  EXPECT_FALSE(outer.owns_lock());
+  EXPECT_TRUE(mcl::Lock(mcl::MemcachedClient(abc), moving).try_lock());
+}
+
 TEST_F(Moving, AFirstListCanBeGivenToo) {
   EXPECT_EQ(move(ab, ab, {.wait = 0s}), mcl::Moved::moved);
   EXPECT_TRUE(mcl::Lock(mcl::MemcachedClient(ab), "key").try_lock());
