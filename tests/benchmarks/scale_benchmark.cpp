@@ -71,7 +71,8 @@ class Servers {
 
 Figures keys(int count, int servers_count, int threads_count) {
   const Servers servers(servers_count);
-  const mcl::MemcachedClient client(servers.addresses());
+  // The pause at a new server would take all of the measured time.
+  const mcl::MemcachedClient client(servers.addresses(), {.restart_window = {}});
   std::atomic<bool> stop{false};
   std::atomic<long> done{0};
   std::vector<std::thread> threads;
