@@ -117,8 +117,9 @@ else()
 endif()
 
 if(TARGET memcachedlock_cli)
-  add_executable(cli_test cli/arguments_test.cpp cli/cli_test.cpp cli/credentials_test.cpp
-    cli/processes_test.cpp support/program.cpp ${PROJECT_SOURCE_DIR}/src/cli/duration.cpp)
+  file(GLOB files CONFIGURE_DEPENDS cli/*_test.cpp)
+  list(FILTER files EXCLUDE REGEX "/prometheus_test.cpp$")
+  add_executable(cli_test ${files} support/program.cpp ${PROJECT_SOURCE_DIR}/src/cli/duration.cpp)
   target_include_directories(cli_test PRIVATE ${PROJECT_SOURCE_DIR}/src)
   target_link_libraries(cli_test
     PRIVATE memcachedlock_testing memcachedlock_warnings nlohmann_json::nlohmann_json util)

@@ -60,6 +60,22 @@ class Cli : public testing::Test {
   const TemporaryDirectory directory;
 };
 
+/// A shell with job control on a terminal, where commands are typed.
+class Terminal : public Cli {
+ protected:
+  Terminal()
+      : shell({"bash", "--norc", "--noprofile", "-i"},
+              {{"MEMCACHEDLOCK_SERVERS", server.address()},
+               {"PS1", "$ "},
+               {"P", patient_program},
+               {"TERM", "xterm"}},
+              Program::On::terminal) {
+    shell.type("bind 'set enable-bracketed-paste off'; echo re''ady\n");
+    EXPECT_TRUE(shell.says("ready"));
+  }
+  Program shell;
+};
+
 inline std::string content(const std::string& file) {
   std::ifstream in(file);
   return {std::istreambuf_iterator<char>(in), {}};

@@ -8,7 +8,7 @@
 
 #include "cli/cli_fixture.hpp"
 
-namespace processes_test {
+namespace run_processes_test {
 
 using On = Program::On;
 
@@ -199,10 +199,13 @@ class OwnSignal : public StartScript, public testing::WithParamInterface<int> {}
 INSTANTIATE_TEST_SUITE_P(Run, OwnSignal, testing::Values(SIGPIPE, SIGTERM, SIGKILL));
 
 TEST_P(OwnSignal, ADaemonOutlivesAShellThatEndsWithoutASignalToRun) {
-  Words words = job("echo $$; setsid -f", {}, "; " + wait_for(file("never")));
+  Words words =
+      job("echo $$; setsid -f", {}, "; touch " + file("detached") + "; " + wait_for(file("never")));
   words.insert(words.begin(), {"env", "--default-signal=PIPE"});
   Program program(words);
   ASSERT_TRUE(program.says("up"));
+  // The worker is a daemon only once `setsid` has ended.
+  ASSERT_TRUE(eventually([&] { return std::filesystem::exists(file("detached")); }));
   kill(std::stoi(program.output()), GetParam());
   ASSERT_TRUE(becomes_free("job"));
   EXPECT_EQ(program.wait().status, 128 + GetParam());
@@ -281,4 +284,4 @@ TEST_F(StartScript, TheKeeperOfNoForkClosesInheritedDescriptors) {
   }
 }
 
-}  // namespace processes_test
+}  // namespace run_processes_test

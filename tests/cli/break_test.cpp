@@ -1,0 +1,59 @@
+// `break`: taking a lock away from its holder.
+#include <gtest/gtest.h>
+#include <unistd.h>
+
+#include <string>
+
+#include "cli/cli_fixture.hpp"
+#include "memcachedlock/memcachedlock.hpp"
+#include "support/patient_client.hpp"
+
+namespace break_test {
+namespace {
+
+namespace mcl = memcachedlock;
+using namespace std::chrono_literals;
+
+TEST_F(Terminal, BreakShowsTheHolderAndAsks) {
+  Program holder(line({"run", "job", "--on-lost", "ignore", "--shell", wait_for(file("never"))}));
+  const Json held = holder_of("job");
+  const std::string pid = std::to_string(held["holders"][0]["pid"].get<int>());
+  shell.type("$P break job; echo sta''tus=$?\n");
+  ASSERT_TRUE(shell.says("[y/N]"));
+  EXPECT_NE(shell.output().find("process " + pid), std::string::npos) << shell.output();
+  shell.type("n\n");
+  ASSERT_TRUE(shell.says("status=1"));
+  EXPECT_EQ(holder_of("job")["token"], held["token"]);
+  shell.type("$P break job; echo sta''tus=$?\n");
+  ASSERT_TRUE(shell.says("status=1") && eventually([&] {
+                shell.type("y\n");
+                return run({"inspect", "job"}).status == 1;
+              }));
+  ASSERT_TRUE(shell.says("status=0"));
+}
+
+TEST_F(Cli, BreakFreesJustThatHolder) {
+  const auto client = patient_client(server.address());
+  mcl::Lock lock(client, "job", {.timeout = 1h});
+  lock.lock();
+  EXPECT_EQ(run({"break", "job"}).status, 64);  // no terminal to ask on
+  EXPECT_TRUE(lock.extend());
+
+  const auto status = mcl::inspect(client, "job");
+  ASSERT_TRUE(status);
+  EXPECT_TRUE(lock.extend());  // the same holder, another CAS id
+  EXPECT_EQ(mcl::break_lock(client, *status), mcl::Broken::freed);
+  EXPECT_FALSE(lock.extend());
+  EXPECT_EQ(lock.release(), mcl::Release::lost);
+  lock.lock();
+  EXPECT_EQ(mcl::break_lock(client, *status), mcl::Broken::changed);
+  EXPECT_TRUE(lock.extend());
+
+  const Ended broken = run({"break", "job", "--yes", "--json"});
+  EXPECT_EQ(broken.status, 0);
+  EXPECT_EQ(Json::parse(broken.output)["holder"]["holders"][0]["pid"], getpid());
+  EXPECT_EQ(run({"break", "job", "--yes"}).status, 1);  // free
+}
+
+}  // namespace
+}  // namespace break_test

@@ -1,0 +1,89 @@
+// `doctor`: whether the servers are fit for locks.
+#include <gtest/gtest.h>
+
+#include <map>
+#include <string>
+#include <vector>
+
+#include "cli/cli_fixture.hpp"
+#include "memcachedlock/memcachedlock.hpp"
+#include "support/fault_proxy.hpp"
+#include "support/patient_client.hpp"
+
+namespace doctor_test {
+namespace {
+
+namespace mcl = memcachedlock;
+
+TEST_F(Cli, DoctorAdvisesToStartAServerOnlyWhereNoneListens) {
+  FaultProxy tunnel(server.port());
+  tunnel.arm({.fault = FaultProxy::Fault::refuse});
+  const Ended ended = run_at(tunnel.address(), {"doctor"});
+  EXPECT_NE(ended.output.find("tunnel"), std::string::npos) << ended.output;
+  EXPECT_EQ(ended.output.find("to start one"), std::string::npos) << ended.output;
+}
+
+TEST_F(Cli, DoctorReportsWhatIsWrongAndWhatToDo) {
+  const Ended warned = run({"doctor"});
+  EXPECT_EQ(warned.status, 1);
+  EXPECT_NE(warned.output.find("-M"), std::string::npos) << warned.output;
+
+  const LocalServer fit({"-M"});
+  const Ended well = run_at(fit.address(), {"doctor"});
+  if (well.status == 0) {  // a slow machine may have warnings
+    EXPECT_EQ(well.output.find(fit.address() + "  fit for locks: memcached "), 0U) << well.output;
+    EXPECT_NE(well.output.find("\ntry it: memcachedlock --servers " + fit.address()),
+              std::string::npos)
+        << well.output;
+  }
+  const Ended none = run_at("/no/socket", {"doctor"});
+  EXPECT_EQ(none.status, 2);
+  EXPECT_NE(none.output.find("to start one: memcached -M -m 64 -s /no/socket"), std::string::npos)
+      << none.output;
+  {
+    // The server has only just been started, which is the only warning.
+    mcl::Lock first(patient_client(fit.address()), "job");
+    EXPECT_FALSE(Json::parse(run_at(fit.address(), {"doctor", "--json"}).output)[0]["used"]);
+    first.lock();
+  }
+  const Json json = Json::parse(run_at(fit.address(), {"doctor", "--json"}).output);
+  EXPECT_EQ(json[0]["evicts"], false);
+  EXPECT_EQ(json[0]["compare_and_swap"], true);
+  EXPECT_EQ(json[0]["notified"], true);
+  EXPECT_GT(json[0]["round_trip_p50_us"], 0);
+  EXPECT_GE(json[0]["round_trip_p99_us"], json[0]["round_trip_p50_us"]);
+  std::vector<std::string> findings;
+  for (const Json& finding : json[0]["findings"]) {
+    const auto text = finding["text"].get<std::string>();
+    if (text.find("one request in a hundred") != 0) findings.push_back(text);  // a slow machine
+  }
+  ASSERT_EQ(findings.size(), 1U) << json.dump();
+  EXPECT_NE(findings.front().find("was started"), std::string::npos);
+  EXPECT_EQ(json[0]["used"], true);
+  mcl::Lock lock(patient_client(fit.address()), "job");
+  lock.lock();
+  EXPECT_EQ(lock.release(), mcl::Release::released);
+  EXPECT_EQ(Json::parse(run_at(fit.address(), {"doctor", "--json"}).output)[0]["used"], true);
+
+  const std::map<std::string, std::string> off{{"MEMCACHEDLOCK_NOTIFY", "off"}};
+  EXPECT_FALSE(
+      Json::parse(Program(command_line(fit.address(), {"doctor", "--json"}), off).wait().output)[0]
+          .contains("notified"));
+
+  const LocalServer no_cas({"-C"});
+  const Ended bad = run_at(no_cas.address(), {"doctor"});
+  EXPECT_EQ(bad.status, 2);
+  EXPECT_NE(bad.output.find("without -C"), std::string::npos) << bad.output;
+  EXPECT_EQ(run_at(no_cas.address(), {"run", "job", "--", "true"}).status, 78);
+
+  const LocalServer small({"-m", "3"});
+  for (int i = 0; i < 100; ++i) {
+    (void)small.ask("set big" + std::to_string(i) + " 0 0 100000\r\n" + std::string(100'000, 'x') +
+                    "\r\n");
+  }
+  const Ended full = run_at(small.address(), {"doctor"});
+  EXPECT_NE(full.output.find("has evicted"), std::string::npos) << full.output;
+}
+
+}  // namespace
+}  // namespace doctor_test

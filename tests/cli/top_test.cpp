@@ -1,0 +1,144 @@
+// `top`: the live view of all locks.
+#include <gtest/gtest.h>
+
+#include <algorithm>
+#include <csignal>
+#include <regex>
+#include <sstream>
+#include <stop_token>
+#include <string>
+#include <thread>
+#include <vector>
+
+#include "cli/cli_fixture.hpp"
+#include "memcachedlock/memcachedlock.hpp"
+#include "support/patient_client.hpp"
+
+namespace top_test {
+namespace {
+
+namespace mcl = memcachedlock;
+using namespace std::chrono_literals;
+
+TEST_F(Terminal, TopInTheBackgroundCanBeEnded) {
+  shell.type("$P top\n");
+  ASSERT_TRUE(shell.says("WHO WAITS")) << shell.output();
+  shell.type("\x1a");  // ^Z
+  ASSERT_TRUE(shell.says("Stopped")) << shell.output();
+  shell.type("bg; kill %1; wait %1; echo sta''tus=$?\n");
+  EXPECT_TRUE(shell.says("status=143")) << shell.output();
+}
+
+TEST_F(Terminal, TopShowsLocksAndWaitersAndEndsWithQ) {
+  Program holder(line({"run", "long-job", "--shell", wait_for(file("never"))}));
+  holder_of("long-job");
+  Program waiter(line({"run", "long-job", "--fair", "--", "true"}));
+  shell.type(MEMCACHEDLOCK_PROGRAM " top -d 50ms; echo sta''tus=$?\n");
+  ASSERT_TRUE(shell.says("\x1b[?1049h"));
+  ASSERT_TRUE(shell.says("1 with a queue")) << shell.output();
+  ASSERT_TRUE(shell.says("writes"));  // the rates
+  ASSERT_TRUE(shell.says("long-job"));
+  server.pause();
+  ASSERT_TRUE(shell.says("no answer within"));
+  server.resume();
+  shell.type("q");
+  ASSERT_TRUE(shell.says("\x1b[?1049l"));
+  ASSERT_TRUE(shell.says("status=0"));
+}
+
+TEST_F(Terminal, TopWithoutAPauseCanBeStoppedAndEnded) {
+  shell.type("stty cols 20; $P top -d 0s\n");
+  ASSERT_TRUE(shell.says("\x1b[?1049h"));
+  ASSERT_TRUE(shell.says("KEY"));
+  std::size_t before = shell.output().size();
+  shell.type("\x1a");
+  ASSERT_TRUE(shell.says_after(before, "\x1b[?1049l")) << shell.output().substr(before);
+  shell.type("echo bet''ween\n");
+  ASSERT_TRUE(shell.says_after(before, "between"));
+  before = shell.output().size();
+  shell.type("fg\n");
+  ASSERT_TRUE(shell.says_after(before, "\x1b[?1049h"));
+  shell.type("q");
+  ASSERT_TRUE(shell.says_after(before, "\x1b[?1049l"));
+  shell.type("echo sta''tus=$?\n");
+  ASSERT_TRUE(shell.says_after(before, "status=0"));
+  // No line is longer than the terminal is wide.
+  std::istringstream screen(shell.output().substr(shell.output().rfind("\x1b[H")));
+  for (std::string row; std::getline(screen, row) && row.find("status") == std::string::npos;) {
+    EXPECT_LE(std::regex_replace(row, std::regex("\x1b\\[[0-9;?]*[a-zA-Z]|\r"), "").size(), 20U);
+  }
+}
+
+TEST_F(Terminal, TopPutsTheTerminalRightWhenItIsInterrupted) {
+  shell.type("$P top -d 1h; echo sta''tus=$?\n");
+  ASSERT_TRUE(shell.says("USUAL HOLD"));
+  shell.type("\x03");
+  ASSERT_TRUE(shell.says("\x1b[?1049l"));
+  shell.type("stty -a; echo sta''tus=$?\n");
+  ASSERT_TRUE(shell.says("status="));
+  ASSERT_TRUE(shell.says(" icanon"));
+  EXPECT_NE(shell.output().find(" echo "), std::string::npos);
+}
+
+TEST_F(Cli, TopEndsByAnySignalThatIsNotIgnored) {
+  Words command = command_line(server.address(), {"top", "--interval", "1h"});
+  command.insert(command.begin(), {"/bin/sh", "-c", R"(trap "" HUP; exec "$@")", "sh"});
+  Program top(command, {}, Program::On::terminal);
+  ASSERT_TRUE(top.says("0 locks"));
+  top.signal(SIGHUP);
+  top.signal(SIGUSR1);
+  EXPECT_TRUE(top.says("\x1b[?1049l")) << "the terminal was not restored";
+  EXPECT_EQ(top.wait().status, 128 + SIGUSR1);
+}
+
+TEST_F(Cli, TopPrintsWhereThereIsNoTerminal) {
+  const auto client = patient_client(server.address());
+  mcl::Lock lock(client, "job", {.timeout = 1h});
+  lock.lock();
+  const Ended text = run({"top", "-n", "2", "-d", "20ms"});
+  EXPECT_EQ(text.status, 0);
+  EXPECT_EQ(text.output.find('\x1b'), std::string::npos);
+  EXPECT_NE(text.output.find("writes"), std::string::npos) << text.output;
+  const Ended json = run({"top", "-n", "2", "-d", "20ms", "--json"});
+  std::istringstream lines(json.output);
+  std::string first;
+  std::string second;
+  std::getline(lines, first);
+  std::getline(lines, second);
+  EXPECT_EQ(Json::parse(first)["locks"][0]["key"], "job");
+  EXPECT_TRUE(Json::parse(second)["servers"][0].contains("reads_per_s"));
+}
+
+TEST_F(Cli, TopShowsHowLongAHandOverTakes) {
+  const auto client = patient_client(server.address());
+  std::vector<std::jthread> contenders(3);
+  for (std::jthread& contender : contenders) {
+    contender = std::jthread([&](const std::stop_token& stop) {
+      mcl::RLock lock(client, "job", {.timeout = 1h, .owner = mcl::OwnerId::unique()});
+      while (!stop.stop_requested()) {
+        lock.lock();
+        lock.unlock();
+      }
+    });
+  }
+  const auto is_reported = [&] {
+    std::istringstream lines(run({"top", "-n", "3", "-d", "100ms", "--json"}).output);
+    for (std::string line; std::getline(lines, line);) {
+      const Json shown = Json::parse(line)["locks"];
+      if (shown.empty() || shown[0]["hand_over_us"].is_null()) continue;
+      const auto turn = 1e6 / shown[0]["taken_per_s"].get<double>();
+      const auto hand_over = shown[0]["hand_over_us"].get<double>();
+      EXPECT_NEAR(hand_over, std::max(0.0, turn - shown[0]["usual_hold_us"].get<double>()), 1.0);
+      return true;
+    }
+    return false;
+  };
+  EXPECT_TRUE(eventually(is_reported));
+  for (std::jthread& contender : contenders) contender.request_stop();
+  for (std::jthread& contender : contenders) contender.join();
+  const Ended idle = run({"top", "-n", "2", "-d", "20ms"});
+  EXPECT_NE(idle.output.find("HAND-OVER"), std::string::npos);
+}
+
+}  // namespace
+}  // namespace top_test
