@@ -30,7 +30,7 @@ foreach(release IN LISTS releases)
 endforeach()
 
 # api_with(NAME MACRO...): checks the files api.cpp of all releases in one run of the compiler.
-list(TRANSFORM releases APPEND /api.cpp OUTPUT_VARIABLE api_files)
+file(GLOB api_files CONFIGURE_DEPENDS */api.cpp)
 function(api_with name)
   add_library(api_${name} OBJECT ${api_files})
   set_target_properties(api_${name} PROPERTIES UNITY_BUILD ON)
