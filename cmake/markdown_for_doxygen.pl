@@ -8,7 +8,7 @@ use File::Basename;
 my $path = shift;
 my $source = dirname(__FILE__) . '/..';
 my %id = map { realpath($_) => lc basename($_, '.md') }
-  "$source/README.md", "$source/.github/CHANGES.md", "$source/src/PROTOCOL.md", "$source/src/FAULTS.md",
+  "$source/README.md", "$source/.github/CHANGES.md", "$source/src/PROTOCOL.md",
   glob("$source/examples/guide/*.md");
 my $this = $id{realpath($path)};
 

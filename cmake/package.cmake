@@ -1,5 +1,4 @@
-# .deb packages: configure with -DBUILD_SHARED_LIBS=ON and -DCMAKE_INSTALL_PREFIX=/usr, build, and run
-# cpack.
+# The .deb packages. examples/guide/install.md has the commands that make them.
 set(CPACK_GENERATOR DEB)
 set(CPACK_PACKAGE_VENDOR "memcachedlock maintainers")
 set(CPACK_PACKAGE_CONTACT "memcachedlock maintainers <maintainers@users.noreply.github.com>")
@@ -54,8 +53,11 @@ foreach(component IN ITEMS LIBRARY DEVELOPMENT PROGRAM)
 endforeach()
 # The manual's pages link to each other by these paths.
 set(directory ${CMAKE_INSTALL_DATADIR}/doc/${CPACK_DEBIAN_DEVELOPMENT_PACKAGE_NAME})
-install(FILES README.md DESTINATION ${directory} COMPONENT development)
-install(FILES src/PROTOCOL.md src/FAULTS.md DESTINATION ${directory}/src COMPONENT development)
+foreach(page IN ITEMS README.md .github/CHANGES.md .github/CONTRIBUTING.md src/README.md
+    src/PROTOCOL.md tests/README.md tests/simulation/README.md)
+  cmake_path(GET page PARENT_PATH folder)
+  install(FILES ${page} DESTINATION ${directory}/${folder} COMPONENT development)
+endforeach()
 install(DIRECTORY examples DESTINATION ${directory} COMPONENT development
   PATTERN CMakeLists.txt EXCLUDE)
 

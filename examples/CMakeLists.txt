@@ -17,8 +17,8 @@ function(memcachedlock_example name source)
     PRIVATE memcachedlock::memcachedlock memcachedlock_warnings ${ARGV3})
 endfunction()
 
-foreach(name IN ITEMS deadline first_lock guard operations readers service transfer with_lock with_rlock
-    with_zlock worker write_function zlock)
+foreach(name IN ITEMS deadline first_lock guard keys long_work majority operations options readers
+    restart service transfer with_lock with_rlock with_zlock worker write_function zlock)
   memcachedlock_example(${name} ${name}.cpp)
 endforeach()
 memcachedlock_example(catalog catalog/main.cpp SQLite SQLite::SQLite3)

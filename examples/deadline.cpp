@@ -30,3 +30,7 @@ int main() {
   const std::lock_guard held(other);
   std::printf("held: %d\n", handle(client, Clock::now() + 100ms));
 }
+
+// Prints:
+// free: 200
+// held: 409

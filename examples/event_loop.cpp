@@ -29,7 +29,7 @@ awaitable<void> write(boost::asio::io_context& loop, const memcachedlock::Memcac
       loop, lock,
       [&]() -> awaitable<void> {
         const int seen = sum;
-        co_await pause_for(loop, 1ms);  // the others run, and wait
+        co_await pause_for(loop, 1ms);  // other coroutines run, but none gets the lock
         sum = seen + 1;
       },
       use_awaitable);
@@ -60,3 +60,7 @@ int main() {
   loop.run();
   std::printf("sum: %d\n", sum);
 }
+
+// Prints:
+// acquired within 20 ms: 0
+// sum: 3

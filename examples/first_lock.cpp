@@ -1,23 +1,21 @@
+// A Lock is a mutex between processes.
 #include <cstdio>
 #include <memcachedlock/memcachedlock.hpp>
 #include <mutex>
 
-class Reports {
- public:
-  void rebuild() {
-    const std::lock_guard one_process_at_a_time(lock_);
-    std::puts("rebuilding the reports");
-  }
-
- private:
-  memcachedlock::Lock lock_{memcachedlock::MemcachedClient::from_environment(), "reports/daily"};
-};
+void rebuild_reports() { std::puts("rebuilding the reports"); }
 
 int main() {
   try {
-    Reports().rebuild();
+    const auto client = memcachedlock::MemcachedClient::from_environment();
+    memcachedlock::Lock lock(client, "reports/daily");
+    const std::lock_guard guard(lock);
+    rebuild_reports();  // in one process at a time
   } catch (const memcachedlock::Error& error) {
     std::puts(error.what());  // for example that memcached does not answer
     return 1;
   }
 }
+
+// Prints:
+// rebuilding the reports

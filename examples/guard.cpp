@@ -1,4 +1,4 @@
-// Locks as guards around critical sections, with the guards of the standard library.
+// Locks around critical sections, with the guards of the standard library.
 #include <chrono>
 #include <cstdio>
 #include <mutex>
@@ -9,22 +9,21 @@ using namespace std::chrono_literals;
 
 int main() {
   const auto client = memcachedlock::MemcachedClient::from_environment();
-  const memcachedlock::LockOptions long_work{.timeout = 10s, .renew = true};
-  memcachedlock::Lock report(client, "reports/daily", long_work);
-  memcachedlock::Lock archive(client, "archive");
+  memcachedlock::Lock report(client, "reports/daily");
+  {
+    const std::lock_guard guard(report);  // waits as long as necessary
+    std::puts("writing the report");
+  }
+  if (const std::unique_lock guard(report, 5s); guard) {  // waits for up to 5 s
+    std::puts("sending the report");
+  }
 
-  {
-    const std::lock_guard guard(report);
-    std::printf("held: %d\n", report.owns_lock() ? 1 : 0);
-  }
-  {
-    const std::scoped_lock both(report, archive);  // no deadlock, whatever the order
-    std::printf("both held: %d\n", report.owns_lock() && archive.owns_lock() ? 1 : 0);
-  }
-  if (std::unique_lock maybe(report, 100ms); maybe) {
-    // Long work checks lost() between its steps. It stops if another process may have begun.
-    const std::stop_token lost = report.lost();
-    for (int step = 0; step < 3 && !lost.stop_requested(); ++step) std::printf("step %d\n", step);
-  }
-  std::printf("free again: %d\n", report.owns_lock() ? 0 : 1);
+  memcachedlock::Lock archive(client, "archive");
+  const std::scoped_lock both(report, archive);  // no deadlock, whatever the order
+  std::puts("archiving the report");
 }
+
+// Prints:
+// writing the report
+// sending the report
+// archiving the report

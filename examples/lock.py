@@ -27,3 +27,7 @@ if __name__ == "__main__":
                 print("never reached")
         except RuntimeError as error:
             print(error)
+
+# Prints:
+# one process at a time, with a token of 33 characters
+# the lock reports/daily was not acquired: status 1

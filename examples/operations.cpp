@@ -66,3 +66,10 @@ int main() {
     std::printf("%s\n", error.what());
   }
 }
+
+// Prints:
+// fit: 1
+// mail/queue: 1 holder, 0 waiters
+// held by this process: 1
+// freed: 1
+// lost the lease of catalog/reindex, losses: 1

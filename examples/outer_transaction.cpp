@@ -8,8 +8,6 @@
 #include "memcachedlock/memcachedlock.hpp"
 #include "memcachedlock/sqlite.hpp"
 
-using Transaction = memcachedlock::LockedSqliteTransaction;
-
 namespace {
 
 void run(sqlite3* database, const std::string& sql) {
@@ -39,30 +37,30 @@ int main() {
   run(database, "CREATE TABLE IF NOT EXISTS pages (id TEXT PRIMARY KEY, hits INT)");
   run(database, "INSERT OR REPLACE INTO pages VALUES ('home', 0), ('news', 0)");
 
-  const auto client = memcachedlock::MemcachedClient::from_environment();
   int transactions = 0;
-  memcachedlock::run_transaction<Transaction>(database, [&](Transaction& transaction) {
+  const auto key_fn = [](const std::string& page) { return "pages/" + page; };
+  const auto add_hit = [&](const std::string& page) {
+    const int hits = hits_of(database, page);
+    // Code without a lock writes in between once.
+    if (page == "home" && ++transactions == 1) run(other, "UPDATE pages SET hits = hits + 10");
+    run(database,
+        "UPDATE pages SET hits = " + std::to_string(hits + 1) + " WHERE id = '" + page + "'");
+  };
+
+  using Work = memcachedlock::LockedSqliteTransaction;
+  memcachedlock::run_transaction<Work>(database, [&](Work& work) {
     memcachedlock::ZLockOptions options;
     options.transaction = memcachedlock::Transaction::outside;
-    options.until_transaction_ends = [&](memcachedlock::DeferredRelease lock) {
-      transaction.keep(std::move(lock));
-    };
-    const auto count = memcachedlock::with_zlock<memcachedlock::SqliteConflict>(
-        client, [](const std::string& page) { return "pages/" + page; },
-        [&](const std::string& page) {
-          const int hits = hits_of(database, page);
-          // Code without a lock writes in between once.
-          if (transactions == 1 && page == "home") run(other, "UPDATE pages SET hits = hits + 10");
-          run(database,
-              "UPDATE pages SET hits = " + std::to_string(hits + 1) + " WHERE id = '" + page + "'");
-        },
-        options);
-    ++transactions;
-    count("home");  // in one order everywhere
+    options.until_transaction_ends = [&](auto lock) { work.keep(std::move(lock)); };
+    auto count = memcachedlock::with_zlock<memcachedlock::SqliteConflict>(key_fn, add_hit, options);
+    count("home");
     count("news");
-  });
+  });  // commits, and then releases both locks
   std::printf("news %d, home %d, after %d transactions\n", hits_of(database, "news"),
               hits_of(database, "home"), transactions);
   sqlite3_close(other);
   sqlite3_close(database);
 }
+
+// Prints:
+// news 11, home 11, after 2 transactions

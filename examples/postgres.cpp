@@ -18,6 +18,18 @@ void write_without_lock() {
   work.commit();
 }
 
+int runs = 0;
+
+/// Reads the row and writes it. In the first run, other code writes in between.
+int add_hit(pqxx::transaction_base& work, const std::string& path) {
+  const std::string row = " WHERE path = " + work.quote(path);
+  const pqxx::result found = work.exec("SELECT hits FROM pages" + row);
+  if (++runs == 1) write_without_lock();
+  const int hits = found[0][0].as<int>() + 1;
+  work.exec("UPDATE pages SET hits = " + std::to_string(hits) + row);
+  return hits;
+}
+
 }  // namespace
 
 int main() {
@@ -30,18 +42,12 @@ int main() {
     work.commit();
   }
 
-  int runs = 0;
   const auto count = memcachedlock::with_zlock<memcachedlock::PostgresConflict>(
-      memcachedlock::MemcachedClient::from_environment(),
       [](const std::string& path) { return "page" + path; },
       [&](const memcachedlock::Lease& lease, const std::string& path) {
         pqxx::transaction<pqxx::serializable> work(connection);  // after the wait for the lock
-        memcachedlock::fence(work, lease);
-        const std::string row = " WHERE path = " + work.quote(path);
-        const pqxx::result found = work.exec("SELECT hits FROM pages" + row);
-        if (++runs == 1) write_without_lock();
-        const int hits = found[0][0].as<int>() + 1;
-        work.exec("UPDATE pages SET hits = " + std::to_string(hits) + row);
+        memcachedlock::fence(work, lease);                       // refuses a late writer
+        const int hits = add_hit(work, path);
         work.commit();
         return hits;
       });
@@ -50,3 +56,7 @@ int main() {
   const int second = count("/");
   std::printf("%d hits, %d runs\n", second, runs);
 }
+
+// Prints:
+// 101 hits, 2 runs
+// 102 hits, 3 runs

@@ -7,28 +7,38 @@
 
 int main() {
   const auto client = memcachedlock::MemcachedClient::from_environment();
-  memcachedlock::Lock one(client, "price-list");
-  memcachedlock::Lock two(client, "price-list");
-  {
-    const std::shared_lock first(one);
-    const std::shared_lock second(two, std::try_to_lock);
-    std::printf("two read: %d\n", second.owns_lock() ? 1 : 0);
-    memcachedlock::Lock writer(client, "price-list");
-    std::printf("one writes meanwhile: %d\n", writer.try_lock() ? 1 : 0);
-    memcachedlock::RLock again(client, "price-list");
-    const std::shared_lock third(again);
-    try {
-      again.lock();  // two readers that try this would wait for each other
-    } catch (const memcachedlock::WouldDeadlock&) {
-      std::puts("a reader can't become a writer");
-    }
-  }
-  const std::unique_lock alone(one);
-  std::printf("one reads while another writes: %d\n", two.try_lock_shared() ? 1 : 0);
+  // These two show whether another process would be granted the lock meanwhile.
+  memcachedlock::Lock other(client, "price-list");
+  const auto read_prices = [&] {
+    const std::shared_lock second(other, std::try_to_lock);
+    std::printf("a reader beside a reader: %s\n", second ? "granted" : "refused");
+  };
+  const auto write_prices = [&] {
+    const std::shared_lock second(other, std::try_to_lock);
+    std::printf("a reader beside a writer: %s\n", second ? "granted" : "refused");
+  };
 
-  // At most two processes use the slow service at the same time.
-  memcachedlock::Lock slots[] = {{client, "slow-service", {.slots = 2}},
-                                 {client, "slow-service", {.slots = 2}},
-                                 {client, "slow-service", {.slots = 2}}};
-  for (memcachedlock::Lock& slot : slots) std::printf("slot: %d\n", slot.try_lock() ? 1 : 0);
+  memcachedlock::Lock prices(client, "price-list");
+  {
+    const std::shared_lock reading(prices);  // beside other readers
+    read_prices();
+  }
+  {
+    const std::lock_guard writing(prices);  // alone
+    write_prices();
+  }
+
+  memcachedlock::Lock slot(client, "slow-service", {.slots = 2});
+  const std::lock_guard calling(slot);  // beside at most one other holder
+
+  memcachedlock::Lock second(client, "slow-service", {.slots = 2});
+  memcachedlock::Lock third(client, "slow-service", {.slots = 2});
+  std::printf("a second slot: %s\n", second.try_lock() ? "granted" : "refused");
+  std::printf("a third slot: %s\n", third.try_lock() ? "granted" : "refused");
 }
+
+// Prints:
+// a reader beside a reader: granted
+// a reader beside a writer: refused
+// a second slot: granted
+// a third slot: refused

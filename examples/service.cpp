@@ -14,16 +14,21 @@ using namespace std::chrono_literals;
 
 namespace {
 
+/// Gets SIGTERM in the middle of its work, as from systemd or Kubernetes.
+void export_one_batch(const std::stop_token& stop) {
+  std::puts("a piece of work");
+  kill(getpid(), SIGTERM);
+  while (!stop.stop_requested()) std::this_thread::sleep_for(1ms);  // still at work
+  std::puts("which is finished");
+}
+
 void export_orders(const memcachedlock::MemcachedClient& client, const std::stop_token& stop) {
   memcachedlock::Lock lock(client, "orders/export", {.renew = true});
   while (!stop.stop_requested()) {
     try {
       lock.lock(stop);  // throws Cancelled if the service ends while it waits
       const std::lock_guard held(lock, std::adopt_lock);
-      std::puts("a piece of work");
-      kill(getpid(), SIGTERM);  // as systemd or Kubernetes ends a service
-      while (!stop.stop_requested()) std::this_thread::sleep_for(1ms);  // still at work
-      std::puts("which is finished");
+      export_one_batch(stop);
     } catch (const memcachedlock::Unavailable&) {  // memcached is away
       std::this_thread::sleep_for(1s);
     } catch (const memcachedlock::Cancelled&) {
@@ -52,3 +57,8 @@ int main() {
   memcachedlock::Lock next(client, "orders/export");  // as another process would
   std::printf("free at once: %d\n", next.try_lock_for(5s) ? 1 : 0);
 }
+
+// Prints:
+// a piece of work
+// which is finished
+// free at once: 1

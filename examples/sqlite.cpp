@@ -20,16 +20,21 @@ void run(sqlite3* database, const std::string& sql,
   memcachedlock::check_sqlite(database, sqlite3_exec(database, sql.c_str(), row, result, nullptr));
 }
 
-int add_hit(sqlite3* database, const memcachedlock::Lease& lease) {
-  memcachedlock::SqliteImmediateTransaction transaction(database);
-  memcachedlock::fence(database, lease);  // before the first read
+int read_hits(sqlite3* database) {
   int hits = 0;
   const auto keep = [](void* result, int, char** columns, char**) {
     *static_cast<int*>(result) = std::stoi(columns[0]);
     return 0;
   };
   run(database, "SELECT hits FROM pages", keep, &hits);
-  run(database, "UPDATE pages SET hits = " + std::to_string(++hits));
+  return hits;
+}
+
+int add_hit(sqlite3* database, const memcachedlock::Lease& lease) {
+  memcachedlock::SqliteImmediateTransaction transaction(database);
+  memcachedlock::fence(database, lease);  // throws LeaseLost if a later holder has written
+  const int hits = read_hits(database) + 1;
+  run(database, "UPDATE pages SET hits = " + std::to_string(hits));
   transaction.commit();
   return hits;
 }
@@ -61,3 +66,7 @@ int main() {
   }
   sqlite3_close(database);
 }
+
+// Prints:
+// the next holder wrote 1
+// the late writer was refused

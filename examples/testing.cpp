@@ -1,4 +1,4 @@
-// A service that takes a lock, and tests of it that need no memcached.
+// A function that takes a lock, and tests of it that need no memcached.
 #include <gtest/gtest.h>
 
 #include <functional>
@@ -7,29 +7,30 @@
 
 namespace {
 
-/// The code under test. Returns false if the invoices may have been sent twice, or not at all.
-bool send_invoices(const memcachedlock::MemcachedClient& client,
-                   const std::function<void()>& send) {
-  try {
-    memcachedlock::with_lock(client, "invoices", send)();
-    return true;
-  } catch (const memcachedlock::Error&) {
-    return false;
-  }
-}
+const auto send_invoices =  // the code under test
+    memcachedlock::with_lock("invoices", [](const std::function<void()>& send) { send(); });
 
-class Invoices : public testing::Test {
- protected:
+struct Invoices : testing::Test {
+  Invoices() { memcachedlock::set_default_client(client); }
   memcachedlock::testing::Server server;
   const memcachedlock::MemcachedClient client{server.address()};
 };
 
-TEST_F(Invoices, AreSentUnderTheLock) {
-  EXPECT_TRUE(send_invoices(client, [&] { EXPECT_TRUE(inspect(client, "invoices")); }));
+TEST_F(Invoices, ALostLockIsReported) {
+  EXPECT_THROW(send_invoices([&] { server.take_away("invoices"); }), memcachedlock::LeaseLost);
 }
 
-TEST_F(Invoices, ALostLockIsReported) {
-  EXPECT_FALSE(send_invoices(client, [&] { server.take_away("invoices"); }));
+TEST_F(Invoices, AreSentUnderTheLock) {
+  send_invoices([&] { EXPECT_TRUE(inspect(client, "invoices")); });
+}
+
+TEST_F(Invoices, AreNotSentInAnOutage) {
+  server.stop();
+  EXPECT_THROW(send_invoices([] { ADD_FAILURE(); }), memcachedlock::Unavailable);
+}
+
+TEST_F(Invoices, KeepTheirLockOverARestart) {
+  EXPECT_NO_THROW(send_invoices([&] { server.restart(); }));
 }
 
 }  // namespace

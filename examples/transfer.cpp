@@ -51,3 +51,6 @@ int main() {
   std::printf("ann has %d, bob has %d\n", ann.sum, bob.sum);
   return ann.sum == 100 && bob.sum == 100 ? 0 : 1;
 }
+
+// Prints:
+// ann has 100, bob has 100

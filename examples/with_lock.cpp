@@ -2,11 +2,14 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include <chrono>
 #include <cstdio>
 #include <fstream>
 #include <string>
 
 #include "memcachedlock/memcachedlock.hpp"
+
+using namespace std::chrono_literals;
 
 namespace {
 
@@ -24,12 +27,9 @@ int main() {
   std::ofstream(path) << 0;
 
   // The key names the object that is written: here the file.
-  const auto locked_add_one = memcachedlock::with_lock(
-      [](const std::string& p) {
-        if (p == "/dev/null") throw memcachedlock::DontLock();  // this call runs unlocked
-        return p;
-      },
-      add_one);
+  const auto key_fn = [](const std::string& file) { return "files/" + file; };
+  const auto locked_add_one =
+      memcachedlock::with_lock(key_fn, add_one, {.timeout = 10s, .renew = true, .max_wait = 1min});
 
   constexpr int processes = 4;
   for (int i = 0; i < processes; ++i) {
@@ -40,7 +40,10 @@ int main() {
   }
   for (int i = 0; i < processes; ++i) wait(nullptr);
 
-  const int last = locked_add_one(path);
+  const int last = locked_add_one(path);  // has the parameters and the result of add_one()
   std::printf("counted to %d\n", last);
   return last == 201 ? 0 : 1;
 }
+
+// Prints:
+// counted to 201

@@ -33,3 +33,6 @@ int main() {
   std::printf("indexed to the bottom: %d\n", deepest);
   return deepest == 1 ? 0 : 1;
 }
+
+// Prints:
+// indexed to the bottom: 1

@@ -1,48 +1,41 @@
 // with_zlock in front of a store whose commit throws a conflict if another writer was faster.
 #include <cstdio>
-#include <stdexcept>
+#include <map>
 #include <string>
 
 #include "memcachedlock/memcachedlock.hpp"
 
 namespace {
 
-struct ConflictError : std::runtime_error {
-  using std::runtime_error::runtime_error;
-};
+struct ConflictError {};
 
-/// A store of one number, which code without a lock changes once in between.
+/// A store of counters. Before its first commit, code without a lock changes the counter.
 class Store {
  public:
-  [[nodiscard]] int read() { return value_; }
-  void commit(int seen, int value) {
-    if (writes_without_lock_-- > 0) ++value_;
-    if (value_ != seen) throw ConflictError("written meanwhile");
-    value_ = value;
+  int read(const std::string& page) { return hits_[page]; }
+  void commit(const std::string& page, int seen, int hits) {
+    if (++attempts == 1) ++hits_[page];
+    if (hits_[page] != seen) throw ConflictError();
+    hits_[page] = hits;
   }
+  int attempts = 0;
 
  private:
-  int value_ = 0;
-  int writes_without_lock_ = 1;
+  std::map<std::string, int> hits_;
 };
 
 }  // namespace
 
 int main() {
   Store store;
-  int computations = 0;
-  memcachedlock::ZLockOptions options;
-  options.max_attempts = 5;
-  // After a ConflictError the function runs again, with the lock still held.
-  const auto increment = memcachedlock::with_zlock<ConflictError>(
-      memcachedlock::MemcachedClient::from_environment(), [](Store&) { return "store"; },
-      [&](Store& s) {
-        const int seen = s.read();
-        ++computations;
-        s.commit(seen, seen + 1);
-      },
-      options);
-  increment(store);
-  std::printf("value %d after %d computations\n", store.read(), computations);
-  return store.read() == 2 && computations == 2 ? 0 : 1;
+  auto key_fn = [](const std::string& page) { return "pages/" + page; };
+  auto count_hit = memcachedlock::with_zlock<ConflictError>(key_fn, [&](const std::string& page) {
+    const int hits = store.read(page);
+    store.commit(page, hits, hits + 1);  // throws ConflictError if another writer was faster
+  });
+  count_hit("home");  // runs again after a conflict, and runs unlocked if memcached is gone
+  std::printf("%d hits after %d attempts\n", store.read("home"), store.attempts);
 }
+
+// Prints:
+// 2 hits after 2 attempts

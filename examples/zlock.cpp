@@ -14,3 +14,6 @@ int main() {
   });
   std::printf("committed after %d runs\n", runs);
 }
+
+// Prints:
+// committed after 2 runs

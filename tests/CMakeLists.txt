@@ -181,7 +181,7 @@ if(NOT CMAKE_CXX_FLAGS MATCHES "sanitize=address")
       list(APPEND of_packages ${target})
     endif()
   endforeach()
-  set(as_qt "#define signals public\n#define slots\n#define emit\n#define foreach(a, b) for (a : b)\n")
+  set(as_qt "#define signals public\n#define slots\n#define emit\n#define foreach(a, b) for (a : b)  // NOLINT\n")
   set(still_qt "#if !defined(slots)\n#error \"a macro of the program is gone\"\n#endif\n")
   add_library(headers_alone OBJECT)
   foreach(header IN LISTS headers)
@@ -231,34 +231,39 @@ endforeach()
 add_test(NAME Layers
   COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/packaging/layers_test.sh ${PROJECT_SOURCE_DIR})
 
-set(guide ${CMAKE_CURRENT_SOURCE_DIR}/packaging/guide_test.sh ${PROJECT_SOURCE_DIR})
+set(packaging ${CMAKE_CURRENT_SOURCE_DIR}/packaging)
+set(examples ${PROJECT_SOURCE_DIR}/examples)
+set(with_memcached ${CMAKE_CURRENT_SOURCE_DIR}/support/with_memcached.sh)
 # The sanitizers say nothing new of these.
 if(NOT CMAKE_CXX_FLAGS MATCHES "sanitize")
   find_program(MMDEBSTRAP mmdebstrap)
   if(CMAKE_CXX_COMPILER_ID STREQUAL GNU)
     add_test(NAME Packaging.install
-      COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/packaging/packaging_test.sh ${PROJECT_SOURCE_DIR}
+      COMMAND ${packaging}/packaging_test.sh ${PROJECT_SOURCE_DIR}
         ${CMAKE_CXX_COMPILER})
     set_tests_properties(Packaging.install PROPERTIES COST 1000)  # it compiles, while many others sleep
     if(MMDEBSTRAP AND TARGET memcachedlock_cli)
       add_test(NAME Packaging.debian
-        COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/packaging/debian_test.sh ${PROJECT_SOURCE_DIR})
+        COMMAND ${packaging}/debian_test.sh ${PROJECT_SOURCE_DIR})
       set_tests_properties(Packaging.debian PROPERTIES TIMEOUT 1200 SKIP_RETURN_CODE 77 COST 1000)
     else()
       memcachedlock_left_out("mmdebstrap or the program" "the test of Debian's packages is")
     endif()
   endif()
-  add_test(NAME Guide COMMAND ${guide})
+  add_test(NAME Guide COMMAND ${packaging}/guide_test.sh ${PROJECT_SOURCE_DIR})
   if(TARGET memcachedlock_cli)
     foreach(page IN ITEMS command-line server-list)
-      add_test(NAME Guide.${page} COMMAND ${guide} ${page}.md $<TARGET_FILE:memcachedlock_cli> --session)
+      add_test(NAME Guide.${page} COMMAND ${packaging}/transcript_test.sh
+        ${examples}/guide/${page}.md $<TARGET_FILE:memcachedlock_cli>)
     endforeach()
+    add_test(NAME Guide.crontab COMMAND ${with_memcached} ${packaging}/crontab_test.sh
+      ${examples}/crontab $<TARGET_FILE:memcachedlock_cli>)
     find_package(Python3 COMPONENTS Interpreter)
     if(Python3_FOUND)
       add_test(NAME Guide.python
-        COMMAND ${guide} lock.py ${CMAKE_COMMAND} -E env
+        COMMAND ${packaging}/output_test.sh ${examples}/lock.py ${CMAKE_COMMAND} -E env
           "PATH=$<TARGET_FILE_DIR:memcachedlock_cli>:$ENV{PATH}"
-          ${Python3_EXECUTABLE} ${PROJECT_SOURCE_DIR}/examples/lock.py)
+          ${Python3_EXECUTABLE} ${examples}/lock.py)
     else()
       memcachedlock_left_out(Python "the test of the lock for Python is")
     endif()
@@ -266,12 +271,12 @@ if(NOT CMAKE_CXX_FLAGS MATCHES "sanitize")
   find_program(CODESPELL codespell)
   if(CODESPELL)
     add_test(NAME Prose
-      COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/packaging/prose_test.sh ${PROJECT_SOURCE_DIR})
+      COMMAND ${packaging}/prose_test.sh ${PROJECT_SOURCE_DIR})
   else()
     memcachedlock_left_out(codespell "the test of the prose is")
   endif()
   add_test(NAME Errors
-    COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/packaging/errors_test.sh ${PROJECT_SOURCE_DIR})
+    COMMAND ${packaging}/errors_test.sh ${PROJECT_SOURCE_DIR})
   # No public name without words, no broken link.
   if(TARGET docs)
     add_test(NAME Docs COMMAND ${CMAKE_COMMAND} --build ${PROJECT_BINARY_DIR} --target docs)
@@ -281,28 +286,32 @@ if(NOT CMAKE_CXX_FLAGS MATCHES "sanitize")
 endif()
 
 if(MEMCACHEDLOCK_BUILD_EXAMPLES)
-  foreach(file IN ITEMS deadline event_loop guard monitoring/metrics operations outer_transaction
-      postgres readers service sqlite transfer with_lock with_rlock with_zlock worker zlock)
+  foreach(file IN ITEMS deadline event_loop first_lock guard keys long_work majority monitoring/metrics
+      operations options outer_transaction postgres readers restart service sqlite transfer with_lock
+      with_rlock with_zlock write_function zlock)
     get_filename_component(name ${file} NAME)
     if(TARGET example_${name})
-      add_test(NAME Guide.${name} COMMAND ${guide} ${file}.cpp $<TARGET_FILE:example_${name}>)
+      add_test(NAME Guide.${name}
+        COMMAND ${packaging}/output_test.sh ${examples}/${file}.cpp $<TARGET_FILE:example_${name}>)
       if(name STREQUAL postgres)
         set_tests_properties(Guide.postgres PROPERTIES RESOURCE_LOCK pg_virtualenv)
       endif()
     endif()
   endforeach()
+  if(TARGET memcachedlock_cli)
+    add_test(NAME Guide.worker COMMAND ${with_memcached} ${packaging}/leader_test.sh
+      $<TARGET_FILE:example_worker> $<TARGET_FILE:memcachedlock_cli>)
+  endif()
   if(TARGET example_sqlite)
     add_test(NAME Example.in_one_directory
-      COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/support/with_memcached.sh
-        sh -c "cd \"$WORK\" && \"$0\" && \"$1\""
+      COMMAND ${with_memcached} sh -c "cd \"$WORK\" && \"$0\" && \"$1\""
         $<TARGET_FILE:example_outer_transaction> $<TARGET_FILE:example_sqlite>)
   endif()
-  foreach(example IN ITEMS "catalog:100 objects" "first_lock:^rebuilding the reports$"
-      "quickstart:with_zlock +160 +0 +0 " "write_function:^1, then 2$")
+  foreach(example IN ITEMS "catalog:100 objects" "quickstart:with_zlock +160 +0 +0 ")
     string(REGEX MATCH "^([^:]*):(.*)$" ignored ${example})
     if(TARGET example_${CMAKE_MATCH_1})
       add_test(NAME Example.${CMAKE_MATCH_1}
-        COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/packaging/example_test.sh
+        COMMAND ${packaging}/example_test.sh
           $<TARGET_FILE:example_${CMAKE_MATCH_1}> ${CMAKE_MATCH_2})
     endif()
   endforeach()
@@ -313,7 +322,7 @@ if(MEMCACHEDLOCK_BUILD_EXAMPLES)
     PASS_REGULAR_EXPRESSION "/nonexistent/socket is unavailable: .*check that memcached runs")
   if(TARGET example_catalog)
     add_test(NAME Example.catalog_locked
-      COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/packaging/example_test.sh $<TARGET_FILE:example_catalog>
+      COMMAND ${packaging}/example_test.sh $<TARGET_FILE:example_catalog>
         "100 objects, 0 computations wasted")
     set_tests_properties(Example.catalog_locked PROPERTIES ENVIRONMENT CATALOG_LOCKING=on)
   endif()

@@ -31,3 +31,8 @@ int main() {
     }
   }
 }
+
+// Prints:
+// memcachedlock_contended_total{lock="lock",mode="exclusive",scope="example"} 0
+// memcachedlock_held{lock="lock",mode="exclusive",scope="example"} 0
+// memcachedlock_wait_seconds_count{lock="lock",mode="exclusive",scope="example"} 3

@@ -98,9 +98,7 @@ enum class Mode {
 struct LockOptions {
   /// Length of the lease. More than 0, up to 30 days less 2 s. If the holder dies, others get the
   /// lock when the lease ends, or up to 4.5 s later. This is not how long lock() waits: see
-  /// `max_wait`. Without `renew`, the lease after a wait is up to 2 s long at first. It gets its
-  /// full length in the background, about 50 ms later. If the server stalls just then, the lock can
-  /// be lost after 2 s.
+  /// `max_wait`. Without `renew`, the first lease after a wait is shorter: see leases.md.
   std::chrono::milliseconds timeout{30'000};
   /// How often the first waiter polls the lock if it can't be notified (ClientOptions::notify).
   /// More than 0, up to 30 days less 2 s. If another process holds the lock, more than 250 ms

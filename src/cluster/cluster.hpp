@@ -30,7 +30,8 @@ namespace memcachedlock::detail {
 /// Each server keeps the server list in an item of its own. A client writes its lock at the server
 /// that its own list names, and reads that item in the same request. The lock is acquired only if
 /// it is held at all servers that the item requires. As the write comes first, that lease began
-/// before any later change of the item. PROTOCOL.md, "One server list", says why that is enough.
+/// before any later change of the item. PROTOCOL.md, "Rules of the server list", says why that is
+/// enough.
 ///
 /// Thread safe. No mutex is held during a request.
 class Cluster {
@@ -73,7 +74,8 @@ class Cluster {
   /// Throws ServersDiffer or ServerError if the item contradicts the server lists of this client.
   void check(Server& server, const std::optional<SeenItem>& seen, const Key& key);
   /// Asks the other servers, once a second at most, whether the lists have changed, because the
-  /// server `unresponsive` did not answer. Returns whether they have. Throws ServersDiffer.
+  /// server `unresponsive` did not answer. Returns whether they have. Throws ServersDiffer, also
+  /// between two such questions, so that a wrong list is not taken for an outage.
   bool refresh_membership(const Server& unresponsive, const Key& key);
 
   /// The server lists that this client uses now. The functions below forward to them.

@@ -1,4 +1,9 @@
 // Removes entries in the background: after a request without an answer, and after unlock().
+//
+// The check of an unlock() comes 1 to 2 ms later, but after renewals that are due. If it fails
+// twice, the observer gets `unavailable`. exit() waits for the checks that are left, within
+// `operation_timeout`. An entry is left to expire if its server refuses connections after the
+// program has destroyed both lock and client.
 #pragma once
 
 #include <cstddef>

@@ -72,6 +72,10 @@ struct HeldEntry {
   /// release() without waiting for the answer. Returns false if others may want the lock, or if the
   /// removal can't be sent. The background thread soon checks whether the entry is gone. While all
   /// connections are in use, it waits for one shared round trip, and may throw as release() does.
+  ///
+  /// unlock() also waits for its answer over the binary protocol, in a move, and with `at_least`.
+  /// It does so after a hold of 5 ms too, if waiters can't notify this process or the lock has
+  /// several holders.
   [[nodiscard]] bool send_release() MCL_REQUIRES(mutex);
   /// Removes the entry; in the background if the server does not answer.
   void remove_now() noexcept;

@@ -241,7 +241,7 @@ std::string HomeEntries::repair_placement_async(const Renewal& renewal) {
 /// Renews the newest entry first, because the others may not be needed after that. Entries may be
 /// added meanwhile.
 bool HomeEntries::renew(milliseconds length, RenewalKind kind) {
-  // After a restart, the guard of a server waits for the longest lease that the server knows.
+  // A move waits only for the longest lease that the servers know.
   if (kind == RenewalKind::lease && length > lease_.length()) {
     for_each([&](RenewedEntry& one) { repair_placement(one, nullptr, length); });
     lease_.lengthen(length);

@@ -11,7 +11,9 @@ namespace memcachedlock::detail {
 
 /// A handshake costs the server much, even if its client has given up. Many at once can all time
 /// out, again and again. So a client makes one at a time, and a random and growing pause follows
-/// each one that times out.
+/// each one that times out. A pool that has a connection opens another only after eight times the
+/// length of the last handshake. The renewing thread waits for none of this, so that holders return
+/// first after a restart.
 ///
 /// Thread safe.
 class Handshakes {

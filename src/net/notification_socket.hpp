@@ -45,8 +45,15 @@ class PendingGrant {
   std::optional<Grant> grant_ MCL_GUARDED_BY(mutex_);
 };
 
-/// The UDP socket of a process for the locks of one server. It is opened when it is first needed,
-/// at the address from which this host reaches that server. Thread safe.
+/// The UDP socket of a process for the locks of one server. Thread safe.
+///
+/// It is opened when the process first appends to a record there, or waits for the answer to a
+/// release. It is bound to the address from which this host reaches that server. For a loopback
+/// address or a Unix socket that is the loopback, so no other host can send to it. Nothing is sent
+/// to a loopback address, unless the sender reaches the server over the loopback too.
+///
+/// The socket has no thread of its own. One of the waiting threads reads it and wakes the others.
+/// For event loops, a thread that runs their steps does so. A holder reads it as it releases.
 class NotificationSocket : public std::enable_shared_from_this<NotificationSocket> {
  public:
   NotificationSocket() = default;

@@ -8,7 +8,8 @@
 namespace memcachedlock::detail {
 
 /// All clients of the server share this object, and its threads end with the last of them. So a
-/// task that must be done keeps its client alive.
+/// task that must be done keeps its client alive. A thread is started before the request that will
+/// need it is sent, so that a lack of threads leaves no entry behind.
 struct ServerThreads {
   ServerThreads() = default;
   ServerThreads(const ServerThreads&) = delete;

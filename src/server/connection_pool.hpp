@@ -1,4 +1,8 @@
 // The connections to one server, each lent to one thread at a time.
+//
+// A Server has one pool for callers and event loops, and one for the other background threads, so
+// that renewals don't wait for callers. The connection for renewals is opened before a lock with
+// `renew` is acquired. If no new connection can be made, an idle one of the other pool serves.
 #pragma once
 
 #include <chrono>

@@ -4,6 +4,9 @@
 // hold would grow with the holders, and no `cas` could shorten the log. So the threads of a client
 // append their words in one request at a time. Its sender parses the answer for all of them, and
 // shortens the log before the next request.
+//
+// A key is crowded for a second after the process has seen 8 holders. Between processes, a waiter
+// that last saw a very long log pauses for a random time before it joins, which leaves a gap too.
 #pragma once
 
 #include <chrono>

@@ -2,6 +2,16 @@
 // come, first served, and only the first sends requests, or the first readers. A holder hands the
 // lock over to the first without releasing it in between. This is lock cohorting: Dice, Marathe,
 // Shavit, "Lock Cohorting: A General Technique for Designing NUMA Locks", PPoPP 2012.
+//
+// While a thread of this process holds the lock, the first waiter does not join the record's queue.
+// Every release wakes it, and it also polls (backoff.hpp). The others sleep until they are woken,
+// or until their limit. One of them reads the clock once a second for all, in case the machine has
+// slept.
+//
+// A thread that wants an exclusive lock also joins the local queue while another one still asks for
+// it, so that they don't need a connection each. Acquires that wait for a restart guard don't join.
+// Nor do those whose owner is not the thread, because that owner may enter by another thread or
+// process.
 #pragma once
 
 #include <chrono>

@@ -7,23 +7,27 @@ source=$1
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
-# The options are those of the manual's recipe.
-mapfile -t recipe < <(grep -A1 '^\*\*Debian packages' "$source/examples/guide/install.md" |
-  grep -oE -- '-D[A-Z_]+=[A-Za-z/]+')
-cmake -S "$source" -B "$work/build" -G Ninja "${recipe[@]}" -DCMAKE_CXX_FLAGS="-g0 -fstack-protector-strong" \
-  -DCMAKE_UNITY_BUILD=ON -DMEMCACHEDLOCK_BUILD_TESTS=OFF -DMEMCACHEDLOCK_BUILD_EXAMPLES=OFF >/dev/null
-grep -q 'FLAGS = .* -O[23]' "$work/build/build.ninja" || { echo "the recipe does not optimise"; exit 1; }
-cmake --build "$work/build" >/dev/null
-(cd "$work/build" && cpack -B "$work/packages" >/dev/null)
-packages=("$work"/packages/*.deb)
+# The manual's recipe, in a copy of the source. The added options only save time, or please lintian.
+mkdir "$work/source"
+tar -C "$source" --exclude='./build*' --exclude=./.git -c . | tar -C "$work/source" -x
+build=$work/source/build
+recipe=$(sed -n '/^## Debian packages/,/^```$/p' "$source/examples/guide/install.md" | sed '1,/^```sh/d; $d')
+(cd "$work/source" && CMAKE_GENERATOR=Ninja CXXFLAGS="-g0 -fstack-protector-strong" \
+  bash -ec "${recipe/-B build/-B build -DCMAKE_UNITY_BUILD=ON}" >/dev/null)
+grep -q 'FLAGS = .* -O[23]' "$build/build.ninja" || { echo "the recipe does not optimise"; exit 1; }
+packages=("$build"/*.deb)
 [ ${#packages[@]} -eq 3 ] || { echo "not three packages: ${packages[*]}"; exit 1; }
 
 echo "== lintian"
 lintian --allow-root --fail-on error "${packages[@]}"
 
+echo "== links of the manual"
+dpkg-deb -x "$build"/libmemcachedlock-dev_*.deb "$work/development"
+"$source/tests/packaging/links_test.sh" "$work/development/usr/share/doc/libmemcachedlock-dev"
+
 echo "== symbols"
 mkdir "$work/library"
-dpkg-deb -x "$work"/packages/libmemcachedlock3_*.deb "$work/library"
+dpkg-deb -x "$build"/libmemcachedlock3_*.deb "$work/library"
 library=$(find "$work/library" -name 'libmemcachedlock.so.3.*')
 nm -DC --defined-only "$library" >"$work/exported"
 if awk '$2 ~ /^[TDB]$/' "$work/exported" | grep -v memcachedlock::; then
@@ -45,9 +49,9 @@ if grep -vE '\[(lib(memcached|fmt|ssl|crypto|stdc\+\+|gcc_s|atomic|m|c)\.so|ld)'
 fi
 
 echo "== a prefix where no library is looked for"
-cmake "$work/build" -DCMAKE_INSTALL_PREFIX="$work/elsewhere" >/dev/null
-cmake --build "$work/build" >/dev/null
-cmake --install "$work/build" >/dev/null
+cmake "$build" -DCMAKE_INSTALL_PREFIX="$work/elsewhere" >/dev/null
+cmake --build "$build" >/dev/null
+cmake --install "$build" >/dev/null
 "$work/elsewhere/bin/memcachedlock" --version
 
 echo "== a Debian of its own"

@@ -1,63 +1,26 @@
 #!/usr/bin/env bash
-# The manual is README.md and the pages in examples/guide/. Where a link stands alone in its line, with a colon
-# behind it, the block below it shows that file. If the file is a program, "It prints:" and its output follow.
-# A paragraph that begins with a link to a program may end with "It prints:" too.
-# guide_test.sh SOURCE: each block shows its file as it is.
-# guide_test.sh SOURCE --write: puts the files into the blocks.
-# guide_test.sh SOURCE FILE COMMAND...: COMMAND, which runs examples/FILE, prints what the manual says.
-# guide_test.sh SOURCE PAGE PROGRAM --session: what follows "$ " in the page is typed, PROGRAM being memcachedlock,
-# a:11211 and b:11211 two servers, the first of them in use. It prints what the page says, but for blanks and
-# repeated lines about the time that is left.
+# guide_test.sh SOURCE: checks the snippets of README.md and examples/guide/. The line before a snippet ends with
+# a link to its file, and a colon. Each paragraph of the snippet must stand in that file, in the same order and
+# with any indentation. A snippet has at most 15 lines, and 10 in the README.
 set -euo pipefail
 cd "$1"
-here=$PWD/tests/support
-
-if [[ $# -eq 1 || $2 == --write ]]; then
-  perl -MFile::Basename -e '
-    my ($write, $bad) = (shift, 0);
-    sub contents { local (@ARGV, $/) = @_; -e $_[0] or die "$_[0], which the manual shows, is not there\n"; <> }
-    for my $page ("README.md", glob "examples/guide/*.md") {
-      my $shown = contents($page);
-      my $right = $shown =~ s{^(\[[^\]]*\]\(([^)]+)\):\n```\w+\n)(.*?)(?=^```$)}
-                             {$1 . contents(dirname($page) . "/$2")}gmser;
-      if ($right =~ /(?<!:\n)^```cpp/m) { print "$page shows a program without a file\n"; $bad = 1; }
-      next if $right eq $shown;
-      if (!$write) { print "$page shows another file than there is\n"; $bad = 1; next; }
-      open(my $out, ">", $page) or die;
-      print $out $right;
+perl -MFile::Basename -e '
+  use strict;
+  my $status = 0;
+  sub fail { print "@_\n"; $status = 1 }
+  sub contents { open(my $file, "<", $_[0]) or die "$_[0]: $!\n"; local $/; <$file> }
+  sub unindented { "\n$_[0]" =~ s/^ +//gmr }
+  for my $page ("README.md", glob "examples/guide/*.md") {
+    my ($text, $most) = (contents($page), $page eq "README.md" ? 10 : 15);
+    while ($text =~ /(?:\]\(([^)]+)\):\n)?^```(?:cpp|python|crontab)\n(.*?)^```$/gms) {
+      my ($link, $snippet) = ($1, $2);
+      if (!$link) { fail "$page has a snippet without a link to its file"; next }
+      fail "$page shows more than $most lines of $link" if $snippet =~ tr/\n// > $most;
+      my ($source, $at) = (unindented(contents(dirname($page) . "/$link")), 0);
+      for my $paragraph (split /^\n/m, $snippet) {
+        $at = index($source, unindented($paragraph), $at);
+        fail "$page shows lines that $link does not have:\n$paragraph" if $at < 0;
+      }
     }
-    exit $bad;' -- "${2:-}"
-elif [[ ${4:-} != --session ]]; then
-  expected=$(perl -0777 -ne '
-    BEGIN { $file = shift }
-    print $1 if m{^\[[^\]]*\]\([^)]*/\Q$file\E\)(?::\n```\w+\n(?:(?!^```).)*^```\n| (?:(?!\n\n).)*?)It prints:\n```\n(.*?)^```$}ms
-    ' "$2" examples/guide/*.md)
-  beside=()
-  [ "$2" != postgres.cpp ] || beside=(pg_virtualenv -t -o fsync=off)
-  # In a directory where a program may leave what it writes.
-  # shellcheck disable=SC2016  # expanded inside
-  printed=$("$here/with_memcached.sh" sh -c 'cd "$WORK" && "$@" >&2 && cat printed' - \
-    "${beside[@]}" sh -c '"$@" >printed' - "${@:3}")
-  diff <(echo "$expected") <(echo "$printed")
-else
-  work=$(mktemp -d)
-  servers=()
-  trap 'kill "${servers[@]}"; wait || true; rm -rf "$work"' EXIT
-  for name in a b; do
-    memcached -u root -U 0 -p 0 -s "$work/$name" &
-    servers+=($!)
-    until [ -S "$work/$name" ]; do sleep 0.01; done
-  done
-  memcachedlock() { "$program" "$@"; }
-  program=$3
-  export MEMCACHEDLOCK_SERVERS="$work/a"
-  # The blocks without a language.
-  expected=$(awk '/^ *```/ { inside = !inside; wanted = inside && /```$/; next } wanted' "examples/guide/$2" |
-    sed 's/^ *//')
-  memcachedlock run first -- true
-  printed=$(grep '^\$ ' <<<"$expected" | while read -r _ typed; do
-    echo "\$ $typed"
-    eval "$(sed "s|\b\([ab]\):11211|$work/\1|g" <<<"$typed")" 2>&1 </dev/null || true
-  done | sed "s|$work/\([ab]\)|\1:11211|g; s/: [0-9.]* s left/: 30 s left/" | uniq)
-  diff <(tr -s ' ' <<<"$expected") <(tr -s ' ' <<<"$printed")
-fi
+  }
+  exit $status;'

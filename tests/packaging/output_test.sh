@@ -1,0 +1,11 @@
+#!/usr/bin/env bash
+# output_test.sh FILE COMMAND...: COMMAND runs the example FILE, with a private memcached and directory. It must
+# print what the comment "Prints:" at the end of FILE says.
+set -euo pipefail
+expected=$(sed -E '1,/^(\/\/|#) Prints:$/d; s/^(\/\/|#) //' "$1")
+beside=()
+[ "${1##*/}" != postgres.cpp ] || beside=(pg_virtualenv -t -o fsync=off)
+# shellcheck disable=SC2016  # expanded inside
+printed=$("$(dirname "$0")/../support/with_memcached.sh" sh -c 'cd "$WORK" && "$@" >&2 && cat printed' - \
+  "${beside[@]}" sh -c '"$@" >printed' - "${@:2}")
+diff <(echo "$expected") <(echo "$printed")
