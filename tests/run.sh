@@ -66,13 +66,6 @@ ended() {
   return $status
 }
 
-# Of the library, the program and the simulator, many sources at once, as they are built there.
-tidy() {
-  run-clang-tidy -quiet -p build/asan -checks=-bugprone-suspicious-include \
-    "build/asan/(src|CMakeFiles|tests/simulation/CMakeFiles/(simulator|workload)\.dir)/.*Unity/" >build/clang-tidy.log 2>&1 ||
-    { grep -E 'error|warning:' build/clang-tidy.log; return 1; }
-}
-
 # shellcheck disable=SC2086  # words
 case ${1:-} in
   "")
@@ -92,7 +85,7 @@ case ${1:-} in
     ahead build asan >/dev/null
     stage "tsan: tests" ctest --preset tsan -E "$of_one_thread|$of_no_sanitizer"
     stage "asan: build" finish_build asan
-    stage clang-tidy tidy
+    stage clang-tidy tests/lint/run.sh
     ahead models
     searching=$!
     stage "asan: tests" ctest --preset asan -E "FaultAtEveryByte|Simulation.replay|$of_no_sanitizer"

@@ -10,7 +10,7 @@ jobs:
     container:
       image: "debian:${{ matrix.debian }}"
       options: --privileged
-    timeout-minutes: 60
+    timeout-minutes: 90
     steps:
       - run: apt-get update && apt-get install -y --no-install-recommends git ca-certificates
       - uses: actions/checkout@v4

@@ -338,6 +338,7 @@ class PrometheusObserver : public Observer {
       const prometheus::Labels labels{{"scope", scope},
                                       {"lock", std::string(to_string(event.lock))},
                                       {"mode", std::string(mode)}};
+      // NOLINTNEXTLINE(modernize-make-unique): before clang 16, that can't make an aggregate
       series.reset(new Series{labels,
                               contended_.Add(labels),
                               lost_.Add(labels),

@@ -58,8 +58,8 @@ class ZLock : public BasicLock {
       : BasicLock(std::move(other)), options_(other.options_) {}  // NOLINT(*-move-constructor-init)
   /// Releases the holds of this object, and takes over those of `other`.
   ZLock& operator=(ZLock&& other) noexcept {
-    BasicLock::operator=(std::move(other));
     options_ = other.options_;
+    BasicLock::operator=(std::move(other));
     return *this;
   }
   ~ZLock() = default;
