@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # run.sh [--all | --coverage]: installs what is needed (as root, on Debian 12 or 13), builds
-# everything with g++ and runs the tests. Takes five minutes on two cores.
+# everything with g++ and runs the tests. Takes ten minutes on two cores.
 # --all: also faults at every byte of a request, more seeds, the benchmarks and the packages; the address and
 # undefined-behaviour sanitizers, and with clang++ under the thread sanitizer and with its thread-safety
 # analysis; clang-tidy, the models, the fuzzers, torture, other machines (by qemu) and Debian 13.
