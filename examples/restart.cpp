@@ -12,15 +12,15 @@ int main() {
   server.restart();
 
   // By default, a running service gets no new lock for about 30 s after a restart.
-  memcachedlock::Lock mails(client, "mails");
+  memcachedlock::Lock index(client, "index");
   // The database checks the fencing token, so this lock may be granted 1.5 s after a restart.
   memcachedlock::Lock order(client, "order/17",
                             {.restart_guard = memcachedlock::RestartGuard::pause});
 
-  std::printf("mails: %s\n", mails.try_lock() ? "granted" : "refused");
+  std::printf("index: %s\n", index.try_lock() ? "granted" : "refused");
   std::printf("order: %s\n", order.try_lock() ? "granted" : "refused");
 }
 
 // Prints:
-// mails: refused
+// index: refused
 // order: granted
