@@ -268,7 +268,7 @@ LockOutcome acquire(RunLock& lock, const Sources& from, int& signal) {
   if (outcome == LockOutcome::timed_out && is_guarded(lock)) {
     warn(lock.name() +
          " seems free, but memcached has lost its memory or is new: the lock can be acquired when "
-         "all leases from before have ended; use --wait to wait for that");
+         "all leases from before have ended; give a --wait beyond 35 s and beyond the lease");
   }
   if (lock.options.verbose) {
     const Clock::duration took = Clock::now() - began;
