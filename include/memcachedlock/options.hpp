@@ -68,7 +68,7 @@ enum class OnUnavailable {
 /// The guard also protects holders that are paused or cut off. Under it, lock() waits and
 /// try_lock() returns false. It lasts for the longer of ClientOptions::restart_window and the
 /// acquire's own lease, from the first use of the restarted server. Once the guard has opened for a
-/// client, a longer lease counts only if one like it was in use before the restart.
+/// client, a longer lease counts only if one like it is known from before the restart.
 enum class RestartGuard {
   known,   ///< Clients that had used the server.
   strict,  ///< All clients. A lock with LockOptions::majority always has this guard.
