@@ -9,4 +9,4 @@ printed=$(grep '^[0-9*]' "$1" | while read -r _ _ _ _ _ job; do
   job=${job/ -- / -- echo }
   sh -c "$job" && sh -c "${job/--wait 5m/--wait 1s}" || echo "status $?"
 done)
-diff <(printf '%s\n' send-mail make-reports) <(echo "$printed")
+diff <(printf '%s\n' fetch-feeds make-reports) <(echo "$printed")
