@@ -253,8 +253,8 @@ if(NOT CMAKE_CXX_FLAGS MATCHES "sanitize")
   add_test(NAME Guide COMMAND ${packaging}/guide_test.sh ${PROJECT_SOURCE_DIR})
   if(TARGET memcachedlock_cli)
     foreach(page IN ITEMS command-line server-list)
-      add_test(NAME Guide.${page} COMMAND ${packaging}/transcript_test.sh
-        ${examples}/guide/${page}.md $<TARGET_FILE:memcachedlock_cli>)
+      add_test(NAME Guide.${page} COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/support/with_three_servers.sh
+        ${packaging}/transcript_test.sh ${examples}/guide/${page}.md $<TARGET_FILE:memcachedlock_cli>)
     endforeach()
     add_test(NAME Guide.crontab COMMAND ${with_memcached} ${packaging}/crontab_test.sh
       ${examples}/crontab $<TARGET_FILE:memcachedlock_cli>)
