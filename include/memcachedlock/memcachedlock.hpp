@@ -7,6 +7,7 @@
 #include "memcachedlock/client.hpp"            // IWYU pragma: export
 #include "memcachedlock/client_options.hpp"    // IWYU pragma: export
 #include "memcachedlock/deferred_release.hpp"  // IWYU pragma: export
+#include "memcachedlock/deferred_waits.hpp"
 #include "memcachedlock/diagnosis.hpp"         // IWYU pragma: export
 #include "memcachedlock/dont_lock.hpp"         // IWYU pragma: export
 #include "memcachedlock/error.hpp"             // IWYU pragma: export

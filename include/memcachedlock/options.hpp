@@ -93,12 +93,13 @@ enum class Mode {
 ///
 /// Waiting processes are served first come, first served, up to 200 for each key. Threads of one
 /// process may pass the lock on among themselves, 8 times or for 50 ms, before the next process
-/// gets it. A waiter that has died delays the next one by 2 s, or by 4 s if many wait. For
+/// gets it. Waiters that have died delay the next one by 2 s, or by their shorter lease. For
 /// try_lock(), that delay begins with the first call that fails, and takes up to 6 s.
 struct LockOptions {
-  /// Length of the lease. More than 0, up to 30 days less 2 s. If the holder dies, others get the
-  /// lock when the lease ends, or up to 4.5 s later. This is not how long lock() waits: see
-  /// `max_wait`. Without `renew`, the first lease after a wait is shorter: see leases.md.
+  /// Length of the lease. More than 0, up to 30 days less 2 s. If the holder dies, a waiter gets
+  /// the lock when the lease ends. One that comes late may need up to 4.5 s more. This is not how
+  /// long lock() waits: see `max_wait`. Without `renew`, the first lease after a wait is shorter:
+  /// see leases.md.
   std::chrono::milliseconds timeout{30'000};
   /// How often the first waiter polls the lock if it can't be notified (ClientOptions::notify).
   /// More than 0, up to 30 days less 2 s. If another process holds the lock, more than 250 ms

@@ -12,6 +12,7 @@
 #include <utility>
 #include <vector>
 
+#include "memcachedlock/deferred_waits.hpp"
 #include "memcachedlock/detail/call_then.hpp"
 #include "memcachedlock/detail/last_attempt.hpp"
 #include "memcachedlock/detail/thread_end.hpp"
@@ -149,7 +150,8 @@ auto watch_transaction(const Call& call, const OnConflict& on_conflict)
 ///
 /// Use it around functions that are wrapped by with_zlock() with Transaction::outside. A lock for
 /// which such a function had to wait is reserved for the next attempt. Each attempt has a new
-/// transaction and comes after a short pause. Returns what `body` returns.
+/// transaction and comes after a short pause. Locks may be taken in any order: see DeferredWaits.
+/// Returns what `body` returns.
 ///
 /// Exceptions other than conflicts leave the function at once, and so does the conflict of the last
 /// attempt. The transaction is aborted then, and its locks are released. Only a lock for which the
@@ -166,6 +168,7 @@ auto run_transaction(Begin& begin, Body&& body, int max_attempts = 10)
     throw InvalidOption("run_transaction: max_attempts is " + std::to_string(max_attempts) +
                         "; it must be at least 1");
   }
+  DeferredWaits waits;
   for (int attempt = 1;; ++attempt) {
     const auto run = [&]() -> decltype(auto) {
       const detail::LastAttempt last(attempt == max_attempts);
@@ -180,10 +183,12 @@ auto run_transaction(Begin& begin, Body&& body, int max_attempts = 10)
     try {
       return detail::watch_transaction<Transaction>(run, [&] {
         if (attempt < max_attempts) throw detail::Retry();
+        waits.wait();
       });
     } catch (const detail::Retry&) {  // the next attempt follows
     }
     std::this_thread::sleep_for(detail::retry_pause(attempt));
+    waits.wait();
   }
 }
 

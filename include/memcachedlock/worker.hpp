@@ -37,7 +37,7 @@ concept WorkerFunction = std::invocable<F&, const Lease&, std::stop_token> ||
 /// Options of LockedWorker.
 struct WorkerOptions {
   /// Length of the lease, which is always renewed. If the leader dies, another process leads when
-  /// the lease ends, or up to 4.5 s later.
+  /// the lease ends.
   std::chrono::milliseconds timeout{30'000};
   /// How often the first waiter polls the lock if it can't be notified (LockOptions::interval).
   std::chrono::milliseconds interval{50};

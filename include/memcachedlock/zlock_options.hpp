@@ -23,11 +23,13 @@ enum class Transaction {
 /// LockOptions describes the members that both have, with their ranges. Two of them have other
 /// defaults here, because the store protects its data: `on_unavailable` and `restart_guard`.
 struct ZLockOptions {
-  std::chrono::milliseconds timeout{30'000};  ///< Length of the lease.
-  std::chrono::milliseconds interval{50};     ///< How often the first waiter polls the lock.
-  bool renew = false;                         ///< Renews the lease while the lock is held.
-  std::string scope = {};                     ///< Separates locks of the same key.
-  OwnerId owner = OwnerId::this_thread();     ///< Owner that may enter the lock again.
+  /// Length of the lease, and so the time for which a dead writer stops the others. An overrun
+  /// costs only a conflict, so set it to a few times the length of a write.
+  std::chrono::milliseconds timeout{30'000};
+  std::chrono::milliseconds interval{50};  ///< How often the first waiter polls the lock.
+  bool renew = false;                      ///< Renews the lease while the lock is held.
+  std::string scope = {};                  ///< Separates locks of the same key.
+  OwnerId owner = OwnerId::this_thread();  ///< Owner that may enter the lock again.
   OnUnavailable on_unavailable = OnUnavailable::proceed;  ///< What to do without memcached.
   RestartGuard restart_guard = RestartGuard::off;         ///< Which clients wait after a restart.
   bool fair = false;                                      ///< Has no effect.

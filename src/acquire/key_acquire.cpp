@@ -1,11 +1,13 @@
 #include "key_acquire.hpp"
 
+#include <algorithm>
 #include <cassert>
 #include <utility>
 
 #include "../base/event_buffer.hpp"
 #include "../entry/cleanup_queue.hpp"
 #include "../platform/thread_guards.hpp"
+#include "../waiting/sightings.hpp"
 #include "limits.hpp"
 #include "reentry_table.hpp"
 #include "self_wait.hpp"
@@ -27,8 +29,13 @@ std::optional<Pending> KeyAcquire::step(bool cancelled) {
   std::optional<Pending> next;
   {
     const EventBuffer buffer;
+    const bool is_thread = wait_.how == Waiting::thread;
+    if (is_thread && is_contended_) blame_wait(spec(), Clock::now() - started_);
     next = advance(cancelled);
-    if (next && is_contended_) warn_of_self_wait();
+    if (is_thread && is_contended_ && next) {
+      warn_of_self_wait();
+      warn_of_nested_wait(next->due);
+    }
   }
   return notice_fork() ? Pending::now_at(server()) : next;
 }
@@ -111,7 +118,7 @@ void KeyAcquire::notify_contended() {
 }
 
 void KeyAcquire::warn_of_self_wait() {
-  if (wait_.how != Waiting::thread || own_lease_) return;
+  if (own_lease_) return;
   const auto own = own_lease_that_blocks(spec());
   if (!own) return;
   // A short wait of a reader may be only for the request of another reader.
@@ -122,6 +129,20 @@ void KeyAcquire::warn_of_self_wait() {
   own->self_wait.advice = advice;
   lock_at().warn(Warning::self_wait, "this thread holds \"{}\" already: {}", spec().key.text(),
                  advice);
+}
+
+void KeyAcquire::warn_of_nested_wait(Clock::time_point& due) {
+  constexpr std::chrono::seconds patience{3};
+  const auto own = may_be_nested_ && !own_lease_ ? own_lease_beside(spec()) : nullptr;
+  may_be_nested_ = own && Clock::now() < started_ + patience;
+  if (may_be_nested_) due = std::min(due, started_ + patience);
+  if (may_be_nested_ || !own) return;
+  const std::string holder = last_seen_holder(busy());
+  lock_at().warn(Warning::nested_wait,
+                 "this thread holds \"{}\", and has waited {} s for \"{}\", which {} holds; if "
+                 "that is a deadlock, lock keys in one order everywhere, or all in one call",
+                 own->spec().key.text(), patience.count(), spec().key.text(),
+                 holder.empty() ? "another owner" : holder);
 }
 
 void KeyAcquire::warn_of_guard() {

@@ -92,6 +92,9 @@ class KeyAcquire : public Operation {
  private:
   void notify_end(EventKind kind, std::string_view detail = {}, GiveUp reason = GiveUp::none);
   void warn_of_self_wait();
+  /// Warns once of a long wait while the thread holds another lock. May bring `due` forward for
+  /// that.
+  void warn_of_nested_wait(Clock::time_point& due);
   /// For Event::wait.
   [[nodiscard]] std::uint64_t wait_number() const noexcept;
 
@@ -102,6 +105,7 @@ class KeyAcquire : public Operation {
   Clock::time_point guarded_until_{};
   bool is_contended_ = false;
   bool has_warned_of_guard_ = false;
+  bool may_be_nested_ = true;            // false once that was warned of, or ruled out
   std::shared_ptr<KeyLease> own_lease_;  // for which this thread waits
   KeyLevel result_;
 };

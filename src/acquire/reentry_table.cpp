@@ -171,6 +171,18 @@ void ReentryTable::forget(const OwnerId& owner, const std::shared_ptr<KeyLease>&
   }
 }
 
+void ReentryTable::drop_reservation(const LockSpec& spec, const OwnerId& owner) {
+  const NameView name(spec, owner);
+  Shard& part = shard(name);
+  const auto skips = spec.skip_scope();
+  Displaced displaced;
+  const MutexLock lock(part.mutex);
+  const auto found = part.leases.find(name);
+  if (found == part.leases.end() || found->second->reentry.levels > 0) return;
+  displaced.add(found->second);
+  part.leases.erase(found);
+}
+
 std::shared_ptr<KeyLease> resume_reservation(const LockSpec& wanted, const OwnerId& owner,
                                              const std::shared_ptr<KeyLease>& reserved) {
   ReentryTable& table = ReentryTable::instance();

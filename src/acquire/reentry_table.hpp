@@ -56,6 +56,8 @@ class ReentryTable {
   /// reserve the lease.
   bool leave(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease, Leaving how);
   void forget(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease);
+  /// Frees the key by a request, if it is reserved for the owner.
+  void drop_reservation(const LockSpec& spec, const OwnerId& owner);
 
  private:
   struct Name;

@@ -7,10 +7,25 @@
 
 namespace memcachedlock::detail {
 
+namespace {
+
+/// Calls `f` with the calling thread's leases of other locks, in the order of their acquires.
+template <class F>
+void for_own_leases_beside(const LockSpec& wanted, const F& f) {
+  const ThreadBelongings* const leases = belongings_of_this_thread(BelongingKind::lease);
+  if (leases == nullptr) return;
+  for (const auto& one : *leases) {
+    const auto lease = std::static_pointer_cast<KeyLease>(one.object.lock());
+    if (lease && !lease->spec().is_same_lock(wanted)) f(lease);
+  }
+}
+
+}  // namespace
+
 /// A release does not touch the list, because any thread may make it. So leases that are gone are
 /// removed here, whenever the list is full.
 void note_own_lease(const std::shared_ptr<KeyLease>& lease) noexcept try {
-  ThreadBelongings* const leases = belongings_of_this_thread();
+  ThreadBelongings* const leases = belongings_of_this_thread(BelongingKind::lease);
   if (leases == nullptr) return;
   if (leases->size() == leases->capacity()) {
     std::erase_if(*leases, [](const auto& one) { return one.object.expired(); });
@@ -21,7 +36,7 @@ void note_own_lease(const std::shared_ptr<KeyLease>& lease) noexcept try {
 }
 
 std::shared_ptr<KeyLease> own_lease_that_blocks(const LockSpec& wanted) noexcept {
-  const ThreadBelongings* const leases = belongings_of_this_thread();
+  const ThreadBelongings* const leases = belongings_of_this_thread(BelongingKind::lease);
   if (leases == nullptr) return nullptr;
   for (const auto& one : *leases) {
     if (one.hash != wanted.lock_hash()) continue;
@@ -32,6 +47,23 @@ std::shared_ptr<KeyLease> own_lease_that_blocks(const LockSpec& wanted) noexcept
     if (lease->spec().capacity == exclusive || wanted.options.slots == 1) return lease;
   }
   return nullptr;
+}
+
+std::shared_ptr<KeyLease> own_lease_beside(const LockSpec& wanted) noexcept {
+  std::shared_ptr<KeyLease> last;
+  for_own_leases_beside(wanted, [&](const auto& lease) {
+    if (lease->is_held()) last = lease;
+  });
+  return last;
+}
+
+void blame_wait(const LockSpec& wanted, Clock::duration waited) noexcept {
+  for_own_leases_beside(wanted, [&](const auto& lease) {
+    if (lease->is_renewed() || waited < lease->length() / 2) return;
+    lease->self_wait.advice =
+        "the thread has waited for another lock meanwhile; lock keys in one order everywhere, or "
+        "all in one call";
+  });
 }
 
 const char* self_wait_advice(const KeyLease& own, const LockSpec& wanted) noexcept {

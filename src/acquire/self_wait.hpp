@@ -1,6 +1,7 @@
-// Finds out whether a thread waits for a lock that it holds itself, through another lock object.
+// Finds out what a thread holds while it waits: the same lock through another object, or other
+// locks.
 //
-// Such a wait only gets a warning, because another thread may release that object.
+// Such a wait only gets a warning, because another thread may release these objects.
 #pragma once
 
 #include <memory>
@@ -16,6 +17,13 @@ void note_own_lease(const std::shared_ptr<KeyLease>& lease) noexcept;
 /// itself out once a writer has joined the queue. Slots don't count against each other, because one
 /// thread often acquires them for others.
 [[nodiscard]] std::shared_ptr<KeyLease> own_lease_that_blocks(const LockSpec& wanted) noexcept;
+
+/// Returns the lease of another lock that the calling thread has acquired last, or null if none is
+/// held.
+[[nodiscard]] std::shared_ptr<KeyLease> own_lease_beside(const LockSpec& wanted) noexcept;
+
+/// Names the wait for `wanted` as the cause, should a lease be lost of which it has used up half.
+void blame_wait(const LockSpec& wanted, Clock::duration waited) noexcept;
 
 /// Returns the cause of the wait, and what to do.
 [[nodiscard]] const char* self_wait_advice(const KeyLease& own, const LockSpec& wanted) noexcept;

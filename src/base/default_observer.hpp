@@ -14,7 +14,9 @@ enum class Warning {
   not_held,
   self_wait,
   restart_guard,
-  ignored_option
+  ignored_option,
+  nested_wait,
+  long_lease
 };
 
 /// Returns whether an observer gets the warning as EventKind::warning. It learns of the others by

@@ -49,8 +49,21 @@ std::vector<Server*> other_servers(const Membership& membership, const Server* b
 std::vector<OtherAnswer> send_to_all(const std::vector<Server*>& servers, const Key& key) {
   std::vector<OtherAnswer> all;
   all.reserve(servers.size());
-  for (Server* server : servers) all.push_back({server});
-  in_parallel(all, [&](OtherAnswer& answer) { read_server_item(answer, key); });
+  std::vector<OtherAnswer*> asked;
+  for (Server* server : servers) {
+    all.push_back({server});
+    try {
+      server->throw_if_skipped(key.text());  // here, because other threads lack the caller's scope
+      asked.push_back(&all.back());
+    } catch (const Unavailable& error) {
+      all.back().error = error.what();
+    }
+  }
+  in_parallel(asked, [&](OtherAnswer* answer) { read_server_item(*answer, key); });
+  for (const OtherAnswer* answer : asked) {
+    const SkipScope* const scope = SkipScope::current();
+    if (scope != nullptr && answer->from->health().is_avoided()) scope->avoid(*answer->from);
+  }
   return all;
 }
 

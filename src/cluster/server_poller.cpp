@@ -25,12 +25,16 @@ Scheduler::Times poll_after(milliseconds pause) {
   return {due, due + std::chrono::hours(1)};  // no other request is cut short for a poll
 }
 
-/// Avoids the server until the next poll has surely ended. The time is limited, because a forked
-/// child has no poll that would end it.
+/// Avoids the server until the next probe has surely ended.
 void avoid_server(const Cluster& cluster, Server& server) {
   const ClientOptions& options = cluster.options();
   const auto poll = shortest_poll_interval + options.connect_timeout + options.operation_timeout;
   server.health().avoid_until(Clock::now() + 2 * poll);
+}
+
+bool is_listed(const Cluster& cluster, const Server& server) {
+  const auto listed = other_servers(cluster.membership(), nullptr);
+  return std::ranges::find(listed, &server) != listed.end();
 }
 
 void poll_now(Cluster& cluster, Server& server, milliseconds lease, milliseconds limit) {
@@ -39,7 +43,6 @@ void poll_now(Cluster& cluster, Server& server, milliseconds lease, milliseconds
     server.health().stop_avoiding();
     (void)cluster.admit(server, no_key(), seen, lease, RestartGuard::off);
   } catch (const Error& error) {
-    if (server.health().is_avoided()) avoid_server(cluster, server);
     Event event;
     const bool differs = is_a<ServersDiffer>(error);
     event.kind = differs ? EventKind::servers_differ : EventKind::unavailable;
@@ -78,11 +81,8 @@ class ServerPoll final : public Scheduler::Task {
   std::optional<Scheduler::Times> run(milliseconds limit) override {
     const auto cluster = cluster_.lock();
     if (!cluster) return std::nullopt;
-    const auto listed = other_servers(cluster->membership(), nullptr);
-    const bool is_listed = std::find(listed.begin(), listed.end(), &server_) != listed.end();
-    if (is_listed) poll_now(*cluster, server_, lease_, limit);
+    if (is_listed(*cluster, server_)) poll_now(*cluster, server_, lease_, limit);
     poll_servers(cluster, lease_);  // schedules the next poll, and those of new servers
-    if (is_listed && server_.health().is_avoided()) return poll_after(shortest_poll_interval);
     return std::nullopt;
   }
 
@@ -90,6 +90,39 @@ class ServerPoll final : public Scheduler::Task {
   const std::weak_ptr<Cluster> cluster_;
   Server& server_;  // lives as long as the cluster
   const milliseconds lease_;
+};
+
+class RecoveryProbe final : public Scheduler::Task {
+ public:
+  RecoveryProbe(const std::shared_ptr<Cluster>& cluster, Server& server)
+      : cluster_(cluster), server_(server) {}
+
+  std::optional<Scheduler::Times> run(milliseconds /*limit*/) override {
+    const auto cluster = cluster_.lock();
+    if (!cluster || !server_.health().is_avoided()) return std::nullopt;
+    const Scheduler::Times next = poll_after(retry_backoff / 2);
+    if (!still_hangs()) server_.health().stop_avoiding();
+    // Without a client object only callers prolong it, or two probes would keep the cluster alive.
+    if (server_.health().is_avoided() && cluster->client_objects > 0 &&
+        is_listed(*cluster, server_))
+      avoid_server(*cluster, server_);
+    return next;
+  }
+
+ private:
+  /// A server that refuses at once costs callers no time, so it need not be avoided.
+  [[nodiscard]] bool still_hangs() const {
+    const auto began = Clock::now();
+    try {
+      (void)server_.read_item({});
+      return false;
+    } catch (const Error&) {
+      return server_.took_long(Clock::now() - began);
+    }
+  }
+
+  const std::weak_ptr<Cluster> cluster_;
+  Server& server_;  // lives as long as the cluster
 };
 
 void poll_within(milliseconds pause, const std::shared_ptr<Cluster>& cluster, Server& server,
@@ -130,10 +163,15 @@ void poll_restarted_server(const std::shared_ptr<Cluster>& cluster, Server& serv
   }
 }
 
-void poll_unresponsive_server(const std::shared_ptr<Cluster>& cluster, Server& server,
-                              milliseconds lease) noexcept {
-  avoid_server(*cluster, server);
-  poll_within(milliseconds(0), cluster, server, lease);
+void SkipHangingServers::avoid(Server& server) const noexcept {
+  try {
+    if (!is_listed(*cluster_, server)) return;  // it may be a temporary object, for one address
+    avoid_server(*cluster_, server);
+    const auto& probe = server.probe.get(std::make_shared<RecoveryProbe>(cluster_, server));
+    server.acquiring().schedule(probe, poll_after({}));
+  } catch (const std::exception&) {  // no thread or memory: callers must ask the server themselves
+    server.health().stop_avoiding();
+  }
 }
 
 }  // namespace memcachedlock::detail

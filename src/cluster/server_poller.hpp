@@ -21,8 +21,17 @@ void poll_servers(const std::shared_ptr<Cluster>& cluster,
 void poll_restarted_server(const std::shared_ptr<Cluster>& cluster, Server& server,
                            Clock::time_point until = {}) noexcept;
 
-/// Polls a server twice a second after a slow failure. Callers avoid the server until it answers.
-void poll_unresponsive_server(const std::shared_ptr<Cluster>& cluster, Server& server,
-                              std::chrono::milliseconds lease) noexcept;
+/// A SkipScope that probes the servers which it avoids. One request is always under way to such a
+/// server, so callers use it again as soon as it answers.
+class SkipHangingServers final : public SkipScope {
+ public:
+  /// Keeps a reference to `cluster`.
+  SkipHangingServers(const std::shared_ptr<Cluster>& cluster, bool may_skip) noexcept
+      : SkipScope(may_skip), cluster_(cluster) {}
+  void avoid(Server& server) const noexcept override;
+
+ private:
+  const std::shared_ptr<Cluster>& cluster_;
+};
 
 }  // namespace memcachedlock::detail

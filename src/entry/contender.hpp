@@ -161,6 +161,7 @@ class Contender {
   std::optional<std::pair<Record, Cas>> busy_;  // the last read, if others held the lock
   bool is_in_record_ = false;                   // our entry was in the record when it was last read
   bool has_unanswered_request_ = false;         // it could set back the END of an unconfirmed grant
+  bool has_landed_ = false;  // the last answer showed a write that is not bounded
   LastRead last_read_ = LastRead::none;
   std::uint64_t entered_from_ = 0;  // the CAS id of the record to which we last appended our entry
   Queueing queueing_;

@@ -52,8 +52,11 @@ class EntryWriter {
     std::int64_t end = 0;
     std::uint64_t count = 0;
     bool with_expiry = false;  ///< the item's expiry was written with it
+    bool is_bounded = true;    ///< if not, the entry that comes back must not be bounded either
   };
   [[nodiscard]] const Written& written() const noexcept { return written_; }
+  /// How many writes that raise the entry's COUNT were never answered.
+  [[nodiscard]] unsigned unanswered() const noexcept { return unanswered_; }
   /// Goes on with an entry that another thread has written.
   void take_over(std::string acquisition_id, const Written& written) noexcept;
 
@@ -88,12 +91,15 @@ class EntryWriter {
   /// The request that appends the entry, which may wait for `length`.
   [[nodiscard]] Server::Write entry_word(std::chrono::milliseconds length) const;
   Reply send(const Server::Write& write);
+  /// send() for a write that may raise COUNT.
+  Reply send_counted(const Server::Write& write);
 
   const LockRequest lock_request_;
   const LockAt& lock_ = lock_request_.lock;
   std::string acquisition_id_;
   ServerMemory open_in_;
   bool stored_ = false;
+  unsigned unanswered_ = 0;
   Written written_;
   std::optional<Record> sent_;  // the last whole record that was written
 };

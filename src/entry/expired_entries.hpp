@@ -20,16 +20,23 @@ namespace memcachedlock::detail {
 class ExpiredEntries {
  public:
   /// Finds the expired entries of a record. With `takes_turns`, the waiters before us get time to
-  /// remove them first. May read the server's clock. Throws Unavailable, ServerError.
+  /// remove those first whose END has passed. May read the server's clock. Throws Unavailable,
+  /// ServerError.
   void find(const Record& found, const std::string& acquisition_id, bool takes_turns);
 
   /// Whether it is our turn to remove some.
   [[nodiscard]] bool any() const noexcept { return !expired_.empty(); }
   /// Whether expired entries were seen that others may be about to remove.
   [[nodiscard]] bool are_seen() const noexcept { return seen_since_.has_value(); }
-  /// Whether a holder that was granted the lock has not confirmed it. Waiters that write nothing
-  /// now are removed together with it.
-  [[nodiscard]] bool has_unconfirmed_holder() const noexcept { return has_unconfirmed_holder_; }
+  /// How long a waiter may write nothing. That is short while a holder is late to confirm its
+  /// grant, because silent waiters are removed together with it.
+  [[nodiscard]] std::chrono::milliseconds allowed_silence() const noexcept {
+    return allowed_silence_;
+  }
+  /// When the record must be read again, so that an expiry is noticed at once.
+  [[nodiscard]] Clock::time_point next_check() const noexcept { return next_check_; }
+  /// Advises a shorter lease, if a ZLock has waited long for a holder that has now expired.
+  void warn_of_long_lease(const Record& found) const noexcept;
 
   /// Returns the record without the expired entries, if it should be replaced by `cas`. Otherwise
   /// append removals(), which succeeds whatever others write. A `cas` is better if there is much to
@@ -41,8 +48,10 @@ class ExpiredEntries {
   explicit ExpiredEntries(const LockAt& lock) : lock_(lock) {}
 
  private:
-  [[nodiscard]] bool is_over_by_our_clock(const Record& found, const Entry& holder,
-                                          const std::string& acquisition_id);
+  [[nodiscard]] bool has_outstayed(const Entry& holder, Clock::time_point since,
+                                   Clock::time_point now);
+  void find_by_our_clock(const Record& found, const std::string& acquisition_id);
+  void find_by_end(const Record& found, const std::string& acquisition_id, bool takes_turns);
 
   const LockAt& lock_;
   std::vector<std::pair<std::string, std::uint64_t>> expired_;  // acquisition id and COUNT
@@ -50,7 +59,9 @@ class ExpiredEntries {
   /// expired, too.
   std::vector<std::string> inactive_waiters_;
   std::optional<Clock::time_point> seen_since_;
-  bool has_unconfirmed_holder_ = false;
+  std::chrono::milliseconds allowed_silence_ = std::chrono::milliseconds::max();
+  Clock::time_point next_check_ = Clock::time_point::max();
+  Clock::duration watched_for_{};  // the present lease of the first holder
   bool replaced_last_ = false;
   std::uint64_t appended_to_ = 0;  // the CAS id of the record that got our last removals
 };

@@ -8,7 +8,6 @@
 #include "../waiting/local_queue.hpp"
 #include "cleanup_queue.hpp"
 #include "lock_item.hpp"
-#include "released_ids.hpp"
 #include "removal.hpp"
 
 namespace memcachedlock::detail {
@@ -91,6 +90,7 @@ HeldEntry::HeldEntry(Granted&& granted)
       until(granted.end()),
       record(std::move(granted.record)),
       cas(granted.cas),
+      unanswered(granted.unanswered),
       confirmed(granted.confirmed),
       memory{granted.start, home.item().id} {
   lock->stats.note_holder(lock->list_hash);
@@ -161,7 +161,6 @@ bool HeldEntry::send_release() {
   if (!can_schedule_removal(lock.server()) ||
       !lock.server().send_removal(lock->key, cas, acquisition_id))
     return false;
-  note_released(acquisition_id);
   schedule_removal(lock, acquisition_id, WasStored::removal_sent);
   return true;
 }

@@ -1,5 +1,5 @@
-// The acquisition ids of entries whose removal this process has sent without waiting for the
-// answer. An acquire may remove these entries from the record at once, because they hold nothing.
+// The acquisition ids of entries that this process is removing in the background. An acquire may
+// remove these entries from the record at once, because they hold nothing.
 #pragma once
 
 #include <string_view>

@@ -84,7 +84,8 @@ Entry EntryReturn::entry_to_write() const {
   assert(own.record.includes(own.acquisition_id));
   Entry entry = *own.record.find(own.acquisition_id);
   entry.end = own.lock.server().end_of(time_left());
-  entry.count += 1 + own.unanswered;
+  entry.is_marked = entry.is_bounded();
+  entry.count += 1 + 2 * own.unanswered;  // each may have been sent twice
   entry.confirmed = true;
   // The entry may come too late, and no member of its owner may take its fencing token then.
   entry.fence = entry.owner() == "-" ? own.fence : FencingToken{};
@@ -195,7 +196,6 @@ void EntryReturn::settle() {
   if (!own.lock.server().starts()->may_run_elsewhere(own.left_start))
     own.left_start = own.memory.start;
   own.memory = memory_;
-  own.unanswered = 0;
   own.is_returning.store(false);
   if (own.record.find(own.acquisition_id)->fence) {
     is_back_ = true;

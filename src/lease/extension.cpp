@@ -20,9 +20,7 @@ void Extension::send(std::span<RenewalCall> batch) noexcept {
     for (RenewalCall& call : batch) call.error = std::current_exception();
     return;
   }
-  const auto began = Clock::now();
   SingleLease::extend(batch);
-  if (batch.back().error) lock.avoid_if_slow(began);
 }
 
 bool Extension::finish() {

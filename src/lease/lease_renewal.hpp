@@ -46,14 +46,18 @@ class LeaseRenewal {
   /// by `cas`, and sets the item's expiry.
   enum class Way { any, word, record };
 
+  [[nodiscard]] Server::Write word(const Entry& entry) const MCL_NO_ANALYSIS;
+  [[nodiscard]] Server::Write whole_record() MCL_NO_ANALYSIS;
+
   HeldEntry* own_;
   std::chrono::milliseconds lease_;
   bool reserves_;
   Way way_ = Way::any;
   bool is_record_ = false;   // whether the last request wrote a record
+  bool has_landed_ = false;  // whether the last answer showed what was written
   Record sent_;              // that record
-  std::uint64_t count_ = 0;  // COUNT of the entry in the last request
-  Clock::time_point sent_at_{};
+  std::uint64_t count_ = 0;  // COUNT of the entry in the last request; 0 if that only read
+  std::optional<Clock::time_point> began_;  // before the first request; the lease counts from it
   Clock::time_point partial_end_{};
 };
 

@@ -14,16 +14,18 @@ void Releasing::send(std::span<ReleaseCall> batch) noexcept {
   const bool is_avoided = lock.is_avoided();
   ReleaseOptions options = options_;
   if (is_avoided || options.await == Await::never) {
-    while (!batch.empty() && batch.front().replica->release_async(options)) {
-      batch.front().outcome = is_avoided ? Release::unavailable : Release::released;
-      batch = batch.subspan(1);
+    for (; !batch.empty(); batch = batch.subspan(1)) {
+      ReleaseCall& call = batch.front();
+      const bool is_lost = !lock->is_replica && !call.replica->is_held();
+      if (!call.replica->release_async(options)) break;
+      call.outcome = !is_avoided ? Release::released
+                     : is_lost   ? Release::lost
+                                 : Release::unavailable;
     }
     if (batch.empty()) return;
     options.await = Await::if_contended;  // no background thread can be started
   }
-  const auto began = Clock::now();
   SingleLease::release(batch, options);
-  if (batch.back().outcome == Release::unavailable) lock.avoid_if_slow(began);
 }
 
 Release Releasing::finish() noexcept {

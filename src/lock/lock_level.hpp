@@ -14,7 +14,8 @@
 
 namespace memcachedlock::detail {
 
-/// The keys of a lock object, which differ in nothing but their names. Immutable.
+/// The keys of a lock object. Immutable. They have the same options, except in the wait of an outer
+/// transaction.
 struct LockKeys {
   SmallArray<SharedSpec> specs;  ///< in the order in which all clients lock them
   bool is_set = false;           ///< of a LockSet, which may have one key only

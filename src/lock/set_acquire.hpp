@@ -59,6 +59,8 @@ class SetAcquire final : public Operation {
   std::optional<Pending> begin_again(Clock::time_point time);
   std::optional<Pending> step_give_back();
 
+  /// Calls look_ahead() if that is due. Returns when it is due next.
+  Clock::time_point watch_later_records();
   void schedule_extension(const KeyLevel& key);
   [[nodiscard]] bool holds_all_so_far() const;
   void end(std::size_t key) noexcept;
@@ -80,6 +82,7 @@ class SetAcquire final : public Operation {
   Clock::time_point asked_at_{};  // when the acquires from `next_` on were begun
   bool is_waiting_ = false;       // the key `next_` has needed more than one step
   bool has_waited_ = false;       // since the keys were last given back
+  Clock::time_point looked_ahead_at_{};
   Clock::time_point extend_at_ = Clock::time_point::max();
   std::optional<Extension> extension_;
   std::optional<Releasing> releasing_;

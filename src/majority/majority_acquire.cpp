@@ -91,7 +91,6 @@ std::optional<Pending> MajorityAcquire::continue_round() {
     return step_replica();
   } catch (const Error& error) {
     if (!is_outage(error) || !replica_) throw;
-    replica_->busy().avoid_if_slow(replica_began_);
     end_replica();
     if (++round_->unavailable <= max_replicas - spec().quorum_size()) return begin_next_replica();
     if (wait().is_over() || !(round_->has_waited || spec().retries(error))) throw;
@@ -127,6 +126,7 @@ std::optional<Pending> MajorityAcquire::step_replica() {
 Pending MajorityAcquire::keep_waiting(Pending pending) {
   if (replica_->is_contended()) {
     notify_contended();
+    busy_ = replica_->busy();
     round_->has_waited = true;
   }
   if (held_ == Replicas{} || round_->is_reclaiming) return pending;

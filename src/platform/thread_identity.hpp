@@ -18,7 +18,8 @@ struct Belonging {
   std::weak_ptr<void> object;
 };
 using ThreadBelongings = std::vector<Belonging>;
+enum class BelongingKind { lease, outer_attempt };
 /// Returns a list that lives as long as that object; null if known_thread_life() is.
-ThreadBelongings* belongings_of_this_thread() noexcept;
+ThreadBelongings* belongings_of_this_thread(BelongingKind kind) noexcept;
 
 }  // namespace memcachedlock::detail

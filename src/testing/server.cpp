@@ -10,6 +10,7 @@
 #include <utility>
 
 #include "../platform/process.hpp"
+#include "../server/health.hpp"
 #include "../waiting/lock_spec.hpp"
 #include "../wire/record.hpp"
 #include "../wire/server_item.hpp"
@@ -95,7 +96,12 @@ class Server::State {
       startup.age = beyond_the_pause;
       running.emplace(address, startup, backdate_server_item);
     }
+    resume();
+  }
+  /// The test's next call must find the server, although no probe has been answered yet.
+  void resume() {
     running->resume();
+    detail::ServerHealth(address).announce_recovery();
   }
 
   const std::string directory = make_private_directory();
@@ -132,7 +138,7 @@ void Server::pause() {
 
 void Server::resume() {
   const auto guard = state_->lock();
-  if (state_->running) state_->running->resume();
+  if (state_->running) state_->resume();
 }
 
 bool Server::take_away(std::string_view key, std::string_view scope, std::string_view prefix) {

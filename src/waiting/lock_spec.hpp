@@ -89,6 +89,16 @@ struct LockSpec {
   [[nodiscard]] bool retries(const std::exception& error) const noexcept {
     return options.on_unavailable == OnUnavailable::retry && is_a<Unavailable>(error);
   }
+  /// Whether the lock need not wait for a server that hangs: other servers stand in for it, or the
+  /// store protects its data.
+  [[nodiscard]] bool may_skip_servers() const noexcept {
+    return options.majority ||
+           (type == LockType::zlock && options.on_unavailable == OnUnavailable::proceed);
+  }
+  /// Returns the scope for the requests that a caller of this lock waits for.
+  [[nodiscard]] SkipHangingServers skip_scope() const noexcept {
+    return {cluster, may_skip_servers()};
+  }
   /// Whether a holder in this mode may also enter in the mode of `other`, without a request.
   [[nodiscard]] bool covers(const LockSpec& other) const noexcept {
     return capacity == exclusive || capacity == other.capacity;
@@ -136,22 +146,13 @@ class LockAt {
   Admission admit(const Snapshot& snapshot, RestartGuard guard) const {
     return spec_->cluster->admit(*server_, spec_->key, snapshot, spec_->options.timeout, guard);
   }
-  /// Returns whether this is a replica at a server that has not answered lately. Callers don't wait
-  /// for such a server, because the other two can stand in.
+  /// Returns whether callers skip the server, because it has not answered lately.
   [[nodiscard]] bool is_avoided() const {
-    return spec_->is_replica && server_->health().is_avoided();
+    return spec_->may_skip_servers() && server_->health().is_avoided();
   }
-  void throw_if_avoided() const {
-    if (!is_avoided()) return;
-    throw Unavailable(server_->name() + " has not answered lately", spec_->key.text(),
-                      server_->name());
-  }
-  /// To be called after a request has failed. If that took long, replicas avoid the server until it
-  /// answers.
-  void avoid_if_slow(Clock::time_point began) const noexcept {
-    if (!spec_->is_replica || !server_->took_long(Clock::now() - began)) return;
-    poll_unresponsive_server(spec_->cluster, *server_, spec_->options.timeout);
-  }
+  /// Throws as a request in LockSpec::skip_scope() would. Call it before locking an entry, whose
+  /// mutex a renewal keeps while it waits for the server.
+  void throw_if_avoided() const { server_->throw_if_skipped(spec_->key.text()); }
   /// Notifies the observer, after filling in what all events of this lock have in common.
   void notify(Event event) const noexcept {
     if (!spec_->cluster->options().observer) return;

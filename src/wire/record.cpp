@@ -33,14 +33,14 @@ void append_number_after(std::string& text, char separator, std::uint64_t number
   append_number(text, number);
 }
 
-constexpr char end_mark = '\x01';
+constexpr char end_placeholder = '\x01';
 
-void append_end(std::string& text, std::int64_t end) {
+void append_end(std::string& text, std::int64_t end, bool is_marked) {
+  text += is_marked ? ":0" : ":";
   if (end == end_when_sent) {
-    text += ':';
-    text += end_mark;
+    text += end_placeholder;
   } else {
-    append_number_after(text, ':', static_cast<std::uint64_t>(end));
+    append_number(text, static_cast<std::uint64_t>(end));
   }
 }
 
@@ -58,6 +58,12 @@ bool take_number(std::string_view& text, std::uint64_t most, std::uint64_t& numb
   if (!found || *found > most) return false;
   number = *found;
   return true;
+}
+
+/// Takes the next part as an END; false if it is none.
+bool take_end(std::string_view& text, std::uint64_t& end, bool& is_marked) {
+  is_marked = text.size() > 1 && text[0] == '0' && text[1] != ':';
+  return take_number(text, latest_second, end);
 }
 
 void append_mode(std::string& text, Capacity capacity) {
@@ -86,7 +92,7 @@ void append_entry(std::string& text, const Entry& entry, std::uint64_t count) {
   text += ':';
   append_mode(text, entry.capacity);
   append_number_after(text, ':', static_cast<std::uint64_t>(entry.lease.count()));
-  append_end(text, entry.end);
+  append_end(text, entry.end, entry.is_marked);
   append_number_after(text, ':', count);
   append_number_after(text, ':', static_cast<std::uint64_t>(entry.since.count()));
   text += ':';
@@ -106,7 +112,7 @@ bool parse_entry(std::string_view text, Entry& entry) {
   const std::string_view mode = next_part(text);
   if (entry.acquisition_id.empty() || !parse_mode(mode, entry.capacity) ||
       !take_number(text, static_cast<std::uint64_t>(longest.count()), lease) ||
-      !take_number(text, latest_second, end) || !take_number(text, max_number, entry.count) ||
+      !take_end(text, end, entry.is_marked) || !take_number(text, max_number, entry.count) ||
       !take_number(text, latest_ms, since)) {
     return false;
   }
@@ -259,17 +265,19 @@ void Record::apply(std::string_view word, bool& is_ours) {
   Entry* const entry = find(acquisition_id);
   std::uint64_t count = 0;
   std::uint64_t end = 0;
+  bool is_marked = false;
   if (kind == '-') {
     is_ours = !acquisition_id.empty() && word.empty();
     if (is_ours) remove(acquisition_id);
   } else if (kind == '=') {
-    is_ours = take_number(word, latest_second, end) && word.empty();
+    is_ours = take_end(word, end, is_marked) && word.empty();
     if (!is_ours || entry == nullptr) return;
     // A late renewal must not shorten the lease of a later one.
     const auto until = static_cast<std::int64_t>(end);
     const bool keeps_later_end =
         entry->confirmed && !entry->reserved && entry->end != 0 && until != 0;
     entry->end = keeps_later_end ? std::max(entry->end, until) : until;
+    entry->is_marked = is_marked && entry->is_bounded();
     ++entry->count;
     entry->reserved = false;
     if (!entry->confirmed && holds(acquisition_id)) {
@@ -292,10 +300,11 @@ void Record::apply(std::string_view word, bool& is_ours) {
     is_ours = take_number(word, max_number, count) && word.empty();
     if (is_ours && entry != nullptr && entry->count == count) remove(acquisition_id);
   } else if (kind == '%') {
-    is_ours = take_number(word, max_number, count) && take_number(word, latest_second, end) &&
-              word.empty();
+    is_ours =
+        take_number(word, max_number, count) && take_end(word, end, is_marked) && word.empty();
     if (!is_ours || entry == nullptr || entry->count != count || !holds(acquisition_id)) return;
     entry->end = static_cast<std::int64_t>(end);
+    entry->is_marked = is_marked && entry->is_bounded();
     ++entry->count;
     entry->reserved = true;
     entry->confirmed = true;
@@ -395,7 +404,7 @@ void Record::remove(std::string_view acquisition_id) {
 }
 
 void fill_in(std::string& words, std::int64_t end, std::string_view notify_address) {
-  if (const auto at = words.find(end_mark); at != std::string::npos) {
+  if (const auto at = words.find(end_placeholder); at != std::string::npos) {
     words.replace(at, 1, std::to_string(end));
   }
   if (const auto at = words.find(address_when_sent); at != std::string::npos) {
@@ -413,7 +422,8 @@ void append_whole_entry(std::string& text, const Entry& entry) {
   const bool reserved = entry.reserved && entry.count > 0;
   text += entry.confirmed ? " +" : " *";
   append_entry(text, entry, entry.count - (reserved ? 1 : 0));
-  if (reserved) append_reserve_word(text, entry.acquisition_id, entry.count - 1, entry.end);
+  if (reserved)
+    append_reserve_word(text, entry.acquisition_id, entry.count - 1, entry.end, entry.is_marked);
   if (entry.fence) append_fence_word(text, entry.acquisition_id, entry.fence);
 }
 
@@ -424,10 +434,11 @@ void append_handoff_word(std::string& text, std::string_view acquisition_id, con
   append_entry(text, next, next.count);
 }
 
-void append_lease_word(std::string& text, std::string_view acquisition_id, std::int64_t end) {
+void append_lease_word(std::string& text, std::string_view acquisition_id, std::int64_t end,
+                       bool is_marked) {
   text += " =";
   text += acquisition_id;
-  append_end(text, end);
+  append_end(text, end, is_marked);
 }
 
 void append_leave_word(std::string& text, std::string_view acquisition_id) {
@@ -442,11 +453,11 @@ void append_removal_word(std::string& text, std::string_view acquisition_id, std
 }
 
 void append_reserve_word(std::string& text, std::string_view acquisition_id, std::uint64_t count,
-                         std::int64_t end) {
+                         std::int64_t end, bool is_marked) {
   text += " %";
   text += acquisition_id;
   append_number_after(text, ':', count);
-  append_end(text, end);
+  append_end(text, end, is_marked);
 }
 
 void append_fence_word(std::string& text, std::string_view acquisition_id,

@@ -62,9 +62,16 @@ struct Entry {
   /// Whether `end` is the end of a lease, not of a wait. True if the entry held the lock at once,
   /// or has confirmed its grant.
   bool confirmed = false;
-  bool reserved = false;  ///< kept for its owner, which does not use it now
-  FencingToken fence{};   ///< of a named owner, for all its members; else {0, 0}, or for inspect()
+  bool reserved = false;   ///< kept for its owner, which does not use it now
+  FencingToken fence{};    ///< of a named owner, for all its members; else {0, 0}, or for inspect()
+  bool is_marked = false;  ///< END has a leading zero: see is_bounded()
 
+  /// Whether the present lease or reservation is known to be no longer than `lease`.
+  [[nodiscard]] bool is_bounded() const { return count == 0 || is_marked; }
+  /// Whether waiters that watch the entry leave it a lease of this length.
+  [[nodiscard]] bool allows(std::chrono::milliseconds length) const {
+    return !is_bounded() || length <= lease;
+  }
   [[nodiscard]] std::string_view owner() const {
     return std::string_view(who).substr(0, who.find('@'));
   }
@@ -93,7 +100,8 @@ struct Entry {
 /// - or the shared entries up to the first that is not shared;
 /// - or the first N entries with N slots.
 ///
-/// Members of one named owner in one mode are adjacent, and count as one entry.
+/// Members of one named owner in one mode are adjacent, and count as one entry. A leading zero of
+/// END marks a lease that is no longer than the entry's LEASE_MS.
 ///
 /// A word about an ID that is not there changes nothing. Words are added by memcached's `append`,
 /// so they never conflict, and all clients that read a log agree on its holders. `cas` replaces a
@@ -187,11 +195,12 @@ void append_whole_entry(std::string& text, const Entry& entry);
 /// Each of these appends one word, with a leading space.
 void append_entry_word(std::string& text, const Entry& entry);  ///< ?ENTRY
 void append_handoff_word(std::string& text, std::string_view acquisition_id, const Entry& next);
-void append_lease_word(std::string& text, std::string_view acquisition_id, std::int64_t end);
+void append_lease_word(std::string& text, std::string_view acquisition_id, std::int64_t end,
+                       bool is_marked = false);
 void append_leave_word(std::string& text, std::string_view acquisition_id);
 void append_removal_word(std::string& text, std::string_view acquisition_id, std::uint64_t count);
 void append_reserve_word(std::string& text, std::string_view acquisition_id, std::uint64_t count,
-                         std::int64_t end);
+                         std::int64_t end, bool is_marked = false);
 void append_fence_word(std::string& text, std::string_view acquisition_id,
                        const FencingToken& fence);
 void append_hold_word(std::string& text, const HoldStatistics& hold);

@@ -105,6 +105,18 @@ TEST_F(TestingServer, KeepsItsLocksDuringAPause) {
   EXPECT_EQ(lock.release(), mcl::Release::released);
 }
 
+TEST_F(TestingServer, ServesTheNextCallOfAZLockAfterAPause) {
+  const auto is_locked = mcl::with_zlock<std::range_error>(
+      mcl::MemcachedClient(server.address(), {.operation_timeout = 2s}), "key",
+      [](const mcl::Lease& lease) { return lease.remaining() > 0ms; });
+  for (const auto go_on : {&mcl::testing::Server::resume, &mcl::testing::Server::restart}) {
+    server.pause();
+    EXPECT_FALSE(is_locked());
+    (server.*go_on)();
+    EXPECT_TRUE(is_locked());
+  }
+}
+
 TEST_F(TestingServer, OutlivesAChildAndLeavesNoFile) {
   std::optional<mcl::testing::Server> own(std::in_place);
   const std::filesystem::path socket = own->address();

@@ -48,7 +48,7 @@ class HandWritten : public testing::Test {
   }
   /// Stores a lock that another process holds for an hour.
   void put_holder() const {
-    put("mcl2 " + time_in(7'200) + " +" + entry("held.1", time_in(3'600)));
+    put("mcl2 " + time_in(7'200) + " +" + entry("held.1", time_in(3'600), "3600000"));
   }
   /// A lock that skips the local queue, because its owner is not the thread. So it enters the queue
   /// in memcached, as a waiter of another process does.

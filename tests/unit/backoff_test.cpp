@@ -15,7 +15,6 @@ Contention polled(const char* holder = "holder", std::chrono::microseconds hold 
   contention.holder = holder;
   contention.hold = {hold, {}};
   contention.round_trip = 100us;
-  contention.lease = 30s;
   return contention;
 }
 Contention queued(std::size_t position, const char* holder = "holder") {
@@ -49,8 +48,9 @@ TEST(Backoffs, BehindAHolderOfThisProcessAreTheInterval) {
   Contention local = polled();
   local.local = true;
   EXPECT_EQ(Backoff({.interval = 1s}).after(local, Clock::now()), 1s);
-  local.lease = 200ms;  // the holder may be dead after its lease
-  EXPECT_EQ(Backoff({.interval = 1s}).after(local, Clock::now()), 200ms);
+  const auto now = Clock::now();
+  local.poll_by = now + 200ms;  // the holder may be dead after its lease
+  EXPECT_EQ(Backoff({.interval = 1s}).after(local, now), 200ms);
 }
 
 TEST(Backoffs, InTheQueueKeepToTheirBounds) {

@@ -4,50 +4,15 @@
 #include "memcachedlock/detail/export.hpp"
 
 #include <chrono>
-#include <concepts>
 #include <exception>
 #include <functional>
 #include <memory>
 #include <optional>
 
+#include "memcachedlock/detail/lock_ref.hpp"
 #include "memcachedlock/lease.hpp"
-#include "memcachedlock/lock.hpp"
-#include "memcachedlock/lock_set.hpp"
 
 namespace memcachedlock::detail {
-
-/// Refers to a lock object of any class.
-class LockRef {
- public:
-  // The constraints leave copies to the copy constructor.
-  // NOLINTBEGIN(*-forwarding-reference-overload)
-  template <class AnyLock>
-  requires std::convertible_to<AnyLock, BasicLock&>
-  explicit(false) LockRef(AnyLock&& lock) noexcept : one_(&static_cast<BasicLock&>(lock)) {}
-  template <class AnyLock>
-  requires std::convertible_to<AnyLock, LockSet&>
-  explicit(false) LockRef(AnyLock&& set) noexcept : set_(&static_cast<LockSet&>(set)) {}
-  // NOLINTEND(*-forwarding-reference-overload)
-
-  /// Calls `f` with the BasicLock or the LockSet.
-  template <class F>
-  decltype(auto) visit(const F& f) const {
-    return one_ != nullptr ? f(*one_) : f(*set_);
-  }
-  /// Returns the key, or the first one, for errors.
-  [[nodiscard]] const std::string& key() const {
-    return one_ != nullptr ? one_->key() : set_->keys().front();
-  }
-  /// Returns the server of the key; empty for a set.
-  [[nodiscard]] std::string server() const {
-    return one_ != nullptr ? one_->server() : std::string();
-  }
-  [[nodiscard]] MEMCACHEDLOCK_HIDDEN LockCore& core() const noexcept;
-
- private:
-  BasicLock* one_ = nullptr;
-  LockSet* set_ = nullptr;
-};
 
 /// An operation that the background threads of the lock's servers carry out. A lock object can be
 /// used by one operation at a time, and must stay where it is until the end. This object itself is

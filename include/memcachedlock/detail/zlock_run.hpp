@@ -10,6 +10,7 @@
 #include <type_traits>
 
 #include "memcachedlock/any_of.hpp"
+#include "memcachedlock/deferred_waits.hpp"
 #include "memcachedlock/detail/awaitable.hpp"
 #include "memcachedlock/detail/call.hpp"
 #include "memcachedlock/detail/call_then.hpp"
@@ -72,15 +73,18 @@ class ZLockRun {
           "ZLockOptions::transaction is Transaction::outside, which throws the first ConflictError "
           "itself; name one before it that can be made from a std::string, or from nothing");
     } else if (!lock_.try_lock_for(std::chrono::seconds(0), stop_)) {
-      lock_.lock(stop_);
-      // Also in a last attempt, because a caller's own retry would otherwise have to wait again.
-      lock_.reserve();
+      if (!defer_wait(lock_, options_.reservation, stop_, LastAttempt::is_running())) {
+        lock_.lock(stop_);
+        // Also in a last attempt, because a caller's own retry would otherwise have to wait again.
+        lock_.reserve();
+      }
       lock_.notify(EventKind::conflict);
       detail::throw_conflict<First>(
           "memcachedlock: had to wait for the lock, so this transaction is out of date; begin it "
           "anew, the lock is reserved");
     }
     std::unique_lock<AnyLock> held(lock_, std::adopt_lock);
+    note_outer_lock(lock_);
     const auto release_or_defer = [&] {
       if (!options_.until_transaction_ends) return;
       const auto keep = options_.until_transaction_ends;

@@ -338,6 +338,7 @@ TEST_P(Queue, ContendedReleasesAreNotRefused) {
     const sim::Process next = enqueue();
     // The waiter has postponed the item's expiry, and writes nothing more until the release.
     sim::await([&] { return server.get("memcachedlock:key").find(" *") != std::string::npos; });
+    sim::sleep(1ms);  // until its datagram has arrived
     EXPECT_EQ(holder.release(), mcl::Release::released);
     next.join();
     EXPECT_LE(server.counted({"cas_badval"}), 1) << "in round " << round;  // the first release

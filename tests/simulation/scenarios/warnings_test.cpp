@@ -49,6 +49,43 @@ TEST_F(Warnings, NameALossUnderAGuardOrAtTheDestructor) {
   }
 }
 
+TEST_F(Warnings, NameBothKeysAndTheHolderOfANestedWait) {
+  for (const bool majority : {false, true}) {
+    const std::string inner = majority ? "replicated" : "plain";
+    const auto holder = hold_elsewhere(inner, 10s, majority);
+    const auto write = mcl::with_lock(plain, inner, [] {}, {.majority = majority});
+    const std::jthread ahead(write);
+    sim::sleep(10ms);
+    const std::jthread nested(mcl::with_lock(plain, "outer", write, {.renew = true}));
+    sim::sleep(2'900ms);
+    EXPECT_EQ(said(), "");
+    sim::sleep(200ms);
+    EXPECT_TRUE(contains(said(), "holds \"outer\", and has waited 3 s for \"" + inner +
+                                     "\", which " + holder.host().name));
+    holder.join();
+    EXPECT_EQ(said(), "");
+  }
+}
+
+TEST_F(Warnings, DoNotAdviseRenewalAfterANestedWait) {
+  const auto holder = hold_elsewhere("inner", 1s);
+  mcl::with_zlock<Conflict>(plain, "outer", mcl::with_zlock<Conflict>(plain, "inner", [] {}),
+                            200ms)();
+  const std::string line = said();
+  EXPECT_TRUE(contains(line, "in one order"));
+  EXPECT_FALSE(contains(line, "renew"));
+}
+
+TEST_F(Warnings, AdviseAZLockAShorterTimeoutOnlyAfterADeadHolder) {
+  const auto write = mcl::with_zlock<Conflict>(plain, key, [] {});
+  const auto slow = hold_elsewhere("key", 20s);
+  write();
+  EXPECT_EQ(said(), "");
+  hold_elsewhere("key", 1h).kill();
+  write();
+  EXPECT_TRUE(contains(said(), "a shorter timeout"));
+}
+
 TEST_F(Warnings, NameALossThatAWrapperDoesNotThrow) {
   mcl::with_zlock<Conflict>(plain, key, outlast_the_lease)();
   EXPECT_TRUE(contains(said(), "was lost"));

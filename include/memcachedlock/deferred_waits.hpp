@@ -1,0 +1,49 @@
+// DeferredWaits: keeps outer transactions from waiting for each other in a circle.
+#pragma once
+
+#include "memcachedlock/detail/export.hpp"
+
+#include <chrono>
+#include <memory>
+#include <stop_token>
+
+#include "memcachedlock/detail/lock_ref.hpp"
+
+namespace memcachedlock {
+
+namespace detail {
+
+struct OuterAttempt;
+
+/// Counts a lock among those that the attempt of this thread's DeferredWaits has used, if any.
+MEMCACHEDLOCK_EXPORT void note_outer_lock(LockRef held);
+/// Leaves the wait for `busy` to this thread's DeferredWaits. Returns false if the caller must wait
+/// itself. Throws TimedOut if the wait before this attempt has lasted for the lock's `max_wait`.
+MEMCACHEDLOCK_EXPORT bool defer_wait(LockRef busy, std::chrono::milliseconds reservation,
+                                     const std::stop_token& stop, bool is_last_attempt);
+
+}  // namespace detail
+
+/// Lets a transaction wait for its locks between two attempts, while it holds no lock and no row.
+///
+/// run_transaction() uses this class. For a retry loop of your own, make an object before the first
+/// attempt, and call wait() after each abort. While it lives, a call of this thread with
+/// Transaction::outside waits only for the first lock of an attempt. If a later one is held, the
+/// call throws its conflict at once. Several objects in one thread have no effect.
+class MEMCACHEDLOCK_EXPORT DeferredWaits {
+ public:
+  /// Begins the first attempt. Makes no request.
+  DeferredWaits();
+  ~DeferredWaits() = default;
+  DeferredWaits(const DeferredWaits&) = delete;
+  DeferredWaits& operator=(const DeferredWaits&) = delete;
+
+  /// Begins the next attempt. If the last one has found a lock held, acquires that and its other
+  /// locks in one order, and reserves them. If that fails, the next attempt gets the error.
+  void wait();
+
+ private:
+  std::shared_ptr<detail::OuterAttempt> attempt_;
+};
+
+}  // namespace memcachedlock

@@ -1,0 +1,55 @@
+#include "look_ahead.hpp"
+
+#include <utility>
+#include <vector>
+
+#include "../base/parallel.hpp"
+#include "../entry/lock_item.hpp"
+#include "../waiting/sightings.hpp"
+
+namespace memcachedlock::detail {
+
+namespace {
+
+class ReadAhead final : public Scheduler::Task {
+ public:
+  explicit ReadAhead(std::vector<LockAt> locks) : locks_(std::move(locks)) {}
+
+  std::optional<Scheduler::Times> run(std::chrono::milliseconds /*limit*/) override {
+    const SkipHangingServers skips(locks_.front()->cluster, /*may_skip=*/true);
+    try {
+      std::vector<Key> keys;
+      for (const LockAt& lock : locks_) keys.push_back(lock->key);
+      const std::vector<Snapshot> found = locks_.front().server().read_all(keys);
+      for (std::size_t at = 0; at < found.size(); ++at) {
+        if (const auto record = record_in(found[at].lock))
+          (void)watch_entries(locks_[at], *record, Clock::now());
+      }
+    } catch (const std::exception&) {  // the acquire reports it, if it needs this server
+    }
+    return std::nullopt;
+  }
+
+ private:
+  const std::vector<LockAt> locks_;  // of one server
+};
+
+}  // namespace
+
+void look_ahead(std::span<const SharedSpec> keys) noexcept try {
+  const std::size_t replicas = keys.front()->is_majority() ? max_replicas : 1;
+  GroupedBy<Server, LockAt> by_server;
+  for (std::size_t at = 1; at < keys.size() * replicas && at <= Server::max_locks; ++at) {
+    const SharedSpec& key = keys[at / replicas];
+    const LockAt lock(replicas > 1 ? key->replica(at % replicas, RestartGuard::off) : key);
+    group_of(lock.server(), by_server).push_back(lock);
+  }
+  const auto now = Clock::now();
+  for (auto& [server, locks] : by_server) {
+    server->acquiring().schedule(std::make_shared<ReadAhead>(std::move(locks)),
+                                 {now, now + std::chrono::hours(1)});
+  }
+} catch (const std::exception&) {  // no thread or memory: each holder is watched in its turn
+}
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,95 @@
+#include "sightings.hpp"
+
+#include <algorithm>
+#include <span>
+#include <unordered_map>
+#include <utility>
+
+#include "../platform/mutex.hpp"
+#include "../platform/process.hpp"
+#include "lifetimes.hpp"
+
+namespace memcachedlock::detail {
+
+namespace {
+
+struct Sighting {
+  std::string acquisition_id;
+  std::uint64_t count = 0;
+  bool holds = false;
+  Clock::time_point since{};
+};
+
+struct RecordSighting {
+  std::vector<Sighting> entries;  ///< in the order of the record
+  std::string holder;
+  Clock::time_point at{};
+};
+
+struct Sightings {
+  static Sightings& instance() {
+    static constinit PerProcessForever<Sightings> all;
+    return all.get();
+  }
+
+  /// Forgets the keys that nobody waits for, once there are many.
+  RecordSighting& of(const LockAt& lock, Clock::time_point now) MCL_REQUIRES(mutex) {
+    if (by_item.size() >= most) {
+      std::erase_if(by_item, [&](const auto& one) { return one.second.at + 4 * grace < now; });
+      most = std::max(most, 2 * by_item.size());
+    }
+    return by_item[lock.item_hash()];
+  }
+
+  Mutex mutex;
+  std::size_t most MCL_GUARDED_BY(mutex) = 1'000;
+  /// Two items with one hash only make each other count anew, because their ids differ.
+  std::unordered_map<std::size_t, RecordSighting> by_item MCL_GUARDED_BY(mutex);
+};
+
+}  // namespace
+
+std::chrono::milliseconds time_to_confirm(const Entry& entry) {
+  return std::clamp(entry.lease, grace / 10, grace);
+}
+
+std::vector<Clock::time_point> watch_entries(const LockAt& lock, const Record& found,
+                                             Clock::time_point now) {
+  std::vector since(found.entries.size(), now);
+  if (found.entries.empty()) return since;
+  const auto holders = std::span(found.entries).first(found.holders());
+  const auto unconfirmed = std::ranges::find(holders, false, &Entry::confirmed);
+  const bool watches_waiters = unconfirmed != holders.end();
+  std::vector<Sighting> seen(watches_waiters ? found.entries.size() : holders.size());
+
+  Sightings& all = Sightings::instance();
+  const MutexLock guard(all.mutex);
+  RecordSighting& last = all.of(lock, now);
+  // If this process or the server stood still, waiters may have had no time to write.
+  if (watches_waiters && now - last.at > time_to_confirm(*unconfirmed) / 2)
+    std::erase_if(last.entries, [](const Sighting& one) { return !one.holds; });
+  auto unmatched = last.entries.begin();
+  for (std::size_t at = 0; at < seen.size(); ++at) {
+    const Entry& entry = found.entries[at];
+    const bool holds = at < holders.size();
+    const auto before = std::ranges::find(unmatched, last.entries.end(), entry.acquisition_id,
+                                          &Sighting::acquisition_id);
+    if (before != last.entries.end()) {
+      if (before->count == entry.count && before->holds == holds) since[at] = before->since;
+      unmatched = before + 1;
+    }
+    seen[at] = {entry.acquisition_id, entry.count, holds, since[at]};
+  }
+  last.holder = holders.front().label();
+  last.entries = std::move(seen);
+  last.at = now;
+  return since;
+}
+
+std::string last_seen_holder(const LockAt& lock) {
+  Sightings& all = Sightings::instance();
+  const MutexLock guard(all.mutex);
+  return all.of(lock, Clock::now()).holder;
+}
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,30 @@
+// Since when this process has seen the entries of a lock's record unchanged.
+//
+// All acquires share that knowledge, because a try_lock() reads the record only once. A late answer
+// to another thread may make the count begin anew. That delays a removal, and never hastens one.
+#pragma once
+
+#include <chrono>
+#include <string>
+#include <vector>
+
+#include "../platform/clock.hpp"
+#include "../wire/record.hpp"
+#include "lock_spec.hpp"
+
+namespace memcachedlock::detail {
+
+/// Returns how long a waiter that is granted the lock may stay unconfirmed. That is never so short
+/// that the waiters behind it could not show in this time that they live.
+[[nodiscard]] std::chrono::milliseconds time_to_confirm(const Entry& entry);
+
+/// Takes note of a record that was read just before `now`. Returns for each entry since when it has
+/// been seen with its COUNT, and as the holder or the waiter that it is now. The silence of waiters
+/// counts only while a holder has not confirmed. Thread safe.
+[[nodiscard]] std::vector<Clock::time_point> watch_entries(const LockAt& lock, const Record& found,
+                                                           Clock::time_point now);
+
+/// Returns HOST:PID:THREAD of the first holder that was last seen; empty if none is known.
+[[nodiscard]] std::string last_seen_holder(const LockAt& lock);
+
+}  // namespace memcachedlock::detail

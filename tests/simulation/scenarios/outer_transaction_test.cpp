@@ -1,0 +1,151 @@
+// Outer transactions that write the same rows in any order neither deadlock nor starve.
+#include <deque>
+#include <map>
+#include <memcachedlock/transaction.hpp>
+
+#include "scenario.hpp"
+#include "support/lock_types.hpp"
+
+namespace outer_transaction_test {
+namespace {
+
+class RowLocks;
+using Rows = std::map<char, const RowLocks*>;
+
+/// A transaction that keeps each row that it has written until its end, as PostgreSQL does.
+class RowLocks {
+ public:
+  explicit RowLocks(Rows& rows) : rows_(rows) {}
+  ~RowLocks() { abort(); }
+  RowLocks(const RowLocks&) = delete;
+  RowLocks& operator=(const RowLocks&) = delete;
+
+  void write(char row) {
+    sim::await([&] { return rows_.try_emplace(row, this).first->second == this; });
+    sim::sleep(20ms);
+  }
+  void commit() { abort(); }
+  void abort() {
+    std::erase_if(rows_, [this](const auto& row) { return row.second == this; });
+  }
+
+ private:
+  Rows& rows_;
+};
+using Work = mcl::LockedTransaction<RowLocks, Conflict>;
+
+class OuterTransactions : public testing::Test {
+ protected:
+  [[nodiscard]] mcl::MemcachedClient new_client() const {
+    return mcl::MemcachedClient(server.address());
+  }
+  /// Writes the rows one after the other, or each within the call for the one before.
+  void write(const mcl::MemcachedClient& client, Work& work, const std::string& order) const {
+    if (order.empty()) return;
+    mcl::ZLockOptions own = options;
+    own.until_transaction_ends = [&](auto lock) { work.keep(std::move(lock)); };
+    const auto write_first = [&] {
+      work->write(order.front());
+      if (nests) write(client, work, order.substr(1));
+    };
+    mcl::with_zlock<Conflict>(client, order.substr(0, 1), write_first, own)();
+    if (!nests) write(client, work, order.substr(1));
+  }
+  /// Allows one attempt for each row, and one that commits.
+  void run(const mcl::MemcachedClient& client, const std::string& order) {
+    std::size_t attempts = 0;
+    mcl::run_transaction<Work>(rows, [&](Work& work) {
+      EXPECT_LE(++attempts, order.size() + 1);
+      write(client, work, order);
+    });
+  }
+  static sim::Time time_crosswise(const std::function<void(const std::string&)>& request) {
+    return sim::time_of([&] {
+      const sim::Process one([&] { request("ab"); });
+      const sim::Process other([&] { request("ba"); });
+    });
+  }
+
+  const sim::Server server;
+  Rows rows;
+  mcl::ZLockOptions options{.transaction = mcl::Transaction::outside};
+  bool nests = false;
+};
+
+TEST_F(OuterTransactions, InOppositeOrderBothCommit) {
+  for (const bool nested : {false, true}) {
+    nests = nested;
+    options.max_wait = nested ? 1min : 0min;
+    EXPECT_TRUE(sim::is_within(time_crosswise([&](const auto& order) { run(new_client(), order); }),
+                               80ms, 200ms));
+  }
+}
+
+TEST_F(OuterTransactions, InALoopOfTheProgramBothCommit) {
+  const auto request = [&](const std::string& order) {
+    mcl::DeferredWaits waits;
+    for (const auto client = new_client();; waits.wait()) {
+      try {
+        Work work(rows);
+        write(client, work, order);
+        return work.commit();
+      } catch (const Conflict&) {  // the destructor has aborted it
+      }
+    }
+  };
+  EXPECT_TRUE(sim::is_within(time_crosswise(request), 80ms, 200ms));
+}
+
+TEST_F(OuterTransactions, NeedOneAttemptForEachRowHoweverBusy) {
+  std::deque<sim::Process> processes;
+  for (const char* const order : {"abcd", "dcba", "bd", "db", "ca", "a", "d"}) {
+    processes.emplace_back([this, order] {
+      const auto client = new_client();
+      for (int count = 0; count < 15; ++count)
+        EXPECT_TRUE(sim::is_within(sim::time_of([&] { run(client, order); }), 20ms, 3s));
+    });
+  }
+}
+
+TEST_F(OuterTransactions, GetTimedOutFromTheCallAndCanGoOn) {
+  const auto client = new_client();
+  mcl::Lock holder(client, "b");
+  holder.lock();
+  options.max_wait = 1s;
+  const auto is_written = [&](Work& work) {
+    try {
+      write(client, work, "ab");
+      return true;
+    } catch (const mcl::TimedOut&) {
+      return false;
+    }
+  };
+  EXPECT_TRUE(sim::is_within(
+      sim::time_of([&] { EXPECT_FALSE(mcl::run_transaction<Work>(rows, is_written)); }), 1s,
+      1'100ms));
+}
+
+TEST_F(OuterTransactions, LeaveOnlyTheAwaitedLockReservedAfterTheLastAttempt) {
+  const auto client = new_client();
+  mcl::Lock holder(client, "b", {.timeout = 1s});
+  holder.lock();
+  EXPECT_THROW(mcl::run_transaction<Work>(
+                   rows, [&](Work& work) { write(client, work, "ab"); }, 1),
+               Conflict);
+  EXPECT_TRUE(mcl::Lock(client, "a").try_lock());
+  EXPECT_FALSE(mcl::Lock(client, "b").try_lock());
+  EXPECT_TRUE(mcl::RLock(client, "b").try_lock());
+}
+
+TEST_F(OuterTransactions, WaitInTheCallWithoutDeferredWaits) {
+  const auto client = new_client();
+  mcl::Lock holder(client, "b", {.timeout = 5s});
+  holder.lock();
+  Work work(rows);
+  EXPECT_TRUE(sim::is_within(
+      sim::time_of([&] { EXPECT_THROW(write(client, work, "ab"), Conflict); }), 5s, 5'200ms));
+  EXPECT_NO_THROW(write(client, work, "b"));
+}
+
+}  // namespace
+}  // namespace outer_transaction_test
