@@ -117,6 +117,15 @@ expect right "log: 2 clients, 1 fault" -DFAULTS=1
   expect wrong "log: NO_LOOK" -DNO_LOOK -DLIVE -DFAULTS=0 -DLEASE=4 -DGRACE=3
 }
 
+model=watch.pml
+expect right "watch: 3 writes, 1 unanswered, a flush"
+expect right "watch: a holder of an earlier version" -DEARLIER
+expect_long right "watch: 3 writes, 2 unanswered, a flush" -DLATE=2
+for variant in ANY_ENTRY LAST_WORD NO_READ_BACK TRUST_ZERO WRITE_ONCE NO_FIRST_READ READ_ONCE; do
+  expect wrong "watch: $variant" -D$variant -DFLUSHES=0
+done
+expect wrong "watch: SAME_COUNT" -DSAME_COUNT
+
 model=restart.pml
 expect right "restart: a holder that is prompt" -DPROMPT
 expect right "restart: a holder that may be late"
