@@ -75,6 +75,9 @@ endforeach()
 add_test(NAME Simulation.restart_seeds
   COMMAND simulation_test --gtest_filter=RestartWorkload.* --seeds=${workload_seeds})
 set_tests_properties(Simulation.restart_seeds PROPERTIES TIMEOUT 900 COST 100)
+add_test(NAME Simulation.delay_seeds
+  COMMAND simulation_test --gtest_filter=DelayWorkload.* --seeds=${workload_seeds})
+set_tests_properties(Simulation.delay_seeds PROPERTIES TIMEOUT 900 COST 100)
 add_test(NAME Simulation.planted_faults COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/plant_faults.sh --check)
 add_test(NAME Simulation.replay
   COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/replay_test.sh $<TARGET_FILE:simulation_test>)

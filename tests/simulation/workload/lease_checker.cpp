@@ -6,19 +6,32 @@
 
 namespace workload {
 
-namespace {
-
 using namespace std::chrono_literals;
 using memcachedlock::RestartGuard;
 using sim::in_seconds, sim::now, sim::Time;
 
-/// An entry counts only if its END and the item's EXPIRY last for `left` more.
-bool is_holder_at(const sim::Server& server, const std::string& item, const Attempt& hold,
-                  Time left) {
+void LeaseChecker::note_write(const std::string& item) {
+  for (std::size_t at = 0; at < fleet_.size(); ++at) {
+    const auto record = memcachedlock::detail::Record::parse(fleet_[at].get(item));
+    if (!record) continue;
+    for (const auto& entry : record->entries) {
+      if (entry.confirmed) written_.try_emplace({entry.acquisition_id, entry.count}, now());
+    }
+  }
+}
+
+/// An entry counts only if its END and the item's EXPIRY last for `left` more. If it is bounded, so
+/// must its LEASE_MS, from when it got its COUNT.
+bool LeaseChecker::is_holder_at(const sim::Server& server, const std::string& item,
+                                const Attempt& hold, Time left) const {
   const auto record = memcachedlock::detail::Record::parse(server.get(item));
   for (std::size_t at = 0; record && at < record->holders(); ++at) {
     const auto& entry = record->entries[at];
     if (!entry.label().starts_with(hold.host->name + ':')) continue;
+    const auto written = written_.find({entry.acquisition_id, entry.count});
+    if (left >= 1ms && entry.is_bounded() && written != written_.end() &&
+        now() + left > written->second + hold.host->clock.true_length(entry.lease) + 1ms)
+      continue;
     const std::chrono::seconds end(std::min(entry.end, record->expiry));
     if (left < 1ms || end == 0s) return true;  // 0: not known
     const Time lasts = end - std::chrono::seconds(server.counted({"time"}));
@@ -26,8 +39,6 @@ bool is_holder_at(const sim::Server& server, const std::string& item, const Atte
   }
   return false;
 }
-
-}  // namespace
 
 bool LeaseChecker::look(Attempt& hold, const memcachedlock::Lease& lease) {
   const Time asked = now();  // before the call, in which the thread may stall

@@ -22,6 +22,8 @@ class LeaseChecker {
   LeaseChecker(const Plan& plan, const Fleet& fleet, const std::deque<Attempt>& attempts)
       : plan_(plan), fleet_(fleet), attempts_(attempts) {}
 
+  /// To be called after each command that may have changed the item.
+  void note_write(const std::string& item);
   /// Asks how long the lease still runs, and checks that. Returns false if it is over.
   bool look(Attempt& hold, const memcachedlock::Lease& lease);
   /// Checks that a key which was released stays locked until then: LockOptions::at_least.
@@ -31,6 +33,8 @@ class LeaseChecker {
   [[nodiscard]] int replicas(const Attempt& hold, std::size_t key, sim::Time left = {}) const;
 
  private:
+  [[nodiscard]] bool is_holder_at(const sim::Server& server, const std::string& item,
+                                  const Attempt& hold, sim::Time left) const;
   void admit(Attempt& hold, std::size_t key);
   void check_tokens(const Attempt& earlier, const Attempt& hold, std::size_t key) const;
   [[nodiscard]] bool may_fall_below(const Attempt& hold, memcachedlock::FencingToken token) const;
@@ -46,6 +50,8 @@ class LeaseChecker {
   const std::deque<Attempt>& attempts_;
   std::map<std::size_t, std::vector<Attempt*>> holds_;            // by key, in their order
   std::map<std::pair<int, std::size_t>, sim::Time> first_holds_;  // by host and key
+  /// When a confirmed entry first had a COUNT, by its acquisition id and that COUNT.
+  std::map<std::pair<std::string, std::uint64_t>, sim::Time> written_;
 };
 
 }  // namespace workload

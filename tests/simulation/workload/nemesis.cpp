@@ -70,9 +70,11 @@ void aim_at_returns(World& world) {
   }
 }
 
-/// Delays connections between two commands, or before an answer. Some of them break afterwards.
-void slow_down(const World& world, sim::Server& server) {
+/// Shows each write to the checker. Delays connections between two commands, or before an answer.
+/// Some of them break afterwards.
+void intercept_commands(World& world, sim::Server& server) {
   server.after_command = [&world](std::string_view command, std::string_view key) {
+    if (command != "gets") world.leases.note_write(std::string(key));
     const Plan& plan = world.plan;
     const bool is_starting =
         plan.has_slow_starts &&
@@ -108,7 +110,8 @@ void deal_blows(World& world, std::span<const sim::Process* const> processes) {
   const auto spare_memory = [&] { std::erase_if(blows, erases_memory); };
   if (plan.move == Move::drop_dead_server && plan.servers < 3) spare_memory();
   if (plan.move != Move::none && plan.servers == 1) spare_memory();
-  for (std::size_t at = 0; at < world.fleet.size(); ++at) slow_down(world, world.fleet[at]);
+  for (std::size_t at = 0; at < world.fleet.size(); ++at)
+    intercept_commands(world, world.fleet[at]);
 
   while (true) {
     const Time pause = between(plan.length / 50, plan.length / 3);

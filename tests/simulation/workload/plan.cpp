@@ -82,6 +82,11 @@ void draw_crowd(Plan& plan) {
   plan.longest_pause = plan.longest_work / 16;
 }
 
+void draw_store(Plan& plan) {
+  if (!plan.has_crowd && uses("one more key for a store", 0.2)) plan.keys.push_back(Usage::store);
+  plan.has_unlocked_writers = plan.has(Usage::store) && uses("writers without a lock", 0.9);
+}
+
 /// A move would wait for the daily lease.
 void draw_daily_key(Plan& plan) {
   if (plan.move != Move::none || !uses("a daily key", 0.25)) return;
@@ -181,6 +186,7 @@ Plan Plan::draw(std::optional<Weather> weather) {
                        plan.move == Move::none && uses("a first use", 0.5);
   draw_batches(plan);
   draw_crowd(plan);
+  draw_store(plan);
   draw_daily_key(plan);
   plan.restart_window = draw_restart_window(plan);
   sim::note(

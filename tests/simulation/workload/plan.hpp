@@ -75,8 +75,9 @@ struct Plan {
   memcachedlock::RestartGuard guard{};
   bool has_sets = false;
   bool has_event_loops = false;
-  bool has_batches = false;  ///< Operations on event loops begin at the same moments.
-  bool has_crowd = false;    ///< Many threads read one key, and few write it.
+  bool has_batches = false;           ///< Operations on event loops begin at the same moments.
+  bool has_crowd = false;             ///< Many threads read one key, and few write it.
+  bool has_unlocked_writers = false;  ///< They make transactions conflict under a ZLock.
   bool has_retries = false;
   bool has_at_least = false;
   bool has_max_hold = false;

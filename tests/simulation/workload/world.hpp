@@ -25,7 +25,8 @@ struct World {
   std::deque<Attempt> attempts;
   LeaseChecker leases{plan, fleet, attempts};
   QueueChecker queues{plan};
-  std::map<std::size_t, Store> stores;  ///< By key.
+  std::map<std::size_t, Store> stores;    ///< By key.
+  bool has_retried_under_faults = false;  ///< A ZLock has repeated a transaction.
 
   [[nodiscard]] bool have_faults_ended() const { return faults_ended != sim::never; }
   [[nodiscard]] bool is_calm_for(const Attempt& attempt) const {
