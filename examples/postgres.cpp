@@ -2,11 +2,14 @@
 // is refused. Variables such as PGHOST name the database.
 #include "memcachedlock/postgres.hpp"
 
+#include <chrono>
 #include <cstdio>
 #include <pqxx/pqxx>
 #include <string>
 
 #include "memcachedlock/memcachedlock.hpp"
+
+using namespace std::chrono_literals;
 
 namespace {
 
@@ -50,7 +53,8 @@ int main() {
         const int hits = add_hit(work, path);
         work.commit();
         return hits;
-      });
+      },
+      /*timeout=*/500ms);
   const int first = count("/");
   std::printf("%d hits, %d runs\n", first, runs);
   const int second = count("/");

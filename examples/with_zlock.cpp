@@ -1,9 +1,12 @@
 // with_zlock in front of a store whose commit throws a conflict if another writer was faster.
+#include <chrono>
 #include <cstdio>
 #include <map>
 #include <string>
 
 #include "memcachedlock/memcachedlock.hpp"
+
+using namespace std::chrono_literals;
 
 namespace {
 
@@ -29,10 +32,11 @@ class Store {
 int main() {
   Store store;
   auto key_fn = [](const std::string& page) { return "pages/" + page; };
-  auto count_hit = memcachedlock::with_zlock<ConflictError>(key_fn, [&](const std::string& page) {
+  auto add_hit = [&](const std::string& page) {
     const int hits = store.read(page);
     store.commit(page, hits, hits + 1);  // throws ConflictError if another writer was faster
-  });
+  };
+  auto count_hit = memcachedlock::with_zlock<ConflictError>(key_fn, add_hit, /*timeout=*/200ms);
   count_hit("home");  // runs again after a conflict, and runs unlocked if memcached is gone
   std::printf("%d hits after %d attempts\n", store.read("home"), store.attempts);
 }

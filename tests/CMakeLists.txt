@@ -92,12 +92,13 @@ tests_of(unit_test LABELS sanitized)
 # In front of databases; each program has one private server of PostgreSQL.
 find_package(SQLite3 QUIET)
 pkg_check_modules(PQXX QUIET IMPORTED_TARGET libpqxx)
-set(earlier_tables MEMCACHEDLOCK_COMPATIBILITY="${CMAKE_CURRENT_SOURCE_DIR}/compatibility")
+set(folders_with_sql MEMCACHEDLOCK_COMPATIBILITY="${CMAKE_CURRENT_SOURCE_DIR}/compatibility"
+  MEMCACHEDLOCK_GUIDE="${PROJECT_SOURCE_DIR}/examples/guide")
 if(SQLite3_FOUND)
   add_executable(sqlite_test stores/sqlite_test.cpp)
   target_link_libraries(sqlite_test
     PRIVATE memcachedlock_testing memcachedlock_warnings SQLite::SQLite3)
-  target_compile_definitions(sqlite_test PRIVATE ${earlier_tables})
+  target_compile_definitions(sqlite_test PRIVATE ${folders_with_sql})
   tests_of(sqlite_test LABELS sanitized)
 else()
   memcachedlock_left_out(SQLite "its tests are")
@@ -107,7 +108,7 @@ if(PQXX_FOUND AND SQLite3_FOUND)
   add_executable(store_torture EXCLUDE_FROM_ALL torture/store_torture.cpp)
   target_link_libraries(postgres_test
     PRIVATE memcachedlock_testing memcachedlock_warnings PkgConfig::PQXX)
-  target_compile_definitions(postgres_test PRIVATE ${earlier_tables})
+  target_compile_definitions(postgres_test PRIVATE ${folders_with_sql})
   target_link_libraries(store_torture
     PRIVATE memcachedlock_testing memcachedlock_warnings PkgConfig::PQXX SQLite::SQLite3)
   add_test(NAME Postgres COMMAND postgres_test)
@@ -293,11 +294,20 @@ if(MEMCACHEDLOCK_BUILD_EXAMPLES)
     if(TARGET example_${name})
       add_test(NAME Guide.${name}
         COMMAND ${packaging}/output_test.sh ${examples}/${file}.cpp $<TARGET_FILE:example_${name}>)
-      if(name STREQUAL postgres)
-        set_tests_properties(Guide.postgres PROPERTIES RESOURCE_LOCK pg_virtualenv)
-      endif()
     endif()
   endforeach()
+  # The examples with a ZLock print the same while memcached is away.
+  set(no_server MEMCACHEDLOCK_SERVERS=/nonexistent/socket)
+  foreach(name IN ITEMS outer_transaction postgres with_zlock zlock)
+    if(TARGET example_${name})
+      add_test(NAME Guide.${name}_without_memcached COMMAND ${packaging}/output_test.sh
+        ${examples}/${name}.cpp env ${no_server} $<TARGET_FILE:example_${name}>)
+    endif()
+  endforeach()
+  if(TARGET example_postgres)
+    set_tests_properties(Guide.postgres Guide.postgres_without_memcached
+      PROPERTIES RESOURCE_LOCK pg_virtualenv)
+  endif()
   if(TARGET memcachedlock_cli)
     add_test(NAME Guide.worker COMMAND ${with_memcached} ${packaging}/leader_test.sh
       $<TARGET_FILE:example_worker> $<TARGET_FILE:memcachedlock_cli>)
@@ -318,12 +328,15 @@ if(MEMCACHEDLOCK_BUILD_EXAMPLES)
   add_test(NAME Example.testing COMMAND example_testing)
   add_test(NAME Example.without_memcached COMMAND example_first_lock)
   set_tests_properties(Example.without_memcached PROPERTIES
-    ENVIRONMENT MEMCACHEDLOCK_SERVERS=/nonexistent/socket
+    ENVIRONMENT ${no_server}
     PASS_REGULAR_EXPRESSION "/nonexistent/socket is unavailable: .*check that memcached runs")
   if(TARGET example_catalog)
     add_test(NAME Example.catalog_locked
       COMMAND ${packaging}/example_test.sh $<TARGET_FILE:example_catalog>
         "100 objects, 0 computations wasted")
     set_tests_properties(Example.catalog_locked PROPERTIES ENVIRONMENT CATALOG_LOCKING=on)
+    add_test(NAME Example.catalog_without_memcached
+      COMMAND ${with_memcached} sh -c "cd \"$WORK\" && ${no_server} CATALOG_LOCKING=on \"$0\""
+        $<TARGET_FILE:example_catalog>)
   endif()
 endif()

@@ -19,6 +19,7 @@
 #include "memcachedlock/memcachedlock.hpp"
 #include "memcachedlock/postgres_lock.hpp"
 #include "stores/fence_history.hpp"
+#include "stores/token_column.hpp"
 #include "support/earlier_table.hpp"
 #include "support/local_postgres.hpp"
 #include "support/local_server.hpp"
@@ -1022,6 +1023,17 @@ TEST_F(Postgres, OneLineChoosesBetweenMemcachedAndTheDatabase) {
     return [&](const std::string& key) { return mcl::PostgresLock(connection, key); };
   });
   EXPECT_EQ(value(), 2 * writers * each);
+}
+
+TEST_F(Postgres, TheTokenColumnOfTheManualRefusesOnlyLateWriters) {
+  pqxx::connection connection(database->address());
+  pqxx::nontransaction work(connection);
+  work.exec("CREATE TEMP TABLE pages (id int, text text); INSERT INTO pages VALUES (1, '')");
+  work.exec(statement_of_manual("ALTER TABLE"));
+  const std::string sql = statement_of_manual("UPDATE");
+  check_token_column([&](const std::string& token) {
+    return mcl::detail::exec_params(work, sql, std::string("text"), token, 1).affected_rows() == 1;
+  });
 }
 
 }  // namespace

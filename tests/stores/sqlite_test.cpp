@@ -14,6 +14,7 @@
 
 #include "memcachedlock/memcachedlock.hpp"
 #include "stores/fence_history.hpp"
+#include "stores/token_column.hpp"
 #include "support/earlier_table.hpp"
 #include "support/local_server.hpp"
 #include "support/lock_once.hpp"
@@ -509,6 +510,46 @@ TEST_F(Sqlite, MemcachedMayGoAndNoUpdateIsLost) {
   enough = true;
   for (std::thread& thread : threads) thread.join();
   EXPECT_EQ(Database(file()).value(), done);
+}
+
+TEST_F(Sqlite, TheTokenColumnOfTheManualRefusesOnlyLateWriters) {
+  Database database(file());
+  database.run("CREATE TABLE pages (id int, text text); INSERT INTO pages VALUES (1, '')");
+  const std::string collate = "COLLATE \"C\"";
+  std::string alter = statement_of_manual("ALTER TABLE");
+  database.run(alter.erase(alter.find(collate), collate.size()));
+  const std::string sql = statement_of_manual("UPDATE");
+  check_token_column([&](const std::string& token) {
+    sqlite3_stmt* update = nullptr;
+    EXPECT_EQ(sqlite3_prepare_v2(database.get(), sql.c_str(), -1, &update, nullptr), SQLITE_OK);
+    sqlite3_bind_text(update, 1, "text", -1, nullptr);
+    sqlite3_bind_text(update, 2, token.c_str(), -1, nullptr);
+    sqlite3_bind_int(update, 3, 1);
+    EXPECT_EQ(sqlite3_step(update), SQLITE_DONE);
+    sqlite3_finalize(update);
+    return sqlite3_changes(database.get()) == 1;
+  });
+}
+
+TEST_F(Sqlite, NoFormOfTheFenceRefusesAnUnlockedCall) {
+  Database database(file());
+  const auto keys = [] { return std::vector<std::string>{key(), "other"}; };
+  const auto write = [&](const mcl::Lease& lease) {
+    mcl::SqliteImmediateTransaction transaction(database.get());
+    mcl::fence(database.get(), lease);
+    mcl::fence(database.get(), key(), lease.fencing_token(key()));
+    mcl::fence(database.get(), std::vector{key()}, lease);
+    database.write(database.value() + 1);
+    transaction.commit();
+  };
+  const auto with_one_key = mcl::with_zlock<mcl::SqliteConflict>(*client, key, write);
+  const auto with_two_keys = mcl::with_zlock<mcl::SqliteConflict>(*client, keys, write);
+  with_one_key();
+  with_two_keys();
+  server.stop();
+  with_one_key();
+  with_two_keys();
+  EXPECT_EQ(database.value(), 4);
 }
 
 }  // namespace
