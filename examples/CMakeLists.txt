@@ -5,6 +5,8 @@ find_package(Boost 1.77 QUIET CONFIG)
 find_package(prometheus-cpp CONFIG QUIET)
 find_package(GTest QUIET)
 
+add_compile_options(-O0)  # to optimise them takes longer than to run them
+
 # memcachedlock_example(NAME SOURCE [PACKAGE TARGET]): left out where the target is not at hand.
 function(memcachedlock_example name source)
   if(ARGC GREATER 2 AND NOT TARGET ${ARGV3})

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Installs what is needed (as root, on Debian 12 or 13), builds, starts a private memcached and runs the
-# main job on it: several processes that write the same objects, without and with a lock.
+# Builds, starts a private memcached and runs the main job on it: several processes that write the same objects,
+# without and with a lock. As root on Debian, it first installs what is missing.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 source tests/support/need.sh

@@ -7,11 +7,22 @@ endif()
 include(GoogleTest)
 # tests_of(PROGRAM PROPERTY VALUE...): adds each test of a program by itself. CMake runs the program to
 # list them as soon as it is built. Beside compilers, or by an emulator, that takes longer than the 5 s
-# which CMake allows. The label `sanitized` stands for programs that the sanitizers' presets build too.
+# which CMake allows.
 function(tests_of program)
   target_precompile_headers(${program} REUSE_FROM memcachedlock_testing)
   gtest_discover_tests(${program} DISCOVERY_TIMEOUT 300 PROPERTIES TIMEOUT 300 ${ARGN})
 endfunction()
+
+# What run.sh builds without an argument. It runs the tests with the label `quick`.
+add_custom_target(quick_tests)
+function(quick_tests_of program)
+  tests_of(${program} LABELS quick ${ARGN})
+  add_dependencies(quick_tests ${program})
+endfunction()
+
+if(CMAKE_CXX_FLAGS MATCHES "sanitize")  # also where each file of the library is compiled alone
+  set(CMAKE_UNITY_BUILD ON)
+endif()
 
 add_library(memcachedlock_testing STATIC
   support/child.cpp support/fault_proxy.cpp support/local_postgres.cpp support/local_server.cpp
@@ -46,7 +57,7 @@ if(Boost_FOUND)
   add_executable(asio_test lock/asio_test.cpp lock/asio_rules_test.cpp)
   target_link_libraries(asio_test
     PRIVATE memcachedlock_testing memcachedlock_warnings Boost::headers)
-  tests_of(asio_test LABELS sanitized)
+  quick_tests_of(asio_test)
 else()
   memcachedlock_left_out("Boost 1.77" "the tests with Asio are")
 endif()
@@ -58,7 +69,7 @@ set(long_first 10)
 function(test_program name)
   add_executable(${name} ${ARGN})
   target_link_libraries(${name} PRIVATE memcachedlock_testing memcachedlock_warnings)
-  tests_of(${name} LABELS sanitized COST ${long_first})
+  quick_tests_of(${name} COST ${long_first})
 endfunction()
 
 # One program for each folder. Each file has a namespace of its own name, so that a unity build can
@@ -87,7 +98,7 @@ file(GLOB files CONFIGURE_DEPENDS unit/*_test.cpp)
 add_executable(unit_test ${files})
 target_include_directories(unit_test PRIVATE ${PROJECT_SOURCE_DIR}/src)
 target_link_libraries(unit_test PRIVATE memcachedlock_testing memcachedlock_warnings)
-tests_of(unit_test LABELS sanitized)
+quick_tests_of(unit_test)
 
 # In front of databases; each program has one private server of PostgreSQL.
 find_package(SQLite3 QUIET)
@@ -99,11 +110,17 @@ if(SQLite3_FOUND)
   target_link_libraries(sqlite_test
     PRIVATE memcachedlock_testing memcachedlock_warnings SQLite::SQLite3)
   target_compile_definitions(sqlite_test PRIVATE ${folders_with_sql})
-  tests_of(sqlite_test LABELS sanitized)
+  quick_tests_of(sqlite_test)
 else()
   memcachedlock_left_out(SQLite "its tests are")
 endif()
-if(PQXX_FOUND AND SQLite3_FOUND)
+file(GLOB postgres_folders /usr/lib/postgresql/*/bin)
+list(REVERSE postgres_folders)
+find_program(INITDB initdb HINTS ${postgres_folders})
+get_filename_component(postgres_programs ${INITDB} DIRECTORY)
+set_source_files_properties(support/local_postgres.cpp PROPERTIES
+  COMPILE_DEFINITIONS POSTGRES_PROGRAMS="${postgres_programs}/" SKIP_PRECOMPILE_HEADERS ON)
+if(PQXX_FOUND AND SQLite3_FOUND AND INITDB)
   add_executable(postgres_test stores/postgres_test.cpp)
   add_executable(store_torture EXCLUDE_FROM_ALL torture/store_torture.cpp)
   target_link_libraries(postgres_test
@@ -111,10 +128,14 @@ if(PQXX_FOUND AND SQLite3_FOUND)
   target_compile_definitions(postgres_test PRIVATE ${folders_with_sql})
   target_link_libraries(store_torture
     PRIVATE memcachedlock_testing memcachedlock_warnings PkgConfig::PQXX SQLite::SQLite3)
-  add_test(NAME Postgres COMMAND postgres_test)
-  set_tests_properties(Postgres PROPERTIES TIMEOUT 300)
+  set(with_pooler *BehindAPooler*:*SharedSessions*)
+  add_test(NAME Postgres COMMAND postgres_test --gtest_filter=-${with_pooler})
+  add_test(NAME Postgres.pooler COMMAND postgres_test --gtest_filter=${with_pooler})
+  set_tests_properties(Postgres Postgres.pooler PROPERTIES TIMEOUT 300 COST 300)
+  set_tests_properties(Postgres PROPERTIES LABELS quick)
+  add_dependencies(quick_tests postgres_test)
 else()
-  memcachedlock_left_out("libpqxx or SQLite" "the tests with PostgreSQL are")
+  memcachedlock_left_out("PostgreSQL, libpqxx or SQLite" "the tests with PostgreSQL are")
 endif()
 
 if(TARGET memcachedlock_cli)
@@ -128,7 +149,7 @@ if(TARGET memcachedlock_cli)
     MEMCACHEDLOCK_PROGRAM="$<TARGET_FILE:memcachedlock_cli>"
     MEMCACHEDLOCK_COMPLETIONS="${PROJECT_SOURCE_DIR}/src/cli/completions")
   add_dependencies(cli_test memcachedlock_cli)
-  tests_of(cli_test LABELS sanitized COST 200)  # it has the longest tests
+  quick_tests_of(cli_test COST 200)  # it has the longest tests
   add_test(NAME ManPage COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cli/man_page_test.sh
     ${PROJECT_SOURCE_DIR}/src/cli/memcachedlock.1 $<TARGET_FILE:memcachedlock_cli>)
   if(NOT CMAKE_CXX_FLAGS MATCHES "sanitize")  # a sanitizer brings functions of its own
@@ -141,15 +162,19 @@ find_package(prometheus-cpp CONFIG QUIET)
 find_package(nlohmann_json QUIET)
 find_program(PROMTOOL promtool)
 set(monitoring ${PROJECT_SOURCE_DIR}/examples/monitoring)
-if(prometheus-cpp_FOUND AND nlohmann_json_FOUND AND PROMTOOL)
+if(prometheus-cpp_FOUND AND nlohmann_json_FOUND)
   add_executable(prometheus_test cli/prometheus_test.cpp support/program.cpp)
   target_link_libraries(prometheus_test PRIVATE memcachedlock_testing memcachedlock_warnings
     prometheus-cpp::pull nlohmann_json::nlohmann_json util)
   target_compile_definitions(prometheus_test PRIVATE MEMCACHEDLOCK_MONITORING="${monitoring}")
-  tests_of(prometheus_test LABELS sanitized COST ${long_first})
+  quick_tests_of(prometheus_test COST ${long_first})
+else()
+  memcachedlock_left_out("prometheus-cpp or nlohmann-json" "the tests of metrics are")
+endif()
+if(PROMTOOL)
   add_test(NAME AlertRules COMMAND ${PROMTOOL} test rules ${monitoring}/alerts_test.yml)
 else()
-  memcachedlock_left_out("prometheus-cpp, nlohmann-json or promtool" "the tests of metrics are")
+  memcachedlock_left_out(promtool "the test of the alert rules is")
 endif()
 
 # Sanitizers take the place of the same functions.
@@ -185,6 +210,7 @@ if(NOT CMAKE_CXX_FLAGS MATCHES "sanitize=address")
   set(as_qt "#define signals public\n#define slots\n#define emit\n#define foreach(a, b) for (a : b)  // NOLINT\n")
   set(still_qt "#if !defined(slots)\n#error \"a macro of the program is gone\"\n#endif\n")
   add_library(headers_alone OBJECT)
+  set_target_properties(headers_alone PROPERTIES UNITY_BUILD OFF)
   foreach(header IN LISTS headers)
     string(REPLACE "/" "_" stem ${header})
     file(STRINGS ${PROJECT_SOURCE_DIR}/include/${header} throws REGEX "@throws" LIMIT_COUNT 1)

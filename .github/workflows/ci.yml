@@ -1,17 +1,33 @@
 name: tests
 on: [push, pull_request]
 jobs:
-  all:
+  stages:
+    runs-on: ubuntu-latest
+    outputs:
+      names: ${{ steps.list.outputs.names }}
+    steps:
+      - uses: actions/checkout@v4
+      - id: list
+        run: echo "names=$(tests/run.sh --list | jq -Rnc '[inputs]')" >>"$GITHUB_OUTPUT"
+  stage:
+    needs: stages
+    name: ${{ matrix.stage }}
     runs-on: ubuntu-latest
     strategy:
       fail-fast: false
       matrix:
-        debian: ["12", "13"]
+        stage: ${{ fromJSON(needs.stages.outputs.names) }}
     container:
-      image: "debian:${{ matrix.debian }}"
+      image: debian:12
       options: --privileged
-    timeout-minutes: 90
+    timeout-minutes: 30
     steps:
       - run: apt-get update && apt-get install -y --no-install-recommends git ca-certificates
       - uses: actions/checkout@v4
-      - run: tests/run.sh ${{ matrix.debian == '12' && '--all' || '' }}
+      - run: git config --global --add safe.directory '*'
+      - if: matrix.stage == 'oldest' || matrix.stage == 'newest'
+        uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      - run: tests/run.sh ${{ matrix.stage }}

@@ -7,10 +7,11 @@ cd "$(dirname "$0")/../.."
 export LC_ALL=C
 log=build/lint/clang-tidy.log
 
-# Nothing is built. The sources are read many at once, because most of the time goes into their headers.
+# Nothing is built. The sources are read many at once, because most of the time goes into their headers. The files in
+# alone/ only include a header that others include too.
 cmake --preset lint >/dev/null
 run-clang-tidy -quiet -p build/lint -config "{InheritParentConfig: true, WarningsAsErrors: '-*',
-  Checks: '-bugprone-suspicious-include'}" 2>&1 | sed 's/\x1b\[[0-9;]*m//g' >$log ||
+  Checks: '-bugprone-suspicious-include'}" '^(?!.*/tests/alone/)' 2>&1 | sed 's/\x1b\[[0-9;]*m//g' >$log ||
   { grep -E 'error|signal' $log; exit 1; }
 
 # A header's finding is reported for each source that includes it, and a template's for each instance.

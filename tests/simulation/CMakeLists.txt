@@ -1,7 +1,7 @@
 add_executable(memcached_model_test model_test.cpp)
 target_include_directories(memcached_model_test PRIVATE ${PROJECT_SOURCE_DIR}/src)
 target_link_libraries(memcached_model_test PRIVATE memcachedlock_testing memcachedlock_warnings)
-tests_of(memcached_model_test LABELS sanitized)
+tests_of(memcached_model_test)
 
 # The model of memcached once more, because the simulated library does not export it.
 set(model ${PROJECT_SOURCE_DIR}/src/testing)
@@ -65,7 +65,8 @@ else()
   set(workload_seeds 500)
 endif()
 gtest_discover_tests(simulation_test TEST_PREFIX Simulation. EXTRA_ARGS --seeds=${seeds}
-  DISCOVERY_TIMEOUT 300 PROPERTIES TIMEOUT 300)
+  DISCOVERY_TIMEOUT 300 PROPERTIES TIMEOUT 300 LABELS quick)
+add_dependencies(quick_tests simulation_test)
 foreach(part RANGE 1 4)
   math(EXPR first "(${part} - 1) * ${workload_seeds} + 1")
   add_test(NAME Simulation.seeds_${part}_of_4

@@ -26,15 +26,6 @@ namespace {
 
 namespace fs = std::filesystem;
 
-std::string newest_programs() {
-  std::string newest;
-  for (const auto& entry : fs::directory_iterator("/usr/lib/postgresql")) {
-    newest = std::max(newest, (entry.path() / "bin/").string());
-  }
-  if (newest.empty()) throw std::runtime_error("PostgreSQL is not installed");
-  return newest;
-}
-
 /// The user that runs PostgreSQL, which refuses to run as root. Null means the current user.
 const passwd* other_user() {
   if (geteuid() != 0) return nullptr;
@@ -46,7 +37,7 @@ const passwd* other_user() {
 }  // namespace
 
 LocalPostgres::LocalPostgres(std::string arguments)
-    : arguments_(std::move(arguments)), programs_(newest_programs()) {
+    : arguments_(std::move(arguments)), programs_(POSTGRES_PROGRAMS) {
   if (const passwd* user = other_user();
       user != nullptr && chown(directory_.path().c_str(), user->pw_uid, user->pw_gid) != 0) {
     throw std::runtime_error("cannot give " + directory_.path() + " to the user postgres");

@@ -13,7 +13,9 @@
 
 #include "support/temporary_directory.hpp"
 
-/// Starts memcached in the constructor and ends it, by its own pid, in the destructor.
+/// Starts memcached in the constructor and ends it, by its own pid, in the destructor. Without
+/// arguments, its first start grants locks with the default prefix at once. Later starts have the
+/// pause.
 class LocalServer {
  public:
   enum class Listen { tcp, unix_socket };
@@ -53,6 +55,7 @@ class LocalServer {
 
  private:
   void start_above(pid_t earlier);
+  void skip_pause() const;
   [[nodiscard]] int connect_once() const;
 
   std::vector<std::string> arguments_;
