@@ -153,5 +153,20 @@ TEST_F(Crowd, DoesNotOverfillItsRecord) {
   EXPECT_EQ(reads, 20);
 }
 
+// Renewals of several keys share a request, and one of the keys has many readers.
+TEST(TwoCrowds, KeepTheirLeasesInSharedRenewals) {
+  const sim::Server server;
+  const mcl::MemcachedClient client(server.address());
+  std::deque<std::jthread> threads;
+  for (int number = 0; number < 40; ++number) {
+    threads.emplace_back([&, key = number % 2 == 0 ? "one" : "other"] {
+      mcl::Lock lock(client, key, {.timeout = 1s, .renew = true});
+      lock.lock_shared();
+      sim::sleep(5s);
+      EXPECT_EQ(lock.release(), mcl::Release::released);
+    });
+  }
+}
+
 }  // namespace
 }  // namespace crowd_test

@@ -131,5 +131,17 @@ TYPED_TEST(EveryLock, RenewalLearnsThatTheItemIsGone) {
   EXPECT_EQ(lock.release(), mcl::Release::lost);
 }
 
+TEST(RLock, IsNotEnteredAgainAtAnotherServerList) {
+  const sim::Server one, other;
+  const sim::Process holder([&] {
+    mcl::with_lock(mcl::MemcachedClient(other.address()), "key", [] { sim::sleep(10s); })();
+  });
+  sim::sleep(1s);
+  mcl::RLock outer(mcl::MemcachedClient(one.address()), "key");
+  outer.lock();
+  EXPECT_FALSE(mcl::RLock(mcl::MemcachedClient(other.address()), "key").try_lock())
+      << "two holders";
+}
+
 }  // namespace
 }  // namespace lock_test

@@ -4,6 +4,7 @@
 
 #include <array>
 
+#include "newcomer.hpp"
 #include "scenario.hpp"
 #include "support/fault_proxy.hpp"
 #include "support/message_of.hpp"
@@ -332,6 +333,25 @@ TEST_F(SwappedNames, AreMendedUnderAClientThatRuns) {
     }
   });
   EXPECT_LT(refused, 45s);
+}
+
+TEST(NewMarks, WaitForTheLeaseOfASuspendedHolder) {
+  const sim::Server first({.ip = "127.0.0.2", .port = 11'211}),
+      second({.ip = "127.0.0.3", .port = 11'211});
+  sim::set_name("one.test", {second.ip()});
+  sim::set_name("other.test", {first.ip()});
+  sim::Time until{};
+  const sim::Process holder([&] {
+    mcl::Lock lock(mcl::MemcachedClient("one.test,other.test"), "key");
+    lock.lock();
+    until = sim::now() + lock.remaining();
+    sim::this_process::pause(40s);
+  });
+  sim::sleep(1s);
+  sim::set_name("one.test", {first.ip()});
+  sim::set_name("other.test", {second.ip()});
+  while (!newcomer_gets("one.test,other.test", "key")) sim::sleep(1s);
+  EXPECT_TRUE(sim::now() >= until) << "two holders for " << (until - sim::now()) / 1ms << " ms";
 }
 
 }  // namespace

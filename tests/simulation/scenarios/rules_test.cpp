@@ -4,6 +4,7 @@
 #include <system_error>
 #include <utility>
 
+#include "newcomer.hpp"
 #include "scenario.hpp"
 #include "support/fault_proxy.hpp"
 #include "support/hand_written.hpp"
@@ -163,6 +164,44 @@ TEST_F(MajorityRules, ARepairedReplicaDoesNotCountDuringTheRestartGuard) {
   EXPECT_TRUE(lock.owns_lock());
   sim::sleep(10s);
   EXPECT_FALSE(lock.owns_lock());
+}
+
+TEST_F(Rules, AShortenedEndLeavesAnUnconfirmedHolderItsGrace) {
+  mcl::Lock first(mcl::MemcachedClient(server.address()), "key");
+  first.lock();
+  sim::Time until{};
+  const sim::Process waiter([&] {
+    mcl::Lock lock(mcl::MemcachedClient(server.address()), "key");
+    lock.lock();
+    until = sim::now() + lock.lease().remaining();
+    sim::this_process::pause(40s);
+  });
+  sim::sleep(1s + sim::between(500ms, 1s));
+  const sim::Process other(
+      [&] {
+        mcl::Lock lock(mcl::MemcachedClient(server.address()), "key");
+        EXPECT_FALSE(lock.try_lock());
+        sim::await([&] { return until != 0s; });
+        EXPECT_FALSE(lock.try_lock());
+        sim::sleep(until - sim::now() - 50ms);
+        EXPECT_FALSE(newcomer_gets(server.address(), "key") && sim::now() < until) << "two holders";
+      },
+      {.wall = -5s});
+  sim::sleep(sim::between(300ms, 900ms));
+  first.unlock();
+}
+
+using ListRules = ThreeServers;
+
+TEST_F(ListRules, ALongerLeaseFailsUnlessAllServersHaveRecordedIt) {
+  EXPECT_TRUE(mcl::Lock(client, key_at(servers[0])).try_lock());
+  EXPECT_TRUE(mcl::Lock(client, key_at(servers[1])).try_lock());
+  sim::sleep(5s);
+  servers[1].after_command = [&](std::string_view command, std::string_view) {
+    if (command == "gets") sim::drop_packets(sim::anyone, &servers[1].host());
+  };
+  mcl::Lock lock(client, key_at(servers[0]), {.timeout = 300s});
+  EXPECT_THROW(lock.lock(), mcl::Unavailable);
 }
 
 }  // namespace

@@ -87,5 +87,24 @@ TEST_F(Decorators, RenewWhileTheCallableRuns) {
   EXPECT_TRUE(mcl::with_zlock<Conflict>(client, key, work, {.renew = true})());
 }
 
+TEST(WithLock, PollsAtItsInterval) {
+  const sim::Server server;
+  const mcl::MemcachedClient client(server.address(), {.notify = false});
+  const sim::Process holder([&] {
+    mcl::with_lock(mcl::MemcachedClient(server.address()), "key", [] { sim::sleep(10s); })();
+  });
+  sim::sleep(1s);
+  mcl::with_lock(
+      client, "key", [] {}, 30s, 5ms)();
+  EXPECT_GT(server.counted({"cmd_get"}), 1'000) << "9 s of polls, every 5 ms";
+}
+
+// The work was done within the lease, so its caller gets the result.
+TEST(WithLock, ReturnsTheResultIfOnlyTheReleaseIsUnanswered) {
+  sim::Server server;
+  const auto work = [&] { return server.pause(5s), 7; };
+  EXPECT_EQ(mcl::with_lock(mcl::MemcachedClient(server.address()), "key", work)(), 7);
+}
+
 }  // namespace
 }  // namespace with_lock_test

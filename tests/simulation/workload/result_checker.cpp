@@ -97,4 +97,9 @@ void check_release(const World& world, const Attempt& hold, const Lease& lease,
   check_key_after_release(world, hold);
 }
 
+void check_lease_lost(const World& world, const Attempt& hold) {
+  sim::count("checked: LeaseLost");
+  if (is_surely_held(world, hold)) sim::fail("{} gets LeaseLost within the lease", hold.host->name);
+}
+
 }  // namespace workload

@@ -16,5 +16,7 @@ void check_extend(const World& world, const Attempt& hold, const memcachedlock::
                   const std::function<bool()>& extend);
 void check_release(const World& world, const Attempt& hold, const memcachedlock::Lease& lease,
                    const std::function<memcachedlock::Release()>& release);
+/// To be called when a wrapper has thrown LeaseLost.
+void check_lease_lost(const World& world, const Attempt& hold);
 
 }  // namespace workload
