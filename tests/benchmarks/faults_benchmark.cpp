@@ -1,0 +1,210 @@
+// Whether with_zlock leaves a service worse off under a fault than no lock would. Four processes of
+// four threads write random rows of an optimistic store. Prints their commits after each fault,
+// relative to the same service without locks, and their longest call. Exits with 1 if a call throws
+// anything but a conflict.
+#include <sys/wait.h>
+
+#include <algorithm>
+#include <array>
+#include <atomic>
+#include <chrono>
+#include <csignal>
+#include <cstdio>
+#include <functional>
+#include <optional>
+#include <random>
+#include <span>
+#include <stdexcept>
+#include <string>
+#include <thread>
+#include <utility>
+#include <vector>
+
+#include "measure.hpp"
+#include "memcachedlock/memcachedlock.hpp"
+#include "support/between_processes.hpp"
+#include "support/child.hpp"
+#include "support/local_server.hpp"
+
+namespace {
+
+namespace mcl = memcachedlock;
+using namespace std::chrono_literals;
+using Clock = std::chrono::steady_clock;
+using Seconds = std::chrono::duration<double>;
+using std::this_thread::sleep_for;
+
+constexpr std::size_t processes = 4;
+constexpr std::size_t threads = 4;
+constexpr std::size_t rows = 50;
+constexpr auto computing = 5ms;
+constexpr double nested_share = 0.25;
+const auto before_fault = brief ? 100ms : 2s;
+const auto after_fault = brief ? 100ms : 10s;
+
+struct Conflict {};
+
+/// The figures of one thread.
+struct Tally {
+  std::atomic<long> commits{0};
+  std::atomic<Clock::time_point> call_began{Clock::now()};
+  std::atomic<Clock::duration> longest_call{};
+};
+
+struct Board {
+  std::array<std::atomic<long>, rows> versions{};
+  std::array<Tally, processes * threads> tallies;
+  std::atomic<bool> measuring{false};
+  std::atomic<bool> nesting{false};
+  std::atomic<bool> failed{false};
+};
+
+struct Figures {
+  double commits = 0;
+  Seconds longest_call{};
+};
+
+/// Writing processes with a store and a memcached of their own.
+class Service {
+ public:
+  /// Without `options`, the writers take no locks.
+  explicit Service(std::optional<mcl::ZLockOptions> options) : options_(std::move(options)) {
+    for (std::size_t process = 0; process < processes; ++process) {
+      const pid_t child = in_child([&] { return run_process(process); });
+      if (child < 0) throw std::runtime_error("fork failed");
+      children_.push_back(child);
+    }
+  }
+  ~Service() {
+    for (const pid_t child : children_) kill(child, SIGKILL);
+    for (const pid_t child : children_) waitpid(child, nullptr, 0);
+  }
+
+  LocalServer& server() { return server_; }
+  void signal_first_process(int signal) { kill(children_.front(), signal); }
+  void begin_nesting() { board_->nesting = true; }
+  void begin_measuring() { board_->measuring = true; }
+
+  /// Leaves out the first process, because some faults stop it.
+  [[nodiscard]] Figures figures() const {
+    if (board_->failed) throw std::runtime_error("A CALL FAILED");
+    Figures all;
+    for (const Tally& tally : std::span(board_->tallies).subspan(threads)) {
+      const auto unfinished = Clock::now() - tally.call_began.load();
+      all.commits += static_cast<double>(tally.commits);
+      all.longest_call =
+          std::max<Seconds>({all.longest_call, tally.longest_call.load(), unfinished});
+    }
+    return all;
+  }
+
+ private:
+  /// Writes a row, and then the inner row by a nested call.
+  using Write = std::function<void(std::size_t row, std::optional<std::size_t> inner)>;
+
+  bool run_process(std::size_t process) const {
+    const mcl::MemcachedClient client(server_.address());
+    Write write = [&](std::size_t row, std::optional<std::size_t> inner) {
+      write_row(row);
+      if (inner) write(*inner, std::nullopt);
+    };
+    const auto key = [](std::size_t row, auto /*inner*/) { return "rows/" + std::to_string(row); };
+    if (options_) write = mcl::with_zlock<Conflict>(client, key, write, *options_);
+
+    std::vector<std::jthread> writers;
+    for (std::size_t thread = 0; thread < threads; ++thread) {
+      writers.emplace_back([&, thread] { run_writer(process * threads + thread, write); });
+    }
+    return true;
+  }
+
+  void run_writer(std::size_t writer, const Write& write) const try {
+    Tally& tally = board_->tallies[writer];
+    std::mt19937_64 random(writer);
+    std::uniform_int_distribution<std::size_t> any_row(0, rows - 1);
+    std::bernoulli_distribution is_nested(nested_share);
+    for (;;) {
+      const std::size_t row = any_row(random);
+      std::optional<std::size_t> inner;
+      if (board_->nesting && is_nested(random)) inner = any_row(random);
+      const auto began = Clock::now();
+      tally.call_began = began;
+      until_committed([&] { write(row, inner); });
+      if (!board_->measuring) continue;
+      ++tally.commits;
+      tally.longest_call = std::max(tally.longest_call.load(), Clock::now() - began);
+    }
+  } catch (const std::exception& error) {
+    std::fprintf(stderr, "in a writer: %s\n", error.what());
+    board_->failed = true;
+  }
+
+  void write_row(std::size_t row) const {
+    long seen = board_->versions[row];
+    sleep_for(computing);
+    if (!board_->versions[row].compare_exchange_strong(seen, seen + 1)) throw Conflict();
+  }
+
+  static void until_committed(const std::function<void()>& call) {
+    for (;;) {
+      try {
+        return call();
+      } catch (const Conflict&) {  // the next attempt follows
+      }
+    }
+  }
+
+  std::optional<mcl::ZLockOptions> options_;
+  LocalServer server_{{"-t1"}};
+  Shared<Board> board_;
+  std::vector<pid_t> children_;
+};
+
+struct Fault {
+  const char* name;
+  void (*strike)(Service&);
+};
+constexpr std::array faults{
+    Fault{"none", [](Service&) {}},
+    Fault{"memcached is killed", [](Service& service) { service.server().stop(); }},
+    Fault{"memcached hangs", [](Service& service) { service.server().pause(); }},
+    Fault{"a writer is killed", [](Service& service) { service.signal_first_process(SIGKILL); }},
+    Fault{"a writer is suspended", [](Service& service) { service.signal_first_process(SIGSTOP); }},
+    Fault{"nested calls in any order", [](Service& service) { service.begin_nesting(); }}};
+
+struct Comparison {
+  Figures unlocked;
+  Figures locked;
+};
+
+/// Runs the two services at the same time, so that a drift of the machine's speed affects both.
+Comparison compare(const Fault& fault, const mcl::ZLockOptions& options) {
+  Service unlocked(std::nullopt);
+  Service locked(options);
+  sleep_for(before_fault);
+  for (Service* service : {&unlocked, &locked}) {
+    fault.strike(*service);
+    service->begin_measuring();
+  }
+  sleep_for(after_fault);
+  return {unlocked.figures(), locked.figures()};
+}
+
+}  // namespace
+
+int main() try {
+  std::puts("commits by with_zlock, as a share of those without locks (and the longest call)");
+  std::printf("%-26s %26s %26s\n", "fault", "default options", "timeout of 200 ms");
+  for (const Fault& fault : faults) {
+    const std::array cells{compare(fault, {}), compare(fault, {.timeout = 200ms})};
+    std::printf("%-26s", fault.name);
+    for (const auto& [unlocked, locked] : cells) {
+      std::printf("   %5.3f of %5.0f (%5.2f s)", locked.commits / unlocked.commits,
+                  unlocked.commits, locked.longest_call.count());
+    }
+    std::puts("");
+  }
+} catch (const std::exception& error) {
+  std::fprintf(stderr, "%s\n", error.what());
+  return 1;
+}
