@@ -106,7 +106,8 @@ inline constexpr const char* postgres_fence_table =
 /// FencingToken::to_string(). The transaction must be REPEATABLE READ or SERIALIZABLE. A late
 /// writer changes 0 rows then:
 /// @code
-/// UPDATE pages SET text = $1, token = $2 WHERE id = $3 AND token <= $2
+/// UPDATE pages SET text = $1, token = CASE WHEN token < $2 THEN $2 ELSE token END
+///   WHERE id = $3 AND (token <= $2 OR $2 = '0000000000000000-0000000000000000')
 /// @endcode
 /// @throws LeaseLost if the writer is late. Abort the transaction and begin again.
 inline void fence(pqxx::transaction_base& work, const std::string& key, const FencingToken& token,
