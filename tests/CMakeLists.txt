@@ -149,7 +149,7 @@ if(TARGET memcachedlock_cli)
     MEMCACHEDLOCK_PROGRAM="$<TARGET_FILE:memcachedlock_cli>"
     MEMCACHEDLOCK_COMPLETIONS="${PROJECT_SOURCE_DIR}/src/cli/completions")
   add_dependencies(cli_test memcachedlock_cli)
-  quick_tests_of(cli_test COST 200)  # it has the longest tests
+  tests_of(cli_test LABELS program COST 200)  # it has the longest tests
   add_test(NAME ManPage COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cli/man_page_test.sh
     ${PROJECT_SOURCE_DIR}/src/cli/memcachedlock.1 $<TARGET_FILE:memcachedlock_cli>)
   if(NOT CMAKE_CXX_FLAGS MATCHES "sanitize")  # a sanitizer brings functions of its own

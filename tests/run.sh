@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# run.sh           the stage `quick`: tests each public header and the program, in five minutes on two cores
+# run.sh           the stage `quick`: tests each public header, in under five minutes on two cores
 # run.sh --all     all stages, as CI does
 # run.sh STAGE...  these stages alone; tests/README.md says what each one does
 # run.sh --list    the names of the stages of --all
@@ -12,11 +12,11 @@ source tests/support/need.sh
 tools="clang libclang-rt-dev lld clang-tidy lintian spin qemu-user g++-aarch64-linux-gnu g++-i686-linux-gnu"
 
 # The tests of the first list mostly sleep, so --all runs the second list beside them, at a low priority.
-sleeping_stages="quick release benchmarks torture tsan asan oldest debian13"
+sleeping_stages="quick program release benchmarks torture tsan asan oldest debian13"
 computing_stages="lint models newest arm64 i386"
 
 # Tests of the quick programs that need a heavy package, or much time.
-not_quick="FaultAtEveryByte|Completion.Of[ZF]|AreARedis|AreAProxy|Locales|PrometheusScrapes|AddressTranslation|Exit.EndsWellAtAny"
+not_quick="FaultAtEveryByte|AreARedis|AreAProxy|Locales|PrometheusScrapes|AddressTranslation|Exit.EndsWellAtAny"
 # Left out under the thread sanitizer, as they find no more there than elsewhere: one thread reads a
 # record, and one uses a connection, whatever its protocol. The program is not even built, as it has no
 # threads but the library's.
@@ -30,14 +30,21 @@ build() {
   cmake --build --preset "$1" --target "$2" --parallel "$(nproc)"
 }
 
+partly="-DMEMCACHEDLOCK_REQUIRE_ALL=OFF -DMEMCACHEDLOCK_BUILD_BENCHMARKS=OFF"
+
 stage_quick() {
-  build release quick_tests -DMEMCACHEDLOCK_REQUIRE_ALL=OFF -DMEMCACHEDLOCK_BUILD_BENCHMARKS=OFF
+  build release quick_tests $partly
   ctest --preset release -L quick -E "$not_quick"
+}
+stage_program() {
+  need libcli11-dev zsh fish
+  build release cli_test $partly
+  ctest --preset release -L program
 }
 stage_release() {
   build release all
   ctest --preset release -L quick -R "$not_quick"
-  ctest --preset release -LE quick -j 6  # many of these compile
+  ctest --preset release -LE 'quick|program' -j 6  # many of these compile
 }
 stage_benchmarks() {
   build release all
@@ -107,7 +114,7 @@ done
 if [ "$*" = quick ] && [ -z "${CI:-}" ]; then
   need $build_packages $quick_packages
   want $optional_packages
-elif [ "$*" = quick ]; then
+elif [[ $* =~ ^((quick|program) ?)+$ ]]; then
   need $build_packages $quick_packages $optional_packages
 else
   need $build_packages $test_packages $tools

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# debian_13_test.sh: makes a fresh Debian 13, and runs the README's test command in it. That must install what it
+# debian_13_test.sh: makes a fresh Debian 13, and runs the first two stages in it. That must install what it
 # needs, and leave no service running or enabled. Needs root.
 set -euo pipefail
 source=$(cd "$(dirname "$0")/../.." && pwd)
@@ -25,7 +25,7 @@ unshare --mount --propagation private bash -c '
   mount --bind "$root/dev/pts/ptmx" "$root/dev/ptmx"
   mount -t tmpfs tmpfs "$root/dev/shm"
   exec chroot "$root" /usr/bin/env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin HOME=/root LC_ALL=C.UTF-8 \
-    CI=true /source/tests/run.sh'
+    CI=true /source/tests/run.sh quick program'
 
 diff <(echo "$before") <(services) || { echo "services were enabled"; exit 1; }
 [ ! -e "$root/usr/sbin/policy-rc.d" ] || { echo "policy-rc.d was left"; exit 1; }

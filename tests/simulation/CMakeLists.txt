@@ -58,13 +58,13 @@ set_target_properties(simulation_test PROPERTIES ENABLE_EXPORTS ON UNITY_BUILD_B
 # Each scenario runs with some seeds, and the workload with many. The sanitizers make a run forty
 # times as slow.
 if(CMAKE_CXX_FLAGS MATCHES "sanitize")
-  set(seeds 1)
   set(workload_seeds 10)
 else()
-  set(seeds 4)
+  add_test(NAME Simulation.further_seeds COMMAND simulation_test --seed=2 --seeds=3)
+  set_tests_properties(Simulation.further_seeds PROPERTIES TIMEOUT 900 COST 500)
   set(workload_seeds 500)
 endif()
-gtest_discover_tests(simulation_test TEST_PREFIX Simulation. EXTRA_ARGS --seeds=${seeds}
+gtest_discover_tests(simulation_test TEST_PREFIX Simulation. EXTRA_ARGS --seeds=1
   DISCOVERY_TIMEOUT 300 PROPERTIES TIMEOUT 300 LABELS quick)
 add_dependencies(quick_tests simulation_test)
 foreach(part RANGE 1 4)

@@ -48,9 +48,12 @@ LocalServer::LocalServer(std::string host, int port)
 
 LocalServer::~LocalServer() { stop(); }
 
-/// No holder can return to a server that has never run, and a grant ends the pause for them.
+/// No holder can return to a server that has never run, and a grant ends the pause for them. The
+/// builds with sanitizers keep the pause, so that each test also meets an untouched server.
 void LocalServer::skip_pause() const {
+#ifndef SANITIZED
   ask("set memcachedlock:^granted 0 0 1\r\n1\r\nstats reset", "RESET\r\n");
+#endif
 }
 
 std::string LocalServer::address() const {

@@ -14,8 +14,8 @@
 #include "support/temporary_directory.hpp"
 
 /// Starts memcached in the constructor and ends it, by its own pid, in the destructor. Without
-/// arguments, its first start grants locks with the default prefix at once. Later starts have the
-/// pause.
+/// arguments, its first start may grant locks with the default prefix at once. Later starts have
+/// the pause.
 class LocalServer {
  public:
   enum class Listen { tcp, unix_socket };

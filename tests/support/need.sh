@@ -9,9 +9,9 @@ quick_packages="memcached libgtest-dev openssl sasl2-bin libsasl2-modules util-l
 boost_package=libboost-dev
 [ "$debian" != bookworm ] || boost_package=libboost1.81-dev
 # CMake leaves out the tests that need one of these, if it is missing.
-optional_packages="libsqlite3-dev postgresql libpqxx-dev libcli11-dev nlohmann-json3-dev prometheus-cpp-dev
+optional_packages="libsqlite3-dev postgresql libpqxx-dev nlohmann-json3-dev prometheus-cpp-dev
   $boost_package"
-test_packages="$quick_packages $optional_packages libbenchmark-dev pgbouncer zsh fish groff-base prometheus
+test_packages="$quick_packages $optional_packages libcli11-dev libbenchmark-dev pgbouncer zsh fish groff-base prometheus
   codespell curl doxygen doxygen-awesome-css graphviz git mmdebstrap dpkg-dev locales redis-server nutcracker nftables"
 
 # has_header NAME [CONDITION]
@@ -32,7 +32,6 @@ is_there() {
     postgresql) compgen -G '/usr/lib/postgresql/*/bin/initdb' || command -v initdb ;;
     libmemcached-dev | libssl-dev | libpqxx-dev) pkg-config --exists "${1%-dev}" ;;
     libfmt-dev | libgtest-dev | libsqlite3-dev) pkg-config --exists "${1:3:-4}" ;;
-    libcli11-dev) has_header CLI/Version.hpp ;;
     nlohmann-json3-dev) has_header nlohmann/json.hpp ;;
     prometheus-cpp-dev) has_header prometheus/exposer.h ;;
     libboost*-dev) has_header boost/version.hpp 'BOOST_VERSION >= 107700' ;;
