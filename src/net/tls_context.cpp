@@ -42,11 +42,18 @@ std::string version_of(const TlsFiles& files) {
 /// Otherwise the first handshake parses them, and publishes them by atomics that the thread
 /// sanitizer can't see. It would report a race to each program whose threads connect together.
 void parse_extensions_of_authorities(SSL_CTX* context) {
+#if OPENSSL_VERSION_NUMBER >= 0x30000000L
+  auto* const all = X509_STORE_get1_all_certs(SSL_CTX_get_cert_store(context));
+  for (int at = 0; at < sk_X509_num(all); ++at)
+    (void)X509_get_extension_flags(sk_X509_value(all, at));
+  sk_X509_pop_free(all, X509_free);
+#else
   const auto* const all = X509_STORE_get0_objects(SSL_CTX_get_cert_store(context));
   for (int at = 0; at < sk_X509_OBJECT_num(all); ++at) {
     if (X509* const one = X509_OBJECT_get0_X509(sk_X509_OBJECT_value(all, at)))
       (void)X509_get_extension_flags(one);
   }
+#endif
   ERR_clear_error();  // a faulty authority matters only to a handshake that uses it
 }
 

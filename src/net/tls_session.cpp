@@ -141,7 +141,8 @@ TlsSession::TlsSession(const TlsOptions& tls) : name_(tls.server_name) {
   if (X509_VERIFY_PARAM_set1_ip_asc(SSL_get0_param(ssl), address.c_str()) == 1) return;
   std::string name = name_.ends_with('.') ? name_.substr(0, name_.size() - 1) : name_;
   // With an empty name, or one that begins with a dot, OpenSSL would accept other names too.
-  if (name.empty() || name.front() == '.' || SSL_set1_host(ssl, name.c_str()) != 1 ||
+  if (name.empty() || name.front() == '.' ||
+      X509_VERIFY_PARAM_set1_host(SSL_get0_param(ssl), name.c_str(), 0) != 1 ||
       SSL_ctrl(ssl, SSL_CTRL_SET_TLSEXT_HOSTNAME, TLSEXT_NAMETYPE_host_name, name.data()) != 1) {
     throw Failure(
         Failure::Kind::setting,
