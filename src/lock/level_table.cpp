@@ -13,6 +13,14 @@
 
 namespace memcachedlock::detail {
 
+namespace {
+
+// With g++ 11, a vector can't be constinit. As a local static it would have a guard, which a fork
+// can leave locked.
+const std::vector<std::string> no_lost_keys;
+
+}  // namespace
+
 LevelTable::List::iterator LevelTable::Levels::find(List& levels, const ThreadLife& thread,
                                                     Whose whose) const noexcept {
   const auto own = std::ranges::find_if(levels, [&](const LockLevel& level) {
@@ -79,10 +87,9 @@ std::optional<Departure> LevelTable::leave(const LockKeys& keys, const ThreadLif
 
 const std::vector<std::string>& LevelTable::lost_keys(const LockKeys& keys,
                                                       const ThreadLife& thread) {
-  static constinit const std::vector<std::string> none;
   const auto levels = levels_.lock();
   const auto level = levels->find(levels->spare, thread, Whose::own_or_handed_over);
-  if (level == levels->spare.end()) return none;
+  if (level == levels->spare.end()) return no_lost_keys;
   std::vector<std::string> lost;
   for (std::size_t at = 0; at < level->keys.size(); ++at) {
     const auto& lease = level->keys[at].lease;

@@ -106,7 +106,7 @@ void Descriptor::send(std::string_view bytes, Clock::time_point deadline) const 
 
 bool Descriptor::receive_now(std::string& bytes) const {
   std::array<char, 16'384> part;  // NOLINT(*-member-init): only what was received is read
-  const ssize_t count = recv(number_, part.data(), part.size(), 0);
+  const ssize_t count = recv(number_, part.data(), sizeof part, 0);
   if (count < 0 && errno != EINTR && errno != EAGAIN) raise_errno(errno);
   if (count > 0) bytes.append(part.data(), static_cast<std::size_t>(count));
   return count != 0;

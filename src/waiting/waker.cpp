@@ -1,8 +1,32 @@
 #include "waker.hpp"
 
+#include <pthread.h>
+
 #include <algorithm>
+#include <ctime>
 
 namespace memcachedlock::detail {
+
+namespace {
+
+/// May return early. The waits of libstdc++ 11 are noexcept, so pthread_cancel() would abort there.
+void wait_cancellably(std::condition_variable& changed, std::unique_lock<std::mutex>& lock,
+                      Clock::duration pause) {
+#if defined(_GLIBCXX_USE_PTHREAD_COND_CLOCKWAIT) && _GLIBCXX_RELEASE < 12
+  const auto end = std::chrono::steady_clock::now().time_since_epoch() +
+                   std::min<Clock::duration>(pause, std::chrono::hours(1));
+  const auto whole = std::chrono::floor<std::chrono::seconds>(end);
+  timespec limit{};
+  limit.tv_sec = static_cast<std::time_t>(whole.count());
+  limit.tv_nsec = static_cast<long>((end - whole).count());
+  pthread_cond_clockwait(changed.native_handle(), lock.mutex()->native_handle(), CLOCK_MONOTONIC,
+                         &limit);
+#else
+  changed.wait_for(lock, pause);
+#endif
+}
+
+}  // namespace
 
 void ThreadWaker::wake() {
   if (generation_ != process_generation()) return;
@@ -62,7 +86,7 @@ void ThreadWaker::sleep(Clock::time_point until, NotificationSocket* notificatio
   for (auto now = Clock::now(); !woken_ && now < until; now = Clock::now()) {
     const auto pause = std::min(until - now, longest_sleep);
     if (notification_socket == nullptr || !reads_ || !notification_socket->is_open()) {
-      changed_.wait_for(lock, pause);
+      wait_cancellably(changed_, lock, pause);
       continue;
     }
     reading_ = notification_socket;
