@@ -14,6 +14,7 @@
 #include "../net/tls_context.hpp"
 #include "../platform/kept_over_fork.hpp"
 #include "../platform/process.hpp"
+#include "../server/connection.hpp"
 #include "cluster.hpp"
 #include "memcachedlock/error.hpp"
 
@@ -57,6 +58,11 @@ ClientOptions checked(ClientOptions options) {
   if (options.sasl_user.find('\0') != std::string::npos ||
       options.sasl_password.find('\0') != std::string::npos) {
     throw InvalidOption("ClientOptions::sasl_user and sasl_password can't hold a NUL byte");
+  }
+  if (!options.sasl_user.empty() && !detail::Connection::can_log_in()) {
+    throw InvalidOption(
+        "ClientOptions::sasl_user is set, but libmemcached was built without SASL; use a build "
+        "with SASL, such as libmemcached-awesome with -DENABLE_SASL=ON");
   }
   if (options.tls) {
     options.tls = detail::checked_tls(*std::move(options.tls));

@@ -10,6 +10,7 @@
 #include <string>
 #include <vector>
 
+#include "faults/has_sasl.hpp"
 #include "memcachedlock/memcachedlock.hpp"
 #include "support/certificates.hpp"
 #include "support/child.hpp"
@@ -90,10 +91,11 @@ TEST(Causes, ThisProcessHasNoDescriptorLeft) {
   const SaslServer with_login;
   expect_lack_of_descriptors("localhost:" + std::to_string(plain.port()), {});
   expect_lack_of_descriptors(with_tls.address(), {.tls = certificates.of_client()});
-  expect_lack_of_descriptors(with_login.address(), login());
+  if (has_sasl()) expect_lack_of_descriptors(with_login.address(), login());
 }
 
 TEST(Causes, OnlyOneSideHasALogin) {
+  if (!has_sasl()) GTEST_SKIP() << without_sasl;
   const LocalServer plain;
   EXPECT_TRUE(contains(error_of(patient_client(plain.address(), login())), "it takes no login"));
   const SaslServer server;
@@ -120,6 +122,7 @@ TEST(Causes, AKnownServerHasNoConnectionLeft) {
 }
 
 TEST(Causes, AServerSpeaksOnlyText) {
+  if (!has_sasl()) GTEST_SKIP() << without_sasl;
   const LocalServer server({"-B", "ascii"});
   const mcl::MemcachedClient client(server.address(), login());
   EXPECT_TRUE(
@@ -149,6 +152,7 @@ TEST(Causes, AnAuthorityHasExpired) {
 }
 
 TEST(Causes, APasswordIsWrongInBothForms) {
+  if (!has_sasl()) GTEST_SKIP() << without_sasl;
   const SaslServer server;
   const std::string said =
       error_of<mcl::ServerError>(patient_client(server.address(), login("wrong\r\n")));

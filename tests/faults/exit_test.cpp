@@ -7,6 +7,7 @@
 #include <cstdlib>
 #include <thread>
 
+#include "faults/has_sasl.hpp"
 #include "memcachedlock/memcachedlock.hpp"
 #include "support/certificates.hpp"
 #include "support/child.hpp"
@@ -45,6 +46,10 @@ class Exit : public testing::TestWithParam<Kind> {
     options.protocol = mcl::Protocol::binary;
     options.sasl_user = SaslServer::user;
     options.sasl_password = SaslServer::password;
+  }
+
+  void SetUp() override {
+    if (with_login && !has_sasl()) GTEST_SKIP() << without_sasl;
   }
 
   [[nodiscard]] mcl::MemcachedClient client() const { return patient_client(address, options); }

@@ -5,6 +5,7 @@
 #include <regex>
 #include <set>
 
+#include "faults/has_sasl.hpp"
 #include "memcachedlock/memcachedlock.hpp"
 #include "support/child.hpp"
 #include "support/local_server.hpp"
@@ -219,6 +220,7 @@ INSTANTIATE_TEST_SUITE_P(, Hostile, testing::Values(mcl::Protocol::text, mcl::Pr
                          });
 
 TEST(Credentials, AppearInNoMessage) {
+  if (!has_sasl()) GTEST_SKIP() << without_sasl;
   const std::string secret = "pA55-w0rd-of-the-test";
   const auto messages = std::make_shared<std::string>();  // the observer may outlive the test
   std::string& all_messages = *messages;

@@ -14,6 +14,7 @@
 #include <thread>
 #include <vector>
 
+#include "faults/has_sasl.hpp"
 #include "memcachedlock/memcachedlock.hpp"
 #include "support/certificates.hpp"
 #include "support/child.hpp"
@@ -329,6 +330,7 @@ TEST_F(Tls, AHolderComesBackAfterARestart) {
 }
 
 TEST_F(Tls, CarriesALogin) {
+  if (!has_sasl()) GTEST_SKIP() << without_sasl;
   const SaslServer with_login(certificates.arguments());
   options.protocol = mcl::Protocol::binary;
   options.sasl_user = SaslServer::user;

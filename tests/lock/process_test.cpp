@@ -5,6 +5,7 @@
 #include <cstdlib>
 #include <fstream>
 
+#include "faults/has_sasl.hpp"
 #include "memcachedlock/memcachedlock.hpp"
 #include "support/child.hpp"
 #include "support/local_server.hpp"
@@ -70,12 +71,14 @@ class Sasl : public testing::Test {
 };
 
 TEST_F(Sasl, TheRightPasswordLocks) {
+  if (!has_sasl()) GTEST_SKIP() << without_sasl;
   mcl::Lock lock(patient_client(server.address(), options), "key");
   lock.lock();
   EXPECT_EQ(lock.release(), mcl::Release::released);
 }
 
 TEST_F(Sasl, AWrongPasswordIsAClearError) {
+  if (!has_sasl()) GTEST_SKIP() << without_sasl;
   options.sasl_password = "wrong";
   const std::string message = message_of<mcl::ServerError>([&] { lock_in_haste(); });
   EXPECT_NE(message.find("sasl_password"), std::string::npos) << message;

@@ -7,6 +7,7 @@
 #include <memory>
 #include <string>
 
+#include "faults/has_sasl.hpp"
 #include "memcachedlock/memcachedlock.hpp"
 #include "memcachedlock/testing.hpp"
 #include "support/child.hpp"
@@ -98,6 +99,7 @@ TEST_F(WrapperArguments, AWorkerRunsAFunctionThatCannotBeCopied) {
 }
 
 TEST_F(WrapperArguments, TheEnvironmentGivesALogin) {
+  if (!has_sasl()) GTEST_SKIP() << without_sasl;
   const SaslServer with_login;
   EXPECT_TRUE(ended_well(in_child([&] {
     setenv("MEMCACHEDLOCK_SERVERS", with_login.address().c_str(), 1);
