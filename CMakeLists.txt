@@ -5,6 +5,9 @@ string(REGEX REPLACE ".*MAJOR ([0-9]+).*MINOR ([0-9]+).*PATCH ([0-9]+).*" "\\1.\
        version "${version_lines}")
 project(memcachedlock VERSION ${version} LANGUAGES CXX
         DESCRIPTION "Distributed locks on memcached")
+if(NOT CMAKE_SYSTEM_NAME STREQUAL "Linux")
+  message(FATAL_ERROR "memcachedlock needs Linux: see examples/guide/install.md for a container")
+endif()
 
 string(COMPARE EQUAL "${CMAKE_SOURCE_DIR}" "${CMAKE_CURRENT_SOURCE_DIR}" top_level)
 option(MEMCACHEDLOCK_BUILD_TESTS "Build the tests" ${top_level})
@@ -25,7 +28,13 @@ endif()
 
 # In a unity build, the library is two units: most of the time goes into the same headers otherwise.
 if(NOT DEFINED CMAKE_UNITY_BUILD_BATCH_SIZE)
-  set(CMAKE_UNITY_BUILD_BATCH_SIZE 56)
+  set(CMAKE_UNITY_BUILD_BATCH_SIZE 68)
+endif()
+
+# The library and the program are unity builds, unless the user has chosen otherwise.
+set(unity_build ON)
+if(DEFINED CMAKE_UNITY_BUILD)
+  set(unity_build "${CMAKE_UNITY_BUILD}")
 endif()
 
 # Reports that a package is missing, and what is therefore not built.
@@ -43,8 +52,9 @@ if(NOT TARGET fmt::fmt)  # a project may bring it itself
 endif()
 find_package(OpenSSL REQUIRED COMPONENTS Crypto SSL)
 find_package(Threads REQUIRED)
-# Before version 1.1.4 of libmemcached, `get` may give a wrong answer.
-pkg_check_modules(LIBMEMCACHED REQUIRED IMPORTED_TARGET libmemcached>=1.1.4)
+pkg_check_modules(LIBMEMCACHED REQUIRED IMPORTED_TARGET libmemcached>=1.0.18)
+include(cmake/memcachedlock-static.cmake)
+memcachedlock_complete_static_libmemcached(libmemcached_archives)
 
 add_library(memcachedlock)
 add_subdirectory(src)
@@ -67,6 +77,7 @@ set(so_version 3)  # rises whenever programs must be built again, as after a new
 set_target_properties(memcachedlock PROPERTIES
   VERSION ${so_version}.${PROJECT_VERSION_MINOR}.${PROJECT_VERSION_PATCH}
   SOVERSION ${so_version}
+  UNITY_BUILD "${unity_build}"
   CXX_EXTENSIONS OFF
   CXX_VISIBILITY_PRESET hidden
   VISIBILITY_INLINES_HIDDEN ON

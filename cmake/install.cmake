@@ -39,14 +39,19 @@ configure_package_config_file(cmake/memcachedlock-config.cmake.in memcachedlock-
 write_basic_package_version_file(memcachedlock-config-version.cmake
   COMPATIBILITY SameMajorVersion)
 install(FILES
+  cmake/memcachedlock-static.cmake
   ${CMAKE_CURRENT_BINARY_DIR}/memcachedlock-config.cmake
   ${CMAKE_CURRENT_BINARY_DIR}/memcachedlock-config-version.cmake
   DESTINATION ${config_dir} COMPONENT development)
 
 # Only programs that link the static library need these packages.
 set(packages "libmemcached fmt libssl libcrypto")
+# The archives go by their file names, because pkg-config would move -lmemcached behind the others.
+list(TRANSFORM libmemcached_archives PREPEND " -l:" OUTPUT_VARIABLE archives)
+list(JOIN archives "" archives)
 if(library_type STREQUAL "SHARED_LIBRARY")
   set(packages "")
+  set(archives "")
 endif()
 # The prefix is relative to the .pc file, because `cmake --install --prefix` may change it. /usr stays
 # absolute, so that pkg-config leaves out the directories that compilers search anyway.

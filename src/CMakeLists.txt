@@ -8,7 +8,7 @@ foreach(layer IN LISTS layers)
   target_sources(memcachedlock PRIVATE ${sources})
 endforeach()
 # Where each file is compiled by itself, these headers take most of the time.
-if(top_level AND NOT CMAKE_UNITY_BUILD AND NOT CMAKE_EXPORT_COMPILE_COMMANDS)
+if(top_level AND NOT unity_build AND NOT CMAKE_EXPORT_COMPILE_COMMANDS)
   target_precompile_headers(memcachedlock PRIVATE
     <algorithm> <chrono> <condition_variable> <functional> <map> <memory> <mutex> <thread> <vector>)
 endif()

@@ -6,12 +6,11 @@ set -euo pipefail
 source=$1 compiler=$2
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-# A unity build takes less than half of the time, and some services are built so. What the optimiser
-# makes of it is tested elsewhere.
-wanted="-DCMAKE_UNITY_BUILD=ON -DCMAKE_CXX_FLAGS_RELEASE=-O0 -DMEMCACHEDLOCK_BUILD_CLI=OFF"
+# What the optimiser makes of the library is tested elsewhere.
+wanted="-DCMAKE_CXX_FLAGS_RELEASE=-O0 -DMEMCACHEDLOCK_BUILD_CLI=OFF"
 
 configure() {
-  cmake -G Ninja -DCMAKE_CXX_COMPILER="$compiler" -DCMAKE_UNITY_BUILD=ON "$@" >/dev/null
+  cmake -G Ninja -DCMAKE_CXX_COMPILER="$compiler" "$@" >/dev/null
 }
 
 # readme LANGUAGE: the README's first block in it below "Install".
@@ -51,7 +50,8 @@ export PKG_CONFIG_PATH
 echo "== the installed headers alone"
 # In a unity build, the implementation stands behind the other headers and the program.
 find moved -name 'libmemcachedlock.a' -exec truncate -s 0 {} +
-configure -S "$source/tests/packaging/consumer" -B alone -DCMAKE_PREFIX_PATH="$work/moved" -DHEADER_ONLY=ON
+configure -S "$source/tests/packaging/consumer" -B alone -DCMAKE_PREFIX_PATH="$work/moved" -DHEADER_ONLY=ON \
+  -DCMAKE_UNITY_BUILD=ON
 cmake --build alone >/dev/null
 alone/consumer
 
@@ -64,6 +64,16 @@ configure -S "$source/tests/packaging/consumer" -B "$work/below" -DMEMCACHEDLOCK
   -DCMAKE_CXX_FLAGS="-Wuseless-cast -Wold-style-cast -Werror"
 cmake --build "$work/below" >/dev/null
 "$work/below/consumer"
+
+echo "== only the library is a unity build, unless the project forbids that"
+grep -q 'memcachedlock.dir/Unity/' below/build.ninja
+grep -q 'consumer.dir/main.cpp.o' below/build.ninja
+configure -S "$source/tests/packaging/consumer" -B below -DCMAKE_UNITY_BUILD=OFF
+grep -q 'memcachedlock.dir/src/server/connection.cpp.o' below/build.ninja
+
+echo "== another system than Linux"
+if configure -S "$source" -B other -DCMAKE_SYSTEM_NAME=FreeBSD 2>refusal; then exit 1; fi
+grep -q 'memcachedlock needs Linux' refusal
 
 echo "== FetchContent, where only the library's own packages are there"
 not_there=()
