@@ -31,4 +31,4 @@ $CXX -std=c++20 tests/packaging/consumer/main.cpp -o "$work/by_pkg_config" \
 
 echo "== the tests"
 # Only the tests of programs that were built have this label.
-ctest --test-dir "$build" -L sanitized -j 16 --output-on-failure --no-tests=error
+ctest --test-dir "$build" -L quick -j 16 --output-on-failure --no-tests=error

@@ -34,7 +34,7 @@ is_there() {
     libfmt-dev | libgtest-dev | libsqlite3-dev) pkg-config --exists "${1:3:-4}" ;;
     nlohmann-json3-dev) has_header nlohmann/json.hpp ;;
     prometheus-cpp-dev) has_header prometheus/exposer.h ;;
-    libboost*-dev) has_header boost/version.hpp 'BOOST_VERSION >= 107700' ;;
+    "$boost_package") has_header boost/version.hpp 'BOOST_VERSION >= 107700' ;;
     *) false ;;
   esac
 } >/dev/null 2>&1
