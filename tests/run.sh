@@ -9,7 +9,6 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 source tests/support/need.sh
-tools="clang libclang-rt-dev lld clang-tidy lintian spin qemu-user g++-aarch64-linux-gnu g++-i686-linux-gnu"
 
 # The tests of the first list mostly sleep, so --all runs the second list beside them, at a low priority.
 sleeping_stages="quick program release benchmarks torture tsan asan oldest debian13"
@@ -34,10 +33,11 @@ partly="-DMEMCACHEDLOCK_REQUIRE_ALL=OFF -DMEMCACHEDLOCK_BUILD_BENCHMARKS=OFF"
 
 stage_quick() {
   build release quick_tests $partly
+  # CMake leaves these out if it does not find their packages.
+  [ -z "${CI:-}" ] || cmake --build --preset release --target {asio,sqlite,postgres,prometheus}_test
   ctest --preset release -L quick -E "$not_quick"
 }
 stage_program() {
-  need libcli11-dev zsh fish
   build release cli_test $partly
   ctest --preset release -L program
 }
@@ -68,10 +68,7 @@ stage_asan() {
   build release simulation_test
   tests/simulation/replay_test.sh build/{release,asan}/tests/simulation/simulation_test
 }
-stage_oldest() {
-  need g++-11
-  tests/packaging/oldest_test.sh
-}
+stage_oldest() { tests/packaging/oldest_test.sh; }
 stage_debian13() { tests/packaging/debian_13_test.sh; }
 stage_lint() { tests/lint/run.sh; }
 stage_models() { tests/model/run.sh --short; }
@@ -84,6 +81,19 @@ stage_coverage() {
   ctest --preset coverage
   gcovr --root . --filter 'include/' --filter 'src/' \
     --object-directory build/coverage --exclude-throw-branches --fail-under-line 95 build/coverage
+}
+
+packages_of() {
+  case $1 in
+    quick) echo $quick_packages ${CI:+$optional_packages} ;;
+    program) echo $quick_packages libcli11-dev nlohmann-json3-dev zsh fish ;;
+    models) echo spin ;;
+    newest) ;;
+    debian13) echo mmdebstrap git ;;
+    arm64 | i386) echo memcached mmdebstrap qemu-user g++-aarch64-linux-gnu g++-i686-linux-gnu ;;
+    oldest) echo $test_packages g++-11 ;;
+    *) echo $test_packages clang libclang-rt-dev lld clang-tidy lintian ;;
+  esac
 }
 
 # run STAGE...: notes the outcome and the time of each. A failure ends only its own stage.
@@ -105,29 +115,33 @@ case $* in
   "") set -- quick ;;
   --all) beside=$computing_stages; set -- $sleeping_stages ;;
   --coverage) set -- coverage ;;
+  --help) sed -n '2,7s/^# //p' tests/run.sh; exit ;;
   --list) printf '%s\n' $sleeping_stages $computing_stages; exit ;;
 esac
 for name in "$@"; do
-  declare -F "stage_$name" >/dev/null || { sed -n '2,7s/^# //p' tests/run.sh >&2; exit 2; }
+  declare -F "stage_$name" >/dev/null || { echo "there is no stage $name; try --list or --help" >&2; exit 2; }
 done
 
-if [ "$*" = quick ] && [ -z "${CI:-}" ]; then
-  need $build_packages $quick_packages
-  want $optional_packages
-elif [[ $* =~ ^((quick|program) ?)+$ ]]; then
-  need $build_packages $quick_packages $optional_packages
-else
-  need $build_packages $test_packages $tools
-fi
+packages=$build_packages
+for name in "$@" $beside; do packages+=" $(packages_of "$name")"; done
+# shellcheck disable=SC2046  # words
+need $(printf '%s\n' $packages | sort -u)
+[[ " $* " != *" quick "* ]] || want $optional_packages
 
 notes=$(mktemp -d)
-# shellcheck disable=SC2154  # it is assigned there
-trap 'for job in $(jobs -pr); do kill -- "-$job" || true; done; rm -rf "$notes"' EXIT
+printf %s "$left_out" >"$notes/outcomes"
+finish() {
+  for job in $(jobs -pr); do kill -- "-$job" 2>/dev/null || true; done
+  cat "$notes/beside" "$notes/outcomes"
+  echo "$SECONDS s in all"
+  rm -rf "$notes"
+}
+trap finish EXIT
+trap 'exit 130' INT
+trap 'exit 143' TERM
 set -m  # a process group of its own
 (renice -n 19 "$BASHPID" >/dev/null; run $beside) </dev/null >"$notes/beside" 2>&1 &
 set +m
 run "$@"
 wait $!
-cat "$notes/beside" "$notes/outcomes"
-echo "$SECONDS s in all"
 ! grep -q FAILED "$notes/outcomes"

@@ -22,7 +22,7 @@ jobs:
       options: --privileged
     timeout-minutes: 30
     steps:
-      - run: apt-get update && apt-get install -y --no-install-recommends git ca-certificates
+      - run: apt-get update && apt-get install -y --no-install-recommends git bzip2 ca-certificates
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory '*'
       - if: matrix.stage == 'oldest' || matrix.stage == 'newest'

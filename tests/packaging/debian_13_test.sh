@@ -3,8 +3,6 @@
 # needs, and leave no service running or enabled. Needs root.
 set -euo pipefail
 source=$(cd "$(dirname "$0")/../.." && pwd)
-# shellcheck source=/dev/null
-if (source /etc/os-release && [ "${VERSION_CODENAME:-}" = trixie ]); then exec "$source/tests/run.sh"; fi
 root=$(mktemp -d)
 trap 'rm -rf "$root"' EXIT
 mmdebstrap --quiet --variant=apt --dpkgopt=force-unsafe-io trixie "$root" >/dev/null
@@ -25,7 +23,8 @@ unshare --mount --propagation private bash -c '
   mount --bind "$root/dev/pts/ptmx" "$root/dev/ptmx"
   mount -t tmpfs tmpfs "$root/dev/shm"
   exec chroot "$root" /usr/bin/env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin HOME=/root LC_ALL=C.UTF-8 \
-    CI=true /source/tests/run.sh quick program'
+    CI=true sh -ec "cd /source; tests/run.sh quick program
+      cmake --build --preset release --target memcached_model_test; ctest --preset release -R ModelOfMemcached"'
 
 diff <(echo "$before") <(services) || { echo "services were enabled"; exit 1; }
 [ ! -e "$root/usr/sbin/policy-rc.d" ] || { echo "policy-rc.d was left"; exit 1; }

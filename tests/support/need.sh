@@ -5,7 +5,7 @@ build_packages="g++ cmake ninja-build pkg-config libmemcached-dev libfmt-dev lib
 quick_packages="memcached libgtest-dev openssl sasl2-bin libsasl2-modules util-linux iproute2"
 # 1.77 or later; Debian 12 has 1.74 by the plain name.
 # shellcheck disable=SC1091  # not a file of ours
-: "${debian:=$(source /etc/os-release 2>/dev/null && echo "${VERSION_CODENAME:-other}")}"  # or what a script says
+debian=$(source /etc/os-release 2>/dev/null && echo "${VERSION_CODENAME:-}") || true
 boost_package=libboost-dev
 [ "$debian" != bookworm ] || boost_package=libboost1.81-dev
 # CMake leaves out the tests that need one of these, if it is missing.
@@ -90,23 +90,28 @@ need() {
     echo "Install these packages first (the names are Debian's): ${missing[*]}" >&2
     return 1
   fi
-  echo "Installing, without starting or enabling a service: ${missing[*]}"
+  echo "Installing these packages and their dependencies, without starting or enabling a service: ${missing[*]}"
   update_lists_once
-  install_without_services "${missing[@]}"
+  install_without_services "${missing[@]}" || {
+    echo "They could not be installed. If one conflicts with a package of yours, use a container." >&2
+    return 1
+  }
 }
 
-# want PACKAGE...: like need, but goes on without those that can't be installed, and says so.
+# want PACKAGE...: like need, but goes on without those that can't be installed, and says so, also in `left_out`.
+left_out=
 want() {
   local possible=() package
   for package in "$@"; do
     if is_there "$package"; then continue; fi
     if ! may_install; then
-      echo "$package is missing, so its tests are left out"
+      left_out+="$package is missing, so its tests are left out"$'\n'
     elif update_lists_once && apt_install --simulate "$package" >/dev/null 2>&1; then
       possible+=("$package")
     else
-      echo "$package conflicts with an installed package, or is not offered, so its tests are left out"
+      left_out+="$package conflicts with an installed package, or can't be fetched, so its tests are left out"$'\n'
     fi
   done
+  printf %s "$left_out"
   need "${possible[@]}"
 }
