@@ -54,7 +54,7 @@ target_link_libraries(torture
 # First, as it compiles for longest.
 find_package(Boost 1.77 QUIET CONFIG)
 if(Boost_FOUND)
-  add_executable(asio_test lock/asio_test.cpp lock/asio_rules_test.cpp)
+  add_executable(asio_test lock/asio_test.cpp lock/asio_rules_test.cpp lock/asio_zlock_test.cpp)
   target_link_libraries(asio_test
     PRIVATE memcachedlock_testing memcachedlock_warnings Boost::headers)
   quick_tests_of(asio_test)
@@ -77,7 +77,7 @@ endfunction()
 # programs of their own.
 foreach(folder IN ITEMS lock faults)
   file(GLOB files CONFIGURE_DEPENDS ${folder}/*_test.cpp)
-  list(FILTER files EXCLUDE REGEX "/(asio|asio_rules|cost|full_buffer|holding|interposed|without_memory)_test.cpp$")
+  list(FILTER files EXCLUDE REGEX "/(asio[a-z_]*|cost|full_buffer|holding|interposed|without_memory)_test.cpp$")
   test_program(${folder}_test ${files})
 endforeach()
 target_link_libraries(faults_test PRIVATE OpenSSL::SSL)
@@ -240,6 +240,7 @@ set(misuses
     "other_options:the options of another lock" "zlock_options:the options of another lock"
     "worker:the function of a LockedWorker must take"
     "conflict:name the exceptions that mean a conflict"
+    "conflict_result:the predicate of a ConflictResult must take"
     "future:take the lock inside it" "awaitable:take the lock inside it"
     "coroutine:take the lock inside it" "zlock_body:take the lock inside it"
     "temporary:deprecated" "null_key:deleted" "null_servers:deleted" "unused:nodiscard"

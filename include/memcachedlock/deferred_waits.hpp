@@ -5,8 +5,8 @@
 
 #include <chrono>
 #include <memory>
-#include <stop_token>
 
+#include "memcachedlock/detail/call_limits.hpp"
 #include "memcachedlock/detail/lock_ref.hpp"
 
 namespace memcachedlock {
@@ -20,7 +20,7 @@ MEMCACHEDLOCK_EXPORT void note_outer_lock(LockRef held);
 /// Leaves the wait for `busy` to this thread's DeferredWaits. Returns false if the caller must wait
 /// itself. Throws TimedOut if the wait before this attempt has lasted for the lock's `max_wait`.
 MEMCACHEDLOCK_EXPORT bool defer_wait(LockRef busy, std::chrono::milliseconds reservation,
-                                     const std::stop_token& stop, bool is_last_attempt);
+                                     const CallLimits& limits, bool is_last_attempt);
 
 }  // namespace detail
 

@@ -6,8 +6,9 @@
 #include "memcachedlock/any_of.hpp"            // IWYU pragma: export
 #include "memcachedlock/client.hpp"            // IWYU pragma: export
 #include "memcachedlock/client_options.hpp"    // IWYU pragma: export
+#include "memcachedlock/conflict_if.hpp"       // IWYU pragma: export
 #include "memcachedlock/deferred_release.hpp"  // IWYU pragma: export
-#include "memcachedlock/deferred_waits.hpp"
+#include "memcachedlock/deferred_waits.hpp"    // IWYU pragma: export
 #include "memcachedlock/diagnosis.hpp"         // IWYU pragma: export
 #include "memcachedlock/dont_lock.hpp"         // IWYU pragma: export
 #include "memcachedlock/error.hpp"             // IWYU pragma: export

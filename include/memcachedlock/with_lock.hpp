@@ -34,7 +34,7 @@ class Locked {
       : runner_(std::forward<Runner>(runner)),
         key_fn_(std::forward<KeyFn>(key_fn)),
         callable_(std::forward<F>(callable)),
-        stop_(std::move(stop)) {}
+        limits_{std::move(stop)} {}
 
   /// Returns a function whose calls throw Cancelled if `stop` is requested before they have the
   /// lock.
@@ -43,31 +43,69 @@ class Locked {
   /// @endcode
   /// The result refers to this object. A wrapped function that has begun is not interrupted.
   [[nodiscard]] auto with_stop(std::stop_token stop) const& {
-    return Locked<const Runner&, const KeyFn&, const F&>(runner_, key_fn_, callable_,
-                                                         std::move(stop));
+    return view(callable_, limits_.with(std::move(stop)));
   }
   /// The same for a wrapped function object that is not const.
   [[nodiscard]] auto with_stop(std::stop_token stop) & {
-    return Locked<const Runner&, const KeyFn&, F&>(runner_, key_fn_, callable_, std::move(stop));
+    return view(callable_, limits_.with(std::move(stop)));
   }
   /// The same for a temporary, which is moved into the result.
   [[nodiscard]] Locked with_stop(std::stop_token stop) && {
-    stop_ = std::move(stop);
+    limits_.stop = std::move(stop);
     return std::move(*this);
+  }
+
+  /// Returns a function whose calls throw TimedOut if the wrapped function has not begun by `time`.
+  /// @code
+  /// save.with_deadline(context.deadline()).with_stop(token)(page);
+  /// @endcode
+  /// The clock of `time` is read only here. LockOptions::max_wait still counts. Otherwise like
+  /// with_stop().
+  template <class Clock, class Duration>
+  [[nodiscard]] auto with_deadline(const std::chrono::time_point<Clock, Duration>& time) const& {
+    return view(callable_, limits_.with(time));
+  }
+  /// The same for a wrapped function object that is not const.
+  template <class Clock, class Duration>
+  [[nodiscard]] auto with_deadline(const std::chrono::time_point<Clock, Duration>& time) & {
+    return view(callable_, limits_.with(time));
+  }
+  /// The same for a temporary, which is moved into the result.
+  template <class Clock, class Duration>
+  [[nodiscard]] Locked with_deadline(const std::chrono::time_point<Clock, Duration>& time) && {
+    limits_ = limits_.with(time);
+    return std::move(*this);
+  }
+
+  /// Calls the wrapped function only if BasicLock::try_lock() gets its lock.
+  ///
+  /// Returns a std::optional of the result, which is empty if the call was skipped. A reference
+  /// comes as a std::reference_wrapper. For a function without a result, returns whether it has
+  /// run.
+  template <class... Args>
+  requires detail::Wrappable<const F&, Args...>
+  [[nodiscard]] auto try_call(Args&&... args) const {
+    return try_run(callable_, std::forward<Args>(args)...);
+  }
+  /// The same for a wrapped function object that is not const.
+  template <class... Args>
+  requires detail::CallableOnlyWhenMutable<F, Args...>
+  [[nodiscard]] auto try_call(Args&&... args) {
+    return try_run(callable_, std::forward<Args>(args)...);
   }
 
   /// Calls the wrapped function under the lock. Throws what with_lock() describes.
   template <class... Args>
   requires detail::Wrappable<const F&, Args...>
   auto operator()(Args&&... args) const -> typename detail::ResultOf<const F&, Args...>::type {
-    return run(callable_, std::forward<Args>(args)...);
+    return run(limits_, callable_, std::forward<Args>(args)...);
   }
 
   /// Calls a wrapped function object that is not const, such as a mutable lambda.
   template <class... Args>
   requires detail::CallableOnlyWhenMutable<F, Args...>
   auto operator()(Args&&... args) -> typename detail::ResultOf<F&, Args...>::type {
-    return run(callable_, std::forward<Args>(args)...);
+    return run(limits_, callable_, std::forward<Args>(args)...);
   }
 
   template <class... Args>
@@ -75,8 +113,36 @@ class Locked {
   operator()(Args&&...) const = delete;
 
  private:
+  template <class, class, class>
+  friend class Locked;
+
+  template <class G>
+  auto view(G& callable, detail::CallLimits&& limits) const {
+    Locked<const Runner&, const KeyFn&, G&> limited(runner_, key_fn_, callable);
+    limited.limits_ = std::move(limits);
+    return limited;
+  }
+
   template <class G, class... Args>
-  auto run(G& callable, Args&&... args) const -> typename detail::ResultOf<G&, Args...>::type {
+  auto try_run(G& callable, Args&&... args) const {
+    using Result = typename detail::ResultOf<G&, Args...>::type;
+    using Tried = typename detail::Tried<Result>::type;
+    const detail::CallLimits limits{limits_.stop, limits_.deadline, /*skips=*/true};
+    try {
+      if constexpr (std::is_void_v<Result>) {
+        run(limits, callable, std::forward<Args>(args)...);
+        return true;
+      } else {
+        return Tried(std::in_place, run(limits, callable, std::forward<Args>(args)...));
+      }
+    } catch (const detail::Skipped&) {
+      return Tried();
+    }
+  }
+
+  template <class G, class... Args>
+  auto run(const detail::CallLimits& limits, G& callable, Args&&... args) const ->
+      typename detail::ResultOf<G&, Args...>::type {
     static_assert(detail::KeyFunction<KeyFn, Args...>,
                   "memcachedlock: the key function must take the arguments of the call and return "
                   "text (std::string, std::string_view), a range of texts, or a std::optional of "
@@ -90,15 +156,16 @@ class Locked {
                   !detail::NotDoneYet<typename detail::ResultOf<G&, Args...>::type>) {
       // The key is read before the call can move from the arguments.
       const auto key = detail::key_of(key_fn_, args...);
-      if (!key) return detail::call(callable, Lease(), std::forward<Args>(args)...);
-      return runner_(*key, stop_, callable, std::forward<Args>(args)...);
+      if (key) return runner_(*key, limits, callable, std::forward<Args>(args)...);
+      if (limits.is_late()) limits.give_up({});
+      return detail::call(callable, Lease(), std::forward<Args>(args)...);
     }
   }
 
   Runner runner_;
   KeyFn key_fn_;
   F callable_;
-  std::stop_token stop_;
+  detail::CallLimits limits_;
 };
 
 namespace detail {
@@ -134,7 +201,7 @@ auto locked(Runner runner, KeyFn&& key, F&& callable) {
 /// @endcode
 /// The lock is released when the function returns or throws. The function can take a `const Lease&`
 /// before its other parameters. Its work must be done when it returns, so a coroutine or a function
-/// that returns a future does not compile.
+/// that returns a future does not compile. A task or a deferred operation of Asio gets a warning.
 ///
 /// Without a client, calls use that of set_default_client(), or else
 /// MemcachedClient::from_environment(). They throw what `callable` and BasicLock::lock() throw, and
@@ -222,9 +289,10 @@ template <class KeyFn, class F>
 /// Wraps a function so that each call runs under the ZLock of its key.
 ///
 /// Use it for writers in front of a store that reports conflicts, such as a database with
-/// optimistic transactions. If the function throws one of `ConflictErrors`, it runs again under the
-/// lock, up to ZLockOptions::max_attempts times. If memcached can't be used, it runs without the
-/// lock. A client without an observer says so on standard error, once in each process.
+/// optimistic transactions. If the function throws one of `ConflictErrors`, or returns a
+/// ConflictResult, it runs again under the lock, up to ZLockOptions::max_attempts times. If
+/// memcached can't be used, it runs without the lock. A client without an observer says so on
+/// standard error, once in each process.
 ///
 /// If the function can move from an argument, it gets a copy in each run but the last. It runs only
 /// once if such an argument can't be copied, or if the call has no key. The call does not throw

@@ -35,10 +35,16 @@ struct RunLockable {
   std::optional<std::chrono::milliseconds> max_wait;
 
   template <class F, class... Args>
-  auto operator()(const std::string& key, const std::stop_token& stop, F& callable,
+  auto operator()(const std::string& key, const CallLimits& limits, F& callable,
                   Args&&... args) const -> typename ResultOf<F&, Args...>::type {
     auto&& lock = std::invoke(make_lock, key);
-    if (!acquire(lock, key, stop)) {
+    std::optional<std::chrono::milliseconds> left;
+    if (const auto own = limits.time_left())
+      left = std::chrono::ceil<std::chrono::milliseconds>(*own);
+    const bool is_shorter = left && (!max_wait || limits.skips || *left <= *max_wait);
+    if (!limits.acquires_in_time(
+            lock, [&] { return acquire(lock, key, is_shorter ? left : max_wait, limits.stop); })) {
+      if (is_shorter || limits.is_late()) limits.give_up(key);
       throw TimedOut("\"" + key + "\" was not free within " + std::to_string(max_wait->count()) +
                          " ms; wait longer, or find the holder",
                      key);
@@ -46,18 +52,20 @@ struct RunLockable {
     return run_held(lock, key, callable, std::forward<Args>(args)...);
   }
 
-  /// Returns false after `max_wait`. A lock that takes no stop token is tried for 50 ms at a time.
+  /// Returns false after `longest`. A lock that takes no stop token is tried for 50 ms at a time.
   template <class AnyLock>
-  bool acquire(AnyLock& lock, const std::string& key, const std::stop_token& stop) const {
+  static bool acquire(AnyLock& lock, const std::string& key,
+                      std::optional<std::chrono::milliseconds> longest,
+                      const std::stop_token& stop) {
     using std::chrono::milliseconds;
     if (!stop.stop_possible()) {
-      if (max_wait) return lock.try_lock_for(*max_wait);
+      if (longest) return lock.try_lock_for(*longest);
       lock.lock();
       return true;
     }
-    const auto limit = max_wait.value_or(milliseconds::max());
+    const auto limit = longest.value_or(milliseconds::max());
     if constexpr (requires { lock.lock(stop), lock.try_lock_for(limit, stop); }) {
-      if (max_wait) return lock.try_lock_for(limit, stop);
+      if (longest) return lock.try_lock_for(limit, stop);
       lock.lock(stop);
       return true;
     } else {

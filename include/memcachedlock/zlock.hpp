@@ -33,7 +33,7 @@ namespace memcachedlock {
 /// with_zlock() wraps a function under such a lock. Use the class for code that needs a lock
 /// object.
 /// @tparam ConflictErrors The exceptions by which the store reports a conflict, such as
-///   PostgresConflict.
+///   PostgresConflict. See also ConflictIf and ConflictResult.
 template <class... ConflictErrors>
 class ZLock : public BasicLock {
   static_assert(sizeof...(ConflictErrors) > 0,
@@ -96,7 +96,7 @@ class ZLock : public BasicLock {
   template <class Body>
   auto run(Body&& body, const std::stop_token& stop = {})
       -> std::invoke_result_t<Body&, const Lease&, bool> {
-    return detail::ZLockRun<ZLock, ConflictErrors...>(*this, *options_, stop)(body);
+    return detail::ZLockRun<ZLock, ConflictErrors...>(*this, {stop})(body);
   }
   /// The same for a `body` that takes only the lease, or nothing, as with_zlock() allows.
   template <class Body>

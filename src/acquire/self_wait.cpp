@@ -67,10 +67,13 @@ void blame_wait(const LockSpec& wanted, Clock::duration waited) noexcept {
 }
 
 const char* self_wait_advice(const KeyLease& own, const LockSpec& wanted) noexcept {
-  return own.spec().covers(wanted) ? "a nested call makes the thread wait for itself; use "
-                                     "with_rlock, or an RLock, for both calls"
-                                   : "a nested call makes the thread wait for itself; lock "
-                                     "exclusively from the beginning, by with_rlock or an RLock";
+  if (own.spec().covers(wanted)) {
+    return "a nested call makes the thread wait for itself; use with_rlock, or an RLock, for both "
+           "calls, but not for two fibers, coroutines or tasks, which would enter together";
+  }
+  return "a nested call makes the thread wait for itself; lock exclusively from the beginning, by "
+         "with_rlock or an RLock, but not in two fibers, coroutines or tasks, which would enter "
+         "together";
 }
 
 }  // namespace memcachedlock::detail

@@ -16,7 +16,8 @@ enum class Warning {
   restart_guard,
   ignored_option,
   nested_wait,
-  long_lease
+  long_lease,
+  wrong_result
 };
 
 /// Returns whether an observer gets the warning as EventKind::warning. It learns of the others by

@@ -19,7 +19,7 @@ struct OuterAttempt {
   struct NextWait {
     std::vector<SharedSpec> keys;  ///< of one owner
     std::chrono::milliseconds reservation;
-    std::stop_token stop;
+    CallLimits limits;
     bool is_last;  ///< no attempt follows that could throw its error
   };
   struct State {
@@ -50,9 +50,9 @@ std::shared_ptr<const LockKeys> in_locking_order(const std::vector<SharedSpec>& 
   return set;
 }
 
-/// Returns the shortest `max_wait` of the keys if that has passed, and otherwise nothing.
+/// Returns the shortest limit of the call and its keys if that has passed, and otherwise nothing.
 LockCore::Limit acquire_and_reserve(const OuterAttempt::NextWait& wait) {
-  LockCore::Limit limit;
+  LockCore::Limit limit = wait.limits.time_left();
   std::chrono::milliseconds reservation = wait.reservation;
   for (const SharedSpec& spec : wait.keys) {
     ReentryTable::instance().drop_reservation(*spec, spec->options.owner.resolved());
@@ -60,13 +60,13 @@ LockCore::Limit acquire_and_reserve(const OuterAttempt::NextWait& wait) {
     reservation = std::min(reservation, spec->options.timeout);
   }
   LockCore all(in_locking_order(wait.keys));
-  if (wait.is_last) {
-    all.lock(LockCore::Access::as_configured, wait.stop);
-  } else if (!all.try_lock(LockCore::Access::as_configured, limit, wait.stop)) {
-    return limit;
+  if (all.try_lock(LockCore::Access::as_configured, limit, wait.limits.stop)) {
+    all.reserve(reservation);
+    return std::nullopt;
   }
-  all.reserve(reservation);
-  return std::nullopt;
+  if (!wait.is_last) return limit;
+  if (wait.limits.is_late()) wait.limits.give_up(all.keys()->first().key.given());
+  raise_timed_out(all.lock_at());
 }
 
 }  // namespace
@@ -78,7 +78,7 @@ void note_outer_lock(LockRef held) {
   for (const SharedSpec& spec : held.core().keys()->specs) state->used.push_back(spec);
 }
 
-bool defer_wait(LockRef busy, std::chrono::milliseconds reservation, const std::stop_token& stop,
+bool defer_wait(LockRef busy, std::chrono::milliseconds reservation, const CallLimits& limits,
                 bool is_last_attempt) {
   const auto attempt = attempt_of_this_thread();
   if (!attempt) return false;
@@ -97,7 +97,7 @@ bool defer_wait(LockRef busy, std::chrono::milliseconds reservation, const std::
   if (keys.empty() || state->next_wait) return false;
   if (is_last_attempt) keys.clear();
   keys.insert(keys.end(), wanted.specs.begin(), wanted.specs.end());
-  state->next_wait = {std::move(keys), reservation, stop, is_last_attempt};
+  state->next_wait = {std::move(keys), reservation, limits, is_last_attempt};
   return true;
 }
 

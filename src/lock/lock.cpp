@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "lock_core.hpp"
+#include "memcachedlock/detail/result_warnings.hpp"
 
 namespace memcachedlock {
 
@@ -75,6 +76,13 @@ const std::string& BasicLock::server() const noexcept { return core().lock_at().
 
 void BasicLock::notify(EventKind kind, int attempt, std::string_view detail) const noexcept {
   core().notify(kind, attempt, detail);
+}
+
+void detail::warn_of_result(const LockRef* lock, const char* text) noexcept try {
+  if (lock == nullptr) return observe_by_default(Warning::wrong_result, text);
+  const LockAt at = lock->core().lock_at();
+  at.warn(Warning::wrong_result, "{}{}", text, naming(at->key.text()));
+} catch (const std::exception&) {  // no memory: the warning is lost
 }
 
 }  // namespace memcachedlock

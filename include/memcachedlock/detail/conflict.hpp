@@ -1,24 +1,26 @@
-// Which exceptions of a store mean a conflict.
+// Which exceptions and results of a store mean a conflict.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
 
+#include <functional>
 #include <string>
 #include <type_traits>
 #include <utility>
 
 #include "memcachedlock/any_of.hpp"
+#include "memcachedlock/conflict_if.hpp"
 #include "memcachedlock/detail/thread_end.hpp"
 
 namespace memcachedlock::detail {
 
-template <class Wanted>
-struct Handling {
+template <class Wanted, auto predicate>
+struct HandlingException {
   static bool is() {
     try {
       throw;
-    } catch (const Wanted&) {
-      return true;
+    } catch (const Wanted& error) {
+      return static_cast<bool>(std::invoke(predicate, error));
     } catch (...) {
       return false;
     }
@@ -27,12 +29,42 @@ struct Handling {
   static auto watch(const Call& call, const Notice& notice) -> std::invoke_result_t<const Call&> {
     try {
       return call();
-    } catch (const Wanted&) {
-      notice();
+    } catch (const Wanted& error) {
+      if (std::invoke(predicate, error)) notice();
       throw;
     }
   }
+};
+
+struct AnyError {
+  bool operator()(const auto& /*error*/) const noexcept { return true; }
+};
+
+/// `First` is what the library throws if it must report a conflict itself; void if it can't.
+template <class Wanted>
+struct Handling : HandlingException<Wanted, AnyError{}> {
   using First = Wanted;
+};
+template <class Wanted, auto predicate>
+struct Handling<ConflictIf<Wanted, predicate>> : HandlingException<Wanted, predicate> {
+  using First = void;
+};
+template <auto predicate>
+struct Handling<ConflictResult<predicate>> {
+  static bool is() { return false; }
+  template <class Call, class Notice, class Result = std::invoke_result_t<const Call&>>
+  static Result watch(const Call& call, const Notice& notice) {
+    using Seen = std::add_lvalue_reference_t<const std::remove_reference_t<Result>>;
+    constexpr bool fits = std::is_invocable_v<decltype(predicate), Seen>;
+    static_assert(
+        fits, "memcachedlock: the predicate of a ConflictResult must take the function's result");
+    if constexpr (fits) {
+      Result result = call();
+      if (std::invoke(predicate, std::as_const(result))) notice();
+      return static_cast<Result&&>(result);
+    }
+  }
+  using First = void;
 };
 template <class Wanted, class... Others>
 struct Handling<AnyOf<Wanted, Others...>> {
@@ -45,14 +77,22 @@ struct Handling<AnyOf<Wanted, Others...>> {
   using First = typename Handling<Wanted>::First;
 };
 
+template <class Conflict>
+constexpr bool has_conflict_result = false;
+template <auto predicate>
+inline constexpr bool has_conflict_result<ConflictResult<predicate>> = true;
+template <class... Conflicts>
+inline constexpr bool has_conflict_result<AnyOf<Conflicts...>> = (has_conflict_result<Conflicts> ||
+                                                                  ...);
+
 /// Whether the exception being handled is one of these.
 template <class... Wanted>
 bool handling_any_of() {
   return !thread_ends() && (Handling<Wanted>::is() || ...);
 }
 
-/// Returns `call()`. If that throws one of `Conflicts`, calls `on_conflict()` once, and the
-/// exception goes on unless that throws another one.
+/// Returns `call()`. If that throws or returns one of `Conflicts`, calls `on_conflict()` once. The
+/// exception or the result goes on, unless that throws.
 ///
 /// Use it in place of a `catch (...)` around code of the program: see thread_ends().
 template <class... Conflicts, class Call, class OnConflict>

@@ -1,4 +1,4 @@
-// How with_lock() and its siblings find the key, acquire the lock and call the wrapped function.
+// How with_lock() and its siblings acquire the lock and call the wrapped function.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -10,7 +10,6 @@
 #include <memory>
 #include <mutex>
 #include <optional>
-#include <ranges>
 #include <stop_token>
 #include <string>
 #include <string_view>
@@ -22,8 +21,11 @@
 #include "memcachedlock/client.hpp"
 #include "memcachedlock/detail/awaitable.hpp"
 #include "memcachedlock/detail/call.hpp"
+#include "memcachedlock/detail/call_key.hpp"
+#include "memcachedlock/detail/call_limits.hpp"
 #include "memcachedlock/detail/call_then.hpp"
-#include "memcachedlock/dont_lock.hpp"
+#include "memcachedlock/detail/repeated_call.hpp"
+#include "memcachedlock/detail/result_warnings.hpp"
 #include "memcachedlock/error.hpp"
 #include "memcachedlock/key.hpp"
 #include "memcachedlock/lock.hpp"
@@ -39,108 +41,12 @@ class the_wrapped_callable_does_not_take_these_arguments;
 
 namespace detail {
 
-template <class T>
-concept Text = std::convertible_to<T, std::string_view> || std::convertible_to<T, std::string>;
-
-template <class T>
-struct IsOptionalText : std::false_type {};
-template <Text T>
-struct IsOptionalText<std::optional<T>> : std::true_type {};
-
-// From C++26 on an std::optional is a range too.
-template <class T>
-concept Texts = !Text<T> && !IsOptionalText<std::remove_cvref_t<T>>::value &&
-                std::ranges::input_range<T> && Text<std::ranges::range_reference_t<T>>;
-
-template <class T>
-struct IsOptionalTexts : std::false_type {};
-template <Texts T>
-struct IsOptionalTexts<std::optional<T>> : std::true_type {};
-
-template <class KeyFn, class... Args>
-concept OneKeyFunction = std::invocable<const KeyFn&, Args&...> &&
-    (Text<std::invoke_result_t<const KeyFn&, Args&...>> ||
-     IsOptionalText<std::remove_cvref_t<std::invoke_result_t<const KeyFn&, Args&...>>>::value);
-
-template <class KeyFn, class... Args>
-concept ManyKeysFunction = std::invocable<const KeyFn&, Args&...> &&
-    (Texts<std::invoke_result_t<const KeyFn&, Args&...>> ||
-     IsOptionalTexts<std::remove_cvref_t<std::invoke_result_t<const KeyFn&, Args&...>>>::value);
-
-template <class KeyFn, class... Args>
-concept KeyFunction = OneKeyFunction<KeyFn, Args...> || ManyKeysFunction<KeyFn, Args...>;
-
-template <class F>
-concept CallableThing =
-    std::is_class_v<std::remove_cvref_t<F>> || std::is_function_v<std::remove_reference_t<F>> ||
-    std::is_function_v<std::remove_pointer_t<std::remove_cvref_t<F>>> ||
-    std::is_member_pointer_v<std::remove_cvref_t<F>>;
-
-template <Text T>
-std::string to_key(T&& text) {
-  if constexpr (std::is_pointer_v<std::remove_cvref_t<T>>) {
-    return text == nullptr ? std::string() : std::string(text);  // empty: InvalidKey
-  } else if constexpr (std::convertible_to<T, std::string_view>) {
-    return std::string(std::string_view(std::forward<T>(text)));
-  } else {
-    return std::forward<T>(text);
-  }
-}
-
-template <Texts T>
-std::vector<std::string> to_key(T&& texts) {
-  std::vector<std::string> keys;
-  for (auto&& text : texts) keys.push_back(to_key(std::forward<decltype(text)>(text)));
-  return keys;
-}
-
-struct CallOperator {
-  void operator()();
-};
-template <class T>
-struct WithCallOperator : T, CallOperator {};
-
-/// Any call operator of T, also a template, makes that name ambiguous.
-template <class T>
-concept LacksCallOperator =
-    !std::is_class_v<T> || (!std::is_final_v<T> && requires { &WithCallOperator<T>::operator(); });
-
-/// A key, or a range of keys, in place of a key function.
-template <class T>
-concept FixedKey = !std::is_null_pointer_v<std::remove_cvref_t<T>> &&
-                   (Text<T> || Texts<T>)&&LacksCallOperator<std::remove_cvref_t<T>>;
-
-/// The key function for a FixedKey.
-template <class Keys>
-struct Always {
-  Keys keys;
-  const Keys& operator()(const auto&... /*args*/) const { return keys; }
-};
-
-/// The key of a call, or its keys; nothing if it is to run without a lock.
-template <class KeyFn, class... Args>
-auto key_of(const KeyFn& key_fn, Args&... args) {
-  using Result = std::invoke_result_t<const KeyFn&, Args&...>;
-  using Keys =
-      std::conditional_t<OneKeyFunction<KeyFn, Args...>, std::string, std::vector<std::string>>;
-  try {
-    if constexpr (Text<Result> || Texts<Result>) {
-      return std::optional<Keys>(to_key(std::invoke(key_fn, args...)));
-    } else {
-      auto&& text = std::invoke(key_fn, args...);
-      if (!text) return std::optional<Keys>();
-      return std::optional<Keys>(to_key(*std::forward<decltype(text)>(text)));
-    }
-  } catch (const DontLock&) {
-    return std::optional<Keys>();
-  }
-}
-
 /// The keys as errors name them.
 inline std::string name_of(const std::vector<std::string>& keys) {
   return keys.size() == 1 ? keys.front()
                           : keys.front() + " and " + std::to_string(keys.size() - 1) + " more";
 }
+
 template <class AnyLock>
 concept Leased = requires(AnyLock& lock) {
   { lock.release() } -> std::same_as<Release>;
@@ -187,6 +93,7 @@ template <class AnyLock, class F, class... Args>
 auto run_held(AnyLock& lock, const std::string& key, F& callable, Args&&... args) ->
     typename ResultOf<F&, Args...>::type {
   std::unique_lock<AnyLock> held(lock, std::adopt_lock);
+  warn_if_unfinished<typename ResultOf<F&, Args...>::type>(lock);
   const Lease lease = [&] {
     if constexpr (Leased<AnyLock>) {
       return lock.lease();
@@ -253,11 +160,6 @@ class ZLockSet : public LockSet {
   }
   void reserve() { LockSet::reserve(options_->reservation); }
   [[nodiscard]] DeferredRelease defer_release() { return DeferredRelease(std::move(*this)); }
-  template <class Body>
-  auto run(Body&& body, const std::stop_token& stop)
-      -> std::invoke_result_t<Body&, const Lease&, bool> {
-    return ZLockRun<ZLockSet, ConflictErrors...>(*this, *options_, stop)(body);
-  }
 
  private:
   friend class ZLockRun<ZLockSet, ConflictErrors...>;
@@ -271,49 +173,20 @@ struct RunHeld {
   LockOptions options;
 
   template <class F, class... Args>
-  decltype(auto) operator()(std::vector<std::string> keys, const std::stop_token& stop, F& callable,
+  decltype(auto) operator()(std::vector<std::string> keys, const CallLimits& limits, F& callable,
                             Args&&... args) const {
     LockSet locks(client.current(), std::move(keys), options, type_of<AnyLock>);
-    locks.lock(stop);
+    limits.acquire(locks, options.max_wait);
     return run_held(locks, name_of(locks.keys()), callable, std::forward<Args>(args)...);
   }
   template <class F, class... Args>
-  decltype(auto) operator()(const std::string& key, const std::stop_token& stop, F& callable,
+  decltype(auto) operator()(const std::string& key, const CallLimits& limits, F& callable,
                             Args&&... args) const {
     AnyLock lock(client.current(), key, options);
-    lock.lock(stop);
+    limits.acquire(lock, options.max_wait);
     return run_held(lock, key, callable, std::forward<Args>(args)...);
   }
 };
-
-/// An argument for a run that may be repeated. What the callable could move from is copied.
-template <class Arg>
-decltype(auto) reusable(std::remove_reference_t<Arg>& arg) {
-  if constexpr (std::is_lvalue_reference_v<Arg>) {
-    return (arg);
-  } else {
-    return std::remove_cvref_t<Arg>(arg);
-  }
-}
-
-/// The type of such an argument if the callable can't move from it.
-template <class Arg>
-using ReadOnly =
-    std::conditional_t<std::is_lvalue_reference_v<Arg>, Arg, const std::remove_reference_t<Arg>&>;
-
-/// Whether F is neither a template nor overloaded. Only then can the compiler test what it takes
-/// without an error in its body.
-template <class F>
-concept HasOneSignature = !std::is_class_v<F> || requires {
-  &F::operator();
-};
-
-/// Whether each run can get these arguments as they are. Then nothing is copied, and the result may
-/// refer to them.
-template <class F, class... Args>
-concept OnlyReads = HasOneSignature<std::remove_const_t<F>> && Wrappable<F&, ReadOnly<Args>...> &&
-                    std::same_as < typename ResultOf<F&, ReadOnly<Args>...>::type,
-typename ResultOf<F&, Args...>::type > ;
 
 template <class... ConflictErrors>
 struct RunZLocked {
@@ -322,29 +195,34 @@ struct RunZLocked {
 
   /// `Keys`: a std::string, or several.
   template <class Keys, class F, class... Args>
-  decltype(auto) operator()(const Keys& keys, const std::stop_token& stop, F& callable,
+  decltype(auto) operator()(const Keys& keys, const CallLimits& limits, F& callable,
                             Args&&... args) const {
-    constexpr bool only_reads = OnlyReads<F, Args&&...>;
-    constexpr bool repeatable =
-        only_reads || ((std::is_lvalue_reference_v<Args> ||
-                        std::copy_constructible<std::remove_cvref_t<Args>>)&&...);
-    ZLockOptions mine = options;
-    if constexpr (!repeatable) mine.max_attempts = 1;
     using AnyLock = std::conditional_t<std::same_as<Keys, std::string>, ZLock<ConflictErrors...>,
                                        ZLockSet<ConflictErrors...>>;
+    ZLockOptions mine = options;
+    const bool is_sliced = !OnlyReads<F, Args&&...> && (would_be_sliced<Args>(args) || ...);
+    if (!Repeatable<F, Args...> || is_sliced) mine.max_attempts = 1;
     AnyLock lock(client.current(), keys, std::move(mine));
-    return lock.run(
-        [&](const Lease& lease, bool last) -> decltype(auto) {
-          if constexpr (only_reads) {
-            if (!last) return call(callable, lease, static_cast<ReadOnly<Args&&>>(args)...);
-          } else if constexpr (repeatable) {
-            if (!last) return call(callable, lease, reusable<Args>(args)...);
-          }
-          return call(callable, lease, std::forward<Args>(args)...);
-        },
-        stop);
+    const auto body = [&](const Lease& lease,
+                          [[maybe_unused]] bool last) -> typename ResultOf<F&, Args...>::type {
+      if constexpr (Repeatable<F, Args...>) {
+        if (!last)
+          return with_zlock_copies_this_argument_so_take_it_by_const_reference_or_delete_its_copy_constructor<
+              F, Args...>(callable, lease, args...);
+      }
+      return call(callable, lease, std::forward<Args>(args)...);
+    };
+    return ZLockRun<AnyLock, ConflictErrors...>(lock, limits)(body);
   }
 };
+
+/// What try_call() returns for a function with this result.
+template <class Result>
+struct Tried : std::type_identity<std::optional<std::remove_cvref_t<Result>>> {};
+template <class Result>
+struct Tried<Result&> : std::type_identity<std::optional<std::reference_wrapper<Result>>> {};
+template <>
+struct Tried<void> : std::type_identity<bool> {};
 
 template <class Options>
 Options with_times(std::chrono::milliseconds timeout, std::chrono::milliseconds interval) {

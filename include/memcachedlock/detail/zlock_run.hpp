@@ -13,9 +13,11 @@
 #include "memcachedlock/deferred_waits.hpp"
 #include "memcachedlock/detail/awaitable.hpp"
 #include "memcachedlock/detail/call.hpp"
+#include "memcachedlock/detail/call_limits.hpp"
 #include "memcachedlock/detail/call_then.hpp"
 #include "memcachedlock/detail/conflict.hpp"
 #include "memcachedlock/detail/last_attempt.hpp"
+#include "memcachedlock/detail/result_warnings.hpp"
 #include "memcachedlock/error.hpp"
 #include "memcachedlock/lease.hpp"
 #include "memcachedlock/observer.hpp"
@@ -30,23 +32,32 @@ concept TakesAtMostALease = !std::is_invocable_v<Body, const Lease&, bool> && Wr
 template <class AnyLock, class... ConflictErrors>
 class ZLockRun {
  public:
-  ZLockRun(AnyLock& lock, const ZLockOptions& options, const std::stop_token& stop)
-      : lock_(lock), options_(options), stop_(stop) {}
+  ZLockRun(AnyLock& lock, const CallLimits& limits)
+      : lock_(lock), options_(options_of(lock)), limits_(limits) {}
+
+  // For async_with_zlock(), which is no friend of the lock.
+  static const ZLockOptions& options_of(const AnyLock& lock) { return *lock.options_; }
+  static void notify(const AnyLock& lock, EventKind kind, int attempt) {
+    lock.notify(kind, attempt);
+  }
 
   template <class Body>
   auto operator()(Body& body) -> std::invoke_result_t<Body&, const Lease&, bool> {
+    using Result = std::invoke_result_t<Body&, const Lease&, bool>;
     static_assert(
-        !NotDoneYet<std::invoke_result_t<Body&, const Lease&, bool>>,
+        !NotDoneYet<Result>,
         "memcachedlock: the body returns a coroutine, an awaitable or a future, whose work "
         "would be done when the lock is released; take the lock inside it, by co_await "
         "async_lock() of memcachedlock/asio.hpp");
+    warn_if_unfinished<Result>(lock_);
+    warn_if_conflict_is_returned<Result, ConflictErrors...>(lock_);
     return options_.transaction == Transaction::inside ? run_inside(body) : run_outside(body);
   }
 
  private:
   template <class Body>
   auto run_inside(Body& body) -> std::invoke_result_t<Body&, const Lease&, bool> {
-    lock_.lock(stop_);
+    limits_.acquire(lock_, options_.max_wait);
     std::unique_lock<AnyLock> held(lock_, std::adopt_lock);
     for (int attempt = 1;; ++attempt) {
       const bool last = attempt == options_.max_attempts;
@@ -68,16 +79,18 @@ class ZLockRun {
   template <class Body>
   auto run_outside(Body& body) -> std::invoke_result_t<Body&, const Lease&, bool> {
     using First = typename detail::Handling<AnyOf<ConflictErrors...>>::First;
-    if constexpr (!Throwable<First>) {
+    if constexpr (has_conflict_result<AnyOf<ConflictErrors...>>) {
+      throw InvalidOption(
+          "ZLockOptions::transaction is Transaction::outside, where only an exception aborts the "
+          "caller's transaction; throw the conflict in place of a ConflictResult");
+    } else if constexpr (!Throwable<First>) {
       throw InvalidOption(
           "ZLockOptions::transaction is Transaction::outside, which throws the first ConflictError "
           "itself; name one before it that can be made from a std::string, or from nothing");
-    } else if (!lock_.try_lock_for(std::chrono::seconds(0), stop_)) {
-      if (!defer_wait(lock_, options_.reservation, stop_, LastAttempt::is_running())) {
-        lock_.lock(stop_);
-        // Also in a last attempt, because a caller's own retry would otherwise have to wait again.
-        lock_.reserve();
-      }
+    } else if (!limits_.acquires_in_time(lock_, [&] {
+                 return lock_.try_lock_for(std::chrono::seconds(0), limits_.stop);
+               })) {
+      reserve_for_next_attempt();
       lock_.notify(EventKind::conflict);
       detail::throw_conflict<First>(
           "memcachedlock: had to wait for the lock, so this transaction is out of date; begin it "
@@ -102,6 +115,14 @@ class ZLockRun {
         });
   }
 
+  /// Also in a last attempt, because a caller's own retry would otherwise have to wait again.
+  void reserve_for_next_attempt() {
+    if (limits_.skips || limits_.is_late()) limits_.give_up(LockRef(lock_).key());
+    if (defer_wait(lock_, options_.reservation, limits_, LastAttempt::is_running())) return;
+    limits_.acquire(lock_, options_.max_wait);
+    lock_.reserve();
+  }
+
   void renew_or_lock_again(std::unique_lock<AnyLock>& held) {
     try {
       if (lock_.extend()) return;
@@ -109,13 +130,13 @@ class ZLockRun {
       return;  // the lease runs on; the store protects its data in any case
     }
     held.unlock();
-    lock_.lock(stop_);
+    lock_.lock(limits_.stop);  // the function has begun, so it is neither skipped nor late
     held = std::unique_lock(lock_, std::adopt_lock);
   }
 
   AnyLock& lock_;
   const ZLockOptions& options_;
-  const std::stop_token& stop_;
+  const CallLimits& limits_;
 };
 
 }  // namespace memcachedlock::detail

@@ -1,0 +1,146 @@
+// How a wrapper finds the key of a call.
+#pragma once
+
+#include "memcachedlock/detail/export.hpp"
+
+#include <concepts>
+#include <functional>
+#include <optional>
+#include <ranges>
+#include <string>
+#include <string_view>
+#include <type_traits>
+#include <utility>
+#include <vector>
+
+#include "memcachedlock/dont_lock.hpp"
+
+namespace memcachedlock::detail {
+
+template <class T>
+concept Text = std::convertible_to<T, std::string_view> || std::convertible_to<T, std::string>;
+
+template <class T>
+struct IsOptionalText : std::false_type {};
+template <Text T>
+struct IsOptionalText<std::optional<T>> : std::true_type {};
+
+// From C++26 on an std::optional is a range too.
+template <class T>
+concept Texts = !Text<T> && !IsOptionalText<std::remove_cvref_t<T>>::value &&
+                std::ranges::input_range<T> && Text<std::ranges::range_reference_t<T>>;
+
+template <class T>
+struct IsOptionalTexts : std::false_type {};
+template <Texts T>
+struct IsOptionalTexts<std::optional<T>> : std::true_type {};
+
+template <class KeyFn, class... Args>
+concept OneKeyFunction = std::invocable<const KeyFn&, Args&...> &&
+    (Text<std::invoke_result_t<const KeyFn&, Args&...>> ||
+     IsOptionalText<std::remove_cvref_t<std::invoke_result_t<const KeyFn&, Args&...>>>::value);
+
+template <class KeyFn, class... Args>
+concept ManyKeysFunction = std::invocable<const KeyFn&, Args&...> &&
+    (Texts<std::invoke_result_t<const KeyFn&, Args&...>> ||
+     IsOptionalTexts<std::remove_cvref_t<std::invoke_result_t<const KeyFn&, Args&...>>>::value);
+
+template <class KeyFn, class... Args>
+concept KeyFunction = OneKeyFunction<KeyFn, Args...> || ManyKeysFunction<KeyFn, Args...>;
+
+template <class F>
+concept CallableThing =
+    std::is_class_v<std::remove_cvref_t<F>> || std::is_function_v<std::remove_reference_t<F>> ||
+    std::is_function_v<std::remove_pointer_t<std::remove_cvref_t<F>>> ||
+    std::is_member_pointer_v<std::remove_cvref_t<F>>;
+
+template <Text T>
+std::string to_key(T&& text) {
+  if constexpr (std::is_pointer_v<std::remove_cvref_t<T>>) {
+    return text == nullptr ? std::string() : std::string(text);  // empty: InvalidKey
+  } else if constexpr (std::convertible_to<T, std::string_view>) {
+    return std::string(std::string_view(std::forward<T>(text)));
+  } else {
+    return std::forward<T>(text);
+  }
+}
+
+template <Texts T>
+std::vector<std::string> to_key(T&& texts) {
+  std::vector<std::string> keys;
+  for (auto&& text : texts) keys.push_back(to_key(std::forward<decltype(text)>(text)));
+  return keys;
+}
+
+struct CallOperator {
+  void operator()();
+};
+template <class T>
+struct WithCallOperator : T, CallOperator {};
+
+/// Any call operator of T, also a template, makes that name ambiguous.
+template <class T>
+concept LacksCallOperator =
+    !std::is_class_v<T> || (!std::is_final_v<T> && requires { &WithCallOperator<T>::operator(); });
+
+/// A key, or a range of keys, in place of a key function.
+template <class T>
+concept FixedKey = !std::is_null_pointer_v<std::remove_cvref_t<T>> &&
+                   (Text<T> || Texts<T>)&&LacksCallOperator<std::remove_cvref_t<T>>;
+
+/// The key function for a FixedKey.
+template <class Keys>
+struct Always {
+  Keys keys;
+  const Keys& operator()(const auto&... /*args*/) const { return keys; }
+};
+
+template <class Use, class Member, class Class, class Object, class... Args>
+auto use_key_of_member(const Use& use, Member Class::*member, Object& object, Args&... args) {
+  using Plain = std::remove_cv_t<Object>;
+  if constexpr (std::is_same_v<Class, Plain> || std::is_base_of_v<Class, Plain>) {
+    return use((object.*member)(args...));
+  } else if constexpr (!std::is_same_v<std::unwrap_reference_t<Plain>, Plain>) {
+    return use((object.get().*member)(args...));
+  } else {
+    return use(((*object).*member)(args...));
+  }
+}
+
+/// Returns `use(key_fn(args...))`. std::invoke() won't do: the result may be a view of an argument
+/// that was converted for the call, and that lives only until the end of the calling expression.
+template <class Use, class KeyFn, class... Args>
+auto use_key(const Use& use, KeyFn& key_fn, Args&... args) {
+  using Plain = std::remove_const_t<KeyFn>;
+  if constexpr (!std::is_same_v<std::unwrap_reference_t<Plain>, Plain>) {
+    return detail::use_key(use, key_fn.get(), args...);
+  } else if constexpr (std::is_member_function_pointer_v<KeyFn>) {
+    return detail::use_key_of_member(use, key_fn, args...);
+  } else if constexpr (std::is_member_pointer_v<KeyFn>) {
+    return use(std::invoke(key_fn, args...));
+  } else {
+    return use(key_fn(args...));
+  }
+}
+
+/// The key of a call, or its keys; nothing if it is to run without a lock.
+template <class KeyFn, class... Args>
+auto key_of(const KeyFn& key_fn, Args&... args) {
+  using Keys =
+      std::conditional_t<OneKeyFunction<KeyFn, Args...>, std::string, std::vector<std::string>>;
+  const auto copy = []<class Result>(Result&& text) -> std::optional<Keys> {
+    if constexpr (Text<Result> || Texts<Result>) {
+      return to_key(std::forward<Result>(text));
+    } else {
+      if (!text) return std::nullopt;
+      return to_key(*std::forward<Result>(text));
+    }
+  };
+  try {
+    return detail::use_key(copy, key_fn, args...);
+  } catch (const DontLock&) {
+    return std::optional<Keys>();
+  }
+}
+
+}  // namespace memcachedlock::detail

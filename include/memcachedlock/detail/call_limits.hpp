@@ -1,0 +1,81 @@
+// What ends the wait of one wrapped call, beside the options of its lock.
+#pragma once
+
+#include "memcachedlock/detail/export.hpp"
+
+#include <chrono>
+#include <optional>
+#include <stop_token>
+#include <string>
+#include <utility>
+
+#include "memcachedlock/detail/lock_ref.hpp"
+#include "memcachedlock/detail/wait_limit.hpp"
+#include "memcachedlock/error.hpp"
+#include "memcachedlock/key.hpp"
+
+namespace memcachedlock::detail {
+
+/// Leaves a try_call() whose lock is held.
+struct Skipped {};
+
+struct CallLimits {
+  using Clock = std::chrono::steady_clock;
+
+  std::stop_token stop = {};
+  std::optional<Clock::time_point> deadline = {};
+  bool skips = false;  ///< if the lock is held
+
+  [[nodiscard]] CallLimits with(std::stop_token token) const {
+    return {std::move(token), deadline, skips};
+  }
+  /// The earlier of two deadlines counts.
+  template <class AnyClock, class Duration>
+  [[nodiscard]] CallLimits with(const std::chrono::time_point<AnyClock, Duration>& time) const {
+    const auto left = wait_limit(time);
+    if (!left || (deadline && *deadline - Clock::now() < *left)) return *this;
+    return {stop, Clock::now() + *left, skips};
+  }
+
+  [[nodiscard]] bool is_late() const { return deadline && Clock::now() >= *deadline; }
+  /// Returns how long the call may still wait; nothing if it has no limit of its own.
+  [[nodiscard]] std::optional<std::chrono::nanoseconds> time_left() const {
+    if (skips) return std::chrono::nanoseconds(0);
+    return deadline ? wait_limit(*deadline) : std::nullopt;
+  }
+  /// Ends a call that has used up time_left(). `key` is empty if it has none.
+  [[noreturn]] void give_up(const std::string& key) const {
+    if (skips && !is_late()) throw Skipped();
+    const std::string name = key.empty() ? key : Key({}, {}, key).text();
+    throw TimedOut("the deadline has passed before the function began" +
+                       (name.empty() ? name : " (key \"" + name + "\")"),
+                   name);
+  }
+
+  /// Returns whether `acquire()` has got the lock in time. It may return after the deadline,
+  /// because a request is not interrupted.
+  template <class AnyLock, class Acquire>
+  [[nodiscard]] bool acquires_in_time(AnyLock& lock, const Acquire& acquire) const {
+    if (is_late() || !acquire()) return false;
+    if (!is_late()) return true;
+    if constexpr (requires { lock.waive_at_least(); }) lock.waive_at_least();
+    lock.unlock();
+    return false;
+  }
+
+  /// Acquires a BasicLock or a LockSet that has this LockOptions::max_wait.
+  template <class AnyLock>
+  void acquire(AnyLock& lock, std::chrono::milliseconds max_wait) const {
+    const bool is_acquired = acquires_in_time(lock, [&] {
+      const auto left = time_left();
+      if (left && (max_wait.count() == 0 ||
+                   std::chrono::ceil<std::chrono::milliseconds>(*left) <= max_wait))
+        return lock.try_lock_for(*left, stop);
+      lock.lock(stop);
+      return true;
+    });
+    if (!is_acquired) give_up(LockRef(lock).key());
+  }
+};
+
+}  // namespace memcachedlock::detail

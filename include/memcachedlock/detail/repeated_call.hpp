@@ -1,0 +1,128 @@
+// How with_zlock() passes the arguments of a call to a run that may be repeated.
+#pragma once
+
+#include "memcachedlock/detail/export.hpp"
+
+#include <concepts>
+#include <optional>
+#include <tuple>
+#include <type_traits>
+#include <typeinfo>
+#include <utility>
+
+#include "memcachedlock/detail/call.hpp"
+
+namespace memcachedlock::detail {
+
+template <class T, class Part>
+concept StoresBy = std::is_same_v<typename T::allocator_type, Part> ||
+    std::is_same_v<typename T::container_type, Part>;
+
+/// Whether T is a container, an adapter of one, or a std::optional. A derived class is none,
+/// because it may have a copy constructor of its own.
+template <class T>
+constexpr bool has_elements = false;
+template <template <class...> class Template, class... Parts>
+inline constexpr bool has_elements<Template<Parts...>> =
+    ((StoresBy<Template<Parts...>, Parts> ||
+      std::is_same_v<Template<Parts...>, std::optional<Parts>>) ||
+     ...);
+
+/// Whether the copy of a T compiles. A container claims that even if its elements can't be copied.
+/// `depth` ends the search in types that contain themselves.
+template <class T, int depth = 4>
+constexpr bool is_copyable() {
+  if constexpr (!std::is_copy_constructible_v<T> || std::is_trivially_copy_constructible_v<T> ||
+                depth == 0) {
+    return std::is_copy_constructible_v<T>;
+  } else if constexpr (has_elements<std::remove_const_t<T>> &&
+                       requires { typename T::value_type; }) {
+    return is_copyable<typename T::value_type, depth - 1>();
+  } else if constexpr (requires { std::tuple_size<T>::value; }) {
+    return []<std::size_t... at>(std::index_sequence<at...>) {
+      return (is_copyable<std::tuple_element_t<at, T>, depth - 1>() && ...);
+    }
+    (std::make_index_sequence<std::tuple_size_v<T>>());
+  } else {
+    return true;
+  }
+}
+
+/// An argument for a run that may be repeated. What the callable could move from is copied.
+template <class Arg>
+decltype(auto) reusable(std::remove_reference_t<Arg>& arg) {
+  if constexpr (std::is_lvalue_reference_v<Arg>) {
+    return (arg);
+  } else {
+    return std::remove_reference_t<Arg>(arg);
+  }
+}
+
+/// The type of such an argument if the callable can't move from it.
+template <class Arg>
+using ReadOnly =
+    std::conditional_t<std::is_lvalue_reference_v<Arg>, Arg, const std::remove_reference_t<Arg>&>;
+
+/// Whether F is neither a template nor overloaded. Only then can the compiler test what it takes
+/// without an error in its body.
+template <class F>
+concept HasOneSignature = !std::is_class_v<F> || requires {
+  &F::operator();
+};
+
+/// Only their types are used: whether all parameters that a function takes by value can be copied.
+template <class... Parameters>
+using AreCopyable =
+    std::bool_constant<((std::is_reference_v<Parameters> ||
+                         !std::is_copy_constructible_v<Parameters> || is_copyable<Parameters>()) &&
+                        ...)>;
+template <class Result, class... Parameters>
+AreCopyable<Parameters...> copies_compile(Result (*function)(Parameters...));
+template <class Result, class Class, class... Parameters>
+AreCopyable<Parameters...> copies_compile(Result (Class::*function)(Parameters...));
+template <class Result, class Class, class... Parameters>
+AreCopyable<Parameters...> copies_compile(Result (Class::*function)(Parameters...) const);
+
+/// Whether F seems to accept a const argument, but takes it by value and can't copy it.
+template <class F>
+concept NeedsAMove = (!decltype(copies_compile(std::declval<F>()))::value) ||
+                     (!decltype(copies_compile(&F::operator()))::value);
+
+/// Whether each run can get these arguments as they are. Then nothing is copied, and the result may
+/// refer to them.
+template <class F, class... Args>
+concept OnlyReads =
+    HasOneSignature<std::remove_const_t<F>> && !NeedsAMove<F> && Wrappable<F&, ReadOnly<Args>...> &&
+    std::same_as<typename ResultOf<F&, ReadOnly<Args>...>::type,
+                 typename ResultOf<F&, Args...>::type>;
+
+template <class Arg>
+concept Reusable = std::is_lvalue_reference_v<Arg> ||
+    (std::copy_constructible<std::remove_cvref_t<Arg>>&& is_copyable<std::remove_cvref_t<Arg>>());
+
+/// Whether a run can leave these arguments intact for the next one.
+template <class F, class... Args>
+concept Repeatable = OnlyReads<F, Args&&...> ||(Reusable<Args>&&...);
+
+/// Whether the copy of an argument would lack the parts of a derived class.
+template <class Arg>
+bool would_be_sliced([[maybe_unused]] const std::remove_reference_t<Arg>& arg) {
+#if defined(__cpp_rtti)
+  if constexpr (std::is_polymorphic_v<Arg>) return typeid(arg) != typeid(Arg);
+#endif
+  return false;
+}
+
+/// Makes such a run. The name is the advice in the compiler's error, should a copy not compile.
+template <class F, class... Args>
+decltype(auto)
+with_zlock_copies_this_argument_so_take_it_by_const_reference_or_delete_its_copy_constructor(
+    F& callable, const Lease& lease, std::remove_reference_t<Args>&... args) {
+  if constexpr (OnlyReads<F, Args&&...>) {
+    return detail::call(callable, lease, static_cast<ReadOnly<Args&&>>(args)...);
+  } else {
+    return detail::call(callable, lease, detail::reusable<Args>(args)...);
+  }
+}
+
+}  // namespace memcachedlock::detail

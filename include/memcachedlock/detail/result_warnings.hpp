@@ -1,0 +1,56 @@
+// Warns of results that show a mistake. They still compile, because released programs have them.
+#pragma once
+
+#include "memcachedlock/detail/export.hpp"
+
+#include <concepts>
+#include <optional>
+#include <string_view>
+#include <type_traits>
+
+#include "memcachedlock/detail/lock_ref.hpp"
+
+namespace memcachedlock::detail {
+
+/// Gives the warning to the client of `lock`; without one, to standard error.
+MEMCACHEDLOCK_EXPORT void warn_of_result(const LockRef* lock, const char* text) noexcept;
+
+/// A pplx::task, or a sender.
+template <class T>
+concept TaskLike = requires(T& task) {
+  task.wait();
+  task.get();
+  task.is_done();
+}
+|| requires { typename T::sender_concept; };
+
+/// The operations of asio::deferred have no public member by which they could be recognized.
+template <class T>
+constexpr bool is_deferred_operation() {
+  const std::string_view name = __PRETTY_FUNCTION__;
+  const std::string_view outer = name.substr(0, name.find('<'));
+  return outer.find("asio::") != std::string_view::npos &&
+         outer.find("::deferred_") != std::string_view::npos;
+}
+
+template <class Result, class AnyLock>
+void warn_if_unfinished([[maybe_unused]] AnyLock& lock) {
+  if constexpr (TaskLike<Result> || is_deferred_operation<Result>()) {
+    std::optional<LockRef> ours;
+    if constexpr (std::convertible_to<AnyLock&, LockRef>) ours = lock;
+    warn_of_result(ours ? &*ours : nullptr,
+                   "a wrapped function returns a task or a deferred operation, which may work "
+                   "after the release; wait for it inside the function, or use async_with_lock");
+  }
+}
+
+template <class Result, class... ConflictErrors>
+void warn_if_conflict_is_returned([[maybe_unused]] LockRef lock) {
+  if constexpr (std::is_class_v<Result> && (std::is_same_v<Result, ConflictErrors> || ...)) {
+    warn_of_result(&lock,
+                   "a function under a ZLock returns its conflict, but runs again only if that is "
+                   "thrown; name it by ConflictResult<predicate>");
+  }
+}
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,116 @@
+// Each way to pass an argument, with each way to return a key, for each wrapper. The address
+// sanitizer sees a key that is read too late.
+#include <gtest/gtest.h>
+
+#include <map>
+#include <memory>
+
+#include "memcachedlock/memcachedlock.hpp"
+#include "support/local_server.hpp"
+#include "support/lock_types.hpp"
+#include "support/patient_client.hpp"
+
+namespace passing_test {
+namespace {
+
+namespace mcl = memcachedlock;
+
+constexpr char path[] = "customers/4711/invoices/17";  // too long for a string's own buffer
+
+struct Site {
+  [[nodiscard]] std::string_view key(const std::string& page) const { return page; }
+};
+
+template <class Result>
+Result key_as(Site* /*site*/, const std::string& page) {
+  if constexpr (std::is_pointer_v<Result>) {
+    return page.c_str();
+  } else if constexpr (std::is_reference_v<Result>) {
+    return page;
+  } else {
+    return {page};
+  }
+}
+
+class Passing : public testing::Test {
+ protected:
+  template <class Wrapper>
+  void pass_all(const Wrapper& wrapper) {
+    std::string variable = path;
+    EXPECT_TRUE(wrapper(&site, path) && wrapper(&site, variable) &&
+                wrapper(&site, std::string(path)));
+  }
+  template <class KeyFn>
+  void wrap_by_all(KeyFn key_fn) {
+    pass_all(mcl::with_lock(client, key_fn, is_locked));
+    pass_all(mcl::with_rlock(client, key_fn, is_locked));
+    pass_all(mcl::with_zlock<Conflict>(client, key_fn, is_locked));
+    if constexpr (mcl::detail::OneKeyFunction<KeyFn, Site*, std::string>)
+      pass_all(mcl::with_lockable(make_lock, key_fn, is_locked));
+  }
+  /// Returns how often with_zlock runs a function that always conflicts.
+  template <class Parameter, class Argument>
+  int runs_with(Argument&& argument) {
+    int runs = 0;
+    const auto write = [&](Parameter /*value*/) {  // NOLINT(*-unnecessary-value-param)
+      ++runs;
+      throw Conflict();
+    };
+    EXPECT_THROW(mcl::with_zlock<Conflict>(client, "key", write)(std::forward<Argument>(argument)),
+                 Conflict);
+    return runs;
+  }
+
+  LocalServer server;
+  const mcl::MemcachedClient client = patient_client(server.address());
+  Site site;
+  const std::function<mcl::Lock(const std::string&)> make_lock = [this](const std::string& key) {
+    return mcl::Lock(client, key);
+  };
+  const std::function<bool(Site*, std::string)> is_locked = [this](Site*, const std::string& page) {
+    return page == path && !make_lock(page).try_lock();
+  };
+};
+
+TEST_F(Passing, LocksTheKeyOfEachKindOfResult) {
+  wrap_by_all(key_as<std::string>);
+  wrap_by_all(key_as<const std::string&>);
+  wrap_by_all(key_as<const char*>);
+  wrap_by_all(key_as<std::string_view>);
+  wrap_by_all(key_as<std::optional<std::string_view>>);
+  wrap_by_all(key_as<std::vector<std::string_view>>);
+}
+
+TEST_F(Passing, LocksTheKeyOfEachKindOfKeyFunction) {
+  const std::function erased = key_as<std::string_view>;
+  wrap_by_all(std::cref(erased));
+  wrap_by_all(&Site::key);
+  const auto by_member = mcl::with_lock(
+      client, &Site::key,
+      [&](const auto& /*site*/, const char* page) { return is_locked(&site, page); });
+  EXPECT_TRUE(by_member(site, path) && by_member(std::ref(site), path) &&
+              by_member(std::make_shared<Site>(), path));
+}
+
+TEST_F(Passing, RunsOnceIfAContainerCannotBeCopied) {
+  using Owned = std::vector<std::unique_ptr<int>>;
+  using Nested = std::optional<std::map<int, Owned>>;
+  EXPECT_EQ(runs_with<Owned>(Owned()), 1);
+  EXPECT_EQ(runs_with<Owned&&>(Owned()), 1);
+  EXPECT_EQ(runs_with<Nested>(Nested()), 1);
+  EXPECT_EQ(runs_with<const Owned&>(Owned()), 3);
+  EXPECT_EQ(runs_with<std::vector<int>&&>(std::vector<int>()), 3);
+  struct Cloned : Owned {
+    Cloned() = default;
+    Cloned(const Cloned& other) : Owned(other.size()) {}
+  };
+  EXPECT_EQ(runs_with<Cloned>(Cloned()), 3);
+}
+
+TEST_F(Passing, RunsOnceIfACopyWouldBeSliced) {
+  EXPECT_EQ(runs_with<std::exception&&>(std::exception()), 3);
+  EXPECT_EQ(runs_with<std::exception&&>(static_cast<std::exception&&>(std::bad_alloc())), 1);
+}
+
+}  // namespace
+}  // namespace passing_test
