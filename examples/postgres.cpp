@@ -33,6 +33,23 @@ int add_hit(pqxx::transaction_base& work, const std::string& path) {
   return hits;
 }
 
+/// Calls one wrapped function in the transaction of another.
+int count_in_nested_call(pqxx::connection& connection) {
+  using memcachedlock::PostgresConflict;
+  const auto key_fn = [](const std::string& path) { return "page" + path; };
+  const auto count_in = memcachedlock::with_zlock<PostgresConflict>(
+      [&](const pqxx::transaction_base&, const std::string& path) { return key_fn(path); }, add_hit,
+      {.max_attempts = 1});  // passes a conflict on to the caller that began the transaction
+  const auto in_transaction = [&](const std::string& path) {
+    pqxx::transaction<pqxx::serializable> work(connection);
+    const int hits = count_in(work, path);
+    work.commit();
+    return hits;
+  };
+  const auto count = memcachedlock::with_zlock<PostgresConflict>(key_fn, in_transaction);
+  return count("/");
+}
+
 }  // namespace
 
 int main() {
@@ -59,8 +76,13 @@ int main() {
   std::printf("%d hits, %d runs\n", first, runs);
   const int second = count("/");
   std::printf("%d hits, %d runs\n", second, runs);
+
+  runs = 0;
+  const int third = count_in_nested_call(connection);
+  std::printf("nested: %d hits, %d runs\n", third, runs);
 }
 
 // Prints:
 // 101 hits, 2 runs
 // 102 hits, 3 runs
+// nested: 203 hits, 2 runs

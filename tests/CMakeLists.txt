@@ -52,7 +52,7 @@ target_link_libraries(torture
   PRIVATE memcachedlock_testing memcachedlock_warnings ${CMAKE_DL_LIBS})
 
 # First, as it compiles for longest.
-find_package(Boost 1.77 QUIET CONFIG)
+find_package(Boost 1.77 QUIET CONFIG OPTIONAL_COMPONENTS context)
 if(Boost_FOUND)
   add_executable(asio_test lock/asio_test.cpp lock/asio_rules_test.cpp lock/asio_zlock_test.cpp)
   target_link_libraries(asio_test
@@ -136,6 +136,30 @@ if(PQXX_FOUND AND SQLite3_FOUND AND INITDB)
   add_dependencies(quick_tests postgres_test)
 else()
   memcachedlock_left_out("PostgreSQL, libpqxx or SQLite" "the tests with PostgreSQL are")
+endif()
+
+# These need heavy packages, which are not built for the sanitizers.
+if(NOT CMAKE_CXX_FLAGS MATCHES "sanitize")
+  pkg_check_modules(MARIADB QUIET IMPORTED_TARGET libmariadb)
+  find_program(MARIADBD mariadbd PATHS /usr/sbin)
+  if(MARIADB_FOUND AND MARIADBD)
+    add_executable(mariadb_test stores/mariadb_test.cpp)
+    target_link_libraries(mariadb_test
+      PRIVATE memcachedlock_testing memcachedlock_warnings PkgConfig::MARIADB)
+    target_compile_definitions(mariadb_test PRIVATE MARIADBD="${MARIADBD}")
+    add_test(NAME MariaDb COMMAND mariadb_test)
+    set_tests_properties(MariaDb PROPERTIES TIMEOUT 300)
+  else()
+    memcachedlock_left_out("MariaDB or libmariadb" "the tests with MariaDB are")
+  endif()
+  if(TARGET Boost::context)
+    add_executable(asio_yield_test lock/asio_yield_test.cpp)
+    target_link_libraries(asio_yield_test
+      PRIVATE memcachedlock_testing memcachedlock_warnings Boost::context)
+    tests_of(asio_yield_test)
+  else()
+    memcachedlock_left_out("Boost.Context 1.77" "the tests with stackful coroutines are")
+  endif()
 endif()
 
 if(TARGET memcachedlock_cli)
@@ -314,8 +338,8 @@ if(NOT CMAKE_CXX_FLAGS MATCHES "sanitize")
 endif()
 
 if(MEMCACHEDLOCK_BUILD_EXAMPLES)
-  foreach(file IN ITEMS deadline event_loop first_lock guard keys long_work majority monitoring/metrics
-      operations options outer_transaction postgres readers restart service sqlite transfer with_lock
+  foreach(file IN ITEMS deadline event_loop fibers first_lock guard keys long_work majority monitoring/metrics
+      operations options outer_transaction postgres readers restart rocksdb service sqlite transfer with_lock
       with_rlock with_zlock write_function zlock)
     get_filename_component(name ${file} NAME)
     if(TARGET example_${name})
@@ -325,7 +349,7 @@ if(MEMCACHEDLOCK_BUILD_EXAMPLES)
   endforeach()
   # The examples with a ZLock print the same while memcached is away.
   set(no_server MEMCACHEDLOCK_SERVERS=/nonexistent/socket)
-  foreach(name IN ITEMS outer_transaction postgres with_zlock zlock)
+  foreach(name IN ITEMS outer_transaction postgres rocksdb with_zlock zlock)
     if(TARGET example_${name})
       add_test(NAME Guide.${name}_without_memcached COMMAND ${packaging}/output_test.sh
         ${examples}/${name}.cpp env ${no_server} $<TARGET_FILE:example_${name}>)

@@ -111,6 +111,36 @@ TEST_F(Postgres, ASerializationFailureIsAConflictAndRunsAgain) {
   EXPECT_TRUE(is_free(key()));
 }
 
+TEST_F(Postgres, ANestedCallWithOneAttemptLetsTheOuterCallRunAgain) {
+  pqxx::connection connection(database->address());
+  const auto write_both = [&](int inner_attempts) {
+    int runs = 0;
+    const auto inner = mcl::with_zlock<mcl::PostgresConflict>(
+        *client, [](const pqxx::transaction_base&) { return key(); },
+        [&](pqxx::transaction_base& work) {
+          const int before = read(work);
+          if (++runs == 1) interfere();
+          write(work, before + 1);
+        },
+        {.max_attempts = inner_attempts});
+    mcl::with_zlock<mcl::PostgresConflict>(
+        *client, [] { return "outer"; },
+        [&] {
+          pqxx::transaction<pqxx::serializable> work(connection);
+          write(work, read(work, 2) + 1, 2);
+          inner(work);
+          work.commit();
+        })();
+  };
+  write_both(1);
+  EXPECT_EQ(value(1), 101);
+  EXPECT_EQ(value(2), 1);
+  // A second inner attempt runs in the aborted transaction, and that error is no conflict.
+  EXPECT_ANY_THROW(write_both(2));
+  EXPECT_EQ(value(1), 201);
+  EXPECT_EQ(value(2), 1);
+}
+
 TEST_F(Postgres, ADeadlockIsAConflictAndRunsAgain) {
   run("ALTER DATABASE postgres SET deadlock_timeout = '20ms'");
   std::atomic<int> first_locks{0};
