@@ -13,11 +13,17 @@ function(tests_of program)
   gtest_discover_tests(${program} DISCOVERY_TIMEOUT 300 PROPERTIES TIMEOUT 300 ${ARGN})
 endfunction()
 
-# What run.sh builds without an argument. It runs the tests with the label `quick`.
+# The stages `quick` and `more` of run.sh each have a target, and a label for their tests.
+option(MEMCACHEDLOCK_BUILD_STAGED_TESTS "Build the programs of those two stages by default" ON)
+mark_as_advanced(MEMCACHEDLOCK_BUILD_STAGED_TESTS)
 add_custom_target(quick_tests)
-function(quick_tests_of program)
-  tests_of(${program} LABELS quick ${ARGN})
-  add_dependencies(quick_tests ${program})
+add_custom_target(more_tests)
+function(staged_tests_of program stage)
+  tests_of(${program} LABELS ${stage} ${ARGN})
+  add_dependencies(${stage}_tests ${program})
+  if(NOT MEMCACHEDLOCK_BUILD_STAGED_TESTS)
+    set_target_properties(${program} PROPERTIES EXCLUDE_FROM_ALL ON)
+  endif()
 endfunction()
 
 if(CMAKE_CXX_FLAGS MATCHES "sanitize")  # also where each file of the library is compiled alone
@@ -54,10 +60,13 @@ target_link_libraries(torture
 # First, as it compiles for longest.
 find_package(Boost 1.77 QUIET CONFIG OPTIONAL_COMPONENTS context)
 if(Boost_FOUND)
-  add_executable(asio_test lock/asio_test.cpp lock/asio_rules_test.cpp lock/asio_zlock_test.cpp)
-  target_link_libraries(asio_test
-    PRIVATE memcachedlock_testing memcachedlock_warnings Boost::headers)
-  quick_tests_of(asio_test)
+  add_executable(asio_test lock/asio_test.cpp lock/asio_rules_test.cpp)
+  add_executable(asio_zlock_test lock/asio_zlock_test.cpp)
+  foreach(name IN ITEMS asio_test asio_zlock_test)
+    target_link_libraries(${name} PRIVATE memcachedlock_testing memcachedlock_warnings Boost::headers)
+  endforeach()
+  staged_tests_of(asio_test more)
+  staged_tests_of(asio_zlock_test quick)
 else()
   memcachedlock_left_out("Boost 1.77" "the tests with Asio are")
 endif()
@@ -65,24 +74,26 @@ endif()
 # Those with tests that last begin first, so that none of these is left alone at the end.
 set(long_first 10)
 
-# test_program(NAME FILE...): tests that need only the library and memcached.
-function(test_program name)
+# test_program(NAME STAGE FILE...): tests that need only the library and memcached.
+function(test_program name stage)
   add_executable(${name} ${ARGN})
   target_link_libraries(${name} PRIVATE memcachedlock_testing memcachedlock_warnings)
-  quick_tests_of(${name} COST ${long_first})
+  staged_tests_of(${name} ${stage} COST ${long_first})
 endfunction()
 
 # One program for each folder. Each file has a namespace of its own name, so that a unity build can
 # compile them together. Files that need another package, or replace functions of the system, are
 # programs of their own.
-foreach(folder IN ITEMS lock faults)
+set(folders lock faults)
+set(stages quick more)
+foreach(folder stage IN ZIP_LISTS folders stages)
   file(GLOB files CONFIGURE_DEPENDS ${folder}/*_test.cpp)
   list(FILTER files EXCLUDE REGEX "/(asio[a-z_]*|cost|full_buffer|holding|interposed|without_memory)_test.cpp$")
-  test_program(${folder}_test ${files})
+  test_program(${folder}_test ${stage} ${files})
 endforeach()
 target_link_libraries(faults_test PRIVATE OpenSSL::SSL)
 set_target_properties(lock_test PROPERTIES UNITY_BUILD_BATCH_SIZE 12)
-test_program(holding_test lock/holding_test.cpp)
+test_program(holding_test more lock/holding_test.cpp)
 
 # One thread runs at a time there, so the thread sanitizer would find nothing.
 if(NOT CMAKE_CXX_FLAGS MATCHES "sanitize=thread")
@@ -98,7 +109,7 @@ file(GLOB files CONFIGURE_DEPENDS unit/*_test.cpp)
 add_executable(unit_test ${files})
 target_include_directories(unit_test PRIVATE ${PROJECT_SOURCE_DIR}/src)
 target_link_libraries(unit_test PRIVATE memcachedlock_testing memcachedlock_warnings)
-quick_tests_of(unit_test)
+staged_tests_of(unit_test quick)
 
 # In front of databases; each program has one private server of PostgreSQL.
 find_package(SQLite3 QUIET)
@@ -110,7 +121,7 @@ if(SQLite3_FOUND)
   target_link_libraries(sqlite_test
     PRIVATE memcachedlock_testing memcachedlock_warnings SQLite::SQLite3)
   target_compile_definitions(sqlite_test PRIVATE ${folders_with_sql})
-  quick_tests_of(sqlite_test)
+  staged_tests_of(sqlite_test quick)
 else()
   memcachedlock_left_out(SQLite "its tests are")
 endif()
@@ -173,7 +184,7 @@ if(TARGET memcachedlock_cli)
     MEMCACHEDLOCK_PROGRAM="$<TARGET_FILE:memcachedlock_cli>"
     MEMCACHEDLOCK_COMPLETIONS="${PROJECT_SOURCE_DIR}/src/cli/completions")
   add_dependencies(cli_test memcachedlock_cli)
-  tests_of(cli_test LABELS program COST 200)  # it has the longest tests
+  staged_tests_of(cli_test more COST 200)  # it has the longest tests
   add_test(NAME ManPage COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/cli/man_page_test.sh
     ${PROJECT_SOURCE_DIR}/src/cli/memcachedlock.1 $<TARGET_FILE:memcachedlock_cli>)
   if(NOT CMAKE_CXX_FLAGS MATCHES "sanitize")  # a sanitizer brings functions of its own
@@ -191,7 +202,7 @@ if(prometheus-cpp_FOUND AND nlohmann_json_FOUND)
   target_link_libraries(prometheus_test PRIVATE memcachedlock_testing memcachedlock_warnings
     prometheus-cpp::pull nlohmann_json::nlohmann_json util)
   target_compile_definitions(prometheus_test PRIVATE MEMCACHEDLOCK_MONITORING="${monitoring}")
-  quick_tests_of(prometheus_test COST ${long_first})
+  staged_tests_of(prometheus_test quick COST ${long_first})
 else()
   memcachedlock_left_out("prometheus-cpp or nlohmann-json" "the tests of metrics are")
 endif()

@@ -2,7 +2,7 @@
 # run.sh           the stage `quick`: tests each public header, in under five minutes on two cores
 # run.sh --all     all stages, as CI does
 # run.sh STAGE...  these stages alone; tests/README.md says what each one does
-# run.sh --list    the names of the stages of --all
+# run.sh --list    the names of the stages
 # run.sh --coverage  which lines the tests reach; at least 95 % must be
 # As root on Debian, it first installs what is missing. It removes no package, and starts no service.
 # shellcheck disable=SC2086,SC2317  # lists of words; stages are called by their names
@@ -11,11 +11,12 @@ cd "$(dirname "$0")/.."
 source tests/support/need.sh
 
 # The tests of the first list mostly sleep, so --all runs the second list beside them, at a low priority.
-sleeping_stages="quick program release benchmarks torture tsan asan oldest debian13"
+# It runs `quick` and `more` within `debian13`.
+sleeping_stages="release benchmarks torture tsan asan oldest debian13"
 computing_stages="lint models newest arm64 i386"
 
-# Tests of the quick programs that need a heavy package, or much time.
-not_quick="FaultAtEveryByte|AreARedis|AreAProxy|Locales|PrometheusScrapes|AddressTranslation|Exit.EndsWellAtAny"
+# Left out of `quick` and `more`, because they need a heavy package or much time. Other stages run them.
+heavy="FaultAtEveryByte|AreARedis|AreAProxy|Locales|PrometheusScrapes|AddressTranslation|Exit.EndsWellAtAny"
 # Left out under the thread sanitizer, as they find no more there than elsewhere: one thread reads a
 # record, and one uses a connection, whatever its protocol. The program is not even built, as it has no
 # threads but the library's.
@@ -31,23 +32,26 @@ build() {
 
 partly="-DMEMCACHEDLOCK_REQUIRE_ALL=OFF -DMEMCACHEDLOCK_BUILD_BENCHMARKS=OFF"
 
+# Most tests on real servers sleep through the pause of a new one, so many run at a time.
+run_labelled() { ctest --preset release -L "$1" -E "$heavy" -j 24; }
+
 stage_quick() {
   build release quick_tests $partly
   # CMake leaves these out if it does not find their packages.
-  [ -z "${CI:-}" ] || cmake --build --preset release --target {asio,sqlite,postgres,prometheus}_test
-  ctest --preset release -L quick -E "$not_quick"
+  [ -z "${CI:-}" ] || cmake --build --preset release --target {asio_zlock,sqlite,postgres,prometheus}_test
+  run_labelled quick
 }
-stage_program() {
-  build release cli_test $partly
-  ctest --preset release -L program
+stage_more() {
+  build release more_tests $partly
+  run_labelled more
 }
 stage_release() {
-  build release all
-  ctest --preset release -L quick -R "$not_quick"
-  ctest --preset release -LE 'quick|program' -j 6  # many of these compile
+  build release all -DMEMCACHEDLOCK_BUILD_STAGED_TESTS=OFF
+  ctest --preset release -R FaultAtEveryByte
+  ctest --preset release -LE 'quick|more' -E NOT_BUILT -j 6  # many of these compile
 }
 stage_benchmarks() {
-  build release all
+  build release all -DMEMCACHEDLOCK_BUILD_STAGED_TESTS=OFF
   tests/benchmarks/run.sh --brief
 }
 stage_torture() {
@@ -86,7 +90,7 @@ stage_coverage() {
 packages_of() {
   case $1 in
     quick) echo $quick_packages ${CI:+$optional_packages} ;;
-    program) echo $quick_packages libcli11-dev nlohmann-json3-dev zsh fish ;;
+    more) echo $quick_packages $boost_package libcli11-dev nlohmann-json3-dev zsh fish ;;
     models) echo spin ;;
     newest) ;;
     debian13) echo mmdebstrap git ;;
@@ -116,7 +120,7 @@ case $* in
   --all) beside=$computing_stages; set -- $sleeping_stages ;;
   --coverage) set -- coverage ;;
   --help) sed -n '2,7s/^# //p' tests/run.sh; exit ;;
-  --list) printf '%s\n' $sleeping_stages $computing_stages; exit ;;
+  --list) printf '%s\n' quick more $sleeping_stages $computing_stages; exit ;;
 esac
 for name in "$@"; do
   declare -F "stage_$name" >/dev/null || { echo "there is no stage $name; try --list or --help" >&2; exit 2; }

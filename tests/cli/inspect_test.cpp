@@ -141,8 +141,6 @@ class CliOutage : public Cli {
 };
 
 TEST_F(CliOutage, AGuardIsShownBeforeTheFirstUse) {
-  server.stop();
-  server.start();
   expect_note("ago, so any earlier locks are lost");
   expect_note("for 30 s from the next attempt to lock");
   EXPECT_EQ(server.counted({"curr_items"}), 0);

@@ -7,12 +7,21 @@ cd "$(dirname "$0")/../.."
 export LC_ALL=C
 log=build/lint/clang-tidy.log
 
-# Nothing is built. The sources are read many at once, because most of the time goes into their headers. The files in
-# alone/ only include a header that others include too.
+# Nothing is built. The sources are read many at once, because most of the time goes into their headers.
 cmake --preset lint >/dev/null
-run-clang-tidy -quiet -p build/lint -config "{InheritParentConfig: true, WarningsAsErrors: '-*',
-  Checks: '-bugprone-suspicious-include'}" '^(?!.*/tests/alone/)' 2>&1 | sed 's/\x1b\[[0-9;]*m//g' >$log ||
-  { grep -E 'error|signal' $log; exit 1; }
+tidy=(-quiet -config "{InheritParentConfig: true, WarningsAsErrors: '-*', Checks: '-bugprone-suspicious-include'}")
+# For the same reason the examples become one source, each in a namespace of its own.
+mapfile -t examples < <(find "$PWD/examples" -name '*.cpp' | sort)
+{
+  grep -h '^#include' "${examples[@]}" | awk '!seen[$0]++'
+  printf '%s\n' "${examples[@]}" | awk '{ printf "namespace example_%d {\n#include \"%s\"\n}\n", NR, $0 }'
+} >build/lint/examples.cpp
+# Also left out: files that only include a header, and the programs of earlier releases, which never change.
+others='^(?!.*/build/lint/(examples/|tests/alone/|tests/compatibility/CMakeFiles/(locks|others)_[0-9a-f]{7}))'
+{
+  clang-tidy "${tidy[@]}" build/lint/examples.cpp -- -std=c++20 -Iinclude -Iexamples/catalog &&
+    run-clang-tidy "${tidy[@]}" -p build/lint "$others"
+} 2>&1 | sed 's/\x1b\[[0-9;]*m//g' >$log || { grep -E 'error|signal' $log; exit 1; }
 
 # A header's finding is reported for each source that includes it, and a template's for each instance.
 findings() {

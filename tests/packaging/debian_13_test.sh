@@ -23,8 +23,7 @@ unshare --mount --propagation private bash -c '
   mount --bind "$root/dev/pts/ptmx" "$root/dev/ptmx"
   mount -t tmpfs tmpfs "$root/dev/shm"
   exec chroot "$root" /usr/bin/env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin HOME=/root LC_ALL=C.UTF-8 \
-    CI=true sh -ec "cd /source; tests/run.sh quick program
-      cmake --build --preset release --target memcached_model_test; ctest --preset release -R ModelOfMemcached"'
+    CI=true /source/tests/run.sh quick more'
 
 diff <(echo "$before") <(services) || { echo "services were enabled"; exit 1; }
 [ ! -e "$root/usr/sbin/policy-rc.d" ] || { echo "policy-rc.d was left"; exit 1; }

@@ -30,5 +30,5 @@ $CXX -std=c++20 tests/packaging/consumer/main.cpp -o "$work/by_pkg_config" \
 "$work/by_pkg_config"
 
 echo "== the tests"
-# Only the tests of programs that were built have this label.
-ctest --test-dir "$build" -L quick -j 16 --output-on-failure --no-tests=error
+# Only the tests of programs that were built have these labels.
+ctest --test-dir "$build" -L 'quick|more' -j 16 --output-on-failure --no-tests=error

@@ -1,7 +1,7 @@
 add_executable(memcached_model_test model_test.cpp)
 target_include_directories(memcached_model_test PRIVATE ${PROJECT_SOURCE_DIR}/src)
 target_link_libraries(memcached_model_test PRIVATE memcachedlock_testing memcachedlock_warnings)
-tests_of(memcached_model_test)
+staged_tests_of(memcached_model_test more COST 200)
 
 # The model of memcached once more, because the simulated library does not export it.
 set(model ${PROJECT_SOURCE_DIR}/src/testing)

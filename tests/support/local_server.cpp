@@ -38,7 +38,6 @@ LocalServer::LocalServer(std::vector<std::string> arguments, Listen listen)
   if (listen_ == Listen::unix_socket) directory_.emplace();
   if (listen_ == Listen::tcp) port_ = reserve_port();
   start();
-  if (arguments_.empty()) skip_pause();
 }
 
 LocalServer::LocalServer(std::string host, int port)
@@ -47,14 +46,6 @@ LocalServer::LocalServer(std::string host, int port)
 }
 
 LocalServer::~LocalServer() { stop(); }
-
-/// No holder can return to a server that has never run, and a grant ends the pause for them. The
-/// builds with sanitizers keep the pause, so that each test also meets an untouched server.
-void LocalServer::skip_pause() const {
-#ifndef SANITIZED
-  ask("set memcachedlock:^granted 0 0 1\r\n1\r\nstats reset", "RESET\r\n");
-#endif
-}
 
 std::string LocalServer::address() const {
   return listen_ == Listen::tcp ? host_ + ":" + std::to_string(port_)

@@ -13,9 +13,7 @@
 
 #include "support/temporary_directory.hpp"
 
-/// Starts memcached in the constructor and ends it, by its own pid, in the destructor. Without
-/// arguments, its first start may grant locks with the default prefix at once. Later starts have
-/// the pause.
+/// Starts memcached in the constructor and ends it, by its own pid, in the destructor.
 class LocalServer {
  public:
   enum class Listen { tcp, unix_socket };
@@ -55,7 +53,6 @@ class LocalServer {
 
  private:
   void start_above(pid_t earlier);
-  void skip_pause() const;
   [[nodiscard]] int connect_once() const;
 
   std::vector<std::string> arguments_;

@@ -13,7 +13,7 @@ namespace {
 // Fault: a request ends before its new connection is opened. Later the server restarts, and another
 // record gets a CAS id from before. Promise: that connection does not remove the record.
 TEST(CasIds, AreNotUsedOverAConnectionThatOpensLater) {
-  LocalServer memcached({"-t1"});  // untouched, as after its restart
+  LocalServer memcached;
   const ServerAddress address = parse_servers(memcached.address()).front();
   const ClientOptions options{.connect_timeout = patience, .operation_timeout = patience};
   const Key key(options.prefix, {}, "key");
