@@ -58,15 +58,15 @@ std::vector<Clock::time_point> watch_entries(const LockAt& lock, const Record& f
   std::vector since(found.entries.size(), now);
   if (found.entries.empty()) return since;
   const auto holders = std::span(found.entries).first(found.holders());
-  const auto unconfirmed = std::ranges::find(holders, false, &Entry::confirmed);
-  const bool watches_waiters = unconfirmed != holders.end();
+  const auto granted = std::ranges::find(holders, false, &Entry::confirmed);
+  const bool watches_waiters = granted != holders.end();
   std::vector<Sighting> seen(watches_waiters ? found.entries.size() : holders.size());
 
   Sightings& all = Sightings::instance();
   const MutexLock guard(all.mutex);
   RecordSighting& last = all.of(lock, now);
   // If this process or the server stood still, waiters may have had no time to write.
-  if (watches_waiters && now - last.at > time_to_confirm(*unconfirmed) / 2)
+  if (watches_waiters && now - last.at > time_to_confirm(*granted) / 2)
     std::erase_if(last.entries, [](const Sighting& one) { return !one.holds; });
   auto unmatched = last.entries.begin();
   for (std::size_t at = 0; at < seen.size(); ++at) {

@@ -30,5 +30,5 @@ $CXX -std=c++20 tests/packaging/consumer/main.cpp -o "$work/by_pkg_config" \
 "$work/by_pkg_config"
 
 echo "== the tests"
-# Only the tests of programs that were built have these labels.
-ctest --test-dir "$build" -L 'quick|more' -j 16 --output-on-failure --no-tests=error
+# Apart from Postgres, only the tests of programs that were built have these labels.
+ctest --test-dir "$build" -L 'quick|more' -E '^Postgres$' -j 16 --output-on-failure --no-tests=error

@@ -51,7 +51,14 @@ class ZLockRun {
         "async_lock() of memcachedlock/asio.hpp");
     warn_if_unfinished<Result>(lock_);
     warn_if_conflict_is_returned<Result, ConflictErrors...>(lock_);
-    return options_.transaction == Transaction::inside ? run_inside(body) : run_outside(body);
+    if (options_.transaction == Transaction::inside) return run_inside(body);
+    if constexpr (has_conflict_result<AnyOf<ConflictErrors...>>) {
+      throw InvalidOption(
+          "ZLockOptions::transaction is Transaction::outside, where only an exception aborts the "
+          "caller's transaction; throw the conflict in place of a ConflictResult");
+    } else {
+      return run_outside(body);
+    }
   }
 
  private:
@@ -79,11 +86,7 @@ class ZLockRun {
   template <class Body>
   auto run_outside(Body& body) -> std::invoke_result_t<Body&, const Lease&, bool> {
     using First = typename detail::Handling<AnyOf<ConflictErrors...>>::First;
-    if constexpr (has_conflict_result<AnyOf<ConflictErrors...>>) {
-      throw InvalidOption(
-          "ZLockOptions::transaction is Transaction::outside, where only an exception aborts the "
-          "caller's transaction; throw the conflict in place of a ConflictResult");
-    } else if constexpr (!Throwable<First>) {
+    if constexpr (!Throwable<First>) {
       throw InvalidOption(
           "ZLockOptions::transaction is Transaction::outside, which throws the first ConflictError "
           "itself; name one before it that can be made from a std::string, or from nothing");

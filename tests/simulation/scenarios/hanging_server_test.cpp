@@ -96,9 +96,9 @@ TEST_F(HangingServer, IsSkippedWhenAllServersMustRecordALongerLease) {
 
 TEST_F(HangingServer, CostsEachOfManyThreadsOneTimeout) {
   const sim::Time end = sim::now() + 4s;
-  std::vector<std::jthread> threads(24);
-  for (std::size_t at = 0; at < threads.size(); ++at) {
-    threads[at] = std::jthread([&, key = key_at(servers[0], std::to_string(at % 12))] {
+  std::vector<std::jthread> threads;
+  for (int at = 0; at < 24; ++at) {
+    threads.emplace_back([&, key = key_at(servers[0], std::to_string(at % 12))] {
       const auto write = mcl::with_zlock<Conflict>(client, key, [] { sim::sleep(20ms); });
       while (sim::now() < end) EXPECT_TRUE(sim::is_within(sim::time_of(write), 20ms, 1'200ms));
     });
