@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# run.sh           the stage `quick`: tests each public header, in under five minutes on two cores
+# run.sh           the stage `quick`: tests each public header, in about five minutes on two cores
 # run.sh --all     all stages, as CI does
 # run.sh STAGE...  these stages alone; tests/README.md says what each one does
 # run.sh --list    the names of the stages
