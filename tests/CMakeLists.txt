@@ -109,7 +109,7 @@ file(GLOB files CONFIGURE_DEPENDS unit/*_test.cpp)
 add_executable(unit_test ${files})
 target_include_directories(unit_test PRIVATE ${PROJECT_SOURCE_DIR}/src)
 target_link_libraries(unit_test PRIVATE memcachedlock_testing memcachedlock_warnings)
-staged_tests_of(unit_test quick)
+staged_tests_of(unit_test more)
 
 # In front of databases; each program has one private server of PostgreSQL.
 find_package(SQLite3 QUIET)

@@ -10,10 +10,10 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 source tests/support/need.sh
 
-# The tests of the first list mostly sleep, so --all runs the second list beside them, at a low priority.
-# It runs `quick` and `more` within `debian13`.
-sleeping_stages="release benchmarks torture tsan asan oldest debian13"
-computing_stages="lint models newest arm64 i386"
+# The first list has the tests that sleep or watch a clock. --all fills their pauses with the second list, at a
+# low priority. It runs `quick` and `more` within `debian13`.
+sleeping_stages="debian13 release benchmarks torture oldest arm64 i386 tsan asan"
+computing_stages="newest models lint"
 
 # Left out of `quick` and `more`, because they need a heavy package or much time. Other stages run them.
 heavy="FaultAtEveryByte|AreARedis|AreAProxy|Locales|PrometheusScrapes|AddressTranslation|Exit.EndsWellAtAny"
@@ -25,10 +25,13 @@ of_one_thread="^Record|KeyDumps|Eviction|Hostile|Binary|Unix"
 of_no_sanitizer="Misuse|Locales|NothingIsLeftOfAMovedOne"
 
 # build PRESET TARGET [OPTION...]
-build() {
+build() (
+  mkdir -p "build/$1"
+  exec 9<"build/$1"
+  flock 9  # see stage_prebuild
   cmake --preset "$1" "${@:3}" >/dev/null
   cmake --build --preset "$1" --target "$2" --parallel "$(nproc)"
-}
+)
 
 partly="-DMEMCACHEDLOCK_REQUIRE_ALL=OFF -DMEMCACHEDLOCK_BUILD_BENCHMARKS=OFF"
 
@@ -60,6 +63,11 @@ stage_torture() {
   tests/torture.sh 12 "$RANDOM" moves
   tests/torture.sh 10 "$RANDOM" majority
   tests/store_torture.sh 15
+}
+# --all compiles for the next two stages while earlier ones sleep.
+stage_prebuild() {
+  build tsan all
+  build asan all
 }
 stage_tsan() {
   build tsan all
@@ -96,7 +104,7 @@ packages_of() {
     debian13) echo mmdebstrap git ;;
     arm64 | i386) echo memcached mmdebstrap qemu-user g++-aarch64-linux-gnu g++-i686-linux-gnu ;;
     oldest) echo $test_packages g++-11 ;;
-    *) echo $test_packages clang libclang-rt-dev lld clang-tidy lintian ;;
+    *) echo $test_packages clang libclang-rt-dev lld clang-tidy-22 lintian ;;
   esac
 }
 
@@ -117,7 +125,7 @@ run() {
 beside=
 case $* in
   "") set -- quick ;;
-  --all) beside=$computing_stages; set -- $sleeping_stages ;;
+  --all) beside="prebuild $computing_stages"; set -- $sleeping_stages ;;
   --coverage) set -- coverage ;;
   --help) sed -n '2,7s/^# //p' tests/run.sh; exit ;;
   --list) printf '%s\n' quick more $sleeping_stages $computing_stages; exit ;;

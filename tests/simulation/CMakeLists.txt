@@ -30,6 +30,9 @@ target_link_libraries(simulator
   PUBLIC memcached_model fmt::fmt GTest::gtest ${CMAKE_DL_LIBS} PRIVATE memcachedlock_warnings)
 if(CMAKE_CXX_FLAGS MATCHES "sanitize")
   target_compile_definitions(simulator PUBLIC SANITIZED)
+  foreach(target IN ITEMS memcachedlock memcached_model simulator)
+    target_compile_options(${target} PRIVATE -O1)  # the runs save more time than this takes
+  endforeach()
 endif()
 
 if(CMAKE_CXX_FLAGS MATCHES "--coverage")
@@ -55,7 +58,7 @@ target_link_options(simulation_test PRIVATE LINKER:-z,now)  # or each run would 
 target_precompile_headers(simulation_test PRIVATE scenario.hpp)
 set_target_properties(simulation_test PROPERTIES ENABLE_EXPORTS ON UNITY_BUILD_BATCH_SIZE 12)
 
-# Each scenario runs with some seeds, and the workload with many. The sanitizers make a run forty
+# Each scenario runs with some seeds, and the workload with many. The sanitizers make a run many
 # times as slow.
 if(CMAKE_CXX_FLAGS MATCHES "sanitize")
   set(workload_seeds 10)
