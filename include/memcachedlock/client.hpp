@@ -83,6 +83,13 @@ class MEMCACHEDLOCK_EXPORT MemcachedClient {
 /// again. A forked child keeps the choice. Thread safe.
 MEMCACHEDLOCK_EXPORT void set_default_client(const std::optional<MemcachedClient>& client);
 
+/// Keeps the thread pools for event loops from growing once the library has `threads` threads.
+///
+/// The library starts the threads that it can't do without in any case: a few for each server. 0
+/// removes the limit. With or without it, the pools leave the program half of RLIMIT_NPROC, and of
+/// a container's limit of tasks. A forked child keeps the choice. Thread safe.
+MEMCACHEDLOCK_EXPORT void set_thread_limit(std::size_t threads) noexcept;
+
 namespace detail {
 /// Returns what set_default_client() was last given.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT std::optional<MemcachedClient> default_client() noexcept;

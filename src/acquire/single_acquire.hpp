@@ -46,7 +46,7 @@ class SingleAcquire final : public KeyAcquire {
   /// errors to the observer.
   Step attempt(HandedOverLock* given);
   Step try_acquire(HandedOverLock* given);
-  Step act_on(AcquireAtHomes::Result result);
+  Step act_on(AcquireAtHomes::Result&& result);
   /// To be called while Unavailable is handled, for OnUnavailable::retry.
   Step retry_later(const Error& error);
   Step pause_for(Clock::duration time);

@@ -17,7 +17,8 @@ enum class Warning {
   ignored_option,
   nested_wait,
   long_lease,
-  wrong_result
+  wrong_result,
+  early_end
 };
 
 /// Returns whether an observer gets the warning as EventKind::warning. It learns of the others by

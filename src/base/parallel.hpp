@@ -13,6 +13,7 @@
 #include <vector>
 
 #include "../platform/process.hpp"
+#include "../platform/scheduler.hpp"
 #include "../platform/thread_guards.hpp"
 #include "callbacks.hpp"
 
@@ -70,6 +71,45 @@ void in_parallel_or_throw(Parts& parts, const F& what) {
   for (const std::exception_ptr& error : errors) {
     if (error) std::rethrow_exception(error);
   }
+}
+
+/// in_parallel() for a vector of parts that are usually quick, without new threads for each call.
+/// The calling thread does one part after the other. Those that it has not begun after a
+/// millisecond go to the Scheduler `pool_of(part)`.
+template <class Parts, class PoolOf, class F>
+void with_helpers(const Parts& parts, const PoolOf& pool_of, const F& what) {
+  struct Helper final : Scheduler::Task {
+    std::optional<Scheduler::Times> run(std::chrono::milliseconds /*limit*/) override {
+      if (!is_begun.exchange(true)) work();
+      return std::nullopt;
+    }
+    void on_stop() override { (void)run({}); }
+    std::atomic<bool> is_begun{false};
+    std::function<void()> work;
+  };
+  auto callbacks = std::make_unique<Callbacks>();
+  std::vector<std::shared_ptr<Helper>> helpers;
+  for (const auto& part : parts) {
+    helpers.emplace_back(std::make_shared<Helper>())->work = [&what, &part, &there = *callbacks] {
+      const Callbacks::Forwarding forwarding(there);
+      what(part);
+    };
+  }
+  const auto due = Scheduler::Times::at(Clock::now() + std::chrono::milliseconds(1));
+  try {
+    for (std::size_t at = 1; at < parts.size(); ++at) pool_of(parts[at]).schedule(helpers[at], due);
+  } catch (const std::exception&) {  // no thread could be made, so this one does the rest
+  }
+  const unsigned generation = process_generation();
+  std::size_t helped = parts.size();
+  for (std::size_t at = 0; at < parts.size() && generation == process_generation(); ++at) {
+    if (helpers[at]->is_begun.exchange(true)) continue;
+    --helped;
+    pool_of(parts[at]).cancel(helpers[at]);
+    what(parts[at]);
+  }
+  // A child that a callback has forked does not have the helpers.
+  if (generation != process_generation() || !callbacks->run(helped)) (void)callbacks.release();
 }
 
 /// Calls `f` with a span of the next `most` elements of `all`, until none is left.

@@ -13,6 +13,7 @@
 #include "../net/environment.hpp"
 #include "../net/tls_context.hpp"
 #include "../platform/kept_over_fork.hpp"
+#include "../platform/pool_budget.hpp"
 #include "../platform/process.hpp"
 #include "../server/connection.hpp"
 #include "cluster.hpp"
@@ -97,6 +98,8 @@ std::optional<MemcachedClient> default_client() noexcept {
 }
 
 }  // namespace detail
+
+void set_thread_limit(std::size_t threads) noexcept { detail::PoolBudget::chosen_limit = threads; }
 
 void set_default_client(const std::optional<MemcachedClient>& client) {
   auto other = client ? std::make_unique<const MemcachedClient>(*client) : nullptr;

@@ -126,7 +126,9 @@ std::optional<milliseconds> Cluster::observe(Server& server, const Key& key, con
   const ServerItem& item = *seen.server_item->item;
   std::optional<milliseconds> restart;
   const auto take_note = [&] {
-    restart = tracker.observe(item, seen.server_item->cas.id, lease, seen.start, Clock::now());
+    const std::int64_t last_flush = tracker.needs_last_flush(item) ? server.last_flush(key) : 0;
+    restart = tracker.observe(item, seen.server_item->cas.id, lease, seen.start, Clock::now(),
+                              last_flush);
   };
   const auto meet_epoch = [&] {
     check_addresses(server, key);

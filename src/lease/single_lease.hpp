@@ -117,6 +117,9 @@ class SingleLease final : public KeyLease {
 
   void stop_holding(ReleaseCall& call, ReleaseOptions options);
   static void keep_for_at_least(std::span<ReleaseCall> calls) noexcept;
+  static void retry_at_least(std::span<const ReleaseCall> calls) noexcept;
+  [[nodiscard]] bool needs_reservation() const;
+  void warn_of_early_end() const noexcept;
   static void remove_in_shared_requests(std::span<ReleaseCall> calls, Await await) noexcept;
   [[nodiscard]] bool may_share_removal(const ReleaseCall& call, Await await);
   void remove_or_hand_over(ReleaseCall& call, Await await) noexcept;

@@ -16,19 +16,25 @@ std::size_t ConnectionPool::size() {
   return made_;
 }
 
-bool ConnectionPool::has_idle() {
+bool ConnectionPool::stop_growing() {
   const MutexLock lock(mutex_);
-  return !idle_.empty();
+  if (made_ == opening_) return false;
+  grows_from_ = Clock::now() + std::chrono::seconds(1);
+  return true;
+}
+
+bool ConnectionPool::may_grow() const {
+  return made_ < max_connections_ && (made_ == opening_ || Clock::now() >= grows_from_);
 }
 
 bool ConnectionPool::is_exhausted() {
   const MutexLock lock(mutex_);
-  return idle_.empty() && made_ == max_connections_;
+  return idle_.empty() && !may_grow();
 }
 
 /// The thread that renews leases waits for no other handshake, because holders must return first.
 std::optional<ConnectionPool::Loan> ConnectionPool::try_to_open() {
-  if (made_ == max_connections_) return std::nullopt;
+  if (!may_grow()) return std::nullopt;
   Loan loan;
   if (handshakes_ != nullptr) {
     using Need = Handshakes::Need;
@@ -38,6 +44,7 @@ std::optional<ConnectionPool::Loan> ConnectionPool::try_to_open() {
     if (!loan.handshake) return std::nullopt;
   }
   ++made_;
+  ++opening_;
   return loan;
 }
 
@@ -54,7 +61,7 @@ std::optional<ConnectionPool::Loan> ConnectionPool::check_out(const WaitLimit& l
   Waiter self;
   const auto own = waiters_.insert(waiters_.end(), &self);
   while (!loan && Clock::now() < limit.end()) {
-    // The first waiter polls for its turn to shake hands, which the other pool may have.
+    // The first waiter polls, because neither may_grow() nor a turn to shake hands wakes it.
     constexpr std::chrono::milliseconds poll{2};
     const bool polls = own == waiters_.begin() && made_ < max_connections_;
     self.woken.wait_until(mutex_, polls ? Clock::now() + poll : limit.end());
@@ -70,8 +77,9 @@ void ConnectionPool::wake_first_waiter() {
   if (!waiters_.empty() && made_ < max_connections_) waiters_.front()->woken.notify_one();
 }
 
-void ConnectionPool::check_in(std::unique_ptr<Connection> connection) noexcept {
+void ConnectionPool::check_in(std::unique_ptr<Connection> connection, bool used_before) noexcept {
   const MutexLock lock(mutex_);
+  if (!used_before) --opening_;
   assert(idle_.size() < made_ && made_ <= max_connections_);
   if (connection != nullptr && !waiters_.empty()) {
     Waiter& next = *waiters_.front();
@@ -99,7 +107,7 @@ std::optional<ConnectionPool::PooledConnection> ConnectionPool::borrow(const Wai
   try {
     if (!used_before) taken->connection = std::make_unique<Connection>(address_, options_);
   } catch (...) {
-    check_in(nullptr);
+    check_in(nullptr, used_before);
     throw;
   }
   return PooledConnection(*this, *std::move(taken), used_before);
@@ -127,7 +135,7 @@ void ConnectionPool::PooledConnection::begin(std::chrono::milliseconds limit) {
 ConnectionPool::PooledConnection::~PooledConnection() {
   if (connection_ == nullptr) return;  // moved from
   if (!keep_) connection_.reset();
-  pool_->check_in(std::move(connection_));
+  pool_->check_in(std::move(connection_), used_before_);
 }
 
 void ConnectionPool::discard_idle(std::optional<std::uint64_t> kept_start) {

@@ -2,7 +2,7 @@
 //
 // A Server has one pool for callers and event loops, and one for the other background threads, so
 // that renewals don't wait for callers. The connection for renewals is opened before a lock with
-// `renew` is acquired. If no new connection can be made, an idle one of the other pool serves.
+// `renew` is acquired. If no new connection can be made, the open ones of either pool serve.
 #pragma once
 
 #include <chrono>
@@ -40,11 +40,13 @@ class ConnectionPool {
   std::optional<PooledConnection> borrow(const WaitLimit& limit);
   /// The number of connections that are open or being opened.
   [[nodiscard]] std::size_t size();
-  [[nodiscard]] bool has_idle();
   [[nodiscard]] bool is_full() { return size() == max_connections_; }
 
   /// Whether a request would have to wait for a connection that is in use.
   [[nodiscard]] bool is_exhausted();
+  /// Lets requests wait for the open connections for a second, because a new one has failed.
+  /// Returns false if none is open.
+  [[nodiscard]] bool stop_growing();
   /// Closes the idle connections, but for those that lead to this ClockReading::start_number().
   void discard_idle(std::optional<std::uint64_t> kept_start = {});
 
@@ -62,11 +64,12 @@ class ConnectionPool {
 
   /// Returns nothing if the limit has passed.
   std::optional<Loan> check_out(const WaitLimit& limit);
+  [[nodiscard]] bool may_grow() const MCL_REQUIRES(mutex_);
   std::optional<Loan> try_to_open() MCL_REQUIRES(mutex_);
   void wake_first_waiter() MCL_REQUIRES(mutex_);
   /// Gives the connection to the thread that has waited longest, or keeps it idle. Null means that
   /// the connection was closed.
-  void check_in(std::unique_ptr<Connection> connection) noexcept;
+  void check_in(std::unique_ptr<Connection> connection, bool used_before) noexcept;
 
   const ServerAddress& address_;
   const ClientOptions& options_;
@@ -76,6 +79,9 @@ class ConnectionPool {
   std::list<Waiter*> waiters_ MCL_GUARDED_BY(mutex_);
   std::vector<std::unique_ptr<Connection>> idle_ MCL_GUARDED_BY(mutex_);
   std::size_t made_ MCL_GUARDED_BY(mutex_) = 0;
+  std::size_t opening_ MCL_GUARDED_BY(mutex_) =
+      0;  // those of `made_` that have their first request
+  Clock::time_point grows_from_ MCL_GUARDED_BY(mutex_){};
 };
 
 /// A connection while one thread uses it for one request. It is closed at the end unless keep() was

@@ -22,11 +22,13 @@ std::uint64_t id_after(std::uint64_t flushes) {
 }
 
 /// Whether the server can't have lost any locks lately, because it has run for long without a
-/// flush.
-bool is_first_use(const ServerItem& item, std::uint64_t start, const ClockReading& reading) {
+/// flush. The number of flushes is the lesser evidence, because `stats reset` clears it.
+bool is_first_use(const ServerItem& item, std::uint64_t start, const ClockReading& reading,
+                  std::int64_t last_flush) {
   const bool follows_flush = (item.id & id_mark_bits) == id_mark && (item.id & flush_bits) != 0;
-  return reading.start_number() == start && reading.flushes == 0 && !follows_flush &&
-         reading.uptime >= RestartTracker::long_uptime.count();
+  const bool has_undated_flush = last_flush == 0 && (reading.flushes > 0 || follows_flush);
+  return reading.start_number() == start && !has_undated_flush &&
+         reading.uptime - last_flush >= RestartTracker::long_uptime.count();
 }
 
 }  // namespace
@@ -118,9 +120,15 @@ std::optional<ServerItem> RestartTracker::corrected(const ServerItem& found, std
   return std::nullopt;
 }
 
+bool RestartTracker::needs_last_flush(const ServerItem& found) const {
+  const MutexLock lock(kept_over_fork);
+  return known_.id == 0 && granted_in_ != found.id && reading_.uptime >= long_uptime.count();
+}
+
 std::optional<milliseconds> RestartTracker::observe(const ServerItem& found, std::uint64_t cas,
                                                     milliseconds lease, std::uint64_t start,
-                                                    Clock::time_point now) {
+                                                    Clock::time_point now,
+                                                    std::int64_t last_flush) {
   const MutexLock lock(kept_over_fork);
   Known& next = known_;
   std::optional<milliseconds> restart;
@@ -129,7 +137,7 @@ std::optional<milliseconds> RestartTracker::observe(const ServerItem& found, std
     if (next.id != 0) restart = std::max({least_window_, next.max_lease, found.max_lease});
     // A client that has seen the server only during its pause knows no more than a new one.
     if (next.id != 0 && last_seen_ >= end_of_pause(least_window_)) next.follows_another = true;
-    next.expects_holders = next.id != 0 || !is_first_use(found, start, reading_);
+    next.expects_holders = next.id != 0 || !is_first_use(found, start, reading_, last_flush);
     next.has_granted = granted_in_ == found.id;
     if (next.id != 0) next.former.at(next.replaced++ % next.former.size()) = next.id;
     next.id = found.id;

@@ -49,7 +49,7 @@ class RestartTracker {
   /// A holder needs up to a second to notice a loss of memory (lease/restart_watch.hpp), and then
   /// some round trips.
   static constexpr std::chrono::milliseconds pause{1'500};
-  /// A server that is first used after this time, and was never flushed, counts as new.
+  /// A server that is first used this long after its start and its last flush counts as new.
   static constexpr std::chrono::seconds long_uptime{60};
   /// Must be called with each reading of the server's clock.
   void note_reading(const ClockReading& reading);
@@ -77,7 +77,10 @@ class RestartTracker {
   /// how long their leases may still run.
   std::optional<std::chrono::milliseconds> observe(const ServerItem& found, std::uint64_t cas,
                                                    std::chrono::milliseconds lease,
-                                                   std::uint64_t start, Clock::time_point now);
+                                                   std::uint64_t start, Clock::time_point now,
+                                                   std::int64_t last_flush = 0);
+  /// Whether the pause depends on Server::last_flush(), which must be read after the item.
+  [[nodiscard]] bool needs_last_flush(const ServerItem& found) const;
   /// Whether the item of an earlier epoch has come back. `sent_at` is when it was requested. No
   /// restart brings an item back, so two servers must have answered.
   [[nodiscard]] bool has_come_back(const ServerItem& found, Clock::time_point sent_at) const;

@@ -40,10 +40,12 @@ class Exchange {
       case Opcode::remove:
         store_.remove(request_.key) ? answer({}) : refuse(not_found);
         return {"delete", request_.key};
-      case Opcode::stat:
-        for (const auto& [name, value] : store_.statistics()) answer({.key = name, .value = value});
-        answer({});
+      case Opcode::stat: {
+        const auto all = store_.statistics(request_.key);
+        for (const auto& [name, value] : all) answer({.key = name, .value = value});
+        all.empty() ? refuse(not_found) : answer({});
         return {"stats"};
+      }
       case Opcode::version:
         answer({.value = std::string(Store::version)});
         return {"version"};

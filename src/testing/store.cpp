@@ -62,16 +62,26 @@ bool Store::remove(const std::string& key) {
 
 void Store::flush() {
   count("cmd_flush");
+  oldest_ = uptime() + 59;
   items_.clear();
 }
 
-std::map<std::string, std::string> Store::statistics() const {
-  constexpr std::int64_t first_uptime = 2;
-  std::map<std::string, std::string> all{
-      {"pid", std::to_string(startup_.pid)},
-      {"time", std::to_string(time_)},
-      {"uptime", std::to_string(first_uptime + startup_.age + time_ - startup_.time)},
-      {"version", std::string(version)}};
+void Store::reset_statistics() {
+  for (auto& [name, value] : figures_) value = 0;
+}
+
+std::int64_t Store::uptime() const {
+  constexpr std::int64_t first = 2;
+  return first + startup_.age + time_ - startup_.time;
+}
+
+std::map<std::string, std::string> Store::statistics(std::string_view which) const {
+  if (which == "settings" && shows_settings_) return {{"oldest", std::to_string(oldest_)}};
+  if (!which.empty()) return {};
+  std::map<std::string, std::string> all{{"pid", std::to_string(startup_.pid)},
+                                         {"time", std::to_string(time_)},
+                                         {"uptime", std::to_string(uptime())},
+                                         {"version", std::string(version)}};
   for (const auto& [name, value] : figures_) all[name] = std::to_string(value);
   return all;
 }

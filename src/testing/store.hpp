@@ -54,15 +54,21 @@ class Store {
   void flush();
 
   void count(const std::string& figure) { ++figures_.at(figure); }
-  [[nodiscard]] std::map<std::string, std::string> statistics() const;
+  void reset_statistics();
+  void hide_settings() { shows_settings_ = false; }
+  /// Returns the answer to `stats WHICH`, which is empty if the command is refused.
+  [[nodiscard]] std::map<std::string, std::string> statistics(std::string_view which = {}) const;
   [[nodiscard]] std::uint64_t last_cas() const { return last_cas_; }
 
  private:
   Item* find(const std::string& key);
+  [[nodiscard]] std::int64_t uptime() const;
 
   const Startup startup_;
   std::int64_t time_;
   std::uint64_t last_cas_;
+  std::int64_t oldest_ = 0;  // the second before the last flush, from a minute before the start
+  bool shows_settings_ = true;
   std::map<std::string, Item> items_;
   std::map<std::string, std::uint64_t> figures_;
 };

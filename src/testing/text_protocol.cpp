@@ -47,11 +47,25 @@ std::string value_lines(Store& store, const std::string& key, bool with_cas) {
          "\r\n" + item->value + "\r\n";
 }
 
+std::string answer_to_stats(Store& store, std::string_view which) {
+  if (which == "reset") {
+    store.reset_statistics();
+    return "RESET\r\n";
+  }
+  std::string lines;
+  for (const auto& [name, value] : store.statistics(which)) {
+    lines.append("STAT ").append(name).append(" ").append(value).append("\r\n");
+  }
+  return lines.empty() ? "ERROR\r\n" : lines + "END\r\n";
+}
+
 /// Answers a command without a value.
 std::string answer_to(Store& store, const Words& words) {
   if (words.size() == 2 && words[0] == "delete") {
     return store.remove(std::string(words[1])) ? "DELETED\r\n" : "NOT_FOUND\r\n";
   }
+  if (!words.empty() && words[0] == "stats")
+    return answer_to_stats(store, words.size() > 1 ? words[1] : "");
   const std::string_view command = words.size() == 1 ? words[0] : "";
   if (command == "quit") return {};
   if (command == "version") return "VERSION " + std::string(Store::version) + "\r\n";
@@ -59,12 +73,7 @@ std::string answer_to(Store& store, const Words& words) {
     store.flush();
     return "OK\r\n";
   }
-  if (command != "stats") return "ERROR\r\n";
-  std::string lines;
-  for (const auto& [name, value] : store.statistics()) {
-    lines.append("STAT ").append(name).append(" ").append(value).append("\r\n");
-  }
-  return lines + "END\r\n";
+  return "ERROR\r\n";
 }
 
 }  // namespace

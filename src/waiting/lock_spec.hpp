@@ -158,8 +158,9 @@ class LockAt {
     if (!spec_->cluster->options().observer) return;
     // A majority notifies the observer itself. Its replicas only report the errors of their
     // servers.
-    const bool is_error =
-        event.kind == EventKind::unavailable || event.kind == EventKind::servers_differ;
+    const bool is_error = event.kind == EventKind::warning ||
+                          event.kind == EventKind::unavailable ||
+                          event.kind == EventKind::servers_differ;
     if (spec_->is_replica && !is_error) return;
     event.key = spec_->key.text();
     event.scope = spec_->options.scope;
@@ -169,11 +170,13 @@ class LockAt {
     event.slots = spec_->options.slots;
     spec_->cluster->notify(event);
   }
-  /// Gives a warning to the observer, or to the default one. A majority warns for its replicas.
+  /// Gives a warning to the observer, or to the default one. A majority warns for its replicas
+  /// until it is released.
   template <class... Args>
   void warn(Warning kind, fmt::format_string<Args...> format, Args&&... args) const noexcept try {
     const bool has_observer = spec_->cluster->options().observer != nullptr;
-    if (spec_->is_replica || (has_observer && !is_warning_event(kind))) return;
+    if (spec_->is_replica && kind != Warning::early_end) return;
+    if (has_observer && !is_warning_event(kind)) return;
     const std::string text = fmt::format(format, std::forward<Args>(args)...);
     if (!has_observer) return observe_by_default(kind, text);
     Event event;

@@ -16,12 +16,13 @@ struct StartTicket::Gate {
     return started == 0 || (ticket.capacity_ == capacity && started < capacity);
   }
   void admit(const StartTicket& ticket) {
-    ++started;
-    capacity = ticket.capacity_;
+    capacity = started++ == 0 || capacity == ticket.capacity_ ? ticket.capacity_ : exclusive;
   }
-  void admit_waiting() noexcept {
-    for (; !waiting.empty() && has_room_for(*waiting.front()->ticket); waiting.pop_front()) {
+  void admit_waiting(bool follows_try) noexcept {
+    for (; !waiting.empty(); waiting.pop_front()) {
       StartTicket& next = *waiting.front()->ticket;
+      follows_try = follows_try && next.is_try_;
+      if (!follows_try && !has_room_for(next)) return;
       waiting.front()->in_queue.reset();
       admit(next);
       try {
@@ -51,8 +52,9 @@ struct StartTicket::Gates {
 /// An acquire may need the very slot that is being released, so such a release counts as exclusive.
 /// All places are taken at once, so tickets can't wait in a circle.
 StartTicket::StartTicket(std::span<const SharedSpec> keys, const Server& first,
-                         std::function<void()> wake)
+                         std::function<void()> wake, bool is_try)
     : wake_(std::move(wake)),
+      is_try_(is_try),
       capacity_(wake_ || keys.front()->capacity == unlimited ? keys.front()->capacity : exclusive),
       places_(keys.size()) {
   std::size_t count = 0;
@@ -100,7 +102,7 @@ void StartTicket::leave_all(Gates& gates) noexcept {
     } else {
       --gate.started;
     }
-    gate.admit_waiting();
+    gate.admit_waiting(is_try_ && !place.in_queue);
     if (gate.started == 0) gates.by_hash.erase(place.hash);
   }
 }

@@ -17,7 +17,9 @@
 namespace memcachedlock::detail {
 
 /// An operation's place in that order, until it has ended, waits, or goes on at another server. As
-/// many acquires may start together as a key has room for holders. Thread safe.
+/// many acquires may start together as a key has room for holders. Tries take no place in a
+/// queue, so each would keep the next one waiting for a round trip. Therefore the tries behind a
+/// try start together when it ends. Thread safe.
 class StartTicket {
  public:
   /// Takes a place at those of `keys` that have their home at `first`. The others are left out, so
@@ -26,7 +28,7 @@ class StartTicket {
   /// If an acquire must wait, its `wake` is called later in any thread, and must not block. A
   /// release has no `wake`, and starts at once. Its place only holds back later acquires.
   StartTicket(std::span<const SharedSpec> keys, const Server& first,
-              std::function<void()> wake = {});
+              std::function<void()> wake = {}, bool is_try = false);
   ~StartTicket();
   StartTicket(const StartTicket&) = delete;
   StartTicket& operator=(const StartTicket&) = delete;
@@ -46,6 +48,7 @@ class StartTicket {
 
   const unsigned generation_ = process_generation();
   const std::function<void()> wake_;
+  const bool is_try_;
   const Capacity capacity_;
   SmallArray<Place> places_;
   std::size_t taken_ = 0;

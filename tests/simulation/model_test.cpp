@@ -218,5 +218,22 @@ TEST(CountersOfTheModel, AreThoseOfARealServer) {
   }
 }
 
+TEST(CountersOfTheModel, DateAFlushAsARealServerDoes) {
+  const LocalServer server;
+  Store store({});
+  const auto lead_in = [](const std::string& answer) {
+    const auto figure = [&](const std::string& name) {
+      return std::stol(answer.substr(answer.find(name) + name.size()));
+    };
+    EXPECT_EQ(figure("STAT cmd_flush "), 0);
+    return figure("STAT oldest ") - figure("STAT uptime ");
+  };
+  const std::string commands = "flush_all\r\nstats reset\r\nstats\r\nstats settings\r\ndelete a";
+  long lead = 0;  // the clock may tick between two commands
+  for (int tries = 0; tries < 5; ++tries)
+    lead = std::max(lead, lead_in(server.ask(commands, "NOT_FOUND\r\n")));
+  EXPECT_EQ(lead_in(Session(store).answer(commands + "\r\n")), lead);
+}
+
 }  // namespace
 }  // namespace memcachedlock::model

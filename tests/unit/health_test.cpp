@@ -13,8 +13,8 @@ namespace {
 using namespace std::chrono_literals;
 
 /// Returns the error that a request shares, or "" if it may be sent.
-std::string shared_with(const ServerHealth& health, Clock::time_point wanted, QueueKind how) {
-  const FailFastScope since(wanted, how);
+std::string shared_with(const ServerHealth& health, Clock::time_point wanted) {
+  const FailFastScope since(wanted);
   try {
     health.throw_if_shared("other");
     return "";
@@ -27,26 +27,24 @@ std::string shared_with(const ServerHealth& health, Clock::time_point wanted, Qu
 TEST(Silences, FailRequestsMadeBeforeTheServerAnsweredAgain) {
   ServerHealth health;
   const auto before = Clock::now() - 1ms;
-  EXPECT_EQ(shared_with(health, before, QueueKind::local_queue), "");
+  EXPECT_EQ(shared_with(health, before), "");
   {
-    const FailFastScope since(before, QueueKind::local_queue);
+    const FailFastScope since(before);
     health.share(Unavailable("no answer (key \"one\")", "one", "server"));
   }
-  EXPECT_EQ(shared_with(health, Clock::now() + 1ms, QueueKind::local_queue), "");
-  EXPECT_EQ(shared_with(health, before, QueueKind::one_thread), "");
+  EXPECT_EQ(shared_with(health, Clock::now() + 1ms), "");
   EXPECT_NO_THROW(health.throw_if_shared("other"));
-  EXPECT_TRUE(
-      shared_with(health, before, QueueKind::local_queue).ends_with("no answer (key \"other\")"));
+  EXPECT_TRUE(shared_with(health, before).ends_with("no answer (key \"other\")"));
   health.end_sharing();
-  EXPECT_EQ(shared_with(health, before, QueueKind::local_queue), "");
+  EXPECT_EQ(shared_with(health, before), "");
 }
 
 TEST(Silences, AreSharedAsTheInnermostWantedSinceSays) {
   ServerHealth health;
-  const FailFastScope outer(Clock::now() - 1ms, QueueKind::local_queue);
+  const FailFastScope outer(Clock::now() - 1ms);
   health.share(Unavailable("no answer", "key", "server"));
   {
-    const FailFastScope inner(Clock::now() - 1ms, QueueKind::one_thread);
+    const FailFastScope inner(Clock::now() + 1ms);
     EXPECT_NO_THROW(health.throw_if_shared("key"));
   }
   EXPECT_THROW(health.throw_if_shared("key"), Unavailable);

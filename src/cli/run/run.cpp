@@ -29,6 +29,10 @@ struct Ending {
   bool lost = false;
 };
 
+/// The signal that has ended the command. It ends this process after the library's exit handler,
+/// which may still have to record the minimum lock time.
+int final_signal = 0;
+
 /// Returns whether the minimum lock time also applies if the command fails.
 bool keeps_key(const RunOptions& options) {
   return options.at_least.count() > 0 && options.even_if_failed;
@@ -73,6 +77,9 @@ Ending run_under(RunLock& lock, int signals) {
 
 int run(const CommonOptions& common, const RunOptions& options) {
   if (options.in_place) return run_in_place(common, options);
+  std::atexit([] {
+    if (final_signal != 0) end_by(final_signal);
+  });
   const int signals = catch_signals_for_command();
   RunLock lock(common, options);
   int signal = 0;
@@ -84,7 +91,7 @@ int run(const CommonOptions& common, const RunOptions& options) {
   const Ending ending = run_under(lock, signals);
   if (ending.exec_error != 0) return report_exec_failure(options, ending.exec_error);
   if (ending.lost && (!ending.begun || options.on_lost != OnLost::ignore)) return status::lost;
-  if (WIFSIGNALED(ending.status)) end_by(WTERMSIG(ending.status));
+  if (WIFSIGNALED(ending.status)) final_signal = WTERMSIG(ending.status);
   return WEXITSTATUS(ending.status);
 }
 

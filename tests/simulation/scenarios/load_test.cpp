@@ -260,5 +260,18 @@ TEST_F(LoopAtThreeServers, LeavesThreadsForRenewalsAndForTheProgram) {
   EXPECT_GE(sim::this_host().threads_left, 10);
 }
 
+TEST_F(LoopUnderLoad, KeepsToTheLimitOfThreadsThatTheProgramSets) {
+  const int before = sim::this_host().threads_left;
+  sim::faults.latency = 5ms;
+  warm_up(client);  // keeps the pool alive
+  (void)serve(60, 60, 0, 50ms);
+  mcl::set_thread_limit(12);
+  (void)serve(60, 60, 0, 300ms);
+  EXPECT_LE(before - sim::this_host().threads_left, 12);
+  mcl::set_thread_limit(0);
+  (void)serve(60, 60, 0, 50ms);
+  EXPECT_GT(before - sim::this_host().threads_left, 30);
+}
+
 }  // namespace
 }  // namespace load_test

@@ -81,6 +81,7 @@ void Server::run_main_thread(TcpSocket& listener) {
 }
 
 void Server::serve(TcpSocket& connection) {
+  if (is_full) return (void)connection.write("ERROR Too many open connections\r\n");
   store_->count("total_connections");
   memcachedlock::model::Session session(*store_);
   std::array<char, 4'096> buffer;  // NOLINT(*-member-init): only what was received is read
@@ -105,6 +106,8 @@ void Server::serve(TcpSocket& connection) {
     connection.write(answer);
   }
 }
+
+void Server::hide_settings() { store_->hide_settings(); }
 
 void Server::delay_after(std::string command, Time length) {
   after_command = [this, wanted = std::move(command), length](auto done, auto /*key*/) {

@@ -54,6 +54,10 @@ class Server {
   /// Is called in the same thread before each request and before each answer. If it returns false,
   /// the connection is closed instead.
   std::function<bool(const Host& client)> lets_pass = [](const Host&) { return true; };
+  /// Turns new connections away, as memcached does at its limit (-c).
+  bool is_full = false;
+  /// Refuses `stats settings` until the next start, as some managed services do.
+  void hide_settings();
   /// Delays the connection that next sends this command, just after it.
   void delay_after(std::string command, Time length);
   /// Blocks until the server begins on a request, so that a fault can strike just then.

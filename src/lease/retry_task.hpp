@@ -1,0 +1,45 @@
+// Repeats a request in the background that must be made before the process ends.
+#pragma once
+
+#include <functional>
+#include <thread>
+#include <utility>
+
+#include "../platform/scheduler.hpp"
+#include "../server/health.hpp"
+
+namespace memcachedlock::detail {
+
+/// Makes attempts until one returns true. At exit, all these tasks together get a minute more.
+class RetryTask final : public Scheduler::Task {
+ public:
+  /// Without `has_time`, the attempt must give up without a request.
+  using Attempt = std::function<bool(bool has_time)>;
+
+  explicit RetryTask(Attempt attempt) : attempt_(std::move(attempt)) {}
+
+  std::optional<Scheduler::Times> run(std::chrono::milliseconds /*limit*/) override {
+    if (make_attempt(/*has_time=*/true)) return std::nullopt;
+    return Scheduler::Times::at(due_);
+  }
+
+  void on_stop() override {
+    static const auto end = Clock::now() + std::chrono::minutes(1);
+    while (!make_attempt(Clock::now() < end)) std::this_thread::sleep_for(pause);
+  }
+
+ private:
+  static constexpr std::chrono::milliseconds pause{250};
+
+  bool make_attempt(bool has_time) {
+    const FailFastScope scope(due_);
+    const bool is_done = attempt_(has_time);
+    due_ = Clock::now() + pause;
+    return is_done;
+  }
+
+  const Attempt attempt_;
+  Clock::time_point due_ = Clock::now();
+};
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,57 @@
+#include "task_limit.hpp"
+
+#include <sys/resource.h>
+
+#include <algorithm>
+#include <array>
+#include <cstdio>
+#include <limits>
+#include <memory>
+
+#include "thread_guards.hpp"
+
+namespace memcachedlock::detail {
+namespace {
+
+struct CloseFile {
+  void operator()(std::FILE* file) const noexcept { std::fclose(file); }
+};
+
+auto open_to_read(const std::string& path) {
+  return std::unique_ptr<std::FILE, CloseFile>(std::fopen(path.c_str(), "re"));
+}
+
+/// A container may see its own group at the mount point, whatever its name is.
+std::size_t limit_around(const std::string& mount, std::string group) {
+  std::size_t least = std::numeric_limits<std::size_t>::max();
+  for (group += '/'; group.starts_with('/');) {
+    group.erase(group.rfind('/'));
+    const auto file = open_to_read(mount + group + "/pids.max");
+    std::size_t own = 0;
+    if (file && std::fscanf(file.get(), "%zu", &own) == 1) least = std::min(least, own);
+  }
+  return least;
+}
+
+}  // namespace
+
+std::size_t task_limit(const std::string& root) {
+  const KeepErrno unchanged;
+  const NoCancellation meanwhile;
+  std::size_t least = std::numeric_limits<std::size_t>::max();
+  if (rlimit limit{}; getrlimit(RLIMIT_NPROC, &limit) == 0 && limit.rlim_cur < least)
+    least = static_cast<std::size_t>(limit.rlim_cur);
+  const auto groups = open_to_read(root + "/proc/self/cgroup");
+  std::array<char, 4'096> line{};
+  while (groups && std::fscanf(groups.get(), "%*d:%4095[^\n]", line.data()) == 1) {
+    // Version 2 of control groups names no controller, and has no folder for it.
+    for (const std::string controller : {"", "pids"}) {
+      if (!std::string_view(line.data()).starts_with(controller + ':')) continue;
+      const std::string mount = (root + "/sys/fs/cgroup/").append(controller);
+      least = std::min(least, limit_around(mount, &line.at(controller.size() + 1)));
+    }
+  }
+  return least;
+}
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,212 @@
+// A server that is full, stalls or is far away must not get more trouble from its clients.
+#include <deque>
+#include <string>
+#include <thread>
+#include <vector>
+
+#include "event_loop.hpp"
+#include "scenario.hpp"
+#include "support/lock_once.hpp"
+#include "support/recorder.hpp"
+
+namespace strained_server_test {
+namespace {
+
+class StrainedServer : public testing::Test {
+ protected:
+  StrainedServer() { warm_up(client); }
+
+  /// Closes each connection that is used within this time.
+  void refuse_for(sim::Time time) {
+    server.lets_pass = [end = sim::now() + time](const sim::Host&) { return sim::now() >= end; };
+  }
+
+  /// Begins 300 tries of one key, twenty in each round trip. Returns how many have succeeded.
+  int try_on_a_loop(const mcl::LockOptions& options) {
+    sim::faults.latency = 7ms;
+    std::deque<mcl::Lock> locks;
+    std::deque<event_loop::Acquire> tries;
+    for (int number = 0; number < 300; ++number, sim::sleep(1ms))
+      tries.push_back(event_loop::acquire(locks.emplace_back(client, "key", options), 0s));
+    int held = 0;
+    const auto collect = [&] {
+      for (auto& one : tries) held += one.get() ? 1 : 0;
+    };
+    EXPECT_TRUE(sim::is_within(sim::time_of(collect), 0s, 250ms));
+    return held;
+  }
+
+  static std::vector<std::string> many_keys() {
+    std::vector<std::string> keys;
+    for (int number = 0; number < 320; ++number) keys.push_back(std::to_string(number));
+    return keys;
+  }
+
+  [[nodiscard]] sim::Time time_until_all_are_free() const {
+    return sim::time_of([&] {
+      for (const std::string& key : many_keys())
+        sim::await([&] { return server.get("memcachedlock:" + key).empty(); });
+    });
+  }
+
+  sim::Server server;
+  const std::shared_ptr<Recorder> recorder = std::make_shared<Recorder>();
+  const mcl::MemcachedClient client{server.address(), {.observer = recorder}};
+  const mcl::LockOptions hourly{.timeout = 10s, .at_least = 1h};
+};
+
+TEST_F(StrainedServer, GetsAMinimumLockTimeAfterAnOutage) {
+  mcl::Lock lock(client, "key", {.timeout = 10s, .at_least = 40s});
+  lock.lock();
+  const auto began = sim::now();
+  refuse_for(5s);
+  EXPECT_EQ(lock.release(), mcl::Release::unavailable);
+  sim::sleep(6s);
+  lock.lock();
+  EXPECT_TRUE(sim::is_within(sim::now() - began, 40s - 10ms, 40s + 100ms));
+  EXPECT_EQ(recorder->count(mcl::EventKind::warning), 0);
+}
+
+TEST_F(StrainedServer, GetsAMinimumLockTimeFromAProcessThatExits) {
+  sim::Process([&] {
+    mcl::LockSet set(mcl::MemcachedClient(server.address()), many_keys(), hourly);
+    set.lock();
+    sim::faults.latency = 10ms;
+    refuse_for(5s);
+  }).join();
+  sim::sleep(1min);
+  for (const std::string& key : many_keys()) ASSERT_NE(server.get("memcachedlock:" + key), "");
+}
+
+TEST_F(StrainedServer, ThatOutlastsTheLeaseEndsAMinimumLockTimeWithAWarning) {
+  mcl::Lock lock(client, "key", hourly);
+  lock.lock();
+  refuse_for(20s);
+  lock.unlock();
+  sim::sleep(9s);
+  EXPECT_EQ(recorder->count(mcl::EventKind::warning), 0);
+  sim::sleep(12s);
+  EXPECT_EQ(recorder->count(mcl::EventKind::warning), 1);
+  EXPECT_TRUE(lock.try_lock());
+}
+
+TEST_F(StrainedServer, DelaysAnExitForAMinuteAtMost) {
+  const sim::Process job([&] {
+    mcl::LockSet set(mcl::MemcachedClient(server.address(), {.observer = recorder}), many_keys(),
+                     {.timeout = 10min, .at_least = 1h});
+    set.lock();
+    server.power_off();
+  });
+  EXPECT_TRUE(sim::is_within(sim::time_of([&] { job.join(); }), 60s, 70s));
+  EXPECT_EQ(recorder->count(mcl::EventKind::warning), 320);
+}
+
+TEST_F(StrainedServer, ThatIsFullServesAllThreadsByTheOpenConnection) {
+  const auto work = [&] {
+    std::vector<std::jthread> threads;
+    for (int number = 0; number < 16; ++number) {
+      threads.emplace_back([&, number] {
+        mcl::Lock lock(client, std::to_string(number), {.renew = number == 0});
+        for (int round = 0; round < 10; ++round) {
+          ASSERT_NO_THROW(lock.lock());
+          EXPECT_EQ(lock.release(), mcl::Release::released);
+        }
+      });
+    }
+  };
+  server.is_full = true;
+  work();
+  server.is_full = false;
+  sim::sleep(2s);
+  const long before = server.counted({"total_connections"});
+  work();
+  EXPECT_GT(server.counted({"total_connections"}), before + 4);
+}
+
+TEST_F(StrainedServer, AnswersTheTriesOfALoopTogether) { EXPECT_EQ(try_on_a_loop({}), 1); }
+
+TEST_F(StrainedServer, AnswersTheTriesOfSlotsTogether) {
+  EXPECT_EQ(try_on_a_loop({.slots = 3}), 3);
+}
+
+TEST_F(StrainedServer, IsNotTakenForAHolderByTriesThatStartTogether) {
+  refuse_for(1min);
+  std::deque<mcl::Lock> locks;
+  std::deque<event_loop::Acquire> tries;
+  for (int number = 0; number < 20; ++number)
+    tries.push_back(event_loop::acquire(locks.emplace_back(client, "key"), 0s));
+  for (auto& one : tries) EXPECT_THROW((void)one.get(), mcl::Unavailable);
+}
+
+TEST_F(StrainedServer, GetsTheRemovalsOfAnOutageTogether) {
+  mcl::LockSet set(client, many_keys());
+  set.lock();
+  refuse_for(1s);
+  EXPECT_EQ(set.release(), mcl::Release::unavailable);
+  sim::faults.latency = 10ms;
+  EXPECT_TRUE(sim::is_within(time_until_all_are_free(), 0s, 3s));
+}
+
+TEST_F(StrainedServer, GetsTheEndsOfMinimumLockTimesTogether) {
+  mcl::LockSet set(client, many_keys(), {.at_least = 1s});
+  set.lock();
+  set.unlock();
+  sim::faults.latency = 10ms;
+  EXPECT_TRUE(sim::is_within(time_until_all_are_free(), 900ms, 2s));
+}
+
+class FlushedServer : public testing::TestWithParam<mcl::Protocol> {
+ protected:
+  [[nodiscard]] bool newcomer_locks() const {
+    bool is_held = false;
+    sim::Process([&] {
+      const mcl::MemcachedClient client(server.address(), {.protocol = GetParam()});
+      is_held = mcl::Lock(client, "key").try_lock();
+    }).join();
+    return is_held;
+  }
+  [[nodiscard]] sim::Time time_of_first_lock() const {
+    return sim::time_of([&] { EXPECT_TRUE(newcomer_locks()); });
+  }
+
+  sim::Server server;
+};
+
+TEST_P(FlushedServer, KeepsItsHolderOverAResetOfItsStatistics) {
+  mcl::Lock lock(mcl::MemcachedClient(server.address()), "key");
+  lock.lock();
+  sim::sleep(300ms);
+  server.ask("flush_all\r\nstats reset");
+  EXPECT_FALSE(newcomer_locks());
+  EXPECT_EQ(lock.release(), mcl::Release::released);
+}
+
+TEST_P(FlushedServer, PausesWithinAMinute) {
+  server.ask("flush_all");
+  sim::sleep(58s);
+  EXPECT_GT(time_of_first_lock(), 1s);
+}
+
+TEST_P(FlushedServer, DoesNotPauseAfterAMinute) {
+  server.ask("flush_all");
+  sim::sleep(63s);
+  EXPECT_LT(time_of_first_lock(), 100ms);
+}
+
+TEST_P(FlushedServer, PausesIfItHidesTheTimeOfTheFlush) {
+  server.hide_settings();
+  server.ask("flush_all");
+  sim::sleep(63s);
+  EXPECT_GT(time_of_first_lock(), 1s);
+}
+
+TEST_P(FlushedServer, IsNotPresumedIfOnlyItsSettingsAreHidden) {
+  server.hide_settings();
+  EXPECT_LT(time_of_first_lock(), 100ms);
+}
+
+INSTANTIATE_TEST_SUITE_P(By, FlushedServer,
+                         testing::Values(mcl::Protocol::text, mcl::Protocol::binary));
+
+}  // namespace
+}  // namespace strained_server_test
