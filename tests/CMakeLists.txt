@@ -348,6 +348,12 @@ if(NOT CMAKE_CXX_FLAGS MATCHES "sanitize")
   endif()
 endif()
 
+# For cost/run.sh. The wrappers are in headers, so it is optimised as a service would be.
+add_executable(cost_calls EXCLUDE_FROM_ALL cost/calls.cpp)
+target_include_directories(cost_calls PRIVATE ${PROJECT_SOURCE_DIR}/src)
+target_link_libraries(cost_calls PRIVATE memcachedlock_testing memcachedlock_warnings)
+set_source_files_properties(cost/calls.cpp PROPERTIES COMPILE_OPTIONS -O2)
+
 if(MEMCACHEDLOCK_BUILD_EXAMPLES)
   foreach(file IN ITEMS deadline event_loop fibers first_lock guard keys long_work majority monitoring/metrics
       operations options outer_transaction postgres readers restart rocksdb service sqlite transfer with_lock

@@ -56,6 +56,8 @@ stage_release() {
 stage_benchmarks() {
   build release all -DMEMCACHEDLOCK_BUILD_STAGED_TESTS=OFF
   tests/benchmarks/run.sh --brief
+  build release cost_calls
+  tests/cost/run.sh build/release/tests/cost_calls
 }
 stage_torture() {
   tests/torture.sh 20
@@ -104,7 +106,7 @@ packages_of() {
     debian13) echo mmdebstrap git ;;
     arm64 | i386) echo memcached mmdebstrap qemu-user g++-aarch64-linux-gnu g++-i686-linux-gnu ;;
     oldest) echo $test_packages g++-11 ;;
-    *) echo $test_packages clang libclang-rt-dev lld clang-tidy-22 lintian ;;
+    *) echo $test_packages clang libclang-rt-dev lld clang-tidy-22 lintian strace valgrind ;;
   esac
 }
 

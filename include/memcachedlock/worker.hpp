@@ -120,7 +120,7 @@ class MEMCACHEDLOCK_EXPORT LockedWorker {
   /// @throws std::system_error if the system can't start a thread.
   template <class F>
   LockedWorker(const MemcachedClient& client, std::string_view key, F function,
-               WorkerOptions options = {})
+               WorkerOptions options = {})  // NOLINT(*-value-param): as released
       : LockedWorker(client, key, options, as_function(std::move(function))) {}
   /// Deleted, because a null pointer is no key.
   template <class F>
@@ -169,6 +169,7 @@ class MEMCACHEDLOCK_EXPORT LockedWorker {
     }
     // Behind a pointer, because std::function takes nothing that can only be moved.
     return [f = std::make_shared<F>(std::move(function))]([[maybe_unused]] const Lease& lease,
+                                                          // NOLINTNEXTLINE(*-value-param)
                                                           [[maybe_unused]] std::stop_token stop) {
       if constexpr (std::invocable<F&, const Lease&, std::stop_token>) {
         call(*f, lease, std::move(stop));

@@ -55,7 +55,7 @@ class ZLock : public BasicLock {
   ZLock(const MemcachedClient&, detail::TwoLiterals, ZLockOptions = {}) = delete;
   /// Takes over the holds of `other`, which is free afterwards and can be used again.
   ZLock(ZLock&& other) noexcept
-      : BasicLock(std::move(other)), options_(other.options_) {}  // NOLINT(*-move-constructor-init)
+      : BasicLock(std::move(other)), options_(other.options_) {}  // NOLINT(*-move*)
   /// Releases the holds of this object, and takes over those of `other`.
   ZLock& operator=(ZLock&& other) noexcept {
     options_ = other.options_;

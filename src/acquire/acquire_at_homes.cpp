@@ -69,22 +69,21 @@ AcquireAtHomes::Result AcquireAtHomes::try_homes(Contender::Queueing queueing,
                                                  HandedOverLock* given) {
   if (given != nullptr && &given->server() != &lock_.server()) switch_to(&given->server());
   for (int tries = 0; tries < max_redirects; ++tries) {
-    std::optional<Result> result;
-    if (first_home_) {
-      result = try_second_home();
-    } else {
-      const bool is_bound = given != nullptr || has_answer() || is_queued();
-      if (!is_bound && !lock_.is_current()) switch_to(nullptr);
-      Contender& first = contender();  // may throw, so before take()
-      if (lock_->options.renew && !first.has_failed()) prepare_renewal(lock_);
-      result =
-          act_on(given != nullptr ? first.receive(given->take()) : first.try_acquire(queueing));
-      given = nullptr;
-    }
+    auto result =
+        first_home_ ? try_second_home() : try_first_home(queueing, std::exchange(given, nullptr));
     if (result) return *std::move(result);
     if (wait_.how == Waiting::event_loop) return RetryNow{};
   }
   return Busy{milliseconds(10)};  // the server list changes all the time
+}
+
+std::optional<AcquireAtHomes::Result> AcquireAtHomes::try_first_home(Contender::Queueing queueing,
+                                                                     HandedOverLock* given) {
+  const bool is_bound = given != nullptr || has_answer() || is_queued();
+  if (!is_bound && !lock_.is_current()) switch_to(nullptr);
+  Contender& first = contender();  // may throw, so before take()
+  if (lock_->options.renew && !first.has_failed()) prepare_renewal(lock_);
+  return act_on(given != nullptr ? first.receive(given->take()) : first.try_acquire(queueing));
 }
 
 std::optional<AcquireAtHomes::Result> AcquireAtHomes::act_on(Contender::Attempt answer) {

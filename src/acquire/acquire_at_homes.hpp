@@ -96,6 +96,7 @@ class AcquireAtHomes {
   /// Acts on an answer of the first server. Returns nothing if another request must follow at once.
   std::optional<Result> act_on(Contender::Attempt answer);
   std::optional<Result> try_second_home();
+  std::optional<Result> try_first_home(Contender::Queueing queueing, HandedOverLock* given);
   /// Continues at `where`; null: at the server that the client's server list names now.
   void switch_to(Server* where);
 

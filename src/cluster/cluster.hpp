@@ -45,6 +45,7 @@ class Cluster {
   [[nodiscard]] const ClientOptions& options() const noexcept { return options_; }
   /// Identifies the server list in tables that all clients of the process share.
   [[nodiscard]] const std::string& name() const noexcept { return name_; }
+  [[nodiscard]] std::size_t name_hash() const noexcept { return name_hash_; }
   /// The home server of a key by the current list. While the list changes, a key may need a second
   /// one.
   [[nodiscard]] Server& server_of(const Key& key) const {
@@ -115,6 +116,7 @@ class Cluster {
   const ClientOptions options_;
   CurrentLists lists_;
   const std::string name_;
+  const std::size_t name_hash_ = std::hash<std::string>{}(name_);
   std::atomic<Clock::time_point> refreshed_at_{Clock::time_point::min()};
 };
 

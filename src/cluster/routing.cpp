@@ -40,6 +40,7 @@ Routing::Routing(std::vector<ServerAddress> addresses, std::vector<Server*> serv
 Routing::~Routing() { memcached_free(ring_); }
 
 Server& Routing::server_of(const Key& key) const {
+  if (servers_.size() == 1) return *servers_.front();
   const std::string& item = key.placed_by();
   const std::size_t first = memcached_generate_hash(ring_, item.data(), item.size());
   return *servers_[(first + static_cast<std::size_t>(key.number())) % servers_.size()];

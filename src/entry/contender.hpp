@@ -61,7 +61,7 @@ class Contender {
                                OtherHomeFirst, SameServer>;
 
   /// `wake` is called in any thread when the lock was granted, and must not block.
-  Contender(LockRequest lock_request, std::function<void()> wake, Waiting how);
+  Contender(LockRequest&& lock_request, std::function<void()> wake, Waiting how);
   /// Leaves the queue.
   ~Contender();
   Contender(const Contender&) = delete;

@@ -34,7 +34,7 @@ struct Reply {
 /// Used by one thread at a time.
 class EntryWriter {
  public:
-  explicit EntryWriter(LockRequest lock_request);
+  explicit EntryWriter(LockRequest&& lock_request);
 
   [[nodiscard]] const LockRequest& lock_request() const noexcept { return lock_request_; }
   /// The acquisition id; empty after retire_acquisition_id().
@@ -72,7 +72,7 @@ class EntryWriter {
   Reply add();
   /// add() in two parts, for several that are sent together.
   [[nodiscard]] Server::Write prepare_add();
-  [[nodiscard]] Reply accept_add(Snapshot found, Clock::time_point sent_at);
+  [[nodiscard]] Reply accept_add(Snapshot&& found, Clock::time_point sent_at);
   /// Joins the queue for `length`. The entry holds the lock at once if its mode is compatible with
   /// all entries before it.
   Reply enqueue(std::chrono::milliseconds length);

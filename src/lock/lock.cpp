@@ -15,10 +15,11 @@ static_assert(sizeof(BasicLock) == 136 && sizeof(Lease) == 32,
               "built programs rely on these sizes");
 #endif
 
+// NOLINTNEXTLINE(*-value-param): built programs call it so
 BasicLock::BasicLock(const MemcachedClient& client, std::string_view key, LockOptions options,
                      LockType type) {
   static_assert(sizeof(LockCore) <= sizeof(storage_) && alignof(LockCore) <= alignof(Layout));
-  new (storage_.data()) LockCore(detail::make_key(client.cluster_, key, std::move(options), type));
+  new (storage_.data()) LockCore(detail::make_key(client.cluster_, key, options, type));
 }
 
 BasicLock::BasicLock(BasicLock&& other) noexcept {

@@ -18,8 +18,8 @@ namespace memcachedlock::detail {
 
 /// Makes the keys of a Lock, RLock or ZLock. Throws InvalidKey, InvalidOption.
 [[nodiscard]] std::shared_ptr<const LockKeys> make_key(std::shared_ptr<Cluster> cluster,
-                                                       std::string_view key, LockOptions options,
-                                                       LockType type);
+                                                       std::string_view key,
+                                                       const LockOptions& options, LockType type);
 /// Makes the keys of a LockSet, and removes from `keys` those that are given twice. Throws as
 /// above.
 [[nodiscard]] std::shared_ptr<const LockKeys> make_key_set(const std::shared_ptr<Cluster>& cluster,

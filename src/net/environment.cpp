@@ -42,8 +42,8 @@ Switch switch_in(const std::string& setting) {
 }  // namespace
 
 std::optional<TlsOptions> tls_from_environment() {
-  const TlsOptions tls{variable("MEMCACHEDLOCK_TLS_CA"), variable("MEMCACHEDLOCK_TLS_CERT"),
-                       variable("MEMCACHEDLOCK_TLS_KEY"), variable("MEMCACHEDLOCK_TLS_NAME")};
+  TlsOptions tls{variable("MEMCACHEDLOCK_TLS_CA"), variable("MEMCACHEDLOCK_TLS_CERT"),
+                 variable("MEMCACHEDLOCK_TLS_KEY"), variable("MEMCACHEDLOCK_TLS_NAME")};
   const std::string setting = variable("MEMCACHEDLOCK_TLS");
   const Switch wish = switch_in(setting);
   if (wish == Switch::unknown) {

@@ -119,7 +119,7 @@ std::string next_acquisition_id() {
   acquisition_id.reserve(self.random.size() + 1 + digits.size());
   acquisition_id += self.random;
   acquisition_id += '.';
-  acquisition_id.append(digits.data(), end);
+  acquisition_id.append(std::string_view(digits.data(), end));
   return acquisition_id;
 }
 

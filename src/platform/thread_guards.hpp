@@ -51,7 +51,7 @@ class SignalMask {
   SignalMask& operator=(const SignalMask&) = delete;
 
  private:
-  sigset_t before_{};
+  sigset_t before_;
   const NoCancellation uncancelled_;
 };
 

@@ -37,10 +37,10 @@ std::uint32_t now_ms() { return static_cast<std::uint32_t>(now_ns() / 1'000'000)
 
 }  // namespace
 
-KeyStats& KeyStats::of(const Key& key) {
+KeyStats& KeyStats::of_hash(std::size_t key_hash) {
   // Never destroyed: locks of static storage may be released later.
   static auto& all = *new std::array<KeyStats, 1024>;
-  return all[std::hash<std::string>{}(key.item()) % all.size()];
+  return all[key_hash % all.size()];
 }
 
 void KeyStats::note_hold(microseconds hold) {

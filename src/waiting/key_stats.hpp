@@ -17,7 +17,8 @@ namespace memcachedlock::detail {
 /// share one only get less suitable pauses.
 class KeyStats {
  public:
-  static KeyStats& of(const Key& key);
+  static KeyStats& of(const Key& key) { return of_hash(std::hash<std::string>{}(key.item())); }
+  static KeyStats& of_hash(std::size_t key_hash);
 
   void note_hold(std::chrono::microseconds hold);
   /// Takes over the measurements of others, so that all processes learn from each holder.

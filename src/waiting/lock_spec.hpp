@@ -25,7 +25,8 @@ namespace memcachedlock::detail {
 constexpr std::size_t max_replicas = 3;
 
 /// Returns the options with a default in place of each one that such a lock ignores.
-inline LockOptions effective_options(LockOptions options, LockType type) {
+inline LockOptions effective_options(const LockOptions& given, LockType type) {
+  LockOptions options = given;
   if (type == LockType::lock) options.owner = OwnerId::this_thread();
   if (!options.renew) options.max_hold = {};
   return options;
@@ -37,22 +38,22 @@ struct LockSpec {
   /// Whether this is the lock that the program has asked for, or one replica of a majority.
   enum class Role { whole, replica };
 
-  LockSpec(std::shared_ptr<Cluster> the_cluster, Key the_key, LockOptions the_options,
+  LockSpec(std::shared_ptr<Cluster> the_cluster, Key&& the_key, const LockOptions& the_options,
            LockType the_type, Role role = Role::whole)
       : cluster(std::move(the_cluster)),
         key(std::move(the_key)),
-        options(effective_options(std::move(the_options), the_type)),
+        options(effective_options(the_options, the_type)),
         type(the_type),
         is_replica(role == Role::replica),
-        list_hash(std::hash<std::string>{}(cluster->name())),
+        list_hash(cluster->name_hash()),
         key_hash(std::hash<std::string>{}(key.item())),
-        stats(KeyStats::of(key)),
+        stats(KeyStats::of_hash(key_hash)),
         capacity(options.mode == Mode::shared ? unlimited : static_cast<Capacity>(options.slots)) {}
   /// The same lock in shared mode.
   [[nodiscard]] std::shared_ptr<const LockSpec> as_shared() const {
     LockOptions shared = options;
     shared.mode = Mode::shared;
-    return std::make_shared<const LockSpec>(cluster, key, std::move(shared), type);
+    return std::make_shared<const LockSpec>(cluster, Key(key), shared, type);
   }
 
   /// Returns whether the lock consists of replicas.
@@ -70,13 +71,14 @@ struct LockSpec {
     own.on_unavailable = OnUnavailable::fail;
     own.restart_guard = guard;
     return std::make_shared<const LockSpec>(
-        cluster, key.copy(cluster->options().prefix, static_cast<int>(rank)), std::move(own),
-        LockType::lock, Role::replica);
+        cluster, key.copy(cluster->options().prefix, static_cast<int>(rank)), own, LockType::lock,
+        Role::replica);
   }
 
   /// Whether both name the same lock, for the tables of this process.
   [[nodiscard]] bool is_same_lock(const LockSpec& other) const {
-    return key.item() == other.key.item() && cluster->name() == other.cluster->name();
+    return this == &other ||
+           (key.item() == other.key.item() && cluster->name() == other.cluster->name());
   }
   [[nodiscard]] std::size_t lock_hash() const { return list_hash + key_hash; }
 
@@ -141,7 +143,7 @@ class LockAt {
 
   /// For KeyStats.
   [[nodiscard]] std::size_t item_hash() const {
-    return 31 * std::hash<std::string>{}(server_->name()) + spec_->key_hash;
+    return 31 * server_->name_hash() + spec_->key_hash;
   }
   Admission admit(const Snapshot& snapshot, RestartGuard guard) const {
     return spec_->cluster->admit(*server_, spec_->key, snapshot, spec_->options.timeout, guard);

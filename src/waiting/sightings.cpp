@@ -60,7 +60,7 @@ std::vector<Clock::time_point> watch_entries(const LockAt& lock, const Record& f
   const auto holders = std::span(found.entries).first(found.holders());
   const auto granted = std::ranges::find(holders, false, &Entry::confirmed);
   const bool watches_waiters = granted != holders.end();
-  std::vector<Sighting> seen(watches_waiters ? found.entries.size() : holders.size());
+  const std::size_t watched = watches_waiters ? found.entries.size() : holders.size();
 
   Sightings& all = Sightings::instance();
   const MutexLock guard(all.mutex);
@@ -69,7 +69,7 @@ std::vector<Clock::time_point> watch_entries(const LockAt& lock, const Record& f
   if (watches_waiters && now - last.at > time_to_confirm(*granted) / 2)
     std::erase_if(last.entries, [](const Sighting& one) { return !one.holds; });
   auto unmatched = last.entries.begin();
-  for (std::size_t at = 0; at < seen.size(); ++at) {
+  for (std::size_t at = 0; at < watched; ++at) {
     const Entry& entry = found.entries[at];
     const bool holds = at < holders.size();
     const auto before = std::ranges::find(unmatched, last.entries.end(), entry.acquisition_id,
@@ -78,10 +78,16 @@ std::vector<Clock::time_point> watch_entries(const LockAt& lock, const Record& f
       if (before->count == entry.count && before->holds == holds) since[at] = before->since;
       unmatched = before + 1;
     }
-    seen[at] = {entry.acquisition_id, entry.count, holds, since[at]};
+  }
+  last.entries.resize(watched);
+  for (std::size_t at = 0; at < watched; ++at) {
+    Sighting& seen = last.entries[at];
+    seen.acquisition_id = found.entries[at].acquisition_id;  // reuses its memory
+    seen.count = found.entries[at].count;
+    seen.holds = at < holders.size();
+    seen.since = since[at];
   }
   last.holder = holders.front().label();
-  last.entries = std::move(seen);
   last.at = now;
   return since;
 }

@@ -19,13 +19,14 @@ constexpr std::size_t max_entries = 2'000;
 // Limits the time to parse, because each word is compared with each entry. The number of words has
 // no limit of its own. A log of few entries may fill its item, and must be read to be shortened.
 constexpr std::size_t max_comparisons = max_entries * max_entries;
+constexpr std::size_t usual_entry_size = 160;
 constexpr std::uint64_t latest_ms = 1ULL << 50U;  // beyond the year 30000
 constexpr std::uint64_t max_number = std::numeric_limits<std::uint64_t>::max();
 
 void append_number(std::string& text, std::uint64_t number) {
   std::array<char, 20> digits{};
   const auto end = std::to_chars(digits.data(), digits.data() + digits.size(), number).ptr;
-  text.append(digits.data(), end);
+  text.append(std::string_view(digits.data(), end));
 }
 
 void append_number_after(std::string& text, char separator, std::uint64_t number) {
@@ -54,9 +55,10 @@ std::string_view next_part(std::string_view& text) {
 
 /// Takes the next part as a number; false if it is none, or more than `most`.
 bool take_number(std::string_view& text, std::uint64_t most, std::uint64_t& number) {
-  const auto found = number_in<std::uint64_t>(next_part(text));
-  if (!found || *found > most) return false;
-  number = *found;
+  const char* const end = text.data() + text.size();
+  auto [rest, error] = std::from_chars(text.data(), end, number);
+  if (error != std::errc{} || number > most || (rest != end && *rest++ != ':')) return false;
+  text = {rest, end};
   return true;
 }
 
@@ -101,7 +103,10 @@ void append_entry(std::string& text, const Entry& entry, std::uint64_t count) {
   text += entry.who;
 }
 
-bool parse_entry(std::string_view text, Entry& entry) {
+/// An entry that points into the text of a log.
+using EntryView = BasicEntry<std::string_view>;
+
+bool parse_entry(std::string_view text, EntryView& entry) {
   constexpr std::chrono::milliseconds longest = std::chrono::hours(24 * 30);
   constexpr std::size_t longest_address = 38;
   constexpr std::size_t longest_owner = 66;  // OwnerId::word()
@@ -139,15 +144,16 @@ bool parse_hold(std::string_view text, HoldStatistics& hold) {
 }
 
 /// Whether both are members of one named owner in one mode, which hold the lock together, as one.
-bool have_same_owner_and_mode(const Entry& one, const Entry& other) {
+template <class Text>
+bool have_same_owner_and_mode(const BasicEntry<Text>& one, const BasicEntry<Text>& other) {
   if (one.capacity != other.capacity || one.who.front() == '-') return false;
   const std::size_t owner = one.who.find('@') + 1;
   return other.who.compare(0, owner, one.who, 0, owner) == 0;
 }
 
 /// Where a new entry belongs: behind the other members of its owner, else at the end.
-std::size_t insert_position(const std::vector<Entry>& entries, const Entry& entry) {
-  if (entry.owner() == "-") return entries.size();
+std::size_t insert_position(const std::vector<EntryView>& entries, const EntryView& entry) {
+  if (entry.who.front() == '-') return entries.size();
   std::size_t at = 0;
   while (at < entries.size() && !have_same_owner_and_mode(entries[at], entry)) ++at;
   while (at < entries.size() && have_same_owner_and_mode(entries[at], entry)) ++at;
@@ -155,89 +161,58 @@ std::size_t insert_position(const std::vector<Entry>& entries, const Entry& entr
 }
 
 /// Gives the fencing token of `from` to the members of its owner that have none.
-void share_fence(std::vector<Entry>& entries, const Entry& from) {
+void share_fence(std::vector<EntryView>& entries, const EntryView& from) {
   const FencingToken fence = from.fence;
-  for (Entry& entry : entries) {
+  for (EntryView& entry : entries) {
     if (!entry.fence && have_same_owner_and_mode(entry, from)) entry.fence = fence;
   }
 }
 
-}  // namespace
+struct Holders {
+  std::size_t entries = 0;
+  Capacity units = 0;  ///< members of one named owner count as one
+};
 
-std::string mode_text(Capacity capacity) {
-  if (capacity == exclusive) return "exclusively";
-  if (capacity == unlimited) return "shared";
-  return "with " + std::to_string(capacity) + " slots";
-}
-
-std::string_view Entry::label() const {
-  const auto at = who.find('@');
-  if (at == std::string::npos) return {};
-  const auto label = std::string_view(who).substr(at + 1);
-  // The key's name may follow, see name_suffix().
-  return label.substr(0, std::min(label.find(of_majority), label.find('/')));
-}
-
-bool Entry::needs_majority() const {
-  const auto at = who.find_first_of(std::string{of_majority, '/'}, who.find('@') + 1);
-  return at != std::string::npos && who[at] == of_majority;
-}
-
-std::string Record::encode() const {
-  std::string text;
-  encode_into(text);
-  return text;
-}
-
-void Record::encode_into(std::string& text) const {
-  constexpr std::size_t usual = 160;
-  text.clear();
-  text.reserve(usual * std::max<std::size_t>(entries.size(), 1));
-  text += record_version;
-  append_number_after(text, ' ', static_cast<std::uint64_t>(expiry));
-  for (const Entry& entry : entries) append_whole_entry(text, entry);
-  if (hold.usual.count() > 0) append_hold_word(text, hold);
-}
-
-template <class OnLeave>
-std::optional<Record> Record::parse_with(std::string_view text, const OnLeave& on_leave) {
-  if (next_word(text) != record_version) return {};
-  const auto expiry = next_number(text);
-  if (!expiry || *expiry > latest_second) return {};
-  Record record;
-  record.expiry = static_cast<std::int64_t>(*expiry);
-  bool is_ours = true;
-  std::size_t comparisons = 0;
-  while (is_ours && !text.empty()) {
-    comparisons += record.entries.size();
-    if (comparisons > max_comparisons) return {};
-    const std::string_view word = next_word(text);
-    if (word.starts_with('-')) on_leave(record, word.substr(1));
-    record.apply(word, is_ours);
+template <class Text>
+Holders count_holders(const std::vector<BasicEntry<Text>>& entries) {
+  Holders all;
+  for (; all.entries < entries.size(); ++all.entries) {
+    const auto& entry = entries[all.entries];
+    if (entry.capacity != entries.front().capacity) break;
+    if (all.entries > 0 && have_same_owner_and_mode(entry, entries[all.entries - 1])) continue;
+    if (all.units == entries.front().capacity) break;
+    ++all.units;
   }
-  if (!is_ours) return {};
-  return record;
+  return all;
 }
 
-std::optional<Record> Record::parse(std::string_view text, std::string_view removed_id) {
-  return parse_with(text, [&](Record& so_far, std::string_view id) {
-    if (id == removed_id) so_far.was_present = so_far.was_present == true || so_far.includes(id);
-  });
+/// Returns the number of entries if none has this id.
+template <class Text>
+std::size_t index_of(const std::vector<BasicEntry<Text>>& entries, std::string_view id) {
+  if (id.empty()) return entries.size();
+  std::size_t at = 0;
+  for (const auto& entry : entries) {
+    // The ids of one process differ only at the end.
+    if (entry.acquisition_id.back() == id.back() && entry.acquisition_id == id) break;
+    ++at;
+  }
+  return at;
 }
 
-ParsedLog::ParsedLog(std::string_view text)
-    : record(Record::parse_with(text, [this](const Record& so_far, std::string_view id) {
-        was_present[std::string(id)] |= so_far.includes(id);
-      })) {}
+/// A log while it is read, word by word. Only the entries that are left at its end are copied.
+struct Replay {
+  [[nodiscard]] bool includes(std::string_view id) const {
+    return index_of(entries, id) < entries.size();
+  }
+  /// Applies one more word. Sets `is_ours` to false if this library does not write such words.
+  void apply(std::string_view word, bool& is_ours);
 
-std::optional<Record> ParsedLog::record_for(std::string_view removed_id) const {
-  std::optional<Record> own = record;
-  if (const auto found = was_present.find(removed_id); own && found != was_present.end())
-    own->was_present = found->second;
-  return own;
-}
+  std::vector<EntryView> entries;
+  HoldStatistics hold;
+  std::size_t words = 0;
+};
 
-void Record::apply(std::string_view word, bool& is_ours) {
+void Replay::apply(std::string_view word, bool& is_ours) {
   if (word.empty()) {
     is_ours = false;
     return;
@@ -250,25 +225,28 @@ void Record::apply(std::string_view word, bool& is_ours) {
     return;
   }
   if (kind == '?' || kind == '+' || kind == '*') {
-    Entry entry;
+    EntryView entry;
     is_ours = parse_entry(word, entry) && entries.size() < max_entries;
     if (!is_ours || includes(entry.acquisition_id)) return;
     const std::size_t at = insert_position(entries, entry);
     if (at > 0 && have_same_owner_and_mode(entries[at - 1], entry))
       entry.fence = entries[at - 1].fence;
-    entries.insert(entries.begin() + static_cast<std::ptrdiff_t>(at), std::move(entry));
-    Entry& placed = entries[at];
-    placed.confirmed = kind == '+' || (kind == '?' && at < holders());
+    entries.insert(entries.begin() + static_cast<std::ptrdiff_t>(at), entry);
+    EntryView& placed = entries[at];
+    placed.confirmed = kind == '+' || (kind == '?' && at < count_holders(entries).entries);
     return;
   }
   const std::string_view acquisition_id = next_part(word);
-  Entry* const entry = find(acquisition_id);
+  const std::size_t index = index_of(entries, acquisition_id);
+  EntryView* const entry = index < entries.size() ? &entries[index] : nullptr;
+  const auto holds = [&] { return index < count_holders(entries).entries; };
+  const auto remove = [&] { entries.erase(entries.begin() + static_cast<std::ptrdiff_t>(index)); };
   std::uint64_t count = 0;
   std::uint64_t end = 0;
   bool is_marked = false;
   if (kind == '-') {
     is_ours = !acquisition_id.empty() && word.empty();
-    if (is_ours) remove(acquisition_id);
+    if (is_ours && entry != nullptr) remove();
   } else if (kind == '=') {
     is_ours = take_end(word, end, is_marked) && word.empty();
     if (!is_ours || entry == nullptr) return;
@@ -280,7 +258,7 @@ void Record::apply(std::string_view word, bool& is_ours) {
     entry->is_marked = is_marked && entry->is_bounded();
     ++entry->count;
     entry->reserved = false;
-    if (!entry->confirmed && holds(acquisition_id)) {
+    if (!entry->confirmed && holds()) {
       entry->confirmed = true;
       // The entry has waited until now, so `since` becomes the beginning of its lease. END is some
       // 2 s later than the lease's end, so this is for people only.
@@ -288,21 +266,21 @@ void Record::apply(std::string_view word, bool& is_ours) {
       entry->since = std::max(entry->since, began);
     }
   } else if (kind == '>') {
-    Entry next;
+    EntryView next;
     is_ours = !acquisition_id.empty() && parse_entry(word, next);
-    if (!is_ours || !holds(acquisition_id) || includes(next.acquisition_id)) return;
+    if (!is_ours || !holds() || includes(next.acquisition_id)) return;
     // Other members of a named owner hold the lock by its entry; other holders may share its mode.
     if (entry->owner() != "-" || next.owner() != "-") return;
     if (entry->capacity != next.capacity) return;
     next.confirmed = true;
-    *entry = std::move(next);
+    *entry = next;
   } else if (kind == '!') {
     is_ours = take_number(word, max_number, count) && word.empty();
-    if (is_ours && entry != nullptr && entry->count == count) remove(acquisition_id);
+    if (is_ours && entry != nullptr && entry->count == count) remove();
   } else if (kind == '%') {
     is_ours =
         take_number(word, max_number, count) && take_end(word, end, is_marked) && word.empty();
-    if (!is_ours || entry == nullptr || entry->count != count || !holds(acquisition_id)) return;
+    if (!is_ours || entry == nullptr || entry->count != count || !holds()) return;
     entry->end = static_cast<std::int64_t>(end);
     entry->is_marked = is_marked && entry->is_bounded();
     ++entry->count;
@@ -314,10 +292,83 @@ void Record::apply(std::string_view word, bool& is_ours) {
               take_number(word, max_number, fence.sequence) && word.empty() && fence.epoch != 0;
     if (!is_ours || entry == nullptr || entry->fence) return;
     entry->fence = fence;
-    if (entry->owner() != "-") share_fence(entries, Entry(*entry));
+    if (entry->owner() != "-") share_fence(entries, EntryView(*entry));
   } else {
     is_ours = false;
   }
+}
+
+/// Calls `on_leave(replay, id)` before each word `-ID`.
+template <class OnLeave>
+std::optional<Record> parse_with(std::string_view text, const OnLeave& on_leave) {
+  if (next_word(text) != record_version) return {};
+  const auto expiry = next_number(text);
+  if (!expiry || *expiry > latest_second) return {};
+  Replay replay;
+  replay.entries.reserve(std::min(text.size() / usual_entry_size + 1, max_entries));
+  bool is_ours = true;
+  std::size_t comparisons = 0;
+  while (is_ours && !text.empty()) {
+    comparisons += replay.entries.size();
+    if (comparisons > max_comparisons) return {};
+    const std::string_view word = next_word(text);
+    if (word.starts_with('-')) on_leave(replay, word.substr(1));
+    replay.apply(word, is_ours);
+  }
+  if (!is_ours) return {};
+  Record record{static_cast<std::int64_t>(*expiry), {}, replay.hold, replay.words, {}};
+  record.entries.reserve(replay.entries.size());
+  for (const auto& [id, capacity, lease, end, count, since, address, who, confirmed, reserved,
+                    fence, is_marked] : replay.entries) {
+    record.entries.push_back({std::string(id), capacity, lease, end, count, since,
+                              std::string(address), std::string(who), confirmed, reserved, fence,
+                              is_marked});
+  }
+  return record;
+}
+
+}  // namespace
+
+std::string mode_text(Capacity capacity) {
+  if (capacity == exclusive) return "exclusively";
+  if (capacity == unlimited) return "shared";
+  return "with " + std::to_string(capacity) + " slots";
+}
+
+std::string Record::encode() const {
+  std::string text;
+  encode_into(text);
+  return text;
+}
+
+void Record::encode_into(std::string& text) const {
+  text.clear();
+  text.reserve(usual_entry_size * std::max<std::size_t>(entries.size(), 1));
+  text += record_version;
+  append_number_after(text, ' ', static_cast<std::uint64_t>(expiry));
+  for (const Entry& entry : entries) append_whole_entry(text, entry);
+  if (hold.usual.count() > 0) append_hold_word(text, hold);
+}
+
+std::optional<Record> Record::parse(std::string_view text, std::string_view removed_id) {
+  std::optional<bool> was_there;
+  auto record = parse_with(text, [&](const Replay& so_far, std::string_view id) {
+    if (id == removed_id) was_there = was_there == true || so_far.includes(id);
+  });
+  if (record) record->was_present = was_there;
+  return record;
+}
+
+ParsedLog::ParsedLog(std::string_view text)
+    : record(parse_with(text, [this](const Replay& so_far, std::string_view id) {
+        was_present[std::string(id)] |= so_far.includes(id);
+      })) {}
+
+std::optional<Record> ParsedLog::record_for(std::string_view removed_id) const {
+  std::optional<Record> own = record;
+  if (const auto found = was_present.find(removed_id); own && found != was_present.end())
+    own->was_present = found->second;
+  return own;
 }
 
 bool Record::is_of_this_version(std::string_view text) { return next_word(text) == record_version; }
@@ -329,22 +380,12 @@ bool Record::is_of_another_version(std::string_view text) {
          version[name.size()] >= '0' && version[name.size()] <= '9';
 }
 
-Record::Holders Record::count_holders() const {
-  Holders all;
-  for (; all.entries < entries.size(); ++all.entries) {
-    const Entry& entry = entries[all.entries];
-    if (entry.capacity != entries.front().capacity) break;
-    if (all.entries > 0 && have_same_owner_and_mode(entry, entries[all.entries - 1])) continue;
-    if (all.units == entries.front().capacity) break;
-    ++all.units;
-  }
-  return all;
-}
+std::size_t Record::holders() const { return count_holders(entries).entries; }
 
 bool Record::has_room_for(Capacity capacity) const {
   if (entries.empty()) return true;
   if (capacity == exclusive || entries.front().capacity != capacity) return false;
-  const Holders all = count_holders();
+  const Holders all = count_holders(entries);
   return all.entries == entries.size() && all.units < capacity;
 }
 
@@ -363,13 +404,8 @@ bool Record::is_held_in_other_mode(std::string_view owner, Capacity capacity) co
 }
 
 const Entry* Record::find(std::string_view acquisition_id) const {
-  if (acquisition_id.empty()) return nullptr;
-  // The ids of one process differ only at the end.
-  const auto found = std::find_if(entries.begin(), entries.end(), [&](const Entry& entry) {
-    return entry.acquisition_id.back() == acquisition_id.back() &&
-           entry.acquisition_id == acquisition_id;
-  });
-  return found != entries.end() ? &*found : nullptr;
+  const std::size_t at = index_of(entries, acquisition_id);
+  return at < entries.size() ? &entries[at] : nullptr;
 }
 
 Entry* Record::find(std::string_view acquisition_id) {
@@ -378,8 +414,7 @@ Entry* Record::find(std::string_view acquisition_id) {
 }
 
 bool Record::holds(std::string_view acquisition_id) const {
-  const Entry* const found = find(acquisition_id);
-  return found != nullptr && static_cast<std::size_t>(found - entries.data()) < holders();
+  return index_of(entries, acquisition_id) < holders();
 }
 
 std::optional<std::size_t> Record::queue_position(std::string_view acquisition_id) const {

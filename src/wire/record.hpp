@@ -49,16 +49,17 @@ constexpr char of_majority = '!';
 /// `ID:MODE:LEASE_MS:END:COUNT:SINCE_MS:NOTIFY_ADDRESS:OWNER@HOST:PID:THREAD`. ID is its
 /// acquisition id. MODE is `x` for an exclusive lock, `s` for a shared one, or a number of slots,
 /// from 2 on.
-struct Entry {
-  std::string acquisition_id;
+template <class Text>
+struct BasicEntry {
+  Text acquisition_id;
   Capacity capacity = exclusive;
   std::chrono::milliseconds lease{0};
   /// When its lease or its wait ends, in seconds of the server's clock; 0: not known.
   std::int64_t end = 0;
   std::uint64_t count = 0;             ///< rises with each renewal, confirmation and reservation
   std::chrono::milliseconds since{0};  ///< since when it waits or holds; from 1970; 0: not known
-  std::string notify_address = "-";    ///< see NotificationSocket::address()
-  std::string who;                     ///< OWNER@HOST:PID:THREAD; OWNER is `-` or a name's word
+  Text notify_address = "-";           ///< see NotificationSocket::address()
+  Text who;                            ///< OWNER@HOST:PID:THREAD; OWNER is `-` or a name's word
   /// Whether `end` is the end of a lease, not of a wait. True if the entry held the lock at once,
   /// or has confirmed its grant.
   bool confirmed = false;
@@ -76,11 +77,21 @@ struct Entry {
     return std::string_view(who).substr(0, who.find('@'));
   }
   /// HOST:PID:THREAD
-  [[nodiscard]] std::string_view label() const;
-  [[nodiscard]] bool needs_majority() const;
+  [[nodiscard]] std::string_view label() const {
+    const auto at = who.find('@');
+    if (at == Text::npos) return {};
+    const auto rest = std::string_view(who).substr(at + 1);
+    // The key's name may follow, see name_suffix().
+    return rest.substr(0, std::min(rest.find(of_majority), rest.find('/')));
+  }
+  [[nodiscard]] bool needs_majority() const {
+    const auto from = who.find('@') + 1;
+    return who.find(of_majority, from) < who.find('/', from);
+  }
   [[nodiscard]] bool has_ended(std::int64_t time) const { return end != 0 && end <= time; }
-  friend bool operator==(const Entry&, const Entry&) = default;
+  friend bool operator==(const BasicEntry&, const BasicEntry&) = default;
 };
+using Entry = BasicEntry<std::string>;
 
 /// The holders and waiters of a lock, as its item in memcached describes them:
 ///   mcl2 EXPIRY WORD [WORD ...]
@@ -132,7 +143,7 @@ struct Record {
   [[nodiscard]] static bool is_of_another_version(std::string_view text);
 
   /// How many of the entries hold the lock: they are the first.
-  [[nodiscard]] std::size_t holders() const { return count_holders().entries; }
+  [[nodiscard]] std::size_t holders() const;
   /// The entry with this acquisition id; null if there is none.
   [[nodiscard]] const Entry* find(std::string_view acquisition_id) const;
   [[nodiscard]] Entry* find(std::string_view acquisition_id);
@@ -157,20 +168,6 @@ struct Record {
   /// Whether the next client that reads the log and may write should replace it by a shorter one.
   [[nodiscard]] bool is_long() const { return dead_words() > dead_words_allowed(); }
   void remove(std::string_view acquisition_id);
-  struct Holders {
-    std::size_t entries = 0;
-    Capacity units = 0;  ///< members of one named owner count as one
-  };
-  [[nodiscard]] Holders count_holders() const;
-
- private:
-  friend struct ParsedLog;
-
-  /// Calls `on_leave(record, id)` before each word `-ID`.
-  template <class OnLeave>
-  static std::optional<Record> parse_with(std::string_view text, const OnLeave& on_leave);
-  /// Applies one more word. Sets `is_ours` to false if this library does not write such words.
-  void apply(std::string_view word, bool& is_ours);
 };
 
 /// A log that is parsed once for many threads, each of which may ask about another removed entry.

@@ -72,8 +72,9 @@ inline void append_bytes(std::string& text, std::string_view bytes) {
 
 /// The text, with `\xHH` for each byte that can't be seen, or that is not valid UTF-8.
 inline std::string visible(std::string_view text) {
-  std::string result;
-  result.reserve(text.size());
+  std::string result(text.begin(), std::find_if(text.begin(), text.end(),
+                                                [](char c) { return c < ' ' || c > '~'; }));
+  text.remove_prefix(result.size());
   while (!text.empty()) {
     const Utf8Code first = first_code(text);
     const std::string_view bytes = text.substr(0, std::max<std::size_t>(first.size, 1));

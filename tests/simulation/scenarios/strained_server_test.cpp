@@ -8,6 +8,7 @@
 #include "scenario.hpp"
 #include "support/lock_once.hpp"
 #include "support/recorder.hpp"
+#include "three_servers.hpp"
 
 namespace strained_server_test {
 namespace {
@@ -153,6 +154,36 @@ TEST_F(StrainedServer, GetsTheEndsOfMinimumLockTimesTogether) {
   set.unlock();
   sim::faults.latency = 10ms;
   EXPECT_TRUE(sim::is_within(time_until_all_are_free(), 900ms, 2s));
+}
+
+class SetAtThreeServers : public ThreeServers {
+ protected:
+  const std::vector<std::string> keys{key_at(servers[0]), key_at(servers[1]), key_at(servers[2])};
+  mcl::LockSet set{client, keys};
+};
+
+TEST_F(SetAtThreeServers, StartsNoThreadsForEachRelease) {
+  sim::faults.latency = sim::between(50us, 5ms);
+  const int before = sim::this_host().threads_started;
+  for (int round = 0; round < 50; ++round) {
+    set.lock();
+    EXPECT_TRUE(set.extend());
+    EXPECT_EQ(set.release(), mcl::Release::released);
+  }
+  EXPECT_LT(sim::this_host().threads_started - before, 25);
+}
+
+TEST_F(SetAtThreeServers, FreesItsOtherKeysWhileOneServerHangs) {
+  for (sim::Server& hanging : servers) {
+    set.lock();
+    hanging.pause(500ms);
+    const std::jthread watcher([&] {
+      sim::sleep(20ms);
+      for (std::size_t at = 0; at < servers.size(); ++at)
+        EXPECT_EQ(servers[at].get("memcachedlock:" + keys[at]).empty(), &servers[at] != &hanging);
+    });
+    EXPECT_EQ(set.release(), mcl::Release::released);
+  }
 }
 
 class FlushedServer : public testing::TestWithParam<mcl::Protocol> {

@@ -43,7 +43,7 @@ class WithStop : public ThreeServers {
     EXPECT_TRUE(mcl::LockSet(new_client(), two_keys(), {.majority = majority}).try_lock_for(20ms));
   }
   template <class Wrapper>
-  static Call call_of(Wrapper wrapper) {
+  static Call call_of(const Wrapper& wrapper) {
     return [wrapper](const std::stop_token& stop) { return wrapper.with_stop(stop)(); };
   }
 

@@ -15,9 +15,10 @@ struct Host {
   std::string name;  ///< For the trace: `p0` has the scenario, `p1` a Process, `s1` a Server.
   int number = 0;
   Clock clock;
-  bool is_off = false;               ///< It answers no packet, not even to refuse it.
-  Time stalled_until{};              ///< The latest end of a stall or a pause of its threads.
-  int threads_left = 1 << 30;        ///< That it may start. Each one that ends adds one.
+  bool is_off = false;         ///< It answers no packet, not even to refuse it.
+  Time stalled_until{};        ///< The latest end of a stall or a pause of its threads.
+  int threads_left = 1 << 30;  ///< That it may start. Each one that ends adds one.
+  int threads_started = 0;
   std::size_t most_connections = 0;  ///< That it has had open to one server at a time.
 };
 /// The host of the calling thread.

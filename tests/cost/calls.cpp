@@ -1,0 +1,70 @@
+// calls with_lock|with_zlock|log COUNT: makes so many calls for run.sh to measure, and prints how
+// many packets they have sent.
+#include <linux/tcp.h>
+#include <netinet/in.h>
+#include <sys/socket.h>
+
+#include <functional>
+#include <iostream>
+#include <map>
+#include <memcachedlock/with_lock.hpp>
+#include <string>
+
+#include "support/local_server.hpp"
+#include "wire/record.hpp"
+
+namespace mcl = memcachedlock;
+
+namespace {
+
+struct Conflict {};
+
+long packets_sent() {
+  long all = 0;
+  for (int descriptor = 3; descriptor < 64; ++descriptor) {
+    tcp_info info{};
+    socklen_t size = sizeof info;
+    if (getsockopt(descriptor, IPPROTO_TCP, TCP_INFO, &info, &size) == 0)
+      all += info.tcpi_data_segs_out;
+  }
+  return all;
+}
+
+/// Returns the average log of 16 writers, which each of their calls reads twice.
+std::string log_of_sixteen() {
+  const auto id = [](int writer) { return std::string(32, 'a') + '.' + std::to_string(writer); };
+  std::string log = "mcl2 1800000600";
+  for (int writer = 0; writer < 23; ++writer) {
+    if (writer >= 16) log += " -" + id(writer - 16) + " ~1200:100:5000";
+    log += " ?" + id(writer) +
+           ":x:30000:1800000030:0:1800000000000:7f000001.8000:-@writer:12345:12346";
+  }
+  return log;
+}
+
+}  // namespace
+
+// Callgrind counts within this function.
+extern "C" [[gnu::noinline]] void measured(const std::function<void()>& call, int count) {
+  for (; count > 0; --count) call();
+}
+
+int main(int argc, char** argv) {
+  if (argc != 3) return 2;
+  const LocalServer server;
+  constexpr std::chrono::seconds patience{30};
+  const mcl::MemcachedClient client(server.address(),
+                                    {.connect_timeout = patience, .operation_timeout = patience});
+  const auto key = [] { return "pages/42"; };
+  const std::string log = log_of_sixteen();
+  const std::map<std::string, std::function<void()>> calls{
+      {"with_lock", mcl::with_lock(client, key, [] {})},
+      {"with_zlock",
+       mcl::with_zlock<Conflict>(client, key, [] {}, {.on_unavailable = mcl::OnUnavailable::fail})},
+      {"log", [&] { (void)mcl::detail::Record::parse(log).value(); }}};
+  const auto& call = calls.at(argv[1]);
+  for (int warm_up = 0; warm_up < 5; ++warm_up) call();
+  const long before = packets_sent();
+  measured(call, std::stoi(argv[2]));
+  std::cout << packets_sent() - before << '\n';
+}
