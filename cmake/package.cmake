@@ -14,7 +14,7 @@ set(CPACK_DEBIAN_PACKAGE_GENERATE_SHLIBS ON)
 
 set(package_version "${PROJECT_VERSION}-${CPACK_DEBIAN_PACKAGE_RELEASE}")
 set(common "Serialises the writers of one object, in many processes on many
-hosts, by a lease in the memcached that they already use.")
+hosts, by a lease in a memcached that is dedicated to locks.")
 set(CPACK_DEBIAN_LIBRARY_PACKAGE_NAME libmemcachedlock${so_version})
 set(CPACK_DEBIAN_LIBRARY_PACKAGE_SECTION libs)
 set(CPACK_COMPONENT_LIBRARY_DESCRIPTION "${common}
@@ -54,7 +54,7 @@ endforeach()
 # The manual's pages link to each other by these paths.
 set(directory ${CMAKE_INSTALL_DATADIR}/doc/${CPACK_DEBIAN_DEVELOPMENT_PACKAGE_NAME})
 foreach(page IN ITEMS README.md .github/CHANGES.md .github/CONTRIBUTING.md src/README.md
-    src/PROTOCOL.md tests/README.md tests/simulation/README.md)
+    src/PROTOCOL.md tests/README.md tests/compatibility/README.md tests/simulation/README.md)
   cmake_path(GET page PARENT_PATH folder)
   install(FILES ${page} DESTINATION ${directory}/${folder} COMPONENT development)
 endforeach()

@@ -24,6 +24,13 @@ TEST_F(Invoices, AreSentUnderTheLock) {
   send_invoices([&] { EXPECT_TRUE(inspect(client, "invoices")); });
 }
 
+TEST_F(Invoices, AreNotSentWhileAnotherProcessSendsThem) {
+  memcachedlock::RLock other(client, "invoices", {.owner = memcachedlock::OwnerId::unique()});
+  const std::lock_guard held(other);
+  const auto soon = std::chrono::steady_clock::now() + std::chrono::milliseconds(50);
+  EXPECT_THROW(send_invoices.with_deadline(soon)([] { ADD_FAILURE(); }), memcachedlock::TimedOut);
+}
+
 TEST_F(Invoices, AreNotSentInAnOutage) {
   server.stop();
   EXPECT_THROW(send_invoices([] { ADD_FAILURE(); }), memcachedlock::Unavailable);

@@ -37,7 +37,8 @@ namespace memcachedlock {
 ///
 /// The members are those of a LockSet with one key. The lock has a fencing token for each server:
 /// give the whole lease() to fence(). For re-entry or several keys, use an RLock or a LockSet with
-/// LockOptions::majority.
+/// LockOptions::majority. The tokens are named `KEY`, `^1^KEY` and `^2^KEY`, so such a set must not
+/// have both `a` and `^1^a`.
 class MEMCACHEDLOCK_EXPORT MajorityLock : public LockSet {
  public:
   /// Makes a free lock. Makes no request.

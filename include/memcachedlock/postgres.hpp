@@ -125,7 +125,8 @@ void fence(pqxx::transaction_base&, detail::TwoLiterals, const FencingToken&,
 /// Refuses a late writer by all fencing tokens of a lease, of whatever kind of lock.
 ///
 /// Unlike a token, a lease names its scope and prefix. So holders of the same key in another scope
-/// don't refuse this writer, if they give their leases too.
+/// don't refuse this writer, if they give their leases too. They still write one common row, beside
+/// a row for each lock, so their transactions may wait for each other or conflict.
 inline void fence(pqxx::transaction_base& work, const Lease& lease, const FenceOptions& options) {
   detail::FenceTable(detail::PostgresRows{&work}, options).fence(lease);
 }

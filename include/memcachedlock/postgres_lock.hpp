@@ -37,7 +37,9 @@ namespace memcachedlock {
 ///   pqxx::sql_error.
 /// - `idle_session_timeout` ends the session of an idle holder, and with it the lock.
 /// - A pooler must not share its session: PgBouncer needs `pool_mode = session`. An acquire
-///   throws pqxx::sql_error if it sees a shared session, which it can't always do.
+///   throws pqxx::sql_error if it sees a shared session, which it can't always do: a quiet test may
+///   pass. In a shared session, a key may stay locked after its holder, or get a second one.
+///   Behind any pooler, an acquire takes up to twice as many statements, and reads `pg_locks`.
 /// - While a lock on it is held, it does not reconnect after the end of its session.
 /// - `connect_timeout` and `tcp_user_timeout` in its connection string limit the wait for a server
 ///   that does not answer.
@@ -74,7 +76,8 @@ class PostgresLock {
   /// Acquires the lock if it is free. Returns false if another object or session has it.
   ///
   /// It nests like lock() only while some key of the connection is held by two objects, because a
-  /// nested std::scoped_lock would otherwise try for ever.
+  /// nested std::scoped_lock would otherwise try for ever. One std::scoped_lock of two objects
+  /// with the same key and connection never returns.
   /// @throws std::system_error if this object already holds the lock.
   [[nodiscard]] bool try_lock() {
     if (held_) refuse_to_wait_for_itself();

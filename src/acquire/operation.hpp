@@ -1,4 +1,4 @@
-// What the two drivers run: an operation in steps, none of which sleeps.
+// What the two drivers run: an operation in steps, between which it sleeps.
 #pragma once
 
 #include <algorithm>
@@ -60,8 +60,8 @@ class Operation {
   Operation(const Operation&) = delete;
   Operation& operator=(const Operation&) = delete;
 
-  /// Makes a few requests, and never sleeps. Returns nothing when the operation has ended. An
-  /// exception ends it too.
+  /// Makes a few requests, and waits for no other client. Returns nothing when the operation has
+  /// ended. An exception ends it too.
   virtual std::optional<Pending> step(bool cancelled) = 0;
   /// Ends the operation without a request. What it has written is removed in the background.
   virtual void abandon() noexcept = 0;

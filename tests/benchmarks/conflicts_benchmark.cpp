@@ -71,11 +71,13 @@ struct Tally {
   float latency_ms[most];
 };
 
-double cpu_of_this_thread() {
+double seconds_of(clockid_t clock) {
   timespec time{};
-  clock_gettime(CLOCK_THREAD_CPUTIME_ID, &time);
+  clock_gettime(clock, &time);
   return static_cast<double>(time.tv_sec) + static_cast<double>(time.tv_nsec) / 1e9;
 }
+
+double cpu_of_this_thread() { return seconds_of(CLOCK_THREAD_CPUTIME_ID); }
 
 /// Writes a row, again and again until that is committed.
 class Writer {
@@ -243,7 +245,13 @@ struct Figures {
   double others_p99_ms = 0;
 };
 
-/// Processor time of a server and of those of its children that have ended.
+/// Processor time of a running process; 0 if it has ended.
+double own_cpu_seconds_of(pid_t pid) {
+  clockid_t clock{};
+  return clock_getcpuclockid(pid, &clock) == 0 ? seconds_of(clock) : 0;
+}
+
+/// Processor time of a server and of its children.
 double cpu_seconds_of(pid_t pid) {
   std::ifstream file("/proc/" + std::to_string(pid) + "/stat");
   const std::string text((std::istreambuf_iterator<char>(file)), {});
@@ -257,7 +265,11 @@ double cpu_seconds_of(pid_t pid) {
     words >> value;
     ticks += value;
   }
-  return ticks / static_cast<double>(sysconf(_SC_CLK_TCK));
+  double seconds = ticks / static_cast<double>(sysconf(_SC_CLK_TCK));
+  std::ifstream children("/proc/" + std::to_string(pid) + "/task/" + std::to_string(pid) +
+                         "/children");
+  for (pid_t child = 0; children >> child;) seconds += own_cpu_seconds_of(child);
+  return seconds;
 }
 
 class Stores {
@@ -336,6 +348,8 @@ void write_until_stopped(const Case& which, int number, Arena& arena, Writer& wr
     if (which.store != "pool") return choose(random);
     return std::max(number - (which.writers - others) + 1, 0);
   };
+  writer.write(number);  // a warm-up, with the first contact
+  tally.computations = tally.conflicts = 0;
   ++arena.ready;
   while (!arena.go) std::this_thread::sleep_for(1ms);
   do {  // at least once, because the figures are per commit
@@ -402,16 +416,17 @@ Figures measure(const Stores& stores, Case which, std::chrono::milliseconds time
   const auto count = static_cast<std::size_t>(which.writers);
   if (count > Arena::max_writers) throw std::runtime_error("too many writers");
   const Shared<Arena> arena;
-  const double database_before = stores.cpu_of_postgres();
   const std::vector<pid_t> children = start_writers(stores, which, *arena);
   if (!eventually([&] { return arena->ready == which.writers; })) {
     throw std::runtime_error("the writers did not start");
   }
+  const double database_before = stores.cpu_of_postgres();
+  double writer_cpu = 0;
+  for (const pid_t child : children) writer_cpu -= own_cpu_seconds_of(child);
   const auto begun = Clock::now();
   arena->go = true;
   std::this_thread::sleep_for(time);
   arena->stop = true;
-  double writer_cpu = 0;
   for (const pid_t child : children) {
     int status = 0;
     rusage usage{};
@@ -461,7 +476,8 @@ std::vector<Case> chosen_cases() {
     const bool pool = store == "pool";
     for (const std::string& rows : list_of("ROWS", pool || brief ? "1" : "1 10 1000")) {
       for (const std::string& compute : list_of("COMPUTE_MS", pool || brief ? "5" : "1 5 20")) {
-        for (const std::string& writers : list_of("WRITERS", pool ? threads : processes)) {
+        const char* const usual = pool ? threads : rows == "1" ? processes : "16";
+        for (const std::string& writers : list_of("WRITERS", usual)) {
           if (pool && std::stoi(writers) <= others) continue;
           for (const std::string& side : sides.at(store)) {
             const auto wanted = list_of("SIDES", side);

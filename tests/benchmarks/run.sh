@@ -133,7 +133,7 @@ $programs/scale_benchmark $build/scale.json
 contended=$build/contended.json
 $programs/contended_benchmark $contended "$@"
 conflicts=$build/conflicts.json
-STORES="postgres pool" COMPUTE_MS=5 $programs/conflicts_benchmark $conflicts 1 1000
+STORES="postgres pool" COMPUTE_MS=5 $programs/conflicts_benchmark $conflicts 5 1000
 tests/benchmarks/startup.sh $build/src/cli/memcachedlock 200
 
 # contended_chart FIGURE SCALE NAME TITLE, and the same for conflicts.

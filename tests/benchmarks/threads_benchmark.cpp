@@ -94,6 +94,14 @@ Contestant wrapped(std::string name, int threads, const mcl::MemcachedClient& cl
   });
 }
 
+Contestant zlocked(int threads, const mcl::MemcachedClient& client) {
+  struct Conflict {};
+  return in_threads("with_zlock", threads, [&](const std::string& key) -> Step {
+    return mcl::with_zlock<Conflict>(
+        client, [key] { return key; }, [] {}, {.on_unavailable = mcl::OnUnavailable::fail});
+  });
+}
+
 #ifdef WITH_HIREDIS
 /// `SET NX PX`, and a script that deletes the key if it has our token, over a pool of 8
 /// connections.
@@ -139,20 +147,26 @@ void compare(const std::string& title, const std::vector<Contestant>& all) {
   struct Figures {
     double rate;
     double ratio;
+    double cpu_us;  // of this process, for one lock
   };
   std::vector<std::vector<Figures>> figures(all.size());
   for (int round = -1; round < rounds; ++round) {  // the first one opens the connections
     for (std::size_t at = 0; at < all.size(); ++at) {
       const auto begin = Clock::now() + 50ms;  // when all threads have started
+      const std::clock_t cpu_before = std::clock();
       const auto count = static_cast<double>(all[at].run(begin + length));
       const double rate = count / std::chrono::duration<double>(Clock::now() - begin).count();
-      if (round >= 0) figures[at].push_back({rate, at == 0 ? 1 : rate / figures[0].back().rate});
+      const double cpu_us =
+          1e6 * static_cast<double>(std::clock() - cpu_before) / CLOCKS_PER_SEC / count;
+      if (round >= 0)
+        figures[at].push_back({rate, at == 0 ? 1 : rate / figures[0].back().rate, cpu_us});
     }
   }
   fmt::print("{}\n", title);
   for (std::size_t at = 0; at < all.size(); ++at) {
-    fmt::print("  {:32} {:7.0f} locks a second {:6.2f}\n", all[at].name,
-               median(figures[at], &Figures::rate), median(figures[at], &Figures::ratio));
+    fmt::print("  {:32} {:7.0f} locks a second {:6.2f} {:7.1f} us of processor time\n",
+               all[at].name, median(figures[at], &Figures::rate),
+               median(figures[at], &Figures::ratio), median(figures[at], &Figures::cpu_us));
   }
 }
 
@@ -164,9 +178,9 @@ void compare_threads(int threads, bool is_delayed) {
   };
   const int port = through_line(server.port());
   [[maybe_unused]] const char* const redis_port = std::getenv("REDIS_PORT");
-  std::vector<Contestant> all{bare(threads, port),
-                              unlocking("lock() + unlock()", threads, client_at(port)),
-                              wrapped("with_lock", threads, client_at(port))};
+  std::vector<Contestant> all{
+      bare(threads, port), unlocking("lock() + unlock()", threads, client_at(port)),
+      wrapped("with_lock", threads, client_at(port)), zlocked(threads, client_at(port))};
 #ifdef WITH_HIREDIS
   if (redis_port != nullptr) all.push_back(redis(threads, through_line(std::stoi(redis_port))));
 #endif

@@ -80,5 +80,24 @@ TEST_F(Cli, AReservationOutlastsTheLeaseAndTheLongestHold) {
   EXPECT_EQ(Json::parse(run({"servers", "show", "--json"}).output)[0]["longest_lease_ms"], 300'000);
 }
 
+TEST_F(Cli, AReservationOutlastsAStallAtTheEndOfTheCommand) {
+  for (const auto& [ending, status] : {std::pair("true", 0), {"kill $$", 128 + SIGTERM}}) {
+    const std::string key = std::to_string(status);
+    Program job({MEMCACHEDLOCK_PROGRAM, "--servers", server.address(), "run", key, "--wait", "1m",
+                 "--lease", "5m", "--at-least", "23h", "--even-if-failed", "--shell",
+                 "echo up; " + wait_for(file(key)) + "; " + ending});
+    ASSERT_TRUE(job.says("up"));
+    // A waiter changes the record, so that the first request has no effect when it arrives.
+    Program other(line({"run", key, "--", "true"}));
+    ASSERT_TRUE(eventually([&] { return holder_of(key)["waiters"].size() == 1; }));
+    server.pause();
+    std::ofstream(file(key)) << "";
+    EXPECT_TRUE(job.says("could not be released yet"));
+    server.resume();
+    EXPECT_EQ(job.wait().status, status);
+    EXPECT_GT(inspect(key)["lease_left_ms"], 22 * 3'600'000);
+  }
+}
+
 }  // namespace
 }  // namespace run_at_least_test
