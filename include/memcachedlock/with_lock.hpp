@@ -208,7 +208,8 @@ auto locked(Runner runner, KeyFn&& key, F&& callable) {
 /// the errors below.
 /// @param key_fn Returns the key for the arguments of a call. To run the call without a lock, it
 ///   returns std::nullopt or throws DontLock. To lock several keys, it returns a range of them.
-///   If all calls have the same key, give that key in place of a function. It is copied.
+///   If all calls have the same key, give that key in place of a function. It is copied. An
+///   object of a `final` class must be converted to a std::string first.
 /// @param callable The function to wrap.
 /// @param timeout LockOptions::timeout: length of the lease.
 /// @param interval LockOptions::interval.

@@ -51,7 +51,7 @@ Wait AsyncDriver::wait(std::optional<std::chrono::nanoseconds> limit) {
     if (const auto self = weak.lock()) (void)self->schedule(Scheduler::Times::high_priority());
   };
   return {Waiting::event_loop, limit ? std::optional(Clock::now() + *limit) : std::nullopt, wake,
-          thread_label(), limit && limit->count() <= 0};
+          thread_label()};
 }
 
 void AsyncDriver::drive(std::unique_ptr<BackgroundOperation> operation) {

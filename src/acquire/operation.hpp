@@ -23,7 +23,6 @@ struct Wait {
   /// For event loops, whose steps run elsewhere: the thread_label() of the thread that began the
   /// acquire.
   std::string thread_label;
-  bool is_try = false;  ///< of an event loop, with a limit of 0
   Clock::time_point paused_until = {};
 
   /// Puts the deadline off by the pause at a server that has just started. A callback in a

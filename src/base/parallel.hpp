@@ -86,18 +86,20 @@ void with_helpers(const Parts& parts, const PoolOf& pool_of, const F& what) {
     void on_stop() override { (void)run({}); }
     std::atomic<bool> is_begun{false};
     std::function<void()> work;
+    Scheduler* pool = nullptr;
   };
   auto callbacks = std::make_unique<Callbacks>();
   std::vector<std::shared_ptr<Helper>> helpers;
   for (const auto& part : parts) {
-    helpers.emplace_back(std::make_shared<Helper>())->work = [&what, &part, &there = *callbacks] {
+    helpers.emplace_back(std::make_shared<Helper>())->pool = &pool_of(part);
+    helpers.back()->work = [&what, &part, &there = *callbacks] {
       const Callbacks::Forwarding forwarding(there);
       what(part);
     };
   }
   const auto due = Scheduler::Times::at(Clock::now() + std::chrono::milliseconds(1));
   try {
-    for (std::size_t at = 1; at < parts.size(); ++at) pool_of(parts[at]).schedule(helpers[at], due);
+    for (std::size_t at = 1; at < parts.size(); ++at) helpers[at]->pool->schedule(helpers[at], due);
   } catch (const std::exception&) {  // no thread could be made, so this one does the rest
   }
   const unsigned generation = process_generation();
@@ -105,7 +107,7 @@ void with_helpers(const Parts& parts, const PoolOf& pool_of, const F& what) {
   for (std::size_t at = 0; at < parts.size() && generation == process_generation(); ++at) {
     if (helpers[at]->is_begun.exchange(true)) continue;
     --helped;
-    pool_of(parts[at]).cancel(helpers[at]);
+    helpers[at]->pool->cancel(helpers[at]);
     what(parts[at]);
   }
   // A child that a callback has forked does not have the helpers.

@@ -11,12 +11,17 @@
 namespace memcachedlock::detail {
 
 /// Makes attempts until one returns true. At exit, all these tasks together get a minute more.
-class RetryTask final : public Scheduler::Task {
+class RetryTask final : public Scheduler::Task, public std::enable_shared_from_this<RetryTask> {
  public:
   /// Without `has_time`, the attempt must give up without a request.
   using Attempt = std::function<bool(bool has_time)>;
 
   explicit RetryTask(Attempt attempt) : attempt_(std::move(attempt)) {}
+
+  /// Makes the first attempt after a pause. Throws if no thread can be started.
+  void start_in(Scheduler& pool) {
+    if (!pool.schedule(shared_from_this(), Scheduler::Times::at(due_))) on_stop();
+  }
 
   std::optional<Scheduler::Times> run(std::chrono::milliseconds /*limit*/) override {
     if (make_attempt(/*has_time=*/true)) return std::nullopt;
@@ -39,7 +44,7 @@ class RetryTask final : public Scheduler::Task {
   }
 
   const Attempt attempt_;
-  Clock::time_point due_ = Clock::now();
+  Clock::time_point due_ = Clock::now() + pause;
 };
 
 }  // namespace memcachedlock::detail

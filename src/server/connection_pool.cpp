@@ -16,11 +16,14 @@ std::size_t ConnectionPool::size() {
   return made_;
 }
 
-bool ConnectionPool::stop_growing() {
+bool ConnectionPool::has_open() {
   const MutexLock lock(mutex_);
-  if (made_ == opening_) return false;
+  return made_ > opening_;
+}
+
+void ConnectionPool::stop_growing() {
+  const MutexLock lock(mutex_);
   grows_from_ = Clock::now() + std::chrono::seconds(1);
-  return true;
 }
 
 bool ConnectionPool::may_grow() const {

@@ -40,13 +40,14 @@ class ConnectionPool {
   std::optional<PooledConnection> borrow(const WaitLimit& limit);
   /// The number of connections that are open or being opened.
   [[nodiscard]] std::size_t size();
+  /// Whether any connection has been answered, be it idle or in use.
+  [[nodiscard]] bool has_open();
   [[nodiscard]] bool is_full() { return size() == max_connections_; }
 
   /// Whether a request would have to wait for a connection that is in use.
   [[nodiscard]] bool is_exhausted();
   /// Lets requests wait for the open connections for a second, because a new one has failed.
-  /// Returns false if none is open.
-  [[nodiscard]] bool stop_growing();
+  void stop_growing();
   /// Closes the idle connections, but for those that lead to this ClockReading::start_number().
   void discard_idle(std::optional<std::uint64_t> kept_start = {});
 

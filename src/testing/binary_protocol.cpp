@@ -44,7 +44,7 @@ class Exchange {
         const auto all = store_.statistics(request_.key);
         for (const auto& [name, value] : all) answer({.key = name, .value = value});
         all.empty() ? refuse(not_found) : answer({});
-        return {"stats"};
+        return {"stats", request_.key};
       }
       case Opcode::version:
         answer({.value = std::string(Store::version)});

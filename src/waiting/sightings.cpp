@@ -14,7 +14,7 @@ namespace memcachedlock::detail {
 namespace {
 
 struct Sighting {
-  std::string acquisition_id;
+  std::string acquisition_id = "-";
   std::uint64_t count = 0;
   bool holds = false;
   Clock::time_point since{};
@@ -72,8 +72,9 @@ std::vector<Clock::time_point> watch_entries(const LockAt& lock, const Record& f
   for (std::size_t at = 0; at < watched; ++at) {
     const Entry& entry = found.entries[at];
     const bool holds = at < holders.size();
-    const auto before = std::ranges::find(unmatched, last.entries.end(), entry.acquisition_id,
-                                          &Sighting::acquisition_id);
+    const auto before = std::find_if(unmatched, last.entries.end(), [&](const Sighting& one) {
+      return entry.has_id(one.acquisition_id);
+    });
     if (before != last.entries.end()) {
       if (before->count == entry.count && before->holds == holds) since[at] = before->since;
       unmatched = before + 1;

@@ -16,12 +16,14 @@ struct StartTicket::Gate {
     return started == 0 || (ticket.capacity_ == capacity && started < capacity);
   }
   void admit(const StartTicket& ticket) {
-    capacity = started++ == 0 || capacity == ticket.capacity_ ? ticket.capacity_ : exclusive;
+    const bool is_mixed = started > 0 && capacity != ticket.capacity_;
+    capacity = is_mixed ? exclusive : ticket.capacity_;
+    ++started;
   }
   void admit_waiting(bool follows_try) noexcept {
     for (; !waiting.empty(); waiting.pop_front()) {
       StartTicket& next = *waiting.front()->ticket;
-      follows_try = follows_try && next.is_try_;
+      follows_try = follows_try && next.is_try();
       if (!follows_try && !has_room_for(next)) return;
       waiting.front()->in_queue.reset();
       admit(next);
@@ -52,9 +54,9 @@ struct StartTicket::Gates {
 /// An acquire may need the very slot that is being released, so such a release counts as exclusive.
 /// All places are taken at once, so tickets can't wait in a circle.
 StartTicket::StartTicket(std::span<const SharedSpec> keys, const Server& first,
-                         std::function<void()> wake, bool is_try)
+                         std::function<void()> wake, std::optional<Clock::time_point> deadline)
     : wake_(std::move(wake)),
-      is_try_(is_try),
+      deadline_(deadline),
       capacity_(wake_ || keys.front()->capacity == unlimited ? keys.front()->capacity : exclusive),
       places_(keys.size()) {
   std::size_t count = 0;
@@ -102,7 +104,7 @@ void StartTicket::leave_all(Gates& gates) noexcept {
     } else {
       --gate.started;
     }
-    gate.admit_waiting(is_try_ && !place.in_queue);
+    gate.admit_waiting(!place.in_queue && is_try());
     if (gate.started == 0) gates.by_hash.erase(place.hash);
   }
 }

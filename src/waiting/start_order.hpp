@@ -17,9 +17,10 @@
 namespace memcachedlock::detail {
 
 /// An operation's place in that order, until it has ended, waits, or goes on at another server. As
-/// many acquires may start together as a key has room for holders. Tries take no place in a
-/// queue, so each would keep the next one waiting for a round trip. Therefore the tries behind a
-/// try start together when it ends. Thread safe.
+/// many acquires may start together as a key has room for holders. Thread safe.
+///
+/// A try is an acquire without time left. It takes no place in a queue, so each would keep the next
+/// waiting for a round trip. Therefore the tries behind a try start together, in any order.
 class StartTicket {
  public:
   /// Takes a place at those of `keys` that have their home at `first`. The others are left out, so
@@ -28,7 +29,7 @@ class StartTicket {
   /// If an acquire must wait, its `wake` is called later in any thread, and must not block. A
   /// release has no `wake`, and starts at once. Its place only holds back later acquires.
   StartTicket(std::span<const SharedSpec> keys, const Server& first,
-              std::function<void()> wake = {}, bool is_try = false);
+              std::function<void()> wake = {}, std::optional<Clock::time_point> deadline = {});
   ~StartTicket();
   StartTicket(const StartTicket&) = delete;
   StartTicket& operator=(const StartTicket&) = delete;
@@ -44,11 +45,12 @@ class StartTicket {
     std::optional<std::list<Place*>::iterator> in_queue = {};
   };
 
+  [[nodiscard]] bool is_try() const noexcept { return deadline_ && Clock::now() >= *deadline_; }
   void leave_all(Gates& gates) noexcept MCL_NO_ANALYSIS;
 
   const unsigned generation_ = process_generation();
   const std::function<void()> wake_;
-  const bool is_try_;
+  const std::optional<Clock::time_point> deadline_;
   const Capacity capacity_;
   SmallArray<Place> places_;
   std::size_t taken_ = 0;

@@ -45,13 +45,7 @@ void append_end(std::string& text, std::int64_t end, bool is_marked) {
   }
 }
 
-/// Takes the text up to the next colon, and that colon, from `text`.
-std::string_view next_part(std::string_view& text) {
-  const auto colon = text.find(':');
-  const std::string_view part = text.substr(0, colon);
-  text = colon == std::string_view::npos ? std::string_view{} : text.substr(colon + 1);
-  return part;
-}
+std::string_view next_part(std::string_view& text) { return take_until(':', text); }
 
 /// Takes the next part as a number; false if it is none, or more than `most`.
 bool take_number(std::string_view& text, std::uint64_t most, std::uint64_t& number) {
@@ -192,8 +186,7 @@ std::size_t index_of(const std::vector<BasicEntry<Text>>& entries, std::string_v
   if (id.empty()) return entries.size();
   std::size_t at = 0;
   for (const auto& entry : entries) {
-    // The ids of one process differ only at the end.
-    if (entry.acquisition_id.back() == id.back() && entry.acquisition_id == id) break;
+    if (entry.has_id(id)) break;
     ++at;
   }
   return at;
@@ -316,15 +309,11 @@ std::optional<Record> parse_with(std::string_view text, const OnLeave& on_leave)
     replay.apply(word, is_ours);
   }
   if (!is_ours) return {};
-  Record record{static_cast<std::int64_t>(*expiry), {}, replay.hold, replay.words, {}};
-  record.entries.reserve(replay.entries.size());
-  for (const auto& [id, capacity, lease, end, count, since, address, who, confirmed, reserved,
-                    fence, is_marked] : replay.entries) {
-    record.entries.push_back({std::string(id), capacity, lease, end, count, since,
-                              std::string(address), std::string(who), confirmed, reserved, fence,
-                              is_marked});
-  }
-  return record;
+  return Record{static_cast<std::int64_t>(*expiry),
+                {replay.entries.begin(), replay.entries.end()},
+                replay.hold,
+                replay.words,
+                {}};
 }
 
 }  // namespace

@@ -89,6 +89,18 @@ struct BasicEntry {
     return who.find(of_majority, from) < who.find('/', from);
   }
   [[nodiscard]] bool has_ended(std::int64_t time) const { return end != 0 && end <= time; }
+  /// Compares both ends first, where the ids of two processes and of one process differ. Neither
+  /// id may be empty.
+  [[nodiscard]] bool has_id(std::string_view id) const {
+    return acquisition_id.front() == id.front() && acquisition_id.back() == id.back() &&
+           acquisition_id == id;
+  }
+  /// Copies the entry with another kind of text.
+  template <class Other>
+  explicit(false) operator BasicEntry<Other>() const {
+    return {Other(acquisition_id), capacity,   lease,     end,      count, since,
+            Other(notify_address), Other(who), confirmed, reserved, fence, is_marked};
+  }
   friend bool operator==(const BasicEntry&, const BasicEntry&) = default;
 };
 using Entry = BasicEntry<std::string>;

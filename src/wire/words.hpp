@@ -1,6 +1,7 @@
 // The words of an item's text, read one after the other.
 #pragma once
 
+#include <algorithm>
 #include <chrono>
 #include <cstdint>
 #include <optional>
@@ -13,12 +14,14 @@ namespace memcachedlock::detail {
 /// Seconds from 1970; beyond the year 30000.
 constexpr std::uint64_t latest_second = 1ULL << 40U;
 
-inline std::string_view next_word(std::string_view& text) {
-  const auto space = text.find(' ');
-  const std::string_view word = text.substr(0, space);
-  text = space == std::string_view::npos ? std::string_view{} : text.substr(space + 1);
-  return word;
+/// Takes the text up to the next separator, and that separator, from `text`.
+inline std::string_view take_until(char separator, std::string_view& text) {
+  const std::string_view part(text.data(), std::min(text.find(separator), text.size()));
+  text.remove_prefix(std::min(part.size() + 1, text.size()));
+  return part;
 }
+
+inline std::string_view next_word(std::string_view& text) { return take_until(' ', text); }
 
 inline std::optional<std::uint64_t> next_number(std::string_view& text) {
   return number_in<std::uint64_t>(next_word(text));

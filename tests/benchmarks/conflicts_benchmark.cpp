@@ -20,6 +20,7 @@
 #include <cstdio>
 #include <cstdlib>
 #include <ctime>
+#include <filesystem>
 #include <fstream>
 #include <functional>
 #include <map>
@@ -266,9 +267,13 @@ double cpu_seconds_of(pid_t pid) {
     ticks += value;
   }
   double seconds = ticks / static_cast<double>(sysconf(_SC_CLK_TCK));
-  std::ifstream children("/proc/" + std::to_string(pid) + "/task/" + std::to_string(pid) +
-                         "/children");
-  for (pid_t child = 0; children >> child;) seconds += own_cpu_seconds_of(child);
+  for (const auto& process : std::filesystem::directory_iterator("/proc")) {
+    std::ifstream stat(process.path() / "stat");
+    pid_t child = 0;
+    pid_t parent = 0;
+    if (stat >> child >> word >> word >> parent && parent == pid)
+      seconds += own_cpu_seconds_of(child);
+  }
   return seconds;
 }
 

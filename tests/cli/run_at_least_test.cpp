@@ -83,9 +83,10 @@ TEST_F(Cli, AReservationOutlastsTheLeaseAndTheLongestHold) {
 TEST_F(Cli, AReservationOutlastsAStallAtTheEndOfTheCommand) {
   for (const auto& [ending, status] : {std::pair("true", 0), {"kill $$", 128 + SIGTERM}}) {
     const std::string key = std::to_string(status);
-    Program job({MEMCACHEDLOCK_PROGRAM, "--servers", server.address(), "run", key, "--wait", "1m",
-                 "--lease", "5m", "--at-least", "23h", "--even-if-failed", "--shell",
-                 "echo up; " + wait_for(file(key)) + "; " + ending});
+    Program job(line({"run", key, "--request-timeout", "1s", "--wait", "1m", "--lease", "5m",
+                      "--at-least", "23h", "--even-if-failed", "--shell",
+                      "echo up; " + wait_for(file(key)) + "; " + ending}),
+                {}, Program::On::terminal);
     ASSERT_TRUE(job.says("up"));
     // A waiter changes the record, so that the first request has no effect when it arrives.
     Program other(line({"run", key, "--", "true"}));
@@ -97,6 +98,29 @@ TEST_F(Cli, AReservationOutlastsAStallAtTheEndOfTheCommand) {
     EXPECT_EQ(job.wait().status, status);
     EXPECT_GT(inspect(key)["lease_left_ms"], 22 * 3'600'000);
   }
+}
+
+TEST_F(Cli, ASignalEndsTheTriesToReserveWithTheStatusOfTheCommand) {
+  Program job(line({"run", "job", "--lease", "5m", "--at-least", "23h", "--shell",
+                    "echo up; " + wait_for(file("go"))}),
+              {}, Program::On::terminal);
+  ASSERT_TRUE(job.says("up"));
+  server.stop();
+  std::ofstream(file("go")) << "";
+  ASSERT_TRUE(job.says("could not be released yet"));
+  job.signal(SIGTERM);
+  const Ended ended = job.wait();
+  EXPECT_EQ(ended.status, 0);
+  EXPECT_PRED_FORMAT2(testing::IsNotSubstring, "has not confirmed", ended.output);
+}
+
+TEST_F(Cli, AReservationThatFailsForAWholeLeaseIsReported) {
+  Program job(line({"run", "job", "--no-wait", "--lease", "10s", "--at-least", "23h", "--shell",
+                    "echo up; " + wait_for(file("go"))}));
+  ASSERT_TRUE(job.says("up"));
+  server.stop();
+  std::ofstream(file("go")) << "";
+  EXPECT_PRED_FORMAT2(testing::IsSubstring, "the job may run again", job.wait().errors);
 }
 
 }  // namespace

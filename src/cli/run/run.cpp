@@ -1,5 +1,6 @@
 #include "cli/run/run.hpp"
 
+#include <poll.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -7,6 +8,7 @@
 #include <cstdlib>
 #include <functional>
 #include <optional>
+#include <thread>
 
 #include "cli/exit_status.hpp"
 #include "cli/run/child.hpp"
@@ -32,6 +34,23 @@ struct Ending {
 /// The signal that has ended the command. It ends this process after the library's exit handler,
 /// which may still have to record the minimum lock time.
 int final_signal = 0;
+
+void end_by_final_signal() {
+  if (final_signal != 0) end_by(final_signal);
+}
+
+/// Lets a signal cut that exit handler short. The process still ends as its command did.
+void allow_quick_exit(int signals, int exit_status) try {
+  std::thread([=] {
+    pollfd readable{signals, POLLIN, 0};
+    for (int number = 0; number == 0 || !ends_a_process(number);
+         number = read_signal(signals).number)
+      poll(&readable, 1, -1);
+    end_by_final_signal();
+    std::_Exit(exit_status);
+  }).detach();
+} catch (const std::system_error&) {  // no thread: the handler has a time limit
+}
 
 /// Returns whether the minimum lock time also applies if the command fails.
 bool keeps_key(const RunOptions& options) {
@@ -68,7 +87,7 @@ Ending run_under(RunLock& lock, int signals) {
   // give that id to another process.
   begun.reset();
   const bool failed = ending.status != 0 && !keeps_key(options);
-  if (ending.exec_error != 0 || failed) lock.set.waive_at_least();
+  if (ending.exec_error != 0 || failed) lock.waive_at_least();
   ending.lost = lock.release(ending.lost);
   return ending;
 }
@@ -77,9 +96,7 @@ Ending run_under(RunLock& lock, int signals) {
 
 int run(const CommonOptions& common, const RunOptions& options) {
   if (options.in_place) return run_in_place(common, options);
-  std::atexit([] {
-    if (final_signal != 0) end_by(final_signal);
-  });
+  std::atexit(end_by_final_signal);
   const int signals = catch_signals_for_command();
   RunLock lock(common, options);
   int signal = 0;
@@ -92,6 +109,7 @@ int run(const CommonOptions& common, const RunOptions& options) {
   if (ending.exec_error != 0) return report_exec_failure(options, ending.exec_error);
   if (ending.lost && (!ending.begun || options.on_lost != OnLost::ignore)) return status::lost;
   if (WIFSIGNALED(ending.status)) final_signal = WTERMSIG(ending.status);
+  if (lock.reserves) allow_quick_exit(signals, WEXITSTATUS(ending.status));
   return WEXITSTATUS(ending.status);
 }
 

@@ -104,7 +104,7 @@ int keep_for(pid_t process, const Sources& from, int channel, const CommonOption
                         [&] { return has_ended(from.process); }, [] { return false; },
                         [] { return pid_t{0}; }};
   const bool lost = supervise(command, lock, from);
-  if (!receive_message(channel).empty()) lock.set.waive_at_least();
+  if (!receive_message(channel).empty()) lock.waive_at_least();
   (void)lock.release(lost);
   return status::fine;
 }

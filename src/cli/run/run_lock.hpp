@@ -25,6 +25,8 @@ struct RunLock {
   /// Returns the fencing tokens, separated by spaces, in the order in which the keys were given. A
   /// majority lock has one for each of its servers.
   [[nodiscard]] std::string tokens() const;
+  /// Lets the release free the keys, in spite of --at-least.
+  void waive_at_least();
   /// Releases the lock, and warns if it was lost or can't be released. Returns whether it was lost,
   /// now or earlier (`was_lost`).
   bool release(bool was_lost);
@@ -36,6 +38,9 @@ struct RunLock {
   const std::string scope;
   const MemcachedClient client;
   LockSet set;
+  /// Whether the keys are to stay locked beyond their lease. The library's exit handler may then
+  /// have to wait for memcached.
+  bool reserves = options.at_least > options.lease_length();
 };
 
 enum class LockOutcome { acquired, timed_out, interrupted };

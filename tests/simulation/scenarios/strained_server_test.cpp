@@ -23,12 +23,13 @@ class StrainedServer : public testing::Test {
   }
 
   /// Begins 300 tries of one key, twenty in each round trip. Returns how many have succeeded.
-  int try_on_a_loop(const mcl::LockOptions& options) {
+  int try_on_a_loop(const mcl::LockOptions& options, sim::Time each_other_limit = 0s) {
     sim::faults.latency = 7ms;
     std::deque<mcl::Lock> locks;
     std::deque<event_loop::Acquire> tries;
     for (int number = 0; number < 300; ++number, sim::sleep(1ms))
-      tries.push_back(event_loop::acquire(locks.emplace_back(client, "key", options), 0s));
+      tries.push_back(event_loop::acquire(locks.emplace_back(client, "key", options),
+                                          number % 2 * each_other_limit));
     int held = 0;
     const auto collect = [&] {
       for (auto& one : tries) held += one.get() ? 1 : 0;
@@ -126,8 +127,8 @@ TEST_F(StrainedServer, ThatIsFullServesAllThreadsByTheOpenConnection) {
 
 TEST_F(StrainedServer, AnswersTheTriesOfALoopTogether) { EXPECT_EQ(try_on_a_loop({}), 1); }
 
-TEST_F(StrainedServer, AnswersTheTriesOfSlotsTogether) {
-  EXPECT_EQ(try_on_a_loop({.slots = 3}), 3);
+TEST_F(StrainedServer, AnswersTriesAndVeryShortWaitsTogether) {
+  EXPECT_EQ(try_on_a_loop({}, 1ms), 1);
 }
 
 TEST_F(StrainedServer, IsNotTakenForAHolderByTriesThatStartTogether) {
@@ -186,6 +187,18 @@ TEST_F(SetAtThreeServers, FreesItsOtherKeysWhileOneServerHangs) {
   }
 }
 
+TEST_F(SetAtThreeServers, NeedsOnlyAMajorityForAMinimumLockTime) {
+  const sim::Process job([&] {
+    mcl::LockSet own(mcl::MemcachedClient(list, {.observer = recorder}), keys,
+                     {.renew = true, .at_least = 1h, .majority = true});
+    own.lock();
+    sim::sleep(15s);
+    servers[1].stop();
+  });
+  EXPECT_TRUE(sim::is_within(sim::time_of([&] { job.join(); }), 15s, 17s));
+  EXPECT_EQ(recorder->count(mcl::EventKind::warning), 0);
+}
+
 class FlushedServer : public testing::TestWithParam<mcl::Protocol> {
  protected:
   [[nodiscard]] bool newcomer_locks() const {
@@ -229,6 +242,13 @@ TEST_P(FlushedServer, PausesIfItHidesTheTimeOfTheFlush) {
   server.ask("flush_all");
   sim::sleep(63s);
   EXPECT_GT(time_of_first_lock(), 1s);
+}
+
+TEST_P(FlushedServer, IsPresumedIfItsSettingsAreNotAnswered) {
+  server.after_command = [](std::string_view command, std::string_view which) {
+    if (command == "stats" && which == "settings") sim::sleep(1min);
+  };
+  EXPECT_TRUE(sim::is_within(time_of_first_lock(), 2s, 3s));
 }
 
 TEST_P(FlushedServer, IsNotPresumedIfOnlyItsSettingsAreHidden) {

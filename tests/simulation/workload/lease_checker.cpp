@@ -159,6 +159,11 @@ void LeaseChecker::check_tokens(const Attempt& earlier, const Attempt& hold,
     const auto before = earlier.tokens.at(name);
     is_comparable = is_comparable || before;
     if (token > before || (token == before && may_be_equal)) continue;
+    // Two epochs of one second by the server's clock, which may lag, are ordered by wall clocks.
+    const bool is_same_second = Time(token.epoch) / 1s == Time(before.epoch) / 1s;
+    if (is_same_second && token.epoch != before.epoch && plan_.clocks_differ &&
+        fleet_.next_memory_loss(earlier.entered) != sim::never)
+      continue;
     if (may_fall_below(earlier, before)) continue;
     sim::fail("the token of {} did not rise: {} has {} after {} had {}", name, hold.host->name,
               token.to_string(), earlier.host->name, before.to_string());
