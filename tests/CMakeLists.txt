@@ -40,8 +40,10 @@ target_link_libraries(memcachedlock_testing
 if(CMAKE_CXX_FLAGS MATCHES "sanitize")
   target_compile_definitions(memcachedlock_testing PUBLIC SANITIZED)
 endif()
-# To optimise the tests takes longer than to run them.
-target_compile_options(memcachedlock_testing PUBLIC -O0)
+# To optimise the tests takes longer than to run them. Only the build of benchmarks/run.sh needs it.
+if(NOT (MEMCACHEDLOCK_BUILD_BENCHMARKS AND CMAKE_BUILD_TYPE STREQUAL Release))
+  target_compile_options(memcachedlock_testing PUBLIC -O0)
+endif()
 # Half of what most tests take to compile.
 target_precompile_headers(memcachedlock_testing PRIVATE <gtest/gtest.h>
   ${PROJECT_SOURCE_DIR}/include/memcachedlock/memcachedlock.hpp)
@@ -348,8 +350,9 @@ if(NOT CMAKE_CXX_FLAGS MATCHES "sanitize")
   endif()
 endif()
 
-# For cost/run.sh. The wrappers are in headers, so it is optimised as a service would be.
-add_executable(cost_calls EXCLUDE_FROM_ALL cost/calls.cpp)
+# For cost/run.sh. The wrappers are in headers, so it is optimised as a service would be. The
+# library comes first, or the linker would take inline functions from the unoptimised tests.
+add_executable(cost_calls EXCLUDE_FROM_ALL cost/calls.cpp $<TARGET_OBJECTS:memcachedlock>)
 target_include_directories(cost_calls PRIVATE ${PROJECT_SOURCE_DIR}/src)
 target_link_libraries(cost_calls PRIVATE memcachedlock_testing memcachedlock_warnings)
 set_source_files_properties(cost/calls.cpp PROPERTIES COMPILE_OPTIONS -O2)
