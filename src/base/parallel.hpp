@@ -9,6 +9,7 @@
 #include <memory>
 #include <span>
 #include <thread>
+#include <tuple>
 #include <utility>
 #include <vector>
 
@@ -111,7 +112,8 @@ void with_helpers(const Parts& parts, const PoolOf& pool_of, const F& what) {
     what(parts[at]);
   }
   // A child that a callback has forked does not have the helpers.
-  if (generation != process_generation() || !callbacks->run(helped)) (void)callbacks.release();
+  if (generation != process_generation() || !callbacks->run(helped))
+    std::ignore = callbacks.release();
 }
 
 /// Calls `f` with a span of the next `most` elements of `all`, until none is left.
