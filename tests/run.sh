@@ -106,7 +106,7 @@ packages_of() {
     debian13) echo mmdebstrap git ;;
     arm64 | i386) echo memcached mmdebstrap qemu-user g++-aarch64-linux-gnu g++-i686-linux-gnu ;;
     oldest) echo $test_packages g++-11 ;;
-    *) echo $test_packages clang libclang-rt-dev lld clang-tidy-22 lintian strace valgrind ;;
+    *) echo $test_packages clang libclang-rt-dev lld llvm clang-tidy-22 lintian strace valgrind libhiredis-dev ;;
   esac
 }
 
@@ -135,6 +135,11 @@ esac
 for name in "$@"; do
   declare -F "stage_$name" >/dev/null || { echo "there is no stage $name; try --list or --help" >&2; exit 2; }
 done
+
+if [[ " $* " =~ \ (oldest|newest)\  ]] && ! command -v micromamba >/dev/null; then
+  echo "the stages oldest and newest need micromamba" >&2
+  exit 1
+fi
 
 packages=$build_packages
 for name in "$@" $beside; do packages+=" $(packages_of "$name")"; done

@@ -20,6 +20,9 @@ namespace memcachedlock {
 ///
 /// The item's name is the prefix, the scope and the text, if memcached accepts these as a key.
 /// Otherwise a part is replaced by its SHA-256 digest. Different locks have different items.
+///
+/// Never put two pointers or literals in braces for a key or a scope. Where the compiler can't
+/// refuse that, C++ reads them as the ends of one text. Several keys need a LockSet.
 class MEMCACHEDLOCK_EXPORT Key {
  public:
   /// Makes the name of a lock. `prefix` is ClientOptions::prefix, and `scope` is

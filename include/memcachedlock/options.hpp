@@ -130,11 +130,11 @@ struct LockOptions {
   /// Minimum lock time, from 0 to 30 days less 2 s. A release that comes earlier keeps the key
   /// locked until then, for its owner, too. Use it with try_lock() so that a short job runs once,
   /// although several hosts start it at slightly different times. If the process ends meanwhile,
-  /// the key is free up to 5 s and a thousandth of this time later. A release that is not answered
-  /// is repeated in the background while the lease runs, for which exit() waits up to a minute. A
-  /// holder that dies before its release keeps the key only for its lease. A move of the server
-  /// list ends what lies beyond the lease. It can't be combined with OwnerId::named(). If an owner
-  /// enters an RLock several times, the first acquire decides.
+  /// the key may be freed late by 5 s plus a thousandth of this time. A release that is not
+  /// answered is repeated in the background while the lease runs, for which exit() waits up to a
+  /// minute. A holder that dies before its release keeps the key only for its lease. A move of the
+  /// server list ends what lies beyond the lease. It can't be combined with OwnerId::named(). If an
+  /// owner enters an RLock several times, the first acquire decides.
   std::chrono::milliseconds at_least{0};
   /// Longest wait of lock(), with_lock() and with_rlock(), which then throw TimedOut. 0: no limit.
   /// For a deadline use try_lock_until(), because the time that is left may be rounded to 0.

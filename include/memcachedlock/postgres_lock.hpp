@@ -38,8 +38,9 @@ namespace memcachedlock {
 /// - `idle_session_timeout` ends the session of an idle holder, and with it the lock.
 /// - A pooler must not share its session: PgBouncer needs `pool_mode = session`. An acquire
 ///   throws pqxx::sql_error if it sees a shared session, which it can't always do: a quiet test may
-///   pass. In a shared session, a key may stay locked after its holder, or get a second one.
-///   Behind any pooler, an acquire takes up to twice as many statements, and reads `pg_locks`.
+///   pass. In a shared session, a key may stay locked after its holder has ended, or get a second
+///   holder. Behind any pooler, an acquire takes up to twice as many statements, and reads
+///   `pg_locks`.
 /// - While a lock on it is held, it does not reconnect after the end of its session.
 /// - `connect_timeout` and `tcp_user_timeout` in its connection string limit the wait for a server
 ///   that does not answer.

@@ -36,7 +36,8 @@ struct MEMCACHEDLOCK_EXPORT ServerAddress {
 /// after a comma, may have blanks and semicolons: it ends at the next comma or line end. Quotation
 /// marks around the list or an entry, a byte order mark and a comma at the end are ignored.
 /// @throws InvalidServers if an entry is empty, malformed or listed twice, or if the list has more
-///   than 64 KiB. The text names the entry and the cause.
+///   than 64 KiB. The text names the entry and the cause. Don't put a password into the list,
+///   because a bare word is shown as a host name.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT std::vector<ServerAddress> parse_servers(std::string_view list);
 
 /// Returns the server list in the environment variable `MEMCACHEDLOCK_SERVERS`.

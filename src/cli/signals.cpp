@@ -1,5 +1,6 @@
 #include "cli/signals.hpp"
 
+#include <poll.h>
 #include <sys/resource.h>
 #include <sys/signalfd.h>
 #include <unistd.h>
@@ -10,6 +11,7 @@
 #include <cstdlib>
 #include <initializer_list>
 #include <system_error>
+#include <thread>
 
 namespace memcachedlock::cli {
 
@@ -106,6 +108,19 @@ void end_by(int signal) {
   const sigset_t one = set_of({signal});
   sigprocmask(SIG_UNBLOCK, &one, nullptr);
   std::_Exit(128 + signal);
+}
+
+void allow_quick_exit(int descriptor, int exit_status, int final_signal) try {
+  std::thread([=] {
+    pollfd readable{descriptor, POLLIN, 0};
+    for (int number = 0; number == 0 || !ends_a_process(number);) {
+      poll(&readable, 1, -1);
+      number = read_signal(descriptor).number;
+    }
+    if (final_signal != 0) end_by(final_signal);
+    std::_Exit(exit_status);
+  }).detach();
+} catch (const std::system_error&) {  // no thread: the handlers have time limits
 }
 
 }  // namespace memcachedlock::cli

@@ -37,5 +37,8 @@ bool suspend_self() noexcept;
 /// Ends this process by `signal`, so that its parent sees what has ended the command or the wait.
 /// Writes no core dump of its own.
 [[noreturn]] void end_by(int signal);
+/// Lets a signal from `descriptor` cut the exit handlers short. The process still ends as planned:
+/// by `final_signal`, or with `exit_status` if that is 0.
+void allow_quick_exit(int descriptor, int exit_status, int final_signal = 0);
 
 }  // namespace memcachedlock::cli

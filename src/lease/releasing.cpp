@@ -33,11 +33,11 @@ Release Releasing::finish() noexcept {
   for_each_key([&](KeyLease& lease, std::span<const ReleaseCall> replicas) {
     ReplicaOutcomes outcomes;
     for (const ReleaseCall& call : replicas) outcomes[call.rank] = call.outcome;
-    const auto released = std::ranges::count(outcomes, Release::released);
+    const bool has_quorum = options_.await != Await::never &&
+                            std::cmp_greater_equal(std::ranges::count(outcomes, Release::released),
+                                                   lease.spec().quorum_size());
     for (const ReleaseCall& call : replicas) {  // a quorum keeps the key without the silent server
-      if (call.outcome == Release::unavailable &&
-          std::cmp_greater_equal(released, lease.spec().quorum_size()))
-        call.replica->waive_at_least();
+      if (has_quorum && call.outcome == Release::unavailable) call.replica->waive_at_least();
     }
     // A child that an observer has forked during the release reports what was done until then.
     const bool is_parents = lease.is_inherited();

@@ -1,6 +1,5 @@
 #include "cli/run/run.hpp"
 
-#include <poll.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -8,7 +7,6 @@
 #include <cstdlib>
 #include <functional>
 #include <optional>
-#include <thread>
 
 #include "cli/exit_status.hpp"
 #include "cli/run/child.hpp"
@@ -37,19 +35,6 @@ int final_signal = 0;
 
 void end_by_final_signal() {
   if (final_signal != 0) end_by(final_signal);
-}
-
-/// Lets a signal cut that exit handler short. The process still ends as its command did.
-void allow_quick_exit(int signals, int exit_status) try {
-  std::thread([=] {
-    pollfd readable{signals, POLLIN, 0};
-    for (int number = 0; number == 0 || !ends_a_process(number);
-         number = read_signal(signals).number)
-      poll(&readable, 1, -1);
-    end_by_final_signal();
-    std::_Exit(exit_status);
-  }).detach();
-} catch (const std::system_error&) {  // no thread: the handler has a time limit
 }
 
 /// Returns whether the minimum lock time also applies if the command fails.
@@ -107,10 +92,11 @@ int run(const CommonOptions& common, const RunOptions& options) {
   export_lock(lock.tokens(), holder_name(), options.majority);
   const Ending ending = run_under(lock, signals);
   if (ending.exec_error != 0) return report_exec_failure(options, ending.exec_error);
-  if (ending.lost && (!ending.begun || options.on_lost != OnLost::ignore)) return status::lost;
-  if (WIFSIGNALED(ending.status)) final_signal = WTERMSIG(ending.status);
-  if (lock.reserves) allow_quick_exit(signals, WEXITSTATUS(ending.status));
-  return WEXITSTATUS(ending.status);
+  const bool is_lost = ending.lost && (!ending.begun || options.on_lost != OnLost::ignore);
+  if (!is_lost && WIFSIGNALED(ending.status)) final_signal = WTERMSIG(ending.status);
+  const int exit_status = is_lost ? status::lost : WEXITSTATUS(ending.status);
+  if (lock.reserves) allow_quick_exit(signals, exit_status, final_signal);
+  return exit_status;
 }
 
 }  // namespace memcachedlock::cli

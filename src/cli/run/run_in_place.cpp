@@ -106,6 +106,7 @@ int keep_for(pid_t process, const Sources& from, int channel, const CommonOption
   const bool lost = supervise(command, lock, from);
   if (!receive_message(channel).empty()) lock.waive_at_least();
   (void)lock.release(lost);
+  if (lock.reserves) allow_quick_exit(from.signals, status::fine);
   return status::fine;
 }
 
