@@ -52,7 +52,7 @@ int main() {
   };
   using Conflict = memcachedlock::ConflictResult<is_conflict>;
   const auto count_hit =
-      memcachedlock::with_zlock<Conflict>(key_fn, add_hit, {.timeout = 200ms, .max_attempts = 100});
+      memcachedlock::with_zlock<Conflict>(key_fn, add_hit, {.max_attempts = 100});
 
   std::vector<std::thread> writers(4);
   for (std::thread& writer : writers) {

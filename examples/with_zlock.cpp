@@ -1,12 +1,9 @@
 // with_zlock in front of a store whose commit throws a conflict if another writer was faster.
-#include <chrono>
 #include <cstdio>
 #include <map>
 #include <string>
 
 #include "memcachedlock/memcachedlock.hpp"
-
-using namespace std::chrono_literals;
 
 namespace {
 
@@ -36,7 +33,7 @@ int main() {
     const int hits = store.read(page);
     store.commit(page, hits, hits + 1);  // throws ConflictError if another writer was faster
   };
-  auto count_hit = memcachedlock::with_zlock<ConflictError>(key_fn, add_hit, /*timeout=*/200ms);
+  auto count_hit = memcachedlock::with_zlock<ConflictError>(key_fn, add_hit);
   count_hit("home");  // runs again after a conflict, and runs unlocked if memcached is gone
   std::printf("%d hits after %d attempts\n", store.read("home"), store.attempts);
 }

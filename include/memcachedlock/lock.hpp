@@ -14,6 +14,7 @@
 #include <utility>
 
 #include "memcachedlock/client.hpp"
+#include "memcachedlock/detail/first_lease.hpp"
 #include "memcachedlock/detail/two_literals.hpp"
 #include "memcachedlock/detail/wait_limit.hpp"
 #include "memcachedlock/error.hpp"
@@ -222,6 +223,9 @@ class MEMCACHEDLOCK_EXPORT BasicLock {
   /// @throws InvalidOption if an option is out of its range.
   BasicLock(const MemcachedClient& client, std::string_view key, LockOptions options,
             LockType type);
+  /// Makes a free lock whose lease begins with `first_lease`.
+  BasicLock(const MemcachedClient& client, std::string_view key, const LockOptions& options,
+            LockType type, detail::FirstLease first_lease);
   /// Releases what all threads hold through this object.
   ~BasicLock();
   /// Takes over the holds of `other`, which is free afterwards and can be used again.

@@ -18,6 +18,7 @@
 #include <vector>
 
 #include "memcachedlock/client.hpp"
+#include "memcachedlock/detail/first_lease.hpp"
 #include "memcachedlock/detail/two_literals.hpp"
 #include "memcachedlock/detail/wait_limit.hpp"
 #include "memcachedlock/fencing_token.hpp"
@@ -171,6 +172,9 @@ class MEMCACHEDLOCK_EXPORT LockSet {
   [[nodiscard]] const std::vector<std::string>& keys() const;
 
  protected:
+  /// Makes a free set of locks whose leases begin with `first_lease`.
+  LockSet(const MemcachedClient& client, std::vector<std::string> keys, const LockOptions& options,
+          LockType type, detail::FirstLease first_lease);
   /// Reserves all keys for their owner for `time`. This object is free afterwards.
   void reserve(std::chrono::milliseconds time);
   /// Notifies the observer of the client. The event names the first key.

@@ -30,6 +30,10 @@ namespace memcachedlock {
 /// enters it again after the lease was lost, it keeps the old fencing token, so that fence() can
 /// refuse late writes.
 ///
+/// Threads that take such locks in opposite orders don't deadlock. After 100 ms, one of them
+/// continues without the lock that it waits for. That needs OnUnavailable::proceed, waits without a
+/// time limit, and lock objects that the threads don't share.
+///
 /// with_zlock() wraps a function under such a lock. Use the class for code that needs a lock
 /// object.
 /// @tparam ConflictErrors The exceptions by which the store reports a conflict, such as
@@ -45,10 +49,16 @@ class ZLock : public BasicLock {
   /// @throws InvalidOption if an option is out of its range.
   [[nodiscard]] ZLock(const MemcachedClient& client, std::string_view key,
                       ZLockOptions options = {})
-      : BasicLock(client, key, options.lock_options(), LockType::zlock),
+      : ZLock(client, key, std::move(options), detail::LeaseIs::visible) {}
+  /// @cond
+  ZLock(const MemcachedClient& client, std::string_view key, ZLockOptions&& options,
+        detail::LeaseIs lease)
+      : BasicLock(client, key, options.lock_options(), LockType::zlock,
+                  detail::first_lease_of(options, lease)),
         options_(std::make_shared<const ZLockOptions>(std::move(options))) {
     detail::check_zlock_options(*options_);
   }
+  /// @endcond
   /// Deleted, because a null pointer is no key.
   ZLock(const MemcachedClient&, std::nullptr_t, ZLockOptions = {}) = delete;
   /// Deleted, because two literals in braces are no key.

@@ -8,6 +8,7 @@
 #include <string>
 
 #include "memcachedlock/deferred_release.hpp"
+#include "memcachedlock/detail/first_lease.hpp"
 #include "memcachedlock/options.hpp"
 
 namespace memcachedlock {
@@ -23,8 +24,8 @@ enum class Transaction {
 /// LockOptions describes the members that both have, with their ranges. Two of them have other
 /// defaults here, because the store protects its data: `on_unavailable` and `restart_guard`.
 struct ZLockOptions {
-  /// Length of the lease, and so the time for which a dead writer stops the others. An overrun
-  /// costs only a conflict, so set it to a few times the length of a write.
+  /// Length of the lease: how long a writer that lives keeps the others out. How long a dead one
+  /// does so depends on `first_lease`.
   std::chrono::milliseconds timeout{30'000};
   std::chrono::milliseconds interval{50};  ///< How often the first waiter polls the lock.
   bool renew = false;                      ///< Renews the lease while the lock is held.
@@ -47,6 +48,16 @@ struct ZLockOptions {
   /// It must keep the lock until the transaction has ended, for example by
   /// LockedTransaction::keep(). Empty: the lock is released when the function returns.
   std::function<void(DeferredRelease)> until_transaction_ends = {};
+  /// Length of the lease that an acquire begins with. While the lock is held, a background thread
+  /// renews it to twice its age, up to `timeout`. So a dead writer stops the others for about as
+  /// long as it had worked, but a stall of that length costs the lock too. A value of `timeout` or
+  /// more switches this off.
+  ///
+  /// 0 lets the library choose. It takes 400 ms under with_zlock() if no code can see the lease:
+  /// the function takes no Lease, `on_unavailable` is `proceed`, and neither `renew` nor
+  /// `until_transaction_ends` is set. Otherwise, and for a `timeout` of up to 1 s, it takes
+  /// `timeout`.
+  std::chrono::milliseconds first_lease{0};
 
   /// Returns the options that a ZLock has in common with other locks.
   [[nodiscard]] LockOptions lock_options() const {
@@ -66,6 +77,11 @@ struct ZLockOptions {
 
 namespace detail {
 
+/// Whether the program has the Lease of a ZLock, or the lock object that would give it that.
+enum class LeaseIs { visible, out_of_sight };
+
+[[nodiscard]] MEMCACHEDLOCK_EXPORT FirstLease first_lease_of(const ZLockOptions& options,
+                                                             LeaseIs lease) noexcept;
 MEMCACHEDLOCK_EXPORT void check_zlock_options(const ZLockOptions& options);
 MEMCACHEDLOCK_EXPORT std::chrono::milliseconds retry_pause(int attempt);
 

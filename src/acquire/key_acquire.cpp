@@ -59,6 +59,7 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
   if (!spec().reenters()) return Reentry::none;
   auto [lease, is_reserved, is_busy, is_lost] = ReentryTable::instance().enter(spec(), owner_);
   if (is_busy) return Reentry::busy;
+  if (is_lost && lease->has_ended_unseen()) return begin_anew(*lease);
   if (is_lost) {
     const LeaseLost error = lost_in_outer_level(lock_at());
     // A ZLock may go on unlocked, because the store behind it refuses conflicting writes.
@@ -72,6 +73,10 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
   }
   if (is_reserved) lease = resume_reservation(spec(), owner_, lease);
   if (!lease) return Reentry::none;
+  if (!reveal_to(spec(), lease)) {
+    (void)ReentryTable::instance().leave(owner_, lease, Leaving::to_release);
+    return begin_anew(*lease);
+  }
   lease->renew_if_asked(spec().options);
   result_ = {KeyLevel::Kind::reentered, std::move(lease)};
   if (is_reserved) {
@@ -80,6 +85,13 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
     notify_given_up(GiveUp::entered);
   }
   return Reentry::entered;
+}
+
+/// The outer level has run without the lock for a while, as in an outage. It has seen no fencing
+/// token, so this level may get a new one (PROTOCOL.md, "Rules of growing leases").
+KeyAcquire::Reentry KeyAcquire::begin_anew(KeyLease& lost) noexcept {
+  lost.remove_now();  // its entry may still be in the way
+  return Reentry::none;
 }
 
 void KeyAcquire::succeed(const std::shared_ptr<KeyLease>& lease) {
@@ -96,6 +108,7 @@ void KeyAcquire::succeed(const std::shared_ptr<KeyLease>& lease) {
   // Another thread of the owner has acquired the key meanwhile.
   result_.kind = KeyLevel::Kind::reentered;
   lease->remove_now();
+  (void)reveal_to(spec(), result_.lease);
   result_.lease->renew_if_asked(spec().options);
   notify_given_up(GiveUp::entered);
 }
@@ -103,6 +116,14 @@ void KeyAcquire::succeed(const std::shared_ptr<KeyLease>& lease) {
 void KeyAcquire::proceed_unlocked(std::string_view why, std::shared_ptr<KeyLease> lost) {
   result_ = {KeyLevel::Kind::unprotected, std::move(lost)};
   notify_end(EventKind::proceeded_unlocked, why);
+}
+
+void KeyAcquire::pass_deadlock(std::string_view cycle) {
+  lock_at().warn(Warning::deadlock,
+                 "a writer runs without the ZLock \"{}\" to end a deadlock: {}; lock keys in one "
+                 "order everywhere, or all in one call",
+                 spec().key.text(), cycle);
+  proceed_unlocked(cycle);
 }
 
 std::uint64_t KeyAcquire::wait_number() const noexcept {

@@ -43,6 +43,8 @@ class KeyAcquire : public Operation {
   std::optional<Pending> step(bool cancelled) final;
   /// Abandons the acquire, and reports its end if its wait was reported.
   void give_up(GiveUp reason) noexcept;
+  /// Ends the wait of a soft lock without the key. `cycle` says which threads wait for which keys.
+  void pass_deadlock(std::string_view cycle);
 
   /// After the last step: the level, which the caller must leave unless its kind is `none`.
   [[nodiscard]] const KeyLevel& result() const noexcept { return result_; }
@@ -90,6 +92,7 @@ class KeyAcquire : public Operation {
   void set_guarded_until(Clock::time_point time) noexcept { guarded_until_ = time; }
 
  private:
+  static Reentry begin_anew(KeyLease& lost) noexcept;
   void notify_end(EventKind kind, std::string_view detail = {}, GiveUp reason = GiveUp::none);
   void warn_of_self_wait();
   /// Warns once of a long wait while the thread holds another lock. May bring `due` forward for

@@ -5,6 +5,7 @@
 #include <cassert>
 
 #include "../entry/renewal_threads.hpp"
+#include "../lease/extension.hpp"
 #include "../lease/single_lease.hpp"
 #include "../platform/process.hpp"
 #include "memcachedlock/error.hpp"
@@ -181,6 +182,22 @@ void ReentryTable::drop_reservation(const LockSpec& spec, const OwnerId& owner) 
   if (found == part.leases.end() || found->second->reentry.levels > 0) return;
   displaced.add(found->second);
   part.leases.erase(found);
+}
+
+bool reveal_to(const LockSpec& level, const std::shared_ptr<KeyLease>& lease) noexcept {
+  if (!lease->is_hidden() || level.first_lease.is_hidden) return true;
+
+  lease->stop_growing();
+  try {
+    Extension extension({&lease, 1}, lease->length(), ExtendReason::by_acquire);
+    extension.run();
+    (void)extension.finish();
+  } catch (const std::exception&) {  // the lease runs on, and the background tries again
+  }
+
+  if (lease->has_ended_unseen()) return false;
+  lease->reveal();
+  return true;
 }
 
 std::shared_ptr<KeyLease> resume_reservation(const LockSpec& wanted, const OwnerId& owner,

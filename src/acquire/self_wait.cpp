@@ -32,7 +32,7 @@ void note_own_lease(const std::shared_ptr<KeyLease>& lease) noexcept try {
     leases->reserve(2 * leases->size());
   }
   leases->push_back({lease->spec().lock_hash(), lease});
-} catch (const std::bad_alloc&) {  // only a warning depends on it
+} catch (const std::bad_alloc&) {  // only warnings and wait marks depend on it
 }
 
 std::shared_ptr<KeyLease> own_lease_that_blocks(const LockSpec& wanted) noexcept {
@@ -55,6 +55,17 @@ std::shared_ptr<KeyLease> own_lease_beside(const LockSpec& wanted) noexcept {
     if (lease->is_held()) last = lease;
   });
   return last;
+}
+
+std::vector<std::shared_ptr<KeyLease>> own_leases() {
+  const ThreadBelongings* const leases = belongings_of_this_thread(BelongingKind::lease);
+  if (leases == nullptr) return {};
+  std::vector<std::shared_ptr<KeyLease>> held;
+  for (const auto& one : *leases) {
+    auto lease = std::static_pointer_cast<KeyLease>(one.object.lock());
+    if (lease && lease->self_wait.is_possible && lease->is_held()) held.push_back(std::move(lease));
+  }
+  return held;
 }
 
 void blame_wait(const LockSpec& wanted, Clock::duration waited) noexcept {

@@ -5,6 +5,7 @@
 #pragma once
 
 #include <memory>
+#include <vector>
 
 #include "../lease/key_lease.hpp"
 
@@ -21,6 +22,9 @@ void note_own_lease(const std::shared_ptr<KeyLease>& lease) noexcept;
 /// Returns the lease of another lock that the calling thread has acquired last, or null if none is
 /// held.
 [[nodiscard]] std::shared_ptr<KeyLease> own_lease_beside(const LockSpec& wanted) noexcept;
+
+/// Returns the leases that the calling thread holds, and that it has not passed on to other code.
+[[nodiscard]] std::vector<std::shared_ptr<KeyLease>> own_leases();
 
 /// Names the wait for `wanted` as the cause, should a lease be lost of which it has used up half.
 void blame_wait(const LockSpec& wanted, Clock::duration waited) noexcept;

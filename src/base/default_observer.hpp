@@ -18,7 +18,8 @@ enum class Warning {
   nested_wait,
   long_lease,
   wrong_result,
-  early_end
+  early_end,
+  deadlock
 };
 
 /// Returns whether an observer gets the warning as EventKind::warning. It learns of the others by

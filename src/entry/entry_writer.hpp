@@ -37,6 +37,9 @@ class EntryWriter {
   explicit EntryWriter(LockRequest&& lock_request);
 
   [[nodiscard]] const LockRequest& lock_request() const noexcept { return lock_request_; }
+  [[nodiscard]] std::chrono::milliseconds lease() const noexcept { return lock_request_.lease; }
+  /// Only for a new entry, because the holder counts on the lease that was written.
+  void set_lease(std::chrono::milliseconds lease) noexcept { lock_request_.lease = lease; }
   /// The acquisition id; empty after retire_acquisition_id().
   [[nodiscard]] const std::string& acquisition_id() const noexcept { return acquisition_id_; }
   /// Takes a new acquisition id. Needed once the entry has left the record, because a removal or
@@ -94,7 +97,7 @@ class EntryWriter {
   /// send() for a write that may raise COUNT.
   Reply send_counted(const Server::Write& write);
 
-  const LockRequest lock_request_;
+  LockRequest lock_request_;
   const LockAt& lock_ = lock_request_.lock;
   std::string acquisition_id_;
   ServerMemory open_in_;

@@ -126,13 +126,15 @@ void ExpiredEntries::find_by_end(const Record& found, const std::string& acquisi
 
 void ExpiredEntries::warn_of_long_lease(const Record& found) const noexcept {
   const Entry& holder = found.entries.front();
-  if (lock_->type != LockType::zlock || watched_for_ < grace || !holder.confirmed ||
-      holder.reserved || expired_.front().first != holder.acquisition_id)
+  const bool is_holder_gone =
+      holder.confirmed && !holder.reserved && expired_.front().first == holder.acquisition_id;
+  // A holder whose lease was still growing has worked for about as long as others have waited.
+  const bool follows_advice = lock_->grows() && holder.lease < lock_->options.timeout;
+  if (lock_->type != LockType::zlock || !is_holder_gone || watched_for_ < grace || follows_advice)
     return;
   lock_.warn(Warning::long_lease,
              "writers of \"{}\" have waited {} ms for {}, whose lease of {} ms has run out; if "
-             "that process has ended or hangs, give the ZLock a shorter timeout, since an overrun "
-             "costs only a conflict",
+             "that process has ended or hangs, give its ZLock a first_lease or a shorter timeout",
              lock_->key.text(), watched_for_ / milliseconds(1), holder.label(),
              holder.lease.count());
 }

@@ -51,13 +51,14 @@ Handoff write_handoff(const HeldEntry& own, const LockRequest& lock_request,
   handoff.server = &lock_request.lock.server();
   handoff.acquisition_id = acquisition_id;
   handoff.started = Clock::now();
+  handoff.lease = lock_request.lease;
   Server::Write write{.key = &own.lock->key, .cas = own.cas, .stored = &stored};
   if (own.record.entries.size() == 1) {
     Record record = record_of(lock_request, acquisition_id);
     record.hold = hold;
     write.how = Server::How::cas;
     write.record = &record;
-    write.lifetime = lease_lifetime(acquisition_id, *lock_request.lock);
+    write.lifetime = lease_lifetime(acquisition_id, lock_request);
     handoff.with_expiry = true;
     handoff.snapshot = server.write_and_read(write);
     handoff.end = record.entries.front().end;

@@ -182,7 +182,7 @@ void HomeEntries::acquire_at(Server& other, RenewedEntry& beside) {
   if (!has_lasted()) return taken->remove_async();
   RenewedEntry& added = add(*std::move(taken));
   added.watched.begin();
-  if (lease_.is_renewed()) {
+  if (lease_.needs_renewals()) {
     try {
       added.start();
     } catch (const std::system_error&) {  // no thread: the loss is reported when the lease ends
@@ -273,7 +273,7 @@ bool HomeEntries::renew(milliseconds length, RenewalKind kind) {
 bool HomeEntries::renew_at(RenewedEntry& one, milliseconds length, RenewalKind kind) {
   constexpr int max_changes = 4;  // of the server list during one renewal
   const LockAt& lock = one.own.lock;
-  if (kind == RenewalKind::lease) length = lease_.length();
+  if (kind == RenewalKind::lease) length = lease_.next_term();
   std::string failure = "the list of servers changes all the time";
   for (int tries = 0; tries < max_changes; ++tries) {
     Renewal renewal{&one, LeaseRenewal(one.own, length, kind)};

@@ -1,5 +1,6 @@
 #include "key_lease.hpp"
 
+#include <algorithm>
 #include <exception>
 #include <utility>
 
@@ -26,9 +27,11 @@ Clock::time_point end_of_max_hold(milliseconds max_hold) {
 KeyLease::KeyLease(LockAt lock)
     : lock_(std::move(lock)),
       is_renewed_(lock_->options.renew),
+      is_growing_(lock_->grows()),
+      is_hidden_(lock_->first_lease.is_hidden),
       length_(lock_->options.timeout),
       max_hold_(lock_->options.max_hold),
-      renewal_limit_(end_of_max_hold(max_hold_.load())),
+      renewal_limit_(renewal_limit_from_now()),
       kept_until_(since_ + lock_->options.at_least) {}
 
 /// The clock is read before the end of the lease, because a thread may stall between the two while
@@ -102,7 +105,7 @@ void KeyLease::warn_if_lost() noexcept {
 }
 
 bool KeyLease::has_reached_max_hold(Clock::time_point now) const {
-  return now + loss_margin(last_term()) >= renewal_limit();
+  return is_renewed() && now + loss_margin(last_term()) >= renewal_limit();
 }
 
 const char* KeyLease::loss_advice() const noexcept {
@@ -110,6 +113,10 @@ const char* KeyLease::loss_advice() const noexcept {
   if (const char* const advice = self_wait.advice) return advice;
   if (has_reached_max_hold(now)) return max_hold_text;
   if (!is_renewed() && now + loss_margin(length()) >= since_ + length()) return short_lease_advice;
+  if (is_growing_.load() && last_term() < length()) {
+    return "the lease was still short; look for an outage of memcached or a pause of this "
+           "process, or set a longer ZLockOptions::first_lease";
+  }
   return "look for an outage or a restart of memcached, a pause of this process, "
          "or an operator who broke the lock";
 }
@@ -118,6 +125,19 @@ void KeyLease::lengthen(milliseconds length) noexcept {
   milliseconds before = length_.load();
   while (before < length && !length_.compare_exchange_weak(before, length)) {
   }
+}
+
+/// Twice the age lets a long hold outlast long stalls. The term never falls, because a renewal must
+/// not shorten the lease.
+milliseconds KeyLease::next_term() const {
+  if (!is_growing_.load()) return length();
+  const auto age = std::chrono::ceil<milliseconds>(Clock::now() - since_);
+  return std::min(length(), std::max({2 * age, spec().first_lease.length, last_term()}));
+}
+
+Clock::time_point KeyLease::renewal_limit_from_now() const {
+  const bool only_grows = lock_->grows() && !is_renewed();
+  return only_grows ? Clock::now() + length() : end_of_max_hold(max_hold_.load());
 }
 
 void KeyLease::renew_until(Clock::time_point limit) noexcept {
@@ -138,13 +158,13 @@ void KeyLease::renew_if_asked(const LockOptions& options) noexcept {
 void KeyLease::try_to_start_renewal() noexcept {
   try {
     start_renewal();
-  } catch (const std::exception&) {  // without a thread the lease ends, and its loss is reported
+  } catch (const std::exception&) {  // no thread, or no memory
   }
 }
 
 void KeyLease::restart_max_hold() noexcept {
-  renewal_limit_.store(end_of_max_hold(max_hold_.load()));
-  if (is_renewed()) try_to_start_renewal();  // the renewal may have stopped at the former limit
+  renewal_limit_.store(renewal_limit_from_now());
+  if (needs_renewals()) try_to_start_renewal();  // the renewal may have stopped at the former limit
 }
 
 void KeyLease::notify(const LockAt& at, Event event) const noexcept {

@@ -87,23 +87,41 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   /// Returns whether the lease was lost, also after its release.
   [[nodiscard]] bool was_lost() const { return state() == State::lost || loss_.is_given(); }
 
-  /// Returns the length that renewals ask for. It is the longest LockOptions::timeout of the
-  /// objects that have acquired, extended or resumed the lease.
+  /// Returns the longest LockOptions::timeout of the objects that have acquired, extended or
+  /// resumed the lease.
   [[nodiscard]] std::chrono::milliseconds length() const noexcept { return length_.load(); }
   void lengthen(std::chrono::milliseconds length) noexcept;
+  /// Returns the lease that a renewal asks for now: length(), unless the lease still grows.
+  [[nodiscard]] std::chrono::milliseconds next_term() const;
+  /// Lets the next renewal ask for the whole length().
+  void stop_growing() noexcept { is_growing_.store(false); }
 
+  /// Returns whether the lease has a hidden first lease, and no code that can see it has entered.
+  [[nodiscard]] bool is_hidden() const noexcept { return is_hidden_.load(); }
+  void reveal() noexcept { is_hidden_.store(false); }
+  /// Returns whether a hidden lease has ended while a whole one would still run.
+  [[nodiscard]] bool has_ended_unseen() const {
+    return is_hidden() && !is_held() && Clock::now() + loss_margin(length()) < renewal_limit();
+  }
+
+  /// Returns whether the program has asked for LockOptions::renew.
   [[nodiscard]] bool is_renewed() const noexcept { return is_renewed_.load(); }
-  /// Returns the time beyond which the lease is not renewed (LockOptions::max_hold).
+  /// Returns whether the background renews the lease, if only to let it reach its length().
+  [[nodiscard]] bool needs_renewals() const noexcept { return is_renewed() || spec().grows(); }
+  /// Returns the time beyond which the lease is not renewed. That is the end of
+  /// LockOptions::max_hold, or the end of the length() of a lease that only grows.
   [[nodiscard]] Clock::time_point renewal_limit() const noexcept { return renewal_limit_.load(); }
   /// Starts to renew the lease in the background, or only to confirm it. Throws std::system_error
   /// if a thread can't be started, but not soon after prepare_renewal().
   virtual void start_renewal() = 0;
+  /// The same, but without a thread the lease ends early, and its loss is reported.
+  void try_to_start_renewal() noexcept;
   /// Renews the lease until `limit`, whatever its options say.
   void renew_until(Clock::time_point limit) noexcept;
   /// Starts the renewal if an inner level asks for it. The `max_hold` of the first such level
   /// counts.
   void renew_if_asked(const LockOptions& options) noexcept;
-  /// Counts LockOptions::max_hold from now.
+  /// Counts renewal_limit() from now.
   void restart_max_hold() noexcept;
 
   /// Returns when LockOptions::at_least ends.
@@ -175,12 +193,14 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
 
   [[nodiscard]] Clock::duration time_left() const;
   [[nodiscard]] bool has_reached_max_hold(Clock::time_point now) const;
-  void try_to_start_renewal() noexcept;
+  [[nodiscard]] Clock::time_point renewal_limit_from_now() const;
 
   const LockAt lock_;
   const unsigned generation_ = process_generation();
   const Clock::time_point since_ = Clock::now();
   std::atomic<bool> is_renewed_;
+  std::atomic<bool> is_growing_;
+  std::atomic<bool> is_hidden_;
   std::atomic<std::chrono::milliseconds> length_;
   std::atomic<std::chrono::milliseconds> max_hold_;  // of the level that has started the renewal
   std::atomic<Clock::time_point> renewal_limit_;

@@ -46,6 +46,9 @@ class LeaseRenewal {
   /// by `cas`, and sets the item's expiry.
   enum class Way { any, word, record };
 
+  /// Whether the entry should get a higher LEASE_MS, which only a record can write.
+  [[nodiscard]] bool outgrows(const Entry& entry) const;
+  [[nodiscard]] Way way_after_failure(const Entry& entry);
   [[nodiscard]] Server::Write word(const Entry& entry) const MCL_NO_ANALYSIS;
   [[nodiscard]] Server::Write whole_record() MCL_NO_ANALYSIS;
 
@@ -53,6 +56,7 @@ class LeaseRenewal {
   std::chrono::milliseconds lease_;
   bool reserves_;
   Way way_ = Way::any;
+  int failed_records_ = 0;
   bool is_record_ = false;   // whether the last request wrote a record
   bool has_landed_ = false;  // whether the last answer showed what was written
   Record sent_;              // that record

@@ -78,6 +78,10 @@ class SingleLease final : public KeyLease {
   /// the lock, or may. Throws Unavailable, ServerError.
   bool resume(std::chrono::milliseconds length);
 
+  /// Returns the id of the entry at the server where the key was acquired first.
+  [[nodiscard]] const std::string& acquisition_id() const noexcept {
+    return entries_.first().own.acquisition_id;
+  }
   [[nodiscard]] FencingToken only_token() const override { return event_token(); }
   [[nodiscard]] FencingToken event_token() const noexcept override {
     return entries_.first().own.fence;

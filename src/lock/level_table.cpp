@@ -150,6 +150,7 @@ LevelTable::NewLevel::NewLevel(LevelTable& table, const LockKeys& keys, Waiting 
 
   level_.splice(level_.begin(), levels->spare, next);
   if (!is_inner_ && (!levels->held.empty() || levels->acquiring > 0)) levels->is_shared = true;
+  is_object_shared_ = levels->is_shared;
   if (is_of_thread_) ++levels->acquiring;
 }
 

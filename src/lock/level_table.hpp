@@ -109,6 +109,8 @@ class LevelTable::NewLevel {
   NewLevel& operator=(const NewLevel&) = delete;
 
   [[nodiscard]] LockLevel& level() noexcept { return level_.front(); }
+  /// Returns whether threads have used the lock object at the same time, as they use a mutex.
+  [[nodiscard]] bool is_object_shared() const noexcept { return is_object_shared_; }
 
   /// Adds the level to the table, after its acquire has succeeded.
   void commit() noexcept;
@@ -126,7 +128,8 @@ class LevelTable::NewLevel {
   const LockKeys& keys_;
   const bool is_of_thread_;  // not of an event loop, or of an owner that the options name
   bool is_inner_ = false;    // the thread holds another level of this object
-  List level_;               // empty after the commit
+  bool is_object_shared_ = false;
+  List level_;  // empty after the commit
 };
 
 }  // namespace memcachedlock::detail

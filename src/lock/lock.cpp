@@ -17,9 +17,14 @@ static_assert(sizeof(BasicLock) == 136 && sizeof(Lease) == 32,
 
 // NOLINTNEXTLINE(*-value-param): built programs call it so
 BasicLock::BasicLock(const MemcachedClient& client, std::string_view key, LockOptions options,
-                     LockType type) {
+                     LockType type)
+    : BasicLock(client, key, options, type, {}) {}
+
+BasicLock::BasicLock(const MemcachedClient& client, std::string_view key,
+                     const LockOptions& options, LockType type, detail::FirstLease first_lease) {
   static_assert(sizeof(LockCore) <= sizeof(storage_) && alignof(LockCore) <= alignof(Layout));
-  new (storage_.data()) LockCore(detail::make_key(client.cluster_, key, options, type));
+  new (storage_.data())
+      LockCore(detail::make_key(client.cluster_, key, options, type, first_lease));
 }
 
 BasicLock::BasicLock(BasicLock&& other) noexcept {

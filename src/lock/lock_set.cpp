@@ -23,7 +23,11 @@ struct LockSet::State {
 
 // NOLINTNEXTLINE(*-unnecessary-value-param): the signature is exported
 LockSet::LockSet(const MemcachedClient& client, std::vector<std::string> keys, LockOptions options,
-                 LockType type) {
+                 LockType type)
+    : LockSet(client, std::move(keys), options, type, {}) {}
+
+LockSet::LockSet(const MemcachedClient& client, std::vector<std::string> keys,
+                 const LockOptions& options, LockType type, detail::FirstLease first_lease) {
   if (keys.empty()) throw InvalidKey("a set of locks needs one key at least");
   if (keys.size() > max_keys) {
     throw InvalidKey(
@@ -31,7 +35,7 @@ LockSet::LockSet(const MemcachedClient& client, std::vector<std::string> keys, L
                     "together",
                     keys.size(), max_keys));
   }
-  auto set = detail::make_key_set(client.cluster_, keys, options, type);
+  auto set = detail::make_key_set(client.cluster_, keys, options, type, first_lease);
   state_ = std::make_unique<State>(std::move(set), std::move(keys));
 }
 

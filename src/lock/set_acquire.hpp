@@ -5,6 +5,7 @@
 #include <optional>
 #include <variant>
 
+#include "../acquire/deadlock_watch.hpp"
 #include "../acquire/operation.hpp"
 #include "../acquire/single_acquire.hpp"
 #include "../base/parallel.hpp"
@@ -29,6 +30,10 @@ class SetAcquire final : public Operation {
   /// Gives all keys back unless the acquire has succeeded. On an event loop that is done in the
   /// background.
   ~SetAcquire() override;
+
+  /// Lets the acquire go on without a key whose holder waits for the calling thread. Only for the
+  /// acquire of a thread, before its first step.
+  void break_deadlocks() noexcept { breaks_deadlocks_ = true; }
 
   std::optional<Pending> step(bool cancelled) override;
   void abandon() noexcept override;
@@ -59,6 +64,8 @@ class SetAcquire final : public Operation {
   std::optional<Pending> begin_again(Clock::time_point time);
   std::optional<Pending> step_give_back();
 
+  /// Returns what is still pending: nothing if the wait for the key has ended in a deadlock.
+  std::optional<Pending> watch_for_deadlock(Pending pending);
   /// Calls look_ahead() if that is due. Returns when it is due next.
   Clock::time_point watch_later_records();
   void schedule_extension(const KeyLevel& key);
@@ -88,6 +95,8 @@ class SetAcquire final : public Operation {
   std::optional<Releasing> releasing_;
   Clock::time_point paused_until_{};
   bool is_last_round_ = false;
+  bool breaks_deadlocks_ = false;
+  std::optional<DeadlockWatch> deadlock_watch_;  // of the wait for the key `next_`
 };
 
 }  // namespace memcachedlock::detail

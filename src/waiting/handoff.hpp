@@ -1,6 +1,7 @@
 // The hand-over of a lock to the next waiter of the same process.
 #pragma once
 
+#include <chrono>
 #include <cstdint>
 #include <optional>
 #include <string>
@@ -22,10 +23,11 @@ struct Handoff {
   Server* server = nullptr;  ///< where the record is
   std::string acquisition_id;
   Snapshot snapshot;
-  std::optional<Record> record;  ///< what `snapshot` shows; nothing if that is no record
-  Clock::time_point started{};   ///< before the record was written
-  std::int64_t end = 0;          ///< END as it was written
-  bool with_expiry = false;      ///< whether the item's expiry was written too
+  std::optional<Record> record;        ///< what `snapshot` shows; nothing if that is no record
+  Clock::time_point started{};         ///< before the record was written
+  std::chrono::milliseconds lease{0};  ///< as it was written
+  std::int64_t end = 0;                ///< END as it was written
+  bool with_expiry = false;            ///< whether the item's expiry was written too
   Cohort cohort;
 };
 

@@ -26,6 +26,6 @@ Lifetime longest_lifetime(const Record& record);
 /// Returns the lifetime of a record in which this entry is alone and begins a lease. The item lives
 /// longer if others may share the lock, or have lately wanted it. Then they need not extend its
 /// expiry.
-Lifetime lease_lifetime(std::string_view acquisition_id, const LockSpec& spec);
+Lifetime lease_lifetime(std::string_view acquisition_id, const LockRequest& request);
 
 }  // namespace memcachedlock::detail

@@ -3,6 +3,8 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
+#include <chrono>
 #include <cstddef>
 #include <functional>
 #include <memory>
@@ -14,6 +16,7 @@
 #include "../cluster/cluster.hpp"
 #include "../cluster/server_poller.hpp"
 #include "key_stats.hpp"
+#include "memcachedlock/detail/first_lease.hpp"
 #include "memcachedlock/error.hpp"
 #include "memcachedlock/key.hpp"
 #include "memcachedlock/observer.hpp"
@@ -39,11 +42,13 @@ struct LockSpec {
   enum class Role { whole, replica };
 
   LockSpec(std::shared_ptr<Cluster> the_cluster, Key&& the_key, const LockOptions& the_options,
-           LockType the_type, Role role = Role::whole)
+           LockType the_type, FirstLease first = {}, Role role = Role::whole)
       : cluster(std::move(the_cluster)),
         key(std::move(the_key)),
         options(effective_options(the_options, the_type)),
         type(the_type),
+        first_lease{std::min(first.length, options.timeout),
+                    first.is_hidden && first.length < options.timeout},
         is_replica(role == Role::replica),
         list_hash(cluster->name_hash()),
         key_hash(std::hash<std::string>{}(key.item())),
@@ -53,7 +58,7 @@ struct LockSpec {
   [[nodiscard]] std::shared_ptr<const LockSpec> as_shared() const {
     LockOptions shared = options;
     shared.mode = Mode::shared;
-    return std::make_shared<const LockSpec>(cluster, Key(key), shared, type);
+    return std::make_shared<const LockSpec>(cluster, Key(key), shared, type, first_lease);
   }
 
   /// Returns whether the lock consists of replicas.
@@ -72,7 +77,7 @@ struct LockSpec {
     own.restart_guard = guard;
     return std::make_shared<const LockSpec>(
         cluster, key.copy(cluster->options().prefix, static_cast<int>(rank)), own, LockType::lock,
-        Role::replica);
+        FirstLease{}, Role::replica);
   }
 
   /// Whether both name the same lock, for the tables of this process.
@@ -82,6 +87,12 @@ struct LockSpec {
   }
   [[nodiscard]] std::size_t lock_hash() const { return list_hash + key_hash; }
 
+  /// Whether the lease begins shorter than LockOptions::timeout.
+  [[nodiscard]] bool grows() const noexcept { return first_lease.length < options.timeout; }
+  /// Whether a call may run without the lock, because its store protects the data.
+  [[nodiscard]] bool is_soft() const noexcept {
+    return type == LockType::zlock && options.on_unavailable == OnUnavailable::proceed;
+  }
   /// Whether its owner may acquire it again while holding it.
   [[nodiscard]] bool reenters() const noexcept { return type != LockType::lock; }
 
@@ -93,10 +104,7 @@ struct LockSpec {
   }
   /// Whether the lock need not wait for a server that hangs: other servers stand in for it, or the
   /// store protects its data.
-  [[nodiscard]] bool may_skip_servers() const noexcept {
-    return options.majority ||
-           (type == LockType::zlock && options.on_unavailable == OnUnavailable::proceed);
-  }
+  [[nodiscard]] bool may_skip_servers() const noexcept { return options.majority || is_soft(); }
   /// Returns the scope for the requests that a caller of this lock waits for.
   [[nodiscard]] SkipHangingServers skip_scope() const noexcept {
     return {cluster, may_skip_servers()};
@@ -110,7 +118,8 @@ struct LockSpec {
   const Key key;
   const LockOptions options;  ///< see effective_options()
   const LockType type;
-  const bool is_replica;  ///< the lock at one server of a key with LockOptions::majority
+  const FirstLease first_lease;  ///< no longer than `options.timeout`
+  const bool is_replica;         ///< the lock at one server of a key with LockOptions::majority
   /// Hash of the server list as the client was given it. Clients that write the same list
   /// differently have different local queues.
   const std::size_t list_hash;
@@ -140,6 +149,14 @@ class LockAt {
   [[nodiscard]] const Membership& membership() const noexcept { return *membership_; }
   /// Whether the client still uses these lists.
   [[nodiscard]] bool is_current() const { return membership_ == &spec_->cluster->membership(); }
+
+  /// Returns the lease that an acquire should write now. A short one must leave time for the
+  /// answer and for the first renewal, which may have to connect.
+  [[nodiscard]] std::chrono::milliseconds first_lease() const noexcept {
+    if (!spec_->grows()) return spec_->options.timeout;
+    const auto needed = std::chrono::ceil<std::chrono::milliseconds>(8 * server_->round_trip());
+    return std::clamp(needed, spec_->first_lease.length, spec_->options.timeout);
+  }
 
   /// For KeyStats.
   [[nodiscard]] std::size_t item_hash() const {
@@ -202,6 +219,7 @@ struct LockRequest {
   LockAt lock;
   OwnerId owner;
   std::string thread_label;  ///< names the thread that will hold the lock, for operators
+  std::chrono::milliseconds lease = lock.first_lease();
 };
 
 /// An entry in the record's queue. Its waiter may leave it to another waiter of the process.

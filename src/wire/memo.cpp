@@ -2,6 +2,7 @@
 
 #include <fmt/format.h>
 
+#include "../base/text.hpp"
 #include "words.hpp"
 
 namespace memcachedlock::detail {
@@ -9,6 +10,7 @@ namespace memcachedlock::detail {
 namespace {
 
 constexpr std::string_view memo_version = "mcl-note1";
+constexpr std::string_view wait_mark_version = "mcl-wait1";
 
 }  // namespace
 
@@ -26,6 +28,20 @@ std::optional<Memo> Memo::parse(std::string_view text) {
   const auto number = next_number(text);
   if (!subject || !number || *number > latest_second || !text.empty()) return {};
   return Memo{*subject, *number};
+}
+
+/// The digest keeps the id secret from those who can only list the names of items.
+std::string wait_mark_name(std::string_view prefix, std::string_view acquisition_id) {
+  return fmt::format("{}^waits^{}", prefix, to_word(acquisition_id, 0));
+}
+
+std::string WaitMark::encode() const { return fmt::format("{} {}", wait_mark_version, item); }
+
+std::optional<WaitMark> WaitMark::parse(std::string_view text) {
+  if (next_word(text) != wait_mark_version) return {};
+  const std::string_view item = next_word(text);
+  if (item.empty() || !text.empty()) return {};
+  return WaitMark{std::string(item)};
 }
 
 }  // namespace memcachedlock::detail

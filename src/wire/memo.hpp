@@ -1,4 +1,5 @@
-// The small items that clients keep beside the server's item, whose format can't be extended.
+// The small items that clients keep beside the server's item and the records, whose formats can't
+// be extended.
 #pragma once
 
 #include <cstdint>
@@ -28,6 +29,19 @@ struct Memo {
 
   [[nodiscard]] std::string encode() const;
   [[nodiscard]] static std::optional<Memo> parse(std::string_view text);
+};
+
+/// Returns the name of the item in which the holder with this id says for which lock it waits.
+[[nodiscard]] std::string wait_mark_name(std::string_view prefix, std::string_view acquisition_id);
+
+/// The value of such an item: `mcl-wait1 ITEM`.
+struct WaitMark {
+  std::string item;  ///< the name of that lock's record
+
+  friend bool operator==(const WaitMark&, const WaitMark&) = default;
+
+  [[nodiscard]] std::string encode() const;
+  [[nodiscard]] static std::optional<WaitMark> parse(std::string_view text);
 };
 
 }  // namespace memcachedlock::detail

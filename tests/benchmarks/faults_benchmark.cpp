@@ -1,7 +1,7 @@
 // Whether with_zlock leaves a service worse off under a fault than no lock would. Four processes of
 // four threads write random rows of an optimistic store. Prints their commits after each fault,
-// relative to the same service without locks, and their longest call. Exits with 1 if a call throws
-// anything but a conflict.
+// relative to the same service without locks, their longest call, and how many calls throw the
+// conflict after all attempts. Exits with 1 if a call throws anything else.
 #include <sys/wait.h>
 
 #include <algorithm>
@@ -47,6 +47,7 @@ struct Conflict {};
 /// The figures of one thread.
 struct Tally {
   std::atomic<long> commits{0};
+  std::atomic<long> thrown_conflicts{0};
   std::atomic<Clock::time_point> call_began{Clock::now()};
   std::atomic<Clock::duration> longest_call{};
 };
@@ -56,11 +57,13 @@ struct Board {
   std::array<Tally, processes * threads> tallies;
   std::atomic<bool> measuring{false};
   std::atomic<bool> nesting{false};
+  std::atomic<std::size_t> rows_in_use{rows};
   std::atomic<bool> failed{false};
 };
 
 struct Figures {
   double commits = 0;
+  double thrown_conflicts = 0;
   Seconds longest_call{};
 };
 
@@ -83,6 +86,7 @@ class Service {
   LocalServer& server() { return server_; }
   void signal_first_process(int signal) { kill(children_.front(), signal); }
   void begin_nesting() { board_->nesting = true; }
+  void write_only_two_rows() { board_->rows_in_use = 2; }
   void begin_measuring() { board_->measuring = true; }
 
   /// Leaves out the first process, because some faults stop it.
@@ -92,6 +96,7 @@ class Service {
     for (const Tally& tally : std::span(board_->tallies).subspan(threads)) {
       const auto unfinished = Clock::now() - tally.call_began.load();
       all.commits += static_cast<double>(tally.commits);
+      all.thrown_conflicts += static_cast<double>(tally.thrown_conflicts);
       all.longest_call =
           std::max<Seconds>({all.longest_call, tally.longest_call.load(), unfinished});
     }
@@ -121,17 +126,18 @@ class Service {
   void run_writer(std::size_t writer, const Write& write) const try {
     Tally& tally = board_->tallies[writer];
     std::mt19937_64 random(writer);
-    std::uniform_int_distribution<std::size_t> any_row(0, rows - 1);
     std::bernoulli_distribution is_nested(nested_share);
     for (;;) {
+      std::uniform_int_distribution<std::size_t> any_row(0, board_->rows_in_use - 1);
       const std::size_t row = any_row(random);
       std::optional<std::size_t> inner;
       if (board_->nesting && is_nested(random)) inner = any_row(random);
       const auto began = Clock::now();
       tally.call_began = began;
-      until_committed([&] { write(row, inner); });
+      const long conflicts = conflicts_until_committed([&] { write(row, inner); });
       if (!board_->measuring) continue;
       ++tally.commits;
+      tally.thrown_conflicts += conflicts;
       tally.longest_call = std::max(tally.longest_call.load(), Clock::now() - began);
     }
   } catch (const std::exception& error) {
@@ -145,10 +151,11 @@ class Service {
     if (!board_->versions[row].compare_exchange_strong(seen, seen + 1)) throw Conflict();
   }
 
-  static void until_committed(const std::function<void()>& call) {
-    for (;;) {
+  static long conflicts_until_committed(const std::function<void()>& call) {
+    for (long conflicts = 0;; ++conflicts) {
       try {
-        return call();
+        call();
+        return conflicts;
       } catch (const Conflict&) {  // the next attempt follows
       }
     }
@@ -167,6 +174,11 @@ struct Fault {
 constexpr std::array faults{
     Fault{"none", [](Service&) {}},
     Fault{"memcached is killed", [](Service& service) { service.server().stop(); }},
+    Fault{"the same, with two hot rows",
+          [](Service& service) {
+            service.server().stop();
+            service.write_only_two_rows();
+          }},
     Fault{"memcached hangs", [](Service& service) { service.server().pause(); }},
     Fault{"a writer is killed", [](Service& service) { service.signal_first_process(SIGKILL); }},
     Fault{"a writer is suspended", [](Service& service) { service.signal_first_process(SIGSTOP); }},
@@ -178,9 +190,9 @@ struct Comparison {
 };
 
 /// Runs the two services at the same time, so that a drift of the machine's speed affects both.
-Comparison compare(const Fault& fault, const mcl::ZLockOptions& options) {
+Comparison compare(const Fault& fault) {
   Service unlocked(std::nullopt);
-  Service locked(options);
+  Service locked(mcl::ZLockOptions{});
   sleep_for(before_fault);
   for (Service* service : {&unlocked, &locked}) {
     fault.strike(*service);
@@ -193,16 +205,14 @@ Comparison compare(const Fault& fault, const mcl::ZLockOptions& options) {
 }  // namespace
 
 int main() try {
-  std::puts("commits by with_zlock, as a share of those without locks (and the longest call)");
-  std::printf("%-26s %26s %26s\n", "fault", "default options", "timeout of 200 ms");
+  std::puts("with_zlock at its defaults; commits are a share of those without locks");
+  std::printf("%-28s %14s %13s %17s\n", "fault", "commits", "longest call", "calls that throw");
   for (const Fault& fault : faults) {
-    const std::array cells{compare(fault, {}), compare(fault, {.timeout = 200ms})};
-    std::printf("%-26s", fault.name);
-    for (const auto& [unlocked, locked] : cells) {
-      std::printf("   %5.3f of %5.0f (%5.2f s)", locked.commits / unlocked.commits,
-                  unlocked.commits, locked.longest_call.count());
-    }
-    std::puts("");
+    const auto [unlocked, locked] = compare(fault);
+    const double calls = locked.commits + locked.thrown_conflicts;
+    std::printf("%-28s %5.3f of %5.0f %11.2f s %15.1f %%\n", fault.name,
+                locked.commits / unlocked.commits, unlocked.commits, locked.longest_call.count(),
+                100 * locked.thrown_conflicts / calls);
   }
 } catch (const std::exception& error) {
   std::fprintf(stderr, "%s\n", error.what());

@@ -1,5 +1,5 @@
-// calls with_lock|with_zlock|log COUNT: makes so many calls for run.sh to measure, and prints how
-// many packets they have sent.
+// calls with_lock|with_zlock|soft|log COUNT: makes so many calls for run.sh to measure, and prints
+// how many packets they have sent.
 #include <linux/tcp.h>
 #include <netinet/in.h>
 #include <sys/socket.h>
@@ -61,6 +61,7 @@ int main(int argc, char** argv) {
       {"with_lock", mcl::with_lock(client, key, [] {})},
       {"with_zlock",
        mcl::with_zlock<Conflict>(client, key, [] {}, {.on_unavailable = mcl::OnUnavailable::fail})},
+      {"soft", mcl::with_zlock<Conflict>(client, key, [] {})},
       {"log", [&] { (void)mcl::detail::Record::parse(log).value(); }}};
   const auto& call = calls.at(argv[1]);
   for (int warm_up = 0; warm_up < 5; ++warm_up) call();

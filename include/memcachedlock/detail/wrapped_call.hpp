@@ -153,8 +153,10 @@ inline constexpr LockType type_of<RLock> = LockType::rlock;
 template <class... ConflictErrors>
 class ZLockSet : public LockSet {
  public:
-  ZLockSet(const MemcachedClient& client, std::vector<std::string> keys, ZLockOptions options)
-      : LockSet(client, std::move(keys), options.lock_options(), LockType::zlock),
+  ZLockSet(const MemcachedClient& client, std::vector<std::string> keys, ZLockOptions&& options,
+           LeaseIs lease)
+      : LockSet(client, std::move(keys), options.lock_options(), LockType::zlock,
+                first_lease_of(options, lease)),
         options_(std::make_shared<const ZLockOptions>(std::move(options))) {
     check_zlock_options(*options_);
   }
@@ -202,7 +204,8 @@ struct RunZLocked {
     ZLockOptions mine = options;
     const bool is_sliced = !OnlyReads<F, Args&&...> && (would_be_sliced<Args>(args) || ...);
     if (!Repeatable<F, Args...> || is_sliced) mine.max_attempts = 1;
-    AnyLock lock(client.current(), keys, std::move(mine));
+    constexpr LeaseIs seen = TakesLease<F&, Args...> ? LeaseIs::visible : LeaseIs::out_of_sight;
+    AnyLock lock(client.current(), keys, std::move(mine), seen);
     const auto body = [&](const Lease& lease,
                           [[maybe_unused]] bool last) -> typename ResultOf<F&, Args...>::type {
       if constexpr (Repeatable<F, Args...>) {

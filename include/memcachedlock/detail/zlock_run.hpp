@@ -90,10 +90,7 @@ class ZLockRun {
       throw InvalidOption(
           "ZLockOptions::transaction is Transaction::outside, which throws the first ConflictError "
           "itself; name one before it that can be made from a std::string, or from nothing");
-    } else if (!limits_.acquires_in_time(lock_, [&] {
-                 return lock_.try_lock_for(std::chrono::seconds(0), limits_.stop);
-               })) {
-      reserve_for_next_attempt();
+    } else if (acquire_outside() == Next::begin_again) {
       lock_.notify(EventKind::conflict);
       detail::throw_conflict<First>(
           "memcachedlock: had to wait for the lock, so this transaction is out of date; begin it "
@@ -118,12 +115,24 @@ class ZLockRun {
         });
   }
 
-  /// Also in a last attempt, because a caller's own retry would otherwise have to wait again.
-  void reserve_for_next_attempt() {
+  enum class Next { run, begin_again };
+
+  /// Acquires the lock in a caller's transaction. After a wait that transaction is out of date, so
+  /// the lock is only reserved. That also holds in a last attempt, because a caller's own retry
+  /// would otherwise have to wait again.
+  Next acquire_outside() {
+    const auto try_lock = [&] { return lock_.try_lock_for(std::chrono::seconds(0), limits_.stop); };
+    if (limits_.acquires_in_time(lock_, try_lock)) return Next::run;
+
     if (limits_.skips || limits_.is_late()) limits_.give_up(LockRef(lock_).key());
-    if (defer_wait(lock_, options_.reservation, limits_, LastAttempt::is_running())) return;
+    if (defer_wait(lock_, options_.reservation, limits_, LastAttempt::is_running()))
+      return Next::begin_again;
+
     limits_.acquire(lock_, options_.max_wait);
+    // The wait has ended without the lock. The next attempt would meet the same deadlock or outage.
+    if (!lock_.owns_lock()) return Next::run;
     lock_.reserve();
+    return Next::begin_again;
   }
 
   void renew_or_lock_again(std::unique_lock<AnyLock>& held) {

@@ -1,0 +1,180 @@
+#include "deadlock_watch.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <exception>
+#include <utility>
+
+#include "../base/event_buffer.hpp"
+#include "../base/parallel.hpp"
+#include "../entry/lock_item.hpp"
+#include "../platform/thread_guards.hpp"
+#include "../wire/memo.hpp"
+#include "self_wait.hpp"
+
+namespace memcachedlock::detail {
+
+namespace {
+
+// Most waits end before the first check, and so cost no request.
+constexpr std::chrono::milliseconds first_deadlock_check{100};
+constexpr std::chrono::seconds longest_deadlock_check_pause{1};
+// memcached may round this down by a second, and the mark must outlast a late check.
+constexpr std::time_t wait_mark_seconds = 4;
+constexpr std::size_t longest_cycle = 64;
+
+}  // namespace
+
+DeadlockWatch::DeadlockWatch(SharedSpec wanted, std::span<const KeyLevel> earlier)
+    : wanted_(std::move(wanted)) {
+  for (const auto& lease : own_leases()) add(lease);
+  for (const KeyLevel& key : earlier) {
+    if (key.kind == KeyLevel::Kind::acquired) add(key.lease);
+  }
+  if (!held_.empty()) next_check_ = began_ + first_deadlock_check;
+}
+
+DeadlockWatch::~DeadlockWatch() {
+  if (generation_ != process_generation()) return;  // the marks are those of the parent
+  try {
+    send(Marks::remove);
+  } catch (const std::exception&) {  // no answer, or no memory
+  }
+}
+
+/// Others follow a mark by their own server list and prefix, so it must not lead to another. No
+/// soft lock waits for a majority.
+void DeadlockWatch::add(const std::shared_ptr<KeyLease>& lease) {
+  const Cluster& cluster = *lease->spec().cluster;
+  const bool is_beside_wanted =
+      cluster.name() == wanted_->cluster->name() && cluster.options().prefix == prefix();
+  if (is_beside_wanted && !lease->spec().is_majority())
+    held_.push_back({std::static_pointer_cast<SingleLease>(lease)});
+}
+
+std::optional<std::string> DeadlockWatch::check() {
+  const auto now = Clock::now();
+  if (now < next_check_) return std::nullopt;
+  next_check_ = now + std::min<Clock::duration>(now - began_, longest_deadlock_check_pause);
+  if (generation_ != process_generation()) return std::nullopt;  // a forked child holds nothing
+
+  const NoCancellation meanwhile;
+  const EventBuffer buffer;
+  try {
+    // The write comes first, so that at least the last thread of a cycle finds all marks.
+    send(Marks::write);
+    // The links are read one after the other, so one reading may join waits of different times.
+    const std::vector<Link> cycle = find_cycle();
+    if (cycle.empty() || cycle != find_cycle()) return std::nullopt;
+    return describe(cycle);
+  } catch (const Error&) {  // the wait goes on, and meets any trouble of its own server itself
+    return std::nullopt;
+  }
+}
+
+void DeadlockWatch::send(Marks change) {
+  GroupedBy<Server, Held*> by_home;
+  for (Held& one : held_) {
+    if (change == Marks::write || one.mark)
+      group_of(home_of(one.lease->spec().key), by_home).push_back(&one);
+  }
+  if (by_home.empty()) return;
+
+  const NoCancellation meanwhile;
+  const auto skips = wanted_->skip_scope();
+  for (auto& group : by_home) {
+    for_each_part(group.second, Server::max_locks,
+                  [&](std::span<Held*> part) { send(change, *group.first, part); });
+  }
+}
+
+/// A CAS id from before a restart does no harm here, because no other thread writes these items.
+void DeadlockWatch::send(Marks change, Server& server, std::span<Held* const> locks) {
+  std::vector<std::string> names;
+  for (const Held* one : locks)
+    names.push_back(wait_mark_name(prefix(), one->lease->acquisition_id()));
+
+  std::vector<Connection::Write> writes;
+  for (std::size_t at = 0; at < locks.size(); ++at) {
+    const std::optional<Cas>& stored = locks[at]->mark;
+    const auto how = change == Marks::remove ? Server::How::remove
+                     : stored                ? Server::How::cas
+                                             : Server::How::add;
+    writes.push_back({.key = names[at],
+                      .how = how,
+                      .value = WaitMark{wanted_->key.item()}.encode(),
+                      .expiry = wait_mark_seconds,
+                      .cas = stored.value_or(Cas{})});
+  }
+
+  const auto found = server.exchange_items(writes, wanted_->key.text());
+  for (std::size_t at = 0; at < locks.size(); ++at)
+    locks[at]->mark = found[at].lock ? std::optional(found[at].lock->cas) : std::nullopt;
+}
+
+std::vector<DeadlockWatch::Link> DeadlockWatch::find_cycle() const {
+  std::vector<Link> way;
+  for (Key lock = wanted_->key; way.size() < longest_cycle;) {
+    const std::vector<std::string> holders = holders_of(lock);
+    for (const std::string& holder : holders) {
+      if (own(holder) == nullptr) continue;
+      way.push_back({std::move(lock), holder});
+      return way;
+    }
+
+    auto waiting = first_waiting(lock, holders);
+    if (!waiting) break;  // the holders work, so the wait will end
+    Link link{std::exchange(lock, std::move(waiting->second)), std::move(waiting->first)};
+    if (std::ranges::find(way, link) != way.end()) break;  // its own threads will end that cycle
+    way.push_back(std::move(link));
+  }
+  return {};
+}
+
+std::vector<std::string> DeadlockWatch::holders_of(const Key& lock) const {
+  const auto record = record_in(home_of(lock).read_lock(lock).lock);
+  if (!record) return {};
+  std::vector<std::string> holders;
+  for (const Entry& entry : std::span(record->entries).first(record->holders()))
+    holders.push_back(entry.acquisition_id);
+  return holders;
+}
+
+std::optional<std::pair<std::string, Key>> DeadlockWatch::first_waiting(
+    const Key& lock, std::span<const std::string> holders) const {
+  std::vector<std::string> names;
+  for (const std::string& holder : holders.first(std::min(holders.size(), Server::max_locks)))
+    names.push_back(wait_mark_name(prefix(), holder));
+  if (names.empty()) return std::nullopt;
+
+  std::vector<Connection::Write> reads;
+  for (const std::string& name : names) reads.push_back({.key = name});
+  const auto found = home_of(lock).exchange_items(reads, wanted_->key.text());
+
+  for (std::size_t at = 0; at < found.size(); ++at) {
+    const auto mark = found[at].lock ? WaitMark::parse(found[at].lock->value) : std::nullopt;
+    if (auto next = mark ? Key::from_item(prefix(), mark->item) : std::nullopt)
+      return std::pair(holders[at], *std::move(next));
+  }
+  return std::nullopt;
+}
+
+const DeadlockWatch::Held* DeadlockWatch::own(const std::string& acquisition_id) const {
+  const auto found = std::ranges::find_if(held_, [&](const Held& one) {
+    return one.lease->acquisition_id() == acquisition_id && one.lease->is_held();
+  });
+  return found != held_.end() ? &*found : nullptr;
+}
+
+std::string DeadlockWatch::describe(std::span<const Link> cycle) const {
+  std::string text = "this thread waits for ";
+  for (const Link& link : cycle.first(cycle.size() - 1))
+    text += fmt::format("\"{}\", whose holder waits for ", link.lock.text());
+  // A mark has only the name of the item, which may be a digest of the key.
+  const Held* const held = own(cycle.back().holder);
+  const Key& last = held != nullptr ? held->lease->spec().key : cycle.back().lock;
+  return text + fmt::format("\"{}\", which this thread holds", last.text());
+}
+
+}  // namespace memcachedlock::detail
