@@ -117,9 +117,10 @@ std::vector<DeadlockWatch::Link> DeadlockWatch::find_cycle() const {
   std::vector<Link> way;
   for (Key lock = wanted_->key; way.size() < longest_cycle;) {
     const std::vector<std::string> holders = holders_of(lock);
-    for (const std::string& holder : holders) {
-      if (own(holder) == nullptr) continue;
-      way.push_back({std::move(lock), holder});
+    const auto mine = std::ranges::find_if(holders, [&](const auto& id) { return own(id); });
+    if (mine != holders.end()) {
+      if (way.empty()) break;  // a wait for oneself is a mistake that has its own warning
+      way.push_back({std::move(lock), *mine});
       return way;
     }
 

@@ -48,7 +48,8 @@ class DeadlockWatch {
   void add(const std::shared_ptr<KeyLease>& lease);
   void send(Marks change);
   void send(Marks change, Server& server, std::span<Held* const> locks);
-  /// Returns the way from the wanted lock to one of this thread; empty if there is none.
+  /// Returns the way from the wanted lock, through other threads, to a lock of this thread. It is
+  /// empty if there is none.
   [[nodiscard]] std::vector<Link> find_cycle() const;
   [[nodiscard]] std::vector<std::string> holders_of(const Key& lock) const;
   /// Returns the first of these holders that has a mark, with the lock that the mark names.

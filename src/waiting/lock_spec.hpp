@@ -151,10 +151,10 @@ class LockAt {
   [[nodiscard]] bool is_current() const { return membership_ == &spec_->cluster->membership(); }
 
   /// Returns the lease that an acquire should write now. A short one must leave time for the
-  /// answer and for the first renewal, which may have to connect.
+  /// answer, and for the first renewal, which takes five round trips if it has to connect.
   [[nodiscard]] std::chrono::milliseconds first_lease() const noexcept {
     if (!spec_->grows()) return spec_->options.timeout;
-    const auto needed = std::chrono::ceil<std::chrono::milliseconds>(8 * server_->round_trip());
+    const auto needed = std::chrono::ceil<std::chrono::milliseconds>(16 * server_->round_trip());
     return std::clamp(needed, spec_->first_lease.length, spec_->options.timeout);
   }
 

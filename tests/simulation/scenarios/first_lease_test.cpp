@@ -214,7 +214,7 @@ TEST_F(FirstLease, OutlastsTheRoundTripsToADistantServer) {
   const mcl::MemcachedClient patient(
       server.address(), {.connect_timeout = 5s, .operation_timeout = 5s, .observer = recorder});
   const auto write = mcl::with_zlock<Conflict>(patient, "key", [] { sim::sleep(10s); });
-  EXPECT_TRUE(sim::is_within(sim::time_of(write), 10s, 25s));
+  EXPECT_TRUE(sim::is_within(sim::time_of(write), 10s, 40s));
   write();
   EXPECT_EQ(recorder->count(mcl::EventKind::acquired), 2);
   EXPECT_EQ(recorder->count(mcl::EventKind::lost), 0);
