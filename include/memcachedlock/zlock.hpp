@@ -30,9 +30,9 @@ namespace memcachedlock {
 /// enters it again after the lease was lost, it keeps the old fencing token, so that fence() can
 /// refuse late writes.
 ///
-/// Threads that take such locks in opposite orders don't deadlock. After 100 ms, one of them
-/// continues without the lock that it waits for. That needs OnUnavailable::proceed, waits without a
-/// time limit, and lock objects that the threads don't share.
+/// Threads that take such locks in opposite orders don't deadlock. After 100 ms, at least one of
+/// them continues without the lock that it waits for. That needs OnUnavailable::proceed, and waits
+/// without a time limit. The manual's page of limits has further conditions.
 ///
 /// with_zlock() wraps a function under such a lock. Use the class for code that needs a lock
 /// object.
@@ -95,9 +95,9 @@ class ZLock : public BasicLock {
   /// The lock must be free before, and is free afterwards. With Transaction::inside, `body` runs
   /// again after a conflict, up to ZLockOptions::max_attempts times. The lock stays held meanwhile.
   ///
-  /// With Transaction::outside it runs once. If the acquire had to wait, `body` does not run,
-  /// because the caller's transaction is out of date then. Instead the lock is reserved, and the
-  /// first of `ConflictErrors` is thrown.
+  /// With Transaction::outside it runs once. If the lock comes only after a wait, `body` does not
+  /// run, because the caller's transaction is out of date then. Instead the lock is reserved, and
+  /// the first of `ConflictErrors` is thrown.
   ///
   /// Other exceptions of `body` and those of lock() leave the function, and so does the last
   /// conflict.

@@ -87,10 +87,10 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
   return Reentry::entered;
 }
 
-/// The outer level has run without the lock for a while, as in an outage. It has seen no fencing
-/// token, so this level may get a new one (PROTOCOL.md, "Rules of growing leases").
-KeyAcquire::Reentry KeyAcquire::begin_anew(KeyLease& lost) noexcept {
-  lost.remove_now();  // its entry may still be in the way
+/// The outer level goes on without its lease, as in an outage. It has seen no fencing token, so
+/// this level may get a new one (PROTOCOL.md, "Rules of growing leases").
+KeyAcquire::Reentry KeyAcquire::begin_anew(KeyLease& hidden) noexcept {
+  hidden.remove_async();  // its entry may still be in the way
   return Reentry::none;
 }
 

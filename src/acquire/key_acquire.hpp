@@ -92,7 +92,7 @@ class KeyAcquire : public Operation {
   void set_guarded_until(Clock::time_point time) noexcept { guarded_until_ = time; }
 
  private:
-  static Reentry begin_anew(KeyLease& lost) noexcept;
+  static Reentry begin_anew(KeyLease& hidden) noexcept;
   void notify_end(EventKind kind, std::string_view detail = {}, GiveUp reason = GiveUp::none);
   void warn_of_self_wait();
   /// Warns once of a long wait while the thread holds another lock. May bring `due` forward for

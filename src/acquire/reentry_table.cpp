@@ -191,11 +191,11 @@ bool reveal_to(const LockSpec& level, const std::shared_ptr<KeyLease>& lease) no
   try {
     Extension extension({&lease, 1}, lease->length(), ExtendReason::by_acquire);
     extension.run();
-    (void)extension.finish();
-  } catch (const std::exception&) {  // the lease runs on, and the background tries again
+    if (!extension.finish()) return false;
+  } catch (const std::exception&) {  // no answer, or no memory
+    return false;
   }
 
-  if (lease->has_ended_unseen()) return false;
   lease->reveal();
   return true;
 }

@@ -106,7 +106,7 @@ class ReentryTable {
 [[nodiscard]] LeaseLost lost_in_outer_level(const LockAt& lock);
 
 /// Prepares an owner's lease for another level. If that level can see a lease that is hidden so
-/// far, extends the lease to its whole length by a request. Returns false if it was lost before.
+/// far, extends the lease to its whole length by a request. Returns false if that fails.
 [[nodiscard]] bool reveal_to(const LockSpec& level,
                              const std::shared_ptr<KeyLease>& lease) noexcept;
 

@@ -129,7 +129,7 @@ void ExpiredEntries::warn_of_long_lease(const Record& found) const noexcept {
   const bool is_holder_gone =
       holder.confirmed && !holder.reserved && expired_.front().first == holder.acquisition_id;
   // A holder whose lease was still growing has worked for about as long as others have waited.
-  const bool follows_advice = lock_->grows() && holder.lease < lock_->options.timeout;
+  const bool follows_advice = lock_->grows() && holder.lease < lock_->options.timeout / 2;
   if (lock_->type != LockType::zlock || !is_holder_gone || watched_for_ < grace || follows_advice)
     return;
   lock_.warn(Warning::long_lease,

@@ -52,7 +52,7 @@ class FirstLease : public testing::Test {
     return is_passed;
   }
 
-  const sim::Server server;
+  sim::Server server;
   const std::shared_ptr<Recorder> recorder = std::make_shared<Recorder>();
   const mcl::MemcachedClient client{server.address(), {.observer = recorder}};
 };
@@ -163,6 +163,14 @@ TEST_F(FirstLease, IsWholeForAnInnerLevelThatCanSeeIt) {
     mcl::with_zlock<Conflict>(own, "key", mcl::with_rlock(own, "key", stall))();
     mcl::with_zlock<Conflict>(own, Keys{"a", "key"}, mcl::with_rlock(own, Keys{"key"}, stall))();
   });
+}
+
+TEST_F(FirstLease, IsNotShownToAnInnerLevelInAnOutage) {
+  const auto owns_lock = [](const mcl::Lease& lease) { return lease.owns_lock(); };
+  mcl::with_zlock<Conflict>(client, "key", [&] {
+    server.stop();
+    EXPECT_FALSE(mcl::with_zlock<Conflict>(client, "key", owns_lock)());
+  })();
 }
 
 TEST_F(FirstLease, IsWholeWhenSuchALevelResumesAReservation) {
