@@ -15,12 +15,19 @@ namespace detail {
 
 struct OuterAttempt;
 
+/// When a call in an outer transaction waits for a lock that is held.
+enum class OuterWait {
+  now,      ///< It waits, reserves the lock, and throws its conflict.
+  later,    ///< It throws its conflict at once, and DeferredWaits::wait() reserves the lock.
+  made_up,  ///< It waits and runs, because its caller has caught that conflict already.
+};
+
 /// Counts a lock among those that the attempt of this thread's DeferredWaits has used, if any.
 MEMCACHEDLOCK_EXPORT void note_outer_lock(LockRef held);
-/// Leaves the wait for `busy` to this thread's DeferredWaits. Returns false if the caller must wait
-/// itself. Throws TimedOut if the wait before this attempt has lasted for the lock's `max_wait`.
-MEMCACHEDLOCK_EXPORT bool defer_wait(LockRef busy, std::chrono::milliseconds reservation,
-                                     const CallLimits& limits, bool is_last_attempt);
+/// Leaves the wait for `busy` to this thread's DeferredWaits, if that helps. Throws TimedOut if the
+/// wait before this attempt has lasted for the lock's `max_wait`.
+MEMCACHEDLOCK_EXPORT OuterWait defer_wait(LockRef busy, std::chrono::milliseconds reservation,
+                                          const CallLimits& limits, bool is_last_attempt);
 
 }  // namespace detail
 

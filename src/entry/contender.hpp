@@ -118,6 +118,13 @@ class Contender {
     std::exception_ptr error = {};
   };
 
+  /// Sends one request of prefetch() for each of `senders`, in one round trip.
+  static void send_first_requests(Server& server, std::span<Contender* const> senders,
+                                  std::span<const Server::Write> requests);
+  /// Replaces the records in which prefetch() has found only an entry that this process has
+  /// released.
+  static void replace_released(Server& server, std::span<Contender* const> all);
+
   /// Runs `part`. After an error, removes what it may have written, unless the acquire
   /// keeps its place in the queue for a retry.
   template <class F>

@@ -5,18 +5,21 @@
 #include <thread>
 #include <utility>
 
+#include "../net/probe.hpp"
 #include "../platform/scheduler.hpp"
 #include "../server/health.hpp"
 
 namespace memcachedlock::detail {
 
-/// Makes attempts until one returns true. At exit, all these tasks together get a minute more.
+/// Makes attempts until one returns true. At exit, all these tasks together get a minute more. If
+/// nothing listens at the server's address, they get only a second, which covers a restart.
 class RetryTask final : public Scheduler::Task, public std::enable_shared_from_this<RetryTask> {
  public:
   /// Without `has_time`, the attempt must give up without a request.
   using Attempt = std::function<bool(bool has_time)>;
 
-  explicit RetryTask(Attempt attempt) : attempt_(std::move(attempt)) {}
+  RetryTask(ServerAddress server, Attempt attempt)
+      : server_(std::move(server)), attempt_(std::move(attempt)) {}
 
   /// Makes the first attempt after a pause. Throws if no thread can be started.
   void start_in(Scheduler& pool) {
@@ -29,8 +32,13 @@ class RetryTask final : public Scheduler::Task, public std::enable_shared_from_t
   }
 
   void on_stop() override {
-    static const auto end = Clock::now() + std::chrono::minutes(1);
-    while (!make_attempt(Clock::now() < end)) std::this_thread::sleep_for(pause);
+    static const auto began = Clock::now();
+    const auto has_time = [&] {
+      const auto waited = Clock::now() - began;
+      if (waited < std::chrono::seconds(1)) return true;
+      return waited < std::chrono::minutes(1) && !refuses_connections(server_, pause);
+    };
+    while (!make_attempt(has_time())) std::this_thread::sleep_for(pause);
   }
 
  private:
@@ -43,6 +51,7 @@ class RetryTask final : public Scheduler::Task, public std::enable_shared_from_t
     return is_done;
   }
 
+  const ServerAddress server_;
   const Attempt attempt_;
   Clock::time_point due_ = Clock::now() + pause;
 };

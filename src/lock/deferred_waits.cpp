@@ -2,30 +2,42 @@
 
 #include <algorithm>
 #include <map>
+#include <optional>
+#include <string_view>
 #include <utility>
-#include <vector>
 
 #include "../acquire/limits.hpp"
 #include "../platform/fork_guarded.hpp"
 #include "../platform/thread_identity.hpp"
 #include "lock_core.hpp"
+#include "memcachedlock/lock_set.hpp"
 
 namespace memcachedlock {
 
 namespace detail {
 
-/// One attempt of an outer transaction.
+/// Keys, each only once, in the order in which they are locked. A name is a view of its spec.
+using OrderedKeys = std::map<std::pair<std::string_view, std::string_view>, SharedSpec>;
+
+/// The attempts of an outer transaction.
 struct OuterAttempt {
   struct NextWait {
-    std::vector<SharedSpec> keys;  ///< of one owner
+    OrderedKeys keys;  ///< of one owner
+    OrderedKeys busy;  ///< those of the call that has left its wait for later
     std::chrono::milliseconds reservation;
     CallLimits limits;
     bool is_last;  ///< no attempt follows that could throw its error
   };
+  /// A wait between two attempts that has ended without the locks.
+  struct VainWait {
+    OrderedKeys keys;
+    LockCore::Limit timed_out_after;  ///< nothing if a deadlock or an outage has ended it
+  };
   struct State {
-    std::vector<SharedSpec> used;
+    OrderedKeys used;
     std::optional<NextWait> next_wait;
-    LockCore::Limit timed_out_after;  ///< set if the wait before this attempt was in vain
+    std::optional<VainWait> vain_wait;  ///< before this attempt
+    bool has_timed_out = false;         ///< before any attempt so far
   };
   ForkGuarded<State> state;  // a fiber may go on in another thread
 };
@@ -41,32 +53,51 @@ std::shared_ptr<OuterAttempt> attempt_of_this_thread() {
   return std::static_pointer_cast<OuterAttempt>(all->front().object.lock());
 }
 
-std::shared_ptr<const LockKeys> in_locking_order(const std::vector<SharedSpec>& specs) {
-  std::map<std::pair<std::string_view, std::string_view>, SharedSpec> sorted;
-  for (const SharedSpec& spec : specs) sorted[{spec->key.item(), spec->cluster->name()}] = spec;
+OrderedKeys::key_type place_in_order(const LockSpec& spec) {
+  return {spec.key.item(), spec.cluster->name()};
+}
+
+void add_keys(OrderedKeys& to, const LockKeys& keys) {
+  for (const SharedSpec& spec : keys.specs) to.try_emplace(place_in_order(*spec), spec);
+}
+
+bool has_all_keys(const OrderedKeys& among, const LockKeys& keys) {
+  return std::ranges::all_of(
+      keys.specs, [&](const SharedSpec& spec) { return among.contains(place_in_order(*spec)); });
+}
+
+std::shared_ptr<const LockKeys> as_one_set(const OrderedKeys& keys) {
   auto set = std::make_shared<LockKeys>();
-  *set = {SmallArray<SharedSpec>(sorted.size()), true};
-  std::ranges::transform(sorted, set->specs.begin(), [](const auto& one) { return one.second; });
+  *set = {SmallArray<SharedSpec>(keys.size()), true};
+  std::ranges::transform(keys, set->specs.begin(), [](const auto& one) { return one.second; });
   return set;
 }
 
-/// Returns the shortest limit of the call and its keys if that has passed, and otherwise nothing.
-LockCore::Limit acquire_and_reserve(const OuterAttempt::NextWait& wait) {
+/// Waits for the shortest limit of the call and its keys. Returns nothing if it has got them all.
+std::optional<OuterAttempt::VainWait> acquire_and_reserve(const OuterAttempt::NextWait& wait) {
   LockCore::Limit limit = wait.limits.time_left();
   std::chrono::milliseconds reservation = wait.reservation;
-  for (const SharedSpec& spec : wait.keys) {
+  for (const auto& [place, spec] : wait.keys) {
     ReentryTable::instance().drop_reservation(*spec, spec->options.owner.resolved());
     if (const auto own = longest_wait(*spec)) limit = std::min(*own, limit.value_or(*own));
     reservation = std::min(reservation, spec->options.timeout);
   }
-  LockCore all(in_locking_order(wait.keys));
-  if (all.try_lock(LockCore::Access::as_configured, limit, wait.limits.stop)) {
-    all.reserve(reservation);
-    return std::nullopt;
-  }
-  if (!wait.is_last) return limit;
-  if (wait.limits.is_late()) wait.limits.give_up(all.keys()->first().key.given());
-  raise_timed_out(all.lock_at());
+
+  LockCore all(as_one_set(wait.keys));
+  if (!all.try_lock(LockCore::Access::as_configured, limit, wait.limits.stop))
+    return OuterAttempt::VainWait{wait.keys, limit};
+
+  const bool has_all = all.owns_lock();
+  all.reserve(reservation);
+  if (has_all) return std::nullopt;
+  return OuterAttempt::VainWait{wait.keys, std::nullopt};
+}
+
+/// Whether a wait before this attempt has already used up the `max_wait` of a call.
+bool has_used_up(const OuterAttempt::VainWait& wait, const LockKeys& wanted) {
+  const LockCore::Limit max_wait = longest_wait(wanted.first());
+  if (!max_wait || !wait.timed_out_after) return false;
+  return *max_wait <= *wait.timed_out_after && has_all_keys(wait.keys, wanted);
 }
 
 }  // namespace
@@ -75,30 +106,48 @@ void note_outer_lock(LockRef held) {
   const auto attempt = attempt_of_this_thread();
   if (!attempt) return;
   const auto state = attempt->state.lock();
-  for (const SharedSpec& spec : held.core().keys()->specs) state->used.push_back(spec);
+  // A wait takes these keys as one set. Each further key may cost an attempt.
+  if (state->used.size() < LockSet::max_keys) add_keys(state->used, *held.core().keys());
 }
 
-bool defer_wait(LockRef busy, std::chrono::milliseconds reservation, const CallLimits& limits,
-                bool is_last_attempt) {
+OuterWait defer_wait(LockRef busy, std::chrono::milliseconds reservation, const CallLimits& limits,
+                     bool is_last_attempt) {
   const auto attempt = attempt_of_this_thread();
-  if (!attempt) return false;
+  if (!attempt) return OuterWait::now;
   const LockKeys& wanted = *busy.core().keys();
   const auto state = attempt->state.lock();
-  if (const auto waited = std::exchange(state->timed_out_after, std::nullopt)) {
-    const auto limit = longest_wait(wanted.first());
-    if (limit && *limit <= *waited) raise_timed_out(busy.core().lock_at());
-    return false;
+
+  // The body has caught the conflict of a deferred wait and goes on, so it may never be aborted.
+  if (state->next_wait) {
+    if (!has_all_keys(state->next_wait->busy, wanted)) return OuterWait::now;
+    state->next_wait.reset();
+    return OuterWait::made_up;
   }
-  std::vector<SharedSpec> keys = state->used;
-  std::erase_if(keys, [&](const SharedSpec& spec) {
-    return spec->options.owner != wanted.first().options.owner;
+
+  // Another wait between two attempts would end in the same way.
+  if (const auto vain = std::exchange(state->vain_wait, std::nullopt)) {
+    if (has_used_up(*vain, wanted)) raise_timed_out(busy.core().lock_at());
+    return OuterWait::now;
+  }
+
+  // A body may catch TimedOut and skip the key. If each such key cost an attempt, or if no attempt
+  // follows, it would never commit.
+  const bool has_limit = longest_wait(wanted.first()) || limits.deadline;
+  if (has_limit && (state->has_timed_out || is_last_attempt)) return OuterWait::now;
+
+  // One set has one owner. A transaction that has no lock of it yet can't close a circle of waits.
+  OrderedKeys keys = state->used;
+  std::erase_if(keys, [&](const auto& one) {
+    return one.second->options.owner != wanted.first().options.owner;
   });
-  // With a wait still to come, the attempt has caught its conflict, and may never be aborted.
-  if (keys.empty() || state->next_wait) return false;
+  if (keys.empty()) return OuterWait::now;
+
+  OrderedKeys own;
+  add_keys(own, wanted);
   if (is_last_attempt) keys.clear();
-  keys.insert(keys.end(), wanted.specs.begin(), wanted.specs.end());
-  state->next_wait = {std::move(keys), reservation, limits, is_last_attempt};
-  return true;
+  add_keys(keys, wanted);
+  state->next_wait = {std::move(keys), std::move(own), reservation, limits, is_last_attempt};
+  return OuterWait::later;
 }
 
 }  // namespace detail
@@ -110,11 +159,19 @@ DeferredWaits::DeferredWaits() : attempt_(std::make_shared<detail::OuterAttempt>
 }
 
 void DeferredWaits::wait() {
-  const auto wait = std::exchange(*attempt_->state.lock(), {}).next_wait;
+  const auto wait = [&] {
+    const auto state = attempt_->state.lock();
+    state->used.clear();
+    state->vain_wait.reset();
+    return std::exchange(state->next_wait, std::nullopt);
+  }();
   if (!wait) return;
+
   try {
-    const auto timed_out_after = detail::acquire_and_reserve(*wait);
-    attempt_->state.lock()->timed_out_after = timed_out_after;
+    auto vain = detail::acquire_and_reserve(*wait);
+    const auto state = attempt_->state.lock();
+    if (vain && vain->timed_out_after) state->has_timed_out = true;
+    state->vain_wait = std::move(vain);
   } catch (const Error&) {  // otherwise the wrapped call meets it, whose caller may expect it
     if (wait->is_last) throw;
   }

@@ -193,6 +193,17 @@ std::optional<ServiceProblem> explain_outage(const ServerAddress& server,
   return cause;
 }
 
+bool refuses_connections(const ServerAddress& server, std::chrono::milliseconds limit) noexcept {
+  try {
+    (void)RawSocket(server, std::nullopt, limit);  // sends nothing
+    return false;
+  } catch (const Failure& failure) {
+    return failure.kind == Failure::Kind::absent;
+  } catch (const std::exception&) {  // no memory
+    return false;
+  }
+}
+
 /// The answer is `CONFIG cluster 0 BYTES`, a version, and one line with a `HOST|IP|PORT` for each
 /// node. Each node gives that answer too, so only the name shows a configuration address.
 std::optional<std::string> nodes_of_cluster(const ServerAddress& server,

@@ -243,10 +243,9 @@ void Replay::apply(std::string_view word, bool& is_ours) {
   } else if (kind == '=') {
     is_ours = take_end(word, end, is_marked) && word.empty();
     if (!is_ours || entry == nullptr) return;
-    // A late renewal must not shorten the lease of a later one.
+    // A late renewal must not shorten the lease of a later one, or a minimum lock time.
     const auto until = static_cast<std::int64_t>(end);
-    const bool keeps_later_end =
-        entry->confirmed && !entry->reserved && entry->end != 0 && until != 0;
+    const bool keeps_later_end = entry->confirmed && entry->end != 0 && until != 0;
     entry->end = keeps_later_end ? std::max(entry->end, until) : until;
     entry->is_marked = is_marked && entry->is_bounded();
     ++entry->count;

@@ -20,6 +20,7 @@
 #include <boost/asio/query.hpp>
 #include <boost/asio/system_executor.hpp>
 #include <boost/asio/use_future.hpp>
+#include <boost/version.hpp>
 #include <chrono>
 #include <concepts>
 #include <condition_variable>
@@ -36,7 +37,7 @@
 #include <type_traits>
 #include <utility>
 
-#if __has_include(<boost/asio/as_tuple.hpp>)
+#if BOOST_VERSION >= 108000
 #include <boost/asio/as_tuple.hpp>
 #endif
 
@@ -475,12 +476,28 @@ template <class Token, class Start>
 auto start_with(Token&& token, const Start& start) {
   return start(std::forward<Token>(token));
 }
-#if __has_include(<boost/asio/as_tuple.hpp>)
+#if BOOST_VERSION >= 108000
 template <class Token, class Start>
 requires(is_yield<std::decay_t<Token>>()) auto start_with(Token&& token, const Start& start) {
   auto outcome = start(boost::asio::as_tuple(std::forward<Token>(token)));
   if (std::get<0>(outcome)) std::rethrow_exception(std::get<0>(outcome));
   if constexpr (std::tuple_size_v<decltype(outcome)> == 2) return std::get<1>(std::move(outcome));
+}
+#else
+/// Whether the token is a yield_context, which here returns the error in place of throwing it.
+template <class Token>
+concept IsOldYield = requires(const Token& token) {
+  token.coro_;
+};
+
+/// A caller that ignored the result would go on without its lock. The result stays, and is null,
+/// because released programs may check it.
+template <class Token, class Start>
+requires IsOldYield<std::decay_t<Token>>
+auto start_with(Token&& token, const Start& start) {
+  const std::exception_ptr error = start(std::forward<Token>(token));
+  if (error) std::rethrow_exception(error);
+  return error;
 }
 #endif
 

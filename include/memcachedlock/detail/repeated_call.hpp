@@ -3,11 +3,12 @@
 
 #include "memcachedlock/detail/export.hpp"
 
+#include <array>
 #include <concepts>
+#include <memory>
 #include <optional>
 #include <tuple>
 #include <type_traits>
-#include <typeinfo>
 #include <utility>
 
 #include "memcachedlock/detail/call.hpp"
@@ -31,20 +32,39 @@ inline constexpr bool has_elements<Template<Parts...>> =
 /// Whether the copy of a T compiles. A container claims that even if its elements can't be copied.
 /// `depth` ends the search in types that contain themselves.
 template <class T, int depth = 4>
+constexpr bool is_copyable();
+
+/// The same for the members of a std::array, std::pair or std::tuple. Other types are not examined,
+/// because they may look like a tuple only in part.
+template <class T, int depth>
+constexpr bool has_copyable_members = true;
+template <class Element, std::size_t size, int depth>
+inline constexpr bool has_copyable_members<std::array<Element, size>, depth> =
+    is_copyable<Element, depth>();
+template <class First, class Second, int depth>
+inline constexpr bool has_copyable_members<std::pair<First, Second>, depth> =
+    is_copyable<First, depth>() && is_copyable<Second, depth>();
+template <class... Members, int depth>
+inline constexpr bool has_copyable_members<std::tuple<Members...>, depth> =
+    (is_copyable<Members, depth>() && ...);
+
+/// A handle may name a `value_type` that is only declared.
+template <class T>
+concept HasKnownElements = has_elements<T> && requires {
+  sizeof(typename T::value_type);
+};
+
+template <class T, int depth>
 constexpr bool is_copyable() {
-  if constexpr (!std::is_copy_constructible_v<T> || std::is_trivially_copy_constructible_v<T> ||
-                depth == 0) {
-    return std::is_copy_constructible_v<T>;
-  } else if constexpr (has_elements<std::remove_const_t<T>> &&
-                       requires { typename T::value_type; }) {
-    return is_copyable<typename T::value_type, depth - 1>();
-  } else if constexpr (requires { std::tuple_size<T>::value; }) {
-    return []<std::size_t... at>(std::index_sequence<at...>) {
-      return (is_copyable<std::tuple_element_t<at, T>, depth - 1>() && ...);
-    }
-    (std::make_index_sequence<std::tuple_size_v<T>>());
-  } else {
+  using Plain = std::remove_const_t<T>;
+  if constexpr (!std::is_copy_constructible_v<T>) {
+    return false;
+  } else if constexpr (std::is_trivially_copy_constructible_v<T> || depth == 0) {
     return true;
+  } else if constexpr (HasKnownElements<Plain>) {
+    return is_copyable<typename T::value_type, depth - 1>();
+  } else {
+    return has_copyable_members<Plain, depth - 1>;
   }
 }
 
@@ -85,8 +105,8 @@ AreCopyable<Parameters...> copies_compile(Result (Class::*function)(Parameters..
 
 /// Whether F seems to accept a const argument, but takes it by value and can't copy it.
 template <class F>
-concept NeedsAMove = (!decltype(copies_compile(std::declval<F>()))::value) ||
-                     (!decltype(copies_compile(&F::operator()))::value);
+concept NeedsAMove = (!decltype(detail::copies_compile(std::declval<F>()))::value) ||
+                     (!decltype(detail::copies_compile(&F::operator()))::value);
 
 /// Whether each run can get these arguments as they are. Then nothing is copied, and the result may
 /// refer to them.
@@ -104,13 +124,36 @@ concept Reusable = std::is_lvalue_reference_v<Arg> ||
 template <class F, class... Args>
 concept Repeatable = OnlyReads<F, Args&&...> ||(Reusable<Args>&&...);
 
+/// Whether two objects of one polymorphic class have the same dynamic type. Unlike `typeid`, this
+/// also works for the classes of a library that is built without RTTI.
+[[nodiscard]] MEMCACHEDLOCK_EXPORT bool have_same_dynamic_type(const void* one,
+                                                               const void* other) noexcept;
+
+template <class Arg>
+concept MayBeDerived =
+    !std::is_reference_v<Arg> && std::is_polymorphic_v<Arg> && !std::is_final_v<Arg>;
+
 /// Whether the copy of an argument would lack the parts of a derived class.
 template <class Arg>
-bool would_be_sliced([[maybe_unused]] const std::remove_reference_t<Arg>& arg) {
-#if defined(__cpp_rtti)
-  if constexpr (std::is_polymorphic_v<Arg>) return typeid(arg) != typeid(Arg);
-#endif
-  return false;
+bool would_be_sliced([[maybe_unused]] std::remove_reference_t<Arg>& arg) {
+  if constexpr (MayBeDerived<Arg>) {
+    const std::remove_cv_t<Arg> copy = detail::reusable<Arg>(arg);
+    return !have_same_dynamic_type(std::addressof(arg), std::addressof(copy));
+  } else {
+    return false;
+  }
+}
+
+/// Whether the callable may run again with these arguments.
+template <class F, class... Args>
+bool can_repeat([[maybe_unused]] std::remove_reference_t<Args>&... args) {
+  if constexpr (OnlyReads<F, Args&&...>) {
+    return true;
+  } else if constexpr (Repeatable<F, Args...>) {
+    return !(detail::would_be_sliced<Args>(args) || ...);
+  } else {
+    return false;
+  }
 }
 
 /// Makes such a run. The name is the advice in the compiler's error, should a copy not compile.

@@ -102,7 +102,9 @@ auto run_held(AnyLock& lock, const std::string& key, F& callable, Args&&... args
     }
   }();
   return call_then(
-      [&]() -> decltype(auto) { return call(callable, lease, std::forward<Args>(args)...); },
+      [&]() -> decltype(auto) {
+        return detail::call(callable, lease, std::forward<Args>(args)...);
+      },
       [&] { release_or_raise(*held.release(), key); });
 }
 
@@ -202,18 +204,18 @@ struct RunZLocked {
     using AnyLock = std::conditional_t<std::same_as<Keys, std::string>, ZLock<ConflictErrors...>,
                                        ZLockSet<ConflictErrors...>>;
     ZLockOptions mine = options;
-    const bool is_sliced = !OnlyReads<F, Args&&...> && (would_be_sliced<Args>(args) || ...);
-    if (!Repeatable<F, Args...> || is_sliced) mine.max_attempts = 1;
+    if (!detail::can_repeat<F, Args...>(args...)) mine.max_attempts = 1;
     constexpr LeaseIs seen = TakesLease<F&, Args...> ? LeaseIs::visible : LeaseIs::out_of_sight;
     AnyLock lock(client.current(), keys, std::move(mine), seen);
     const auto body = [&](const Lease& lease,
                           [[maybe_unused]] bool last) -> typename ResultOf<F&, Args...>::type {
       if constexpr (Repeatable<F, Args...>) {
         if (!last)
-          return with_zlock_copies_this_argument_so_take_it_by_const_reference_or_delete_its_copy_constructor<
-              F, Args...>(callable, lease, args...);
+          return detail::
+              with_zlock_copies_this_argument_so_take_it_by_const_reference_or_delete_its_copy_constructor<
+                  F, Args...>(callable, lease, args...);
       }
-      return call(callable, lease, std::forward<Args>(args)...);
+      return detail::call(callable, lease, std::forward<Args>(args)...);
     };
     return ZLockRun<AnyLock, ConflictErrors...>(lock, limits)(body);
   }

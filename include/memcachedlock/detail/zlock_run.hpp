@@ -125,11 +125,14 @@ class ZLockRun {
     if (limits_.acquires_in_time(lock_, try_lock)) return Next::run;
 
     if (limits_.skips || limits_.is_late()) limits_.give_up(LockRef(lock_).key());
-    if (defer_wait(lock_, options_.reservation, limits_, LastAttempt::is_running()))
-      return Next::begin_again;
+    const OuterWait wait =
+        defer_wait(lock_, options_.reservation, limits_, LastAttempt::is_running());
+    if (wait == OuterWait::later) return Next::begin_again;
 
     limits_.acquire(lock_, options_.max_wait);
-    // The wait has ended without the lock. The next attempt would meet the same deadlock or outage.
+    if (wait == OuterWait::made_up) return Next::run;
+    // If the wait has ended without the lock, the next attempt would meet the same deadlock or
+    // outage.
     if (!lock_.owns_lock()) return Next::run;
     lock_.reserve();
     return Next::begin_again;

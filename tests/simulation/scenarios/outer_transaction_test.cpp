@@ -125,6 +125,61 @@ TEST_F(OuterTransactions, GetTimedOutFromTheCallAndCanGoOn) {
       1'100ms));
 }
 
+TEST_F(OuterTransactions, ThatSkipBusyKeysCommit) {
+  const auto client = new_client();
+  mcl::LockSet holder(client, {"b", "c", "d"});
+  holder.lock();
+  options.max_wait = 1s;
+  for (const int max_attempts : {1, 2, 10}) {
+    std::string written;
+    const auto write_free_rows = [&](Work& work) {
+      written.clear();
+      for (const char* const row : {"a", "b", "c", "d", "e"}) {
+        try {
+          write(client, work, row);
+          written += row;
+        } catch (const mcl::TimedOut&) {  // the row is skipped
+        }
+      }
+    };
+    const auto commit = [&] { mcl::run_transaction<Work>(rows, write_free_rows, max_attempts); };
+    EXPECT_TRUE(sim::is_within(sim::time_of(commit), 3s, 3'200ms));
+    EXPECT_EQ(written, "ae");
+  }
+}
+
+TEST_F(OuterTransactions, ThatCatchTheConflictGetTheLockAtTheirSecondTry) {
+  const auto client = new_client();
+  mcl::Lock holder(client, "b", {.timeout = 1s});
+  holder.lock();
+  int attempts = 0;
+  mcl::run_transaction<Work>(rows, [&](Work& work) {
+    ++attempts;
+    EXPECT_THROW(write(client, work, "ab"), Conflict);
+    write(client, work, "b");
+  });
+  EXPECT_EQ(attempts, 1);
+}
+
+TEST_F(OuterTransactions, ReserveNoKeyOfAnotherOwner) {
+  const auto client = new_client();
+  mcl::Lock holder(client, "c", {.timeout = 1s});
+  holder.lock();
+  const mcl::OwnerId request = mcl::OwnerId::unique();
+  mcl::DeferredWaits waits;
+  {
+    Work work(rows);
+    write(client, work, "a");
+    options.owner = request;
+    EXPECT_THROW(write(client, work, "bc"), Conflict);
+  }
+
+  waits.wait();
+  EXPECT_TRUE(mcl::Lock(client, "a").try_lock());
+  EXPECT_FALSE(mcl::Lock(client, "b").try_lock());
+  EXPECT_TRUE(mcl::RLock(client, "c", {.owner = request}).try_lock());
+}
+
 TEST_F(OuterTransactions, LeaveOnlyTheAwaitedLockReservedAfterTheLastAttempt) {
   const auto client = new_client();
   mcl::Lock holder(client, "b", {.timeout = 1s});

@@ -103,6 +103,16 @@ TEST_F(StrainedServer, DelaysAnExitForAMinuteAtMost) {
   EXPECT_EQ(recorder->count(mcl::EventKind::warning), 320);
 }
 
+TEST_F(StrainedServer, ThatHasEndedDelaysAnExitForASecond) {
+  const sim::Process job([&] {
+    mcl::Lock lock(mcl::MemcachedClient(server.address(), {.observer = recorder}), "key", hourly);
+    lock.lock();
+    server.stop();
+  });
+  EXPECT_TRUE(sim::is_within(sim::time_of([&] { job.join(); }), 1s, 1'500ms));
+  EXPECT_EQ(recorder->count(mcl::EventKind::warning), 1);
+}
+
 TEST_F(StrainedServer, ThatIsFullServesAllThreadsByTheOpenConnection) {
   const auto work = [&] {
     std::vector<std::jthread> threads;
@@ -147,6 +157,16 @@ TEST_F(StrainedServer, GetsTheRemovalsOfAnOutageTogether) {
   EXPECT_EQ(set.release(), mcl::Release::unavailable);
   sim::faults.latency = 10ms;
   EXPECT_TRUE(sim::is_within(time_until_all_are_free(), 0s, 3s));
+}
+
+TEST_F(StrainedServer, GrantsTheKeysOfAFailedReleaseTogether) {
+  mcl::LockSet set(client, many_keys());
+  set.lock();
+  refuse_for(2s);
+  EXPECT_EQ(set.release(), mcl::Release::unavailable);
+  sim::sleep(2s);
+  sim::faults.latency = 10ms;
+  EXPECT_TRUE(sim::is_within(sim::time_of([&] { EXPECT_TRUE(set.try_lock()); }), 0s, 3s));
 }
 
 TEST_F(StrainedServer, GetsTheEndsOfMinimumLockTimesTogether) {

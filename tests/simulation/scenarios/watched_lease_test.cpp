@@ -91,6 +91,35 @@ TEST_F(WatchedLease, DoesNotCutAMinimumLockTimeShort) {
   EXPECT_TRUE(sim::is_within(time_to_next_grant(), 19'900ms, 20'100ms));
 }
 
+TEST_F(WatchedLease, DoesNotCutAMinimumLockTimeShortAfterALateRenewal) {
+  mcl::Lock lock(new_client(), "key", {.timeout = 2s, .at_least = 20s});
+  lock.lock();
+  start({});
+  ASSERT_EQ(lock.release(), mcl::Release::released);
+  append(" =" + part("\\+([^:]*):") + ":0" + time_in(4));
+  EXPECT_TRUE(sim::is_within(time_to_next_grant(), 19'900ms, 20'100ms));
+}
+
+// All waiters stand still after a grant, as on a suspended host, so none can show that it lives.
+// The first to go on finds all entries unchanged, but may remove only the one that has not
+// confirmed.
+TEST_F(WatchedLease, OfADeadWaiterCostsNoLivingOneItsPlaceAfterAStall) {
+  mcl::Lock holder(new_client(), "key");
+  holder.lock();
+  const sim::Process& dead = start({});
+  const sim::Process& next = start({});
+  const sim::Process& last = start({});
+  dead.kill();
+  holder.unlock();
+  sim::sleep(600ms);
+  next.pause(1'900ms);
+  last.pause(1'800ms);
+
+  time_to_next_grant();
+  next.kill();  // it has kept its place, so it is the holder
+  EXPECT_TRUE(sim::is_within(time_to_next_grant(), 29s, 35s));
+}
+
 // The word of an unanswered extension raises COUNT, and makes the `cas` of the next one fail.
 TEST_F(WatchedLease, DoesNotCountFromALateWord) {
   mcl::Lock lock(mcl::MemcachedClient(server.address(), {.operation_timeout = 20ms}), "key",

@@ -1,0 +1,4 @@
+#include "batch.hpp"
+
+Batch::~Batch() = default;
+IndexedBatch::~IndexedBatch() = default;

@@ -1,0 +1,28 @@
+// For oldest_test.sh: a stackful coroutine of Boost 1.78 can't miss the error of an acquire. It
+// still compiles if it checks the result, as programs of version 1.1.0 may.
+#include <boost/asio/io_context.hpp>
+#include <boost/asio/spawn.hpp>
+#include <memcachedlock/asio.hpp>
+#include <memcachedlock/testing.hpp>
+
+#include "../compatibility/d3d1db5/check.hpp"
+
+int main() {
+  memcachedlock::testing::Server server;
+  const memcachedlock::MemcachedClient client(server.address());
+  boost::asio::io_context loop;
+  bool has_ended = false;
+  boost::asio::spawn(loop, [&](const boost::asio::yield_context& yield) {
+    memcachedlock::Lock first(client, "first");
+    const std::exception_ptr error = memcachedlock::async_lock(loop, first, yield);
+    CHECK(!error && first.owns_lock());
+
+    server.stop();
+    memcachedlock::Lock second(client, "second");
+    CHECK(throws<memcachedlock::Unavailable>(
+        [&] { memcachedlock::async_lock(loop, second, yield); }));
+    has_ended = true;
+  });
+  loop.run();
+  CHECK(has_ended);
+}
