@@ -66,3 +66,17 @@ groups:
           description: >-
             Some clients use another server list, and get no locks. The error names both lists;
             `memcachedlock servers show` tells which is in force.
+
+      - alert: MemcachedlockWarns
+        # A new series counts in full, because a wrong option warns before the first scrape. The kinds
+        # that are left out have alerts of their own.
+        expr: >-
+          sum by (kind) (
+          (memcachedlock_warnings_total{kind!~"lost_lease|unlocked_run|outage"}
+          unless memcachedlock_warnings_total offset 10m)
+          or increase(memcachedlock_warnings_total{kind!~"lost_lease|unlocked_run|outage"}[10m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "The lock library warns of {{ $labels.kind }}"
+          description: "With a WarningObserver, the service's log names the key, and says what to do."

@@ -137,3 +137,22 @@ tests:
       - expr: count(ALERTS{alertstate="firing"})
         eval_time: 30m
         exp_samples: []
+
+  - interval: 1m
+    input_series:
+      - series: 'memcachedlock_warnings_total{kind="deadlock"}'
+        values: '0x15 2x20'
+      - series: 'memcachedlock_warnings_total{kind="outage"}'
+        values: '0x15 2x20'
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: MemcachedlockWarns
+      - eval_time: 17m
+        alertname: MemcachedlockWarns
+        exp_alerts:
+          - exp_labels: {severity: warning, kind: deadlock}
+            exp_annotations:
+              summary: 'The lock library warns of deadlock'
+              description: "With a WarningObserver, the service's log names the key, and says what to do."
+      - eval_time: 30m
+        alertname: MemcachedlockWarns

@@ -17,7 +17,8 @@ int main() {
   exposer.RegisterCollectable(registry);
 
   auto options = memcachedlock::options_from_environment();
-  options.observer = std::make_shared<memcachedlock::PrometheusObserver>(registry);
+  const auto metrics = std::make_shared<memcachedlock::PrometheusObserver>(registry);
+  options.observer = std::make_shared<memcachedlock::WarningObserver>(metrics);  // keeps warnings
   const memcachedlock::MemcachedClient client(memcachedlock::servers_from_environment(), options);
   for (int i = 0; i < 3; ++i) {
     memcachedlock::Lock lock(client, "report", {.scope = "example"});

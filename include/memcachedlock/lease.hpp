@@ -69,6 +69,10 @@ class MEMCACHEDLOCK_EXPORT Lease {
   [[nodiscard]] std::string key_space() const;
   /// Returns a stop token that is stopped when the lock is lost: see BasicLock::lost().
   [[nodiscard]] std::stop_token lost() const;
+  /// Lets the release free the key at once, in spite of LockOptions::at_least.
+  ///
+  /// A wrapped job calls this if it has failed, so that another host can try.
+  void waive_at_least() const noexcept;
 
  private:
   friend class BasicLock;

@@ -18,6 +18,7 @@
 #include "memcachedlock/lease.hpp"             // IWYU pragma: export
 #include "memcachedlock/lock.hpp"              // IWYU pragma: export
 #include "memcachedlock/lock_set.hpp"          // IWYU pragma: export
+#include "memcachedlock/locked_function.hpp"   // IWYU pragma: export
 #include "memcachedlock/majority_lock.hpp"     // IWYU pragma: export
 #include "memcachedlock/move_servers.hpp"      // IWYU pragma: export
 #include "memcachedlock/observer.hpp"          // IWYU pragma: export

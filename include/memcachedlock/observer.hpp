@@ -6,6 +6,7 @@
 #include <chrono>
 #include <cstdint>
 #include <functional>
+#include <memory>
 #include <string_view>
 
 #include "memcachedlock/fencing_token.hpp"
@@ -91,6 +92,26 @@ enum class GrantKind {
 /// Returns `told`, `found` or `late`, as in the labels of metrics.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT std::string_view to_string(GrantKind kind) noexcept;
 
+/// The cause of a warning, which says what no result or exception reports.
+enum class WarningKind {
+  lost_lease,      ///< A lease was lost, and the program has not noticed that.
+  unlocked_run,    ///< Work runs without its lock, because memcached is gone.
+  failing_worker,  ///< A LockedWorker can't lock, or its function throws.
+  outage,          ///< An acquire waits for memcached.
+  not_held,        ///< unlock() was called for a lock that is not held.
+  self_wait,       ///< A thread waits for a lock that it holds itself.
+  restart_guard,   ///< A restart guard holds an acquire back.
+  ignored_option,  ///< An option has no effect.
+  nested_wait,     ///< A thread has waited long while it holds another lock.
+  long_lease,      ///< A ZLock has waited long for a holder whose lease has run out.
+  wrong_result,    ///< A wrapped function returns a task, or a conflict that it should throw.
+  early_end,       ///< memcached has not confirmed a minimum lock time.
+  deadlock         ///< A ZLock runs unlocked to end a deadlock.
+};
+
+/// Returns the name of the enumerator.
+[[nodiscard]] MEMCACHEDLOCK_EXPORT std::string_view to_string(WarningKind kind) noexcept;
+
 /// An event of a lock or a server. Its texts are only valid during the call of the observer.
 struct Event {
   EventKind kind{};  ///< What happened.
@@ -135,6 +156,35 @@ class MEMCACHEDLOCK_EXPORT Observer {
   virtual void on_round_trip(std::string_view server, std::chrono::nanoseconds duration);
   /// Called when a lock is granted to a waiter of this process. The default does nothing.
   virtual void on_grant(std::string_view server, GrantKind kind);
+  /// Called for each warning, also for repeated ones. The default does nothing.
+  virtual void on_warning(WarningKind kind, std::string_view text);
+};
+
+/// Keeps the warnings for a client that has another observer, or gives them to your own logger.
+///
+/// Like a client without an observer, it leaves out warnings that were frequent in this process.
+class MEMCACHEDLOCK_EXPORT WarningObserver : public Observer {
+ public:
+  /// A function that gets a warning as one line, without a newline. Several threads may call it at
+  /// the same time.
+  using Sink = std::function<void(WarningKind kind, std::string_view line)>;
+
+  /// Makes an observer that passes all calls on to `next`, unless that is null. It also gives the
+  /// warnings to `sink`, or writes them to standard error.
+  explicit WarningObserver(std::shared_ptr<Observer> next, Sink sink = {});
+  ~WarningObserver() override;
+  /// Passes the call on.
+  void on_event(const Event& event) override;
+  /// Passes the call on.
+  void on_round_trip(std::string_view server, std::chrono::nanoseconds duration) override;
+  /// Passes the call on.
+  void on_grant(std::string_view server, GrantKind kind) override;
+  /// Reports the warning, and passes the call on.
+  void on_warning(WarningKind kind, std::string_view text) override;
+
+ private:
+  std::shared_ptr<Observer> next_;
+  Sink sink_;  // empty: standard error
 };
 
 /// Writes a line for each event, to standard error or to a function.

@@ -69,6 +69,9 @@ namespace memcachedlock {
 /// | memcachedlock_grants_total          | Locks granted to waiters, by `how` (GrantKind)         |
 /// | memcachedlock_round_trip_seconds    | Time of a request that the server answered             |
 ///
+/// `memcachedlock_warnings_total` counts the warnings by `kind` (WarningKind). To have their texts
+/// too, put this observer into a WarningObserver.
+///
 /// `outcome` is `acquired`, `unlocked` (the acquire continued without the lock), or a GiveUp. The
 /// times of the two `since` metrics are in seconds since 1970. So
 /// `time() - (memcachedlock_waiting_since_seconds > 0)` is the age of the oldest wait. It grows
@@ -117,6 +120,7 @@ class PrometheusObserver : public Observer {
         wait_(histogram(*registry_, "wait_seconds", "From asking for a lock to having it.")),
         hold_(histogram(*registry_, "hold_seconds", "From having a lock to releasing it.")),
         grants_(counter(*registry_, "grants_total", "How waiters learned that they hold a lock.")),
+        warnings_(counter(*registry_, "warnings_total", "Warnings of the library, by kind.")),
         round_trips_(histogram(*registry_, "round_trip_seconds", "Requests to memcached.")) {}
 
   /// Counts the event.
@@ -186,6 +190,11 @@ class PrometheusObserver : public Observer {
   /// Counts how a waiter learned that the lock was granted to it.
   void on_grant(std::string_view server, GrantKind kind) override {
     grants(series_at(server).labels, kind).Increment();
+  }
+
+  /// Counts the warning.
+  void on_warning(WarningKind kind, std::string_view /*text*/) override {
+    warnings(kind).Increment();
   }
 
   /// Adds the time of a request to the histogram of the server.
@@ -297,6 +306,10 @@ class PrometheusObserver : public Observer {
     return grants_.Add(labels);
   }
 
+  prometheus::Counter& warnings(WarningKind kind) {
+    return warnings_.Add({{"kind", std::string(to_string(kind))}});
+  }
+
   const ServerSeries& series_at(std::string_view server) {
     {
       const std::shared_lock lock(mutex_);
@@ -310,6 +323,8 @@ class PrometheusObserver : public Observer {
     for (const auto kind : {GrantKind::notified, GrantKind::polled, GrantKind::late}) {
       grants(labels, kind);
     }
+    for (int kind = 0; kind <= static_cast<int>(WarningKind::deadlock); ++kind)
+      warnings(static_cast<WarningKind>(kind));
     const ServerSeries series{labels, round_trips_.Add(labels, round_trip_buckets())};
     const std::unique_lock lock(mutex_);
     return servers_.emplace(server, series).first->second;
@@ -386,6 +401,7 @@ class PrometheusObserver : public Observer {
   Histograms& wait_;
   Histograms& hold_;
   Counters& grants_;
+  Counters& warnings_;
   Histograms& round_trips_;
 
   std::shared_mutex mutex_;

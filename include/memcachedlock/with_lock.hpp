@@ -13,6 +13,7 @@
 
 #include "memcachedlock/client.hpp"
 #include "memcachedlock/detail/wrapped_call.hpp"
+#include "memcachedlock/detail/wrong_function.hpp"
 #include "memcachedlock/detail/wrong_setting.hpp"
 #include "memcachedlock/dont_lock.hpp"
 #include "memcachedlock/lock.hpp"
@@ -22,12 +23,16 @@
 
 namespace memcachedlock {
 
+template <class Signature>
+class LockedFunction;
+
 /// The function object that with_lock(), with_rlock() and with_zlock() return.
 ///
 /// It is called like the wrapped function. Several threads may call a const one at the same time if
-/// the wrapped function allows that. Copies share the client.
+/// the wrapped function allows that. Copies share the client. To keep one as a member of a class,
+/// use LockedFunction.
 template <class Runner, class KeyFn, class F>
-class Locked {
+class [[gnu::warn_unused]] Locked {
  public:
   /// Used by with_lock(), with_rlock() and with_zlock().
   Locked(Runner runner, KeyFn key_fn, F callable, std::stop_token stop = {})
@@ -111,10 +116,16 @@ class Locked {
   template <class... Args>
   requires detail::NotCallable<F, Args...> the_wrapped_callable_does_not_take_these_arguments
   operator()(Args&&...) const = delete;
+  template <class... Args>
+  requires detail::NotCallable<F, Args...> && detail::LacksObject<F, Args...>
+      a_member_function_needs_its_object_as_the_first_argument_or_by_bind_front
+      operator()(Args&&...) const = delete;
 
  private:
   template <class, class, class>
   friend class Locked;
+  template <class>
+  friend class LockedFunction;
 
   template <class G>
   auto view(G& callable, detail::CallLimits&& limits) const {
@@ -126,27 +137,16 @@ class Locked {
   template <class G, class... Args>
   auto try_run(G& callable, Args&&... args) const {
     using Result = typename detail::ResultOf<G&, Args...>::type;
-    using Tried = typename detail::Tried<Result>::type;
-    const detail::CallLimits limits{limits_.stop, limits_.deadline, /*skips=*/true};
-    try {
-      if constexpr (std::is_void_v<Result>) {
-        run(limits, callable, std::forward<Args>(args)...);
-        return true;
-      } else {
-        return Tried(std::in_place, run(limits, callable, std::forward<Args>(args)...));
-      }
-    } catch (const detail::Skipped&) {
-      return Tried();
-    }
+    return detail::try_call<Result>(limits_, [&](const detail::CallLimits& limits) -> Result {
+      return run(limits, callable, std::forward<Args>(args)...);
+    });
   }
 
   template <class G, class... Args>
   auto run(const detail::CallLimits& limits, G& callable, Args&&... args) const ->
       typename detail::ResultOf<G&, Args...>::type {
-    static_assert(detail::KeyFunction<KeyFn, Args...>,
-                  "memcachedlock: the key function must take the arguments of the call and return "
-                  "text (std::string, std::string_view), a range of texts, or a std::optional of "
-                  "these");
+    if constexpr (!detail::KeyFunction<KeyFn, Args...>)
+      (void)detail::WrongKeyFunction<KeyFn, G, Args...>();
     static_assert(
         !detail::NotDoneYet<typename detail::ResultOf<G&, Args...>::type>,
         "memcachedlock: the callable returns a coroutine, an awaitable or a future, whose "
@@ -176,9 +176,12 @@ auto locked(Runner runner, KeyFn&& key_fn, F&& callable) {
       CallableThing<KeyFn>,
       "memcachedlock: the key function is not callable: give a text, or a function, a lambda or a "
       "member pointer that returns the key");
-  static_assert(CallableThing<F>,
+  static_assert(CallableThing<F> || Text<F>,
                 "memcachedlock: what is to be wrapped is not callable: give a function, a function "
                 "object or a member pointer");
+  static_assert(!IsPlainText<F>,
+                "memcachedlock: the arguments are swapped: give the key first, and then the "
+                "function to wrap");
   return Locked<Runner, std::decay_t<KeyFn>, std::decay_t<F>>(
       std::move(runner), std::forward<KeyFn>(key_fn), std::forward<F>(callable));
 }
@@ -200,8 +203,9 @@ auto locked(Runner runner, KeyFn&& key, F&& callable) {
 /// save(page);
 /// @endcode
 /// The lock is released when the function returns or throws. The function can take a `const Lease&`
-/// before its other parameters. Its work must be done when it returns, so a coroutine or a function
-/// that returns a future does not compile. A task or a deferred operation of Asio gets a warning.
+/// before its other parameters, also if it is a member function. Its work must be done when it
+/// returns, so a coroutine or a function that returns a future does not compile. A task or a
+/// deferred operation of Asio gets a warning.
 ///
 /// Without a client, calls use that of set_default_client(), or else
 /// MemcachedClient::from_environment(). They throw what `callable` and BasicLock::lock() throw, and
@@ -347,6 +351,22 @@ auto with_rlock(Args&&... /*args*/) { return detail::WrongSetting<LockOptions, A
 template <class... ConflictErrors, class... Args>
 requires detail::HasWrongSetting<ZLockOptions, Args...>
 auto with_zlock(Args&&... /*args*/) { return detail::WrongSetting<ZLockOptions, Args...>(); }
+
+// These take their arguments by conversions, so they are chosen only if no other overload fits.
+max_attempts_and_the_other_options_of_a_ZLock_need_with_zlock with_lock(
+    detail::Anything, detail::Anything, const ZLockOptions&) = delete;
+max_attempts_and_the_other_options_of_a_ZLock_need_with_zlock with_lock(
+    detail::Anything, detail::Anything, detail::Anything, const ZLockOptions&) = delete;
+max_attempts_and_the_other_options_of_a_ZLock_need_with_zlock with_rlock(
+    detail::Anything, detail::Anything, const ZLockOptions&) = delete;
+max_attempts_and_the_other_options_of_a_ZLock_need_with_zlock with_rlock(
+    detail::Anything, detail::Anything, detail::Anything, const ZLockOptions&) = delete;
+template <class... None>
+wrong_arguments_or_an_overloaded_function_that_needs_a_lambda with_lock(...) = delete;
+template <class... None>
+wrong_arguments_or_an_overloaded_function_that_needs_a_lambda with_rlock(...) = delete;
+template <class... ConflictErrors>
+wrong_arguments_or_an_overloaded_function_that_needs_a_lambda with_zlock(...) = delete;
 /// @endcond
 
 }  // namespace memcachedlock

@@ -26,8 +26,9 @@ namespace {
 class WarningRates {
  public:
   /// If the text may be written, returns how many of its kind were left out since the last line.
-  std::optional<unsigned> admit(Warning kind, std::string_view text) {
-    const bool is_said_once = kind == Warning::unlocked_run || kind == Warning::ignored_option;
+  std::optional<unsigned> admit(WarningKind kind, std::string_view text) {
+    const bool is_said_once =
+        kind == WarningKind::unlocked_run || kind == WarningKind::ignored_option;
     const std::size_t most = is_said_once ? 1 : 5;
     const auto now = Clock::now();
     const MutexLock lock(mutex_);
@@ -49,19 +50,21 @@ class WarningRates {
     unsigned left_out = 0;
   };
   Mutex mutex_;
-  std::map<Warning, Minute> minutes_ MCL_GUARDED_BY(mutex_);
+  std::map<WarningKind, Minute> minutes_ MCL_GUARDED_BY(mutex_);
 };
 
 }  // namespace
 
-void observe_by_default(Warning kind, std::string_view text) {
+void report_warning(WarningKind kind, std::string_view text, const WarningObserver::Sink& sink) {
   static constinit PerProcessForever<WarningRates> rates;
   const auto left_out = rates.get().admit(kind, text);
   if (!left_out) return;
   std::string line = Error(visible(text)).what();  // has the library's name once, in front
   if (*left_out > 0) line += fmt::format(" (such warnings left out before: {})", *left_out);
+
   const KeepErrno unchanged;
   const NoCancellation meanwhile;
+  if (sink) return sink(kind, line);
   log_to_standard_error(line + '\n', std::chrono::milliseconds(0));
 }
 

@@ -1,33 +1,20 @@
-// What a client without an observer writes to standard error.
+// How warnings are reported by a client without an observer, and by a WarningObserver.
 #pragma once
 
 #include <string_view>
 
-namespace memcachedlock::detail {
+#include "memcachedlock/observer.hpp"
 
-/// What a user must know, although no result or exception says it.
-enum class Warning {
-  lost_lease,
-  unlocked_run,
-  failing_worker,
-  outage,
-  not_held,
-  self_wait,
-  restart_guard,
-  ignored_option,
-  nested_wait,
-  long_lease,
-  wrong_result,
-  early_end,
-  deadlock
-};
+namespace memcachedlock::detail {
 
 /// Returns whether an observer gets the warning as EventKind::warning. It learns of the others by
 /// events of their own.
-constexpr bool is_warning_event(Warning kind) { return kind >= Warning::self_wait; }
+constexpr bool is_warning_event(WarningKind kind) { return kind >= WarningKind::self_wait; }
 
-/// Writes the warning as one line, unless there were too many of its kind lately, or standard error
-/// would block. Thread safe. Throws std::bad_alloc.
-void observe_by_default(Warning kind, std::string_view text);
+/// Gives the warning to `sink` as one line, unless there were too many of its kind lately. Without
+/// a sink, writes it to standard error, unless that would block. Thread safe. Throws
+/// std::bad_alloc.
+void report_warning(WarningKind kind, std::string_view text,
+                    const WarningObserver::Sink& sink = {});
 
 }  // namespace memcachedlock::detail

@@ -53,13 +53,13 @@ void notify(const ClientOptions& options, const Deliver& deliver, const Own& own
   }
 }
 
-/// `deliver` must own its data, except for the server's name.
+/// `deliver` must own its data, except for one text, such as the server's name.
 template <class Deliver>
-void notify_of(const ClientOptions& options, const std::string& server,
+void notify_of(const ClientOptions& options, const std::string& text,
                const Deliver& deliver) noexcept {
   notify(
-      options, [&](Observer& observer) { deliver(observer, server); },
-      [&] { return [deliver, server](Observer& observer) { deliver(observer, server); }; });
+      options, [&](Observer& observer) { deliver(observer, text); },
+      [&] { return [deliver, text](Observer& observer) { deliver(observer, text); }; });
 }
 
 /// An event that owns its texts.
@@ -101,6 +101,12 @@ void notify_round_trip(const ClientOptions& options, const std::string& server,
   notify_of(options, server, [took](Observer& observer, const std::string& name) {
     observer.on_round_trip(name, took);
   });
+}
+
+void notify_warning(const ClientOptions& options, WarningKind kind,
+                    const std::string& text) noexcept {
+  notify_of(options, text,
+            [kind](Observer& observer, const std::string& own) { observer.on_warning(kind, own); });
 }
 
 void notify_grant(const ClientOptions& options, const std::string& server, GrantKind kind,

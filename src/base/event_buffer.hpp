@@ -12,6 +12,8 @@ namespace memcachedlock::detail {
 void notify_observer(const ClientOptions& options, const Event& event) noexcept;
 void notify_round_trip(const ClientOptions& options, const std::string& server,
                        std::chrono::nanoseconds took) noexcept;
+void notify_warning(const ClientOptions& options, WarningKind kind,
+                    const std::string& text) noexcept;
 /// `late` is the number of other notifications that came too late. Each is reported too.
 void notify_grant(const ClientOptions& options, const std::string& server, GrantKind kind,
                   unsigned late) noexcept;

@@ -6,6 +6,7 @@
 #include <array>
 #include <utility>
 
+#include "default_observer.hpp"
 #include "memcachedlock/detail/visible.hpp"
 #include "standard_error.hpp"
 #include "text.hpp"
@@ -62,6 +63,14 @@ std::string_view to_string(GrantKind kind) noexcept {
   return name_in(names, kind);
 }
 
+std::string_view to_string(WarningKind kind) noexcept {
+  constexpr auto names = std::to_array<std::string_view>(
+      {"lost_lease", "unlocked_run", "failing_worker", "outage", "not_held", "self_wait",
+       "restart_guard", "ignored_option", "nested_wait", "long_lease", "wrong_result", "early_end",
+       "deadlock"});
+  return name_in(names, kind);
+}
+
 std::string_view to_string(LockType type) noexcept {
   constexpr auto names = std::to_array<std::string_view>({"lock", "rlock", "zlock"});
   return name_in(names, type);
@@ -71,6 +80,28 @@ Observer::~Observer() = default;
 
 void Observer::on_round_trip(std::string_view /*server*/, std::chrono::nanoseconds /*duration*/) {}
 void Observer::on_grant(std::string_view /*server*/, GrantKind /*kind*/) {}
+void Observer::on_warning(WarningKind /*kind*/, std::string_view /*text*/) {}
+
+WarningObserver::WarningObserver(std::shared_ptr<Observer> next, Sink sink)
+    : next_(std::move(next)), sink_(std::move(sink)) {}
+WarningObserver::~WarningObserver() = default;
+
+void WarningObserver::on_event(const Event& event) {
+  if (next_) next_->on_event(event);
+}
+
+void WarningObserver::on_round_trip(std::string_view server, std::chrono::nanoseconds duration) {
+  if (next_) next_->on_round_trip(server, duration);
+}
+
+void WarningObserver::on_grant(std::string_view server, GrantKind kind) {
+  if (next_) next_->on_grant(server, kind);
+}
+
+void WarningObserver::on_warning(WarningKind kind, std::string_view text) {
+  if (next_) next_->on_warning(kind, text);
+  detail::report_warning(kind, text, sink_);
+}
 
 LogObserver::LogObserver() = default;
 LogObserver::LogObserver(std::function<void(std::string_view)> sink) : sink_(std::move(sink)) {}

@@ -159,15 +159,44 @@ ServerAddress parse_ipv6(std::string_view entry, std::string_view text) {
   return address;
 }
 
-ServerAddress parse_entry(std::string_view entry) {
-  if (entry.empty()) reject(entry, "empty");
+/// Throws for an entry that is no path, and is spelled as for a shell, a file or another client.
+void reject_foreign_spelling(std::string_view entry) {
+  const auto has = [&](std::string_view any_of) {
+    return entry.find_first_of(any_of) != entry.npos;
+  };
+  const auto is_no_ascii = [](char c) { return static_cast<unsigned char>(c) > '~'; };
+  const std::string name = detail::lower_case(entry.substr(0, entry.find_first_of(":=")));
+  const std::string_view rest = entry.substr(name.size());
+
+  if (name == "--server") reject(entry, "this is libmemcached's syntax; leave out --SERVER=");
   // A secret may follow, as in `--password x` and in the text of a key.
   if (entry.starts_with("--")) reject(entry, "not a host name");
+  if (has("#")) reject(entry, "'#' begins a comment, but the list can't have one");
+  if (has("$")) reject(entry, "a variable was not replaced by its value");
+  if (has("|")) reject(entry, "commas separate the servers, and not '|'");
+  if (name == "memcachedlock_servers") reject(entry, "the value repeats the name of its variable");
+  if (std::ranges::any_of(entry, is_no_ascii))
+    reject(entry,
+           "not a host name, because it has a character that is not ASCII, such as a curly "
+           "quotation mark");
+
+  const bool is_relative =
+      entry.starts_with("./") || entry.starts_with("../") || entry.starts_with("~/");
+  if (is_relative) reject(entry, "the path of a socket must be absolute");
+  const bool has_family = (name == "inet" || name == "inet6") &&
+                          std::ranges::count(rest, ':') > 1 && !rest.starts_with("://");
+  const bool has_unix = name == "unix" && rest.starts_with(":/") && !rest.starts_with("://");
+  if (has_family || has_unix) reject(entry, "leave out the family of the address, and its colon");
+}
+
+ServerAddress parse_entry(std::string_view entry) {
+  if (entry.empty()) reject(entry, "empty");
   if (const std::string_view path = path_of(entry); !path.empty()) {
     if (path.size() >= sizeof(sockaddr_un::sun_path)) reject(entry, "the path is too long");
     if (path.find('\0') != std::string_view::npos) reject(entry, "not a path");
     return {std::string(path), 0};
   }
+  reject_foreign_spelling(entry);
   if (entry.find_first_of("\"'") != std::string_view::npos) reject(entry, "a stray quotation mark");
   const std::string_view text = without_scheme(entry);
   if (text.starts_with('[')) return parse_ipv6(entry, text);

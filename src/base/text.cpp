@@ -57,6 +57,18 @@ std::string_view bare(std::string_view text) {
   return is_quoted ? trimmed(text.substr(1, text.size() - 2)) : text;
 }
 
+std::string stray_text_in(std::string_view name, std::string_view value) {
+  value = without_file_marks(value);
+  const bool has_comment = value.find(" #") != value.npos || value.find("\t#") != value.npos;
+  const bool has_blanks = trimmed(value) != value;
+  if (!has_comment && bare(value) == value) return {};
+
+  const char* const what = has_comment  ? "a comment (#) behind it"
+                           : has_blanks ? "blanks at its beginning or end"
+                                        : "quotation marks around it";
+  return fmt::format("; {} has {}, which the library takes as part of the value", name, what);
+}
+
 std::string lower_case(std::string_view text) {
   std::string result(text);
   for (char& c : result) {

@@ -19,6 +19,10 @@ std::string_view without_file_marks(std::string_view text);
 /// white space, and one pair of quotation marks.
 std::string_view bare(std::string_view text);
 
+/// Returns a clause for the error about a setting that has failed, if its value has a comment, or
+/// blanks or quotation marks around it. Otherwise returns "". The clause does not show the value.
+std::string stray_text_in(std::string_view name, std::string_view value);
+
 /// The text with ASCII letters in lower case, whatever the program's locale is.
 std::string lower_case(std::string_view text);
 

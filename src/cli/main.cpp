@@ -223,7 +223,8 @@ void CommandLine::add_run() {
       ->type_name("MODE");
   command.add_flag("--no-fork,-F", run.in_place,
                    "replace this process by the command; another process keeps the lock");
-  command.add_flag("--verbose", run.verbose, "print how long it took to acquire the lock");
+  command.add_flag("--verbose", run.verbose,
+                   "print who holds the lock, and how long the wait took");
   command.callback([this] {
     action = [this] {
       run.keys = {key};

@@ -132,7 +132,7 @@ void ExpiredEntries::warn_of_long_lease(const Record& found) const noexcept {
   const bool follows_advice = lock_->grows() && holder.lease < lock_->options.timeout / 2;
   if (lock_->type != LockType::zlock || !is_holder_gone || watched_for_ < grace || follows_advice)
     return;
-  lock_.warn(Warning::long_lease,
+  lock_.warn(WarningKind::long_lease,
              "writers of \"{}\" have waited {} ms for {}, whose lease of {} ms has run out; if "
              "that process has ended or hangs, give its ZLock a first_lease or a shorter timeout",
              lock_->key.text(), watched_for_ / milliseconds(1), holder.label(),

@@ -98,7 +98,7 @@ void KeyLease::announce_if_lost() {
 
 void KeyLease::warn_if_lost() noexcept {
   if (is_inherited() || !was_lost() || is_loss_reported_.exchange(true)) return;
-  lock_.warn(Warning::lost_lease,
+  lock_.warn(WarningKind::lost_lease,
              "the lease of \"{}\" was lost during {} ms of work, so another may have worked at the "
              "same time; {}",
              spec().key.text(), (Clock::now() - since_) / milliseconds(1), loss_advice());

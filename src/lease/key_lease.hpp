@@ -127,7 +127,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   /// Returns when LockOptions::at_least ends.
   [[nodiscard]] Clock::time_point kept_until() const noexcept { return kept_until_.load(); }
   void keep_until(Clock::time_point end) noexcept { kept_until_.store(end); }
-  void waive_at_least() noexcept { keep_until({}); }
+  void waive_at_least() noexcept final { keep_until({}); }
 
   /// Returns the replicas that an extension must renew.
   [[nodiscard]] virtual Replicas begin_extension(ExtendReason reason) = 0;

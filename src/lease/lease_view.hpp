@@ -40,6 +40,8 @@ class LeaseView {
   [[nodiscard]] virtual const char* loss_advice() const noexcept = 0;
   /// Warns if the lease was lost, unless the program knows that.
   virtual void warn_if_lost() noexcept = 0;
+  /// Lets the release ignore LockOptions::at_least.
+  virtual void waive_at_least() noexcept = 0;
 
  protected:
   LeaseView() = default;

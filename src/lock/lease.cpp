@@ -38,6 +38,10 @@ std::string Lease::key_space() const {
 
 std::stop_token Lease::lost() const { return view_ ? view_->lost() : std::stop_token{}; }
 
+void Lease::waive_at_least() const noexcept {
+  if (view_) view_->waive_at_least();
+}
+
 const char* detail::loss_advice(const Lease& lease) noexcept {
   return lease.view_ ? lease.view_->loss_advice() : short_lease_advice;
 }

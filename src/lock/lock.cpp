@@ -85,9 +85,9 @@ void BasicLock::notify(EventKind kind, int attempt, std::string_view detail) con
 }
 
 void detail::warn_of_result(const LockRef* lock, const char* text) noexcept try {
-  if (lock == nullptr) return observe_by_default(Warning::wrong_result, text);
+  if (lock == nullptr) return report_warning(WarningKind::wrong_result, text);
   const LockAt at = lock->core().lock_at();
-  at.warn(Warning::wrong_result, "{}{}", text, naming(at->key.text()));
+  at.warn(WarningKind::wrong_result, "{}{}", text, naming(at->key.text()));
 } catch (const std::exception&) {  // no memory: the warning is lost
 }
 

@@ -76,6 +76,12 @@ void SetLease::warn_if_lost() noexcept {
   }
 }
 
+void SetLease::waive_at_least() noexcept {
+  for (const Part& part : parts_) {
+    if (part.lease) part.lease->waive_at_least();
+  }
+}
+
 std::stop_token SetLease::lost() {
   // In a forked child, the mutex may stay locked by a thread of the parent.
   if (generation_ != process_generation()) return stopped_token();

@@ -35,6 +35,7 @@ class SetLease final : public LeaseView {
   [[nodiscard]] bool is_reporting_loss() const override;
   [[nodiscard]] const char* loss_advice() const noexcept override;
   void warn_if_lost() noexcept override;
+  void waive_at_least() noexcept override;
 
  private:
   const std::vector<Part> parts_;

@@ -168,7 +168,7 @@ class LockedWorker::State {
 
   void fail(std::string_view error) noexcept {
     if (!is_of_this_process()) return;
-    detail::LockAt(spec_).warn(detail::Warning::failing_worker, "the worker for \"{}\" fails: {}",
+    detail::LockAt(spec_).warn(WarningKind::failing_worker, "the worker for \"{}\" fails: {}",
                                spec_->key.text(), error);
     note_failure(error);
   }

@@ -47,8 +47,9 @@ std::optional<TlsOptions> tls_from_environment() {
   const std::string setting = variable("MEMCACHEDLOCK_TLS");
   const Switch wish = switch_in(setting);
   if (wish == Switch::unknown) {
-    throw InvalidOption(fmt::format("MEMCACHEDLOCK_TLS is \"{}\"; it must be on or off",
-                                    detail::shown_setting(setting)));
+    throw InvalidOption(fmt::format("MEMCACHEDLOCK_TLS is \"{}\"; it must be on or off{}",
+                                    detail::shown_setting(setting),
+                                    detail::stray_text_in("it", setting)));
   }
   if (wish == Switch::off && tls == TlsOptions{}) return std::nullopt;
   if (wish == Switch::unset && tls == TlsOptions{}) {

@@ -183,6 +183,9 @@ std::shared_ptr<SSL_CTX> tls_context(const TlsOptions& tls, const InOpenSsl& /*i
 }
 
 TlsOptions checked_tls(TlsOptions tls) {
+  const std::string stray = stray_text_in("TlsOptions::ca_file", tls.ca_file) +
+                            stray_text_in("TlsOptions::certificate_file", tls.certificate_file) +
+                            stray_text_in("TlsOptions::key_file", tls.key_file);
   check_path(tls.ca_file, "TlsOptions::ca_file");
   check_path(tls.certificate_file, "TlsOptions::certificate_file");
   check_path(tls.key_file, "TlsOptions::key_file");
@@ -203,7 +206,7 @@ TlsOptions checked_tls(TlsOptions tls) {
   try {
     if (const InOpenSsl in_openssl; in_openssl.is_usable()) (void)context_of(tls, IfUnusable::fail);
   } catch (const Failure& failure) {
-    throw InvalidOption(failure.what());
+    throw InvalidOption(failure.what() + stray);
   }
   return tls;
 }

@@ -30,8 +30,8 @@ std::string certificate_advice(long verdict, const std::string& name) {
     case X509_V_ERR_IP_ADDRESS_MISMATCH:
       return fmt::format(
           "it is not for the name \"{}\"; list the server by a name that its "
-          "certificate has, or give that as TlsOptions::server_name",
-          shown_setting(name));
+          "certificate has, or give that as TlsOptions::server_name{}",
+          shown_setting(name), stray_text_in("that name", name));
     case X509_V_ERR_CERT_HAS_EXPIRED:
       return "renew it, or correct the clock of this host";
     case X509_V_ERR_CERT_NOT_YET_VALID:

@@ -13,6 +13,7 @@
 #include <utility>
 
 #include "../base/default_observer.hpp"
+#include "../base/event_buffer.hpp"
 #include "../cluster/cluster.hpp"
 #include "../cluster/server_poller.hpp"
 #include "key_stats.hpp"
@@ -192,12 +193,15 @@ class LockAt {
   /// Gives a warning to the observer, or to the default one. A majority warns for its replicas
   /// until it is released.
   template <class... Args>
-  void warn(Warning kind, fmt::format_string<Args...> format, Args&&... args) const noexcept try {
-    const bool has_observer = spec_->cluster->options().observer != nullptr;
-    if (spec_->is_replica && kind != Warning::early_end) return;
-    if (has_observer && !is_warning_event(kind)) return;
+  void warn(WarningKind kind, fmt::format_string<Args...> format, Args&&... args) const noexcept
+      try {
+    if (spec_->is_replica && kind != WarningKind::early_end) return;
+    const ClientOptions& options = spec_->cluster->options();
     const std::string text = fmt::format(format, std::forward<Args>(args)...);
-    if (!has_observer) return observe_by_default(kind, text);
+    if (!options.observer) return report_warning(kind, text);
+
+    notify_warning(options, kind, text);
+    if (!is_warning_event(kind)) return;
     Event event;
     event.kind = EventKind::warning;
     event.detail = text;

@@ -145,6 +145,23 @@ TEST_F(Metrics, CountWhatHappens) {
   EXPECT_EQ(exposition().find("\"a\""), std::string::npos);  // never the key
 }
 
+TEST_F(Metrics, CountWarningsBesideALogger) {
+  auto lines = std::make_shared<std::vector<std::string>>();
+  options.observer = std::make_shared<mcl::WarningObserver>(
+      options.observer, [lines](mcl::WarningKind kind, std::string_view line) {
+        if (kind == mcl::WarningKind::not_held) lines->emplace_back(line);
+      });
+  mcl::Lock lock(client(), "warned");
+  lock.lock();
+  for (int count = 0; count < 3; ++count) lock.unlock();
+
+  EXPECT_EQ(value("memcachedlock_warnings_total{kind=\"not_held\"}"), 2);
+  EXPECT_EQ(value("memcachedlock_warnings_total{kind=\"deadlock\"}"), 0);
+  EXPECT_EQ(value("memcachedlock_misused_total{lock=\"lock\",mode=\"exclusive\",scope=\"\"}"), 2);
+  EXPECT_EQ(*lines, std::vector<std::string>{
+                        "memcachedlock: unlock() has no effect: \"warned\" is not held"});
+}
+
 TEST_F(Metrics, CountersBeginAtZero) {
   lock_once(mcl::Lock(client(), "a"));
   const std::string at = "server=\"" + server.address() + "\"}";

@@ -215,6 +215,25 @@ TEST_F(Cli, VerboseReportsHowLongItTook) {
   std::ofstream(file("go")).put('\n');
 }
 
+TEST_F(Cli, VerboseNamesTheHolderWhenAWaitBegins) {
+  const Program holder(line({"run", "job", "--shell", wait_for(file("go"))}));
+  holder_of("job");
+  const Ended ended = run({"run", "job", "--verbose", "--wait", "10ms", "--", "true"});
+  EXPECT_TRUE(std::regex_search(
+      ended.errors,
+      std::regex("^memcachedlock: waiting for the lock \"job\", which \\S+:[0-9]+ holds\n")))
+      << ended.errors;
+  std::ofstream(file("go")).put('\n');
+}
+
+TEST_F(Cli, TheCommandGetsSystemdsWatchdogOnlyIfThatWasForTheProgram) {
+  const std::string inner = "export WATCHDOG_PID=$$ LISTEN_PID=1; exec " + patient_program +
+                            " --servers " + server.address() +
+                            " run inner --shell 'echo $((WATCHDOG_PID - $$)) $LISTEN_PID'";
+  const Ended ended = run({"run", "outer", "--shell", inner});
+  EXPECT_EQ(ended.output, "0 1\n") << ended.errors;
+}
+
 TEST_F(Cli, NestedRunsHaveTheirOwnTokens) {
   const std::string inner = patient_program + " --servers " + server.address() +
                             " run c --shell 'echo ${MEMCACHEDLOCK_TOKENS-none}'";

@@ -159,5 +159,23 @@ TEST(Causes, APasswordIsWrongInBothForms) {
   EXPECT_TRUE(contains(said, server.address() + " has refused the login"));
 }
 
+TEST(Causes, APasswordHasStrayText) {
+  if (!has_sasl()) GTEST_SKIP() << without_sasl;
+  const SaslServer server;
+  for (const auto& [password, cause] : {std::pair("wrong ", "the password has blanks"),
+                                        std::pair("wrong # main", "the password has a comment"),
+                                        std::pair("'wrong'", "the password has quotation marks")}) {
+    const std::string said =
+        error_of<mcl::ServerError>(patient_client(server.address(), login(password)));
+    EXPECT_TRUE(contains(said, cause));
+    EXPECT_FALSE(contains(said, "wrong"));
+  }
+}
+
+TEST(Causes, ThePathOfASocketHasAComment) {
+  EXPECT_TRUE(contains(error_of<mcl::Unavailable>(patient_client("/nonexistent/socket # main")),
+                       "its path has a comment"));
+}
+
 }  // namespace
 }  // namespace causes_test

@@ -84,6 +84,18 @@ TEST(Servers, ErrorsNameTheCause) {
       {"tls://a:1", "scheme"},
       {"unix://m.sock", "absolute"},
       {"\"a:1,b:2", "quotation"},
+      {"a:1 # main", "comment"},
+      {"a:1#main", "comment"},
+      {"${HOST}:1", "variable"},
+      {"a:1|b:1", "commas"},
+      {"--SERVER=a:1", "libmemcached"},
+      {"MEMCACHEDLOCK_SERVERS=a:1", "repeats the name"},
+      {"\xe2\x80\x9c"
+       "a:1",
+       "not ASCII"},
+      {"./m.sock", "absolute"},
+      {"inet:a:1", "family"},
+      {"unix:/m.sock", "family"},
       {",a", "empty"},
       {"a,,", "empty"},
       {";", "empty"}};

@@ -36,9 +36,6 @@
 
 namespace memcachedlock {
 
-/// Used as a return type, so that the compiler's error says what is wrong.
-class the_wrapped_callable_does_not_take_these_arguments;
-
 namespace detail {
 
 /// The keys as errors name them.
@@ -228,6 +225,39 @@ template <class Result>
 struct Tried<Result&> : std::type_identity<std::optional<std::reference_wrapper<Result>>> {};
 template <>
 struct Tried<void> : std::type_identity<bool> {};
+
+/// Returns the result of `call(limits)`, with limits that skip it if the lock is held.
+template <class Result, class Call>
+typename Tried<Result>::type try_call(CallLimits limits, const Call& call) {
+  using Outcome = typename Tried<Result>::type;
+  limits.skips = true;
+  try {
+    if constexpr (std::is_void_v<Result>) {
+      call(limits);
+      return true;
+    } else {
+      return Outcome(std::in_place, call(limits));
+    }
+  } catch (const Skipped&) {
+    return Outcome();
+  }
+}
+
+/// Explains a missing template argument in the words of with_zlock(), and not in those of ZLock.
+template <>
+struct RunZLocked<> {
+  ClientSource client;
+  ZLockOptions options;
+
+  template <class Keys, class F, class... Args>
+  auto operator()(const Keys& /*keys*/, const CallLimits& /*limits*/, F& callable,
+                  Args&&... args) const -> typename ResultOf<F&, Args...>::type {
+    static_assert(std::is_void_v<Keys>,
+                  "memcachedlock: name the exceptions that mean a conflict: "
+                  "with_zlock<ConflictError>(key_fn, function)");
+    return detail::call(callable, Lease(), std::forward<Args>(args)...);
+  }
+};
 
 template <class Options>
 Options with_times(std::chrono::milliseconds timeout, std::chrono::milliseconds interval) {

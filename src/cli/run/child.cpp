@@ -20,6 +20,7 @@
 #include <utility>
 
 #include "cli/run/nesting.hpp"
+#include "cli/run/systemd_ids.hpp"
 
 namespace memcachedlock::cli {
 
@@ -137,9 +138,13 @@ Child::Child(std::vector<std::string> command, int signals, const std::function<
   arguments.push_back(nullptr);
   const Pipe failure;
   const Pipe go;
+  const SystemdIds systemd_ids;
   pid_ = fork();
   if (pid_ < 0) fail("fork");
-  if (pid_ == 0) exec_child(arguments.data(), own_group_, go, failure.write);
+  if (pid_ == 0) {
+    systemd_ids.claim();
+    exec_child(arguments.data(), own_group_, go, failure.write);
+  }
   close(failure.write);
   close(go.read);
   if (own_group_) setpgid(pid_, pid_);  // the child does the same, perhaps later

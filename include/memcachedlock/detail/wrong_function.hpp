@@ -1,0 +1,70 @@
+// Explains mistakes in the functions that with_lock() and its siblings get, each in one line.
+#pragma once
+
+#include "memcachedlock/detail/export.hpp"
+
+#include <concepts>
+#include <type_traits>
+
+#include "memcachedlock/detail/call.hpp"
+#include "memcachedlock/detail/call_key.hpp"
+
+namespace memcachedlock {
+
+/// @cond
+// These are the return types of deleted functions, so that the compiler's error says what is wrong.
+class the_wrapped_callable_does_not_take_these_arguments;
+class a_member_function_needs_its_object_as_the_first_argument_or_by_bind_front;
+class max_attempts_and_the_other_options_of_a_ZLock_need_with_zlock;
+class wrong_arguments_or_an_overloaded_function_that_needs_a_lambda;
+/// @endcond
+
+namespace detail {
+
+struct Anything {
+  template <class T>
+  explicit(false) Anything(const T& /*argument*/) {}
+};
+
+template <class T>
+concept IsPlainText = Text<T> && LacksCallOperator<std::remove_cvref_t<T>>;
+
+template <class Member, class Class>
+Class& object_of(Member Class::*member);
+
+/// Whether F is a member function that could be called if its object were given too.
+template <class F, class... Args>
+concept LacksObject = std::is_member_pointer_v<std::remove_cvref_t<F>> &&
+    Wrappable<F, decltype(detail::object_of(std::declval<F>())), Args...>;
+
+/// Does not compile, and says why KeyFn is no key function for a call of F with these arguments.
+template <class KeyFn, class F, class... Args>
+struct WrongKeyFunction {
+  static constexpr bool takes_arguments = std::invocable<const KeyFn&, Args&...>;
+  static constexpr bool lacks_object =
+      !takes_arguments && (std::is_member_pointer_v<std::remove_cvref_t<F>> ||
+                           std::is_member_pointer_v<std::remove_cvref_t<KeyFn>>);
+  static constexpr bool is_swapped = takes_arguments && KeyFunction<F, Args...>;
+  static constexpr bool returns_number =
+      !is_swapped && requires(const KeyFn& key_fn, Args&... args) {
+    requires std::is_arithmetic_v<std::remove_cvref_t<decltype(std::invoke(key_fn, args...))>>;
+  };
+
+  static_assert(!lacks_object,
+                "memcachedlock: with a member function, both functions get its object as their "
+                "first argument; to leave the object out, bind it by std::bind_front");
+  static_assert(!is_swapped,
+                "memcachedlock: the key function returns no text, but the wrapped one does; if the "
+                "arguments are swapped, give the key function first");
+  static_assert(!returns_number,
+                "memcachedlock: the key function returns a number, but a key is a text, such as "
+                "\"pages/\" + std::to_string(id)");
+  static_assert(lacks_object || is_swapped || returns_number,
+                "memcachedlock: the key function must take the arguments of the call and return "
+                "text (std::string, std::string_view), a range of texts, or a std::optional of "
+                "these");
+};
+
+}  // namespace detail
+
+}  // namespace memcachedlock

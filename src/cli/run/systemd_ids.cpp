@@ -1,0 +1,33 @@
+#include "cli/run/systemd_ids.hpp"
+
+#include <unistd.h>
+
+#include <charconv>
+#include <cstddef>
+#include <cstdlib>
+#include <limits>
+#include <string>
+
+namespace memcachedlock::cli {
+
+namespace {
+
+constexpr std::size_t digits_of_any_pid = std::numeric_limits<pid_t>::digits10 + 1;
+
+}  // namespace
+
+SystemdIds::SystemdIds() {
+  const std::string room(digits_of_any_pid, '0');
+  for (const char* const name : {"WATCHDOG_PID", "LISTEN_PID"}) {
+    const char* const value = std::getenv(name);
+    const bool is_ours = value != nullptr && value == std::to_string(getpid());
+    if (is_ours && setenv(name, room.c_str(), 1) == 0) values_.push_back(std::getenv(name));
+  }
+}
+
+void SystemdIds::claim() const noexcept {
+  for (char* const value : values_)
+    *std::to_chars(value, value + digits_of_any_pid, getpid()).ptr = '\0';
+}
+
+}  // namespace memcachedlock::cli

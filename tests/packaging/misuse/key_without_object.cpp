@@ -1,0 +1,7 @@
+#include <memcachedlock/with_lock.hpp>
+struct Pages {
+  void save(int id);
+};
+int main() {
+  memcachedlock::with_lock([](int) { return "key"; }, &Pages::save)(Pages(), 1);
+}

@@ -1,0 +1,5 @@
+// flags: -std=c++20 -Werror=unused-variable -Werror=unused-but-set-variable
+#include <memcachedlock/with_lock.hpp>
+int main() {
+  auto result = memcachedlock::with_lock("key", [] { return 1; });
+}

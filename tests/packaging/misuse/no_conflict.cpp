@@ -1,0 +1,4 @@
+#include <memcachedlock/with_lock.hpp>
+int main() {
+  memcachedlock::with_zlock("key", [] {})();
+}
