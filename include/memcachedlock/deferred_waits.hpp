@@ -24,6 +24,8 @@ enum class OuterWait {
 
 /// Counts a lock among those that the attempt of this thread's DeferredWaits has used, if any.
 MEMCACHEDLOCK_EXPORT void note_outer_lock(LockRef held);
+/// Tells it that a call has waited and reserved its lock, so that the transaction begins again.
+MEMCACHEDLOCK_EXPORT void note_outer_reservation();
 /// Leaves the wait for `busy` to this thread's DeferredWaits, if that helps. Throws TimedOut if the
 /// wait before this attempt has lasted for the lock's `max_wait`.
 MEMCACHEDLOCK_EXPORT OuterWait defer_wait(LockRef busy, std::chrono::milliseconds reservation,

@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "../acquire/limits.hpp"
+#include "../base/failure.hpp"
 #include "../platform/fork_guarded.hpp"
 #include "../platform/thread_identity.hpp"
 #include "lock_core.hpp"
@@ -30,14 +31,15 @@ struct OuterAttempt {
   };
   /// A wait between two attempts that has ended without the locks.
   struct VainWait {
-    OrderedKeys keys;
+    OrderedKeys busy;
     LockCore::Limit timed_out_after;  ///< nothing if a deadlock or an outage has ended it
   };
   struct State {
     OrderedKeys used;
     std::optional<NextWait> next_wait;
     std::optional<VainWait> vain_wait;  ///< before this attempt
-    bool has_timed_out = false;         ///< before any attempt so far
+    bool has_given_up = false;          ///< a limit has ended such a wait in this transaction
+    bool has_reserved = false;          ///< this attempt has waited, and so will begin again
   };
   ForkGuarded<State> state;  // a fiber may go on in another thread
 };
@@ -85,19 +87,18 @@ std::optional<OuterAttempt::VainWait> acquire_and_reserve(const OuterAttempt::Ne
 
   LockCore all(as_one_set(wait.keys));
   if (!all.try_lock(LockCore::Access::as_configured, limit, wait.limits.stop))
-    return OuterAttempt::VainWait{wait.keys, limit};
+    return OuterAttempt::VainWait{wait.busy, limit};
 
   const bool has_all = all.owns_lock();
   all.reserve(reservation);
   if (has_all) return std::nullopt;
-  return OuterAttempt::VainWait{wait.keys, std::nullopt};
+  return OuterAttempt::VainWait{wait.busy, std::nullopt};
 }
 
 /// Whether a wait before this attempt has already used up the `max_wait` of a call.
 bool has_used_up(const OuterAttempt::VainWait& wait, const LockKeys& wanted) {
   const LockCore::Limit max_wait = longest_wait(wanted.first());
-  if (!max_wait || !wait.timed_out_after) return false;
-  return *max_wait <= *wait.timed_out_after && has_all_keys(wait.keys, wanted);
+  return max_wait && wait.timed_out_after && *max_wait <= *wait.timed_out_after;
 }
 
 }  // namespace
@@ -108,6 +109,10 @@ void note_outer_lock(LockRef held) {
   const auto state = attempt->state.lock();
   // A wait takes these keys as one set. Each further key may cost an attempt.
   if (state->used.size() < LockSet::max_keys) add_keys(state->used, *held.core().keys());
+}
+
+void note_outer_reservation() {
+  if (const auto attempt = attempt_of_this_thread()) attempt->state.lock()->has_reserved = true;
 }
 
 OuterWait defer_wait(LockRef busy, std::chrono::milliseconds reservation, const CallLimits& limits,
@@ -125,15 +130,17 @@ OuterWait defer_wait(LockRef busy, std::chrono::milliseconds reservation, const 
   }
 
   // Another wait between two attempts would end in the same way.
-  if (const auto vain = std::exchange(state->vain_wait, std::nullopt)) {
+  if (state->vain_wait && has_all_keys(state->vain_wait->busy, wanted)) {
+    const auto vain = std::exchange(state->vain_wait, std::nullopt);
     if (has_used_up(*vain, wanted)) raise_timed_out(busy.core().lock_at());
     return OuterWait::now;
   }
 
-  // A body may catch TimedOut and skip the key. If each such key cost an attempt, or if no attempt
-  // follows, it would never commit.
-  const bool has_limit = longest_wait(wanted.first()) || limits.deadline;
-  if (has_limit && (state->has_timed_out || is_last_attempt)) return OuterWait::now;
+  // A body may catch TimedOut or Cancelled, and skip the key. If each such key cost an attempt, or
+  // if no attempt follows, it would never commit.
+  const bool has_limit =
+      longest_wait(wanted.first()) || limits.deadline || limits.stop.stop_possible();
+  if (has_limit && (state->has_given_up || is_last_attempt)) return OuterWait::now;
 
   // One set has one owner. A transaction that has no lock of it yet can't close a circle of waits.
   OrderedKeys keys = state->used;
@@ -163,6 +170,8 @@ void DeferredWaits::wait() {
     const auto state = attempt_->state.lock();
     state->used.clear();
     state->vain_wait.reset();
+    // One object may serve many transactions, and any other attempt may have been the last of one.
+    if (!std::exchange(state->has_reserved, false)) state->has_given_up = false;
     return std::exchange(state->next_wait, std::nullopt);
   }();
   if (!wait) return;
@@ -170,10 +179,12 @@ void DeferredWaits::wait() {
   try {
     auto vain = detail::acquire_and_reserve(*wait);
     const auto state = attempt_->state.lock();
-    if (vain && vain->timed_out_after) state->has_timed_out = true;
+    if (vain && vain->timed_out_after) state->has_given_up = true;
     state->vain_wait = std::move(vain);
-  } catch (const Error&) {  // otherwise the wrapped call meets it, whose caller may expect it
+  } catch (const Error& error) {
     if (wait->is_last) throw;
+    // The wrapped call meets the error again, and its caller may expect it there.
+    if (detail::is_a<Cancelled>(error)) attempt_->state.lock()->has_given_up = true;
   }
 }
 

@@ -107,6 +107,14 @@ TEST_F(Passing, RunsOnceIfAContainerCannotBeCopied) {
   EXPECT_EQ(runs_with<Cloned>(Cloned()), 3);
 }
 
+TEST_F(Passing, RunsOnceIfAMemberOfATupleCannotBeCopied) {
+  using Owned = std::vector<std::unique_ptr<int>>;
+  using Many = std::array<Owned, 300>;
+  using Row = std::tuple<int, Owned>;
+  EXPECT_EQ(runs_with<Many>(Many()), 1);
+  EXPECT_EQ(runs_with<Row>(Row()), 1);
+}
+
 TEST_F(Passing, RunsOnceIfACopyWouldBeSliced) {
   EXPECT_EQ(runs_with<std::exception&&>(std::exception()), 3);
   EXPECT_EQ(runs_with<std::exception&&>(static_cast<std::exception&&>(std::bad_alloc())), 1);

@@ -1,5 +1,5 @@
-// For oldest_test.sh: a stackful coroutine of Boost 1.78 can't miss the error of an acquire. It
-// still compiles if it checks the result, as programs of version 1.1.0 may.
+// For oldest_test.sh: a stackful coroutine of Boost 1.78 can't miss the error of an acquire. It gets
+// no exception if it checks the result, as programs of version 1.1.0 may.
 #include <boost/asio/io_context.hpp>
 #include <boost/asio/spawn.hpp>
 #include <memcachedlock/asio.hpp>
@@ -21,6 +21,8 @@ int main() {
     memcachedlock::Lock second(client, "second");
     CHECK(throws<memcachedlock::Unavailable>(
         [&] { memcachedlock::async_lock(loop, second, yield); }));
+    const auto checked = memcachedlock::async_lock(loop, second, yield);
+    CHECK(checked && checked != nullptr);
     has_ended = true;
   });
   loop.run();

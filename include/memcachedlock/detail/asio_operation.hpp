@@ -490,14 +490,39 @@ concept IsOldYield = requires(const Token& token) {
   token.coro_;
 };
 
-/// A caller that ignored the result would go on without its lock. The result stays, and is null,
-/// because released programs may check it.
+/// Stands for the std::exception_ptr that such a token returns. A caller that ignored it would go
+/// on without its lock, so it throws its error unless the caller has looked at it.
+class YieldedError {
+ public:
+  explicit YieldedError(std::exception_ptr error) noexcept : error_(std::move(error)) {}
+  YieldedError(const YieldedError& other) noexcept : error_(other.examine()) {}
+  YieldedError& operator=(const YieldedError& other) noexcept {
+    error_ = other.examine();
+    is_examined_ = false;
+    return *this;
+  }
+  ~YieldedError() noexcept(false) {
+    if (error_ && !is_examined_ && std::uncaught_exceptions() == 0) std::rethrow_exception(error_);
+  }
+
+  explicit(false) operator std::exception_ptr() const noexcept { return examine(); }
+  explicit operator bool() const noexcept { return examine() != nullptr; }
+  bool operator==(const std::exception_ptr& other) const noexcept { return examine() == other; }
+
+ private:
+  std::exception_ptr examine() const noexcept {
+    is_examined_ = true;
+    return error_;
+  }
+
+  std::exception_ptr error_;
+  mutable bool is_examined_ = false;
+};
+
 template <class Token, class Start>
 requires IsOldYield<std::decay_t<Token>>
 auto start_with(Token&& token, const Start& start) {
-  const std::exception_ptr error = start(std::forward<Token>(token));
-  if (error) std::rethrow_exception(error);
-  return error;
+  return YieldedError(start(std::forward<Token>(token)));
 }
 #endif
 

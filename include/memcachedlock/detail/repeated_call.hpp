@@ -3,7 +3,7 @@
 
 #include "memcachedlock/detail/export.hpp"
 
-#include <array>
+#include <algorithm>
 #include <concepts>
 #include <memory>
 #include <optional>
@@ -34,19 +34,20 @@ inline constexpr bool has_elements<Template<Parts...>> =
 template <class T, int depth = 4>
 constexpr bool is_copyable();
 
-/// The same for the members of a std::array, std::pair or std::tuple. Other types are not examined,
-/// because they may look like a tuple only in part.
-template <class T, int depth>
-constexpr bool has_copyable_members = true;
-template <class Element, std::size_t size, int depth>
-inline constexpr bool has_copyable_members<std::array<Element, size>, depth> =
-    is_copyable<Element, depth>();
-template <class First, class Second, int depth>
-inline constexpr bool has_copyable_members<std::pair<First, Second>, depth> =
-    is_copyable<First, depth>() && is_copyable<Second, depth>();
-template <class... Members, int depth>
-inline constexpr bool has_copyable_members<std::tuple<Members...>, depth> =
-    (is_copyable<Members, depth>() && ...);
+template <class T, std::size_t at>
+concept HasKnownMember = requires {
+  sizeof(typename std::tuple_element<at, T>::type);
+};
+
+/// The same for the members of a tuple. A type may look like a tuple only in part.
+template <class T, int depth, std::size_t... at>
+constexpr bool has_copyable_members(std::index_sequence<at...> /*members*/) {
+  if constexpr ((HasKnownMember<T, at> && ...)) {
+    return (is_copyable<std::tuple_element_t<at, T>, depth>() && ...);
+  } else {
+    return true;
+  }
+}
 
 /// A handle may name a `value_type` that is only declared.
 template <class T>
@@ -63,8 +64,12 @@ constexpr bool is_copyable() {
     return true;
   } else if constexpr (HasKnownElements<Plain>) {
     return is_copyable<typename T::value_type, depth - 1>();
+  } else if constexpr (requires { std::tuple_size<Plain>::value; }) {
+    // A std::array may have more elements than a compiler folds.
+    constexpr std::size_t size = std::min<std::size_t>(std::tuple_size<Plain>::value, 64);
+    return has_copyable_members<Plain, depth - 1>(std::make_index_sequence<size>());
   } else {
-    return has_copyable_members<Plain, depth - 1>;
+    return true;
   }
 }
 
@@ -133,7 +138,7 @@ template <class Arg>
 concept MayBeDerived =
     !std::is_reference_v<Arg> && std::is_polymorphic_v<Arg> && !std::is_final_v<Arg>;
 
-/// Whether the copy of an argument would lack the parts of a derived class.
+/// Whether the copy of an argument would lack the parts of a derived class. That takes a copy.
 template <class Arg>
 bool would_be_sliced([[maybe_unused]] std::remove_reference_t<Arg>& arg) {
   if constexpr (MayBeDerived<Arg>) {

@@ -201,7 +201,8 @@ struct RunZLocked {
     using AnyLock = std::conditional_t<std::same_as<Keys, std::string>, ZLock<ConflictErrors...>,
                                        ZLockSet<ConflictErrors...>>;
     ZLockOptions mine = options;
-    if (!detail::can_repeat<F, Args...>(args...)) mine.max_attempts = 1;
+    const bool may_retry = options.max_attempts > 1 && options.transaction == Transaction::inside;
+    if (may_retry && !detail::can_repeat<F, Args...>(args...)) mine.max_attempts = 1;
     constexpr LeaseIs seen = TakesLease<F&, Args...> ? LeaseIs::visible : LeaseIs::out_of_sight;
     AnyLock lock(client.current(), keys, std::move(mine), seen);
     const auto body = [&](const Lease& lease,

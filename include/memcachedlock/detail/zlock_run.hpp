@@ -135,6 +135,7 @@ class ZLockRun {
     // outage.
     if (!lock_.owns_lock()) return Next::run;
     lock_.reserve();
+    note_outer_reservation();
     return Next::begin_again;
   }
 

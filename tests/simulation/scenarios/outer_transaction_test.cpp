@@ -148,6 +148,70 @@ TEST_F(OuterTransactions, ThatSkipBusyKeysCommit) {
   }
 }
 
+TEST_F(OuterTransactions, ThatSkipABusyKeyGetAContendedOne) {
+  const auto client = new_client();
+  mcl::Lock holder(client, "b");
+  holder.lock();
+  const sim::Process rival([&] {
+    const auto write_a = mcl::with_lock(new_client(), "a", [] { sim::sleep(50ms); });
+    for (sim::sleep(200ms); sim::now() < 10s; sim::sleep(1ms)) write_a();
+  });
+
+  options.max_wait = 1s;
+  int attempts = 0;
+  mcl::run_transaction<Work>(rows, [&](Work& work) {
+    ++attempts;
+    write(client, work, "a");
+    try {
+      write(client, work, "b");
+    } catch (const mcl::TimedOut&) {  // the row is skipped
+    }
+  });
+  EXPECT_LE(attempts, 3);
+}
+
+TEST_F(OuterTransactions, ThatSkipAKeyByAStopTokenCommit) {
+  const auto client = new_client();
+  mcl::Lock holder(client, "b");
+  holder.lock();
+  const auto is_cancelled = [&](Work& work) {
+    write(client, work, "a");
+    std::stop_source stop;
+    std::thread([stop]() mutable {
+      sim::sleep(100ms);
+      stop.request_stop();
+    }).detach();
+    try {
+      mcl::with_zlock<Conflict>(
+          client, "b", [] {}, options)
+          .with_stop(stop.get_token())();
+      return false;
+    } catch (const mcl::Cancelled&) {
+      return true;
+    }
+  };
+  for (const int max_attempts : {1, 2, 10})
+    EXPECT_TRUE(mcl::run_transaction<Work>(rows, is_cancelled, max_attempts));
+  sim::sleep(1s);
+}
+
+TEST_F(OuterTransactions, DeferTheirWaitsAgainAfterOneThatHasTimedOut) {
+  const auto client = new_client();
+  mcl::Lock holder(client, "b");
+  holder.lock();
+  options.max_wait = 1s;
+  mcl::DeferredWaits waits;
+  for (int transaction = 0; transaction < 2; ++transaction) {
+    const auto attempt = [&] {
+      waits.wait();
+      Work work(rows);
+      write(client, work, "ab");
+    };
+    EXPECT_THROW(attempt(), Conflict);
+    EXPECT_THROW(attempt(), mcl::TimedOut);
+  }
+}
+
 TEST_F(OuterTransactions, ThatCatchTheConflictGetTheLockAtTheirSecondTry) {
   const auto client = new_client();
   mcl::Lock holder(client, "b", {.timeout = 1s});
