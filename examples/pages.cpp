@@ -6,7 +6,6 @@
 #include <memcachedlock/memcachedlock.hpp>
 #include <memcachedlock/testing.hpp>
 #include <mutex>
-#include <stop_token>
 #include <string>
 
 namespace {
@@ -37,15 +36,12 @@ class Pages {
   Pages(const Pages&) = delete;  // a copy's wrappers would call the original
   Pages& operator=(const Pages&) = delete;
 
-  int count(const std::string& page, const std::stop_token& stop) {
-    return count_.with_stop(stop)(page);
-  }
+  int count(const std::string& page) { return count_(page); }
   bool try_reset(const std::string& page) { return reset_.try_call(page, 0); }
 
  private:
   int add_hit(const std::string& page);
   void set_hits(const std::string& page, int hits);
-
   Store& store_;
   memcachedlock::LockedFunction<int(const std::string&)> count_;
   memcachedlock::LockedFunction<void(const std::string&, int)> reset_;
@@ -77,7 +73,7 @@ struct PagesTest : testing::Test {
 };
 
 TEST_F(PagesTest, AreNotResetWhileAnotherProcessWrites) {
-  EXPECT_EQ(pages.count("home", {}), 1);
+  EXPECT_EQ(pages.count("home"), 1);
   memcachedlock::RLock other(client, "pages/home", {.owner = memcachedlock::OwnerId::unique()});
   const std::scoped_lock held(other);
   EXPECT_FALSE(pages.try_reset("home"));
@@ -85,7 +81,7 @@ TEST_F(PagesTest, AreNotResetWhileAnotherProcessWrites) {
 
 TEST_F(PagesTest, AreCountedWithoutMemcached) {
   server.stop();
-  EXPECT_EQ(pages.count("home", {}), 1);
+  EXPECT_EQ(pages.count("home"), 1);
 }
 
 }  // namespace

@@ -162,7 +162,7 @@ class MEMCACHEDLOCK_EXPORT Observer {
 
 /// Keeps the warnings for a client that has another observer, or gives them to your own logger.
 ///
-/// Like a client without an observer, it leaves out warnings that were frequent in this process.
+/// Like a client without an observer, it leaves out warnings that have been frequent lately.
 class MEMCACHEDLOCK_EXPORT WarningObserver : public Observer {
  public:
   /// A function that gets a warning as one line, without a newline. Several threads may call it at
@@ -184,7 +184,7 @@ class MEMCACHEDLOCK_EXPORT WarningObserver : public Observer {
 
  private:
   std::shared_ptr<Observer> next_;
-  Sink sink_;  // empty: standard error
+  Sink sink_;
 };
 
 /// Writes a line for each event, to standard error or to a function.

@@ -362,11 +362,11 @@ max_attempts_and_the_other_options_of_a_ZLock_need_with_zlock with_rlock(
 max_attempts_and_the_other_options_of_a_ZLock_need_with_zlock with_rlock(
     detail::Anything, detail::Anything, detail::Anything, const ZLockOptions&) = delete;
 template <class... None>
-wrong_arguments_or_an_overloaded_function_that_needs_a_lambda with_lock(...) = delete;
+wrong_options_or_an_overloaded_function_that_needs_a_lambda with_lock(...) = delete;
 template <class... None>
-wrong_arguments_or_an_overloaded_function_that_needs_a_lambda with_rlock(...) = delete;
+wrong_options_or_an_overloaded_function_that_needs_a_lambda with_rlock(...) = delete;
 template <class... ConflictErrors>
-wrong_arguments_or_an_overloaded_function_that_needs_a_lambda with_zlock(...) = delete;
+wrong_options_or_an_overloaded_function_that_needs_a_lambda with_zlock(...) = delete;
 /// @endcond
 
 }  // namespace memcachedlock

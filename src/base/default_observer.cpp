@@ -4,6 +4,7 @@
 
 #include <chrono>
 #include <map>
+#include <memory>
 #include <optional>
 #include <set>
 #include <string>
@@ -53,19 +54,32 @@ class WarningRates {
   std::map<WarningKind, Minute> minutes_ MCL_GUARDED_BY(mutex_);
 };
 
-}  // namespace
-
-void report_warning(WarningKind kind, std::string_view text, const WarningObserver::Sink& sink) {
-  static constinit PerProcessForever<WarningRates> rates;
-  const auto left_out = rates.get().admit(kind, text);
-  if (!left_out) return;
+/// Returns the line for a warning; nothing if that is left out.
+std::optional<std::string> line_for(WarningKind kind, std::string_view text, WarningRates& rates) {
+  const auto left_out = rates.admit(kind, text);
+  if (!left_out) return std::nullopt;
   std::string line = Error(visible(text)).what();  // has the library's name once, in front
   if (*left_out > 0) line += fmt::format(" (such warnings left out before: {})", *left_out);
+  return line;
+}
+
+}  // namespace
+
+void report_warning(WarningKind kind, std::string_view text) {
+  static constinit PerProcessForever<WarningRates> rates;
+  const auto line = line_for(kind, text, rates.get());
+  if (!line) return;
 
   const KeepErrno unchanged;
   const NoCancellation meanwhile;
-  if (sink) return sink(kind, line);
-  log_to_standard_error(line + '\n', std::chrono::milliseconds(0));
+  log_to_standard_error(*line + '\n', std::chrono::milliseconds(0));
+}
+
+WarningObserver::Sink with_limited_rate(WarningObserver::Sink sink) {
+  auto rates = std::make_shared<PerProcess<WarningRates>>();
+  return [rates, sink = std::move(sink)](WarningKind kind, std::string_view text) {
+    if (const auto line = line_for(kind, text, rates->get())) sink(kind, *line);
+  };
 }
 
 }  // namespace memcachedlock::detail

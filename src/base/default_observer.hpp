@@ -11,10 +11,11 @@ namespace memcachedlock::detail {
 /// events of their own.
 constexpr bool is_warning_event(WarningKind kind) { return kind >= WarningKind::self_wait; }
 
-/// Gives the warning to `sink` as one line, unless there were too many of its kind lately. Without
-/// a sink, writes it to standard error, unless that would block. Thread safe. Throws
-/// std::bad_alloc.
-void report_warning(WarningKind kind, std::string_view text,
-                    const WarningObserver::Sink& sink = {});
+/// Writes the warning as one line, unless there were too many of its kind lately, or standard error
+/// would block. Thread safe. Throws std::bad_alloc.
+void report_warning(WarningKind kind, std::string_view text);
+
+/// Returns a function that does the same with `sink`, and has its own count of the warnings.
+[[nodiscard]] WarningObserver::Sink with_limited_rate(WarningObserver::Sink sink);
 
 }  // namespace memcachedlock::detail

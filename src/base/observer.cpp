@@ -83,7 +83,8 @@ void Observer::on_grant(std::string_view /*server*/, GrantKind /*kind*/) {}
 void Observer::on_warning(WarningKind /*kind*/, std::string_view /*text*/) {}
 
 WarningObserver::WarningObserver(std::shared_ptr<Observer> next, Sink sink)
-    : next_(std::move(next)), sink_(std::move(sink)) {}
+    : next_(std::move(next)),
+      sink_(sink ? detail::with_limited_rate(std::move(sink)) : detail::report_warning) {}
 WarningObserver::~WarningObserver() = default;
 
 void WarningObserver::on_event(const Event& event) {
@@ -100,7 +101,7 @@ void WarningObserver::on_grant(std::string_view server, GrantKind kind) {
 
 void WarningObserver::on_warning(WarningKind kind, std::string_view text) {
   if (next_) next_->on_warning(kind, text);
-  detail::report_warning(kind, text, sink_);
+  sink_(kind, text);
 }
 
 LogObserver::LogObserver() = default;

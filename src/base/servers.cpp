@@ -16,6 +16,7 @@ namespace {
 
 constexpr std::uint16_t default_port = 11211;
 constexpr std::size_t longest_list = 65'536;  // far more than the longest list of a client needs
+constexpr const char* comment_text = "'#' begins a comment, but the list can't have one";
 
 /// Where the host of an entry begins.
 std::size_t behind_scheme(std::string_view entry) {
@@ -151,7 +152,8 @@ ServerAddress parse_ipv6(std::string_view entry, std::string_view text) {
   const auto close = text.find(']');
   if (close == std::string_view::npos) reject(entry, "no closing bracket");
   ServerAddress address{parse_host(entry, text.substr(1, close - 1), ":.%"), default_port};
-  if (std::ranges::count(address.host, ':') < 2) reject(entry, "not an IPv6 address");
+  if (std::ranges::count(address.host, ':') < 2)
+    reject(entry, "not an IPv6 address, and only that stands in brackets");
   const std::string_view rest = text.substr(close + 1);
   if (rest.empty()) return address;
   if (rest.front() != ':') reject(entry, "something follows the bracket");
@@ -159,34 +161,40 @@ ServerAddress parse_ipv6(std::string_view entry, std::string_view text) {
   return address;
 }
 
+/// Returns the cause if the entry has a character that belongs to a shell, a file or a program.
+const char* stray_character_in(std::string_view entry) {
+  const auto has = [&](char c) { return entry.find(c) != entry.npos; };
+  const auto is_no_ascii = [](char c) { return static_cast<unsigned char>(c) > '~'; };
+
+  if (has('#')) return comment_text;
+  if (has('$')) return "a variable was not replaced by its value";
+  if (has('|')) return "commas separate the servers, and not '|'";
+  if (entry.starts_with('(')) return "this looks like a tuple of host and port";
+  if (std::ranges::any_of(entry, is_no_ascii))
+    return "not a host name, because it has a character that is not ASCII, such as a no-break "
+           "space or a curly quotation mark";
+  return nullptr;
+}
+
 /// Throws for an entry that is no path, and is spelled as for a shell, a file or another client.
 void reject_foreign_spelling(std::string_view entry) {
-  const auto has = [&](std::string_view any_of) {
-    return entry.find_first_of(any_of) != entry.npos;
-  };
-  const auto is_no_ascii = [](char c) { return static_cast<unsigned char>(c) > '~'; };
   const std::string name = detail::lower_case(entry.substr(0, entry.find_first_of(":=")));
   const std::string_view rest = entry.substr(name.size());
 
   if (name == "--server") reject(entry, "this is libmemcached's syntax; leave out --SERVER=");
   // A secret may follow, as in `--password x` and in the text of a key.
   if (entry.starts_with("--")) reject(entry, "not a host name");
-  if (has("#")) reject(entry, "'#' begins a comment, but the list can't have one");
-  if (has("$")) reject(entry, "a variable was not replaced by its value");
-  if (has("|")) reject(entry, "commas separate the servers, and not '|'");
   if (name == "memcachedlock_servers") reject(entry, "the value repeats the name of its variable");
-  if (std::ranges::any_of(entry, is_no_ascii))
-    reject(entry,
-           "not a host name, because it has a character that is not ASCII, such as a curly "
-           "quotation mark");
+  if (const char* const cause = stray_character_in(entry)) reject(entry, cause);
 
   const bool is_relative =
       entry.starts_with("./") || entry.starts_with("../") || entry.starts_with("~/");
   if (is_relative) reject(entry, "the path of a socket must be absolute");
-  const bool has_family = (name == "inet" || name == "inet6") &&
-                          std::ranges::count(rest, ':') > 1 && !rest.starts_with("://");
-  const bool has_unix = name == "unix" && rest.starts_with(":/") && !rest.starts_with("://");
-  if (has_family || has_unix) reject(entry, "leave out the family of the address, and its colon");
+
+  const bool is_inet = (name == "inet" || name == "inet6") && std::ranges::count(rest, ':') > 1;
+  const bool is_unix = name == "unix" && rest.starts_with(":/");
+  if ((is_inet || is_unix) && !rest.starts_with("://"))
+    reject(entry, fmt::format("leave out \"{}:\", the family of the address", name));
 }
 
 ServerAddress parse_entry(std::string_view entry) {
@@ -231,6 +239,9 @@ std::vector<ServerAddress> parse_servers(std::string_view list) {
     throw InvalidServers("the server list is a JSON or YAML array; leave out its brackets");
   }
   const std::vector<std::string_view> entries = entries_of(list);
+  for (const std::string_view entry : entries) {  // first, because a comment may have any text
+    if (entry.starts_with('#')) reject(entry, comment_text);
+  }
   reject_login(entries);
   std::set<ServerAddress> addresses;
   for (const std::string_view entry : entries) {

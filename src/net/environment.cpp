@@ -96,8 +96,8 @@ bool notifications_are_off() {
     const NoCancellation meanwhile;
     log_to_standard_error(
         fmt::format("memcachedlock: MEMCACHEDLOCK_NOTIFY is \"{}\", neither on nor off; "
-                    "notifications are off\n",
-                    shown_setting(setting)));
+                    "notifications are off{}\n",
+                    shown_setting(setting), stray_text_in("it", setting)));
   }
   return true;
 }

@@ -221,7 +221,7 @@ TEST_F(Cli, VerboseNamesTheHolderWhenAWaitBegins) {
   const Ended ended = run({"run", "job", "--verbose", "--wait", "10ms", "--", "true"});
   EXPECT_TRUE(std::regex_search(
       ended.errors,
-      std::regex("^memcachedlock: waiting for the lock \"job\", which \\S+:[0-9]+ holds\n")))
+      std::regex("^memcachedlock: waiting for the lock \"job\", held by \\S+:[0-9]+\n")))
       << ended.errors;
   std::ofstream(file("go")).put('\n');
 }

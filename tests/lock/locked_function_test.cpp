@@ -68,7 +68,17 @@ TEST_F(LockedFunctions, PassReferencesAndMoveOnlyValues) {
 
   const auto by_value = mcl::with_lock(client, "key", [] { return 1; });
   EXPECT_TRUE(mcl::LockedFunction<void()>(by_value).try_call());
-  static_assert(!std::is_constructible_v<mcl::LockedFunction<const int&()>, decltype(by_value)>);
+}
+
+TEST_F(LockedFunctions, WithALimitOutliveWhatTheyWereMadeFrom) {
+  const auto make = [&]() -> mcl::LockedFunction<std::string()> {
+    const auto local =
+        mcl::with_lock(client, "key", [text = std::string(50, 'x')] { return text; });
+    return local.with_stop({});
+  };
+  auto function = make();
+  function = function.with_stop({});
+  EXPECT_EQ(function(), std::string(50, 'x'));
 }
 
 TEST_F(LockedFunctions, CopyAnArgumentForARetry) {

@@ -85,6 +85,8 @@ TEST(Servers, ErrorsNameTheCause) {
       {"unix://m.sock", "absolute"},
       {"\"a:1,b:2", "quotation"},
       {"a:1 # main", "comment"},
+      {"a:1 # ask ops@example.org", "comment"},
+      {"('a', 1)", "tuple"},
       {"a:1#main", "comment"},
       {"${HOST}:1", "variable"},
       {"a:1|b:1", "commas"},

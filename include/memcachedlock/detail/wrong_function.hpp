@@ -15,8 +15,8 @@ namespace memcachedlock {
 // These are the return types of deleted functions, so that the compiler's error says what is wrong.
 class the_wrapped_callable_does_not_take_these_arguments;
 class a_member_function_needs_its_object_as_the_first_argument_or_by_bind_front;
-class max_attempts_and_the_other_options_of_a_ZLock_need_with_zlock;
-class wrong_arguments_or_an_overloaded_function_that_needs_a_lambda;
+class max_attempts_and_the_other_options_of_a_ZLock_need_with_zlock {};
+class wrong_options_or_an_overloaded_function_that_needs_a_lambda {};
 /// @endcond
 
 namespace detail {
@@ -55,7 +55,7 @@ struct WrongKeyFunction {
                 "first argument; to leave the object out, bind it by std::bind_front");
   static_assert(!is_swapped,
                 "memcachedlock: the key function returns no text, but the wrapped one does; if the "
-                "arguments are swapped, give the key function first");
+                "arguments are swapped, give the key function first; a key can't be a number");
   static_assert(!returns_number,
                 "memcachedlock: the key function returns a number, but a key is a text, such as "
                 "\"pages/\" + std::to_string(id)");
@@ -63,6 +63,37 @@ struct WrongKeyFunction {
                 "memcachedlock: the key function must take the arguments of the call and return "
                 "text (std::string, std::string_view), a range of texts, or a std::optional of "
                 "these");
+};
+
+/// Whether a call with this result can return a `Result`. A reference must not be one to a
+/// temporary.
+template <class Given, class Result>
+concept Yields = std::is_void_v<Result> || std::same_as<Given, Result> ||
+    (std::convertible_to<Given, Result> &&
+     (!std::is_reference_v<Result> ||
+      (std::is_reference_v<Given> &&
+       std::convertible_to<std::remove_reference_t<Given>*, std::remove_reference_t<Result>*>)));
+
+/// Does not compile unless a wrapper of F fits a LockedFunction<Result(Args...)>.
+template <class F, class Result, class... Args>
+struct CheckedSignature {
+  static constexpr bool names_lease = (std::same_as<std::remove_cvref_t<Args>, Lease> || ...);
+  static constexpr bool takes_arguments = Wrappable<F&, Args...>;
+  static constexpr bool yields_result = requires {
+    requires Yields<typename ResultOf<F&, Args...>::type, Result>;
+  };
+  static constexpr bool fits = !names_lease && yields_result;
+
+  static_assert(!names_lease,
+                "memcachedlock: leave the Lease out of the signature of a LockedFunction, because "
+                "the wrapper supplies it");
+  static_assert(names_lease || takes_arguments,
+                "memcachedlock: the wrapped function does not take the arguments of the "
+                "LockedFunction; a member function needs its object, as by std::bind_front, and a "
+                "Lease must be the first parameter");
+  static_assert(!takes_arguments || yields_result,
+                "memcachedlock: the result of the wrapped function does not fit that of the "
+                "LockedFunction, or a reference to it would dangle");
 };
 
 }  // namespace detail
