@@ -111,6 +111,7 @@ std::optional<AcquireAtHomes::Result> AcquireAtHomes::try_second_home() {
     switch_to(nullptr);
     return std::nullopt;
   }
+
   LockRequest second = lock_request();
   second.lock = LockAt(lock_.spec(), other);
   Contender contender(
@@ -120,7 +121,11 @@ std::optional<AcquireAtHomes::Result> AcquireAtHomes::try_second_home() {
       first_home_->is_left_over ? FencingToken{} : first_home_->first.agreed_token();
   contender.homes().set_first(first_home_->first.home, first_home_->floor,
                               {kept, first_home_->first.end()});
-  Contender::Attempt answer = contender.try_acquire({.until = Contender::never});
+  return act_on_second(contender.try_acquire({.until = Contender::never}));
+}
+
+std::optional<AcquireAtHomes::Result> AcquireAtHomes::act_on_second(Contender::Attempt answer) {
+  // Both leases must run at the same time, or another client may have held the key in between.
   auto* const granted = std::get_if<Granted>(&answer);
   if (granted != nullptr || std::holds_alternative<Contender::SameServer>(answer)) {
     if (first_home_->first.is_spent()) {
@@ -132,18 +137,25 @@ std::optional<AcquireAtHomes::Result> AcquireAtHomes::try_second_home() {
     first_home_.reset();
     return held;
   }
+
   const bool is_held = std::holds_alternative<Contender::Contended>(answer);
   const bool waits = wait_.how != Waiting::nothing;
   if (is_held && waits && !first_home_->is_left_over) {
     const auto waited = Clock::now() - first_home_->first.started;
     return Busy{std::clamp<Clock::duration>(waited / 4, milliseconds(1), longest_second_pause)};
   }
-  // Only the other server is needed now, so the waiter joins the queue there.
-  const bool goes_there = is_held && waits;
+
+  Server& other = *first_home_->other;
   give_up_first_home();
   if (const auto* const guarded = std::get_if<Contender::Guarded>(&answer)) return *guarded;
-  if (goes_there || !is_held) switch_to(goes_there ? &other : nullptr);
-  return is_held ? std::optional<Result>(Busy{{}}) : std::nullopt;
+  if (!is_held) {  // the server list has changed again
+    switch_to(nullptr);
+    return std::nullopt;
+  }
+
+  // Only the other server is needed now, so a waiter joins the queue there.
+  if (waits) switch_to(&other);
+  return Busy{{}};
 }
 
 void AcquireAtHomes::switch_to(Server* where) {

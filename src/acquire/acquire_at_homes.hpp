@@ -57,9 +57,8 @@ class AcquireAtHomes {
   struct RetryNow {};
   using Result = std::variant<Acquired, Contender::Contended, Contender::Guarded,
                               Contender::PauseFirst, Busy, RetryNow>;
-  /// See Contender::try_acquire().
-  Result try_acquire(Contender::Queueing queueing) { return try_acquire(queueing, nullptr); }
-  Result receive(HandedOverLock& given) { return try_acquire({.until = Contender::never}, &given); }
+  /// See Contender::try_acquire(), and Contender::receive() for a lock that is `given`.
+  Result try_acquire(Contender::Queueing queueing, HandedOverLock* given);
 
   /// The lock at its first home server.
   [[nodiscard]] const LockAt& lock() const noexcept { return lock_; }
@@ -91,11 +90,11 @@ class AcquireAtHomes {
   void forget() noexcept;
 
  private:
-  Result try_acquire(Contender::Queueing queueing, HandedOverLock* given);
   Result try_homes(Contender::Queueing queueing, HandedOverLock* given);
   /// Acts on an answer of the first server. Returns nothing if another request must follow at once.
   std::optional<Result> act_on(Contender::Attempt answer);
   std::optional<Result> try_second_home();
+  std::optional<Result> act_on_second(Contender::Attempt answer);
   std::optional<Result> try_first_home(Contender::Queueing queueing, HandedOverLock* given);
   /// Continues at `where`; null: at the server that the client's server list names now.
   void switch_to(Server* where);

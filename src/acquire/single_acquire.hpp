@@ -29,38 +29,64 @@ class SingleAcquire final : public KeyAcquire {
   [[nodiscard]] Contender* prefetched_contender() noexcept;
 
  private:
+  /// How an attempt has ended.
   enum class Step { retry_now, wait, done };
+  /// How the acquire spends the time until its next step.
+  enum class Sleep {
+    until_poll,  ///< by itself, until `poll_at_` or a datagram; so does a new acquire, for no time
+    in_local_queue,  ///< until that queue wakes it
+    none             ///< an event loop goes on at once, in the thread of another server
+  };
+  /// What becomes of an entry in the record's queue if this acquire leaves the local queue.
+  enum class QueueEntryIs {
+    for_the_process,  ///< the next thread takes it over
+    kept_over_outage  ///< the acquire keeps it, and stays outside the local queue
+  };
 
   std::optional<Pending> advance(bool cancelled) override;
   void forget_parent() noexcept override;
   [[nodiscard]] const LockAt& lock_at() const noexcept override { return at_homes_.lock(); }
 
+  [[nodiscard]] Sleep sleep() const noexcept;
   /// Returns when the next step is due; nothing if the acquire has ended.
   std::optional<Clock::time_point> take_turn(bool cancelled);
-  /// Returns whether the acquire waits in the local queue. It does not if other threads or
-  /// processes share its owner, because it may then re-enter a lock that waiters ahead of it can't
-  /// get.
-  [[nodiscard]] bool uses_local_queue() const;
-  [[nodiscard]] bool is_my_turn();
-  /// Makes one attempt, with the lock that another thread has handed over, if any. Reports its
-  /// errors to the observer.
+  /// Returns false if this step must not ask memcached.
+  [[nodiscard]] bool begin_turn();
+  /// Makes one attempt, with the lock that another thread has handed over, if any.
   Step attempt(HandedOverLock* given);
   Step try_acquire(HandedOverLock* given);
   Step act_on(AcquireAtHomes::Result&& result);
-  /// To be called while Unavailable is handled, for OnUnavailable::retry.
-  Step retry_later(const Error& error);
-  Step pause_for(Clock::duration time);
+
+  /// Returns whether the acquire may wait in the local queue. It may not if other threads or
+  /// processes share its owner, because it may then re-enter a lock that waiters ahead of it can't
+  /// get.
+  [[nodiscard]] bool uses_local_queue() const;
+  /// Joins the local queue if that is due. Returns whether another thread there comes first.
+  [[nodiscard]] bool queues_behind_other_threads();
+  [[nodiscard]] Contender::Queueing queueing() const;
   Step back_off(const Contention& contention);
+  Step pause_for(Clock::duration time);
+  Step wait_for_guard(const Contender::Guarded& guarded);
+  [[nodiscard]] bool is_too_late_for_loop() const;
+
+  /// Acts on the error by LockOptions::on_unavailable, or throws it again. Must be called while the
+  /// error is being handled, as must retry_later().
+  Step handle(const Error& error);
+  Step retry_later(const Error& error);
+
+  [[noreturn]] void end_as_cancelled();
+  /// Throws the error of the last attempt if an outage has lasted until now.
+  void end_as_timed_out();
   /// Returns the entry in the queue, if no other thread takes it over.
   std::optional<QueueEntry> leave_local_queue() noexcept;
 
   const OwnerId& owner_;
-  AcquireAtHomes at_homes_;
-  std::optional<LocalQueue::Waiter> waiter_;
+  AcquireAtHomes at_homes_;  // has the Contender; adds only a second server, during a move
+  std::optional<LocalQueue::Waiter> waiter_;  // the place in the local queue, if any
+  QueueEntryIs entry_ = QueueEntryIs::for_the_process;
   Backoff backoff_;
-  bool continues_ = false;  // the next step is due at once, perhaps in another thread
-  bool has_asked_ = false;
-  bool keeps_own_entry_ = false;       // outside the local queue, after an outage
+  bool is_redirected_ = false;         // see Sleep::none
+  bool has_asked_ = false;             // see is_too_late_for_loop()
   std::exception_ptr outage_;          // the error of the last attempt, if another one is to follow
   Clock::time_point poll_at_{};        // outside the local queue
   Clock::time_point due_ = started();  // when the next step is due

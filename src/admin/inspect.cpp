@@ -82,6 +82,18 @@ Times times_of(const detail::Entry& holder, detail::Server& server) {
   return agree ? Times{age, holder.lease - age} : Times{holder.lease - left, left};
 }
 
+/// Returns {0, 0} if the record does not show the token of its first holder.
+FencingToken token_of_holder(const detail::Record& record, const detail::Snapshot& snapshot) {
+  const detail::Entry& first = record.entries.front();
+  if (first.fence) return first.fence;
+
+  // If nothing was written to the item since the acquire, its CAS id is that of the fencing token.
+  const detail::ServerItem* const item = detail::item_in(snapshot);
+  const bool is_as_added = first.confirmed && first.count == 0 && record.expiry == first.end;
+  if (item == nullptr || !is_as_added || record.encode() != snapshot.lock->value) return {};
+  return {item->number, snapshot.lock->cas.id};
+}
+
 /// Returns nothing if there is no record, or if the lock is free.
 std::optional<LockStatus> status_of(detail::Server& server, const Key& key, std::string_view prefix,
                                     const detail::Snapshot& snapshot) {
@@ -90,8 +102,9 @@ std::optional<LockStatus> status_of(detail::Server& server, const Key& key, std:
   std::erase_if(record->entries, [&](const detail::Entry& entry) {
     return entry.end != 0 && server.seems_past(entry.end);
   });
-  LockStatus status;
   if (record->entries.empty()) return std::nullopt;  // released, or expired
+
+  LockStatus status;
   status.key = name_of(key, prefix, *record);
   status.item = key.item();
   status.server = server.name();
@@ -103,11 +116,13 @@ std::optional<LockStatus> status_of(detail::Server& server, const Key& key, std:
     auto& all = at < holders ? status.holders : status.waiters;
     all.push_back(participant(record->entries[at]));
   }
+
   if (first.capacity == detail::unlimited) {
     status.mode = Mode::shared;
   } else {
     status.slots = static_cast<int>(first.capacity);
   }
+
   status.timeout = first.lease;
   status.usual_hold = record->hold.usual;
   status.releases = record->hold.releases;
@@ -119,14 +134,7 @@ std::optional<LockStatus> status_of(detail::Server& server, const Key& key, std:
     status.lease_left = outlasts_lease ? times.lease_left
                                        : std::clamp(times.lease_left, milliseconds(0), first.lease);
   }
-  const bool knows_epoch = snapshot.server_item && snapshot.server_item->item;
-  // If nothing was written to the item since the acquire, its CAS id is that of the fencing token.
-  if (first.fence) {
-    status.token = first.fence;
-  } else if (knows_epoch && first.confirmed && first.count == 0 && record->expiry == first.end &&
-             record->encode() == snapshot.lock->value) {
-    status.token = {snapshot.server_item->item->number, snapshot.lock->cas.id};
-  }
+  status.token = token_of_holder(*record, snapshot);
   return status;
 }
 

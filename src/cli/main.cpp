@@ -409,36 +409,47 @@ std::string up_to_first_option(const std::vector<std::string>& words) {
   return fmt::format("{}", fmt::join(shown, " "));
 }
 
+constexpr const char* dash_advice = "; a key that begins with - is given as --key=-NAME";
+
+bool is_option(const std::string& word) { return word.starts_with('-'); }
+
+std::string explain_missing_command(const CommandLine& line,
+                                    const std::vector<std::string>& arguments,
+                                    const std::vector<std::string>& extra) {
+  const std::string word = subcommand(line.app, arguments.begin(), arguments.end());
+  constexpr const char* all = "run, inspect, list, top, break, doctor, servers";
+  if (!extra.empty() && is_option(extra.front()))
+    return fmt::format("a command must come before {}: {}", up_to_first_option(extra), all);
+  if (word.empty()) return fmt::format("a command is missing: {}", all);
+  return fmt::format("unknown command \"{}\"; the commands are: {}", word, all);
+}
+
+std::string explain_extra_arguments(const CommandLine& line,
+                                    const std::vector<std::string>& extra) {
+  const bool any_option = std::any_of(extra.begin(), extra.end(), is_option);
+  const char* advice = any_option ? dash_advice : "";
+  if (line.app.got_subcommand("run")) {
+    const bool has_command = !line.run.command.empty();
+    advice = has_command && any_option ? "; run has no such option" : "; put the command after --";
+  }
+  return fmt::format("unexpected arguments: {}{}", up_to_first_option(extra), advice);
+}
+
 /// Explains a parse error: what is wrong, and what to write instead.
 std::string explain(const CommandLine& line, const CLI::ParseError& error,
                     const std::vector<std::string>& arguments) {
-  constexpr const char* dash = "; a key that begins with - is given as --key=-NAME";
-  const auto is_option = [](const std::string& word) { return word.starts_with('-'); };
   if (dynamic_cast<const CLI::ArgumentMismatch*>(&error) != nullptr) return error.what();
+
   const std::vector<std::string> extra = line.app.remaining(/*recurse=*/true);
   if (up_to_first_option(extra) == "--password")
     return "other users could read --password: give --password-file, or set MEMCACHEDLOCK_PASSWORD";
-  if (line.app.get_subcommands().empty()) {
-    const std::string word = subcommand(line.app, arguments.begin(), arguments.end());
-    constexpr const char* all = "run, inspect, list, top, break, doctor, servers";
-    if (!extra.empty() && is_option(extra.front()))
-      return fmt::format("a command must come before {}: {}", up_to_first_option(extra), all);
-    if (word.empty()) return fmt::format("a command is missing: {}", all);
-    return fmt::format("unknown command \"{}\"; the commands are: {}", word, all);
-  }
-  if (dynamic_cast<const CLI::ExtrasError*>(&error) != nullptr) {
-    const bool any_option = std::any_of(extra.begin(), extra.end(), is_option);
-    const bool has_command = !line.run.command.empty();
-    const char* const of_run =
-        has_command && any_option ? "; run has no such option" : "; put the command after --";
-    return fmt::format("unexpected arguments: {}{}", up_to_first_option(extra),
-                       line.app.got_subcommand("run") ? of_run
-                       : any_option                   ? dash
-                                                      : "");
-  }
+  if (line.app.get_subcommands().empty()) return explain_missing_command(line, arguments, extra);
+  if (dynamic_cast<const CLI::ExtrasError*>(&error) != nullptr)
+    return explain_extra_arguments(line, extra);
+
   std::string text = error.what();
   const bool is_missing = dynamic_cast<const CLI::RequiredError*>(&error) != nullptr;
-  if (is_missing && text.starts_with("--key")) return std::string("KEY is required") + dash;
+  if (is_missing && text.starts_with("--key")) return std::string("KEY is required") + dash_advice;
   if (is_missing && text.starts_with("--to")) return "servers move needs the new list: --to LIST";
   if (is_missing && line.app.got_subcommand("servers"))
     return "servers needs a command: show or move";

@@ -27,6 +27,21 @@ namespace {
 // are.
 constinit const MemcachedClient* chosen_client MCL_GUARDED_BY(detail::kept_over_fork) = nullptr;
 
+void check_login(const ClientOptions& options) {
+  if (!options.sasl_user.empty() && options.protocol != Protocol::binary) {
+    throw InvalidOption("ClientOptions::sasl_user needs Protocol::binary");
+  }
+  if (options.sasl_user.find('\0') != std::string::npos ||
+      options.sasl_password.find('\0') != std::string::npos) {
+    throw InvalidOption("ClientOptions::sasl_user and sasl_password can't hold a NUL byte");
+  }
+  if (!options.sasl_user.empty() && !detail::Connection::can_log_in()) {
+    throw InvalidOption(
+        "ClientOptions::sasl_user is set, but libmemcached was built without SASL; use a build "
+        "with SASL, such as libmemcached-awesome with -DENABLE_SASL=ON");
+  }
+}
+
 ClientOptions checked(ClientOptions options) {
   const auto check_limit = [](std::string_view name, std::chrono::milliseconds limit) {
     if (limit.count() <= 0 || limit > std::chrono::hours(1)) {
@@ -44,6 +59,7 @@ ClientOptions checked(ClientOptions options) {
                     "days",
                     options.restart_window.count()));
   }
+
   const auto plain = [](char c) { return c > ' ' && c <= '~' && c != '^'; };
   if (options.prefix.size() > 64 ||
       !std::all_of(options.prefix.begin(), options.prefix.end(), plain)) {
@@ -53,18 +69,8 @@ ClientOptions checked(ClientOptions options) {
   if (options.connections == 0) {
     throw InvalidOption("ClientOptions::connections is 0; it must be at least 1");
   }
-  if (!options.sasl_user.empty() && options.protocol != Protocol::binary) {
-    throw InvalidOption("ClientOptions::sasl_user needs Protocol::binary");
-  }
-  if (options.sasl_user.find('\0') != std::string::npos ||
-      options.sasl_password.find('\0') != std::string::npos) {
-    throw InvalidOption("ClientOptions::sasl_user and sasl_password can't hold a NUL byte");
-  }
-  if (!options.sasl_user.empty() && !detail::Connection::can_log_in()) {
-    throw InvalidOption(
-        "ClientOptions::sasl_user is set, but libmemcached was built without SASL; use a build "
-        "with SASL, such as libmemcached-awesome with -DENABLE_SASL=ON");
-  }
+  check_login(options);
+
   if (options.tls) {
     options.tls = detail::checked_tls(*std::move(options.tls));
     // A datagram has the secret by which its receiver's grants can be forged.

@@ -22,6 +22,11 @@ using std::chrono::milliseconds;
 
 constexpr std::size_t longest_name = 100;
 
+/// The client's server lists that agreed with a server's item at the last check.
+struct Agreement {
+  std::atomic<const Membership*> membership{nullptr};
+};
+
 }  // namespace
 
 Cluster::Cluster(std::string_view servers, ClientOptions options)
@@ -111,8 +116,8 @@ std::shared_ptr<const ServerItem> Cluster::agree_on_item(Server& server, const K
       continue;
     }
     const auto restart = observe(server, key, seen, lease);
-    server.agreed_membership.store(&membership() == before ? before : nullptr,
-                                   std::memory_order_release);
+    server.state<Agreement>().membership.store(&membership() == before ? before : nullptr,
+                                               std::memory_order_release);
     if (restart) report_restart(server, key, *restart);
     return item;
   }
@@ -173,7 +178,7 @@ bool Cluster::is_item_current(Server& server, const std::optional<SeenItem>& see
                               std::uint64_t start, milliseconds lease) const {
   return seen && seen->item &&
          server.restart_tracker().is_current(*seen->item, seen->cas.id, lease, start) &&
-         server.agreed_membership.load(std::memory_order_acquire) == &membership();
+         server.state<Agreement>().membership.load(std::memory_order_acquire) == &membership();
 }
 
 bool Cluster::allows_renewal(Server& server, const std::optional<SeenItem>& seen,

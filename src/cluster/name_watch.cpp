@@ -26,12 +26,24 @@ constexpr seconds marker_lifetime{10};
 // No item in use has this number, because their numbers are times in nanoseconds.
 constexpr std::uint64_t marker_number = 1;
 
+/// What is known of a server's host name.
+struct NameState {
+  std::atomic<Clock::time_point> looked_up{Clock::time_point::min()};
+  /// Other clients use the server to which the name leads now.
+  std::atomic<bool> leads_to_used_server{false};
+};
+
+/// The state is shared, because a NameCheck may outlive the server.
+struct NameOfServer {
+  const std::shared_ptr<NameState> state = std::make_shared<NameState>();
+};
+
 class NameCheck final : public Scheduler::Task {
  public:
   NameCheck(Server& server, const ClientOptions& options)
       : server_(server.address()),
         options_(options_for_addresses(server, options)),
-        state_(server.name_state()),
+        state_(server.state<NameOfServer>().state),
         known_id_(server.restart_tracker().id()),
         in_use_{server.starts()->last().address, server_.port} {}
 
@@ -70,7 +82,7 @@ class NameCheck final : public Scheduler::Task {
 
   const ServerAddress server_;
   const ClientOptions options_;
-  const std::shared_ptr<Server::Name> state_;
+  const std::shared_ptr<NameState> state_;
   const std::uint64_t known_id_;
   const ServerAddress in_use_;
 };
@@ -119,9 +131,9 @@ ClientOptions options_for_addresses(const Server& server, ClientOptions options)
 void check_starts_async(Server& server, const ClientOptions& options) noexcept try {
   if (server.address().host == server.starts()->last().address) return;  // it has no other address
   const auto now = Clock::now();
-  const auto* task = server.starts_check.find();
-  if (task == nullptr)
-    task = &server.starts_check.get(std::make_shared<StartsCheck>(server, options));
+  auto& slot = server.state<PerProcess<std::shared_ptr<StartsCheck>>>();
+  const auto* task = slot.find();
+  if (task == nullptr) task = &slot.get(std::make_shared<StartsCheck>(server, options));
   (void)server.checking().schedule(*task, {now, now + std::chrono::hours(1)});
 } catch (const std::exception&) {  // no thread or no memory: the next call tries again
 }
@@ -132,7 +144,7 @@ bool is_moved_marker(const ServerItem& item) {
 
 bool has_name_moved(Server& server, const ClientOptions& options) {
   if (!server.has_name()) return false;
-  Server::Name& state = *server.name_state();
+  NameState& state = *server.state<NameOfServer>().state;
   if (state.leads_to_used_server.exchange(false)) return true;
   const auto now = Clock::now();
   auto last = state.looked_up.load();

@@ -125,14 +125,23 @@ class RecoveryProbe final : public Scheduler::Task {
   Server& server_;  // lives as long as the cluster
 };
 
-void poll_within(milliseconds pause, const std::shared_ptr<Cluster>& cluster, Server& server,
-                 milliseconds lease) noexcept {
+/// The tasks that poll one server, if any.
+struct Pollers {
+  PerProcess<std::shared_ptr<ServerPoll>> regular;
+  PerProcess<std::shared_ptr<RestartPoll>> after_restart;
+  PerProcess<std::shared_ptr<RecoveryProbe>> while_avoided;
+};
+
+/// A server that this client has never reached is polled at once.
+void schedule_poll(const std::shared_ptr<Cluster>& cluster, Server& server,
+                   milliseconds lease) noexcept {
   try {
-    const auto* poll = server.poll.find();
-    if (poll == nullptr) {
-      poll = &server.poll.get(std::make_shared<ServerPoll>(cluster, server, lease));
-    }
-    server.acquiring().schedule(*poll, poll_after(pause));
+    auto& slot = server.state<Pollers>().regular;
+    const auto* poll = slot.find();
+    const bool is_new = poll == nullptr && !server.restart_tracker().knows_any();
+    if (poll == nullptr) poll = &slot.get(std::make_shared<ServerPoll>(cluster, server, lease));
+    server.acquiring().schedule(
+        *poll, poll_after(is_new ? milliseconds(0) : poll_interval(*cluster, lease)));
   } catch (const std::exception&) {  // no thread or memory: the next acquire tries again
   }
 }
@@ -143,19 +152,16 @@ void poll_servers(const std::shared_ptr<Cluster>& cluster, milliseconds lease) n
   const Membership& membership = cluster->membership();
   for (const Routing* const list : {membership.list, membership.next}) {
     if (list == nullptr) continue;
-    for (Server* const server : list->servers()) {
-      const bool is_new = server->poll.find() == nullptr && !server->restart_tracker().knows_any();
-      poll_within(is_new ? milliseconds(0) : poll_interval(*cluster, lease), cluster, *server,
-                  lease);
-    }
+    for (Server* const server : list->servers()) schedule_poll(cluster, *server, lease);
   }
 }
 
 void poll_restarted_server(const std::shared_ptr<Cluster>& cluster, Server& server,
                            Clock::time_point until) noexcept {
   try {
-    const auto& poll = server.restart_poll.get(std::make_shared<RestartPoll>(cluster, server));
-    static_cast<RestartPoll&>(*poll).repeat_until(until);
+    const auto& poll =
+        server.state<Pollers>().after_restart.get(std::make_shared<RestartPoll>(cluster, server));
+    poll->repeat_until(until);
     // The first client makes the item, with several connections. The others need not try that too.
     const milliseconds pause = random_time_below(shortest_poll_interval);
     server.acquiring().schedule(poll, poll_after(pause));
@@ -167,7 +173,8 @@ void SkipHangingServers::avoid(Server& server) const noexcept {
   try {
     if (!is_listed(*cluster_, server)) return;  // it may be a temporary object, for one address
     avoid_server(*cluster_, server);
-    const auto& probe = server.probe.get(std::make_shared<RecoveryProbe>(cluster_, server));
+    const auto& probe = server.state<Pollers>().while_avoided.get(
+        std::make_shared<RecoveryProbe>(cluster_, server));
     server.acquiring().schedule(probe, poll_after({}));
   } catch (const std::exception&) {  // no thread or memory: callers must ask the server themselves
     server.health().stop_avoiding();

@@ -112,25 +112,59 @@ class Contender {
   void adopt_queue_entry(std::string acquisition_id);
 
  private:
-  enum class LastRead { none, contended, held_here, full };
+  /// What the last read of the record has shown of the holders and the queue.
+  enum class LastRead {
+    none,       ///< there was no read yet
+    contended,  ///< another client holds the lock
+    held_here,  ///< a thread of this process holds it
+    full        ///< the queue takes no more waiters
+  };
+  enum class Confirmation { done, pending };
   struct Answer {
     Reply reply = {};
     std::exception_ptr error = {};
   };
 
-  /// Sends one request of prefetch() for each of `senders`, in one round trip.
-  static void send_first_requests(Server& server, std::span<Contender* const> senders,
-                                  std::span<const Server::Write> requests);
-  /// Replaces the records in which prefetch() has found only an entry that this process has
-  /// released.
-  static void replace_released(Server& server, std::span<Contender* const> all);
-
-  /// Runs `part`. After an error, removes what it may have written, unless the acquire
-  /// keeps its place in the queue for a retry.
-  template <class F>
-  Attempt attempt(const F& part);
+  /// Sends the request with which an attempt begins.
+  Reply first_request();
+  /// Whether the acquire has no entry, and no read has told it to stay out of the queue.
+  [[nodiscard]] bool is_about_to_join() const noexcept;
+  std::optional<PauseFirst> pause_before_first_request();
   /// Acts on the record that came back. Sends more requests until there is a result.
   Attempt act_on(Reply reply);
+  /// Throws ServerError if the item is not the record of a lock.
+  [[nodiscard]] Record read(Reply& reply);
+  void recover_from(const std::exception& error);
+  /// Takes a new acquisition id whenever our entry is not in the record. The entry may have been
+  /// there, even if no read has shown it.
+  void new_acquisition_id();
+
+  void note_holding(const Record& found);
+  /// Sends the next write that our lease needs to be valid. Returns nothing if it needs none.
+  std::optional<Reply> secure_lease(const Record& found, const Snapshot& snapshot);
+  /// Replaces the record by one in which our lease begins anew.
+  Reply rewrite_with_lease(Record record, const Snapshot& snapshot);
+  /// Turns our entry into a Granted, unless the server's own item or the time forbids that.
+  Attempt check_grant(const Snapshot& snapshot, Record found, Clock::time_point started,
+                      std::chrono::milliseconds lease, Confirmation confirmation);
+
+  /// Describes a record in which we don't hold the lock, for next_action().
+  [[nodiscard]] Situation situation(const Record& found, const Reply& reply);
+  void note_waiting(const Record& found, const Reply& reply, const Situation& at);
+  /// Leaves the queue, and throws SlotsDiffer or WouldDeadlock, if the holders' mode rules out
+  /// ours.
+  void check_modes(const Record& found);
+  [[nodiscard]] bool may_hold_beside_others(const Record& found) const;
+  /// Adds to `at` whether the acquire can wait in the queue, and whether it must renew its entry.
+  void assess_wait(const Record& found, Situation& at);
+  Reply carry_out(Action action, const Record& found, Cas cas);
+  Reply leave_queue();
+  Contended report_contention(Record found, const Situation& at, const Reply& reply);
+  /// Acts on a notification that the lock was granted.
+  Attempt accept(const Grant& grant);
+  /// Whether a notified waiter must confirm its grant by a request, before it works.
+  [[nodiscard]] bool must_confirm_first() const;
+
   /// Returns Guarded if `reply` shows that the server has lost its memory, and its guard is closed.
   /// May replace `reply` by a later one.
   std::optional<Guarded> find_guard(Reply& reply);
@@ -138,37 +172,40 @@ class Contender {
   [[nodiscard]] bool may_be_guarded(const Snapshot& snapshot) const;
   /// Removes the entry if `reply` shows it.
   void withdraw(Reply& reply);
-  [[nodiscard]] Situation situation(const Record& found, const Reply& reply);
-  /// Sends the next write that a holder's lease needs to be valid. Returns nothing if it needs
-  /// none.
-  std::optional<Reply> complete(const Record& found, const Snapshot& snapshot);
-  /// Renews the entry of a waiter, so that others don't remove it as expired.
-  Reply renew_wait(const Record& found, const Cas& cas);
-  /// Acts on a notification that the lock was granted.
-  Attempt accept(const Grant& grant);
-  /// Calls note_granted(), once in each epoch. Returns false if the server has restarted.
-  [[nodiscard]] bool note_grant(const Admission& now);
-  enum class Confirmation { done, pending };
-  Attempt check_grant(const Snapshot& snapshot, Record found, Clock::time_point started,
-                      std::chrono::milliseconds lease, Confirmation confirmation);
-  /// Throws ServerError if the item is not the record of a lock.
-  [[nodiscard]] Record read(Reply& reply);
-  /// Takes a new acquisition id whenever our entry is not in the record. The entry may have been
-  /// there, even if no read has shown it.
-  void new_acquisition_id();
+  /// Writes `^granted`, once in each epoch. Returns false if the server has restarted.
+  [[nodiscard]] bool write_granted_memo(const Admission& now);
+
+  /// Returns true, and removes our entry, if this server is the first home by another name. The
+  /// holder in the record is then this very acquire.
+  bool leaves_to_first_home(const Record& found, const Snapshot& snapshot);
+  Attempt check_other_home(Granted&& granted, const Admission& now, const Placement& placement);
+
+  /// These send the further writes that a member of a named owner needs, if any.
+  std::optional<Reply> join_named_owner(const Record& found, const Snapshot& snapshot);
+  std::optional<Reply> propose_fencing_token(const Snapshot& snapshot);
+
+  static void prefetch_in_one_request(Server& server, std::span<Contender* const> all);
+  /// Sends one request of prefetch() for each of `senders`, in one round trip.
+  static void send_first_requests(Server& server, std::span<Contender* const> senders,
+                                  std::span<const Server::Write> requests);
+  /// Replaces the records whose only entry is one that this process has released.
+  static void replace_released(Server& server, std::span<Contender* const> all);
+  /// Throws the error of prefetch(), if there was one.
+  Reply take_prefetched_reply();
+
   [[nodiscard]] const LockAt& lock_at() const noexcept { return lock_request().lock; }
   [[nodiscard]] const LockSpec& spec() const noexcept { return *lock_at(); }
 
   EntryWriter writer_;
-  Homes homes_;
-  QueueWait wait_;
-  ExpiredEntries expired_;
-  Cohort cohort_;
-  std::optional<Answer> answer_;                // to prefetch()
+  Homes homes_;             // matters only in a move
+  QueueWait wait_;          // receives the datagram of a grant
+  ExpiredEntries expired_;  // ahead of ours
+  Cohort cohort_;           // counts how often threads of this process have handed the lock on
+  std::optional<Answer> answer_;                // which prefetch() has brought
   std::optional<std::pair<Record, Cas>> busy_;  // the last read, if others held the lock
   bool is_in_record_ = false;                   // our entry was in the record when it was last read
   bool has_unanswered_request_ = false;         // it could set back the END of an unconfirmed grant
-  bool has_landed_ = false;  // the last answer showed a write that is not bounded
+  bool has_shown_unbounded_write_ = false;      // of the last answer: see secure_lease()
   LastRead last_read_ = LastRead::none;
   std::uint64_t entered_from_ = 0;  // the CAS id of the record to which we last appended our entry
   Queueing queueing_;

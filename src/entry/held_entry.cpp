@@ -1,3 +1,12 @@
+// How a holder's entry leaves its record (PROTOCOL.md, "Rules of releases").
+//
+// A holder that is alone deletes the item, but only if the item still has the CAS id that the
+// holder has seen. Otherwise it appends the word `-ID`, which names its own entry. Either may
+// arrive after the lease has ended and another client has acquired the key. The item then has
+// another CAS id, and no entry with that ID. So a late release can't free another's lock.
+//
+// release() waits for the answer, and leaves the requests to remove_entry() (entry/removal.cpp).
+// send_release() does not wait.
 #include "held_entry.hpp"
 
 #include <cassert>
@@ -33,6 +42,7 @@ void remove_together(std::span<HeldEntry* const> entries,
   reads.reserve(entries.size());
   for (const HeldEntry* entry : entries) reads.push_back({.key = &entry->lock->key});
   const std::vector<Snapshot> before = server.write_and_read_all(reads);
+
   std::vector<Server::Write> removals;
   std::vector<std::size_t> removed;  // the index in `entries` of each removal
   for (std::size_t at = 0; at < entries.size(); ++at) {
@@ -46,6 +56,8 @@ void remove_together(std::span<HeldEntry* const> entries,
     }
   }
   if (removals.empty()) return;
+
+  // An entry that is still there has got a waiter meanwhile, and is left to the caller.
   const std::vector<Snapshot> after = server.write_and_read_all(removals);
   for (std::size_t at = 0; at < removed.size(); ++at) {
     HeldEntry& entry = *entries[removed[at]];
@@ -57,28 +69,8 @@ void remove_together(std::span<HeldEntry* const> entries,
 
 }  // namespace
 
-FencingToken Granted::agreed_token() const {
-  const Entry* const entry = record.find(acquisition_id);
-  return entry != nullptr ? entry->fence : FencingToken{};
-}
-
-bool Granted::is_spent() const { return Clock::now() >= end() - loss_margin(lease); }
-
-void Granted::remove_now() noexcept {
-  const EventBuffer late;
-  try {
-    remove_entry(lock.server(), lock->key, acquisition_id, record, cas);
-  } catch (const std::exception&) {  // no answer, or no memory
-    schedule_removal(lock, acquisition_id);
-  }
-  LocalQueue::wake(*lock);
-}
-
-void Granted::remove_async() const noexcept {
-  schedule_removal(lock, acquisition_id, WasStored::yes);
-  LocalQueue::wake(*lock);
-}
-
+/// The fencing token is the server's epoch and the record's CAS id, both of which only rise
+/// (PROTOCOL.md, "Rules of fencing tokens").
 HeldEntry::HeldEntry(Granted&& granted)
     : fence(granted.agreed_token() ? granted.agreed_token()
                                    : FencingToken{granted.epoch, granted.cas.id}),
@@ -94,6 +86,62 @@ HeldEntry::HeldEntry(Granted&& granted)
       confirmed(granted.confirmed),
       memory{granted.start, home.item().id} {
   lock->stats.note_holder(lock->list_hash);
+}
+
+Release HeldEntry::release() {
+  if (is_returning.load()) schedule_removal(lock, acquisition_id);  // it may still arrive
+
+  // If others have joined the record, its deletion would fail, and cost a round trip. So the word
+  // is sent at once. But after the lease the item may be another program's, and must be read first.
+  const bool expects_others = has_waiter() && Clock::now() < until.load();
+
+  // A `cas` with a reply needs a connection to itself, so it is avoided while all are in use.
+  if (!expects_others && is_alone() && lock.server().is_busy()) {
+    std::optional<Release> outcome;
+    HeldEntry* const self = this;
+    remove_together({&self, 1}, {&outcome, 1});
+    if (outcome) return *outcome;
+  }
+
+  const Removal removal = remove_entry(lock.server(), lock->key, acquisition_id, record, cas,
+                                       expects_others ? CasHint::stale : CasHint::fresh, memory);
+
+  // A waiter that came unexpectedly may do so the next time, too.
+  if (removal.others_wrote && !expects_waiter) {
+    lock->stats.note_others_wrote(lock.item_hash());
+  } else {
+    lock->stats.forget_others_wrote();
+  }
+  return removal.outcome;
+}
+
+bool HeldEntry::send_release() {
+  if (!may_send_release()) return false;
+
+  // While all connections are in use, the removal shares a request whose answer is read anyway.
+  Server& server = lock.server();
+  if (server.is_busy()) {
+    const Snapshot found =
+        server.write_and_read({.key = &lock->key, .how = Server::How::remove, .cas = cas});
+    return !refresh(*this, found);
+  }
+
+  // The removal may be lost, and the key would then stay locked for its lease. So it is sent only
+  // if a background thread can check it.
+  if (!can_schedule_removal(server)) return false;
+  if (!server.send_removal(lock->key, cas, acquisition_id)) return false;
+  schedule_removal(lock, acquisition_id, WasStored::removal_sent);
+  return true;
+}
+
+bool HeldEntry::may_send_release() {
+  // The binary protocol answers a failed command, and that answer would stay unread.
+  if (lock->cluster->options().protocol != Protocol::text) return false;
+  const bool knows_record = !is_returning.load() && is_alone() && cas.id != 0;
+  if (!knows_record) return false;
+
+  // Only the answer to a release shows which waiter must be notified.
+  return !has_waiter() && can_detect_waiters() && !LocalQueue::has(*lock);
 }
 
 bool HeldEntry::is_alone() const {
@@ -118,51 +166,6 @@ bool HeldEntry::can_detect_waiters() const {
   const Entry* const own = record.find(acquisition_id);
   return own != nullptr && own->notify_address != "-" &&
          lock.server().notification_socket().is_open();
-}
-
-/// If others want the lock, appends a word at once. Deleting the item would fail then, and cost
-/// another round trip.
-Release HeldEntry::release() {
-  if (is_returning.load()) schedule_removal(lock, acquisition_id);  // it may still arrive
-  // After the lease, the item may be another program's. So a holder that is alone does not append a
-  // word before it has read the item.
-  const bool is_changed = has_waiter() && Clock::now() < until.load();
-  // A `cas` with a reply needs a connection to itself.
-  if (!is_changed && is_alone() && lock.server().is_busy()) {
-    std::optional<Release> outcome;
-    HeldEntry* const self = this;
-    remove_together({&self, 1}, {&outcome, 1});
-    if (outcome) return *outcome;
-  }
-  const Removal removal = remove_entry(lock.server(), lock->key, acquisition_id, record, cas,
-                                       is_changed ? CasHint::stale : CasHint::fresh, memory);
-  // A waiter that came unexpectedly may do so the next time, too.
-  if (removal.others_wrote && !expects_waiter) {
-    lock->stats.note_others_wrote(lock.item_hash());
-  } else {
-    lock->stats.forget_others_wrote();
-  }
-  return removal.outcome;
-}
-
-bool HeldEntry::may_send_release() {
-  const bool is_quiet = lock->cluster->options().protocol == Protocol::text;
-  return is_quiet && !is_returning.load() && is_alone() && cas.id != 0 && !has_waiter() &&
-         can_detect_waiters() && !LocalQueue::has(*lock);
-}
-
-bool HeldEntry::send_release() {
-  if (!may_send_release()) return false;
-  if (Server& server = lock.server(); server.is_busy()) {  // the shared request checks at no cost
-    const Snapshot found =
-        server.write_and_read({.key = &lock->key, .how = Server::How::remove, .cas = cas});
-    return !refresh(*this, found);
-  }
-  if (!can_schedule_removal(lock.server()) ||
-      !lock.server().send_removal(lock->key, cas, acquisition_id))
-    return false;
-  schedule_removal(lock, acquisition_id, WasStored::removal_sent);
-  return true;
 }
 
 void HeldEntry::remove_now() noexcept {
@@ -191,6 +194,30 @@ void release_together(std::span<HeldEntry* const> entries,
                       std::span<std::optional<Release>> outcomes) {
   const LockedEntries locked(entries);
   remove_together(entries, outcomes);
+}
+
+// A grant that has not become a lease yet
+
+FencingToken Granted::agreed_token() const {
+  const Entry* const entry = record.find(acquisition_id);
+  return entry != nullptr ? entry->fence : FencingToken{};
+}
+
+bool Granted::is_spent() const { return Clock::now() >= end() - loss_margin(lease); }
+
+void Granted::remove_now() noexcept {
+  const EventBuffer late;
+  try {
+    remove_entry(lock.server(), lock->key, acquisition_id, record, cas);
+  } catch (const std::exception&) {  // no answer, or no memory
+    schedule_removal(lock, acquisition_id);
+  }
+  LocalQueue::wake(*lock);
+}
+
+void Granted::remove_async() const noexcept {
+  schedule_removal(lock, acquisition_id, WasStored::yes);
+  LocalQueue::wake(*lock);
 }
 
 }  // namespace memcachedlock::detail

@@ -60,7 +60,7 @@ void EntryReturn::run(std::span<EntryReturn> all, milliseconds limit) {
     std::vector<EntryReturn*> open;
     std::vector<Server::Write> requests;
     for (EntryReturn& one : all) {
-      if (one.is_back_) continue;
+      if (one.outcome_ != Outcome::unknown) continue;
       open.push_back(&one);
       requests.push_back(one.next());
     }
@@ -139,27 +139,40 @@ void EntryReturn::answer(const Snapshot& found, bool is_late) {
   memory_ = ServerMemory::of(found);
   if (record && record->includes(own.acquisition_id))
     return found_own(*std::move(record), found, is_late);
-  const Entry& entry = *own.record.find(own.acquisition_id);
-  const bool is_member =
-      record && entry.owner() != "-" && record->is_held_by(entry.owner(), entry.capacity);
-  if (!may_return(*own.lock) || own.memory.is_proven_by(found) || is_late ||
-      time_left().count() == 0) {
-    is_back_ = false;
+
+  // If the server has kept its memory, an operator has broken the lock. After a grant in this
+  // epoch, or after the lease, the key may have had another holder (PROTOCOL.md, "Rules of
+  // restarts").
+  const bool is_forbidden = !may_return(*own.lock) || own.memory.is_proven_by(found);
+  if (is_forbidden || is_late || time_left().count() == 0) {
+    outcome_ = Outcome::lost;
     return;
   }
+  choose_step(record, found);
+}
+
+void EntryReturn::choose_step(const std::optional<Record>& record, const Snapshot& found) {
+  if (!found.lock) {
+    step_ = Step::add;
+    return;
+  }
+  if (!record) return wait_for_newcomer();
+
+  HeldEntry& own = *own_;
+  const Entry& entry = *own.record.find(own.acquisition_id);
+  const bool is_member = entry.owner() != "-" && record->is_held_by(entry.owner(), entry.capacity);
   if (is_member && !record->entries.front().fence) {
     step_ = Step::read;  // until the first member has written its token
-  } else if (!found.lock) {
-    step_ = Step::add;
-  } else if (record &&
-             have_come_back(*record, record->entries.data() + record->entries.size(), found)) {
-    const bool has_room = is_member || record->has_room_for(entry.capacity);
-    step_ = has_room ? Step::join : Step::displace;
-    displaced_ = found.lock->cas;
-    if (!has_room && !are_outdated(*record, own)) wait_for_newcomer();
-  } else {
-    wait_for_newcomer();
+    return;
   }
+  if (!have_come_back(*record, record->entries.data() + record->entries.size(), found))
+    return wait_for_newcomer();
+
+  // The others have returned too. Ours joins them, or replaces those whose locks had been broken.
+  const bool has_room = is_member || record->has_room_for(entry.capacity);
+  step_ = has_room ? Step::join : Step::displace;
+  displaced_ = found.lock->cas;
+  if (!has_room && !are_outdated(*record, own)) wait_for_newcomer();
 }
 
 /// An acquire learns of a flush only after it has written its entry, which it then removes at once.
@@ -167,7 +180,7 @@ void EntryReturn::wait_for_newcomer() {
   constexpr milliseconds longest_pause{32};
   step_ = Step::read;
   pause_ = std::max(2 * pause_, milliseconds(1));
-  if (pause_ > longest_pause) is_back_ = false;
+  if (pause_ > longest_pause) outcome_ = Outcome::lost;
 }
 
 void EntryReturn::found_own(Record record, const Snapshot& found, bool is_late) {
@@ -177,9 +190,9 @@ void EntryReturn::found_own(Record record, const Snapshot& found, bool is_late) 
   const Entry* const entry = own.record.find(own.acquisition_id);
   if (!own.is_returning.load()) {  // the server has kept its memory, or has the token by now
     own.memory = memory_;
-    is_back_ = own.record.holds(own.acquisition_id);
+    outcome_ = own.record.holds(own.acquisition_id) ? Outcome::back : Outcome::lost;
   } else if (is_late || time_left().count() == 0) {
-    is_back_ = false;  // after the lease, the restart guard may have allowed other holders
+    outcome_ = Outcome::lost;  // after the lease, the restart guard may have allowed other holders
   } else if (!own.record.holds(own.acquisition_id) || !have_come_back(own.record, entry, found)) {
     wait_for_newcomer();
   } else if (own.record.expiry != 0 && own.record.expiry < entry->end) {
@@ -187,7 +200,8 @@ void EntryReturn::found_own(Record record, const Snapshot& found, bool is_late) 
   } else {
     settle();
   }
-  if (is_back_ == false && !own.record.holds(own.acquisition_id))
+
+  if (outcome_ == Outcome::lost && !own.record.holds(own.acquisition_id))
     schedule_removal(own.lock, own.acquisition_id, WasStored::yes);
 }
 
@@ -198,7 +212,7 @@ void EntryReturn::settle() {
   own.memory = memory_;
   own.is_returning.store(false);
   if (own.record.find(own.acquisition_id)->fence) {
-    is_back_ = true;
+    outcome_ = Outcome::back;
   } else {
     step_ = Step::write_token;
   }
@@ -209,15 +223,20 @@ Release release_over_restart(HeldEntry& own) {
     const Release outcome = own.release();
     if (outcome != Release::lost || !may_return(*own.lock)) return outcome;
   }
+
   EntryReturn entry(own);
   try {
     EntryReturn::run({&entry, 1}, Server::longest);
   } catch (const Error&) {
     if (own.is_returning.load()) throw;
   }
-  if (!entry.is_back() && own.is_returning.load()) return Release::unavailable;
-  if (entry.is_back() == true) return own.release();
-  if (own.is_returning.load()) (void)own.release();
+
+  if (entry.outcome() == EntryReturn::Outcome::back) return own.release();
+  if (!own.is_returning.load()) return Release::lost;  // nothing of ours is at the server
+
+  // The entry was sent again, but does not count.
+  if (entry.outcome() == EntryReturn::Outcome::unknown) return Release::unavailable;
+  (void)own.release();
   return Release::lost;
 }
 

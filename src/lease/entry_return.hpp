@@ -26,8 +26,13 @@ class EntryReturn {
   /// Brings up to `most` entries at one server back, in two round trips as a rule.
   /// Throws Unavailable, ServerError.
   static void run(std::span<EntryReturn> all, std::chrono::milliseconds limit) MCL_NO_ANALYSIS;
-  /// Returns whether the entry holds the lock. Nothing if other clients wrote first each time.
-  [[nodiscard]] std::optional<bool> is_back() const noexcept { return is_back_; }
+
+  enum class Outcome {
+    unknown,  ///< other clients wrote first each time, or run() has failed
+    back,     ///< the entry holds the lock
+    lost
+  };
+  [[nodiscard]] Outcome outcome() const noexcept { return outcome_; }
 
  private:
   enum class Step { read, add, displace, join, prolong, write_token };
@@ -35,6 +40,8 @@ class EntryReturn {
   [[nodiscard]] Server::Write next() MCL_NO_ANALYSIS;
   void answer(const Snapshot& found, bool is_late) MCL_NO_ANALYSIS;
   void found_own(Record record, const Snapshot& found, bool is_late) MCL_NO_ANALYSIS;
+  /// Chooses how the entry is written into what `found` shows.
+  void choose_step(const std::optional<Record>& record, const Snapshot& found) MCL_NO_ANALYSIS;
   void wait_for_newcomer();
   void settle() MCL_NO_ANALYSIS;
   [[nodiscard]] Entry entry_to_write() const MCL_NO_ANALYSIS;
@@ -46,7 +53,7 @@ class EntryReturn {
   std::chrono::milliseconds pause_{0};  // before the next request, once a newcomer was in the way
   Cas displaced_;
   Record sent_;
-  std::optional<bool> is_back_;
+  Outcome outcome_ = Outcome::unknown;
 };
 
 /// Whether the options of a lock let its holder come back.

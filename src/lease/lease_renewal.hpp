@@ -46,6 +46,8 @@ class LeaseRenewal {
   /// by `cas`, and sets the item's expiry.
   enum class Way { any, word, record };
 
+  /// `end` is the END that was written.
+  [[nodiscard]] Answer judge_write(std::int64_t end) MCL_NO_ANALYSIS;
   /// Whether the entry should get a higher LEASE_MS, which only a record can write.
   [[nodiscard]] bool outgrows(const Entry& entry) const;
   [[nodiscard]] Way way_after_failure(const Entry& entry);

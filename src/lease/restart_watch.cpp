@@ -26,10 +26,10 @@ class RestartWatch final : public Scheduler::Task,
   explicit RestartWatch(const LockAt& lock) : cluster_(lock->cluster), server_(lock.server()) {}
 
   static RestartWatch& of(const LockAt& lock) {
-    auto& slot = lock.server().restart_watch;
+    auto& slot = lock.server().state<PerProcess<std::shared_ptr<RestartWatch>>>();
     const auto* watch = slot.find();
     if (watch == nullptr) watch = &slot.get(std::make_shared<RestartWatch>(lock));
-    return static_cast<RestartWatch&>(**watch);
+    return **watch;
   }
 
   void add(WatchedEntry& entry) {
@@ -185,8 +185,10 @@ class RestartWatch final : public Scheduler::Task,
     if (returns.empty()) return is_complete;
     EntryReturn::run(returns, limit);
     for (std::size_t at = 0; at < returns.size(); ++at) {
-      is_complete = is_complete && returns[at].is_back().has_value();
-      if (returns[at].is_back() == false && missing[at]->is_live()) missing[at]->lease_.mark_lost();
+      const EntryReturn::Outcome outcome = returns[at].outcome();
+      if (outcome == EntryReturn::Outcome::unknown) is_complete = false;
+      if (outcome == EntryReturn::Outcome::lost && missing[at]->is_live())
+        missing[at]->lease_.mark_lost();
     }
     locks.clear();
     for (WatchedEntry* const entry : missing) entry->lease_.announce_if_lost();

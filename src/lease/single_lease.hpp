@@ -29,7 +29,7 @@ struct ReleaseOptions {
   bool warn_of_loss = false;  ///< because the program does not get the outcome
 };
 
-/// One replica's part in an extension or a release.
+/// One key's part in an extension or a release. Only a majority has several replicas of a key.
 struct ReplicaCall {
   std::shared_ptr<SingleLease> replica;
   std::size_t key = 0;   ///< the index of its KeyLease among those of the operation

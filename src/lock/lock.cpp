@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "lock_core.hpp"
+#include "make_keys.hpp"
 #include "memcachedlock/detail/result_warnings.hpp"
 
 namespace memcachedlock {

@@ -6,27 +6,13 @@
 #include <optional>
 #include <span>
 #include <stop_token>
-#include <string>
 #include <string_view>
-#include <vector>
 
 #include "../lease/releasing.hpp"
 #include "level_table.hpp"
 #include "lock_level.hpp"
 
 namespace memcachedlock::detail {
-
-/// Makes the keys of a Lock, RLock or ZLock. Throws InvalidKey, InvalidOption.
-[[nodiscard]] std::shared_ptr<const LockKeys> make_key(std::shared_ptr<Cluster> cluster,
-                                                       std::string_view key,
-                                                       const LockOptions& options, LockType type,
-                                                       FirstLease first_lease);
-/// Makes the keys of a LockSet, and removes from `keys` those that are given twice. Throws as
-/// above.
-[[nodiscard]] std::shared_ptr<const LockKeys> make_key_set(const std::shared_ptr<Cluster>& cluster,
-                                                           std::vector<std::string>& keys,
-                                                           const LockOptions& options,
-                                                           LockType type, FirstLease first_lease);
 
 /// Keys, and the levels that threads and event loops hold of them. BasicLock describes the members.
 ///
@@ -77,6 +63,8 @@ class LockCore {
   /// Returns the lock that was not free; nothing if all keys are held.
   [[nodiscard]] std::optional<LockAt> acquire(Access access, Limit limit,
                                               const std::stop_token& stop);
+  /// Throws InvalidOption if a lock with slots is to be shared.
+  [[nodiscard]] std::shared_ptr<const LockKeys> keys_for(Access access) const;
 
   std::shared_ptr<const LockKeys> keys_;
   mutable LevelTable levels_;

@@ -7,6 +7,7 @@
 
 #include "../platform/thread_identity.hpp"
 #include "lock_core.hpp"
+#include "make_keys.hpp"
 #include "memcachedlock/error.hpp"
 #include "set_lease.hpp"
 

@@ -149,6 +149,30 @@ ServiceProblem identify_after_close(const Target& target, bool was_reset) {
       "is away; check memcached, and the log of the tunnel");
 }
 
+/// For a service that has closed the connection without an answer to `version`.
+std::optional<ServiceProblem> identify_silent_service(const Target& target,
+                                                      const ClientOptions& options,
+                                                      bool was_reset) {
+  if (options.protocol == Protocol::binary)
+    return speaks_tls(target) ? std::optional(ServiceProblem{tls_text}) : std::nullopt;
+
+  const ServiceProblem problem = identify_after_close(target, was_reset);
+  // If memcached has come back meanwhile, identify_after_close() has drawn a wrong conclusion.
+  const bool is_back = !query(target, padded_version).empty();
+  return is_back ? std::nullopt : std::optional(problem);
+}
+
+/// For a service that has given its `version`, as proxies do too.
+std::optional<ServiceProblem> check_statistics(const Target& target, const std::string& version) {
+  const auto statistics = query_unless_reset(target, "stats\r\n");
+  if (!statistics) return transient(reset_text);
+  if (statistics->empty()) return transient(closing_text);
+
+  const bool is_proxy = version.find("mcrouter") != std::string::npos ||
+                        statistics->find("STAT proxy_conn_requests ") != std::string::npos;
+  return is_proxy ? std::optional(ServiceProblem{proxy_text}) : std::nullopt;
+}
+
 }  // namespace
 
 std::optional<ServiceProblem> identify_service(const ServerAddress& server,
@@ -163,22 +187,8 @@ std::optional<ServiceProblem> identify_service(const ServerAddress& server,
     if (options.protocol == Protocol::binary) {
       if (auto problem = check_binary(target, options, answer.starts_with('V'))) return problem;
     }
-    if (answer.empty()) {
-      if (options.protocol == Protocol::binary)
-        return speaks_tls(target) ? std::optional(ServiceProblem{tls_text}) : std::nullopt;
-      const ServiceProblem problem = identify_after_close(target, !first);
-      // If memcached has come back meanwhile, identify_after_close() has drawn a wrong conclusion.
-      const bool is_back = !query(target, padded_version).empty();
-      return is_back ? std::nullopt : std::optional(problem);
-    }
-    if (!answer.starts_with('V')) return std::nullopt;
-    const auto statistics = query_unless_reset(target, "stats\r\n");
-    if (!statistics) return transient(reset_text);
-    if (statistics->empty()) return transient(closing_text);
-    if (answer.find("mcrouter") != std::string::npos ||
-        statistics->find("STAT proxy_conn_requests ") != std::string::npos) {
-      return ServiceProblem{proxy_text};
-    }
+    if (answer.empty()) return identify_silent_service(target, options, /*was_reset=*/!first);
+    return answer.starts_with('V') ? check_statistics(target, answer) : std::nullopt;
   } catch (const Failure& failure) {  // the error that is thrown in any case will do
     if (failure.kind == Failure::Kind::setting) return ServiceProblem{failure.what()};
     if (failure.kind != Failure::Kind::timeout) return transient(failure.what());

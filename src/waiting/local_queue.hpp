@@ -107,6 +107,8 @@ class LocalQueue::Waiter {
       MCL_REQUIRES(queue_->mutex_);
   [[nodiscard]] std::optional<Handoff> end_sleep() MCL_REQUIRES(queue_->mutex_);
   [[nodiscard]] bool is_first() const MCL_REQUIRES(queue_->mutex_);
+  /// Sets when the next waiter polls, now that this one holds the lock.
+  void prepare_for_hold(Node& next) MCL_REQUIRES(queue_->mutex_);
 
   std::shared_ptr<LocalQueue> queue_;
   const unsigned generation_;         // a forked child has no part in its parent's queue

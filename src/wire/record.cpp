@@ -192,102 +192,190 @@ std::size_t index_of(const std::vector<BasicEntry<Text>>& entries, std::string_v
   return at;
 }
 
+/// The kinds of words in a log, by their first characters. Record describes them.
+enum class Word : char {
+  join = '?',
+  whole_holder = '+',
+  whole_waiter = '*',
+  renew = '=',
+  hand_over = '>',
+  leave = '-',
+  remove = '!',
+  reserve = '%',
+  fence = '#',
+  hold_time = '~',
+};
+
 /// A log while it is read, word by word. Only the entries that are left at its end are copied.
-struct Replay {
+///
+/// Each function for a word returns false if this library does not write such a word. A word about
+/// an entry that is not there changes nothing, so a late word harms no other acquisition
+/// (PROTOCOL.md, "Invariants").
+class Replay {
+ public:
+  [[nodiscard]] bool apply(std::string_view word);
   [[nodiscard]] bool includes(std::string_view id) const {
     return index_of(entries, id) < entries.size();
   }
-  /// Applies one more word. Sets `is_ours` to false if this library does not write such words.
-  void apply(std::string_view word, bool& is_ours);
 
   std::vector<EntryView> entries;
   HoldStatistics hold;
   std::size_t words = 0;
+
+ private:
+  bool join(Word kind, std::string_view text);
+  bool renew(std::string_view text);
+  bool hand_over(std::string_view text);
+  bool leave(std::string_view text);
+  bool remove(std::string_view text);
+  bool reserve(std::string_view text);
+  bool set_fence(std::string_view text);
+
+  EntryView* find(std::string_view id) {
+    const std::size_t at = index_of(entries, id);
+    return at < entries.size() ? &entries[at] : nullptr;
+  }
+  [[nodiscard]] bool holds(const EntryView& entry) const {
+    return static_cast<std::size_t>(&entry - entries.data()) < count_holders(entries).entries;
+  }
+  void erase(const EntryView& entry) { entries.erase(entries.begin() + (&entry - entries.data())); }
 };
 
-void Replay::apply(std::string_view word, bool& is_ours) {
-  if (word.empty()) {
-    is_ours = false;
-    return;
-  }
+bool Replay::apply(std::string_view word) {
+  if (word.empty()) return false;
   ++words;
-  const char kind = word.front();
+
+  const auto kind = static_cast<Word>(word.front());
   word.remove_prefix(1);
-  if (kind == '~') {
-    is_ours = parse_hold(word, hold);
-    return;
+  switch (kind) {
+    case Word::join:
+    case Word::whole_holder:
+    case Word::whole_waiter:
+      return join(kind, word);
+    case Word::renew:
+      return renew(word);
+    case Word::hand_over:
+      return hand_over(word);
+    case Word::leave:
+      return leave(word);
+    case Word::remove:
+      return remove(word);
+    case Word::reserve:
+      return reserve(word);
+    case Word::fence:
+      return set_fence(word);
+    case Word::hold_time:
+      return parse_hold(word, hold);
   }
-  if (kind == '?' || kind == '+' || kind == '*') {
-    EntryView entry;
-    is_ours = parse_entry(word, entry) && entries.size() < max_entries;
-    if (!is_ours || includes(entry.acquisition_id)) return;
-    const std::size_t at = insert_position(entries, entry);
-    if (at > 0 && have_same_owner_and_mode(entries[at - 1], entry))
-      entry.fence = entries[at - 1].fence;
-    entries.insert(entries.begin() + static_cast<std::ptrdiff_t>(at), entry);
-    EntryView& placed = entries[at];
-    placed.confirmed = kind == '+' || (kind == '?' && at < count_holders(entries).entries);
-    return;
+  return false;
+}
+
+bool Replay::join(Word kind, std::string_view text) {
+  EntryView entry;
+  if (!parse_entry(text, entry) || entries.size() >= max_entries) return false;
+  if (includes(entry.acquisition_id)) return true;  // the word was sent twice
+
+  const std::size_t at = insert_position(entries, entry);
+  const bool joins_its_owner = at > 0 && have_same_owner_and_mode(entries[at - 1], entry);
+  if (joins_its_owner) entry.fence = entries[at - 1].fence;
+  EntryView& placed = *entries.insert(entries.begin() + static_cast<std::ptrdiff_t>(at), entry);
+
+  // An entry that holds the lock as soon as it joins has no grant to confirm.
+  placed.confirmed = kind == Word::whole_holder || (kind == Word::join && holds(placed));
+  return true;
+}
+
+bool Replay::renew(std::string_view text) {
+  EntryView* const entry = find(next_part(text));
+  std::uint64_t end = 0;
+  bool is_marked = false;
+  if (!take_end(text, end, is_marked) || !text.empty()) return false;
+  if (entry == nullptr) return true;
+
+  // A late renewal must not shorten the lease of a later one, or a minimum lock time (PROTOCOL.md,
+  // "Rules of leases").
+  const auto until = static_cast<std::int64_t>(end);
+  const bool keeps_later_end = entry->confirmed && entry->end != 0 && until != 0;
+  entry->end = keeps_later_end ? std::max(entry->end, until) : until;
+  // Nor may it make the entry bounded again ("Rules of watched leases").
+  entry->is_marked = is_marked && entry->is_bounded();
+  ++entry->count;
+  entry->reserved = false;
+
+  if (!entry->confirmed && holds(*entry)) {
+    entry->confirmed = true;
+    // The entry has waited until now, so `since` becomes the beginning of its lease. END is some
+    // 2 s later than the lease's end, so this is for people only.
+    const std::chrono::milliseconds began = std::chrono::seconds(until - 2) - entry->lease;
+    entry->since = std::max(entry->since, began);
   }
-  const std::string_view acquisition_id = next_part(word);
-  const std::size_t index = index_of(entries, acquisition_id);
-  EntryView* const entry = index < entries.size() ? &entries[index] : nullptr;
-  const auto holds = [&] { return index < count_holders(entries).entries; };
-  const auto remove = [&] { entries.erase(entries.begin() + static_cast<std::ptrdiff_t>(index)); };
+  return true;
+}
+
+bool Replay::hand_over(std::string_view text) {
+  const std::string_view id = next_part(text);
+  EntryView next;
+  if (id.empty() || !parse_entry(text, next)) return false;
+  EntryView* const entry = find(id);
+  if (entry == nullptr || !holds(*entry) || includes(next.acquisition_id)) return true;
+
+  // Other members of a named owner hold the lock by its entry, and other holders may share its mode
+  // (PROTOCOL.md, "Rules of releases").
+  const bool has_named_owner = entry->owner() != "-" || next.owner() != "-";
+  if (has_named_owner || entry->capacity != next.capacity) return true;
+
+  next.confirmed = true;
+  *entry = next;
+  return true;
+}
+
+bool Replay::leave(std::string_view text) {
+  const std::string_view id = next_part(text);
+  if (id.empty() || !text.empty()) return false;
+  if (const EntryView* const entry = find(id)) erase(*entry);
+  return true;
+}
+
+/// A higher COUNT shows that the entry was renewed after the remover had found it expired
+/// (PROTOCOL.md, "Rules of the queue").
+bool Replay::remove(std::string_view text) {
+  const EntryView* const entry = find(next_part(text));
+  std::uint64_t count = 0;
+  if (!take_number(text, max_number, count) || !text.empty()) return false;
+  if (entry != nullptr && entry->count == count) erase(*entry);
+  return true;
+}
+
+/// A higher COUNT shows that the owner has resumed its work, whose lease must not end early.
+bool Replay::reserve(std::string_view text) {
+  EntryView* const entry = find(next_part(text));
   std::uint64_t count = 0;
   std::uint64_t end = 0;
   bool is_marked = false;
-  if (kind == '-') {
-    is_ours = !acquisition_id.empty() && word.empty();
-    if (is_ours && entry != nullptr) remove();
-  } else if (kind == '=') {
-    is_ours = take_end(word, end, is_marked) && word.empty();
-    if (!is_ours || entry == nullptr) return;
-    // A late renewal must not shorten the lease of a later one, or a minimum lock time.
-    const auto until = static_cast<std::int64_t>(end);
-    const bool keeps_later_end = entry->confirmed && entry->end != 0 && until != 0;
-    entry->end = keeps_later_end ? std::max(entry->end, until) : until;
-    entry->is_marked = is_marked && entry->is_bounded();
-    ++entry->count;
-    entry->reserved = false;
-    if (!entry->confirmed && holds()) {
-      entry->confirmed = true;
-      // The entry has waited until now, so `since` becomes the beginning of its lease. END is some
-      // 2 s later than the lease's end, so this is for people only.
-      const std::chrono::milliseconds began = std::chrono::seconds(until - 2) - entry->lease;
-      entry->since = std::max(entry->since, began);
-    }
-  } else if (kind == '>') {
-    EntryView next;
-    is_ours = !acquisition_id.empty() && parse_entry(word, next);
-    if (!is_ours || !holds() || includes(next.acquisition_id)) return;
-    // Other members of a named owner hold the lock by its entry; other holders may share its mode.
-    if (entry->owner() != "-" || next.owner() != "-") return;
-    if (entry->capacity != next.capacity) return;
-    next.confirmed = true;
-    *entry = next;
-  } else if (kind == '!') {
-    is_ours = take_number(word, max_number, count) && word.empty();
-    if (is_ours && entry != nullptr && entry->count == count) remove();
-  } else if (kind == '%') {
-    is_ours =
-        take_number(word, max_number, count) && take_end(word, end, is_marked) && word.empty();
-    if (!is_ours || entry == nullptr || entry->count != count || !holds()) return;
-    entry->end = static_cast<std::int64_t>(end);
-    entry->is_marked = is_marked && entry->is_bounded();
-    ++entry->count;
-    entry->reserved = true;
-    entry->confirmed = true;
-  } else if (kind == '#') {
-    FencingToken fence{};
-    is_ours = take_number(word, max_number, fence.epoch) &&
-              take_number(word, max_number, fence.sequence) && word.empty() && fence.epoch != 0;
-    if (!is_ours || entry == nullptr || entry->fence) return;
-    entry->fence = fence;
-    if (entry->owner() != "-") share_fence(entries, EntryView(*entry));
-  } else {
-    is_ours = false;
-  }
+  if (!take_number(text, max_number, count) || !take_end(text, end, is_marked) || !text.empty())
+    return false;
+  if (entry == nullptr || entry->count != count || !holds(*entry)) return true;
+
+  entry->end = static_cast<std::int64_t>(end);
+  entry->is_marked = is_marked && entry->is_bounded();
+  ++entry->count;
+  entry->reserved = true;
+  entry->confirmed = true;
+  return true;
+}
+
+/// The first token counts, so that all members of a named owner agree on one.
+bool Replay::set_fence(std::string_view text) {
+  EntryView* const entry = find(next_part(text));
+  FencingToken fence{};
+  const bool has_numbers =
+      take_number(text, max_number, fence.epoch) && take_number(text, max_number, fence.sequence);
+  if (!has_numbers || !text.empty() || fence.epoch == 0) return false;
+  if (entry == nullptr || entry->fence) return true;
+
+  entry->fence = fence;
+  if (entry->owner() != "-") share_fence(entries, EntryView(*entry));
+  return true;
 }
 
 /// Calls `on_leave(replay, id)` before each word `-ID`.
@@ -296,18 +384,18 @@ std::optional<Record> parse_with(std::string_view text, const OnLeave& on_leave)
   if (next_word(text) != record_version) return {};
   const auto expiry = next_number(text);
   if (!expiry || *expiry > latest_second) return {};
+
   Replay replay;
   replay.entries.reserve(std::min(text.size() / usual_entry_size + 1, max_entries));
-  bool is_ours = true;
   std::size_t comparisons = 0;
-  while (is_ours && !text.empty()) {
+  while (!text.empty()) {
     comparisons += replay.entries.size();
     if (comparisons > max_comparisons) return {};
     const std::string_view word = next_word(text);
-    if (word.starts_with('-')) on_leave(replay, word.substr(1));
-    replay.apply(word, is_ours);
+    if (word.starts_with(static_cast<char>(Word::leave))) on_leave(replay, word.substr(1));
+    if (!replay.apply(word)) return {};
   }
-  if (!is_ours) return {};
+
   return Record{static_cast<std::int64_t>(*expiry),
                 {replay.entries.begin(), replay.entries.end()},
                 replay.hold,

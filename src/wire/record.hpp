@@ -1,4 +1,15 @@
 // The record of a lock in memcached: a log of short words, in the order in which they were written.
+//
+// Each lock is one item in memcached, and this is its text. The text names the holders and the
+// waiters. A client never changes what another has written. It appends a word, reads the item, and
+// replays the log. So all clients agree on the holders, and no server logic is needed:
+//
+//   mcl2 EXPIRY +A...             A has found the key free, and holds it
+//   mcl2 EXPIRY +A... ?B...       B waits
+//   mcl2 EXPIRY +A... ?B... -A    A has left, so B holds the lock
+//
+// A and B stand for acquisition ids. Each acquire takes a new one, which is why a late word of an
+// earlier holder can't touch a later one. PROTOCOL.md, "The record", has the whole format.
 #pragma once
 
 #include <algorithm>
@@ -53,7 +64,7 @@ template <class Text>
 struct BasicEntry {
   Text acquisition_id;
   Capacity capacity = exclusive;
-  std::chrono::milliseconds lease{0};
+  std::chrono::milliseconds lease{0};  ///< LEASE_MS: for how long waiters let it hold unrenewed
   /// When its lease or its wait ends, in seconds of the server's clock; 0: not known.
   std::int64_t end = 0;
   std::uint64_t count = 0;             ///< rises with each renewal, confirmation and reservation
@@ -67,7 +78,8 @@ struct BasicEntry {
   FencingToken fence{};    ///< of a named owner, for all its members; else {0, 0}, or for inspect()
   bool is_marked = false;  ///< END has a leading zero: see is_bounded()
 
-  /// Whether the present lease or reservation is known to be no longer than `lease`.
+  /// Whether the present lease or reservation is known to be no longer than `lease`. Waiters then
+  /// time it by their own clocks, and need not wait for the coarse `end`.
   [[nodiscard]] bool is_bounded() const { return count == 0 || is_marked; }
   /// Whether waiters that watch the entry leave it a lease of this length.
   [[nodiscard]] bool allows(std::chrono::milliseconds length) const {

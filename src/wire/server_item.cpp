@@ -86,6 +86,24 @@ std::optional<MarkedList> parse_list(std::string_view text) {
   return list;
 }
 
+/// Whether this can be the first part of a fencing token.
+bool is_token_number(const std::optional<std::uint64_t>& number) {
+  return number && *number != 0 && *number <= max_number;
+}
+
+/// Reads `LIST@FLOOR` into the item. Only a confirmed item can be in a move.
+bool parse_move(std::string_view text, ServerItem& item) {
+  const auto at = text.find(at_floor);
+  if (at == std::string_view::npos || !item.confirmed) return false;
+
+  item.next = parse_list(text.substr(0, at));
+  std::string_view digits = text.substr(at + 1);
+  const auto floor = next_number(digits);
+  if (!item.next || !is_token_number(floor) || !digits.empty()) return false;
+  item.floor = *floor;
+  return true;
+}
+
 }  // namespace
 
 std::string ServerItem::encode() const {
@@ -106,15 +124,15 @@ std::optional<ServerItem> ServerItem::parse(std::string_view text) {
   ServerItem item;
   item.id = number_in<std::uint64_t, 16>(next_word(text)).value_or(0);
   if (item.id == 0) return {};
+
   const auto number = next_number(text);
   const auto lease = next_lease(text);
   const auto made = next_number(text);
-  if (!number || *number == 0 || *number > max_number || !lease || !made || *made > latest_second) {
-    return {};
-  }
+  if (!is_token_number(number) || !lease || !made || *made > latest_second) return {};
   item.number = *number;
   item.max_lease = *lease;
   item.made = static_cast<std::int64_t>(*made);
+
   std::string_view lists = next_word(text);
   if (!text.empty()) return {};
   item.confirmed = !lists.starts_with(unconfirmed);
@@ -123,15 +141,9 @@ std::optional<ServerItem> ServerItem::parse(std::string_view text) {
   auto list = parse_list(lists.substr(0, arrow));
   if (!list) return {};
   item.list = *std::move(list);
-  if (arrow == std::string_view::npos) return item;
-  lists.remove_prefix(arrow + 1);
-  const auto at = lists.find(at_floor);
-  if (at == std::string_view::npos || !item.confirmed) return {};
-  item.next = parse_list(lists.substr(0, at));
-  std::string_view digits = lists.substr(at + 1);
-  const auto floor = next_number(digits);
-  if (!item.next || !floor || *floor == 0 || *floor > max_number || !digits.empty()) return {};
-  item.floor = *floor;
+
+  const bool is_moving = arrow != std::string_view::npos;
+  if (is_moving && !parse_move(lists.substr(arrow + 1), item)) return {};
   return item;
 }
 

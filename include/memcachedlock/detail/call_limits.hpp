@@ -66,11 +66,14 @@ struct CallLimits {
   /// Acquires a BasicLock or a LockSet that has this LockOptions::max_wait.
   template <class AnyLock>
   void acquire(AnyLock& lock, std::chrono::milliseconds max_wait) const {
+    if (!skips && !deadline) return lock.lock(stop);
+
     const bool is_acquired = acquires_in_time(lock, [&] {
       const auto left = time_left();
-      if (left && (max_wait.count() == 0 ||
-                   std::chrono::ceil<std::chrono::milliseconds>(*left) <= max_wait))
-        return lock.try_lock_for(*left, stop);
+      const bool ends_first =
+          left && (max_wait.count() == 0 ||
+                   std::chrono::ceil<std::chrono::milliseconds>(*left) <= max_wait);
+      if (ends_first) return lock.try_lock_for(*left, stop);
       lock.lock(stop);
       return true;
     });

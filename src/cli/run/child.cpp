@@ -251,29 +251,41 @@ void Child::send_to_all(int signal, pid_t spared) const {
 }
 
 void Child::forward(ReceivedSignal signal, KillMode mode) {
-  const bool adds_daemons = ends_a_process(signal.number) && std::exchange(spares_daemons_, false);
-  Passed passed{.signal = signal.number, .to_all = has_ended_};
-  if (has_ended_) {
-    send_to_all(signal.number, signal.by_terminal ? getpgrp() : 0);
-    if (signal.number == SIGTSTP) {
-      suspend_self();
-      send_to_all(SIGCONT);
-    }
-  } else if (signal.by_terminal && getpgid(pid_) == getpgrp()) {
-    passed.group = getpgrp();
-  } else {
-    // The command may have left our process group, as timeout(1) does. A signal of the terminal is
-    // then meant for the whole group that the command leads.
-    if (signal.by_terminal || (own_group_ && is_for_group(signal.number, mode)))
-      passed.group = group();
-    kill(passed.group != 0 ? -passed.group : pid_, signal.number);
-  }
+  const bool adds_daemons = ends_a_process(signal.number) && spares_daemons_;
+  if (adds_daemons) spares_daemons_ = false;
+
+  const Passed passed = has_ended_ ? pass_to_rest(signal) : pass_to_command(signal, mode);
   if (wants_terminal_ && !has_ended_) kill(reached(), SIGCONT);
+
   if (ends_a_process(signal.number)) passed_ = passed;
   if (signal.number == SIGTERM || signal.number == SIGINT) has_end_request_ = true;
   // SIGQUIT is the graceful stop of many daemons.
   if (signal.number == SIGQUIT && mode == KillMode::mixed) has_end_request_ = true;
   if (adds_daemons) (void)end_rest();  // they may ignore ^C
+}
+
+Child::Passed Child::pass_to_command(ReceivedSignal signal, KillMode mode) const {
+  Passed passed{.signal = signal.number};
+  if (signal.by_terminal && getpgid(pid_) == getpgrp()) {  // the terminal has sent it there too
+    passed.group = getpgrp();
+    return passed;
+  }
+
+  // The command may have left our process group, as timeout(1) does. A signal of the terminal is
+  // then meant for the whole group that the command leads.
+  if (signal.by_terminal || (own_group_ && is_for_group(signal.number, mode)))
+    passed.group = group();
+  kill(passed.group != 0 ? -passed.group : pid_, signal.number);
+  return passed;
+}
+
+Child::Passed Child::pass_to_rest(ReceivedSignal signal) const {
+  send_to_all(signal.number, signal.by_terminal ? getpgrp() : 0);
+  if (signal.number == SIGTSTP) {
+    suspend_self();
+    send_to_all(SIGCONT);
+  }
+  return {.signal = signal.number, .to_all = true};
 }
 
 void Child::send(int signal) {

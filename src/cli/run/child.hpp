@@ -68,6 +68,9 @@ class Child {
     bool to_all = false;  // all processes of the command have received it
   };
 
+  [[nodiscard]] Passed pass_to_command(ReceivedSignal signal, KillMode mode) const;
+  /// For the processes that are left after the command has ended.
+  [[nodiscard]] Passed pass_to_rest(ReceivedSignal signal) const;
   /// Returns the process group that the command leads or has led, as timeout(1) does, or 0.
   [[nodiscard]] pid_t group() const;
   /// The target for kill() before the end: that group, or else the process.

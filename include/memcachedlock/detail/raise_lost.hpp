@@ -1,0 +1,49 @@
+// The error of a wrapped function whose lock was lost.
+#pragma once
+
+#include "memcachedlock/detail/export.hpp"
+
+#include <concepts>
+#include <string>
+#include <vector>
+
+#include "memcachedlock/error.hpp"
+#include "memcachedlock/fencing_token.hpp"
+#include "memcachedlock/key.hpp"
+#include "memcachedlock/lease.hpp"
+#include "memcachedlock/lock_set.hpp"
+
+namespace memcachedlock::detail {
+
+/// The keys as errors name them.
+inline std::string name_of(const std::vector<std::string>& keys) {
+  return keys.size() == 1 ? keys.front()
+                          : keys.front() + " and " + std::to_string(keys.size() - 1) + " more";
+}
+
+/// Throws LeaseLost after the work, because another holder may have worked at the same time.
+[[noreturn]] inline void raise_lost(const std::string& key, const std::string& server,
+                                    const FencingToken& token, const Lease& lease) {
+  const Key name({}, {}, key);
+  throw LeaseLost(
+      "the lease of \"" + name.text() + "\" (token " + token.to_string() +
+          ") was lost before the work had ended, so another may have worked at the same time; " +
+          loss_advice(lease),
+      name.text(), server);
+}
+
+/// Throws LeaseLost for a lock whose release has found it lost. `lease` is from before the release.
+template <class AnyLock>
+[[noreturn]] void raise_lost(AnyLock& lock, const std::string& key, const Lease& lease) {
+  if constexpr (std::derived_from<AnyLock, LockSet>) {
+    const std::string& lost = lock.lost_keys().empty() ? key : lock.lost_keys().front();
+    raise_lost(lost, std::string(), lease.fencing_tokens()[lost], lease);
+  } else {
+    std::string server;
+    if constexpr (requires { lock.server(); }) server = lock.server();
+    const auto tokens = lease.fencing_tokens();  // a majority has three
+    raise_lost(key, server, tokens.empty() ? FencingToken{} : tokens.begin()->second, lease);
+  }
+}
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,40 @@
+// What try_call() of a wrapper does, and what it returns.
+#pragma once
+
+#include "memcachedlock/detail/export.hpp"
+
+#include <functional>
+#include <optional>
+#include <type_traits>
+#include <utility>
+
+#include "memcachedlock/detail/call_limits.hpp"
+
+namespace memcachedlock::detail {
+
+/// What try_call() returns for a function with this result.
+template <class Result>
+struct Tried : std::type_identity<std::optional<std::remove_cvref_t<Result>>> {};
+template <class Result>
+struct Tried<Result&> : std::type_identity<std::optional<std::reference_wrapper<Result>>> {};
+template <>
+struct Tried<void> : std::type_identity<bool> {};
+
+/// Returns the result of `call(limits)`, with limits that skip it if the lock is held.
+template <class Result, class Call>
+typename Tried<Result>::type try_call(CallLimits limits, const Call& call) {
+  using Outcome = typename Tried<Result>::type;
+  limits.skips = true;
+  try {
+    if constexpr (std::is_void_v<Result>) {
+      call(limits);
+      return true;
+    } else {
+      return Outcome(std::in_place, call(limits));
+    }
+  } catch (const Skipped&) {
+    return Outcome();
+  }
+}
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,28 @@
+// The defaults and forms of the arguments of with_lock() and its siblings.
+#pragma once
+
+#include "memcachedlock/detail/export.hpp"
+
+#include <chrono>
+#include <concepts>
+#include <type_traits>
+
+#include "memcachedlock/client.hpp"
+
+namespace memcachedlock::detail {
+
+template <class Options>
+Options with_times(std::chrono::milliseconds timeout, std::chrono::milliseconds interval) {
+  Options options;
+  options.timeout = timeout;
+  options.interval = interval;
+  return options;
+}
+
+template <class T>
+concept NotAClient = !std::same_as<std::remove_cvref_t<T>, MemcachedClient>;
+
+inline constexpr std::chrono::milliseconds default_timeout{30'000};
+inline constexpr std::chrono::milliseconds default_interval{50};
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,88 @@
+// How with_zlock() makes the lock of one call, and passes the arguments to each attempt.
+#pragma once
+
+#include "memcachedlock/detail/export.hpp"
+
+#include <concepts>
+#include <memory>
+#include <string>
+#include <type_traits>
+#include <utility>
+#include <vector>
+
+#include "memcachedlock/detail/call.hpp"
+#include "memcachedlock/detail/call_limits.hpp"
+#include "memcachedlock/detail/client_source.hpp"
+#include "memcachedlock/detail/repeated_call.hpp"
+#include "memcachedlock/lock_set.hpp"
+#include "memcachedlock/zlock.hpp"
+
+namespace memcachedlock::detail {
+
+/// A LockSet with the members of a ZLock that ZLockRun needs.
+template <class... ConflictErrors>
+class ZLockSet : public LockSet {
+ public:
+  ZLockSet(const MemcachedClient& client, std::vector<std::string> keys, ZLockOptions&& options,
+           LeaseIs lease)
+      : LockSet(client, std::move(keys), options.lock_options(), LockType::zlock,
+                first_lease_of(options, lease)),
+        options_(std::make_shared<const ZLockOptions>(std::move(options))) {
+    check_zlock_options(*options_);
+  }
+  void reserve() { LockSet::reserve(options_->reservation); }
+  [[nodiscard]] DeferredRelease defer_release() { return DeferredRelease(std::move(*this)); }
+
+ private:
+  friend class ZLockRun<ZLockSet, ConflictErrors...>;
+  std::shared_ptr<const ZLockOptions> options_;
+};
+
+/// How with_zlock runs one call.
+template <class... ConflictErrors>
+struct RunZLocked {
+  ClientSource client;
+  ZLockOptions options;
+
+  /// `Keys`: a std::string, or several.
+  template <class Keys, class F, class... Args>
+  decltype(auto) operator()(const Keys& keys, const CallLimits& limits, F& callable,
+                            Args&&... args) const {
+    using AnyLock = std::conditional_t<std::same_as<Keys, std::string>, ZLock<ConflictErrors...>,
+                                       ZLockSet<ConflictErrors...>>;
+    ZLockOptions mine = options;
+    const bool may_retry = options.max_attempts > 1 && options.transaction == Transaction::inside;
+    if (may_retry && !detail::can_repeat<F, Args...>(args...)) mine.max_attempts = 1;
+    constexpr LeaseIs seen = TakesLease<F&, Args...> ? LeaseIs::visible : LeaseIs::out_of_sight;
+    AnyLock lock(client.current(), keys, std::move(mine), seen);
+    const auto body = [&](const Lease& lease,
+                          [[maybe_unused]] bool last) -> typename ResultOf<F&, Args...>::type {
+      if constexpr (Repeatable<F, Args...>) {
+        if (!last)
+          return detail::
+              with_zlock_copies_this_argument_so_take_it_by_const_reference_or_delete_its_copy_constructor<
+                  F, Args...>(callable, lease, args...);
+      }
+      return detail::call(callable, lease, std::forward<Args>(args)...);
+    };
+    return ZLockRun<AnyLock, ConflictErrors...>(lock, limits)(body);
+  }
+};
+
+/// Explains a missing template argument in the words of with_zlock(), and not in those of ZLock.
+template <>
+struct RunZLocked<> {
+  ClientSource client;
+  ZLockOptions options;
+
+  template <class Keys, class F, class... Args>
+  auto operator()(const Keys& /*keys*/, const CallLimits& /*limits*/, F& callable,
+                  Args&&... args) const -> typename ResultOf<F&, Args...>::type {
+    static_assert(std::is_void_v<Keys>,
+                  "memcachedlock: name the exceptions that mean a conflict: "
+                  "with_zlock<ConflictError>(key_fn, function)");
+    return detail::call(callable, Lease(), std::forward<Args>(args)...);
+  }
+};
+
+}  // namespace memcachedlock::detail

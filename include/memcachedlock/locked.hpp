@@ -1,0 +1,196 @@
+// Locked: the function object that with_lock() and its siblings return.
+#pragma once
+
+#include "memcachedlock/detail/export.hpp"
+
+#include <chrono>
+#include <stop_token>
+#include <type_traits>
+#include <utility>
+
+#include "memcachedlock/detail/awaitable.hpp"
+#include "memcachedlock/detail/call.hpp"
+#include "memcachedlock/detail/call_key.hpp"
+#include "memcachedlock/detail/call_limits.hpp"
+#include "memcachedlock/detail/try_call.hpp"
+#include "memcachedlock/detail/wrong_function.hpp"
+#include "memcachedlock/lease.hpp"
+
+namespace memcachedlock {
+
+template <class Signature>
+class LockedFunction;
+
+/// The function object that with_lock(), with_rlock() and with_zlock() return.
+///
+/// It is called like the wrapped function. Several threads may call a const one at the same time if
+/// the wrapped function allows that. Copies share the client. To keep one as a member of a class,
+/// use LockedFunction.
+template <class Runner, class KeyFn, class F>
+class [[gnu::warn_unused]] Locked {
+ public:
+  /// Used by with_lock(), with_rlock() and with_zlock().
+  Locked(Runner runner, KeyFn key_fn, F callable, std::stop_token stop = {})
+      : runner_(std::forward<Runner>(runner)),
+        key_fn_(std::forward<KeyFn>(key_fn)),
+        callable_(std::forward<F>(callable)),
+        limits_{std::move(stop)} {}
+
+  /// Returns a function whose calls throw Cancelled if `stop` is requested before they have the
+  /// lock.
+  /// @code
+  /// save.with_stop(token)(page);
+  /// @endcode
+  /// The result refers to this object. A wrapped function that has begun is not interrupted.
+  [[nodiscard]] auto with_stop(std::stop_token stop) const& {
+    return view(callable_, limits_.with(std::move(stop)));
+  }
+  /// The same for a wrapped function object that is not const.
+  [[nodiscard]] auto with_stop(std::stop_token stop) & {
+    return view(callable_, limits_.with(std::move(stop)));
+  }
+  /// The same for a temporary, which is moved into the result.
+  [[nodiscard]] Locked with_stop(std::stop_token stop) && {
+    limits_.stop = std::move(stop);
+    return std::move(*this);
+  }
+
+  /// Returns a function whose calls throw TimedOut if the wrapped function has not begun by `time`.
+  /// @code
+  /// save.with_deadline(context.deadline()).with_stop(token)(page);
+  /// @endcode
+  /// The clock of `time` is read only here. LockOptions::max_wait still counts. Otherwise like
+  /// with_stop().
+  template <class Clock, class Duration>
+  [[nodiscard]] auto with_deadline(const std::chrono::time_point<Clock, Duration>& time) const& {
+    return view(callable_, limits_.with(time));
+  }
+  /// The same for a wrapped function object that is not const.
+  template <class Clock, class Duration>
+  [[nodiscard]] auto with_deadline(const std::chrono::time_point<Clock, Duration>& time) & {
+    return view(callable_, limits_.with(time));
+  }
+  /// The same for a temporary, which is moved into the result.
+  template <class Clock, class Duration>
+  [[nodiscard]] Locked with_deadline(const std::chrono::time_point<Clock, Duration>& time) && {
+    limits_ = limits_.with(time);
+    return std::move(*this);
+  }
+
+  /// Calls the wrapped function only if BasicLock::try_lock() gets its lock.
+  ///
+  /// Returns a std::optional of the result, which is empty if the call was skipped. A reference
+  /// comes as a std::reference_wrapper. For a function without a result, returns whether it has
+  /// run.
+  template <class... Args>
+  requires detail::Wrappable<const F&, Args...>
+  [[nodiscard]] auto try_call(Args&&... args) const {
+    return try_run(callable_, std::forward<Args>(args)...);
+  }
+  /// The same for a wrapped function object that is not const.
+  template <class... Args>
+  requires detail::CallableOnlyWhenMutable<F, Args...>
+  [[nodiscard]] auto try_call(Args&&... args) {
+    return try_run(callable_, std::forward<Args>(args)...);
+  }
+
+  /// Calls the wrapped function under the lock. Throws what with_lock() describes.
+  template <class... Args>
+  requires detail::Wrappable<const F&, Args...>
+  auto operator()(Args&&... args) const -> typename detail::ResultOf<const F&, Args...>::type {
+    return run(limits_, callable_, std::forward<Args>(args)...);
+  }
+
+  /// Calls a wrapped function object that is not const, such as a mutable lambda.
+  template <class... Args>
+  requires detail::CallableOnlyWhenMutable<F, Args...>
+  auto operator()(Args&&... args) -> typename detail::ResultOf<F&, Args...>::type {
+    return run(limits_, callable_, std::forward<Args>(args)...);
+  }
+
+  template <class... Args>
+  requires detail::NotCallable<F, Args...> the_wrapped_callable_does_not_take_these_arguments
+  operator()(Args&&...) const = delete;
+  template <class... Args>
+  requires detail::NotCallable<F, Args...> && detail::LacksObject<F, Args...>
+      a_member_function_needs_its_object_as_the_first_argument_or_by_bind_front
+      operator()(Args&&...) const = delete;
+
+ private:
+  template <class, class, class>
+  friend class Locked;
+  template <class>
+  friend class LockedFunction;
+
+  template <class G>
+  auto view(G& callable, detail::CallLimits&& limits) const {
+    Locked<const Runner&, const KeyFn&, G&> limited(runner_, key_fn_, callable);
+    limited.limits_ = std::move(limits);
+    return limited;
+  }
+
+  template <class G, class... Args>
+  auto try_run(G& callable, Args&&... args) const {
+    using Result = typename detail::ResultOf<G&, Args...>::type;
+    return detail::try_call<Result>(limits_, [&](const detail::CallLimits& limits) -> Result {
+      return run(limits, callable, std::forward<Args>(args)...);
+    });
+  }
+
+  template <class G, class... Args>
+  auto run(const detail::CallLimits& limits, G& callable, Args&&... args) const ->
+      typename detail::ResultOf<G&, Args...>::type {
+    if constexpr (!detail::KeyFunction<KeyFn, Args...>)
+      (void)detail::WrongKeyFunction<KeyFn, G, Args...>();
+    static_assert(
+        !detail::NotDoneYet<typename detail::ResultOf<G&, Args...>::type>,
+        "memcachedlock: the callable returns a coroutine, an awaitable or a future, whose "
+        "work would be done when the lock is released; take the lock inside it, by "
+        "co_await async_lock() of memcachedlock/asio.hpp");
+
+    if constexpr (detail::KeyFunction<KeyFn, Args...> &&
+                  !detail::NotDoneYet<typename detail::ResultOf<G&, Args...>::type>) {
+      // The key is read before the call can move from the arguments.
+      const auto key = detail::key_of(key_fn_, args...);
+      if (key) return runner_(*key, limits, callable, std::forward<Args>(args)...);
+
+      // The key function has asked for a call without a lock.
+      if (limits.is_late()) limits.give_up({});
+      return detail::call(callable, Lease(), std::forward<Args>(args)...);
+    }
+  }
+
+  Runner runner_;
+  KeyFn key_fn_;
+  F callable_;
+  detail::CallLimits limits_;
+};
+
+namespace detail {
+
+template <class Runner, class KeyFn, class F>
+auto locked(Runner runner, KeyFn&& key_fn, F&& callable) {
+  static_assert(
+      CallableThing<KeyFn>,
+      "memcachedlock: the key function is not callable: give a text, or a function, a lambda or a "
+      "member pointer that returns the key");
+  static_assert(CallableThing<F> || Text<F>,
+                "memcachedlock: what is to be wrapped is not callable: give a function, a function "
+                "object or a member pointer");
+  static_assert(!IsPlainText<F>,
+                "memcachedlock: the arguments are swapped: give the key first, and then the "
+                "function to wrap");
+  return Locked<Runner, std::decay_t<KeyFn>, std::decay_t<F>>(
+      std::move(runner), std::forward<KeyFn>(key_fn), std::forward<F>(callable));
+}
+
+template <class Runner, FixedKey KeyFn, class F>
+auto locked(Runner runner, KeyFn&& key, F&& callable) {
+  auto own = detail::to_key(std::forward<KeyFn>(key));
+  return detail::locked(std::move(runner), Always<decltype(own)>{std::move(own)},
+                        std::forward<F>(callable));
+}
+
+}  // namespace detail
+
+}  // namespace memcachedlock

@@ -1,0 +1,62 @@
+#include "make_keys.hpp"
+
+#include <algorithm>
+#include <map>
+#include <utility>
+
+#include "checked.hpp"
+
+namespace memcachedlock::detail {
+
+namespace {
+
+/// `max_hold` is what the program has given.
+void warn_if_ignored(std::chrono::milliseconds max_hold, const SharedSpec& spec) {
+  if (max_hold == spec->options.max_hold) return;
+  LockAt(spec).warn(WarningKind::ignored_option,
+                    "LockOptions::max_hold has no effect on \"{}\", whose lease ends after its "
+                    "timeout; set renew too",
+                    spec->key.text());
+}
+
+}  // namespace
+
+std::shared_ptr<const LockKeys> make_key(std::shared_ptr<Cluster> cluster, std::string_view key,
+                                         const LockOptions& options, LockType type,
+                                         FirstLease first_lease) {
+  Key name(cluster->options().prefix, options.scope, key);
+  check_options(options, type);
+  auto keys = std::make_shared<LockKeys>();
+  keys->specs = SmallArray<SharedSpec>(1);
+  keys->specs[0] = std::make_shared<const LockSpec>(std::move(cluster), std::move(name), options,
+                                                    type, first_lease);
+  warn_if_ignored(options.max_hold, keys->specs[0]);
+  return keys;
+}
+
+std::shared_ptr<const LockKeys> make_key_set(const std::shared_ptr<Cluster>& cluster,
+                                             std::vector<std::string>& keys,
+                                             const LockOptions& options, LockType type,
+                                             FirstLease first_lease) {
+  check_options(options, type);
+  // A large set takes several requests, which the lease of its first key must outlast.
+  const auto requests = static_cast<int>((keys.size() - 1) / Server::max_locks + 1);
+  if (first_lease.is_hidden) first_lease.length *= requests;
+
+  // All clients lock the keys of a set in one order, so that sets can't wait in a circle.
+  std::map<std::string, SharedSpec> by_item;
+  std::erase_if(keys, [&](const std::string& key) {
+    Key name(cluster->options().prefix, options.scope, key);
+    SharedSpec& spec = by_item[name.item()];
+    if (spec) return true;
+    spec = std::make_shared<const LockSpec>(cluster, std::move(name), options, type, first_lease);
+    return false;
+  });
+  auto set = std::make_shared<LockKeys>();
+  *set = {SmallArray<SharedSpec>(by_item.size()), true};
+  std::ranges::transform(by_item, set->specs.begin(), [](const auto& one) { return one.second; });
+  warn_if_ignored(options.max_hold, set->specs[0]);
+  return set;
+}
+
+}  // namespace memcachedlock::detail
