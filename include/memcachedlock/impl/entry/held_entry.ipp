@@ -5,7 +5,7 @@
 // arrive after the lease has ended and another client has acquired the key. The item then has
 // another CAS id, and no entry with that ID. So a late release can't free another's lock.
 //
-// release() waits for the answer, and leaves the requests to remove_entry() (entry/removal.cpp).
+// release() waits for the answer, and leaves the requests to remove_entry() (entry/removal.ipp).
 // send_release() does not wait.
 #include "held_entry.hpp"
 

@@ -2,7 +2,7 @@
 //
 // release() gets the keys of one server, and so usually one. stop_holding() ends the lease in this
 // process. remove_or_hand_over() then passes the lock to a waiting thread, or lets the HeldEntry
-// remove itself from memcached (entry/held_entry.cpp). conclude_release() reports the outcome.
+// remove itself from memcached (entry/held_entry.ipp). conclude_release() reports the outcome.
 //
 // The sections after that are for options: a minimum lock time, extensions, and reservations.
 #include "single_lease.hpp"

@@ -6,8 +6,8 @@
 // lease.
 //
 // acquire() runs a SetAcquire, which runs a SingleAcquire for each key
-// (acquire/single_acquire.cpp). release() and unlock() take the level out again, and hand its
-// leases to SingleLease::release() (lease/single_lease.cpp), unless the owner has another level of
+// (acquire/single_acquire.ipp). release() and unlock() take the level out again, and hand its
+// leases to SingleLease::release() (lease/single_lease.ipp), unless the owner has another level of
 // them.
 #include "lock_core.hpp"
 
