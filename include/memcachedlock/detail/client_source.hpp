@@ -12,6 +12,10 @@
 
 namespace memcachedlock::detail {
 
+/// Does nothing. Its name is the advice among the linker's errors for a program that links nothing.
+MEMCACHEDLOCK_EXPORT void
+link_memcachedlock_or_include_implementation_hpp_in_one_source_file() noexcept;
+
 /// The client of a wrapped callable and of its copies. If none is given, it is that of
 /// set_default_client(). Without that too, it is made from the environment at the first call.
 /// Thread safe.
@@ -19,6 +23,7 @@ class ClientSource {
  public:
   explicit ClientSource(std::optional<MemcachedClient> client)
       : source_(std::make_shared<Source>()) {
+    link_memcachedlock_or_include_implementation_hpp_in_one_source_file();
     source_->given = std::move(client);
   }
   // Copied even by a move, so that a moved-from callable can still be called.

@@ -1,5 +1,3 @@
-#include "memcachedlock/client.hpp"
-
 #include <fmt/format.h>
 
 #include <algorithm>
@@ -17,6 +15,8 @@
 #include "../platform/process.hpp"
 #include "../server/connection.hpp"
 #include "cluster.hpp"
+#include "memcachedlock/client.hpp"
+#include "memcachedlock/detail/client_source.hpp"
 #include "memcachedlock/error.hpp"
 
 namespace memcachedlock {
@@ -94,6 +94,8 @@ std::shared_ptr<detail::Cluster> make_cluster(std::string_view servers, ClientOp
 }  // namespace
 
 namespace detail {
+
+void link_memcachedlock_or_include_implementation_hpp_in_one_source_file() noexcept {}
 
 Cluster& Cluster::of(const MemcachedClient& client) { return *client.cluster_; }
 
