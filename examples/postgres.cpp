@@ -62,19 +62,29 @@ int main() {
     work.commit();
   }
 
-  const auto count = memcachedlock::with_zlock<memcachedlock::PostgresConflict>(
-      [](const std::string& path) { return "page" + path; },
+  const auto key_fn = [](const std::string& path) { return "page" + path; };
+  const auto write = [&](const std::string& path) {
+    pqxx::transaction<pqxx::serializable> work(connection);  // after the wait for the lock
+    const int hits = add_hit(work, path);
+    work.commit();
+    return hits;
+  };
+  const auto count = memcachedlock::with_zlock<memcachedlock::PostgresConflict>(key_fn, write);
+
+  const auto count_fenced = memcachedlock::with_zlock<memcachedlock::PostgresConflict>(
+      key_fn,
       [&](const memcachedlock::Lease& lease, const std::string& path) {
-        pqxx::transaction<pqxx::serializable> work(connection);  // after the wait for the lock
-        memcachedlock::fence(work, lease);                       // refuses a late writer
+        pqxx::transaction<pqxx::serializable> work(connection);
+        memcachedlock::fence(work, lease);  // refuses a late writer
         const int hits = add_hit(work, path);
         work.commit();
         return hits;
       },
-      /*timeout=*/500ms);
+      {.first_lease = 500ms});
+
   const int first = count("/");
   std::printf("%d hits, %d runs\n", first, runs);
-  const int second = count("/");
+  const int second = count_fenced("/");
   std::printf("%d hits, %d runs\n", second, runs);
 
   runs = 0;

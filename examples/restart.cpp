@@ -13,7 +13,7 @@ int main() {
 
   // By default, a running service gets no new lock for about 30 s after a restart.
   memcachedlock::Lock index(client, "index");
-  // The database checks the fencing token, so this lock may be granted 1.5 s after a restart.
+  // The database checks the fencing token, so this lock may be granted right after the pause.
   memcachedlock::Lock order(client, "order/17",
                             {.restart_guard = memcachedlock::RestartGuard::pause});
 

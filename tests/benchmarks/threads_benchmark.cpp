@@ -170,11 +170,12 @@ void compare(const std::string& title, const std::vector<Contestant>& all) {
   }
 }
 
-void compare_threads(int threads, bool is_delayed) {
+void compare_threads(int threads, std::chrono::microseconds delay) {
+  const bool is_delayed = delay != 0us;
   const LocalServer server;
   std::deque<DelayLine> lines;
   const auto through_line = [&](int port) {
-    return is_delayed ? lines.emplace_back(port, 1ms).port() : port;
+    return is_delayed ? lines.emplace_back(port, delay).port() : port;
   };
   const int port = through_line(server.port());
   [[maybe_unused]] const char* const redis_port = std::getenv("REDIS_PORT");
@@ -184,7 +185,7 @@ void compare_threads(int threads, bool is_delayed) {
 #ifdef WITH_HIREDIS
   if (redis_port != nullptr) all.push_back(redis(threads, through_line(std::stoi(redis_port))));
 #endif
-  compare(fmt::format("{} threads, {}", threads, is_delayed ? "1 ms of delay" : "loopback"), all);
+  compare(fmt::format("{} threads, {} us of delay", threads, delay.count()), all);
 }
 
 /// stunnel takes part if it is installed.
@@ -225,10 +226,10 @@ int main(int argc, char** argv) {
   if (argc > 1) rounds = std::stoi(argv[1]);
   if (argc > 2) length = std::chrono::milliseconds(std::stoi(argv[2]));
   if (!brief) {
-    compare_threads(1, false);
-    compare_threads(8, false);
-    compare_threads(64, false);
+    for (const auto delay : {250us, 0us}) {
+      for (const int threads : {1, 8, 64}) compare_threads(threads, delay);
+    }
   }
-  compare_threads(brief ? 64 : 256, true);
+  compare_threads(brief ? 64 : 256, 1ms);
   compare_tls();
 }

@@ -150,7 +150,7 @@ void LeaseChecker::check_tokens(const Attempt& earlier, const Attempt& hold,
                                 std::size_t key) const {
   const bool has_order = hold.options.slots == 1 && earlier.options.slots == 1 &&
                          !(hold.is_shared() && earlier.is_shared());
-  // See "Fences" in examples/guide/limits.md for the members of an owner in a move.
+  // See "Limits" in src/PROTOCOL.md for the members of an owner in a move.
   if (!has_order || (hold.has_owner_of(earlier) && plan_.move != Move::none)) return;
   const bool may_be_equal = hold.is_shared() || hold.has_owner_of(earlier);
   bool is_comparable = false;
