@@ -42,6 +42,11 @@ namespace memcachedlock {
 /// returns, so a coroutine or a function that returns a future does not compile. A task or a
 /// deferred operation of Asio gets a warning.
 ///
+/// `key_fn` may return a view of a reference parameter, but not through `std::bind` or
+/// `std::mem_fn`, which destroy a converted argument too early. `callable` must not return a view
+/// of an argument that had to be converted. Under with_zlock() it must not return a view of an
+/// rvalue either, because it may get a copy of that, which ends with the attempt.
+///
 /// Without a client, calls use that of set_default_client(), or else
 /// MemcachedClient::from_environment(). They throw what `callable` and BasicLock::lock() throw, and
 /// the errors below.

@@ -47,7 +47,7 @@ struct WorkerOptions {
   /// tokens have no order.
   int slots = 1;
   /// Whether a worker waits after a restart of memcached until earlier leases have ended. With
-  /// RestartGuard::pause it waits only for up to 1.5 s, in which a running leader restores its
+  /// RestartGuard::pause it waits only for the short pause, in which a running leader restores its
   /// lock.
   RestartGuard restart_guard = RestartGuard::known;
   /// Time that the function needs to return once it is asked to stop. From 0 to half of `timeout`.

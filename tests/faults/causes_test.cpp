@@ -177,5 +177,10 @@ TEST(Causes, ThePathOfASocketHasAComment) {
                        "its path has a comment"));
 }
 
+TEST(Causes, ThePathOfASocketHasThePortOfOtherClients) {
+  EXPECT_TRUE(contains(error_of<mcl::Unavailable>(patient_client("/nonexistent/socket:0")),
+                       "a socket has no port"));
+}
+
 }  // namespace
 }  // namespace causes_test

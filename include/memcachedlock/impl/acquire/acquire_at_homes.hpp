@@ -83,8 +83,8 @@ class AcquireAtHomes {
   void adopt_queue_entry(QueueEntry queue_entry);
 
   void give_up_first_home() noexcept;
-  void limit_grants() noexcept {
-    if (contender_) contender_->limit_grants();
+  void shorten_unconfirmed_grants() noexcept {
+    if (contender_) contender_->shorten_unconfirmed_grants();
   }
   void dequeue_async() noexcept;
   void forget() noexcept;

@@ -1,5 +1,3 @@
-#include "acquire_at_homes.hpp"
-
 #include <algorithm>
 #include <cassert>
 #include <chrono>
@@ -8,6 +6,7 @@
 #include "../entry/cleanup_queue.hpp"
 #include "../entry/renewal_threads.hpp"
 #include "../platform/process.hpp"
+#include "acquire_at_homes.hpp"
 #include "memcachedlock/error.hpp"
 
 namespace memcachedlock::detail {
@@ -121,7 +120,7 @@ std::optional<AcquireAtHomes::Result> AcquireAtHomes::try_second_home() {
       first_home_->is_left_over ? FencingToken{} : first_home_->first.agreed_token();
   contender.homes().set_first(first_home_->first.home, first_home_->floor,
                               {kept, first_home_->first.end()});
-  return act_on_second(contender.try_acquire({.until = Contender::never}));
+  return act_on_second(contender.try_acquire({.until = Contender::do_not_queue}));
 }
 
 std::optional<AcquireAtHomes::Result> AcquireAtHomes::act_on_second(Contender::Attempt answer) {

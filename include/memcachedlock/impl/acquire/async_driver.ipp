@@ -1,9 +1,8 @@
-#include "async_driver.hpp"
-
 #include <utility>
 
 #include "../base/event_buffer.hpp"
 #include "../waiting/waker.hpp"
+#include "async_driver.hpp"
 
 namespace memcachedlock::detail {
 
@@ -118,7 +117,7 @@ std::optional<Scheduler::Times> AsyncDriver::run(const Relay& relay) {
 /// Returns when this pool runs the next step; nothing if another pool does.
 std::optional<Scheduler::Times> AsyncDriver::plan(const Pending& next) {
   const bool waits = next.due > Clock::now();
-  if (waits || next.has_place || next.server != first_.server) ticket_.reset();
+  if (waits || next.is_in_local_queue || next.server != first_.server) ticket_.reset();
   if (next.socket != nullptr) {
     next.server->acquiring().set_idle_handler(
         [&] { return std::make_shared<ReceiveGrants>(*next.socket); });

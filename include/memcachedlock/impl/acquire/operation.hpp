@@ -47,7 +47,7 @@ struct Pending {
   Clock::time_point due;  ///< or earlier, after Wait::wake
   Server* server;         ///< the only server that the step may wait for on an event loop
   NotificationSocket* socket = nullptr;  ///< to be read until then, if the acquire is in a queue
-  bool has_place = false;  ///< in the local queue, so that later acquires of the key may start
+  bool is_in_local_queue = false;        ///< so later acquires of the key may start
 
   static Pending now_at(Server& server) { return {Clock::now(), &server}; }
 };

@@ -5,10 +5,10 @@
 // takes one such step: take_turn(), attempt() and try_acquire() lead to act_on(), which makes the
 // lease.
 //
-// If the key is held, the thread joins the local queue of its process. Only the first thread there
-// asks memcached. A holder of this process may hand the lock to a thread there directly.
-#include "single_acquire.hpp"
-
+// If the key is held, the thread joins the local queue of its process. The first thread there
+// leads: it joins the record's queue, and polls. A thread behind it asks memcached only once, after
+// a reader ahead of it has acquired the lock. A holder of this process may hand the lock to a
+// thread there directly.
 #include <algorithm>
 #include <cassert>
 #include <system_error>
@@ -21,6 +21,7 @@
 #include "../lease/single_lease.hpp"
 #include "limits.hpp"
 #include "reentry_table.hpp"
+#include "single_acquire.hpp"
 
 namespace memcachedlock::detail {
 
@@ -39,7 +40,7 @@ bool should_join_local_queue(const LockSpec& spec, const Wait& wait) {
 }
 
 /// Makes the lease of a lock that was granted at one or two servers. Starts its renewal if the
-/// options ask for it, or if the lease is not confirmed yet, or grows.
+/// options ask for it, or if the lease is not confirmed yet, or begins shorter than its `timeout`.
 std::shared_ptr<SingleLease> make_lease(Granted&& first, std::optional<Granted>&& second) {
   const LockAt lock = first.lock;
   const bool must_renew = lock->options.renew || !first.confirmed;
@@ -77,7 +78,8 @@ SingleAcquire::SingleAcquire(const SharedSpec& spec, const OwnerId& owner, Wait&
 // One step
 
 std::optional<Pending> SingleAcquire::advance(bool cancelled) {
-  // Steps that wait behind each other, for a pool or in a local queue, share one timeout.
+  // Steps that wait behind each other, for a pool or in a local queue, share one timeout: once
+  // a request has timed out, the Server throws its error for those that were waiting.
   std::optional<FailFastScope> scope;
   if (wait().how == Waiting::event_loop || waiter_) scope.emplace(due_);
 
@@ -86,7 +88,7 @@ std::optional<Pending> SingleAcquire::advance(bool cancelled) {
   return Pending{.due = *due,
                  .server = &server(),
                  .socket = at_homes_.is_queued() ? &server().notification_socket() : nullptr,
-                 .has_place = sleep() == Sleep::in_local_queue};
+                 .is_in_local_queue = sleep() == Sleep::in_local_queue};
 }
 
 SingleAcquire::Sleep SingleAcquire::sleep() const noexcept {
@@ -228,9 +230,9 @@ bool SingleAcquire::queues_behind_other_threads() {
 Contender::Queueing SingleAcquire::queueing() const {
   const bool speaks_for_itself = waiter_ ? waiter_->leads() : !uses_local_queue();
   const bool may_queue = wait().how != Waiting::nothing && speaks_for_itself;
-  return {
-      .until = may_queue ? wait().deadline.value_or(Clock::time_point::max()) : Contender::never,
-      .in_local_queue = uses_local_queue()};
+  return {.until = may_queue ? wait().deadline.value_or(Clock::time_point::max())
+                             : Contender::do_not_queue,
+          .in_local_queue = uses_local_queue()};
 }
 
 SingleAcquire::Step SingleAcquire::back_off(const Contention& contention) {
@@ -340,7 +342,7 @@ void SingleAcquire::end_as_timed_out() {
     std::rethrow_exception(outage_);
   }
   at_homes_.give_up_first_home();
-  at_homes_.limit_grants();
+  at_homes_.shorten_unconfirmed_grants();
   notify_given_up(GiveUp::timed_out);
 }
 

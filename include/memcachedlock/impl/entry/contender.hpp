@@ -73,15 +73,15 @@ class Contender {
   void forget() noexcept;
   /// Makes the unconfirmed grants of the last read expire after their grace. An acquire that gives
   /// up calls this, because later acquires may not watch them for that long either.
-  void limit_grants() noexcept;
+  void shorten_unconfirmed_grants() noexcept;
   [[nodiscard]] Homes& homes() noexcept { return homes_; }
   void skip_restart_guard() noexcept { guard_ = RestartGuard::off; }
 
-  static constexpr Clock::time_point never = Clock::time_point::min();
+  static constexpr Clock::time_point do_not_queue = Clock::time_point::min();
   /// When an attempt may join the record's queue.
   struct Queueing {
     /// The attempt joins only if the lock may be granted before this time.
-    Clock::time_point until = never;
+    Clock::time_point until = do_not_queue;
     /// If set, the attempt does not join while a thread of this process holds the lock, because
     /// that thread will wake the waiter.
     bool in_local_queue = false;
@@ -125,6 +125,7 @@ class Contender {
     std::exception_ptr error = {};
   };
 
+  [[nodiscard]] bool may_queue() const noexcept { return queueing_.until != do_not_queue; }
   /// Sends the request with which an attempt begins.
   Reply first_request();
   /// Whether the acquire has no entry, and no read has told it to stay out of the queue.

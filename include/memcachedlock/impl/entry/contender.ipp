@@ -4,10 +4,14 @@
 // A free key takes one request. try_acquire() sends an `add`, act_on() finds our entry as the
 // holder, and check_grant() returns it as Granted.
 //
-// If another client holds the key, act_on() appends our entry to the queue, and returns Contended.
-// A later try_acquire() learns of the grant by a datagram, in accept(), or by reading the record.
-#include "contender.hpp"
-
+// If the key is held, act_on() describes the record as a Situation, carries out what next_action()
+// makes of that (entry/action.hpp), and returns Contended. A thread's first attempt usually may not
+// queue. Its second one appends our entry, by first_request() or by that action. A later attempt
+// learns of the grant by a datagram, in accept(), or by reading the record.
+//
+// Each attempt also removes the entries ahead of ours that have expired. That is when the server's
+// clock has passed an entry's END, or when our clock shows that a holder has not renewed its lease
+// (PROTOCOL.md, "Expired entries").
 #include <fmt/format.h>
 
 #include <algorithm>
@@ -22,6 +26,7 @@
 #include "../server/memos.hpp"
 #include "../waiting/local_queue.hpp"
 #include "cleanup_queue.hpp"
+#include "contender.hpp"
 #include "entry_writer.hpp"
 #include "lock_item.hpp"
 #include "memcachedlock/error.hpp"
@@ -127,8 +132,9 @@ Contender::Attempt Contender::try_acquire(Queueing queueing) {
   if (writer_.acquisition_id().empty()) writer_.new_acquisition_id();
   queueing_ = queueing;
 
-  // Nothing is written while the restart guard is closed. After a prefetch has failed, the server
-  // is not asked again.
+  // Nothing is written while the restart guard is known to be closed. A restart that we don't know
+  // of yet shows in the reply: see find_guard(). After a prefetch has failed, the server is not
+  // asked again.
   if (!has_failed()) {
     const Admission before =
         spec().cluster->prepare(lock_at().server(), spec().key, spec().options.timeout, guard_);
@@ -153,7 +159,8 @@ Contender::Attempt Contender::try_acquire(Queueing queueing) {
   }
 }
 
-/// What this process has lately seen of the key saves a round trip, where an `add` would fail.
+/// Usually sends the `add` at the end. If this process has lately seen others in the record, that
+/// would fail, so it saves a round trip by appending its entry at once.
 Reply Contender::first_request() {
   if (!is_about_to_join()) return writer_.read();
   const KeyStats& stats = spec().stats;
@@ -166,7 +173,7 @@ Reply Contender::first_request() {
   // A word is appended unread only to an item that was lately seen to be a record. Otherwise it
   // could spoil the item of another program (PROTOCOL.md, "Rules of the record").
   const bool expects_queue =
-      queueing_.until != never && stats.contended() && stats.is_known_record(lock_at().item_hash());
+      may_queue() && stats.contended() && stats.is_known_record(lock_at().item_hash());
   if (expects_queue && may_be_granted_in_time(spec(), queueing_.until, stats.waiters()))
     return writer_.enqueue(begin_wait());
 
@@ -226,7 +233,7 @@ Contender::Attempt Contender::act_on(Reply reply) {
 
     if (leaves_to_first_home(found, reply.snapshot)) return SameServer{};
 
-    // Another client holds the lock.
+    // We don't hold the lock, usually because another client does.
     const Situation now = situation(found, reply);
     last = next_action(now);
     if (last == Action::refresh_wait && refreshes++ == max_refreshes) last = Action::nothing;
@@ -310,8 +317,8 @@ std::optional<Reply> Contender::secure_lease(const Record& found, const Snapshot
   if (!own.confirmed || own.end < written.end) return writer_.extend(own, lease);
 
   // A write that was never answered may have raised COUNT in place of ours. Waiters would then time
-  // the lease from an earlier moment than we do. So two answers in a row must show a write of ours
-  // ("Rules of watched leases").
+  // the lease from an earlier moment than we do. So from then on our writes are not bounded, and
+  // two answers in a row must show one of them ("Rules of watched leases").
   if (writer_.unanswered() > 0 && !was_shown_before) return writer_.extend(own, lease);
 
   // The item would expire during the lease, or waiters would remove the entry after a shorter one.
@@ -340,10 +347,13 @@ Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found
   if (cohort_.passes == 0) cohort_.since = confirmed ? started : Clock::now();
 
   // The server's own item came with the record. It shows whether all clients have our server list,
-  // and whether the server has kept its memory (PROTOCOL.md, "Rules of the server list"). If the
-  // server has restarted since that read, the record is gone.
+  // and whether the server has kept its memory (PROTOCOL.md, "Rules of the server list").
   const Admission now = lock_at().admit(snapshot, guard_);
-  const bool is_gone = now.memory.start != snapshot.start || (now.open && !write_granted_memo(now));
+
+  // If the server has restarted since that read, the record is gone. Writing `^granted` may show
+  // such a restart, too.
+  bool is_gone = now.memory.start != snapshot.start;
+  if (!is_gone && now.open) is_gone = !write_granted_memo(now);
 
   // From here on, `granted` answers for the entry.
   const Placement placement = homes_.placement(*now.item);
@@ -398,6 +408,7 @@ Situation Contender::situation(const Record& found, const Reply& reply) {
   if (at.has_expired || at.is_free) return at;
 
   at.may_share = may_hold_beside_others(found);
+  // If our last append has left the CAS id as it was, memcached has refused it: the item is full.
   at.append_can_succeed = entered_from_ != reply.snapshot.lock->cas.id;
   const bool joins_the_holders = !at.position && at.may_share && at.append_can_succeed;
   if (!joins_the_holders) assess_wait(found, at);
@@ -432,7 +443,7 @@ void Contender::assess_wait(const Record& found, Situation& at) {
   const bool is_record_full = !at.position && found.entries.size() >= max_record_entries;
   at.is_full = is_record_full || at.position.value_or(found.waiters()) >= max_queued_waiters;
   at.is_held_here = queueing_.in_local_queue && wakes_local_queue(found.entries.front(), spec());
-  at.may_queue = queueing_.until != never;
+  at.may_queue = may_queue();
   at.has_time = at.may_queue && may_be_granted_in_time(spec(), queueing_.until, found.waiters());
 
   // Other waiters remove an entry that is silent for too long, so it writes after half that time.
@@ -494,7 +505,9 @@ Contender::Contended Contender::report_contention(Record found, const Situation&
 }
 
 /// A notified waiter may work at once, without a request. It then has only a short lease, until a
-/// background thread confirms the grant (PROTOCOL.md, "Rules of notifications").
+/// background thread confirms the grant. That is safe, because others leave a granted waiter 2 s,
+/// the `grace`, to confirm. The short lease is no longer, and counts from our last read, which came
+/// before the grant (PROTOCOL.md, "Rules of notifications").
 Contender::Attempt Contender::accept(const Grant& grant) {
   auto found = Record::parse(grant.record);
   const Entry* const own = found ? found->find(writer_.acquisition_id()) : nullptr;
@@ -535,8 +548,9 @@ Contender::Attempt Contender::receive(Handoff handoff) {
   dequeue_async();
 
   // Nothing may throw until the writer knows the entry, because only then can it be removed.
-  writer_.take_over(std::move(handoff.acquisition_id),
-                    {handoff.started, handoff.end, 0, handoff.with_expiry});
+  writer_.take_over(
+      std::move(handoff.acquisition_id),
+      {.started = handoff.started, .end = handoff.end, .with_expiry = handoff.with_expiry});
   writer_.set_lease(handoff.lease);
   writer_.note_open_in(ServerMemory::of(handoff.snapshot));
   is_in_record_ = true;
@@ -585,7 +599,7 @@ void Contender::dequeue_async() noexcept {
   forget();
 }
 
-void Contender::limit_grants() noexcept {
+void Contender::shorten_unconfirmed_grants() noexcept {
   if (!busy_) return;
   try {
     auto [record, cas] = *std::exchange(busy_, std::nullopt);
@@ -868,7 +882,7 @@ std::optional<Granted> acquire_at_second_home(LockAt lock, std::string label, Ho
       {std::move(lock), std::move(owner), std::move(label)}, [] {}, Waiting::nothing);
   second.homes().set_first(std::move(first), 0, fence);
   second.skip_restart_guard();
-  auto result = second.try_acquire({.until = Contender::never});
+  auto result = second.try_acquire({.until = Contender::do_not_queue});
   auto* const granted = std::get_if<Granted>(&result);
   return granted != nullptr ? std::optional(std::move(*granted)) : std::nullopt;
 }

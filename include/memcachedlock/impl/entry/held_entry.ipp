@@ -1,14 +1,16 @@
 // How a holder's entry leaves its record (PROTOCOL.md, "Rules of releases").
 //
-// A holder that is alone deletes the item, but only if the item still has the CAS id that the
-// holder has seen. Otherwise it appends the word `-ID`, which names its own entry. Either may
-// arrive after the lease has ended and another client has acquired the key. The item then has
-// another CAS id, and no entry with that ID. So a late release can't free another's lock.
+// There are two ways. A holder that expects to be alone deletes the item, on condition that the
+// item still has the CAS id that the holder has seen. If that fails, or if the holder expects a
+// waiter, it appends the word `-ID`, which names its own entry.
+//
+// Either may arrive after the lease has ended and another client has acquired the key. That
+// client's record has no entry with this ID, and has another CAS id. CAS ids do repeat after a
+// restart, but Connection::may_use() keeps an id from reaching a restarted server. So a late
+// release can't free another's lock.
 //
 // release() waits for the answer, and leaves the requests to remove_entry() (entry/removal.ipp).
-// send_release() does not wait.
-#include "held_entry.hpp"
-
+// send_release() sends both ways at once, and waits only if all connections are in use.
 #include <cassert>
 #include <utility>
 #include <vector>
@@ -16,6 +18,7 @@
 #include "../base/event_buffer.hpp"
 #include "../waiting/local_queue.hpp"
 #include "cleanup_queue.hpp"
+#include "held_entry.hpp"
 #include "lock_item.hpp"
 #include "removal.hpp"
 
@@ -69,8 +72,9 @@ void remove_together(std::span<HeldEntry* const> entries,
 
 }  // namespace
 
-/// The fencing token is the server's epoch and the record's CAS id, both of which only rise
-/// (PROTOCOL.md, "Rules of fencing tokens").
+/// The fencing token is the server's epoch and the record's CAS id. CAS ids begin again after a
+/// restart, but the epoch is higher then, so the pair rises (PROTOCOL.md, "Rules of fencing
+/// tokens").
 HeldEntry::HeldEntry(Granted&& granted)
     : fence(granted.agreed_token() ? granted.agreed_token()
                                    : FencingToken{granted.epoch, granted.cas.id}),
@@ -92,7 +96,8 @@ Release HeldEntry::release() {
   if (is_returning.load()) schedule_removal(lock, acquisition_id);  // it may still arrive
 
   // If others have joined the record, its deletion would fail, and cost a round trip. So the word
-  // is sent at once. But after the lease the item may be another program's, and must be read first.
+  // is sent at once. After its lease, a holder that has seen no other entry tries the deletion all
+  // the same, because the item may be another program's by now, which a word would spoil.
   const bool expects_others = has_waiter() && Clock::now() < until.load();
 
   // A `cas` with a reply needs a connection to itself, so it is avoided while all are in use.
@@ -103,8 +108,9 @@ Release HeldEntry::release() {
     if (outcome) return *outcome;
   }
 
-  const Removal removal = remove_entry(lock.server(), lock->key, acquisition_id, record, cas,
-                                       expects_others ? CasHint::stale : CasHint::fresh, memory);
+  const Removal removal =
+      remove_entry(lock.server(), lock->key, acquisition_id, record, cas,
+                   expects_others ? RemoveBy::word : RemoveBy::deletion_first, memory);
 
   // A waiter that came unexpectedly may do so the next time, too.
   if (removal.others_wrote && !expects_waiter) {
@@ -119,6 +125,7 @@ bool HeldEntry::send_release() {
   if (!may_send_release()) return false;
 
   // While all connections are in use, the removal shares a request whose answer is read anyway.
+  // If the entry is gone, it counts as released, because unlock() reports no loss.
   Server& server = lock.server();
   if (server.is_busy()) {
     const Snapshot found =

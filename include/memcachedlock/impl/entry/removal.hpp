@@ -22,9 +22,11 @@ constexpr int max_tries = 64;
 /// while.
 constexpr int max_patient_tries = 1'000;
 
-/// Whether the caller's record is probably up to date. If it is `stale`, the entry is removed by a
-/// word at once, because a `cas` would fail.
-enum class CasHint { fresh, stale };
+/// How a removal begins.
+enum class RemoveBy {
+  deletion_first,  ///< deletes the item if the caller's record has no other entry
+  word             ///< appends `-ID` at once, because the caller's CAS id is probably stale
+};
 
 struct Removal {
   Release outcome = Release::lost;
@@ -38,7 +40,7 @@ struct Removal {
 /// The item may be gone after an unanswered request that may have deleted it. The outcome is then
 /// `released` if the server has kept `memory`.
 Removal remove_entry(Server& server, const Key& key, const std::string& acquisition_id,
-                     Record& record, Cas cas, CasHint hint = CasHint::fresh,
+                     Record& record, Cas cas, RemoveBy way = RemoveBy::deletion_first,
                      const ServerMemory& memory = {});
 
 /// Removes the entry of another process, if it still has this COUNT. True if the record exists and

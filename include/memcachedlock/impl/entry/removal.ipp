@@ -1,5 +1,5 @@
-#include "removal.hpp"
-
+// The requests of a release. Remover::run() deletes the item if the holder is alone. Otherwise it
+// appends `-ID`, and notifies the waiter that now holds the lock.
 #include <algorithm>
 #include <cstddef>
 #include <optional>
@@ -9,6 +9,7 @@
 #include "../waiting/key_stats.hpp"
 #include "lock_item.hpp"
 #include "memcachedlock/error.hpp"
+#include "removal.hpp"
 
 namespace memcachedlock::detail {
 
@@ -32,10 +33,10 @@ class Remover {
         cas_(cas),
         memory_(memory) {}
 
-  Removal run(CasHint hint) {
-    for (int tries = 0; tries < max_patient_tries; ++tries, hint = CasHint::fresh) {
+  Removal run(RemoveBy way) {
+    for (int tries = 0; tries < max_patient_tries; ++tries, way = RemoveBy::deletion_first) {
       // The usual case: the holder is alone, and deletes the item.
-      if (hint == CasHint::fresh && is_alone()) {
+      if (way == RemoveBy::deletion_first && is_alone()) {
         const std::uint64_t tried_id = cas_.id;
         if (const auto outcome = delete_item()) return {*outcome, others_wrote_};
 
@@ -159,8 +160,8 @@ void tidy_record(Server& server, const Key& key, const Record& found, const Cas&
 }
 
 Removal remove_entry(Server& server, const Key& key, const std::string& acquisition_id,
-                     Record& record, Cas cas, CasHint hint, const ServerMemory& memory) {
-  return Remover(server, key, acquisition_id, record, cas, memory).run(hint);
+                     Record& record, Cas cas, RemoveBy way, const ServerMemory& memory) {
+  return Remover(server, key, acquisition_id, record, cas, memory).run(way);
 }
 
 bool remove_foreign_entry(Server& server, const Key& key, const std::string& acquisition_id,
@@ -179,8 +180,8 @@ std::optional<Removal> remove_entry(Server& server, const Key& key,
                                     const std::string& acquisition_id, const Snapshot& snapshot) {
   auto record = record_in(snapshot.lock);
   if (!record || !record->includes(acquisition_id)) return std::nullopt;
-  return remove_entry(server, key, acquisition_id, *record, snapshot.lock->cas, CasHint::fresh,
-                      ServerMemory::of(snapshot));
+  return remove_entry(server, key, acquisition_id, *record, snapshot.lock->cas,
+                      RemoveBy::deletion_first, ServerMemory::of(snapshot));
 }
 
 }  // namespace memcachedlock::detail

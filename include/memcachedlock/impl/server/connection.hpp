@@ -55,7 +55,7 @@ struct SeenItem {
 
 /// The item of one lock and the server's item, both read in one request.
 struct Snapshot {
-  std::optional<Item> lock;  ///< has no value if `as_sent`, unless `cas` wrote it
+  std::optional<Item> lock;  ///< its `value` is empty if `as_sent`, unless `cas` wrote it
   std::optional<SeenItem> server_item;
   std::uint64_t start = 0;            ///< ClockReading::start_number() of the server
   bool includes_server_item = false;  ///< the request has read the server's item too
@@ -69,7 +69,8 @@ inline const ServerItem* item_in(const Snapshot& snapshot) {
   return snapshot.server_item ? snapshot.server_item->item.get() : nullptr;
 }
 
-/// Names the memory of a server, which a restart or a flush replaces by another.
+/// Names the memory of a server. A restart changes both numbers, and a flush only `item_id`. The
+/// time in which both stay the same is an epoch.
 struct ServerMemory {
   std::uint64_t start = 0;    ///< ClockReading::start_number()
   std::uint64_t item_id = 0;  ///< ServerItem::id; 0: the server had no item yet

@@ -9,8 +9,6 @@
 //
 // compare_and_delete() is the release of such a key. The rest sets the connection up, and names
 // errors.
-#include "connection.hpp"
-
 #include <fmt/format.h>
 #include <libmemcached-1.0/memcached.h>
 
@@ -28,6 +26,7 @@
 #include "../net/probe.hpp"
 #include "../net/socket.hpp"
 #include "../platform/thread_guards.hpp"
+#include "connection.hpp"
 
 namespace memcachedlock::detail {
 
@@ -471,9 +470,10 @@ void Connection::note_answer() noexcept {
 
 void Connection::cut() noexcept {
   is_cut_.store(true, std::memory_order_relaxed);
-  // libmemcached reads this limit again before each wait, and 0 means that it has passed. There is
-  // no other way to stop another thread's request, because libmemcached does not give out its
-  // socket.
+  // libmemcached reads this limit again before each wait, and 0 means that it has passed.
+  // libmemcached has no function that stops another thread's request. Shutting its socket down is
+  // no way either, because socket_of() may not find it, and the other thread may close it at any
+  // time.
   std::atomic_ref(handle_->poll_timeout).store(0, std::memory_order_relaxed);
 }
 

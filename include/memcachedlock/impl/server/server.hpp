@@ -234,7 +234,8 @@ class Server {
   /// A request is a function that uses a Connection. It may be called several times.
   template <class Request>
   using AnswerTo = std::invoke_result_t<const Request&, Connection&>;
-  /// Calls send_over() between those two, with the pool of the calling thread.
+  /// Calls fail_fast(), send_over() with the calling thread's pool, and note_failure() if that
+  /// fails.
   template <class Request>
   AnswerTo<Request> send_request(std::string_view key, std::chrono::milliseconds limit,
                                  const Request& request);
@@ -269,7 +270,8 @@ class Server {
   /// reads the item of earlier versions.
   ClockReading read_clock(Connection& connection);
   void look_for_flush(Connection& connection, const ClockReading& reading);
-  void share(Connection& connection, const ServerItem& item, std::optional<Item> former);
+  void update_legacy_epoch(Connection& connection, const ServerItem& item,
+                           std::optional<Item> former);
 
   enum class Read { locks, locks_and_server_item };
   /// The writes of one caller, and where their answers go.

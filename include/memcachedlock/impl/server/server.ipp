@@ -4,8 +4,6 @@
 // send_combined() lets threads share such a request while all connections are in use, and usually
 // sends it at once. send_over() borrows a Connection and limits the time. prepare() then fills in
 // what is known only at that moment, such as END by the server's clock.
-#include "server.hpp"
-
 #include <fmt/format.h>
 
 #include <algorithm>
@@ -23,6 +21,7 @@
 #include "../wire/memo.hpp"
 #include "../wire/words.hpp"
 #include "memcachedlock/error.hpp"
+#include "server.hpp"
 
 namespace memcachedlock::detail {
 
@@ -313,8 +312,8 @@ Server::AnswerTo<Request> Server::send_over(ConnectionPool& pool, std::string_vi
       const auto started = options_.observer ? Clock::now() : Clock::time_point{};
       answer.emplace(request(**pooled));
       if (options_.observer) took = Clock::now() - started;
-      // Any other connection is closed, because a late answer would pass for that of the next
-      // request.
+      // A connection whose request was cut off is not kept, because a late answer would pass for
+      // that of the next request.
       if (deadline.end() && (*pooled)->is_open()) pooled->keep();
     } catch (const Failure& failure) {
       prepare_next_try(failure, pooled, tries);
@@ -368,8 +367,9 @@ void Server::prepare_next_try(const Failure& failure,
     if (tries.other_password != nullptr) return;
   }
 
-  // 3. No new connection can be made, because memcached takes no more or this process has no file
-  // descriptor left. The open connections of either pool will do.
+  // 3. A new connection has failed, for whatever reason, but others are open. Probably memcached
+  // takes no more, or this process has no file descriptor left. So an open one of either pool is
+  // used.
   ConnectionPool& other = &tries.own_pool == &background_pool() ? caller_pool() : background_pool();
   if (was_open || took_long(Clock::now() - tries.began)) raise(failure, tries.key);
   tries.pool = tries.own_pool.has_open() ? &tries.own_pool : &other;
@@ -737,7 +737,7 @@ Snapshot Server::write_item(std::string_view key, const MakeItem& make,
     Snapshot seen = connection.write_and_read(request, item_key_);
 
     const bool is_ours = was_written && seen.server_item && seen.server_item->item;
-    if (is_ours) share(connection, *seen.server_item->item, std::move(former));
+    if (is_ours) update_legacy_epoch(connection, *seen.server_item->item, std::move(former));
     return seen;
   });
   if (was_written && !result.server_item) wait_for_flush();
@@ -746,7 +746,8 @@ Snapshot Server::write_item(std::string_view key, const MakeItem& make,
 
 /// Raises number and longest lease in the item of earlier versions, whose clients may write it,
 /// too.
-void Server::share(Connection& connection, const ServerItem& item, std::optional<Item> former) {
+void Server::update_legacy_epoch(Connection& connection, const ServerItem& item,
+                                 std::optional<Item> former) {
   constexpr int max_tries = 16;
   for (int tries = 0; tries < max_tries; ++tries) {
     const auto found = former_epoch_in(former);

@@ -1,15 +1,21 @@
 // The record of a lock in memcached: a log of short words, in the order in which they were written.
 //
 // Each lock is one item in memcached, and this is its text. The text names the holders and the
-// waiters. A client never changes what another has written. It appends a word, reads the item, and
-// replays the log. So all clients agree on the holders, and no server logic is needed:
+// waiters. A client appends a word, reads the item, and replays the log. So all clients agree on
+// the holders, and no server logic is needed:
 //
 //   mcl2 EXPIRY +A...             A has found the key free, and holds it
 //   mcl2 EXPIRY +A... ?B...       B waits
 //   mcl2 EXPIRY +A... ?B... -A    A has left, so B holds the lock
 //
 // A and B stand for acquisition ids. Each acquire takes a new one, which is why a late word of an
-// earlier holder can't touch a later one. PROTOCOL.md, "The record", has the whole format.
+// earlier holder can't touch a later one. Any client may also rewrite the whole log by `cas`, which
+// fails if another client has written since it was read.
+//
+// Two times limit a lock, both by the server's clock. Each entry has an END, after which other
+// clients remove it. The item has an EXPIRY, at which memcached drops all entries. A word can put
+// off an END, but only a rewrite can put off EXPIRY. PROTOCOL.md, "The record", has the whole
+// format.
 #pragma once
 
 #include <algorithm>
@@ -78,8 +84,11 @@ struct BasicEntry {
   FencingToken fence{};    ///< of a named owner, for all its members; else {0, 0}, or for inspect()
   bool is_marked = false;  ///< END has a leading zero: see is_bounded()
 
-  /// Whether the present lease or reservation is known to be no longer than `lease`. Waiters then
-  /// time it by their own clocks, and need not wait for the coarse `end`.
+  /// Whether waiters may time this entry by their own clocks, because its present lease or
+  /// reservation is known to be no longer than `lease`. They then need not wait for the coarse
+  /// `end`. For example, A holds with a `lease` of 1 s, and B sees its `count` stay the same for
+  /// 1 s. So B removes A. If A extends its lease to an hour, it writes END without the leading
+  /// zero, and B waits for that END.
   [[nodiscard]] bool is_bounded() const { return count == 0 || is_marked; }
   /// Whether waiters that watch the entry leave it a lease of this length.
   [[nodiscard]] bool allows(std::chrono::milliseconds length) const {
@@ -120,7 +129,7 @@ using Entry = BasicEntry<std::string>;
 /// The holders and waiters of a lock, as its item in memcached describes them:
 ///   mcl2 EXPIRY WORD [WORD ...]
 ///   ?ENTRY            new: holds the lock if it is compatible with all before it, else waits
-///   +ENTRY            in a rewritten log: its END is that of a lease
+///   +ENTRY            in a new or rewritten log: its END is that of a lease
 ///   *ENTRY            in a rewritten log: waits, or has not confirmed its grant
 ///   =ID:END           its lease or its wait begins anew
 ///   >ID:ENTRY         a holder without a named owner is replaced by ENTRY: a hand-over
