@@ -82,6 +82,7 @@ class AcquireAtHomes {
   [[nodiscard]] std::optional<QueueEntry> detach_queue_entry() noexcept;
   void adopt_queue_entry(QueueEntry queue_entry);
 
+  /// Releases the key at the first of two servers. It does nothing unless the server list changes.
   void give_up_first_home() noexcept;
   void shorten_unconfirmed_grants() noexcept {
     if (contender_) contender_->shorten_unconfirmed_grants();

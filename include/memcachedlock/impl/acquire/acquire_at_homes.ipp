@@ -1,3 +1,5 @@
+#include "acquire_at_homes.hpp"
+
 #include <algorithm>
 #include <cassert>
 #include <chrono>
@@ -6,7 +8,6 @@
 #include "../entry/cleanup_queue.hpp"
 #include "../entry/renewal_threads.hpp"
 #include "../platform/process.hpp"
-#include "acquire_at_homes.hpp"
 #include "memcachedlock/error.hpp"
 
 namespace memcachedlock::detail {

@@ -1,8 +1,9 @@
+#include "async_driver.hpp"
+
 #include <utility>
 
 #include "../base/event_buffer.hpp"
 #include "../waiting/waker.hpp"
-#include "async_driver.hpp"
 
 namespace memcachedlock::detail {
 

@@ -9,6 +9,8 @@
 // leads: it joins the record's queue, and polls. A thread behind it asks memcached only once, after
 // a reader ahead of it has acquired the lock. A holder of this process may hand the lock to a
 // thread there directly.
+#include "single_acquire.hpp"
+
 #include <algorithm>
 #include <cassert>
 #include <system_error>
@@ -21,7 +23,6 @@
 #include "../lease/single_lease.hpp"
 #include "limits.hpp"
 #include "reentry_table.hpp"
-#include "single_acquire.hpp"
 
 namespace memcachedlock::detail {
 
@@ -127,6 +128,8 @@ std::optional<Clock::time_point> SingleAcquire::take_turn(bool cancelled) {
     end_as_timed_out();
     return std::nullopt;
   }
+
+  // In the local queue, the next step comes at once, and learns from there how long to sleep.
   due_ = sleep() == Sleep::until_poll ? wait().next_check(poll_at_) : Clock::now();
   return due_;
 }

@@ -202,11 +202,15 @@ class Contender {
   QueueWait wait_;          // receives the datagram of a grant
   ExpiredEntries expired_;  // ahead of ours
   Cohort cohort_;           // counts how often threads of this process have handed the lock on
+
+  // Of the present entry, so forget() resets them.
   std::optional<Answer> answer_;                // which prefetch() has brought
   std::optional<std::pair<Record, Cas>> busy_;  // the last read, if others held the lock
   bool is_in_record_ = false;                   // our entry was in the record when it was last read
-  bool has_unanswered_request_ = false;         // it could set back the END of an unconfirmed grant
-  bool has_shown_unbounded_write_ = false;      // of the last answer: see secure_lease()
+
+  // Of the whole acquire, so they outlast an entry.
+  bool has_unanswered_request_ = false;     // it could set back the END of an unconfirmed grant
+  bool has_shown_unbounded_write_ = false;  // of the last answer: see secure_lease()
   LastRead last_read_ = LastRead::none;
   std::uint64_t entered_from_ = 0;  // the CAS id of the record to which we last appended our entry
   Queueing queueing_;

@@ -12,6 +12,8 @@
 // Each attempt also removes the entries ahead of ours that have expired. That is when the server's
 // clock has passed an entry's END, or when our clock shows that a holder has not renewed its lease
 // (PROTOCOL.md, "Expired entries").
+#include "contender.hpp"
+
 #include <fmt/format.h>
 
 #include <algorithm>
@@ -26,7 +28,6 @@
 #include "../server/memos.hpp"
 #include "../waiting/local_queue.hpp"
 #include "cleanup_queue.hpp"
-#include "contender.hpp"
 #include "entry_writer.hpp"
 #include "lock_item.hpp"
 #include "memcachedlock/error.hpp"
@@ -294,7 +295,8 @@ void Contender::note_holding(const Record& found) {
 }
 
 /// Our writes have no reply, and may fail. So we rely on a lease only as the record shows it
-/// (PROTOCOL.md, "Rules of leases"). After the `add` of a free key, none of these cases applies.
+/// (PROTOCOL.md, "Rules of leases"). After the `add` of a free key, only the last case can apply.
+/// LeaseRenewal::judge_write() applies the same rules to a renewal.
 std::optional<Reply> Contender::secure_lease(const Record& found, const Snapshot& snapshot) {
   assert(found.holds(writer_.acquisition_id()));
   const Entry& own = *found.find(writer_.acquisition_id());
@@ -505,9 +507,9 @@ Contender::Contended Contender::report_contention(Record found, const Situation&
 }
 
 /// A notified waiter may work at once, without a request. It then has only a short lease, until a
-/// background thread confirms the grant. That is safe, because others leave a granted waiter 2 s,
-/// the `grace`, to confirm. The short lease is no longer, and counts from our last read, which came
-/// before the grant (PROTOCOL.md, "Rules of notifications").
+/// background thread confirms the grant. That is safe, because others leave a granted waiter time
+/// to confirm: its lease, up to the `grace` of 2 s. The short lease is no longer than that, and
+/// counts from our last read, which came before the grant (PROTOCOL.md, "Rules of notifications").
 Contender::Attempt Contender::accept(const Grant& grant) {
   auto found = Record::parse(grant.record);
   const Entry* const own = found ? found->find(writer_.acquisition_id()) : nullptr;
@@ -522,7 +524,7 @@ Contender::Attempt Contender::accept(const Grant& grant) {
   if (!lease || must_confirm_first()) return act_on(writer_.extend(*own, writer_.lease()));
 
   // The datagram shows only our entry. A stand-in for the others keeps the release from deleting
-  // the whole record.
+  // the whole record. It is never written, because this grant has no usable CAS id.
   if (!grant.alone) {
     found->entries.push_back(entry_of(lock_request(), "others"));
     found->entries.back().capacity = exclusive;
@@ -629,7 +631,9 @@ void Contender::adopt_queue_entry(std::string acquisition_id) {
 
 /// The acquire must have no entry during the restart guard or the pause. A holder from before would
 /// take it for a new holder, and give its lock up. A flush shows only after the entry was written,
-/// so its removal comes before all other requests.
+/// so its removal comes before all other requests, even if the guard then proves to be open.
+///
+/// A server that shows a new epoch in each round keeps no item at all, because its memory is full.
 std::optional<Contender::Guarded> Contender::find_guard(Reply& reply) {
   for (int tries = 0; tries < max_tries; ++tries) {
     const bool has_queue_gone = is_in_record_ && !reply.snapshot.lock;  // which may mean a flush

@@ -14,7 +14,8 @@
 
 namespace memcachedlock::detail {
 
-/// The expired entries before ours. An entry whose lease or wait may still run is never among them.
+/// The expired entries of a record (PROTOCOL.md, "Expired entries"). A holder whose lease may still
+/// run is never among them. A live waiter may be, if it was silent, and then joins the queue again.
 ///
 /// Used by one thread at a time.
 class ExpiredEntries {

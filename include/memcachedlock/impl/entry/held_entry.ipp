@@ -10,7 +10,10 @@
 // release can't free another's lock.
 //
 // release() waits for the answer, and leaves the requests to remove_entry() (entry/removal.ipp).
-// send_release() sends both ways at once, and waits only if all connections are in use.
+// send_release() sends both ways at once, and does not wait. If all connections are in use, it
+// sends only the deletion, and waits.
+#include "held_entry.hpp"
+
 #include <cassert>
 #include <utility>
 #include <vector>
@@ -18,7 +21,6 @@
 #include "../base/event_buffer.hpp"
 #include "../waiting/local_queue.hpp"
 #include "cleanup_queue.hpp"
-#include "held_entry.hpp"
 #include "lock_item.hpp"
 #include "removal.hpp"
 
@@ -125,7 +127,7 @@ bool HeldEntry::send_release() {
   if (!may_send_release()) return false;
 
   // While all connections are in use, the removal shares a request whose answer is read anyway.
-  // If the entry is gone, it counts as released, because unlock() reports no loss.
+  // If the entry is gone, it counts as released, so this way does not detect a broken lock.
   Server& server = lock.server();
   if (server.is_busy()) {
     const Snapshot found =

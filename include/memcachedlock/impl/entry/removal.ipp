@@ -1,5 +1,7 @@
 // The requests of a release. Remover::run() deletes the item if the holder is alone. Otherwise it
 // appends `-ID`, and notifies the waiter that now holds the lock.
+#include "removal.hpp"
+
 #include <algorithm>
 #include <cstddef>
 #include <optional>
@@ -9,7 +11,6 @@
 #include "../waiting/key_stats.hpp"
 #include "lock_item.hpp"
 #include "memcachedlock/error.hpp"
-#include "removal.hpp"
 
 namespace memcachedlock::detail {
 
@@ -128,7 +129,7 @@ class Remover {
   }
 
   /// No waiter removes a holder within its lease. So if the server has kept its memory, an earlier
-  /// request of ours has removed the entry.
+  /// request of ours has most likely removed the entry. An eviction would look the same.
   [[nodiscard]] Release outcome_if_gone(const Snapshot& snapshot) const {
     return may_be_done_ && memory_.is_kept_in(snapshot) ? Release::released : Release::lost;
   }

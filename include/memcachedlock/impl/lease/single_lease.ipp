@@ -81,7 +81,7 @@ void SingleLease::release(std::span<ReleaseCall> calls, ReleaseOptions options) 
 }
 
 /// Changes the state before any request, so that no renewal begins any more. A renewal after the
-/// release would bring the entry back.
+/// release would report a loss, or restore the entry after a restart.
 void SingleLease::stop_holding(ReleaseCall& call, ReleaseOptions options) {
   const MutexLock lock(mutex_);
   const bool is_in_time = is_held();

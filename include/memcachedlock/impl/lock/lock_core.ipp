@@ -62,8 +62,9 @@ std::optional<LockAt> LockCore::acquire(Access access, Limit limit, const std::s
     LevelTable::NewLevel next(levels_, *keys, driver.wait().how);
     SetAcquire acquire(*keys, next.level(), driver.wait());
 
-    // A wait with a limit ends by itself. Threads that share an object exclude each other in any
-    // case, so they can't pass each other.
+    // Only a ZLock that may run unlocked can end a deadlock, by doing so. A wait with a limit ends
+    // by itself. Threads that share an object would still exclude each other, so it would not help
+    // them.
     const bool may_deadlock = !driver.wait().deadline && !next.is_object_shared();
     if (keys->first().is_soft() && may_deadlock) acquire.break_deadlocks();
 

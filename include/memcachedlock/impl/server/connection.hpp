@@ -131,7 +131,7 @@ class Connection {
   [[nodiscard]] std::uint64_t start_number() const noexcept { return start_number_; }
 
   /// How an item is written: always by commands without a reply. `remove` deletes by CAS id. Those
-  /// with `or` send both commands, of which one takes effect.
+  /// with `or` send both commands, so that the second does the job if the first fails.
   enum class How { read, append, add, append_or_add, cas, remove, remove_or_append };
   struct Write {
     std::string_view key;

@@ -9,6 +9,8 @@
 //
 // compare_and_delete() is the release of such a key. The rest sets the connection up, and names
 // errors.
+#include "connection.hpp"
+
 #include <fmt/format.h>
 #include <libmemcached-1.0/memcached.h>
 
@@ -26,7 +28,6 @@
 #include "../net/probe.hpp"
 #include "../net/socket.hpp"
 #include "../platform/thread_guards.hpp"
-#include "connection.hpp"
 
 namespace memcachedlock::detail {
 

@@ -4,6 +4,8 @@
 // send_combined() lets threads share such a request while all connections are in use, and usually
 // sends it at once. send_over() borrows a Connection and limits the time. prepare() then fills in
 // what is known only at that moment, such as END by the server's clock.
+#include "server.hpp"
+
 #include <fmt/format.h>
 
 #include <algorithm>
@@ -21,7 +23,6 @@
 #include "../wire/memo.hpp"
 #include "../wire/words.hpp"
 #include "memcachedlock/error.hpp"
-#include "server.hpp"
 
 namespace memcachedlock::detail {
 
@@ -346,7 +347,7 @@ void Server::note_answer(Clock::time_point began) noexcept {
   round_trip_.store(now - began, std::memory_order_relaxed);
 }
 
-/// A request is sent again in three cases, in each of which it has failed quickly.
+/// A request is sent again in three cases, and never after a timeout.
 void Server::prepare_next_try(const Failure& failure,
                               std::optional<ConnectionPool::PooledConnection>& pooled,
                               Tries& tries) {
@@ -358,7 +359,8 @@ void Server::prepare_next_try(const Failure& failure,
   if (failure.kind == Kind::timeout) raise_timeout(failure, tries);
   pooled.reset();
 
-  // 1. The connection was closed while it was idle, by memcached or by a firewall.
+  // 1. A connection that has served before is broken. Usually memcached or a firewall has closed it
+  // while it was idle.
   if (was_open && tries.is_first && failure.kind == Kind::disconnected) return;
 
   // 2. The password has another form, with or without the line end of its file.
@@ -650,7 +652,8 @@ void Server::notify_holders(const Record& record, const Snapshot& snapshot, std:
     }
     grant.alone = record.entries.size() == 1;
 
-    // The receiver gets only its own entry, because the acquisition ids of others are secret.
+    // The receiver gets only its own entry, because anyone who reads the id of another waiter
+    // on the network could forge a grant to it.
     Record own;
     own.expiry = record.expiry;
     own.entries = {holder};

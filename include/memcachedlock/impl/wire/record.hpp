@@ -148,8 +148,8 @@ using Entry = BasicEntry<std::string>;
 /// END marks a lease that is no longer than the entry's LEASE_MS.
 ///
 /// A word about an ID that is not there changes nothing. Words are added by memcached's `append`,
-/// so they never conflict, and all clients that read a log agree on its holders. `cas` replaces a
-/// log by a shorter one of the same meaning.
+/// so they never conflict, and all clients that read a log agree on its holders. `cas` replaces the
+/// whole log: to shorten it, or to make a change that no word can make.
 struct Record {
   static constexpr std::size_t max_dead_words = 40;
 
