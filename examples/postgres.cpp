@@ -6,6 +6,7 @@
 #include <cstdio>
 #include <pqxx/pqxx>
 #include <string>
+#include <thread>
 
 #include "memcachedlock/memcachedlock.hpp"
 
@@ -31,6 +32,20 @@ int add_hit(pqxx::transaction_base& work, const std::string& path) {
   const int hits = found[0][0].as<int>() + 1;
   work.exec("UPDATE pages SET hits = " + std::to_string(hits) + row);
   return hits;
+}
+
+/// Repeats a call whose attempts have all met a conflict, as happens while memcached is away.
+template <class Call>
+int until_committed(const Call& call) {
+  while (true) {
+    try {
+      return call();
+    } catch (const pqxx::serialization_failure&) {
+      std::this_thread::sleep_for(10ms);
+    } catch (const pqxx::deadlock_detected&) {
+      std::this_thread::sleep_for(10ms);
+    }
+  }
 }
 
 /// Calls one wrapped function in the transaction of another.
@@ -82,7 +97,7 @@ int main() {
       },
       {.first_lease = 500ms});
 
-  const int first = count("/");
+  const int first = until_committed([&] { return count("/"); });
   std::printf("%d hits, %d runs\n", first, runs);
   const int second = count_fenced("/");
   std::printf("%d hits, %d runs\n", second, runs);

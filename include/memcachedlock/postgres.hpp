@@ -66,6 +66,7 @@ struct PostgresRows {
 ///       work.commit();
 ///     });
 /// @endcode
+/// It is no exception itself, so catch the two types that it names.
 /// pqxx::in_doubt_error is no conflict. After it, find out whether the transaction was committed.
 using PostgresConflict = AnyOf<pqxx::serialization_failure, pqxx::deadlock_detected>;
 
