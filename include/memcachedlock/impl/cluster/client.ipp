@@ -1,3 +1,5 @@
+#include "memcachedlock/client.hpp"
+
 #include <fmt/format.h>
 
 #include <algorithm>
@@ -15,7 +17,6 @@
 #include "../platform/process.hpp"
 #include "../server/connection.hpp"
 #include "cluster.hpp"
-#include "memcachedlock/client.hpp"
 #include "memcachedlock/detail/client_source.hpp"
 #include "memcachedlock/error.hpp"
 

@@ -88,7 +88,7 @@ std::optional<MarkedList> parse_list(std::string_view text) {
 
 /// Whether this can be the first part of a fencing token.
 bool is_token_number(const std::optional<std::uint64_t>& number) {
-  return number && *number != 0 && *number <= max_number;
+  return number && *number != 0 && *number <= ServerItem::max_number;
 }
 
 /// Reads `LIST@FLOOR` into the item. Only a confirmed item can be in a move.
