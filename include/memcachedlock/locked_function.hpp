@@ -34,6 +34,7 @@ class LockedFunction<Result(Args...)> {
   explicit(false) LockedFunction(std::nullptr_t /*none*/) noexcept {}
   /// Keeps a copy of a wrapper, with the stop token and the deadline that it has.
   template <class Runner, class KeyFn, class F>
+  // NOLINTNEXTLINE(performance-unnecessary-value-param): its parts are moved if it owns them.
   explicit(false) LockedFunction(Locked<Runner, KeyFn, F> wrapper) : limits_(wrapper.limits_) {
     // The result of Locked::with_stop() only refers to its parts.
     using Own = Locked<std::decay_t<Runner>, std::decay_t<KeyFn>, std::decay_t<F>>;

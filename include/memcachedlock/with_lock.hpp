@@ -201,12 +201,14 @@ max_attempts_and_the_other_options_of_a_ZLock_need_with_zlock with_rlock(
     detail::Anything, detail::Anything, const ZLockOptions&) = delete;
 max_attempts_and_the_other_options_of_a_ZLock_need_with_zlock with_rlock(
     detail::Anything, detail::Anything, detail::Anything, const ZLockOptions&) = delete;
+// `...` fits worst of all parameters. NOLINTBEGIN(*-avoid-variadic-functions)
 template <class... None>
 wrong_options_or_an_overloaded_function_that_needs_a_lambda with_lock(...) = delete;
 template <class... None>
 wrong_options_or_an_overloaded_function_that_needs_a_lambda with_rlock(...) = delete;
 template <class... ConflictErrors>
 wrong_options_or_an_overloaded_function_that_needs_a_lambda with_zlock(...) = delete;
+// NOLINTEND(*-avoid-variadic-functions)
 /// @endcond
 
 }  // namespace memcachedlock

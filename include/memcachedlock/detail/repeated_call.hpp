@@ -58,10 +58,9 @@ concept HasKnownElements = has_elements<T> && requires {
 template <class T, int depth>
 constexpr bool is_copyable() {
   using Plain = std::remove_const_t<T>;
-  if constexpr (!std::is_copy_constructible_v<T>) {
-    return false;
-  } else if constexpr (std::is_trivially_copy_constructible_v<T> || depth == 0) {
-    return true;
+  if constexpr (!std::is_copy_constructible_v<T> || std::is_trivially_copy_constructible_v<T> ||
+                depth == 0) {
+    return std::is_copy_constructible_v<T>;
   } else if constexpr (HasKnownElements<Plain>) {
     return is_copyable<typename T::value_type, depth - 1>();
   } else if constexpr (requires { std::tuple_size<Plain>::value; }) {

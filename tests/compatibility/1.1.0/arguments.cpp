@@ -33,6 +33,7 @@ struct Conflict {};
 template <class Parameter, class Argument>
 int runs_with(Argument&& argument) {
   int runs = 0;
+  // NOLINTNEXTLINE(performance-unnecessary-value-param): a parameter by value is what is tested.
   const auto write = memcachedlock::with_zlock<Conflict>("key", [&](Parameter /*value*/) {
     ++runs;
     throw Conflict();

@@ -210,6 +210,23 @@ TEST_F(FirstLease, ThatWasLostUnseenIsAcquiredAnewByAnInnerLevel) {
   });
 }
 
+TEST_F(FirstLease, ThatWasGivenUpForAnInnerLevelLetsThatWaitBeyondItsTimeout) {
+  const sim::Process rival([&] {
+    sim::sleep(2s);
+    mcl::with_lock(new_client(), "key", [] { sim::sleep(10s); })();
+  });
+  const sim::Process writer([&] {
+    const auto own = new_client();
+    const auto is_held = [](const mcl::Lease& lease) { return lease.owns_lock(); };
+    const auto stall_and_enter = [&] {
+      sim::this_process::pause(4s);
+      EXPECT_TRUE(mcl::with_zlock<Conflict>(own, "key", is_held)());
+    };
+    mcl::with_zlock<Conflict>(own, "key", stall_and_enter, 6s)();
+    sim::standard_error().clear();
+  });
+}
+
 TEST_F(FirstLease, ThatHasOverrunItsTimeoutStaysLostForAnInnerLevel) {
   mcl::with_zlock<Conflict>(client, "key", [&] {
     sim::sleep(31s);

@@ -99,9 +99,11 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   /// Returns whether the lease has a hidden first lease, and no code that can see it has entered.
   [[nodiscard]] bool is_hidden() const noexcept { return is_hidden_.load(); }
   void reveal() noexcept { is_hidden_.store(false); }
-  /// Returns whether a hidden lease has ended while a whole one would still run.
+  /// Returns whether a hidden lease has ended while a whole one would still run. That stays
+  /// true once an inner level has given the lease up, however long that level then waits.
   [[nodiscard]] bool has_ended_unseen() const {
-    return is_hidden() && !is_held() && Clock::now() + loss_margin(length()) < renewal_limit();
+    if (!is_hidden() || is_held()) return false;
+    return state() == State::ended || Clock::now() + loss_margin(length()) < renewal_limit();
   }
 
   /// Returns whether the program has asked for LockOptions::renew.

@@ -46,7 +46,7 @@ class PerProcessForever {
 
  protected:
   struct Node {
-    template <class... Args>
+    template <class... Args>  // NOLINTNEXTLINE(modernize-pass-by-value): they may be references
     Node(unsigned made_in, Node* before, const Args&... args)
         : generation(made_in), parent(before), value(args...) {}
     unsigned generation;
