@@ -82,7 +82,7 @@ struct CheckedSignature {
   static constexpr bool yields_result = requires {
     requires Yields<typename ResultOf<F&, Args...>::type, Result>;
   };
-  static constexpr bool fits = !names_lease && yields_result;
+  static constexpr bool fits = !names_lease && takes_arguments && yields_result;
 
   static_assert(!names_lease,
                 "memcachedlock: leave the Lease out of the signature of a LockedFunction, because "
