@@ -398,6 +398,18 @@ TEST_F(Moving, WaitsForALeaseThatAnExtensionHasLengthened) {
   EXPECT_TRUE(mcl::Lock(mcl::MemcachedClient(abc), moving).try_lock());
 }
 
+TEST_F(Moving, KeepsALeaseThatHasGrown) {
+  struct Conflict {};
+  const mcl::MemcachedClient client(ab);
+  mcl::ZLock<Conflict> lock(client, moving_key(ab, abc), {.renew = true, .first_lease = 100ms});
+  lock.lock();
+  const std::stop_token lost = lock.lost();
+  sim::sleep(5s);
+  ASSERT_EQ(move(ab, abc), mcl::Moved::moved);
+  EXPECT_FALSE(lost.stop_requested());
+  EXPECT_EQ(lock.release(), mcl::Release::released);
+}
+
 TEST_F(Moving, AFirstListCanBeGivenToo) {
   EXPECT_EQ(move(ab, ab, {.wait = 0s}), mcl::Moved::moved);
   EXPECT_TRUE(mcl::Lock(mcl::MemcachedClient(ab), "key").try_lock());

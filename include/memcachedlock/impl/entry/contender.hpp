@@ -76,6 +76,8 @@ class Contender {
   void shorten_unconfirmed_grants() noexcept;
   [[nodiscard]] Homes& homes() noexcept { return homes_; }
   void skip_restart_guard() noexcept { guard_ = RestartGuard::off; }
+  /// Begins with this lease if the lock's first lease is shorter.
+  void ask_for_at_least(std::chrono::milliseconds lease) noexcept { least_lease_ = lease; }
 
   static constexpr Clock::time_point do_not_queue = Clock::time_point::min();
   /// When an attempt may join the record's queue.
@@ -215,6 +217,7 @@ class Contender {
   std::uint64_t entered_from_ = 0;  // the CAS id of the record to which we last appended our entry
   Queueing queueing_;
   RestartGuard guard_;
+  std::chrono::milliseconds least_lease_{0};
   bool may_pause_;  // before the first request
 };
 
@@ -224,6 +227,6 @@ void remove_queue_entry(const QueueEntry& queue_entry) noexcept;
 /// restart guard, because the lease at `first` keeps other holders out. Throws Unavailable,
 /// ServerError.
 std::optional<Granted> acquire_at_second_home(LockAt lock, std::string label, Home first,
-                                              KeptFence fence);
+                                              KeptFence fence, std::chrono::milliseconds lease);
 
 }  // namespace memcachedlock::detail

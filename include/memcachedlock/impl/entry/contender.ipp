@@ -144,7 +144,8 @@ Contender::Attempt Contender::try_acquire(Queueing queueing) {
       return Guarded{before.retry_at, before.is_pause};
     }
     writer_.note_open_in(before.memory);
-    if (!is_in_record_ && !answer_) writer_.set_lease(lock_at().first_lease());
+    if (!is_in_record_ && !answer_)
+      writer_.set_lease(std::max(lock_at().first_lease(), least_lease_));
   }
 
   try {
@@ -880,12 +881,13 @@ void remove_queue_entry(const QueueEntry& queue_entry) noexcept {
 }
 
 std::optional<Granted> acquire_at_second_home(LockAt lock, std::string label, Home first,
-                                              KeptFence fence) {
+                                              KeptFence fence, milliseconds lease) {
   OwnerId owner = lock->options.owner;
   Contender second(
       {std::move(lock), std::move(owner), std::move(label)}, [] {}, Waiting::nothing);
   second.homes().set_first(std::move(first), 0, fence);
   second.skip_restart_guard();
+  second.ask_for_at_least(lease);
   auto result = second.try_acquire({.until = Contender::do_not_queue});
   auto* const granted = std::get_if<Granted>(&result);
   return granted != nullptr ? std::optional(std::move(*granted)) : std::nullopt;

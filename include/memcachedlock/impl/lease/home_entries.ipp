@@ -170,8 +170,11 @@ void HomeEntries::acquire_at(Server& other, RenewedEntry& beside) {
     if (entry != nullptr) label = entry->label();
   }
   const FencingToken fence = lock->options.owner.is_named() ? first_.own.fence : FencingToken{};
+
+  // A lease that has grown must not begin anew there, because it ends with its shortest entry.
+  const milliseconds term = std::min(lease_.next_term(), lock->options.timeout);
   auto taken = acquire_at_second_home(LockAt(lock.spec(), other), std::move(label), beside.own.home,
-                                      {fence, beside.own.until.load()});
+                                      {fence, beside.own.until.load()}, term);
   if (!taken) {
     throw Unavailable(
         fmt::format("the list of servers changes, and \"{}\" can't be held at {} too: "
