@@ -133,7 +133,8 @@ TEST_F(FirstLease, CanBeChosenForAnyZLock) {
   };
   EXPECT_TRUE(sim::is_within(delay_after_death(of_set), 180ms, 300ms));
   EXPECT_TRUE(sim::is_within(delay_after_death(on_loop), 180ms, 300ms));
-  EXPECT_THROW(mcl::ZLock<Conflict>(client, "key", {.first_lease = -1ms}), mcl::InvalidOption);
+  EXPECT_THROW((void)mcl::ZLock<Conflict>(client, "key", {.first_lease = -1ms}),
+               mcl::InvalidOption);
 }
 
 TEST_F(FirstLease, WithRenewalOutlastsTheTimeout) {
