@@ -26,7 +26,7 @@ TEST(Memos, OfOtherProgramsAreRefused) {
 TEST(WaitMarks, AreReadAsTheyWereWritten) {
   std::mt19937_64 random(1);
   for (int round = 0; round < 1'000; ++round) {
-    WaitMark mark{std::string(1 + random() % 250, ' ')};
+    WaitMark mark{std::string(static_cast<std::size_t>(1 + random() % 250), ' ')};
     for (char& byte : mark.item) byte = static_cast<char>('!' + random() % ('~' - '!' + 1));
     EXPECT_EQ(WaitMark::parse(mark.encode()), mark);
   }
