@@ -5,8 +5,8 @@
 
 #include <algorithm>
 #include <fstream>
-#include <iterator>
 #include <nlohmann/json.hpp>
+#include <sstream>
 #include <string>
 #include <vector>
 
@@ -76,9 +76,12 @@ class Terminal : public Cli {
   Program shell;
 };
 
+/// Returns what can be read of a file. A failed read must not throw, because a file in /proc fails
+/// once its process has ended.
 inline std::string content(const std::string& file) {
-  std::ifstream in(file);
-  return {std::istreambuf_iterator<char>(in), {}};
+  std::ostringstream text;
+  text << std::ifstream(file).rdbuf();
+  return text.str();
 }
 
 inline bool is_one_line(const std::string& text) {

@@ -244,14 +244,15 @@ TEST_F(Cli, AKilledProgramTakesACommandOfAnotherUserAlong) {
 // Fault: a user kills all processes whose command line names the job. Promise: the guard process is
 // not among them, and ends the command.
 TEST_F(Cli, TheGuardIsNotFoundByTheCommandLine) {
-  Program program(line({"run", "job-of-" + std::to_string(getpid()), "--shell",
-                        "echo $$; " + wait_for(file("never"))}));
-  const int pid = holder_of("job-of-" + std::to_string(getpid()))["holders"][0]["pid"];
+  const std::string job = "job-of-" + std::to_string(getpid()) + "-alone";
+  Program program(line({"run", job, "--shell", "echo $$; " + wait_for(file("never"))}));
+  ASSERT_TRUE(program.says("\n"));  // the guard starts before the command
+  const int pid = holder_of(job)["holders"][0]["pid"];
   EXPECT_TRUE(eventually([&] {
     std::string all;
     for (const auto& entry : std::filesystem::directory_iterator("/proc")) {
       const std::string its = content(entry.path().string() + "/cmdline");
-      if (its.find("job-of-") != std::string::npos) all += entry.path().filename().string() + ' ';
+      if (its.find(job) != std::string::npos) all += entry.path().filename().string() + ' ';
     }
     return all == std::to_string(pid) + ' ';
   }));
