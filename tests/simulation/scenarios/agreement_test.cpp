@@ -368,6 +368,27 @@ TEST_F(Moving, AServerThatIsDeadForGoodIsLeftOut) {
   }
 }
 
+// Fault: a key's new home sends an acquire to the old one, which is dead. Before it gets there,
+// another thread learns that the move has ended. Promise: the acquire returns to the new home.
+TEST_F(Moving, AnAcquireLeavesADeadServerThatIsNoHomeAnyMore) {
+  const std::string moving = moving_key(abc, ab);
+  const mcl::MemcachedClient client(ab, {.operation_timeout = 5s});
+  lock_once(mcl::Lock(mcl::MemcachedClient(abc), moving));
+  c.stop();
+  const std::jthread other_thread([&] {
+    EXPECT_EQ(move(abc, ab, {.gone = mcl::parse_servers(c.address())}), mcl::Moved::moved);
+    lock_once(mcl::Lock(client, "other"));
+  });
+  sim::sleep(wait_of_move - 1s);
+
+  a.after_command = b.after_command = [=](std::string_view command, std::string_view name) {
+    const bool leaves_new_home = command == "cas" && name.ends_with(moving);
+    if (leaves_new_home) sim::sleep(2s);
+  };
+  mcl::Lock lock(client, moving, {.on_unavailable = mcl::OnUnavailable::retry});
+  EXPECT_TRUE(lock.try_lock_for(5s));
+}
+
 // Fault: a client has the list from before a move, and the server that was left out hangs. Promise:
 // once the client knows of the new list, no thread takes that for an outage and works unlocked.
 TEST_F(Moving, AnOutdatedListIsNoOutage) {

@@ -51,14 +51,18 @@ Contender& AcquireAtHomes::contender() {
   return *contender_;
 }
 
-/// A server that does not answer may have been removed from the server list. If the list has
-/// changed, retries with the new one.
 AcquireAtHomes::Result AcquireAtHomes::try_acquire(Contender::Queueing queueing,
                                                    HandedOverLock* given) {
   try {
     return try_homes(queueing, given);
   } catch (const Unavailable&) {
-    if (!lock_->cluster->refresh_membership(server(), lock_->key) && lock_.is_current()) throw;
+    // A move may have taken the key from the server that does not answer. The lists alone don't
+    // show that if the move has ended while another server was sending us there.
+    Cluster& cluster = *lock_->cluster;
+    const bool have_lists_changed =
+        cluster.refresh_membership(server(), lock_->key) || !lock_.is_current();
+    if (!have_lists_changed && cluster.membership().is_home(server(), lock_->key)) throw;
+
     give_up_first_home();
     switch_to(nullptr);
     return try_homes(queueing, nullptr);

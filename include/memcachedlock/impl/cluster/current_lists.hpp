@@ -21,6 +21,12 @@ struct Membership {
   const Routing* list = nullptr;
   const Routing* next = nullptr;
 
+  /// Whether one of the lists has `server` as the home server of `key`.
+  [[nodiscard]] bool is_home(const Server& server, const Key& key) const {
+    return &list->server_of(key) == &server ||
+           (next != nullptr && &next->server_of(key) == &server);
+  }
+
   friend bool operator==(const Membership&, const Membership&) = default;
 };
 
