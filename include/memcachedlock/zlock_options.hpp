@@ -49,9 +49,9 @@ struct ZLockOptions {
   /// LockedTransaction::keep(). Empty: the lock is released when the function returns.
   std::function<void(DeferredRelease)> until_transaction_ends = {};
   /// Length of the lease that an acquire begins with. While the lock is held, a background thread
-  /// renews it to twice its age, up to `timeout`. So a dead writer stops the others for about as
-  /// long as it had worked, but a stall of that length costs the lock too. extend() renews it in
-  /// the same way. A value of `timeout` or more switches this off.
+  /// renews it to twice its age, up to `timeout`. So a dead writer stops the others for up to twice
+  /// as long as it had worked, but a stall that outlasts the lease costs the lock too. extend()
+  /// renews it in the same way. A value of `timeout` or more switches this off.
   ///
   /// 0 lets the library choose. It takes 400 ms under with_zlock() if no code can see the lease:
   /// the function takes no Lease, `on_unavailable` is `proceed`, and neither `renew` nor
