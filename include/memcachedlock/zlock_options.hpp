@@ -54,9 +54,9 @@ struct ZLockOptions {
   /// renews it in the same way. A value of `timeout` or more switches this off.
   ///
   /// 0 lets the library choose. It takes 400 ms under with_zlock() if no code can see the lease:
-  /// the function takes no Lease, `on_unavailable` is `proceed`, and neither `renew` nor
-  /// `until_transaction_ends` is set. Otherwise, and for a `timeout` of up to 1 s, it takes
-  /// `timeout`.
+  /// the function takes no Lease, `on_unavailable` is `proceed`, and none of `renew`,
+  /// `restart_guard` and `until_transaction_ends` is set. Otherwise, and for a `timeout` of up to
+  /// 1 s, it takes `timeout`.
   std::chrono::milliseconds first_lease{0};
 
   /// Returns the options that a ZLock has in common with other locks.

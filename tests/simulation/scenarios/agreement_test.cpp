@@ -431,6 +431,36 @@ TEST_F(Moving, KeepsALeaseThatHasGrown) {
   EXPECT_EQ(lock.release(), mcl::Release::released);
 }
 
+TEST_F(Moving, LetsNoLeaseGrowBeyondItsTimeout) {
+  struct Conflict {};
+  const std::string moving = moving_key(ab, abc);
+  mcl::ZLock<Conflict> hanging(mcl::MemcachedClient(ab), moving, {.first_lease = 400ms});
+  hanging.lock();
+  sim::sleep(12s);
+  ASSERT_EQ(move(ab, abc, {.part = mcl::MoveOptions::Part::begin}), mcl::Moved::begun);
+  EXPECT_TRUE(mcl::Lock(mcl::MemcachedClient(ab), moving).try_lock_for(23s));
+  EXPECT_EQ(hanging.release(), mcl::Release::lost);
+}
+
+TEST_F(Moving, AFirstLeaseOutlastsTheRoundTripsToTheSlowerHome) {
+  struct Conflict {};
+  const auto recorder = std::make_shared<Recorder>();
+  const mcl::MemcachedClient client(a.address(), {.observer = recorder});
+  const auto write =
+      mcl::with_zlock<Conflict>(client, moving_key(a.address(), ab), sim::sleep, {.max_wait = 10s});
+  write(1ms);
+  ASSERT_EQ(move(a.address(), ab, {.part = mcl::MoveOptions::Part::begin}), mcl::Moved::begun);
+  write(1ms);
+
+  sim::Server& slower = sim::chance(0.5) ? a : b;
+  slower.after_command = [](std::string_view command, std::string_view /*key*/) {
+    if (command == "add" || command == "cas") sim::sleep(360ms);
+  };
+  for (int call = 0; call < 3; ++call) write(1s);
+  EXPECT_EQ(recorder->count(mcl::EventKind::acquired), 5);
+  EXPECT_EQ(recorder->count(mcl::EventKind::lost), 0);
+}
+
 TEST_F(Moving, AFirstListCanBeGivenToo) {
   EXPECT_EQ(move(ab, ab, {.wait = 0s}), mcl::Moved::moved);
   EXPECT_TRUE(mcl::Lock(mcl::MemcachedClient(ab), "key").try_lock());

@@ -109,6 +109,7 @@ TEST_F(FirstLease, IsWholeIfTheProgramMayRelyOnIt) {
   for (const mcl::ZLockOptions& options : std::vector<mcl::ZLockOptions>{
            {.renew = true},
            {.on_unavailable = mcl::OnUnavailable::fail},
+           {.restart_guard = mcl::RestartGuard::known},
            {.transaction = mcl::Transaction::outside, .until_transaction_ends = keep},
            {.first_lease = 30s},
            {.first_lease = 1h}}) {
@@ -224,8 +225,60 @@ TEST_F(FirstLease, ThatWasGivenUpForAnInnerLevelLetsThatWaitBeyondItsTimeout) {
       EXPECT_TRUE(mcl::with_zlock<Conflict>(own, "key", is_held)());
     };
     mcl::with_zlock<Conflict>(own, "key", stall_and_enter, 6s)();
+    EXPECT_LT(server.counted({"cmd_get"}), 500) << "the wait must pause between its polls";
     sim::standard_error().clear();
   });
+}
+
+// Fault: a stall gives the key to a rival, which then waits for the stalled writer's next lock.
+TEST_F(FirstLease, ThatWasLostUnseenIsNotAwaitedByAPlainInnerCall) {
+  const auto write = [&](sim::Time stall) {
+    const auto own = new_client();
+    mcl::with_zlock<Conflict>(own, "key", [&] {
+      mcl::Lock row(own, "row");
+      const std::scoped_lock guard(row);
+      sim::this_process::pause(stall);
+      mcl::with_zlock<Conflict>(own, "key", [] {})();
+    })();
+    sim::standard_error().clear();
+  };
+  const sim::Process writer([&] { EXPECT_LT(sim::time_of([&] { write(600ms); }), 700ms); });
+  sim::sleep(50ms);
+  const sim::Process rival([&] { write(1ms); });
+}
+
+TEST_F(FirstLease, ThatWasGivenUpIsReportedAsLostBeforeAConflict) {
+  const sim::Process writer([&] {
+    const mcl::MemcachedClient own(server.address(), {.observer = recorder});
+    const auto stall_and_enter = [&] {
+      sim::this_process::pause(1s);
+      mcl::with_rlock(own, "key", [] {})();
+      throw Conflict();
+    };
+    const mcl::ZLockOptions options{.transaction = mcl::Transaction::outside};
+    EXPECT_THROW(mcl::with_zlock<Conflict>(own, "key", stall_and_enter, options)(), Conflict);
+    EXPECT_EQ(recorder->count(mcl::EventKind::lost), 1);
+  });
+}
+
+// Fault: two threads of one owner acquire at once, and the server fails as the slower one ends.
+TEST_F(FirstLease, IsNotShownToAThreadThatItHasOvertaken) {
+  const mcl::ZLockOptions options{.owner = mcl::OwnerId::named("job")};
+  lock_once(mcl::Lock(client, "key"));
+  sim::sleep(1s);
+  server.delay_after("add", 50ms);
+  const std::jthread faster([&] {
+    sim::sleep(20ms);
+    const auto fail_next_write = [&] {
+      server.after_command = [&](std::string_view command, std::string_view /*key*/) {
+        if (command == "cas" || command == "append") sim::sleep(2s);
+      };
+      sim::sleep(3s);
+    };
+    mcl::with_zlock<Conflict>(client, "key", fail_next_write, options)();
+  });
+  const auto remaining = [](const mcl::Lease& lease) { return lease.remaining(); };
+  EXPECT_GT(mcl::with_zlock<Conflict>(client, "key", remaining, options)(), 28s);
 }
 
 TEST_F(FirstLease, ThatHasOverrunItsTimeoutStaysLostForAnInnerLevel) {

@@ -92,7 +92,11 @@ class KeyAcquire : public Operation {
   void set_guarded_until(Clock::time_point time) noexcept { guarded_until_ = time; }
 
  private:
-  static Reentry begin_anew(KeyLease& hidden) noexcept;
+  /// Ends the acquire as a further level of the owner's lease, which the ReentryTable has counted.
+  /// Returns false, and gives that lease up, if it is hidden and can't be extended for this level.
+  [[nodiscard]] bool join(const std::shared_ptr<KeyLease>& held);
+  /// Offers a new lease to the ReentryTable, and returns the one by which the owner holds the key.
+  [[nodiscard]] std::shared_ptr<KeyLease> register_lease(const std::shared_ptr<KeyLease>& lease);
   void notify_end(EventKind kind, std::string_view detail = {}, GiveUp reason = GiveUp::none);
   void warn_of_self_wait();
   /// Warns once of a long wait while the thread holds another lock. May bring `due` forward for

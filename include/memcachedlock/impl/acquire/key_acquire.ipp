@@ -14,6 +14,22 @@
 
 namespace memcachedlock::detail {
 
+namespace {
+
+/// Ends a hidden lease, so that an inner level can acquire the key anew. The outer level goes on
+/// as in an outage. It has seen no fencing token, so the inner one may get a new token
+/// (PROTOCOL.md, "Rules of growing leases").
+void give_up_hidden(KeyLease& lease) {
+  // Each poll of the inner level comes here, and a removal would wake it for the next one at once.
+  if (lease.state() == KeyLease::State::ended) return;
+
+  lease.mark_lost();
+  lease.announce_if_lost();
+  lease.remove_async();  // its entry may still be in the way
+}
+
+}  // namespace
+
 KeyAcquire::KeyAcquire(const OwnerId& owner, Wait& wait) : owner_(owner), wait_(wait) {
   set_memory_aside();
 }
@@ -59,7 +75,14 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
   if (!spec().reenters()) return Reentry::none;
   auto [lease, is_reserved, is_busy, is_lost] = ReentryTable::instance().enter(spec(), owner_);
   if (is_busy) return Reentry::busy;
-  if (is_lost && lease->has_ended_unseen()) return begin_anew(*lease);
+
+  // Only a level that relies on its lease acquires the key anew, because that wait breaks the order
+  // in which the program takes its locks (PROTOCOL.md, "Rules of growing leases").
+  const bool relies_on_lease = !spec().first_lease.is_hidden;
+  if (is_lost && relies_on_lease && lease->has_ended_unseen()) {
+    give_up_hidden(*lease);
+    return Reentry::none;
+  }
   if (is_lost) {
     const LeaseLost error = lost_in_outer_level(lock_at());
     // A ZLock may go on unlocked, because the store behind it refuses conflicting writes.
@@ -71,14 +94,10 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
     notify_given_up(GiveUp::lost);
     throw error;
   }
+
   if (is_reserved) lease = resume_reservation(spec(), owner_, lease);
-  if (!lease) return Reentry::none;
-  if (!reveal_to(spec(), lease)) {
-    (void)ReentryTable::instance().leave(owner_, lease, Leaving::to_release);
-    return begin_anew(*lease);
-  }
-  lease->renew_if_asked(spec().options);
-  result_ = {KeyLevel::Kind::reentered, std::move(lease)};
+  if (!lease || !join(lease)) return Reentry::none;
+
   if (is_reserved) {
     notify_end(EventKind::acquired);
   } else if (is_contended_) {
@@ -87,30 +106,38 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
   return Reentry::entered;
 }
 
-/// The outer level goes on without its lease, as in an outage. It has seen no fencing token, so
-/// this level may get a new one (PROTOCOL.md, "Rules of growing leases").
-KeyAcquire::Reentry KeyAcquire::begin_anew(KeyLease& hidden) noexcept {
-  hidden.remove_async();  // its entry may still be in the way
-  return Reentry::none;
+bool KeyAcquire::join(const std::shared_ptr<KeyLease>& held) {
+  if (!reveal_to(spec(), held)) {
+    (void)ReentryTable::instance().leave(owner_, held, Leaving::to_release);
+    give_up_hidden(*held);
+    return false;
+  }
+
+  held->renew_if_asked(spec().options);
+  result_ = {KeyLevel::Kind::reentered, held};
+  return true;
 }
 
 void KeyAcquire::succeed(const std::shared_ptr<KeyLease>& lease) {
+  // The table returns another lease if another thread of the owner has acquired the key meanwhile.
+  // A lease that can't be joined has ended, so ours takes its place in the next round.
+  for (auto held = register_lease(lease); held != lease; held = register_lease(lease)) {
+    if (!join(held)) continue;
+    lease->remove_now();
+    return notify_given_up(GiveUp::entered);
+  }
+
+  result_ = {KeyLevel::Kind::acquired, lease};
+  notify_end(EventKind::acquired);
+}
+
+std::shared_ptr<KeyLease> KeyAcquire::register_lease(const std::shared_ptr<KeyLease>& lease) {
   try {
-    result_.lease = spec().reenters() ? ReentryTable::instance().put(owner_, lease) : lease;
+    return spec().reenters() ? ReentryTable::instance().put(owner_, lease) : lease;
   } catch (const std::bad_alloc&) {
     lease->remove_async();
     throw;
   }
-  if (result_.lease == lease) {
-    result_.kind = KeyLevel::Kind::acquired;
-    return notify_end(EventKind::acquired);
-  }
-  // Another thread of the owner has acquired the key meanwhile.
-  result_.kind = KeyLevel::Kind::reentered;
-  lease->remove_now();
-  (void)reveal_to(spec(), result_.lease);
-  result_.lease->renew_if_asked(spec().options);
-  notify_given_up(GiveUp::entered);
 }
 
 void KeyAcquire::proceed_unlocked(std::string_view why, std::shared_ptr<KeyLease> lost) {

@@ -76,8 +76,6 @@ class Contender {
   void shorten_unconfirmed_grants() noexcept;
   [[nodiscard]] Homes& homes() noexcept { return homes_; }
   void skip_restart_guard() noexcept { guard_ = RestartGuard::off; }
-  /// Begins with this lease if the lock's first lease is shorter.
-  void ask_for_at_least(std::chrono::milliseconds lease) noexcept { least_lease_ = lease; }
 
   static constexpr Clock::time_point do_not_queue = Clock::time_point::min();
   /// When an attempt may join the record's queue.
@@ -217,7 +215,6 @@ class Contender {
   std::uint64_t entered_from_ = 0;  // the CAS id of the record to which we last appended our entry
   Queueing queueing_;
   RestartGuard guard_;
-  std::chrono::milliseconds least_lease_{0};
   bool may_pause_;  // before the first request
 };
 

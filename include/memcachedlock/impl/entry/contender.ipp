@@ -144,8 +144,10 @@ Contender::Attempt Contender::try_acquire(Queueing queueing) {
       return Guarded{before.retry_at, before.is_pause};
     }
     writer_.note_open_in(before.memory);
+
+    // The last request may have shown that the server is too slow for a short first lease.
     if (!is_in_record_ && !answer_)
-      writer_.set_lease(std::max(lock_at().first_lease(), least_lease_));
+      writer_.set_lease(std::max(writer_.lease(), lock_at().first_lease()));
   }
 
   try {
@@ -884,10 +886,9 @@ std::optional<Granted> acquire_at_second_home(LockAt lock, std::string label, Ho
                                               KeptFence fence, milliseconds lease) {
   OwnerId owner = lock->options.owner;
   Contender second(
-      {std::move(lock), std::move(owner), std::move(label)}, [] {}, Waiting::nothing);
+      {std::move(lock), std::move(owner), std::move(label), lease}, [] {}, Waiting::nothing);
   second.homes().set_first(std::move(first), 0, fence);
   second.skip_restart_guard();
-  second.ask_for_at_least(lease);
   auto result = second.try_acquire({.until = Contender::do_not_queue});
   auto* const granted = std::get_if<Granted>(&result);
   return granted != nullptr ? std::optional(std::move(*granted)) : std::nullopt;

@@ -172,7 +172,10 @@ void HomeEntries::acquire_at(Server& other, RenewedEntry& beside) {
   const FencingToken fence = lock->options.owner.is_named() ? first_.own.fence : FencingToken{};
 
   // A lease that has grown must not begin anew there, because it ends with its shortest entry.
-  const milliseconds term = std::min(lease_.next_term(), lock->options.timeout);
+  // Nor may it go beyond its limit, or a holder that hangs would keep the key for longer.
+  const auto latest_end = std::max(lease_.renewal_limit(), valid_until());
+  const milliseconds term = std::min({lease_.next_term(), lock->options.timeout,
+                                      std::chrono::ceil<milliseconds>(latest_end - Clock::now())});
   auto taken = acquire_at_second_home(LockAt(lock.spec(), other), std::move(label), beside.own.home,
                                       {fence, beside.own.until.load()}, term);
   if (!taken) {

@@ -155,7 +155,7 @@ class LockAt {
   /// answer, and for the first renewal, which takes five round trips if it has to connect.
   [[nodiscard]] std::chrono::milliseconds first_lease() const noexcept {
     if (!spec_->grows()) return spec_->options.timeout;
-    const auto needed = std::chrono::ceil<std::chrono::milliseconds>(16 * server_->round_trip());
+    const auto needed = std::chrono::ceil<std::chrono::milliseconds>(16 * longest_round_trip());
     return std::clamp(needed, spec_->first_lease.length, spec_->options.timeout);
   }
 
@@ -210,6 +210,14 @@ class LockAt {
   }
 
  private:
+  /// In a move, the entry at each home must also last while the other home answers.
+  [[nodiscard]] Clock::duration longest_round_trip() const {
+    const Membership& now = spec_->cluster->membership();
+    if (now.next == nullptr) return server_->round_trip();
+    return std::max(now.list->server_of(spec_->key).round_trip(),
+                    now.next->server_of(spec_->key).round_trip());
+  }
+
   SharedSpec spec_;
   const Membership* membership_;
   Server* server_;
