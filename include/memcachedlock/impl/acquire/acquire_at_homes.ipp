@@ -56,8 +56,8 @@ AcquireAtHomes::Result AcquireAtHomes::try_acquire(Contender::Queueing queueing,
   try {
     return try_homes(queueing, given);
   } catch (const Unavailable&) {
-    // A move may have taken the key from the server that does not answer. The lists alone don't
-    // show that if the move has ended while another server was sending us there.
+    // A move may have taken the key from the server that does not answer. The lists may have
+    // changed before we were sent there, so also check that this server is still a home.
     Cluster& cluster = *lock_->cluster;
     const bool have_lists_changed =
         cluster.refresh_membership(server(), lock_->key) || !lock_.is_current();

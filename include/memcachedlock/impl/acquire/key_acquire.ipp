@@ -76,8 +76,8 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
   auto [lease, is_reserved, is_busy, is_lost] = ReentryTable::instance().enter(spec(), owner_);
   if (is_busy) return Reentry::busy;
 
-  // Only a level that relies on its lease acquires the key anew, because that wait breaks the order
-  // in which the program takes its locks (PROTOCOL.md, "Rules of growing leases").
+  // Waiting for the key again breaks the program's lock order, so only a level that relies on its
+  // lease does so (PROTOCOL.md, "Rules of growing leases").
   const bool relies_on_lease = !spec().first_lease.is_hidden;
   if (is_lost && relies_on_lease && lease->has_ended_unseen()) {
     give_up_hidden(*lease);

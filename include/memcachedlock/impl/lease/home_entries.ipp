@@ -172,7 +172,7 @@ void HomeEntries::acquire_at(Server& other, RenewedEntry& beside) {
   const FencingToken fence = lock->options.owner.is_named() ? first_.own.fence : FencingToken{};
 
   // A lease that has grown must not begin anew there, because it ends with its shortest entry.
-  // Nor may it go beyond its limit, or a holder that hangs would keep the key for longer.
+  // Nor may it grow beyond its limit, or a holder that hangs would keep the key for longer.
   const auto latest_end = std::max(lease_.renewal_limit(), valid_until());
   const milliseconds term = std::min({lease_.next_term(), lock->options.timeout,
                                       std::chrono::ceil<milliseconds>(latest_end - Clock::now())});
