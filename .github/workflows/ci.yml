@@ -24,6 +24,8 @@ jobs:
     steps:
       - run: apt-get update && apt-get install -y --no-install-recommends git bzip2 ca-certificates
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0  # abi_test.sh builds the last release
       - run: git config --global --add safe.directory '*'
       - if: matrix.stage == 'oldest' || matrix.stage == 'newest'
         uses: mamba-org/setup-micromamba@v2
