@@ -185,18 +185,18 @@ void ReentryTable::drop_reservation(const LockSpec& spec, const OwnerId& owner) 
 }
 
 bool reveal_to(const LockSpec& level, const std::shared_ptr<KeyLease>& lease) noexcept {
-  if (!lease->is_hidden() || level.first_lease.is_hidden) return true;
+  if (!lease->term().is_hidden() || level.first_lease.is_hidden) return true;
 
-  lease->stop_growing();
+  lease->term().widen();
   try {
-    Extension extension({&lease, 1}, lease->length(), ExtendReason::by_acquire);
+    Extension extension({&lease, 1}, lease->term().length(), ExtendReason::by_acquire);
     extension.run();
     if (!extension.finish()) return false;
   } catch (const std::exception&) {  // no answer, or no memory
     return false;
   }
 
-  lease->reveal();
+  lease->term().reveal();
   return true;
 }
 

@@ -70,7 +70,7 @@ std::vector<std::shared_ptr<KeyLease>> own_leases() {
 
 void blame_wait(const LockSpec& wanted, Clock::duration waited) noexcept {
   for_own_leases_beside(wanted, [&](const auto& lease) {
-    if (lease->is_renewed() || waited < lease->length() / 2) return;
+    if (lease->term().is_renewed() || waited < lease->term().length() / 2) return;
     lease->self_wait.advice =
         "the thread has waited for another lock meanwhile; lock keys in one order everywhere, or "
         "all in one call";

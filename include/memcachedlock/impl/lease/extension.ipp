@@ -32,7 +32,7 @@ bool Extension::finish() {
         replicas, [](const RenewalCall& call) { return call.error != nullptr; });
     const bool has_quorum = static_cast<std::size_t>(renewed) >= lease.spec().quorum_size();
     if (!has_quorum && failed == replicas.end()) lease.mark_lost();
-    if (has_quorum) lease.lengthen(replicas.front().length);
+    if (has_quorum) lease.term().lengthen(replicas.front().length);
     const bool is_for_caller = reason_ == ExtendReason::by_caller;
     if (!lease.is_held()) {
       is_lost = true;

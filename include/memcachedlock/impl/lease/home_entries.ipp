@@ -126,7 +126,7 @@ bool HomeEntries::reconcile_placement(Renewal& renewal, const std::optional<Seen
   }
   try {
     // The servers don't record a longer reservation, because each move would wait for it.
-    const milliseconds recorded = std::min(renewal.requests.lease(), lease_.length());
+    const milliseconds recorded = std::min(renewal.requests.lease(), lease_.term().length());
     if (!cluster.allows_renewal(lock.server(), seen, recorded, lock->key)) return false;
     const Placement placement = cluster.placement(*seen->item, lock.server(), lock->key);
     for (Server* other : {placement.current_home, placement.next_home}) {
@@ -173,7 +173,7 @@ void HomeEntries::acquire_at(Server& other, RenewedEntry& beside) {
 
   // A lease that has grown must not begin anew there, because it ends with its shortest entry.
   // Nor may it grow beyond its limit, or a holder that hangs would keep the key for longer.
-  const auto latest_end = std::max(lease_.renewal_limit(), valid_until());
+  const auto latest_end = std::max(lease_.term().limit(), valid_until());
   const milliseconds term = std::min({lease_.next_term(), lock->options.timeout,
                                       std::chrono::ceil<milliseconds>(latest_end - Clock::now())});
   auto taken = acquire_at_second_home(LockAt(lock.spec(), other), std::move(label), beside.own.home,
@@ -188,7 +188,7 @@ void HomeEntries::acquire_at(Server& other, RenewedEntry& beside) {
   if (!has_lasted()) return taken->remove_async();
   RenewedEntry& added = add(*std::move(taken));
   added.watched.begin();
-  if (lease_.needs_renewals()) {
+  if (lease_.term().needs_renewals()) {
     try {
       added.start();
     } catch (const std::system_error&) {  // no thread: the loss is reported when the lease ends
@@ -207,7 +207,7 @@ class HomeEntries::RepairTask final : public Scheduler::Task {
   std::optional<Scheduler::Times> run(milliseconds /*limit*/) override {
     std::string failure;
     try {
-      entries_.repair_placement(kept_, missing_, lease_->length());
+      entries_.repair_placement(kept_, missing_, lease_->term().length());
     } catch (const std::exception& error) {
       failure = error.what();
     }
@@ -248,9 +248,9 @@ std::string HomeEntries::repair_placement_async(const Renewal& renewal) {
 /// added meanwhile.
 bool HomeEntries::renew(milliseconds length, RenewalKind kind) {
   // A move waits only for the longest lease that the servers know.
-  if (kind == RenewalKind::lease && length > lease_.length()) {
+  if (kind == RenewalKind::lease && length > lease_.term().length()) {
     for_each([&](RenewedEntry& one) { repair_placement(one, nullptr, length); });
-    lease_.lengthen(length);
+    lease_.term().lengthen(length);
   }
   std::vector<const RenewedEntry*> renewed;
   const RenewedEntry* failed = nullptr;
@@ -295,7 +295,7 @@ bool HomeEntries::renew_at(RenewedEntry& one, milliseconds length, RenewalKind k
       failure = renewal.error;
       break;
     }
-    repair_placement(one, renewal.missing_home, lease_.length());
+    repair_placement(one, renewal.missing_home, lease_.term().length());
     if (!has_lasted()) return false;
   }
   throw Unavailable(failure, lock->key.text(), lock.server().name());

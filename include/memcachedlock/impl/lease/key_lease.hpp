@@ -14,6 +14,7 @@
 #include "../platform/process.hpp"
 #include "../platform/scheduler.hpp"
 #include "../waiting/lock_spec.hpp"
+#include "lease_term.hpp"
 #include "lease_view.hpp"
 #include "loss_signal.hpp"
 #include "memcachedlock/observer.hpp"
@@ -33,8 +34,9 @@ enum class ExtendReason {
   by_acquire  ///< keeps what an acquire has got while it waits for the rest
 };
 
-/// One owner's lease on one key. This class has the state, the loss signal, the watchdog, the times
-/// of `at_least` and `max_hold`, and the events. Its subclasses know what memcached keeps.
+/// One owner's lease on one key. This class has the state, the loss signal, the watchdog, the time
+/// of `at_least`, and the events. Its LeaseTerm says how long it should last. Its subclasses know
+/// what memcached keeps.
 ///
 /// A loss is final. A forked child holds nothing. All lock objects through which the owner has
 /// entered the key share the lease. Thread safe.
@@ -87,32 +89,19 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   /// Returns whether the lease was lost, also after its release.
   [[nodiscard]] bool was_lost() const { return state() == State::lost || loss_.is_given(); }
 
-  /// Returns the longest LockOptions::timeout of the objects that have acquired, extended or
-  /// resumed the lease.
-  [[nodiscard]] std::chrono::milliseconds length() const noexcept { return length_.load(); }
-  void lengthen(std::chrono::milliseconds length) noexcept;
-  /// Returns the lease that a renewal asks for now: length(), unless the lease still grows.
-  [[nodiscard]] std::chrono::milliseconds next_term() const;
-  /// Lets the next renewal ask for the whole length().
-  void stop_growing() noexcept { is_growing_.store(false); }
-
-  /// Returns whether the lease has a hidden first lease, and no code that can see it has entered.
-  [[nodiscard]] bool is_hidden() const noexcept { return is_hidden_.load(); }
-  void reveal() noexcept { is_hidden_.store(false); }
+  [[nodiscard]] LeaseTerm& term() noexcept { return term_; }
+  [[nodiscard]] const LeaseTerm& term() const noexcept { return term_; }
+  /// Returns for how long the lease was last granted or renewed. That may be less than its length
+  /// while it is not whole, and at the end of `max_hold`.
+  [[nodiscard]] virtual std::chrono::milliseconds last_term() const = 0;
+  /// Returns the lease that a renewal asks for now.
+  [[nodiscard]] std::chrono::milliseconds next_term() const {
+    return term_.next_length(last_term());
+  }
   /// Returns whether a hidden lease has ended while a whole one would still run. That stays
   /// true once an inner level has given the lease up, however long that level then waits.
-  [[nodiscard]] bool has_ended_unseen() const {
-    if (!is_hidden() || is_held()) return false;
-    return state() == State::ended || Clock::now() + loss_margin(length()) < renewal_limit();
-  }
+  [[nodiscard]] bool has_ended_unseen() const;
 
-  /// Returns whether the program has asked for LockOptions::renew.
-  [[nodiscard]] bool is_renewed() const noexcept { return is_renewed_.load(); }
-  /// Returns whether the background renews the lease, if only to let it reach its length().
-  [[nodiscard]] bool needs_renewals() const noexcept { return is_renewed() || spec().grows(); }
-  /// Returns the time beyond which the lease is not renewed. That is the end of
-  /// LockOptions::max_hold, or the end of the length() of a lease that only grows.
-  [[nodiscard]] Clock::time_point renewal_limit() const noexcept { return renewal_limit_.load(); }
   /// Starts to renew the lease in the background, or only to confirm it. Throws std::system_error
   /// if a thread can't be started, but not soon after prepare_renewal().
   virtual void start_renewal() = 0;
@@ -120,10 +109,9 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   void try_to_start_renewal() noexcept;
   /// Renews the lease until `limit`, whatever its options say.
   void renew_until(Clock::time_point limit) noexcept;
-  /// Starts the renewal if an inner level asks for it. The `max_hold` of the first such level
-  /// counts.
+  /// Starts the renewal if an inner level asks for it.
   void renew_if_asked(const LockOptions& options) noexcept;
-  /// Counts renewal_limit() from now.
+  /// Counts LeaseTerm::limit() from now.
   void restart_max_hold() noexcept;
 
   /// Returns when LockOptions::at_least ends.
@@ -163,9 +151,6 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
  protected:
   explicit KeyLease(LockAt lock);
 
-  /// Returns for how long the lease was last granted or renewed. That may be less than length(),
-  /// before a confirmation and at the end of `max_hold`.
-  [[nodiscard]] virtual std::chrono::milliseconds last_term() const = 0;
   /// Returns when the watchdog must check the lease next; nothing if no more. Subclasses may do
   /// more work here, but make no request.
   virtual std::optional<Clock::time_point> watch();
@@ -195,17 +180,10 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
 
   [[nodiscard]] Clock::duration time_left() const;
   [[nodiscard]] bool has_reached_max_hold(Clock::time_point now) const;
-  [[nodiscard]] Clock::time_point renewal_limit_from_now() const;
 
   const LockAt lock_;
   const unsigned generation_ = process_generation();
-  const Clock::time_point since_ = Clock::now();
-  std::atomic<bool> is_renewed_;
-  std::atomic<bool> is_growing_;
-  std::atomic<bool> is_hidden_;
-  std::atomic<std::chrono::milliseconds> length_;
-  std::atomic<std::chrono::milliseconds> max_hold_;  // of the level that has started the renewal
-  std::atomic<Clock::time_point> renewal_limit_;
+  LeaseTerm term_;
   std::atomic<Clock::time_point> kept_until_;
   LossSignal loss_;
   std::atomic<bool> is_loss_reported_{false};

@@ -5,7 +5,6 @@
 #include <utility>
 
 #include "../waiting/local_queue.hpp"
-#include "memcachedlock/detail/wait_limit.hpp"
 #include "memcachedlock/error.hpp"
 
 namespace memcachedlock::detail {
@@ -16,23 +15,10 @@ namespace {
 
 constexpr const char* max_hold_text = "it was held as long as LockOptions::max_hold allows";
 
-/// Returns the end of LockOptions::max_hold, counted from now.
-Clock::time_point end_of_max_hold(milliseconds max_hold) {
-  const auto limit = max_hold.count() > 0 ? wait_limit(max_hold) : std::nullopt;
-  return limit ? Clock::now() + *limit : Clock::time_point::max();
-}
-
 }  // namespace
 
 KeyLease::KeyLease(LockAt lock)
-    : lock_(std::move(lock)),
-      is_renewed_(lock_->options.renew),
-      is_growing_(lock_->grows()),
-      is_hidden_(lock_->first_lease.is_hidden),
-      length_(lock_->options.timeout),
-      max_hold_(lock_->options.max_hold),
-      renewal_limit_(renewal_limit_from_now()),
-      kept_until_(since_ + lock_->options.at_least) {}
+    : lock_(std::move(lock)), term_(*lock_), kept_until_(term_.since() + lock_->options.at_least) {}
 
 /// The clock is read before the end of the lease, because a thread may stall between the two while
 /// the lease is renewed. A lease that is seen to be over is lost, even if a renewal is under way.
@@ -84,7 +70,7 @@ void KeyLease::announce_loss() {
   const auto now = Clock::now();
   Event event;
   event.kind = EventKind::lost;
-  event.duration = now - since_;
+  event.duration = now - term_.since();
   if (has_reached_max_hold(now)) event.detail = max_hold_text;
   notify(lock_, event);
 }
@@ -101,19 +87,20 @@ void KeyLease::warn_if_lost() noexcept {
   lock_.warn(WarningKind::lost_lease,
              "the lease of \"{}\" was lost during {} ms of work, so another may have worked at the "
              "same time; {}",
-             spec().key.text(), (Clock::now() - since_) / milliseconds(1), loss_advice());
+             spec().key.text(), (Clock::now() - term_.since()) / milliseconds(1), loss_advice());
 }
 
 bool KeyLease::has_reached_max_hold(Clock::time_point now) const {
-  return is_renewed() && now + loss_margin(last_term()) >= renewal_limit();
+  return term_.is_renewed() && now + loss_margin(last_term()) >= term_.limit();
 }
 
 const char* KeyLease::loss_advice() const noexcept {
   const auto now = Clock::now();
   if (const char* const advice = self_wait.advice) return advice;
   if (has_reached_max_hold(now)) return max_hold_text;
-  if (!is_renewed() && now + loss_margin(length()) >= since_ + length()) return short_lease_advice;
-  if (is_growing_.load() && last_term() < length()) {
+  if (!term_.is_renewed() && now + loss_margin(term_.length()) >= term_.since() + term_.length())
+    return short_lease_advice;
+  if (term_.is_growing() && last_term() < term_.length()) {
     return "the lease was still short; look for an outage of memcached or a pause of this "
            "process, or set a longer ZLockOptions::first_lease";
   }
@@ -121,37 +108,19 @@ const char* KeyLease::loss_advice() const noexcept {
          "or an operator who broke the lock";
 }
 
-void KeyLease::lengthen(milliseconds length) noexcept {
-  milliseconds before = length_.load();
-  while (before < length && !length_.compare_exchange_weak(before, length)) {
-  }
-}
-
-/// Twice the age lets a long hold outlast long stalls. The term never falls, because a renewal must
-/// not shorten the lease.
-milliseconds KeyLease::next_term() const {
-  if (!is_growing_.load()) return length();
-  const auto age = std::chrono::ceil<milliseconds>(Clock::now() - since_);
-  return std::min(length(), std::max({2 * age, spec().first_lease.length, last_term()}));
-}
-
-Clock::time_point KeyLease::renewal_limit_from_now() const {
-  const bool only_grows = lock_->grows() && !is_renewed();
-  return only_grows ? Clock::now() + length() : end_of_max_hold(max_hold_.load());
+bool KeyLease::has_ended_unseen() const {
+  if (!term_.is_hidden() || is_held()) return false;
+  return state() == State::ended || Clock::now() + loss_margin(term_.length()) < term_.limit();
 }
 
 void KeyLease::renew_until(Clock::time_point limit) noexcept {
-  renewal_limit_.store(limit);
-  is_renewed_.store(true);
+  term_.renew_until(limit);
   try_to_start_renewal();
 }
 
 void KeyLease::renew_if_asked(const LockOptions& options) noexcept {
   if (!options.renew) return;
-  if (!is_renewed_.exchange(true)) {
-    max_hold_.store(options.max_hold);
-    renewal_limit_.store(end_of_max_hold(options.max_hold));
-  }
+  term_.renew_for(options.max_hold);
   try_to_start_renewal();
 }
 
@@ -163,8 +132,8 @@ void KeyLease::try_to_start_renewal() noexcept {
 }
 
 void KeyLease::restart_max_hold() noexcept {
-  renewal_limit_.store(renewal_limit_from_now());
-  if (needs_renewals()) try_to_start_renewal();  // the renewal may have stopped at the former limit
+  term_.restart_limit();
+  if (term_.needs_renewals()) try_to_start_renewal();  // it may have stopped at the former limit
 }
 
 void KeyLease::notify(const LockAt& at, Event event) const noexcept {
@@ -175,7 +144,7 @@ void KeyLease::notify(const LockAt& at, Event event) const noexcept {
 void KeyLease::notify_released(Release outcome) const noexcept {
   Event event;
   event.kind = EventKind::released;
-  event.duration = Clock::now() - since_;
+  event.duration = Clock::now() - term_.since();
   event.detail = outcome == Release::unavailable ? "unavailable" : "";
   event.release = outcome;
   notify(lock_, event);

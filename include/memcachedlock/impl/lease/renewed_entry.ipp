@@ -135,7 +135,7 @@ void RenewedEntry::stop() noexcept {
 /// more after `renewing_` has changed.
 bool RenewedEntry::stop_at_limit() {
   const auto is_renewable = [this] {
-    return lease_.needs_renewals() && own.until.load() < lease_.renewal_limit();
+    return lease_.term().needs_renewals() && own.until.load() < lease_.term().limit();
   };
   if (is_renewable()) return false;
   if (!renewing_.exchange(false) || !is_renewable()) return true;
@@ -196,8 +196,8 @@ std::optional<Scheduler::Times> RenewedEntry::begin(Clock::time_point now, std::
     return Scheduler::Times{now + milliseconds(5), lease_.give_up_time()};
   }
   if (own.confirmed) (void)stop_at_limit();  // an extension may have done the work meanwhile
-  const auto limit = lease_.renewal_limit();
-  const bool renews = lease_.needs_renewals();
+  const auto limit = lease_.term().limit();
+  const bool renews = lease_.term().needs_renewals();
   std::optional<Scheduler::Times> again;
   if (lease_.state() == KeyLease::State::held && renewing_.load()) {
     const auto rest = own.lock.server().health().paused_until();
@@ -206,7 +206,7 @@ std::optional<Scheduler::Times> RenewedEntry::begin(Clock::time_point now, std::
       if (renews) lease = std::min(lease, std::chrono::ceil<milliseconds>(limit - now));
       renewals.push_back({.renewal = {this, LeaseRenewal(own, lease, RenewalKind::lease)},
                           .index = index,
-                          .is_extension = own.confirmed && lease_.is_renewed()});
+                          .is_extension = own.confirmed && lease_.term().is_renewed()});
       return std::nullopt;
     }
     if (now >= next_renewal_) next_renewal_ = rest;

@@ -46,7 +46,7 @@ void SingleLease::watch_for_restarts() noexcept {
 void SingleLease::start_renewal() {
   if (state() != State::held || is_inherited()) return;
   entries_.for_each([](RenewedEntry& one) { one.start(); });
-  if (is_renewed()) start_watchdog();
+  if (term().is_renewed()) start_watchdog();
 }
 
 void SingleLease::stop_background_work() noexcept {
@@ -273,8 +273,9 @@ void SingleLease::keep_for_at_least(std::span<ReleaseCall> calls) noexcept {
       RenewalCall& renewal = renewals.emplace_back();
       renewal.replica = calls[at].replica;
       renewal.key = at;
-      renewal.length = std::min<milliseconds>(
-          left + std::chrono::seconds(1), std::max(lease.length(), lease.spec().options.at_least));
+      renewal.length =
+          std::min<milliseconds>(left + std::chrono::seconds(1),
+                                 std::max(lease.term().length(), lease.spec().options.at_least));
     } catch (const std::bad_alloc& error) {
       fail(calls[at], error);
     }
@@ -397,7 +398,7 @@ void SingleLease::renew_in_one_request(std::span<RenewalCall> calls, RenewalKind
   for (const RenewalCall& call : calls) {
     SingleLease& lease = *call.replica;
     const milliseconds term = kind == RenewalKind::lease ? lease.next_term() : call.length;
-    const bool lengthens = kind == RenewalKind::lease && call.length > lease.length();
+    const bool lengthens = kind == RenewalKind::lease && call.length > lease.term().length();
     renewals.push_back({&lease.entries_.first(), LeaseRenewal(lease.first_entry(), term, kind)});
     if (lease.entries_.is_single() && !lengthens && lease.may_renew(kind)) {
       open.push_back(&renewals.back());
@@ -424,7 +425,7 @@ bool SingleLease::reserve(milliseconds time, std::function<void()> on_expiry) {
     try {
       const auto skips = spec().skip_scope();
       lock_at().throw_if_avoided();
-      lengthen(time);  // the owner relies on this reservation, so the servers must record it
+      term().lengthen(time);  // the owner relies on this reservation, so the servers must record it
       is_reserved = was_held && entries_.renew(time, RenewalKind::reservation);
     } catch (const std::exception&) {  // the reservation may not be there, so it does not count
     }

@@ -186,7 +186,7 @@ void SetAcquire::schedule_extension(const KeyLevel& key) {
 std::optional<Pending> SetAcquire::begin_extension() {
   std::vector<std::shared_ptr<KeyLease>> leases;
   for (const KeyLevel& key : level_.keys) {
-    const bool is_outer = key.kind == KeyLevel::Kind::reentered && key.lease->is_renewed();
+    const bool is_outer = key.kind == KeyLevel::Kind::reentered && key.lease->term().is_renewed();
     if (!key.is_locked() || is_outer) continue;
     key.lease->restart_max_hold();
     leases.push_back(key.lease);

@@ -9,21 +9,6 @@
 
 namespace memcachedlock::detail {
 
-FirstLease first_lease_of(const ZLockOptions& options, LeaseIs lease) noexcept {
-  if (options.first_lease.count() > 0) return {options.first_lease};
-
-  // A stall may end a short lease. That must cost no more than a conflict, as an outage does.
-  const bool may_run_unlocked = options.on_unavailable == OnUnavailable::proceed &&
-                                options.restart_guard == RestartGuard::off;
-  const bool relies_on_lease =
-      lease == LeaseIs::visible || options.renew || options.until_transaction_ends != nullptr;
-  const bool is_short_already = options.timeout <= std::chrono::seconds(1);
-  if (!may_run_unlocked || relies_on_lease || is_short_already) return {};
-
-  // The first renewal is due after a third of this time, so a usual write needs none.
-  return {.length = std::chrono::milliseconds(400), .is_hidden = true};
-}
-
 void check_zlock_options(const ZLockOptions& options) {
   if (options.first_lease.count() < 0) {
     throw InvalidOption(

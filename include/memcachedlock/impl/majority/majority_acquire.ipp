@@ -189,7 +189,7 @@ std::optional<Pending> MajorityAcquire::finish() {
   held_ = {};
   try {
     lease->keep_until(Clock::now() + spec().options.at_least);
-    if (lease->is_renewed()) lease->start_renewal();
+    if (lease->term().is_renewed()) lease->start_renewal();
   } catch (const std::exception& error) {
     lease->remove_async();
     if (const auto* const no_thread = dynamic_cast<const std::system_error*>(&error))

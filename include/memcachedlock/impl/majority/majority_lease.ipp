@@ -66,8 +66,8 @@ class MajorityLease::Repair final : public BackgroundOperation {
         if (const auto pending = acquire_->step(/*cancelled=*/false)) return pending;
         replica_ = std::static_pointer_cast<SingleLease>(acquire_->result().lease);
         acquire_.reset();
-        replica_->lengthen(lease_->length());
-        if (lease_->is_renewed()) replica_->renew_until(lease_->renewal_limit());
+        replica_->term().lengthen(lease_->term().length());
+        if (lease_->term().is_renewed()) replica_->renew_until(lease_->term().limit());
       }
       const Admission now = spec_->cluster->prepare(replica_->lock_at().server(), spec_->key,
                                                     spec_->options.timeout, RestartGuard::strict);
@@ -138,7 +138,7 @@ Replicas MajorityLease::replicas() const {
 void MajorityLease::start_renewal() {
   if (state() != State::held || is_inherited()) return;
   for (const auto& replica : replicas()) {
-    if (replica) replica->renew_until(renewal_limit());
+    if (replica) replica->renew_until(term().limit());
   }
   start_watchdog();
 }
@@ -151,7 +151,7 @@ Clock::time_point MajorityLease::first_check() const {
 
 std::optional<Clock::time_point> MajorityLease::watch() {
   if (state() == State::held) {
-    if (is_renewed() && Clock::now() < renewal_limit()) start_repairs();
+    if (term().is_renewed() && Clock::now() < term().limit()) start_repairs();
     return first_check();
   }
   cancel_repairs();
@@ -174,7 +174,7 @@ bool MajorityLease::needs_repair(std::size_t rank) {
   if (!repairs_[rank].expired() || is_running(replicas_[rank])) return false;
   const auto now = Clock::now();
   if (missing_since_[rank] == Clock::time_point{}) missing_since_[rank] = now;
-  return !replicas_[rank] || now >= missing_since_[rank] + length() / 3 + check_interval;
+  return !replicas_[rank] || now >= missing_since_[rank] + term().length() / 3 + check_interval;
 }
 
 /// The driver is made without the mutex, because its steps lock that while they hold the driver's.

@@ -1,0 +1,80 @@
+// The term of a lease: how long each renewal lasts, and when renewals end (PROTOCOL.md, "Rules of
+// growing leases").
+#pragma once
+
+#include <atomic>
+#include <chrono>
+
+#include "../platform/clock.hpp"
+#include "../waiting/lock_spec.hpp"
+
+namespace memcachedlock::detail {
+
+/// Decides how long a lease should last. It makes no request, and does not know what memcached has
+/// granted. Its stage moves only along these arrows, and its length() never falls.
+///
+///              widen()                 reveal()
+///     hidden ----------> widened ------------------+
+///                                                  +--> whole
+///     growing ---------> provisional --------------+
+///
+/// Thread safe. The stage, the length and the limit are independent, so any values may be read
+/// together.
+class LeaseTerm {
+ public:
+  enum class Stage {
+    hidden,       ///< It grows, and no code can see that. The default of with_zlock().
+    widened,      ///< It is still hidden, but renewals ask for the whole length.
+    growing,      ///< It grows, because the program has set ZLockOptions::first_lease.
+    provisional,  ///< Renewals ask for the whole length, but the entry may still have less.
+    whole         ///< memcached has granted the whole length. Most leases begin here.
+  };
+
+  /// Keeps a reference to `spec`.
+  explicit LeaseTerm(const LockSpec& spec);
+
+  [[nodiscard]] Stage stage() const noexcept { return stage_.load(); }
+  [[nodiscard]] bool is_hidden() const noexcept;
+  [[nodiscard]] bool is_growing() const noexcept;
+  /// Lets all later renewals ask for the whole length().
+  void widen() noexcept;
+  /// Lets code rely on the lease. REQUIRES: an extension has succeeded since widen().
+  void reveal() noexcept;
+
+  /// Returns when the lease was acquired.
+  [[nodiscard]] Clock::time_point since() const noexcept { return since_; }
+  /// Returns the longest LockOptions::timeout of the objects that have acquired, extended or
+  /// resumed the lease.
+  [[nodiscard]] std::chrono::milliseconds length() const noexcept { return length_.load(); }
+  void lengthen(std::chrono::milliseconds length) noexcept;
+  /// Returns the lease that a renewal asks for now. `last` is the one that was last granted.
+  [[nodiscard]] std::chrono::milliseconds next_length(std::chrono::milliseconds last) const;
+
+  /// Returns whether the program has asked for LockOptions::renew.
+  [[nodiscard]] bool is_renewed() const noexcept { return is_renewed_.load(); }
+  /// Returns whether the background renews the lease, if only to let it reach its length().
+  [[nodiscard]] bool needs_renewals() const noexcept { return is_renewed() || spec_.grows(); }
+  /// Returns the time beyond which the lease is not renewed. That is the end of
+  /// LockOptions::max_hold, or the end of the length() of a lease that only grows.
+  [[nodiscard]] Clock::time_point limit() const noexcept { return limit_.load(); }
+  /// Counts limit() from now.
+  void restart_limit() noexcept { limit_.store(limit_from_now()); }
+  /// Switches the renewal on for an inner level. The `max_hold` of the first such level counts.
+  /// REQUIRES: the lease is not hidden.
+  void renew_for(std::chrono::milliseconds max_hold) noexcept;
+  /// Switches the renewal on for a replica, whose majority has the limit.
+  void renew_until(Clock::time_point limit) noexcept;
+
+ private:
+  [[nodiscard]] Clock::time_point limit_from_now() const;
+
+  const LockSpec& spec_;
+  const Clock::time_point since_ = Clock::now();
+  std::atomic<Stage> stage_;
+  std::atomic<std::chrono::milliseconds> length_;
+  std::atomic<bool> is_renewed_;                     // never becomes false
+  std::atomic<std::chrono::milliseconds> max_hold_;  // 0 unless `is_renewed_`
+  std::atomic<Clock::time_point> limit_;
+};
+
+}  // namespace memcachedlock::detail

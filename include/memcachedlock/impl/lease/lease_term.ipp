@@ -1,0 +1,121 @@
+// How a lease begins short and grows, so that a dead writer does not stop the others for long.
+//
+// first_lease_of() chooses the lease that an acquire writes, which LockAt::first_lease() raises for
+// a distant server. RenewedEntry then renews it to next_length(), after each third of it, until
+// limit().
+#include "lease_term.hpp"
+
+#include <algorithm>
+#include <cassert>
+
+#include "memcachedlock/detail/wait_limit.hpp"
+#include "memcachedlock/zlock_options.hpp"
+
+namespace memcachedlock::detail {
+
+using std::chrono::milliseconds;
+
+namespace {
+
+LeaseTerm::Stage first_stage(const LockSpec& spec) {
+  using Stage = LeaseTerm::Stage;
+  if (!spec.grows()) return Stage::whole;
+  return spec.first_lease.is_hidden ? Stage::hidden : Stage::growing;
+}
+
+}  // namespace
+
+FirstLease first_lease_of(const ZLockOptions& options, LeaseIs lease) noexcept {
+  if (options.first_lease.count() > 0) return {options.first_lease};
+
+  // A stall may end a short lease. That must cost no more than a conflict, as an outage does.
+  const bool may_run_unlocked = options.on_unavailable == OnUnavailable::proceed &&
+                                options.restart_guard == RestartGuard::off;
+  const bool relies_on_lease =
+      lease == LeaseIs::visible || options.renew || options.until_transaction_ends != nullptr;
+  const bool is_short_already = options.timeout <= std::chrono::seconds(1);
+  if (!may_run_unlocked || relies_on_lease || is_short_already) return {};
+
+  // The first renewal is due after a third of this time, so a usual write needs none.
+  return {.length = milliseconds(400), .is_hidden = true};
+}
+
+LeaseTerm::LeaseTerm(const LockSpec& spec)
+    : spec_(spec),
+      stage_(first_stage(spec)),
+      length_(spec.options.timeout),
+      is_renewed_(spec.options.renew),
+      max_hold_(spec.options.max_hold),
+      limit_(limit_from_now()) {
+  assert(!is_hidden() || (spec.is_soft() && !is_renewed()));
+}
+
+// The stage
+
+bool LeaseTerm::is_hidden() const noexcept {
+  const Stage now = stage();
+  return now == Stage::hidden || now == Stage::widened;
+}
+
+bool LeaseTerm::is_growing() const noexcept {
+  const Stage now = stage();
+  return now == Stage::hidden || now == Stage::growing;
+}
+
+/// An exchange fails only if another thread of the owner has taken the same step.
+void LeaseTerm::widen() noexcept {
+  Stage before = stage();
+  if (before == Stage::hidden) {
+    stage_.compare_exchange_strong(before, Stage::widened);
+  } else if (before == Stage::growing) {
+    stage_.compare_exchange_strong(before, Stage::provisional);
+  }
+  assert(!is_growing());
+}
+
+void LeaseTerm::reveal() noexcept {
+  assert(!is_growing());
+  stage_.store(Stage::whole);
+}
+
+// The length
+
+void LeaseTerm::lengthen(milliseconds length) noexcept {
+  milliseconds before = length_.load();
+  while (before < length && !length_.compare_exchange_weak(before, length)) {
+  }
+}
+
+/// Twice the age lets a long hold outlast long stalls. The result never falls, because a renewal
+/// must not shorten the lease.
+milliseconds LeaseTerm::next_length(milliseconds last) const {
+  if (!is_growing()) return length();
+  const auto age = std::chrono::ceil<milliseconds>(Clock::now() - since_);
+  return std::min(length(), std::max({2 * age, spec_.first_lease.length, last}));
+}
+
+// The limit
+
+Clock::time_point LeaseTerm::limit_from_now() const {
+  const bool only_grows = spec_.grows() && !is_renewed();
+  if (only_grows) return Clock::now() + length();
+
+  const milliseconds max_hold = max_hold_.load();
+  const auto time = max_hold.count() > 0 ? wait_limit(max_hold) : std::nullopt;
+  return time ? Clock::now() + *time : Clock::time_point::max();
+}
+
+void LeaseTerm::renew_for(milliseconds max_hold) noexcept {
+  assert(!is_hidden());
+  if (is_renewed_.exchange(true)) return;
+  max_hold_.store(max_hold);
+  restart_limit();
+}
+
+void LeaseTerm::renew_until(Clock::time_point limit) noexcept {
+  assert(spec_.is_replica);
+  limit_.store(limit);
+  is_renewed_.store(true);
+}
+
+}  // namespace memcachedlock::detail
