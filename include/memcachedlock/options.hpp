@@ -98,8 +98,7 @@ enum class Mode {
 struct LockOptions {
   /// Length of the lease. More than 0, up to 30 days less 2 s. If the holder dies, a waiter gets
   /// the lock when the lease ends. One that comes late may need up to 4.5 s more. This is not how
-  /// long lock() waits: see `max_wait`. Without `renew`, the first lease after a wait is shorter:
-  /// see leases.md.
+  /// long lock() waits: see `max_wait`.
   std::chrono::milliseconds timeout{30'000};
   /// How often the first waiter polls the lock if it can't be notified (ClientOptions::notify).
   /// More than 0, up to 30 days less 2 s. If another process holds the lock, more than 250 ms

@@ -23,6 +23,9 @@ namespace memcachedlock {
 /// release() returns Release::lost, and entering again throws LeaseLost. An owner that holds the
 /// lock shared can't make it exclusive: see WouldDeadlock.
 ///
+/// If the outer level is a ZLock whose lease is short, entering first extends that lease to the
+/// whole `timeout`, by a request.
+///
 /// With OwnerId::named(), several processes can hold the lock together. It is free when the last of
 /// them has released it.
 class MEMCACHEDLOCK_EXPORT RLock : public BasicLock {

@@ -56,7 +56,8 @@ struct ZLockOptions {
   /// 0 lets the library choose. It takes 400 ms under with_zlock() if no code can see the lease:
   /// the function takes no Lease, `on_unavailable` is `proceed`, and none of `renew`,
   /// `restart_guard` and `until_transaction_ends` is set. Otherwise, and for a `timeout` of up to
-  /// 1 s, it takes `timeout`.
+  /// 1 s, it takes `timeout`. A stall costs the lease of 400 ms only if another writer takes the
+  /// key.
   std::chrono::milliseconds first_lease{0};
 
   /// Returns the options that a ZLock has in common with other locks.

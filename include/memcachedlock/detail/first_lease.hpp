@@ -11,7 +11,8 @@ namespace memcachedlock::detail {
 /// background (PROTOCOL.md, "Rules of growing leases").
 struct FirstLease {
   std::chrono::milliseconds length = std::chrono::milliseconds::max();
-  /// The program has not asked for a short lease, so it must never get to see one.
+  /// No code relies on the lease. The program has not asked for a short one, so it must never get
+  /// to see one.
   bool is_hidden = false;
 };
 

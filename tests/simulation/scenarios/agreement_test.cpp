@@ -4,6 +4,7 @@
 
 #include "scenario.hpp"
 #include "support/lock_once.hpp"
+#include "support/lock_types.hpp"
 #include "support/recorder.hpp"
 
 namespace agreement_test {
@@ -420,7 +421,6 @@ TEST_F(Moving, WaitsForALeaseThatAnExtensionHasLengthened) {
 }
 
 TEST_F(Moving, KeepsALeaseThatHasGrown) {
-  struct Conflict {};
   const mcl::MemcachedClient client(ab);
   mcl::ZLock<Conflict> lock(client, moving_key(ab, abc), {.renew = true, .first_lease = 100ms});
   lock.lock();
@@ -431,8 +431,23 @@ TEST_F(Moving, KeepsALeaseThatHasGrown) {
   EXPECT_EQ(lock.release(), mcl::Release::released);
 }
 
+TEST_F(Moving, ResumesAHiddenLeaseAtBothHomes) {
+  const std::string moving = moving_key(ab, abc);
+  const sim::Process writer([&] {
+    mcl::with_zlock<Conflict>(mcl::MemcachedClient(ab), moving, [] {
+      sim::this_process::pause(2s);
+      sim::sleep(10s);
+    })();
+  });
+  sim::sleep(1s);
+  ASSERT_EQ(move(ab, abc, {.part = mcl::MoveOptions::Part::begin}), mcl::Moved::begun);
+  sim::sleep(2s);
+  const long writes = c.counted({"cmd_set"});
+  EXPECT_FALSE(mcl::Lock(mcl::MemcachedClient(ab), moving).try_lock_for(8s));
+  EXPECT_LT(c.counted({"cmd_set"}), writes + 10) << "the second entry must not come and go";
+}
+
 TEST_F(Moving, LetsNoLeaseGrowBeyondItsTimeout) {
-  struct Conflict {};
   const std::string moving = moving_key(ab, abc);
   mcl::ZLock<Conflict> hanging(mcl::MemcachedClient(ab), moving, {.first_lease = 400ms});
   hanging.lock();
@@ -443,7 +458,6 @@ TEST_F(Moving, LetsNoLeaseGrowBeyondItsTimeout) {
 }
 
 TEST_F(Moving, AFirstLeaseOutlastsTheRoundTripsToTheSlowerHome) {
-  struct Conflict {};
   const auto recorder = std::make_shared<Recorder>();
   const mcl::MemcachedClient client(a.address(), {.observer = recorder});
   const auto write =

@@ -118,8 +118,6 @@ TEST_F(AtLeast, AReleaseJustBeforeItsEndCounts) {
   EXPECT_TRUE(mcl::Lock(client, "key").try_lock_for(100ms));
 }
 
-// A waiter that was notified has a short lease until it confirms. Even if it releases the lock
-// before that, the key must stay locked for the whole minimum lock time.
 TEST_F(AtLeast, ANotifiedWaiterKeepsTheMinimumLockTime) {
   mcl::Lock holder(client, "key");
   holder.lock();
@@ -127,7 +125,7 @@ TEST_F(AtLeast, ANotifiedWaiterKeepsTheMinimumLockTime) {
     const auto mine = mcl::MemcachedClient(server.address());
     mcl::Lock lock(mine, "key", {.timeout = 1h, .at_least = 1h});
     lock.lock();
-    EXPECT_LE(lock.remaining(), 2s);
+    EXPECT_GT(lock.remaining(), 1h - 1s);
     EXPECT_EQ(lock.release(), mcl::Release::released);
   });
   sim::await([&] { return sim::waiters(server) == 1; });

@@ -195,7 +195,7 @@ TEST_F(FirstLease, IsWholeForAThreadThatTakesOverItsPlaceInTheQueue) {
   sim::sleep(20ms);
   mcl::Lock lock(client, "key");
   lock.lock();
-  EXPECT_GT(lock.remaining(), 1s);
+  EXPECT_GT(lock.remaining(), 29s);
 }
 
 TEST_F(FirstLease, ThatWasLostUnseenIsAcquiredAnewByAnInnerLevel) {
@@ -207,7 +207,7 @@ TEST_F(FirstLease, ThatWasLostUnseenIsAcquiredAnewByAnInnerLevel) {
         has_rival ? (void)is_passed_in_a_stall() : sim::this_process::pause(1s);
         EXPECT_GT(mcl::with_rlock(own, "key", remaining).try_call().value(), 29s);
       })();
-      EXPECT_TRUE(contains(std::exchange(sim::standard_error(), {}), "first_lease") || has_rival);
+      EXPECT_EQ(bool(contains(std::exchange(sim::standard_error(), {}), "first_lease")), has_rival);
     }
   });
 }
@@ -232,13 +232,17 @@ TEST_F(FirstLease, ThatWasGivenUpForAnInnerLevelLetsThatWaitBeyondItsTimeout) {
 
 // Fault: a stall gives the key to a rival, which then waits for the stalled writer's next lock.
 TEST_F(FirstLease, ThatWasLostUnseenIsNotAwaitedByAPlainInnerCall) {
+  bool is_row_locked = false;  // in the store
   const auto write = [&](sim::Time stall) {
     const auto own = new_client();
     mcl::with_zlock<Conflict>(own, "key", [&] {
-      mcl::Lock row(own, "row");
-      const std::scoped_lock guard(row);
+      sim::await([&] { return !std::exchange(is_row_locked, true); });
       sim::this_process::pause(stall);
+      sim::sleep(10ms);  // until the renewal has found the loss
       mcl::with_zlock<Conflict>(own, "key", [] {})();
+      mcl::with_zlock<Conflict>(
+          own, "key", [] {}, 500ms)();
+      is_row_locked = false;
     })();
     sim::standard_error().clear();
   };
@@ -251,7 +255,7 @@ TEST_F(FirstLease, ThatWasGivenUpIsReportedAsLostBeforeAConflict) {
   const sim::Process writer([&] {
     const mcl::MemcachedClient own(server.address(), {.observer = recorder});
     const auto stall_and_enter = [&] {
-      sim::this_process::pause(1s);
+      EXPECT_TRUE(is_passed_in_a_stall());
       mcl::with_rlock(own, "key", [] {})();
       throw Conflict();
     };

@@ -1,6 +1,7 @@
 // A grant counts only for the entry that it was made to.
 #include "scenario.hpp"
 #include "support/fault_proxy.hpp"
+#include "support/lock_types.hpp"
 #include "wire/record.hpp"
 
 namespace grants_test {
@@ -12,7 +13,8 @@ TEST(Grant, ToAnEntryThatNoReadHasShownIsNotBelievedLater) {
   sim::Server server;
   int holders = 0;
   const auto wait_and_hold = [&] {
-    mcl::Lock lock(mcl::MemcachedClient(server.address(), {.operation_timeout = 5s}), "key");
+    mcl::ZLock<Conflict> lock(mcl::MemcachedClient(server.address(), {.operation_timeout = 5s}),
+                              "key");
     const std::lock_guard held(lock);
     EXPECT_EQ(++holders, 1);
     sim::sleep(4s);
@@ -62,7 +64,7 @@ TEST(Grant, OfARenewedLockIsConfirmedBeforeLockReturns) {
   mcl::Lock first(mcl::MemcachedClient(server.address()), "key");
   first.lock();
   const sim::Process waiter([&] {
-    mcl::Lock lock(mcl::MemcachedClient(server.address()), "key", {.renew = true});
+    mcl::ZLock<Conflict> lock(mcl::MemcachedClient(server.address()), "key", {.renew = true});
     lock.lock();
     server.pause(5s);
     sim::sleep(10s);
@@ -133,8 +135,7 @@ TEST(InheritedPlace, GivesNoLongerLeaseThanWasAskedFor) {
   sim::sleep(100ms);
   mcl::Lock lock(client, "key", {.timeout = 1s});
   lock.lock();
-  sim::sleep(100ms);  // until it is confirmed
-  EXPECT_TRUE(sim::is_within(lock.remaining(), 900ms, 1s));
+  EXPECT_TRUE(sim::is_within(lock.remaining(), 990ms, 1s));
 }
 
 // The holder does not know of the other process until its hand-over is refused.

@@ -13,6 +13,7 @@
 #include "scenario.hpp"
 #include "support/hand_written.hpp"
 #include "support/lock_once.hpp"
+#include "support/lock_types.hpp"
 #include "support/loopback.hpp"
 #include "support/recorder.hpp"
 #include "support/reserved_port.hpp"
@@ -22,6 +23,10 @@ namespace {
 
 class Notifications : public HandWritten<sim::Server> {
  protected:
+  /// Only such a lock relies on a datagram. Like stranger(), it uses no local queue.
+  [[nodiscard]] mcl::ZLock<Conflict> soft_lock() const {
+    return {client, "key", {.owner = mcl::OwnerId::unique()}};
+  }
   /// Returns when a waiter has joined the queue, and pauses between two polls.
   void await_sleeping_waiter() const {
     sim::await([&] { return sim::waiters(server) == 1; });
@@ -97,7 +102,7 @@ TEST_F(Notifications, ForgedMessagesGrantNothing) {
   put_holder();
   bool has = false;
   std::jthread waiter([&] {
-    auto lock = stranger(client);
+    auto lock = soft_lock();
     lock.lock();
     has = true;
   });
@@ -137,7 +142,7 @@ TEST_F(Notifications, AMessageOfAnEarlierWaitIsIgnored) {
   std::string said;
   std::string at;
   {
-    std::jthread waiter([&] { lock_once(stranger(client)); });
+    std::jthread waiter([&] { lock_once(soft_lock()); });
     await_sleeping_waiter();
     at = address();
     const std::string token = waiting_token();
@@ -148,7 +153,7 @@ TEST_F(Notifications, AMessageOfAnEarlierWaitIsIgnored) {
   put_holder();
   bool has = false;
   std::jthread waiter([&] {
-    auto lock = stranger(client);
+    auto lock = soft_lock();
     lock.lock();
     has = true;
   });
@@ -263,7 +268,6 @@ TEST_F(Notifications, OneThreadReadsForTheWholeProcess) {
 // taken up again.
 TEST_F(Notifications, AReservationIsTakenUpForTheWholeLease) {
   put_holder();
-  struct Conflict {};
   mcl::ZLock<Conflict> lock(client, "key", {.owner = mcl::OwnerId::unique()});
   std::jthread waiter([&] {
     lock.lock();
@@ -367,7 +371,7 @@ TEST_F(Notifications, AMessageHasOnlyItsReceiversToken) {
 // token has the new NUMBER, and so is higher than all before.
 TEST_F(Notifications, AFencingTokenHasTheServersLatestNumber) {
   put_holder();
-  auto lock = stranger(client);
+  auto lock = soft_lock();
   std::jthread waiter([&] { lock.lock(); });
   await_sleeping_waiter();
   const std::string epoch = server.get("memcachedlock:^server");
@@ -382,10 +386,10 @@ TEST_F(Notifications, AFencingTokenHasTheServersLatestNumber) {
   EXPECT_GE(lock.fencing_token().epoch, raised);
 }
 
-// Promise: a waiter that was notified soon confirms, and gets its whole lease.
+// Promise: a soft waiter that was notified soon confirms, and gets its whole lease.
 TEST_F(Notifications, TheLeaseBeginsWhenItIsConfirmed) {
   put_holder();
-  auto lock = stranger(client);
+  auto lock = soft_lock();
   std::jthread waiter([&] { lock.lock(); });
   await_sleeping_waiter();
   const std::string token = waiting_token();

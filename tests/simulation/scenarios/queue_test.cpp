@@ -83,8 +83,9 @@ TEST_P(Queue, ThreadsComeInTheirOrderAndOnlyOneAsks) {
   EXPECT_TRUE(std::is_sorted(order.begin(), order.end()));
   EXPECT_TRUE(std::is_sorted(tokens.begin(), tokens.end()));
   EXPECT_EQ(std::adjacent_find(tokens.begin(), tokens.end()), tokens.end());
-  // A hand-over is a `cas` and a `gets` of two keys. The last release is one `cas`.
-  EXPECT_LE(commands() - before, 3 * threads + 1);
+  // A hand-over is a `cas` and a `gets` of two keys. The first thread's confirmation costs as much,
+  // and the last release is one `cas`.
+  EXPECT_LE(commands() - before, 3 * threads + 3 + 1);
   EXPECT_EQ(server.get("memcachedlock:key"), "");
 }
 

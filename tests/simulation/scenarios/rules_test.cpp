@@ -8,6 +8,7 @@
 #include "scenario.hpp"
 #include "support/fault_proxy.hpp"
 #include "support/hand_written.hpp"
+#include "support/lock_types.hpp"
 #include "three_servers.hpp"
 
 namespace rules_test {
@@ -57,7 +58,7 @@ TEST_F(Rules, AGrantAfterTheEndOfAWaitIsConfirmedFirst) {
   first.lock();
   bool holds = false;
   const sim::Process waiter([&] {
-    mcl::Lock lock(mcl::MemcachedClient(proxy.address()), "key", {.timeout = 2s});
+    mcl::ZLock<Conflict> lock(mcl::MemcachedClient(proxy.address()), "key", {.timeout = 2s});
     const std::lock_guard held(lock);
     holds = true;
     sim::sleep(1s);

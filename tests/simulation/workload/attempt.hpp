@@ -16,6 +16,7 @@ struct Attempt {
   std::vector<std::size_t> keys;
   memcachedlock::LockOptions options;
   bool calls_lock_shared = false;  ///< The mode is not in the options of the lock object.
+  bool is_soft = false;
   const sim::Host* host = &sim::this_host();
 
   sim::Time asked = sim::now();
@@ -26,6 +27,7 @@ struct Attempt {
   bool was_killed = false;
   std::map<std::string, memcachedlock::FencingToken> tokens = {};
   sim::Time promised{};  ///< The latest end of its lease that the library has reported.
+  sim::Time owed{};  ///< The end of its `timeout`, whatever the library reports. 0 if it is soft.
   sim::Time renewable_until = sim::never;  ///< By `max_hold`.
   sim::Time displaced = sim::never;  ///< When a newcomer got the lock, after a loss of memory.
   bool is_released = false;

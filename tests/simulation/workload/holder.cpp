@@ -21,6 +21,16 @@ bool holds_to_the_end(const World& world, const Attempt& hold) {
          !world.have_faults_ended() && world.plan.move == Move::none && chance(0.03);
 }
 
+/// A lease counts from before its request, which faults may delay. Without them, the acquire may
+/// use up a hundredth of the lease and a few round trips. A member shares the lease of its owner.
+Time end_of_timeout(const World& world, const Attempt& hold) {
+  if (hold.is_soft || hold.options.owner.is_named()) return {};
+  const Time timeout = hold.host->clock.true_length(hold.options.timeout);
+  const bool was_prompt = world.is_calm_for(hold) && hold.has_run_throughout();
+  const Time used = timeout / 100 + 100 * world.plan.faults.latency;
+  return (was_prompt ? std::max(hold.asked, hold.acquired - used) : hold.asked) + timeout;
+}
+
 /// A restart alone ends no lease early. A renewed one goes on, if the server is back in time.
 void check_loss_by_restart(const World& world, const Attempt& hold) {
   constexpr Time outage_and_return = 3s + 2s;
@@ -66,6 +76,7 @@ void check_report_of_loss(const World& world, const Attempt& hold, const Time& r
 bool work_under(World& world, Attempt& hold, const memcachedlock::Lease& lease,
                 const std::stop_token& stop, const std::function<void()>& extend) {
   hold.acquired = std::min(hold.acquired, now());
+  hold.owed = end_of_timeout(world, hold);
   hold.is_released = false;
   hold.ended = sim::never;
   hold.tokens = lease.fencing_tokens();

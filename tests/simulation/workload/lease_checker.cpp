@@ -55,6 +55,10 @@ bool LeaseChecker::look(Attempt& hold, const memcachedlock::Lease& lease) {
   if (until > hold.renewable_until) sim::fail("{} holds beyond max_hold", hold.host->name);
   if (hold.promised == Time(0)) {
     for (const std::size_t key : hold.keys) admit(hold, key);
+    const bool is_restarted = fleet_.next_memory_loss(hold.entered) != sim::never;
+    const bool has_stalled = now() > asked + 1ms;
+    if (until + 2ms < hold.owed && !is_restarted && !has_stalled)
+      sim::fail("{} lacks {:.6f} s of its timeout", hold.host->name, in_seconds(hold.owed - until));
   }
   if (until < hold.promised + 2ms) return true;  // remaining() is rounded
   hold.promised = until;
@@ -86,12 +90,14 @@ void LeaseChecker::admit(Attempt& hold, std::size_t key) {
     if (is_excused && hold.excludes(*earlier) && leaves_a_trace(*earlier, hold, key))
       earlier->displaced = std::min(earlier->displaced, now());
     if (is_excused || earlier->is_released) continue;
-    const bool is_running = earlier->promised > now();
+    const bool is_restarted = fleet_.next_memory_loss(earlier->entered, key) != sim::never;
+    const Time end = is_restarted ? earlier->promised : std::max(earlier->promised, earlier->owed);
+    const bool is_running = end > now();
     if (!hold.excludes(*earlier)) {
       slots_taken += is_running ? 1 : 0;
     } else if (is_running) {
       sim::fail("two holders of {}: {}, and {} for {:.6f} s more", key_name(key), hold.host->name,
-                earlier->host->name, in_seconds(earlier->promised - now()));
+                earlier->host->name, in_seconds(end - now()));
     } else {
       earlier->is_overtaken = true;
     }

@@ -16,6 +16,9 @@ namespace workload {
 /// - the servers keep the holder's entry, so no release, removal or expiry has touched it;
 /// - its fencing token is above those of earlier holders.
 ///
+/// A strict lock is also owed its whole `timeout`, whatever the library reports (Attempt::owed).
+/// The exceptions are a loss of its server's memory, and an operator's break, which no run makes.
+///
 /// The promise to a process that is killed or paused stands, too.
 class LeaseChecker {
  public:

@@ -73,7 +73,7 @@ class KeyAcquire : public Operation {
   bool notice_fork() noexcept;
   enum class Reentry { none, busy, entered };
   /// Enters the key if the owner holds it already, or has it reserved. Throws LeaseLost,
-  /// SlotsDiffer, WouldDeadlock, and for a reservation what a request throws.
+  /// SlotsDiffer, WouldDeadlock, and what a request throws.
   [[nodiscard]] Reentry reenter();
   /// Ends the acquire with a new lease.
   void succeed(const std::shared_ptr<KeyLease>& lease);
@@ -93,7 +93,7 @@ class KeyAcquire : public Operation {
 
  private:
   /// Ends the acquire as a further level of the owner's lease, which the ReentryTable has counted.
-  /// Returns false, and gives that lease up, if it is hidden and can't be extended for this level.
+  /// Returns false if that lease has ended, and throws, as reveal_to() does.
   [[nodiscard]] bool join(const std::shared_ptr<KeyLease>& held);
   /// Offers a new lease to the ReentryTable, and returns the one by which the owner holds the key.
   [[nodiscard]] std::shared_ptr<KeyLease> register_lease(const std::shared_ptr<KeyLease>& lease);

@@ -6,11 +6,13 @@
 
 #include "../base/event_buffer.hpp"
 #include "../entry/cleanup_queue.hpp"
+#include "../lease/releasing.hpp"
 #include "../platform/thread_guards.hpp"
 #include "../waiting/sightings.hpp"
 #include "limits.hpp"
 #include "reentry_table.hpp"
 #include "self_wait.hpp"
+#include "widening.hpp"
 
 namespace memcachedlock::detail {
 
@@ -78,8 +80,7 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
 
   // Waiting for the key again breaks the program's lock order, so only a level that relies on its
   // lease does so (PROTOCOL.md, "Rules of growing leases").
-  const bool relies_on_lease = !spec().first_lease.is_hidden;
-  if (is_lost && relies_on_lease && lease->has_ended_unseen()) {
+  if (is_lost && spec().relies_on_lease && lease->has_ended_unseen()) {
     give_up_hidden(*lease);
     return Reentry::none;
   }
@@ -96,7 +97,8 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
   }
 
   if (is_reserved) lease = resume_reservation(spec(), owner_, lease);
-  if (!lease || !join(lease)) return Reentry::none;
+  if (!lease) return Reentry::none;
+  if (!join(lease)) return reenter();  // which now finds the lease lost, or gone
 
   if (is_reserved) {
     notify_end(EventKind::acquired);
@@ -107,10 +109,21 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
 }
 
 bool KeyAcquire::join(const std::shared_ptr<KeyLease>& held) {
-  if (!reveal_to(spec(), held)) {
-    (void)ReentryTable::instance().leave(owner_, held, Leaving::to_release);
-    give_up_hidden(*held);
-    return false;
+  // The other levels may have left meanwhile, so that this one must free the key.
+  const auto leave = [&] {
+    if (ReentryTable::instance().leave(owner_, held, Leaving::to_release))
+      (void)release({&held, 1}, {.await = Await::never});
+  };
+
+  try {
+    if (!reveal_to(spec(), held)) {
+      if (held->term().is_hidden()) give_up_hidden(*held);
+      leave();
+      return false;
+    }
+  } catch (const std::exception&) {
+    leave();
+    throw;
   }
 
   held->renew_if_asked(spec().options);
@@ -121,10 +134,15 @@ bool KeyAcquire::join(const std::shared_ptr<KeyLease>& held) {
 void KeyAcquire::succeed(const std::shared_ptr<KeyLease>& lease) {
   // The table returns another lease if another thread of the owner has acquired the key meanwhile.
   // A lease that can't be joined has ended, so ours takes its place in the next round.
-  for (auto held = register_lease(lease); held != lease; held = register_lease(lease)) {
-    if (!join(held)) continue;
-    lease->remove_now();
-    return notify_given_up(GiveUp::entered);
+  try {
+    for (auto held = register_lease(lease); held != lease; held = register_lease(lease)) {
+      if (!join(held)) continue;
+      lease->remove_now();
+      return notify_given_up(GiveUp::entered);
+    }
+  } catch (const std::exception&) {  // no memory, or no answer
+    lease->remove_async();
+    throw;
   }
 
   result_ = {KeyLevel::Kind::acquired, lease};
@@ -132,12 +150,7 @@ void KeyAcquire::succeed(const std::shared_ptr<KeyLease>& lease) {
 }
 
 std::shared_ptr<KeyLease> KeyAcquire::register_lease(const std::shared_ptr<KeyLease>& lease) {
-  try {
-    return spec().reenters() ? ReentryTable::instance().put(owner_, lease) : lease;
-  } catch (const std::bad_alloc&) {
-    lease->remove_async();
-    throw;
-  }
+  return spec().reenters() ? ReentryTable::instance().put(owner_, lease) : lease;
 }
 
 void KeyAcquire::proceed_unlocked(std::string_view why, std::shared_ptr<KeyLease> lost) {

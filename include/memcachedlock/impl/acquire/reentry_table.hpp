@@ -105,11 +105,6 @@ class ReentryTable {
 /// Returns the error for an owner that wants to enter a lock which it has lost.
 [[nodiscard]] LeaseLost lost_in_outer_level(const LockAt& lock);
 
-/// Prepares an owner's lease for another level. If that level can see a lease that is hidden so
-/// far, extends the lease to its whole length by a request. Returns false if that fails.
-[[nodiscard]] bool reveal_to(const LockSpec& level,
-                             const std::shared_ptr<KeyLease>& lease) noexcept;
-
 /// Resumes an owner's reservation. Returns null if it has ended, or if its mode does not cover
 /// `wanted`. If another thread of the owner has acquired the lock meanwhile, returns that lease
 /// instead.

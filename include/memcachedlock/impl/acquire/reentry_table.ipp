@@ -5,7 +5,6 @@
 #include <cassert>
 
 #include "../entry/renewal_threads.hpp"
-#include "../lease/extension.hpp"
 #include "../lease/single_lease.hpp"
 #include "../platform/process.hpp"
 #include "memcachedlock/error.hpp"
@@ -182,22 +181,6 @@ void ReentryTable::drop_reservation(const LockSpec& spec, const OwnerId& owner) 
   if (found == part.leases.end() || found->second->reentry.levels > 0) return;
   displaced.add(found->second);
   part.leases.erase(found);
-}
-
-bool reveal_to(const LockSpec& level, const std::shared_ptr<KeyLease>& lease) noexcept {
-  if (!lease->term().is_hidden() || level.first_lease.is_hidden) return true;
-
-  lease->term().widen();
-  try {
-    Extension extension({&lease, 1}, lease->term().length(), ExtendReason::by_acquire);
-    extension.run();
-    if (!extension.finish()) return false;
-  } catch (const std::exception&) {  // no answer, or no memory
-    return false;
-  }
-
-  lease->term().reveal();
-  return true;
 }
 
 std::shared_ptr<KeyLease> resume_reservation(const LockSpec& wanted, const OwnerId& owner,

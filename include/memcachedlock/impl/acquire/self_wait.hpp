@@ -25,6 +25,8 @@ void note_own_lease(const std::shared_ptr<KeyLease>& lease) noexcept;
 
 /// Returns the leases that the calling thread holds, and that it has not passed on to other code.
 [[nodiscard]] std::vector<std::shared_ptr<KeyLease>> own_leases();
+/// Returns those of them that are at LeaseTerm::Stage::hidden.
+[[nodiscard]] std::vector<std::shared_ptr<KeyLease>> own_hidden_leases();
 
 /// Names the wait for `wanted` as the cause, should a lease be lost of which it has used up half.
 void blame_wait(const LockSpec& wanted, Clock::duration waited) noexcept;

@@ -9,6 +9,9 @@ namespace memcachedlock::detail {
 
 namespace {
 
+// Spares each strict acquire a search of the thread's leases, which may be thousands.
+thread_local bool may_have_hidden_lease = false;
+
 /// Calls `f` with the calling thread's leases of other locks, in the order of their acquires.
 template <class F>
 void for_own_leases_beside(const LockSpec& wanted, const F& f) {
@@ -32,7 +35,8 @@ void note_own_lease(const std::shared_ptr<KeyLease>& lease) noexcept try {
     leases->reserve(2 * leases->size());
   }
   leases->push_back({lease->spec().lock_hash(), lease});
-} catch (const std::bad_alloc&) {  // only warnings and wait marks depend on it
+  if (lease->term().is_hidden()) may_have_hidden_lease = true;
+} catch (const std::bad_alloc&) {  // no mutual exclusion depends on the list
 }
 
 std::shared_ptr<KeyLease> own_lease_that_blocks(const LockSpec& wanted) noexcept {
@@ -66,6 +70,15 @@ std::vector<std::shared_ptr<KeyLease>> own_leases() {
     if (lease && lease->self_wait.is_possible && lease->is_held()) held.push_back(std::move(lease));
   }
   return held;
+}
+
+std::vector<std::shared_ptr<KeyLease>> own_hidden_leases() {
+  if (!may_have_hidden_lease) return {};
+  auto leases = own_leases();
+  std::erase_if(leases,
+                [](const auto& one) { return one->term().stage() != LeaseTerm::Stage::hidden; });
+  may_have_hidden_lease = !leases.empty();
+  return leases;
 }
 
 void blame_wait(const LockSpec& wanted, Clock::duration waited) noexcept {

@@ -30,8 +30,6 @@ using std::chrono::milliseconds;
 
 namespace {
 
-static_assert(Scheduler::largest_batch <= Server::max_locks, "a batch must fit into one request");
-
 /// Memory that is set aside for removals, as the C++ runtime does for exceptions. So a lock can be
 /// given up when no other memory is left, and unlock() usually allocates nothing.
 class Reserve {
@@ -321,7 +319,7 @@ bool can_schedule_removal(Server& server) noexcept {
 }
 
 bool may_defer_check(const Server& server, std::size_t count) noexcept {
-  constexpr int most = 8 * Scheduler::largest_batch;  // each batch takes a round trip
+  constexpr int most = Scheduler::largest_batch;  // which one turn of the thread can check
   return server.has_released() && pending_removals() + static_cast<int>(count) <= most &&
          !Scheduler::is_background();
 }

@@ -55,8 +55,8 @@ constexpr int max_refreshes = 4;
 
 /// Whether a waiter should rewrite the record, because it is long or would expire during the wait.
 bool needs_renewal(const Record& found, const LockAt& lock) {
-  const bool ends_soon =
-      found.expiry != 0 && found.expiry < lock.server().end_of(lock->first_lease.length + grace);
+  const milliseconds needed = min_lifetime(*lock, lock->first_lease.length) + grace;
+  const bool ends_soon = found.expiry != 0 && found.expiry < lock.server().end_of(needed);
   return ends_soon || found.is_long();
 }
 
@@ -509,10 +509,13 @@ Contender::Contended Contender::report_contention(Record found, const Situation&
   return result;
 }
 
-/// A notified waiter may work at once, without a request. It then has only a short lease, until a
-/// background thread confirms the grant. That is safe, because others leave a granted waiter time
-/// to confirm: its lease, up to the `grace` of 2 s. The short lease is no longer than that, and
-/// counts from our last read, which came before the grant (PROTOCOL.md, "Rules of notifications").
+/// A notified waiter confirms its grant by a request, which begins its whole lease.
+///
+/// Only the waiter for a soft lock may work at once, without a request. It then has only a short
+/// lease, until a background thread confirms the grant. That is safe, because others leave a
+/// granted waiter time to confirm: its lease, up to the `grace` of 2 s. The short lease is no
+/// longer than that, and counts from our last read, which came before the grant (PROTOCOL.md,
+/// "Rules of notifications").
 Contender::Attempt Contender::accept(const Grant& grant) {
   auto found = Record::parse(grant.record);
   const Entry* const own = found ? found->find(writer_.acquisition_id()) : nullptr;
@@ -537,9 +540,9 @@ Contender::Attempt Contender::accept(const Grant& grant) {
 }
 
 bool Contender::must_confirm_first() const {
-  // A holder that renews counts on a long lease, which must not depend on a background thread that
-  // gets processor time within the grace. The replicas of a majority may be renewed later.
-  if (spec().options.renew || spec().options.majority) return true;
+  // A strict holder, and one that renews, counts on its whole lease. A pause before a background
+  // thread has confirmed the grant would let a second holder begin after the grace.
+  if (!spec().is_soft() || spec().options.renew) return true;
   // A late request of ours could set the END of the unconfirmed entry back.
   if (has_unanswered_request_) return true;
   // In a move, and for a named owner, the fencing token needs more than the datagram says.

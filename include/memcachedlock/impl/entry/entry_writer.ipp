@@ -159,7 +159,8 @@ Reply EntryWriter::append(std::string words) {
 Reply EntryWriter::replace(Record record, const Cas& cas) {
   sent_ = std::move(record);
   sent_->words = sent_->entries.size();
-  Lifetime lifetime{{}, lease(), std::max(max_lifetime(lease()), same_lifetime(*sent_).item)};
+  const milliseconds needed = min_lifetime(*lock_, lease());
+  Lifetime lifetime{{}, lease(), std::max(max_lifetime(needed), same_lifetime(*sent_).item)};
   const Entry* const own = sent_->find(acquisition_id_);
   const bool holds = own != nullptr && sent_->holds(acquisition_id_);
   if (holds) {

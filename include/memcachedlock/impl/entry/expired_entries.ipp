@@ -104,7 +104,10 @@ void ExpiredEntries::find_by_end(const Record& found, const std::string& acquisi
   bool may_be_over = false;
   for (std::size_t at = 0; at < ahead.size(); ++at) {
     const bool seems_over = ahead[at].end != 0 && lock_.server().seems_past(ahead[at].end);
-    may_be_over = may_be_over || seems_over;
+    // Our reading of the server's clock may be a second behind. A try_lock() has no later poll.
+    const bool is_close =
+        !takes_turns && ahead[at].end != 0 && lock_.server().seems_past(ahead[at].end - 1);
+    may_be_over = may_be_over || seems_over || is_close;
     if (takes_turns && at >= holders && !seems_over) ++turns;
   }
   const Clock::duration patience = turn_to_remove * static_cast<int>(std::min(turns, max_turns));

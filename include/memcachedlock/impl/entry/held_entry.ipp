@@ -100,7 +100,8 @@ Release HeldEntry::release() {
   // If others have joined the record, its deletion would fail, and cost a round trip. So the word
   // is sent at once. After its lease, a holder that has seen no other entry tries the deletion all
   // the same, because the item may be another program's by now, which a word would spoil.
-  const bool expects_others = has_waiter() && Clock::now() < until.load();
+  const bool is_in_time = !has_lapsed();
+  const bool expects_others = has_waiter() && is_in_time;
 
   // A `cas` with a reply needs a connection to itself, so it is avoided while all are in use.
   if (!expects_others && is_alone() && lock.server().is_busy()) {
@@ -110,9 +111,11 @@ Release HeldEntry::release() {
     if (outcome) return *outcome;
   }
 
-  const Removal removal =
-      remove_entry(lock.server(), lock->key, acquisition_id, record, cas,
-                   expects_others ? RemoveBy::word : RemoveBy::deletion_first, memory);
+  // Within the lease, an entry that is gone counts as removed by us. Later, a waiter may have done
+  // that, even if the server has kept its memory.
+  const Removal removal = remove_entry(lock.server(), lock->key, acquisition_id, record, cas,
+                                       expects_others ? RemoveBy::word : RemoveBy::deletion_first,
+                                       is_in_time ? memory : ServerMemory{});
 
   // A waiter that came unexpectedly may do so the next time, too.
   if (removal.others_wrote && !expects_waiter) {
@@ -148,6 +151,9 @@ bool HeldEntry::may_send_release() {
   if (lock->cluster->options().protocol != Protocol::text) return false;
   const bool knows_record = !is_returning.load() && is_alone() && cas.id != 0;
   if (!knows_record) return false;
+
+  // Only the answer shows whether another client has taken the key during a lapse.
+  if (has_lapsed()) return false;
 
   // Only the answer to a release shows which waiter must be notified.
   return !has_waiter() && can_detect_waiters() && !LocalQueue::has(*lock);

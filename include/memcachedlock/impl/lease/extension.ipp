@@ -38,7 +38,7 @@ bool Extension::finish() {
       is_lost = true;
       // ZLock::run() keeps the result to itself.
       if (is_for_caller && lease.spec().type != LockType::zlock) lease.note_reported_loss();
-      // The observer has not heard of a majority that is still being acquired.
+      // An acquire gives a lost lease back, which reports the loss.
       if (is_for_caller && !lease.is_inherited() && lease.state() == KeyLease::State::lost)
         lease.announce_loss();
     } else if (!has_quorum) {

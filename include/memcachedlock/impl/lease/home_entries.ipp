@@ -50,7 +50,7 @@ bool HomeEntries::is_live() const {
 
 bool HomeEntries::has_lasted() const {
   const auto now = Clock::now();
-  return is_live() && now < valid_until();
+  return is_live() && now < lease_.held_until();
 }
 
 bool HomeEntries::is_held_at(const Server& server) {
@@ -185,7 +185,11 @@ void HomeEntries::acquire_at(Server& other, RenewedEntry& beside) {
                     lock->key.text(), other.name()),
         lock->key.text(), other.name());
   }
-  if (!has_lasted()) return taken->remove_async();
+
+  // After a lapse, the old entry shows at its next renewal whether another client has had the key.
+  // But if the move has ended, others have not needed that server.
+  const bool may_have_been_passed = taken->suffices && beside.own.has_lapsed();
+  if (!has_lasted() || may_have_been_passed) return taken->remove_async();
   RenewedEntry& added = add(*std::move(taken));
   added.watched.begin();
   if (lease_.term().needs_renewals()) {

@@ -61,10 +61,12 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   [[nodiscard]] bool is_inherited() const noexcept { return generation_ != process_generation(); }
   /// Returns the end of the lease, as far as the answers so far show it.
   [[nodiscard]] virtual Clock::time_point valid_until() const = 0;
+  /// Returns until when the key counts as held: valid_until(), or later while it can be resumed.
+  [[nodiscard]] Clock::time_point held_until() const;
   /// Returns when the lease is given up as lost. That is before its end, so that the holder can
   /// stop before another client holds the lock.
   [[nodiscard]] Clock::time_point give_up_time() const {
-    return valid_until() - loss_margin(last_term());
+    return held_until() - loss_margin(last_term());
   }
 
   /// Whether that time has come.
@@ -149,7 +151,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   } self_wait;
 
  protected:
-  explicit KeyLease(LockAt lock);
+  KeyLease(LockAt lock, Confirmation confirmation);
 
   /// Returns when the watchdog must check the lease next; nothing if no more. Subclasses may do
   /// more work here, but make no request.

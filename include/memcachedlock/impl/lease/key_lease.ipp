@@ -17,15 +17,23 @@ constexpr const char* max_hold_text = "it was held as long as LockOptions::max_h
 
 }  // namespace
 
-KeyLease::KeyLease(LockAt lock)
-    : lock_(std::move(lock)), term_(*lock_), kept_until_(term_.since() + lock_->options.at_least) {}
+KeyLease::KeyLease(LockAt lock, Confirmation confirmation)
+    : lock_(std::move(lock)),
+      term_(*lock_, confirmation),
+      kept_until_(term_.since() + lock_->options.at_least) {}
+
+Clock::time_point KeyLease::held_until() const {
+  // In this order, because another thread of the owner may extend the lease and then reveal it.
+  const auto resumable = term_.resumable_until();
+  return std::max(resumable, valid_until());
+}
 
 /// The clock is read before the end of the lease, because a thread may stall between the two while
 /// the lease is renewed. A lease that is seen to be over is lost, even if a renewal is under way.
 Clock::duration KeyLease::time_left() const {
   if (state() != State::held || is_inherited()) return {};
   const auto now = Clock::now();
-  const auto until = valid_until();
+  const auto until = held_until();
   if (now < until) return until - now;
   mark_lost();
   return {};
@@ -100,7 +108,7 @@ const char* KeyLease::loss_advice() const noexcept {
   if (has_reached_max_hold(now)) return max_hold_text;
   if (!term_.is_renewed() && now + loss_margin(term_.length()) >= term_.since() + term_.length())
     return short_lease_advice;
-  if (term_.is_growing() && last_term() < term_.length()) {
+  if (spec().grows() && last_term() < term_.length()) {
     return "the lease was still short; look for an outage of memcached or a pause of this "
            "process, or set a longer ZLockOptions::first_lease";
   }

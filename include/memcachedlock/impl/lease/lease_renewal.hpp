@@ -8,6 +8,7 @@
 #include "../entry/held_entry.hpp"
 #include "../platform/clock.hpp"
 #include "../server/server.hpp"
+#include "lease_term.hpp"
 
 namespace memcachedlock::detail {
 
@@ -34,7 +35,7 @@ class LeaseRenewal {
 
   /// Starts the new lease after answer() has returned `landed`. Returns false if the answer came
   /// too late.
-  bool begin() MCL_NO_ANALYSIS;
+  bool begin(const LeaseTerm& term) MCL_NO_ANALYSIS;
   /// Returns until when the lease is valid if its entry was written, but the item expires earlier.
   [[nodiscard]] Clock::time_point partial_end() const noexcept { return partial_end_; }
 

@@ -61,10 +61,11 @@ Server::Write LeaseRenewal::whole_record() {
   HeldEntry& own = *own_;
   Server::Write request{
       .key = &own.lock->key, .how = Server::How::cas, .record = &sent_, .cas = own.cas};
-  request.lifetime = {own.acquisition_id, lease_, max_lifetime(lease_)};
+  const milliseconds needed = reserves_ ? lease_ : min_lifetime(*own.lock, lease_);
+  request.lifetime = {own.acquisition_id, lease_, max_lifetime(needed)};
   // The item of a shared lock lives longer, because others may join at any time and rely on its
   // expiry.
-  if (own.is_alone() && own.lock->capacity == exclusive) request.lifetime.item = lease_;
+  if (own.is_alone() && own.lock->capacity == exclusive) request.lifetime.item = needed;
   request.lifetime.item = std::max(request.lifetime.item, same_lifetime(own.record).item);
   sent_ = own.record;
   Entry& next = *sent_.find(own.acquisition_id);
@@ -126,10 +127,14 @@ LeaseRenewal::Answer LeaseRenewal::judge_write(std::int64_t end) {
   return Answer::again;
 }
 
-bool LeaseRenewal::begin() {
+bool LeaseRenewal::begin(const LeaseTerm& term) {
   const auto end = *began_ + lease_;
-  // A late answer still shows that the lock was held until it was reserved.
-  if (!reserves_ && Clock::now() >= end) return false;
+
+  // A late answer still shows that no other client has had the key. That is enough for a
+  // reservation, and for a hidden lease, which the next renewal resumes.
+  const bool is_late = Clock::now() >= std::max(end, term.resumable_until());
+  if (is_late && !reserves_) return false;
+
   own_->until.store(end);
   own_->confirmed = true;
   if (!reserves_) own_->lease.store(lease_);

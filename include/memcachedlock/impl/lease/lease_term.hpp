@@ -5,6 +5,7 @@
 #include <atomic>
 #include <chrono>
 
+#include "../entry/held_entry.hpp"
 #include "../platform/clock.hpp"
 #include "../waiting/lock_spec.hpp"
 
@@ -18,8 +19,9 @@ namespace memcachedlock::detail {
 ///                                                  +--> whole
 ///     growing ---------> provisional --------------+
 ///
-/// Thread safe. The stage, the length and the limit are independent, so any values may be read
-/// together.
+/// A soft lock that does not grow begins as `provisional` if it has only the datagram of its grant.
+///
+/// Thread safe. A hidden lease is soft, and is not is_renewed(). All other combinations are legal.
 class LeaseTerm {
  public:
   enum class Stage {
@@ -31,11 +33,22 @@ class LeaseTerm {
   };
 
   /// Keeps a reference to `spec`.
-  explicit LeaseTerm(const LockSpec& spec);
+  LeaseTerm(const LockSpec& spec, Confirmation confirmation);
 
   [[nodiscard]] Stage stage() const noexcept { return stage_.load(); }
   [[nodiscard]] bool is_hidden() const noexcept;
   [[nodiscard]] bool is_growing() const noexcept;
+  /// Returns until when the lease goes on although its entry has lapsed: limit() while it is
+  /// hidden, else a time in the past. No code relies on a hidden lease, and an entry that is still
+  /// in the record shows that no other client has had the key.
+  [[nodiscard]] Clock::time_point resumable_until() const noexcept {
+    const Clock::time_point end = limit();  // first, because renew_for() may follow reveal()
+    return is_hidden() ? end : Clock::time_point{};
+  }
+  /// Returns whether the lease must be extended before `level` enters it. `last` is the lease that
+  /// was last granted.
+  [[nodiscard]] bool is_too_short_for(const LockSpec& level,
+                                      std::chrono::milliseconds last) const noexcept;
   /// Lets all later renewals ask for the whole length().
   void widen() noexcept;
   /// Lets code rely on the lease. REQUIRES: an extension has succeeded since widen().

@@ -2,7 +2,9 @@
 //
 // first_lease_of() chooses the lease that an acquire writes, which LockAt::first_lease() raises for
 // a distant server. RenewedEntry then renews it to next_length(), after each third of it, until
-// limit().
+// limit(). If a renewal comes too late, the entry has *lapsed*, and a waiter may remove it. A
+// hidden lease is lost only if one does. Before other code relies on a short lease,
+// acquire/widening.hpp extends it.
 #include "lease_term.hpp"
 
 #include <algorithm>
@@ -17,9 +19,9 @@ using std::chrono::milliseconds;
 
 namespace {
 
-LeaseTerm::Stage first_stage(const LockSpec& spec) {
+LeaseTerm::Stage first_stage(const LockSpec& spec, Confirmation confirmation) {
   using Stage = LeaseTerm::Stage;
-  if (!spec.grows()) return Stage::whole;
+  if (!spec.grows()) return confirmation == Confirmation::done ? Stage::whole : Stage::provisional;
   return spec.first_lease.is_hidden ? Stage::hidden : Stage::growing;
 }
 
@@ -33,16 +35,17 @@ FirstLease first_lease_of(const ZLockOptions& options, LeaseIs lease) noexcept {
                                 options.restart_guard == RestartGuard::off;
   const bool relies_on_lease =
       lease == LeaseIs::visible || options.renew || options.until_transaction_ends != nullptr;
-  const bool is_short_already = options.timeout <= std::chrono::seconds(1);
-  if (!may_run_unlocked || relies_on_lease || is_short_already) return {};
+  if (!may_run_unlocked || relies_on_lease) return {};
 
   // The first renewal is due after a third of this time, so a usual write needs none.
-  return {.length = milliseconds(400), .is_hidden = true};
+  constexpr milliseconds usual{400};
+  const bool is_short_already = options.timeout <= std::chrono::seconds(1);
+  return {.length = is_short_already ? options.timeout : usual, .is_hidden = true};
 }
 
-LeaseTerm::LeaseTerm(const LockSpec& spec)
+LeaseTerm::LeaseTerm(const LockSpec& spec, Confirmation confirmation)
     : spec_(spec),
-      stage_(first_stage(spec)),
+      stage_(first_stage(spec, confirmation)),
       length_(spec.options.timeout),
       is_renewed_(spec.options.renew),
       max_hold_(spec.options.max_hold),
@@ -60,6 +63,19 @@ bool LeaseTerm::is_hidden() const noexcept {
 bool LeaseTerm::is_growing() const noexcept {
   const Stage now = stage();
   return now == Stage::hidden || now == Stage::growing;
+}
+
+bool LeaseTerm::is_too_short_for(const LockSpec& level, milliseconds last) const noexcept {
+  if (!level.relies_on_lease) return false;
+  if (is_hidden()) return true;
+
+  // A soft level takes a visible lease as it is, and so does one that has asked for a short one.
+  if (level.is_soft() || level.grows()) return false;
+  if (stage() != Stage::whole) return true;
+
+  // Strict levels share the lease of the outermost one. The `timeout` of a soft one was chosen to
+  // pass a slow writer, and not to protect its work.
+  return spec_.is_soft() && last < level.options.timeout;
 }
 
 /// An exchange fails only if another thread of the owner has taken the same step.

@@ -20,10 +20,8 @@ namespace {
 
 using std::chrono::milliseconds;
 
-static_assert(Scheduler::largest_batch <= Server::max_locks, "a batch must fit into one request");
-
-// A holder that was notified of its grant confirms it after this time. One that releases the lock
-// earlier saves the request.
+// A soft holder that was notified of its grant confirms it after this time. One that releases the
+// lock earlier saves the request.
 constexpr milliseconds confirm_after{50};
 
 /// Only one, because other renewals wait meanwhile.
@@ -84,9 +82,9 @@ void renew_together(std::vector<Renewal*> open, milliseconds limit, int rounds) 
                              one.entry->siblings().reconcile_placement(one, found[at].server_item);
       one.partial_end = is_placed ? one.requests.partial_end() : Clock::time_point{};
       if (!has_landed) continue;
-      one.outcome = !is_placed             ? Renewed::misplaced
-                    : one.requests.begin() ? Renewed::done
-                                           : Renewed::lost;
+      one.outcome = !is_placed                              ? Renewed::misplaced
+                    : one.requests.begin(one.entry->term()) ? Renewed::done
+                                                            : Renewed::lost;
     }
     if (!missing.empty()) bring_back(missing, limit);
     shorten_one_log(server, requests, found, limit / 2);
@@ -135,7 +133,7 @@ void RenewedEntry::stop() noexcept {
 /// more after `renewing_` has changed.
 bool RenewedEntry::stop_at_limit() {
   const auto is_renewable = [this] {
-    return lease_.term().needs_renewals() && own.until.load() < lease_.term().limit();
+    return term().needs_renewals() && own.until.load() < term().limit();
   };
   if (is_renewable()) return false;
   if (!renewing_.exchange(false) || !is_renewable()) return true;
@@ -160,9 +158,11 @@ void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds limit,
   for (std::size_t index = 0; index < batch.size(); ++index) {
     again[index] = static_cast<RenewedEntry&>(*batch[index]).begin(started, index, renewals);
   }
+
+  // An answer is of no use once the lease is given up, or once the new one would be over.
   for (InBackground& one : renewals) {
     const auto left = one.renewal.entry->lease_.give_up_time() - started;
-    limit = std::min(limit, std::chrono::ceil<milliseconds>(left));
+    limit = std::min({limit, std::chrono::ceil<milliseconds>(left), one.renewal.requests.lease()});
     open.push_back(&one.renewal);
   }
   std::string failure;
@@ -196,8 +196,8 @@ std::optional<Scheduler::Times> RenewedEntry::begin(Clock::time_point now, std::
     return Scheduler::Times{now + milliseconds(5), lease_.give_up_time()};
   }
   if (own.confirmed) (void)stop_at_limit();  // an extension may have done the work meanwhile
-  const auto limit = lease_.term().limit();
-  const bool renews = lease_.term().needs_renewals();
+  const auto limit = term().limit();
+  const bool renews = term().needs_renewals();
   std::optional<Scheduler::Times> again;
   if (lease_.state() == KeyLease::State::held && renewing_.load()) {
     const auto rest = own.lock.server().health().paused_until();
@@ -206,7 +206,7 @@ std::optional<Scheduler::Times> RenewedEntry::begin(Clock::time_point now, std::
       if (renews) lease = std::min(lease, std::chrono::ceil<milliseconds>(limit - now));
       renewals.push_back({.renewal = {this, LeaseRenewal(own, lease, RenewalKind::lease)},
                           .index = index,
-                          .is_extension = own.confirmed && lease_.term().is_renewed()});
+                          .is_extension = own.confirmed && term().is_renewed()});
       return std::nullopt;
     }
     if (now >= next_renewal_) next_renewal_ = rest;
@@ -235,7 +235,8 @@ void RenewedEntry::end(InBackground& one, Clock::time_point started) {
   } else {
     // The old lease still runs, so try again, at shorter intervals than usual.
     constexpr milliseconds shortest_pause{5};
-    const auto longest_pause = std::clamp(lease / 20, shortest_pause, milliseconds(1'000));
+    const auto longest_pause =
+        std::clamp(lease_.next_term() / 20, shortest_pause, milliseconds(1'000));
     if (one.answered) {
       // The new lease is valid as long as the item lasts.
       if (renewal.partial_end > own.until.load()) own.until.store(renewal.partial_end);

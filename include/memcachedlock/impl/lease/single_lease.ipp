@@ -29,7 +29,9 @@ namespace memcachedlock::detail {
 using std::chrono::milliseconds;
 
 SingleLease::SingleLease(Granted&& granted)
-    : KeyLease(granted.lock), cohort_(granted.cohort), entries_(*this, std::move(granted)) {}
+    : KeyLease(granted.lock, granted.confirmed ? Confirmation::done : Confirmation::pending),
+      cohort_(granted.cohort),
+      entries_(*this, std::move(granted)) {}
 
 void SingleLease::add(Granted&& second) {
   first_entry().fence = entries_.add(std::move(second)).own.fence;

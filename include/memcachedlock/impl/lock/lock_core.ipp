@@ -19,6 +19,7 @@
 
 #include "../acquire/limits.hpp"
 #include "../acquire/thread_driver.hpp"
+#include "../acquire/widening.hpp"
 #include "../lease/extension.hpp"
 #include "../platform/thread_guards.hpp"
 #include "../platform/thread_identity.hpp"
@@ -58,6 +59,8 @@ std::optional<LockAt> LockCore::acquire(Access access, Limit limit, const std::s
   const KeepErrno unchanged;
   const auto keys = keys_for(access);
   ThreadDriver driver(limit, stop);
+  if (!keys->first().is_soft()) widen_own_leases(keys->specs);
+
   for (;;) {
     LevelTable::NewLevel next(levels_, *keys, driver.wait().how);
     SetAcquire acquire(*keys, next.level(), driver.wait());

@@ -69,6 +69,7 @@ class SetAcquire final : public Operation {
   /// Calls look_ahead() if that is due. Returns when it is due next.
   Clock::time_point watch_later_records();
   void schedule_extension(const KeyLevel& key);
+  [[nodiscard]] bool needs_fresh_leases() const;
   [[nodiscard]] bool holds_all_so_far() const;
   void end(std::size_t key) noexcept;
   void end_from(std::size_t key) noexcept;

@@ -11,6 +11,19 @@
 
 namespace memcachedlock::detail {
 
+namespace {
+
+/// Whether the acquire has used up more of a strict key's lease than its own requests explain. It
+/// may have waited for another key, for a second replica, or for the second home in a move.
+bool has_aged(const KeyLevel& key) {
+  if (key.kind != KeyLevel::Kind::acquired || key.lease->spec().is_soft()) return false;
+  const Clock::duration length = key.lease->last_term();
+  const Clock::duration requests = 4 * key.lease->lock_at().server().round_trip();
+  return length - key.lease->remaining() > std::min(length / 100 + requests, length / 2);
+}
+
+}  // namespace
+
 SetAcquire::SetAcquire(const LockKeys& keys, LockLevel& level, Wait& wait)
     : keys_(keys), level_(level), wait_(wait), members_(keys.specs.size()) {
   for (std::size_t key = 0; key < members_.size(); ++key) {
@@ -63,8 +76,7 @@ std::optional<Pending> SetAcquire::step(bool cancelled) {
 /// begin at once. Keys with a majority begin one after the other.
 std::optional<Pending> SetAcquire::begin_next_key() {
   while (next_ < members_.size() && members_[next_].is_skipped) ++next_;
-  if (next_ == members_.size())
-    return has_waited_ && members_.size() > 1 ? begin_extension() : finish();
+  if (next_ == members_.size()) return needs_fresh_leases() ? begin_extension() : finish();
   phase_ = Phase::acquire;
   is_waiting_ = false;
   if (members_[next_].acquire == nullptr) {
@@ -74,6 +86,13 @@ std::optional<Pending> SetAcquire::begin_next_key() {
     if (end - next_ > 1) phase_ = Phase::prefetch;
   }
   return Pending::now_at(members_[next_].acquire->server());
+}
+
+/// A strict lock begins with its whole `timeout` (PROTOCOL.md, "Rules of leases").
+bool SetAcquire::needs_fresh_leases() const {
+  if (has_waited_ && members_.size() > 1) return true;
+  const bool may_have_aged = has_waited_ || keys_.first().is_majority();
+  return may_have_aged && std::ranges::any_of(level_.keys, has_aged);
 }
 
 void SetAcquire::begin(std::size_t key) {
@@ -201,13 +220,17 @@ std::optional<Pending> SetAcquire::begin_extension() {
 std::optional<Pending> SetAcquire::step_extension() {
   if (wait_.how != Waiting::event_loop) extension_->run();
   if (Server* const next = extension_->step(*server_)) return Pending::now_at(*next);
+
+  bool has_old_lease = false;
   try {
     (void)extension_->finish();
   } catch (const Error&) {  // the leases run on unchanged
+    has_old_lease = std::ranges::any_of(level_.keys, has_aged);
   }
   extension_.reset();
-  if (next_ == members_.size()) return finish();
   if (!holds_all_so_far()) return begin_again({});
+  if (next_ == members_.size()) return has_old_lease ? begin_again({}) : finish();
+
   extend_at_ = Clock::time_point::max();
   for (const KeyLevel& key : level_.keys) schedule_extension(key);
   phase_ = Phase::acquire;
@@ -223,7 +246,7 @@ bool SetAcquire::holds_all_so_far() const {
 
 /// LockOptions::at_least and max_hold count from when all keys are held.
 std::optional<Pending> SetAcquire::finish() {
-  if (members_.size() > 1) {
+  if (members_.size() > 1 || phase_ == Phase::extend) {
     if (!holds_all_so_far()) return begin_again({});
     for (const KeyLevel& key : level_.keys) {
       if (key.kind != KeyLevel::Kind::acquired) continue;

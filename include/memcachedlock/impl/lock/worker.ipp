@@ -197,7 +197,7 @@ class LockedWorker::State {
         const std::unique_lock held(lock_, std::adopt_lock);
         if (!is_of_this_process()) lock_.unlock();  // a child that was forked during the wait
         exit_if_forked();
-        lead_if_well(end);
+        try_to_lead(end);
       } catch (const Cancelled&) {
         exit_if_forked();
         return;
@@ -210,14 +210,10 @@ class LockedWorker::State {
     }
   }
 
-  void lead_if_well(const std::stop_token& end) {
+  void try_to_lead(const std::stop_token& end) {
     try {
-      // A waiter that was notified has a short lease until it is confirmed, and extend() confirms
-      // it.
-      const milliseconds of_use = lock_.remaining() - margin_;
-      if (of_use >= (timeout_ - margin_) / 2 || lock_.extend()) return lead(end);
-      fail("the lease was lost");
-    } catch (const std::exception& error) {  // no thread, or no answer
+      lead(end);
+    } catch (const std::exception& error) {  // no thread, or no memory
       fail(error.what());
       lock_.notify(EventKind::unavailable, 0, error.what());
     }

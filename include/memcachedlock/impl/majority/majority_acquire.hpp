@@ -8,7 +8,7 @@
 
 #include "../acquire/key_acquire.hpp"
 #include "../acquire/single_acquire.hpp"
-#include "../lease/extension.hpp"
+#include "../lease/single_lease.hpp"
 
 namespace memcachedlock::detail {
 
@@ -32,7 +32,6 @@ class MajorityAcquire final : public KeyAcquire {
 
   /// One pass over the replicas. If it ends without a quorum, another one follows.
   struct Round {
-    Clock::time_point began = Clock::now();
     Ranks to_ask = Ranks().set();
     Ranks yielded = {};          ///< replicas that were given back during the wait for a later one
     bool is_reclaiming = false;  ///< those are asked for once more, without waiting
@@ -49,8 +48,6 @@ class MajorityAcquire final : public KeyAcquire {
   std::optional<Pending> step_replica();
   Pending keep_waiting(Pending pending);
   std::optional<Pending> begin_next_replica();
-  std::optional<Pending> begin_lease();
-  std::optional<Pending> step_extension();
   std::optional<Pending> finish();
   std::optional<Pending> end_round();
   std::optional<Pending> time_out();
@@ -71,10 +68,6 @@ class MajorityAcquire final : public KeyAcquire {
   std::size_t rank_ = 0;
   Clock::time_point replica_began_{};
   bool is_first_step_ = false;
-
-  // The quorum, once it is there.
-  std::shared_ptr<KeyLease> lease_;
-  std::optional<Extension> extension_;
 };
 
 }  // namespace memcachedlock::detail

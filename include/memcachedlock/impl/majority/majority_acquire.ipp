@@ -55,16 +55,14 @@ void MajorityAcquire::abandon() noexcept {
 
 void MajorityAcquire::forget_parent() noexcept {
   replica_.reset();
-  extension_.reset();
-  lease_.reset();
   held_ = {};
   round_.reset();
 }
 
 std::optional<Pending> MajorityAcquire::advance(bool cancelled) try {
   if (cancelled) raise_cancelled(busy_);
-  if (!extension_ && reenter() == Reentry::entered) return std::nullopt;
-  auto pending = extension_ ? step_extension() : continue_round();
+  if (reenter() == Reentry::entered) return std::nullopt;
+  auto pending = continue_round();
   if (!pending) return std::nullopt;
   server_ = pending->server;
   // No queue wakes this acquire if another thread of its owner gets the key.
@@ -118,7 +116,7 @@ std::optional<Pending> MajorityAcquire::step_replica() {
     notify_contended();
     return time_out();
   }
-  return Clock::now() < quorum_end(held_) ? begin_lease() : begin_next_replica();
+  return Clock::now() < quorum_end(held_) ? finish() : begin_next_replica();
 }
 
 /// If the wait lasts, the holder of the key lacks the replicas that this waiter has. The waiter
@@ -162,28 +160,9 @@ std::optional<Pending> MajorityAcquire::begin_next_replica() {
   return Pending::now_at(replica_->server());
 }
 
-/// After a wait, the first leases may have nearly ended, so all are extended.
-std::optional<Pending> MajorityAcquire::begin_lease() {
-  lease_ = std::make_shared<MajorityLease>(lock_, held_);
-  const std::chrono::milliseconds length = spec().options.timeout;
-  if (Clock::now() - round_->began < length / 2) return finish();
-  extension_.emplace(KeyLeases(&lease_, 1), length, ExtendReason::by_acquire);
-  return step_extension();
-}
-
-std::optional<Pending> MajorityAcquire::step_extension() {
-  if (Server* const next = extension_->step(*server_)) return Pending::now_at(*next);
-  try {
-    (void)extension_->finish();
-  } catch (const Error&) {  // a server has failed since it granted its replica
-    lease_->mark_lost();
-  }
-  extension_.reset();
-  return finish();
-}
-
+/// The first replica may be old by now, so SetAcquire extends the lease if that is needed.
 std::optional<Pending> MajorityAcquire::finish() {
-  const auto lease = std::exchange(lease_, nullptr);
+  const std::shared_ptr<KeyLease> lease = std::make_shared<MajorityLease>(lock_, held_);
   // The process may have been paused.
   if (!lease->is_held() || lease->is_spent()) return end_round();
   held_ = {};

@@ -56,7 +56,8 @@ class Scheduler : public std::enable_shared_from_this<Scheduler> {
   class Task;
   /// Tasks that are called together.
   using Batch = std::span<const std::shared_ptr<Task>>;
-  static constexpr std::size_t largest_batch = 32;
+  /// One thread renews all leases of a server, so this limits the renewals of one round trip.
+  static constexpr std::size_t largest_batch = 256;
 
   /// Memory for one node of a std::multimap or std::multiset.
   struct NodeMemory {
@@ -182,11 +183,17 @@ class Scheduler : public std::enable_shared_from_this<Scheduler> {
   /// would block again at once.
   using Wakeup = std::unique_ptr<Worker, Post>;
 
+  /// What one thread needs to call a batch. It has only empty values between two calls.
+  struct BatchMemory {
+    std::array<std::shared_ptr<Task>, largest_batch> tasks;
+    std::array<std::optional<Times>, largest_batch> again;
+  };
+
   void run(Workers::iterator self);
   /// Waits as the watcher, or rests if there is one. Returns false if the thread is to end.
   bool idle(Workers::iterator self, Clock::time_point now) MCL_REQUIRES(mutex_);
   void poll_idle_handler() MCL_REQUIRES(mutex_);
-  void run_due(Clock::time_point now) MCL_REQUIRES(mutex_);
+  void run_due(Clock::time_point now, BatchMemory& memory) MCL_REQUIRES(mutex_);
   void begin_stop() MCL_REQUIRES(mutex_);
   void stop_tasks() MCL_REQUIRES(mutex_);
   /// Starts the first thread, unless one runs.
@@ -212,7 +219,7 @@ class Scheduler : public std::enable_shared_from_this<Scheduler> {
   /// they are.
   std::size_t pop_due(Clock::time_point now, std::span<std::shared_ptr<Task>> batch)
       MCL_REQUIRES(mutex_);
-  void call(Batch batch, std::chrono::milliseconds limit);
+  void call(Batch batch, std::chrono::milliseconds limit, std::span<std::optional<Times>> again);
 
   /// Allocates each node in its task, so that scheduling needs no memory. What a failed
   /// acquire has left must be removed even if no memory is left.

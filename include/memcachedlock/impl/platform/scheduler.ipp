@@ -265,21 +265,21 @@ void Scheduler::Task::run_batch(Batch batch, std::chrono::milliseconds limit,
 }
 
 /// Calls the tasks, and schedules those again that ask for it.
-void Scheduler::call(Batch batch, std::chrono::milliseconds limit) {
+void Scheduler::call(Batch batch, std::chrono::milliseconds limit,
+                     std::span<std::optional<Times>> again) {
   const unsigned generation = process_generation();
-  std::array<std::optional<Times>, largest_batch> again;
   try {
-    batch.front()->run_batch(batch, limit, std::span(again).first(batch.size()));
+    batch.front()->run_batch(batch, limit, again);
   } catch (const std::exception&) {  // no memory
     const auto soon = Clock::now() + retry_backoff;
-    again.fill(Times::at(soon));
+    std::ranges::fill(again, Times::at(soon));
   }
   exit_if_forked(generation);
   for (std::size_t at = 0; at < batch.size(); ++at) {
     if (!again[at]) continue;
     const MutexLock lock(mutex_);
     wanted_ = Clock::now();
-    insert(batch[at], *again[at]);
+    insert(batch[at], *std::exchange(again[at], std::nullopt));
   }
 }
 
@@ -326,6 +326,7 @@ void Scheduler::exit_if_forked(unsigned generation) {
 
 void Scheduler::run(Workers::iterator self) {
   current = this;
+  BatchMemory memory;
   mutex_.lock();
   is_worker_coming_ = false;
   PoolBudget& budget = threads().budget;
@@ -337,7 +338,7 @@ void Scheduler::run(Workers::iterator self) {
     } else if (idle_handler_ && now >= next_idle_poll_) {
       poll_idle_handler();
     } else {
-      run_due(now);
+      run_due(now, memory);
     }
   }
   if (stopping_) stop_tasks();
@@ -401,9 +402,8 @@ void Scheduler::poll_idle_handler() {
   next_idle_poll_ = Clock::now() + idle_poll_interval;
 }
 
-void Scheduler::run_due(Clock::time_point now) {
-  std::array<std::shared_ptr<Task>, largest_batch> due;
-  const Batch batch(due.data(), pop_due(now, due));
+void Scheduler::run_due(Clock::time_point now, BatchMemory& memory) {
+  const auto batch = std::span(memory.tasks).first(pop_due(now, memory.tasks));
   batch.front()->runs_in_.store(this);
   Wakeup wakeup = tasks_.empty() ? nullptr : attend(tasks_.begin()->first);
   const bool has_time = latest_.empty() || role_ == Role::acquiring;
@@ -411,9 +411,10 @@ void Scheduler::run_due(Clock::time_point now) {
   const auto limit = std::chrono::ceil<std::chrono::milliseconds>(next - now);
   mutex_.unlock();
   wakeup.reset();
-  call(batch, std::clamp<std::chrono::milliseconds>(limit, min_limit, max_limit));
+  call(batch, std::clamp<std::chrono::milliseconds>(limit, min_limit, max_limit),
+       std::span(memory.again).first(batch.size()));
   batch.front()->runs_in_.store(nullptr);
-  due.fill(nullptr);  // unlocked, because a task's destructor may make a request
+  std::ranges::fill(batch, nullptr);  // unlocked, because a task's destructor may make a request
   mutex_.lock();
 }
 

@@ -2,6 +2,7 @@
 // libmemcached's internals. Routing uses its public hash function.
 #pragma once
 
+#include <array>
 #include <atomic>
 #include <chrono>
 #include <cstdint>
@@ -141,7 +142,7 @@ class Connection {
     std::time_t expiry = 0;
     Cas cas = {};
   };
-  static constexpr std::size_t max_keys = 33;  ///< including the server's item
+  static constexpr std::size_t max_keys = 257;  ///< including the server's item
   /// Returns memory for a request, which the next request uses again.
   [[nodiscard]] std::span<Write> writes(std::size_t count);
   /// Writes all, then reads their keys by one `gets`, in one round trip. Reads the server's item
@@ -202,8 +203,9 @@ class Connection {
   bool log_in_;
   std::uint64_t start_number_ = 0;
   std::vector<Write> writes_;
-  std::string item_text_;                   // the server's item as it was read last
-  std::shared_ptr<const ServerItem> item_;  // parsed from `item_text_`
+  std::array<std::string_view, max_keys> keys_;  // memory for those of one `gets`
+  std::string item_text_;                        // the server's item as it was read last
+  std::shared_ptr<const ServerItem> item_;       // parsed from `item_text_`
 };
 
 }  // namespace memcachedlock::detail

@@ -182,8 +182,7 @@ class Result {
 void Connection::write_and_read(std::span<const Write> all, std::string_view item_key,
                                 std::span<Snapshot> found) {
   assert(found.size() == all.size());
-  std::array<std::string_view, max_keys> keys;
-  const auto to_read = keys_to_read(all, item_key, keys);
+  const auto to_read = keys_to_read(all, item_key, keys_);
   relay_ ? send_by_tls(all, to_read) : send_all(all, to_read);
 
   for (Snapshot& one : found) {  // it may have a part of an answer that broke off

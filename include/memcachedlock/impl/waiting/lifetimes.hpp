@@ -14,6 +14,9 @@ constexpr std::chrono::milliseconds grace{2'000};
 /// Whether the usual pauses of waiters, of up to a second, would add much to a lease.
 constexpr bool is_short(std::chrono::milliseconds lease) { return lease < std::chrono::seconds(3); }
 
+/// Returns how long an item lives whose holder is alone. The item of a hidden lease outlasts a
+/// stall, so that its holder can resume the lease (PROTOCOL.md, "Rules of growing leases").
+std::chrono::milliseconds min_lifetime(const LockSpec& spec, std::chrono::milliseconds lease);
 /// Returns how long an item lives that has a queue. It must outlive the lease, so that a waiter can
 /// remove the holder when its lease has run out.
 std::chrono::milliseconds max_lifetime(std::chrono::milliseconds lease);

@@ -6,6 +6,10 @@ namespace memcachedlock::detail {
 
 using std::chrono::milliseconds;
 
+milliseconds min_lifetime(const LockSpec& spec, milliseconds lease) {
+  return spec.first_lease.is_hidden ? std::max(lease, spec.options.timeout) : lease;
+}
+
 milliseconds max_lifetime(milliseconds lease) {
   // The item lives longer than needed, because only a `cas` extends its expiry, and that fails
   // while others write all the time.
@@ -29,7 +33,8 @@ Lifetime lease_lifetime(std::string_view acquisition_id, const LockRequest& requ
   const LockSpec& spec = *request.lock;
   const milliseconds lease = request.lease;
   const bool is_for_itself = spec.capacity == exclusive && !spec.stats.contended();
-  return {acquisition_id, lease, is_for_itself ? lease : max_lifetime(lease)};
+  const milliseconds needed = min_lifetime(spec, lease);
+  return {acquisition_id, lease, is_for_itself ? needed : max_lifetime(needed)};
 }
 
 }  // namespace memcachedlock::detail

@@ -50,6 +50,7 @@ struct LockSpec {
         type(the_type),
         first_lease{std::min(first.length, options.timeout),
                     first.is_hidden && first.length < options.timeout},
+        relies_on_lease(!first.is_hidden),
         is_replica(role == Role::replica),
         list_hash(cluster->name_hash()),
         key_hash(std::hash<std::string>{}(key.item())),
@@ -120,7 +121,9 @@ struct LockSpec {
   const LockOptions options;  ///< see effective_options()
   const LockType type;
   const FirstLease first_lease;  ///< no longer than `options.timeout`
-  const bool is_replica;         ///< the lock at one server of a key with LockOptions::majority
+  /// False under a plain with_zlock(), which a lost lease costs no more than a conflict.
+  const bool relies_on_lease;
+  const bool is_replica;  ///< the lock at one server of a key with LockOptions::majority
   /// Hash of the server list as the client was given it. Clients that write the same list
   /// differently have different local queues.
   const std::size_t list_hash;

@@ -1,0 +1,63 @@
+#include "widening.hpp"
+
+#include <algorithm>
+#include <chrono>
+#include <exception>
+#include <vector>
+
+#include "../lease/extension.hpp"
+#include "memcachedlock/error.hpp"
+#include "self_wait.hpp"
+
+namespace memcachedlock::detail {
+
+namespace {
+
+/// Extends the leases to their whole length, and to at least `least`. Ends as Extension::finish().
+bool extend_to_whole(KeyLeases leases, std::chrono::milliseconds least) {
+  // Growth stops first, because the extension would ask for the next short term otherwise.
+  for (const auto& lease : leases) lease->term().widen();
+  Extension extension(leases, least, ExtendReason::by_acquire);
+  extension.run();
+  return extension.finish();
+}
+
+}  // namespace
+
+bool reveal_to(const LockSpec& level, const std::shared_ptr<KeyLease>& lease) {
+  LeaseTerm& term = lease->term();
+  if (!term.is_too_short_for(level, lease->last_term())) return true;
+
+  try {
+    const auto least = level.is_soft() ? term.length() : level.options.timeout;
+    if (!extend_to_whole({&lease, 1}, least)) return false;
+  } catch (const std::exception&) {  // no answer, or no memory
+    if (term.is_hidden()) return false;
+    throw;
+  }
+
+  // Only now, because further levels enter a whole lease without a request.
+  term.reveal();
+  return true;
+}
+
+/// Without this, a stall could give a hidden key to a rival that then waits for the strict lock.
+/// If the thread entered that key again, the two would wait for each other, although both lock
+/// their keys in one order.
+void widen_own_leases(std::span<const SharedSpec> wanted) {
+  std::vector<std::shared_ptr<KeyLease>> leases = own_hidden_leases();
+  std::erase_if(leases, [&](const auto& lease) {  // reveal_to() extends these
+    return std::ranges::any_of(wanted,
+                               [&](const auto& spec) { return spec->is_same_lock(lease->spec()); });
+  });
+  if (leases.empty()) return;
+
+  // All threads lock the mutexes of entries in the order of their keys.
+  std::ranges::sort(leases, {}, [](const auto& lease) { return lease->spec().key.item(); });
+  try {
+    (void)extend_to_whole(leases, {});
+  } catch (const Error&) {  // the strict lock may be at another server
+  }
+}
+
+}  // namespace memcachedlock::detail
