@@ -126,6 +126,21 @@ for variant in ANY_ENTRY LAST_WORD NO_READ_BACK TRUST_ZERO WRITE_ONCE NO_FIRST_R
 done
 expect wrong "watch: SAME_COUNT" -DSAME_COUNT
 
+model=growth.pml
+expect right "growth: a hidden lease"
+expect right "growth: a visible lease" -DVISIBLE
+expect right "growth: a strict waiter" -DSTRICT
+expect right "growth: words in place of rewrites" -DCROWDED
+expect_long right "growth: 2 late writes" -DLATE=2
+# REACH is no broken variant. Its error is a run which shows that the model gets this far.
+expect wrong "growth: never resumed and then revealed" -DREACH
+for variant in GROW_BY_WORD NO_LIMIT NO_RESUME SHORT_ITEM RESUME_BY_ADD BLIND_RELEASE NO_EXTEND \
+  REVEAL_FIRST KEEP_GROWING; do
+  expect wrong "growth: $variant" -D$variant
+done
+expect wrong "growth: RESUME_SEEN" -DVISIBLE -DRESUME_SEEN
+expect wrong "growth: NO_CONFIRM" -DSTRICT -DNO_CONFIRM
+
 model=restart.pml
 expect right "restart: a holder that is prompt" -DPROMPT
 expect right "restart: a holder that may be late"
