@@ -23,8 +23,8 @@ namespace memcachedlock {
 /// release() returns Release::lost, and entering again throws LeaseLost. An owner that holds the
 /// lock shared can't make it exclusive: see WouldDeadlock.
 ///
-/// If the outer level is a ZLock whose lease is short, entering first extends that lease to the
-/// whole `timeout`, by a request.
+/// If the outer level is a ZLock with OnUnavailable::proceed or a `first_lease`, and less than
+/// `timeout` is left of its lease, entering first extends that lease by a request.
 ///
 /// With OwnerId::named(), several processes can hold the lock together. It is free when the last of
 /// them has released it.

@@ -84,6 +84,24 @@ TEST_F(HiddenLease, IsLostIfARivalHasComeAndGone) {
   }
 }
 
+TEST_F(HiddenLease, CountsAsLostIfNoAnswerEndsItsLapse) {
+  const sim::Process writer = start_writer([] { sim::this_process::pause(2s); });
+  sim::sleep(100ms);
+  lock_once(mcl::Lock(client, "key"));
+  server.stop();
+  writer.join();
+  EXPECT_EQ(recorder->count(mcl::EventKind::lost), 1);
+}
+
+TEST_F(HiddenLease, AtAServerThatHangsDelaysNoTryAtAnother) {
+  const sim::Server healthy;
+  mcl::Lock other(mcl::MemcachedClient(healthy.address()), "other");
+  mcl::with_zlock<Conflict>(new_client(), "key", [&] {
+    server.pause(5s);
+    EXPECT_LT(sim::time_of([&] { EXPECT_TRUE(other.try_lock_for(50ms)); }), 50ms);
+  })();
+}
+
 TEST_F(HiddenLease, OfADeadWriterIsPassedByOneTryAsSoonAsAnItemWouldExpire) {
   for (int round = 0; round < 5; ++round) {
     const auto late = new_client();

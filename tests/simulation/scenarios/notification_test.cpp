@@ -170,7 +170,7 @@ TEST_F(Notifications, AMessageThatComesTooLateIsNotBelieved) {
   put_holder();
   bool has = false;
   const sim::Process waiter([&] {
-    mcl::Lock lock(mcl::MemcachedClient(server.address()), "key");
+    mcl::ZLock<Conflict> lock(mcl::MemcachedClient(server.address()), "key");
     lock.lock();
     has = true;
     EXPECT_EQ(lock.release(), mcl::Release::released);

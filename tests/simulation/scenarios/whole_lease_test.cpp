@@ -103,6 +103,16 @@ TEST_F(WholeLease, IsMadeForALevelThatEntersASoftOrGrowingOne) {
   }
 }
 
+TEST_F(WholeLease, IsMadeAgainForEachLevelThatEntersAnAgedSoftOne) {
+  const auto remaining = [](const mcl::Lease& lease) { return lease.remaining(); };
+  mcl::ZLock<Conflict> outer(client, "key");
+  outer.lock();
+  for (int level = 0; level < 3; ++level) {
+    sim::sleep(20s);
+    EXPECT_GT(mcl::with_rlock(client, "key", remaining)(), whole);
+  }
+}
+
 TEST_F(WholeLease, ThatCannotBeMadeLeavesTheOuterLevelItsLease) {
   const std::string key = key_at(servers[0]);
   mcl::ZLock<Conflict> outer(client, key, {.timeout = 10s});

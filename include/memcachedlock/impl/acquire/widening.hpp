@@ -6,6 +6,7 @@
 #include <span>
 
 #include "../lease/key_lease.hpp"
+#include "operation.hpp"
 
 namespace memcachedlock::detail {
 
@@ -16,6 +17,6 @@ namespace memcachedlock::detail {
 
 /// Extends the hidden leases of the calling thread, before it takes the strict locks `wanted`. They
 /// stay hidden. Each is tried once, and a failure is left to its renewals.
-void widen_own_leases(std::span<const SharedSpec> wanted);
+void widen_own_leases(std::span<const SharedSpec> wanted, const Wait& wait);
 
 }  // namespace memcachedlock::detail

@@ -13,10 +13,9 @@ namespace memcachedlock::detail {
 
 namespace {
 
-/// Extends the leases to their whole length, and to at least `least`. Ends as Extension::finish().
+/// Extends widened leases to their whole length, and at least to `least`. Ends as
+/// Extension::finish().
 bool extend_to_whole(KeyLeases leases, std::chrono::milliseconds least) {
-  // Growth stops first, because the extension would ask for the next short term otherwise.
-  for (const auto& lease : leases) lease->term().widen();
   Extension extension(leases, least, ExtendReason::by_acquire);
   extension.run();
   return extension.finish();
@@ -26,8 +25,10 @@ bool extend_to_whole(KeyLeases leases, std::chrono::milliseconds least) {
 
 bool reveal_to(const LockSpec& level, const std::shared_ptr<KeyLease>& lease) {
   LeaseTerm& term = lease->term();
-  if (!term.is_too_short_for(level, lease->last_term())) return true;
+  if (!term.is_too_short_for(level, lease->remaining())) return true;
 
+  // Growth stops first, because the extension would ask for the next short term otherwise.
+  term.widen();
   try {
     const auto least = level.is_soft() ? term.length() : level.options.timeout;
     if (!extend_to_whole({&lease, 1}, least)) return false;
@@ -36,7 +37,7 @@ bool reveal_to(const LockSpec& level, const std::shared_ptr<KeyLease>& lease) {
     throw;
   }
 
-  // Only now, because further levels enter a whole lease without a request.
+  // Only now, because further soft levels enter a visible lease without a request.
   term.reveal();
   return true;
 }
@@ -44,13 +45,17 @@ bool reveal_to(const LockSpec& level, const std::shared_ptr<KeyLease>& lease) {
 /// Without this, a stall could give a hidden key to a rival that then waits for the strict lock.
 /// If the thread entered that key again, the two would wait for each other, although both lock
 /// their keys in one order.
-void widen_own_leases(std::span<const SharedSpec> wanted) {
+void widen_own_leases(std::span<const SharedSpec> wanted, const Wait& wait) {
   std::vector<std::shared_ptr<KeyLease>> leases = own_hidden_leases();
   std::erase_if(leases, [&](const auto& lease) {  // reveal_to() extends these
     return std::ranges::any_of(wanted,
                                [&](const auto& spec) { return spec->is_same_lock(lease->spec()); });
   });
-  if (leases.empty()) return;
+  for (const auto& lease : leases) lease->term().widen();
+
+  // An acquire with a time limit must not wait for other servers, so it leaves the request to the
+  // next renewal.
+  if (leases.empty() || wait.deadline) return;
 
   // All threads lock the mutexes of entries in the order of their keys.
   std::ranges::sort(leases, {}, [](const auto& lease) { return lease->spec().key.item(); });

@@ -119,6 +119,7 @@ class Contender {
     held_here,  ///< a thread of this process holds it
     full        ///< the queue takes no more waiters
   };
+  enum class Confirmation { done, pending };
   struct Answer {
     Reply reply = {};
     std::exception_ptr error = {};

@@ -26,9 +26,6 @@ namespace memcachedlock::detail {
   return std::min(lease / 8, std::chrono::milliseconds(500));
 }
 
-/// Whether the record shows the holder's lease, or the holder has only the datagram of its grant.
-enum class Confirmation { done, pending };
-
 /// A lock that was granted to an acquire at one server. `acquisition_id` names its entry in
 /// `record`.
 struct Granted {
@@ -64,8 +61,10 @@ struct Granted {
 struct HeldEntry {
   explicit HeldEntry(Granted&& granted);
 
-  /// Whether `until` has passed. Only a hidden lease outlasts that (lease/lease_term.hpp).
-  [[nodiscard]] bool has_lapsed() const { return Clock::now() >= until.load(); }
+  /// Whether a lease that began hidden has outlasted `until` (waiting/lease_term.hpp).
+  [[nodiscard]] bool has_lapsed() const {
+    return lock->first_lease.is_hidden && Clock::now() >= until.load();
+  }
   /// Whether the record has no other entry.
   [[nodiscard]] bool is_alone() const MCL_REQUIRES(mutex);
   /// Whether a waiter is expected, or came unexpectedly during the last hold of this process.

@@ -100,8 +100,7 @@ Release HeldEntry::release() {
   // If others have joined the record, its deletion would fail, and cost a round trip. So the word
   // is sent at once. After its lease, a holder that has seen no other entry tries the deletion all
   // the same, because the item may be another program's by now, which a word would spoil.
-  const bool is_in_time = !has_lapsed();
-  const bool expects_others = has_waiter() && is_in_time;
+  const bool expects_others = has_waiter() && Clock::now() < until.load();
 
   // A `cas` with a reply needs a connection to itself, so it is avoided while all are in use.
   if (!expects_others && is_alone() && lock.server().is_busy()) {
@@ -111,11 +110,11 @@ Release HeldEntry::release() {
     if (outcome) return *outcome;
   }
 
-  // Within the lease, an entry that is gone counts as removed by us. Later, a waiter may have done
-  // that, even if the server has kept its memory.
+  // If the server has kept its memory, an entry that is gone may count as removed by us. That does
+  // not hold after a lapse, in which a waiter may have removed it.
   const Removal removal = remove_entry(lock.server(), lock->key, acquisition_id, record, cas,
                                        expects_others ? RemoveBy::word : RemoveBy::deletion_first,
-                                       is_in_time ? memory : ServerMemory{});
+                                       has_lapsed() ? ServerMemory{} : memory);
 
   // A waiter that came unexpectedly may do so the next time, too.
   if (removal.others_wrote && !expects_waiter) {

@@ -13,8 +13,8 @@
 #include "../entry/held_entry.hpp"
 #include "../platform/process.hpp"
 #include "../platform/scheduler.hpp"
+#include "../waiting/lease_term.hpp"
 #include "../waiting/lock_spec.hpp"
-#include "lease_term.hpp"
 #include "lease_view.hpp"
 #include "loss_signal.hpp"
 #include "memcachedlock/observer.hpp"
@@ -94,7 +94,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   [[nodiscard]] LeaseTerm& term() noexcept { return term_; }
   [[nodiscard]] const LeaseTerm& term() const noexcept { return term_; }
   /// Returns for how long the lease was last granted or renewed. That may be less than its length
-  /// while it is not whole, and at the end of `max_hold`.
+  /// while it grows, before a confirmation, and at the end of `max_hold`.
   [[nodiscard]] virtual std::chrono::milliseconds last_term() const = 0;
   /// Returns the lease that a renewal asks for now.
   [[nodiscard]] std::chrono::milliseconds next_term() const {
@@ -151,7 +151,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   } self_wait;
 
  protected:
-  KeyLease(LockAt lock, Confirmation confirmation);
+  explicit KeyLease(LockAt lock);
 
   /// Returns when the watchdog must check the lease next; nothing if no more. Subclasses may do
   /// more work here, but make no request.

@@ -17,10 +17,8 @@ constexpr const char* max_hold_text = "it was held as long as LockOptions::max_h
 
 }  // namespace
 
-KeyLease::KeyLease(LockAt lock, Confirmation confirmation)
-    : lock_(std::move(lock)),
-      term_(*lock_, confirmation),
-      kept_until_(term_.since() + lock_->options.at_least) {}
+KeyLease::KeyLease(LockAt lock)
+    : lock_(std::move(lock)), term_(*lock_), kept_until_(term_.since() + lock_->options.at_least) {}
 
 Clock::time_point KeyLease::held_until() const {
   // In this order, because another thread of the owner may extend the lease and then reveal it.

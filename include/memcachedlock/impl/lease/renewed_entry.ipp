@@ -159,16 +159,20 @@ void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds limit,
     again[index] = static_cast<RenewedEntry&>(*batch[index]).begin(started, index, renewals);
   }
 
-  // An answer is of no use once the lease is given up, or once the new one would be over.
+  // An answer is of no use to a lease that is given up, or whose new term would be over. One such
+  // lease must not cut off the request for all others.
+  milliseconds of_use{0};
   for (InBackground& one : renewals) {
-    const auto left = one.renewal.entry->lease_.give_up_time() - started;
-    limit = std::min({limit, std::chrono::ceil<milliseconds>(left), one.renewal.requests.lease()});
+    const auto left =
+        std::chrono::ceil<milliseconds>(one.renewal.entry->lease_.give_up_time() - started);
+    of_use = std::max(of_use, std::min(left, one.renewal.requests.lease()));
     open.push_back(&one.renewal);
   }
+
   std::string failure;
   try {
     constexpr int rounds = 4;  // few, because other renewals wait meanwhile
-    renew_together(std::move(open), limit, rounds);
+    renew_together(std::move(open), std::min(limit, of_use), rounds);
   } catch (const std::exception& error) {  // also if there is no memory, as the mutexes are locked
     failure = text_of([&] { return error.what(); });
   }

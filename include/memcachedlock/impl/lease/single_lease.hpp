@@ -44,6 +44,7 @@ struct RenewalCall : ReplicaCall {
 
 struct ReleaseCall : ReplicaCall {
   bool was_held = false;        ///< the lease ran until the release began
+  bool had_lapsed = false;      ///< it was hidden, and a renewal was overdue
   bool should_keep = false;     ///< the key stays reserved for LockOptions::at_least
   bool is_handed_over = false;  ///< the next thread of this process holds the lock
   std::optional<Release> outcome;

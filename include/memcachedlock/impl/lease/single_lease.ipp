@@ -29,9 +29,7 @@ namespace memcachedlock::detail {
 using std::chrono::milliseconds;
 
 SingleLease::SingleLease(Granted&& granted)
-    : KeyLease(granted.lock, granted.confirmed ? Confirmation::done : Confirmation::pending),
-      cohort_(granted.cohort),
-      entries_(*this, std::move(granted)) {}
+    : KeyLease(granted.lock), cohort_(granted.cohort), entries_(*this, std::move(granted)) {}
 
 void SingleLease::add(Granted&& second) {
   first_entry().fence = entries_.add(std::move(second)).own.fence;
@@ -94,6 +92,7 @@ void SingleLease::stop_holding(ReleaseCall& call, ReleaseOptions options) {
   State held = State::held;
   call.was_held =
       is_in_time && state_.compare_exchange_strong(held, keeps ? State::reserved : State::ended);
+  call.had_lapsed = term().is_hidden() && Clock::now() >= valid_until();
   call.should_keep = call.was_held && keeps;
   is_kept_for_at_least_.store(call.should_keep);
 
@@ -144,8 +143,9 @@ void SingleLease::conclude_release(ReleaseCall& call) {
   }
 
   // If the lease had ended, the work was not protected to its end, even if the entry was still
-  // there.
-  if (!call.was_held) call.outcome = Release::lost;
+  // there. After a lapse, only an answer shows that no other client has had the key.
+  const bool may_have_been_passed = call.had_lapsed && call.outcome == Release::unavailable;
+  if (!call.was_held || may_have_been_passed) call.outcome = Release::lost;
   lock_at().server().note_release();
   if (!call.is_handed_over) LocalQueue::wake(spec());
 

@@ -59,7 +59,7 @@ std::optional<LockAt> LockCore::acquire(Access access, Limit limit, const std::s
   const KeepErrno unchanged;
   const auto keys = keys_for(access);
   ThreadDriver driver(limit, stop);
-  if (!keys->first().is_soft()) widen_own_leases(keys->specs);
+  if (!keys->first().is_soft()) widen_own_leases(keys->specs, driver.wait());
 
   for (;;) {
     LevelTable::NewLevel next(levels_, *keys, driver.wait().how);

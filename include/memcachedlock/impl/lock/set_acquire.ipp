@@ -17,9 +17,10 @@ namespace {
 /// may have waited for another key, for a second replica, or for the second home in a move.
 bool has_aged(const KeyLevel& key) {
   if (key.kind != KeyLevel::Kind::acquired || key.lease->spec().is_soft()) return false;
-  const Clock::duration length = key.lease->last_term();
+  const std::chrono::milliseconds length = key.lease->last_term();
   const Clock::duration requests = 4 * key.lease->lock_at().server().round_trip();
-  return length - key.lease->remaining() > std::min(length / 100 + requests, length / 2);
+  return length - key.lease->remaining() >
+         std::min<Clock::duration>(tolerance_of(length) + requests, length / 2);
 }
 
 }  // namespace

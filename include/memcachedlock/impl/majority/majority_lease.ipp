@@ -102,7 +102,7 @@ class MajorityLease::Repair final : public BackgroundOperation {
 };
 
 MajorityLease::MajorityLease(LockAt lock, Replicas replicas)
-    : KeyLease(std::move(lock), Confirmation::done), replicas_(std::move(replicas)) {
+    : KeyLease(std::move(lock)), replicas_(std::move(replicas)) {
   for (std::size_t rank = 0; rank < max_replicas; ++rank) {
     if (is_running(replicas_[rank])) tokens_[rank] = replicas_[rank]->only_token();
   }

@@ -5,35 +5,35 @@
 #include <atomic>
 #include <chrono>
 
-#include "../entry/held_entry.hpp"
 #include "../platform/clock.hpp"
-#include "../waiting/lock_spec.hpp"
+#include "lock_spec.hpp"
 
 namespace memcachedlock::detail {
+
+/// Returns how much of its lease a strict lock may lack when it begins. Less is not worth a
+/// request.
+constexpr std::chrono::milliseconds tolerance_of(std::chrono::milliseconds lease) {
+  return lease / 100;
+}
 
 /// Decides how long a lease should last. It makes no request, and does not know what memcached has
 /// granted. Its stage moves only along these arrows, and its length() never falls.
 ///
-///              widen()                 reveal()
-///     hidden ----------> widened ------------------+
-///                                                  +--> whole
-///     growing ---------> provisional --------------+
-///
-/// A soft lock that does not grow begins as `provisional` if it has only the datagram of its grant.
+///     hidden --widen()--> widened --reveal()--> whole
+///     growing ------------widen()-------------> whole
 ///
 /// Thread safe. A hidden lease is soft, and is not is_renewed(). All other combinations are legal.
 class LeaseTerm {
  public:
   enum class Stage {
-    hidden,       ///< It grows, and no code can see that. The default of with_zlock().
-    widened,      ///< It is still hidden, but renewals ask for the whole length.
-    growing,      ///< It grows, because the program has set ZLockOptions::first_lease.
-    provisional,  ///< Renewals ask for the whole length, but the entry may still have less.
-    whole         ///< memcached has granted the whole length. Most leases begin here.
+    hidden,   ///< It grows, and no code can see that. The default of with_zlock().
+    widened,  ///< It is still hidden, but renewals ask for the whole length.
+    growing,  ///< It grows, because the program has set ZLockOptions::first_lease.
+    whole     ///< Renewals ask for the whole length. Most leases begin here.
   };
 
   /// Keeps a reference to `spec`.
-  LeaseTerm(const LockSpec& spec, Confirmation confirmation);
+  explicit LeaseTerm(const LockSpec& spec);
 
   [[nodiscard]] Stage stage() const noexcept { return stage_.load(); }
   [[nodiscard]] bool is_hidden() const noexcept;
@@ -45,10 +45,10 @@ class LeaseTerm {
     const Clock::time_point end = limit();  // first, because renew_for() may follow reveal()
     return is_hidden() ? end : Clock::time_point{};
   }
-  /// Returns whether the lease must be extended before `level` enters it. `last` is the lease that
-  /// was last granted.
+  /// Returns whether the lease must be extended before `level` enters it. `left` is what is left of
+  /// it.
   [[nodiscard]] bool is_too_short_for(const LockSpec& level,
-                                      std::chrono::milliseconds last) const noexcept;
+                                      std::chrono::milliseconds left) const noexcept;
   /// Lets all later renewals ask for the whole length().
   void widen() noexcept;
   /// Lets code rely on the lease. REQUIRES: an extension has succeeded since widen().

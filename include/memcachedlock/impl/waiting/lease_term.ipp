@@ -19,9 +19,9 @@ using std::chrono::milliseconds;
 
 namespace {
 
-LeaseTerm::Stage first_stage(const LockSpec& spec, Confirmation confirmation) {
+LeaseTerm::Stage first_stage(const LockSpec& spec) {
   using Stage = LeaseTerm::Stage;
-  if (!spec.grows()) return confirmation == Confirmation::done ? Stage::whole : Stage::provisional;
+  if (!spec.grows()) return Stage::whole;
   return spec.first_lease.is_hidden ? Stage::hidden : Stage::growing;
 }
 
@@ -43,9 +43,9 @@ FirstLease first_lease_of(const ZLockOptions& options, LeaseIs lease) noexcept {
   return {.length = is_short_already ? options.timeout : usual, .is_hidden = true};
 }
 
-LeaseTerm::LeaseTerm(const LockSpec& spec, Confirmation confirmation)
+LeaseTerm::LeaseTerm(const LockSpec& spec)
     : spec_(spec),
-      stage_(first_stage(spec, confirmation)),
+      stage_(first_stage(spec)),
       length_(spec.options.timeout),
       is_renewed_(spec.options.renew),
       max_hold_(spec.options.max_hold),
@@ -65,17 +65,17 @@ bool LeaseTerm::is_growing() const noexcept {
   return now == Stage::hidden || now == Stage::growing;
 }
 
-bool LeaseTerm::is_too_short_for(const LockSpec& level, milliseconds last) const noexcept {
+bool LeaseTerm::is_too_short_for(const LockSpec& level, milliseconds left) const noexcept {
   if (!level.relies_on_lease) return false;
   if (is_hidden()) return true;
 
   // A soft level takes a visible lease as it is, and so does one that has asked for a short one.
   if (level.is_soft() || level.grows()) return false;
-  if (stage() != Stage::whole) return true;
 
-  // Strict levels share the lease of the outermost one. The `timeout` of a soft one was chosen to
-  // pass a slow writer, and not to protect its work.
-  return spec_.is_soft() && last < level.options.timeout;
+  // Strict levels share the lease of the outermost one. But a lease that is soft or grows was
+  // chosen to pass a slow writer, and not to protect its work.
+  const bool protects_work = !spec_.is_soft() && !spec_.grows();
+  return !protects_work && left < level.options.timeout - tolerance_of(level.options.timeout);
 }
 
 /// An exchange fails only if another thread of the owner has taken the same step.
@@ -84,7 +84,7 @@ void LeaseTerm::widen() noexcept {
   if (before == Stage::hidden) {
     stage_.compare_exchange_strong(before, Stage::widened);
   } else if (before == Stage::growing) {
-    stage_.compare_exchange_strong(before, Stage::provisional);
+    stage_.compare_exchange_strong(before, Stage::whole);
   }
   assert(!is_growing());
 }
