@@ -1,13 +1,16 @@
-# Alert rules for Prometheus, on what PrometheusObserver counts.
+# Alert rules for Prometheus, on what PrometheusObserver counts. `critical` means that data may be at risk.
+#
+# Some rules count a new series in full, because increase() misses what precedes the first scrape. A series is new if it
+# had no sample for an hour, so that a failed scrape does not make old events count again.
 groups:
   - name: memcachedlock
     rules:
       - alert: MemcachedlockLeasesLost
-        # A new series counts in full, because increase() misses what precedes the first scrape.
         expr: >-
           sum by (scope, lock) (
-          (memcachedlock_lost_total unless memcachedlock_lost_total offset 10m)
-          or increase(memcachedlock_lost_total[10m])) > 0
+          (memcachedlock_lost_total{lock!="zlock"}
+          unless last_over_time(memcachedlock_lost_total[1h] offset 10m))
+          or increase(memcachedlock_lost_total{lock!="zlock"}[10m])) > 0
         labels:
           severity: critical
         annotations:
@@ -17,6 +20,21 @@ groups:
             holder may have worked at the same time. Take a longer timeout or `renew`, check fencing
             tokens in the store, and look with `memcachedlock doctor` whether memcached evicts or
             restarts.
+
+      - alert: MemcachedlockLeasesLost
+        # The store behind a ZLock detects conflicts itself.
+        expr: >-
+          sum by (scope, lock) (
+          (memcachedlock_lost_total{lock="zlock"}
+          unless last_over_time(memcachedlock_lost_total[1h] offset 10m))
+          or increase(memcachedlock_lost_total{lock="zlock"}[10m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "Writers of scope \"{{ $labels.scope }}\" have lost their ZLock"
+          description: >-
+            The store protects the data, but work may be done again. Look for slow calls, a pause of
+            the process, or an outage of memcached.
 
       - alert: MemcachedlockProceedsUnlocked
         expr: sum by (scope) (rate(memcachedlock_acquisitions_total{outcome="unlocked"}[5m])) > 0
@@ -54,10 +72,10 @@ groups:
             shows which.
 
       - alert: MemcachedlockServersDiffer
-        # A new series counts in full: a client with another list fails before its first scrape.
         expr: >-
           sum by (server) (
-          (memcachedlock_servers_differ_total unless memcachedlock_servers_differ_total offset 10m)
+          (memcachedlock_servers_differ_total
+          unless last_over_time(memcachedlock_servers_differ_total[1h] offset 10m))
           or increase(memcachedlock_servers_differ_total[10m])) > 0
         labels:
           severity: critical
@@ -68,12 +86,11 @@ groups:
             `memcachedlock servers show` tells which is in force.
 
       - alert: MemcachedlockWarns
-        # A new series counts in full, because a wrong option warns before the first scrape. The kinds
-        # that are left out have alerts of their own.
+        # The kinds that are left out have alerts of their own.
         expr: >-
           sum by (kind) (
           (memcachedlock_warnings_total{kind!~"lost_lease|unlocked_run|outage"}
-          unless memcachedlock_warnings_total offset 10m)
+          unless last_over_time(memcachedlock_warnings_total[1h] offset 10m))
           or increase(memcachedlock_warnings_total{kind!~"lost_lease|unlocked_run|outage"}[10m])) > 0
         labels:
           severity: warning

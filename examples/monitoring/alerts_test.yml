@@ -4,7 +4,7 @@ evaluation_interval: 1m
 tests:
   - interval: 1m
     input_series:
-      - series: 'memcachedlock_lost_total{scope="catalog", lock="zlock", instance="a"}'
+      - series: 'memcachedlock_lost_total{scope="catalog", lock="rlock", instance="a"}'
         values: '0x9 1x20'
       - series: 'memcachedlock_lost_total{scope="quiet", lock="lock", instance="a"}'
         values: '0x30'
@@ -14,7 +14,7 @@ tests:
       - eval_time: 12m
         alertname: MemcachedlockLeasesLost
         exp_alerts:
-          - exp_labels: {severity: critical, scope: catalog, lock: zlock}
+          - exp_labels: {severity: critical, scope: catalog, lock: rlock}
             exp_annotations:
               summary: 'Leases are lost under locks of scope "catalog"'
               description: >-
@@ -156,3 +156,62 @@ tests:
               description: "With a WarningObserver, the service's log names the key, and says what to do."
       - eval_time: 30m
         alertname: MemcachedlockWarns
+
+  # A service's bad day. Each case lists all alerts that fire in its second hour.
+  - name: one call is slow
+    interval: 1m
+    input_series:
+      - {series: 'memcachedlock_warnings_total{kind="slow_holder"}', values: '0x90 1x30'}
+    promql_expr_test:
+      - expr: &fired group by (alertname, severity) (count_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{alertname="MemcachedlockWarns", severity="warning"}', value: 1}]
+
+  - name: a holder of with_lock is killed
+    interval: 1m
+    input_series:
+      - {series: 'memcachedlock_warnings_total{kind="long_lease"}', values: '0x90 1x30'}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 2h
+        exp_samples: [{labels: '{alertname="MemcachedlockWarns", severity="warning"}', value: 1}]
+
+  - name: writers of a small table conflict
+    interval: 1m
+    input_series:
+      - {series: 'memcachedlock_warnings_total{kind="conflict_under_lock"}', values: '0x90 1x30'}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 2h
+        exp_samples: [{labels: '{alertname="MemcachedlockWarns", severity="warning"}', value: 1}]
+
+  - name: memcached has a second outage
+    interval: 1m
+    input_series:
+      - {series: 'memcachedlock_acquisitions_total{outcome="unlocked"}', values: '0x5 50x85 90x30'}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 2h
+        exp_samples: [{labels: '{alertname="MemcachedlockProceedsUnlocked", severity="warning"}', value: 1}]
+
+  - name: a paused writer is passed
+    interval: 1m
+    input_series:
+      - {series: 'memcachedlock_lost_total{lock="zlock"}', values: '0x90 1x30'}
+      - {series: 'memcachedlock_warnings_total{kind="lost_lease"}', values: '0x90 1x30'}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 2h
+        exp_samples: [{labels: '{alertname="MemcachedlockLeasesLost", severity="warning"}', value: 1}]
+
+  - name: one scrape fails
+    interval: 1m
+    input_series:
+      - {series: 'memcachedlock_lost_total{lock="lock"}', values: '0x5 1x85 stale 1x30'}
+      - {series: 'memcachedlock_lost_total{lock="zlock"}', values: '0x5 1x85 stale 1x30'}
+      - {series: 'memcachedlock_servers_differ_total{server="a"}', values: '0x5 1x85 stale 1x30'}
+      - {series: 'memcachedlock_warnings_total{kind="deadlock"}', values: '0x5 1x85 stale 1x30'}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 2h
+        exp_samples: []

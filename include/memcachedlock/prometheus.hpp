@@ -323,7 +323,7 @@ class PrometheusObserver : public Observer {
     for (const auto kind : {GrantKind::notified, GrantKind::polled, GrantKind::late}) {
       grants(labels, kind);
     }
-    for (int kind = 0; kind <= static_cast<int>(WarningKind::deadlock); ++kind)
+    for (int kind = 0; to_string(static_cast<WarningKind>(kind)) != "unknown"; ++kind)
       warnings(static_cast<WarningKind>(kind));
     const ServerSeries series{labels, round_trips_.Add(labels, round_trip_buckets())};
     const std::unique_lock lock(mutex_);

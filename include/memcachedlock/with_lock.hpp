@@ -137,7 +137,7 @@ template <class KeyFn, class F>
 /// optimistic transactions. If the function throws one of `ConflictErrors`, or returns a
 /// ConflictResult, it runs again under the lock, up to ZLockOptions::max_attempts times. If
 /// memcached can't be used, it runs without the lock. A client without an observer says so on
-/// standard error, once in each process. A writer that dies stops the others only briefly: see
+/// standard error. A writer that dies stops the others only briefly: see
 /// ZLockOptions::first_lease.
 ///
 /// If the function can move from an argument, it gets a copy in each run but the last. It runs only

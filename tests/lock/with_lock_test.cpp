@@ -212,8 +212,7 @@ TEST_F(Decorators, ZlockSaysOnceThatItRunsUnlockedIfThereIsNoObserver) {
       return testing::internal::GetCapturedStderr();
     };
     EXPECT_EQ(said_by({.observer = std::make_shared<Recorder>()}), "");
-    EXPECT_NE(said_by({}).find("without its ZLock, which is said only once: /nonexistent/socket"),
-              std::string::npos);
+    EXPECT_NE(said_by({}).find("without its ZLock: /nonexistent/socket"), std::string::npos);
     EXPECT_EQ(said_by({}), "");
     return !HasFailure();
   })));

@@ -28,6 +28,11 @@ namespace memcachedlock::detail {
 template <class Body>
 concept TakesAtMostALease = !std::is_invocable_v<Body, const Lease&, bool> && Wrappable<Body>;
 
+/// Warns of a call whose last attempt has met a conflict, if `first`, the lease of its first
+/// attempt, is still held.
+MEMCACHEDLOCK_EXPORT void warn_of_last_conflict(LockRef lock, const Lease& first,
+                                                int attempts) noexcept;
+
 /// Runs a callable under a ZLock, or under a class that has its members and befriends this one.
 template <class AnyLock, class... ConflictErrors>
 class ZLockRun {
@@ -66,14 +71,17 @@ class ZLockRun {
   auto run_inside(Body& body) -> std::invoke_result_t<Body&, const Lease&, bool> {
     limits_.acquire(lock_, options_.max_wait);
     std::unique_lock<AnyLock> held(lock_, std::adopt_lock);
+    const Lease first = lock_.lease();
     for (int attempt = 1;; ++attempt) {
       const bool last = attempt == options_.max_attempts;
+      const Lease lease = attempt == 1 ? first : lock_.lease();
       try {
         return detail::watch_for<ConflictErrors...>(
-            [&]() -> decltype(auto) { return body(lock_.lease(), last); },
+            [&]() -> decltype(auto) { return body(lease, last); },
             [&] {
               lock_.notify(EventKind::conflict, attempt);
               if (!last) throw Retry();
+              detail::warn_of_last_conflict(lock_, first, attempt);
             });
       } catch (const Retry&) {  // the next attempt follows
       }

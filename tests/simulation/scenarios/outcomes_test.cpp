@@ -191,7 +191,8 @@ TEST_F(OneCall, RunsAgainAfterAConflictByTypeCodeOrResult) {
   code = 8;
   EXPECT_EQ(write(false).code, 10);
   EXPECT_EQ(thrown_code(), 11);
-  EXPECT_EQ(sim::standard_error(), "");
+  EXPECT_TRUE(contains(sim::standard_error(), "each of its 3 attempts"));
+  EXPECT_EQ(std::ranges::count(sim::standard_error(), '\n'), 1);
 }
 
 TEST_F(OneCall, ThatHasBegunRunsAgainAfterItsDeadline) {

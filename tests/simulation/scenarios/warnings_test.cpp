@@ -76,14 +76,95 @@ TEST_F(Warnings, DoNotAdviseRenewalAfterANestedWait) {
   EXPECT_FALSE(contains(line, "renew"));
 }
 
-TEST_F(Warnings, AdviseAZLockAShorterTimeoutOnlyAfterADeadHolder) {
+TEST_F(Warnings, NameASlowHolderOnceWhileAZLockWaits) {
+  const auto slow = hold_elsewhere("key", 50s);
   const auto write = mcl::with_zlock<Conflict>(plain, key, [] {});
-  const auto slow = hold_elsewhere("key", 20s);
+  const std::jthread one(write);
+  const std::jthread other(write);
+  sim::sleep(2'900ms);
+  EXPECT_EQ(said(), "");
+  sim::sleep(1s);
+  EXPECT_TRUE(contains(said(), "writers of \"key\" wait for " + slow.host().name));
   write();
   EXPECT_EQ(said(), "");
+}
+
+TEST_F(Warnings, NameASlowThreadOfTheSameProcessThoughEachWaitIsShort) {
+  const std::jthread slow(mcl::with_zlock<Conflict>(client, key, [] { sim::sleep(8s); }));
+  sim::sleep(100ms);
+  const auto write = mcl::with_zlock<Conflict>(client, key, [] {}, {.max_wait = 500ms});
+  for (int call = 0; call < 15; ++call) EXPECT_THROW(write(), mcl::TimedOut);
+  EXPECT_EQ(recorder->count(mcl::EventKind::warning), 1);
+}
+
+TEST_F(Warnings, NameADeadHolderThatAnyLockHasWaitedOut) {
   hold_elsewhere("key", 1h).kill();
-  write();
-  EXPECT_TRUE(contains(said(), "a shorter timeout"));
+  mcl::with_zlock<Conflict>(plain, key, [] {})();
+  EXPECT_TRUE(contains(said(), "has ended or hangs, give its ZLock a shorter timeout"));
+  for (const bool majority : {false, true}) {
+    const auto dead = hold_elsewhere("key", 1h, majority);
+    dead.kill();
+    mcl::with_lock(plain, key, [] {}, {.majority = majority})();
+    const std::string line = said();
+    EXPECT_TRUE(contains(line, "writers of \"key\" have waited"));
+    EXPECT_TRUE(contains(line, "ms for " + dead.host().name));
+  }
+}
+
+TEST_F(Warnings, SpareWaitsThatAreMeantToBeLong) {
+  const auto job = hold_elsewhere("key", 50s);
+  mcl::with_lock(plain, key, [] {})();
+
+  const auto write = mcl::with_zlock<Conflict>(plain, key, [] { sim::sleep(2s); });
+  std::vector<std::jthread> queue(10);
+  for (std::jthread& writer : queue) writer = std::jthread(write);
+  queue.clear();
+
+  hold_elsewhere("key", 1h).kill();
+  bool has_led = false;
+  const mcl::LockedWorker standby(plain, "key", [&](const std::stop_token&) { has_led = true; });
+  sim::await([&] { return has_led; });
+  EXPECT_EQ(said(), "");
+}
+
+TEST_F(Warnings, NameEachOutageInWhichWritersRunUnlocked) {
+  const auto write = mcl::with_zlock<Conflict>(plain, key_at(servers[0]), [] {});
+  for (int outage = 0; outage < 3; ++outage) {
+    servers[0].stop();
+    for (int call = 0; call < 20; ++call) write();
+    EXPECT_EQ(lines_said(), 1);
+    servers[0].start();
+    sim::sleep(61s);
+  }
+}
+
+TEST_F(Warnings, AdviseALongerTimeoutOnlyToAStrictLock) {
+  const auto overrun = [] { sim::sleep(1s); };
+  mcl::with_zlock<Conflict>(plain, key, overrun, 500ms)();
+  const std::string line = said();
+  EXPECT_TRUE(contains(line, "why this call was slow"));
+  EXPECT_FALSE(contains(line, "renew"));
+  mcl::with_zlock<Conflict>(plain, key, overrun,
+                            {.timeout = 500ms, .on_unavailable = mcl::OnUnavailable::fail})();
+  EXPECT_TRUE(contains(said(), "a longer timeout, or renew"));
+}
+
+TEST_F(Warnings, NameConflictsOnlyIfTheLockWasHeldThroughout) {
+  const auto said_after = [&](const auto& keys, sim::Time first_work, int attempts = 3) {
+    const auto conflict = [&] {
+      sim::sleep(std::exchange(first_work, 1ms));
+      throw Conflict();
+    };
+    EXPECT_THROW(mcl::with_zlock<Conflict>(plain, keys, conflict, {.max_attempts = attempts})(),
+                 Conflict);
+    return said();
+  };
+  EXPECT_TRUE(contains(said_after("a", 1ms), "3 attempts, although it held \"a\""));
+  EXPECT_TRUE(contains(said_after(std::vector<std::string>{"b", "c"}, 1ms), "sequential scan"));
+  EXPECT_EQ(said_after("inner", 1ms, 1), "");
+  EXPECT_FALSE(contains(said_after("overrun", 31s), "attempts"));
+  for (sim::Server& server : servers) server.stop();
+  EXPECT_FALSE(contains(said_after("unlocked", 1ms), "attempts"));
 }
 
 TEST_F(Warnings, NameALossThatAWrapperDoesNotThrow) {
@@ -249,7 +330,7 @@ TEST_F(Warnings, GoToAnObserverInstead) {
     const std::lock_guard held(lock);
     mcl::with_lock(client, key, [] {})();
   }
-  EXPECT_EQ(recorder->count(mcl::EventKind::warning), 2);
+  EXPECT_EQ(recorder->count(mcl::EventKind::warning), 3);
   EXPECT_EQ(recorder->count(mcl::EventKind::lost), 1);
   EXPECT_EQ(said(), "");
 }

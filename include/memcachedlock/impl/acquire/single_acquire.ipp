@@ -308,8 +308,7 @@ SingleAcquire::Step SingleAcquire::handle(const Error& error) {
     throw;
   }
 
-  lock_at().warn(WarningKind::unlocked_run,
-                 "a writer runs without its {}, which is said only once: {}",
+  lock_at().warn(WarningKind::unlocked_run, "a writer runs without its {}: {}",
                  spec().type == LockType::zlock ? "ZLock" : "lock", error.what());
   proceed_unlocked(error.what());
   return Step::done;

@@ -23,13 +23,12 @@ namespace memcachedlock::detail {
 namespace {
 
 /// Allows five different lines a minute for each kind, so that a frequent kind hides no other.
-/// Kinds that would come with every call get one line in all.
+/// An ignored option gets one line in all, because only a change of the program ends it.
 class WarningRates {
  public:
   /// If the text may be written, returns how many of its kind were left out since the last line.
   std::optional<unsigned> admit(WarningKind kind, std::string_view text) {
-    const bool is_said_once =
-        kind == WarningKind::unlocked_run || kind == WarningKind::ignored_option;
+    const bool is_said_once = kind == WarningKind::ignored_option;
     const std::size_t most = is_said_once ? 1 : 5;
     const auto now = Clock::now();
     const MutexLock lock(mutex_);

@@ -27,6 +27,7 @@
 #include "../platform/process.hpp"
 #include "../server/memos.hpp"
 #include "../waiting/local_queue.hpp"
+#include "../waiting/wait_warnings.hpp"
 #include "cleanup_queue.hpp"
 #include "entry_writer.hpp"
 #include "lock_item.hpp"
@@ -477,7 +478,7 @@ Reply Contender::carry_out(Action action, const Record& found, Cas cas) {
       if (needs_renewal(found, lock_at())) return writer_.replace(found, cas);
       return writer_.extend(*found.find(writer_.acquisition_id()), wait_.prolong());
     case Action::remove_expired:
-      expired_.warn_of_long_lease(found);
+      if (may_queue()) expired_.warn_of_long_lease(found);
       if (auto rest = expired_.rest_of(found, cas.id))
         return writer_.replace(*std::move(rest), cas);
       return writer_.append(expired_.removals());
@@ -502,6 +503,8 @@ Reply Contender::leave_queue() {
 
 Contender::Contended Contender::report_contention(Record found, const Situation& at,
                                                   const Reply& reply) {
+  if (may_queue()) warn_of_slow_holder(lock_at(), found.entries.front());
+
   const bool is_notifiable = at.position && wait_.is_notifiable();
   Contended result{contention_of(found, at, Clock::now() - reply.sent_at, is_notifiable)};
   result.contention.poll_by = expired_.next_check();

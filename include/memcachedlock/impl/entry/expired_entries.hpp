@@ -36,7 +36,7 @@ class ExpiredEntries {
   }
   /// When the record must be read again, so that an expiry is noticed at once.
   [[nodiscard]] Clock::time_point next_check() const noexcept { return next_check_; }
-  /// Advises a shorter lease, if a ZLock has waited long for a holder that has now expired.
+  /// Calls warn_of_dead_holder() if the first holder is among the expired entries.
   void warn_of_long_lease(const Record& found) const noexcept;
 
   /// Returns the record without the expired entries, if it should be replaced by `cas`. Otherwise

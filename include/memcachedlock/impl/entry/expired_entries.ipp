@@ -5,6 +5,7 @@
 
 #include "../waiting/backoff.hpp"
 #include "../waiting/sightings.hpp"
+#include "../waiting/wait_warnings.hpp"
 #include "released_ids.hpp"
 #include "removal.hpp"
 
@@ -131,15 +132,7 @@ void ExpiredEntries::warn_of_long_lease(const Record& found) const noexcept {
   const Entry& holder = found.entries.front();
   const bool is_holder_gone =
       holder.confirmed && !holder.reserved && expired_.front().first == holder.acquisition_id;
-  // A holder whose lease was still growing has worked for about as long as others have waited.
-  const bool follows_advice = lock_->grows() && holder.lease < lock_->options.timeout / 2;
-  if (lock_->type != LockType::zlock || !is_holder_gone || watched_for_ < grace || follows_advice)
-    return;
-  lock_.warn(WarningKind::long_lease,
-             "writers of \"{}\" have waited {} ms for {}, whose lease of {} ms has run out; if "
-             "that process has ended or hangs, give its ZLock a first_lease or a shorter timeout",
-             lock_->key.text(), watched_for_ / milliseconds(1), holder.label(),
-             holder.lease.count());
+  if (is_holder_gone) warn_of_dead_holder(lock_, holder, watched_for_);
 }
 
 std::optional<Record> ExpiredEntries::rest_of(const Record& found, std::uint64_t cas_id) {

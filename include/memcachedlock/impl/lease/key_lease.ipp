@@ -14,6 +14,10 @@ using std::chrono::milliseconds;
 namespace {
 
 constexpr const char* max_hold_text = "it was held as long as LockOptions::max_hold allows";
+// A short `timeout` is how a service gets past a slow writer, so a longer one is no cure.
+constexpr const char* soft_overrun_text =
+    "the timeout of a ZLock lets other writers pass a slow call, and the store detects their "
+    "conflicts; find out why this call was slow";
 
 }  // namespace
 
@@ -104,9 +108,13 @@ const char* KeyLease::loss_advice() const noexcept {
   const auto now = Clock::now();
   if (const char* const advice = self_wait.advice) return advice;
   if (has_reached_max_hold(now)) return max_hold_text;
-  if (!term_.is_renewed() && now + loss_margin(term_.length()) >= term_.since() + term_.length())
-    return short_lease_advice;
-  if (spec().grows() && last_term() < term_.length()) {
+
+  const milliseconds length = term_.length();
+  const bool has_overrun =
+      !term_.is_renewed() && now + loss_margin(length) >= term_.since() + length;
+  if (has_overrun) return spec().is_soft() ? soft_overrun_text : short_lease_advice;
+
+  if (spec().grows() && last_term() < length) {
     return "the lease was still short; look for an outage of memcached or a pause of this "
            "process, or set a longer ZLockOptions::first_lease";
   }

@@ -17,6 +17,7 @@
 #include "../lease/lease_view.hpp"
 #include "../platform/clock.hpp"
 #include "../platform/process.hpp"
+#include "../waiting/wait_warnings.hpp"
 #include "checked.hpp"
 #include "lock_core.hpp"
 #include "memcachedlock/detail/async_acquire.hpp"
@@ -187,6 +188,8 @@ class LockedWorker::State {
       const std::lock_guard guard(mutex_);
       is_failing_ = false;
     }
+
+    const detail::Standby standby;
     if (!is_held) lock_.lock(end);
   }
 

@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <random>
 
+#include "lock_core.hpp"
 #include "memcachedlock/error.hpp"
 
 namespace memcachedlock::detail {
@@ -26,6 +27,18 @@ void check_zlock_options(const ZLockOptions& options) {
                     "Transaction::outside, no longer than the timeout, {} ms",
                     options.reservation.count(), options.timeout.count()));
   }
+}
+
+void warn_of_last_conflict(LockRef lock, const Lease& first, int attempts) noexcept {
+  // A call with one attempt leaves the retry to its caller, such as an outer with_zlock().
+  if (attempts == 1 || !first.owns_lock()) return;
+
+  const LockAt at = lock.core().lock_at();
+  at.warn(WarningKind::conflict_under_lock,
+          "a call has met a conflict in each of its {} attempts, although it held \"{}\"; look for "
+          "writers without that lock, a transaction that began before the call, or reads of other "
+          "rows, as by a sequential scan of a small table under SERIALIZABLE",
+          attempts, at->key.text());
 }
 
 std::chrono::milliseconds retry_pause(int attempt) {

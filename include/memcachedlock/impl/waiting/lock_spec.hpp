@@ -193,12 +193,14 @@ class LockAt {
     event.slots = spec_->options.slots;
     spec_->cluster->notify(event);
   }
-  /// Gives a warning to the observer, or to the default one. A majority warns for its replicas
-  /// until it is released.
+  /// Gives a warning to the observer, or to the default one.
   template <class... Args>
   void warn(WarningKind kind, fmt::format_string<Args...> format, Args&&... args) const noexcept
       try {
-    if (spec_->is_replica && kind != WarningKind::early_end) return;
+    // A majority warns for its replicas, except of what only they can see.
+    const bool is_of_one_record = kind == WarningKind::early_end || kind == WarningKind::long_lease;
+    if (spec_->is_replica && !is_of_one_record) return;
+
     const ClientOptions& options = spec_->cluster->options();
     const std::string text = fmt::format(format, std::forward<Args>(args)...);
     if (!options.observer) return report_warning(kind, text);

@@ -24,6 +24,10 @@ namespace memcachedlock::detail {
 [[nodiscard]] std::vector<Clock::time_point> watch_entries(const LockAt& lock, const Record& found,
                                                            Clock::time_point now);
 
+/// Returns true once for each first holder that watch_entries() has seen for `time`, whether or not
+/// it has renewed its lease.
+[[nodiscard]] bool has_just_held_for(const LockAt& lock, Clock::duration time);
+
 /// Returns HOST:PID:THREAD of the first holder that was last seen; empty if none is known.
 [[nodiscard]] std::string last_seen_holder(const LockAt& lock);
 

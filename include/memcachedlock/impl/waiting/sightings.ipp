@@ -1,6 +1,7 @@
 #include "sightings.hpp"
 
 #include <algorithm>
+#include <optional>
 #include <span>
 #include <unordered_map>
 #include <utility>
@@ -23,6 +24,7 @@ struct Sighting {
 struct RecordSighting {
   std::vector<Sighting> entries;  ///< in the order of the record
   std::string holder;
+  std::optional<Clock::time_point> holder_since;  ///< nothing once a long hold was reported
   Clock::time_point at{};
 };
 
@@ -68,6 +70,11 @@ std::vector<Clock::time_point> watch_entries(const LockAt& lock, const Record& f
   // If this process or the server stood still, waiters may have had no time to write.
   if (watches_waiters && now - last.at > time_to_confirm(*granted) / 2)
     std::erase_if(last.entries, [](const Sighting& one) { return !one.holds; });
+
+  const bool has_same_holder =
+      !last.entries.empty() && holders.front().has_id(last.entries.front().acquisition_id);
+  if (!has_same_holder) last.holder_since = now;
+
   auto unmatched = last.entries.begin();
   for (std::size_t at = 0; at < watched; ++at) {
     const Entry& entry = found.entries[at];
@@ -91,6 +98,15 @@ std::vector<Clock::time_point> watch_entries(const LockAt& lock, const Record& f
   last.holder = holders.front().label();
   last.at = now;
   return since;
+}
+
+bool has_just_held_for(const LockAt& lock, Clock::duration time) {
+  Sightings& all = Sightings::instance();
+  const MutexLock guard(all.mutex);
+  RecordSighting& last = all.of(lock, Clock::now());
+  if (!last.holder_since || last.at - *last.holder_since < time) return false;
+  last.holder_since.reset();
+  return true;
 }
 
 std::string last_seen_holder(const LockAt& lock) {

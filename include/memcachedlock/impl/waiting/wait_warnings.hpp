@@ -1,0 +1,27 @@
+// The warnings by which a service that stands still names the holder that it waits for.
+#pragma once
+
+#include "../platform/clock.hpp"
+#include "../wire/record.hpp"
+#include "lock_spec.hpp"
+
+namespace memcachedlock::detail {
+
+/// Warns if a ZLock has waited some seconds for `holder`: once in this process for each hold. Other
+/// locks don't, because they may guard long jobs. Call it after watch_entries().
+void warn_of_slow_holder(const LockAt& lock, const Entry& holder);
+
+/// Warns if this process has `waited` long for a holder whose lease has now run out.
+void warn_of_dead_holder(const LockAt& lock, const Entry& holder, Clock::duration waited) noexcept;
+
+/// While this object lives, its thread waits to replace a holder that dies, and does not warn of
+/// one.
+class Standby {
+ public:
+  Standby() noexcept;
+  ~Standby();
+  Standby(const Standby&) = delete;
+  Standby& operator=(const Standby&) = delete;
+};
+
+}  // namespace memcachedlock::detail
