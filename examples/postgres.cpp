@@ -6,7 +6,6 @@
 #include <cstdio>
 #include <pqxx/pqxx>
 #include <string>
-#include <thread>
 
 #include "memcachedlock/memcachedlock.hpp"
 
@@ -34,20 +33,6 @@ int add_hit(pqxx::transaction_base& work, const std::string& path) {
   return hits;
 }
 
-/// Repeats a call whose attempts have all met a conflict, as happens while memcached is away.
-template <class Call>
-int until_committed(const Call& call) {
-  while (true) {
-    try {
-      return call();
-    } catch (const pqxx::serialization_failure&) {
-      std::this_thread::sleep_for(10ms);
-    } catch (const pqxx::deadlock_detected&) {
-      std::this_thread::sleep_for(10ms);
-    }
-  }
-}
-
 /// Calls one wrapped function in the transaction of another.
 int count_in_nested_call(pqxx::connection& connection) {
   using memcachedlock::PostgresConflict;
@@ -56,7 +41,7 @@ int count_in_nested_call(pqxx::connection& connection) {
       [&](const pqxx::transaction_base&, const std::string& path) { return key_fn(path); }, add_hit,
       {.max_attempts = 1});  // passes a conflict on to the caller that began the transaction
   const auto in_transaction = [&](const std::string& path) {
-    pqxx::transaction<pqxx::serializable> work(connection);
+    pqxx::transaction<pqxx::repeatable_read> work(connection);
     const int hits = count_in(work, path);
     work.commit();
     return hits;
@@ -79,7 +64,7 @@ int main() {
 
   const auto key_fn = [](const std::string& path) { return "page" + path; };
   const auto write = [&](const std::string& path) {
-    pqxx::transaction<pqxx::serializable> work(connection);  // after the wait for the lock
+    pqxx::transaction<pqxx::repeatable_read> work(connection);  // after the wait for the lock
     const int hits = add_hit(work, path);
     work.commit();
     return hits;
@@ -89,7 +74,7 @@ int main() {
   const auto count_fenced = memcachedlock::with_zlock<memcachedlock::PostgresConflict>(
       key_fn,
       [&](const memcachedlock::Lease& lease, const std::string& path) {
-        pqxx::transaction<pqxx::serializable> work(connection);
+        pqxx::transaction<pqxx::repeatable_read> work(connection);
         memcachedlock::fence(work, lease);  // refuses a late writer
         const int hits = add_hit(work, path);
         work.commit();
@@ -97,7 +82,7 @@ int main() {
       },
       {.first_lease = 500ms});
 
-  const int first = until_committed([&] { return count("/"); });
+  const int first = count("/");
   std::printf("%d hits, %d runs\n", first, runs);
   const int second = count_fenced("/");
   std::printf("%d hits, %d runs\n", second, runs);

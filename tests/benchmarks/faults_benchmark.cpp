@@ -1,7 +1,8 @@
 // Whether with_zlock leaves a service worse off under a fault than no lock would. Four processes of
 // four threads write random rows of an optimistic store. Prints their commits after each fault,
 // relative to the same service without locks, their longest call, and how many calls throw the
-// conflict after all attempts. Exits with 1 if a call throws anything else.
+// conflict after all attempts. It does so for the default settings, and for those of
+// examples/handler. Exits with 1 if a call throws anything else.
 #include <sys/wait.h>
 
 #include <algorithm>
@@ -41,8 +42,16 @@ constexpr auto computing = 5ms;
 constexpr double nested_share = 0.25;
 const auto before_fault = brief ? 100ms : 2s;
 const auto after_fault = brief ? 100ms : 10s;
+const auto slow_call = brief ? 80ms : 8s;
 
 struct Conflict {};
+
+struct Settings {
+  mcl::ClientOptions client;
+  mcl::ZLockOptions lock;
+};
+const Settings handler_settings{.client = {.connect_timeout = 200ms, .operation_timeout = 200ms},
+                                .lock = {.timeout = 500ms, .max_attempts = 10}};
 
 /// The figures of one thread.
 struct Tally {
@@ -57,6 +66,7 @@ struct Board {
   std::array<Tally, processes * threads> tallies;
   std::atomic<bool> measuring{false};
   std::atomic<bool> nesting{false};
+  std::atomic<bool> next_is_slow{false};
   std::atomic<std::size_t> rows_in_use{rows};
   std::atomic<bool> failed{false};
 };
@@ -70,8 +80,8 @@ struct Figures {
 /// Writing processes with a store and a memcached of their own.
 class Service {
  public:
-  /// Without `options`, the writers take no locks.
-  explicit Service(std::optional<mcl::ZLockOptions> options) : options_(std::move(options)) {
+  /// Without `settings`, the writers take no locks.
+  explicit Service(std::optional<Settings> settings) : settings_(std::move(settings)) {
     for (std::size_t process = 0; process < processes; ++process) {
       const pid_t child = in_child([&] { return run_process(process); });
       if (child < 0) throw std::runtime_error("fork failed");
@@ -85,6 +95,7 @@ class Service {
 
   LocalServer& server() { return server_; }
   void signal_first_process(int signal) { kill(children_.front(), signal); }
+  void slow_down_one_call() { board_->next_is_slow = true; }
   void begin_nesting() { board_->nesting = true; }
   void write_only_two_rows() { board_->rows_in_use = 2; }
   void begin_measuring() { board_->measuring = true; }
@@ -108,13 +119,16 @@ class Service {
   using Write = std::function<void(std::size_t row, std::optional<std::size_t> inner)>;
 
   bool run_process(std::size_t process) const {
-    const mcl::MemcachedClient client(server_.address());
     Write write = [&](std::size_t row, std::optional<std::size_t> inner) {
-      write_row(row);
+      const bool is_slow = process == 0 && board_->next_is_slow.exchange(false);
+      write_row(row, is_slow ? slow_call : computing);
       if (inner) write(*inner, std::nullopt);
     };
     const auto key = [](std::size_t row, auto /*inner*/) { return "rows/" + std::to_string(row); };
-    if (options_) write = mcl::with_zlock<Conflict>(client, key, write, *options_);
+    if (settings_) {
+      const mcl::MemcachedClient client(server_.address(), settings_->client);
+      write = mcl::with_zlock<Conflict>(client, key, write, settings_->lock);
+    }
 
     std::vector<std::jthread> writers;
     for (std::size_t thread = 0; thread < threads; ++thread) {
@@ -145,9 +159,9 @@ class Service {
     board_->failed = true;
   }
 
-  void write_row(std::size_t row) const {
+  void write_row(std::size_t row, Clock::duration work) const {
     long seen = board_->versions[row];
-    sleep_for(computing);
+    sleep_for(work);
     if (!board_->versions[row].compare_exchange_strong(seen, seen + 1)) throw Conflict();
   }
 
@@ -161,7 +175,7 @@ class Service {
     }
   }
 
-  std::optional<mcl::ZLockOptions> options_;
+  std::optional<Settings> settings_;
   LocalServer server_{{"-t1"}};
   Shared<Board> board_;
   std::vector<pid_t> children_;
@@ -173,6 +187,7 @@ struct Fault {
 };
 constexpr std::array faults{
     Fault{"none", [](Service&) {}},
+    Fault{"one call is slow", [](Service& service) { service.slow_down_one_call(); }},
     Fault{"memcached is killed", [](Service& service) { service.server().stop(); }},
     Fault{"the same, with two hot rows",
           [](Service& service) {
@@ -186,33 +201,42 @@ constexpr std::array faults{
 
 struct Comparison {
   Figures unlocked;
-  Figures locked;
+  Figures defaults;
+  Figures handler;
 };
 
-/// Runs the two services at the same time, so that a drift of the machine's speed affects both.
+/// Runs the three services at the same time, so that a drift of the machine's speed affects all.
 Comparison compare(const Fault& fault) {
   Service unlocked(std::nullopt);
-  Service locked(mcl::ZLockOptions{});
+  Service defaults(Settings{});
+  Service handler(handler_settings);
   sleep_for(before_fault);
-  for (Service* service : {&unlocked, &locked}) {
+  for (Service* service : {&unlocked, &defaults, &handler}) {
     fault.strike(*service);
     service->begin_measuring();
   }
   sleep_for(after_fault);
-  return {unlocked.figures(), locked.figures()};
+  return {unlocked.figures(), defaults.figures(), handler.figures()};
+}
+
+void print_row(const char* fault, const char* settings, const Figures& locked,
+               const Figures& unlocked) {
+  const double calls = locked.commits + locked.thrown_conflicts;
+  std::printf("%-28s %-9s %5.3f of %5.0f %11.2f s %15.1f %%\n", fault, settings,
+              locked.commits / unlocked.commits, unlocked.commits, locked.longest_call.count(),
+              100 * locked.thrown_conflicts / calls);
 }
 
 }  // namespace
 
 int main() try {
-  std::puts("with_zlock at its defaults; commits are a share of those without locks");
-  std::printf("%-28s %14s %13s %17s\n", "fault", "commits", "longest call", "calls that throw");
+  std::puts("with_zlock; commits are a share of those without locks");
+  std::printf("%-28s %-9s %14s %13s %17s\n", "fault", "settings", "commits", "longest call",
+              "calls that throw");
   for (const Fault& fault : faults) {
-    const auto [unlocked, locked] = compare(fault);
-    const double calls = locked.commits + locked.thrown_conflicts;
-    std::printf("%-28s %5.3f of %5.0f %11.2f s %15.1f %%\n", fault.name,
-                locked.commits / unlocked.commits, unlocked.commits, locked.longest_call.count(),
-                100 * locked.thrown_conflicts / calls);
+    const auto [unlocked, defaults, handler] = compare(fault);
+    print_row(fault.name, "defaults", defaults, unlocked);
+    print_row("", "handler", handler, unlocked);
   }
 } catch (const std::exception& error) {
   std::fprintf(stderr, "%s\n", error.what());

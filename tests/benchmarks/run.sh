@@ -23,7 +23,7 @@ else
     -DMEMCACHEDLOCK_BUILD_BENCHMARKS=ON -DMEMCACHEDLOCK_BUILD_EXAMPLES=OFF >/dev/null
   cmake --build $build --target uncontended_benchmark contended_benchmark scale_benchmark \
     modes_benchmark failover_benchmark outage_benchmark threads_benchmark service_benchmark \
-    conflicts_benchmark faults_benchmark memcachedlock_cli
+    conflicts_benchmark faults_benchmark handler_benchmark memcachedlock_cli
 fi
 programs=$build/tests/benchmarks
 
@@ -100,6 +100,7 @@ if $brief; then
   start $programs/failover_benchmark
   start $programs/outage_benchmark
   start $programs/faults_benchmark
+  start $programs/handler_benchmark
   start $programs/modes_benchmark 1 20
   start $programs/threads_benchmark 1 20
   start $programs/service_benchmark 1 20
@@ -129,6 +130,7 @@ $programs/service_benchmark
 $programs/failover_benchmark
 $programs/outage_benchmark
 $programs/faults_benchmark
+$programs/handler_benchmark
 $programs/scale_benchmark $build/scale.json
 contended=$build/contended.json
 $programs/contended_benchmark $contended "$@"

@@ -4,7 +4,7 @@
 set -euo pipefail
 expected=$(sed -E '1,/^(\/\/|#) Prints:$/d; s/^(\/\/|#) //' "$1")
 beside=()
-[ "${1##*/}" != postgres.cpp ] || beside=(pg_virtualenv -t -o fsync=off)
+case ${1##*/} in handler.cpp | postgres.cpp) beside=(pg_virtualenv -t -o fsync=off) ;; esac
 # shellcheck disable=SC2016  # expanded inside
 printed=$("$(dirname "$0")/../support/with_memcached.sh" sh -c 'cd "$WORK" && "$@" >&2 && cat printed' - \
   "${beside[@]}" sh -c '"$@" >printed' - "${@:2}")

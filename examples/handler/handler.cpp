@@ -1,0 +1,75 @@
+// Sends requests to the handler of handler.hpp, and shows its answers. Variables such as PGHOST
+// name the database. Use an empty one, because this program creates the table `accounts`.
+#include "handler.hpp"
+
+#include <atomic>
+#include <chrono>
+#include <cstdio>
+#include <pqxx/pqxx>
+#include <thread>
+#include <vector>
+
+using namespace std::chrono_literals;
+
+namespace {
+
+long deposit(long balance) {
+  std::this_thread::sleep_for(3ms);  // stands for the work of a request
+  return balance + 1;
+}
+
+/// Four threads write an account each. Returns how many of their requests have failed.
+int failures_of_four_writers(AccountHandler& handler) {
+  std::atomic<int> failures = 0;
+  std::vector<std::jthread> writers;
+  for (int id = 1; id <= 4; ++id) {
+    writers.emplace_back([&, id] {
+      for (int request = 0; request < 25; ++request) {
+        if (handler.handle(id, deposit) != 200) ++failures;
+      }
+    });
+  }
+  writers.clear();  // joins them
+  return failures;
+}
+
+}  // namespace
+
+int main() {
+  pqxx::connection connection;
+  pqxx::nontransaction sql(connection);
+  sql.exec("CREATE TABLE accounts (id int PRIMARY KEY, balance bigint NOT NULL)");
+  sql.exec("INSERT INTO accounts SELECT generate_series(1, 52), 0");
+  sql.exec("ANALYZE accounts");
+
+  const auto servers = memcachedlock::servers_from_environment();
+  AccountHandler handler("application_name=example_handler", servers);
+  std::printf("failed requests: %d\n", failures_of_four_writers(handler));
+  std::printf("deposited: %ld\n", sql.exec("SELECT sum(balance) FROM accounts")[0][0].as<long>());
+  std::printf("no such account: %d\n", handler.handle(99, deposit));
+
+  const auto overtaken = [&](long balance) {
+    sql.exec("UPDATE accounts SET balance = balance + 1 WHERE id = 1");  // takes no lock
+    return deposit(balance);
+  };
+  std::printf("a conflict in each attempt: %d\n", handler.handle(1, overtaken));
+
+  const auto disconnected = [&](long balance) {
+    sql.exec(
+        "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity"
+        " WHERE application_name = 'example_handler' AND state = 'idle in transaction'");
+    return deposit(balance);
+  };
+  std::printf("the connection breaks: %d\n", handler.handle(1, disconnected));
+  std::printf("the next request: %d\n", handler.handle(1, deposit));
+
+  sql.exec("DROP TABLE accounts");
+}
+
+// Prints:
+// failed requests: 0
+// deposited: 100
+// no such account: 404
+// a conflict in each attempt: 409
+// the connection breaks: 503
+// the next request: 200
