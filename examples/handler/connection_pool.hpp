@@ -1,11 +1,13 @@
 // A small pool of PostgreSQL connections. If your service has a pool already, use that one.
 #pragma once
 
+#include <chrono>
 #include <condition_variable>
 #include <cstddef>
 #include <memory>
 #include <mutex>
 #include <pqxx/pqxx>
+#include <stdexcept>
 #include <string>
 #include <utility>
 #include <vector>
@@ -16,7 +18,11 @@ class ConnectionPool {
   ConnectionPool(std::string address, std::size_t size)
       : address_(std::move(address)), free_(size) {}
 
-  /// Borrows a connection for its own lifetime. The constructor waits while all are in use.
+  struct Exhausted : std::runtime_error {
+    Exhausted() : std::runtime_error("all connections to PostgreSQL are in use") {}
+  };
+
+  /// Borrows a connection for its own lifetime. Throws Exhausted if none is free within 5 s.
   class Loan {
    public:
     explicit Loan(ConnectionPool& pool) : pool_(pool), slot_(pool.take()) {}
@@ -38,7 +44,8 @@ class ConnectionPool {
  private:
   std::unique_ptr<pqxx::connection> take() {
     std::unique_lock guard(mutex_);
-    returned_.wait(guard, [this] { return !free_.empty(); });
+    const auto has_free = [this] { return !free_.empty(); };
+    if (!returned_.wait_for(guard, std::chrono::seconds(5), has_free)) throw Exhausted();
     auto slot = std::move(free_.back());
     free_.pop_back();
     return slot;

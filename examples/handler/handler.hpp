@@ -27,7 +27,7 @@ class AccountHandler {
     const memcachedlock::MemcachedClient client(servers, options);
     update_ = memcachedlock::with_zlock<memcachedlock::PostgresConflict>(
         client, key_fn, std::bind_front(&AccountHandler::update, this),
-        {.timeout = 500ms,      // a slow call keeps the other writers out for this long at most
+        {.timeout = 500ms,      // a slow call keeps its key for this long at most
          .max_attempts = 10});  // conflicts come back while memcached is away
   }
   AccountHandler& operator=(AccountHandler&&) = delete;  // no copies or moves: update_ keeps `this`
@@ -42,6 +42,8 @@ class AccountHandler {
       return 409;
     } catch (const pqxx::broken_connection&) {
       return 503;  // PostgreSQL is away
+    } catch (const ConnectionPool::Exhausted&) {
+      return 503;  // other calls hang
     } catch (const pqxx::in_doubt_error&) {
       return 500;  // the commit may have succeeded, so a repetition could write twice
     }

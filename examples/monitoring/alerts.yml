@@ -1,7 +1,7 @@
 # Alert rules for Prometheus, on what PrometheusObserver counts. `critical` means that data may be at risk.
 #
-# Some rules count a new series in full, because increase() misses what precedes the first scrape. A series is new if it
-# had no sample for an hour, so that a failed scrape does not make old events count again.
+# Some rules count a new series in full, because increase() misses what precedes the first scrape. A series that
+# comes back unchanged within an hour is not new, so a failed scrape does not make old events count again.
 groups:
   - name: memcachedlock
     rules:
@@ -9,7 +9,8 @@ groups:
         expr: >-
           sum by (scope, lock) (
           (memcachedlock_lost_total{lock!="zlock"}
-          unless last_over_time(memcachedlock_lost_total[1h] offset 10m))
+          unless memcachedlock_lost_total offset 10m
+          unless memcachedlock_lost_total == last_over_time(memcachedlock_lost_total[1h] offset 10m))
           or increase(memcachedlock_lost_total{lock!="zlock"}[10m])) > 0
         labels:
           severity: critical
@@ -26,7 +27,8 @@ groups:
         expr: >-
           sum by (scope, lock) (
           (memcachedlock_lost_total{lock="zlock"}
-          unless last_over_time(memcachedlock_lost_total[1h] offset 10m))
+          unless memcachedlock_lost_total offset 10m
+          unless memcachedlock_lost_total == last_over_time(memcachedlock_lost_total[1h] offset 10m))
           or increase(memcachedlock_lost_total{lock="zlock"}[10m])) > 0
         labels:
           severity: warning
@@ -75,7 +77,8 @@ groups:
         expr: >-
           sum by (server) (
           (memcachedlock_servers_differ_total
-          unless last_over_time(memcachedlock_servers_differ_total[1h] offset 10m))
+          unless memcachedlock_servers_differ_total offset 10m
+          unless memcachedlock_servers_differ_total == last_over_time(memcachedlock_servers_differ_total[1h] offset 10m))
           or increase(memcachedlock_servers_differ_total[10m])) > 0
         labels:
           severity: critical
@@ -90,7 +93,8 @@ groups:
         expr: >-
           sum by (kind) (
           (memcachedlock_warnings_total{kind!~"lost_lease|unlocked_run|outage"}
-          unless last_over_time(memcachedlock_warnings_total[1h] offset 10m))
+          unless memcachedlock_warnings_total offset 10m
+          unless memcachedlock_warnings_total == last_over_time(memcachedlock_warnings_total[1h] offset 10m))
           or increase(memcachedlock_warnings_total{kind!~"lost_lease|unlocked_run|outage"}[10m])) > 0
         labels:
           severity: warning

@@ -215,3 +215,12 @@ tests:
       - expr: *fired
         eval_time: 2h
         exp_samples: []
+
+  - name: a lock is lost while its process can't be scraped
+    interval: 1m
+    input_series:
+      - {series: 'memcachedlock_lost_total{lock="lock"}', values: '0x70 stale _x14 1x40'}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 2h
+        exp_samples: [{labels: '{alertname="MemcachedlockLeasesLost", severity="critical"}', value: 1}]

@@ -111,6 +111,16 @@ TEST_F(Warnings, NameADeadHolderThatAnyLockHasWaitedOut) {
   }
 }
 
+TEST_F(Warnings, NameADeadHolderOfALaterSlotThatTriesHaveWaitedOut) {
+  mcl::Lock first(plain, "key", {.renew = true, .slots = 2});
+  first.lock();
+  const sim::Process dead(
+      [&] { mcl::with_lock(new_client(), key, sim::this_process::kill, {.slots = 2})(); });
+  dead.join();
+  while (!mcl::Lock(plain, "key", {.slots = 2}).try_lock()) sim::sleep(1s);
+  EXPECT_TRUE(contains(said(), "ms for " + dead.host().name));
+}
+
 TEST_F(Warnings, SpareWaitsThatAreMeantToBeLong) {
   const auto job = hold_elsewhere("key", 50s);
   mcl::with_lock(plain, key, [] {})();

@@ -478,7 +478,7 @@ Reply Contender::carry_out(Action action, const Record& found, Cas cas) {
       if (needs_renewal(found, lock_at())) return writer_.replace(found, cas);
       return writer_.extend(*found.find(writer_.acquisition_id()), wait_.prolong());
     case Action::remove_expired:
-      if (may_queue()) expired_.warn_of_long_lease(found);
+      expired_.warn_of_long_lease(found);
       if (auto rest = expired_.rest_of(found, cas.id))
         return writer_.replace(*std::move(rest), cas);
       return writer_.append(expired_.removals());

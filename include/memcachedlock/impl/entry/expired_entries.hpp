@@ -36,7 +36,7 @@ class ExpiredEntries {
   }
   /// When the record must be read again, so that an expiry is noticed at once.
   [[nodiscard]] Clock::time_point next_check() const noexcept { return next_check_; }
-  /// Calls warn_of_dead_holder() if the first holder is among the expired entries.
+  /// Calls warn_of_dead_holder() if the first expired entry is a holder. REQUIRES: any().
   void warn_of_long_lease(const Record& found) const noexcept;
 
   /// Returns the record without the expired entries, if it should be replaced by `cas`. Otherwise
@@ -62,7 +62,7 @@ class ExpiredEntries {
   std::optional<Clock::time_point> seen_since_;
   std::chrono::milliseconds allowed_silence_ = std::chrono::milliseconds::max();
   Clock::time_point next_check_ = Clock::time_point::max();
-  Clock::duration watched_for_{};  // the present lease of the first holder
+  std::vector<Clock::time_point> unchanged_since_;  // for each entry: see watch_entries()
   bool replaced_last_ = false;
   std::uint64_t appended_to_ = 0;  // the CAS id of the record that got our last removals
 };

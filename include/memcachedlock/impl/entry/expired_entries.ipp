@@ -45,7 +45,7 @@ void ExpiredEntries::find(const Record& found, const std::string& acquisition_id
   inactive_waiters_.clear();
   allowed_silence_ = milliseconds::max();
   next_check_ = Clock::time_point::max();
-  watched_for_ = {};
+  unchanged_since_.clear();
   // This process has released the first entry, but its removal has failed or not arrived yet.
   if (!found.entries.empty() && was_released(found.entries.front().acquisition_id)) {
     expired_.emplace_back(found.entries.front().acquisition_id, found.entries.front().count);
@@ -72,8 +72,8 @@ bool ExpiredEntries::has_outstayed(const Entry& holder, Clock::time_point since,
 /// Waiters need not take turns here, because each has begun to count at another time.
 void ExpiredEntries::find_by_our_clock(const Record& found, const std::string& acquisition_id) {
   const auto now = Clock::now();
-  const std::vector<Clock::time_point> since = watch_entries(lock_, found, now);
-  if (!since.empty()) watched_for_ = now - since.front();
+  unchanged_since_ = watch_entries(lock_, found, now);
+  const std::vector<Clock::time_point>& since = unchanged_since_;
   const std::size_t holders = found.holders();
   auto unconfirmed_since = Clock::time_point::min();
   for (std::size_t at = 0; at < holders; ++at) {
@@ -129,10 +129,11 @@ void ExpiredEntries::find_by_end(const Record& found, const std::string& acquisi
 }
 
 void ExpiredEntries::warn_of_long_lease(const Record& found) const noexcept {
-  const Entry& holder = found.entries.front();
-  const bool is_holder_gone =
-      holder.confirmed && !holder.reserved && expired_.front().first == holder.acquisition_id;
-  if (is_holder_gone) warn_of_dead_holder(lock_, holder, watched_for_);
+  const Entry& expired = *found.find(expired_.front().first);
+  const auto at = static_cast<std::size_t>(&expired - found.entries.data());
+  const bool was_watched_holder =
+      expired.confirmed && !expired.reserved && at < unchanged_since_.size();
+  if (was_watched_holder) warn_of_dead_holder(lock_, expired, Clock::now() - unchanged_since_[at]);
 }
 
 std::optional<Record> ExpiredEntries::rest_of(const Record& found, std::uint64_t cas_id) {

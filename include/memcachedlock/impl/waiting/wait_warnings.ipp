@@ -24,7 +24,7 @@ void warn_of_slow_holder(const LockAt& lock, const Entry& holder) {
   lock.warn(
       WarningKind::slow_holder,
       "writers of \"{}\" wait for {}, which has held it for over {} s; find out why that call "
-      "is slow, or give its ZLock a shorter timeout, after which others pass it",
+      "is slow or waits, or give its ZLock a shorter timeout, after which others pass it",
       lock->key.text(), holder.label(), patience.count());
 }
 
