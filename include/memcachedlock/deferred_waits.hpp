@@ -11,6 +11,8 @@
 
 namespace memcachedlock {
 
+class DeferredWaits;
+
 namespace detail {
 
 struct OuterAttempt;
@@ -22,6 +24,10 @@ enum class OuterWait {
   made_up,  ///< It waits and runs, because its caller has caught that conflict already.
 };
 
+/// Says that the transaction will not begin again, so that a conflict leaves no lock reserved.
+MEMCACHEDLOCK_EXPORT void note_last_attempt(DeferredWaits& waits);
+/// Returns whether that was said of the innermost DeferredWaits of this thread.
+[[nodiscard]] MEMCACHEDLOCK_EXPORT bool is_last_outer_attempt();
 /// Counts a lock among those that the attempt of this thread's DeferredWaits has used, if any.
 MEMCACHEDLOCK_EXPORT void note_outer_lock(LockRef held);
 /// Tells it that a call has waited and reserved its lock, so that the transaction begins again.
@@ -52,6 +58,8 @@ class MEMCACHEDLOCK_EXPORT DeferredWaits {
   void wait();
 
  private:
+  friend void detail::note_last_attempt(DeferredWaits& waits);
+
   std::shared_ptr<detail::OuterAttempt> attempt_;
 };
 

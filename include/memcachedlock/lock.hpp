@@ -267,7 +267,7 @@ class MEMCACHEDLOCK_EXPORT BasicLock {
 /// memcachedlock::Lock lock(client, "reports/daily");
 /// const std::lock_guard held(lock);
 /// @endcode
-class MEMCACHEDLOCK_EXPORT Lock : public BasicLock {
+class MEMCACHEDLOCK_EXPORT MEMCACHEDLOCK_WARN_UNUSED Lock : public BasicLock {
  public:
   /// Makes a free lock. Makes no request.
   /// @throws InvalidKey if `key` is empty.

@@ -45,13 +45,14 @@ class LockRef;
 /// and its states are those of a BasicLock. The observer receives the events of each key. Free keys
 /// of one server are acquired together, in one round trip for up to 32 keys. With
 /// LockOptions::majority, the keys are acquired one after the other.
-class MEMCACHEDLOCK_EXPORT LockSet {
+class MEMCACHEDLOCK_EXPORT MEMCACHEDLOCK_WARN_UNUSED LockSet {
  public:
   /// Largest number of keys in a set.
   static constexpr std::size_t max_keys = 1'000;
 
   /// Makes a free set of locks. Makes no request. A key that is given twice counts once.
-  /// @throws InvalidKey if a key is empty, or if there are no keys or more than `max_keys`.
+  /// @throws InvalidKey if a key is empty, or if there are no keys or more than `max_keys`
+  /// different ones.
   /// @throws InvalidOption if an option is out of its range.
   template <std::ranges::input_range Keys>
   requires std::convertible_to<std::ranges::range_reference_t<Keys>, std::string_view> &&

@@ -27,7 +27,7 @@ class LockedFunction;
 /// the wrapped function allows that. Copies share the client. To keep one as a member of a class,
 /// use LockedFunction.
 template <class Runner, class KeyFn, class F>
-class [[gnu::warn_unused]] Locked {
+class MEMCACHEDLOCK_WARN_UNUSED Locked {
  public:
   /// Used by with_lock(), with_rlock() and with_zlock().
   Locked(Runner runner, KeyFn key_fn, F callable, std::stop_token stop = {})
@@ -98,14 +98,16 @@ class [[gnu::warn_unused]] Locked {
   template <class... Args>
   requires detail::Wrappable<const F&, Args...>
   auto operator()(Args&&... args) const -> typename detail::ResultOf<const F&, Args...>::type {
-    return run(limits_, callable_, std::forward<Args>(args)...);
+    return run<typename detail::ResultOf<const F&, Args...>::type>(limits_, callable_,
+                                                                   std::forward<Args>(args)...);
   }
 
   /// Calls a wrapped function object that is not const, such as a mutable lambda.
   template <class... Args>
   requires detail::CallableOnlyWhenMutable<F, Args...>
   auto operator()(Args&&... args) -> typename detail::ResultOf<F&, Args...>::type {
-    return run(limits_, callable_, std::forward<Args>(args)...);
+    return run<typename detail::ResultOf<F&, Args...>::type>(limits_, callable_,
+                                                             std::forward<Args>(args)...);
   }
 
   template <class... Args>
@@ -131,15 +133,18 @@ class [[gnu::warn_unused]] Locked {
 
   template <class G, class... Args>
   auto try_run(G& callable, Args&&... args) const {
-    using Result = typename detail::ResultOf<G&, Args...>::type;
+    // The std::optional moves from an rvalue reference, which must happen under the lock.
+    using Own = typename detail::ResultOf<G&, Args...>::type;
+    using Result =
+        std::conditional_t<std::is_rvalue_reference_v<Own>, std::remove_cvref_t<Own>, Own>;
     return detail::try_call<Result>(limits_, [&](const detail::CallLimits& limits) -> Result {
-      return run(limits, callable, std::forward<Args>(args)...);
+      return run<Result>(limits, callable, std::forward<Args>(args)...);
     });
   }
 
-  template <class G, class... Args>
-  auto run(const detail::CallLimits& limits, G& callable, Args&&... args) const ->
-      typename detail::ResultOf<G&, Args...>::type {
+  /// Converts the function's result to `Result` while the lock is held.
+  template <class Result, class G, class... Args>
+  Result run(const detail::CallLimits& limits, G& callable, Args&&... args) const {
     if constexpr (!detail::KeyFunction<KeyFn, Args...>)
       (void)detail::WrongKeyFunction<KeyFn, G, Args...>();
     static_assert(
@@ -152,11 +157,12 @@ class [[gnu::warn_unused]] Locked {
                   !detail::NotDoneYet<typename detail::ResultOf<G&, Args...>::type>) {
       // The key is read before the call can move from the arguments.
       const auto key = detail::key_of(key_fn_, args...);
-      if (key) return runner_(*key, limits, callable, std::forward<Args>(args)...);
+      if (key)
+        return runner_.template run<Result>(*key, limits, callable, std::forward<Args>(args)...);
 
       // The key function has asked for a call without a lock.
       if (limits.is_late()) limits.give_up({});
-      return detail::call(callable, Lease(), std::forward<Args>(args)...);
+      return static_cast<Result>(detail::call(callable, Lease(), std::forward<Args>(args)...));
     }
   }
 

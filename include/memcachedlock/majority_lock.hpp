@@ -39,7 +39,7 @@ namespace memcachedlock {
 /// give the whole lease() to fence(). For re-entry or several keys, use an RLock or a LockSet with
 /// LockOptions::majority. The tokens are named `KEY`, `^1^KEY` and `^2^KEY`, so such a set must not
 /// have both `a` and `^1^a`.
-class MEMCACHEDLOCK_EXPORT MajorityLock : public LockSet {
+class MEMCACHEDLOCK_EXPORT MEMCACHEDLOCK_WARN_UNUSED MajorityLock : public LockSet {
  public:
   /// Makes a free lock. Makes no request.
   /// @throws InvalidKey if `key` is empty.

@@ -94,21 +94,22 @@ enum class GrantKind {
 
 /// The cause of a warning, which says what no result or exception reports.
 enum class WarningKind {
-  lost_lease,          ///< A lease was lost, and the program has not noticed that.
-  unlocked_run,        ///< Work runs without its lock, because memcached is gone.
-  failing_worker,      ///< A LockedWorker can't lock, or its function throws.
-  outage,              ///< An acquire waits for memcached.
-  not_held,            ///< unlock() was called for a lock that is not held.
-  self_wait,           ///< A thread waits for a lock that it holds itself.
-  restart_guard,       ///< A restart guard holds an acquire back.
-  ignored_option,      ///< An option has no effect.
-  nested_wait,         ///< A thread has waited long while it holds another lock.
-  long_lease,          ///< An acquire has waited long for a holder whose lease has run out.
-  wrong_result,        ///< A wrapped function returns a task, or a conflict that it should throw.
-  early_end,           ///< memcached has not confirmed a minimum lock time.
-  deadlock,            ///< A ZLock runs unlocked to end a deadlock.
-  slow_holder,         ///< A ZLock has waited some seconds for one holder, and still waits.
-  conflict_under_lock  ///< A call has used up its attempts, although it held its ZLock.
+  lost_lease,           ///< A lease was lost, and the program has not noticed that.
+  unlocked_run,         ///< Work runs without its lock, because memcached is gone.
+  failing_worker,       ///< A LockedWorker can't lock, or its function throws.
+  outage,               ///< An acquire waits for memcached.
+  not_held,             ///< unlock() was called for a lock that is not held.
+  self_wait,            ///< A thread waits for a lock that it holds itself.
+  restart_guard,        ///< A restart guard holds an acquire back.
+  ignored_option,       ///< An option has no effect.
+  nested_wait,          ///< A thread has waited long while it holds another lock.
+  long_lease,           ///< An acquire has waited long for a holder whose lease has run out.
+  wrong_result,         ///< A wrapped function returns a task, or a conflict that it should throw.
+  early_end,            ///< memcached has not confirmed a minimum lock time.
+  deadlock,             ///< A ZLock runs unlocked to end a deadlock.
+  slow_holder,          ///< A ZLock has waited some seconds for one holder, and still waits.
+  conflict_under_lock,  ///< A call has used up its attempts, although it held its ZLock.
+  no_retry              ///< An argument keeps a call from running again after a conflict.
 };
 
 /// Returns the name of the enumerator.

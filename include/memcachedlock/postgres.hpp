@@ -48,7 +48,7 @@ struct PostgresRows {
       hex += digits[byte >> 4U];
       hex += digits[byte & 15U];
     }
-    return exec_params(*work, sql, hex, texts...).affected_rows() > 0;
+    return detail::exec_params(*work, sql, hex, texts...).affected_rows() > 0;
   }
 };
 

@@ -47,7 +47,7 @@ namespace memcachedlock {
 ///
 /// The lock's number in PostgreSQL is a 64-bit hash of the key. Two keys with the same hash exclude
 /// each other.
-class PostgresLock {
+class MEMCACHEDLOCK_WARN_UNUSED PostgresLock {
  public:
   /// Makes a free lock. Makes no request.
   PostgresLock(pqxx::connection& connection, std::string_view key)

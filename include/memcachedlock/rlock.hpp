@@ -28,7 +28,7 @@ namespace memcachedlock {
 ///
 /// With OwnerId::named(), several processes can hold the lock together. It is free when the last of
 /// them has released it.
-class MEMCACHEDLOCK_EXPORT RLock : public BasicLock {
+class MEMCACHEDLOCK_EXPORT MEMCACHEDLOCK_WARN_UNUSED RLock : public BasicLock {
  public:
   /// Makes a free lock. Makes no request.
   /// @throws InvalidKey if `key` is empty.

@@ -14,7 +14,6 @@
 
 #include "memcachedlock/deferred_waits.hpp"
 #include "memcachedlock/detail/call_then.hpp"
-#include "memcachedlock/detail/last_attempt.hpp"
 #include "memcachedlock/detail/thread_end.hpp"
 #include "memcachedlock/error.hpp"
 #include "memcachedlock/zlock.hpp"
@@ -90,7 +89,7 @@ class LockedTransaction {
       while (!all.empty()) {
         const DeferredRelease lock = std::move(all.back());
         all.pop_back();
-        reserve && !detail::LastAttempt::is_running() ? lock.reserve() : lock();
+        reserve && !detail::is_last_outer_attempt() ? lock.reserve() : lock();
       }
     }
   };
@@ -126,14 +125,14 @@ requires std::same_as<std::integral_constant<decltype(test), test>,
 
 template <class Transaction>
 using ConflictsOf =
-    decltype(conflicts_of<&Transaction::handling_conflict>(std::declval<Transaction&>()));
+    decltype(detail::conflicts_of<&Transaction::handling_conflict>(std::declval<Transaction&>()));
 
 /// Like watch_for(), with the conflicts of a `Transaction`.
 template <class Transaction, class Call, class OnConflict>
 auto watch_transaction(const Call& call, const OnConflict& on_conflict)
     -> std::invoke_result_t<const Call&> {
   if constexpr (requires { typename ConflictsOf<Transaction>; }) {
-    return watch_for<ConflictsOf<Transaction>>(call, on_conflict);
+    return detail::watch_for<ConflictsOf<Transaction>>(call, on_conflict);
   } else {
     try {
       return call();
@@ -170,8 +169,8 @@ auto run_transaction(Begin& begin, Body&& body, int max_attempts = 10)
   }
   DeferredWaits waits;
   for (int attempt = 1;; ++attempt) {
+    if (attempt == max_attempts) detail::note_last_attempt(waits);
     const auto run = [&]() -> decltype(auto) {
-      const detail::LastAttempt last(attempt == max_attempts);
       Transaction transaction(begin);
       const auto call = [&]() -> decltype(auto) { return std::invoke(body, transaction); };
       return detail::watch_transaction<Transaction>(

@@ -34,9 +34,8 @@ struct RunLockable {
   MakeLock make_lock;
   std::optional<std::chrono::milliseconds> max_wait;
 
-  template <class F, class... Args>
-  auto operator()(const std::string& key, const CallLimits& limits, F& callable,
-                  Args&&... args) const -> typename ResultOf<F&, Args...>::type {
+  template <class Result, class F, class... Args>
+  Result run(const std::string& key, const CallLimits& limits, F& callable, Args&&... args) const {
     auto&& lock = std::invoke(make_lock, key);
     std::optional<std::chrono::milliseconds> left;
     if (const auto own = limits.time_left())
@@ -49,7 +48,7 @@ struct RunLockable {
                          " ms; wait longer, or find the holder",
                      key);
     }
-    return run_held(lock, key, callable, std::forward<Args>(args)...);
+    return detail::run_held<Result>(lock, key, callable, std::forward<Args>(args)...);
   }
 
   /// Returns false after `longest`. A lock that takes no stop token is tried for 50 ms at a time.

@@ -39,7 +39,7 @@ namespace memcachedlock {
 /// @tparam ConflictErrors The exceptions by which the store reports a conflict, such as
 ///   PostgresConflict. See also ConflictIf and ConflictResult.
 template <class... ConflictErrors>
-class ZLock : public BasicLock {
+class MEMCACHEDLOCK_WARN_UNUSED ZLock : public BasicLock {
   static_assert(sizeof...(ConflictErrors) > 0,
                 "memcachedlock: name the exceptions that mean a conflict: ZLock<ConflictError>");
 
@@ -106,7 +106,10 @@ class ZLock : public BasicLock {
   template <class Body>
   auto run(Body&& body, const std::stop_token& stop = {})
       -> std::invoke_result_t<Body&, const Lease&, bool> {
-    return detail::ZLockRun<ZLock, ConflictErrors...>(*this, {stop})(body);
+    using Result = std::invoke_result_t<Body&, const Lease&, bool>;
+    return detail::ZLockRun<ZLock, ConflictErrors...>(*this, {stop}).template run<Result>(body, [] {
+      return detail::Repetition::possible;
+    });
   }
   /// The same for a `body` that takes only the lease, or nothing, as with_zlock() allows.
   template <class Body>

@@ -39,6 +39,66 @@ TEST_F(LockedFunctions, RunEachKindOfWrapperUnderItsLock) {
   for (const auto& one : all) EXPECT_TRUE(one());
 }
 
+/// Notes whether the lock was held when it was made from the original.
+struct Witness {
+  explicit Witness(std::function<bool()> test) : is_locked(std::move(test)) {}
+  Witness(const Witness& other)
+      : was_locked(other.is_locked ? other.is_locked() : other.was_locked) {}
+  Witness& operator=(const Witness&) = delete;
+  virtual ~Witness() = default;
+
+  std::function<bool()> is_locked;
+  bool was_locked = false;
+};
+
+/// Can be neither copied nor moved.
+struct Pinned {
+  explicit(false) Pinned(const Witness& from) : was_locked(from.is_locked()) {}
+  Pinned(Pinned&&) = delete;
+  bool was_locked;
+};
+
+bool is_never_a_conflict(const Witness& /*result*/) { return false; }
+
+TEST_F(LockedFunctions, ConvertTheirResultUnderTheLock) {
+  Witness data([&] { return !other_holder().try_lock(); });
+  const auto get = [&]() -> const Witness& { return data; };
+  const auto check = [](const auto& wrapper) {
+    EXPECT_TRUE(mcl::LockedFunction<Witness()>(wrapper)().was_locked);
+    EXPECT_TRUE(mcl::LockedFunction<Pinned()>(wrapper)().was_locked);
+  };
+  check(mcl::with_lock(client, "key", get));
+  check(mcl::with_rlock(client, std::vector<std::string>{"a", "key"}, get));
+  check(mcl::with_zlock<mcl::ConflictResult<is_never_a_conflict>>(client, "key", get));
+  check(mcl::with_zlock<Conflict>(client, "key", get, {.transaction = mcl::Transaction::outside}));
+  check(mcl::with_lockable([&](const auto& key) { return mcl::Lock(client, key); }, "key", get));
+
+  const auto take = [&]() -> Witness&& { return std::move(data); };
+  const auto taken = mcl::with_lock(client, "key", take).try_call();
+  EXPECT_TRUE(taken && taken->was_locked);
+}
+
+TEST_F(LockedFunctions, CopyAnArgumentOnlyUnderTheLock) {
+  std::vector<bool> copies;
+  const auto write = mcl::with_zlock<Conflict>(client, "key", [](Witness&& /*data*/) {});
+  write(Witness([&]() -> bool { return copies.emplace_back(!other_holder().try_lock()); }));
+  ASSERT_FALSE(copies.empty());
+  EXPECT_EQ(copies, std::vector(copies.size(), true));
+}
+
+TEST_F(LockedFunctions, KeepTheirLimitsInACopy) {
+  const mcl::LockedFunction<void()> plain = mcl::with_lock(client, "key", [] {});
+  const auto late = plain.with_deadline(std::chrono::steady_clock::now() - 1s);
+  auto copy = late;
+  EXPECT_THROW(copy(), mcl::TimedOut);
+
+  std::stop_source source;
+  source.request_stop();
+  const auto stopped = plain.with_stop(source.get_token());
+  copy = stopped;
+  EXPECT_THROW(copy(), mcl::Cancelled);
+}
+
 TEST_F(LockedFunctions, KeepTheLimitsOfACallInAnyOrder) {
   const mcl::LockedFunction<int(int)> same = mcl::with_lock(client, "key", [](int n) { return n; });
   const auto soon = [] { return std::chrono::steady_clock::now() + 20ms; };

@@ -6,6 +6,7 @@
 #include <memory>
 
 #include "memcachedlock/memcachedlock.hpp"
+#include "support/contains.hpp"
 #include "support/local_server.hpp"
 #include "support/lock_types.hpp"
 #include "support/patient_client.hpp"
@@ -113,6 +114,59 @@ TEST_F(Passing, RunsOnceIfAMemberOfATupleCannotBeCopied) {
   using Row = std::tuple<int, Owned>;
   EXPECT_EQ(runs_with<Many>(Many()), 1);
   EXPECT_EQ(runs_with<Row>(Row()), 1);
+}
+
+TEST_F(Passing, RunsAgainIfABoundMemberOnlyReads) {
+  struct Order {
+    std::vector<std::unique_ptr<int>> items;
+  };
+  struct Shop {
+    void save(const Order& /*order*/) {
+      if (++runs % 3 != 0) throw Conflict();
+    }
+    int runs = 0;
+  } shop;
+  const auto save = std::bind_front(&Shop::save, &shop);
+  mcl::with_zlock<Conflict>(client, "key", save)(Order());
+  mcl::with_zlock<Conflict>(client, "key", std::ref(save))(Order());
+  EXPECT_EQ(shop.runs, 6);
+}
+
+TEST_F(Passing, SaysWhyThereIsNoRetry) {
+  const auto said = std::make_shared<std::string>();
+  const auto note = [said](mcl::WarningKind kind, std::string_view line) {
+    if (kind == mcl::WarningKind::no_retry) *said = line;
+  };
+  const mcl::MemcachedClient observed(
+      server.address(), {.observer = std::make_shared<mcl::WarningObserver>(nullptr, note)});
+  const auto write =
+      mcl::with_zlock<Conflict>(observed, "key", [](auto&& /*any*/) { throw Conflict(); });
+  EXPECT_THROW(write(1), Conflict);
+  EXPECT_EQ(*said, "");
+  EXPECT_THROW(write(std::make_unique<int>()), Conflict);
+  EXPECT_TRUE(contains(*said, "can't be copied"));
+  EXPECT_THROW(write(static_cast<std::exception&&>(std::bad_alloc())), Conflict);
+  EXPECT_TRUE(contains(*said, "would slice"));
+}
+
+/// The program's own functions have names that the library uses too.
+namespace shop {
+struct Id {
+  explicit(false) operator std::string() const { return path; }
+};
+void to_key(Id&& id) = delete;
+void to_key(Id& id) = delete;
+}  // namespace shop
+
+TEST_F(Passing, CallsNoFunctionThatTheProgramHasForItsKeys) {
+  wrap_by_all([](Site*, const std::string&) { return shop::Id(); });
+  wrap_by_all([](Site*, const std::string&) { return std::optional(shop::Id()); });
+  wrap_by_all([](Site*, const std::string&) { return std::vector<shop::Id>(1); });
+}
+
+TEST_F(Passing, CountsARepeatedKeyOnce) {
+  const std::vector<std::string> keys(2 * mcl::LockSet::max_keys, path);
+  EXPECT_TRUE(mcl::with_zlock<Conflict>(client, keys, is_locked)(&site, path));
 }
 
 TEST_F(Passing, RunsOnceIfACopyWouldBeSliced) {

@@ -68,7 +68,7 @@ std::string to_key(T&& text) {
 template <Texts T>
 std::vector<std::string> to_key(T&& texts) {
   std::vector<std::string> keys;
-  for (auto&& text : texts) keys.push_back(to_key(std::forward<decltype(text)>(text)));
+  for (auto&& text : texts) keys.push_back(detail::to_key(std::forward<decltype(text)>(text)));
   return keys;
 }
 
@@ -130,10 +130,10 @@ auto key_of(const KeyFn& key_fn, Args&... args) {
       std::conditional_t<OneKeyFunction<KeyFn, Args...>, std::string, std::vector<std::string>>;
   const auto copy = []<class Result>(Result&& text) -> std::optional<Keys> {
     if constexpr (Text<Result> || Texts<Result>) {
-      return to_key(std::forward<Result>(text));
+      return detail::to_key(std::forward<Result>(text));
     } else {
       if (!text) return std::nullopt;
-      return to_key(*std::forward<Result>(text));
+      return detail::to_key(*std::forward<Result>(text));
     }
   };
   try {

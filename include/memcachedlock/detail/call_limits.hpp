@@ -32,7 +32,7 @@ struct CallLimits {
   /// The earlier of two deadlines counts.
   template <class AnyClock, class Duration>
   [[nodiscard]] CallLimits with(const std::chrono::time_point<AnyClock, Duration>& time) const {
-    const auto left = wait_limit(time);
+    const auto left = detail::wait_limit(time);
     if (!left || (deadline && *deadline - Clock::now() < *left)) return *this;
     return {stop, Clock::now() + *left, skips};
   }

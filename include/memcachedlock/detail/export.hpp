@@ -17,3 +17,10 @@
 #define MEMCACHEDLOCK_EXPORT __attribute__((visibility("default")))
 // For a member of an exported class that only the library itself calls.
 #define MEMCACHEDLOCK_HIDDEN __attribute__((visibility("hidden")))
+
+// For classes whose objects look like guards, but lock nothing until they are used.
+#if defined(MEMCACHEDLOCK_NO_UNUSED_WARNINGS)
+#define MEMCACHEDLOCK_WARN_UNUSED
+#else
+#define MEMCACHEDLOCK_WARN_UNUSED __attribute__((warn_unused))
+#endif

@@ -75,8 +75,8 @@ struct PostgresSession {
 
 /// The keys that are locked on each connection of the process. While a connection has any, it does
 /// not reconnect. After the last one it can be used again, even if its session has ended meanwhile.
-/// Thread safe.
-class LockedConnections {
+/// Thread safe. Exported, so that shared objects with hidden visibility have one table too.
+class MEMCACHEDLOCK_EXPORT LockedConnections {
  public:
   /// Returns a serial number of the calling thread, because a later thread may get the same id.
   [[nodiscard]] static std::uint64_t this_thread() {

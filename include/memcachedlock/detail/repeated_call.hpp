@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <concepts>
+#include <functional>
 #include <memory>
 #include <optional>
 #include <tuple>
@@ -94,6 +95,19 @@ concept HasOneSignature = !std::is_class_v<F> || requires {
   &F::operator();
 };
 
+/// The function that F calls in the end. The call operators of std::ref() and std::bind_front() are
+/// templates, which would hide what that function takes.
+template <class F>
+struct Callee : std::type_identity<F> {};
+template <class F>
+using CalleeOf = typename Callee<std::remove_const_t<F>>::type;
+template <class F>
+struct Callee<std::reference_wrapper<F>> : Callee<std::decay_t<F>> {};
+template <template <class...> class Binder, class F, class... Bound>
+requires std::same_as < Binder<F, Bound...>,
+decltype(std::bind_front(std::declval<F>(), std::declval<Bound>()...)) >
+    struct Callee<Binder<F, Bound...>> : Callee<F> {};
+
 /// Only their types are used: whether all parameters that a function takes by value can be copied.
 template <class... Parameters>
 using AreCopyable =
@@ -116,7 +130,7 @@ concept NeedsAMove = (!decltype(detail::copies_compile(std::declval<F>()))::valu
 /// refer to them.
 template <class F, class... Args>
 concept OnlyReads =
-    HasOneSignature<std::remove_const_t<F>> && !NeedsAMove<F> && Wrappable<F&, ReadOnly<Args>...> &&
+    HasOneSignature<CalleeOf<F>> && !NeedsAMove<CalleeOf<F>> && Wrappable<F&, ReadOnly<Args>...> &&
     std::same_as<typename ResultOf<F&, ReadOnly<Args>...>::type,
                  typename ResultOf<F&, Args...>::type>;
 
@@ -129,7 +143,8 @@ template <class F, class... Args>
 concept Repeatable = OnlyReads<F, Args&&...> ||(Reusable<Args>&&...);
 
 /// Whether two objects of one polymorphic class have the same dynamic type. Unlike `typeid`, this
-/// also works for the classes of a library that is built without RTTI.
+/// also works for the classes of a library that is built without RTTI. It returns false if it can't
+/// know: without RTTI, a second copy of a virtual table looks like that of a derived class.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT bool have_same_dynamic_type(const void* one,
                                                                const void* other) noexcept;
 
@@ -142,28 +157,31 @@ template <class Arg>
 bool would_be_sliced([[maybe_unused]] std::remove_reference_t<Arg>& arg) {
   if constexpr (MayBeDerived<Arg>) {
     const std::remove_cv_t<Arg> copy = detail::reusable<Arg>(arg);
-    return !have_same_dynamic_type(std::addressof(arg), std::addressof(copy));
+    return !detail::have_same_dynamic_type(std::addressof(arg), std::addressof(copy));
   } else {
     return false;
   }
 }
 
-/// Whether the callable may run again with these arguments.
+/// Whether a callable may run again with its arguments, and if not, why.
+enum class Repetition { possible, move_only, may_be_sliced };
+
 template <class F, class... Args>
-bool can_repeat([[maybe_unused]] std::remove_reference_t<Args>&... args) {
+Repetition repetition_of([[maybe_unused]] std::remove_reference_t<Args>&... args) {
   if constexpr (OnlyReads<F, Args&&...>) {
-    return true;
+    return Repetition::possible;
   } else if constexpr (Repeatable<F, Args...>) {
-    return !(detail::would_be_sliced<Args>(args) || ...);
+    return (detail::would_be_sliced<Args>(args) || ...) ? Repetition::may_be_sliced
+                                                        : Repetition::possible;
   } else {
-    return false;
+    return Repetition::move_only;
   }
 }
 
 /// Makes such a run. The name is the advice in the compiler's error, should a copy not compile.
 template <class F, class... Args>
 decltype(auto)
-with_zlock_copies_this_argument_so_take_it_by_const_reference_or_delete_its_copy_constructor(
+with_zlock_copies_this_argument_unless_a_plain_function_or_lambda_takes_it_by_const_reference(
     F& callable, const Lease& lease, std::remove_reference_t<Args>&... args) {
   if constexpr (OnlyReads<F, Args&&...>) {
     return detail::call(callable, lease, static_cast<ReadOnly<Args&&>>(args)...);

@@ -39,30 +39,30 @@ template <class AnyLock>
 void release_or_raise(AnyLock& lock, const std::string& key) {
   if constexpr (Leased<AnyLock>) {
     const Lease lease = lock.lease();
-    if (lock.release() == Release::lost) raise_lost(lock, key, lease);
+    if (lock.release() == Release::lost) detail::raise_lost(lock, key, lease);
   } else {
     lock.unlock();
   }
 }
 
-/// Runs one call under a lock that is already held, and releases it.
-template <class AnyLock, class F, class... Args>
-auto run_held(AnyLock& lock, const std::string& key, F& callable, Args&&... args) ->
-    typename ResultOf<F&, Args...>::type {
+/// Runs one call under a lock that is already held, and releases it. The result becomes a `Result`
+/// before the release, because that may read the data to which it refers.
+template <class Result, class AnyLock, class F, class... Args>
+Result run_held(AnyLock& lock, const std::string& key, F& callable, Args&&... args) {
   // If the function throws, this guard unlocks, and the caller gets that exception.
   std::unique_lock<AnyLock> held(lock, std::adopt_lock);
-  warn_if_unfinished<typename ResultOf<F&, Args...>::type>(lock);
+  detail::warn_if_unfinished<typename ResultOf<F&, Args...>::type>(lock);
 
   Lease lease;
   if constexpr (Leased<AnyLock>) lease = lock.lease();
 
   // call_then() returns the function's result, but releases the lock first. `held.release()` only
   // disarms the guard.
-  return call_then(
-      [&]() -> decltype(auto) {
-        return detail::call(callable, lease, std::forward<Args>(args)...);
+  return detail::call_then(
+      [&]() -> Result {
+        return static_cast<Result>(detail::call(callable, lease, std::forward<Args>(args)...));
       },
-      [&] { release_or_raise(*held.release(), key); });
+      [&] { detail::release_or_raise(*held.release(), key); });
 }
 
 /// How with_lock() and with_rlock() run one call. `AnyLock` is Lock or RLock.
@@ -72,22 +72,22 @@ struct RunHeld {
   LockOptions options;
 
   /// For one key. The acquire is `lock.lock()`, unless the call has a deadline or is a try_call().
-  template <class F, class... Args>
-  decltype(auto) operator()(const std::string& key, const CallLimits& limits, F& callable,
-                            Args&&... args) const {
+  template <class Result, class F, class... Args>
+  Result run(const std::string& key, const CallLimits& limits, F& callable, Args&&... args) const {
     AnyLock lock(client.current(), key, options);
     limits.acquire(lock, options.max_wait);
-    return run_held(lock, key, callable, std::forward<Args>(args)...);
+    return detail::run_held<Result>(lock, key, callable, std::forward<Args>(args)...);
   }
 
   /// For several keys.
-  template <class F, class... Args>
-  decltype(auto) operator()(std::vector<std::string> keys, const CallLimits& limits, F& callable,
-                            Args&&... args) const {
+  template <class Result, class F, class... Args>
+  Result run(std::vector<std::string> keys, const CallLimits& limits, F& callable,
+             Args&&... args) const {
     constexpr LockType type = std::same_as<AnyLock, RLock> ? LockType::rlock : LockType::lock;
     LockSet locks(client.current(), std::move(keys), options, type);
     limits.acquire(locks, options.max_wait);
-    return run_held(locks, name_of(locks.keys()), callable, std::forward<Args>(args)...);
+    return detail::run_held<Result>(locks, name_of(locks.keys()), callable,
+                                    std::forward<Args>(args)...);
   }
 };
 

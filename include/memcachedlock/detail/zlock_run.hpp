@@ -16,7 +16,7 @@
 #include "memcachedlock/detail/call_limits.hpp"
 #include "memcachedlock/detail/call_then.hpp"
 #include "memcachedlock/detail/conflict.hpp"
-#include "memcachedlock/detail/last_attempt.hpp"
+#include "memcachedlock/detail/repeated_call.hpp"
 #include "memcachedlock/detail/result_warnings.hpp"
 #include "memcachedlock/error.hpp"
 #include "memcachedlock/lease.hpp"
@@ -33,6 +33,9 @@ concept TakesAtMostALease = !std::is_invocable_v<Body, const Lease&, bool> && Wr
 MEMCACHEDLOCK_EXPORT void warn_of_last_conflict(LockRef lock, const Lease& first,
                                                 int attempts) noexcept;
 
+/// Warns of a call that does not run again after its conflict, because of an argument.
+MEMCACHEDLOCK_EXPORT void warn_of_no_retry(LockRef lock, Repetition why) noexcept;
+
 /// Runs a callable under a ZLock, or under a class that has its members and befriends this one.
 template <class AnyLock, class... ConflictErrors>
 class ZLockRun {
@@ -46,43 +49,53 @@ class ZLockRun {
     lock.notify(kind, attempt);
   }
 
-  template <class Body>
-  auto operator()(Body& body) -> std::invoke_result_t<Body&, const Lease&, bool> {
-    using Result = std::invoke_result_t<Body&, const Lease&, bool>;
+  /// Calls `body(lease, is_last)` for each attempt. `check_arguments()` says whether its arguments
+  /// allow a second one. That call, and the conversion to `Result`, may read the program's data, so
+  /// both happen under the lock.
+  template <class Result, class Body, class CheckArguments>
+  Result run(Body& body, const CheckArguments& check_arguments) {
+    using Own = std::invoke_result_t<Body&, const Lease&, bool>;
     static_assert(
-        !NotDoneYet<Result>,
+        !NotDoneYet<Own>,
         "memcachedlock: the body returns a coroutine, an awaitable or a future, whose work "
         "would be done when the lock is released; take the lock inside it, by co_await "
         "async_lock() of memcachedlock/asio.hpp");
-    warn_if_unfinished<Result>(lock_);
-    warn_if_conflict_is_returned<Result, ConflictErrors...>(lock_);
-    if (options_.transaction == Transaction::inside) return run_inside(body);
+    detail::warn_if_unfinished<Own>(lock_);
+    detail::warn_if_conflict_is_returned<Own, ConflictErrors...>(lock_);
+    if (options_.transaction == Transaction::inside)
+      return run_inside<Result>(body, check_arguments);
     if constexpr (has_conflict_result<AnyOf<ConflictErrors...>>) {
       throw InvalidOption(
           "ZLockOptions::transaction is Transaction::outside, where only an exception aborts the "
           "caller's transaction; throw the conflict in place of a ConflictResult");
     } else {
-      return run_outside(body);
+      return run_outside<Result>(body);
     }
   }
 
  private:
-  template <class Body>
-  auto run_inside(Body& body) -> std::invoke_result_t<Body&, const Lease&, bool> {
+  template <class Result, class Body, class CheckArguments>
+  Result run_inside(Body& body, const CheckArguments& check_arguments) {
     limits_.acquire(lock_, options_.max_wait);
     std::unique_lock<AnyLock> held(lock_, std::adopt_lock);
     const Lease first = lock_.lease();
+    const Repetition repetition =
+        options_.max_attempts > 1 ? check_arguments() : Repetition::possible;
+
     for (int attempt = 1;; ++attempt) {
-      const bool last = attempt == options_.max_attempts;
+      const bool is_last = attempt == options_.max_attempts || repetition != Repetition::possible;
       const Lease lease = attempt == 1 ? first : lock_.lease();
+      const auto call = [&]() -> decltype(auto) { return body(lease, is_last); };
+      const auto on_conflict = [&] {
+        lock_.notify(EventKind::conflict, attempt);
+        if (!is_last) throw Retry();
+        repetition == Repetition::possible ? detail::warn_of_last_conflict(lock_, first, attempt)
+                                           : detail::warn_of_no_retry(lock_, repetition);
+      };
+
       try {
-        return detail::watch_for<ConflictErrors...>(
-            [&]() -> decltype(auto) { return body(lease, last); },
-            [&] {
-              lock_.notify(EventKind::conflict, attempt);
-              if (!last) throw Retry();
-              detail::warn_of_last_conflict(lock_, first, attempt);
-            });
+        // A ConflictResult judges the function's own result, so the conversion comes after it.
+        return static_cast<Result>(detail::watch_for<ConflictErrors...>(call, on_conflict));
       } catch (const Retry&) {  // the next attempt follows
       }
       std::this_thread::sleep_for(detail::retry_pause(attempt));
@@ -91,8 +104,8 @@ class ZLockRun {
     }
   }
 
-  template <class Body>
-  auto run_outside(Body& body) -> std::invoke_result_t<Body&, const Lease&, bool> {
+  template <class Result, class Body>
+  Result run_outside(Body& body) {
     using First = typename detail::Handling<AnyOf<ConflictErrors...>>::First;
     if constexpr (!Throwable<First>) {
       throw InvalidOption(
@@ -105,20 +118,22 @@ class ZLockRun {
           "anew, the lock is reserved");
     }
     std::unique_lock<AnyLock> held(lock_, std::adopt_lock);
-    note_outer_lock(lock_);
+    detail::note_outer_lock(lock_);
     const auto release_or_defer = [&] {
       if (!options_.until_transaction_ends) return;
       const auto keep = options_.until_transaction_ends;
       held.release();
       keep(lock_.defer_release());
     };
-    const auto run = [&]() -> decltype(auto) { return body(lock_.lease(), /*last=*/true); };
+    const auto call = [&]() -> Result {
+      return static_cast<Result>(body(lock_.lease(), /*last=*/true));
+    };
     return detail::watch_for<ConflictErrors...>(
-        [&]() -> decltype(auto) { return detail::call_then(run, release_or_defer); },
+        [&]() -> decltype(auto) { return detail::call_then(call, release_or_defer); },
         [&] {
           if (!held.owns_lock()) return;
           held.release();
-          LastAttempt::is_running() ? lock_.unlock() : lock_.reserve();
+          is_last_outer_attempt() ? lock_.unlock() : lock_.reserve();
           lock_.notify(EventKind::conflict);
         });
   }
@@ -134,7 +149,7 @@ class ZLockRun {
 
     if (limits_.skips || limits_.is_late()) limits_.give_up(LockRef(lock_).key());
     const OuterWait wait =
-        defer_wait(lock_, options_.reservation, limits_, LastAttempt::is_running());
+        detail::defer_wait(lock_, options_.reservation, limits_, is_last_outer_attempt());
     if (wait == OuterWait::later) return Next::begin_again;
 
     limits_.acquire(lock_, options_.max_wait);

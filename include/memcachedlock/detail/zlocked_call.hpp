@@ -45,27 +45,25 @@ struct RunZLocked {
   ZLockOptions options;
 
   /// `Keys`: a std::string, or several.
-  template <class Keys, class F, class... Args>
-  decltype(auto) operator()(const Keys& keys, const CallLimits& limits, F& callable,
-                            Args&&... args) const {
+  template <class Result, class Keys, class F, class... Args>
+  Result run(const Keys& keys, const CallLimits& limits, F& callable, Args&&... args) const {
     using AnyLock = std::conditional_t<std::same_as<Keys, std::string>, ZLock<ConflictErrors...>,
                                        ZLockSet<ConflictErrors...>>;
-    ZLockOptions mine = options;
-    const bool may_retry = options.max_attempts > 1 && options.transaction == Transaction::inside;
-    if (may_retry && !detail::can_repeat<F, Args...>(args...)) mine.max_attempts = 1;
     constexpr LeaseIs seen = TakesLease<F&, Args...> ? LeaseIs::visible : LeaseIs::out_of_sight;
-    AnyLock lock(client.current(), keys, std::move(mine), seen);
+    AnyLock lock(client.current(), keys, ZLockOptions(options), seen);
     const auto body = [&](const Lease& lease,
                           [[maybe_unused]] bool last) -> typename ResultOf<F&, Args...>::type {
       if constexpr (Repeatable<F, Args...>) {
         if (!last)
           return detail::
-              with_zlock_copies_this_argument_so_take_it_by_const_reference_or_delete_its_copy_constructor<
+              with_zlock_copies_this_argument_unless_a_plain_function_or_lambda_takes_it_by_const_reference<
                   F, Args...>(callable, lease, args...);
       }
       return detail::call(callable, lease, std::forward<Args>(args)...);
     };
-    return ZLockRun<AnyLock, ConflictErrors...>(lock, limits)(body);
+    return ZLockRun<AnyLock, ConflictErrors...>(lock, limits).template run<Result>(body, [&] {
+      return detail::repetition_of<F, Args...>(args...);
+    });
   }
 };
 
@@ -75,13 +73,13 @@ struct RunZLocked<> {
   ClientSource client;
   ZLockOptions options;
 
-  template <class Keys, class F, class... Args>
-  auto operator()(const Keys& /*keys*/, const CallLimits& /*limits*/, F& callable,
-                  Args&&... args) const -> typename ResultOf<F&, Args...>::type {
+  template <class Result, class Keys, class F, class... Args>
+  Result run(const Keys& /*keys*/, const CallLimits& /*limits*/, F& callable,
+             Args&&... args) const {
     static_assert(std::is_void_v<Keys>,
                   "memcachedlock: name the exceptions that mean a conflict: "
                   "with_zlock<ConflictError>(key_fn, function)");
-    return detail::call(callable, Lease(), std::forward<Args>(args)...);
+    return static_cast<Result>(detail::call(callable, Lease(), std::forward<Args>(args)...));
   }
 };
 

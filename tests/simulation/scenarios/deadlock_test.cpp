@@ -4,6 +4,7 @@
 
 #include "scenario.hpp"
 #include "support/contains.hpp"
+#include "support/fault_proxy.hpp"
 #include "support/lock_types.hpp"
 #include "three_servers.hpp"
 
@@ -145,6 +146,47 @@ TEST_F(Deadlock, IsNotSeenInTheMarkOfAFormerHolder) {
     const sim::Process successor = hold_elsewhere("b", 5s);
     EXPECT_TRUE(sim::is_within(sim::time_of([&] { write(client, "b"); }), 4'900ms, 5'100ms));
   })();
+  EXPECT_EQ(unlocked, 0);
+}
+
+// Fault: a thread stalls between two links of a chain. Meanwhile the first wait ends, and the
+// second begins.
+TEST_F(Deadlock, IsNotSeenInWaitsOfDifferentTimes) {
+  const sim::Server server;
+  const auto under = [](const std::string& address, const char* outer, const auto& work) {
+    const mcl::MemcachedClient own(address);
+    mcl::with_lock(own, outer, work)(own);
+  };
+  bool has_stalled = false;
+  const sim::Process second([&] {
+    under(server.address(), "c", [&](const auto& own) {
+      sim::await([&] { return has_stalled; });
+      write(own, "a");
+    });
+  });
+  sim::sleep(50ms);
+  const sim::Process first([&] {
+    under(server.address(), "b", [&](const auto& own) {
+      std::stop_source give_up;
+      const std::jthread alarm([&] {
+        sim::await([&] { return has_stalled; });
+        give_up.request_stop();
+      });
+      mcl::ZLock<Conflict> inner(own, "c");
+      EXPECT_THROW(inner.lock(give_up.get_token()), mcl::Cancelled);
+      sim::sleep(2s);
+    });
+  });
+  sim::sleep(200ms);
+
+  FaultProxy proxy(server.port());
+  proxy.follow([&](const std::string& request) {
+    if (request.starts_with("gets memcachedlock:c") && !std::exchange(has_stalled, true))
+      sim::sleep(300ms);
+    return "";
+  });
+  under(proxy.address(), "a", [&](const auto& own) { write(own, "b"); });
+  EXPECT_TRUE(has_stalled);
   EXPECT_EQ(unlocked, 0);
 }
 

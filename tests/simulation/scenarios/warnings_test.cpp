@@ -326,11 +326,11 @@ TEST_F(Warnings, NameARestartGuard) {
 TEST_F(Warnings, OfOneKindAreLimitedAndHideNoOther) {
   for (int number = 0; number < 100; ++number) mcl::Lock(plain, std::to_string(number)).unlock();
   EXPECT_EQ(lines_said(), 5);
-  const mcl::Lock renewed(plain, "a", {.renew = true, .max_hold = 1h});
-  const mcl::Lock first(plain, "b", {.max_hold = 1h});
+  [[maybe_unused]] const mcl::Lock renewed(plain, "a", {.renew = true, .max_hold = 1h});
+  [[maybe_unused]] const mcl::Lock first(plain, "b", {.max_hold = 1h});
   EXPECT_TRUE(contains(said(), "max_hold has no effect on \"b\""));
   sim::sleep(2min);
-  const mcl::Lock second(plain, "c", {.max_hold = 1h});
+  [[maybe_unused]] const mcl::Lock second(plain, "c", {.max_hold = 1h});
   EXPECT_EQ(said(), "");
 }
 

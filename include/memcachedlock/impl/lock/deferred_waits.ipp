@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <map>
 #include <optional>
+#include <span>
 #include <string_view>
 #include <utility>
 
@@ -40,19 +41,26 @@ struct OuterAttempt {
     std::optional<VainWait> vain_wait;  ///< before this attempt
     bool has_given_up = false;          ///< a limit has ended such a wait in this transaction
     bool has_reserved = false;          ///< this attempt has waited, and so will begin again
+    bool is_last = false;
   };
   ForkGuarded<State> state;  // a fiber may go on in another thread
 };
 
 namespace {
 
+/// Returns the attempts of the calling thread, the innermost last.
+std::span<const Belonging> attempts_of_this_thread() {
+  ThreadBelongings* const all = belongings_of_this_thread(BelongingKind::outer_attempt);
+  if (all == nullptr) return {};
+  std::erase_if(*all, [](const Belonging& one) { return one.object.expired(); });
+  return *all;
+}
+
 /// Returns null if the thread has several, because a call may then belong to any of them.
 std::shared_ptr<OuterAttempt> attempt_of_this_thread() {
-  ThreadBelongings* const all = belongings_of_this_thread(BelongingKind::outer_attempt);
-  if (all == nullptr) return nullptr;
-  std::erase_if(*all, [](const Belonging& one) { return one.object.expired(); });
-  if (all->size() != 1) return nullptr;
-  return std::static_pointer_cast<OuterAttempt>(all->front().object.lock());
+  const auto all = attempts_of_this_thread();
+  if (all.size() != 1) return nullptr;
+  return std::static_pointer_cast<OuterAttempt>(all.front().object.lock());
 }
 
 OrderedKeys::key_type place_in_order(const LockSpec& spec) {
@@ -102,6 +110,15 @@ bool has_used_up(const OuterAttempt::VainWait& wait, const LockKeys& wanted) {
 }
 
 }  // namespace
+
+void note_last_attempt(DeferredWaits& waits) { waits.attempt_->state.lock()->is_last = true; }
+
+bool is_last_outer_attempt() {
+  const auto all = attempts_of_this_thread();
+  if (all.empty()) return false;
+  const auto innermost = std::static_pointer_cast<OuterAttempt>(all.back().object.lock());
+  return innermost && innermost->state.lock()->is_last;
+}
 
 void note_outer_lock(LockRef held) {
   const auto attempt = attempt_of_this_thread();

@@ -1,7 +1,5 @@
 #include "memcachedlock/lock_set.hpp"
 
-#include <fmt/format.h>
-
 #include <algorithm>
 #include <utility>
 
@@ -29,13 +27,6 @@ LockSet::LockSet(const MemcachedClient& client, std::vector<std::string> keys, L
 
 LockSet::LockSet(const MemcachedClient& client, std::vector<std::string> keys,
                  const LockOptions& options, LockType type, detail::FirstLease first_lease) {
-  if (keys.empty()) throw InvalidKey("a set of locks needs one key at least");
-  if (keys.size() > max_keys) {
-    throw InvalidKey(
-        fmt::format("{} keys are too many for one set of locks; at most {} are taken "
-                    "together",
-                    keys.size(), max_keys));
-  }
   auto set = detail::make_key_set(client.cluster_, keys, options, type, first_lease);
   state_ = std::make_unique<State>(std::move(set), std::move(keys));
 }

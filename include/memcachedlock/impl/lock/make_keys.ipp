@@ -1,10 +1,13 @@
 #include "make_keys.hpp"
 
+#include <fmt/format.h>
+
 #include <algorithm>
 #include <map>
 #include <utility>
 
 #include "checked.hpp"
+#include "memcachedlock/lock_set.hpp"
 
 namespace memcachedlock::detail {
 
@@ -38,23 +41,31 @@ std::shared_ptr<const LockKeys> make_key_set(const std::shared_ptr<Cluster>& clu
                                              std::vector<std::string>& keys,
                                              const LockOptions& options, LockType type,
                                              FirstLease first_lease) {
+  if (keys.empty()) throw InvalidKey("a set of locks needs one key at least");
   check_options(options, type);
+
+  // All clients lock the keys of a set in one order, so that sets can't wait in a circle.
+  std::map<std::string, Key> by_item;
+  std::erase_if(keys, [&](const std::string& key) {
+    const Key name(cluster->options().prefix, options.scope, key);
+    return !by_item.try_emplace(name.item(), name).second;
+  });
+  if (keys.size() > LockSet::max_keys) {
+    throw InvalidKey(
+        fmt::format("{} keys are too many for one set of locks; at most {} are taken together",
+                    keys.size(), LockSet::max_keys));
+  }
+
   // A large set takes several requests, which the lease of its first key must outlast.
   const auto requests = static_cast<int>((keys.size() - 1) / Server::max_locks + 1);
   if (first_lease.is_hidden) first_lease.length *= requests;
 
-  // All clients lock the keys of a set in one order, so that sets can't wait in a circle.
-  std::map<std::string, SharedSpec> by_item;
-  std::erase_if(keys, [&](const std::string& key) {
-    Key name(cluster->options().prefix, options.scope, key);
-    SharedSpec& spec = by_item[name.item()];
-    if (spec) return true;
-    spec = std::make_shared<const LockSpec>(cluster, std::move(name), options, type, first_lease);
-    return false;
-  });
   auto set = std::make_shared<LockKeys>();
   *set = {SmallArray<SharedSpec>(by_item.size()), true};
-  std::ranges::transform(by_item, set->specs.begin(), [](const auto& one) { return one.second; });
+  std::ranges::transform(by_item, set->specs.begin(), [&](auto& one) {
+    return std::make_shared<const LockSpec>(cluster, std::move(one.second), options, type,
+                                            first_lease);
+  });
   warn_if_ignored(options.max_hold, set->specs[0]);
   return set;
 }

@@ -41,6 +41,17 @@ void warn_of_last_conflict(LockRef lock, const Lease& first, int attempts) noexc
           attempts, at->key.text());
 }
 
+void warn_of_no_retry(LockRef lock, Repetition why) noexcept {
+  const LockAt at = lock.core().lock_at();
+  at.warn(
+      WarningKind::no_retry,
+      "a call under \"{}\" does not run again after its conflict, because it may have moved from "
+      "an argument that {}; take that by const reference, in a function that is no template",
+      at->key.text(),
+      why == Repetition::move_only ? "can't be copied"
+                                   : "may be of a derived class, which a copy would slice");
+}
+
 std::chrono::milliseconds retry_pause(int attempt) {
   thread_local std::minstd_rand random(std::random_device{}());
   const int longest = std::min(1 << std::min(attempt, 6), 50);
