@@ -17,8 +17,9 @@ namespace memcachedlock::cli {
 
 namespace {
 
-constexpr std::array not_ours{SIGKILL, SIGSTOP, SIGSEGV, SIGBUS,  SIGFPE,  SIGILL,
-                              SIGTRAP, SIGABRT, SIGSYS,  SIGPIPE, SIGTTIN, SIGTTOU};
+// SIGABRT is caught, because systemd's watchdog sends it. abort() works although it is blocked.
+constexpr std::array not_ours{SIGKILL, SIGSTOP, SIGSEGV, SIGBUS,  SIGFPE, SIGILL,
+                              SIGTRAP, SIGSYS,  SIGPIPE, SIGTTIN, SIGTTOU};
 
 /// Returns whether a signal is read from the descriptor. Signals 32 and 33 are not, because they
 /// belong to the C library, whose sigaction() fails for them.

@@ -192,11 +192,11 @@ TEST_F(Cli, ACommandThatIsStoppedForGoodCostsNothingAndCanBeEnded) {
 }
 
 TEST_F(Cli, SignalsThatRunDoesNotNeedReachTheCommand) {
-  for (const int number : {SIGWINCH, SIGURG, SIGRTMIN + 3, SIGUSR2, SIGXCPU}) {
+  for (const int number : {SIGWINCH, SIGURG, SIGRTMIN + 3, SIGUSR2, SIGXCPU, SIGABRT}) {
     const std::string trapped = file("trapped" + std::to_string(number));
     Program program(line({"run", "job", "--shell",
-                          "trap 'echo had it; exit 5' " + std::to_string(number) + "; touch " +
-                              trapped + "; while :; do sleep 0.01; done"}));
+                          "ulimit -c 0; trap 'echo had it; exit 5' " + std::to_string(number) +
+                              "; touch " + trapped + "; while :; do sleep 0.01; done"}));
     ASSERT_TRUE(eventually([&] { return access(trapped.c_str(), F_OK) == 0; }));
     program.signal(number);
     const Ended ended = program.wait();

@@ -234,6 +234,18 @@ TEST_F(Cli, TheCommandGetsSystemdsWatchdogOnlyIfThatWasForTheProgram) {
   EXPECT_EQ(ended.output, "0 1\n") << ended.errors;
 }
 
+TEST_F(Cli, TheCommandGetsNoPidfdIdThatHidesItsSockets) {
+  const auto id_in_command = [&](const std::string& listen_pid, const std::string& options) {
+    const std::string script = "export LISTEN_PIDFDID=7 LISTEN_PID=" + listen_pid + "; exec " +
+                               patient_program + " --servers " + server.address() + " run job " +
+                               options + " --shell 'echo ${LISTEN_PIDFDID-none}'";
+    return Program({"sh", "-c", script}).wait().output;
+  };
+  EXPECT_EQ(id_in_command("$$", ""), "none\n");
+  EXPECT_EQ(id_in_command("1", ""), "7\n");
+  EXPECT_EQ(id_in_command("$$", "--no-fork"), "7\n");
+}
+
 TEST_F(Cli, NestedRunsHaveTheirOwnTokens) {
   const std::string inner = patient_program + " --servers " + server.address() +
                             " run c --shell 'echo ${MEMCACHEDLOCK_TOKENS-none}'";

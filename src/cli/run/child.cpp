@@ -171,6 +171,7 @@ void Child::start_guard(const std::function<void()>& after_kill) {
   const Pipe alive;
   const std::string holder = holder_name();  // a forked child has another one
   guard_ = fork();
+  if (guard_ < 0) fail("fork");  // the child has not begun the command, and ends with this process
   if (guard_ == 0) {
     close(alive.write);
     guard(alive.read, holder, after_kill);

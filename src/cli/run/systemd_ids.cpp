@@ -14,14 +14,21 @@ namespace {
 
 constexpr std::size_t digits_of_any_pid = std::numeric_limits<pid_t>::digits10 + 1;
 
+bool names_this_process(const char* variable) {
+  const char* const value = std::getenv(variable);
+  return value != nullptr && value == std::to_string(getpid());
+}
+
 }  // namespace
 
 SystemdIds::SystemdIds() {
+  // A daemon finds no sockets if this optional second id is that of another process.
+  if (names_this_process("LISTEN_PID")) unsetenv("LISTEN_PIDFDID");
+
   const std::string room(digits_of_any_pid, '0');
   for (const char* const name : {"WATCHDOG_PID", "LISTEN_PID"}) {
-    const char* const value = std::getenv(name);
-    const bool is_ours = value != nullptr && value == std::to_string(getpid());
-    if (is_ours && setenv(name, room.c_str(), 1) == 0) values_.push_back(std::getenv(name));
+    if (names_this_process(name) && setenv(name, room.c_str(), 1) == 0)
+      values_.push_back(std::getenv(name));
   }
 }
 
