@@ -38,6 +38,21 @@ configure -S service -B found -DCMAKE_PREFIX_PATH="$work/prefix"
 cmake --build found >/dev/null
 found/service
 
+echo "== find_package with QUIET is silent, and leaves the project's own packages alone"
+for case in plain no_libmemcached own_packages; do
+  for _ in first cached; do
+    CXX=$compiler cmake -G Ninja -S "$source/tests/packaging/host" -B "host_$case" -DCASE=$case \
+      -DCMAKE_PREFIX_PATH="$work/prefix" >said
+    if grep -E 'Found|Checking for' said; then exit 1; fi
+  done
+done
+
+echo "== pkg-config, with absolute folders"
+configure -S "$source" -B absolute -DMEMCACHEDLOCK_BUILD_{TESTS,EXAMPLES,CLI}=OFF \
+  -DCMAKE_INSTALL_LIBDIR=/opt/locks/lib64 -DCMAKE_INSTALL_INCLUDEDIR=/opt/locks-dev/include
+grep -qx libdir=/opt/locks/lib64 absolute/memcachedlock.pc
+grep -qx includedir=/opt/locks-dev/include absolute/memcachedlock.pc
+
 echo "== pkg-config, where it has been moved to"
 mv "$work/prefix" "$work/moved"
 PKG_CONFIG_PATH=$(dirname "$(find "$work/moved" -name memcachedlock.pc)")
@@ -59,9 +74,9 @@ echo "== the headers of a checkout, with warnings that are not ours"
 "$compiler" -std=c++20 -fsyntax-only -Wall -Wextra -Wshadow -Wold-style-cast -Werror -I"$source/include" \
   "$source/tests/packaging/consumer/implementation.cpp"
 
-echo "== add_subdirectory, in a project with warnings that are not ours"
+echo "== add_subdirectory, in a project without RTTI, and with warnings that are not ours"
 configure -S "$source/tests/packaging/consumer" -B "$work/below" -DMEMCACHEDLOCK_SOURCE="$source" \
-  -DCMAKE_CXX_FLAGS="-Wuseless-cast -Wold-style-cast -Werror"
+  -DCMAKE_CXX_FLAGS="-fno-rtti -Wuseless-cast -Wold-style-cast -Werror"
 cmake --build "$work/below" >/dev/null
 "$work/below/consumer"
 

@@ -1,0 +1,43 @@
+# Defines PkgConfig::LIBMEMCACHED if libmemcached is found, unless the project has that target.
+# The arguments are those of pkg_check_modules(), such as QUIET.
+macro(memcachedlock_find_libmemcached)
+  # pkg_check_modules() overwrites cached variables, so it gets another prefix if the project uses
+  # the usual one. The choice is cached, because the next run of CMake also sees our own variables.
+  if(NOT _memcachedlock_prefix)
+    get_directory_property(_memcachedlock_variables VARIABLES)
+    if(";${_memcachedlock_variables}" MATCHES ";LIBMEMCACHED_(FOUND|LIBRARIES|INCLUDE_DIRS|VERSION)(;|$)")
+      set(_memcachedlock_prefix _memcachedlock_LIBMEMCACHED CACHE INTERNAL "")
+    else()
+      set(_memcachedlock_prefix LIBMEMCACHED CACHE INTERNAL "")
+    endif()
+    unset(_memcachedlock_variables)
+  endif()
+
+  if(PKG_CONFIG_FOUND AND NOT TARGET PkgConfig::LIBMEMCACHED)
+    pkg_check_modules(${_memcachedlock_prefix} ${ARGN} IMPORTED_TARGET libmemcached>=1.0.18)
+    if(TARGET PkgConfig::_memcachedlock_LIBMEMCACHED)
+      add_library(PkgConfig::LIBMEMCACHED INTERFACE IMPORTED)
+      target_link_libraries(PkgConfig::LIBMEMCACHED INTERFACE PkgConfig::_memcachedlock_LIBMEMCACHED)
+    endif()
+  endif()
+endmacro()
+
+# Completes PkgConfig::LIBMEMCACHED if libmemcached is an archive. Its pkg-config file omits the
+# archives that it needs. Sets `result` to the file names of all of them, in the order of the link.
+function(memcachedlock_complete_static_libmemcached result)
+  set(names "")
+  set(libraries ${_memcachedlock_LIBMEMCACHED_LINK_LIBRARIES} ${LIBMEMCACHED_LINK_LIBRARIES})
+  if("${libraries}" MATCHES "([^;]*)/libmemcached\\.a(;|$)")
+    set(folder "${CMAKE_MATCH_1}")
+    foreach(name IN ITEMS libmemcached.a libhashkit.a libp9y.a)
+      if(EXISTS "${folder}/${name}")
+        list(APPEND names ${name})
+      endif()
+    endforeach()
+    list(TRANSFORM names PREPEND "${folder}/" OUTPUT_VARIABLE archives)
+    # hashkit may take its AES from OpenSSL.
+    set_property(TARGET PkgConfig::LIBMEMCACHED APPEND PROPERTY
+      INTERFACE_LINK_LIBRARIES ${archives} $<TARGET_NAME_IF_EXISTS:OpenSSL::Crypto>)
+  endif()
+  set(${result} "${names}" PARENT_SCOPE)
+endfunction()
