@@ -9,6 +9,7 @@
 
 #include "cli/cli_fixture.hpp"
 #include "memcachedlock/memcachedlock.hpp"
+#include "support/need_program.hpp"
 #include "support/patient_client.hpp"
 
 namespace completion_test {
@@ -82,11 +83,13 @@ TEST_F(Completion, OfBash) {
 }
 
 TEST_F(Completion, OfZsh) {
+  need_program("zsh");
   complete({"zsh", "-f", "-i"},
            "fpath=($COMPLETIONS $fpath); autoload -U compinit; compinit -u -D; PS1='$ '");
 }
 
 TEST_F(Completion, OfFish) {
+  need_program("fish");
   complete({"fish", "--no-config", "-i"},
            "set fish_autosuggestion_enabled 0; source $COMPLETIONS/memcachedlock.fish");
 }

@@ -2,6 +2,7 @@
 # man_page_test.sh PAGE PROGRAM: the page has no mistakes of form, and it and the completions beside it
 # name every option that the program has.
 set -euo pipefail
+"$(dirname "$0")/../support/need_program.sh" groff
 page=$1 program=$2
 warnings=$(groff -man -Tutf8 -ww "$page" 2>&1 >/dev/null)
 [ -z "$warnings" ] || { echo "$warnings"; exit 1; }

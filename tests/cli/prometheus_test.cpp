@@ -19,6 +19,7 @@
 #include "memcachedlock/memcachedlock.hpp"
 #include "support/local_server.hpp"
 #include "support/lock_once.hpp"
+#include "support/need_program.hpp"
 #include "support/patient_client.hpp"
 #include "support/program.hpp"
 #include "support/queued.hpp"
@@ -281,6 +282,8 @@ TEST_F(Metrics, ScopesAreBounded) {
 }
 
 TEST_F(Metrics, PrometheusScrapesThemAndTheDashboardAsksForNoOthers) {
+  need_program("prometheus");
+  need_program("curl");
   make_all_events(server, client());
   EXPECT_TRUE(eventually([&] {
     let_one_in(server, client());

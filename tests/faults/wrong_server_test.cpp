@@ -18,6 +18,7 @@
 #include "support/fault_proxy.hpp"
 #include "support/local_server.hpp"
 #include "support/loopback.hpp"
+#include "support/need_program.hpp"
 #include "support/patient_client.hpp"
 #include "support/reserved_port.hpp"
 #include "support/temporary_directory.hpp"
@@ -100,6 +101,7 @@ TEST(WrongServers, AskForALoginOfTheTextProtocol) {
 TEST(WrongServers, SpeakTls) {
   const TemporaryDirectory directory;
   const std::string file = directory.path();
+  need_program("openssl");
   ASSERT_EQ(std::system(("openssl req -x509 -newkey rsa:2048 -nodes -days 2 -subj /CN=x -keyout " +
                          file + "/key -out " + file + "/certificate 2>/dev/null")
                             .c_str()),
@@ -117,6 +119,7 @@ TEST(WrongServers, SpeakOnlyTheBinaryProtocol) {
 }
 
 TEST(WrongServers, AreARedis) {
+  need_program("redis-server");
   const int port = reserve_port();
   const Listener redis(port, {"redis-server", "--port", std::to_string(port), "--bind", "127.0.0.1",
                               "--save", "", "--appendonly", "no"});
@@ -124,6 +127,7 @@ TEST(WrongServers, AreARedis) {
 }
 
 TEST(WrongServers, AreAProxy) {
+  need_program("nutcracker");
   const LocalServer server;
   const TemporaryDirectory directory;
   const int port = reserve_port();
@@ -190,6 +194,7 @@ TEST(WrongServers, AreNoneInAnEmptyVariable) {
 // Fault: the program has set a locale. Promise: each key keeps its home server, and records keep
 // their form.
 TEST(Locales, ChangeNothing) {
+  need_program("localedef");
   const TemporaryDirectory directory;
   setenv("LOCPATH", directory.path().c_str(), 1);
   const auto routes = [] {

@@ -19,6 +19,7 @@
 #include "support/between_processes.hpp"
 #include "support/child.hpp"
 #include "support/local_server.hpp"
+#include "support/need_program.hpp"
 #include "support/patient_client.hpp"
 #include "support/recorder.hpp"
 
@@ -219,6 +220,7 @@ TEST_F(Hosts, MayHaveAnAddressThatOthersDoNotKnow) {
 
 // Fault: a host is behind address translation, here by host two. Promise: the same.
 TEST_F(Hosts, MayBeBehindAddressTranslation) {
+  need_program("nft");
   const std::string inner = name + "c";
   must("ip netns add " + inner);
   made_too = inner;

@@ -3,6 +3,7 @@
 # it, both by the words of the README; the same by pkg-config, its headers alone, add_subdirectory and
 # FetchContent. The shared library is that of debian_test.sh.
 set -euo pipefail
+for program in ninja git; do "$(dirname "$0")/../support/need_program.sh" $program; done
 source=$1 compiler=$2
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT

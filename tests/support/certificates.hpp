@@ -7,6 +7,7 @@
 #include <vector>
 
 #include "memcachedlock/client_options.hpp"
+#include "support/need_program.hpp"
 #include "support/temporary_directory.hpp"
 
 /// Has the authorities `ca` and `other-ca`. The first has signed `server`, for 127.0.0.1, and
@@ -58,6 +59,7 @@ class Certificates {
   void run(const std::string& arguments) const {
     const std::string command =
         "cd '" + directory_.path() + "' && openssl " + arguments + " 2>log || ! cat log";
+    need_program("openssl");
     if (std::system(command.c_str()) != 0) throw std::runtime_error(command + " failed");
   }
 

@@ -20,6 +20,7 @@
 
 #include "support/child.hpp"
 #include "support/local_server.hpp"
+#include "support/need_program.hpp"
 #include "support/reserved_port.hpp"
 
 namespace {
@@ -104,6 +105,7 @@ pid_t LocalPostgres::run(const std::string& program, const std::string& argument
 
 LocalPgBouncer::LocalPgBouncer(const LocalPostgres& database, const std::string& settings)
     : port_(std::to_string(reserve_port())) {
+  need_program("/usr/sbin/pgbouncer");
   const std::string file = database.directory_.path() + "/pgbouncer.ini";
   std::ofstream(file) << "[databases]\npostgres = user=test host=" << database.directory_.path()
                       << "\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = " << port_

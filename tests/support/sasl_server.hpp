@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "support/local_server.hpp"
+#include "support/need_program.hpp"
 #include "support/temporary_directory.hpp"
 
 class SaslServer {
@@ -18,6 +19,7 @@ class SaslServer {
 
   explicit SaslServer(std::vector<std::string> arguments = {}, const char* mechanism = "plain",
                       const std::string& its_password = password) {
+    need_program("saslpasswd2");
     const std::string database = directory_.path() + "/sasldb";
     std::ofstream(directory_.path() + "/memcached.conf")
         << "mech_list: " << mechanism
