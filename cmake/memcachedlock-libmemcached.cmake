@@ -5,7 +5,7 @@ macro(memcachedlock_find_libmemcached)
   # the usual one. The choice is cached, because the next run of CMake also sees our own variables.
   if(NOT _memcachedlock_prefix)
     get_directory_property(_memcachedlock_variables VARIABLES)
-    if(";${_memcachedlock_variables}" MATCHES ";LIBMEMCACHED_(FOUND|LIBRARIES|INCLUDE_DIRS|VERSION)(;|$)")
+    if(";${_memcachedlock_variables}" MATCHES ";LIBMEMCACHED_")
       set(_memcachedlock_prefix _memcachedlock_LIBMEMCACHED CACHE INTERNAL "")
     else()
       set(_memcachedlock_prefix LIBMEMCACHED CACHE INTERNAL "")

@@ -23,9 +23,9 @@ namespace memcachedlock {
 /// It behaves like a std::function, but also has with_stop(), with_deadline() and try_call() of
 /// Locked. The wrapped function must be copyable. Several threads may call it at the same time if
 /// the wrapped function allows that.
-/// @tparam Result What a call returns. A value is made under the lock, also from a reference that
-/// the
-///   wrapped function returns. If `Result` is a reference, its object is read without the lock.
+/// @tparam Result What a call returns. A value is made under the outermost lock, also from a
+///   reference that the wrapped function returns. If `Result` is a reference, the caller and
+///   try_call() use its object without the lock.
 /// @tparam Args The parameters of a call. A Lease is none of them, because the wrapper supplies it.
 template <class Result, class... Args>
 class LockedFunction<Result(Args...)> {

@@ -132,6 +132,22 @@ TEST_F(Passing, RunsAgainIfABoundMemberOnlyReads) {
   EXPECT_EQ(shop.runs, 6);
 }
 
+struct Job {
+  explicit(false) Job(std::vector<std::unique_ptr<int>> given) : parts(std::move(given)) {}
+  std::vector<std::unique_ptr<int>> parts;
+};
+template <class Store>
+struct Count {
+  std::size_t operator()(const Job& job) const { return job.parts.size(); }
+};
+
+TEST_F(Passing, MovesIntoAConversionAndTakesNoOtherTemplateForABinder) {
+  using Parts = std::vector<std::unique_ptr<int>>;
+  const Count<std::mutex> count;
+  EXPECT_EQ(mcl::with_zlock<Conflict>(client, "key", count)(Job(Parts(2))), 2U);
+  EXPECT_EQ(mcl::with_zlock<Conflict>(client, "key", std::ref(count))(Parts(3)), 3U);
+}
+
 TEST_F(Passing, SaysWhyThereIsNoRetry) {
   const auto said = std::make_shared<std::string>();
   const auto note = [said](mcl::WarningKind kind, std::string_view line) {

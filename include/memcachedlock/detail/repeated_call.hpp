@@ -95,42 +95,64 @@ concept HasOneSignature = !std::is_class_v<F> || requires {
   &F::operator();
 };
 
+template <template <class...> class Template, class T>
+constexpr bool is_instance = false;
+template <template <class...> class Template, class... Parts>
+inline constexpr bool is_instance<Template, Template<Parts...>> = true;
+using AnyBinder = decltype(std::bind_front(std::declval<void (*)(int)>(), 0));
+
 /// The function that F calls in the end. The call operators of std::ref() and std::bind_front() are
 /// templates, which would hide what that function takes.
 template <class F>
 struct Callee : std::type_identity<F> {};
 template <class F>
-using CalleeOf = typename Callee<std::remove_const_t<F>>::type;
-template <class F>
 struct Callee<std::reference_wrapper<F>> : Callee<std::decay_t<F>> {};
 template <template <class...> class Binder, class F, class... Bound>
-requires std::same_as < Binder<F, Bound...>,
-decltype(std::bind_front(std::declval<F>(), std::declval<Bound>()...)) >
-    struct Callee<Binder<F, Bound...>> : Callee<F> {};
+requires is_instance<Binder, AnyBinder>
+struct Callee<Binder<F, Bound...>> : Callee<F> {
+};
 
-/// Only their types are used: whether all parameters that a function takes by value can be copied.
-template <class... Parameters>
-using AreCopyable =
-    std::bool_constant<((std::is_reference_v<Parameters> ||
-                         !std::is_copy_constructible_v<Parameters> || is_copyable<Parameters>()) &&
-                        ...)>;
-template <class Result, class... Parameters>
-AreCopyable<Parameters...> copies_compile(Result (*function)(Parameters...));
-template <class Result, class Class, class... Parameters>
-AreCopyable<Parameters...> copies_compile(Result (Class::*function)(Parameters...));
-template <class Result, class Class, class... Parameters>
-AreCopyable<Parameters...> copies_compile(Result (Class::*function)(Parameters...) const);
+template <class... Types>
+struct Parameters {
+  /// Whether all that are taken by value can be copied.
+  static constexpr bool copies_compile =
+      ((std::is_reference_v<Types> || !std::is_copy_constructible_v<Types> ||
+        is_copyable<Types>()) &&
+       ...);
+  /// Whether the argument needs no conversion that could move from it.
+  template <class Arg, class Plain = std::remove_cvref_t<Arg>>
+  static constexpr bool take_as_it_is = std::is_lvalue_reference_v<Arg> ||
+                                        std::is_scalar_v<Plain> ||
+                                        (std::is_same_v<std::remove_cvref_t<Types>, Plain> || ...);
+};
+
+// Only the types of these are used.
+template <class Result, class... Types>
+Parameters<Types...> parameters_of(Result (*function)(Types...));
+template <class Result, class Class, class... Types>
+Parameters<Types...> parameters_of(Result (Class::*function)(Types...));
+template <class Result, class Class, class... Types>
+Parameters<Types...> parameters_of(Result (Class::*function)(Types...) const);
+template <class F>
+auto parameters_of(const F& object) -> decltype(detail::parameters_of(&F::operator()));
+template <class F>
+using ParametersOf =
+    decltype(detail::parameters_of(std::declval<typename Callee<std::remove_const_t<F>>::type>()));
 
 /// Whether F seems to accept a const argument, but takes it by value and can't copy it.
 template <class F>
-concept NeedsAMove = (!decltype(detail::copies_compile(std::declval<F>()))::value) ||
-                     (!decltype(detail::copies_compile(&F::operator()))::value);
+concept NeedsAMove = !ParametersOf<F>::copies_compile;
+
+/// Whether it is known what F does with these arguments.
+template <class F, class... Args>
+concept IsTransparent = HasOneSignature<std::remove_const_t<F>> ||
+    (ParametersOf<F>::template take_as_it_is<Args>&&...);
 
 /// Whether each run can get these arguments as they are. Then nothing is copied, and the result may
 /// refer to them.
 template <class F, class... Args>
 concept OnlyReads =
-    HasOneSignature<CalleeOf<F>> && !NeedsAMove<CalleeOf<F>> && Wrappable<F&, ReadOnly<Args>...> &&
+    IsTransparent<F, Args...> && !NeedsAMove<F> && Wrappable<F&, ReadOnly<Args>...> &&
     std::same_as<typename ResultOf<F&, ReadOnly<Args>...>::type,
                  typename ResultOf<F&, Args...>::type>;
 
