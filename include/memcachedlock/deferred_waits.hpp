@@ -3,41 +3,11 @@
 
 #include "memcachedlock/detail/export.hpp"
 
-#include <chrono>
 #include <memory>
 
-#include "memcachedlock/detail/call_limits.hpp"
-#include "memcachedlock/detail/lock_ref.hpp"
+#include "memcachedlock/detail/calls/outer_attempt.hpp"
 
 namespace memcachedlock {
-
-class DeferredWaits;
-
-namespace detail {
-
-struct OuterAttempt;
-
-/// When a call in an outer transaction waits for a lock that is held.
-enum class OuterWait {
-  now,      ///< It waits, reserves the lock, and throws its conflict.
-  later,    ///< It throws its conflict at once, and DeferredWaits::wait() reserves the lock.
-  made_up,  ///< It waits and runs, because its caller has caught that conflict already.
-};
-
-/// Says that the transaction will not begin again, so that a conflict leaves no lock reserved.
-MEMCACHEDLOCK_EXPORT void note_last_attempt(DeferredWaits& waits);
-/// Returns whether that was said of the innermost DeferredWaits of this thread.
-[[nodiscard]] MEMCACHEDLOCK_EXPORT bool is_last_outer_attempt();
-/// Counts a lock among those that the attempt of this thread's DeferredWaits has used, if any.
-MEMCACHEDLOCK_EXPORT void note_outer_lock(LockRef held);
-/// Tells it that a call has waited and reserved its lock, so that the transaction begins again.
-MEMCACHEDLOCK_EXPORT void note_outer_reservation();
-/// Leaves the wait for `busy` to this thread's DeferredWaits, if that helps. Throws TimedOut if the
-/// wait before this attempt has lasted for the lock's `max_wait`.
-MEMCACHEDLOCK_EXPORT OuterWait defer_wait(LockRef busy, std::chrono::milliseconds reservation,
-                                          const CallLimits& limits, bool is_last_attempt);
-
-}  // namespace detail
 
 /// Lets a transaction wait for its locks between two attempts, while it holds no lock and no row.
 ///

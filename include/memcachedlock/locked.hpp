@@ -9,11 +9,11 @@
 #include <utility>
 
 #include "memcachedlock/detail/awaitable.hpp"
-#include "memcachedlock/detail/call.hpp"
-#include "memcachedlock/detail/call_key.hpp"
-#include "memcachedlock/detail/call_limits.hpp"
-#include "memcachedlock/detail/try_call.hpp"
-#include "memcachedlock/detail/wrong_function.hpp"
+#include "memcachedlock/detail/calls/call.hpp"
+#include "memcachedlock/detail/calls/call_limits.hpp"
+#include "memcachedlock/detail/wrappers/call_key.hpp"
+#include "memcachedlock/detail/wrappers/try_call.hpp"
+#include "memcachedlock/detail/wrappers/wrong_function.hpp"
 #include "memcachedlock/lease.hpp"
 
 namespace memcachedlock {

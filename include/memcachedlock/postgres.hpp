@@ -10,8 +10,8 @@
 #include <string>
 #include <string_view>
 
-#include "memcachedlock/detail/fence_table.hpp"
-#include "memcachedlock/detail/postgres.hpp"
+#include "memcachedlock/detail/stores/fence_table.hpp"
+#include "memcachedlock/detail/stores/postgres.hpp"
 #include "memcachedlock/detail/two_literals.hpp"
 #include "memcachedlock/fence_options.hpp"
 #include "memcachedlock/fencing_token.hpp"

@@ -16,8 +16,8 @@
 #include <system_error>
 #include <utility>
 
-#include "memcachedlock/detail/plain_text.hpp"
-#include "memcachedlock/detail/postgres.hpp"
+#include "memcachedlock/detail/stores/plain_text.hpp"
+#include "memcachedlock/detail/stores/postgres.hpp"
 #include "memcachedlock/detail/two_literals.hpp"
 #include "memcachedlock/detail/wait_limit.hpp"
 #include "memcachedlock/error.hpp"

@@ -25,7 +25,7 @@
 #include <tuple>
 #include <utility>
 
-#include "memcachedlock/detail/plain_text.hpp"
+#include "memcachedlock/detail/stores/plain_text.hpp"
 #include "memcachedlock/fencing_token.hpp"
 #include "memcachedlock/observer.hpp"
 

@@ -12,7 +12,7 @@
 #include <string>
 #include <thread>
 
-#include "memcachedlock/detail/fence_table.hpp"
+#include "memcachedlock/detail/stores/fence_table.hpp"
 #include "memcachedlock/detail/two_literals.hpp"
 #include "memcachedlock/fence_options.hpp"
 #include "memcachedlock/fencing_token.hpp"

@@ -13,7 +13,7 @@
 #include <vector>
 
 #include "memcachedlock/deferred_waits.hpp"
-#include "memcachedlock/detail/call_then.hpp"
+#include "memcachedlock/detail/calls/call_then.hpp"
 #include "memcachedlock/detail/thread_end.hpp"
 #include "memcachedlock/error.hpp"
 #include "memcachedlock/zlock.hpp"

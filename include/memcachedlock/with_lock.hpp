@@ -2,7 +2,7 @@
 //
 // Each returns a Locked (locked.hpp), which keeps three things: the key function, the function, and
 // a runner that knows the client and the options. No request is made until that object is called.
-// detail/wrapped_call.hpp has what a call does.
+// detail/wrappers/wrapped_call.hpp has what a call does.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -16,11 +16,11 @@
 #include <utility>
 
 #include "memcachedlock/client.hpp"
-#include "memcachedlock/detail/wrapped_call.hpp"
-#include "memcachedlock/detail/wrapper_arguments.hpp"
-#include "memcachedlock/detail/wrong_function.hpp"
-#include "memcachedlock/detail/wrong_setting.hpp"
-#include "memcachedlock/detail/zlocked_call.hpp"
+#include "memcachedlock/detail/wrappers/wrapped_call.hpp"
+#include "memcachedlock/detail/wrappers/wrapper_arguments.hpp"
+#include "memcachedlock/detail/wrappers/wrong_function.hpp"
+#include "memcachedlock/detail/wrappers/wrong_setting.hpp"
+#include "memcachedlock/detail/wrappers/zlocked_call.hpp"
 #include "memcachedlock/dont_lock.hpp"
 #include "memcachedlock/lock.hpp"
 #include "memcachedlock/locked.hpp"

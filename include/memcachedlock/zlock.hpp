@@ -15,8 +15,9 @@
 #include <utility>
 
 #include "memcachedlock/deferred_release.hpp"
+#include "memcachedlock/deferred_waits.hpp"
+#include "memcachedlock/detail/calls/zlock_run.hpp"
 #include "memcachedlock/detail/two_literals.hpp"
-#include "memcachedlock/detail/zlock_run.hpp"
 #include "memcachedlock/lock.hpp"
 #include "memcachedlock/zlock_options.hpp"
 

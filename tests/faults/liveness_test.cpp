@@ -14,7 +14,7 @@
 #include <utility>
 #include <vector>
 
-#include "memcachedlock/detail/async_acquire.hpp"
+#include "memcachedlock/detail/event_loop/async_acquire.hpp"
 #include "memcachedlock/memcachedlock.hpp"
 #include "support/child.hpp"
 #include "support/local_server.hpp"

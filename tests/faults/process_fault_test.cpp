@@ -166,7 +166,7 @@ TEST_F(ProcessFaults, RenewalMeetsEverythingAtAnyMoment) {
             (void)lock.extend();
             break;
           case 1: {
-            const mcl::Lock moved(std::move(lock));
+            [[maybe_unused]] const mcl::Lock moved(std::move(lock));
             break;
           }
           case 2:

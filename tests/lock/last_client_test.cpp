@@ -4,7 +4,7 @@
 #include <filesystem>
 #include <future>
 #include <iterator>
-#include <memcachedlock/detail/async_acquire.hpp>
+#include <memcachedlock/detail/event_loop/async_acquire.hpp>
 #include <memcachedlock/memcachedlock.hpp>
 #include <memcachedlock/testing.hpp>
 

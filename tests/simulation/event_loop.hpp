@@ -4,7 +4,7 @@
 #include <chrono>
 #include <exception>
 #include <future>
-#include <memcachedlock/detail/async_acquire.hpp>
+#include <memcachedlock/detail/event_loop/async_acquire.hpp>
 #include <memory>
 #include <optional>
 

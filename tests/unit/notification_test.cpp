@@ -10,7 +10,7 @@ namespace {
 
 const std::string process = "0123456789abcdef0123456789abcdef";
 
-Grant some() {
+GrantNotice some() {
   return {.record = "mcl2 0 *" + process + ".0:x:1000:0:0:1:-:-@h:1:1",
           .cas = 7,
           .item_id = 8,

@@ -32,7 +32,7 @@ class RestartTrackers : public testing::Test {
   }
   void read_clock(std::int64_t time, milliseconds when) {
     const auto start =
-        static_cast<std::int64_t>(tracker.decide(RestartGuard::off, 1s, {}).memory.start);
+        static_cast<std::int64_t>(tracker.decide(RestartGuard::off, 1s, {}).epoch.start);
     tracker.note_reading({.time = time, .uptime = time, .pid = start, .received_at = at(when)});
   }
   bool is_open(RestartGuard guard, milliseconds when, std::optional<std::int64_t> time = {}) {

@@ -6,7 +6,7 @@
 #include <cmath>
 #include <limits>
 
-#include "memcachedlock/detail/plain_text.hpp"
+#include "memcachedlock/detail/stores/plain_text.hpp"
 
 namespace memcachedlock::detail {
 namespace {

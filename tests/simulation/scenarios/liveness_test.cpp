@@ -1,7 +1,7 @@
 // Nothing hangs or starves because of hung servers, dead holders, or the end of the process.
 #include <algorithm>
 #include <deque>
-#include <memcachedlock/detail/async_acquire.hpp>
+#include <memcachedlock/detail/event_loop/async_acquire.hpp>
 #include <optional>
 
 #include "scenario.hpp"

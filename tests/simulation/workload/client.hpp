@@ -2,7 +2,7 @@
 // offers.
 #pragma once
 
-#include <memcachedlock/detail/async_acquire.hpp>
+#include <memcachedlock/detail/event_loop/async_acquire.hpp>
 #include <memcachedlock/memcachedlock.hpp>
 
 #include "workload/world.hpp"

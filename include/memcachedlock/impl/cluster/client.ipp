@@ -17,7 +17,7 @@
 #include "../platform/process.hpp"
 #include "../server/connection.hpp"
 #include "cluster.hpp"
-#include "memcachedlock/detail/client_source.hpp"
+#include "memcachedlock/detail/wrappers/client_source.hpp"
 #include "memcachedlock/error.hpp"
 
 namespace memcachedlock {

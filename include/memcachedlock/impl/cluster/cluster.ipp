@@ -92,7 +92,7 @@ std::shared_ptr<const ServerItem> Cluster::agree_on_item(Server& server, const K
       lists_.raise_differing(
           server, item->lists(),
           fmt::format("{} leads to two servers, in turn: one that was gone has come back with its "
-                      "memory; a name must lead to one server",
+                      "epoch; a name must lead to one server",
                       server.name()),
           key);
     }
@@ -169,7 +169,7 @@ Admission Cluster::decide(Server& server, const Key& key, milliseconds lease, Re
   (void)server.time(key);
   admission = tracker.decide(guard, lease, Clock::now());
   if (admission.open || lease <= options_.restart_window) return admission;
-  const std::uint64_t id = admission.memory.item_id;
+  const std::uint64_t id = admission.epoch.item_id;
   const auto earlier = earlier_lease(server, key.text(), id);
   return id == tracker.id() ? tracker.decide(guard, lease, Clock::now(), earlier) : admission;
 }

@@ -95,10 +95,10 @@ class Contender {
   /// try_acquire() of each contender acts on the answer, or throws the error. Returns false if
   /// there was an error.
   static bool prefetch(Server& server, std::span<Contender* const> all) noexcept;
-  [[nodiscard]] bool has_answer() const noexcept { return answer_.has_value(); }
+  [[nodiscard]] bool has_answer() const noexcept { return prefetched_.has_value(); }
   /// Whether that answer is an error, so that no other request to the server should come before
   /// try_acquire().
-  [[nodiscard]] bool has_failed() const noexcept { return answer_ && answer_->error; }
+  [[nodiscard]] bool has_failed() const noexcept { return prefetched_ && prefetched_->error; }
   /// Releases the locks that prefetch() has acquired for these contenders.
   static void release_prefetched(Server& server, std::span<Contender* const> all) noexcept;
 
@@ -120,21 +120,21 @@ class Contender {
     full        ///< the queue takes no more waiters
   };
   enum class Confirmation { done, pending };
-  struct Answer {
-    Reply reply = {};
+  struct Prefetched {
+    Answer answer = {};
     std::exception_ptr error = {};
   };
 
   [[nodiscard]] bool may_queue() const noexcept { return queueing_.until != do_not_queue; }
   /// Sends the request with which an attempt begins.
-  Reply first_request();
+  Answer first_request();
   /// Whether the acquire has no entry, and no read has told it to stay out of the queue.
   [[nodiscard]] bool is_about_to_join() const noexcept;
   std::optional<PauseFirst> pause_before_first_request();
   /// Acts on the record that came back. Sends more requests until there is a result.
-  Attempt act_on(Reply reply);
+  Attempt act_on(Answer answer);
   /// Throws ServerError if the item is not the record of a lock.
-  [[nodiscard]] Record read(Reply& reply);
+  [[nodiscard]] Record read(Answer& answer);
   void recover_from(const std::exception& error);
   /// Takes a new acquisition id whenever our entry is not in the record. The entry may have been
   /// there, even if no read has shown it.
@@ -142,37 +142,37 @@ class Contender {
 
   void note_holding(const Record& found);
   /// Sends the next write that our lease needs to be valid. Returns nothing if it needs none.
-  std::optional<Reply> secure_lease(const Record& found, const Snapshot& snapshot);
+  std::optional<Answer> secure_lease(const Record& found, const Snapshot& snapshot);
   /// Replaces the record by one in which our lease begins anew.
-  Reply rewrite_with_lease(Record record, const Snapshot& snapshot);
+  Answer rewrite_with_lease(Record record, const Snapshot& snapshot);
   /// Turns our entry into a Granted, unless the server's own item or the time forbids that.
   Attempt check_grant(const Snapshot& snapshot, Record found, Clock::time_point started,
                       std::chrono::milliseconds lease, Confirmation confirmation);
 
   /// Describes a record in which we don't hold the lock, for next_action().
-  [[nodiscard]] Situation situation(const Record& found, const Reply& reply);
-  void note_waiting(const Record& found, const Reply& reply, const Situation& at);
+  [[nodiscard]] Situation situation(const Record& found, const Answer& answer);
+  void note_waiting(const Record& found, const Answer& answer, const Situation& at);
   /// Leaves the queue, and throws SlotsDiffer or WouldDeadlock, if the holders' mode rules out
   /// ours.
   void check_modes(const Record& found);
   [[nodiscard]] bool may_hold_beside_others(const Record& found) const;
   /// Adds to `at` whether the acquire can wait in the queue, and whether it must renew its entry.
   void assess_wait(const Record& found, Situation& at);
-  Reply carry_out(Action action, const Record& found, Cas cas);
-  Reply leave_queue();
-  Contended report_contention(Record found, const Situation& at, const Reply& reply);
+  Answer carry_out(Action action, const Record& found, Cas cas);
+  Answer leave_queue();
+  Contended report_contention(Record found, const Situation& at, const Answer& answer);
   /// Acts on a notification that the lock was granted.
-  Attempt accept(const Grant& grant);
+  Attempt accept(const GrantNotice& grant);
   /// Whether a notified waiter must confirm its grant by a request, before it works.
   [[nodiscard]] bool must_confirm_first() const;
 
-  /// Returns Guarded if `reply` shows that the server has lost its memory, and its guard is closed.
-  /// May replace `reply` by a later one.
-  std::optional<Guarded> find_guard(Reply& reply);
+  /// Returns Guarded if `answer` shows that the server has lost its memory, and its guard is
+  /// closed. May replace `answer` by a later one.
+  std::optional<Guarded> find_guard(Answer& answer);
   /// Whether `snapshot` shows another epoch than the one whose guard was found open.
   [[nodiscard]] bool may_be_guarded(const Snapshot& snapshot) const;
-  /// Removes the entry if `reply` shows it.
-  void withdraw(Reply& reply);
+  /// Removes the entry if `answer` shows it.
+  void withdraw(Answer& answer);
   /// Writes `^granted`, once in each epoch. Returns false if the server has restarted.
   [[nodiscard]] bool write_granted_memo(const Admission& now);
 
@@ -182,8 +182,8 @@ class Contender {
   Attempt check_other_home(Granted&& granted, const Admission& now, const Placement& placement);
 
   /// These send the further writes that a member of a named owner needs, if any.
-  std::optional<Reply> join_named_owner(const Record& found, const Snapshot& snapshot);
-  std::optional<Reply> propose_fencing_token(const Snapshot& snapshot);
+  std::optional<Answer> join_named_owner(const Record& found, const Snapshot& snapshot);
+  std::optional<Answer> propose_fencing_token(const Snapshot& snapshot);
 
   static void prefetch_in_one_request(Server& server, std::span<Contender* const> all);
   /// Sends one request of prefetch() for each of `senders`, in one round trip.
@@ -192,7 +192,7 @@ class Contender {
   /// Replaces the records whose only entry is one that this process has released.
   static void replace_released(Server& server, std::span<Contender* const> all);
   /// Throws the error of prefetch(), if there was one.
-  Reply take_prefetched_reply();
+  Answer take_prefetched_answer();
 
   [[nodiscard]] const LockAt& lock_at() const noexcept { return lock_request().lock; }
   [[nodiscard]] const LockSpec& spec() const noexcept { return *lock_at(); }
@@ -204,7 +204,7 @@ class Contender {
   Cohort cohort_;           // counts how often threads of this process have handed the lock on
 
   // Of the present entry, so forget() resets them.
-  std::optional<Answer> answer_;                // which prefetch() has brought
+  std::optional<Prefetched> prefetched_;        // which prefetch() has brought
   std::optional<std::pair<Record, Cas>> busy_;  // the last read, if others held the lock
   bool is_in_record_ = false;                   // our entry was in the record when it was last read
 

@@ -135,7 +135,7 @@ Contender::Attempt Contender::try_acquire(Queueing queueing) {
   queueing_ = queueing;
 
   // Nothing is written while the restart guard is known to be closed. A restart that we don't know
-  // of yet shows in the reply: see find_guard(). After a prefetch has failed, the server is not
+  // of yet shows in the answer: see find_guard(). After a prefetch has failed, the server is not
   // asked again.
   if (!has_failed()) {
     const Admission before =
@@ -144,16 +144,16 @@ Contender::Attempt Contender::try_acquire(Queueing queueing) {
       dequeue_async();
       return Guarded{before.retry_at, before.is_pause};
     }
-    writer_.note_open_in(before.memory);
+    writer_.note_open_in(before.epoch);
 
     // The last request may have shown that the server is too slow for a short first lease.
-    if (!is_in_record_ && !answer_)
+    if (!is_in_record_ && !prefetched_)
       writer_.set_lease(std::max(writer_.lease(), lock_at().first_lease()));
   }
 
   try {
     // A prefetch or a datagram may have brought the answer already.
-    if (answer_) return act_on(take_prefetched_reply());
+    if (prefetched_) return act_on(take_prefetched_answer());
     if (const auto grant = wait_.take_grant()) return accept(*grant);
 
     if (const auto pause = pause_before_first_request()) return *pause;
@@ -166,7 +166,7 @@ Contender::Attempt Contender::try_acquire(Queueing queueing) {
 
 /// Usually sends the `add` at the end. If this process has lately seen others in the record, that
 /// would fail, so it saves a round trip by appending its entry at once.
-Reply Contender::first_request() {
+Answer Contender::first_request() {
   if (!is_about_to_join()) return writer_.read();
   const KeyStats& stats = spec().stats;
   const auto begin_wait = [&] { return wait_.begin(writer_.acquisition_id(), Clock::now()); };
@@ -199,51 +199,51 @@ std::optional<Contender::PauseFirst> Contender::pause_before_first_request() {
   return PauseFirst{Clock::now() + pause};
 }
 
-/// Each round looks at one reply, and either has a result or sends one more request.
-Contender::Attempt Contender::act_on(Reply reply) {
+/// Each round looks at one answer, and either has a result or sends one more request.
+Contender::Attempt Contender::act_on(Answer answer) {
   Server& server = lock_at().server();
   int adds = 0;
   int refreshes = 0;
   Action last = Action::nothing;
   for (int tries = 0; tries < max_patient_tries; ++tries) {
-    if (const auto guarded = find_guard(reply)) return *guarded;
+    if (const auto guarded = find_guard(answer)) return *guarded;
 
     // The holder has deleted the record between our write and our read, or the server keeps
     // nothing.
-    if (!reply.snapshot.lock) {
+    if (!answer.snapshot.lock) {
       new_acquisition_id();
       if (adds++ == max_tries) server.raise_full(spec().key);
-      reply = writer_.add();
+      answer = writer_.add();
       continue;
     }
 
     // If our last request has removed an entry, waiters behind that may hold the lock now.
-    Record found = read(reply);
+    Record found = read(answer);
     if (last == Action::remove_expired || last == Action::dequeue)
-      server.notify_holders(found, reply.snapshot, writer_.acquisition_id());
+      server.notify_holders(found, answer.snapshot, writer_.acquisition_id());
     last = Action::nothing;
 
     // The usual case: we hold the lock. The lease counts from before our write, because the answer
     // may be late (PROTOCOL.md, "Rules of leases").
     if (found.holds(writer_.acquisition_id())) {
       note_holding(found);
-      auto next = secure_lease(found, reply.snapshot);
+      auto next = secure_lease(found, answer.snapshot);
       if (!next) {
-        return check_grant(reply.snapshot, std::move(found), writer_.written().started,
+        return check_grant(answer.snapshot, std::move(found), writer_.written().started,
                            writer_.lease(), Confirmation::done);
       }
-      reply = *std::move(next);
+      answer = *std::move(next);
       continue;
     }
 
-    if (leaves_to_first_home(found, reply.snapshot)) return SameServer{};
+    if (leaves_to_first_home(found, answer.snapshot)) return SameServer{};
 
     // We don't hold the lock, usually because another client does.
-    const Situation now = situation(found, reply);
+    const Situation now = situation(found, answer);
     last = next_action(now);
     if (last == Action::refresh_wait && refreshes++ == max_refreshes) last = Action::nothing;
-    if (last == Action::nothing) return report_contention(std::move(found), now, reply);
-    reply = carry_out(last, found, reply.snapshot.lock->cas);
+    if (last == Action::nothing) return report_contention(std::move(found), now, answer);
+    answer = carry_out(last, found, answer.snapshot.lock->cas);
   }
   throw ServerError(
       fmt::format(
@@ -252,9 +252,9 @@ Contender::Attempt Contender::act_on(Reply reply) {
       spec().key.text(), server.name());
 }
 
-Record Contender::read(Reply& reply) {
-  const Snapshot& snapshot = reply.snapshot;
-  std::optional<Record> found = writer_.take_record(reply);
+Record Contender::read(Answer& answer) {
+  const Snapshot& snapshot = answer.snapshot;
+  std::optional<Record> found = writer_.take_record(answer);
   if (!found) {
     forget();
     spec().stats.forget_record();
@@ -301,7 +301,7 @@ void Contender::note_holding(const Record& found) {
 /// Our writes have no reply, and may fail. So we rely on a lease only as the record shows it
 /// (PROTOCOL.md, "Rules of leases"). After the `add` of a free key, only the last case can apply.
 /// LeaseRenewal::judge_write() applies the same rules to a renewal.
-std::optional<Reply> Contender::secure_lease(const Record& found, const Snapshot& snapshot) {
+std::optional<Answer> Contender::secure_lease(const Record& found, const Snapshot& snapshot) {
   assert(found.holds(writer_.acquisition_id()));
   const Entry& own = *found.find(writer_.acquisition_id());
   const EntryWriter::Written& written = writer_.written();
@@ -335,7 +335,7 @@ std::optional<Reply> Contender::secure_lease(const Record& found, const Snapshot
   return std::nullopt;
 }
 
-Reply Contender::rewrite_with_lease(Record record, const Snapshot& snapshot) {
+Answer Contender::rewrite_with_lease(Record record, const Snapshot& snapshot) {
   Entry& own = *record.find(writer_.acquisition_id());
   ++own.count;
   own.confirmed = true;
@@ -358,19 +358,19 @@ Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found
 
   // If the server has restarted since that read, the record is gone. Writing `^granted` may show
   // such a restart, too.
-  bool is_gone = now.memory.start != snapshot.start;
+  bool is_gone = now.epoch.start != snapshot.start;
   if (!is_gone && now.open) is_gone = !write_granted_memo(now);
 
   // From here on, `granted` answers for the entry.
   const Placement placement = homes_.placement(*now.item);
-  const std::uint64_t epoch = homes_.epoch(now);
+  const std::uint64_t number = homes_.token_number(now);
   Granted granted{.lock = lock_at(),
                   .acquisition_id = writer_.take_acquisition_id(),
                   .record = std::move(found),
                   .cas = snapshot.lock->cas,
                   .home = Home(lock_at().server(), now.item),
-                  .start = now.memory.start,
-                  .epoch = epoch,
+                  .start = now.epoch.start,
+                  .token_number = number,
                   .started = started,
                   .lease = lease,
                   .confirmed = confirmed,
@@ -393,12 +393,12 @@ Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found
 
 // When another client holds the lock
 
-Situation Contender::situation(const Record& found, const Reply& reply) {
+Situation Contender::situation(const Record& found, const Answer& answer) {
   Situation at;
   at.position = found.queue_position(writer_.acquisition_id());
   if (at.position) {
     at.is_new = !wait_.has_polled();
-    note_waiting(found, reply, at);
+    note_waiting(found, answer, at);
   } else {
     // Our entry may have been granted and removed unseen. A late datagram for its id must not count
     // for the next entry (PROTOCOL.md, "Rules of the queue").
@@ -415,15 +415,15 @@ Situation Contender::situation(const Record& found, const Reply& reply) {
 
   at.may_share = may_hold_beside_others(found);
   // If our last append has left the CAS id as it was, memcached has refused it: the item is full.
-  at.append_can_succeed = entered_from_ != reply.snapshot.lock->cas.id;
+  at.append_can_succeed = entered_from_ != answer.snapshot.lock->cas.id;
   const bool joins_the_holders = !at.position && at.may_share && at.append_can_succeed;
   if (!joins_the_holders) assess_wait(found, at);
   return at;
 }
 
-void Contender::note_waiting(const Record& found, const Reply& reply, const Situation& at) {
+void Contender::note_waiting(const Record& found, const Answer& answer, const Situation& at) {
   is_in_record_ = true;
-  wait_.note(found, *found.find(writer_.acquisition_id()), reply, writer_.written());
+  wait_.note(found, *found.find(writer_.acquisition_id()), answer, writer_.written());
 
   // A holder that knows of a waiter releases by a word at once, and notifies that waiter.
   Server& server = lock_at().server();
@@ -467,12 +467,12 @@ void Contender::assess_wait(const Record& found, Situation& at) {
   last_read_ = at.is_held_here ? LastRead::held_here : LastRead::contended;
 }
 
-Reply Contender::carry_out(Action action, const Record& found, Cas cas) {
+Answer Contender::carry_out(Action action, const Record& found, Cas cas) {
   switch (action) {
     case Action::enqueue: {
-      Reply reply = writer_.enqueue(wait_.begin(writer_.acquisition_id(), Clock::now()));
-      entered_from_ = reply.snapshot.sent_again ? 0 : cas.id;  // it may not have arrived
-      return reply;
+      Answer answer = writer_.enqueue(wait_.begin(writer_.acquisition_id(), Clock::now()));
+      entered_from_ = answer.snapshot.sent_again ? 0 : cas.id;  // it may not have arrived
+      return answer;
     }
     case Action::refresh_wait:
       if (needs_renewal(found, lock_at())) return writer_.replace(found, cas);
@@ -492,23 +492,23 @@ Reply Contender::carry_out(Action action, const Record& found, Cas cas) {
   return writer_.read();
 }
 
-Reply Contender::leave_queue() {
+Answer Contender::leave_queue() {
   std::string word;
   append_leave_word(word, writer_.acquisition_id());
   is_in_record_ = false;  // after an error, the entry must not be kept
-  Reply reply = writer_.append(std::move(word));
+  Answer answer = writer_.append(std::move(word));
   new_acquisition_id();
-  return reply;
+  return answer;
 }
 
 Contender::Contended Contender::report_contention(Record found, const Situation& at,
-                                                  const Reply& reply) {
+                                                  const Answer& answer) {
   if (may_queue()) warn_of_slow_holder(lock_at(), found.entries.front());
 
   const bool is_notifiable = at.position && wait_.is_notifiable();
-  Contended result{contention_of(found, at, Clock::now() - reply.sent_at, is_notifiable)};
+  Contended result{contention_of(found, at, Clock::now() - answer.sent_at, is_notifiable)};
   result.contention.poll_by = expired_.next_check();
-  busy_.emplace(std::move(found), reply.snapshot.lock->cas);
+  busy_.emplace(std::move(found), answer.snapshot.lock->cas);
   return result;
 }
 
@@ -519,7 +519,7 @@ Contender::Contended Contender::report_contention(Record found, const Situation&
 /// granted waiter time to confirm: its lease, up to the `grace` of 2 s. The short lease is no
 /// longer than that, and counts from our last read, which came before the grant (PROTOCOL.md,
 /// "Rules of notifications").
-Contender::Attempt Contender::accept(const Grant& grant) {
+Contender::Attempt Contender::accept(const GrantNotice& grant) {
   auto found = Record::parse(grant.record);
   const Entry* const own = found ? found->find(writer_.acquisition_id()) : nullptr;
   if (own == nullptr) return act_on(writer_.read());
@@ -563,7 +563,7 @@ Contender::Attempt Contender::receive(Handoff handoff) {
       std::move(handoff.acquisition_id),
       {.started = handoff.started, .end = handoff.end, .with_expiry = handoff.with_expiry});
   writer_.set_lease(handoff.lease);
-  writer_.note_open_in(ServerMemory::of(handoff.snapshot));
+  writer_.note_open_in(Epoch::of(handoff.snapshot));
   is_in_record_ = true;
   cohort_ = handoff.cohort;
 
@@ -578,12 +578,12 @@ Contender::Attempt Contender::receive(Handoff handoff) {
 // Giving up
 
 Contender::~Contender() {
-  if (answer_) dequeue_async();
+  if (prefetched_) dequeue_async();
   if (is_in_record_) remove_queue_entry({lock_at(), writer_.take_acquisition_id()});
 }
 
 void Contender::forget() noexcept {
-  answer_.reset();
+  prefetched_.reset();
   busy_.reset();
   wait_.end();
   writer_.retire_acquisition_id();
@@ -591,13 +591,13 @@ void Contender::forget() noexcept {
 }
 
 void Contender::dequeue_async() noexcept {
-  const bool is_answered = answer_ && !answer_->error;
+  const bool is_answered = prefetched_ && !prefetched_->error;
   bool may_be_there = is_in_record_ || writer_.may_have_stored();
 
   // A prefetch whose `add` has failed has usually left nothing.
-  if (is_answered && !answer_->reply.snapshot.as_sent) {
+  if (is_answered && !prefetched_->answer.snapshot.as_sent) {
     try {
-      const auto record = record_in(answer_->reply.snapshot.lock);
+      const auto record = record_in(prefetched_->answer.snapshot.lock);
       may_be_there = record && record->includes(writer_.acquisition_id());
     } catch (const std::exception&) {  // no memory: removing a missing entry does no harm
     }
@@ -643,18 +643,18 @@ void Contender::adopt_queue_entry(std::string acquisition_id) {
 /// so its removal comes before all other requests, even if the guard then proves to be open.
 ///
 /// A server that shows a new epoch in each round keeps no item at all, because its memory is full.
-std::optional<Contender::Guarded> Contender::find_guard(Reply& reply) {
+std::optional<Contender::Guarded> Contender::find_guard(Answer& answer) {
   for (int tries = 0; tries < max_tries; ++tries) {
-    const bool has_queue_gone = is_in_record_ && !reply.snapshot.lock;  // which may mean a flush
-    if (has_queue_gone && !reply.snapshot.includes_server_item)
-      reply = writer_.read_with_server_item();
+    const bool has_queue_gone = is_in_record_ && !answer.snapshot.lock;  // which may mean a flush
+    if (has_queue_gone && !answer.snapshot.includes_server_item)
+      answer = writer_.read_with_server_item();
 
     // The usual case: the server still has the memory for which the guard was found open.
-    const Snapshot& snapshot = reply.snapshot;
+    const Snapshot& snapshot = answer.snapshot;
     const bool is_new_epoch = may_be_guarded(snapshot);
     if (!is_new_epoch && snapshot.start == writer_.open_in().start) return std::nullopt;
 
-    if (is_new_epoch) withdraw(reply);
+    if (is_new_epoch) withdraw(answer);
     const Admission now = lock_at().admit(snapshot, guard_);
     if (!now.open) {
       if (!snapshot.lock) forget();
@@ -662,9 +662,9 @@ std::optional<Contender::Guarded> Contender::find_guard(Reply& reply) {
       return Guarded{now.retry_at, now.is_pause};
     }
 
-    writer_.note_open_in(now.memory);
+    writer_.note_open_in(now.epoch);
     if (!is_new_epoch) return std::nullopt;
-    reply = writer_.read_with_server_item();
+    answer = writer_.read_with_server_item();
   }
   lock_at().server().raise_full(spec().key);
 }
@@ -674,10 +674,10 @@ bool Contender::may_be_guarded(const Snapshot& snapshot) const {
          !writer_.open_in().is_proven_by(snapshot);
 }
 
-void Contender::withdraw(Reply& reply) {
+void Contender::withdraw(Answer& answer) {
   is_in_record_ = false;  // after an error, the entry must not be kept
-  if (const std::optional<Item>& item = reply.snapshot.lock) {
-    if (Record found = read(reply); found.includes(writer_.acquisition_id()))
+  if (const std::optional<Item>& item = answer.snapshot.lock) {
+    if (Record found = read(answer); found.includes(writer_.acquisition_id()))
       remove_entry(lock_at().server(), spec().key, writer_.acquisition_id(), found, item->cas);
   }
   new_acquisition_id();
@@ -687,7 +687,7 @@ void Contender::withdraw(Reply& reply) {
 bool Contender::write_granted_memo(const Admission& now) {
   if (!now.needs_memo) return true;
   Server& server = lock_at().server();
-  if (!note_granted(server, spec().key.text(), now.memory)) return false;
+  if (!note_granted(server, spec().key.text(), now.epoch)) return false;
   server.restart_tracker().note_grant(now.item->id);
   return true;
 }
@@ -741,7 +741,7 @@ Contender::Attempt Contender::check_other_home(Granted&& granted, const Admissio
 
 // An owner that several processes share (OwnerId::named())
 
-std::optional<Reply> Contender::join_named_owner(const Record& found, const Snapshot& snapshot) {
+std::optional<Answer> Contender::join_named_owner(const Record& found, const Snapshot& snapshot) {
   const Entry& own = *found.find(writer_.acquisition_id());
   if (!own.fence) return propose_fencing_token(snapshot);
 
@@ -757,10 +757,10 @@ std::optional<Reply> Contender::join_named_owner(const Record& found, const Snap
 
 /// All members use the first token that one of them writes (PROTOCOL.md, "Rules of fencing
 /// tokens").
-std::optional<Reply> Contender::propose_fencing_token(const Snapshot& snapshot) {
+std::optional<Answer> Contender::propose_fencing_token(const Snapshot& snapshot) {
   if (!snapshot.includes_server_item) return writer_.read_with_server_item();
   const Admission now = lock_at().admit(snapshot, RestartGuard::off);
-  if (now.memory.start != snapshot.start) {
+  if (now.epoch.start != snapshot.start) {
     throw Unavailable(
         fmt::format("{} was restarted during a request; try again", lock_at().server().name()),
         spec().key.text(), lock_at().server().name());
@@ -773,7 +773,7 @@ std::optional<Reply> Contender::propose_fencing_token(const Snapshot& snapshot) 
 
   std::string word;
   append_fence_word(word, writer_.acquisition_id(),
-                    homes_.fence_or({homes_.epoch(now), snapshot.lock->cas.id}));
+                    homes_.fence_or({homes_.token_number(now), snapshot.lock->cas.id}));
   return writer_.append(std::move(word));
 }
 
@@ -786,7 +786,8 @@ bool Contender::prefetch(Server& server, std::span<Contender* const> all) noexce
       prefetch_in_one_request(server, part);
     } catch (...) {
       is_answered = false;
-      for (Contender* one : part) one->answer_ = Answer{{}, current_error_for(one->spec().key)};
+      for (Contender* one : part)
+        one->prefetched_ = Prefetched{{}, current_error_for(one->spec().key)};
     }
   });
   return is_answered;
@@ -801,7 +802,7 @@ void Contender::prefetch_in_one_request(Server& server, std::span<Contender* con
         spec.cluster->prepare(server, spec.key, spec.options.timeout, one->guard_);
     if (!before.open || one->is_in_record_) continue;
 
-    one->writer_.note_open_in(before.memory);
+    one->writer_.note_open_in(before.epoch);
     one->writer_.set_lease(one->lock_at().first_lease());
     if (one->writer_.acquisition_id().empty()) one->writer_.new_acquisition_id();
     requests.push_back(one->writer_.prepare_add());
@@ -813,15 +814,15 @@ void Contender::prefetch_in_one_request(Server& server, std::span<Contender* con
   // After a restart, entries must leave at once: see find_guard(). Most keys would reach that only
   // after the first key has set the server up again.
   std::erase_if(senders, [](const Contender* one) {
-    return !one->may_be_guarded(one->answer_->reply.snapshot);
+    return !one->may_be_guarded(one->prefetched_->answer.snapshot);
   });
   release_prefetched(server, senders);
 }
 
-Reply Contender::take_prefetched_reply() {
-  Answer answer = *std::exchange(answer_, std::nullopt);
-  if (answer.error) std::rethrow_exception(answer.error);
-  return std::move(answer.reply);
+Answer Contender::take_prefetched_answer() {
+  Prefetched prefetched = *std::exchange(prefetched_, std::nullopt);
+  if (prefetched.error) std::rethrow_exception(prefetched.error);
+  return std::move(prefetched.answer);
 }
 
 /// After a stall, the background may not have removed those entries yet. Each acquire would remove
@@ -830,7 +831,7 @@ void Contender::replace_released(Server& server, std::span<Contender* const> all
   std::vector<Contender*> senders;
   std::vector<Server::Write> requests;
   for (Contender* one : all) {
-    const Snapshot& snapshot = one->answer_->reply.snapshot;
+    const Snapshot& snapshot = one->prefetched_->answer.snapshot;
     const auto record = snapshot.as_sent ? std::nullopt : record_in(snapshot.lock);
     const bool has_one_entry = record && record->entries.size() == 1;
     if (!has_one_entry || !was_released(record->entries.front().acquisition_id)) continue;
@@ -849,8 +850,8 @@ void Contender::send_first_requests(Server& server, std::span<Contender* const> 
   const auto sent_at = Clock::now();
   std::vector<Snapshot> found = server.write_and_read_all(requests);
   for (std::size_t at = 0; at < senders.size(); ++at) {
-    senders[at]->answer_ =
-        Answer{senders[at]->writer_.accept_add(std::move(found[at]), sent_at), nullptr};
+    senders[at]->prefetched_ =
+        Prefetched{senders[at]->writer_.accept_add(std::move(found[at]), sent_at), nullptr};
   }
 }
 
@@ -859,11 +860,11 @@ void Contender::release_prefetched(Server& server, std::span<Contender* const> a
     std::vector<Contender*> alone;
     std::vector<Server::Write> requests;
     for (Contender* one : all) {
-      if (!one->answer_ || !one->answer_->reply.snapshot.as_sent) continue;
+      if (!one->prefetched_ || !one->prefetched_->answer.snapshot.as_sent) continue;
       alone.push_back(one);
       requests.push_back({.key = &one->spec().key,
                           .how = Server::How::remove,
-                          .cas = one->answer_->reply.snapshot.lock->cas});
+                          .cas = one->prefetched_->answer.snapshot.lock->cas});
     }
     std::vector<Snapshot> found;
     if (!requests.empty()) found = server.write_and_read_all(requests);

@@ -21,8 +21,8 @@ namespace memcachedlock::detail {
 /// Returns a record in which `lock_request` holds the lock alone.
 [[nodiscard]] Record record_of(const LockRequest& lock_request, const std::string& acquisition_id);
 
-/// What a request has found, and when the request was sent.
-struct Reply {
+/// The Snapshot that a request has found, and when the request was sent.
+struct Answer {
   Snapshot snapshot;
   Clock::time_point sent_at{};
   std::optional<Record> record = {};  ///< in `snapshot`, if another thread has read it already
@@ -63,44 +63,44 @@ class EntryWriter {
   /// Goes on with an entry that another thread has written.
   void take_over(std::string acquisition_id, const Written& written) noexcept;
 
-  /// The memory for which the restart guard was found open. At any other start of the server, the
+  /// The epoch for which the restart guard was found open. At any other start of the server, the
   /// requests that would add an entry only read.
-  [[nodiscard]] const ServerMemory& open_in() const noexcept { return open_in_; }
-  void note_open_in(const ServerMemory& memory) noexcept { open_in_ = memory; }
+  [[nodiscard]] const Epoch& open_in() const noexcept { return open_in_; }
+  void note_open_in(const Epoch& epoch) noexcept { open_in_ = epoch; }
 
   /// Only reads the record, which costs least.
-  Reply read();
-  Reply read_with_server_item();
+  Answer read();
+  Answer read_with_server_item();
   /// Makes a record in which we hold the lock alone, if there is no record yet.
-  Reply add();
+  Answer add();
   /// add() in two parts, for several that are sent together.
   [[nodiscard]] Server::Write prepare_add();
-  [[nodiscard]] Reply accept_add(Snapshot&& found, Clock::time_point sent_at);
+  [[nodiscard]] Answer accept_add(Snapshot&& found, Clock::time_point sent_at);
   /// Joins the queue for `length`. The entry holds the lock at once if its mode is compatible with
   /// all entries before it.
-  Reply enqueue(std::chrono::milliseconds length);
+  Answer enqueue(std::chrono::milliseconds length);
   /// enqueue(), or add() if there is no record.
-  Reply enqueue_or_add(std::chrono::milliseconds length);
+  Answer enqueue_or_add(std::chrono::milliseconds length);
   /// Begins the lease or the wait of the entry anew. `own` is the entry as it was found.
-  Reply extend(const Entry& own, std::chrono::milliseconds length);
-  Reply append(std::string words);
+  Answer extend(const Entry& own, std::chrono::milliseconds length);
+  Answer append(std::string words);
   /// Replaces the record. If we hold the lock in it, our lease begins.
-  Reply replace(Record record, const Cas& cas);
+  Answer replace(Record record, const Cas& cas);
 
   /// Returns the record that came back, once. Returns nothing if this version can't read it.
-  [[nodiscard]] std::optional<Record> take_record(Reply& reply);
+  [[nodiscard]] std::optional<Record> take_record(Answer& answer);
 
  private:
   /// The request that appends the entry, which may wait for `length`.
   [[nodiscard]] Server::Write entry_word(std::chrono::milliseconds length) const;
-  Reply send(const Server::Write& write);
+  Answer send(const Server::Write& write);
   /// send() for a write that may raise COUNT.
-  Reply send_counted(const Server::Write& write);
+  Answer send_counted(const Server::Write& write);
 
   LockRequest lock_request_;
   const LockAt& lock_ = lock_request_.lock;
   std::string acquisition_id_;
-  ServerMemory open_in_;
+  Epoch open_in_;
   bool stored_ = false;
   unsigned unanswered_ = 0;
   Written written_;

@@ -61,15 +61,15 @@ void EntryWriter::take_over(std::string acquisition_id, const Written& written) 
   written_ = written;
 }
 
-Reply EntryWriter::read() {
-  Reply reply{{}, Clock::now()};
-  reply.snapshot = lock_.server().read_lock(lock_->key);
-  return reply;
+Answer EntryWriter::read() {
+  Answer answer{{}, Clock::now()};
+  answer.snapshot = lock_.server().read_lock(lock_->key);
+  return answer;
 }
 
-Reply EntryWriter::read_with_server_item() { return send({.key = &lock_->key}); }
+Answer EntryWriter::read_with_server_item() { return send({.key = &lock_->key}); }
 
-Reply EntryWriter::send(const Server::Write& write) {
+Answer EntryWriter::send(const Server::Write& write) {
   const auto sent_at = Clock::now();
   // Many readers may come at once, before any of them has seen the others in the record.
   const bool expects_crowd =
@@ -77,11 +77,11 @@ Reply EntryWriter::send(const Server::Write& write) {
   return {write_record(lock_.server(), write, expects_crowd), sent_at};
 }
 
-Reply EntryWriter::send_counted(const Server::Write& write) {
+Answer EntryWriter::send_counted(const Server::Write& write) {
   ++unanswered_;
-  Reply reply = send(write);
-  if (!reply.snapshot.sent_again) --unanswered_;
-  return reply;
+  Answer answer = send(write);
+  if (!answer.snapshot.sent_again) --unanswered_;
+  return answer;
 }
 
 Server::Write EntryWriter::prepare_add() {
@@ -94,14 +94,14 @@ Server::Write EntryWriter::prepare_add() {
           .stored = &stored_};
 }
 
-Reply EntryWriter::accept_add(Snapshot&& found, Clock::time_point sent_at) {
+Answer EntryWriter::accept_add(Snapshot&& found, Clock::time_point sent_at) {
   written_ = {.started = sent_at, .end = sent_->entries.front().end, .with_expiry = true};
   return {std::move(found), sent_at};
 }
 
-Reply EntryWriter::add() {
-  Reply reply = send(prepare_add());
-  return accept_add(std::move(reply.snapshot), reply.sent_at);
+Answer EntryWriter::add() {
+  Answer answer = send(prepare_add());
+  return accept_add(std::move(answer.snapshot), answer.sent_at);
 }
 
 Server::Write EntryWriter::entry_word(milliseconds length) const {
@@ -113,50 +113,50 @@ Server::Write EntryWriter::entry_word(milliseconds length) const {
   return write;
 }
 
-Reply EntryWriter::enqueue(milliseconds length) {
+Answer EntryWriter::enqueue(milliseconds length) {
   Server::Write write = entry_word(length);
   write.start = open_in_.start;
   write.stored = &stored_;
   write.is_sent_once = true;
-  Reply reply = send(write);
-  written_ = {.started = reply.sent_at, .end = reply.snapshot.end};
-  return reply;
+  Answer answer = send(write);
+  written_ = {.started = answer.sent_at, .end = answer.snapshot.end};
+  return answer;
 }
 
-Reply EntryWriter::enqueue_or_add(milliseconds length) {
+Answer EntryWriter::enqueue_or_add(milliseconds length) {
   Server::Write write = prepare_add();
   write.how = Server::How::append_or_add;
   write.words = entry_word(length).words;
   write.wait = length;
   write.is_sent_once = true;
-  Reply reply = send(write);
-  if (reply.snapshot.as_sent) return accept_add(std::move(reply.snapshot), reply.sent_at);
-  written_ = {.started = reply.sent_at, .end = reply.snapshot.end};
-  return reply;
+  Answer answer = send(write);
+  if (answer.snapshot.as_sent) return accept_add(std::move(answer.snapshot), answer.sent_at);
+  written_ = {.started = answer.sent_at, .end = answer.snapshot.end};
+  return answer;
 }
 
-Reply EntryWriter::extend(const Entry& own, milliseconds length) {
+Answer EntryWriter::extend(const Entry& own, milliseconds length) {
   Server::Write write{
       .key = &lock_->key, .how = Server::How::append, .wait = length, .stored = &stored_};
   // An entry that was taken over from another thread has the lease of that thread.
   const bool is_bounded = unanswered_ == 0 && lease() <= own.lease;
   append_lease_word(write.words, acquisition_id_, end_when_sent, is_bounded);
-  Reply reply = send_counted(write);
-  written_ = {.started = reply.sent_at,
-              .end = reply.snapshot.end,
+  Answer answer = send_counted(write);
+  written_ = {.started = answer.sent_at,
+              .end = answer.snapshot.end,
               .count = own.count + 1,
               .is_bounded = is_bounded};
-  return reply;
+  return answer;
 }
 
-Reply EntryWriter::append(std::string words) {
+Answer EntryWriter::append(std::string words) {
   return send({.key = &lock_->key,
                .how = Server::How::append,
                .words = std::move(words),
                .stored = &stored_});
 }
 
-Reply EntryWriter::replace(Record record, const Cas& cas) {
+Answer EntryWriter::replace(Record record, const Cas& cas) {
   sent_ = std::move(record);
   sent_->words = sent_->entries.size();
   const milliseconds needed = min_lifetime(*lock_, lease());
@@ -168,26 +168,26 @@ Reply EntryWriter::replace(Record record, const Cas& cas) {
     if (sent_->entries.size() == 1)
       lifetime.item = lease_lifetime(acquisition_id_, lock_request_).item;
   }
-  Reply reply = send_counted({.key = &lock_->key,
-                              .how = Server::How::cas,
-                              .record = &*sent_,
-                              .lifetime = lifetime,
-                              .cas = cas,
-                              .stored = &stored_});
+  Answer answer = send_counted({.key = &lock_->key,
+                                .how = Server::How::cas,
+                                .record = &*sent_,
+                                .lifetime = lifetime,
+                                .cas = cas,
+                                .stored = &stored_});
   if (holds)
-    written_ = {.started = reply.sent_at,
+    written_ = {.started = answer.sent_at,
                 .end = own->end,
                 .count = own->count,
                 .with_expiry = true,
                 .is_bounded = own->is_bounded()};
-  return reply;
+  return answer;
 }
 
-std::optional<Record> EntryWriter::take_record(Reply& reply) {
-  if (reply.record) return std::exchange(reply.record, std::nullopt);
+std::optional<Record> EntryWriter::take_record(Answer& answer) {
+  if (answer.record) return std::exchange(answer.record, std::nullopt);
   // Nearly always, this is the record that was just sent.
-  if (reply.snapshot.as_sent) return std::exchange(sent_, std::nullopt);
-  return record_in(reply.snapshot.lock);
+  if (answer.snapshot.as_sent) return std::exchange(sent_, std::nullopt);
+  return record_in(answer.snapshot.lock);
 }
 
 }  // namespace memcachedlock::detail

@@ -52,7 +52,7 @@ void remove_together(std::span<HeldEntry* const> entries,
   std::vector<std::size_t> removed;  // the index in `entries` of each removal
   for (std::size_t at = 0; at < entries.size(); ++at) {
     HeldEntry& entry = *entries[at];
-    if (entry.is_returning.load() || !entry.memory.is_proven_by(before[at])) continue;
+    if (entry.is_returning.load() || !entry.epoch.is_proven_by(before[at])) continue;
     if (!refresh(entry, before[at])) {
       outcomes[at] = Release::lost;
     } else if (entry.is_alone()) {
@@ -66,7 +66,7 @@ void remove_together(std::span<HeldEntry* const> entries,
   const std::vector<Snapshot> after = server.write_and_read_all(removals);
   for (std::size_t at = 0; at < removed.size(); ++at) {
     HeldEntry& entry = *entries[removed[at]];
-    if (refresh(entry, after[at]) || !entry.memory.is_proven_by(after[at])) continue;
+    if (refresh(entry, after[at]) || !entry.epoch.is_proven_by(after[at])) continue;
     outcomes[removed[at]] = Release::released;
     entry.lock->stats.forget_others_wrote();
   }
@@ -74,12 +74,12 @@ void remove_together(std::span<HeldEntry* const> entries,
 
 }  // namespace
 
-/// The fencing token is the server's epoch and the record's CAS id. CAS ids begin again after a
-/// restart, but the epoch is higher then, so the pair rises (PROTOCOL.md, "Rules of fencing
+/// The fencing token is the server item's NUMBER and the record's CAS id. CAS ids begin again after
+/// a restart, but NUMBER is higher then, so the pair rises (PROTOCOL.md, "Rules of fencing
 /// tokens").
 HeldEntry::HeldEntry(Granted&& granted)
     : fence(granted.agreed_token() ? granted.agreed_token()
-                                   : FencingToken{granted.epoch, granted.cas.id}),
+                                   : FencingToken{granted.token_number, granted.cas.id}),
       lock(std::move(granted.lock)),
       acquisition_id(std::move(granted.acquisition_id)),
       home(std::move(granted.home)),
@@ -90,7 +90,7 @@ HeldEntry::HeldEntry(Granted&& granted)
       cas(granted.cas),
       unanswered(granted.unanswered),
       confirmed(granted.confirmed),
-      memory{granted.start, home.item().id} {
+      epoch{granted.start, home.item().id} {
   lock->stats.note_holder(lock->list_hash);
 }
 
@@ -114,7 +114,7 @@ Release HeldEntry::release() {
   // not hold after a lapse, in which a waiter may have removed it.
   const Removal removal = remove_entry(lock.server(), lock->key, acquisition_id, record, cas,
                                        expects_others ? RemoveBy::word : RemoveBy::deletion_first,
-                                       has_lapsed() ? ServerMemory{} : memory);
+                                       has_lapsed() ? Epoch{} : epoch);
 
   // A waiter that came unexpectedly may do so the next time, too.
   if (removal.others_wrote && !expects_waiter) {

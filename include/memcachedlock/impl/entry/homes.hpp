@@ -45,7 +45,7 @@ class Homes {
   explicit Homes(const LockAt& lock) : lock_(lock) {}
 
   /// The owner already holds the key at `first`, and now acquires it at this server. `floor` is the
-  /// lowest epoch of a fencing token from here. If `fence` has no token, the owner gets one here.
+  /// lowest NUMBER of a fencing token from here. If `fence` has no token, the owner gets one here.
   void set_first(Home first, std::uint64_t floor, KeptFence fence);
   [[nodiscard]] const std::optional<Home>& first() const noexcept { return first_; }
   /// Whether `seen`, the item of this server, shows that it is the first one by another name.
@@ -56,9 +56,9 @@ class Homes {
   /// Whether a lock at this second server is invalid, because the server list has changed again.
   [[nodiscard]] bool is_second_outdated(const SeenItem& seen) const;
   [[nodiscard]] Placement placement(const ServerItem& item) const;
-  /// The epoch for a fencing token. Tokens from servers of the new list are higher than all from
+  /// The NUMBER for a fencing token. Tokens from servers of the new list are higher than all from
   /// servers of the old one.
-  [[nodiscard]] std::uint64_t epoch(const Admission& now) const;
+  [[nodiscard]] std::uint64_t token_number(const Admission& now) const;
   /// Returns the fencing token for an entry that holds the lock here. That of the first server is
   /// kept only while its lease runs, because other clients may hold the lock afterwards.
   [[nodiscard]] FencingToken fence_or(FencingToken own) const {

@@ -37,14 +37,14 @@ class QueueWait {
   [[nodiscard]] std::chrono::milliseconds prolong();
 
   /// Takes note of a poll that has shown our entry `own` waiting in `found`.
-  void note(const Record& found, const Entry& own, const Reply& reply,
+  void note(const Record& found, const Entry& own, const Answer& answer,
             const EntryWriter::Written& written);
   [[nodiscard]] bool has_polled() const noexcept { return polled_ != Clock::time_point{}; }
   /// Whether this waiter can be notified, and notifications usually arrive.
   [[nodiscard]] bool is_notifiable() const;
 
   [[nodiscard]] bool has_grant() const { return pending_grant_ && pending_grant_->is_granted(); }
-  [[nodiscard]] std::optional<Grant> take_grant();
+  [[nodiscard]] std::optional<GrantNotice> take_grant();
   /// Notes that the acquire knows of its grant. True the first time.
   [[nodiscard]] bool learn_of_grant() noexcept { return !std::exchange(knows_of_grant_, true); }
   /// The lease of a notified waiter, which needs no request. It counts from the waiter's last poll,
@@ -55,7 +55,7 @@ class QueueWait {
     Snapshot snapshot;  ///< as a poll would have found it
   };
   /// Returns nothing if little is left of the lease, or if the server's item may have changed.
-  [[nodiscard]] std::optional<Lease> lease_of(const Grant& grant, const Entry& own,
+  [[nodiscard]] std::optional<Lease> lease_of(const GrantNotice& grant, const Entry& own,
                                               std::chrono::milliseconds wanted) const;
   /// Returns the server's own item as it was when the entry was written.
   [[nodiscard]] const std::optional<SeenItem>& item() const noexcept { return item_; }

@@ -37,9 +37,9 @@ milliseconds QueueWait::prolong() {
   return length_;
 }
 
-void QueueWait::note(const Record& found, const Entry& own, const Reply& reply,
+void QueueWait::note(const Record& found, const Entry& own, const Answer& answer,
                      const EntryWriter::Written& written) {
-  polled_ = reply.sent_at;
+  polled_ = answer.sent_at;
   item_lasts_ = found.expiry != 0 && found.expiry >= lock_.server().end_of(grace);
   is_reachable_ = own.notify_address != "-";
   if (own.end == 0) {
@@ -47,26 +47,26 @@ void QueueWait::note(const Record& found, const Entry& own, const Reply& reply,
   } else if (own.end >= written.end && own.count >= written.count) {
     until_ = written.started + length_;
   }
-  if (!reply.snapshot.includes_server_item || item_) return;
-  item_ = reply.snapshot.server_item;
-  start_ = reply.snapshot.start;
+  if (!answer.snapshot.includes_server_item || item_) return;
+  item_ = answer.snapshot.server_item;
+  start_ = answer.snapshot.start;
 }
 
 bool QueueWait::is_notifiable() const {
   return is_reachable_ && lock_.server().notification_socket().is_trusted();
 }
 
-std::optional<Grant> QueueWait::take_grant() {
+std::optional<GrantNotice> QueueWait::take_grant() {
   return pending_grant_ ? pending_grant_->take() : std::nullopt;
 }
 
-std::optional<QueueWait::Lease> QueueWait::lease_of(const Grant& grant, const Entry& own,
+std::optional<QueueWait::Lease> QueueWait::lease_of(const GrantNotice& grant, const Entry& own,
                                                     milliseconds wanted) const {
   const milliseconds longest = std::min(grace, wanted);
   // An entry that was taken over from another thread has the lease of that thread.
   if (own.lease < longest) return std::nullopt;
   const auto end = std::min(polled_ + longest, until_);
-  // If the server's item has changed, so may have the server list or the epoch of fencing tokens.
+  // If the server's item has changed, so may have the server list or the NUMBER of fencing tokens.
   const bool is_same_item =
       item_ && item_->item && item_->item->id == grant.item_id && item_->cas.id == grant.item_cas;
   if (end - Clock::now() < longest / 2 || !item_lasts_ || !is_same_item) return std::nullopt;

@@ -38,10 +38,10 @@ struct Removal {
 /// has last seen; others may have written since.
 ///
 /// The item may be gone after an unanswered request that may have deleted it. The outcome is then
-/// `released` if the server has kept `memory`.
+/// `released` if the server is still in `epoch`.
 Removal remove_entry(Server& server, const Key& key, const std::string& acquisition_id,
                      Record& record, Cas cas, RemoveBy way = RemoveBy::deletion_first,
-                     const ServerMemory& memory = {});
+                     const Epoch& epoch = {});
 
 /// Removes the entry of another process, if it still has this COUNT. True if the record exists and
 /// does not have the entry any more.

@@ -26,13 +26,13 @@ Snapshot append(Server& server, const Key& key, std::string words) {
 class Remover {
  public:
   Remover(Server& server, const Key& key, const std::string& acquisition_id, Record& record,
-          Cas cas, const ServerMemory& memory)
+          Cas cas, const Epoch& epoch)
       : server_(server),
         key_(key),
         id_(acquisition_id),
         record_(record),
         cas_(cas),
-        memory_(memory) {}
+        epoch_(epoch) {}
 
   Removal run(RemoveBy way) {
     for (int tries = 0; tries < max_patient_tries; ++tries, way = RemoveBy::deletion_first) {
@@ -131,7 +131,7 @@ class Remover {
   /// No waiter removes a holder within its lease. So if the server has kept its memory, an earlier
   /// request of ours has most likely removed the entry. An eviction would look the same.
   [[nodiscard]] Release outcome_if_gone(const Snapshot& snapshot) const {
-    return may_be_done_ && memory_.is_kept_in(snapshot) ? Release::released : Release::lost;
+    return may_be_done_ && epoch_.is_kept_in(snapshot) ? Release::released : Release::lost;
   }
 
   Server& server_;
@@ -139,7 +139,7 @@ class Remover {
   const std::string& id_;
   Record& record_;  // as it was last seen, with `cas_`
   Cas cas_;
-  const ServerMemory& memory_;
+  const Epoch& epoch_;
   bool may_be_done_ = false;  // by a request whose effect we have not seen
   bool others_wrote_ = record_.entries.size() > 1;
 };
@@ -161,8 +161,8 @@ void tidy_record(Server& server, const Key& key, const Record& found, const Cas&
 }
 
 Removal remove_entry(Server& server, const Key& key, const std::string& acquisition_id,
-                     Record& record, Cas cas, RemoveBy way, const ServerMemory& memory) {
-  return Remover(server, key, acquisition_id, record, cas, memory).run(way);
+                     Record& record, Cas cas, RemoveBy way, const Epoch& epoch) {
+  return Remover(server, key, acquisition_id, record, cas, epoch).run(way);
 }
 
 bool remove_foreign_entry(Server& server, const Key& key, const std::string& acquisition_id,
@@ -182,7 +182,7 @@ std::optional<Removal> remove_entry(Server& server, const Key& key,
   auto record = record_in(snapshot.lock);
   if (!record || !record->includes(acquisition_id)) return std::nullopt;
   return remove_entry(server, key, acquisition_id, *record, snapshot.lock->cas,
-                      RemoveBy::deletion_first, ServerMemory::of(snapshot));
+                      RemoveBy::deletion_first, Epoch::of(snapshot));
 }
 
 }  // namespace memcachedlock::detail

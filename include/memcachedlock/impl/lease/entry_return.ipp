@@ -94,7 +94,7 @@ Entry EntryReturn::entry_to_write() const {
 
 Server::Write EntryReturn::next() {
   HeldEntry& own = *own_;
-  Server::Write write{.key = &own.lock->key, .start = memory_.start};
+  Server::Write write{.key = &own.lock->key, .start = epoch_.start};
   const milliseconds left = time_left();
   switch (step_) {
     case Step::add:
@@ -136,14 +136,14 @@ void EntryReturn::answer(const Snapshot& found, bool is_late) {
   HeldEntry& own = *own_;
   // A record that our `add` has written comes back without its value.
   auto record = found.as_sent ? std::optional(sent_) : record_in(found.lock);
-  memory_ = ServerMemory::of(found);
+  epoch_ = Epoch::of(found);
   if (record && record->includes(own.acquisition_id))
     return found_own(*std::move(record), found, is_late);
 
   // If the server has kept its memory, an operator has broken the lock. After a grant in this
   // epoch, or after the lease, the key may have had another holder (PROTOCOL.md, "Rules of
   // restarts").
-  const bool is_forbidden = !may_return(*own.lock) || own.memory.is_proven_by(found);
+  const bool is_forbidden = !may_return(*own.lock) || own.epoch.is_proven_by(found);
   if (is_forbidden || is_late || time_left().count() == 0) {
     outcome_ = Outcome::lost;
     return;
@@ -189,7 +189,7 @@ void EntryReturn::found_own(Record record, const Snapshot& found, bool is_late) 
   own.cas = found.lock->cas;
   const Entry* const entry = own.record.find(own.acquisition_id);
   if (!own.is_returning.load()) {  // the server has kept its memory, or has the token by now
-    own.memory = memory_;
+    own.epoch = epoch_;
     outcome_ = own.record.holds(own.acquisition_id) ? Outcome::back : Outcome::lost;
   } else if (is_late || time_left().count() == 0) {
     outcome_ = Outcome::lost;  // after the lease, the restart guard may have allowed other holders
@@ -208,8 +208,8 @@ void EntryReturn::found_own(Record record, const Snapshot& found, bool is_late) 
 void EntryReturn::settle() {
   HeldEntry& own = *own_;
   if (!own.lock.server().starts()->may_run_elsewhere(own.left_start))
-    own.left_start = own.memory.start;
-  own.memory = memory_;
+    own.left_start = own.epoch.start;
+  own.epoch = epoch_;
   own.is_returning.store(false);
   if (own.record.find(own.acquisition_id)->fence) {
     outcome_ = Outcome::back;

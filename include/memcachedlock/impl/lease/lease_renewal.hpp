@@ -18,22 +18,22 @@ enum class RenewalKind { lease, reservation };
 /// sends the requests, so that many renewals can share a round trip.
 ///
 /// The caller holds the entry's mutex while it uses this object. The object must not move between
-/// next() and answer(), because the request refers to a record in it.
+/// next() and judge(), because the request refers to a record in it.
 class LeaseRenewal {
  public:
   LeaseRenewal(HeldEntry& entry, std::chrono::milliseconds lease, RenewalKind kind)
       : own_(&entry), lease_(lease), reserves_(kind == RenewalKind::reservation) {}
 
   [[nodiscard]] Server::Write next() MCL_NO_ANALYSIS;
-  enum class Answer {
+  enum class Verdict {
     again,    ///< send next(): others wrote too, or the item expires too early
     landed,   ///< memcached has the new lease
     missing,  ///< the server has lost its memory: send next() after an EntryReturn
     lost      ///< the lock is not ours any more
   };
-  Answer answer(Clock::time_point sent_at, const Snapshot& found) MCL_NO_ANALYSIS;
+  Verdict judge(Clock::time_point sent_at, const Snapshot& found) MCL_NO_ANALYSIS;
 
-  /// Starts the new lease after answer() has returned `landed`. Returns false if the answer came
+  /// Starts the new lease after judge() has returned `landed`. Returns false if the answer came
   /// too late.
   bool begin(const LeaseTerm& term) MCL_NO_ANALYSIS;
   /// Returns until when the lease is valid if its entry was written, but the item expires earlier.
@@ -48,7 +48,7 @@ class LeaseRenewal {
   enum class Way { any, word, record };
 
   /// `end` is the END that was written.
-  [[nodiscard]] Answer judge_write(std::int64_t end) MCL_NO_ANALYSIS;
+  [[nodiscard]] Verdict judge_write(std::int64_t end) MCL_NO_ANALYSIS;
   /// Whether the entry should get a higher LEASE_MS, which only a record can write.
   [[nodiscard]] bool outgrows(const Entry& entry) const;
   [[nodiscard]] Way way_after_failure(const Entry& entry);

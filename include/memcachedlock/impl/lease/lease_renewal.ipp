@@ -81,7 +81,7 @@ Server::Write LeaseRenewal::whole_record() {
   return request;
 }
 
-LeaseRenewal::Answer LeaseRenewal::answer(Clock::time_point sent_at, const Snapshot& found) {
+LeaseRenewal::Verdict LeaseRenewal::judge(Clock::time_point sent_at, const Snapshot& found) {
   HeldEntry& own = *own_;
   const bool has_written = count_ != 0;
   if (has_written && !found.sent_again) --own.unanswered;
@@ -89,19 +89,19 @@ LeaseRenewal::Answer LeaseRenewal::answer(Clock::time_point sent_at, const Snaps
 
   auto record = record_in(found.lock);
   if (!record || !record->holds(own.acquisition_id))
-    return own.memory.is_proven_by(found) ? Answer::lost : Answer::missing;
-  if (own.is_returning.load()) return Answer::missing;
+    return own.epoch.is_proven_by(found) ? Verdict::lost : Verdict::missing;
+  if (own.is_returning.load()) return Verdict::missing;
 
-  own.memory = ServerMemory::of(found);
+  own.epoch = Epoch::of(found);
   const std::int64_t end = is_record_ ? sent_.find(own.acquisition_id)->end : found.end;
   own.cas = found.lock->cas;
   own.record = *std::move(record);
   own.lock->stats.note_length(own.record);
-  return has_written ? judge_write(end) : Answer::again;
+  return has_written ? judge_write(end) : Verdict::again;
 }
 
 /// The holder relies on a lease only as the record shows it (PROTOCOL.md, "Rules of leases").
-LeaseRenewal::Answer LeaseRenewal::judge_write(std::int64_t end) {
+LeaseRenewal::Verdict LeaseRenewal::judge_write(std::int64_t end) {
   HeldEntry& own = *own_;
   const Entry& entry = *own.record.find(own.acquisition_id);
   const std::int64_t expiry = own.record.expiry;
@@ -114,8 +114,8 @@ LeaseRenewal::Answer LeaseRenewal::judge_write(std::int64_t end) {
   // A late word may have raised COUNT in place of ours, and waiters may have seen that as bounded.
   // So two answers in a row must show the write ("Rules of watched leases").
   const bool is_in_doubt = own.unanswered > 0 && entry.lease < lease_;
-  if (is_first_sight && is_in_doubt) return Answer::again;
-  if (has_landed && item_lasts) return Answer::landed;
+  if (is_first_sight && is_in_doubt) return Verdict::again;
+  if (has_landed && item_lasts) return Verdict::landed;
 
   way_ = way_after_failure(entry);
   partial_end_ = {};
@@ -124,7 +124,7 @@ LeaseRenewal::Answer LeaseRenewal::judge_write(std::int64_t end) {
     partial_end_ = std::min<Clock::time_point>(
         *began_ + lease_, Clock::now() + left - left / 100 - std::chrono::seconds(1));
   }
-  return Answer::again;
+  return Verdict::again;
 }
 
 bool LeaseRenewal::begin(const LeaseTerm& term) {

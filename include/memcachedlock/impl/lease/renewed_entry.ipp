@@ -67,16 +67,16 @@ void renew_together(std::vector<Renewal*> open, milliseconds limit, int rounds) 
     std::vector<Renewal*> missing;
     for (std::size_t at = 0; at < open.size(); ++at) {
       Renewal& one = *open[at];
-      const auto answer = one.requests.answer(sent_at, found[at]);
-      if (answer == LeaseRenewal::Answer::lost) {
+      const auto verdict = one.requests.judge(sent_at, found[at]);
+      if (verdict == LeaseRenewal::Verdict::lost) {
         one.outcome = Renewed::lost;
         continue;
       }
-      if (answer == LeaseRenewal::Answer::missing) {
+      if (verdict == LeaseRenewal::Verdict::missing) {
         missing.push_back(&one);
         continue;
       }
-      const bool has_landed = answer == LeaseRenewal::Answer::landed;
+      const bool has_landed = verdict == LeaseRenewal::Verdict::landed;
       const bool is_partial = one.requests.partial_end() != Clock::time_point{};
       const bool is_placed = (has_landed || is_partial) &&
                              one.entry->siblings().reconcile_placement(one, found[at].server_item);

@@ -146,8 +146,8 @@ class RestartWatch final : public Scheduler::Task,
 
   [[nodiscard]] static bool may_be_missing(const HeldEntry& own,
                                            const Snapshot& found) MCL_NO_ANALYSIS {
-    return own.is_returning.load() || own.memory.start != found.start ||
-           !own.memory.is_proven_by(found);
+    return own.is_returning.load() || own.epoch.start != found.start ||
+           !own.epoch.is_proven_by(found);
   }
 
   /// Returns false if an entry must be looked at again. Many entries use the connections of the

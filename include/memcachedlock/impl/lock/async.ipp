@@ -9,7 +9,7 @@
 #include "../lease/releasing.hpp"
 #include "../platform/thread_identity.hpp"
 #include "lock_core.hpp"
-#include "memcachedlock/detail/async_acquire.hpp"
+#include "memcachedlock/detail/event_loop/async_acquire.hpp"
 #include "memcachedlock/error.hpp"
 #include "set_acquire.hpp"
 

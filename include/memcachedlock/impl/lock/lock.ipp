@@ -5,7 +5,7 @@
 
 #include "lock_core.hpp"
 #include "make_keys.hpp"
-#include "memcachedlock/detail/result_warnings.hpp"
+#include "memcachedlock/detail/calls/result_warnings.hpp"
 
 namespace memcachedlock {
 

@@ -20,7 +20,7 @@
 #include "../waiting/wait_warnings.hpp"
 #include "checked.hpp"
 #include "lock_core.hpp"
-#include "memcachedlock/detail/async_acquire.hpp"
+#include "memcachedlock/detail/event_loop/async_acquire.hpp"
 #include "memcachedlock/detail/thread_end.hpp"
 #include "memcachedlock/error.hpp"
 #include "memcachedlock/lock_set.hpp"

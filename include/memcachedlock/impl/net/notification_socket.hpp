@@ -31,10 +31,10 @@ class PendingGrant {
   PendingGrant& operator=(const PendingGrant&) = delete;
 
   [[nodiscard]] bool is_granted() const;
-  std::optional<Grant> take();
+  std::optional<GrantNotice> take();
 
   /// Gives a grant to the waiter with this acquisition id. Returns false if there is none.
-  static bool deliver(std::string_view acquisition_id, Grant grant);
+  static bool deliver(std::string_view acquisition_id, GrantNotice grant);
 
  private:
   struct All;
@@ -42,7 +42,7 @@ class PendingGrant {
   const std::string acquisition_id_;
   const std::function<void()> wake_;
   mutable Mutex mutex_;
-  std::optional<Grant> grant_ MCL_GUARDED_BY(mutex_);
+  std::optional<GrantNotice> grant_ MCL_GUARDED_BY(mutex_);
 };
 
 /// The UDP socket of a process for the locks of one server. Thread safe.
@@ -69,9 +69,9 @@ class NotificationSocket : public std::enable_shared_from_this<NotificationSocke
   [[nodiscard]] std::string known_address() const;
   /// Notifies a waiter that it holds the lock. Waiters of other processes are notified only if
   /// `others`. Does not block.
-  void notify_waiter(const Entry& waiter, const Grant& grant, bool others);
+  void notify_waiter(const Entry& waiter, const GrantNotice& grant, bool others);
   /// Sends the grant as a datagram, even to a waiter of this process.
-  void send(const Entry& waiter, const Grant& grant);
+  void send(const Entry& waiter, const GrantNotice& grant);
 
   /// Notifies a holder that a client waits behind it, which saves a request when it releases. Does
   /// not block.

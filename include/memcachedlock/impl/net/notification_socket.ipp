@@ -58,12 +58,12 @@ bool PendingGrant::is_granted() const {
   return grant_.has_value();
 }
 
-std::optional<Grant> PendingGrant::take() {
+std::optional<GrantNotice> PendingGrant::take() {
   const MutexLock lock(mutex_);
   return std::exchange(grant_, std::nullopt);
 }
 
-bool PendingGrant::deliver(std::string_view acquisition_id, Grant grant) {
+bool PendingGrant::deliver(std::string_view acquisition_id, GrantNotice grant) {
   All& all = All::instance();
   const MutexLock lock(all.mutex);
   const auto found = all.by_acquisition_id.find(acquisition_id);
@@ -297,7 +297,7 @@ int NotificationSocket::sender(int family) {
   return one;
 }
 
-void NotificationSocket::notify_waiter(const Entry& waiter, const Grant& grant, bool others) {
+void NotificationSocket::notify_waiter(const Entry& waiter, const GrantNotice& grant, bool others) {
   if (is_of_this_process(waiter.acquisition_id)) {
     (void)PendingGrant::deliver(waiter.acquisition_id, grant);
   } else if (others && !is_off_) {
@@ -329,7 +329,7 @@ bool NotificationSocket::take_waiter_notice(const std::string& holder) {
   return std::erase(holders_with_waiters_, holder) != 0;
 }
 
-void NotificationSocket::send(const Entry& waiter, const Grant& grant) {
+void NotificationSocket::send(const Entry& waiter, const GrantNotice& grant) {
   send(waiter.notify_address, GrantMessage::encode(waiter.acquisition_id, grant));
 }
 

@@ -3,7 +3,7 @@
 #include <cstring>
 #include <typeinfo>
 
-#include "memcachedlock/detail/repeated_call.hpp"
+#include "memcachedlock/detail/calls/repeated_call.hpp"
 
 namespace memcachedlock::detail {
 

@@ -70,18 +70,18 @@ inline const ServerItem* item_in(const Snapshot& snapshot) {
   return snapshot.server_item ? snapshot.server_item->item.get() : nullptr;
 }
 
-/// Names the memory of a server. A restart changes both numbers, and a flush only `item_id`. The
-/// time in which both stay the same is an epoch.
-struct ServerMemory {
+/// Names the time from one loss of a server's memory to the next. A restart changes both numbers,
+/// and a flush only `item_id`.
+struct Epoch {
   std::uint64_t start = 0;    ///< ClockReading::start_number()
   std::uint64_t item_id = 0;  ///< ServerItem::id; 0: the server had no item yet
 
-  static ServerMemory of(const Snapshot& snapshot) {
+  static Epoch of(const Snapshot& snapshot) {
     const ServerItem* const item = item_in(snapshot);
     return {snapshot.start, item != nullptr ? item->id : 0};
   }
-  /// Whether the server's item in `snapshot` proves that it still has this memory. memcached may
-  /// keep that over a restart (-e).
+  /// Whether the server's item in `snapshot` proves that this epoch goes on. memcached may
+  /// keep its memory over a restart (-e).
   [[nodiscard]] bool is_proven_by(const Snapshot& snapshot) const {
     return item_id != 0 && item_id == of(snapshot).item_id;
   }

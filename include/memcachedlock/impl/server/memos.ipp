@@ -32,15 +32,15 @@ void update_memo(Server& server, std::string_view key, std::string_view name,
 
 }  // namespace
 
-bool note_granted(Server& server, std::string_view key, const ServerMemory& memory) {
-  const std::string word = granted_word(memory.item_id);
+bool note_granted(Server& server, std::string_view key, const Epoch& epoch) {
+  const std::string word = granted_word(epoch.item_id);
   const Connection::Write write{
       .key = granted_memo, .how = Server::How::append_or_add, .words = word, .value = word};
-  return server.exchange_memo(write, key, memory.start).start == memory.start;
+  return server.exchange_memo(write, key, epoch.start).start == epoch.start;
 }
 
 bool has_granted(const Snapshot& memo) {
-  return memo.lock && shows_grant(memo.lock->value, ServerMemory::of(memo).item_id);
+  return memo.lock && shows_grant(memo.lock->value, Epoch::of(memo).item_id);
 }
 
 Key granted_key(const std::string& prefix) {

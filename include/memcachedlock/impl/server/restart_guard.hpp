@@ -20,10 +20,10 @@ namespace memcachedlock::detail {
 /// Whether a lease may be granted, by the restart guard and the server's item.
 struct Admission {
   bool open = false;
-  std::uint64_t epoch = 0;       ///< the first part of the fencing token
-  ServerMemory memory = {};      ///< for which this was decided
-  Clock::time_point retry_at{};  ///< if not `open`: when the guard opens
-  bool is_pause = false;         ///< if not `open`: only the pause blocks this acquire
+  std::uint64_t token_number = 0;  ///< the first part of the fencing token
+  Epoch epoch = {};                ///< for which this was decided
+  Clock::time_point retry_at{};    ///< if not `open`: when the guard opens
+  bool is_pause = false;           ///< if not `open`: only the pause blocks this acquire
   /// A grant needs note_granted(). That is left out if a client does not keep to the whole pause,
   /// because it would come before all holders.
   bool needs_memo = false;

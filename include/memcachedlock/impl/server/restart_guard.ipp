@@ -92,7 +92,8 @@ ServerItem RestartTracker::make_item(milliseconds longest, const ClockReading& r
   item.id = id_after(reading.flushes);
   // CAS ids begin again with each start of the server, so the number must be higher than before.
   // Within one start they go on rising, and the number that earlier versions use is still valid.
-  const std::uint64_t begun = reading.epoch != 0 ? reading.epoch : reading.time_number();
+  const std::uint64_t begun =
+      reading.former_number != 0 ? reading.former_number : reading.time_number();
   item.number = std::max({begun, before.number + 1, seen + 2});
   item.number = std::min(item.number, ServerItem::max_number);
   item.max_lease = std::max(before.max_lease, longest);
@@ -176,7 +177,8 @@ Clock::time_point RestartTracker::end_of_pause(milliseconds limit) const {
 Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::time_point now,
                                  std::optional<milliseconds> earlier_lease) {
   const MutexLock lock(kept_over_fork);
-  Admission admission{.open = true, .epoch = known_.number, .memory = {known_.start, known_.id}};
+  Admission admission{
+      .open = true, .token_number = known_.number, .epoch = {known_.start, known_.id}};
   if (guard == RestartGuard::off) return admission;
   admission.needs_memo = !known_.has_granted && now >= end_of_pause(pause);
   admission.is_pause =

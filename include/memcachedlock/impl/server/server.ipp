@@ -661,7 +661,7 @@ void Server::notify_holders(const Record& record, const Snapshot& snapshot, std:
     const Entry& holder = record.entries[at];
     if (holder.confirmed || holder.acquisition_id == but) continue;
 
-    Grant grant;
+    GrantNotice grant;
     grant.cas = snapshot.lock->cas.id;
     if (snapshot.server_item && snapshot.server_item->item) {
       grant.item_id = snapshot.server_item->item->id;
@@ -743,7 +743,7 @@ Snapshot Server::write_item(std::string_view key, const MakeItem& make,
       connection.remove(flushes_key_);
       former.reset();
     }
-    if (const auto known = former_epoch_in(former)) reading.epoch = known->number;
+    if (const auto known = former_epoch_in(former)) reading.former_number = known->number;
 
     const auto item = make(reading, clock_.latest_time());
     was_written = item && (!replaced || connection.may_use(*replaced));

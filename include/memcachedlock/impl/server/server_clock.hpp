@@ -19,7 +19,7 @@ struct ClockReading {
   std::int64_t uptime = 0;  ///< seconds; shows a restart, with `time` and `pid`
   std::int64_t pid = 0;
   std::uint64_t flushes = 0;        ///< how often `flush_all` was called since its start
-  std::uint64_t epoch = 0;          ///< FormerEpoch::number, if it was read too
+  std::uint64_t former_number = 0;  ///< FormerEpoch::number, if it was read too
   Clock::time_point sent_at{};      ///< before the request was sent
   Clock::time_point received_at{};  ///< after the answer had come
   std::chrono::system_clock::time_point wall{};  ///< the same time by this host's wall clock

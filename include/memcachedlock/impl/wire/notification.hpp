@@ -12,7 +12,7 @@ namespace memcachedlock::detail {
 
 /// What a process has read after it granted the lock to a waiter. With that, the waiter holds the
 /// lock without a request of its own.
-struct Grant {
+struct GrantNotice {
   std::string record;  ///< has only the waiter's own entry
   std::uint64_t cas = 0;
   std::uint64_t item_id = 0;  ///< ServerItem::id; 0: the item was not read
@@ -27,9 +27,10 @@ struct GrantMessage {
   static constexpr std::size_t max_size = 1'200;
 
   std::string_view acquisition_id;
-  Grant grant;
+  GrantNotice grant;
 
-  [[nodiscard]] static std::string encode(std::string_view acquisition_id, const Grant& grant);
+  [[nodiscard]] static std::string encode(std::string_view acquisition_id,
+                                          const GrantNotice& grant);
   /// Nothing unless the acquisition id begins with `process` (process_random_id()). The prefix is
   /// compared in constant time, and before the rest is read, because any host may send a datagram.
   [[nodiscard]] static std::optional<GrantMessage> decode(std::string_view text,

@@ -33,7 +33,7 @@ std::string_view body(std::string_view text, std::string_view heading, std::stri
 
 }  // namespace
 
-std::string GrantMessage::encode(std::string_view acquisition_id, const Grant& grant) {
+std::string GrantMessage::encode(std::string_view acquisition_id, const GrantNotice& grant) {
   return fmt::format("{}{} {} {} {} {} {}", grant_heading, acquisition_id, grant.item_id,
                      grant.item_cas, grant.cas, grant.alone ? "alone" : "others", grant.record);
 }

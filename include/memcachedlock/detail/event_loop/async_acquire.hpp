@@ -9,7 +9,7 @@
 #include <memory>
 #include <optional>
 
-#include "memcachedlock/detail/lock_ref.hpp"
+#include "memcachedlock/detail/calls/lock_ref.hpp"
 #include "memcachedlock/lease.hpp"
 
 namespace memcachedlock::detail {

@@ -8,7 +8,7 @@
 #include <string_view>
 #include <type_traits>
 
-#include "memcachedlock/detail/lock_ref.hpp"
+#include "memcachedlock/detail/calls/lock_ref.hpp"
 
 namespace memcachedlock::detail {
 

@@ -6,8 +6,8 @@
 #include <concepts>
 #include <type_traits>
 
-#include "memcachedlock/detail/call.hpp"
-#include "memcachedlock/detail/call_key.hpp"
+#include "memcachedlock/detail/calls/call.hpp"
+#include "memcachedlock/detail/wrappers/call_key.hpp"
 
 namespace memcachedlock {
 

@@ -23,7 +23,7 @@
 #include <vector>
 
 #include "memcachedlock/detail/fence.hpp"
-#include "memcachedlock/detail/plain_text.hpp"
+#include "memcachedlock/detail/stores/plain_text.hpp"
 #include "memcachedlock/error.hpp"
 #include "memcachedlock/fence_options.hpp"
 #include "memcachedlock/fencing_token.hpp"

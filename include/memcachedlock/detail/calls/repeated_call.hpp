@@ -12,7 +12,7 @@
 #include <type_traits>
 #include <utility>
 
-#include "memcachedlock/detail/call.hpp"
+#include "memcachedlock/detail/calls/call.hpp"
 
 namespace memcachedlock::detail {
 

@@ -8,7 +8,7 @@
 #include <type_traits>
 #include <utility>
 
-#include "memcachedlock/detail/call_limits.hpp"
+#include "memcachedlock/detail/calls/call_limits.hpp"
 
 namespace memcachedlock::detail {
 

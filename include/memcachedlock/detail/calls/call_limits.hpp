@@ -9,7 +9,7 @@
 #include <string>
 #include <utility>
 
-#include "memcachedlock/detail/lock_ref.hpp"
+#include "memcachedlock/detail/calls/lock_ref.hpp"
 #include "memcachedlock/detail/wait_limit.hpp"
 #include "memcachedlock/error.hpp"
 #include "memcachedlock/key.hpp"

@@ -13,12 +13,12 @@
 #include <utility>
 #include <vector>
 
-#include "memcachedlock/detail/call.hpp"
-#include "memcachedlock/detail/call_limits.hpp"
-#include "memcachedlock/detail/call_then.hpp"
-#include "memcachedlock/detail/client_source.hpp"
-#include "memcachedlock/detail/raise_lost.hpp"
-#include "memcachedlock/detail/result_warnings.hpp"
+#include "memcachedlock/detail/calls/call.hpp"
+#include "memcachedlock/detail/calls/call_limits.hpp"
+#include "memcachedlock/detail/calls/call_then.hpp"
+#include "memcachedlock/detail/calls/raise_lost.hpp"
+#include "memcachedlock/detail/calls/result_warnings.hpp"
+#include "memcachedlock/detail/wrappers/client_source.hpp"
 #include "memcachedlock/lock.hpp"
 #include "memcachedlock/lock_set.hpp"
 #include "memcachedlock/options.hpp"

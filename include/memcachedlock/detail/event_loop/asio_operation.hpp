@@ -41,7 +41,7 @@
 #include <boost/asio/as_tuple.hpp>
 #endif
 
-#include "memcachedlock/detail/async_acquire.hpp"
+#include "memcachedlock/detail/event_loop/async_acquire.hpp"
 #include "memcachedlock/error.hpp"
 #include "memcachedlock/key.hpp"
 #include "memcachedlock/lease.hpp"

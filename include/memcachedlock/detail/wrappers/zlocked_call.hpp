@@ -10,10 +10,10 @@
 #include <utility>
 #include <vector>
 
-#include "memcachedlock/detail/call.hpp"
-#include "memcachedlock/detail/call_limits.hpp"
-#include "memcachedlock/detail/client_source.hpp"
-#include "memcachedlock/detail/repeated_call.hpp"
+#include "memcachedlock/detail/calls/call.hpp"
+#include "memcachedlock/detail/calls/call_limits.hpp"
+#include "memcachedlock/detail/calls/repeated_call.hpp"
+#include "memcachedlock/detail/wrappers/client_source.hpp"
 #include "memcachedlock/lock_set.hpp"
 #include "memcachedlock/zlock.hpp"
 
