@@ -1,4 +1,7 @@
 // Which exceptions and results of a store mean a conflict.
+//
+// Each template argument of with_zlock() has a Handling, whose watch() calls a function and notices
+// that kind of conflict. watch_for() nests these calls, one for each argument.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"

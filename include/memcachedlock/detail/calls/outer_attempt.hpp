@@ -18,9 +18,9 @@ struct OuterAttempt;
 
 /// When a call in an outer transaction waits for a lock that is held.
 enum class OuterWait {
-  now,      ///< It waits, reserves the lock, and throws its conflict.
-  later,    ///< It throws its conflict at once, and DeferredWaits::wait() reserves the lock.
-  made_up,  ///< It waits and runs, because its caller has caught that conflict already.
+  now,          ///< It waits, reserves the lock, and throws its conflict.
+  later,        ///< It throws its conflict at once, and DeferredWaits::wait() reserves the lock.
+  now_and_run,  ///< It waits and runs, because its caller has caught that conflict already.
 };
 
 /// Says that the transaction will not begin again, so that a conflict leaves no lock reserved.
@@ -29,7 +29,7 @@ MEMCACHEDLOCK_EXPORT void note_last_attempt(DeferredWaits& waits);
 [[nodiscard]] MEMCACHEDLOCK_EXPORT bool is_last_outer_attempt();
 /// Counts a lock among those that the attempt of this thread's DeferredWaits has used, if any.
 MEMCACHEDLOCK_EXPORT void note_outer_lock(LockRef held);
-/// Tells it that a call has waited and reserved its lock, so that the transaction begins again.
+/// Notes that a call has waited and reserved its lock, so that the transaction begins again.
 MEMCACHEDLOCK_EXPORT void note_outer_reservation();
 /// Leaves the wait for `busy` to this thread's DeferredWaits, if that helps. Throws TimedOut if the
 /// wait before this attempt has lasted for the lock's `max_wait`.

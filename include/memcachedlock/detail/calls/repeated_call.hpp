@@ -1,4 +1,8 @@
 // How with_zlock() passes the arguments of a call to a run that may be repeated.
+//
+// An attempt must not move from an argument that the next one needs. Lvalues pass as they are. If
+// the function OnlyReads its rvalues, they pass as const references. Otherwise each attempt but the
+// last gets copies. If there can be no whole copy, repetition_of() allows only one attempt.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"

@@ -1,4 +1,11 @@
-// What ZLock::run() does, for one key or several.
+// The attempts of one call under a ZLock, for with_zlock() and ZLock::run().
+//
+// run_inside() is the usual case. It acquires the lock once, and calls the function until that
+// meets no conflict. In an outage or a deadlock, the acquire returns without the key, and all else
+// stays the same. A lost lease throws nothing either, because the store protects its data.
+//
+// run_outside() is for a transaction that the caller has begun. Only that caller can repeat it, so
+// the function runs once, and a conflict leaves the lock reserved for the caller's next attempt.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -60,8 +67,10 @@ class ZLockRun {
         "memcachedlock: the body returns a coroutine, an awaitable or a future, whose work "
         "would be done when the lock is released; take the lock inside it, by co_await "
         "async_lock() of memcachedlock/asio.hpp");
+
     detail::warn_if_unfinished<Own>(lock_);
     detail::warn_if_conflict_is_returned<Own, ConflictErrors...>(lock_);
+
     if (options_.transaction == Transaction::inside)
       return run_inside<Result>(body, check_arguments);
     if constexpr (has_conflict_result<AnyOf<ConflictErrors...>>) {
@@ -98,6 +107,8 @@ class ZLockRun {
         return static_cast<Result>(detail::watch_for<ConflictErrors...>(call, on_conflict));
       } catch (const Retry&) {  // the next attempt follows
       }
+
+      // The lock stays held between two attempts, so that no other writer comes first.
       std::this_thread::sleep_for(detail::retry_pause(attempt));
       renew_or_lock_again(held);
       lock_.notify(EventKind::retried, attempt + 1);
@@ -119,6 +130,8 @@ class ZLockRun {
     }
     std::unique_lock<AnyLock> held(lock_, std::adopt_lock);
     detail::note_outer_lock(lock_);
+
+    // The commit comes after the function, so the transaction may take the lock over.
     const auto release_or_defer = [&] {
       if (!options_.until_transaction_ends) return;
       const auto keep = options_.until_transaction_ends;
@@ -128,14 +141,15 @@ class ZLockRun {
     const auto call = [&]() -> Result {
       return static_cast<Result>(body(lock_.lease(), /*last=*/true));
     };
+    const auto on_conflict = [&] {
+      if (!held.owns_lock()) return;  // the transaction has it already
+      held.release();
+      is_last_outer_attempt() ? lock_.unlock() : lock_.reserve();
+      lock_.notify(EventKind::conflict);
+    };
+
     return detail::watch_for<ConflictErrors...>(
-        [&]() -> decltype(auto) { return detail::call_then(call, release_or_defer); },
-        [&] {
-          if (!held.owns_lock()) return;
-          held.release();
-          is_last_outer_attempt() ? lock_.unlock() : lock_.reserve();
-          lock_.notify(EventKind::conflict);
-        });
+        [&]() -> decltype(auto) { return detail::call_then(call, release_or_defer); }, on_conflict);
   }
 
   enum class Next { run, begin_again };
@@ -153,7 +167,8 @@ class ZLockRun {
     if (wait == OuterWait::later) return Next::begin_again;
 
     limits_.acquire(lock_, options_.max_wait);
-    if (wait == OuterWait::made_up) return Next::run;
+    if (wait == OuterWait::now_and_run) return Next::run;
+
     // If the wait has ended without the lock, the next attempt would meet the same deadlock or
     // outage.
     if (!lock_.owns_lock()) return Next::run;
@@ -162,12 +177,15 @@ class ZLockRun {
     return Next::begin_again;
   }
 
+  /// Gives the next attempt a whole `timeout`. A call that has lost its key, or has run without it,
+  /// waits for it again.
   void renew_or_lock_again(std::unique_lock<AnyLock>& held) {
     try {
       if (lock_.extend()) return;
     } catch (const Error&) {
       return;  // the lease runs on; the store protects its data in any case
     }
+
     held.unlock();
     lock_.lock(limits_.stop);  // the function has begun, so it is neither skipped nor late
     held = std::unique_lock(lock_, std::adopt_lock);

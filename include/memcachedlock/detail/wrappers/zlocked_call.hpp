@@ -1,4 +1,7 @@
 // How with_zlock() makes the lock of one call, and passes the arguments to each attempt.
+//
+// Locked::run() has asked the key function for the key. RunZLocked makes a lock object for this
+// call alone, and leaves the attempts to ZLockRun (detail/calls/zlock_run.hpp).
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -49,8 +52,12 @@ struct RunZLocked {
   Result run(const Keys& keys, const CallLimits& limits, F& callable, Args&&... args) const {
     using AnyLock = std::conditional_t<std::same_as<Keys, std::string>, ZLock<ConflictErrors...>,
                                        ZLockSet<ConflictErrors...>>;
+
+    // Only a lease that the function can't see may begin short: see first_lease_of().
     constexpr LeaseIs seen = TakesLease<F&, Args...> ? LeaseIs::visible : LeaseIs::out_of_sight;
     AnyLock lock(client.current(), keys, ZLockOptions(options), seen);
+
+    // Only the last attempt may move from the arguments.
     const auto body = [&](const Lease& lease,
                           [[maybe_unused]] bool last) -> typename ResultOf<F&, Args...>::type {
       if constexpr (Repeatable<F, Args...>) {
@@ -61,9 +68,10 @@ struct RunZLocked {
       }
       return detail::call(callable, lease, std::forward<Args>(args)...);
     };
-    return ZLockRun<AnyLock, ConflictErrors...>(lock, limits).template run<Result>(body, [&] {
-      return detail::repetition_of<F, Args...>(args...);
-    });
+    const auto check_arguments = [&] { return detail::repetition_of<F, Args...>(args...); };
+
+    return ZLockRun<AnyLock, ConflictErrors...>(lock, limits)
+        .template run<Result>(body, check_arguments);
   }
 };
 

@@ -1,3 +1,6 @@
+// What the acquire of a key does beside its requests. reenter() comes first, and lets an owner that
+// holds the key join() its lease. Otherwise the subclass asks memcached, and ends by succeed(), or
+// for a soft lock by proceed_unlocked(). The rest are the events and the warnings of a wait.
 #include "key_acquire.hpp"
 
 #include <algorithm>

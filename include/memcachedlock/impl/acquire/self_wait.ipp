@@ -15,7 +15,7 @@ thread_local bool may_have_hidden_lease = false;
 /// Calls `f` with the calling thread's leases of other locks, in the order of their acquires.
 template <class F>
 void for_own_leases_beside(const LockSpec& wanted, const F& f) {
-  const ThreadBelongings* const leases = belongings_of_this_thread(BelongingKind::lease);
+  const ThreadObjects* const leases = objects_of_this_thread(ThreadObjectKind::lease);
   if (leases == nullptr) return;
   for (const auto& one : *leases) {
     const auto lease = std::static_pointer_cast<KeyLease>(one.object.lock());
@@ -28,7 +28,7 @@ void for_own_leases_beside(const LockSpec& wanted, const F& f) {
 /// A release does not touch the list, because any thread may make it. So leases that are gone are
 /// removed here, whenever the list is full.
 void note_own_lease(const std::shared_ptr<KeyLease>& lease) noexcept try {
-  ThreadBelongings* const leases = belongings_of_this_thread(BelongingKind::lease);
+  ThreadObjects* const leases = objects_of_this_thread(ThreadObjectKind::lease);
   if (leases == nullptr) return;
   if (leases->size() == leases->capacity()) {
     std::erase_if(*leases, [](const auto& one) { return one.object.expired(); });
@@ -40,7 +40,7 @@ void note_own_lease(const std::shared_ptr<KeyLease>& lease) noexcept try {
 }
 
 std::shared_ptr<KeyLease> own_lease_that_blocks(const LockSpec& wanted) noexcept {
-  const ThreadBelongings* const leases = belongings_of_this_thread(BelongingKind::lease);
+  const ThreadObjects* const leases = objects_of_this_thread(ThreadObjectKind::lease);
   if (leases == nullptr) return nullptr;
   for (const auto& one : *leases) {
     if (one.hash != wanted.lock_hash()) continue;
@@ -62,7 +62,7 @@ std::shared_ptr<KeyLease> own_lease_beside(const LockSpec& wanted) noexcept {
 }
 
 std::vector<std::shared_ptr<KeyLease>> own_leases() {
-  const ThreadBelongings* const leases = belongings_of_this_thread(BelongingKind::lease);
+  const ThreadObjects* const leases = objects_of_this_thread(ThreadObjectKind::lease);
   if (leases == nullptr) return {};
   std::vector<std::shared_ptr<KeyLease>> held;
   for (const auto& one : *leases) {

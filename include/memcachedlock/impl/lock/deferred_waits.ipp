@@ -1,3 +1,17 @@
+// When a call in an outer transaction waits for its lock (PROTOCOL.md, "Rules of outer
+// transactions").
+//
+// A transaction that waits while it has locks and rows can close a circle of waits. So
+// defer_wait() lets only the first call of an attempt wait. A later call that finds its lock held
+// throws its conflict, and the transaction is aborted. DeferredWaits::wait() then acquires all keys
+// of the attempt as one set, in the usual order, and reserves them for the next attempt.
+//
+// The wait for one busy key goes through these states:
+//
+//   none --defer_wait()--> Deferred --wait()--> none      the keys are reserved
+//                             |        '------> Failed    a limit, a deadlock or an outage ended it
+//                             |                    |
+//                             '------> none <------'      the next call for the key waits itself
 #include "memcachedlock/deferred_waits.hpp"
 
 #include <algorithm>
@@ -21,27 +35,33 @@ namespace detail {
 /// Keys, each only once, in the order in which they are locked. A name is a view of its spec.
 using OrderedKeys = std::map<std::pair<std::string_view, std::string_view>, SharedSpec>;
 
-/// The attempts of an outer transaction.
+/// The present attempt of an outer transaction.
 struct OuterAttempt {
-  struct NextWait {
-    OrderedKeys keys;  ///< of one owner
-    OrderedKeys busy;  ///< those of the call that has left its wait for later
+  /// A wait that this attempt has left to DeferredWaits::wait().
+  struct Deferred {
+    OrderedKeys keys;  ///< all that it acquires, which have one owner
+    OrderedKeys busy;  ///< those of the call that has thrown its conflict
     std::chrono::milliseconds reservation;
     CallLimits limits;
     bool is_last;  ///< no attempt follows that could throw its error
   };
-  /// A wait between two attempts that has ended without the locks.
-  struct VainWait {
+  /// A wait before this attempt that has ended without the locks.
+  struct Failed {
     OrderedKeys busy;
     LockCore::Limit timed_out_after;  ///< nothing if a deadlock or an outage has ended it
   };
+  /// Where calls with a time limit or a stop token wait. Once a limit has ended a deferred wait,
+  /// the body may be one that skips busy keys.
+  enum class LimitedWaits { deferred, in_the_call };
+
+  /// Each attempt begins with a new state, and inherits only the first two fields.
   struct State {
-    OrderedKeys used;
-    std::optional<NextWait> next_wait;
-    std::optional<VainWait> vain_wait;  ///< before this attempt
-    bool has_given_up = false;          ///< a limit has ended such a wait in this transaction
-    bool has_reserved = false;          ///< this attempt has waited, and so will begin again
-    bool is_last = false;
+    LimitedWaits limited_waits = LimitedWaits::deferred;
+    std::optional<Failed> failed = {};
+    std::optional<Deferred> deferred = {};
+    OrderedKeys used = {};      ///< the keys that this attempt has acquired
+    bool has_reserved = false;  ///< a call has waited itself, so the transaction begins again
+    bool is_last = false;       ///< run_transaction() will not begin again
   };
   ForkGuarded<State> state;  // a fiber may go on in another thread
 };
@@ -49,10 +69,10 @@ struct OuterAttempt {
 namespace {
 
 /// Returns the attempts of the calling thread, the innermost last.
-std::span<const Belonging> attempts_of_this_thread() {
-  ThreadBelongings* const all = belongings_of_this_thread(BelongingKind::outer_attempt);
+std::span<const ThreadObject> attempts_of_this_thread() {
+  ThreadObjects* const all = objects_of_this_thread(ThreadObjectKind::outer_attempt);
   if (all == nullptr) return {};
-  std::erase_if(*all, [](const Belonging& one) { return one.object.expired(); });
+  std::erase_if(*all, [](const ThreadObject& one) { return one.object.expired(); });
   return *all;
 }
 
@@ -84,10 +104,11 @@ std::shared_ptr<const LockKeys> as_one_set(const OrderedKeys& keys) {
 }
 
 /// Waits for the shortest limit of the call and its keys. Returns nothing if it has got them all.
-std::optional<OuterAttempt::VainWait> acquire_and_reserve(const OuterAttempt::NextWait& wait) {
+std::optional<OuterAttempt::Failed> acquire_and_reserve(const OuterAttempt::Deferred& wait) {
   LockCore::Limit limit = wait.limits.time_left();
   std::chrono::milliseconds reservation = wait.reservation;
   for (const auto& [place, spec] : wait.keys) {
+    // A reservation would hold a later key during the wait for an earlier one.
     ReentryTable::instance().drop_reservation(*spec, spec->options.owner.resolved());
     if (const auto own = longest_wait(*spec)) limit = std::min(*own, limit.value_or(*own));
     reservation = std::min(reservation, spec->options.timeout);
@@ -95,16 +116,16 @@ std::optional<OuterAttempt::VainWait> acquire_and_reserve(const OuterAttempt::Ne
 
   LockCore all(as_one_set(wait.keys));
   if (!all.try_lock(LockCore::Access::as_configured, limit, wait.limits.stop))
-    return OuterAttempt::VainWait{wait.busy, limit};
+    return OuterAttempt::Failed{wait.busy, limit};
 
   const bool has_all = all.owns_lock();
   all.reserve(reservation);
   if (has_all) return std::nullopt;
-  return OuterAttempt::VainWait{wait.busy, std::nullopt};
+  return OuterAttempt::Failed{wait.busy, std::nullopt};
 }
 
 /// Whether a wait before this attempt has already used up the `max_wait` of a call.
-bool has_used_up(const OuterAttempt::VainWait& wait, const LockKeys& wanted) {
+bool has_used_up(const OuterAttempt::Failed& wait, const LockKeys& wanted) {
   const LockCore::Limit max_wait = longest_wait(wanted.first());
   return max_wait && wait.timed_out_after && *max_wait <= *wait.timed_out_after;
 }
@@ -140,16 +161,16 @@ OuterWait defer_wait(LockRef busy, std::chrono::milliseconds reservation, const 
   const auto state = attempt->state.lock();
 
   // The body has caught the conflict of a deferred wait and goes on, so it may never be aborted.
-  if (state->next_wait) {
-    if (!has_all_keys(state->next_wait->busy, wanted)) return OuterWait::now;
-    state->next_wait.reset();
-    return OuterWait::made_up;
+  if (state->deferred) {
+    if (!has_all_keys(state->deferred->busy, wanted)) return OuterWait::now;
+    state->deferred.reset();
+    return OuterWait::now_and_run;
   }
 
   // Another wait between two attempts would end in the same way.
-  if (state->vain_wait && has_all_keys(state->vain_wait->busy, wanted)) {
-    const auto vain = std::exchange(state->vain_wait, std::nullopt);
-    if (has_used_up(*vain, wanted)) raise_timed_out(busy.core().lock_at());
+  if (state->failed && has_all_keys(state->failed->busy, wanted)) {
+    const auto failed = std::exchange(state->failed, std::nullopt);
+    if (has_used_up(*failed, wanted)) raise_timed_out(busy.core().lock_at());
     return OuterWait::now;
   }
 
@@ -157,7 +178,8 @@ OuterWait defer_wait(LockRef busy, std::chrono::milliseconds reservation, const 
   // if no attempt follows, it would never commit.
   const bool has_limit =
       longest_wait(wanted.first()) || limits.deadline || limits.stop.stop_possible();
-  if (has_limit && (state->has_given_up || is_last_attempt)) return OuterWait::now;
+  const bool may_skip_keys = state->limited_waits == OuterAttempt::LimitedWaits::in_the_call;
+  if (has_limit && (may_skip_keys || is_last_attempt)) return OuterWait::now;
 
   // One set has one owner. A transaction that has no lock of it yet can't close a circle of waits.
   OrderedKeys keys = state->used;
@@ -166,11 +188,12 @@ OuterWait defer_wait(LockRef busy, std::chrono::milliseconds reservation, const 
   });
   if (keys.empty()) return OuterWait::now;
 
+  // After a last attempt, only the busy keys are reserved, for a retry loop of the caller.
   OrderedKeys own;
   add_keys(own, wanted);
   if (is_last_attempt) keys.clear();
   add_keys(keys, wanted);
-  state->next_wait = {std::move(keys), std::move(own), reservation, limits, is_last_attempt};
+  state->deferred = {std::move(keys), std::move(own), reservation, limits, is_last_attempt};
   return OuterWait::later;
 }
 
@@ -179,29 +202,28 @@ OuterWait defer_wait(LockRef busy, std::chrono::milliseconds reservation, const 
 DeferredWaits::DeferredWaits() : attempt_(std::make_shared<detail::OuterAttempt>()) {
   (void)detail::this_thread_life();
   (void)detail::attempt_of_this_thread();  // forgets those that have ended
-  detail::belongings_of_this_thread(detail::BelongingKind::outer_attempt)->push_back({0, attempt_});
+  detail::objects_of_this_thread(detail::ThreadObjectKind::outer_attempt)->push_back({0, attempt_});
 }
 
 void DeferredWaits::wait() {
-  const auto wait = [&] {
-    const auto state = attempt_->state.lock();
-    state->used.clear();
-    state->vain_wait.reset();
-    // One object may serve many transactions, and any other attempt may have been the last of one.
-    if (!std::exchange(state->has_reserved, false)) state->has_given_up = false;
-    return std::exchange(state->next_wait, std::nullopt);
-  }();
-  if (!wait) return;
+  using LimitedWaits = detail::OuterAttempt::LimitedWaits;
+  const auto ended = std::exchange(*attempt_->state.lock(), {});
+
+  // One object may serve many transactions. Only an attempt that has reserved a lock is surely
+  // followed by another of the same transaction.
+  if (ended.has_reserved) attempt_->state.lock()->limited_waits = ended.limited_waits;
+  if (!ended.deferred) return;
 
   try {
-    auto vain = detail::acquire_and_reserve(*wait);
+    auto failed = detail::acquire_and_reserve(*ended.deferred);
     const auto state = attempt_->state.lock();
-    if (vain && vain->timed_out_after) state->has_given_up = true;
-    state->vain_wait = std::move(vain);
+    if (failed && failed->timed_out_after) state->limited_waits = LimitedWaits::in_the_call;
+    state->failed = std::move(failed);
   } catch (const Error& error) {
-    if (wait->is_last) throw;
-    // The wrapped call meets the error again, and its caller may expect it there.
-    if (detail::is_a<Cancelled>(error)) attempt_->state.lock()->has_given_up = true;
+    // The next attempt meets the error again in the wrapped call, where its caller may expect it.
+    if (ended.deferred->is_last) throw;
+    if (detail::is_a<Cancelled>(error))
+      attempt_->state.lock()->limited_waits = LimitedWaits::in_the_call;
   }
 }
 

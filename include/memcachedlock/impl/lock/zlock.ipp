@@ -1,10 +1,11 @@
+// The parts of a ZLock that are no templates: its checks, its warnings, and its pauses.
 #include "memcachedlock/zlock.hpp"
 
 #include <fmt/format.h>
 
 #include <algorithm>
-#include <random>
 
+#include "../platform/process.hpp"
 #include "lock_core.hpp"
 #include "memcachedlock/error.hpp"
 
@@ -52,10 +53,10 @@ void warn_of_no_retry(LockRef lock, Repetition why) noexcept {
                                    : "may be of a derived class, which a copy would slice");
 }
 
+/// Writers that run unlocked would conflict again if they paused for the same time.
 std::chrono::milliseconds retry_pause(int attempt) {
-  thread_local std::minstd_rand random(std::random_device{}());
   const int longest = std::min(1 << std::min(attempt, 6), 50);
-  return std::chrono::milliseconds(std::uniform_int_distribution<int>(0, longest)(random));
+  return random_time_below(std::chrono::milliseconds(longest + 1));
 }
 
 }  // namespace memcachedlock::detail

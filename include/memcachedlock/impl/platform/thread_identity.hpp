@@ -13,13 +13,14 @@ std::shared_ptr<const void> this_thread_life();
 /// Like this_thread_life(), but returns null in a thread that has never called this_thread_life().
 std::shared_ptr<const void> known_thread_life() noexcept;
 
-struct Belonging {
-  std::size_t hash;
+/// An object that the thread has made, and that any thread may destroy.
+struct ThreadObject {
+  std::size_t hash;  ///< of the lock, for a lease
   std::weak_ptr<void> object;
 };
-using ThreadBelongings = std::vector<Belonging>;
-enum class BelongingKind { lease, outer_attempt };
-/// Returns a list that lives as long as that object; null if known_thread_life() is.
-ThreadBelongings* belongings_of_this_thread(BelongingKind kind) noexcept;
+using ThreadObjects = std::vector<ThreadObject>;
+enum class ThreadObjectKind { lease, outer_attempt };
+/// Returns a list that lives as long as this_thread_life(); null if known_thread_life() is.
+ThreadObjects* objects_of_this_thread(ThreadObjectKind kind) noexcept;
 
 }  // namespace memcachedlock::detail

@@ -14,7 +14,7 @@ using Life = std::shared_ptr<const void>;
 
 struct ThreadData {
   Life life = std::make_shared<const char>();
-  std::array<ThreadBelongings, 2> belongings;  // by BelongingKind
+  std::array<ThreadObjects, 2> objects;  // by ThreadObjectKind
 };
 
 // The key plus one; 0 until a thread needs it. Not a static variable of a function, because a child
@@ -55,9 +55,9 @@ Life this_thread_life() {
   return data.release()->life;
 }
 
-ThreadBelongings* belongings_of_this_thread(BelongingKind kind) noexcept {
+ThreadObjects* objects_of_this_thread(ThreadObjectKind kind) noexcept {
   ThreadData* const data = known_thread_data();
-  return data != nullptr ? &data->belongings[static_cast<std::size_t>(kind)] : nullptr;
+  return data != nullptr ? &data->objects[static_cast<std::size_t>(kind)] : nullptr;
 }
 
 }  // namespace memcachedlock::detail
