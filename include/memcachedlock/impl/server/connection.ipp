@@ -21,6 +21,7 @@
 #include <cerrno>
 #include <cstring>
 #include <ctime>
+#include <exception>
 
 #include "../base/text.hpp"
 #include "../net/cork.hpp"
@@ -515,9 +516,16 @@ void Connection::fail(int code) {
 
 Statistics Connection::statistics(const char* which) {
   Statistics all;
+  std::exception_ptr error;  // no exception may pass through libmemcached
   auto add = [&](std::string_view name, std::string_view value) {
-    check_time();
-    all.emplace(name, value);
+    try {
+      check_time();
+      all.emplace(name, value);
+    } catch (const std::exception&) {
+      error = std::current_exception();
+      // libmemcached ignores the callback's result, so only a closed socket ends an endless answer.
+      memcached_quit(handle_.get());
+    }
   };
   const auto one = [](const memcached_instance_st*, const char* name, std::size_t name_length,
                       const char* value, std::size_t length, void* context) {
@@ -525,6 +533,7 @@ Statistics Connection::statistics(const char* which) {
     return MEMCACHED_SUCCESS;
   };
   memcached_stat_execute(handle_.get(), which, one, &add);
+  if (error) std::rethrow_exception(error);
   // memcached_stat_execute() reports success even if it failed.
   if (const auto code = memcached_last_error(handle_.get()); memcached_failed(code)) fail(code);
   note_answer();
