@@ -82,8 +82,11 @@ bool is_of_this_process(std::string_view acquisition_id);
 /// 64 random bits; never 0.
 std::uint64_t random_bits();
 
-inline std::chrono::milliseconds random_time_below(std::chrono::milliseconds limit) {
-  return std::chrono::milliseconds(random_bits() % static_cast<std::uint64_t>(limit.count()));
+/// A random time in whole units of `Duration`; 0 if `limit` is not positive.
+template <class Duration>
+Duration random_time_below(Duration limit) {
+  if (limit <= Duration::zero()) return Duration::zero();
+  return Duration(random_bits() % static_cast<std::uint64_t>(limit.count()));
 }
 
 /// The system's id of the calling thread.

@@ -2,7 +2,8 @@
 
 #include <algorithm>
 #include <cassert>
-#include <random>
+
+#include "../platform/process.hpp"
 
 namespace memcachedlock::detail {
 
@@ -74,12 +75,10 @@ Clock::duration Backoff::while_queued(const Contention& contention, Time now) {
 /// Outside the queue, as when that is full, a waiter polls less and less often. Its pauses are
 /// random, so that not all such waiters poll at once.
 Clock::duration Backoff::outside(const Contention& contention) {
-  thread_local std::minstd_rand random(std::random_device{}());
-  std::uniform_real_distribution<double> jitter(0.5, 1.5);
   const Clock::duration hold = std::max(contention.hold.usual, shortest_hold);
   const Clock::duration most = std::min<Clock::duration>(longest_, max_pause_in_queue);
   step_ = std::min(step_.count() == 0 ? hold : step_ * 3 / 2, most);
-  return std::min(std::chrono::duration_cast<Clock::duration>(step_ * jitter(random)), most);
+  return std::min(step_ / 2 + random_time_below(step_), most);
 }
 
 }  // namespace memcachedlock::detail

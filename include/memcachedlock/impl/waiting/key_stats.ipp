@@ -3,10 +3,10 @@
 #include <algorithm>
 #include <array>
 #include <functional>
-#include <random>
 #include <utility>
 
 #include "../platform/clock.hpp"
+#include "../platform/process.hpp"
 
 namespace memcachedlock::detail {
 
@@ -127,9 +127,7 @@ microseconds KeyStats::take_pause() {
   constexpr std::size_t most_steps = 9;
   const std::size_t excess = excess_.exchange(0, std::memory_order_relaxed);
   if (excess < 2) return microseconds(0);
-  thread_local std::minstd_rand random(std::random_device{}());
-  const std::int64_t longest = 2'000LL << std::min(excess - 2, most_steps);
-  return microseconds(std::uniform_int_distribution<std::int64_t>(0, longest)(random));
+  return random_time_below(microseconds(2'000LL << std::min(excess - 2, most_steps)));
 }
 
 void KeyStats::note_holder(std::size_t list_hash) {
