@@ -1,12 +1,18 @@
-// The commands other than `run`. Each one returns the exit status of the program.
+// The commands. Each one returns the exit status of the program.
 #pragma once
 
 #include <string>
 
 #include "cli/options.hpp"
+#include "cli/run/run_options.hpp"
 #include "memcachedlock/move_servers.hpp"
 
 namespace memcachedlock::cli {
+
+/// Executes a command while a lock is held.
+/// Returns the exit status. If a signal has ended the command, or the wait for the lock, this
+/// process ends by the same signal instead.
+int run(const CommonOptions& common, const RunOptions& options);
 
 int inspect_lock(const CommonOptions& common, const std::string& key);
 

@@ -24,7 +24,6 @@
 #include "cli/options.hpp"
 #include "cli/report_errors.hpp"
 #include "cli/run/child.hpp"
-#include "cli/run/run.hpp"
 #include "cli/show.hpp"
 #include "cli/streams.hpp"
 #include "memcachedlock/version.hpp"

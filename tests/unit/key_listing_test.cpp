@@ -9,7 +9,6 @@
 #include <string>
 #include <vector>
 
-#include "admin/key_dump.hpp"
 #include "base/text.hpp"
 #include "memcachedlock/memcachedlock.hpp"
 #include "support/local_server.hpp"

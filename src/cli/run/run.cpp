@@ -1,5 +1,3 @@
-#include "cli/run/run.hpp"
-
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -8,6 +6,7 @@
 #include <functional>
 #include <optional>
 
+#include "cli/commands.hpp"
 #include "cli/exit_status.hpp"
 #include "cli/run/child.hpp"
 #include "cli/run/nesting.hpp"

@@ -1,8 +1,9 @@
-// Checks that an address leads to one server, and always to the same one.
+// Checks that an address leads to one server, and always to the same one. Mends swapped names.
 #pragma once
 
 #include "../server/server.hpp"
 #include "current_lists.hpp"
+#include "memcachedlock/error.hpp"
 #include "memcachedlock/key.hpp"
 
 namespace memcachedlock::detail {
@@ -20,5 +21,13 @@ void check_former_addresses(CurrentLists& lists, Server& server, const Key& key)
 /// Also throws it for the configuration address of a managed cluster. Opens several connections, so
 /// it is called once for each start of a server, before the server's item is confirmed.
 void check_one_server(CurrentLists& lists, Server& server, const Key& key);
+
+/// Mends the items of servers that a client with stale DNS has called by each other's names.
+/// Takes the next step after `error`, and returns true if the items have this client's names now.
+///
+/// No client can tell whose DNS is right. So this one makes the items unconfirmed, and they grant
+/// nothing. A client that agrees with them confirms them again by its next request. If none has
+/// done so for the longest lease, no lock is held by the old names, and they are replaced.
+[[nodiscard]] bool settle_names(CurrentLists& lists, const ServersDiffer& error, const Key& key);
 
 }  // namespace memcachedlock::detail

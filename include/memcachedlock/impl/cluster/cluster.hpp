@@ -16,7 +16,6 @@
 #include "memcachedlock/key.hpp"
 #include "memcachedlock/options.hpp"
 #include "memcachedlock/servers.hpp"
-#include "placement.hpp"
 #include "routing.hpp"
 
 namespace memcachedlock {

@@ -8,11 +8,10 @@
 #include "../base/text.hpp"
 #include "../server/memos.hpp"
 #include "../server/server_items.hpp"
+#include "address_checks.hpp"
 #include "bootstrap.hpp"
-#include "longest_lease.hpp"
 #include "memcachedlock/error.hpp"
 #include "other_servers.hpp"
-#include "swapped_names.hpp"
 
 namespace memcachedlock::detail {
 

@@ -3,13 +3,16 @@
 
 #include <atomic>
 #include <cstdint>
+#include <memory>
 #include <string>
 #include <string_view>
 
+#include "../base/failure.hpp"
 #include "../base/grow_only_list.hpp"
+#include "../platform/clock.hpp"
+#include "../platform/kept_over_fork.hpp"
 #include "../server/server.hpp"
 #include "../wire/server_item.hpp"
-#include "disagreement.hpp"
 #include "memcachedlock/client_options.hpp"
 #include "memcachedlock/key.hpp"
 #include "routing.hpp"
@@ -28,6 +31,24 @@ struct Membership {
   }
 
   friend bool operator==(const Membership&, const Membership&) = default;
+};
+
+/// The last error about differing server lists, for all keys of a client.
+/// For a second after a ServersDiffer, every key of the client gets the same error without a
+/// request. Thread safe.
+class Disagreement {
+ public:
+  /// Keeps the failure, and throws it for this key.
+  [[noreturn]] void raise(const SharedFailure& failure, const std::string& key);
+  /// Throws the last failure for this key too, if it is less than a second old.
+  void raise_if_recent(const std::string& key) const;
+  /// Whether there was a failure since the last clear().
+  [[nodiscard]] bool is_open() const;
+  void clear();
+
+ private:
+  std::shared_ptr<const SharedFailure> failure_ MCL_GUARDED_BY(kept_over_fork);
+  Clock::time_point recent_until_ MCL_GUARDED_BY(kept_over_fork){};
 };
 
 /// The membership begins with the list that the client was given, and changes only by moves that
@@ -93,5 +114,21 @@ class CurrentLists {
   std::atomic<std::uint64_t> floor_{0};
   std::atomic<const Routing*> announced_{nullptr};  // the new list of the last reported move
 };
+
+/// The servers at which a key must be locked, by the item of one of them. While the server list
+/// changes, there may be two.
+struct Placement {
+  bool includes_this_server = false;  ///< the server that has the item is a home
+  Server* current_home = nullptr;     ///< another server, by the current or the old list
+  Server* next_home = nullptr;        ///< another server, by the new list
+  [[nodiscard]] bool is_only_this_server() const {
+    return includes_this_server && current_home == nullptr && next_home == nullptr;
+  }
+};
+
+/// Returns where a key must be locked by an item of the server `at`. Throws ServerError if the item
+/// has no valid list.
+[[nodiscard]] Placement placement_of(CurrentLists& lists, const ServerItem& item, Server& at,
+                                     const Key& key);
 
 }  // namespace memcachedlock::detail

@@ -3,6 +3,8 @@
 #include <fmt/format.h>
 
 #include <cassert>
+#include <chrono>
+#include <memory>
 
 #include "../base/event_buffer.hpp"
 #include "../base/text.hpp"
@@ -193,6 +195,52 @@ void CurrentLists::check_login(const Membership& next, const Server& at, const K
                     at.name(), list->text(), configured_->text(), list->text()),
         key);
   }
+}
+
+void Disagreement::raise(const SharedFailure& failure, const std::string& key) {
+  {
+    auto shared = std::make_shared<const SharedFailure>(failure);
+    const MutexLock lock(kept_over_fork);
+    failure_.swap(shared);
+    recent_until_ = Clock::now() + std::chrono::seconds(1);
+  }
+  failure.raise(key);
+}
+
+void Disagreement::raise_if_recent(const std::string& key) const {
+  std::shared_ptr<const SharedFailure> recent;
+  {
+    const MutexLock lock(kept_over_fork);
+    if (failure_ == nullptr || Clock::now() >= recent_until_) return;
+    recent = failure_;
+  }
+  recent->raise(key);
+}
+
+bool Disagreement::is_open() const {
+  const MutexLock lock(kept_over_fork);
+  return failure_ != nullptr;
+}
+
+void Disagreement::clear() {
+  std::shared_ptr<const SharedFailure> none;
+  const MutexLock lock(kept_over_fork);
+  failure_.swap(none);
+}
+
+Placement placement_of(CurrentLists& lists, const ServerItem& item, Server& at, const Key& key) {
+  Placement placement;
+  const auto add_home = [&](const MarkedList& list, Server*& other_home) {
+    Server& server = lists.routing_of(list, at, key).server_of(key);
+    if (&server == &at || server.name() == list.self) {
+      placement.includes_this_server = true;
+    } else {
+      other_home = &server;
+    }
+  };
+  add_home(item.list, placement.current_home);
+  if (item.next) add_home(*item.next, placement.next_home);
+  return placement;
 }
 
 }  // namespace memcachedlock::detail

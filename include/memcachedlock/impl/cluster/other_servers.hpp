@@ -1,6 +1,7 @@
-// Reads the server lists that the other servers have.
+// Reads the server lists that the other servers have, and records the longest lease at all of them.
 #pragma once
 
+#include <chrono>
 #include <optional>
 #include <string>
 #include <vector>
@@ -31,5 +32,13 @@ void learn_with_others(CurrentLists& lists, Server& at, const SeenItem& seen, co
 /// Asks the other servers whether the lists have changed, because the server `unresponsive` did not
 /// answer. Returns whether they have. Throws ServersDiffer.
 bool find_move(CurrentLists& lists, const Server& unresponsive, const Key& key);
+
+/// Raises ServerItem::max_lease to `lease` at all servers of the lists. Any of them may be its
+/// source later, when another server's item is made anew or the list is moved. The server `here`
+/// comes last, so its item shows that all servers know the lease.
+///
+/// Throws Unavailable if `here` does not answer and, if `must`, if another one does not.
+void raise_longest_lease(CurrentLists& lists, Server& here, const Key& key,
+                         std::chrono::milliseconds lease, bool must);
 
 }  // namespace memcachedlock::detail

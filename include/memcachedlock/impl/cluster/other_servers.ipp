@@ -1,8 +1,11 @@
 #include "other_servers.hpp"
 
+#include <fmt/format.h>
+
 #include <algorithm>
 #include <chrono>
 #include <exception>
+#include <utility>
 
 #include "../base/parallel.hpp"
 #include "../server/server_items.hpp"
@@ -28,6 +31,12 @@ void read_server_item(OtherAnswer& answer, const Key& key) {
   } catch (const std::exception& error) {
     answer.error = error.what();
   }
+}
+
+void raise_at(Server& server, const Key& key, std::chrono::milliseconds lease,
+              std::optional<SeenItem> seen, const ClientOptions& options) {
+  update_item(server, key, std::move(seen), options,
+              [&](ServerItem& item) { item.max_lease = std::max(item.max_lease, lease); });
 }
 
 }  // namespace
@@ -105,6 +114,33 @@ bool find_move(CurrentLists& lists, const Server& unresponsive, const Key& key) 
     }
   }
   return false;
+}
+
+void raise_longest_lease(CurrentLists& lists, Server& here, const Key& key,
+                         std::chrono::milliseconds lease, bool must) {
+  const auto check = [&](const std::vector<OtherAnswer>& others) {
+    for (const OtherAnswer& other : others) {
+      if (!must || other.error.empty()) continue;
+      throw Unavailable(fmt::format("a lease of {} ms is longer than any before, so all servers "
+                                    "must record it once, and {} does not answer ({})",
+                                    lease.count(), other.from->name(), other.error),
+                        key.text(), other.from->name());
+    }
+  };
+  // All are read before one is written to, because clients assume that all servers know a lease
+  // that one of them knows.
+  std::vector<OtherAnswer> others = send_to_all(other_servers(lists.membership(), &here), key);
+  check(others);
+  const auto own = here.read_item(key.text()).server_item;
+  in_parallel(others, [&](OtherAnswer& other) {
+    try {
+      raise_at(*other.from, key, lease, other.item, lists.options());
+    } catch (const std::exception& error) {
+      other.error = error.what();
+    }
+  });
+  check(others);
+  raise_at(here, key, lease, own, lists.options());
 }
 
 }  // namespace memcachedlock::detail

@@ -12,6 +12,7 @@ namespace memcachedlock::detail {
 namespace {
 
 constexpr std::string_view item_version = "mcl-server1";
+constexpr std::string_view epoch_version = "mcl-epoch1";
 constexpr char self_mark = '*';
 constexpr char unconfirmed = '?';
 constexpr char move_to = '>';
@@ -149,6 +150,20 @@ std::optional<ServerItem> ServerItem::parse(std::string_view text) {
 
 std::string ServerItem::lists() const {
   return next ? fmt::format("{} > {}", list.text, next->text) : list.text;
+}
+
+std::string FormerEpoch::encode() const {
+  return fmt::format("{} {} {}", epoch_version, number, max_lease.count());
+}
+
+std::optional<FormerEpoch> FormerEpoch::parse(std::string_view text) {
+  if (next_word(text) != epoch_version) return {};
+  const auto number = next_number(text);
+  const auto lease = next_lease(text);
+  if (!number || *number == 0 || *number > ServerItem::max_number || !lease || !text.empty()) {
+    return {};
+  }
+  return FormerEpoch{*number, *lease};
 }
 
 }  // namespace memcachedlock::detail
