@@ -3,7 +3,7 @@ add_executable(memcachedlock_cli
   main.cpp doctor.cpp duration.cpp inspect.cpp options.cpp report_errors.cpp servers.cpp show.cpp
   signals.cpp streams.cpp top.cpp
   run/child.cpp run/nesting.cpp run/processes.cpp run/run.cpp run/run_in_place.cpp run/run_lock.cpp
-  run/supervise.cpp run/systemd_ids.cpp run/wake.cpp)
+  run/supervise.cpp run/wake.cpp)
 target_include_directories(memcachedlock_cli PRIVATE ${PROJECT_SOURCE_DIR}/src)
 target_compile_options(memcachedlock_cli PRIVATE -frtti)
 set_target_properties(memcachedlock_cli PROPERTIES OUTPUT_NAME memcachedlock CXX_EXTENSIONS OFF
