@@ -8,9 +8,8 @@
 #include <span>
 #include <utility>
 
-#include "../base/holder_note.hpp"
 #include "../base/key_name.hpp"
-#include "../base/owner_word.hpp"
+#include "../base/owner_and_note.hpp"
 #include "../base/parallel.hpp"
 #include "../base/text.hpp"
 #include "../cluster/cluster.hpp"

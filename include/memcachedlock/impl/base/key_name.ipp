@@ -4,8 +4,8 @@
 #include <optional>
 #include <utility>
 
-#include "holder_note.hpp"
 #include "memcachedlock/detail/visible.hpp"
+#include "owner_and_note.hpp"
 #include "text.hpp"
 
 namespace memcachedlock::detail {

@@ -6,7 +6,7 @@
 
 #include "../platform/process.hpp"
 #include "memcachedlock/error.hpp"
-#include "owner_word.hpp"
+#include "owner_and_note.hpp"
 
 namespace memcachedlock {
 

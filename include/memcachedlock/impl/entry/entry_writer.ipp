@@ -3,8 +3,8 @@
 #include <algorithm>
 #include <utility>
 
-#include "../base/holder_note.hpp"
 #include "../base/key_name.hpp"
+#include "../base/owner_and_note.hpp"
 #include "../platform/process.hpp"
 #include "../waiting/crowd.hpp"
 #include "../waiting/lifetimes.hpp"
