@@ -20,7 +20,6 @@
 #include "cli/report_errors.hpp"
 #include "cli/show.hpp"
 #include "cli/streams.hpp"
-#include "memcachedlock/error.hpp"
 #include "memcachedlock/key.hpp"
 
 namespace memcachedlock::cli {

@@ -14,8 +14,6 @@
 #include <limits>
 #include <map>
 #include <string>
-#include <string_view>
-#include <system_error>
 #include <vector>
 
 #include "cli/commands.hpp"

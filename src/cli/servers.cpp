@@ -12,7 +12,6 @@
 #include "cli/exit_status.hpp"
 #include "cli/show.hpp"
 #include "cli/streams.hpp"
-#include "memcachedlock/error.hpp"
 #include "memcachedlock/move_servers.hpp"
 
 namespace memcachedlock::cli {

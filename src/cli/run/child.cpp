@@ -17,7 +17,6 @@
 #include <string>
 #include <string_view>
 #include <system_error>
-#include <utility>
 
 #include "cli/run/nesting.hpp"
 #include "cli/run/systemd_ids.hpp"

@@ -10,7 +10,6 @@
 #include "../cluster/routing.hpp"
 #include "../server/server.hpp"
 #include "../wire/server_item.hpp"
-#include "memcachedlock/key.hpp"
 #include "memcachedlock/servers.hpp"
 
 namespace memcachedlock::detail {

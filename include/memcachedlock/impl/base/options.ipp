@@ -1,7 +1,5 @@
 #include "memcachedlock/options.hpp"
 
-#include <fmt/format.h>
-
 #include <atomic>
 
 #include "../platform/process.hpp"

@@ -5,7 +5,6 @@
 #include <cassert>
 #include <cstddef>
 #include <memory>
-#include <span>
 #include <utility>
 
 namespace memcachedlock::detail {

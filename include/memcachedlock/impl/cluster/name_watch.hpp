@@ -1,8 +1,6 @@
 // Whether a host name still leads to the server that is in use.
 #pragma once
 
-#include <cstdint>
-
 #include "../server/server.hpp"
 #include "memcachedlock/client_options.hpp"
 

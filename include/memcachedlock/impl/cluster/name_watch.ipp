@@ -4,7 +4,6 @@
 #include <exception>
 #include <memory>
 #include <string>
-#include <utility>
 
 #include "../base/failure.hpp"
 #include "../net/resolver.hpp"

@@ -18,7 +18,6 @@
 #include "../platform/kept_over_fork.hpp"
 #include "../platform/process.hpp"
 #include "../platform/scheduler.hpp"
-#include "../waiting/key_stats.hpp"
 #include "../waiting/local_queue.hpp"
 #include "lock_item.hpp"
 #include "released_ids.hpp"

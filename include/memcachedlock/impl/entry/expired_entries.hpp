@@ -1,7 +1,6 @@
 // The expired entries of a lock's record, and how waiters remove them.
 #pragma once
 
-#include <cstddef>
 #include <cstdint>
 #include <optional>
 #include <string>

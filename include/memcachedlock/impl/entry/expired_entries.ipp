@@ -4,10 +4,10 @@
 #include <span>
 
 #include "../waiting/backoff.hpp"
+#include "../waiting/lifetimes.hpp"
 #include "../waiting/sightings.hpp"
 #include "../waiting/wait_warnings.hpp"
 #include "released_ids.hpp"
-#include "removal.hpp"
 
 namespace memcachedlock::detail {
 

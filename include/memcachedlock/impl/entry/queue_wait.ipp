@@ -3,7 +3,7 @@
 #include <algorithm>
 #include <utility>
 
-#include "removal.hpp"
+#include "../waiting/lifetimes.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,13 +1,9 @@
 // Removes the entry of a holder or waiter from a lock's record.
 #pragma once
 
-#include <chrono>
-#include <memory>
 #include <optional>
 #include <string>
-#include <string_view>
 
-#include "../platform/clock.hpp"
 #include "../server/server.hpp"
 #include "../waiting/lifetimes.hpp"
 #include "../waiting/lock_spec.hpp"

@@ -10,7 +10,6 @@
 #include "../waiting/crowd.hpp"
 #include "../waiting/key_stats.hpp"
 #include "lock_item.hpp"
-#include "memcachedlock/error.hpp"
 
 namespace memcachedlock::detail {
 

@@ -1,7 +1,6 @@
 #include "memcachedlock/lock.hpp"
 
 #include <new>
-#include <utility>
 
 #include "lock_core.hpp"
 #include "make_keys.hpp"

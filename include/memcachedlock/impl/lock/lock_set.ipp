@@ -6,7 +6,6 @@
 #include "../platform/thread_identity.hpp"
 #include "lock_core.hpp"
 #include "make_keys.hpp"
-#include "memcachedlock/error.hpp"
 #include "set_lease.hpp"
 
 namespace memcachedlock {

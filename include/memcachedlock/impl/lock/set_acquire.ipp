@@ -1,7 +1,6 @@
 #include "set_acquire.hpp"
 
 #include <algorithm>
-#include <cassert>
 #include <utility>
 #include <vector>
 

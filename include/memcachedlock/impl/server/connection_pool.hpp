@@ -14,7 +14,6 @@
 
 #include "../net/handshakes.hpp"
 #include "../platform/mutex.hpp"
-#include "../platform/scheduler.hpp"
 #include "connection.hpp"
 #include "memcachedlock/client_options.hpp"
 #include "memcachedlock/servers.hpp"

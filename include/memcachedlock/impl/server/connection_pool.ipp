@@ -1,9 +1,10 @@
 #include "connection_pool.hpp"
 
-#include <algorithm>
 #include <cassert>
 #include <new>
 #include <utility>
+
+#include "../platform/scheduler.hpp"
 
 namespace memcachedlock::detail {
 

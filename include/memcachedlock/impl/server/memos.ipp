@@ -1,7 +1,5 @@
 #include "memos.hpp"
 
-#include <algorithm>
-
 namespace memcachedlock::detail {
 
 namespace {

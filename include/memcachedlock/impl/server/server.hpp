@@ -31,8 +31,6 @@
 #include "memcachedlock/client_options.hpp"
 #include "memcachedlock/key.hpp"
 #include "memcachedlock/observer.hpp"
-#include "memcachedlock/options.hpp"
-#include "memcachedlock/release.hpp"
 #include "memcachedlock/servers.hpp"
 #include "password.hpp"
 #include "request_deadline.hpp"

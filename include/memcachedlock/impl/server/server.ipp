@@ -13,7 +13,6 @@
 #include <limits>
 #include <system_error>
 #include <thread>
-#include <type_traits>
 #include <utility>
 
 #include "../base/event_buffer.hpp"

@@ -14,7 +14,6 @@
 #include <span>
 
 #include "../server/server.hpp"
-#include "key_stats.hpp"
 
 namespace memcachedlock::detail {
 

@@ -2,8 +2,6 @@
 
 #include <algorithm>
 #include <array>
-#include <functional>
-#include <utility>
 
 #include "../platform/clock.hpp"
 #include "../platform/process.hpp"

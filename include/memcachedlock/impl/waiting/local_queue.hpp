@@ -14,12 +14,10 @@
 // process.
 #pragma once
 
-#include <chrono>
 #include <functional>
 #include <list>
 #include <memory>
 #include <optional>
-#include <string>
 
 #include "../platform/clock.hpp"
 #include "../platform/mutex.hpp"

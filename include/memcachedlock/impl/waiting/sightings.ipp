@@ -4,7 +4,6 @@
 #include <optional>
 #include <span>
 #include <unordered_map>
-#include <utility>
 
 #include "../platform/mutex.hpp"
 #include "../platform/process.hpp"
