@@ -69,13 +69,13 @@ class AsyncDriver : public std::enable_shared_from_this<AsyncDriver> {
   std::atomic<bool> forsaken_{false};
   std::atomic<std::thread::id> stepping_thread_{};  // the thread that runs a step now
 
-  Mutex mutex_;  // locked during a step or the report, so that abandon() waits for its end
+  Mutex mutex_{Mutex::driver};  // locked during a step or the report, so that abandon() waits
   std::unique_ptr<BackgroundOperation> operation_ MCL_GUARDED_BY(mutex_);  // null after its report
   std::optional<StartTicket> ticket_ MCL_GUARDED_BY(mutex_);
   bool has_ended_ MCL_GUARDED_BY(mutex_) = false;
   std::exception_ptr error_ MCL_GUARDED_BY(mutex_);
 
-  Mutex pool_mutex_;
+  Mutex pool_mutex_{Mutex::pool};
   std::shared_ptr<Scheduler> pool_ MCL_GUARDED_BY(pool_mutex_);
   std::weak_ptr<Relay> relay_ MCL_GUARDED_BY(pool_mutex_);  // the current one, in `pool_`
 };

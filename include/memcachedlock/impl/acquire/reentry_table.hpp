@@ -94,7 +94,7 @@ class ReentryTable {
   };
   using Leases = std::unordered_map<Name, std::shared_ptr<KeyLease>, Hash, Equal>;
   struct Shard {
-    Mutex mutex;
+    Mutex mutex{Mutex::reentry};
     Leases leases MCL_GUARDED_BY(mutex);
   };
   Shard& shard(const NameView& name) { return shards_[name.hash() % shards_.size()]; }

@@ -102,7 +102,7 @@ struct HeldEntry {
   std::atomic<std::chrono::milliseconds> lease;
   std::atomic<Clock::time_point> until;
 
-  mutable Mutex mutex;
+  mutable Mutex mutex{Mutex::entry};
   Record record MCL_GUARDED_BY(mutex);
   Cas cas MCL_GUARDED_BY(mutex);
   /// How many writes of this entry were never answered. They may raise its COUNT at any time.
@@ -121,7 +121,8 @@ struct HeldEntry {
 };
 
 /// Locks the mutexes of several entries, for a request that they share. All threads pass the
-/// entries in the order of their keys, so they can't deadlock.
+/// entries in the order of their keys, so they can't deadlock. The analysis can't name the mutexes
+/// of a list. The destructor unlocks the same list, and users call Mutex::assert_held().
 class LockedEntries {
  public:
   explicit LockedEntries(std::span<HeldEntry* const> entries) MCL_NO_ANALYSIS : entries_(entries) {
@@ -141,6 +142,6 @@ class LockedEntries {
 /// outcomes. An entry gets no outcome if other clients have joined its record, or if the server has
 /// lost its memory. It still needs release() then. Throws Unavailable, ServerError.
 void release_together(std::span<HeldEntry* const> entries,
-                      std::span<std::optional<Release>> outcomes) MCL_NO_ANALYSIS;
+                      std::span<std::optional<Release>> outcomes);
 
 }  // namespace memcachedlock::detail

@@ -29,7 +29,7 @@ namespace memcachedlock::detail {
 namespace {
 
 /// Takes the entry's record from `snapshot`. Returns false if the entry is not in it.
-bool refresh(HeldEntry& entry, const Snapshot& snapshot) MCL_NO_ANALYSIS {
+bool refresh(HeldEntry& entry, const Snapshot& snapshot) MCL_REQUIRES(entry.mutex) {
   auto record = record_in(snapshot.lock);
   if (!record || !record->includes(entry.acquisition_id)) return false;
   entry.record = *std::move(record);
@@ -40,7 +40,7 @@ bool refresh(HeldEntry& entry, const Snapshot& snapshot) MCL_NO_ANALYSIS {
 /// The records are read first, because after the removal a missing record does not show whether the
 /// lock was still held.
 void remove_together(std::span<HeldEntry* const> entries,
-                     std::span<std::optional<Release>> outcomes) MCL_NO_ANALYSIS {
+                     std::span<std::optional<Release>> outcomes) {
   assert(!entries.empty() && outcomes.size() >= entries.size());
   Server& server = entries.front()->lock.server();
   std::vector<Server::Write> reads;
@@ -52,6 +52,7 @@ void remove_together(std::span<HeldEntry* const> entries,
   std::vector<std::size_t> removed;  // the index in `entries` of each removal
   for (std::size_t at = 0; at < entries.size(); ++at) {
     HeldEntry& entry = *entries[at];
+    entry.mutex.assert_held();
     if (entry.is_returning.load() || !entry.epoch.is_proven_by(before[at])) continue;
     if (!refresh(entry, before[at])) {
       outcomes[at] = Release::lost;
@@ -66,6 +67,7 @@ void remove_together(std::span<HeldEntry* const> entries,
   const std::vector<Snapshot> after = server.write_and_read_all(removals);
   for (std::size_t at = 0; at < removed.size(); ++at) {
     HeldEntry& entry = *entries[removed[at]];
+    entry.mutex.assert_held();
     if (refresh(entry, after[at]) || !entry.epoch.is_proven_by(after[at])) continue;
     outcomes[removed[at]] = Release::released;
     entry.lock->stats.forget_others_wrote();

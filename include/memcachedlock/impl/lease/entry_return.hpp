@@ -25,7 +25,7 @@ class EntryReturn {
 
   /// Brings up to `most` entries at one server back, in two round trips as a rule.
   /// Throws Unavailable, ServerError.
-  static void run(std::span<EntryReturn> all, std::chrono::milliseconds limit) MCL_NO_ANALYSIS;
+  static void run(std::span<EntryReturn> all, std::chrono::milliseconds limit);
 
   enum class Outcome {
     unknown,  ///< other clients wrote first each time, or run() has failed
@@ -37,14 +37,14 @@ class EntryReturn {
  private:
   enum class Step { read, add, displace, join, prolong, write_token };
 
-  [[nodiscard]] Server::Write next() MCL_NO_ANALYSIS;
-  void answer(const Snapshot& found, bool is_late) MCL_NO_ANALYSIS;
-  void found_own(Record record, const Snapshot& found, bool is_late) MCL_NO_ANALYSIS;
+  [[nodiscard]] Server::Write next();
+  void answer(const Snapshot& found, bool is_late);
+  void found_own(Record record, const Snapshot& found, bool is_late);
   /// Chooses how the entry is written into what `found` shows.
-  void choose_step(const std::optional<Record>& record, const Snapshot& found) MCL_NO_ANALYSIS;
+  void choose_step(const std::optional<Record>& record, const Snapshot& found);
   void wait_for_newcomer();
-  void settle() MCL_NO_ANALYSIS;
-  [[nodiscard]] Entry entry_to_write() const MCL_NO_ANALYSIS;
+  void settle();
+  [[nodiscard]] Entry entry_to_write() const;
   [[nodiscard]] std::chrono::milliseconds time_left() const;
 
   HeldEntry* own_;

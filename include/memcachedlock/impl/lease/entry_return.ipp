@@ -81,6 +81,7 @@ milliseconds EntryReturn::time_left() const {
 
 Entry EntryReturn::entry_to_write() const {
   HeldEntry& own = *own_;
+  own.mutex.assert_held();
   assert(own.record.includes(own.acquisition_id));
   Entry entry = *own.record.find(own.acquisition_id);
   entry.end = own.lock.server().end_of(time_left());
@@ -94,6 +95,7 @@ Entry EntryReturn::entry_to_write() const {
 
 Server::Write EntryReturn::next() {
   HeldEntry& own = *own_;
+  own.mutex.assert_held();
   Server::Write write{.key = &own.lock->key, .start = epoch_.start};
   const milliseconds left = time_left();
   switch (step_) {
@@ -134,6 +136,7 @@ Server::Write EntryReturn::next() {
 
 void EntryReturn::answer(const Snapshot& found, bool is_late) {
   HeldEntry& own = *own_;
+  own.mutex.assert_held();
   // A record that our `add` has written comes back without its value.
   auto record = found.as_sent ? std::optional(sent_) : record_in(found.lock);
   epoch_ = Epoch::of(found);
@@ -159,6 +162,7 @@ void EntryReturn::choose_step(const std::optional<Record>& record, const Snapsho
   if (!record) return wait_for_newcomer();
 
   HeldEntry& own = *own_;
+  own.mutex.assert_held();
   const Entry& entry = *own.record.find(own.acquisition_id);
   const bool is_member = entry.owner() != "-" && record->is_held_by(entry.owner(), entry.capacity);
   if (is_member && !record->entries.front().fence) {
@@ -185,6 +189,7 @@ void EntryReturn::wait_for_newcomer() {
 
 void EntryReturn::found_own(Record record, const Snapshot& found, bool is_late) {
   HeldEntry& own = *own_;
+  own.mutex.assert_held();
   own.record = std::move(record);
   own.cas = found.lock->cas;
   const Entry* const entry = own.record.find(own.acquisition_id);
@@ -207,6 +212,8 @@ void EntryReturn::found_own(Record record, const Snapshot& found, bool is_late) 
 
 void EntryReturn::settle() {
   HeldEntry& own = *own_;
+  own.mutex.assert_held();
+  assert(own.is_returning.load() && own.record.holds(own.acquisition_id));
   if (!own.lock.server().starts()->may_run_elsewhere(own.left_start))
     own.left_start = own.epoch.start;
   own.epoch = epoch_;

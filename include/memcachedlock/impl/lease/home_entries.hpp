@@ -63,7 +63,7 @@ class HomeEntries final : private RenewedEntry::Siblings {
 
   KeyLease& lease_;
   RenewedEntry first_;
-  Mutex mutex_;  // locked when entries are added or dropped
+  Mutex mutex_{Mutex::homes};  // locked when entries are added or dropped
   std::string repair_error_ MCL_GUARDED_BY(mutex_);
   std::atomic<bool> is_repairing_{false};
 };

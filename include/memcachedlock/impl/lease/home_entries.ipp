@@ -1,3 +1,8 @@
+// How a lease follows its key to another server (PROTOCOL.md, "Rules of a move").
+//
+// A lease usually has one entry, to which renew() and release() pass the call. After each renewal,
+// reconcile_placement() checks the server list. If the key has a second home, the renewal counts
+// only once acquire_at() has added an entry there. After the move, keep_only() drops the old one.
 #include "home_entries.hpp"
 
 #include <fmt/format.h>
@@ -100,7 +105,7 @@ namespace {
 
 /// A holder that has come back at a new address renews its lease only once the server at the old
 /// one has ended. That server may be cut off, and grant the lock to others when the old lease ends.
-bool has_left_for_good(HeldEntry& own) MCL_NO_ANALYSIS {
+bool has_left_for_good(HeldEntry& own) MCL_REQUIRES(own.mutex) {
   Server& server = own.lock.server();
   if (own.left_start != 0 && server.starts()->may_run_elsewhere(own.left_start)) {
     check_starts_async(server, own.lock->cluster->options());
@@ -113,6 +118,7 @@ bool has_left_for_good(HeldEntry& own) MCL_NO_ANALYSIS {
 }  // namespace
 
 bool HomeEntries::reconcile_placement(Renewal& renewal, const std::optional<SeenItem>& seen) {
+  renewal.entry->own.mutex.assert_held();
   const LockAt& lock = renewal.entry->own.lock;
   Cluster& cluster = *lock->cluster;
   renewal.missing_home = nullptr;
@@ -128,6 +134,8 @@ bool HomeEntries::reconcile_placement(Renewal& renewal, const std::optional<Seen
     // The servers don't record a longer reservation, because each move would wait for it.
     const milliseconds recorded = std::min(renewal.requests.lease(), lease_.term().length());
     if (!cluster.allows_renewal(lock.server(), seen, recorded, lock->key)) return false;
+
+    // Other clients may acquire the key at any home where this lease has no entry.
     const Placement placement = cluster.placement(*seen->item, lock.server(), lock->key);
     for (Server* other : {placement.current_home, placement.next_home}) {
       if (other == nullptr || is_held_at(*other)) continue;
@@ -190,6 +198,7 @@ void HomeEntries::acquire_at(Server& other, RenewedEntry& beside) {
   // But if the move has ended, others have not needed that server.
   const bool may_have_been_passed = taken->suffices && beside.own.has_lapsed();
   if (!has_lasted() || may_have_been_passed) return taken->remove_async();
+
   RenewedEntry& added = add(*std::move(taken));
   added.watched.begin();
   if (lease_.term().needs_renewals()) {
@@ -256,6 +265,7 @@ bool HomeEntries::renew(milliseconds length, RenewalKind kind) {
     for_each([&](RenewedEntry& one) { repair_placement(one, nullptr, length); });
     lease_.term().lengthen(length);
   }
+
   std::vector<const RenewedEntry*> renewed;
   const RenewedEntry* failed = nullptr;
   std::exception_ptr failure;
@@ -291,6 +301,7 @@ bool HomeEntries::renew_at(RenewedEntry& one, milliseconds length, RenewalKind k
       const MutexLock guard(one.own.mutex);
       renew_together({&renewal}, Server::longest, max_tries);
     }
+
     if (!one.own.is_needed.load()) return true;
     if (!renewal.outcome)
       throw ServerError(renewal.conflict_message(), lock->key.text(), lock.server().name());
@@ -312,6 +323,7 @@ Release HomeEntries::release(bool was_held) {
     const MutexLock lock(own.mutex);
     return was_held ? release_over_restart(own) : own.release();
   };
+
   Release there = Release::released;
   for_each([&](RenewedEntry& one) {
     if (&one == &first_) return;

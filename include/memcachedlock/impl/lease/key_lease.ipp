@@ -1,6 +1,13 @@
+// How a holder learns that its lease is lost. A thread that finds the lease over or its entry gone
+// calls mark_lost(), which only changes the state, and so is safe under any mutex. announce_loss()
+// later calls the program. The watchdog does both for a holder that is busy with its work.
+//
+// The hidden lease of with_zlock() outlasts a stall: held_until() goes by its whole `timeout`. The
+// next renewal or the release shows whether a rival has removed the entry meanwhile.
 #include "key_lease.hpp"
 
 #include <algorithm>
+#include <cassert>
 #include <exception>
 #include <utility>
 
@@ -75,6 +82,7 @@ void KeyLease::mark_lost() const noexcept {
 
 /// The entries stay until the release, or until they expire, because the holder needs time to stop.
 void KeyLease::announce_loss() {
+  assert(state() != State::held);
   LocalQueue::wake(spec());
   if (!loss_.give()) return;
   const auto now = Clock::now();
@@ -165,9 +173,9 @@ void KeyLease::notify_released(Release outcome) const noexcept {
 }
 
 void KeyLease::start_watchdog() {
-  if (state() != State::held || is_inherited() ||
-      watched_.exchange(Watched::closely) == Watched::closely)
-    return;
+  if (state() != State::held || is_inherited()) return;
+  if (watched_.exchange(Watched::closely) == Watched::closely) return;
+
   try {
     Scheduler::notifying().schedule({shared_from_this(), &watchdog_},
                                     Scheduler::Times::at(first_check()));

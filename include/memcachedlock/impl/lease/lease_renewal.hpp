@@ -24,18 +24,18 @@ class LeaseRenewal {
   LeaseRenewal(HeldEntry& entry, std::chrono::milliseconds lease, RenewalKind kind)
       : own_(&entry), lease_(lease), reserves_(kind == RenewalKind::reservation) {}
 
-  [[nodiscard]] Server::Write next() MCL_NO_ANALYSIS;
+  [[nodiscard]] Server::Write next();
   enum class Verdict {
     again,    ///< send next(): others wrote too, or the item expires too early
     landed,   ///< memcached has the new lease
     missing,  ///< the server has lost its memory: send next() after an EntryReturn
     lost      ///< the lock is not ours any more
   };
-  Verdict judge(Clock::time_point sent_at, const Snapshot& found) MCL_NO_ANALYSIS;
+  Verdict judge(Clock::time_point sent_at, const Snapshot& found);
 
   /// Starts the new lease after judge() has returned `landed`. Returns false if the answer came
   /// too late.
-  bool begin(const LeaseTerm& term) MCL_NO_ANALYSIS;
+  bool begin(const LeaseTerm& term);
   /// Returns until when the lease is valid if its entry was written, but the item expires earlier.
   [[nodiscard]] Clock::time_point partial_end() const noexcept { return partial_end_; }
 
@@ -48,12 +48,12 @@ class LeaseRenewal {
   enum class Way { any, word, record };
 
   /// `end` is the END that was written.
-  [[nodiscard]] Verdict judge_write(std::int64_t end) MCL_NO_ANALYSIS;
+  [[nodiscard]] Verdict judge_write(std::int64_t end);
   /// Whether the entry should get a higher LEASE_MS, which only a record can write.
   [[nodiscard]] bool outgrows(const Entry& entry) const;
   [[nodiscard]] Way way_after_failure(const Entry& entry);
-  [[nodiscard]] Server::Write word(const Entry& entry) const MCL_NO_ANALYSIS;
-  [[nodiscard]] Server::Write whole_record() MCL_NO_ANALYSIS;
+  [[nodiscard]] Server::Write word(const Entry& entry) const;
+  [[nodiscard]] Server::Write whole_record();
 
   HeldEntry* own_;
   std::chrono::milliseconds lease_;

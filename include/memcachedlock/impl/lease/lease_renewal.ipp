@@ -1,3 +1,6 @@
+// What one renewal writes, and when the holder may rely on it (PROTOCOL.md, "Rules of leases").
+// next() chooses a write, and judge() looks for it in the answer, until it has landed. Only begin()
+// then moves the holder's end of the lease.
 #include "lease_renewal.hpp"
 
 #include <algorithm>
@@ -17,16 +20,18 @@ using std::chrono::milliseconds;
 /// be bounded, a record is tried first, and a word if others have written meanwhile.
 Server::Write LeaseRenewal::next() {
   HeldEntry& own = *own_;
+  own.mutex.assert_held();
   // Waiters count the lease from a rise of COUNT, so an earlier rise must not pass for this one.
   if (own.unanswered > 0 && !began_) return {.key = &own.lock->key};
   assert(own.record.includes(own.acquisition_id));
   const Entry& entry = *own.record.find(own.acquisition_id);
-  const bool is_due = own.record.is_long() || !entry.is_bounded() || outgrows(entry) ||
-                      own.record.expiry < own.lock.server().end_of(max_lifetime(lease_) / 2);
+
+  const bool wants_record = own.record.is_long() || !entry.is_bounded() || outgrows(entry) ||
+                            own.record.expiry < own.lock.server().end_of(max_lifetime(lease_) / 2);
   // In a crowd, others have surely written since our last read.
   const bool may_cas = own.cas.sent_at != Clock::time_point::min() && !own.lock->stats.is_crowded();
-  is_record_ = way_ == Way::record || own.is_alone() || own.record.expiry == 0 ||
-               (way_ == Way::any && is_due && may_cas);
+  const bool needs_record = way_ == Way::record || own.is_alone() || own.record.expiry == 0;
+  is_record_ = needs_record || (way_ == Way::any && wants_record && may_cas);
   count_ = entry.count + 1;
   ++own.unanswered;
   return is_record_ ? whole_record() : word(entry);
@@ -59,6 +64,7 @@ Server::Write LeaseRenewal::word(const Entry& entry) const {
 
 Server::Write LeaseRenewal::whole_record() {
   HeldEntry& own = *own_;
+  own.mutex.assert_held();
   Server::Write request{
       .key = &own.lock->key, .how = Server::How::cas, .record = &sent_, .cas = own.cas};
   const milliseconds needed = reserves_ ? lease_ : min_lifetime(*own.lock, lease_);
@@ -67,6 +73,7 @@ Server::Write LeaseRenewal::whole_record() {
   // expiry.
   if (own.is_alone() && own.lock->capacity == exclusive) request.lifetime.item = needed;
   request.lifetime.item = std::max(request.lifetime.item, same_lifetime(own.record).item);
+
   sent_ = own.record;
   Entry& next = *sent_.find(own.acquisition_id);
   if (!reserves_) next.lease = std::max(next.lease, lease_);
@@ -83,7 +90,9 @@ Server::Write LeaseRenewal::whole_record() {
 
 LeaseRenewal::Verdict LeaseRenewal::judge(Clock::time_point sent_at, const Snapshot& found) {
   HeldEntry& own = *own_;
+  own.mutex.assert_held();
   const bool has_written = count_ != 0;
+  assert(!has_written || own.unanswered > 0);
   if (has_written && !found.sent_again) --own.unanswered;
   if (!began_) began_ = sent_at;
 
@@ -103,6 +112,7 @@ LeaseRenewal::Verdict LeaseRenewal::judge(Clock::time_point sent_at, const Snaps
 /// The holder relies on a lease only as the record shows it (PROTOCOL.md, "Rules of leases").
 LeaseRenewal::Verdict LeaseRenewal::judge_write(std::int64_t end) {
   HeldEntry& own = *own_;
+  own.mutex.assert_held();
   const Entry& entry = *own.record.find(own.acquisition_id);
   const std::int64_t expiry = own.record.expiry;
   const bool has_landed = entry.count >= count_ && entry.reserved == reserves_ &&
@@ -128,6 +138,8 @@ LeaseRenewal::Verdict LeaseRenewal::judge_write(std::int64_t end) {
 }
 
 bool LeaseRenewal::begin(const LeaseTerm& term) {
+  own_->mutex.assert_held();
+  assert(began_ && has_landed_ && own_->record.holds(own_->acquisition_id));
   const auto end = *began_ + lease_;
 
   // A late answer still shows that no other client has had the key. That is enough for a

@@ -84,16 +84,16 @@ class RenewedEntry final : public Scheduler::Task {
   /// Renewals at one server share a round trip.
   [[nodiscard]] const void* group() const noexcept override { return &own.lock.server(); }
   void run_batch(Scheduler::Batch batch, std::chrono::milliseconds limit,
-                 std::span<std::optional<Scheduler::Times>> again) override MCL_NO_ANALYSIS;
+                 std::span<std::optional<Scheduler::Times>> again) override;
 
  private:
   struct InBackground;
   /// If a renewal is due, appends it and leaves the mutex locked. Otherwise returns when to be
-  /// called again.
+  /// called again. The analysis can't follow that, but run_batch() calls end() for each renewal.
   std::optional<Scheduler::Times> begin(Clock::time_point now, std::size_t index,
                                         std::vector<InBackground>& renewals) MCL_NO_ANALYSIS;
   /// Acts on the outcome, and unlocks the mutex.
-  void end(InBackground& renewal, Clock::time_point started) MCL_NO_ANALYSIS;
+  void end(InBackground& renewal, Clock::time_point started);
   std::optional<Scheduler::Times> report(const InBackground& renewal);
   /// Stops the renewal if the lease is not renewed, or has reached its limit. Returns whether so.
   bool stop_at_limit() MCL_REQUIRES(own.mutex);

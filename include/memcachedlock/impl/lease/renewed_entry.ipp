@@ -1,8 +1,14 @@
+// When a lease is renewed in the background, and so how the short lease of with_zlock() grows.
+//
+// After a third of the lease, the server's renewing thread calls run_batch(). begin() locks each
+// entry that is due, and takes the new length from LeaseTerm::next_length(). renew_together() sends
+// the requests. end() sets the next time and unlocks the entry, and report() calls the observer.
 #include "renewed_entry.hpp"
 
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <cassert>
 #include <exception>
 #include <utility>
 
@@ -64,6 +70,7 @@ void renew_together(std::vector<Renewal*> open, milliseconds limit, int rounds) 
     Server& server = open.front()->entry->own.lock.server();
     std::vector<Snapshot> found = server.write_and_read_all(requests, limit);
     parse_crowded(requests, found);
+
     std::vector<Renewal*> missing;
     for (std::size_t at = 0; at < open.size(); ++at) {
       Renewal& one = *open[at];
@@ -76,6 +83,8 @@ void renew_together(std::vector<Renewal*> open, milliseconds limit, int rounds) 
         missing.push_back(&one);
         continue;
       }
+
+      // A write counts only if the key is held at each server that the server list now requires.
       const bool has_landed = verdict == LeaseRenewal::Verdict::landed;
       const bool is_partial = one.requests.partial_end() != Clock::time_point{};
       const bool is_placed = (has_landed || is_partial) &&
@@ -86,6 +95,7 @@ void renew_together(std::vector<Renewal*> open, milliseconds limit, int rounds) 
                     : one.requests.begin(one.entry->term()) ? Renewed::done
                                                             : Renewed::lost;
     }
+
     if (!missing.empty()) bring_back(missing, limit);
     shorten_one_log(server, requests, found, limit / 2);
     std::erase_if(open, [](const Renewal* one) { return one->outcome.has_value(); });
@@ -103,6 +113,7 @@ struct RenewedEntry::InBackground {
 };
 
 void RenewedEntry::append(std::unique_ptr<RenewedEntry> next) noexcept {
+  assert(next && !next_);  // other threads walk the list without a mutex
   next_ = std::move(next);
   next_seen_.store(next_.get());
 }
@@ -196,16 +207,18 @@ std::optional<Scheduler::Times> RenewedEntry::begin(Clock::time_point now, std::
     // extend() may have moved that time before `renewing_` changed.
     if (now >= lease_.give_up_time() || renewing_.exchange(true)) return std::nullopt;
   }
-  if (!own.mutex.try_lock()) {
-    return Scheduler::Times{now + milliseconds(5), lease_.give_up_time()};
-  }
+
+  // This thread has locked other entries, in no order. So it must not wait for this one.
+  if (!own.mutex.try_lock()) return Scheduler::Times{now + milliseconds(5), lease_.give_up_time()};
   if (own.confirmed) (void)stop_at_limit();  // an extension may have done the work meanwhile
   const auto limit = term().limit();
   const bool renews = term().needs_renewals();
+
   std::optional<Scheduler::Times> again;
   if (lease_.state() == KeyLease::State::held && renewing_.load()) {
-    const auto rest = own.lock.server().health().paused_until();
-    if (now >= next_renewal_ && now >= rest) {
+    const auto pause_end = own.lock.server().health().paused_until();
+    if (now >= next_renewal_ && now >= pause_end) {
+      // The last renewal ends at the limit, or a holder that hangs would keep the key for longer.
       auto lease = lease_.next_term();
       if (renews) lease = std::min(lease, std::chrono::ceil<milliseconds>(limit - now));
       renewals.push_back({.renewal = {this, LeaseRenewal(own, lease, RenewalKind::lease)},
@@ -213,7 +226,7 @@ std::optional<Scheduler::Times> RenewedEntry::begin(Clock::time_point now, std::
                           .is_extension = own.confirmed && term().is_renewed()});
       return std::nullopt;
     }
-    if (now >= next_renewal_) next_renewal_ = rest;
+    if (now >= next_renewal_) next_renewal_ = pause_end;
     again = next_times();
   }
   own.mutex.unlock();
@@ -221,9 +234,11 @@ std::optional<Scheduler::Times> RenewedEntry::begin(Clock::time_point now, std::
 }
 
 void RenewedEntry::end(InBackground& one, Clock::time_point started) {
+  own.mutex.assert_held();
   const Renewal& renewal = one.renewal;
   const milliseconds lease = own.lease.load();
   if (renewal.outcome == Renewed::lost && own.is_needed.load()) lease_.mark_lost();
+
   if (renewal.outcome == Renewed::misplaced) {
     one.error = text_of([&] {
       return renewal.error.empty() ? siblings_.repair_placement_async(renewal) : renewal.error;
@@ -255,9 +270,10 @@ void RenewedEntry::end(InBackground& one, Clock::time_point started) {
       next_renewal_ = started + longest_pause;
     }
   }
+
   one.again = next_times();
-  if (one.error.empty() && renewal.outcome != Renewed::misplaced && stop_at_limit())
-    one.again.reset();
+  const bool must_retry = !one.error.empty() || renewal.outcome == Renewed::misplaced;
+  if (!must_retry && stop_at_limit()) one.again.reset();
   own.mutex.unlock();
 }
 

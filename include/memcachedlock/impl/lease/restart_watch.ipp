@@ -109,6 +109,7 @@ class RestartWatch final : public Scheduler::Task,
     Entries missing = entries_that(&WatchedEntry::is_live);
     const bool needs_whole_pause = missing.size() > many_entries;
     bool is_complete = true;
+    // The analysis does not know std::unique_lock. The entry is read only if it was locked.
     std::erase_if(missing, [&](const auto& entry) MCL_NO_ANALYSIS {
       const std::unique_lock lock(entry->own_.mutex, std::try_to_lock);
       is_complete = is_complete && lock;
@@ -144,8 +145,8 @@ class RestartWatch final : public Scheduler::Task,
     return found;
   }
 
-  [[nodiscard]] static bool may_be_missing(const HeldEntry& own,
-                                           const Snapshot& found) MCL_NO_ANALYSIS {
+  [[nodiscard]] static bool may_be_missing(const HeldEntry& own, const Snapshot& found)
+      MCL_REQUIRES(own.mutex) {
     return own.is_returning.load() || own.epoch.start != found.start ||
            !own.epoch.is_proven_by(found);
   }
@@ -166,7 +167,7 @@ class RestartWatch final : public Scheduler::Task,
     return is_complete;
   }
 
-  static bool bring_back_together(Part part, milliseconds limit) MCL_NO_ANALYSIS {
+  static bool bring_back_together(Part part, milliseconds limit) {
     const EventBuffer buffer;
     bool is_complete = true;
     std::vector<std::unique_lock<Mutex>> locks;
@@ -197,7 +198,7 @@ class RestartWatch final : public Scheduler::Task,
 
   const std::weak_ptr<Cluster> cluster_;
   Server& server_;  // lives as long as the cluster
-  Mutex mutex_;
+  Mutex mutex_{Mutex::list};
   std::vector<WatchedEntry*> entries_ MCL_GUARDED_BY(mutex_);
   bool is_scheduled_ MCL_GUARDED_BY(mutex_) = false;
 

@@ -117,7 +117,7 @@ class SingleLease final : public KeyLease {
   [[nodiscard]] HeldEntry& first_entry() noexcept { return entries_.first().own; }
 
   static void renew(std::span<RenewalCall> calls, RenewalKind kind) noexcept;
-  static void renew_in_one_request(std::span<RenewalCall> calls, RenewalKind kind) MCL_NO_ANALYSIS;
+  static void renew_in_one_request(std::span<RenewalCall> calls, RenewalKind kind);
   [[nodiscard]] bool may_renew(RenewalKind kind) const;
 
   void stop_holding(ReleaseCall& call, ReleaseOptions options);
@@ -135,7 +135,7 @@ class SingleLease final : public KeyLease {
 
   const Cohort cohort_;
   HomeEntries entries_;
-  Mutex mutex_;  // one operation of the owner at a time; locked before those of the entries
+  Mutex mutex_{Mutex::lease};                      // one operation of the owner at a time
   std::atomic<bool> is_kept_for_at_least_{false};  // reserved after its release, for no owner
   std::function<void()> on_expiry_ MCL_GUARDED_BY(mutex_);
   std::atomic<bool> has_timer_{false};

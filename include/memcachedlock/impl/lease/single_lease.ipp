@@ -129,6 +129,7 @@ void SingleLease::remove_or_hand_over(ReleaseCall& call, Await await) noexcept t
 }
 
 void SingleLease::conclude_release(ReleaseCall& call) {
+  assert(call.outcome && state() != State::held);
   stop_background_work();
 
   // The timer frees a kept key when `at_least` ends. A reservation that was not answered may have
@@ -434,6 +435,7 @@ bool SingleLease::reserve(milliseconds time, std::function<void()> on_expiry) {
     if (is_reserved) {
       // This is done under the mutex, because another thread of the owner may call resume() at
       // once.
+      assert(state() == State::reserved || state() == State::ended);
       on_expiry_ = std::move(on_expiry);
       stop_background_work();
       start_reservation_timer(valid_until());
@@ -461,6 +463,7 @@ bool SingleLease::resume(milliseconds length) {
     if (state() != State::reserved || is_kept_for_at_least_.load() || is_inherited()) return false;
     const auto now = Clock::now();
     const bool is_resumed = now < valid_until() && entries_.renew(length, RenewalKind::lease);
+    assert(state() != State::lost);  // a loss is final, and only a held lease can be lost
     state_.store(is_resumed ? State::held : State::ended);
     if (!is_resumed) {
       entries_.remove_all_async();  // the timer won't do it any more

@@ -59,7 +59,7 @@ class MajorityLease final : public KeyLease {
 
   std::array<FencingToken, max_replicas> tokens_{};
   bool was_held_at_release_ = false;  // used by the one release
-  mutable Mutex mutex_;
+  mutable Mutex mutex_{Mutex::majority};
   Replicas replicas_ MCL_GUARDED_BY(mutex_);
   mutable Clock::time_point promised_until_ MCL_GUARDED_BY(mutex_){};  // by valid_until()
   std::array<std::weak_ptr<AsyncDriver>, max_replicas> repairs_ MCL_GUARDED_BY(mutex_);

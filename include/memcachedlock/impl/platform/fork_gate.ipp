@@ -26,6 +26,7 @@ NoFork::NoFork() noexcept {
 
 NoFork::~NoFork() { --running; }
 
+// The mutex stays locked between these two. The fork handlers call them as a pair, in one thread.
 void NoFork::pause_all() noexcept MCL_NO_ANALYSIS {
   none_during_a_fork.lock();
   using std::chrono::milliseconds;

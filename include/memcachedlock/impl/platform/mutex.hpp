@@ -1,6 +1,9 @@
 // A mutex that clang's thread safety analysis knows (-Wthread-safety); plain std::mutex elsewhere.
 #pragma once
 
+#include <algorithm>
+#include <array>
+#include <cassert>
 #include <mutex>
 
 #if defined(__clang__)
@@ -10,19 +13,51 @@
 #endif
 
 #define MCL_GUARDED_BY(x) MCL_ATTRIBUTE(guarded_by(x))
-// For a mutex that one function locks and another unlocks.
+// Each use says why it is safe. Prefer MCL_REQUIRES, or Mutex::assert_held().
 #define MCL_NO_ANALYSIS MCL_ATTRIBUTE(no_thread_safety_analysis)
 #define MCL_REQUIRES(...) MCL_ATTRIBUTE(requires_capability(__VA_ARGS__))
+
+#ifndef MCL_CHECK_MUTEX_ORDER
+#define MCL_CHECK_MUTEX_ORDER 0
+#endif
 
 namespace memcachedlock::detail {
 
 class MCL_ATTRIBUTE(capability("mutex")) Mutex {
  public:
-  void lock() MCL_ATTRIBUTE(acquire_capability()) { mutex_.lock(); }
-  void unlock() MCL_ATTRIBUTE(release_capability()) { mutex_.unlock(); }
-  bool try_lock() MCL_ATTRIBUTE(try_acquire_capability(true)) { return mutex_.try_lock(); }
+  /// A thread must not wait for a mutex while it holds one of a later rank (src/THREADS.md).
+  enum Rank { unranked, driver, lease, entry, homes, reentry, majority, list, pool, scheduler };
+
+  Mutex() = default;
+  explicit Mutex(Rank rank) noexcept : rank_(rank) {}
+
+  void lock() MCL_ATTRIBUTE(acquire_capability()) {
+    assert(!is_checked() || !holds_later_rank());
+    mutex_.lock();
+    if (is_checked()) ++held_[rank_];
+  }
+  void unlock() MCL_ATTRIBUTE(release_capability()) {
+    if (is_checked()) --held_[rank_];
+    mutex_.unlock();
+  }
+  bool try_lock() MCL_ATTRIBUTE(try_acquire_capability(true)) {
+    const bool is_locked = mutex_.try_lock();
+    if (is_locked && is_checked()) ++held_[rank_];
+    return is_locked;
+  }
+  /// Tells the analysis that a caller has locked this mutex. Only its rank is checked.
+  void assert_held() const MCL_ATTRIBUTE(assert_capability()) {
+    assert(!is_checked() || held_[rank_] > 0);
+  }
 
  private:
+  [[nodiscard]] bool is_checked() const { return MCL_CHECK_MUTEX_ORDER != 0 && rank_ != unranked; }
+  [[nodiscard]] bool holds_later_rank() const {
+    return std::any_of(held_.begin() + rank_ + 1, held_.end(), [](int count) { return count > 0; });
+  }
+
+  static inline thread_local std::array<int, scheduler + 1> held_{};  // how many of each rank
+  Rank rank_ = unranked;
   std::mutex mutex_;
 };
 

@@ -48,12 +48,13 @@ Mark* make_mark() noexcept {
 
 Mark* const fork_mark = make_mark();
 
-void before_fork() MCL_NO_ANALYSIS {
+void before_fork() MCL_ATTRIBUTE(acquire_capability(kept_over_fork)) {
   (void)process_generation();  // a copy by clone(2) may have inherited the mutexes below locked
   NoFork::pause_all();         // first, because nobody may wait for kept_over_fork
   kept_over_fork.lock();
 }
-void after_fork() MCL_NO_ANALYSIS {
+void after_fork() {
+  kept_over_fork.assert_held();
   kept_over_fork.unlock();
   NoFork::resume_all();
 }

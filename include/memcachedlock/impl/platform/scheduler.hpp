@@ -238,7 +238,7 @@ class Scheduler : public std::enable_shared_from_this<Scheduler> {
   };
 
   const Role role_;
-  Mutex mutex_;
+  Mutex mutex_{Mutex::scheduler};
   std::condition_variable_any changed_;  // for the watcher
   std::condition_variable_any ended_;    // for stop()
   NodeAllocator nodes_ MCL_GUARDED_BY(mutex_);

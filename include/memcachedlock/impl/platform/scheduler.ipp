@@ -32,7 +32,7 @@ struct Threads {
 
   /// Calls `f` without the mutex, because `f` may wait for a thread that needs it.
   template <class F>
-  void for_each(Scheduler::Role wanted, const F& f) MCL_NO_ANALYSIS {
+  void for_each(Scheduler::Role wanted, const F& f) {
     mutex.lock();
     for (const auto& [role, weak] : made) {  // nothing is erased after the stop
       mutex.unlock();

@@ -51,7 +51,7 @@ class LocalQueue {
   /// round trip each, and the queue might never drain.
   void let_readers_follow() MCL_REQUIRES(mutex_);
 
-  Mutex mutex_;
+  Mutex mutex_{Mutex::list};
   std::list<std::shared_ptr<Node>> nodes_ MCL_GUARDED_BY(mutex_);
   Clock::time_point poll_at_ MCL_GUARDED_BY(mutex_){};  // when the first waiter may poll
   unsigned wakes_ MCL_GUARDED_BY(mutex_) = 0;

@@ -38,7 +38,7 @@ struct ByLock {
 /// All queues of this process.
 struct Queues {
   struct Shard {
-    Mutex mutex;
+    Mutex mutex{Mutex::list};
     std::unordered_map<SharedSpec, std::shared_ptr<LocalQueue>, ByLock, ByLock> by_lock
         MCL_GUARDED_BY(mutex);
   };

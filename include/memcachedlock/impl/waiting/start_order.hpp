@@ -46,7 +46,7 @@ class StartTicket {
   };
 
   [[nodiscard]] bool is_try() const noexcept { return deadline_ && Clock::now() >= *deadline_; }
-  void leave_all(Gates& gates) noexcept MCL_NO_ANALYSIS;
+  void leave_all(Gates& gates) noexcept;
 
   const unsigned generation_ = process_generation();
   const std::function<void()> wake_;

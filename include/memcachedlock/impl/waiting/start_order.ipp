@@ -45,7 +45,7 @@ struct StartTicket::Gates {
     return all.get();
   }
 
-  Mutex mutex;
+  Mutex mutex{Mutex::list};
   // A pool, because malloc() could block while the mutex is locked.
   std::pmr::unsynchronized_pool_resource memory{std::pmr::new_delete_resource()};
   std::pmr::unordered_map<std::size_t, Gate> by_hash MCL_GUARDED_BY(mutex){&memory};
@@ -97,6 +97,7 @@ StartTicket::~StartTicket() {
 }
 
 void StartTicket::leave_all(Gates& gates) noexcept {
+  gates.mutex.assert_held();
   for (const Place& place : std::span(places_).first(taken_)) {
     Gate& gate = gates.by_hash[place.hash];
     if (place.in_queue) {
