@@ -54,7 +54,8 @@ endforeach()
 # The manual's pages link to each other by these paths.
 set(directory ${CMAKE_INSTALL_DATADIR}/doc/${CPACK_DEBIAN_DEVELOPMENT_PACKAGE_NAME})
 foreach(page IN ITEMS README.md .github/CHANGES.md .github/CONTRIBUTING.md src/README.md
-    src/PROTOCOL.md tests/README.md tests/compatibility/README.md tests/simulation/README.md)
+    src/PROTOCOL.md src/THREADS.md tests/README.md tests/compatibility/README.md
+    tests/simulation/README.md)
   cmake_path(GET page PARENT_PATH folder)
   install(FILES ${page} DESTINATION ${directory}/${folder} COMPONENT development)
 endforeach()

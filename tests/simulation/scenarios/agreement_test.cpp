@@ -431,6 +431,22 @@ TEST_F(Moving, KeepsALeaseThatHasGrown) {
   EXPECT_EQ(lock.release(), mcl::Release::released);
 }
 
+TEST_F(Moving, LetsTheMarginOfALeaseGrowAtItsNewHome) {
+  const std::string moving = moving_key(ab, abc);
+  mcl::ZLock<Conflict> lock(mcl::MemcachedClient(ab), moving,
+                            {.renew = true, .first_lease = 100ms});
+  lock.lock();
+  ASSERT_EQ(move(ab, abc, {.wait = 500ms}), mcl::Moved::moved);
+  sim::sleep(1min);
+
+  c.pause();
+  sim::sleep(10ms);
+  const sim::Time end = sim::now() + lock.remaining();
+  sim::await([lost = lock.lost()] { return lost.stop_requested(); });
+  EXPECT_TRUE(sim::is_within(end - sim::now(), 490ms, 510ms));
+  c.resume();
+}
+
 TEST_F(Moving, ResumesAHiddenLeaseAtBothHomes) {
   const std::string moving = moving_key(ab, abc);
   const sim::Process writer([&] {

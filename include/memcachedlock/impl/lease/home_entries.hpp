@@ -32,6 +32,8 @@ class HomeEntries final : private RenewedEntry::Siblings {
     }
   }
   [[nodiscard]] Clock::time_point valid_until() const noexcept;
+  /// Returns the last lease of an entry that is still renewed, if there is one.
+  [[nodiscard]] std::chrono::milliseconds last_term() const noexcept;
   /// Returns whether only the first entry is needed.
   [[nodiscard]] bool is_single() const noexcept;
 

@@ -9,6 +9,7 @@
 
 #include <algorithm>
 #include <exception>
+#include <mutex>
 #include <system_error>
 #include <utility>
 
@@ -32,6 +33,11 @@ Clock::time_point HomeEntries::valid_until() const noexcept {
     any = true;
   }
   return any ? least : Clock::time_point{};
+}
+
+milliseconds HomeEntries::last_term() const noexcept {
+  const RenewedEntry* const needed = first_needed();
+  return (needed != nullptr ? *needed : first_).own.lease.load();
 }
 
 bool HomeEntries::is_single() const noexcept {
@@ -293,14 +299,14 @@ bool HomeEntries::renew(milliseconds length, RenewalKind kind) {
 bool HomeEntries::renew_at(RenewedEntry& one, milliseconds length, RenewalKind kind) {
   constexpr int max_changes = 4;  // of the server list during one renewal
   const LockAt& lock = one.own.lock;
-  if (kind == RenewalKind::lease) length = lease_.next_term();
   std::string failure = "the list of servers changes all the time";
   for (int tries = 0; tries < max_changes; ++tries) {
+    // The term is read under the mutex, because a background renewal may have let it grow.
+    std::unique_lock guard(one.own.mutex);
+    if (kind == RenewalKind::lease) length = lease_.next_term();
     Renewal renewal{&one, LeaseRenewal(one.own, length, kind)};
-    {
-      const MutexLock guard(one.own.mutex);
-      renew_together({&renewal}, Server::longest, max_tries);
-    }
+    renew_together({&renewal}, Server::longest, max_tries);
+    guard.unlock();
 
     if (!one.own.is_needed.load()) return true;
     if (!renewal.outcome)

@@ -111,7 +111,7 @@ class SingleLease final : public KeyLease {
   };
 
   [[nodiscard]] std::chrono::milliseconds last_term() const override {
-    return entries_.first().own.lease.load();
+    return entries_.last_term();
   }
   [[nodiscard]] std::shared_ptr<SingleLease> shared() { return {shared_from_this(), this}; }
   [[nodiscard]] HeldEntry& first_entry() noexcept { return entries_.first().own; }

@@ -106,8 +106,9 @@ void LeaseTerm::lengthen(milliseconds length) noexcept {
 /// must not shorten the lease.
 milliseconds LeaseTerm::next_length(milliseconds last) const {
   if (!is_growing()) return length();
+  constexpr int growth_factor = 2;  // as in the manual, and in tests/model/growth.pml
   const auto age = std::chrono::ceil<milliseconds>(Clock::now() - since_);
-  return std::min(length(), std::max({2 * age, spec_.first_lease.length, last}));
+  return std::min(length(), std::max({growth_factor * age, spec_.first_lease.length, last}));
 }
 
 // The limit
