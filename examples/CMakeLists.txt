@@ -25,8 +25,8 @@ function(memcachedlock_example name source)
     PRIVATE memcachedlock::memcachedlock memcachedlock_warnings ${targets})
 endfunction()
 
-foreach(name IN ITEMS deadline first_lock guard keys long_work majority member operations options
-    readers restart service transfer with_lock with_rlock with_zlock worker write_function zlock)
+foreach(name IN ITEMS deadline first_lock first_writer guard keys long_work majority member operations
+    options readers restart service transfer with_lock with_rlock with_zlock worker write_function zlock)
   memcachedlock_example(${name} ${name}.cpp)
 endforeach()
 memcachedlock_example(catalog catalog/main.cpp SQLite SQLite::SQLite3)

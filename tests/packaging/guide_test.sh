@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # guide_test.sh SOURCE: checks the snippets of README.md and examples/guide/. The line before a snippet ends with
 # a link to its file, and a colon. Each paragraph of the snippet must stand in that file, in the same order and
-# with any indentation. A snippet has at most 15 lines, and 10 in the README.
+# with any indentation. A snippet has at most 15 lines, and 18 in the README, which shows a whole program.
 set -euo pipefail
 cd "$1"
 perl -MFile::Basename -e '
@@ -11,7 +11,7 @@ perl -MFile::Basename -e '
   sub contents { open(my $file, "<", $_[0]) or die "$_[0]: $!\n"; local $/; <$file> }
   sub unindented { "\n$_[0]" =~ s/^ +//gmr }
   for my $page ("README.md", glob "examples/guide/*.md") {
-    my ($text, $most) = (contents($page), $page eq "README.md" ? 10 : 15);
+    my ($text, $most) = (contents($page), $page eq "README.md" ? 18 : 15);
     while ($text =~ /(?:\]\(([^)]+)\):\n)?^```(?:cpp|python|crontab)\n(.*?)^```$/gms) {
       my ($link, $snippet) = ($1, $2);
       if (!$link) { fail "$page has a snippet without a link to its file"; next }
