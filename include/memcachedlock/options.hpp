@@ -65,10 +65,11 @@ enum class OnUnavailable {
 /// pause for up to 1.5 s. The pause does not count towards any time limit, so even try_lock() sits
 /// it out.
 ///
-/// The guard also protects holders that are paused or cut off. Under it, lock() waits and
-/// try_lock() returns false. It lasts for the longer of ClientOptions::restart_window and the
-/// acquire's own lease, from the first use of the restarted server. Once the guard has opened for a
-/// client, a longer lease counts only if one like it is known from before the restart.
+/// The restart guard also protects holders that are suspended or cut off. Under it, lock() waits
+/// and try_lock() returns false. It lasts for the longer of ClientOptions::restart_window and the
+/// acquire's own lease, from the first use of the restarted server. A client that has waited this
+/// out may later ask for a longer lease. It then waits again only if such long leases are known to
+/// have been in use before the restart.
 enum class RestartGuard {
   known,   ///< Clients that had used the server.
   strict,  ///< All clients. A lock with LockOptions::majority always has this guard.
