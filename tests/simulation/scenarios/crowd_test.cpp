@@ -24,7 +24,7 @@ class Crowd : public testing::Test {
       std::deque<std::jthread> threads;
       for (int number = 0; number < count; ++number) {
         threads.emplace_back([&] {
-          mcl::Lock lock(own, "key", options);
+          mcl::Lock lock(own, readers_key, options);
           read(lock);
         });
       }
@@ -46,6 +46,7 @@ class Crowd : public testing::Test {
 
   sim::Server server;
   const mcl::MemcachedClient client{server.address()};
+  std::string readers_key = "key";
   int reads = 0;
   int inside = 0;
 };
@@ -126,6 +127,20 @@ TEST_F(Crowd, TellsEachReaderItsOwnOutcome) {
   server.ask("append memcachedlock:key 0 0 " + std::to_string(word.size()) + "\r\n" + word);
   crowd.join();
   EXPECT_EQ(lost, 1);
+}
+
+// With such a key, the writes of one batch take several requests, whose answers differ.
+TEST_F(Crowd, JudgesEachWriteByItsOwnAnswer) {
+  readers_key = std::string(230, 'k');
+  int released = 0;
+  const auto read = [&, end = sim::now() + 3s](mcl::Lock& lock) {
+    lock.lock();
+    sim::sleep(end - sim::now());
+    released += lock.release() == mcl::Release::released ? 1 : 0;
+  };
+  readers(200, read, {.timeout = 1s, .renew = true}).join();
+  EXPECT_EQ(released, 200);
+  EXPECT_EQ(server.get("memcachedlock:" + readers_key), "");
 }
 
 TEST_F(Crowd, WaitsOnceForAServerThatHangs) {
