@@ -120,6 +120,7 @@ run() {
     (set -e; "stage_$name")
     status=$?
     set -e
+    [ $status = 0 ] || echo "== $name has failed"
     echo "$name $([ $status = 0 ] && echo passed || echo FAILED) in $((SECONDS - begin)) s" >>"$notes/outcomes"
   done
 }
