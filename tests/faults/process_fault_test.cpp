@@ -145,6 +145,19 @@ TEST_F(ProcessFaults, ExitWithLeasesOutEnds) {
   EXPECT_TRUE(mcl::Lock(client(), "static").try_lock());
 }
 
+// Fault: many leases are due at once. Promise: they grow, also under ThreadSanitizer, which ends a
+// process if one thread holds too many mutexes.
+TEST_F(ProcessFaults, ManyLeasesGrowAtOnce) {
+  struct Conflict {};
+  std::vector<std::string> keys(500);
+  for (std::size_t at = 0; at < keys.size(); ++at) keys[at] = std::to_string(at);
+  const auto wait_for_renewals = [&] {
+    const auto enough = server.counted({"cas_hits"}) + 500;
+    return eventually([&] { return server.counted({"cas_hits"}) >= enough; });
+  };
+  EXPECT_TRUE(mcl::with_zlock<Conflict>(client(), keys, wait_for_renewals, {.timeout = 1h})());
+}
+
 // Fault: a lock is extended, moved, released, destroyed or lost at any moment of a renewal.
 // Promise: there is no crash, no data race, and no lock that is left behind.
 TEST_F(ProcessFaults, RenewalMeetsEverythingAtAnyMoment) {

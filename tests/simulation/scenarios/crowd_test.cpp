@@ -129,8 +129,8 @@ TEST_F(Crowd, TellsEachReaderItsOwnOutcome) {
   EXPECT_EQ(lost, 1);
 }
 
-// With such a key, the writes of one batch take several requests, whose answers differ.
-TEST_F(Crowd, JudgesEachWriteByItsOwnAnswer) {
+// The writes of a batch share one parsed record, so a long key must not split them into requests.
+TEST_F(Crowd, LosesNoWriteWithALongKey) {
   readers_key = std::string(230, 'k');
   int released = 0;
   const auto read = [&, end = sim::now() + 3s](mcl::Lock& lock) {

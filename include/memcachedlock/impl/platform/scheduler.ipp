@@ -250,11 +250,16 @@ std::size_t Scheduler::pop_due(Clock::time_point now, std::span<std::shared_ptr<
   std::size_t size = 0;
   const auto first = choose(now);
   batch[size++] = first->second;
+
   const void* const group = batch.front()->group();
-  for (auto at = std::next(first);
-       group != nullptr && at != tasks_.end() && at->first <= now && size < batch.size(); ++at) {
-    if (at->second->group() == group) batch[size++] = at->second;
+  std::size_t limit = group != nullptr ? std::min(batch.size(), batch.front()->batch_limit()) : 1;
+  for (auto at = std::next(first); at != tasks_.end() && at->first <= now && size < limit; ++at) {
+    const std::shared_ptr<Task>& task = at->second;
+    if (task->group() != group || task->batch_limit() <= size) continue;
+    batch[size++] = task;
+    limit = std::min(limit, task->batch_limit());
   }
+
   for (const auto& task : batch.first(size)) remove(task);
   return size;
 }

@@ -54,18 +54,6 @@ class NotSent final : public Unavailable {
   explicit NotSent(const Unavailable& cause) : Unavailable(cause) {}
 };
 
-/// Returns as many writes as one `gets` can read. That command must fit into a TLS record of 16 KB,
-/// which is also the limit of some managed services.
-std::span<const Server::Write> first_request_of(std::span<const Server::Write> all) {
-  constexpr std::size_t max_bytes = 15'000;
-  std::size_t count = 0;
-  for (std::size_t bytes = 0; count < all.size() && count + 1 < Connection::max_keys; ++count) {
-    bytes += all[count].key->item().size() + 1;
-    if (bytes > max_bytes) break;
-  }
-  return all.first(count);
-}
-
 bool is_for_another_start(const Server::Write& one, std::uint64_t start) {
   return one.start != 0 && one.start != start;
 }
@@ -83,6 +71,14 @@ Server::Server(ServerAddress address, const ClientOptions& options)
 
 // Requests about locks
 
+/// The `gets` must fit into a TLS record of 16 KB, which is also the limit of some managed
+/// services.
+std::size_t Server::max_locks_like(const Key& key) noexcept {
+  constexpr std::size_t max_bytes = 15'000;
+  constexpr std::size_t header = 24;  // of each key in the binary protocol
+  return std::min(max_bytes / (header + key.item().size()), Connection::max_keys - 1);
+}
+
 Snapshot Server::write_and_read(const Write& one, milliseconds limit) {
   Snapshot found;
   send_job({std::span(&one, 1), Read::locks_and_server_item, std::span(&found, 1)}, limit);
@@ -94,12 +90,7 @@ Snapshot Server::write_and_read(const Write& one, milliseconds limit) {
 
 std::vector<Snapshot> Server::write_and_read_all(std::span<const Write> all, milliseconds limit) {
   std::vector<Snapshot> found(all.size());
-  for (std::size_t sent = 0; sent < all.size();) {
-    const auto part = first_request_of(all.subspan(sent));
-    send_job({part, Read::locks_and_server_item, std::span(found).subspan(sent, part.size())},
-             limit);
-    sent += part.size();
-  }
+  send_job({all, Read::locks_and_server_item, found}, limit);
   return found;
 }
 

@@ -20,7 +20,7 @@ namespace memcachedlock::detail {
 /// Server::write_and_read(), together with the other threads of a crowd if it appends words.
 Snapshot write_record(Server& server, const Server::Write& write, bool expects_crowd);
 
-/// Sets Item::parsed in the answers for the crowded keys of `all`. Equal texts are parsed once.
+/// Sets Item::parsed in the answers to `all`, once for each crowded key.
 void parse_crowded(std::span<const Server::Write> all, std::span<Snapshot> found);
 
 /// Whether the item has been parsed for a crowd, and its log is long.

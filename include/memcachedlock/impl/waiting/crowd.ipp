@@ -84,11 +84,9 @@ void parse_crowded(std::span<const Server::Write> all, std::span<Snapshot> found
     const Key& key = *all[first].key;
     const std::optional<Item>& item = found[first].lock;
     if (!item || item->parsed || found[first].as_sent || !KeyStats::of(key).is_crowded()) continue;
-
-    // The answers for one key may differ, because a long batch takes several requests.
     const auto parsed = std::make_shared<ParsedLog>(item->value);
-    for (Snapshot& other : found.subspan(first)) {
-      if (other.lock && other.lock->value == item->value) other.lock->parsed = parsed;
+    for (std::size_t at = first; at < all.size(); ++at) {
+      if (all[at].key->item() == key.item()) found[at].lock->parsed = parsed;
     }
   }
 }
