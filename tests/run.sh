@@ -112,7 +112,7 @@ packages_of() {
 
 # run STAGE...: notes the outcome and the time of each. A failure ends only its own stage.
 run() {
-  local name begin status
+  local name begin status outcome
   for name in "$@"; do
     echo "== $name"
     begin=$SECONDS
@@ -120,8 +120,9 @@ run() {
     (set -e; "stage_$name")
     status=$?
     set -e
-    [ $status = 0 ] || echo "== $name has failed"
-    echo "$name $([ $status = 0 ] && echo passed || echo FAILED) in $((SECONDS - begin)) s" >>"$notes/outcomes"
+    outcome=passed
+    [ $status = 0 ] || { outcome=FAILED; echo "== $name has failed"; }
+    echo "$name $outcome in $((SECONDS - begin)) s" >>"$notes/outcomes"
   done
 }
 
