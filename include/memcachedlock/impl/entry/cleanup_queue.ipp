@@ -321,7 +321,7 @@ bool can_schedule_removal(Server& server) noexcept {
 }
 
 bool may_defer_check(const Server& server, std::size_t count) noexcept {
-  constexpr int most = Scheduler::largest_batch;  // which one turn of the thread can check
+  constexpr int most = Scheduler::largest_batch;  // one turn of the thread, if the keys are short
   return server.has_released() && pending_removals() + static_cast<int>(count) <= most &&
          !Scheduler::is_background();
 }
