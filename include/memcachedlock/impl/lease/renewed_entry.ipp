@@ -161,7 +161,7 @@ Scheduler::Times RenewedEntry::next_times() const {
 /// restoring them in parallel, so entries that may return come in small batches. ThreadSanitizer
 /// ends the process if a thread holds 64 mutexes.
 std::size_t RenewedEntry::batch_limit() const noexcept {
-  const bool must_be_small = may_return(*own.lock) || has_thread_sanitizer;
+  const bool must_be_small = may_return(*own.lock) || has_thread_sanitizer();
   return must_be_small ? Server::max_locks : Server::max_locks_like(own.lock->key);
 }
 

@@ -23,14 +23,6 @@
 
 namespace memcachedlock::detail {
 
-#if defined(__SANITIZE_THREAD__)
-constexpr bool has_thread_sanitizer = true;
-#elif defined(__has_feature)
-constexpr bool has_thread_sanitizer = __has_feature(thread_sanitizer) != 0;
-#else
-constexpr bool has_thread_sanitizer = false;
-#endif
-
 class MCL_ATTRIBUTE(capability("mutex")) Mutex {
  public:
   /// A thread must not wait for a mutex while it holds one of a later rank (src/THREADS.md).

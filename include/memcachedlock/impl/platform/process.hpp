@@ -93,4 +93,7 @@ int thread_number() noexcept;
 /// "host:pid:thread" of the calling thread as one word, for people who read a record.
 std::string thread_label();
 
+/// Whether the program runs under ThreadSanitizer, even if this library was built without it.
+bool has_thread_sanitizer() noexcept;
+
 }  // namespace memcachedlock::detail

@@ -160,4 +160,9 @@ std::string thread_label() {
   return {label.text.data(), label.size};
 }
 
+// The address of a weak reference is null unless the program defines the function.
+[[gnu::weakref("__tsan_acquire")]] static void sanitizer_function(void*);
+
+bool has_thread_sanitizer() noexcept { return &sanitizer_function != nullptr; }
+
 }  // namespace memcachedlock::detail
