@@ -159,5 +159,18 @@ TEST_F(HiddenLease, IsRenewedInTimeForManyDistantWritersWithWaiters) {
   EXPECT_EQ(complaints(), 0);
 }
 
+// At this distance, batches that are sized for the longest key would take longer than the lease.
+TEST_F(HiddenLease, IsRenewedInTimeBesideAFewLongKeys) {
+  std::vector<std::string> keys(1'000);
+  for (std::size_t at = 0; at < keys.size(); ++at)
+    keys[at] = std::to_string(at) + std::string(at % 20 == 0 ? 230 : 0, 'k');
+  const auto work = [](const mcl::Lease& lease) {
+    sim::faults.latency = 9ms;
+    sim::sleep(3s);
+    EXPECT_TRUE(lease.owns_lock());
+  };
+  mcl::with_zlock<Conflict>(client, keys, work, {.timeout = 1s, .renew = true})();
+}
+
 }  // namespace
 }  // namespace hidden_lease_test

@@ -146,8 +146,8 @@ class PendingRemoval final : public Scheduler::Task {
   [[nodiscard]] bool can_wait() const noexcept override { return true; }
   /// Returns an address that is unique to the removals of this server.
   [[nodiscard]] const void* group() const noexcept override { return &lock_.server().name(); }
-  [[nodiscard]] std::size_t batch_limit() const noexcept override {
-    return Server::max_locks_like(lock_->key);
+  [[nodiscard]] double batch_share() const noexcept override {
+    return Server::request_share(lock_->key);
   }
   /// The checks after unlock() may take as long as its answer would have.
   void on_stop_batch(Scheduler::Batch batch) override {

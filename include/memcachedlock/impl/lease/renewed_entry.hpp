@@ -83,7 +83,7 @@ class RenewedEntry final : public Scheduler::Task {
 
   /// Renewals at one server share a round trip.
   [[nodiscard]] const void* group() const noexcept override { return &own.lock.server(); }
-  [[nodiscard]] std::size_t batch_limit() const noexcept override;
+  [[nodiscard]] double batch_share() const noexcept override;
   void run_batch(Scheduler::Batch batch, std::chrono::milliseconds limit,
                  std::span<std::optional<Scheduler::Times>> again) override;
 

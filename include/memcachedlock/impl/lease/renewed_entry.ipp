@@ -158,11 +158,11 @@ Scheduler::Times RenewedEntry::next_times() const {
 }
 
 /// A batch is one request, and holds the mutexes of all its entries. That keeps RestartWatch from
-/// restoring them in parallel, so entries that may return come in small batches. ThreadSanitizer
+/// restoring them in parallel, so a batch has only few entries that may return. ThreadSanitizer
 /// ends the process if a thread holds 64 mutexes.
-std::size_t RenewedEntry::batch_limit() const noexcept {
-  const bool must_be_small = may_return(*own.lock) || has_thread_sanitizer();
-  return must_be_small ? Server::max_locks : Server::max_locks_like(own.lock->key);
+double RenewedEntry::batch_share() const noexcept {
+  const bool must_be_few = may_return(*own.lock) || has_thread_sanitizer();
+  return must_be_few ? 1.0 / Server::max_locks : Server::request_share(own.lock->key);
 }
 
 void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds limit,

@@ -80,8 +80,8 @@ class Scheduler : public std::enable_shared_from_this<Scheduler> {
     /// Due tasks of one group are called together; null: the task is called alone, as all of a
     /// pool must be.
     [[nodiscard]] virtual const void* group() const noexcept { return nullptr; }
-    /// The size of the largest batch that this task may be in.
-    [[nodiscard]] virtual std::size_t batch_limit() const noexcept { return largest_batch; }
+    /// The part of a batch that this task fills. The shares of one batch add up to at most 1.
+    [[nodiscard]] virtual double batch_share() const noexcept { return 1.0 / largest_batch; }
     /// Called in place of run() for several tasks of one group. `batch` has this task first.
     /// `again` takes what run() would return for each.
     virtual void run_batch(Batch batch, std::chrono::milliseconds limit,

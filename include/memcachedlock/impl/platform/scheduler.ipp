@@ -252,12 +252,14 @@ std::size_t Scheduler::pop_due(Clock::time_point now, std::span<std::shared_ptr<
   batch[size++] = first->second;
 
   const void* const group = batch.front()->group();
-  std::size_t limit = group != nullptr ? std::min(batch.size(), batch.front()->batch_limit()) : 1;
+  const std::size_t limit = group != nullptr ? batch.size() : 1;
+  double filled = batch.front()->batch_share();
   for (auto at = std::next(first); at != tasks_.end() && at->first <= now && size < limit; ++at) {
     const std::shared_ptr<Task>& task = at->second;
-    if (task->group() != group || task->batch_limit() <= size) continue;
+    if (task->group() != group) continue;
+    filled += task->batch_share();
+    if (filled > 1) break;
     batch[size++] = task;
-    limit = std::min(limit, task->batch_limit());
   }
 
   for (const auto& task : batch.first(size)) remove(task);

@@ -62,8 +62,8 @@ class Server {
   static constexpr auto longest = std::chrono::milliseconds::max();
   /// How many locks fit into one request, however long their keys are.
   static constexpr std::size_t max_locks = 32;
-  /// How many fit if no key is longer than this one.
-  [[nodiscard]] static std::size_t max_locks_like(const Key& key) noexcept;
+  /// The part of one request that a lock with this key fills; at most 1 / `max_locks`.
+  [[nodiscard]] static double request_share(const Key& key) noexcept;
 
   Server(ServerAddress address, const ClientOptions& options);
 
@@ -103,8 +103,8 @@ class Server {
   /// Returns the items as they are after the write. Only reads if the server may have restarted
   /// since `cas` was learned, because that id is no longer valid.
   Snapshot write_and_read(const Write& one, std::chrono::milliseconds limit = longest);
-  /// Does several writes in one round trip, to at most max_locks_like() different keys. An error
-  /// names the first key.
+  /// Does several writes in one round trip. Their different keys must fit into one request
+  /// (request_share()). An error names the first key.
   std::vector<Snapshot> write_and_read_all(std::span<const Write> all,
                                            std::chrono::milliseconds limit = longest);
   Snapshot read(const Key& key, std::chrono::milliseconds limit = longest) {

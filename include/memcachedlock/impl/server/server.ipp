@@ -73,10 +73,11 @@ Server::Server(ServerAddress address, const ClientOptions& options)
 
 /// The `gets` must fit into a TLS record of 16 KB, which is also the limit of some managed
 /// services.
-std::size_t Server::max_locks_like(const Key& key) noexcept {
-  constexpr std::size_t max_bytes = 15'000;
+double Server::request_share(const Key& key) noexcept {
+  constexpr double max_bytes = 15'000;
   constexpr std::size_t header = 24;  // of each key in the binary protocol
-  return std::min(max_bytes / (header + key.item().size()), Connection::max_keys - 1);
+  const auto bytes = static_cast<double>(header + key.item().size());
+  return std::max(bytes / max_bytes, 1.0 / (Connection::max_keys - 1));
 }
 
 Snapshot Server::write_and_read(const Write& one, milliseconds limit) {
