@@ -75,15 +75,13 @@ class RestartWatch final : public Scheduler::Task,
       // An extension over a dead connection would keep its entry locked, and so from its return.
       if (server_.took_long(Clock::now() - now)) server_.disconnect();
     }
-    yields_until_ = Clock::now() + between_looks;
     return next;
   }
 
-  /// After a slow probe the next look is due at once, so other tasks come first. That must end, or
-  /// the renewals of another client could delay a return beyond the pause, and let a second holder
-  /// in.
-  [[nodiscard]] bool can_wait() const noexcept override {
-    return !is_urgent_ && Clock::now() < yields_until_.load();
+  /// Renewals come first, but not for long. Those of another client could otherwise delay a return
+  /// beyond the pause, and let a second holder in.
+  [[nodiscard]] Clock::duration patience() const noexcept override {
+    return is_urgent_ ? milliseconds(0) : between_looks;
   }
 
  private:
@@ -210,7 +208,6 @@ class RestartWatch final : public Scheduler::Task,
   bool is_scheduled_ MCL_GUARDED_BY(mutex_) = false;
 
   std::atomic<bool> is_urgent_ = false;
-  std::atomic<Clock::time_point> yields_until_{};
   // Only the background thread uses these.
   std::optional<RawSocket> idle_;
   std::uint64_t start_ = 0;  // of the server at the last probe

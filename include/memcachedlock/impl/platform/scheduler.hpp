@@ -75,8 +75,8 @@ class Scheduler : public std::enable_shared_from_this<Scheduler> {
     /// should not wait for the network for longer than `limit`, because another task must be called
     /// then. If it throws, it is called again soon.
     virtual std::optional<Times> run(std::chrono::milliseconds /*limit*/) { return std::nullopt; }
-    /// Whether other tasks that are due come first, even if they were due later.
-    [[nodiscard]] virtual bool can_wait() const noexcept { return false; }
+    /// For how long this task lets others come first, even if they were due later.
+    [[nodiscard]] virtual Clock::duration patience() const noexcept { return {}; }
     /// Due tasks of one group are called together; null: the task is called alone, as all of a
     /// pool must be.
     [[nodiscard]] virtual const void* group() const noexcept { return nullptr; }
@@ -251,6 +251,7 @@ class Scheduler : public std::enable_shared_from_this<Scheduler> {
   Workers* to_join_ MCL_GUARDED_BY(mutex_) = nullptr;  // takes those that end during stop()
   bool is_worker_coming_ MCL_GUARDED_BY(mutex_) = false;
   unsigned high_priority_turns_ MCL_GUARDED_BY(mutex_) = 0;  // in a row
+  bool was_last_task_patient_ MCL_GUARDED_BY(mutex_) = false;
   Clock::time_point next_idle_poll_ MCL_GUARDED_BY(mutex_){};
   std::shared_ptr<IdleHandler> idle_handler_ MCL_GUARDED_BY(mutex_);
   std::optional<Clock::time_point> asleep_until_ MCL_GUARDED_BY(mutex_);  // of the watcher

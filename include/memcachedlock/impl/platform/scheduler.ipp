@@ -233,15 +233,23 @@ Scheduler::ByDue::iterator Scheduler::skip_running(ByDue::iterator at) {
   return at;
 }
 
-/// A task that can wait has its turn only if no other kind is due.
+/// Patient tasks let the others come first. Those whose patience has ended get every second turn,
+/// so that neither kind can starve the other.
 Scheduler::ByDue::iterator Scheduler::choose(Clock::time_point now) {
   constexpr Clock::time_point high_priority{};
   const auto is_due = [now, end = tasks_.end()](auto at) { return at != end && at->first <= now; };
+  const auto can_wait = [now, had_turn = was_last_task_patient_](auto at) {
+    const Clock::duration patience = at->second->patience();
+    return patience > Clock::duration::zero() && (had_turn || now - at->first < patience);
+  };
+
   const bool yields = high_priority_turns_ >= max_high_priority_turns;
   auto next = skip_running(yields ? tasks_.upper_bound(high_priority) : tasks_.begin());
-  while (is_due(next) && next->second->can_wait()) next = skip_running(std::next(next));
+  while (is_due(next) && can_wait(next)) next = skip_running(std::next(next));
   if (!is_due(next)) next = skip_running(tasks_.begin());
   assert(is_due(next));
+
+  was_last_task_patient_ = next->second->patience() > Clock::duration::zero();
   high_priority_turns_ = next->first == high_priority ? high_priority_turns_ + 1 : 0;
   return next;
 }
