@@ -85,9 +85,13 @@ void check_extend(const World& world, const Attempt& hold, const Lease& lease,
 void check_release(const World& world, const Attempt& hold, const Lease& lease,
                    const std::function<Release()>& release) {
   const bool was_lost = is_surely_lost(world, hold, lease);
+  const Time began = now();
+  const bool may_be_missing = has_lost_memory(world, hold, hold.entered);
   const Release result = release();
   sim::count(was_lost ? "checked: a release of a lost lock" : "checked: a release");
-  if (result == Release::lost && is_surely_held(world, hold))
+  // If the entry is missing and the server ends again, the release can't rule out another holder.
+  const bool must_assume_loss = may_be_missing && has_lost_memory(world, hold, began);
+  if (result == Release::lost && is_surely_held(world, hold) && !must_assume_loss)
     sim::fail("the release of {} reports a loss within the lease", hold.host->name);
   if (result == Release::unavailable && world.is_calm_for(hold) && world.plan.move == Move::none)
     sim::fail("the release of {} fails without a fault", hold.host->name);
