@@ -27,8 +27,9 @@ class AccountHandler {
     const memcachedlock::MemcachedClient client(servers, options);
     update_ = memcachedlock::with_zlock<memcachedlock::PostgresConflict>(
         client, key_fn, std::bind_front(&AccountHandler::update, this),
-        {.timeout = 500ms,      // a slow call keeps its key for this long at most
-         .max_attempts = 10});  // conflicts come back while memcached is away
+        {.timeout = 500ms,    // a slow call keeps its key for this long at most
+         .max_attempts = 10,  // conflicts come back while memcached is away
+         .max_pending = 8});  // a busy key occupies so many threads at most
   }
   AccountHandler& operator=(AccountHandler&&) = delete;  // no copies or moves: update_ keeps `this`
 
@@ -36,6 +37,8 @@ class AccountHandler {
   int handle(int id, const Change& change) {
     try {
       return update_(id, change) ? 200 : 404;
+    } catch (const memcachedlock::Overloaded&) {
+      return 429;  // the account has too many requests, and nothing was written
     } catch (const pqxx::serialization_failure&) {
       return 409;  // the attempts are used up, and nothing was written
     } catch (const pqxx::deadlock_detected&) {

@@ -172,6 +172,16 @@ class MEMCACHEDLOCK_EXPORT TimedOut : public Error {
   ~TimedOut() override;
 };
 
+/// The acquire was refused at once, because this process has too many calls for the key.
+///
+/// The limit is LockOptions::max_pending. A wrapped function has not run, so a service can tell its
+/// caller to try again later.
+class MEMCACHEDLOCK_EXPORT Overloaded : public TimedOut {
+ public:
+  using TimedOut::TimedOut;
+  ~Overloaded() override;
+};
+
 /// The wait for a lock was cancelled, or move_servers() was stopped.
 class MEMCACHEDLOCK_EXPORT Cancelled : public Error {
  public:

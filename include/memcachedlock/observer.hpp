@@ -63,7 +63,8 @@ enum class GiveUp {
   lost,
   /// Another thread of the owner acquired the lock meanwhile, and this thread holds it, too.
   entered,
-  refused  ///< The acquire failed with SlotsDiffer or WouldDeadlock.
+  refused,    ///< The acquire failed with SlotsDiffer or WouldDeadlock.
+  overloaded  ///< The process has LockOptions::max_pending calls for the key already.
 };
 
 /// Returns the name of the enumerator.
@@ -109,7 +110,9 @@ enum class WarningKind {
   deadlock,             ///< A ZLock runs unlocked to end a deadlock.
   slow_holder,          ///< A ZLock has waited some seconds for one holder, and still waits.
   conflict_under_lock,  ///< A call has used up its attempts, although it held its ZLock.
-  no_retry              ///< An argument keeps a call from running again after a conflict.
+  no_retry,             ///< An argument keeps a call from running again after a conflict.
+  overloaded,           ///< An acquire was refused because of LockOptions::max_pending.
+  long_queue            ///< Many calls have queued for one ZLock for some seconds, without a limit.
 };
 
 /// Returns the name of the enumerator.

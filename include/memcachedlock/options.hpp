@@ -152,6 +152,11 @@ struct LockOptions {
   /// to any client, as Participant::note. If an owner enters an RLock several times, the first
   /// acquire decides.
   std::string note = {};
+  /// Limit of the calls of this process that wait for the key or work under it, with or without
+  /// the lock. 0: no limit. A further acquire is refused at once, so that one busy key can't occupy
+  /// all threads: lock() throws Overloaded, and try_lock() and its relatives return false. An owner
+  /// that enters its key again is never refused, and counts once.
+  int max_pending = 0;
 };
 
 }  // namespace memcachedlock

@@ -369,8 +369,9 @@ class PrometheusObserver : public Observer {
                               wait_.Add(labels, wait_buckets()),
                               hold_.Add(labels, wait_buckets())});
       for (const char* const outcome : {"acquired", "unlocked"}) acquisitions(labels, outcome);
-      for (const auto reason : {GiveUp::timed_out, GiveUp::cancelled, GiveUp::unavailable,
-                                GiveUp::lost, GiveUp::entered, GiveUp::refused}) {
+      for (const auto reason :
+           {GiveUp::timed_out, GiveUp::cancelled, GiveUp::unavailable, GiveUp::lost,
+            GiveUp::entered, GiveUp::refused, GiveUp::overloaded}) {
         acquisitions(labels, to_string(reason));
       }
     }

@@ -59,6 +59,11 @@ struct ZLockOptions {
   /// 1 s, it takes `timeout`. A stall costs the lease of 400 ms only if another writer takes the
   /// key.
   std::chrono::milliseconds first_lease{0};
+  /// Limit of the calls of this process that wait for the key or work under it. 0: no limit. A
+  /// later attempt of a call is never refused. With a limit, threads under with_zlock() pass the
+  /// key on without a request if no code can see the lease. Their events may then show the same
+  /// fencing token.
+  int max_pending = 0;
 
   /// Returns the options that a ZLock has in common with other locks.
   [[nodiscard]] LockOptions lock_options() const {
@@ -72,6 +77,7 @@ struct ZLockOptions {
     all.restart_guard = restart_guard;
     all.max_wait = max_wait;
     all.max_hold = max_hold;
+    all.max_pending = max_pending;
     return all;
   }
 };

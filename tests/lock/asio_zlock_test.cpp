@@ -78,6 +78,14 @@ TEST_F(AsioZLock, RunsAgainWithoutMemcached) {
   EXPECT_FALSE(tokens.back());
 }
 
+TEST_F(AsioZLock, IsNotRefusedInALaterAttempt) {
+  server.stop();
+  mcl::ZLock<Conflict> other(client, "key");
+  const auto write = [&] { return other.try_lock() ? runs() - 3 : 99; };
+  EXPECT_EQ(run(write, {.max_pending = 1}), 0);
+  EXPECT_THROW(run(write, {.max_pending = 1}), mcl::Overloaded);
+}
+
 TEST_F(AsioZLock, DoesNotRunAgainAfterACancellation) {
   EXPECT_THROW(run([&] { return cancel.emit(asio::cancellation_type::terminal), -1; }),
                boost::system::system_error);

@@ -6,7 +6,7 @@ cd "$1"
 perl -0777 -e '
   use strict;
   my $types = "Unavailable|ServerError|ServersDiffer|SlotsDiffer|WouldDeadlock|LeaseLost|InvalidKey|" .
-    "InvalidServers|TimedOut|Cancelled";
+    "InvalidServers|TimedOut|Overloaded|Cancelled";
   open(my $file, "<", "examples/guide/errors.md") or die;
   my ($section) = <$file> =~ /## What the errors say\n(.*)/s or die "the page has no such section\n";
   my @listed = $section =~ /^\|([^|]*)\|/mg;

@@ -19,6 +19,10 @@ namespace memcachedlock::detail {
 /// Leaves a try_call() whose lock is held.
 struct Skipped {};
 
+/// Like try_lock_for(), but throws Overloaded as lock() does.
+[[nodiscard]] MEMCACHEDLOCK_EXPORT bool lock_within(LockRef lock, std::chrono::nanoseconds limit,
+                                                    const std::stop_token& stop);
+
 struct CallLimits {
   using Clock = std::chrono::steady_clock;
 
@@ -63,6 +67,13 @@ struct CallLimits {
     return false;
   }
 
+  /// Acquires a BasicLock or a LockSet within `limit`. Only a call that skips takes a refusal for a
+  /// busy key.
+  template <class AnyLock>
+  [[nodiscard]] bool acquires_within(AnyLock& lock, std::chrono::nanoseconds limit) const {
+    return skips ? lock.try_lock_for(limit, stop) : detail::lock_within(lock, limit, stop);
+  }
+
   /// Acquires a BasicLock or a LockSet that has this LockOptions::max_wait.
   template <class AnyLock>
   void acquire(AnyLock& lock, std::chrono::milliseconds max_wait) const {
@@ -73,7 +84,7 @@ struct CallLimits {
       const bool ends_first =
           left && (max_wait.count() == 0 ||
                    std::chrono::ceil<std::chrono::milliseconds>(*left) <= max_wait);
-      if (ends_first) return lock.try_lock_for(*left, stop);
+      if (ends_first) return acquires_within(lock, *left);
       lock.lock(stop);
       return true;
     });

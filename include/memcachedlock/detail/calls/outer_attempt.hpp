@@ -14,6 +14,7 @@ class DeferredWaits;
 
 namespace detail {
 
+struct LockSpec;
 struct OuterAttempt;
 
 /// When a call in an outer transaction waits for a lock that is held.
@@ -29,6 +30,9 @@ MEMCACHEDLOCK_EXPORT void note_last_attempt(DeferredWaits& waits);
 [[nodiscard]] MEMCACHEDLOCK_EXPORT bool is_last_outer_attempt();
 /// Counts a lock among those that the attempt of this thread's DeferredWaits has used, if any.
 MEMCACHEDLOCK_EXPORT void note_outer_lock(LockRef held);
+/// Returns whether the attempt before this one has used the key or waited for it, and this one has
+/// not used it yet.
+[[nodiscard]] bool repeats_outer_call(const LockSpec& spec);
 /// Notes that a call has waited and reserved its lock, so that the transaction begins again.
 MEMCACHEDLOCK_EXPORT void note_outer_reservation();
 /// Leaves the wait for `busy` to this thread's DeferredWaits, if that helps. Throws TimedOut if the

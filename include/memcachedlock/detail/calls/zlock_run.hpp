@@ -11,6 +11,7 @@
 #include "memcachedlock/detail/export.hpp"
 
 #include <chrono>
+#include <memory>
 #include <mutex>
 #include <stop_token>
 #include <thread>
@@ -42,6 +43,10 @@ MEMCACHEDLOCK_EXPORT void warn_of_last_conflict(LockRef lock, const Lease& first
 
 /// Warns of a call that does not run again after its conflict, because of an argument.
 MEMCACHEDLOCK_EXPORT void warn_of_no_retry(LockRef lock, Repetition why) noexcept;
+
+/// Keeps the place of a call among the pending calls of its keys, while the result lives. So its
+/// next attempt can release and acquire the lock, and is not refused by `max_pending`.
+[[nodiscard]] MEMCACHEDLOCK_EXPORT std::shared_ptr<const void> stay_pending(LockRef held);
 
 /// Runs a callable under a ZLock, or under a class that has its members and befriends this one.
 template <class AnyLock, class... ConflictErrors>
@@ -158,7 +163,7 @@ class ZLockRun {
   /// the lock is only reserved. That also holds in a last attempt, because a caller's own retry
   /// would otherwise have to wait again.
   Next acquire_outside() {
-    const auto try_lock = [&] { return lock_.try_lock_for(std::chrono::seconds(0), limits_.stop); };
+    const auto try_lock = [&] { return limits_.acquires_within(lock_, std::chrono::seconds(0)); };
     if (limits_.acquires_in_time(lock_, try_lock)) return Next::run;
 
     if (limits_.skips || limits_.is_late()) limits_.give_up(LockRef(lock_).key());
@@ -186,6 +191,7 @@ class ZLockRun {
       return;  // the lease runs on; the store protects its data in any case
     }
 
+    const auto place = detail::stay_pending(lock_);
     held.unlock();
     lock_.lock(limits_.stop);  // the function has begun, so it is neither skipped nor late
     held = std::unique_lock(lock_, std::adopt_lock);

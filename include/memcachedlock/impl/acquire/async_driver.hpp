@@ -22,9 +22,8 @@ class BackgroundOperation : public Operation {
  public:
   /// Returns when the first step is due, and which server it asks.
   [[nodiscard]] virtual Pending first_step() const = 0;
-  /// Returns whether a step for a server that is avoided makes no request: see
-  /// LockAt::is_avoided().
-  [[nodiscard]] virtual bool skips_avoided_servers() const { return false; }
+  /// Returns whether a step for this server makes no request: see LockAt::is_avoided().
+  [[nodiscard]] virtual bool skips(Server& /*server*/) const { return false; }
   /// Makes `ticket`, if the order of the operation among those of its key matters.
   virtual void take_ticket(std::optional<StartTicket>& /*ticket*/) const {}
   /// Is called in place of all further steps when the process ends. May throw as step() does.

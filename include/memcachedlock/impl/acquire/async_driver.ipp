@@ -13,8 +13,8 @@ namespace {
 /// must not wait behind them, so they share a pool that belongs to no server.
 std::shared_ptr<Scheduler> pool_for(const BackgroundOperation& operation, Server& server) {
   static constinit PerProcessForever<ServerThreads> of_no_server;
-  const bool is_skipped = operation.skips_avoided_servers() && server.health().is_avoided();
-  return is_skipped ? of_no_server.get().acquiring : server.acquiring().shared_from_this();
+  return operation.skips(server) ? of_no_server.get().acquiring
+                                 : server.acquiring().shared_from_this();
 }
 
 /// Lets a pool receive the notifications for its waiters.

@@ -19,6 +19,7 @@ namespace memcachedlock::detail {
 [[noreturn]] void refuse_to_wait(const LockAt& lock);
 /// Throws TimedOut, once longest_wait() has passed.
 [[noreturn]] void raise_timed_out(const LockAt& lock);
+[[noreturn]] void raise_overloaded(const LockAt& lock);
 [[noreturn]] void raise_cancelled(const LockAt& lock);
 
 }  // namespace memcachedlock::detail

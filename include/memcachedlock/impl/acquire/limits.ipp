@@ -54,6 +54,13 @@ void raise_timed_out(const LockAt& lock) {
                  lock->key.text(), lock.server().name());
 }
 
+void raise_overloaded(const LockAt& lock) {
+  throw Overloaded(
+      fmt::format("\"{}\" has too many calls in this process (max_pending is {}); try again later",
+                  lock->key.text(), lock->options.max_pending),
+      lock->key.text(), lock.server().name());
+}
+
 void raise_cancelled(const LockAt& lock) {
   const std::string& key = lock->key.text();
   throw Cancelled(fmt::format("waiting for \"{}\" was cancelled", key), key, lock.server().name());

@@ -43,6 +43,7 @@ InvalidKey::~InvalidKey() = default;
 InvalidServers::~InvalidServers() = default;
 InvalidOption::~InvalidOption() = default;
 TimedOut::~TimedOut() = default;
+Overloaded::~Overloaded() = default;
 Cancelled::~Cancelled() = default;
 
 }  // namespace memcachedlock

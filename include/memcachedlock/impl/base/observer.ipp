@@ -53,8 +53,9 @@ std::string_view to_string(EventKind kind) noexcept {
 }
 
 std::string_view to_string(GiveUp reason) noexcept {
-  constexpr auto names = std::to_array<std::string_view>(
-      {"none", "timed_out", "cancelled", "unavailable", "lost", "entered", "refused"});
+  constexpr auto names =
+      std::to_array<std::string_view>({"none", "timed_out", "cancelled", "unavailable", "lost",
+                                       "entered", "refused", "overloaded"});
   return name_in(names, reason);
 }
 
@@ -67,7 +68,7 @@ std::string_view to_string(WarningKind kind) noexcept {
   constexpr auto names = std::to_array<std::string_view>(
       {"lost_lease", "unlocked_run", "failing_worker", "outage", "not_held", "self_wait",
        "restart_guard", "ignored_option", "nested_wait", "long_lease", "wrong_result", "early_end",
-       "deadlock", "slow_holder", "conflict_under_lock", "no_retry"});
+       "deadlock", "slow_holder", "conflict_under_lock", "no_retry", "overloaded", "long_queue"});
   return name_in(names, kind);
 }
 

@@ -350,7 +350,10 @@ Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found
   assert(snapshot.lock && found.includes(writer_.acquisition_id()));
   const bool confirmed = confirmation == Confirmation::done;
   wait_.end();
-  if (cohort_.passes == 0) cohort_.since = confirmed ? started : Clock::now();
+
+  // A slow answer must not use up the time in which the next threads need no request.
+  const bool counts_request = confirmed && !spec().may_reuse_entry();
+  if (cohort_.passes == 0) cohort_.since = counts_request ? started : Clock::now();
 
   // The server's own item came with the record. It shows whether all clients have our server list,
   // and whether the server has kept its memory (PROTOCOL.md, "Rules of the server list").
@@ -557,6 +560,13 @@ bool Contender::must_confirm_first() const {
 Contender::Attempt Contender::receive(Handoff handoff) {
   handoff.snapshot.as_sent = false;  // another thread has sent it
   dequeue_async();
+
+  // A reused entry was checked at its grant. But this thread may have stalled since the hand-over.
+  if (handoff.reused) {
+    if (!handoff.reused->is_spent()) return std::move(*handoff.reused);
+    handoff.reused->remove_now();
+    return Contended{};
+  }
 
   // Nothing may throw until the writer knows the entry, because only then can it be removed.
   writer_.take_over(

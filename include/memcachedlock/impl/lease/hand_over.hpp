@@ -3,12 +3,13 @@
 
 #include "../entry/held_entry.hpp"
 #include "../waiting/handoff.hpp"
+#include "../waiting/lease_term.hpp"
 
 namespace memcachedlock::detail {
 
-/// Hands the lock to the first thread in the local queue, whose entry replaces ours in the record.
+/// Hands the lock to the first thread in the local queue, which reuses our entry or gets its own.
 /// Returns false if there is no thread that can take it, or if other processes have waited for
 /// long. Throws Unavailable, ServerError.
-bool hand_over(HeldEntry& own, const Cohort& cohort) MCL_REQUIRES(own.mutex);
+bool hand_over(HeldEntry& own, const LeaseTerm& term, const Cohort& cohort) MCL_REQUIRES(own.mutex);
 
 }  // namespace memcachedlock::detail

@@ -2,6 +2,7 @@
 
 #include <cassert>
 #include <chrono>
+#include <memory>
 #include <string>
 #include <utility>
 
@@ -23,13 +24,16 @@ using std::chrono::milliseconds;
 constexpr unsigned max_passes = 8;
 constexpr milliseconds max_cohort{50};
 
+bool is_used_up(const Cohort& cohort) {
+  return cohort.passes >= max_passes || Clock::now() - cohort.since >= max_cohort;
+}
+
 /// Whether `next` may replace our entry. If it has an entry in the queue, it must wait for that. If
 /// the record has other entries, shared locks are not handed over, because waiting writers would be
 /// passed. Nor are those of a named owner, because its other members may hold by our entry.
 bool may_hand_over(const HeldEntry& own, const LocalQueue::Claim& next, const Cohort& cohort)
     MCL_REQUIRES(own.mutex) {
-  const bool is_long = cohort.passes >= max_passes || Clock::now() - cohort.since >= max_cohort;
-  if (is_long && own.record.waiters() != 0) return false;
+  if (is_used_up(cohort) && own.record.waiters() != 0) return false;
   const LockAt& theirs = next.lock_request().lock;
   if (theirs.server().name() != own.lock.server().name()) return false;
   if (next.is_queued() || !own.record.holds(own.acquisition_id)) return false;
@@ -38,6 +42,44 @@ bool may_hand_over(const HeldEntry& own, const LocalQueue::Claim& next, const Co
   if (capacity == unlimited || theirs->capacity != capacity) return false;
   return own.record.find(own.acquisition_id)->owner() == "-" &&
          !next.lock_request().owner.is_named();
+}
+
+/// Whether `next` may go on with our entry as it is (PROTOCOL.md, "Rules of reused entries").
+bool may_reuse(const HeldEntry& own, const LocalQueue::Claim& next, const Cohort& cohort)
+    MCL_REQUIRES(own.mutex) {
+  // Only a request shows whether other processes have begun to wait.
+  if (is_used_up(cohort) || !may_hand_over(own, next, cohort)) return false;
+
+  // A renewal that was not answered may still arrive, during the next call.
+  if (own.unanswered > 0) return false;
+
+  // The servers have admitted the entry for our client and our `timeout`.
+  const LockAt& theirs = next.lock_request().lock;
+  const bool is_alike = theirs->may_reuse_entry() && theirs->cluster == own.lock->cluster &&
+                        theirs->options.timeout == own.lock->options.timeout;
+  const bool has_time_to_renew = own.until.load() - Clock::now() >= next.lock_request().lease / 2;
+  return is_alike && has_time_to_renew && own.lock.is_current();
+}
+
+/// The lease ends when ours would. It counts as unconfirmed, so that the background gives a call
+/// that takes long its whole lease.
+Handoff handoff_of_same_entry(const HeldEntry& own, const LockAt& theirs, const Cohort& cohort)
+    MCL_REQUIRES(own.mutex) {
+  Handoff handoff;
+  handoff.server = &theirs.server();
+  handoff.acquisition_id = own.acquisition_id;
+  handoff.reused = std::make_shared<Granted>(Granted{.lock = theirs,
+                                                     .acquisition_id = own.acquisition_id,
+                                                     .record = own.record,
+                                                     .cas = own.cas,
+                                                     .home = own.home,
+                                                     .start = own.epoch.start,
+                                                     .token_number = own.fence.epoch,
+                                                     .started = own.until.load() - own.lease.load(),
+                                                     .lease = own.lease.load(),
+                                                     .confirmed = false,
+                                                     .cohort = {cohort.passes + 1, cohort.since}});
+  return handoff;
 }
 
 /// Makes `lock_request` the holder instead of us, under a new acquisition id.
@@ -79,13 +121,23 @@ Handoff write_handoff(const HeldEntry& own, const LockRequest& lock_request,
 
 }  // namespace
 
-bool hand_over(HeldEntry& own, const Cohort& cohort) {
+bool hand_over(HeldEntry& own, const LeaseTerm& term, const Cohort& cohort) {
   if (Scheduler::are_stopped()) return false;  // the waiting threads end with the process
   // After a restart, other holders would take the next thread's entry for a newcomer's.
   if (own.was_sent_again) return false;
   auto next = LocalQueue::claim(*own.lock);
   if (!next) return false;
+
   const LockRequest& lock_request = next->lock_request();
+  if (term.is_reusable() && may_reuse(own, *next, cohort)) {
+    Handoff handoff = handoff_of_same_entry(own, lock_request.lock, cohort);
+    // From here on, nothing that is left of our lease renews the entry or removes it.
+    if (!own.is_needed.exchange(false)) return false;
+    if (!next->serve(std::move(handoff)))
+      schedule_removal(own.lock, own.acquisition_id, WasStored::yes);
+    return true;
+  }
+
   for (int tries = 0; tries < max_tries && may_hand_over(own, *next, cohort); ++tries) {
     const bool was_alone = own.record.entries.size() == 1;
     // The new id is used only here. So if the request is not answered, it can be removed without
@@ -94,9 +146,12 @@ bool hand_over(HeldEntry& own, const Cohort& cohort) {
     bool stored = false;
     try {
       Handoff handoff = write_handoff(own, lock_request, acquisition_id, stored);
-      handoff.cohort = {cohort.passes + 1, cohort.since};
       const auto& found = handoff.record;
       if (found && found->holds(acquisition_id)) {
+        // If no other process waits, the threads may again do without requests for a while.
+        const bool begins_cohort = lock_request.lock->may_reuse_entry() && found->waiters() == 0;
+        if (!begins_cohort) handoff.cohort = {cohort.passes + 1, cohort.since};
+
         // If the waiter has left the local queue meanwhile, the removal wakes the next one.
         if (!next->serve(std::move(handoff)))
           schedule_removal(lock_request.lock, acquisition_id, WasStored::yes);

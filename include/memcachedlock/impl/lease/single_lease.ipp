@@ -111,7 +111,7 @@ void SingleLease::remove_or_hand_over(ReleaseCall& call, Await await) noexcept t
   if (call.was_held && entries_.is_single()) {
     HeldEntry& own = first_entry();
     const MutexLock own_lock(own.mutex);
-    call.is_handed_over = hand_over(own, cohort_);
+    call.is_handed_over = hand_over(own, term(), cohort_);
     const bool may_skip_answer = !call.is_handed_over && await == Await::if_contended;
     const bool is_sent = may_skip_answer && own.send_release();
     if (call.is_handed_over || is_sent) {

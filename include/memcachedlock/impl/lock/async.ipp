@@ -11,6 +11,7 @@
 #include "lock_core.hpp"
 #include "memcachedlock/detail/event_loop/async_acquire.hpp"
 #include "memcachedlock/error.hpp"
+#include "pending.hpp"
 #include "set_acquire.hpp"
 
 namespace memcachedlock::detail {
@@ -27,17 +28,21 @@ class LoopAcquire final : public BackgroundOperation {
         wait_(driver.wait(limit ? limit : longest_wait(keys_->first()))),
         done_(std::move(done)),
         next_(lock.levels(), *keys_, wait_.how),
+        full_(join_pending_calls(*keys_, next_.level())),
         acquire_(*keys_, next_.level(), wait_) {}
 
   [[nodiscard]] Pending first_step() const override { return Pending::now_at(acquire_.server()); }
-  [[nodiscard]] bool skips_avoided_servers() const override {
-    return keys_->first().may_skip_servers();
+  [[nodiscard]] bool skips(Server& server) const override {
+    return full_ || (keys_->first().may_skip_servers() && server.health().is_avoided());
   }
   void take_ticket(std::optional<StartTicket>& ticket) const override {
-    ticket.emplace(keys_->specs, acquire_.server(), wait_.wake, wait_.deadline);
+    if (!full_) ticket.emplace(keys_->specs, acquire_.server(), wait_.wake, wait_.deadline);
   }
 
   std::optional<Pending> step(bool cancelled) override {
+    if (full_ && must_succeed_) raise_overloaded(*full_);
+    if (full_) return std::nullopt;
+
     try {
       if (const auto pending = acquire_.step(cancelled)) return pending;
     } catch (...) {
@@ -61,6 +66,7 @@ class LoopAcquire final : public BackgroundOperation {
                     acquire_.server().name());
   }
   void report(std::exception_ptr error) override {
+    if (!acquire_.has_succeeded()) next_.level().leave_pending_calls();  // the caller may try again
     done_(std::move(error), acquire_.has_succeeded());
   }
 
@@ -70,6 +76,7 @@ class LoopAcquire final : public BackgroundOperation {
   Wait wait_;
   const AsyncAcquire::Done done_;
   LevelTable::NewLevel next_;
+  const std::optional<LockAt> full_;  // the key whose `max_pending` has refused the acquire
   SetAcquire acquire_;
 };
 
@@ -87,7 +94,9 @@ class LoopBatches : public BackgroundOperation {
   [[nodiscard]] Pending first_step() const final {
     return {Scheduler::Times::high_priority().due, server_};
   }
-  [[nodiscard]] bool skips_avoided_servers() const final { return may_skip_servers_; }
+  [[nodiscard]] bool skips(Server& server) const final {
+    return may_skip_servers_ && server.health().is_avoided();
+  }
 
   std::optional<Pending> step(bool /*cancelled*/) final {
     const FailFastScope scope(asked_at_);

@@ -87,6 +87,10 @@ void check_options(const LockOptions& options, LockType type) {
         fmt::format("LockOptions::max_wait is {} ms; it must be 0 (no limit) or more",
                     options.max_wait.count()));
   }
+  if (options.max_pending < 0) {
+    throw InvalidOption(fmt::format(
+        "LockOptions::max_pending is {}; it must be 0 (no limit) or more", options.max_pending));
+  }
   if (options.max_hold.count() != 0 && options.max_hold < options.timeout) {
     throw InvalidOption(fmt::format(
         "LockOptions::max_hold is {} ms; it must be 0 (no limit) or at least LockOptions::timeout, "

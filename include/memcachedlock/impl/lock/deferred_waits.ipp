@@ -54,10 +54,11 @@ struct OuterAttempt {
   /// the body may be one that skips busy keys.
   enum class LimitedWaits { deferred, in_the_call };
 
-  /// Each attempt begins with a new state, and inherits only the first two fields.
+  /// Each attempt begins with a new state, and inherits only the first three fields.
   struct State {
     LimitedWaits limited_waits = LimitedWaits::deferred;
     std::optional<Failed> failed = {};
+    OrderedKeys admitted = {};  ///< the keys that the attempt before has used or waited for
     std::optional<Deferred> deferred = {};
     OrderedKeys used = {};      ///< the keys that this attempt has acquired
     bool has_reserved = false;  ///< a call has waited itself, so the transaction begins again
@@ -115,8 +116,7 @@ std::optional<OuterAttempt::Failed> acquire_and_reserve(const OuterAttempt::Defe
   }
 
   LockCore all(as_one_set(wait.keys));
-  if (!all.try_lock(LockCore::Access::as_configured, limit, wait.limits.stop))
-    return OuterAttempt::Failed{wait.busy, limit};
+  if (!all.lock_within(limit, wait.limits.stop)) return OuterAttempt::Failed{wait.busy, limit};
 
   const bool has_all = all.owns_lock();
   all.reserve(reservation);
@@ -147,6 +147,14 @@ void note_outer_lock(LockRef held) {
   const auto state = attempt->state.lock();
   // A wait takes these keys as one set. Each further key may cost an attempt.
   if (state->used.size() < LockSet::max_keys) add_keys(state->used, *held.core().keys());
+}
+
+bool repeats_outer_call(const LockSpec& spec) {
+  const auto attempt = attempt_of_this_thread();
+  if (!attempt) return false;
+  const auto state = attempt->state.lock();
+  const auto key = place_in_order(spec);
+  return state->admitted.contains(key) && !state->used.contains(key);
 }
 
 void note_outer_reservation() {
@@ -208,6 +216,11 @@ DeferredWaits::DeferredWaits() : attempt_(std::make_shared<detail::OuterAttempt>
 void DeferredWaits::wait() {
   using LimitedWaits = detail::OuterAttempt::LimitedWaits;
   const auto ended = std::exchange(*attempt_->state.lock(), {});
+
+  // `max_pending` does not refuse a transaction that comes back for its keys.
+  detail::OrderedKeys admitted = ended.used;
+  if (ended.deferred) admitted.insert(ended.deferred->busy.begin(), ended.deferred->busy.end());
+  attempt_->state.lock()->admitted = std::move(admitted);
 
   // One object may serve many transactions. Only an attempt that has reserved a lock is surely
   // followed by another of the same transaction.

@@ -75,6 +75,7 @@ std::optional<Departure> LevelTable::leave(const LockKeys& keys, const ThreadLif
   const auto level = levels->find(levels->held, thread, Whose::own_or_handed_over);
   if (level == levels->held.end() || level->is_inherited()) return std::nullopt;
   const Release outcome = level->leave(how);
+  level->leave_pending_calls();
   // A set keeps its leases for this thread, which may ask which of them were lost.
   level->thread = keys.is_set ? thread : nullptr;
   for (KeyLevel& key : level->keys) {
@@ -156,6 +157,7 @@ LevelTable::NewLevel::NewLevel(LevelTable& table, const LockKeys& keys, Waiting 
 
 LevelTable::NewLevel::~NewLevel() {
   if (level_.empty() || !is_of_thread_) return;
+  level().leave_pending_calls();
   std::ranges::fill(level().keys, KeyLevel{});
   level().thread.reset();
   const auto levels = table_.levels_.lock();
@@ -172,6 +174,9 @@ void LevelTable::NewLevel::commit(Levels& levels) noexcept {
   if (is_of_thread_) --levels.acquiring;
   for (const KeyLevel& key : level().keys) {
     if (is_of_thread_ && key.kind == KeyLevel::Kind::acquired) note_own_lease(key.lease);
+  }
+  for (const auto& call : level().pending) {
+    if (call && keys_.first().reenters()) call->allow_reentry();
   }
   levels.held.splice(levels.held.begin(), level_);
 }
@@ -241,6 +246,8 @@ LevelTable::NewLevel::Entrance LevelTable::NewLevel::admit(ThreadDriver& driver)
     (void)level().leave(Leaving::to_release);
     (void)release(std::exchange(level().leaving, {}),
                   {.await = Await::if_contended, .honour_at_least = false});
+    level().prepare(keys_.specs.size());
+    is_object_shared_ = true;
   }
   Turn turn(*this, driver.wait(), is_locked);
   driver.run(turn);

@@ -36,6 +36,8 @@ class LockCore {
 
   void lock(Access access, const std::stop_token& stop);
   [[nodiscard]] bool try_lock(Access access, Limit limit, const std::stop_token& stop);
+  /// Like try_lock(), but throws Overloaded as lock() does.
+  [[nodiscard]] bool lock_within(Limit limit, const std::stop_token& stop);
 
   [[nodiscard]] Release release();
   void unlock() noexcept;
@@ -59,9 +61,10 @@ class LockCore {
   void notify(EventKind kind, int attempt, std::string_view detail) const noexcept;
 
  private:
+  enum class OnRefusal { raise, report_busy };
   /// Returns the lock that was not free; nothing if all keys are held.
   [[nodiscard]] std::optional<LockAt> acquire(Access access, Limit limit,
-                                              const std::stop_token& stop);
+                                              const std::stop_token& stop, OnRefusal on_refusal);
   /// Throws InvalidOption if a lock with slots is to be shared.
   [[nodiscard]] std::shared_ptr<const LockKeys> keys_for(Access access) const;
 

@@ -24,6 +24,8 @@
 #include "../platform/thread_guards.hpp"
 #include "../platform/thread_identity.hpp"
 #include "checked.hpp"
+#include "memcachedlock/detail/calls/call_limits.hpp"
+#include "pending.hpp"
 #include "set_acquire.hpp"
 
 namespace memcachedlock::detail {
@@ -40,7 +42,7 @@ namespace {
 // Acquire
 
 void LockCore::lock(Access access, const std::stop_token& stop) {
-  const auto busy = acquire(access, longest_wait(keys_->first()), stop);
+  const auto busy = acquire(access, longest_wait(keys_->first()), stop, OnRefusal::raise);
   if (!busy) return;
 
   // A thread of the library never waits, because it may be the one that renews the holder's lease.
@@ -49,36 +51,54 @@ void LockCore::lock(Access access, const std::stop_token& stop) {
 }
 
 bool LockCore::try_lock(Access access, Limit limit, const std::stop_token& stop) {
-  const auto busy = acquire(access, limit, stop);
-  if (busy && !limit) refuse_to_wait(*busy);  // only a thread of the library ends such a wait
-  return !busy;
+  return !acquire(access, limit, stop, OnRefusal::report_busy);
 }
 
-std::optional<LockAt> LockCore::acquire(Access access, Limit limit, const std::stop_token& stop) {
+bool LockCore::lock_within(Limit limit, const std::stop_token& stop) {
+  return !acquire(Access::as_configured, limit, stop, OnRefusal::raise);
+}
+
+bool lock_within(LockRef lock, std::chrono::nanoseconds limit, const std::stop_token& stop) {
+  return lock.core().lock_within(limit, stop);
+}
+
+std::optional<LockAt> LockCore::acquire(Access access, Limit limit, const std::stop_token& stop,
+                                        OnRefusal on_refusal) {
   using Entrance = LevelTable::NewLevel::Entrance;
   const KeepErrno unchanged;
   const auto keys = keys_for(access);
   ThreadDriver driver(limit, stop);
-  if (!keys->first().is_soft()) widen_own_leases(keys->specs, driver.wait());
+  LevelTable::NewLevel next(levels_, *keys, driver.wait().how);
+
+  if (auto full = join_pending_calls(*keys, next.level())) {
+    if (on_refusal == OnRefusal::raise) raise_overloaded(*full);
+    return full;
+  }
+
+  const bool is_soft = keys->first().is_soft();
+  if (!is_soft) widen_own_leases(keys->specs, driver.wait());
 
   for (;;) {
-    LevelTable::NewLevel next(levels_, *keys, driver.wait().how);
     SetAcquire acquire(*keys, next.level(), driver.wait());
 
     // Only a ZLock that may run unlocked can end a deadlock, by doing so. A wait with a limit ends
     // by itself. Threads that share an object would still exclude each other, so it would not help
     // them.
     const bool may_deadlock = !driver.wait().deadline && !next.is_object_shared();
-    if (keys->first().is_soft() && may_deadlock) acquire.break_deadlocks();
+    if (is_soft && may_deadlock) acquire.break_deadlocks();
 
     driver.run(acquire);
-    if (!acquire.has_succeeded()) return acquire.busy();
+    if (acquire.has_succeeded()) {
+      // Threads that share this object must exclude each other even if one runs without memcached.
+      // So the level may still have to wait in admit(), and then acquire its keys again.
+      if (is_soft) take_turns(*keys, next.level(), driver);
+      const Entrance entrance = next.admit(driver);
+      if (entrance == Entrance::admitted) return std::nullopt;
+      if (entrance == Entrance::acquire_again) continue;
+    }
 
-    // Threads that share this object must exclude each other even if one runs without memcached. So
-    // the level may still have to wait here, and then acquire its keys again.
-    const Entrance entrance = next.admit(driver);
-    if (entrance == Entrance::admitted) return std::nullopt;
-    if (entrance == Entrance::timed_out) return acquire.busy();
+    if (!limit) refuse_to_wait(acquire.busy());  // only a thread of the library ends such a wait
+    return acquire.busy();
   }
 }
 

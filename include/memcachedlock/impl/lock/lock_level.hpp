@@ -2,6 +2,7 @@
 #pragma once
 
 #include <memory>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -9,6 +10,7 @@
 #include "../acquire/reentry_table.hpp"
 #include "../base/small_array.hpp"
 #include "../waiting/lock_spec.hpp"
+#include "../waiting/pending_call.hpp"
 #include "memcachedlock/release.hpp"
 
 namespace memcachedlock::detail {
@@ -30,8 +32,12 @@ struct LockLevel {
   /// Takes the level out of the ReentryTable. Puts the leases whose last level this was into
   /// `leaving`, for the caller to release or reserve. Returns the worst outcome of all other keys.
   [[nodiscard]] Release leave(Leaving how) noexcept;
+  /// Makes room for other calls of its keys, and ends its turns.
+  void leave_pending_calls() noexcept;
 
   [[nodiscard]] bool is_inherited() const noexcept { return generation != process_generation(); }
+  /// Returns whether the acquiring thread has another level, of any lock object.
+  [[nodiscard]] bool is_nested() const noexcept { return thread_mark.use_count() > 2; }
   /// Returns whether all keys are held.
   [[nodiscard]] bool is_held() const;
   /// Returns whether the level had a key, and has lost it.
@@ -41,6 +47,8 @@ struct LockLevel {
 
   SmallArray<KeyLevel> keys;  ///< as LockKeys::specs
   SmallArray<std::shared_ptr<KeyLease>> leaving;
+  SmallArray<std::optional<PendingCall>> pending;  ///< from the start of its acquire on
+  std::shared_ptr<const void> thread_mark;         ///< of the acquiring thread, for the same time
   OwnerId owner;
   /// The thread that may use the level (platform/thread_identity.hpp). If it has expired, any may.
   std::weak_ptr<const void> thread;

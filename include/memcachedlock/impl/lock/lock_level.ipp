@@ -11,6 +11,7 @@ namespace memcachedlock::detail {
 void LockLevel::prepare(std::size_t count) {
   if (keys.size() != count) keys = SmallArray<KeyLevel>(count);
   if (leaving.size() != count) leaving = SmallArray<std::shared_ptr<KeyLease>>(count);
+  if (pending.size() != count) pending = SmallArray<std::optional<PendingCall>>(count);
   std::ranges::fill(keys, KeyLevel{});
 }
 
@@ -32,6 +33,11 @@ Release LockLevel::leave(Leaving how) noexcept {
     }
   }
   return outcome;
+}
+
+void LockLevel::leave_pending_calls() noexcept {
+  for (auto& call : pending) call.reset();
+  thread_mark.reset();
 }
 
 bool LockLevel::is_held() const {

@@ -14,6 +14,7 @@ using Life = std::shared_ptr<const void>;
 
 struct ThreadData {
   Life life = std::make_shared<const char>();
+  std::shared_ptr<const void> mark = std::make_shared<const char>();
   std::array<ThreadObjects, 2> objects;  // by ThreadObjectKind
 };
 
@@ -41,6 +42,13 @@ ThreadData* known_thread_data() noexcept {
   return known != 0 ? static_cast<ThreadData*>(pthread_getspecific(known - 1)) : nullptr;
 }
 
+ThreadData& this_thread_data() {
+  if (ThreadData* const known = known_thread_data()) return *known;
+  auto data = std::make_unique<ThreadData>();
+  check(pthread_setspecific(key(), data.get()));
+  return *data.release();
+}
+
 }  // namespace
 
 Life known_thread_life() noexcept {
@@ -48,12 +56,9 @@ Life known_thread_life() noexcept {
   return data != nullptr ? data->life : nullptr;
 }
 
-Life this_thread_life() {
-  if (auto known = known_thread_life()) return known;
-  auto data = std::make_unique<ThreadData>();
-  check(pthread_setspecific(key(), data.get()));
-  return data.release()->life;
-}
+Life this_thread_life() { return this_thread_data().life; }
+
+std::shared_ptr<const void> this_thread_mark() { return this_thread_data().mark; }
 
 ThreadObjects* objects_of_this_thread(ThreadObjectKind kind) noexcept {
   ThreadData* const data = known_thread_data();

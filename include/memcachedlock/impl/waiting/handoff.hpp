@@ -3,6 +3,7 @@
 
 #include <chrono>
 #include <cstdint>
+#include <memory>
 #include <optional>
 #include <string>
 
@@ -18,6 +19,8 @@ struct Cohort {
   Clock::time_point since = Clock::now();
 };
 
+struct Granted;
+
 /// What the receiver needs to hold the lock. The record names the receiver as holder already.
 struct Handoff {
   Server* server = nullptr;  ///< where the record is
@@ -29,6 +32,8 @@ struct Handoff {
   std::int64_t end = 0;                ///< END as it was written
   bool with_expiry = false;            ///< whether the item's expiry was written too
   Cohort cohort;
+  /// The last holder's own entry, if nothing was written. Only the first two fields count then.
+  std::shared_ptr<Granted> reused;
 };
 
 }  // namespace memcachedlock::detail

@@ -21,6 +21,7 @@ constexpr std::chrono::milliseconds tolerance_of(std::chrono::milliseconds lease
 ///
 ///     hidden --widen()--> widened --reveal()--> whole
 ///     growing ------------widen()-------------> whole
+///     unseen -------------reveal()------------> whole
 ///
 /// Thread safe. A hidden lease is soft, and is not is_renewed(). All other combinations are legal.
 class LeaseTerm {
@@ -29,6 +30,7 @@ class LeaseTerm {
     hidden,   ///< It grows, and no code can see that. The default of with_zlock().
     widened,  ///< It is still hidden, but renewals ask for the whole length.
     growing,  ///< It grows, because the program has set ZLockOptions::first_lease.
+    unseen,   ///< It does not grow, but its entry may be reused until code sees the lease.
     whole     ///< Renewals ask for the whole length. Most leases begin here.
   };
 
@@ -38,6 +40,8 @@ class LeaseTerm {
   [[nodiscard]] Stage stage() const noexcept { return stage_.load(); }
   [[nodiscard]] bool is_hidden() const noexcept;
   [[nodiscard]] bool is_growing() const noexcept;
+  /// Returns whether the next call may go on with this lease's entry, and so with its token.
+  [[nodiscard]] bool is_reusable() const;
   /// Returns until when the lease goes on although its entry has lapsed: limit() while it is
   /// hidden, else a time in the past. No code relies on a hidden lease, and an entry that is still
   /// in the record shows that no other client has had the key.

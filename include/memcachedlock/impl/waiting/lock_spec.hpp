@@ -94,6 +94,10 @@ struct LockSpec {
   [[nodiscard]] bool is_soft() const noexcept {
     return type == LockType::zlock && options.on_unavailable == OnUnavailable::proceed;
   }
+  /// Whether the calls of several threads may hold the key by one entry, one after the other.
+  [[nodiscard]] bool may_reuse_entry() const {
+    return options.max_pending > 0 && !relies_on_lease && !has_common_owner();
+  }
   /// Whether its owner may acquire it again while holding it.
   [[nodiscard]] bool reenters() const noexcept { return type != LockType::lock; }
 

@@ -1,4 +1,4 @@
-// The warnings by which a service that stands still names the holder that it waits for.
+// The warnings by which a service that stands still names the key and the holder that it waits for.
 #pragma once
 
 #include "../platform/clock.hpp"
@@ -13,6 +13,12 @@ void warn_of_slow_holder(const LockAt& lock, const Entry& holder);
 
 /// Warns if this process has `waited` long for a holder whose lease has now run out.
 void warn_of_dead_holder(const LockAt& lock, const Entry& holder, Clock::duration waited) noexcept;
+
+/// Warns that many calls of this process have been pending at the key for `time`.
+void warn_of_long_queue(const LockAt& lock, std::chrono::seconds time) noexcept;
+
+/// Reports by an event and a warning that LockOptions::max_pending has refused an acquire.
+void report_refusal(const LockAt& lock) noexcept;
 
 /// While this object lives, its thread waits to replace a holder that dies, and does not warn of
 /// one.

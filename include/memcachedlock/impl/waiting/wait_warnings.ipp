@@ -38,6 +38,24 @@ void warn_of_dead_holder(const LockAt& lock, const Entry& holder, Clock::duratio
             holder.lease.count(), advice_on_dead_holder(*lock));
 }
 
+void warn_of_long_queue(const LockAt& lock, std::chrono::seconds time) noexcept {
+  lock.warn(WarningKind::long_queue,
+            "the queue for \"{}\" has been long for over {} s, and may occupy all threads of this "
+            "process; set ZLockOptions::max_pending, which refuses the excess",
+            lock->key.text(), time.count());
+}
+
+void report_refusal(const LockAt& lock) noexcept {
+  Event event;
+  event.kind = EventKind::given_up;
+  event.give_up = GiveUp::overloaded;
+  event.detail = to_string(event.give_up);
+  lock.notify(event);
+  lock.warn(WarningKind::overloaded,
+            "calls for \"{}\" are refused, because this process has reached its max_pending of {}",
+            lock->key.text(), lock->options.max_pending);
+}
+
 Standby::Standby() noexcept { is_standby = true; }
 Standby::~Standby() { is_standby = false; }
 

@@ -1,0 +1,19 @@
+// What an acquire does among the pending calls of its keys (waiting/pending_call.hpp).
+#pragma once
+
+#include <optional>
+
+#include "../acquire/thread_driver.hpp"
+#include "lock_level.hpp"
+
+namespace memcachedlock::detail {
+
+/// Counts the level among the pending calls of all its keys. If one of them has too many, counts it
+/// nowhere, reports the refusal, and returns that key. Makes no request.
+[[nodiscard]] std::optional<LockAt> join_pending_calls(const LockKeys& keys, LockLevel& level);
+
+/// Takes the turns of the keys without which a soft level runs. Does without a turn if the wait for
+/// it could do harm.
+void take_turns(const LockKeys& keys, const LockLevel& level, ThreadDriver& driver);
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,107 @@
+#include "pending.hpp"
+
+#include <algorithm>
+#include <memory>
+#include <new>
+#include <vector>
+
+#include "../platform/thread_identity.hpp"
+#include "../waiting/wait_warnings.hpp"
+#include "lock_core.hpp"
+#include "memcachedlock/detail/calls/outer_attempt.hpp"
+#include "memcachedlock/detail/calls/zlock_run.hpp"
+
+namespace memcachedlock::detail {
+
+namespace {
+
+// A slow call that runs unlocked delays its key for this long at most.
+constexpr std::chrono::milliseconds longest_turn{400};
+
+/// An outer transaction that comes back for a key was admitted before. So was a reservation.
+PendingCall::Limit limit_for(const LockSpec& spec, const OwnerId& owner) {
+  if (spec.options.max_pending == 0 || !spec.reenters()) return PendingCall::Limit::applies;
+  const bool is_back = repeats_outer_call(spec) || ReentryTable::instance().has(spec, owner);
+  return is_back ? PendingCall::Limit::waived : PendingCall::Limit::applies;
+}
+
+/// Returns until when the level may wait for its turns.
+Clock::time_point end_of_patience(const LockLevel& level, const Wait& wait) {
+  // A call that has another key would use up that lease, or wait in a circle.
+  const auto now = Clock::now();
+  if (level.is_nested() || std::ranges::any_of(level.keys, &KeyLevel::is_locked)) return now;
+  if (!wait.deadline) return Clock::time_point::max();
+
+  // The function must begin before its deadline, even if the thread wakes late.
+  constexpr std::chrono::milliseconds margin{20};
+  return now + (*wait.deadline - now) / 2 - margin;
+}
+
+/// Ends with the turn, or without it at `until` or by a cancellation.
+class TurnWait final : public Operation {
+ public:
+  TurnWait(const LockSpec& spec, const PendingCall& call, const Wait& wait, Clock::time_point until)
+      : length_(std::min(longest_turn, spec.options.timeout)),
+        request_(call, wait.wake),
+        wait_(wait),
+        until_(until) {}
+
+  std::optional<Pending> step(bool cancelled) override {
+    const auto again = request_.try_begin(length_);
+    if (!again || cancelled || Clock::now() >= until_) return std::nullopt;
+    return Pending{.due = wait_.next_check(std::min(*again, until_)), .server = nullptr};
+  }
+  void abandon() noexcept override {}
+
+ private:
+  const std::chrono::milliseconds length_;
+  PendingCall::TurnRequest request_;
+  const Wait& wait_;
+  const Clock::time_point until_;
+};
+
+}  // namespace
+
+std::optional<LockAt> join_pending_calls(const LockKeys& keys, LockLevel& level) {
+  if (!level.is_on_loop) level.thread_mark = this_thread_mark();
+  for (std::size_t at = 0; at < keys.specs.size(); ++at) {
+    const SharedSpec& spec = keys.specs[at];
+    level.pending[at] = PendingCall::join(spec, level.owner, limit_for(*spec, level.owner));
+    if (level.pending[at]) continue;
+
+    level.leave_pending_calls();
+    LockAt full(spec);
+    report_refusal(full);
+    return full;
+  }
+  return std::nullopt;
+}
+
+void take_turns(const LockKeys& keys, const LockLevel& level, ThreadDriver& driver) try {
+  if (std::ranges::all_of(level.keys, &KeyLevel::is_locked)) return;
+
+  const auto until = end_of_patience(level, driver.wait());
+  for (std::size_t at = 0; at < keys.specs.size(); ++at) {
+    // One turn serves all levels and attempts of a call, so a slow call delays its key only once.
+    const std::optional<PendingCall>& call = level.pending[at];
+    if (level.keys[at].is_locked() || !call || call->is_inner()) continue;
+
+    TurnWait turn(*keys.specs[at], *call, driver.wait(), until);
+    driver.run(turn);
+  }
+} catch (const std::bad_alloc&) {  // a turn is only a courtesy
+}
+
+std::shared_ptr<const void> stay_pending(LockRef held) {
+  const LockCore& core = held.core();
+  const OwnerId owner = core.levels().visit(
+      known_thread_life(), Whose::own_or_handed_over,
+      [](const LockLevel* level, bool) { return level != nullptr ? level->owner : OwnerId(); });
+
+  auto places = std::make_shared<std::vector<std::optional<PendingCall>>>();
+  for (const SharedSpec& spec : core.keys()->specs)
+    places->push_back(PendingCall::join(spec, owner, PendingCall::Limit::waived));
+  return places;
+}
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,154 @@
+#include "pending_call.hpp"
+
+#include <algorithm>
+#include <array>
+#include <tuple>
+#include <utility>
+
+#include "../platform/mutex.hpp"
+#include "../platform/process.hpp"
+#include "wait_warnings.hpp"
+
+namespace memcachedlock::detail {
+
+namespace {
+
+// A queue is long from this many calls on, until fewer than half of them are left.
+constexpr std::size_t long_queue = 8;
+constexpr std::chrono::seconds long_queue_patience{3};
+
+/// Inserts a key. Uses the `spare` node if there is one, so that a usual acquire needs no memory.
+template <class Map>
+auto insert_with(typename Map::node_type& spare, Map& map, typename Map::key_type key) {
+  if (!spare)
+    return map.emplace_hint(map.end(), std::piecewise_construct, std::tuple(key), std::tuple());
+  spare.key() = key;
+  return map.insert(map.end(), std::move(spare));
+}
+
+}  // namespace
+
+/// A queue exists only while it has calls, so past keys take no memory.
+struct PendingCall::Shard {
+  static Shard& of(const LockSpec& spec) {
+    constexpr std::size_t count = 64;
+    static constinit PerProcessForever<std::array<Shard, count>> all;
+    return all.get()[spec.lock_hash() % count];
+  }
+
+  Mutex mutex{Mutex::list};
+  Queues queues MCL_GUARDED_BY(mutex);
+  Queues::node_type spare_queue MCL_GUARDED_BY(mutex);
+  Places::node_type spare_place MCL_GUARDED_BY(mutex);
+};
+
+std::optional<PendingCall> PendingCall::join(const SharedSpec& spec, const OwnerId& owner,
+                                             Limit limit) {
+  const auto most = static_cast<std::size_t>(spec->options.max_pending);
+  Shard& shard = Shard::of(*spec);
+  Position at{.shard = &shard, .generation = process_generation()};
+  bool should_warn = false;
+  {
+    const MutexLock lock(shard.mutex);
+    at.queue = shard.queues.find(spec->lock_hash());
+    if (at.queue == shard.queues.end())
+      at.queue = insert_with(shard.spare_queue, shard.queues, spec->lock_hash());
+    Queue& queue = at.queue->second;
+
+    const auto [first, last] = queue.places.equal_range(owner.number());
+    at.place = std::find_if(first, last, [&](const auto& one) {
+      return one.second.allows_reentry.load() && one.second.owner == owner;
+    });
+    at.is_inner = at.place != last && spec->reenters();
+
+    if (!at.is_inner) {
+      const bool is_full = most > 0 && queue.places.size() >= most;
+      if (is_full && limit == Limit::applies) return std::nullopt;
+
+      OwnerId copy = owner;  // first, because nothing may throw once the place is there
+      at.place = insert_with(shard.spare_place, queue.places, owner.number());
+      at.place->second.owner = std::move(copy);
+      at.place->second.allows_reentry.store(false);
+    }
+    ++at.place->second.users;
+
+    // Only a new call warns, so a spike that drains stays quiet. Other locks may guard long jobs.
+    should_warn = most == 0 && spec->type == LockType::zlock && queue.has_stayed_long();
+  }
+
+  if (should_warn) warn_of_long_queue(LockAt(spec), long_queue_patience);
+  return PendingCall(at);
+}
+
+PendingCall::PendingCall(PendingCall&& other) noexcept : at_(std::exchange(other.at_, {})) {}
+
+PendingCall& PendingCall::operator=(PendingCall&& other) noexcept {
+  const PendingCall former(std::exchange(at_, std::exchange(other.at_, {})));
+  return *this;
+}
+
+PendingCall::~PendingCall() {
+  if (!is_counted()) return;
+  Shard& shard = *at_.shard;
+  const MutexLock lock(shard.mutex);
+  if (--at_.place->second.users > 0) return;
+
+  Queue& queue = at_.queue->second;
+  if (queue.turn == &at_.place->second) {
+    queue.turn = nullptr;
+    queue.wake_next();
+  }
+
+  shard.spare_place = queue.places.extract(at_.place);
+  if (queue.places.size() < long_queue / 2) queue.warn_at.reset();
+  if (queue.places.empty()) shard.spare_queue = shard.queues.extract(at_.queue);
+}
+
+bool PendingCall::is_counted() const noexcept {
+  return at_.shard != nullptr && at_.generation == process_generation();
+}
+
+bool PendingCall::Queue::has_stayed_long() {
+  if (places.size() < long_queue) return false;
+  const auto now = Clock::now();
+  const bool is_due = warn_at && now >= *warn_at;
+  if (is_due || !warn_at) warn_at = now + long_queue_patience;
+  return is_due;
+}
+
+// Turns
+
+void PendingCall::Queue::wake_next() const {
+  if (!turn_requests.empty()) turn_requests.front()();
+}
+
+PendingCall::TurnRequest::TurnRequest(const PendingCall& call, std::function<void()> wake)
+    : call_(call) {
+  if (!call_.is_counted()) return;
+  const MutexLock lock(call_.at_.shard->mutex);
+  auto& requests = call_.at_.queue->second.turn_requests;
+  position_ = requests.insert(requests.end(), std::move(wake));
+}
+
+PendingCall::TurnRequest::~TurnRequest() {
+  if (!call_.is_counted()) return;
+  const MutexLock lock(call_.at_.shard->mutex);
+  Queue& queue = call_.at_.queue->second;
+  queue.turn_requests.erase(position_);
+  queue.wake_next();  // only the first request waits for the end of the turn
+}
+
+std::optional<Clock::time_point> PendingCall::TurnRequest::try_begin(Clock::duration length) {
+  if (!call_.is_counted()) return std::nullopt;
+  const MutexLock lock(call_.at_.shard->mutex);
+  Queue& queue = call_.at_.queue->second;
+  const auto now = Clock::now();
+  if (position_ != queue.turn_requests.begin()) return Clock::time_point::max();
+  if (queue.turn != nullptr && now < queue.turn_ends) return queue.turn_ends;
+
+  queue.turn = &call_.at_.place->second;
+  queue.turn_ends = now + length;
+  return std::nullopt;
+}
+
+}  // namespace memcachedlock::detail

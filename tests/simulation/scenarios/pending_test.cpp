@@ -1,0 +1,314 @@
+// The calls of a process for one key have a limit, take turns without memcached, and reuse an
+// entry.
+#include <map>
+#include <memcachedlock/transaction.hpp>
+
+#include "event_loop.hpp"
+#include "scenario.hpp"
+#include "support/lock_types.hpp"
+#include "support/recorder.hpp"
+
+namespace pending_test {
+namespace {
+
+using Work = std::function<void()>;
+
+class Calls : public testing::Test {
+ protected:
+  Calls() {
+    mcl::with_zlock<Conflict>(client, "first", [] {})();
+  }
+
+  [[nodiscard]] auto wrapped(const Work& work, const std::string& key = "key") const {
+    return mcl::with_zlock<Conflict>(client, key, work, options);
+  }
+  /// Returns when the call works, or waits.
+  void start(const Work& work, const std::string& key = "key") {
+    threads.emplace_back(wrapped(work, key));
+    sim::sleep(2ms);
+  }
+  void start(sim::Time length) {
+    start([length] { sim::sleep(length); });
+  }
+  void call() const {
+    wrapped([] {})();
+  }
+
+  sim::Server server;
+  std::map<mcl::WarningKind, std::string> warnings;
+  const std::shared_ptr<Recorder> recorder = std::make_shared<Recorder>();
+  const mcl::MemcachedClient client{
+      server.address(),
+      {.observer = std::make_shared<mcl::WarningObserver>(
+           recorder, [this](auto kind, std::string_view line) { warnings[kind] = line; })}};
+  mcl::ZLockOptions options;
+  std::vector<std::jthread> threads;
+};
+
+class MaxPending : public Calls {
+ protected:
+  MaxPending() { options.max_pending = 2; }
+  void fill() {
+    start(100ms);
+    start(100ms);
+  }
+};
+
+TEST_F(MaxPending, RefusesEachKindOfAcquireWithoutARequest) {
+  fill();
+  server.pause(50ms);
+  mcl::Lock lock(client, "key", {.max_pending = 2});
+  mcl::LockSet set(client, {"a", "key", "z"}, {.max_pending = 2});
+  const sim::Time began = sim::now();
+  EXPECT_THROW(call(), mcl::Overloaded);
+  EXPECT_THROW(wrapped([] {}).with_deadline(std::chrono::steady_clock::now() + 1s)(),
+               mcl::Overloaded);
+  EXPECT_FALSE(wrapped([] {}).try_call());
+  EXPECT_THROW(lock.lock(), mcl::TimedOut);
+  EXPECT_THROW(lock.lock_shared(), mcl::Overloaded);
+  EXPECT_FALSE(lock.try_lock_for(std::chrono::hours::max()));
+  EXPECT_THROW(set.lock(), mcl::Overloaded);
+  EXPECT_THROW(event_loop::acquire(set).get(), mcl::Overloaded);
+  EXPECT_FALSE(event_loop::acquire(lock, 1s).get());
+  options.transaction = mcl::Transaction::outside;
+  EXPECT_THROW(call(), mcl::Overloaded);
+  EXPECT_LT(sim::now() - began, 5ms);
+
+  EXPECT_EQ(recorder->count(mcl::GiveUp::overloaded), 10);
+  EXPECT_NE(warnings[mcl::WarningKind::overloaded].find("\"key\""), std::string::npos);
+  EXPECT_TRUE(mcl::Lock(client, "a", {.max_pending = 1}).try_lock());
+  threads.clear();
+  EXPECT_TRUE(set.try_lock());
+}
+
+TEST_F(MaxPending, CountsCallsThatRunUnlockedAndHaveNoLimit) {
+  server.stop();
+  options.max_pending = 0;
+  fill();
+  options.max_pending = 2;
+  EXPECT_THROW(call(), mcl::Overloaded);
+  sim::sleep(100ms);
+  EXPECT_NO_THROW(call());
+}
+
+TEST_F(MaxPending, ForgetsAcquiresThatHaveFailed) {
+  start(1s);
+  mcl::Lock lock(client, "key", {.max_pending = 2});
+  for (int round = 0; round < 2; ++round) {
+    EXPECT_FALSE(lock.try_lock_for(10ms));
+    EXPECT_FALSE(event_loop::acquire(lock, 10ms).get());
+  }
+  server.stop();
+  for (int round = 0; round < 2; ++round) EXPECT_THROW(lock.lock(), mcl::Unavailable);
+  EXPECT_EQ(recorder->count(mcl::GiveUp::overloaded), 0);
+}
+
+TEST_F(MaxPending, CountsAnOwnerOnceAndLetsItEnterAgain) {
+  for (const bool is_locked : {true, false}) {
+    if (!is_locked) server.stop();
+    EXPECT_NO_THROW(wrapped(wrapped([&] {
+      start(1ms);
+      call();
+    }))());
+    threads.clear();
+  }
+}
+
+TEST_F(MaxPending, CountsEachWaitingThreadOfOneOwner) {
+  start(100ms);
+  options.owner = mcl::OwnerId::unique();
+  start(1ms);
+  EXPECT_THROW(call(), mcl::Overloaded);
+}
+
+TEST_F(MaxPending, RefusesNoLaterAttempt) {
+  server.stop();
+  int attempts = 0;
+  wrapped([&] {
+    options.max_pending = 0;
+    fill();
+    if (++attempts < 3) throw Conflict();
+  })();
+  EXPECT_EQ(attempts, 3);
+}
+
+TEST_F(MaxPending, RefusesNoLaterAttemptOfAnOuterTransaction) {
+  options.transaction = mcl::Transaction::outside;
+  const auto write = wrapped([] {});
+  options = {};
+  server.stop();
+  mcl::DeferredWaits waits;
+  write();
+  fill();
+  waits.wait();
+  EXPECT_NO_THROW(write());
+  EXPECT_THROW(write(), mcl::Overloaded);
+}
+
+TEST_F(MaxPending, LetsAnOwnerResumeItsReservation) {
+  mcl::ZLock<Conflict> lock(client, "key", options);
+  lock.lock();
+  lock.reserve();
+  fill();
+  EXPECT_TRUE(lock.try_lock());
+}
+
+TEST_F(MaxPending, MustNotBeNegative) {
+  options.max_pending = -1;
+  EXPECT_THROW(call(), mcl::InvalidOption);
+}
+
+using LongQueue = Calls;
+
+TEST_F(LongQueue, WarnsAndNamesTheOption) {
+  for (int count = 0; count < 45; ++count) {
+    start(400ms);
+    sim::sleep(100ms);
+  }
+  const std::string& line = warnings[mcl::WarningKind::long_queue];
+  EXPECT_NE(line.find("\"key\""), std::string::npos);
+  EXPECT_NE(line.find("max_pending"), std::string::npos);
+}
+
+TEST_F(LongQueue, IsQuietAboutSpikesThatDrain) {
+  for (int spike = 0; spike < 2; ++spike) {
+    for (int count = 0; count < 50; ++count) start(100ms);
+    sim::sleep(4'800ms);
+  }
+  threads.clear();
+  EXPECT_TRUE(warnings.empty());
+}
+
+class Turns : public Calls {
+ protected:
+  Turns() { server.stop(); }
+};
+
+TEST_F(Turns, ComeInOrderAndAreReportedAsUnlocked) {
+  std::vector<int> order;
+  for (int call = 0; call < 4; ++call) {
+    start([&order, call] {
+      order.push_back(call);
+      sim::sleep(300ms);
+      order.push_back(call);
+    });
+  }
+  EXPECT_LT(sim::time_of(wrapped([] {}, "other")), 5ms);
+  mcl::with_zlock<Conflict>(client, "key",
+                            [](const mcl::Lease& lease) { EXPECT_FALSE(lease.owns_lock()); })();
+  EXPECT_EQ(order, (std::vector{0, 0, 1, 1, 2, 2, 3, 3}));
+  EXPECT_EQ(recorder->count(mcl::EventKind::proceeded_unlocked), 6);
+}
+
+TEST_F(Turns, OfASlowCallDelayItsKeyOnce) {
+  for (const auto timeout : {30'000ms, 100ms}) {
+    options.timeout = timeout;
+    start(8s);
+    for (int count = 0; count < 4; ++count) start(2ms);
+    const auto turn = std::min(timeout, 400ms);
+    EXPECT_TRUE(sim::is_within(sim::time_of([&] { call(); }), turn - 10ms, turn + 10ms));
+    EXPECT_LT(sim::time_of([&] { call(); }), 5ms);
+  }
+}
+
+TEST_F(Turns, FailNoCall) {
+  start(1s);
+  const sim::Time began = sim::now();
+  int runs = 0;
+  const Work work = [&] { ++runs; };
+  EXPECT_TRUE(wrapped(work).try_call());
+  wrapped(work).with_deadline(std::chrono::steady_clock::now() + 100ms)();
+  {
+    const std::jthread stopped(
+        [&](const std::stop_token& stop) { wrapped(work).with_stop(stop)(); });
+    sim::sleep(10ms);
+  }
+  options.max_wait = 100ms;
+  wrapped(work)();
+  EXPECT_EQ(runs, 4);
+  EXPECT_LT(sim::now() - began, 110ms);
+}
+
+TEST_F(Turns, DelayNoNestedCallAndNoEventLoop) {
+  start(1s);
+  EXPECT_LT(sim::time_of(wrapped([&] { call(); }, "outer")), 5ms);
+  mcl::ZLock<Conflict> lock(client, "key");
+  EXPECT_LT(sim::time_of([&] { EXPECT_TRUE(event_loop::acquire(lock).get()); }), 5ms);
+}
+
+TEST_F(Turns, AreTakenForEachKeyOfASet) {
+  start(100ms);
+  const auto keys = [] { return std::vector<std::string>{"a", "key"}; };
+  EXPECT_TRUE(
+      sim::is_within(sim::time_of(mcl::with_zlock<Conflict>(client, keys, [] {})), 95ms, 105ms));
+}
+
+/// The parameter is `timeout`: a lease that grows, and one that does not.
+class ReusedEntry : public Calls, public testing::WithParamInterface<int> {
+ protected:
+  ReusedEntry() { options = {.timeout = GetParam() * 1ms, .max_pending = 100}; }
+
+  /// Lets the calls queue behind one that holds the key for 20 ms.
+  void queue(int count, const Work& work) {
+    start(20ms);
+    for (int call = 0; call < count; ++call) threads.emplace_back(wrapped(work));
+    sim::sleep(15ms);
+  }
+  [[nodiscard]] sim::Process start_rival(const Work& work) const {
+    return sim::Process(
+        [this, work] { mcl::with_lock(mcl::MemcachedClient(server.address()), "key", work)(); });
+  }
+};
+INSTANTIATE_TEST_SUITE_P(Timeouts, ReusedEntry, testing::Values(30'000, 500));
+
+TEST_P(ReusedEntry, TakesOneRequestForEachGroupButOnlyWithTheOption) {
+  const auto round_trips = [&] {
+    queue(26, [] { sim::sleep(1ms); });
+    const int before = recorder->round_trips();
+    threads.clear();
+    return recorder->round_trips() - before;
+  };
+  EXPECT_LE(round_trips(), 5);
+  options.max_pending = 0;
+  EXPECT_GE(round_trips(), 26);
+}
+
+TEST_P(ReusedEntry, GivesWayToAnotherProcess) {
+  int calls = 0;
+  queue(40, [&] {
+    ++calls;
+    sim::sleep(2ms);
+  });
+  start_rival([&] { EXPECT_LE(calls, 8); }).join();
+  threads.clear();
+}
+
+TEST_P(ReusedEntry, ShowsCodeAHigherTokenAndItsWholeTimeout) {
+  mcl::FencingToken last;
+  const auto look = [&](const mcl::Lease& lease) {
+    EXPECT_LT(std::exchange(last, lease.fencing_token()), lease.fencing_token());
+    EXPECT_GT(lease.remaining(), options.timeout - 5ms);
+  };
+  queue(40, [&] {
+    sim::sleep(1ms);
+    if (sim::chance(0.4)) return;
+    if (sim::chance(0.5)) return mcl::with_rlock(client, "key", look, options.timeout)();
+    mcl::with_zlock<Conflict>(client, "key", look, options)();
+  });
+  mcl::with_zlock<Conflict>(client, "key", look, options)();
+  threads.clear();
+}
+
+TEST_P(ReusedEntry, LastsForTheTimeoutOfItsLastCall) {
+  bool is_done = false;
+  queue(1, [&] {
+    sim::sleep(options.timeout - 10ms);
+    is_done = true;
+  });
+  start_rival([&] { EXPECT_TRUE(is_done); }).join();
+  threads.clear();
+  EXPECT_EQ(recorder->count(mcl::EventKind::lost), 0);
+}
+
+}  // namespace
+}  // namespace pending_test
