@@ -36,9 +36,8 @@ concept Leased = requires(AnyLock& lock) {
 /// The caller must learn of a lost lease, because another holder may have worked at the same time.
 /// A release that is only not answered is no error, because the lease has lasted.
 template <class AnyLock>
-void release_or_raise(AnyLock& lock, const std::string& key) {
+void release_or_raise(AnyLock& lock, const std::string& key, [[maybe_unused]] const Lease& lease) {
   if constexpr (Leased<AnyLock>) {
-    const Lease lease = lock.lease();
     if (lock.release() == Release::lost) detail::raise_lost(lock, key, lease);
   } else {
     lock.unlock();
@@ -62,7 +61,7 @@ Result run_held(AnyLock& lock, const std::string& key, F& callable, Args&&... ar
       [&]() -> Result {
         return static_cast<Result>(detail::call(callable, lease, std::forward<Args>(args)...));
       },
-      [&] { detail::release_or_raise(*held.release(), key); });
+      [&] { detail::release_or_raise(*held.release(), key, lease); });
 }
 
 /// How with_lock() and with_rlock() run one call. `AnyLock` is Lock or RLock.

@@ -164,6 +164,7 @@ void KeyLease::notify(const LockAt& at, Event event) const noexcept {
 }
 
 void KeyLease::notify_released(Release outcome) const noexcept {
+  if (!spec().cluster->options().observer) return;
   Event event;
   event.kind = EventKind::released;
   event.duration = Clock::now() - term_.since();

@@ -47,8 +47,12 @@ class SetAcquire final : public Operation {
  private:
   enum class Phase { prefetch, acquire, extend, pause, give_back, succeeded };
 
+  /// With std::monostate in its place, g++ would fill each Member with zeros, which is 2 KB.
+  struct NoAcquire {
+    NoAcquire() noexcept {}  // NOLINT(*-use-equals-default)
+  };
   struct Member {
-    std::variant<std::monostate, SingleAcquire, MajorityAcquire> storage;
+    std::variant<NoAcquire, SingleAcquire, MajorityAcquire> storage;
     KeyAcquire* acquire = nullptr;  ///< in `storage`, from its beginning to its end
     bool is_skipped = false;        ///< an outer level runs without this key
   };

@@ -273,7 +273,7 @@ void SetAcquire::end(std::size_t key) noexcept {
   if (member.acquire == nullptr) return;
   if (wait_.how == Waiting::event_loop) member.acquire->abandon();
   member.acquire = nullptr;
-  member.storage.emplace<std::monostate>();
+  member.storage.emplace<NoAcquire>();
 }
 
 /// Ends unfinished acquires, so that other clients can get their keys at once.
