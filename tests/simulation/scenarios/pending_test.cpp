@@ -211,6 +211,25 @@ TEST_F(Turns, OfASlowCallDelayItsKeyOnce) {
   }
 }
 
+TEST_F(Turns, AreKeptForALaterAttemptOrTakenAgain) {
+  std::string order;
+  wrapped([&] {
+    order += 'a';
+    if (order == "a") start([&] { sim::sleep(100ms), order += 'b'; });
+    if (order == "aa") sim::sleep(420ms);
+    if (order.size() < 3) throw Conflict();
+  })();
+  EXPECT_EQ(order, "aaba");
+}
+
+TEST_F(Turns, EndWithTheLockOnceMemcachedIsBack) {
+  start(300ms);
+  start([&] { EXPECT_NE(server.get("memcachedlock:key"), ""); });
+  server.start();
+  wrapped([] {}, "other")();
+  threads.clear();
+}
+
 TEST_F(Turns, FailNoCall) {
   start(1s);
   const sim::Time began = sim::now();

@@ -228,11 +228,14 @@ void KeyAcquire::notify_given_up(GiveUp reason, std::string_view detail) {
 }
 
 void KeyAcquire::notify_end(EventKind kind, std::string_view detail, GiveUp reason) {
+  const bool was_contended = std::exchange(is_contended_, false);
+  if (!spec().cluster->options().observer) return;
+
   Event event;
   event.kind = kind;
   event.duration = Clock::now() - started_;
   event.detail = detail;
-  event.ends_contention = std::exchange(is_contended_, false);
+  event.ends_contention = was_contended;
   if (event.ends_contention) event.wait = wait_number();
   event.give_up = reason;
   if (kind == EventKind::acquired) event.token = result_.lease->event_token();

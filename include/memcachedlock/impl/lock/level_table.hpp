@@ -72,7 +72,7 @@ class LevelTable {
 
  private:
   using List = std::list<LockLevel>;  // the latest first
-  class Turn;
+  class ObjectWait;
 
   /// A thread that waits until other threads have left the object.
   struct Waiter {
@@ -120,7 +120,7 @@ class LevelTable::NewLevel {
   [[nodiscard]] Entrance admit(ThreadDriver& driver);
 
  private:
-  friend class Turn;
+  friend class ObjectWait;
   void commit(Levels& levels) noexcept;
   [[nodiscard]] bool conflicts(const Levels& levels, bool is_locked);
 

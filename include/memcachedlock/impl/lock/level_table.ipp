@@ -190,16 +190,16 @@ bool LevelTable::NewLevel::conflicts(const Levels& levels, bool is_locked) {
 }
 
 /// Waits in the order of arrival until no level of another thread conflicts with a new one.
-class LevelTable::Turn final : public Operation {
+class LevelTable::ObjectWait final : public Operation {
  public:
-  Turn(NewLevel& next, const Wait& wait, bool is_locked)
+  ObjectWait(NewLevel& next, const Wait& wait, bool is_locked)
       : next_(next), wait_(wait), is_locked_(is_locked) {
     const auto levels = next_.table_.levels_.lock();
     const unsigned generation = process_generation();
     std::erase_if(levels->waiters, [&](const Waiter& one) { return one.generation != generation; });
     place_ = levels->waiters.insert(levels->waiters.end(), {wait.wake, generation});
   }
-  ~Turn() override {
+  ~ObjectWait() override {
     const auto levels = next_.table_.levels_.lock();
     levels->waiters.erase(place_);
     levels->wake_next();
@@ -249,9 +249,9 @@ LevelTable::NewLevel::Entrance LevelTable::NewLevel::admit(ThreadDriver& driver)
     level().prepare(keys_.specs.size());
     is_object_shared_ = true;
   }
-  Turn turn(*this, driver.wait(), is_locked);
-  driver.run(turn);
-  return turn.result;
+  ObjectWait wait(*this, driver.wait(), is_locked);
+  driver.run(wait);
+  return wait.result;
 }
 
 }  // namespace memcachedlock::detail

@@ -78,7 +78,11 @@ std::optional<LockAt> LockCore::acquire(Access access, Limit limit, const std::s
   const bool is_soft = keys->first().is_soft();
   if (!is_soft) widen_own_leases(keys->specs, driver.wait());
 
-  for (;;) {
+  const auto give_up = [&](LockAt busy) {
+    if (!limit) refuse_to_wait(busy);  // only a thread of the library ends such a wait
+    return busy;
+  };
+  for (bool is_first = true;; is_first = false) {
     SetAcquire acquire(*keys, next.level(), driver.wait());
 
     // Only a ZLock that may run unlocked can end a deadlock, by doing so. A wait with a limit ends
@@ -88,17 +92,21 @@ std::optional<LockAt> LockCore::acquire(Access access, Limit limit, const std::s
     if (is_soft && may_deadlock) acquire.break_deadlocks();
 
     driver.run(acquire);
-    if (acquire.has_succeeded()) {
-      // Threads that share this object must exclude each other even if one runs without memcached.
-      // So the level may still have to wait in admit(), and then acquire its keys again.
-      if (is_soft) take_turns(*keys, next.level(), driver);
-      const Entrance entrance = next.admit(driver);
-      if (entrance == Entrance::admitted) return std::nullopt;
-      if (entrance == Entrance::acquire_again) continue;
+    if (!acquire.has_succeeded()) return give_up(acquire.busy());
+
+    // A call that runs unlocked waits for its turn. It tries for the lock only once more, because
+    // the server may answer others and still fail this key.
+    const AfterTurns then = is_soft ? take_turns(*keys, next.level(), driver) : AfterTurns::run;
+    if (then == AfterTurns::acquire_again && is_first) {
+      next.level().prepare(keys->specs.size());
+      continue;
     }
 
-    if (!limit) refuse_to_wait(acquire.busy());  // only a thread of the library ends such a wait
-    return acquire.busy();
+    // Threads that share this object must exclude each other even if one runs without memcached. So
+    // the level may still have to wait here, and then acquire its keys again.
+    const Entrance entrance = next.admit(driver);
+    if (entrance == Entrance::admitted) return std::nullopt;
+    if (entrance == Entrance::timed_out) return give_up(acquire.busy());
   }
 }
 

@@ -36,7 +36,8 @@ struct LockLevel {
   void leave_pending_calls() noexcept;
 
   [[nodiscard]] bool is_inherited() const noexcept { return generation != process_generation(); }
-  /// Returns whether the acquiring thread has another level, of any lock object.
+  /// Returns whether the acquiring thread has another level, of any lock object. Two users of its
+  /// mark are the thread itself and this level.
   [[nodiscard]] bool is_nested() const noexcept { return thread_mark.use_count() > 2; }
   /// Returns whether all keys are held.
   [[nodiscard]] bool is_held() const;

@@ -12,8 +12,10 @@ namespace memcachedlock::detail {
 /// nowhere, reports the refusal, and returns that key. Makes no request.
 [[nodiscard]] std::optional<LockAt> join_pending_calls(const LockKeys& keys, LockLevel& level);
 
+enum class AfterTurns { run, acquire_again };
 /// Takes the turns of the keys without which a soft level runs. Does without a turn if the wait for
-/// it could do harm.
-void take_turns(const LockKeys& keys, const LockLevel& level, ThreadDriver& driver);
+/// it could do harm. The level should acquire its keys again if memcached is back after the wait.
+[[nodiscard]] AfterTurns take_turns(const LockKeys& keys, const LockLevel& level,
+                                    ThreadDriver& driver);
 
 }  // namespace memcachedlock::detail

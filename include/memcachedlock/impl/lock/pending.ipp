@@ -32,9 +32,10 @@ Clock::time_point end_of_patience(const LockLevel& level, const Wait& wait) {
   if (level.is_nested() || std::ranges::any_of(level.keys, &KeyLevel::is_locked)) return now;
   if (!wait.deadline) return Clock::time_point::max();
 
-  // The function must begin before its deadline, even if the thread wakes late.
+  // The function must keep most of its time, and begin before the deadline even if the thread wakes
+  // late.
   constexpr std::chrono::milliseconds margin{20};
-  return now + (*wait.deadline - now) / 2 - margin;
+  return now + (*wait.deadline - now) / 4 - margin;
 }
 
 /// Ends with the turn, or without it at `until` or by a cancellation.
@@ -48,16 +49,22 @@ class TurnWait final : public Operation {
 
   std::optional<Pending> step(bool cancelled) override {
     const auto again = request_.try_begin(length_);
+    was_delayed_ = !again && has_slept_;
     if (!again || cancelled || Clock::now() >= until_) return std::nullopt;
+    has_slept_ = true;
     return Pending{.due = wait_.next_check(std::min(*again, until_)), .server = nullptr};
   }
   void abandon() noexcept override {}
+  /// Whether the turn has begun, and only after a wait.
+  [[nodiscard]] bool was_delayed() const noexcept { return was_delayed_; }
 
  private:
   const std::chrono::milliseconds length_;
   PendingCall::TurnRequest request_;
   const Wait& wait_;
   const Clock::time_point until_;
+  bool has_slept_ = false;
+  bool was_delayed_ = false;
 };
 
 }  // namespace
@@ -77,19 +84,28 @@ std::optional<LockAt> join_pending_calls(const LockKeys& keys, LockLevel& level)
   return std::nullopt;
 }
 
-void take_turns(const LockKeys& keys, const LockLevel& level, ThreadDriver& driver) try {
-  if (std::ranges::all_of(level.keys, &KeyLevel::is_locked)) return;
+AfterTurns take_turns(const LockKeys& keys, const LockLevel& level, ThreadDriver& driver) try {
+  if (std::ranges::all_of(level.keys, &KeyLevel::is_locked)) return AfterTurns::run;
 
+  const auto began = Clock::now();
   const auto until = end_of_patience(level, driver.wait());
+  const bool may_be_inner = level.is_nested() || keys.first().has_common_owner();
+  bool is_back = false;
   for (std::size_t at = 0; at < keys.specs.size(); ++at) {
-    // One turn serves all levels and attempts of a call, so a slow call delays its key only once.
+    // One turn serves all levels of a call, so a slow call delays its key only once.
     const std::optional<PendingCall>& call = level.pending[at];
-    if (level.keys[at].is_locked() || !call || call->is_inner()) continue;
+    if (level.keys[at].is_locked() || !call || (may_be_inner && call->shares_place())) continue;
 
     TurnWait turn(*keys.specs[at], *call, driver.wait(), until);
     driver.run(turn);
+    const LockAt lock(keys.specs[at]);
+    is_back |= turn.was_delayed() && lock.server().answered_at() > began && !lock.is_avoided();
   }
+
+  // A call with a time limit could fail in a further wait.
+  return is_back && !driver.wait().deadline ? AfterTurns::acquire_again : AfterTurns::run;
 } catch (const std::bad_alloc&) {  // a turn is only a courtesy
+  return AfterTurns::run;
 }
 
 std::shared_ptr<const void> stay_pending(LockRef held) {

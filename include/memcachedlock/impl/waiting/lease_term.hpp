@@ -21,17 +21,17 @@ constexpr std::chrono::milliseconds tolerance_of(std::chrono::milliseconds lease
 ///
 ///     hidden --widen()--> widened --reveal()--> whole
 ///     growing ------------widen()-------------> whole
-///     unseen -------------reveal()------------> whole
+///     reusable -----------reveal()------------> whole
 ///
 /// Thread safe. A hidden lease is soft, and is not is_renewed(). All other combinations are legal.
 class LeaseTerm {
  public:
   enum class Stage {
-    hidden,   ///< It grows, and no code can see that. The default of with_zlock().
-    widened,  ///< It is still hidden, but renewals ask for the whole length.
-    growing,  ///< It grows, because the program has set ZLockOptions::first_lease.
-    unseen,   ///< It does not grow, but its entry may be reused until code sees the lease.
-    whole     ///< Renewals ask for the whole length. Most leases begin here.
+    hidden,    ///< It grows, and no code can see that. The default of with_zlock().
+    widened,   ///< It is still hidden, but renewals ask for the whole length.
+    growing,   ///< It grows, because the program has set ZLockOptions::first_lease.
+    reusable,  ///< It does not grow, but its entry may be reused until code sees the lease.
+    whole      ///< Renewals ask for the whole length. Most leases begin here.
   };
 
   /// Keeps a reference to `spec`.

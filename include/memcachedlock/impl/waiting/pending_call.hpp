@@ -35,7 +35,7 @@ class PendingCall {
   ~PendingCall();
 
   /// Whether the call shares the place of an outer level, or of an earlier attempt.
-  [[nodiscard]] bool is_inner() const noexcept { return at_.is_inner; }
+  [[nodiscard]] bool shares_place() const noexcept { return at_.shares_place; }
   /// Lets the owner's further acquires share this place. Call it when the wait has ended.
   void allow_reentry() const noexcept { at_.place->second.allows_reentry.store(true); }
 
@@ -67,7 +67,7 @@ class PendingCall {
     Queues::iterator queue = {};
     Places::iterator place = {};
     unsigned generation = 0;
-    bool is_inner = false;
+    bool shares_place = false;
   };
   explicit PendingCall(const Position& at) noexcept : at_(at) {}
   [[nodiscard]] bool is_counted() const noexcept;

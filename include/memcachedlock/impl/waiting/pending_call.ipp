@@ -59,9 +59,9 @@ std::optional<PendingCall> PendingCall::join(const SharedSpec& spec, const Owner
     at.place = std::find_if(first, last, [&](const auto& one) {
       return one.second.allows_reentry.load() && one.second.owner == owner;
     });
-    at.is_inner = at.place != last && spec->reenters();
+    at.shares_place = at.place != last && spec->reenters();
 
-    if (!at.is_inner) {
+    if (!at.shares_place) {
       const bool is_full = most > 0 && queue.places.size() >= most;
       if (is_full && limit == Limit::applies) return std::nullopt;
 
@@ -143,8 +143,10 @@ std::optional<Clock::time_point> PendingCall::TurnRequest::try_begin(Clock::dura
   const MutexLock lock(call_.at_.shard->mutex);
   Queue& queue = call_.at_.queue->second;
   const auto now = Clock::now();
+  const bool is_taken = queue.turn != nullptr && now < queue.turn_ends;
+  if (is_taken && queue.turn == &call_.at_.place->second) return std::nullopt;  // a later attempt
   if (position_ != queue.turn_requests.begin()) return Clock::time_point::max();
-  if (queue.turn != nullptr && now < queue.turn_ends) return queue.turn_ends;
+  if (is_taken) return queue.turn_ends;
 
   queue.turn = &call_.at_.place->second;
   queue.turn_ends = now + length;
