@@ -3,6 +3,10 @@
 // relative to the same service without locks, their longest call, and how many calls throw the
 // conflict after all attempts. It does so for the default settings, and for those of
 // examples/handler. Exits with 1 if a call throws anything else.
+//
+// In that table the work sleeps, and the threads call in a loop. In a second one it computes, and
+// requests arrive on their own schedule. So a burst, or the retries in an outage, can overload the
+// service.
 #include <sys/wait.h>
 
 #include <algorithm>
@@ -23,6 +27,7 @@
 
 #include "measure.hpp"
 #include "memcachedlock/memcachedlock.hpp"
+#include "requests.hpp"
 #include "support/between_processes.hpp"
 #include "support/child.hpp"
 #include "support/local_server.hpp"
@@ -31,27 +36,18 @@ namespace {
 
 namespace mcl = memcachedlock;
 using namespace std::chrono_literals;
-using Clock = std::chrono::steady_clock;
-using Seconds = std::chrono::duration<double>;
 using std::this_thread::sleep_for;
 
 constexpr std::size_t processes = 4;
 constexpr std::size_t threads = 4;
 constexpr std::size_t rows = 50;
-constexpr auto computing = 5ms;
+constexpr auto sleeping = 5ms;
 constexpr double nested_share = 0.25;
 const auto before_fault = brief ? 100ms : 2s;
 const auto after_fault = brief ? 100ms : 10s;
 const auto slow_call = brief ? 80ms : 8s;
 
 struct Conflict {};
-
-struct Settings {
-  mcl::ClientOptions client;
-  mcl::ZLockOptions lock;
-};
-const Settings handler_settings{.client = {.connect_timeout = 200ms, .operation_timeout = 200ms},
-                                .lock = {.timeout = 500ms, .max_attempts = 10}};
 
 /// The figures of one thread.
 struct Tally {
@@ -121,7 +117,7 @@ class Service {
   bool run_process(std::size_t process) const {
     Write write = [&](std::size_t row, std::optional<std::size_t> inner) {
       const bool is_slow = process == 0 && board_->next_is_slow.exchange(false);
-      write_row(row, is_slow ? slow_call : computing);
+      write_row(row, is_slow ? slow_call : sleeping);
       if (inner) write(*inner, std::nullopt);
     };
     const auto key = [](std::size_t row, auto /*inner*/) { return "rows/" + std::to_string(row); };
@@ -227,6 +223,78 @@ void print_row(const char* fault, const char* settings, const Figures& locked,
               100 * locked.thrown_conflicts / calls);
 }
 
+// The second table. Its rates are for each process, and its usual load needs one core at most.
+
+constexpr int burst_row = 0;
+constexpr int hot_rows = 2;  // they get half of the usual requests
+constexpr int last_row = hot_rows + static_cast<int>(rows);
+const auto computing = brief ? 100us : 3ms;
+const auto overload_length = brief ? 50ms : 8s;
+
+struct Overload {
+  const char* name;
+  int usual_per_second;
+  int burst_per_second = 0;
+  bool server_hangs = false;
+};
+constexpr std::array overloads{
+    Overload{.name = "none", .usual_per_second = 76},
+    Overload{.name = "memcached hangs", .usual_per_second = 76, .server_hangs = true},
+    Overload{.name = "a burst on one row", .usual_per_second = 40, .burst_per_second = 150}};
+
+using Versions = std::array<std::atomic<long>, last_row + 1>;
+
+void serve_by_computing(const Schedule& schedule, Versions& versions, const LocalServer& server,
+                        const std::optional<Settings>& settings) {
+  const auto attempt = [&](int row) {
+    std::atomic<long>& version = versions.at(static_cast<std::size_t>(row));
+    long seen = version;
+    compute_for(computing);
+    if (!version.compare_exchange_strong(seen, seen + 1)) throw Conflict();
+  };
+
+  std::function<void(int)> write = [&](int row) {
+    retry_unlocked<Conflict>([&] { attempt(row); });
+  };
+  if (settings) {
+    const mcl::MemcachedClient client(server.address(), settings->client);
+    const auto key = [](int row) { return "rows/" + std::to_string(row); };
+    write = mcl::with_zlock<Conflict>(client, key, attempt, settings->lock);
+  }
+  schedule.serve(
+      [&](const Request& request) { return status_of<Conflict>([&] { write(request.row); }); });
+}
+
+/// Runs one service alone, because several would take the cores from each other.
+void report(const Overload& overload, const char* side, const std::optional<Settings>& settings) {
+  LocalServer server({"-t1"});
+  const Shared<Versions> versions;
+  const auto begin = Clock::now();
+  const auto fault_time = begin + before_fault;
+  const auto length = before_fault + overload_length;
+  const Stream hot{begin, length, overload.usual_per_second / 2, 1, hot_rows};
+  const Stream cold{begin, length, overload.usual_per_second / 2, hot_rows + 1, last_row};
+  const Stream burst{fault_time, overload_length, overload.burst_per_second, burst_row, burst_row};
+  const std::array streams{hot, cold, burst};
+  const std::array<Schedule, processes> schedules{Schedule(streams, 1), Schedule(streams, 2),
+                                                  Schedule(streams, 3), Schedule(streams, 4)};
+
+  const auto serve = [&](const Schedule& schedule) {
+    serve_by_computing(schedule, *versions, server, settings);
+  };
+  run_processes(schedules, serve, [&] {
+    std::this_thread::sleep_until(fault_time);
+    if (overload.server_hangs) server.pause();
+  });
+
+  const Stream usual{fault_time, overload_length, overload.usual_per_second, 1, last_row};
+  std::printf("%-19s %-9s %-6s", overload.name, side, "usual");
+  print_outcome(outcome_of(usual, schedules));
+  if (overload.burst_per_second == 0) return;
+  std::printf("%-19s %-9s %-6s", "", "", "burst");
+  print_outcome(outcome_of(burst, schedules));
+}
+
 }  // namespace
 
 int main() try {
@@ -237,6 +305,14 @@ int main() try {
     const auto [unlocked, defaults, handler] = compare(fault);
     print_row(fault.name, "defaults", defaults, unlocked);
     print_row("", "handler", handler, unlocked);
+  }
+
+  std::puts("\nwork that computes; the requests that arrive during the fault");
+  std::printf("%-19s %-9s %-6s%s\n", "fault", "settings", "rows", outcome_heading);
+  for (const Overload& overload : overloads) {
+    report(overload, "no lock", std::nullopt);
+    report(overload, "defaults", Settings{});
+    report(overload, "handler", handler_settings);
   }
 } catch (const std::exception& error) {
   std::fprintf(stderr, "%s\n", error.what());

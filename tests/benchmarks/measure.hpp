@@ -7,7 +7,9 @@
 #include <sys/resource.h>
 
 #include <algorithm>
+#include <chrono>
 #include <cstdlib>
+#include <ctime>
 #include <string>
 #include <vector>
 
@@ -34,6 +36,18 @@ inline double cpu_seconds(int who) {
   rusage used{};
   getrusage(who, &used);
   return cpu_seconds(used);
+}
+
+/// Uses that much processor time. Unlike a sleep, it takes longer if the cores are busy.
+inline void compute_for(std::chrono::nanoseconds time) {
+  const auto used = [] {
+    timespec now{};
+    clock_gettime(CLOCK_THREAD_CPUTIME_ID, &now);
+    return std::chrono::seconds(now.tv_sec) + std::chrono::nanoseconds(now.tv_nsec);
+  };
+  const auto end = used() + time;
+  while (used() < end) {
+  }
 }
 
 /// The median of one figure over the rounds.
