@@ -141,6 +141,12 @@ done
 expect wrong "growth: RESUME_SEEN" -DVISIBLE -DRESUME_SEEN
 expect wrong "growth: NO_CONFIRM" -DSTRICT -DNO_CONFIRM
 
+model=reuse.pml
+expect right "reuse: 4 calls, 1 unanswered renewal"
+for variant in SEEN FRESH_LEASE NO_EXTEND LATE_RELEASE UNANSWERED NO_LIMIT ALWAYS_ANEW; do
+  expect wrong "reuse: $variant" -D$variant
+done
+
 model=restart.pml
 expect right "restart: a holder that is prompt" -DPROMPT
 expect right "restart: a holder that may be late"

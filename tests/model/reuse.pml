@@ -1,0 +1,193 @@
+/* Reused entries (src/PROTOCOL.md), checked exhaustively by spin (run.sh).
+ *
+ * The threads of one process make CALLS plain calls for a key, one after the other. Each call may
+ * renew its lease, and enter an inner level that sees it. Then it passes the key on as
+ * lease/hand_over.ipp does. One renewal may be unanswered, and arrive at any later time or never.
+ * A rival joins the queue, and removes the entry once its COUNT has stood still for a lease. Time
+ * passes in ticks between any two steps.
+ *
+ * Assertions check:
+ * - The entry stays for as long as a call counts on it.
+ * - An inner level gets a higher token than all before it, and a whole lease.
+ * - The key is passed on at most PASSES times while the rival waits.
+ *
+ * The lease does not grow (growth.pml), and the limit of 50 ms may be reached at any time.
+ *
+ * Each of these names breaks the protocol in one way when defined, and spin finds the error:
+ *   SEEN          an entry that is reused after an inner level
+ *   FRESH_LEASE   a lease that counts from the reuse
+ *   NO_EXTEND     an inner level that takes the lease as it is
+ *   LATE_RELEASE  an earlier call that still removes its entry
+ *   UNANSWERED    an entry that is reused after a write without an answer
+ *   NO_LIMIT      an entry that is reused any number of times
+ *   ALWAYS_ANEW   a hand-over that begins the limits anew although the rival waits
+ */
+
+#define CALLS 4
+#define LEASE 4
+#define PASSES 2
+#define NONE 0
+
+/* The record */
+byte entry = 1;       /* the acquisition id of the process, or NONE */
+byte count;           /* its COUNT */
+byte cas = 1;
+byte left = LEASE;    /* ticks until the rival may remove the entry */
+bool rival_waits;
+
+/* Requests under way, by the acquisition id that they name */
+byte late_renewal;
+byte late_release;
+bool has_failed;
+
+/* The present call */
+byte id = 1;
+byte token = 1;
+byte lease = LEASE;   /* the ticks that it counts on */
+byte next_lease;      /* the same, once its request has succeeded */
+byte known_cas = 1;
+byte known_count;
+bool knows_rival;
+bool is_unanswered;
+bool is_seen;
+byte passes;          /* of its cohort; PASSES also stands for the end of the 50 ms */
+
+/* For the assertions */
+byte last_token;
+byte owed;            /* the rest of a whole lease, from the call of the inner level */
+byte rival_passed;
+
+#define MAY_HAND_OVER (passes < PASSES || !knows_rival)
+
+#ifdef SEEN
+#define IS_UNSEEN true
+#else
+#define IS_UNSEEN (!is_seen)
+#endif
+
+#ifdef UNANSWERED
+#define IS_SETTLED true
+#else
+#define IS_SETTLED (!is_unanswered)
+#endif
+
+#ifdef NO_LIMIT
+#define HAS_PASSES MAY_HAND_OVER
+#else
+#define HAS_PASSES (passes < PASSES)
+#endif
+
+#ifdef ALWAYS_ANEW
+#define BEGINS_COHORT true
+#else
+#define BEGINS_COHORT (!knows_rival)
+#endif
+
+#define MAY_REUSE (IS_UNSEEN && IS_SETTLED && HAS_PASSES && lease >= LEASE / 2)
+#define TICK(time) time = (time > 0 -> time - 1 : 0)
+
+inline read_record() { known_cas = cas; known_count = count; knows_rival = rival_waits }
+inline raise_count() { count++; cas++; left = LEASE }
+inline begin_lease() { lease = next_lease; next_lease = 0 }
+
+/* As in lease/lease_renewal.ipp, a write counts if the record shows a higher COUNT after it. */
+inline renew() {
+  next_lease = LEASE;
+  if
+  :: atomic { is_unanswered -> read_record() }
+  :: else
+  fi;
+  do
+  :: entry != id -> goto release
+  :: atomic {
+       entry == id ->
+       if
+       :: cas == known_cas -> raise_count()
+       :: else
+       fi;
+       if
+       :: count > known_count -> read_record(); break
+       :: else -> read_record()
+       fi
+     }
+  od;
+  atomic { begin_lease() }
+}
+
+inline enter_inner_level() {
+  owed = LEASE;
+#ifndef NO_EXTEND
+  renew();
+#endif
+  atomic {
+    assert(lease >= owed && token > last_token);
+    last_token = token; is_seen = true; owed = 0
+  }
+}
+
+inline reuse() {
+#ifdef FRESH_LEASE
+  lease = LEASE;
+#endif
+#ifdef LATE_RELEASE
+  late_release = id;
+#endif
+  passes++; rival_passed = rival_passed + rival_waits
+}
+
+/* A holder that knows of the rival appends a word. Otherwise it replaces the record by `cas`. */
+inline hand_over() {
+  atomic { lease = 0; next_lease = LEASE }
+  do
+  :: entry != id || !MAY_HAND_OVER -> goto release
+  :: atomic {
+       entry == id && MAY_HAND_OVER ->
+       if
+       :: knows_rival || cas == known_cas ->
+          id++; entry = id; count = 0; raise_count(); read_record();
+          rival_passed = rival_passed + rival_waits;
+          break
+       :: else -> read_record()
+       fi
+     }
+  od;
+  atomic { begin_lease(); token = known_cas; passes = (BEGINS_COHORT -> 0 : passes + 1) }
+}
+
+active proctype threads() {
+  byte call;
+  for (call : 1 .. CALLS) {
+    if
+    :: renew()
+    :: atomic { !has_failed -> has_failed = true; is_unanswered = true; late_renewal = id }
+    :: skip
+    fi;
+    if
+    :: lease > 0 -> enter_inner_level()
+    :: skip
+    fi;
+    if
+    :: passes = PASSES
+    :: skip
+    fi;
+    if
+    :: atomic { MAY_REUSE -> reuse() }
+    :: else -> hand_over()
+    fi;
+    atomic { assert(rival_passed <= PASSES); is_seen = false; is_unanswered = false }
+  }
+release:
+  atomic { lease = 0; entry = NONE }
+}
+
+/* The clock, the network and the rival. */
+active proctype others() {
+  do
+  :: d_step { TICK(left); TICK(lease); TICK(next_lease); TICK(owed) }
+  :: d_step { entry != NONE && late_renewal == entry -> late_renewal = NONE; raise_count() }
+  :: d_step { entry != NONE && late_release == entry -> entry = NONE }
+  :: d_step { !rival_waits -> rival_waits = true; cas++ }
+  :: d_step { rival_waits && left == 0 -> entry = NONE }
+  :: d_step { entry == NONE && lease > 0 -> assert(false) }
+  od
+}
