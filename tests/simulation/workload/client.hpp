@@ -5,6 +5,7 @@
 #include <memcachedlock/detail/event_loop/async_acquire.hpp>
 #include <memcachedlock/memcachedlock.hpp>
 
+#include "workload/pending_checker.hpp"
 #include "workload/world.hpp"
 
 namespace workload {
@@ -37,12 +38,15 @@ class Client {
   bool use_event_loop(Attempt& attempt, memcachedlock::detail::LockRef lock);
   bool use_wrapper(Attempt& attempt);
   bool write_to_store(Attempt& attempt);
+  bool call_plainly(Attempt& attempt);
+  /// Works under an inner level that can see the lease of a plain call.
+  bool enter_plain_call(const Attempt& outer);
   bool lead(Attempt& attempt);
 
   /// Draws whether an acquire has a time limit.
   [[nodiscard]] bool has_limit(const Attempt& attempt) const;
   void aim_at(const Attempt& attempt, std::string_view step, unsigned requests);
-  /// Sleeps until other threads begin their operations too, if the plan has batches.
+  /// Sleeps until other threads begin their operations too, if the plan has batches or bursts.
   void await_batch() const;
 
   /// Calls `request`, and returns whether memcached was available.
@@ -50,12 +54,14 @@ class Client {
   /// Fails the run if a call that was due to end at that time has taken too long.
   void check_end(const Attempt& attempt, sim::Time due) const;
   void check_give_up(const Attempt& attempt) const;
+  void check_refusal(const Attempt& attempt) const;
   void check_connections() const;
 
   World& world_;
   const Plan& plan_ = world_.plan;
   const std::string list_;
   const memcachedlock::MemcachedClient client_;
+  PendingChecker pending_;
 };
 
 }  // namespace workload

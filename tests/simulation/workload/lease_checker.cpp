@@ -70,6 +70,14 @@ bool LeaseChecker::look(Attempt& hold, const memcachedlock::Lease& lease) {
   return true;
 }
 
+void LeaseChecker::check_alone(const Attempt& call) const {
+  for (const Attempt& other : attempts_) {
+    const bool is_running = !other.is_released && other.promised > now();
+    if (is_running && &other != &call && other.has(call.keys.front()))
+      sim::fail("a plain call of {} runs beside {}", call.host->name, other.host->name);
+  }
+}
+
 void LeaseChecker::expect_kept(const Attempt& hold, Time until) const {
   if (until > now()) sim::at(until, [this, &hold] { check_entries(hold); });
 }

@@ -29,6 +29,8 @@ class LeaseChecker {
   void note_write(const std::string& item);
   /// Asks how long the lease still runs, and checks that. Returns false if it is over.
   bool look(Attempt& hold, const memcachedlock::Lease& lease);
+  /// Checks that no other holder counts on the key of a call that can't see its lease.
+  void check_alone(const Attempt& call) const;
   /// Checks that a key which was released stays locked until then: LockOptions::at_least.
   void expect_kept(const Attempt& hold, sim::Time until) const;
   /// Returns how many of a key's items, one or three, have the hold's process as a holder, for

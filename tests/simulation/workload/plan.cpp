@@ -82,6 +82,26 @@ void draw_crowd(Plan& plan) {
   plan.longest_pause = plan.longest_work / 16;
 }
 
+/// Only calls without a restart guard reuse entries, and a restart may free their locks.
+void draw_busy_row(Plan& plan) {
+  const bool fits = !plan.has_batches && !plan.has_crowd && plan.weather != Weather::restarts;
+  plan.has_busy_row = fits && uses("a busy row", 0.1);
+  if (!plan.has_busy_row) return;
+  plan.keys = {Usage::store};
+  plan.guard = RestartGuard::off;
+  plan.processes = 2;
+  plan.threads = 5;
+  plan.longest_pause = plan.longest_work / 4;
+}
+
+void draw_max_pending(Plan& plan) {
+  if (plan.has_busy_row) {
+    plan.max_pending = one_of({3, 4, 8});
+  } else if (uses("max_pending", 0.15)) {
+    plan.max_pending = one_of({1, 1, 2, 3});
+  }
+}
+
 void draw_store(Plan& plan) {
   if (!plan.has_crowd && uses("one more key for a store", 0.2)) plan.keys.push_back(Usage::store);
   plan.has_unlocked_writers = plan.has(Usage::store) && uses("writers without a lock", 0.9);
@@ -186,6 +206,8 @@ Plan Plan::draw(std::optional<Weather> weather) {
                        plan.move == Move::none && uses("a first use", 0.5);
   draw_batches(plan);
   draw_crowd(plan);
+  draw_busy_row(plan);
+  draw_max_pending(plan);
   draw_store(plan);
   draw_daily_key(plan);
   plan.restart_window = draw_restart_window(plan);

@@ -78,6 +78,8 @@ struct Plan {
   bool has_batches = false;           ///< Operations on event loops begin at the same moments.
   bool has_crowd = false;             ///< Many threads read one key, and few write it.
   bool has_unlocked_writers = false;  ///< They make transactions conflict under a ZLock.
+  bool has_busy_row = false;          ///< Bursts of plain calls of with_zlock() reuse entries.
+  int max_pending = 0;                ///< Of most calls. The others have no limit.
   bool has_retries = false;
   bool has_at_least = false;
   bool has_max_hold = false;
