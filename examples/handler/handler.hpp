@@ -23,7 +23,7 @@ class AccountHandler {
       : pool_(std::move(database), /*size=*/8) {
     using namespace std::chrono_literals;
     auto options = memcachedlock::options_from_environment();
-    options.connect_timeout = options.operation_timeout = 200ms;  // if memcached hangs
+    options.connect_timeout = options.operation_timeout = 50ms;  // a slower memcached is skipped
     const memcachedlock::MemcachedClient client(servers, options);
     update_ = memcachedlock::with_zlock<memcachedlock::PostgresConflict>(
         client, key_fn, std::bind_front(&AccountHandler::update, this),

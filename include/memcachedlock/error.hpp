@@ -66,7 +66,8 @@ class MEMCACHEDLOCK_EXPORT ServerError : public Error {
 ///
 /// The client can only notice the difference if both lists have a server in common. Until the lists
 /// agree, each use of any key throws the error. ZLock and OnUnavailable::proceed do not suppress
-/// it, because it reports a wrong configuration, not an outage.
+/// it, because it reports a wrong configuration, not an outage. The exception is a host name that
+/// has moved to a new server: a ZLock that may run unlocked takes that for an outage.
 class MEMCACHEDLOCK_EXPORT ServersDiffer : public ServerError {
  public:
   /// Makes an error with the server lists of this client and of the others.

@@ -112,7 +112,10 @@ enum class WarningKind {
   conflict_under_lock,  ///< A call has used up its attempts, although it held its ZLock.
   no_retry,             ///< An argument keeps a call from running again after a conflict.
   overloaded,           ///< An acquire was refused because of LockOptions::max_pending.
-  long_queue            ///< Many calls have queued for one ZLock for some seconds, without a limit.
+  long_queue,           ///< Many calls have queued for one ZLock for some seconds, without a limit.
+  /// A server grants locks again, after `unlocked_run`. This is good news, so it is no event, and
+  /// PrometheusObserver does not count it.
+  locks_back
 };
 
 /// Returns the name of the enumerator.

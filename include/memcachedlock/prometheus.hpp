@@ -192,9 +192,9 @@ class PrometheusObserver : public Observer {
     grants(series_at(server).labels, kind).Increment();
   }
 
-  /// Counts the warning.
+  /// Counts the warning, unless it is good news.
   void on_warning(WarningKind kind, std::string_view /*text*/) override {
-    warnings(kind).Increment();
+    if (kind != WarningKind::locks_back) warnings(kind).Increment();
   }
 
   /// Adds the time of a request to the histogram of the server.

@@ -21,6 +21,7 @@
 #include "../entry/cleanup_queue.hpp"
 #include "../entry/renewal_threads.hpp"
 #include "../lease/single_lease.hpp"
+#include "../waiting/wait_warnings.hpp"
 #include "limits.hpp"
 #include "reentry_table.hpp"
 
@@ -189,6 +190,7 @@ SingleAcquire::Step SingleAcquire::try_acquire(HandedOverLock* given) {
 SingleAcquire::Step SingleAcquire::act_on(AcquireAtHomes::Result&& result) {
   if (auto* const acquired = std::get_if<AcquireAtHomes::Acquired>(&result)) {
     succeed(make_lease(std::move(acquired->first), std::move(acquired->second)));
+    report_recovery(lock_at());
     return Step::done;
   }
   if (const auto* const contended = std::get_if<Contender::Contended>(&result))
@@ -295,7 +297,7 @@ SingleAcquire::Step SingleAcquire::handle(const Error& error) {
   if (!is_of_server) throw;
 
   // An acquire that waits through an outage reports only the first of its errors.
-  const bool lists_differ = is_a<ServersDiffer>(error);
+  const bool lists_differ = spec().is_wrong_list(error);
   Event event;
   event.kind = lists_differ ? EventKind::servers_differ : EventKind::unavailable;
   event.detail = error.what();
@@ -308,8 +310,7 @@ SingleAcquire::Step SingleAcquire::handle(const Error& error) {
     throw;
   }
 
-  lock_at().warn(WarningKind::unlocked_run, "a writer runs without its {}: {}",
-                 spec().type == LockType::zlock ? "ZLock" : "lock", error.what());
+  warn_of_unlocked_run(lock_at(), error);
   proceed_unlocked(error.what());
   return Step::done;
 }

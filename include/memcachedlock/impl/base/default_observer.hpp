@@ -9,7 +9,9 @@ namespace memcachedlock::detail {
 
 /// Returns whether an observer gets the warning as EventKind::warning. It learns of the others by
 /// events of their own.
-constexpr bool is_warning_event(WarningKind kind) { return kind >= WarningKind::self_wait; }
+constexpr bool is_warning_event(WarningKind kind) {
+  return kind >= WarningKind::self_wait && kind != WarningKind::locks_back;
+}
 
 /// Writes the warning as one line, unless there were too many of its kind lately, or standard error
 /// would block. Thread safe. Throws std::bad_alloc.

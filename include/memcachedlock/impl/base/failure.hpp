@@ -15,7 +15,8 @@ namespace memcachedlock::detail {
 struct Failure : std::runtime_error {
   enum class Kind {
     timeout,       // no answer within the limit
-    disconnected,  // no connection, unknown host, closed
+    disconnected,  // no connection, or closed
+    unknown_host,  // the name has no address
     absent,        // no connection, because nothing listens at the address
     turned_away,   // a new connection was closed, or got an answer that can't be read
     refused,       // answered, but not as memcached should
@@ -32,6 +33,13 @@ inline constexpr const char* closed_text =
 /// Throws the timeout of a connection on which the server has answered before.
 [[noreturn]] void raise_no_answer(std::chrono::milliseconds limit);
 
+/// A host name leads to a new server, while clients may still lock at the old one. Unlike a wrong
+/// server list, that ends by itself, and concerns only the keys of that server.
+class ServerReplaced final : public ServersDiffer {
+ public:
+  using ServersDiffer::ServersDiffer;
+};
+
 /// Whether the error is of this class, or of one that is derived from it.
 template <class Kind>
 [[nodiscard]] bool is_a(const std::exception& error) noexcept {
@@ -44,7 +52,7 @@ std::string naming(std::string_view key);
 /// The failure of one waiter's request, which the waiters behind it would meet too. An error
 /// for each waiter is made from it.
 struct SharedFailure {
-  enum class Kind { unavailable, setting, servers_differ };
+  enum class Kind { unavailable, setting, servers_differ, replaced };
   Kind kind = Kind::unavailable;
   bool names_key = false;  ///< whether the text ends with the key; `what` is without it
   std::string what;

@@ -23,7 +23,7 @@ SharedFailure SharedFailure::of(const Error& error) {
   failure.names_key = !end.empty() && failure.what.ends_with(end);
   if (failure.names_key) failure.what.resize(failure.what.size() - end.size());
   if (const auto* differ = dynamic_cast<const ServersDiffer*>(&error)) {
-    failure.kind = Kind::servers_differ;
+    failure.kind = is_a<ServerReplaced>(error) ? Kind::replaced : Kind::servers_differ;
     failure.ours = differ->ours();
     failure.theirs = differ->theirs();
   } else if (is_a<ServerError>(error)) {
@@ -41,6 +41,8 @@ void SharedFailure::raise(const std::string& key) const {
   switch (kind) {
     case Kind::servers_differ:
       throw ServersDiffer(text, ours, theirs, key, server);
+    case Kind::replaced:
+      throw ServerReplaced(text, ours, theirs, key, server);
     case Kind::setting:
       throw ServerError(text, key, server);
     case Kind::unavailable:

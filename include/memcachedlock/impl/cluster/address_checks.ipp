@@ -31,7 +31,7 @@ void check_name(CurrentLists& lists, Server& server, const Key& key) {
       fmt::format("{} leads to another server now, at which others lock already, and this client "
                   "has locked at {} until now: it follows the name, and waits for old leases",
                   server.name(), before),
-      key);
+      key, SharedFailure::Kind::replaced);
 }
 
 namespace {
@@ -70,7 +70,7 @@ class Succession {
 
 /// Throws ServersDiffer if the addresses lead to several servers.
 void compare_items(const std::vector<std::string>& addresses, CurrentLists& lists, Server& server,
-                   const Key& key) {
+                   const Key& key, SharedFailure::Kind kind) {
   if (addresses.size() < 2) return;
   Ids before;
   // The ids are trusted only if two rounds agree, because an item may be made or lost between two
@@ -86,7 +86,7 @@ void compare_items(const std::vector<std::string>& addresses, CurrentLists& list
           fmt::format("{} leads to two servers: {} and {}; give a name that leads to one, or "
                       "its address",
                       server.name(), now.front().first, other->first),
-          key);
+          key, kind);
     }
     before = now;
   }
@@ -134,13 +134,28 @@ void check_addresses(CurrentLists& lists, Server& server, const Key& key) {
     addresses = resolve_or_recall(server.address().host, lists.options().connect_timeout).addresses;
   } catch (const Failure&) {  // it has never been resolved, so the next request says why
   }
-  compare_items(addresses, lists, server, key);
+  compare_items(addresses, lists, server, key, SharedFailure::Kind::servers_differ);
 }
 
 void check_former_addresses(CurrentLists& lists, Server& server, const Key& key) {
   std::vector<std::string> addresses;
   for (const ServerStart& start : server.starts()->running()) addresses.push_back(start.address);
-  compare_items(addresses, lists, server, key);
+  compare_items(addresses, lists, server, key, SharedFailure::Kind::replaced);
+}
+
+/// If a name has moved, the client has connections to the old address for a while. Two servers
+/// behind one address are a wrong configuration.
+void raise_earlier_epoch(CurrentLists& lists, Server& server, const ServerItem& item,
+                         const Key& key) {
+  using Kind = SharedFailure::Kind;
+  const bool has_moved = server.starts()->running().size() > 1;
+  if (has_moved) server.disconnect(server.starts()->last().number);
+  lists.raise_differing(
+      server, item.lists(),
+      fmt::format("{} leads to two servers, in turn: one that was gone has come back with its "
+                  "epoch; a name must lead to one server",
+                  server.name()),
+      key, has_moved ? Kind::replaced : Kind::servers_differ);
 }
 
 void check_one_server(CurrentLists& lists, Server& server, const Key& key) {

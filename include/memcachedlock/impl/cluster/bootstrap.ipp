@@ -46,7 +46,7 @@ bool is_further(const ServerItem& one, const ServerItem& other) {
 std::vector<OtherAnswer> ask_for_list(std::vector<Server*> servers, const Key& key) {
   std::vector<Server*> avoided;
   std::erase_if(servers, [&](Server* server) {
-    if (!server->health().is_avoided()) return false;
+    if (!server->breaker().is_silent()) return false;
     avoided.push_back(server);
     return true;
   });

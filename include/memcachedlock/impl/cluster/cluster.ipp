@@ -44,8 +44,8 @@ Server& Cluster::server_at(const ServerAddress& address) {
 void Cluster::notify(const Event& event) const noexcept { notify_observer(options_, event); }
 
 Admission Cluster::prepare(Server& server, const Key& key, milliseconds lease, RestartGuard guard) {
-  lists_.disagreement().raise_if_recent(key.text());
-  const bool differed = lists_.disagreement().is_open();
+  lists_.disagreement().raise_if_recent(server, key.text());
+  const bool differed = lists_.disagreement().is_open(server);
   if (server.restart_tracker().knows_any() && !differed) return decide(server, key, lease, guard);
   Admission admission = admit(server, key, server.read(key), lease, guard);
   if (differed) lists_.disagreement().clear();
@@ -87,14 +87,8 @@ std::shared_ptr<const ServerItem> Cluster::agree_on_item(Server& server, const K
       continue;
     }
     auto item = seen.server_item->item;
-    if (tracker.has_come_back(*item, seen.server_item->cas.sent_at)) {
-      lists_.raise_differing(
-          server, item->lists(),
-          fmt::format("{} leads to two servers, in turn: one that was gone has come back with its "
-                      "epoch; a name must lead to one server",
-                      server.name()),
-          key);
-    }
+    if (tracker.has_come_back(*item, seen.server_item->cas.sent_at))
+      raise_earlier_epoch(lists_, server, *item, key);
     const Membership* const before = &membership();
     learn_with_others(lists_, server, *seen.server_item, key);
     announce(server);
@@ -198,7 +192,7 @@ void Cluster::check(Server& server, const std::optional<SeenItem>& seen, const K
 }
 
 bool Cluster::refresh_membership(const Server& unresponsive, const Key& key) {
-  lists_.disagreement().raise_if_recent(key.text());
+  lists_.disagreement().raise_if_recent(unresponsive, key.text());
   constexpr std::chrono::seconds between_checks{1};
   const auto now = Clock::now();
   auto last = refreshed_at_.load();

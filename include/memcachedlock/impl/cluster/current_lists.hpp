@@ -35,18 +35,20 @@ struct Membership {
 
 /// The last error about differing server lists, for all keys of a client.
 /// For a second after a ServersDiffer, every key of the client gets the same error without a
-/// request. Thread safe.
+/// request. After a ServerReplaced, only the keys of that server do. Thread safe.
 class Disagreement {
  public:
   /// Keeps the failure, and throws it for this key.
   [[noreturn]] void raise(const SharedFailure& failure, const std::string& key);
   /// Throws the last failure for this key too, if it is less than a second old.
-  void raise_if_recent(const std::string& key) const;
+  void raise_if_recent(const Server& at, const std::string& key) const;
   /// Whether there was a failure since the last clear().
-  [[nodiscard]] bool is_open() const;
+  [[nodiscard]] bool is_open(const Server& at) const;
   void clear();
 
  private:
+  [[nodiscard]] bool concerns(const Server& at) const MCL_REQUIRES(kept_over_fork);
+
   std::shared_ptr<const SharedFailure> failure_ MCL_GUARDED_BY(kept_over_fork);
   Clock::time_point recent_until_ MCL_GUARDED_BY(kept_over_fork){};
 };
@@ -86,7 +88,8 @@ class CurrentLists {
   /// Throws ServersDiffer now, and for all keys of the client for a second: see Disagreement.
   /// `theirs` are the server's lists, if they are the reason.
   [[noreturn]] void raise_differing(const Server& at, const std::string& theirs,
-                                    const std::string& why, const Key& key);
+                                    const std::string& why, const Key& key,
+                                    SharedFailure::Kind kind = SharedFailure::Kind::servers_differ);
 
  private:
   /// Returns the list that an item means, or null. Searches the lists of the membership, and those

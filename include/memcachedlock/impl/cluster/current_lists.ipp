@@ -91,10 +91,11 @@ void CurrentLists::announce(const Server& at) {
 }
 
 void CurrentLists::raise_differing(const Server& at, const std::string& theirs,
-                                   const std::string& why, const Key& key) {
+                                   const std::string& why, const Key& key,
+                                   SharedFailure::Kind kind) {
   const Membership& now = membership();
   SharedFailure failure;
-  failure.kind = SharedFailure::Kind::servers_differ;
+  failure.kind = kind;
   failure.what = why;
   failure.server = at.name();
   failure.ours =
@@ -147,10 +148,11 @@ Membership CurrentLists::membership_after(Server& at, const SeenItem& seen, cons
   if (is_moved_marker(item)) {
     raise_differing(
         at, item.list.text,
-        fmt::format("{} leads to a new server, while clients that run still lock at {}, where it "
-                    "led before: stop that server, or start these clients again",
+        fmt::format("{} leads to a new server, which grants no locks while clients that run still "
+                    "lock at {}, and for 10 s afterwards: if the old server has stopped, wait; "
+                    "otherwise stop it, or start its clients again",
                     at.name(), item.list.text),
-        key);
+        key, SharedFailure::Kind::replaced);
   }
   raise_differing(
       at, item.list.text,
@@ -207,19 +209,24 @@ void Disagreement::raise(const SharedFailure& failure, const std::string& key) {
   failure.raise(key);
 }
 
-void Disagreement::raise_if_recent(const std::string& key) const {
+void Disagreement::raise_if_recent(const Server& at, const std::string& key) const {
   std::shared_ptr<const SharedFailure> recent;
   {
     const MutexLock lock(kept_over_fork);
-    if (failure_ == nullptr || Clock::now() >= recent_until_) return;
+    if (!concerns(at) || Clock::now() >= recent_until_) return;
     recent = failure_;
   }
   recent->raise(key);
 }
 
-bool Disagreement::is_open() const {
+bool Disagreement::is_open(const Server& at) const {
   const MutexLock lock(kept_over_fork);
-  return failure_ != nullptr;
+  return concerns(at);
+}
+
+bool Disagreement::concerns(const Server& at) const {
+  if (failure_ == nullptr) return false;
+  return failure_->kind != SharedFailure::Kind::replaced || failure_->server == at.name();
 }
 
 void Disagreement::clear() {

@@ -26,7 +26,7 @@ void read_server_item(OtherAnswer& answer, const Key& key) {
     // Only a slow failure makes callers avoid the server. A server that refuses at once costs no
     // time, and may soon be back.
     if (server.took_long(Clock::now() - began)) {
-      server.health().avoid_until(Clock::now() + avoided_for);
+      server.breaker().open(CircuitBreaker::State::silent, error, Clock::now(), avoided_for);
     }
   } catch (const std::exception& error) {
     answer.error = error.what();
@@ -51,7 +51,7 @@ std::vector<Server*> other_servers(const Membership& membership, const Server* b
     }
   }
   std::stable_partition(all.begin(), all.end(),
-                        [](Server* one) { return !one->health().is_avoided(); });
+                        [](Server* one) { return !one->breaker().is_silent(); });
   return all;
 }
 
@@ -70,8 +70,7 @@ std::vector<OtherAnswer> send_to_all(const std::vector<Server*>& servers, const 
   }
   in_parallel(asked, [&](OtherAnswer* answer) { read_server_item(*answer, key); });
   for (const OtherAnswer* answer : asked) {
-    const SkipScope* const scope = SkipScope::current();
-    if (scope != nullptr && answer->from->health().is_avoided()) scope->avoid(*answer->from);
+    if (answer->from->breaker().is_silent()) CallerScope::ensure_probe(*answer->from);
   }
   return all;
 }
@@ -84,7 +83,7 @@ void learn_with_others(CurrentLists& lists, Server& at, const SeenItem& seen, co
     const Membership before = lists.membership();
     std::vector<Server*> others = other_servers(before, &at);
     std::erase_if(others, [](Server* other) {
-      return !other->restart_tracker().knows_any() || other->health().is_avoided();
+      return !other->restart_tracker().knows_any() || other->breaker().is_silent();
     });
     for (const OtherAnswer& answer : send_to_all(others, key)) {
       if (!is_confirmed(answer.item)) continue;
@@ -101,7 +100,7 @@ void learn_with_others(CurrentLists& lists, Server& at, const SeenItem& seen, co
 bool find_move(CurrentLists& lists, const Server& unresponsive, const Key& key) {
   const Membership before = lists.membership();
   std::vector<Server*> others = other_servers(before, &unresponsive);
-  std::erase_if(others, [](Server* other) { return other->health().is_avoided(); });
+  std::erase_if(others, [](Server* other) { return other->breaker().is_silent(); });
   for (const OtherAnswer& answer : send_to_all(others, key)) {
     if (!is_confirmed(answer.item)) continue;
     try {

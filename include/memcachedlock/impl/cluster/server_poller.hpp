@@ -21,16 +21,17 @@ void poll_servers(const std::shared_ptr<Cluster>& cluster,
 void poll_restarted_server(const std::shared_ptr<Cluster>& cluster, Server& server,
                            Clock::time_point until = {}) noexcept;
 
-/// A SkipScope that probes the servers which it avoids. One request is always under way to such a
-/// server, so callers use it again as soon as it answers.
-class SkipHangingServers final : public SkipScope {
+/// A CallerScope that probes the servers which its caller skips. One request is always under way to
+/// a silent server, so callers use it again as soon as it answers.
+class ProbingScope final : public CallerScope {
  public:
   /// Keeps a reference to `cluster`.
-  SkipHangingServers(const std::shared_ptr<Cluster>& cluster, bool may_skip) noexcept
-      : SkipScope(may_skip), cluster_(cluster) {}
-  void avoid(Server& server) const noexcept override;
+  ProbingScope(const std::shared_ptr<Cluster>& cluster, CallerKind caller) noexcept
+      : CallerScope(caller), cluster_(cluster) {}
 
  private:
+  void start_probe(Server& server) const noexcept override;
+
   const std::shared_ptr<Cluster>& cluster_;
 };
 

@@ -25,11 +25,9 @@ Scheduler::Times poll_after(milliseconds pause) {
   return {due, due + std::chrono::hours(1)};  // no other request is cut short for a poll
 }
 
-/// Avoids the server until the next probe has surely ended.
-void avoid_server(const Cluster& cluster, Server& server) {
-  const ClientOptions& options = cluster.options();
-  const auto poll = shortest_poll_interval + options.connect_timeout + options.operation_timeout;
-  server.health().avoid_until(Clock::now() + 2 * poll);
+Scheduler::Times probe_time(Server& server) {
+  const auto pause = std::chrono::ceil<milliseconds>(server.breaker().next_probe() - Clock::now());
+  return poll_after(std::max(pause, milliseconds(0)));
 }
 
 bool is_listed(const Cluster& cluster, const Server& server) {
@@ -39,8 +37,9 @@ bool is_listed(const Cluster& cluster, const Server& server) {
 
 void poll_now(Cluster& cluster, Server& server, milliseconds lease, milliseconds limit) {
   try {
+    const auto began = Clock::now();
     const Snapshot seen = server.read_item({}, limit);
-    server.health().stop_avoiding();
+    server.breaker().note_probe(began, Clock::now());
     (void)cluster.admit(server, no_key(), seen, lease, RestartGuard::off);
   } catch (const Error& error) {
     Event event;
@@ -99,28 +98,29 @@ class RecoveryProbe final : public Scheduler::Task {
 
   std::optional<Scheduler::Times> run(milliseconds /*limit*/) override {
     const auto cluster = cluster_.lock();
-    if (!cluster || !server_.health().is_avoided()) return std::nullopt;
-    const Scheduler::Times next = poll_after(retry_backoff / 2);
-    if (!still_hangs()) server_.health().stop_avoiding();
+    CircuitBreaker& breaker = server_.breaker();
+    if (!cluster || !breaker.skips(CallerKind::soft)) return std::nullopt;
+
+    const auto began = Clock::now();
+    if (began >= breaker.next_probe()) {
+      try {
+        const CallerScope scope(CallerKind::probe);
+        (void)server_.read_item({});
+      } catch (const Error&) {  // the Server has opened the breaker again, unless this was cheap
+      }
+      breaker.note_probe(began, Clock::now());
+    }
+
     // Without a client object only callers prolong it, or two probes would keep the cluster alive.
-    if (server_.health().is_avoided() && cluster->client_objects > 0 &&
-        is_listed(*cluster, server_))
-      avoid_server(*cluster, server_);
-    return next;
+    const bool is_in_use = cluster->client_objects > 0 && is_listed(*cluster, server_);
+    return is_in_use || Clock::now() < wanted_until_.load() ? std::optional(probe_time(server_))
+                                                            : std::nullopt;
   }
+
+  void note_caller() noexcept { wanted_until_.store(Clock::now() + std::chrono::seconds(5)); }
 
  private:
-  /// A server that refuses at once costs callers no time, so it need not be avoided.
-  [[nodiscard]] bool still_hangs() const {
-    const auto began = Clock::now();
-    try {
-      (void)server_.read_item({});
-      return false;
-    } catch (const Error&) {
-      return server_.took_long(Clock::now() - began);
-    }
-  }
-
+  std::atomic<Clock::time_point> wanted_until_{};
   const std::weak_ptr<Cluster> cluster_;
   Server& server_;  // lives as long as the cluster
 };
@@ -129,7 +129,7 @@ class RecoveryProbe final : public Scheduler::Task {
 struct Pollers {
   PerProcess<std::shared_ptr<ServerPoll>> regular;
   PerProcess<std::shared_ptr<RestartPoll>> after_restart;
-  PerProcess<std::shared_ptr<RecoveryProbe>> while_avoided;
+  PerProcess<std::shared_ptr<RecoveryProbe>> while_skipped;
 };
 
 /// A server that this client has never reached is polled at once.
@@ -169,16 +169,16 @@ void poll_restarted_server(const std::shared_ptr<Cluster>& cluster, Server& serv
   }
 }
 
-void SkipHangingServers::avoid(Server& server) const noexcept {
-  try {
-    if (!is_listed(*cluster_, server)) return;  // it may be a temporary object, for one address
-    avoid_server(*cluster_, server);
-    const auto& probe = server.state<Pollers>().while_avoided.get(
-        std::make_shared<RecoveryProbe>(cluster_, server));
-    server.acquiring().schedule(probe, poll_after({}));
-  } catch (const std::exception&) {  // no thread or memory: callers must ask the server themselves
-    server.health().stop_avoiding();
-  }
+void ProbingScope::start_probe(Server& server) const noexcept try {
+  // A server outside the list may be a temporary object, for one address.
+  if (!is_listed(*cluster_, server)) return server.breaker().close();
+
+  const auto& probe =
+      server.state<Pollers>().while_skipped.get(std::make_shared<RecoveryProbe>(cluster_, server));
+  probe->note_caller();
+  server.acquiring().schedule(probe, probe_time(server));
+} catch (const std::exception&) {  // no thread or memory: callers must ask the server themselves
+  server.breaker().close();
 }
 
 }  // namespace memcachedlock::detail

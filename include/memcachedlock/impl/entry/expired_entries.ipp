@@ -133,7 +133,10 @@ void ExpiredEntries::warn_of_long_lease(const Record& found) const noexcept {
   const auto at = static_cast<std::size_t>(&expired - found.entries.data());
   const bool was_watched_holder =
       expired.confirmed && !expired.reserved && at < unchanged_since_.size();
-  if (was_watched_holder) warn_of_dead_holder(lock_, expired, Clock::now() - unchanged_since_[at]);
+  if (!was_watched_holder) return;
+
+  const auto waits_since = std::max(unchanged_since_[at], wanted_since(lock_));
+  warn_of_dead_holder(lock_, expired, Clock::now() - waits_since);
 }
 
 std::optional<Record> ExpiredEntries::rest_of(const Record& found, std::uint64_t cas_id) {

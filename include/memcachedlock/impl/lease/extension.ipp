@@ -15,7 +15,7 @@ Extension::Extension(KeyLeases leases, std::chrono::milliseconds length, ExtendR
 void Extension::send(std::span<RenewalCall> batch) noexcept {
   const LockAt& lock = batch.front().replica->lock_at();
   try {
-    lock.throw_if_avoided();
+    lock.throw_if_skipped();
   } catch (const std::exception&) {
     for (RenewalCall& call : batch) call.error = std::current_exception();
     return;

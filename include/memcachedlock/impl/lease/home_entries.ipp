@@ -159,7 +159,7 @@ bool HomeEntries::reconcile_placement(Renewal& renewal, const std::optional<Seen
     return true;
   } catch (const Error& error) {
     renewal.error = error.what();
-    renewal.lists_differ = is_a<ServersDiffer>(error);
+    renewal.lists_differ = lock->is_wrong_list(error);
     return false;
   }
 }

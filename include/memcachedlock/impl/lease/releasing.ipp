@@ -11,14 +11,14 @@ Releasing::Releasing(KeyLeases leases, ReleaseOptions options)
 
 void Releasing::send(std::span<ReleaseCall> batch) noexcept {
   const LockAt& lock = batch.front().replica->lock_at();
-  const bool is_avoided = lock.is_avoided();
+  const bool is_skipped = lock.is_skipped();
   ReleaseOptions options = options_;
-  if (is_avoided || options.await == Await::never) {
+  if (is_skipped || options.await == Await::never) {
     for (; !batch.empty(); batch = batch.subspan(1)) {
       ReleaseCall& call = batch.front();
       const bool is_lost = !lock->is_replica && !call.replica->is_held();
       if (!call.replica->release_async(options)) break;
-      call.outcome = !is_avoided ? Release::released
+      call.outcome = !is_skipped ? Release::released
                      : is_lost   ? Release::lost
                                  : Release::unavailable;
     }

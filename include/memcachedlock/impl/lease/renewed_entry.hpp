@@ -84,6 +84,7 @@ class RenewedEntry final : public Scheduler::Task {
   /// Renewals at one server share a round trip.
   [[nodiscard]] const void* group() const noexcept override { return &own.lock.server(); }
   [[nodiscard]] double batch_share() const noexcept override;
+  [[nodiscard]] bool can_wait() const noexcept override;
   void run_batch(Scheduler::Batch batch, std::chrono::milliseconds limit,
                  std::span<std::optional<Scheduler::Times>> again) override;
 

@@ -165,6 +165,12 @@ double RenewedEntry::batch_share() const noexcept {
   return must_be_few ? 1.0 / Server::max_locks : Server::request_share(own.lock->key);
 }
 
+/// If there are more renewals than fit, the most overdue ones come too late. They must not go
+/// first, or they would make all others too late as well.
+bool RenewedEntry::can_wait() const noexcept {
+  return Clock::now() + 2 * own.lock.server().round_trip() >= lease_.give_up_time();
+}
+
 void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds limit,
                              std::span<std::optional<Scheduler::Times>> again) {
   const EventBuffer buffer;
@@ -188,10 +194,13 @@ void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds limit,
     open.push_back(&one.renewal);
   }
 
+  // A request that is cut short renews nothing, and the next one needs a new connection.
+  const auto shortest = std::chrono::ceil<milliseconds>(4 * own.lock.server().round_trip());
+
   std::string failure;
   try {
     constexpr int rounds = 4;  // few, because other renewals wait meanwhile
-    renew_together(std::move(open), std::min(limit, of_use), rounds);
+    renew_together(std::move(open), std::max(std::min(limit, of_use), shortest), rounds);
   } catch (const std::exception& error) {  // also if there is no memory, as the mutexes are locked
     failure = text_of([&] { return error.what(); });
   }

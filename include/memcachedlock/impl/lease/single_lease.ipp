@@ -170,7 +170,7 @@ bool SingleLease::release_async(ReleaseOptions options) noexcept {
    public:
     ReleaseTask(std::shared_ptr<SingleLease> lease, ReleaseOptions how) : options_(how) {
       options_.await = Await::always;
-      if (const LockAt& lock = lease->lock_at(); !lock.is_avoided())
+      if (const LockAt& lock = lease->lock_at(); !lock.is_skipped())
         ticket_.emplace(std::span(&lock.spec(), 1), lock.server());
       call_.replica = std::move(lease);
     }
@@ -427,7 +427,7 @@ bool SingleLease::reserve(milliseconds time, std::function<void()> on_expiry) {
     entries_.stop_renewal();
     try {
       const auto skips = spec().skip_scope();
-      lock_at().throw_if_avoided();
+      lock_at().throw_if_skipped();
       term().lengthen(time);  // the owner relies on this reservation, so the servers must record it
       is_reserved = was_held && entries_.renew(time, RenewalKind::reservation);
     } catch (const std::exception&) {  // the reservation may not be there, so it does not count

@@ -33,7 +33,7 @@ class LoopAcquire final : public BackgroundOperation {
 
   [[nodiscard]] Pending first_step() const override { return Pending::now_at(acquire_.server()); }
   [[nodiscard]] bool skips(Server& server) const override {
-    return full_ || (keys_->first().may_skip_servers() && server.health().is_avoided());
+    return full_ || server.breaker().skips(keys_->first().caller());
   }
   void take_ticket(std::optional<StartTicket>& ticket) const override {
     if (!full_) ticket.emplace(keys_->specs, acquire_.server(), wait_.wake, wait_.deadline);
@@ -94,9 +94,7 @@ class LoopBatches : public BackgroundOperation {
   [[nodiscard]] Pending first_step() const final {
     return {Scheduler::Times::high_priority().due, server_};
   }
-  [[nodiscard]] bool skips(Server& server) const final {
-    return may_skip_servers_ && server.health().is_avoided();
-  }
+  [[nodiscard]] bool skips(Server& server) const final { return server.breaker().skips(caller_); }
 
   std::optional<Pending> step(bool /*cancelled*/) final {
     const FailFastScope scope(asked_at_);
@@ -122,7 +120,7 @@ class LoopBatches : public BackgroundOperation {
   std::optional<Batches> batches_;
 
  private:
-  const bool may_skip_servers_ = lock_.keys()->first().may_skip_servers();
+  const CallerKind caller_ = lock_.keys()->first().caller();
   const Clock::time_point asked_at_ = Clock::now();
   Server* server_;
   const Done done_;

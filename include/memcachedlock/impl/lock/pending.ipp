@@ -6,6 +6,7 @@
 #include <vector>
 
 #include "../platform/thread_identity.hpp"
+#include "../waiting/local_queue.hpp"
 #include "../waiting/wait_warnings.hpp"
 #include "lock_core.hpp"
 #include "memcachedlock/detail/calls/outer_attempt.hpp"
@@ -23,6 +24,21 @@ PendingCall::Limit limit_for(const LockSpec& spec, const OwnerId& owner) {
   if (spec.options.max_pending == 0 || !spec.reenters()) return PendingCall::Limit::applies;
   const bool is_back = repeats_outer_call(spec) || ReentryTable::instance().has(spec, owner);
   return is_back ? PendingCall::Limit::waived : PendingCall::Limit::applies;
+}
+
+/// A server that only just answers in time would cost more calls than a dead one.
+void skip_server_if_it_is_to_blame(const LockAt& full) {
+  Server& server = full.server();
+  if (!full->is_soft() || !server.took_long(server.round_trip()) || !full.is_slowed_by_server())
+    return;
+
+  const auto skips = full->skip_scope();
+  server.open_breaker(
+      CircuitBreaker::State::slow,
+      Unavailable(fmt::format(
+          "{} answers too slowly for the queue of \"{}\": a round trip takes {} ms", server.name(),
+          full->key.text(), server.round_trip() / std::chrono::milliseconds(1))));
+  LocalQueue::wake(*full);
 }
 
 /// Returns until when the level may wait for its turns.
@@ -74,12 +90,13 @@ std::optional<LockAt> join_pending_calls(const LockKeys& keys, LockLevel& level)
   for (std::size_t at = 0; at < keys.specs.size(); ++at) {
     const SharedSpec& spec = keys.specs[at];
     level.pending[at] = PendingCall::join(spec, level.owner, limit_for(*spec, level.owner));
-    if (level.pending[at]) continue;
-
-    level.leave_pending_calls();
-    LockAt full(spec);
-    report_refusal(full);
-    return full;
+    const std::optional<PendingCall>& call = level.pending[at];
+    if (!call) {
+      level.leave_pending_calls();
+      report_refusal(LockAt(spec));
+      return LockAt(spec);
+    }
+    if (call->has_filled_queue()) skip_server_if_it_is_to_blame(LockAt(spec));
   }
   return std::nullopt;
 }
@@ -99,7 +116,7 @@ AfterTurns take_turns(const LockKeys& keys, const LockLevel& level, ThreadDriver
     TurnWait turn(*keys.specs[at], *call, driver.wait(), until);
     driver.run(turn);
     const LockAt lock(keys.specs[at]);
-    is_back |= turn.was_delayed() && lock.server().answered_at() > began && !lock.is_avoided();
+    is_back |= turn.was_delayed() && lock.server().answered_at() > began && !lock.is_skipped();
   }
 
   // A call with a time limit could fail in a further wait.

@@ -102,7 +102,7 @@ std::optional<Pending> MajorityAcquire::continue_round() {
 
 std::optional<Pending> MajorityAcquire::step_replica() {
   if (std::exchange(is_first_step_, false)) replica_began_ = Clock::now();
-  replica_->busy().throw_if_avoided();
+  replica_->busy().throw_if_skipped();
   const auto pending = replica_->step(/*cancelled=*/false);
   const auto guarded = replica_->guarded_until();
   if (pending && !guarded) return keep_waiting(*pending);

@@ -17,6 +17,7 @@ struct ServiceProblem {
   /// The cause and advice. It follows the server's name, and "is unavailable:" if it is transient.
   std::string text;
   bool is_transient = false;  ///< the problem may end by itself
+  bool is_absent = false;     ///< nothing listens at the address
 };
 
 /// Queries the server over connections of its own, because libmemcached does not report what

@@ -191,6 +191,8 @@ std::optional<ServiceProblem> identify_service(const ServerAddress& server,
     return answer.starts_with('V') ? check_statistics(target, answer) : std::nullopt;
   } catch (const Failure& failure) {  // the error that is thrown in any case will do
     if (failure.kind == Failure::Kind::setting) return ServiceProblem{failure.what()};
+    if (failure.kind == Failure::Kind::absent)
+      return ServiceProblem{.text = failure.what(), .is_transient = true, .is_absent = true};
     if (failure.kind != Failure::Kind::timeout) return transient(failure.what());
   }
   return std::nullopt;

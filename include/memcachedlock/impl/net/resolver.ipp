@@ -201,7 +201,7 @@ Resolved resolve(const std::string& host, std::chrono::milliseconds limit) {
     }
     if (!answer->addresses.empty()) return *std::move(answer);
     if (joined) continue;
-    throw Failure(Failure::Kind::disconnected,
+    throw Failure(Failure::Kind::unknown_host,
                   fmt::format("the name \"{}\" does not resolve: {}", host, answer->error));
   }
 }

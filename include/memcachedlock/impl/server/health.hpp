@@ -9,6 +9,7 @@
 #include "../base/failure.hpp"
 #include "../platform/clock.hpp"
 #include "../platform/kept_over_fork.hpp"
+#include "circuit_breaker.hpp"
 
 namespace memcachedlock::detail {
 
@@ -33,34 +34,30 @@ class FailFastScope {
 
 class Server;
 
-/// The caller of the requests in this scope can do without a server. So they fail at once at one
-/// that is avoided. Only the innermost scope of a thread counts.
-class SkipScope {
+/// Says for which kind of caller the requests in this scope are made. It decides nothing: see
+/// CircuitBreaker. Only the innermost scope of a thread counts.
+class CallerScope {
  public:
-  SkipScope(const SkipScope&) = delete;
-  SkipScope& operator=(const SkipScope&) = delete;
+  explicit CallerScope(CallerKind caller) noexcept;
+  virtual ~CallerScope();
+  CallerScope(const CallerScope&) = delete;
+  CallerScope& operator=(const CallerScope&) = delete;
 
-  /// Returns the scope of the calling thread; null if its requests must be sent.
-  [[nodiscard]] static const SkipScope* current() noexcept;
-  /// Avoids the server until it answers. Is called after each slow failure and each skip.
-  virtual void avoid(Server& server) const noexcept = 0;
-
- protected:
-  explicit SkipScope(bool may_skip) noexcept;
-  ~SkipScope();
+  /// Returns the caller of this thread's requests; `strict` outside a scope.
+  [[nodiscard]] static CallerKind current() noexcept;
+  /// Lets the innermost scope probe a server whose breaker is open.
+  static void ensure_probe(Server& server) noexcept;
 
  private:
-  const SkipScope* const before_;
+  virtual void start_probe(Server& /*server*/) const noexcept {}
+
+  const CallerKind caller_;
+  const CallerScope* const before_;
 };
 
-/// Lets requests share a failure, callers prefer other servers, and the background thread pause.
-/// Each of these has its own time, because a renewal must still try a server that others skip.
-///
-/// Thread safe.
+/// Lets queued requests share a failure, and the background thread pause. Thread safe.
 class ServerHealth {
  public:
-  explicit ServerHealth(const std::string& server = {});
-
   /// Keeps a slow failure for other queued requests, if this thread is in a FailFastScope.
   void share(const Error& error);
   /// Throws that failure if the calling thread's request was queued before the failure ended.
@@ -70,26 +67,16 @@ class ServerHealth {
     if (ended_at_.load() != Clock::time_point{}) ended_at_.store({});
   }
 
-  /// Until `time`, callers that can do without this server do not wait for it.
-  void avoid_until(Clock::time_point time) noexcept;
-  void stop_avoiding() noexcept { avoid_until(Clock::time_point::min()); }
-  /// The same for all clients of this process, which knows that the server is back.
-  void announce_recovery() noexcept { ++recoveries_->count; }
-  [[nodiscard]] bool is_avoided() const noexcept;
-
   /// Keeps the background thread from renewing and removing entries there before `time`.
   void pause_until(Clock::time_point time) noexcept { paused_until_.store(time); }
   [[nodiscard]] Clock::time_point paused_until() const noexcept { return paused_until_.load(); }
 
+  /// How many calls have run without a lock of this server, since the last grant was reported.
+  std::atomic<std::size_t> unlocked_runs{0};
+
  private:
   std::shared_ptr<const SharedFailure> failure_ MCL_GUARDED_BY(kept_over_fork);
   std::atomic<Clock::time_point> ended_at_{};  // unset: there is no failure
-  struct Recoveries {
-    std::atomic<unsigned> count{0};
-  };
-  const std::shared_ptr<Recoveries> recoveries_;
-  std::atomic<unsigned> avoided_after_{0};  // so many recoveries
-  std::atomic<Clock::time_point> avoided_until_{Clock::time_point::min()};
   std::atomic<Clock::time_point> paused_until_{};
 };
 

@@ -3,14 +3,12 @@
 #include <string>
 #include <utility>
 
-#include "../platform/shared_by_name.hpp"
-
 namespace memcachedlock::detail {
 
 namespace {
 
 thread_local const FailFastScope* innermost = nullptr;
-thread_local const SkipScope* skipping = nullptr;
+thread_local const CallerScope* calling = nullptr;
 
 }  // namespace
 
@@ -21,25 +19,17 @@ FailFastScope::~FailFastScope() { innermost = before_; }
 
 bool FailFastScope::is_open() noexcept { return innermost != nullptr; }
 
-SkipScope::SkipScope(bool may_skip) noexcept
-    : before_(std::exchange(skipping, may_skip ? this : nullptr)) {}
+CallerScope::CallerScope(CallerKind caller) noexcept
+    : caller_(caller), before_(std::exchange(calling, this)) {}
 
-SkipScope::~SkipScope() { skipping = before_; }
+CallerScope::~CallerScope() { calling = before_; }
 
-const SkipScope* SkipScope::current() noexcept { return skipping; }
-
-ServerHealth::ServerHealth(const std::string& server)
-    : recoveries_(shared_by_name<Recoveries>(server)) {}
-
-void ServerHealth::avoid_until(Clock::time_point time) noexcept {
-  avoided_after_.store(recoveries_->count.load());
-  avoided_until_.store(time);
+CallerKind CallerScope::current() noexcept {
+  return calling != nullptr ? calling->caller_ : CallerKind::strict;
 }
 
-bool ServerHealth::is_avoided() const noexcept {
-  const auto until = avoided_until_.load();
-  return until != Clock::time_point::min() && Clock::now() < until &&
-         avoided_after_.load() == recoveries_->count.load();
+void CallerScope::ensure_probe(Server& server) noexcept {
+  if (current() != CallerKind::strict) calling->start_probe(server);
 }
 
 void ServerHealth::share(const Error& error) {

@@ -39,6 +39,6 @@ std::string printable_start(std::string_view text);
 [[noreturn]] void reject_server_item(const Server& server, std::string_view text,
                                      const ClientOptions& options, const Key& key);
 /// Throws the ServerError of a server that runs without compare-and-swap.
-[[noreturn]] void raise_no_cas(const Server& server, const Key& key);
+[[noreturn]] void raise_no_cas(Server& server, const Key& key);
 
 }  // namespace memcachedlock::detail

@@ -62,11 +62,13 @@ void reject_server_item(const Server& server, std::string_view text, const Clien
       key.text(), server.name());
 }
 
-void raise_no_cas(const Server& server, const Key& key) {
-  throw ServerError(fmt::format("{} runs without compare-and-swap, so locks could not be "
-                                "released safely: start memcached without -C (--disable-cas)",
-                                server.name()),
-                    key.text(), server.name());
+void raise_no_cas(Server& server, const Key& key) {
+  const ServerError error(fmt::format("{} runs without compare-and-swap, so locks could not be "
+                                      "released safely: start memcached without -C (--disable-cas)",
+                                      server.name()),
+                          key.text(), server.name());
+  server.open_breaker(CircuitBreaker::State::refusing, error);  // each call would set it up anew
+  throw ServerError(error);
 }
 
 }  // namespace memcachedlock::detail

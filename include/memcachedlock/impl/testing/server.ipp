@@ -10,7 +10,7 @@
 #include <utility>
 
 #include "../platform/process.hpp"
-#include "../server/health.hpp"
+#include "../server/circuit_breaker.hpp"
 #include "../waiting/lock_spec.hpp"
 #include "../wire/record.hpp"
 #include "../wire/server_item.hpp"
@@ -101,7 +101,7 @@ class Server::State {
   /// The test's next call must find the server, although no probe has been answered yet.
   void resume() {
     running->resume();
-    detail::ServerHealth(address).announce_recovery();
+    detail::CircuitBreaker(address).close_all();
   }
 
   const std::string directory = make_private_directory();

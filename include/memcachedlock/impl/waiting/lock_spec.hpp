@@ -107,13 +107,16 @@ struct LockSpec {
   [[nodiscard]] bool retries(const std::exception& error) const noexcept {
     return options.on_unavailable == OnUnavailable::retry && is_a<Unavailable>(error);
   }
-  /// Whether the lock need not wait for a server that hangs: other servers stand in for it, or the
-  /// store protects its data.
-  [[nodiscard]] bool may_skip_servers() const noexcept { return options.majority || is_soft(); }
-  /// Returns the scope for the requests that a caller of this lock waits for.
-  [[nodiscard]] SkipHangingServers skip_scope() const noexcept {
-    return {cluster, may_skip_servers()};
+  /// Whether the error means a wrong configuration. To a soft lock, a replaced server is an outage.
+  [[nodiscard]] bool is_wrong_list(const std::exception& error) const noexcept {
+    return is_a<ServersDiffer>(error) && !(is_soft() && is_a<ServerReplaced>(error));
   }
+  [[nodiscard]] CallerKind caller() const noexcept {
+    if (options.majority) return CallerKind::majority;
+    return is_soft() ? CallerKind::soft : CallerKind::strict;
+  }
+  /// Returns the scope for the requests that a caller of this lock waits for.
+  [[nodiscard]] ProbingScope skip_scope() const noexcept { return {cluster, caller()}; }
   /// Whether a holder in this mode may also enter in the mode of `other`, without a request.
   [[nodiscard]] bool covers(const LockSpec& other) const noexcept {
     return capacity == exclusive || capacity == other.capacity;
@@ -165,6 +168,13 @@ class LockAt {
     return std::clamp(needed, spec_->first_lease.length, spec_->options.timeout);
   }
 
+  /// Returns whether requests take a good part of each hold, so that they make its queue long.
+  [[nodiscard]] bool is_slowed_by_server() const {
+    constexpr std::chrono::milliseconds noticeable{5};
+    const Clock::duration round_trip = server_->round_trip();
+    return round_trip >= noticeable && 4 * round_trip >= spec_->stats.hold().usual && !is_skipped();
+  }
+
   /// For KeyStats.
   [[nodiscard]] std::size_t item_hash() const {
     return 31 * server_->name_hash() + spec_->key_hash;
@@ -172,13 +182,11 @@ class LockAt {
   Admission admit(const Snapshot& snapshot, RestartGuard guard) const {
     return spec_->cluster->admit(*server_, spec_->key, snapshot, spec_->options.timeout, guard);
   }
-  /// Returns whether callers skip the server, because it has not answered lately.
-  [[nodiscard]] bool is_avoided() const {
-    return spec_->may_skip_servers() && server_->health().is_avoided();
-  }
+  /// Returns whether this lock skips the server, because that has failed lately.
+  [[nodiscard]] bool is_skipped() const { return server_->breaker().skips(spec_->caller()); }
   /// Throws as a request in LockSpec::skip_scope() would. Call it before locking an entry, whose
   /// mutex a renewal keeps while it waits for the server.
-  void throw_if_avoided() const { server_->throw_if_skipped(spec_->key.text()); }
+  void throw_if_skipped() const { server_->throw_if_skipped(spec_->key.text()); }
   /// Notifies the observer, after filling in what all events of this lock have in common.
   void notify(Event event) const noexcept {
     if (!spec_->cluster->options().observer) return;

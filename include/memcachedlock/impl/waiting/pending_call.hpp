@@ -36,6 +36,8 @@ class PendingCall {
 
   /// Whether the call shares the place of an outer level, or of an earlier attempt.
   [[nodiscard]] bool shares_place() const noexcept { return at_.shares_place; }
+  /// Whether the call has queued behind others, in the last place that `max_pending` allows.
+  [[nodiscard]] bool has_filled_queue() const noexcept { return at_.has_filled_queue; }
   /// Lets the owner's further acquires share this place. Call it when the wait has ended.
   void allow_reentry() const noexcept { at_.place->second.allows_reentry.store(true); }
 
@@ -68,6 +70,7 @@ class PendingCall {
     Places::iterator place = {};
     unsigned generation = 0;
     bool shares_place = false;
+    bool has_filled_queue = false;
   };
   explicit PendingCall(const Position& at) noexcept : at_(at) {}
   [[nodiscard]] bool is_counted() const noexcept;

@@ -69,6 +69,7 @@ std::optional<PendingCall> PendingCall::join(const SharedSpec& spec, const Owner
       at.place = insert_with(shard.spare_place, queue.places, owner.number());
       at.place->second.owner = std::move(copy);
       at.place->second.allows_reentry.store(false);
+      at.has_filled_queue = most > 1 && queue.places.size() == most;
     }
     ++at.place->second.users;
 

@@ -28,6 +28,9 @@ namespace memcachedlock::detail {
 /// it has renewed its lease.
 [[nodiscard]] bool has_just_held_for(const LockAt& lock, Clock::duration time);
 
+/// Returns since when acquires of this process have read the record without a long break.
+[[nodiscard]] Clock::time_point wanted_since(const LockAt& lock) noexcept;
+
 /// Returns HOST:PID:THREAD of the first holder that was last seen; empty if none is known.
 [[nodiscard]] std::string last_seen_holder(const LockAt& lock);
 

@@ -24,6 +24,7 @@ struct RecordSighting {
   std::vector<Sighting> entries;  ///< in the order of the record
   std::string holder;
   std::optional<Clock::time_point> holder_since;  ///< nothing once a long hold was reported
+  Clock::time_point wanted_since{};
   Clock::time_point at{};
 };
 
@@ -70,6 +71,9 @@ std::vector<Clock::time_point> watch_entries(const LockAt& lock, const Record& f
   if (watches_waiters && now - last.at > time_to_confirm(*granted) / 2)
     std::erase_if(last.entries, [](const Sighting& one) { return !one.holds; });
 
+  constexpr std::chrono::seconds long_break{2};  // a waiter polls more often
+  if (now - last.at >= long_break) last.wanted_since = now;
+
   const bool has_same_holder =
       !last.entries.empty() && holders.front().has_id(last.entries.front().acquisition_id);
   if (!has_same_holder) last.holder_since = now;
@@ -106,6 +110,13 @@ bool has_just_held_for(const LockAt& lock, Clock::duration time) {
   if (!last.holder_since || last.at - *last.holder_since < time) return false;
   last.holder_since.reset();
   return true;
+}
+
+Clock::time_point wanted_since(const LockAt& lock) noexcept {
+  Sightings& all = Sightings::instance();
+  const MutexLock guard(all.mutex);
+  const auto found = all.by_item.find(lock.item_hash());
+  return found != all.by_item.end() ? found->second.wanted_since : Clock::now();
 }
 
 std::string last_seen_holder(const LockAt& lock) {

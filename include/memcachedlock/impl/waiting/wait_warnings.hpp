@@ -20,6 +20,11 @@ void warn_of_long_queue(const LockAt& lock, std::chrono::seconds time) noexcept;
 /// Reports by an event and a warning that LockOptions::max_pending has refused an acquire.
 void report_refusal(const LockAt& lock) noexcept;
 
+/// Warns that a call runs without its lock because of `error`.
+void warn_of_unlocked_run(const LockAt& lock, const Error& error) noexcept;
+/// Must be called after each grant. Reports the first one after an outage with unlocked runs.
+void report_recovery(const LockAt& lock) noexcept;
+
 /// While this object lives, its thread waits to replace a holder that dies, and does not warn of
 /// one.
 class Standby {

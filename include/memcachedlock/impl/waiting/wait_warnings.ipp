@@ -2,6 +2,7 @@
 
 #include <chrono>
 
+#include "../base/text.hpp"
 #include "sightings.hpp"
 
 namespace memcachedlock::detail {
@@ -14,6 +15,15 @@ const char* advice_on_dead_holder(const LockSpec& spec) {
   if (spec.type != LockType::zlock) return "its lock a shorter timeout, with renew for long work";
   return spec.grows() ? "its ZLock a shorter timeout"
                       : "its ZLock a first_lease or a shorter timeout";
+}
+
+/// Returns the end of a warning about a queue, if the server is its cause.
+std::string slow_server_text(const LockAt& lock) noexcept {
+  if (!lock.is_slowed_by_server()) return {};
+  return text_of([&] {
+    return fmt::format("; memcached is slow: a round trip to {} takes {} ms", lock.server().name(),
+                       lock.server().round_trip() / std::chrono::milliseconds(1));
+  });
 }
 
 }  // namespace
@@ -41,8 +51,8 @@ void warn_of_dead_holder(const LockAt& lock, const Entry& holder, Clock::duratio
 void warn_of_long_queue(const LockAt& lock, std::chrono::seconds time) noexcept {
   lock.warn(WarningKind::long_queue,
             "the queue for \"{}\" has been long for over {} s, and may occupy all threads of this "
-            "process; set ZLockOptions::max_pending, which refuses the excess",
-            lock->key.text(), time.count());
+            "process; set ZLockOptions::max_pending, which refuses the excess{}",
+            lock->key.text(), time.count(), slow_server_text(lock));
 }
 
 void report_refusal(const LockAt& lock) noexcept {
@@ -51,9 +61,30 @@ void report_refusal(const LockAt& lock) noexcept {
   event.give_up = GiveUp::overloaded;
   event.detail = to_string(event.give_up);
   lock.notify(event);
-  lock.warn(WarningKind::overloaded,
-            "calls for \"{}\" are refused, because this process has reached its max_pending of {}",
-            lock->key.text(), lock->options.max_pending);
+  lock.warn(
+      WarningKind::overloaded,
+      "calls for \"{}\" are refused, because this process has reached its max_pending of {}{}",
+      lock->key.text(), lock->options.max_pending, slow_server_text(lock));
+}
+
+void warn_of_unlocked_run(const LockAt& lock, const Error& error) noexcept {
+  // Other errors may concern only this key, and the grant of another would not end them.
+  const bool is_outage =
+      is_a<Unavailable>(error) || is_a<ServerReplaced>(error) || lock.is_skipped();
+  if (is_outage) ++lock.server().health().unlocked_runs;
+  lock.warn(WarningKind::unlocked_run, "a writer runs without its {}: {}",
+            lock->type == LockType::zlock ? "ZLock" : "lock", error.what());
+}
+
+void report_recovery(const LockAt& lock) noexcept {
+  Server& server = lock.server();
+  auto& unlocked_runs = server.health().unlocked_runs;
+  if (unlocked_runs.load() == 0 || lock->is_replica || server.breaker().skips(CallerKind::soft))
+    return;
+  if (const std::size_t runs = unlocked_runs.exchange(0); runs > 0) {
+    lock.warn(WarningKind::locks_back, "the locks at {} are back; runs without a lock: {}",
+              server.name(), runs);
+  }
 }
 
 Standby::Standby() noexcept { is_standby = true; }

@@ -1,0 +1,92 @@
+// Decides whether the callers that can do without a server skip it (PROTOCOL.md, "Skipped
+// servers").
+//
+// Server reports failures here, and asks before each request. While the breaker is not closed, a
+// background probe asks the server in place of the callers (cluster/server_poller.ipp).
+#pragma once
+
+#include <atomic>
+#include <chrono>
+#include <memory>
+#include <string>
+
+#include "../base/failure.hpp"
+#include "../platform/clock.hpp"
+#include "../platform/fork_guarded.hpp"
+
+namespace memcachedlock::detail {
+
+/// How much the caller of a request needs the server.
+enum class CallerKind {
+  strict,    ///< It can't do without it.
+  majority,  ///< Other servers may stand in. It fails if too many are skipped.
+  soft,      ///< It can run unlocked.
+  probe      ///< It asks for those that skip the server.
+};
+
+/// The circuit breaker of one client for one server. It makes no request. Thread safe.
+///
+///     from              event                                       to
+///     any state         open()                                      silent, refusing, slow
+///     silent, refusing  a good probe                                closed
+///     silent, refusing  a good probe, if the failure was a relapse  on_probation
+///     slow              a good probe                                on_probation
+///     on_probation      good probes for the whole probation         closed
+///     any state         no news for some time; close()              closed
+class CircuitBreaker {
+ public:
+  enum class State {
+    closed,       ///< All callers ask the server.
+    silent,       ///< A request has timed out. Soft locks and majorities skip the server.
+    refusing,     ///< A request has failed quickly, but is costly to repeat. Soft locks skip it.
+    slow,         ///< The answers are so late that a queue is full. Soft locks skip it.
+    on_probation  ///< The server answers, but has failed repeatedly. Soft locks still skip it.
+  };
+
+  explicit CircuitBreaker(const std::string& server);
+
+  [[nodiscard]] State state(Clock::time_point now) const noexcept;
+  [[nodiscard]] bool skips(CallerKind caller) const noexcept;
+  [[nodiscard]] bool is_silent() const noexcept { return skips(CallerKind::majority); }
+  /// Returns the error that has opened the breaker last; null if there was none.
+  [[nodiscard]] std::shared_ptr<const SharedFailure> cause() const noexcept;
+  [[nodiscard]] Clock::time_point next_probe() const noexcept;
+
+  /// `why` is `silent`, `refusing` or `slow`. Without further news, the breaker closes after
+  /// `memory`, so a server is not skipped for ever if no probe runs.
+  void open(State why, const Error& cause, Clock::time_point now, Clock::duration memory);
+  /// Notes the end of a probe. It is good unless the breaker was opened since it `began`.
+  void note_probe(Clock::time_point began, Clock::time_point now) noexcept;
+  void count_answer() noexcept { answers_.fetch_add(1, std::memory_order_relaxed); }
+  void count_failure() noexcept { failures_.fetch_add(1, std::memory_order_relaxed); }
+  void close() noexcept { state_.store(State::closed); }
+  /// Closes the breakers of all clients of this process, which knows that the server is back.
+  void close_all() noexcept { ++resets_->count; }
+
+ private:
+  struct Outage {
+    std::shared_ptr<const SharedFailure> cause;
+    Clock::time_point began{};
+    Clock::time_point failed_at{};
+    Clock::time_point probed_at{};
+    Clock::duration memory{};
+    Clock::duration probation{};
+    Clock::time_point probation_ends{};  // unset until the first good probe of this outage
+    Clock::time_point last_ended = Clock::time_point::min();  // the outage before this one
+    unsigned resets = 0;                                      // as counted at its last failure
+  };
+  struct Resets {
+    std::atomic<unsigned> count{0};
+  };
+
+  [[nodiscard]] State state_in(const Outage& outage, Clock::time_point now) const noexcept;
+  [[nodiscard]] Clock::duration next_probation(const Outage& outage) const noexcept;
+
+  const std::shared_ptr<Resets> resets_;
+  mutable std::atomic<State> state_{State::closed};  // a closed breaker needs no mutex
+  mutable ForkGuarded<Outage> outage_;
+  std::atomic<unsigned> answers_{0};  // since the last outage has ended, as is the next
+  std::atomic<unsigned> failures_{0};
+};
+
+}  // namespace memcachedlock::detail

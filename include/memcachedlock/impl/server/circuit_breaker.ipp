@@ -1,0 +1,97 @@
+#include "circuit_breaker.hpp"
+
+#include <algorithm>
+#include <cassert>
+
+#include "../platform/shared_by_name.hpp"
+
+namespace memcachedlock::detail {
+
+using std::chrono::milliseconds;
+
+CircuitBreaker::CircuitBreaker(const std::string& server)
+    : resets_(shared_by_name<Resets>(server)) {}
+
+bool CircuitBreaker::skips(CallerKind caller) const noexcept {
+  if (state_.load() == State::closed) return false;
+  const State now = state(Clock::now());
+  if (caller == CallerKind::soft) return now != State::closed;
+  return caller == CallerKind::majority && now == State::silent;
+}
+
+CircuitBreaker::State CircuitBreaker::state(Clock::time_point now) const noexcept {
+  return state_in(*outage_.lock(), now);
+}
+
+CircuitBreaker::State CircuitBreaker::state_in(const Outage& outage,
+                                               Clock::time_point now) const noexcept {
+  const bool is_forgotten = now >= std::max(outage.failed_at, outage.probed_at) + outage.memory;
+  if (is_forgotten || outage.resets != resets_->count.load()) state_.store(State::closed);
+  return state_.load();
+}
+
+std::shared_ptr<const SharedFailure> CircuitBreaker::cause() const noexcept {
+  return outage_.lock()->cause;
+}
+
+void CircuitBreaker::open(State why, const Error& cause, Clock::time_point now,
+                          Clock::duration memory) {
+  assert(why != State::closed && why != State::on_probation);
+  auto failure = std::make_shared<const SharedFailure>(SharedFailure::of(cause));
+  const auto outage = outage_.lock();
+  if (state_in(*outage, now) == State::closed) {
+    outage->began = now;
+    outage->probed_at = outage->probation_ends = {};
+  }
+
+  outage->cause.swap(failure);
+  outage->failed_at = now;
+  outage->memory = memory;
+  outage->resets = resets_->count.load();
+  state_.store(why);
+}
+
+void CircuitBreaker::note_probe(Clock::time_point began, Clock::time_point now) noexcept {
+  const auto outage = outage_.lock();
+  const State before = state_in(*outage, now);
+  outage->probed_at = began;
+  if (before == State::closed || outage->failed_at > began) return;
+
+  // A failure during the probation begins it anew, but does not lengthen it.
+  if (outage->probation_ends == Clock::time_point{}) outage->probation = next_probation(*outage);
+  if (before != State::on_probation) outage->probation_ends = now + outage->probation;
+  if (now < outage->probation_ends) return state_.store(State::on_probation);
+
+  outage->last_ended = now;
+  answers_.store(0);
+  failures_.store(0);
+  state_.store(State::closed);
+}
+
+/// Each return of a sick server costs its callers a timeout, and lets locked and unlocked calls
+/// conflict. Only failures count against it, so a server that is merely distant always returns.
+Clock::duration CircuitBreaker::next_probation(const Outage& outage) const noexcept {
+  constexpr milliseconds shortest{200};
+  constexpr milliseconds longest{1'500};
+  if (state_.load() == State::slow) return longest;  // no probe shows whether the queue would fit
+
+  // A busy client loses a packet every few seconds even on a good network, so time is not enough.
+  constexpr std::chrono::seconds soon{3};
+  constexpr unsigned answers_per_failure = 50;
+  const bool fails_often = answers_.load() / std::max(failures_.load(), 1U) < answers_per_failure;
+  const bool is_relapse = outage.began < outage.last_ended + soon && fails_often;
+  if (!is_relapse) return {};
+
+  return std::clamp<Clock::duration>(2 * outage.probation, shortest, longest);
+}
+
+/// A probe of a refusing server is costly too. Those of a probation follow each other closely, so
+/// that they meet each stall.
+Clock::time_point CircuitBreaker::next_probe() const noexcept {
+  const auto last = outage_.lock()->probed_at;
+  const State now = state_.load();
+  if (now == State::refusing) return last + milliseconds(250);
+  return last + milliseconds(now == State::on_probation ? 20 : 50);
+}
+
+}  // namespace memcachedlock::detail

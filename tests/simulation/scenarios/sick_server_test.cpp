@@ -1,0 +1,180 @@
+// A server that is slow, starved, turns clients away or is replaced harms with_zlock() no more than
+// a dead one.
+#include <deque>
+#include <map>
+
+#include "scenario.hpp"
+#include "support/lock_types.hpp"
+#include "support/message_of.hpp"
+#include "support/recorder.hpp"
+
+namespace sick_server_test {
+namespace {
+
+class SickServer : public testing::Test {
+ protected:
+  SickServer() { sim::set_name("locks.test", {server.ip()}); }
+
+  [[nodiscard]] bool runs_locked() const {
+    return mcl::with_zlock<Conflict>(client, "key",
+                                     [](const mcl::Lease& lease) { return lease.owns_lock(); })();
+  }
+  /// Makes a call every 10 ms. Returns which share of the time the calls have taken.
+  [[nodiscard]] double share_of_waits(sim::Time length) const {
+    sim::Time waited{};
+    for (const sim::Time end = sim::now() + length; sim::now() < end; sim::sleep(10ms))
+      waited += sim::time_of([&] { (void)runs_locked(); });
+    return std::chrono::duration<double>(waited) / length;
+  }
+  /// A round trip then takes between half of `longest` and all of it.
+  static void delay_requests(sim::Time longest) { sim::faults.latency = 100us + longest / 4; }
+  [[nodiscard]] bool has_said(mcl::WarningKind kind, const std::string& text) {
+    return !lines[kind].empty() && lines[kind].back().find(text) != std::string::npos;
+  }
+
+  sim::Server server{{.ip = "127.0.0.2", .port = 11211}};
+  std::map<mcl::WarningKind, std::vector<std::string>> lines;
+  const std::shared_ptr<Recorder> recorder = std::make_shared<Recorder>();
+  const mcl::MemcachedClient client{"locks.test",
+                                    {.connect_timeout = 50ms,
+                                     .operation_timeout = 50ms,
+                                     .observer = std::make_shared<mcl::WarningObserver>(
+                                         recorder, [this](auto kind, std::string_view line) {
+                                           lines[kind].emplace_back(line);
+                                         })}};
+};
+
+TEST_F(SickServer, ThatIsSlowIsSkippedUntilOneLineSaysThatItIsBack) {
+  ASSERT_TRUE(runs_locked());
+  delay_requests(sim::between(110ms, 900ms));
+  EXPECT_LT(share_of_waits(5s), 0.03);
+  EXPECT_TRUE(lines[mcl::WarningKind::locks_back].empty());
+
+  delay_requests(0s);
+  sim::sleep(2s);
+  EXPECT_TRUE(runs_locked() && runs_locked());
+  EXPECT_EQ(lines[mcl::WarningKind::locks_back].size(), 1U);
+  EXPECT_EQ(recorder->count(mcl::EventKind::warning), 0);
+}
+
+TEST_F(SickServer, ThatIsStarvedMustProveItselfButMayStayDistant) {
+  ASSERT_TRUE(runs_locked());
+  {
+    const std::jthread throttle([&](const std::stop_token& stop) {
+      for (; !stop.stop_requested(); sim::sleep(100ms)) server.pause(90ms);
+    });
+    EXPECT_LT(share_of_waits(10s), 0.05);
+  }
+  sim::sleep(100ms);
+  delay_requests(45ms);
+  sim::sleep(1'900ms);
+  EXPECT_TRUE(runs_locked());
+}
+
+TEST_F(SickServer, ThatFillsAQueueIsNamedOrSkipped) {
+  ASSERT_TRUE(runs_locked());
+  const auto write = mcl::with_zlock<Conflict>(client, "busy", [] {}, {.max_pending = 2});
+  const auto fill_queue = [&](sim::Time delay) {
+    server.after_command = [delay](std::string_view command, std::string_view) {
+      if (command == "add") sim::sleep(delay);
+    };
+    write();
+    const std::jthread first(write);
+    sim::sleep(1ms);
+    const std::jthread second(write);
+    sim::sleep(1ms);
+    return write.try_call();
+  };
+
+  EXPECT_FALSE(fill_queue(10ms));
+  EXPECT_TRUE(
+      has_said(mcl::WarningKind::overloaded, "a round trip to locks.test:11211 takes 10 ms"));
+  EXPECT_TRUE(runs_locked());
+
+  sim::sleep(2s);
+  (void)fill_queue(40ms);
+  sim::sleep(1s);
+  EXPECT_FALSE(runs_locked());
+  EXPECT_TRUE(has_said(mcl::WarningKind::unlocked_run, "a round trip takes"));
+  sim::sleep(1s);
+  EXPECT_TRUE(runs_locked());
+}
+
+TEST_F(SickServer, ThatTurnsClientsAwayIsNotAskedByEachCall) {
+  sim::faults.latency = 2ms;
+  server.is_full = true;
+  EXPECT_LT(share_of_waits(3s), 0.03);
+  EXPECT_TRUE(has_said(mcl::WarningKind::unlocked_run, "(-c)"));
+
+  server.is_full = false;
+  EXPECT_TRUE(mcl::Lock(client, "strict").try_lock());
+  sim::sleep(300ms);
+  EXPECT_TRUE(runs_locked());
+}
+
+TEST_F(SickServer, WhoseNameIsUnknownIsNotLookedUpByEachCall) {
+  sim::set_name("locks.test", {}, 10ms);
+  EXPECT_LT(share_of_waits(3s), 0.03);
+}
+
+TEST_F(SickServer, ThatIsReplacedIsAnOutage) {
+  const sim::Server next{{.ip = "127.0.0.3", .port = 11211}};
+  (void)share_of_waits(2s);
+  sim::set_name("locks.test", {next.ip()});
+  (void)share_of_waits(3s);
+  server.stop();
+  (void)share_of_waits(3s);
+  EXPECT_FALSE(runs_locked());
+  EXPECT_EQ(recorder->count(mcl::EventKind::servers_differ), 0);
+
+  const auto said = message_of<mcl::ServersDiffer>([&] { mcl::with_lock(client, "key", [] {})(); });
+  EXPECT_NE(said.find("if the old server has stopped, wait"), std::string::npos) << said;
+  (void)share_of_waits(12s);
+  EXPECT_TRUE(runs_locked());
+}
+
+TEST_F(SickServer, ThatIsReplacedByOneInUseIsAnOutage) {
+  const sim::Server next{{.ip = "127.0.0.3", .port = 11211}};
+  (void)share_of_waits(2s);
+  sim::set_name("locks.test", {next.ip()});
+  sim::Process([] {
+    mcl::with_zlock<Conflict>(mcl::MemcachedClient("locks.test"), "a", [] {})();
+  }).join();
+  (void)share_of_waits(5s);
+  server.stop();
+  (void)share_of_waits(15s);
+  EXPECT_TRUE(runs_locked());
+}
+
+TEST(DeadHolder, IsNotBlamedForAWaitThatNeverWas) {
+  const sim::Server server;
+  sim::Process([&] {
+    mcl::with_zlock<Conflict>(mcl::MemcachedClient(server.address()), "key",
+                              [] { sim::this_process::kill(); })();
+  }).join();
+  const auto recorder = std::make_shared<Recorder>();
+  mcl::Lock lock(mcl::MemcachedClient(server.address(), {.observer = recorder}), "key");
+  EXPECT_FALSE(lock.try_lock());
+  sim::sleep(6s);
+  EXPECT_TRUE(lock.try_lock());
+  EXPECT_EQ(recorder->count(mcl::EventKind::warning), 0);
+}
+
+// About 14 batches of 32 fit into a lease.
+TEST(TooManyRenewals, LoseOnlyTheExcess) {
+  const sim::Server server;
+  const mcl::MemcachedClient client(server.address(), {.observer = std::make_shared<Recorder>()});
+  std::deque<mcl::Lock> locks;
+  for (int number = 0; number < 900; ++number) {
+    if (number == 899) sim::faults.latency = 16ms;
+    locks
+        .emplace_back(client, std::to_string(number),
+                      mcl::LockOptions{.timeout = 1s, .renew = true})
+        .lock();
+  }
+  sim::sleep(6s);
+  EXPECT_GT(std::ranges::count_if(locks, &mcl::Lock::owns_lock), 250);
+}
+
+}  // namespace
+}  // namespace sick_server_test

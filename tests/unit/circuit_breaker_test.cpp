@@ -1,0 +1,92 @@
+// The states of a CircuitBreaker, and which callers skip the server in each.
+#include "server/circuit_breaker.hpp"
+
+#include <gtest/gtest.h>
+
+namespace circuit_breaker_test {
+namespace {
+
+using namespace std::chrono_literals;
+using memcachedlock::detail::CallerKind;
+using memcachedlock::detail::CircuitBreaker;
+using memcachedlock::detail::Clock;
+using State = CircuitBreaker::State;
+
+class Breaker : public testing::Test {
+ protected:
+  void fail(State why = State::silent) {
+    breaker.count_failure();
+    breaker.open(why, memcachedlock::Unavailable("the cause"), now += 1ms, 1h);
+  }
+  State probe() {
+    now += 10ms;
+    breaker.note_probe(now, now);
+    return breaker.state(now);
+  }
+  /// Returns for how many milliseconds the server is skipped after its first good probe.
+  int probation() {
+    int time = 0;
+    while (probe() != State::closed) time += 10;
+    return time;
+  }
+
+  CircuitBreaker breaker{"server"};
+  Clock::time_point now = Clock::now();
+};
+
+TEST_F(Breaker, LetsMajoritiesSkipOnlyASilentServer) {
+  EXPECT_FALSE(breaker.skips(CallerKind::soft));
+  for (const State why : {State::silent, State::refusing, State::slow}) {
+    fail(why);
+    EXPECT_TRUE(breaker.skips(CallerKind::soft));
+    EXPECT_EQ(breaker.skips(CallerKind::majority), why == State::silent);
+    EXPECT_FALSE(breaker.skips(CallerKind::strict) || breaker.skips(CallerKind::probe));
+  }
+  EXPECT_TRUE(breaker.cause()->what.ends_with("the cause"));
+  EXPECT_EQ(probe(), State::on_probation);
+  EXPECT_TRUE(breaker.skips(CallerKind::soft));
+  EXPECT_FALSE(breaker.skips(CallerKind::majority));
+}
+
+TEST_F(Breaker, AsksForALongerProofAfterEachRelapse) {
+  for (const int expected : {0, 200, 400, 800, 1'500, 1'500}) {
+    fail();
+    EXPECT_EQ(probation(), expected);
+  }
+  now += 3s;
+  fail();
+  EXPECT_EQ(probation(), 0);
+}
+
+TEST_F(Breaker, TakesARareFailureForNoRelapse) {
+  for (int round = 0; round < 3; ++round) {
+    for (int request = 0; request < 100; ++request) breaker.count_answer();
+    fail();
+    EXPECT_EQ(probation(), 0);
+  }
+}
+
+TEST_F(Breaker, BeginsAProbationAnewAfterAFailedProbe) {
+  fail();
+  probe();
+  fail();
+  EXPECT_EQ(probe(), State::on_probation);
+
+  const auto began = now += 100ms;
+  fail();
+  breaker.note_probe(began, now);
+  EXPECT_EQ(breaker.state(now), State::silent);
+  EXPECT_EQ(probation(), 200);
+}
+
+TEST_F(Breaker, ClosesWithoutNewsOrIfTheServerIsKnownToBeBack) {
+  fail();
+  EXPECT_EQ(breaker.state(now + 59min), State::silent);
+  EXPECT_EQ(breaker.state(now + 1h), State::closed);
+  fail();
+  CircuitBreaker("server").close_all();
+  EXPECT_EQ(breaker.state(now), State::closed);
+}
+
+}  // namespace
+}  // namespace circuit_breaker_test
