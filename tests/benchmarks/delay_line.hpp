@@ -10,6 +10,7 @@
 #include <unistd.h>
 
 #include <array>
+#include <atomic>
 #include <chrono>
 #include <csignal>
 #include <deque>
@@ -17,6 +18,7 @@
 #include <stdexcept>
 #include <string>
 
+#include "support/between_processes.hpp"
 #include "support/loopback.hpp"
 #include "support/reserved_port.hpp"
 
@@ -24,8 +26,8 @@
 /// has two threads for each connection, which would take most of the processor time.
 class DelayLine {
  public:
-  DelayLine(int server_port, std::chrono::microseconds delay)
-      : server_port_(server_port), delay_(delay) {
+  DelayLine(int server_port, std::chrono::microseconds delay) : server_port_(server_port) {
+    set_delay(delay);
     const sockaddr_in own = loopback(port_);
     const int on = 1;
     setsockopt(listener_, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
@@ -43,6 +45,7 @@ class DelayLine {
   DelayLine& operator=(const DelayLine&) = delete;
 
   [[nodiscard]] int port() const { return port_; }
+  void set_delay(std::chrono::microseconds delay) { *delay_ = delay; }
 
  private:
   using Clock = std::chrono::steady_clock;
@@ -107,7 +110,7 @@ class DelayLine {
     const ssize_t count = recv(from, bytes_.data(), bytes_.size(), MSG_DONTWAIT);
     const auto size = static_cast<std::size_t>(count);
     if (count > 0 && end.is_server)
-      answers_.push_back({Clock::now() + delay_, end.other, {bytes_.data(), size}});
+      answers_.push_back({Clock::now() + delay_->load(), end.other, {bytes_.data(), size}});
     if (count > 0 && !end.is_server) send(end.other, bytes_.data(), size, MSG_NOSIGNAL);
     if (count > 0 || (count < 0 && errno == EAGAIN)) return;
     for (const int one : {from, end.other}) {
@@ -118,7 +121,7 @@ class DelayLine {
   }
 
   const int server_port_;
-  const std::chrono::microseconds delay_;
+  Shared<std::atomic<std::chrono::microseconds>> delay_;
   const int port_ = reserve_port();
   const int listener_ = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
   pid_t pid_ = -1;

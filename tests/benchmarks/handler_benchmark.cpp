@@ -1,7 +1,7 @@
 // What a fault costs the callers of examples/handler. Two processes answer requests that arrive on
 // their own schedule, on a real PostgreSQL. The faults of a writer strike the first process. Prints
-// the failed requests and the longest request of the second, and the lost updates and the log lines
-// of both. Exits with 1 if an update is lost or a process ends unexpectedly, and judges no timing.
+// what became of the requests of the second, and the lost updates and the log lines of both. Exits
+// with 1 if an update is lost or a process ends unexpectedly, and judges no timing.
 #include <fcntl.h>
 #include <unistd.h>
 
@@ -13,8 +13,8 @@
 #include <cstdio>
 #include <fstream>
 #include <iterator>
+#include <optional>
 #include <pqxx/pqxx>
-#include <random>
 #include <set>
 #include <span>
 #include <stdexcept>
@@ -23,9 +23,10 @@
 #include <utility>
 #include <vector>
 
+#include "delay_line.hpp"
 #include "handler/handler.hpp"
 #include "measure.hpp"
-#include "support/between_processes.hpp"
+#include "requests.hpp"
 #include "support/child.hpp"
 #include "support/local_postgres.hpp"
 #include "support/local_server.hpp"
@@ -34,27 +35,36 @@
 namespace {
 
 using namespace std::chrono_literals;
-using Clock = std::chrono::steady_clock;
-using Seconds = std::chrono::duration<double>;
 using std::this_thread::sleep_for;
 using std::this_thread::sleep_until;
 
-constexpr int threads = 16;
 constexpr int rows = 52;
 constexpr int hot_rows = 2;  // they get half of the requests
 constexpr auto computing = 3ms;
-constexpr std::size_t per_second = 150;  // requests to each process
-constexpr std::size_t most_requests = 12 * per_second;
-const std::size_t request_count = brief ? 30 : most_requests;
+constexpr int per_second = 150;  // requests to each process
+const auto length = brief ? 200ms : 12s;
 const auto before_fault = brief ? 50ms : 2s;
 const auto slow_call = brief ? 100ms : 8s;
 const auto restart = brief ? 20ms : 2s;
+const auto sickness = brief ? 100ms : 8s;  // of a slow or a starved server
+
+/// Lets the server run for a tenth of each 100 ms, as a limit of its processor time would.
+void starve(LocalServer& server) {
+  const auto begin = Clock::now();
+  for (auto period = begin; period < begin + sickness; period += 100ms) {
+    server.pause();
+    sleep_until(period + 90ms);
+    server.resume();
+    sleep_until(period + 100ms);
+  }
+}
 
 struct Fault {
   const char* name;
   void (*in_call)() = nullptr;  ///< Runs once, in a call of the first process for a hot row.
   void (*at_server)(LocalServer&) = nullptr;
   bool kills_writer = false;
+  std::chrono::milliseconds delay{};  ///< Of the answers of memcached.
 };
 constexpr std::array faults{
     Fault{.name = "none"},
@@ -68,55 +78,22 @@ constexpr std::array faults{
                 sleep_for(restart);
                 server.start();
               }},
-    Fault{.name = "memcached hangs", .at_server = [](LocalServer& server) { server.pause(); }}};
-
-struct Request {
-  Clock::time_point arrival;
-  int row = 0;
-  long written = 0;  ///< The balance that its last attempt has computed.
-  int status = 0;
-  Seconds duration{};  ///< From the arrival, so it includes the wait for a thread.
-};
-
-/// The requests to one process: a Poisson stream, in memory that the parent can read.
-class Schedule {
- public:
-  Schedule(Clock::time_point time, unsigned seed) {
-    std::mt19937 random(seed);
-    std::exponential_distribution<double> gap(per_second);
-    std::bernoulli_distribution is_hot(0.5);
-    std::uniform_int_distribution hot(1, hot_rows);
-    std::uniform_int_distribution cold(hot_rows + 1, rows);
-    for (Request& request : requests()) {
-      time += std::chrono::duration_cast<Clock::duration>(Seconds(gap(random)));
-      request = {.arrival = time, .row = is_hot(random) ? hot(random) : cold(random)};
-    }
-  }
-
-  [[nodiscard]] std::span<Request> requests() const { return {memory_->data(), request_count}; }
-
- private:
-  Shared<std::array<Request, most_requests>> memory_;
-};
+    Fault{.name = "memcached hangs", .at_server = [](LocalServer& server) { server.pause(); }},
+    // One delay is within the handler's timeouts, and one is beyond them.
+    Fault{.name = "answers 25 ms late", .delay = 25ms},
+    Fault{.name = "answers 100 ms late", .delay = 100ms},
+    Fault{.name = "memcached is starved", .at_server = starve}};
 
 /// Answers all requests. Each attempt calls `during_work` between its read and its write.
-void serve(AccountHandler& handler, std::span<Request> requests, const auto& during_work) {
-  std::atomic<std::size_t> next = 0;
-  const auto answer_requests = [&] {
-    for (std::size_t index = next++; index < requests.size(); index = next++) {
-      Request& request = requests[index];
-      sleep_until(request.arrival);
-      request.status = handler.handle(request.row, [&](long balance) {
-        during_work(request);
-        sleep_for(computing);
-        request.written = balance + 1;
-        return request.written;
-      });
-      request.duration = Clock::now() - request.arrival;
-    }
-  };
-  std::array<std::jthread, threads> workers;
-  for (std::jthread& worker : workers) worker = std::jthread(answer_requests);
+void serve(AccountHandler& handler, const Schedule& schedule, const auto& during_work) {
+  schedule.serve([&](Request& request) {
+    return handler.handle(request.row, [&](long balance) {
+      during_work(request);
+      sleep_for(computing);
+      request.written = balance + 1;
+      return request.written;
+    });
+  });
 }
 
 pqxx::result query(const LocalPostgres& database, const std::string& sql) {
@@ -136,7 +113,7 @@ int lost_updates(const LocalPostgres& database, std::span<const Schedule> schedu
   int lost = 0;
   for (const Schedule& schedule : schedules) {
     for (const Request& request : schedule.requests()) {
-      if (request.status != 200) continue;
+      if (request.status != http::ok) continue;
       const bool is_unique = seen.emplace(request.row, request.written).second;
       const long balance = balances.at(static_cast<std::size_t>(request.row - 1));
       if (!is_unique || request.written > balance) ++lost;
@@ -148,6 +125,11 @@ int lost_updates(const LocalPostgres& database, std::span<const Schedule> schedu
 /// Runs a process for each schedule, under the fault. Returns their standard error.
 std::string run_service(const LocalPostgres& database, LocalServer& server, const Fault& fault,
                         std::span<const Schedule, 2> schedules) {
+  // The other faults have no relay, because it would accept connections for a dead server.
+  std::optional<DelayLine> line;
+  if (fault.delay > 0ms) line.emplace(server.port(), 0ms);
+  const std::string servers = line ? "127.0.0.1:" + std::to_string(line->port()) : server.address();
+
   const TemporaryDirectory directory;
   const std::string log_path = directory.path() + "/log";
   const auto fault_time = schedules[0].requests().front().arrival + before_fault;
@@ -155,9 +137,9 @@ std::string run_service(const LocalPostgres& database, LocalServer& server, cons
     return in_child([&] {
       const int log = open(log_path.c_str(), O_WRONLY | O_CREAT | O_APPEND, 0600);
       if (log < 0 || dup2(log, STDERR_FILENO) < 0) return false;
-      AccountHandler handler(database.address(), server.address());
+      AccountHandler handler(database.address(), servers);
       std::atomic<bool> pending = in_call != nullptr;
-      serve(handler, schedule.requests(), [&](const Request& request) {
+      serve(handler, schedule, [&](const Request& request) {
         const bool is_target = request.arrival >= fault_time && request.row <= hot_rows;
         if (is_target && pending.exchange(false)) in_call();
       });
@@ -169,6 +151,11 @@ std::string run_service(const LocalPostgres& database, LocalServer& server, cons
   const pid_t survivor = start(schedules[1], nullptr);
   sleep_until(fault_time);
   if (fault.at_server != nullptr) fault.at_server(server);
+  if (line) {
+    line->set_delay(fault.delay);
+    sleep_for(sickness);
+    line->set_delay(0ms);
+  }
   const bool victim_as_planned = ended_well(victim) != fault.kills_writer;
   const bool survived = ended_well(survivor);
 
@@ -183,18 +170,15 @@ void report(const LocalPostgres& database, const Fault& fault) {
                       std::to_string(rows) + "), 0; ANALYZE accounts");
   LocalServer server({"-t1"});
   const auto begin = Clock::now() + 50ms;  // the processes start meanwhile
-  const std::array schedules{Schedule(begin, 1), Schedule(begin, 2)};
+  const std::array streams{Stream{begin, length, per_second / 2, 1, hot_rows},
+                           Stream{begin, length, per_second / 2, hot_rows + 1, rows}};
+  const std::array schedules{Schedule(streams, 1), Schedule(streams, 2)};
   const std::string log = run_service(database, server, fault, schedules);
 
-  int failed = 0;
-  Seconds longest{};
-  for (const Request& request : schedules[1].requests()) {
-    if (request.status != 200) ++failed;
-    longest = std::max(longest, request.duration);
-  }
+  const Stream all{begin, length, per_second, 1, rows};
   const int lost = lost_updates(database, schedules);
-  std::printf("%-20s %7d of %4zu %14.2f s %13d %10td\n", fault.name, failed, request_count,
-              longest.count(), lost, std::count(log.begin(), log.end(), '\n'));
+  std::printf("%-20s %12d %9td ", fault.name, lost, std::count(log.begin(), log.end(), '\n'));
+  print_outcome(outcome_of(all, std::span(schedules).last(1)));
   std::fflush(stdout);
   std::fputs(log.c_str(), stderr);
   if (lost > 0) throw std::runtime_error("AN UPDATE WAS LOST");
@@ -205,8 +189,7 @@ void report(const LocalPostgres& database, const Fault& fault) {
 int main() try {
   const LocalPostgres database;
   query(database, "CREATE TABLE accounts (id int PRIMARY KEY, balance bigint NOT NULL)");
-  std::printf("%-20s %15s %16s %13s %10s\n", "fault", "failed requests", "longest request",
-              "lost updates", "log lines");
+  std::printf("%-20s %12s %9s %s\n", "fault", "lost updates", "log lines", outcome_heading);
   std::fflush(stdout);  // or a child could write the buffer again
   for (const Fault& fault : faults) report(database, fault);
 } catch (const std::exception& error) {

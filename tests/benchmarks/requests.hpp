@@ -36,8 +36,8 @@ struct Settings {
 
 /// Those of examples/handler.
 inline const Settings handler_settings{
-    .client = {.connect_timeout = std::chrono::milliseconds(200),
-               .operation_timeout = std::chrono::milliseconds(200)},
+    .client = {.connect_timeout = std::chrono::milliseconds(50),
+               .operation_timeout = std::chrono::milliseconds(50)},
     .lock = {.timeout = std::chrono::milliseconds(500), .max_attempts = 10, .max_pending = 8}};
 
 struct Request {
