@@ -37,6 +37,7 @@ class Client {
               const std::function<bool()>& call);
   bool use_event_loop(Attempt& attempt, memcachedlock::detail::LockRef lock);
   bool use_wrapper(Attempt& attempt);
+  bool use_wrapper_in_soft_lock(Attempt& attempt);
   bool write_to_store(Attempt& attempt);
   bool call_plainly(Attempt& attempt);
   /// Works under an inner level that can see the lease of a plain call.

@@ -173,6 +173,14 @@ void draw_restarts(Plan& plan) {
   plan.blows = {Blow::restart_server};
   if (uses("flushes", 0.5)) plan.blows.push_back(Blow::flush_server);
   if (plan.has_names) plan.blows.push_back(Blow::replace_server);
+  plan.has_strict_in_soft = uses("strict locks in soft ones", 0.3);
+  if (plan.has_strict_in_soft) plan.keys.resize(6, Usage::exclusive);  // so that some are idle
+
+  // Clients delay each other only if their server is distant, which the shortest leases can't bear.
+  if (plan.longest_lease >= 2s && uses("many clients in a process", 0.1)) {
+    plan.more_clients = one_of({20U, 50U});
+    plan.faults.latency = 10ms;
+  }
 }
 
 }  // namespace

@@ -64,6 +64,7 @@ struct Plan {
       false;  ///< All servers are as fast, and all clients as slow, as allowed.
   std::size_t processes = 2;
   int threads = 1;
+  std::size_t more_clients = 0;  ///< Of one more process. Each holds a key of its own.
 
   // The work
   std::vector<Usage> keys;
@@ -80,6 +81,7 @@ struct Plan {
   bool has_unlocked_writers = false;  ///< They make transactions conflict under a ZLock.
   bool has_busy_row = false;          ///< Bursts of plain calls of with_zlock() reuse entries.
   int max_pending = 0;                ///< Of most calls. The others have no limit.
+  bool has_strict_in_soft = false;    ///< Some calls of with_rlock() run inside a with_zlock().
   bool has_retries = false;
   bool has_at_least = false;
   bool has_max_hold = false;

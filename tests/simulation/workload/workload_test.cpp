@@ -98,6 +98,51 @@ bool use_another_list(World& world) {
   }
 }
 
+/// A process that holds a key with each of many clients, and new processes that ask for these keys
+/// until the faults end. No restart may give them one.
+class ManyClients {
+ public:
+  explicit ManyClients(const World& world) : world_(world) {}
+
+  void run() {
+    const sim::Process holder([this] { hold(); });
+    while (!world_.have_faults_ended()) {
+      if (held_ > 0) sim::Process([this] { ask(); }).join();
+      sim::sleep(sim::between(50ms, 500ms));
+    }
+    holder.kill();
+  }
+
+ private:
+  [[nodiscard]] mcl::Lock lock_with_new_client(std::size_t key) const {
+    return mcl::Lock(mcl::MemcachedClient(world_.list, {.restart_window = restart_pause}),
+                     fmt::format("own-{}", key),
+                     {.timeout = 1h,
+                      .on_unavailable = mcl::OnUnavailable::retry,
+                      .restart_guard = mcl::RestartGuard::pause});
+  }
+
+  void hold() {
+    std::deque<mcl::Lock> locks;
+    for (; held_ < world_.plan.more_clients; ++held_)
+      locks.emplace_back(lock_with_new_client(held_)).lock();
+    sim::sleep(1h);
+  }
+
+  void ask() const {
+    try {
+      if (lock_with_new_client(sim::below(held_)).try_lock_for(500ms))
+        sim::fail("a newcomer has taken a lock from a process with {} clients", held_);
+      sim::count("checked: a lock of one of many clients");
+    } catch (const mcl::Unavailable&) {
+      sim::count("refused: unavailable");
+    }
+  }
+
+  const World& world_;
+  std::size_t held_ = 0;
+};
+
 void run(std::optional<Weather> weather) {
   World world{Plan::draw(weather)};
   const Plan& plan = world.plan;
@@ -114,6 +159,8 @@ void run(std::optional<Weather> weather) {
   for (std::size_t at = 0; at < programs.size(); ++at) {
     services.emplace_back(world, processes[at], programs[at]);
   }
+  std::jthread many_clients;
+  if (plan.more_clients > 0) many_clients = std::jthread([&] { ManyClients(world).run(); });
   deal_blows(world, processes);
 
   const sim::Time limit = sim::now() + 120s + 30 * plan.longest_lease;
