@@ -143,6 +143,8 @@ class Connection {
     Cas cas = {};
   };
   static constexpr std::size_t max_keys = 257;  ///< including the server's item
+  /// The bytes that the binary protocol adds to each key.
+  static constexpr std::size_t binary_header = 24;
   /// Returns memory for a request, which the next request uses again.
   [[nodiscard]] std::span<Write> writes(std::size_t count);
   /// Writes all, then reads their keys by one `gets`, in one round trip. Reads the server's item

@@ -374,7 +374,11 @@ void Connection::send_by_tls(std::span<const Write> all, std::span<const std::st
     if (size > 0 && size + own > TlsRelay::record_size) send_part(one, TlsRelay::Until::sent);
     size += own;
   }
-  if (size > TlsRelay::record_size) send_part(all.end(), TlsRelay::Until::sent);
+
+  // memcached 1.5 also stalls if the reads of the binary protocol cross the end of a record.
+  std::size_t with_reads = size;
+  for (const std::string_view key : keys) with_reads += binary_header + key.size();
+  if (size > 0 && with_reads > TlsRelay::record_size) send_part(all.end(), TlsRelay::Until::sent);
   send_part(all.end(), TlsRelay::Until::answered);
 }
 
