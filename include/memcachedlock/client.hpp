@@ -38,6 +38,9 @@ class MEMCACHEDLOCK_EXPORT MemcachedClient {
   /// No request is made: the client connects when it is first used. While the server list is being
   /// changed, `servers` may name both lists as `OLD>NEW`. A client with a login follows the change
   /// only if it names both.
+  ///
+  /// Make one client, and copy it. A new client for each request costs six round trips, waits out
+  /// each timeout of an outage, and has no restart guard, because it has never seen the server.
   /// @throws InvalidServers if the list is malformed, or has more than 100 servers or 8'000 bytes.
   /// @throws InvalidOption if an option is out of its range.
   [[nodiscard]] explicit MemcachedClient(std::string_view servers, ClientOptions options = {});

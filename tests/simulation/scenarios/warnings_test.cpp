@@ -121,6 +121,20 @@ TEST_F(Warnings, NameADeadHolderOfALaterSlotThatTriesHaveWaitedOut) {
   EXPECT_TRUE(contains(said(), "ms for " + dead.host().name));
 }
 
+TEST_F(Warnings, DoNotBlameAShortTimeoutForAnInnerRLock) {
+  sim::Process([&] {
+    const auto inner = mcl::with_rlock(new_client(), key, sim::this_process::kill);
+    mcl::with_zlock<Conflict>(
+        new_client(), key, [&] { inner(); }, 1s)();
+  }).join();
+  mcl::with_zlock<Conflict>(
+      plain, key, [] {}, 1s)();
+  const std::string lines = said();
+  EXPECT_TRUE(contains(lines, "as a set that waits"));
+  EXPECT_TRUE(contains(lines, "may be an RLock inside"));
+  EXPECT_FALSE(contains(lines, "give its ZLock"));
+}
+
 TEST_F(Warnings, SpareWaitsThatAreMeantToBeLong) {
   const auto job = hold_elsewhere("key", 50s);
   mcl::with_lock(plain, key, [] {})();

@@ -71,7 +71,13 @@ class KeyAcquire : public Operation {
 
   /// Returns true in a new forked child, where the acquire begins anew.
   bool notice_fork() noexcept;
-  enum class Reentry { none, busy, entered };
+  enum class Reentry {
+    none,     ///< the owner does not hold the key
+    busy,     ///< another thread of the owner resumes its reservation
+    guarded,  ///< the level must wait for its restart guard, until guarded_until()
+    paused,   ///< the same for the pause after a restart
+    entered
+  };
   /// Enters the key if the owner holds it already, or has it reserved. Throws LeaseLost,
   /// SlotsDiffer, WouldDeadlock, and what a request throws.
   [[nodiscard]] Reentry reenter();
@@ -93,8 +99,10 @@ class KeyAcquire : public Operation {
 
  private:
   /// Ends the acquire as a further level of the owner's lease, which the ReentryTable has counted.
-  /// Returns false if that lease has ended, and throws, as reveal_to() does.
-  [[nodiscard]] bool join(const std::shared_ptr<KeyLease>& held);
+  /// Returns `none` if that lease has ended, and throws, as reveal_to() does.
+  [[nodiscard]] Reentry join(const std::shared_ptr<KeyLease>& held);
+  /// Gives the lease the length and the restart guard that this level needs.
+  [[nodiscard]] Reentry prepare_to_join(const std::shared_ptr<KeyLease>& held);
   /// Offers a new lease to the ReentryTable, and returns the one by which the owner holds the key.
   [[nodiscard]] std::shared_ptr<KeyLease> register_lease(const std::shared_ptr<KeyLease>& lease);
   void notify_end(EventKind kind, std::string_view detail = {}, GiveUp reason = GiveUp::none);

@@ -10,6 +10,7 @@
 #include "../base/event_buffer.hpp"
 #include "../entry/cleanup_queue.hpp"
 #include "../lease/releasing.hpp"
+#include "../lease/single_lease.hpp"
 #include "../platform/thread_guards.hpp"
 #include "../waiting/sightings.hpp"
 #include "limits.hpp"
@@ -21,10 +22,10 @@ namespace memcachedlock::detail {
 
 namespace {
 
-/// Ends a hidden lease, so that an inner level can acquire the key anew. The outer level goes on
+/// Ends an unseen lease, so that an inner level can acquire the key anew. The outer level goes on
 /// as in an outage. It has seen no fencing token, so the inner one may get a new token
 /// (PROTOCOL.md, "Rules of growing leases").
-void give_up_hidden(KeyLease& lease) {
+void give_up_unseen(KeyLease& lease) {
   // Each poll of the inner level comes here, and a removal would wake it for the next one at once.
   if (lease.state() == KeyLease::State::ended) return;
 
@@ -84,7 +85,7 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
   // Waiting for the key again breaks the program's lock order, so only a level that relies on its
   // lease does so (PROTOCOL.md, "Rules of growing leases").
   if (is_lost && spec().relies_on_lease && lease->has_ended_unseen()) {
-    give_up_hidden(*lease);
+    give_up_unseen(*lease);
     return Reentry::none;
   }
   if (is_lost) {
@@ -101,7 +102,9 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
 
   if (is_reserved) lease = resume_reservation(spec(), owner_, lease);
   if (!lease) return Reentry::none;
-  if (!join(lease)) return reenter();  // which now finds the lease lost, or gone
+  const Reentry how = join(lease);
+  if (how == Reentry::none) return reenter();  // which now finds the lease lost, or gone
+  if (how != Reentry::entered) return how;
 
   if (is_reserved) {
     notify_end(EventKind::acquired);
@@ -111,27 +114,53 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
   return Reentry::entered;
 }
 
-bool KeyAcquire::join(const std::shared_ptr<KeyLease>& held) {
+KeyAcquire::Reentry KeyAcquire::join(const std::shared_ptr<KeyLease>& held) {
   // The other levels may have left meanwhile, so that this one must free the key.
   const auto leave = [&] {
     if (ReentryTable::instance().leave(owner_, held, Leaving::to_release))
       (void)release({&held, 1}, {.await = Await::never});
   };
 
+  Reentry how = Reentry::none;
   try {
-    if (!reveal_to(spec(), held)) {
-      if (held->term().is_hidden()) give_up_hidden(*held);
-      leave();
-      return false;
-    }
+    how = prepare_to_join(held);
   } catch (const std::exception&) {
     leave();
     throw;
   }
+  if (how != Reentry::entered) {
+    leave();
+    return how;
+  }
 
   held->renew_if_asked(spec().options);
   result_ = {KeyLevel::Kind::reentered, held};
-  return true;
+  return Reentry::entered;
+}
+
+KeyAcquire::Reentry KeyAcquire::prepare_to_join(const std::shared_ptr<KeyLease>& held) {
+  auto* const single = spec().is_majority() ? nullptr : static_cast<SingleLease*>(held.get());
+  const bool brings_guard = single != nullptr && single->lacks_guard_of(spec());
+  const Admission admission =
+      brings_guard ? single->check_guard_of(spec()) : Admission{.open = true};
+
+  // During the guard, our entry would keep a holder from before the restart from returning.
+  if (brings_guard && held->term().is_unseen() && (!admission.open || !held->is_held())) {
+    give_up_unseen(*held);
+    return Reentry::none;
+  }
+  if (held->was_lost() || !reveal_to(spec(), held)) {
+    if (held->term().is_hidden()) give_up_unseen(*held);
+    return Reentry::none;
+  }
+
+  // Code has seen the token of this lease, so the owner keeps it during the wait.
+  if (!admission.open) {
+    set_guarded_until(admission.retry_at);
+    return admission.is_pause ? Reentry::paused : Reentry::guarded;
+  }
+  if (brings_guard) single->adopt_guard();
+  return Reentry::entered;
 }
 
 void KeyAcquire::succeed(const std::shared_ptr<KeyLease>& lease) {
@@ -139,7 +168,10 @@ void KeyAcquire::succeed(const std::shared_ptr<KeyLease>& lease) {
   // A lease that can't be joined has ended, so ours takes its place in the next round.
   try {
     for (auto held = register_lease(lease); held != lease; held = register_lease(lease)) {
-      if (!join(held)) continue;
+      if (const Reentry how = join(held); how != Reentry::entered) {
+        if (how != Reentry::none) held->mark_lost();  // a restart has come since our own grant
+        continue;
+      }
       lease->remove_now();
       return notify_given_up(GiveUp::entered);
     }

@@ -169,6 +169,8 @@ SingleAcquire::Step SingleAcquire::try_acquire(HandedOverLock* given) {
     const Reentry how = reenter();
     if (how == Reentry::busy) return pause_for(milliseconds(1));
     if (how == Reentry::entered) return Step::done;
+    if (how != Reentry::none)
+      return wait_for_guard({guarded_until().value_or(Clock::now()), how == Reentry::paused});
     if (queues_behind_other_threads()) return Step::wait;
   }
 

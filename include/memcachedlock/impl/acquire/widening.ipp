@@ -25,7 +25,10 @@ bool extend_to_whole(KeyLeases leases, std::chrono::milliseconds least) {
 
 bool reveal_to(const LockSpec& level, const std::shared_ptr<KeyLease>& lease) {
   LeaseTerm& term = lease->term();
-  if (!term.is_too_short_for(level, lease->remaining())) return true;
+  if (!term.is_too_short_for(level, lease->remaining())) {
+    if (level.relies_on_lease && term.is_unseen()) term.reveal();
+    return true;
+  }
 
   // Growth stops first, because the extension would ask for the next short term otherwise.
   term.widen();

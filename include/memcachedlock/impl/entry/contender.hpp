@@ -173,8 +173,6 @@ class Contender {
   [[nodiscard]] bool may_be_guarded(const Snapshot& snapshot) const;
   /// Removes the entry if `answer` shows it.
   void withdraw(Answer& answer);
-  /// Writes `^granted`, once in each epoch. Returns false if the server has restarted.
-  [[nodiscard]] bool write_granted_memo(const Admission& now);
 
   /// Returns true, and removes our entry, if this server is the first home by another name. The
   /// holder in the record is then this very acquire.

@@ -362,7 +362,8 @@ Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found
   // If the server has restarted since that read, the record is gone. Writing `^granted` may show
   // such a restart, too.
   bool is_gone = now.epoch.start != snapshot.start;
-  if (!is_gone && now.open) is_gone = !write_granted_memo(now);
+  if (!is_gone && now.open)
+    is_gone = !write_granted_memo(lock_at().server(), spec().key.text(), now);
 
   // From here on, `granted` answers for the entry.
   const Placement placement = homes_.placement(*now.item);
@@ -691,15 +692,6 @@ void Contender::withdraw(Answer& answer) {
       remove_entry(lock_at().server(), spec().key, writer_.acquisition_id(), found, item->cas);
   }
   new_acquisition_id();
-}
-
-/// A holder from before the restart must learn that the key may have had another holder since.
-bool Contender::write_granted_memo(const Admission& now) {
-  if (!now.needs_memo) return true;
-  Server& server = lock_at().server();
-  if (!note_granted(server, spec().key.text(), now.epoch)) return false;
-  server.restart_tracker().note_grant(now.item->id);
-  return true;
 }
 
 // While the server list changes (PROTOCOL.md, "Rules of a move")

@@ -97,6 +97,8 @@ struct HeldEntry {
   const Clock::time_point since = Clock::now();
   const Clock::time_point began;  ///< when the acquiring request was sent, if there was one
   std::atomic<bool> is_needed{true};
+  /// Whether the entry is written again after a restart. An inner level may switch that on.
+  std::atomic<bool> may_return;
   /// The entry was sent to a server that had lost it, and does not count there yet.
   std::atomic<bool> is_returning{false};
   std::atomic<std::chrono::milliseconds> lease;

@@ -86,6 +86,8 @@ HeldEntry::HeldEntry(Granted&& granted)
       acquisition_id(std::move(granted.acquisition_id)),
       home(std::move(granted.home)),
       began(granted.confirmed ? granted.started : since),
+      // Newcomers to a majority keep to the guard, even if this replica was acquired without it.
+      may_return(lock->options.restart_guard != RestartGuard::off || lock->options.majority),
       lease(granted.lease),
       until(granted.end()),
       record(std::move(granted.record)),

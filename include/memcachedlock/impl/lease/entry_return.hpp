@@ -56,9 +56,6 @@ class EntryReturn {
   Outcome outcome_ = Outcome::unknown;
 };
 
-/// Whether the options of a lock let its holder come back.
-[[nodiscard]] bool may_return(const LockSpec& spec);
-
 /// HeldEntry::release() for a lease that still runs. A holder that has not come back after a
 /// loss of memory yet does so first, because only that shows whether the lock was its own until
 /// now.

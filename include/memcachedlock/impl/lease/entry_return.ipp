@@ -46,11 +46,6 @@ bool are_outdated(const Record& record, const HeldEntry& own) {
 
 }  // namespace
 
-/// Newcomers to a MajorityLock keep to the guard, even if this replica was acquired without it.
-bool may_return(const LockSpec& spec) {
-  return spec.options.restart_guard != RestartGuard::off || spec.options.majority;
-}
-
 void EntryReturn::run(std::span<EntryReturn> all, milliseconds limit) {
   assert(!all.empty() && all.size() <= most);
   const LockAt& first = all.front().own_->lock;
@@ -146,7 +141,7 @@ void EntryReturn::answer(const Snapshot& found, bool is_late) {
   // If the server has kept its memory, an operator has broken the lock. After a grant in this
   // epoch, or after the lease, the key may have had another holder (PROTOCOL.md, "Rules of
   // restarts").
-  const bool is_forbidden = !may_return(*own.lock) || own.epoch.is_proven_by(found);
+  const bool is_forbidden = !own.may_return.load() || own.epoch.is_proven_by(found);
   if (is_forbidden || is_late || time_left().count() == 0) {
     outcome_ = Outcome::lost;
     return;
@@ -228,7 +223,7 @@ void EntryReturn::settle() {
 Release release_over_restart(HeldEntry& own) {
   if (!own.is_returning.load()) {
     const Release outcome = own.release();
-    if (outcome != Release::lost || !may_return(*own.lock)) return outcome;
+    if (outcome != Release::lost || !own.may_return.load()) return outcome;
   }
 
   EntryReturn entry(own);

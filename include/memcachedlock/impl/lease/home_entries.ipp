@@ -80,6 +80,7 @@ RenewedEntry& HomeEntries::add(Granted&& granted) {
     RenewedEntry* last = &first_;
     while (last->next() != nullptr) last = last->next();
     last->append(std::move(fresh));
+    if (first_.own.may_return.load()) added.own.may_return.store(true);
   }
   if (suffices) keep_only(added);
   return added;

@@ -100,8 +100,8 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   [[nodiscard]] std::chrono::milliseconds next_term() const {
     return term_.next_length(last_term());
   }
-  /// Returns whether a hidden lease has ended while a whole one would still run. That stays
-  /// true once an inner level has given the lease up, however long that level then waits.
+  /// Returns whether a hidden lease has ended while a whole one would still run. It is also
+  /// true once an inner level has given an unseen lease up, however long that level then waits.
   [[nodiscard]] bool has_ended_unseen() const;
 
   /// Starts to renew the lease in the background, or only to confirm it. Throws std::system_error

@@ -131,8 +131,9 @@ const char* KeyLease::loss_advice() const noexcept {
 }
 
 bool KeyLease::has_ended_unseen() const {
-  if (!term_.is_hidden() || is_held()) return false;
-  return state() == State::ended || Clock::now() + loss_margin(term_.length()) < term_.limit();
+  if (!term_.is_unseen() || is_held()) return false;
+  if (state() == State::ended) return true;
+  return term_.is_hidden() && Clock::now() + loss_margin(term_.length()) < term_.limit();
 }
 
 void KeyLease::renew_until(Clock::time_point limit) noexcept {

@@ -161,7 +161,7 @@ Scheduler::Times RenewedEntry::next_times() const {
 /// restoring them in parallel, so a batch has only few entries that may return. ThreadSanitizer
 /// ends the process if a thread holds 64 mutexes.
 double RenewedEntry::batch_share() const noexcept {
-  const bool must_be_few = may_return(*own.lock) || has_thread_sanitizer();
+  const bool must_be_few = own.may_return.load() || has_thread_sanitizer();
   return must_be_few ? 1.0 / Server::max_locks : Server::request_share(own.lock->key);
 }
 

@@ -61,6 +61,13 @@ class SingleLease final : public KeyLease {
   void add(Granted&& second);
   /// Must be called once, after add(): see WatchedEntry.
   void watch_for_restarts() noexcept;
+  /// Returns whether `level` has a restart guard that this lease, which is that of a ZLock, lacks.
+  [[nodiscard]] bool lacks_guard_of(const LockSpec& level) const noexcept;
+  /// Decides by that guard whether the level may enter. Marks the lease as lost if a server has
+  /// lost it. Throws Unavailable, ServerError.
+  [[nodiscard]] Admission check_guard_of(const LockSpec& level);
+  /// Lets the entries return after a restart from now on.
+  void adopt_guard() noexcept;
 
   /// Begins new leases, which are never shorter than before, for replicas at one server. Use
   /// Extension (extension.hpp), which also judges the outcome for each key.

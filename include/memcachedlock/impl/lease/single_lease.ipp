@@ -19,6 +19,8 @@
 #include "../entry/cleanup_queue.hpp"
 #include "../entry/removal.hpp"
 #include "../platform/thread_guards.hpp"
+#include "../server/memos.hpp"
+#include "../server/server_items.hpp"
 #include "../waiting/local_queue.hpp"
 #include "../waiting/start_order.hpp"
 #include "hand_over.hpp"
@@ -255,6 +257,39 @@ void SingleLease::remove_in_shared_requests(std::span<ReleaseCall> calls, Await 
     }
     for (std::size_t at = 0; at < part.size(); ++at) part[at]->outcome = outcomes[at];
   });
+}
+
+// The restart guard of an inner level (PROTOCOL.md, "Rules of restarts")
+
+bool SingleLease::lacks_guard_of(const LockSpec& level) const noexcept {
+  return level.options.restart_guard != RestartGuard::off && spec().type == LockType::zlock &&
+         !entries_.first().own.may_return.load();
+}
+
+Admission SingleLease::check_guard_of(const LockSpec& level) {
+  // Nobody has watched the server so far. The watch will notice only a recent loss within the
+  // pause.
+  const bool may_have_missed_loss = Clock::now() - term().since() > RestartTracker::pause / 5;
+
+  Admission admission{.open = true};
+  entries_.for_each([&](RenewedEntry& one) {
+    if (!admission.open) return;
+    Server& server = one.own.lock.server();
+    const Key& key = spec().key;
+    if (may_have_missed_loss && id_of(server.read(key).server_item) != one.own.home.item().id)
+      return mark_lost();
+
+    admission =
+        spec().cluster->prepare(server, key, level.options.timeout, level.options.restart_guard);
+    if (admission.open && !write_granted_memo(server, key.text(), admission)) mark_lost();
+  });
+  return admission;
+}
+
+void SingleLease::adopt_guard() noexcept {
+  first_entry().may_return.store(true);  // later entries inherit it, even if this one is dropped
+  entries_.for_each([](RenewedEntry& one) { one.own.may_return.store(true); });
+  watch_for_restarts();
 }
 
 // Minimum lock time

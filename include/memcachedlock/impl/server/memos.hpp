@@ -14,8 +14,9 @@
 namespace memcachedlock::detail {
 
 /// Notes that a lock was granted in this epoch, so that no holder from before comes back any more.
-/// Returns false if the server has restarted by now.
-[[nodiscard]] bool note_granted(Server& server, std::string_view key, const Epoch& epoch);
+/// Makes a request only once in each epoch. Returns false if the server has restarted by now.
+[[nodiscard]] bool write_granted_memo(Server& server, std::string_view key,
+                                      const Admission& admission);
 /// Whether a read of that memo, together with the server's item, shows such a grant.
 [[nodiscard]] bool has_granted(const Snapshot& memo);
 /// Returns the name of that memo, so that it can be read together with records.

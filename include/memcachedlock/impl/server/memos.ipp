@@ -30,11 +30,16 @@ void update_memo(Server& server, std::string_view key, std::string_view name,
 
 }  // namespace
 
-bool note_granted(Server& server, std::string_view key, const Epoch& epoch) {
+bool write_granted_memo(Server& server, std::string_view key, const Admission& admission) {
+  if (!admission.needs_memo) return true;
+
+  const Epoch& epoch = admission.epoch;
   const std::string word = granted_word(epoch.item_id);
   const Connection::Write write{
       .key = granted_memo, .how = Server::How::append_or_add, .words = word, .value = word};
-  return server.exchange_memo(write, key, epoch.start).start == epoch.start;
+  if (server.exchange_memo(write, key, epoch.start).start != epoch.start) return false;
+  server.restart_tracker().note_grant(epoch.item_id);
+  return true;
 }
 
 bool has_granted(const Snapshot& memo) {

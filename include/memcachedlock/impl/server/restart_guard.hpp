@@ -24,8 +24,8 @@ struct Admission {
   Epoch epoch = {};                ///< for which this was decided
   Clock::time_point retry_at{};    ///< if not `open`: when the guard opens
   bool is_pause = false;           ///< if not `open`: only the pause blocks this acquire
-  /// A grant needs note_granted(). That is left out if a client does not keep to the whole pause,
-  /// because it would come before all holders.
+  /// A grant needs write_granted_memo(). That is left out if a client does not keep to the whole
+  /// pause, because it would come before all holders.
   bool needs_memo = false;
   std::shared_ptr<const ServerItem> item = {};  ///< the server's item, if it was read
 };
@@ -92,7 +92,7 @@ class RestartTracker {
   [[nodiscard]] Admission decide(RestartGuard guard, std::chrono::milliseconds lease,
                                  Clock::time_point now,
                                  std::optional<std::chrono::milliseconds> earlier_lease = {});
-  /// Notes that the server with this item has the memo of note_granted() (memos.hpp).
+  /// Notes that the server with this item has the memo of write_granted_memo() (memos.hpp).
   void note_grant(std::uint64_t id);
   /// Notes that the server has shown this item just now.
   void note_seen(const ServerItem& item);
@@ -122,7 +122,7 @@ class RestartTracker {
     std::chrono::milliseconds max_lease{0};  // the longest one seen or used so far
     bool follows_another = false;            // an earlier epoch was known
     bool expects_holders = false;            // holders from before this epoch may return
-    bool has_granted = false;                // the server has the memo of note_granted()
+    bool has_granted = false;                // the server has the memo of write_granted_memo()
     // Once the guard has opened for an acquire: the longest lease that may be from before.
     std::optional<std::chrono::milliseconds> longest_guarded;
     std::uint64_t flushes = 0;              // how many flushes the server has carried out

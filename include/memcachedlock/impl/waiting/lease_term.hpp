@@ -21,17 +21,17 @@ constexpr std::chrono::milliseconds tolerance_of(std::chrono::milliseconds lease
 ///
 ///     hidden --widen()--> widened --reveal()--> whole
 ///     growing ------------widen()-------------> whole
-///     reusable -----------reveal()------------> whole
+///     unseen -------------reveal()------------> whole
 ///
 /// Thread safe. A hidden lease is soft, and is not is_renewed(). All other combinations are legal.
 class LeaseTerm {
  public:
   enum class Stage {
-    hidden,    ///< It grows, and no code can see that. The default of with_zlock().
-    widened,   ///< It is still hidden, but renewals ask for the whole length.
-    growing,   ///< It grows, because the program has set ZLockOptions::first_lease.
-    reusable,  ///< It does not grow, but its entry may be reused until code sees the lease.
-    whole      ///< Renewals ask for the whole length. Most leases begin here.
+    hidden,   ///< It grows, and no code can see that. The default of with_zlock().
+    widened,  ///< It is still hidden, but renewals ask for the whole length.
+    growing,  ///< It grows, because the program has set ZLockOptions::first_lease.
+    unseen,   ///< It does not grow, and no code has seen it: with_zlock() with a short `timeout`.
+    whole     ///< Renewals ask for the whole length. Most leases begin here.
   };
 
   /// Keeps a reference to `spec`.
@@ -40,6 +40,8 @@ class LeaseTerm {
   [[nodiscard]] Stage stage() const noexcept { return stage_.load(); }
   [[nodiscard]] bool is_hidden() const noexcept;
   [[nodiscard]] bool is_growing() const noexcept;
+  /// Returns whether no code has seen the lease or its token. That includes each hidden lease.
+  [[nodiscard]] bool is_unseen() const noexcept { return is_hidden() || stage() == Stage::unseen; }
   /// Returns whether the next call may go on with this lease's entry, and so with its token.
   [[nodiscard]] bool is_reusable() const;
   /// Returns until when the lease goes on although its entry has lapsed: limit() while it is
@@ -55,7 +57,8 @@ class LeaseTerm {
                                       std::chrono::milliseconds left) const noexcept;
   /// Lets all later renewals ask for the whole length().
   void widen() noexcept;
-  /// Lets code rely on the lease. REQUIRES: an extension has succeeded since widen().
+  /// Lets code rely on the lease. REQUIRES: if it is hidden, an extension has succeeded since
+  /// widen().
   void reveal() noexcept;
 
   /// Returns when the lease was acquired.

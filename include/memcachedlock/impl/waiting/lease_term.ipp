@@ -21,7 +21,7 @@ namespace {
 
 LeaseTerm::Stage first_stage(const LockSpec& spec) {
   using Stage = LeaseTerm::Stage;
-  if (!spec.grows()) return spec.may_reuse_entry() ? Stage::reusable : Stage::whole;
+  if (!spec.grows()) return spec.relies_on_lease ? Stage::whole : Stage::unseen;
   return spec.first_lease.is_hidden ? Stage::hidden : Stage::growing;
 }
 
@@ -67,12 +67,12 @@ bool LeaseTerm::is_growing() const noexcept {
 
 bool LeaseTerm::is_reusable() const {
   const Stage now = stage();
-  return spec_.may_reuse_entry() && (now == Stage::hidden || now == Stage::reusable);
+  return spec_.may_reuse_entry() && (now == Stage::hidden || now == Stage::unseen);
 }
 
 bool LeaseTerm::is_too_short_for(const LockSpec& level, milliseconds left) const noexcept {
   if (!level.relies_on_lease) return false;
-  if (is_hidden() || stage() == Stage::reusable) return true;
+  if (is_hidden() || is_reusable()) return true;
 
   // A soft level takes a visible lease as it is, and so does one that has asked for a short one.
   if (level.is_soft() || level.grows()) return false;

@@ -11,9 +11,11 @@ namespace {
 
 thread_local bool is_standby = false;
 
-const char* advice_on_dead_holder(const LockSpec& spec) {
+const char* advice_on_dead_holder(const LockSpec& spec, const Entry& holder) {
   if (spec.type != LockType::zlock) return "its lock a shorter timeout, with renew for long work";
-  return spec.grows() ? "its ZLock a shorter timeout"
+  if (holder.lease > spec.options.timeout)
+    return "a shorter timeout to the lock with that lease, which may be an RLock inside its ZLock";
+  return spec.grows() ? "its ZLock a shorter timeout, and any RLock inside it too"
                       : "its ZLock a first_lease or a shorter timeout";
 }
 
@@ -31,11 +33,17 @@ std::string slow_server_text(const LockAt& lock) noexcept {
 void warn_of_slow_holder(const LockAt& lock, const Entry& holder) {
   constexpr std::chrono::seconds patience{3};
   if (lock->type != LockType::zlock || !has_just_held_for(lock, patience)) return;
+
+  const char* const advice =
+      lock->options.timeout > patience
+          ? ", or give its ZLock a shorter timeout, after which others pass it"
+          : "; it outlasts our timeout, as it may by an inner RLock, by further attempts, or as a "
+            "set that waits for another key";
   lock.warn(
       WarningKind::slow_holder,
       "writers of \"{}\" wait for {}, which has held it for over {} s; find out why that call "
-      "is slow or waits, or give its ZLock a shorter timeout, after which others pass it",
-      lock->key.text(), holder.label(), patience.count());
+      "is slow or waits{}",
+      lock->key.text(), holder.label(), patience.count(), advice);
 }
 
 void warn_of_dead_holder(const LockAt& lock, const Entry& holder, Clock::duration waited) noexcept {
@@ -45,7 +53,7 @@ void warn_of_dead_holder(const LockAt& lock, const Entry& holder, Clock::duratio
             "writers of \"{}\" have waited {} ms for {}, whose lease of {} ms has run out; if that "
             "process has ended or hangs, give {}",
             lock->key.text(), waited / std::chrono::milliseconds(1), holder.label(),
-            holder.lease.count(), advice_on_dead_holder(*lock));
+            holder.lease.count(), advice_on_dead_holder(*lock, holder));
 }
 
 void warn_of_long_queue(const LockAt& lock, std::chrono::seconds time) noexcept {
