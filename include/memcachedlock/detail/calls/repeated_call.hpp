@@ -115,6 +115,18 @@ template <template <class...> class Binder, class F, class... Bound>
 requires is_instance<Binder, AnyBinder>
 struct Callee<Binder<F, Bound...>> : Callee<F> {
 };
+#if defined(_GLIBCXX_RELEASE) && _GLIBCXX_RELEASE >= 16
+// This library has one template for std::bind_front() and std::bind_back(), with a flag in front.
+template <template <bool, class...> class Template, class T>
+constexpr bool is_front_instance = false;
+template <template <bool, class...> class Template, class... Parts>
+inline constexpr bool is_front_instance<Template, Template<false, Parts...>> = true;
+
+template <template <bool, class...> class Binder, class F, class... Bound>
+requires is_front_instance<Binder, AnyBinder>
+struct Callee<Binder<false, F, Bound...>> : Callee<F> {
+};
+#endif
 
 template <class... Types>
 struct Parameters {
