@@ -34,7 +34,7 @@ void check(CurrentLists& lists, const Fleet& fleet, const FleetServer& one, cons
     return;
   }
   try {
-    const auto settings = one.server->statistics("settings");
+    const auto settings = one.server->settings();
     const auto cas = settings.find("cas_enabled");
     if (cas != settings.end() && cas->second == "no") {
       problems.push_back(fmt::format("{} runs without compare-and-swap (-C)", one.server->name()));

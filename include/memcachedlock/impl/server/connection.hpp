@@ -122,6 +122,9 @@ class Connection {
   void cut() noexcept;
 
   Statistics statistics(const char* which);
+  /// Returns the answer to `stats settings`. It is empty if the server refuses that command, as
+  /// some managed services do.
+  Statistics read_settings();
   /// Reads the server's clock, by `stats`.
   ClockReading read_clock();
   /// Returns the server's uptime at its last flush; 0 if there was none, or the server refuses to

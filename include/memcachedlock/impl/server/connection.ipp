@@ -580,18 +580,24 @@ ClockReading Connection::read_clock() {
   return reading;
 }
 
-std::int64_t Connection::read_last_flush() try {
-  // `oldest` is the second before the flush, by a clock that is a minute ahead of the uptime.
-  constexpr std::int64_t ahead = 59;
-  const auto oldest = number_in<std::int64_t>(statistics("settings")["oldest"]);
-  return std::max(oldest.value_or(0), ahead) - ahead;
+Statistics Connection::read_settings() try {
+  return statistics("settings");
 } catch (const Failure& failure) {
   open_since_ = Clock::time_point::max();  // libmemcached may have closed its socket
-  // Some managed services refuse the command. After any other failure, a flush may be recent.
   const auto code = memcached_last_error(handle_.get());
   const bool is_refused = failure.kind == Failure::Kind::refused || code == MEMCACHED_ERROR ||
                           code == MEMCACHED_SERVER_ERROR || code == MEMCACHED_UNKNOWN_READ_FAILURE;
-  return is_refused ? 0 : std::numeric_limits<std::int32_t>::max();
+  if (!is_refused) throw;
+  return {};
+}
+
+std::int64_t Connection::read_last_flush() try {
+  // `oldest` is the second before the flush, by a clock that is a minute ahead of the uptime.
+  constexpr std::int64_t ahead = 59;
+  const auto oldest = number_in<std::int64_t>(read_settings()["oldest"]);
+  return std::max(oldest.value_or(0), ahead) - ahead;
+} catch (const Failure&) {
+  return std::numeric_limits<std::int32_t>::max();  // a flush may be recent
 }
 
 }  // namespace memcachedlock::detail
