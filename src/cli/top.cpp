@@ -18,6 +18,7 @@
 #include "cli/commands.hpp"
 #include "cli/each_server.hpp"
 #include "cli/exit_status.hpp"
+#include "cli/scope.hpp"
 #include "cli/show.hpp"
 #include "cli/signals.hpp"
 #include "cli/streams.hpp"
@@ -140,13 +141,15 @@ ServerSample sample_of(const MemcachedClient& client, const ServerAddress& serve
 
 class Observation {
  public:
-  explicit Observation(const CommonOptions& common) : client_(common.connect()) {}
+  explicit Observation(const CommonOptions& common)
+      : client_(common.connect()), scope_(client_, common.scope) {}
 
   void update() {
     const auto now = Clock::now();
     const auto query = [&](const ServerAddress& server) { return sample_of(client_, server); };
     for (auto& answer : query_each_server(client_, milliseconds::max(), query)) {
       ServerSample fresh = answer.get();
+      std::erase_if(fresh.locks, [&](const LockStatus& lock) { return !scope_.has(lock); });
       ServerSample& sample = samples_[fresh.name];
       if (sample.traffic && fresh.traffic && !has_restarted(*sample.traffic, *fresh.traffic)) {
         fresh.rates = rates(*sample.traffic, *fresh.traffic, now - updated_at_);
@@ -332,6 +335,7 @@ class Observation {
     return (updated_at_ - seen.counted_since) / static_cast<double>(seen.turns());
   }
   const MemcachedClient client_;
+  const Scope scope_;
   std::map<std::string, ServerSample> samples_;
   std::map<std::string, Seen> seen_;
   Clock::time_point updated_at_{};
