@@ -25,6 +25,22 @@ void refuse_if_any(const Problems& problems) {
   if (!problems.empty()) throw ServerError(refusal(problems));
 }
 
+/// Whether the server runs without compare-and-swap. A move must know that before its first write,
+/// or clients would be sent to a server that can't lock.
+bool lacks_cas(Server& server) {
+  const Statistics settings = server.settings();
+  if (const auto cas = settings.find("cas_enabled"); cas != settings.end()) {
+    return cas->second == "no";
+  }
+
+  // The server hides its settings. Without compare-and-swap, every item has the CAS id 0.
+  const std::string name = server.options().prefix + "^cas";
+  const Connection::Write probe{
+      .key = name, .how = Connection::How::add, .value = "1", .expiry = 10};
+  const auto item = server.exchange_items({&probe, 1}, {}).front().lock;
+  return item && item->cas.id == 0;
+}
+
 /// Adds to `problems` why a server can't take part in a move.
 void check(CurrentLists& lists, const Fleet& fleet, const FleetServer& one, const Routing& to,
            Problems& problems) {
@@ -34,9 +50,7 @@ void check(CurrentLists& lists, const Fleet& fleet, const FleetServer& one, cons
     return;
   }
   try {
-    const auto settings = one.server->settings();
-    const auto cas = settings.find("cas_enabled");
-    if (cas != settings.end() && cas->second == "no") {
+    if (lacks_cas(*one.server)) {
       problems.push_back(fmt::format("{} runs without compare-and-swap (-C)", one.server->name()));
     }
     check_addresses(lists, *one.server, no_key());
