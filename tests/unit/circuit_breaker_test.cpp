@@ -37,6 +37,7 @@ class Breaker : public testing::Test {
 TEST_F(Breaker, LetsMajoritiesSkipOnlyASilentServer) {
   EXPECT_FALSE(breaker.skips(CallerKind::soft));
   for (const State why : {State::silent, State::refusing, State::slow}) {
+    breaker.close();
     fail(why);
     EXPECT_TRUE(breaker.skips(CallerKind::soft));
     EXPECT_EQ(breaker.skips(CallerKind::majority), why == State::silent);

@@ -41,7 +41,9 @@ TEST(Memos, AreWrittenAfterAClosedConnection) {
   (void)writer.read_item("key");
   memcached.stop();
   memcached.start();
-  EXPECT_TRUE(note_granted(writer, "key", {Server(address, options).read_item("key").start, 7}));
+  EXPECT_TRUE(write_granted_memo(
+      writer, "key",
+      {.epoch = {Server(address, options).read_item("key").start, 7}, .needs_memo = true}));
   EXPECT_EQ(memcached.get("memcachedlock:^granted"), " 0000000000000007");
 }
 

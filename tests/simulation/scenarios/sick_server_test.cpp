@@ -78,7 +78,7 @@ TEST_F(SickServer, ThatFillsAQueueIsNamedOrSkipped) {
     server.after_command = [delay](std::string_view command, std::string_view) {
       if (command == "add") sim::sleep(delay);
     };
-    write();
+    for (int call = 0; call < 15; ++call) write();
     const std::jthread first(write);
     sim::sleep(1ms);
     const std::jthread second(write);
@@ -98,6 +98,22 @@ TEST_F(SickServer, ThatFillsAQueueIsNamedOrSkipped) {
   EXPECT_TRUE(has_said(mcl::WarningKind::unlocked_run, "a round trip takes"));
   sim::sleep(1s);
   EXPECT_TRUE(runs_locked());
+}
+
+TEST_F(SickServer, IsNotSkippedForAShortStallBesideABusyKey) {
+  const auto write =
+      mcl::with_zlock<Conflict>(client, "busy", [] { sim::sleep(5ms); }, {.max_pending = 4});
+  std::vector<std::jthread> writers(4);
+  for (std::jthread& one : writers) {
+    one = std::jthread([&](const std::stop_token& stop) {
+      while (!stop.stop_requested()) write();
+    });
+  }
+  for (int stall = 0; stall < 10; ++stall) {
+    sim::sleep(300ms);
+    server.pause(40ms);
+    EXPECT_TRUE(runs_locked());
+  }
 }
 
 TEST_F(SickServer, ThatTurnsClientsAwayIsNotAskedByEachCall) {

@@ -37,8 +37,11 @@ class WarningRates {
       minute.end = now + std::chrono::minutes(1);
       minute.written.clear();
     }
-    if (minute.written.size() < most && minute.written.emplace(text).second)
+    if (minute.written.size() < most && minute.written.emplace(text).second) {
+      // Good news must not stay the last line if the outage goes on.
+      if (kind == WarningKind::locks_back) minutes_[WarningKind::unlocked_run].written.clear();
       return std::exchange(minute.left_out, 0);
+    }
     ++minute.left_out;
     return std::nullopt;
   }

@@ -99,7 +99,7 @@ class RecoveryProbe final : public Scheduler::Task {
   std::optional<Scheduler::Times> run(milliseconds /*limit*/) override {
     const auto cluster = cluster_.lock();
     CircuitBreaker& breaker = server_.breaker();
-    if (!cluster || !breaker.skips(CallerKind::soft)) return std::nullopt;
+    if (!cluster || !breaker.is_open()) return std::nullopt;
 
     const auto began = Clock::now();
     if (began >= breaker.next_probe()) {
@@ -112,9 +112,11 @@ class RecoveryProbe final : public Scheduler::Task {
     }
 
     // Without a client object only callers prolong it, or two probes would keep the cluster alive.
+    // An idle client does not repeat a failed handshake or login either.
+    const bool is_costly = breaker.state(Clock::now()) == CircuitBreaker::State::refusing;
     const bool is_in_use = cluster->client_objects > 0 && is_listed(*cluster, server_);
-    return is_in_use || Clock::now() < wanted_until_.load() ? std::optional(probe_time(server_))
-                                                            : std::nullopt;
+    const bool goes_on = (is_in_use && !is_costly) || Clock::now() < wanted_until_.load();
+    return goes_on ? std::optional(probe_time(server_)) : std::nullopt;
   }
 
   void note_caller() noexcept { wanted_until_.store(Clock::now() + std::chrono::seconds(5)); }

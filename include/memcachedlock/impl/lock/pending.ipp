@@ -29,7 +29,8 @@ PendingCall::Limit limit_for(const LockSpec& spec, const OwnerId& owner) {
 /// A server that only just answers in time would cost more calls than a dead one.
 void skip_server_if_it_is_to_blame(const LockAt& full) {
   Server& server = full.server();
-  if (!full->is_soft() || !server.took_long(server.round_trip()) || !full.is_slowed_by_server())
+  if (!full->is_soft() || !server.took_long(server.steady_round_trip()) ||
+      !full.is_slowed_by_server())
     return;
 
   const auto skips = full->skip_scope();
@@ -37,7 +38,7 @@ void skip_server_if_it_is_to_blame(const LockAt& full) {
       CircuitBreaker::State::slow,
       Unavailable(fmt::format(
           "{} answers too slowly for the queue of \"{}\": a round trip takes {} ms", server.name(),
-          full->key.text(), server.round_trip() / std::chrono::milliseconds(1))));
+          full->key.text(), server.steady_round_trip() / std::chrono::milliseconds(1))));
   LocalQueue::wake(*full);
 }
 

@@ -40,14 +40,16 @@ class CircuitBreaker {
     silent,       ///< A request has timed out. Soft locks and majorities skip the server.
     refusing,     ///< A request has failed quickly, but is costly to repeat. Soft locks skip it.
     slow,         ///< The answers are so late that a queue is full. Soft locks skip it.
-    on_probation  ///< The server answers, but has failed repeatedly. Soft locks still skip it.
+    on_probation  ///< Probes are good, but the server has failed repeatedly. Soft locks still skip
+                  ///< it.
   };
 
   explicit CircuitBreaker(const std::string& server);
 
   [[nodiscard]] State state(Clock::time_point now) const noexcept;
   [[nodiscard]] bool skips(CallerKind caller) const noexcept;
-  [[nodiscard]] bool is_silent() const noexcept { return skips(CallerKind::majority); }
+  [[nodiscard]] bool is_silent() const noexcept { return state(Clock::now()) == State::silent; }
+  [[nodiscard]] bool is_open() const noexcept { return state(Clock::now()) != State::closed; }
   /// Returns the error that has opened the breaker last; null if there was none.
   [[nodiscard]] std::shared_ptr<const SharedFailure> cause() const noexcept;
   [[nodiscard]] Clock::time_point next_probe() const noexcept;

@@ -14,9 +14,7 @@ CircuitBreaker::CircuitBreaker(const std::string& server)
 
 bool CircuitBreaker::skips(CallerKind caller) const noexcept {
   if (state_.load() == State::closed) return false;
-  const State now = state(Clock::now());
-  if (caller == CallerKind::soft) return now != State::closed;
-  return caller == CallerKind::majority && now == State::silent;
+  return caller == CallerKind::soft ? is_open() : caller == CallerKind::majority && is_silent();
 }
 
 CircuitBreaker::State CircuitBreaker::state(Clock::time_point now) const noexcept {
@@ -42,8 +40,12 @@ void CircuitBreaker::open(State why, const Error& cause, Clock::time_point now,
   if (state_in(*outage, now) == State::closed) {
     outage->began = now;
     outage->probed_at = outage->probation_ends = {};
+  } else if (why == State::slow) {
+    return;  // worse is known already
   }
 
+  // A probe may not meet the refusal, as at a full server. So it must not follow at once.
+  if (why == State::refusing) outage->probed_at = now;
   outage->cause.swap(failure);
   outage->failed_at = now;
   outage->memory = memory;
@@ -89,9 +91,9 @@ Clock::duration CircuitBreaker::next_probation(const Outage& outage) const noexc
 /// that they meet each stall.
 Clock::time_point CircuitBreaker::next_probe() const noexcept {
   const auto last = outage_.lock()->probed_at;
-  const State now = state_.load();
-  if (now == State::refusing) return last + milliseconds(250);
-  return last + milliseconds(now == State::on_probation ? 20 : 50);
+  const State current = state_.load();
+  if (current == State::refusing) return last + milliseconds(250);
+  return last + milliseconds(current == State::on_probation ? 20 : 50);
 }
 
 }  // namespace memcachedlock::detail

@@ -171,7 +171,7 @@ class LockAt {
   /// Returns whether requests take a good part of each hold, so that they make its queue long.
   [[nodiscard]] bool is_slowed_by_server() const {
     constexpr std::chrono::milliseconds noticeable{5};
-    const Clock::duration round_trip = server_->round_trip();
+    const Clock::duration round_trip = server_->steady_round_trip();
     return round_trip >= noticeable && 4 * round_trip >= spec_->stats.hold().usual && !is_skipped();
   }
 

@@ -24,7 +24,7 @@ std::string slow_server_text(const LockAt& lock) noexcept {
   if (!lock.is_slowed_by_server()) return {};
   return text_of([&] {
     return fmt::format("; memcached is slow: a round trip to {} takes {} ms", lock.server().name(),
-                       lock.server().round_trip() / std::chrono::milliseconds(1));
+                       lock.server().steady_round_trip() / std::chrono::milliseconds(1));
   });
 }
 
@@ -87,8 +87,7 @@ void warn_of_unlocked_run(const LockAt& lock, const Error& error) noexcept {
 void report_recovery(const LockAt& lock) noexcept {
   Server& server = lock.server();
   auto& unlocked_runs = server.health().unlocked_runs;
-  if (unlocked_runs.load() == 0 || lock->is_replica || server.breaker().skips(CallerKind::soft))
-    return;
+  if (unlocked_runs.load() == 0 || lock->is_replica || server.breaker().is_open()) return;
   if (const std::size_t runs = unlocked_runs.exchange(0); runs > 0) {
     lock.warn(WarningKind::locks_back, "the locks at {} are back; runs without a lock: {}",
               server.name(), runs);
