@@ -15,6 +15,7 @@
 #include "memcachedlock/memcachedlock.hpp"
 #include "support/fault_proxy.hpp"
 #include "support/local_server.hpp"
+#include "support/lock_once.hpp"
 #include "support/loopback.hpp"
 #include "support/message_of.hpp"
 #include "support/patient_client.hpp"
@@ -195,6 +196,41 @@ TEST_F(Answers, ThatRefuseSettingsAreNotGuessedAt) {
   EXPECT_FALSE(found.tells_settings);
   EXPECT_FALSE(found.evicts);
   EXPECT_GT(found.most_connections, found.connections);
+}
+
+class RefusedSettings : public Answers, public testing::WithParamInterface<const char*> {};
+INSTANTIATE_TEST_SUITE_P(By, RefusedSettings,
+                         testing::Values("ERROR", "CLIENT_ERROR", "SERVER_ERROR"),
+                         [](const auto& test) { return std::string(test.param); });
+
+// Fault: a managed service refuses `stats settings`. Promise: locks can move to it, and away.
+TEST_P(RefusedSettings, AllowAMove) {
+  answer("stats settings", std::string(GetParam()) + " not allowed\r\n");
+  const LocalServer other;
+  const mcl::MemcachedClient mover = patient_client(other.address());
+  lock_once(mcl::Lock(mover, "key"));
+
+  for (const std::string& list : {proxy.address(), other.address()}) {
+    EXPECT_EQ(mcl::move_servers(mover, list, {.wait = 0s}), mcl::Moved::moved);
+    lock_once(mcl::Lock(patient_client(list), "key"));
+  }
+}
+
+// Fault: a new server hides that it has no compare-and-swap. Promise: the move is refused, and the
+// old list goes on working.
+TEST_F(Answers, ThatRefuseSettingsAllowNoMoveWithoutCas) {
+  const LocalServer without_cas(std::vector<std::string>{"-C"});
+  FaultProxy hiding(without_cas.port());
+  hiding.follow([](std::string& request) {
+    if (request.starts_with("stats settings")) request = "incr x y\r\n";  // a CLIENT_ERROR
+    return std::string();
+  });
+  lock_once(mcl::Lock(client, "key"));
+
+  const std::string said = message_of<mcl::ServerError>(
+      [&] { mcl::move_servers(client, hiding.address(), {.wait = 0s}); });
+  EXPECT_NE(said.find("without compare-and-swap"), std::string::npos) << said;
+  lock_once(mcl::Lock(client, "key"));
 }
 
 // Fault: a server's answer never ends, so that libmemcached never waits and never looks at its

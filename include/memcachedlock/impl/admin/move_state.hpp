@@ -30,8 +30,9 @@ struct MoveState {
   bool has_lost_memory = false;
 };
 
-/// Returns the state of the move to `to`. Writes nothing. Throws ServerError with all problems of
-/// the servers at once. If the only problem is that some do not answer, throws Unavailable.
+/// Returns the state of the move to `to`. Changes no server item. Throws ServerError with all
+/// problems of the servers at once. If the only problem is that some do not answer, throws
+/// Unavailable.
 MoveState examine_move(CurrentLists& lists, const Fleet& fleet, const Routing& to,
                        const std::vector<ServerAddress>& gone);
 

@@ -27,13 +27,18 @@ void refuse_if_any(const Problems& problems) {
 
 /// Whether the server runs without compare-and-swap. A move must know that before its first write,
 /// or clients would be sent to a server that can't lock.
-bool lacks_cas(Server& server) {
+bool lacks_cas(const FleetServer& one) {
+  // Without compare-and-swap, every item has the CAS id 0. Don't ask for the settings here, because
+  // a refusal closes the connection, and the move could then not use the CAS id that it has read.
+  if (one.seen) return one.seen->cas.id == 0;
+
+  Server& server = *one.server;
   const Statistics settings = server.settings();
   if (const auto cas = settings.find("cas_enabled"); cas != settings.end()) {
     return cas->second == "no";
   }
 
-  // The server hides its settings. Without compare-and-swap, every item has the CAS id 0.
+  // The server hides its settings, so a short-lived item must show the CAS id.
   const std::string name = server.options().prefix + "^cas";
   const Connection::Write probe{
       .key = name, .how = Connection::How::add, .value = "1", .expiry = 10};
@@ -50,7 +55,7 @@ void check(CurrentLists& lists, const Fleet& fleet, const FleetServer& one, cons
     return;
   }
   try {
-    if (lacks_cas(*one.server)) {
+    if (lacks_cas(one)) {
       problems.push_back(fmt::format("{} runs without compare-and-swap (-C)", one.server->name()));
     }
     check_addresses(lists, *one.server, no_key());
