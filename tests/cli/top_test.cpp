@@ -20,6 +20,20 @@ namespace {
 namespace mcl = memcachedlock;
 using namespace std::chrono_literals;
 
+TEST_F(Cli, TopShowsOnlyTheLocksOfItsScope) {
+  const mcl::MemcachedClient client = patient_client(server.address());
+  mcl::Lock own(client, "own", {.timeout = 1h, .scope = "a"});
+  mcl::Lock foreign(client, "foreign", {.timeout = 1h, .scope = "ab"});
+  mcl::Lock plain(client, "plain", {.timeout = 1h});
+  for (mcl::Lock* const lock : {&own, &foreign, &plain}) lock->lock();
+
+  const Json shown = Json::parse(run({"top", "--scope", "a", "-n", "1", "--json"}).output);
+  ASSERT_EQ(shown.at("locks").size(), 1U) << shown;
+  EXPECT_EQ(shown.at("locks").at(0).at("key"), "a^own");
+  EXPECT_EQ(shown.at("servers").at(0).at("locks"), 1);
+  EXPECT_EQ(Json::parse(run({"top", "-n", "1", "--json"}).output).at("locks").size(), 3U);
+}
+
 TEST_F(Terminal, TopInTheBackgroundCanBeEnded) {
   shell.type("$P top\n");
   ASSERT_TRUE(shell.says("WHO WAITS")) << shell.output();
