@@ -2,6 +2,7 @@
 #pragma once
 
 #include <gtest/gtest.h>
+#include <sys/types.h>
 
 #include <algorithm>
 #include <fstream>
@@ -82,6 +83,13 @@ inline std::string content(const std::string& file) {
   std::ostringstream text;
   text << std::ifstream(file).rdbuf();
   return text.str();
+}
+
+/// Whether a process has not ended. Unlike for kill(), a zombie counts as ended, because process 1
+/// of a container may never reap it.
+inline bool is_running(pid_t process) {
+  const std::string stat = content("/proc/" + std::to_string(process) + "/stat");
+  return !stat.empty() && stat.find(") Z ") == std::string::npos;
 }
 
 inline bool is_one_line(const std::string& text) {

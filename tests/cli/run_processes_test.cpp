@@ -12,11 +12,6 @@ namespace run_processes_test {
 
 using On = Program::On;
 
-bool is_running(pid_t process) {
-  const std::string stat = content("/proc/" + std::to_string(process) + "/stat");
-  return !stat.empty() && stat.find(") Z ") == std::string::npos;
-}
-
 /// A start script with a worker. After SIGTERM, SIGINT or SIGHUP the worker finishes its work,
 /// which takes until the test allows its end.
 class StartScript : public Cli {

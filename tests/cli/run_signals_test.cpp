@@ -5,7 +5,6 @@
 #include <unistd.h>
 
 #include <array>
-#include <cerrno>
 #include <csignal>
 #include <ctime>
 #include <filesystem>
@@ -16,6 +15,7 @@
 
 #include "cli/cli_fixture.hpp"
 #include "memcachedlock/memcachedlock.hpp"
+#include "support/child.hpp"
 #include "support/patient_client.hpp"
 
 namespace run_signals_test {
@@ -43,6 +43,14 @@ TEST_F(Cli, ASignalIsPassedOnToAllThatTheCommandHasStarted) {
   EXPECT_EQ(run({"inspect", "job"}).status, 1);
 }
 
+// The tests that kill `run` rely on this where process 1 reaps no orphans.
+TEST(AZombie, CountsAsEnded) {
+  const pid_t child = in_child([] { return true; });
+  EXPECT_TRUE(eventually([&] { return !is_running(child); }));
+  EXPECT_EQ(kill(child, 0), 0);
+  EXPECT_TRUE(ended_well(child));
+}
+
 TEST_F(Cli, NothingIsLeftBehindWhenItIsKilled) {
   Program program(line(
       {"run", "job", "--shell", "sh -c 'echo $$ $PPID; " + wait_for(file("never")) + "'; true"}));
@@ -50,11 +58,11 @@ TEST_F(Cli, NothingIsLeftBehindWhenItIsKilled) {
   pid_t inner = 0;
   pid_t outer = 0;
   std::istringstream(program.output()) >> inner >> outer;
-  ASSERT_EQ(kill(inner, 0), 0);
+  ASSERT_TRUE(is_running(inner));
   program.signal(SIGKILL);
   EXPECT_EQ(program.wait().status, 128 + SIGKILL);
-  EXPECT_TRUE(eventually([&] { return kill(inner, 0) != 0 && errno == ESRCH; }));
-  EXPECT_TRUE(eventually([&] { return kill(outer, 0) != 0 && errno == ESRCH; }));
+  EXPECT_TRUE(eventually([&] { return !is_running(inner); }));
+  EXPECT_TRUE(eventually([&] { return !is_running(outer); }));
   EXPECT_TRUE(becomes_free("job"));
 }
 
@@ -78,7 +86,7 @@ TEST_F(Cli, AKilledRunFreesItsLock) {
   const pid_t command = std::stoi(program.output());
   program.signal(SIGKILL);
   program.wait();
-  EXPECT_TRUE(eventually([&] { return kill(command, 0) != 0; }));
+  EXPECT_TRUE(eventually([&] { return !is_running(command); }));
   EXPECT_EQ(run({"run", "job", "--no-wait", "--", "true"}).status, 1);
 }
 
@@ -238,7 +246,7 @@ TEST_F(Cli, AKilledProgramTakesACommandOfAnotherUserAlong) {
   ASSERT_TRUE(program.says("\n"));
   const pid_t command = std::stoi(program.output());
   program.signal(SIGKILL);
-  EXPECT_TRUE(eventually([&] { return kill(command, 0) != 0; }));
+  EXPECT_TRUE(eventually([&] { return !is_running(command); }));
 }
 
 // Fault: a user kills all processes whose command line names the job. Promise: the guard process is
