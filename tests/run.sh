@@ -102,7 +102,7 @@ packages_of() {
     quick) echo $quick_packages ${CI:+$optional_packages} ;;
     more) echo $quick_packages $boost_package libcli11-dev nlohmann-json3-dev zsh fish ;;
     models) echo spin ;;
-    newest) ;;
+    newest) echo memcached ;;
     debian13) echo mmdebstrap git ;;
     arm64 | i386) echo memcached mmdebstrap qemu-user g++-aarch64-linux-gnu g++-i686-linux-gnu ;;
     oldest) echo $test_packages g++-11 ;;
