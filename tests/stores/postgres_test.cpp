@@ -401,7 +401,7 @@ TEST_F(Postgres, ALateWriterIsRefusedThoughItBeganBefore) {
         mcl::fence(late, "counter", slow.fencing_token());
         late.commit();
       },
-      std::runtime_error);
+      std::exception);  // the errors of libpqxx 8 are no std::runtime_error
   EXPECT_EQ(value(), 0);
 }
 
