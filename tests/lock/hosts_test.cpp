@@ -36,7 +36,7 @@ class Hosts : public testing::Test {
  protected:
   void SetUp() override {
     if (geteuid() != 0 || !run("ip netns add " + server)) {
-      GTEST_SKIP() << "no network namespaces: this needs root, and iproute2";
+      skip_except_in_ci("no network namespaces: this needs root, and iproute2");
     }
     made = true;
     for (const auto& [host, net] : {std::pair(one, "1"), std::pair(two, "2")}) {

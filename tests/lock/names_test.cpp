@@ -22,6 +22,7 @@
 #include "support/local_server.hpp"
 #include "support/loopback.hpp"
 #include "support/message_of.hpp"
+#include "support/need_program.hpp"
 #include "support/on_all_stacks.hpp"
 #include "support/patient_client.hpp"
 #include "support/temporary_directory.hpp"
@@ -100,7 +101,7 @@ void with_names(const std::function<std::string(const Names&)>& body) {
   int status = 0;
   ASSERT_EQ(waitpid(child, &status, 0), child);
   if (WIFEXITED(status) && WEXITSTATUS(status) == not_permitted) {
-    GTEST_SKIP() << "a mount and a network of its own are not permitted here";
+    skip_except_in_ci("a mount and a network of its own are not permitted here");
   }
   EXPECT_EQ(status, 0);
 }

@@ -95,6 +95,9 @@ class OneObject : public testing::Test {
 /// For the lock types that have lock_shared().
 template <class AnyLock>
 class OneSharedObject : public OneObject<AnyLock> {};
+/// For the lock types that their holder can enter again.
+template <class AnyLock>
+class OneReentrantObject : public OneObject<AnyLock> {};
 
 struct LockNames {
   template <class AnyLock>
@@ -110,6 +113,8 @@ using AllTypes =
 TYPED_TEST_SUITE(OneObject, AllTypes, LockNames);
 using SharedTypes = testing::Types<mcl::Lock, mcl::RLock, mcl::ZLock<Conflict>>;
 TYPED_TEST_SUITE(OneSharedObject, SharedTypes, LockNames);
+using ReentrantTypes = testing::Types<mcl::RLock, mcl::ZLock<Conflict>, RLockSet>;
+TYPED_TEST_SUITE(OneReentrantObject, ReentrantTypes, LockNames);
 
 // Fault: threads update a variable that one lock object guards. Promise: no update is lost.
 TYPED_TEST(OneObject, LosesNoUpdate) {
@@ -177,8 +182,7 @@ TYPED_TEST(OneObject, GivesNoEmptyTokenWhileItIsHeld) {
   }
 }
 
-TYPED_TEST(OneObject, IsEnteredAgainByItsThreadAlone) {
-  if (!TestFixture::reenters) GTEST_SKIP() << "it throws then";
+TYPED_TEST(OneReentrantObject, IsEnteredAgainByItsThreadAlone) {
   auto& lock = this->shared;
   Worker other;
   lock.lock();
@@ -302,8 +306,7 @@ TYPED_TEST(OneObject, GoesFromThreadToThread) {
 
 // Fault: a thread has ended while it held the lock. Promise: one thread takes the lock over, and
 // all others wait.
-TYPED_TEST(OneObject, IsTakenOverByOneThread) {
-  if (!TestFixture::reenters) GTEST_SKIP() << "is not entered again";
+TYPED_TEST(OneReentrantObject, IsTakenOverByOneThread) {
   auto& lock = this->shared;
   elsewhere([&] { lock.lock(); });
   std::array<Worker, 3> threads;

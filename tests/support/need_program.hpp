@@ -1,4 +1,4 @@
-// For tests that run a program which may not be installed.
+// For tests that run a program which may not be installed, or that need special rights.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -19,12 +19,9 @@ inline bool is_installed(const std::string& program) {
   return false;
 }
 
-/// Ends the test if `program` is missing: as failed with the variable CI, and otherwise as skipped.
-/// Unlike GTEST_SKIP(), this also works in helpers and in the constructors of fixtures.
-inline void need_program(const std::string& program) {
-  if (is_installed(program)) return;
-
-  const std::string message = program + " is not installed";
+/// Ends a test for which the machine lacks something: as failed with the variable CI, and otherwise
+/// as skipped. Unlike GTEST_SKIP(), this also works in helpers and in the constructors of fixtures.
+[[noreturn]] inline void skip_except_in_ci(const std::string& message) {
   [&] {
     const char* const ci = std::getenv("CI");
     if (ci != nullptr && *ci != '\0') FAIL() << message;
@@ -33,4 +30,9 @@ inline void need_program(const std::string& program) {
   // GoogleTest takes this exception for a result that is already recorded.
   throw testing::AssertionException(
       {testing::TestPartResult::kSkip, __FILE__, __LINE__, message.c_str()});
+}
+
+/// Ends the test by skip_except_in_ci() if `program` is missing.
+inline void need_program(const std::string& program) {
+  if (!is_installed(program)) skip_except_in_ci(program + " is not installed");
 }

@@ -28,6 +28,17 @@ class Holding : public testing::Test {
 using AllLocks = testing::Types<mcl::Lock, mcl::RLock, mcl::ZLock<Conflict>>;
 TYPED_TEST_SUITE(Holding, AllLocks);
 
+template <class AnyLock>
+class ReentrantHolding : public Holding<AnyLock> {};
+using ReentrantLocks = testing::Types<mcl::RLock, mcl::ZLock<Conflict>>;
+TYPED_TEST_SUITE(ReentrantHolding, ReentrantLocks);
+
+/// For the lock types that take LockOptions.
+template <class AnyLock>
+class StrictHolding : public Holding<AnyLock> {};
+using StrictLocks = testing::Types<mcl::Lock, mcl::RLock>;
+TYPED_TEST_SUITE(StrictHolding, StrictLocks);
+
 // Fault: an inner lock with a shorter timeout is extended. Promise: the outer lease is not
 // shortened.
 TYPED_TEST(Holding, AnExtensionNeverShortensALease) {
@@ -49,8 +60,7 @@ TYPED_TEST(Holding, AnExtensionNeverShortensALease) {
 
 // Promise: an extension registers a longer lease at the server, as an acquire does. After a restart
 // clients must know how long to wait.
-TYPED_TEST(Holding, AnExtensionWithALongerTimeoutIsRegistered) {
-  if (!reenters_v<TypeParam>) GTEST_SKIP() << "it can't be entered again";
+TYPED_TEST(ReentrantHolding, AnExtensionWithALongerTimeoutIsRegistered) {
   auto outer = this->make();
   outer.lock();
   auto inner = this->make(90s);
@@ -80,28 +90,24 @@ TYPED_TEST(Holding, LostReportsALeaseThatHasEnded) {
 
 // Promise: a holder that hangs keeps others out for LockOptions::max_hold at most. An extension by
 // the holder starts that time again.
-TYPED_TEST(Holding, IsRenewedNoLongerThanAsked) {
-  if constexpr (!std::is_same_v<typename TestFixture::Options, mcl::LockOptions>) {
-    GTEST_SKIP() << "its options have no limit";
-  } else {
-    TypeParam lock(this->client, "key", {.renew = true, .max_hold = 90s});
-    lock.lock();
-    const auto lost = lock.lost();
-    sim::sleep(sim::between(10s, 89s));
-    ASSERT_TRUE(lock.extend());
-    const sim::Process other([&] {
-      TypeParam next(mcl::MemcachedClient(this->server.address()), "key");
-      EXPECT_TRUE(sim::is_within(sim::time_of([&] { next.lock(); }), 90s, 94'500ms));
-    });
-    sim::sleep(89'490ms);
-    EXPECT_FALSE(lost.stop_requested());
-    EXPECT_TRUE(sim::is_within(lock.remaining(), 500ms, 520ms));
-    sim::sleep(20ms);
-    EXPECT_TRUE(lost.stop_requested());
-    EXPECT_FALSE(lock.owns_lock());
-    other.join();
-    EXPECT_EQ(lock.release(), mcl::Release::lost);
-  }
+TYPED_TEST(StrictHolding, IsRenewedNoLongerThanAsked) {
+  TypeParam lock(this->client, "key", {.renew = true, .max_hold = 90s});
+  lock.lock();
+  const auto lost = lock.lost();
+  sim::sleep(sim::between(10s, 89s));
+  ASSERT_TRUE(lock.extend());
+  const sim::Process other([&] {
+    TypeParam next(mcl::MemcachedClient(this->server.address()), "key");
+    EXPECT_TRUE(sim::is_within(sim::time_of([&] { next.lock(); }), 90s, 94'500ms));
+  });
+  sim::sleep(89'490ms);
+  EXPECT_FALSE(lost.stop_requested());
+  EXPECT_TRUE(sim::is_within(lock.remaining(), 500ms, 520ms));
+  sim::sleep(20ms);
+  EXPECT_TRUE(lost.stop_requested());
+  EXPECT_FALSE(lock.owns_lock());
+  other.join();
+  EXPECT_EQ(lock.release(), mcl::Release::lost);
 }
 
 TEST(Decorated, AZLockUnderALostOneRuns) {
