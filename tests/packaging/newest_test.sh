@@ -24,4 +24,4 @@ printf '#include "%s.cpp"\n' support/{child,local_server,reserved_port} \
   -Iinclude -Itests -isystem "$packages/include" $build/wrappers_test.cpp -o $build/wrappers_test \
   $build/libmemcachedlock.a -L"$packages/lib" -Wl,-rpath,"$packages/lib" \
   -lmemcached -lfmt -lssl -lcrypto -lgtest_main -lgtest -pthread
-$build/wrappers_test --gtest_brief=1
+$build/wrappers_test --gtest_brief=1 --gtest_filter='-*Login*'  # this libmemcached has no SASL
