@@ -32,8 +32,9 @@ INSTANTIATE_TEST_SUITE_P(Timeouts, InnerGuard, testing::Values(30'000, 500));
 TEST_P(InnerGuard, RestoresItsEntryBeforeANestedNewcomer) {
   const sim::Process holder([&] { EXPECT_NO_THROW(write(new_client(), 8s)); });
   sim::sleep(sim::between(1s, 3s));
-  lose_memory();
-  sim::sleep(sim::between(1ms, 2s));
+  const bool is_flush = sim::chance(0.5);
+  is_flush ? (void)server.ask("flush_all") : server.restart();
+  sim::sleep(sim::between(is_flush ? 1ms : 150ms, 2s));
   write(client, 100ms);
 }
 
@@ -53,6 +54,28 @@ TEST_P(InnerGuard, PausesWithAVisibleLeaseAndKeepsItsToken) {
       sim::is_within(sim::time_of([&] { EXPECT_TRUE(inner.try_lock()); }), 1'400ms, 1'600ms));
   EXPECT_EQ(inner.fencing_token(), outer.fencing_token());
   EXPECT_NE(server.get("memcachedlock:^granted"), "");
+}
+
+TEST_P(InnerGuard, KeepsAVisibleLeaseForTheWholeGuard) {
+  write(client, 1ms);
+  sim::sleep(2s);
+  lose_memory();
+  mcl::ZLock<Conflict> outer(client, "key", {.timeout = GetParam() * 1ms});
+  outer.lock();
+  EXPECT_GT(sim::time_of(mcl::with_rlock(
+                client, "key", [] {}, 1s)),
+            29s);
+  EXPECT_TRUE(outer.owns_lock());
+}
+
+TEST_P(InnerGuard, LeavesTheOuterCallItsLockAtANewServer) {
+  server.restart();
+  const auto outer = [&] {
+    mcl::with_rlock(
+        client, "key", [] {}, 1s)();
+    EXPECT_FALSE(mcl::Lock(client, "key").try_lock());
+  };
+  mcl::with_zlock<Conflict>(client, "key", outer, GetParam() * 1ms)();
 }
 
 TEST_P(InnerGuard, EntersNoLeaseThatTheServerHasLostUnnoticed) {

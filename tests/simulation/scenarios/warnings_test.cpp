@@ -130,7 +130,7 @@ TEST_F(Warnings, DoNotBlameAShortTimeoutForAnInnerRLock) {
   mcl::with_zlock<Conflict>(
       plain, key, [] {}, 1s)();
   const std::string lines = said();
-  EXPECT_TRUE(contains(lines, "as a set that waits"));
+  EXPECT_TRUE(contains(lines, "a set that waits"));
   EXPECT_TRUE(contains(lines, "may be an RLock inside"));
   EXPECT_FALSE(contains(lines, "give its ZLock"));
 }

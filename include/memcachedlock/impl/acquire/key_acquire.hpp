@@ -72,7 +72,7 @@ class KeyAcquire : public Operation {
   /// Returns true in a new forked child, where the acquire begins anew.
   bool notice_fork() noexcept;
   enum class Reentry {
-    none,     ///< the owner does not hold the key
+    none,     ///< the owner does not hold the key, or no longer
     busy,     ///< another thread of the owner resumes its reservation
     guarded,  ///< the level must wait for its restart guard, until guarded_until()
     paused,   ///< the same for the pause after a restart

@@ -141,24 +141,31 @@ KeyAcquire::Reentry KeyAcquire::join(const std::shared_ptr<KeyLease>& held) {
 KeyAcquire::Reentry KeyAcquire::prepare_to_join(const std::shared_ptr<KeyLease>& held) {
   auto* const single = spec().is_majority() ? nullptr : static_cast<SingleLease*>(held.get());
   const bool brings_guard = single != nullptr && single->lacks_guard_of(spec());
-  const Admission admission =
-      brings_guard ? single->check_guard_of(spec()) : Admission{.open = true};
+  const auto admission = brings_guard ? single->admit(spec()) : Admission{.open = true};
 
-  // During the guard, our entry would keep a holder from before the restart from returning.
-  if (brings_guard && held->term().is_unseen() && (!admission.open || !held->is_held())) {
+  // Our entry would keep a holder from before from returning, and other writers out for the whole
+  // guard. At a server that may just be new, the outer call keeps its lock.
+  const bool is_in_the_way = admission && !admission->open && admission->is_after_loss;
+  if (held->term().is_unseen() && (!admission || is_in_the_way)) {
+    held->self_wait.advice =
+        "memcached has lost its memory, and an inner lock has waited for its restart guard";
     give_up_unseen(*held);
     return Reentry::none;
   }
-  if (held->was_lost() || !reveal_to(spec(), held)) {
+
+  if (!admission || !reveal_to(spec(), held)) {
     if (held->term().is_hidden()) give_up_unseen(*held);
     return Reentry::none;
   }
 
-  // Code has seen the token of this lease, so the owner keeps it during the wait.
-  if (!admission.open) {
-    set_guarded_until(admission.retry_at);
-    return admission.is_pause ? Reentry::paused : Reentry::guarded;
+  // The wait for the guard may outlast the lease, so each step extends that.
+  if (!admission->open) {
+    if (!extend_to_whole({&held, 1}, {})) return Reentry::none;
+    set_guarded_until(
+        std::min<Clock::time_point>(admission->retry_at, Clock::now() + held->remaining() / 2));
+    return admission->is_pause ? Reentry::paused : Reentry::guarded;
   }
+
   if (brings_guard) single->adopt_guard();
   return Reentry::entered;
 }

@@ -5,10 +5,15 @@
 #include <memory>
 #include <span>
 
+#include "../lease/extension.hpp"
 #include "../lease/key_lease.hpp"
 #include "operation.hpp"
 
 namespace memcachedlock::detail {
+
+/// Extends widened leases to their whole length, and at least to `least`. Ends as
+/// Extension::finish().
+bool extend_to_whole(KeyLeases leases, std::chrono::milliseconds least);
 
 /// Prepares an owner's lease for another level. Makes a request only if the lease is too short for
 /// that level. Returns false if the lease is lost, or is hidden and was not extended. Throws

@@ -11,17 +11,11 @@
 
 namespace memcachedlock::detail {
 
-namespace {
-
-/// Extends widened leases to their whole length, and at least to `least`. Ends as
-/// Extension::finish().
 bool extend_to_whole(KeyLeases leases, std::chrono::milliseconds least) {
   Extension extension(leases, least, ExtendReason::by_acquire);
   extension.run();
   return extension.finish();
 }
-
-}  // namespace
 
 bool reveal_to(const LockSpec& level, const std::shared_ptr<KeyLease>& lease) {
   LeaseTerm& term = lease->term();

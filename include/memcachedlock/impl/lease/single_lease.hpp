@@ -63,9 +63,9 @@ class SingleLease final : public KeyLease {
   void watch_for_restarts() noexcept;
   /// Returns whether `level` has a restart guard that this lease, which is that of a ZLock, lacks.
   [[nodiscard]] bool lacks_guard_of(const LockSpec& level) const noexcept;
-  /// Decides by that guard whether the level may enter. Marks the lease as lost if a server has
-  /// lost it. Throws Unavailable, ServerError.
-  [[nodiscard]] Admission check_guard_of(const LockSpec& level);
+  /// Decides by that guard whether the level may enter, and writes `^granted` if so. Returns
+  /// nothing if a server has lost the lease, which is then lost. Throws Unavailable, ServerError.
+  [[nodiscard]] std::optional<Admission> admit(const LockSpec& level);
   /// Lets the entries return after a restart from now on.
   void adopt_guard() noexcept;
 

@@ -266,14 +266,15 @@ bool SingleLease::lacks_guard_of(const LockSpec& level) const noexcept {
          !entries_.first().own.may_return.load();
 }
 
-Admission SingleLease::check_guard_of(const LockSpec& level) {
+std::optional<Admission> SingleLease::admit(const LockSpec& level) {
   // Nobody has watched the server so far. The watch will notice only a recent loss within the
   // pause.
-  const bool may_have_missed_loss = Clock::now() - term().since() > RestartTracker::pause / 5;
+  constexpr milliseconds recent{300};
+  const bool may_have_missed_loss = Clock::now() - term().since() > recent;
 
   Admission admission{.open = true};
   entries_.for_each([&](RenewedEntry& one) {
-    if (!admission.open) return;
+    if (!admission.open || was_lost()) return;
     Server& server = one.own.lock.server();
     const Key& key = spec().key;
     if (may_have_missed_loss && id_of(server.read(key).server_item) != one.own.home.item().id)
@@ -283,7 +284,7 @@ Admission SingleLease::check_guard_of(const LockSpec& level) {
         spec().cluster->prepare(server, key, level.options.timeout, level.options.restart_guard);
     if (admission.open && !write_granted_memo(server, key.text(), admission)) mark_lost();
   });
-  return admission;
+  return was_lost() ? std::nullopt : std::optional(admission);
 }
 
 void SingleLease::adopt_guard() noexcept {

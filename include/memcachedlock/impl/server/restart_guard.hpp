@@ -24,6 +24,7 @@ struct Admission {
   Epoch epoch = {};                ///< for which this was decided
   Clock::time_point retry_at{};    ///< if not `open`: when the guard opens
   bool is_pause = false;           ///< if not `open`: only the pause blocks this acquire
+  bool is_after_loss = false;      ///< the server has surely lost its memory, and is not just new
   /// A grant needs write_granted_memo(). That is left out if a client does not keep to the whole
   /// pause, because it would come before all holders.
   bool needs_memo = false;

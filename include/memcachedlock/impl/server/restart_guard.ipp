@@ -21,12 +21,15 @@ std::uint64_t id_after(std::uint64_t flushes) {
   return (random_bits() & ~(id_mark_bits | flush_bits)) | id_mark | (flushes & flush_bits);
 }
 
+bool follows_flush(std::uint64_t id) {
+  return (id & id_mark_bits) == id_mark && (id & flush_bits) != 0;
+}
+
 /// Whether the server can't have lost any locks lately, because it has run for long without a
 /// flush. The number of flushes is the lesser evidence, because `stats reset` clears it.
 bool is_first_use(const ServerItem& item, std::uint64_t start, const ClockReading& reading,
                   std::int64_t last_flush) {
-  const bool follows_flush = (item.id & id_mark_bits) == id_mark && (item.id & flush_bits) != 0;
-  const bool has_undated_flush = last_flush == 0 && (reading.flushes > 0 || follows_flush);
+  const bool has_undated_flush = last_flush == 0 && (reading.flushes > 0 || follows_flush(item.id));
   return reading.start_number() == start && !has_undated_flush &&
          reading.uptime - last_flush >= RestartTracker::long_uptime.count();
 }
@@ -181,6 +184,7 @@ Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::
       .open = true, .token_number = known_.number, .epoch = {known_.start, known_.id}};
   if (guard == RestartGuard::off) return admission;
   admission.needs_memo = !known_.has_granted && now >= end_of_pause(pause);
+  admission.is_after_loss = known_.follows_another || follows_flush(known_.id);
   admission.is_pause =
       guard == RestartGuard::pause || (guard == RestartGuard::known && !known_.follows_another);
   if (admission.is_pause) {

@@ -37,8 +37,8 @@ void warn_of_slow_holder(const LockAt& lock, const Entry& holder) {
   const char* const advice =
       lock->options.timeout > patience
           ? ", or give its ZLock a shorter timeout, after which others pass it"
-          : "; it outlasts our timeout, as it may by an inner RLock, by further attempts, or as a "
-            "set that waits for another key";
+          : "; an inner RLock, further attempts or a set that waits can keep a key beyond its "
+            "timeout";
   lock.warn(
       WarningKind::slow_holder,
       "writers of \"{}\" wait for {}, which has held it for over {} s; find out why that call "
