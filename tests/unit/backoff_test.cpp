@@ -75,9 +75,8 @@ TEST(Backoffs, NotifiableWaitersPollOnlyWhenOverdue) {
     Contention notified = queued(position);
     notified.notifiable = true;
     const auto turns = static_cast<int>(position + 1) * 10ms;
-    const Clock::duration most = position == 0   ? Backoff::max_pause_of_next
-                                 : position < 50 ? Backoff::max_pause_in_queue
-                                                 : Backoff::max_pause_far_back;
+    const Clock::duration most =
+        position == 0 ? Backoff::max_pause_of_next : Backoff::max_pause_in_queue;
     const auto first = backoff.after(notified, now);
     EXPECT_GE(first, std::min<Clock::duration>({2 * turns, most, 1s}));
     EXPECT_LE(first, std::min<Clock::duration>(most, 1s));

@@ -47,13 +47,6 @@ TEST(KeyStatistics, RememberContention) {
   stats.note_contention(3);
   EXPECT_TRUE(stats.contended());
   EXPECT_EQ(stats.waiters(), 3U);
-  constexpr std::size_t item = 7;
-  EXPECT_FALSE(stats.others_wrote(item));
-  stats.note_others_wrote(item);
-  EXPECT_TRUE(stats.others_wrote(item));
-  EXPECT_FALSE(stats.others_wrote(item + 1));
-  stats.forget_others_wrote();
-  EXPECT_FALSE(stats.others_wrote(item));
 }
 
 TEST(KeyStatistics, KnowOnlyItemsThatWereLocks) {

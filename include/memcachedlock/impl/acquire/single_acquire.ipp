@@ -75,7 +75,7 @@ SingleAcquire::SingleAcquire(const SharedSpec& spec, const OwnerId& owner, Wait&
     : KeyAcquire(owner, wait),
       owner_(owner),
       at_homes_(spec, owner, wait),
-      backoff_(spec->options.interval, spec->first_lease.length) {}
+      backoff_(spec->options) {}
 
 // One step
 

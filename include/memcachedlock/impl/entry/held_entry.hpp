@@ -67,7 +67,7 @@ struct HeldEntry {
   }
   /// Whether the record has no other entry.
   [[nodiscard]] bool is_alone() const MCL_REQUIRES(mutex);
-  /// Whether a waiter is expected, or came unexpectedly during the last hold of this process.
+  /// Whether a waiter has notified us.
   [[nodiscard]] bool has_waiter() MCL_REQUIRES(mutex);
   /// Removes the entry, which passes the lock to the next in the queue. Throws Unavailable,
   /// ServerError.

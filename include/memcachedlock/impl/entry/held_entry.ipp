@@ -70,7 +70,6 @@ void remove_together(std::span<HeldEntry* const> entries,
     entry.mutex.assert_held();
     if (refresh(entry, after[at]) || !entry.epoch.is_proven_by(after[at])) continue;
     outcomes[removed[at]] = Release::released;
-    entry.lock->stats.forget_others_wrote();
   }
 }
 
@@ -116,17 +115,9 @@ Release HeldEntry::release() {
 
   // If the server has kept its memory, an entry that is gone may count as removed by us. That does
   // not hold after a lapse, in which a waiter may have removed it.
-  const Removal removal = remove_entry(lock.server(), lock->key, acquisition_id, record, cas,
-                                       expects_others ? RemoveBy::word : RemoveBy::deletion_first,
-                                       has_lapsed() ? Epoch{} : epoch);
-
-  // A waiter that came unexpectedly may do so the next time, too.
-  if (removal.others_wrote && !expects_waiter) {
-    lock->stats.note_others_wrote(lock.item_hash());
-  } else {
-    lock->stats.forget_others_wrote();
-  }
-  return removal.outcome;
+  return remove_entry(lock.server(), lock->key, acquisition_id, record, cas,
+                      expects_others ? RemoveBy::word : RemoveBy::deletion_first,
+                      has_lapsed() ? Epoch{} : epoch);
 }
 
 bool HeldEntry::send_release() {
@@ -173,7 +164,7 @@ bool HeldEntry::is_short_hold() const {
 bool HeldEntry::has_waiter() {
   expects_waiter =
       expects_waiter || lock.server().notification_socket().take_waiter_notice(acquisition_id);
-  return expects_waiter || lock->stats.others_wrote(lock.item_hash());
+  return expects_waiter;
 }
 
 /// Returns whether has_waiter() can be relied on. If no waiter can notify us, only a short hold is

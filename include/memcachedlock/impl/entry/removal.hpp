@@ -24,18 +24,13 @@ enum class RemoveBy {
   word             ///< appends `-ID` at once, because the caller's CAS id is probably stale
 };
 
-struct Removal {
-  Release outcome = Release::lost;
-  bool others_wrote = false;  ///< others wrote to the record while the entry was there
-};
-
 /// Removes the entry `acquisition_id` from the lock's record. If no other entry is left, deletes
 /// the item. Otherwise the next in the queue holds the lock. `record` and `cas` are what the caller
 /// has last seen; others may have written since.
 ///
 /// The item may be gone after an unanswered request that may have deleted it. The outcome is then
 /// `released` if the server is still in `epoch`.
-Removal remove_entry(Server& server, const Key& key, const std::string& acquisition_id,
+Release remove_entry(Server& server, const Key& key, const std::string& acquisition_id,
                      Record& record, Cas cas, RemoveBy way = RemoveBy::deletion_first,
                      const Epoch& epoch = {});
 
@@ -45,7 +40,7 @@ bool remove_foreign_entry(Server& server, const Key& key, const std::string& acq
                           std::uint64_t count);
 
 /// remove_entry() for a record that was just read. Returns nothing if the entry is not in it.
-std::optional<Removal> remove_entry(Server& server, const Key& key,
+std::optional<Release> remove_entry(Server& server, const Key& key,
                                     const std::string& acquisition_id, const Snapshot& snapshot);
 
 /// Tidies up after an entry has left: deletes an item without entries, and rewrites a long record.

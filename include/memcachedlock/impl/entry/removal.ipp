@@ -33,25 +33,24 @@ class Remover {
         cas_(cas),
         epoch_(epoch) {}
 
-  Removal run(RemoveBy way) {
+  Release run(RemoveBy way) {
     for (int tries = 0; tries < max_patient_tries; ++tries, way = RemoveBy::deletion_first) {
       // The usual case: the holder is alone, and deletes the item.
       if (way == RemoveBy::deletion_first && is_alone()) {
         const std::uint64_t tried_id = cas_.id;
-        if (const auto outcome = delete_item()) return {*outcome, others_wrote_};
+        if (const auto outcome = delete_item()) return *outcome;
 
         // A connection that is newer than the request that read a CAS id can't use that id. If
         // there is no older one, the entry is removed by a word, which needs no CAS id.
         const bool is_stuck = cas_.id == tried_id && tries > 1;
         if (is_alone() && !is_stuck) continue;
-        if (!is_alone()) others_wrote_ = true;
       }
 
-      if (const auto outcome = leave_by_word()) return {*outcome, others_wrote_};
+      if (const auto outcome = leave_by_word()) return *outcome;
       // The item is too large for another word.
-      if (const auto outcome = rewrite_without_entry()) return {*outcome, others_wrote_};
+      if (const auto outcome = rewrite_without_entry()) return *outcome;
     }
-    return {Release::unavailable, others_wrote_};
+    return Release::unavailable;
   }
 
  private:
@@ -82,13 +81,9 @@ class Remover {
     // item at their release. If the item is another program's, the lock was lost before.
     if (!found) {
       if (!snapshot.lock) may_be_done_ = true;
-      others_wrote_ = true;
       return outcome_if_gone(snapshot);
     }
 
-    const std::size_t known = std::max(record_.words, record_.entries.size());
-    constexpr std::size_t ours = 3;  // the removal, and the hold times of now and before
-    if (!found->entries.empty() || found->words > known + ours) others_wrote_ = true;
     cas_ = snapshot.lock->cas;
     if (found->includes(id_)) {
       record_ = *std::move(found);
@@ -140,7 +135,6 @@ class Remover {
   Cas cas_;
   const Epoch& epoch_;
   bool may_be_done_ = false;  // by a request whose effect we have not seen
-  bool others_wrote_ = record_.entries.size() > 1;
 };
 
 }  // namespace
@@ -159,7 +153,7 @@ void tidy_record(Server& server, const Key& key, const Record& found, const Cas&
   (void)server.compare_and_swap(key, write.record, write.lifetime, cas);
 }
 
-Removal remove_entry(Server& server, const Key& key, const std::string& acquisition_id,
+Release remove_entry(Server& server, const Key& key, const std::string& acquisition_id,
                      Record& record, Cas cas, RemoveBy way, const Epoch& epoch) {
   return Remover(server, key, acquisition_id, record, cas, epoch).run(way);
 }
@@ -176,7 +170,7 @@ bool remove_foreign_entry(Server& server, const Key& key, const std::string& acq
   return true;
 }
 
-std::optional<Removal> remove_entry(Server& server, const Key& key,
+std::optional<Release> remove_entry(Server& server, const Key& key,
                                     const std::string& acquisition_id, const Snapshot& snapshot) {
   auto record = record_in(snapshot.lock);
   if (!record || !record->includes(acquisition_id)) return std::nullopt;

@@ -35,8 +35,7 @@ struct Contention {
 ///   LockOptions::interval also limits those of the first waiter.
 class Backoff {
  public:
-  Backoff(std::chrono::milliseconds interval, std::chrono::milliseconds lease);
-  explicit Backoff(const LockOptions& options) : Backoff(options.interval, options.timeout) {}
+  explicit Backoff(const LockOptions& options) : longest_(options.interval) {}
   /// The pause after a poll that has shown `contention`.
   Clock::duration after(const Contention& contention, Clock::time_point now);
 
@@ -44,10 +43,6 @@ class Backoff {
   /// that they hold the lock, or that entries before them have expired.
   static constexpr std::chrono::milliseconds max_pause_of_next{250};
   static constexpr std::chrono::milliseconds max_pause_in_queue{500};
-  /// Longest pause of a waiter that can be notified and has eight others before it. If its
-  /// notification is lost, it must see its grant within 2 s, or its lease if that is shorter. While
-  /// a holder has not confirmed, the waiter must also show within these 2 s that it is alive.
-  static constexpr std::chrono::milliseconds max_pause_far_back{1'000};
 
  private:
   using Time = Clock::time_point;
@@ -57,7 +52,6 @@ class Backoff {
   Clock::duration outside(const Contention& contention);
 
   const Clock::duration longest_;
-  const Clock::duration max_pause_far_back_;
   std::string last_holder_;
   Clock::duration step_{0};
 

@@ -16,10 +16,6 @@ constexpr microseconds shortest_hold{50};
 
 }  // namespace
 
-Backoff::Backoff(std::chrono::milliseconds interval, std::chrono::milliseconds lease)
-    : longest_(interval),
-      max_pause_far_back_(std::clamp(lease * 3 / 4, max_pause_in_queue, max_pause_far_back)) {}
-
 Clock::duration Backoff::after(const Contention& contention, Time now) {
   const Time due = now + usual_pause(contention, now);
   return std::clamp(contention.poll_by, now, due) - now;
@@ -43,19 +39,11 @@ Clock::duration Backoff::while_notifiable(const Contention& contention) {
   const std::size_t position = *contention.queue_position;
   const Clock::duration turn =
       std::max<Clock::duration>(contention.hold.usual, shortest_hold) + 2 * contention.round_trip;
-  constexpr std::size_t far_back = 8;
-  const bool polls_soon = position < far_back || !contention.confirmed;
-  const Clock::duration most = position == 0 ? max_pause_of_next
-                               : polls_soon  ? max_pause_in_queue
-                                             : max_pause_far_back_;
+  const Clock::duration most = position == 0 ? max_pause_of_next : max_pause_in_queue;
   const bool same = contention.holder == last_holder_ && last_position_ == position;
   last_holder_ = contention.holder;
   last_position_ = position;
-  // Its entry may expire after 2 s, unless it writes by then that it still waits.
-  constexpr std::chrono::seconds longest_first{1};
-  step_ = same ? 2 * step_
-               : std::min<Clock::duration>(patience * static_cast<int>(position + 1) * turn,
-                                           longest_first);
+  step_ = same ? 2 * step_ : patience * static_cast<int>(position + 1) * turn;
   step_ = std::clamp<Clock::duration>(step_, shortest_pause, most);
   return step_;
 }

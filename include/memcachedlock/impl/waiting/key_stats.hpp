@@ -59,11 +59,6 @@ class KeyStats {
   /// The server list by which this process last held the lock (LockSpec::list_hash).
   void note_holder(std::size_t list_hash);
   [[nodiscard]] bool was_held_by(std::size_t list_hash) const;
-  /// Notes that other clients wrote to the item unexpectedly while this process held the lock. The
-  /// next release then takes a missing record for one that its waiters have deleted.
-  void note_others_wrote(std::size_t item);
-  void forget_others_wrote();
-  [[nodiscard]] bool others_wrote(std::size_t item) const;
 
  private:
   std::atomic<std::int64_t> hold_us_{0};
@@ -77,7 +72,6 @@ class KeyStats {
   // Each with a hash of the item that it is about.
   std::atomic<std::uint64_t> room_for_{0};
   std::atomic<std::uint64_t> known_{0};
-  std::atomic<std::uint64_t> others_wrote_{0};
 };
 
 }  // namespace memcachedlock::detail

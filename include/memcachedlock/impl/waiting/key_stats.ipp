@@ -135,13 +135,4 @@ bool KeyStats::was_held_by(std::size_t list_hash) const {
   return holder_.load(std::memory_order_relaxed) == list_hash;
 }
 
-void KeyStats::note_others_wrote(std::size_t item) {
-  others_wrote_.store(of_item(item, 1), std::memory_order_relaxed);
-}
-
-void KeyStats::forget_others_wrote() { others_wrote_.store(0, std::memory_order_relaxed); }
-bool KeyStats::others_wrote(std::size_t item) const {
-  return others_wrote_.load(std::memory_order_relaxed) == of_item(item, 1);
-}
-
 }  // namespace memcachedlock::detail
