@@ -1,7 +1,7 @@
 # Each folder of impl/ is a layer of the library, and includes only those before it (README.md). In
 # this order, so that in a unity build too no file sees the names of a later layer.
-set(layers platform base wire net server cluster waiting entry lease acquire majority lock admin
-  testing)
+set(layers platform base wire net connection server cluster spec waiting entry lease acquire
+  majority lock admin testing)
 foreach(layer IN LISTS layers)
   file(GLOB sources CONFIGURE_DEPENDS ${implementation}/${layer}/*.ipp)
   set_source_files_properties(${sources} TARGET_DIRECTORY memcachedlock PROPERTIES LANGUAGE CXX)

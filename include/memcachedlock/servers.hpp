@@ -3,6 +3,7 @@
 
 #include "memcachedlock/detail/export.hpp"
 
+#include <chrono>
 #include <cstdint>
 #include <string>
 #include <string_view>
@@ -46,5 +47,16 @@ struct MEMCACHEDLOCK_EXPORT ServerAddress {
 /// because otherwise each host uses a memcached of its own.
 /// @throws InvalidServers if the variable is set but empty.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT std::string servers_from_environment();
+
+namespace detail {
+
+/// Joins the servers with commas. The order is that of parse_servers(), which sorts, so all clients
+/// write the same text.
+[[nodiscard]] MEMCACHEDLOCK_EXPORT std::string list_text(const std::vector<ServerAddress>& servers);
+/// Whether the server's host answers, within `limit`, that nothing listens at the address.
+MEMCACHEDLOCK_EXPORT bool refuses_connections(const ServerAddress& server,
+                                              std::chrono::milliseconds limit) noexcept;
+
+}  // namespace detail
 
 }  // namespace memcachedlock

@@ -87,7 +87,7 @@
 #define RELEASE_READS (left == 0)
 #endif
 
-/* The stages of waiting/lease_term.hpp, whose `hidden` is a keyword of Promela. `provisional` is
+/* The stages of spec/lease_term.hpp, whose `hidden` is a keyword of Promela. `provisional` is
  * a whole lease that no answer has confirmed yet, which the code recognizes by the time left. */
 mtype = { hidden_growing, widened, growing, provisional, whole };
 mtype = { word, rewrite, stored };

@@ -85,7 +85,7 @@ echo "== only the library is a unity build, unless the project forbids that"
 grep -q 'memcachedlock.dir/Unity/' below/build.ninja
 grep -q 'consumer.dir/main.cpp.o' below/build.ninja
 configure -S "$source/tests/packaging/consumer" -B below -DCMAKE_UNITY_BUILD=OFF
-grep -q 'memcachedlock.dir/include/memcachedlock/impl/server/connection.ipp.o' below/build.ninja
+grep -q 'memcachedlock.dir/include/memcachedlock/impl/connection/connection.ipp.o' below/build.ninja
 
 echo "== another system than Linux"
 if configure -S "$source" -B other -DCMAKE_SYSTEM_NAME=FreeBSD 2>refusal; then exit 1; fi

@@ -6,7 +6,7 @@
 #include <set>
 #include <thread>
 
-#include "server/connection_pool.hpp"
+#include "connection/connection_pool.hpp"
 
 namespace memcachedlock::detail::handshakes_test {
 namespace {

@@ -1,5 +1,5 @@
 // What a process knows of earlier holders of a key.
-#include "waiting/key_stats.hpp"
+#include "spec/key_stats.hpp"
 
 #include <gtest/gtest.h>
 

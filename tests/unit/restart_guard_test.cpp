@@ -1,12 +1,11 @@
 // RestartTracker decides which acquires wait after a server has lost its memory. It also chooses
 // the numbers with which fencing tokens begin.
-#include "server/restart_guard.hpp"
-
 #include <gtest/gtest.h>
 
 #include <optional>
 #include <string>
 
+#include "server/restart_tracker.hpp"
 #include "support/child.hpp"
 #include "support/local_server.hpp"
 #include "wire/server_item.hpp"

@@ -1,6 +1,6 @@
 // ServerClock: what a client knows of a server's clock. An expiry must never be too early, and a
 // time counts as past only if it surely is.
-#include "server/server_clock.hpp"
+#include "connection/server_clock.hpp"
 
 #include <gtest/gtest.h>
 

@@ -4,6 +4,7 @@
 #include <gtest/gtest.h>
 
 #include "server/memos.hpp"
+#include "server/server_items.hpp"
 #include "support/local_server.hpp"
 #include "support/patient_client.hpp"
 
@@ -38,12 +39,12 @@ TEST(Memos, AreWrittenAfterAClosedConnection) {
   const ServerAddress address = parse_servers(memcached.address()).front();
   const ClientOptions options{.connect_timeout = patience, .operation_timeout = patience};
   Server writer(address, options);
-  (void)writer.read_item("key");
+  (void)read_item(writer, "key");
   memcached.stop();
   memcached.start();
+  Server other(address, options);
   EXPECT_TRUE(write_granted_memo(
-      writer, "key",
-      {.epoch = {Server(address, options).read_item("key").start, 7}, .needs_memo = true}));
+      writer, "key", {.epoch = {read_item(other, "key").start, 7}, .needs_memo = true}));
   EXPECT_EQ(memcached.get("memcachedlock:^granted"), " 0000000000000007");
 }
 

@@ -8,8 +8,8 @@
 
 #include "../entry/contender.hpp"
 #include "../platform/clock.hpp"
+#include "../spec/lock_spec.hpp"
 #include "../waiting/handoff.hpp"
-#include "../waiting/lock_spec.hpp"
 #include "operation.hpp"
 
 namespace memcachedlock::detail {

@@ -35,7 +35,7 @@ class BackgroundOperation : public Operation {
 
 /// Runs each step of an operation in the thread pool of the server that the step asks. So a server
 /// that hangs delays only operations that need it. The threads of a pool share their round trips as
-/// those of the program do (server/combiner.hpp). An operation that waits occupies no thread.
+/// those of the program do (connection/combiner.hpp). An operation that waits occupies no thread.
 class AsyncDriver : public std::enable_shared_from_this<AsyncDriver> {
  public:
   /// Returns the Wait for an acquire that this object will drive.

@@ -7,7 +7,7 @@
 
 #include "../lease/key_lease.hpp"
 #include "../platform/process.hpp"
-#include "../waiting/lock_spec.hpp"
+#include "../spec/lock_spec.hpp"
 #include "memcachedlock/observer.hpp"
 #include "memcachedlock/options.hpp"
 #include "operation.hpp"

@@ -4,7 +4,7 @@
 #include <chrono>
 #include <optional>
 
-#include "../waiting/lock_spec.hpp"
+#include "../spec/lock_spec.hpp"
 
 namespace memcachedlock::detail {
 

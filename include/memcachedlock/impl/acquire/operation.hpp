@@ -10,7 +10,7 @@
 #include "../platform/clock.hpp"
 #include "../platform/scheduler.hpp"
 #include "../server/server.hpp"
-#include "../waiting/lock_spec.hpp"
+#include "../spec/lock_spec.hpp"
 
 namespace memcachedlock::detail {
 

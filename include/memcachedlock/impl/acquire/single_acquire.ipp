@@ -89,7 +89,7 @@ std::optional<Pending> SingleAcquire::advance(bool cancelled) {
   if (!due) return std::nullopt;
   return Pending{.due = *due,
                  .server = &server(),
-                 .socket = at_homes_.is_queued() ? &server().notification_socket() : nullptr,
+                 .socket = at_homes_.is_queued() ? &server().notifier().socket() : nullptr,
                  .is_in_local_queue = sleep() == Sleep::in_local_queue};
 }
 

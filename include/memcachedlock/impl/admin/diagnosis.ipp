@@ -68,10 +68,12 @@ bool receives_own_datagram(detail::Server& server, const Key& key) {
   constexpr seconds patience{1};
   detail::Entry entry;
   entry.acquisition_id = detail::next_acquisition_id();
-  entry.notify_address = server.notify_address(key);
+  entry.notify_address = server.ask(key.text(), [&](detail::Connection& connection) {
+    return server.notifier().socket().address(connection.peer());
+  });
   detail::ThreadWaker waker;
   const detail::PendingGrant pending_grant(entry.acquisition_id, [&] { waker.wake(); });
-  detail::NotificationSocket& notification_socket = server.notification_socket();
+  detail::NotificationSocket& notification_socket = server.notifier().socket();
   if (!notification_socket.is_open()) return false;
   notification_socket.send(entry, {});
   const auto until = Clock::now() + patience;
@@ -136,7 +138,7 @@ Diagnosis diagnose(const MemcachedClient& client, const ServerAddress& address, 
     } catch (const ServerError& error) {
       result.differs = error.what();
     }
-    if (server.notifies()) result.notified = receives_own_datagram(server, unused);
+    if (server.notifier().is_on()) result.notified = receives_own_datagram(server, unused);
     if (const auto tls = detail::tls_for(address, client.options())) {
       const auto ends =
           detail::RawSocket(address, tls, client.options().connect_timeout).certificate_ends();

@@ -9,6 +9,7 @@
 #include "../cluster/current_lists.hpp"
 #include "../cluster/routing.hpp"
 #include "../server/server.hpp"
+#include "../server/server_items.hpp"
 #include "../wire/server_item.hpp"
 #include "memcachedlock/servers.hpp"
 
@@ -31,7 +32,7 @@ struct FleetServer {
   void read();
   /// Replaces the item that was read, or adds one if there was none. If another client has written
   /// meanwhile, writes nothing and takes over that client's item.
-  void write(const Server::MakeItem& make);
+  void write(const MakeItem& make);
 };
 
 /// Reads the items of all that are not gone, in parallel, so that their timeouts don't add up.

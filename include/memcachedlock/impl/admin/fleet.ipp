@@ -18,7 +18,7 @@ void FleetServer::read() {
   error.clear();
   is_unresponsive = false;
   try {
-    seen = server->read_item({}).server_item;
+    seen = read_item(*server, {}).server_item;
     if (seen && !seen->item) {
       error = fmt::format("{} keeps something else in place of its list: \"{}\"", server->name(),
                           printable_start(seen->text));
@@ -35,10 +35,10 @@ void read_at_once(std::span<FleetServer> servers) {
   });
 }
 
-void FleetServer::write(const Server::MakeItem& make) {
+void FleetServer::write(const MakeItem& make) {
   std::optional<Cas> replaced;
   if (item() != nullptr) replaced = seen->cas;
-  seen = server->write_item({}, make, replaced).server_item;
+  seen = write_item(*server, {}, make, replaced).server_item;
 }
 
 bool is_same_server(const FleetServer& one, const FleetServer& other) {

@@ -16,7 +16,8 @@
 #include "../entry/lock_item.hpp"
 #include "../entry/removal.hpp"
 #include "../platform/process.hpp"
-#include "../waiting/lock_spec.hpp"
+#include "../server/server_items.hpp"
+#include "../spec/lock_spec.hpp"
 #include "../wire/record.hpp"
 #include "../wire/server_item.hpp"
 #include "key_listing.hpp"
@@ -73,9 +74,9 @@ struct Times {
 /// the wall clock of the holder's host, to the millisecond. If that clock is wrong, the server's
 /// clock is used, which is exact to some seconds.
 Times times_of(const detail::Entry& holder, detail::Server& server) {
-  const milliseconds age = server.wall_clock_now() - holder.since;
+  const milliseconds age = server.clock().wall_clock_now() - holder.since;
   if (holder.end == 0) return {age, holder.lease - age};
-  const milliseconds left = server.time_left(holder.end);
+  const milliseconds left = server.clock().time_left(holder.end);
   if (holder.count != 0) return {age, left};  // renewed since
   const bool agree = std::chrono::abs(holder.lease - age - left) <= slack_of_end(holder);
   return agree ? Times{age, holder.lease - age} : Times{holder.lease - left, left};
@@ -99,7 +100,7 @@ std::optional<LockStatus> status_of(detail::Server& server, const Key& key, std:
   auto record = detail::record_in(snapshot.lock);
   if (!record) return std::nullopt;
   std::erase_if(record->entries, [&](const detail::Entry& entry) {
-    return entry.end != 0 && server.seems_past(entry.end);
+    return entry.end != 0 && server.clock().seems_past(entry.end);
   });
   if (record->entries.empty()) return std::nullopt;  // released, or expired
 
@@ -282,7 +283,7 @@ std::vector<LockStatus> list_locks(const MemcachedClient& client, const ServerAd
   std::vector<Key> keys;
   {
     detail::Server& server = cluster.server_at(address);
-    cluster.check(server, server.read_item({}, limit).server_item, Key(prefix, {}, "list"));
+    cluster.check(server, read_item(server, {}, limit).server_item, Key(prefix, {}, "list"));
   }
   for (const std::string& item : detail::list_items(address, client.options(), prefix, limit)) {
     auto key = Key::from_item(prefix, item);

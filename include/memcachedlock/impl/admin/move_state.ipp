@@ -33,7 +33,7 @@ bool lacks_cas(const FleetServer& one) {
   if (one.seen) return one.seen->cas.id == 0;
 
   Server& server = *one.server;
-  const Statistics settings = server.settings();
+  const Statistics settings = server.ask({}, &Connection::read_settings);
   if (const auto cas = settings.find("cas_enabled"); cas != settings.end()) {
     return cas->second == "no";
   }

@@ -149,7 +149,8 @@ std::uint64_t MoveSteps::floor_above(const std::vector<FleetServer*>& all) const
   for (const FleetServer* one : all) {
     const bool is_lost = one->item() == nullptr && has_server(*from_, *one->server);
     if (!any_gone && !is_lost) continue;
-    highest = std::max(highest, one->server->time_number(is_lost ? this_second : clocks_apart));
+    const auto time = one->server->time(no_key()) + (is_lost ? this_second : clocks_apart).count();
+    highest = std::max(highest, ClockReading{.time = time}.start_number());
   }
   return std::min(highest, ServerItem::max_number - 1) + 1;
 }
@@ -268,7 +269,7 @@ void give_first_list(Fleet& fleet, const Routing& to, const ClientOptions& optio
   CurrentLists fresh(to.text(), options);
   bootstrap_server_item(fresh, *fresh.configured().servers().front(), no_key(), milliseconds(1));
   in_parallel_or_throw(fresh.configured().servers(), [&](Server* server) {
-    const auto seen = server->read_item({}).server_item;
+    const auto seen = read_item(*server, {}).server_item;
     if (!is_confirmed(seen) || seen->item->list.text != to.text()) {
       throw Unavailable(fmt::format("{} was given another list meanwhile", server->name()), {},
                         server->name());

@@ -1,6 +1,7 @@
 #include "memcachedlock/servers.hpp"
 
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 #include <sys/un.h>
 
 #include <algorithm>
@@ -248,6 +249,12 @@ std::vector<ServerAddress> parse_servers(std::string_view list) {
     if (!addresses.insert(parse_entry(entry)).second) reject(entry, "listed twice");
   }
   return {addresses.begin(), addresses.end()};
+}
+
+std::string detail::list_text(const std::vector<ServerAddress>& servers) {
+  std::vector<std::string> names(servers.size());
+  std::ranges::transform(servers, names.begin(), &ServerAddress::to_string);
+  return fmt::format("{}", fmt::join(names, ","));
 }
 
 std::string servers_from_environment() {

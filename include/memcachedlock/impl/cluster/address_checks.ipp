@@ -44,7 +44,7 @@ Ids ids_at(const std::vector<std::string>& addresses, const Server& server, cons
   for (const std::string& address : addresses) {
     try {
       Server one({address, server.address().port}, options);
-      all.emplace_back(address, id_of(one.read_item(key.text()).server_item));
+      all.emplace_back(address, id_of(read_item(one, key.text()).server_item));
     } catch (const Error&) {  // clients can't lock there either
     }
   }
@@ -121,7 +121,7 @@ bool has_lapsed(Server& server, SeenItem seen, const Key& key) {
     constexpr std::chrono::milliseconds first_lease{2'000};  // of a waiter that is notified
     return age >= by_any_clock(std::max(seen.item->max_lease, first_lease));
   }
-  note_doubt(server, key.text(), seen.cas.id, server.latest_time());
+  note_doubt(server, key.text(), seen.cas.id, server.clock().latest_time());
   return false;
 }
 
@@ -183,7 +183,7 @@ void check_one_server(CurrentLists& lists, Server& server, const Key& key) {
     Snapshot seen;
     const auto began = Clock::now();
     try {
-      seen = one.read_item(key.text());
+      seen = read_item(one, key.text());
     } catch (const Error&) {
       if (server.took_long(Clock::now() - began)) throw;  // so that the limits don't add up
       continue;                                           // clients can't lock there either

@@ -124,20 +124,16 @@ void share_number(const Known& known, std::uint64_t number, const Key& key,
 /// Returns advice for the end of an error text: how the operator can go on if the server `gone`
 /// does not come back.
 std::string advice_without(const Routing& list, const Server& gone) {
-  std::string rest;
-  for (const Server* server : list.servers()) {
-    if (server == &gone) continue;
-    if (!rest.empty()) rest += ',';
-    rest += server->name();
-  }
-  return fmt::format("; if it is gone for good: memcachedlock servers move --to {} --gone {}", rest,
-                     gone.name());
+  std::vector<ServerAddress> rest = list.addresses();
+  std::erase(rest, gone.address());
+  return fmt::format("; if it is gone for good: memcachedlock servers move --to {} --gone {}",
+                     list_text(rest), gone.name());
 }
 
 /// Throws ServerError if the server has no compare-and-swap, and removes the item that was made.
 void check_cas(Server& server, const SeenItem& made, const Key& key) {
   if (made.cas.id != 0) return;
-  server.remove_item(key.text());
+  remove_item(server, key.text());
   raise_no_cas(server, key);
 }
 
@@ -155,7 +151,7 @@ Snapshot add_item(Server& server, const Key& key, milliseconds lease, millisecon
     id = item.id;
     return fill(item, reading) ? std::optional(item) : std::nullopt;
   };
-  Snapshot seen = server.write_item(key.text(), make, std::nullopt);
+  Snapshot seen = write_item(server, key.text(), make, std::nullopt);
   // A server without compare-and-swap is left as it was.
   if (id != 0 && id_of(seen.server_item) == id && seen.server_item->cas.id != 0)
     note_earlier_lease(server, key.text(), id, earlier, WriteAs::maker);
@@ -189,7 +185,7 @@ void begin_list(CurrentLists& lists, const Key& key, milliseconds lease) {
   };
   std::vector<Read> all;
   for (Server* server : list.servers()) all.push_back({server});
-  in_parallel_or_throw(all, [&](Read& one) { one.seen = one.server->read_item(key.text()); });
+  in_parallel_or_throw(all, [&](Read& one) { one.seen = read_item(*one.server, key.text()); });
   std::uint64_t highest = 0;
   for (const auto& [server, seen] : all) {
     if (!check(*server, seen)) return;
@@ -212,7 +208,7 @@ void begin_list(CurrentLists& lists, const Key& key, milliseconds lease) {
       item.number = highest;
       return std::optional(item);
     };
-    const Snapshot written = server->write_item(key.text(), confirm, seen.server_item->cas);
+    const Snapshot written = write_item(*server, key.text(), confirm, seen.server_item->cas);
     if (!is_confirmed(written.server_item)) return;
   }
 }
@@ -220,7 +216,7 @@ void begin_list(CurrentLists& lists, const Key& key, milliseconds lease) {
 }  // namespace
 
 void bootstrap_server_item(CurrentLists& lists, Server& here, const Key& key, milliseconds lease) {
-  Snapshot seen = here.read_item(key.text());
+  Snapshot seen = read_item(here, key.text());
   if (is_confirmed(seen.server_item)) return;
   std::vector<const Server*> unresponsive;
   const Known first = query_others(lists, lists.membership(), here, 0, key, unresponsive);

@@ -10,12 +10,12 @@
 #include <utility>
 #include <vector>
 
+#include "../connection/connection.hpp"
 #include "../net/environment.hpp"
 #include "../net/tls_context.hpp"
 #include "../platform/kept_over_fork.hpp"
 #include "../platform/pool_budget.hpp"
 #include "../platform/process.hpp"
-#include "../server/connection.hpp"
 #include "cluster.hpp"
 #include "memcachedlock/detail/wrappers/client_source.hpp"
 #include "memcachedlock/error.hpp"

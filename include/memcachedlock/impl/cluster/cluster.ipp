@@ -73,7 +73,7 @@ std::shared_ptr<const ServerItem> Cluster::agree_on_item(Server& server, const K
                                                          milliseconds lease) {
   RestartTracker& tracker = server.restart_tracker();
   const bool was_requested = snapshot.server_item || snapshot.includes_server_item;
-  Snapshot seen = was_requested ? snapshot : server.read_item(key.text());
+  Snapshot seen = was_requested ? snapshot : read_item(server, key.text());
   constexpr int max_tries = 16;  // each failed try means that another client has changed the item
   for (int tries = 0; tries < max_tries; ++tries) {
     if (seen.server_item && seen.server_item->cas.id == 0) raise_no_cas(server, key);
@@ -83,7 +83,7 @@ std::shared_ptr<const ServerItem> Cluster::agree_on_item(Server& server, const K
     if (!is_confirmed(seen.server_item)) {
       server.first_contact().run(key.text(),
                                  [&] { bootstrap_server_item(lists_, server, key, lease); });
-      seen = server.read_item(key.text());
+      seen = read_item(server, key.text());
       continue;
     }
     auto item = seen.server_item->item;
@@ -95,7 +95,7 @@ std::shared_ptr<const ServerItem> Cluster::agree_on_item(Server& server, const K
     const auto corrected = tracker.corrected(*item, seen.server_item->cas.id, lease, seen.start);
     if (corrected && corrected->max_lease > item->max_lease) {
       raise_longest_lease(lists_, server, key, corrected->max_lease, lease > item->max_lease);
-      seen = server.read_item(key.text());
+      seen = read_item(server, key.text());
       continue;
     }
     if (corrected) {
@@ -105,7 +105,7 @@ std::shared_ptr<const ServerItem> Cluster::agree_on_item(Server& server, const K
         if (next.id != item->id) next.made = made;
         return std::optional(next);
       };
-      seen = server.write_item(key.text(), make, seen.server_item->cas);
+      seen = write_item(server, key.text(), make, seen.server_item->cas);
       continue;
     }
     const auto restart = observe(server, key, seen, lease);
@@ -114,7 +114,7 @@ std::shared_ptr<const ServerItem> Cluster::agree_on_item(Server& server, const K
     if (restart) report_restart(server, key, *restart);
     return item;
   }
-  server.raise_full(key);
+  raise_full(server, key);
 }
 
 /// A new epoch is checked before the client takes note of it, so that is repeated while it throws.
@@ -124,7 +124,8 @@ std::optional<milliseconds> Cluster::observe(Server& server, const Key& key, con
   const ServerItem& item = *seen.server_item->item;
   std::optional<milliseconds> restart;
   const auto take_note = [&] {
-    const std::int64_t last_flush = tracker.needs_last_flush(item) ? server.last_flush(key) : 0;
+    const std::int64_t last_flush =
+        tracker.needs_last_flush(item) ? server.ask(key.text(), &Connection::read_last_flush) : 0;
     restart = tracker.observe(item, seen.server_item->cas.id, lease, seen.start, Clock::now(),
                               last_flush);
   };

@@ -17,7 +17,7 @@ namespace memcachedlock::detail {
 namespace {
 
 /// Whether an item of the server `at` means the list `ours`. Two lists of one server each mean the
-/// same, even by different names, because all keys are the server that has the item is a home.
+/// same, even by different names, because that server is then the home of all keys.
 bool matches_list(const Routing* ours, const MarkedList& list, const Server& at) {
   if (ours == nullptr) return false;
   if (ours->text() == list.text) return true;

@@ -59,10 +59,10 @@ class NameCheck final : public Scheduler::Task {
     const std::vector<std::string> addresses = resolve_or_recall(server_.host, limit).addresses;
     if (std::find(addresses.begin(), addresses.end(), in_use_.host) != addresses.end()) return;
     Server other({addresses.front(), server_.port}, options_);
-    const auto there = other.read_item({}, limit).server_item;
+    const auto there = read_item(other, {}, limit).server_item;
     if (id_of(there) == known_id_) return;  // the same server at another address
     Server before(in_use_, options_);
-    if (id_of(before.read_item({}, limit).server_item) != known_id_) return;
+    if (id_of(read_item(before, {}, limit).server_item) != known_id_) return;
     if (there && !(there->item && is_moved_marker(*there->item))) {
       state_->leads_to_used_server.store(true);
       return;
@@ -75,8 +75,8 @@ class NameCheck final : public Scheduler::Task {
       marker.list.text = in_use_.to_string();
       return std::optional(marker);
     };
-    (void)other.write_item({}, make, there ? std::optional(there->cas) : std::nullopt,
-                           marker_lifetime);
+    (void)write_item(other, {}, make, there ? std::optional(there->cas) : std::nullopt,
+                     marker_lifetime);
   }
 
   const ServerAddress server_;
@@ -107,7 +107,8 @@ class StartsCheck final : public Scheduler::Task {
   [[nodiscard]] bool has_ended(const ServerStart& start) const try {
     const ServerAddress address{start.address, port_};
     (void)RawSocket(address, std::nullopt, options_.connect_timeout);  // sends nothing
-    return Server(address, options_).read_item({}).start != start.number;
+    Server server(address, options_);
+    return read_item(server, {}).start != start.number;
   } catch (const Failure& failure) {
     return failure.kind == Failure::Kind::absent;
   } catch (const Error&) {

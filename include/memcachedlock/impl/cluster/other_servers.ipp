@@ -20,7 +20,7 @@ void read_server_item(OtherAnswer& answer, const Key& key) {
   Server& server = *answer.from;
   const auto began = Clock::now();
   try {
-    answer.item = server.read_item(key.text()).server_item;
+    answer.item = read_item(server, key.text()).server_item;
   } catch (const Unavailable& error) {
     answer.error = error.what();
     // Only a slow failure makes callers avoid the server. A server that refuses at once costs no
@@ -130,7 +130,7 @@ void raise_longest_lease(CurrentLists& lists, Server& here, const Key& key,
   // that one of them knows.
   std::vector<OtherAnswer> others = send_to_all(other_servers(lists.membership(), &here), key);
   check(others);
-  const auto own = here.read_item(key.text()).server_item;
+  const auto own = read_item(here, key.text()).server_item;
   in_parallel(others, [&](OtherAnswer& other) {
     try {
       raise_at(*other.from, key, lease, other.item, lists.options());

@@ -16,10 +16,6 @@ struct memcached_st;
 
 namespace memcachedlock::detail {
 
-/// Joins the servers with commas. The order is that of parse_servers(), which sorts, so all clients
-/// write the same text.
-std::string list_text(const std::vector<ServerAddress>& servers);
-
 /// Immutable and thread safe. `servers` must be in the order of `addresses`, and must outlive this
 /// object.
 class Routing {

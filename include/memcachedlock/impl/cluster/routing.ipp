@@ -14,15 +14,6 @@
 
 namespace memcachedlock::detail {
 
-std::string list_text(const std::vector<ServerAddress>& servers) {
-  std::string text;
-  for (const ServerAddress& server : servers) {
-    if (!text.empty()) text += ',';
-    text += server.to_string();
-  }
-  return text;
-}
-
 Routing::Routing(std::vector<ServerAddress> addresses, std::vector<Server*> servers)
     : addresses_(std::move(addresses)),
       text_(list_text(addresses_)),

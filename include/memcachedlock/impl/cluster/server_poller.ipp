@@ -5,6 +5,7 @@
 #include <optional>
 
 #include "../base/failure.hpp"
+#include "../server/server_items.hpp"
 #include "memcachedlock/error.hpp"
 #include "other_servers.hpp"
 
@@ -38,7 +39,7 @@ bool is_listed(const Cluster& cluster, const Server& server) {
 void poll_now(Cluster& cluster, Server& server, milliseconds lease, milliseconds limit) {
   try {
     const auto began = Clock::now();
-    const Snapshot seen = server.read_item({}, limit);
+    const Snapshot seen = read_item(server, {}, limit);
     server.breaker().note_probe(began, Clock::now());
     (void)cluster.admit(server, no_key(), seen, lease, RestartGuard::off);
   } catch (const Error& error) {
@@ -105,7 +106,7 @@ class RecoveryProbe final : public Scheduler::Task {
     if (began >= breaker.next_probe()) {
       try {
         const CallerScope scope(CallerKind::probe);
-        (void)server_.read_item({});
+        (void)read_item(server_, {});
       } catch (const Error&) {  // the Server has opened the breaker again, unless this was cheap
       }
       breaker.note_probe(began, Clock::now());

@@ -11,7 +11,7 @@
 #include <string_view>
 
 #include "../server/server.hpp"
-#include "../waiting/lock_spec.hpp"
+#include "../spec/lock_spec.hpp"
 
 namespace memcachedlock::detail {
 

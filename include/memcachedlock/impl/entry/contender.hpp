@@ -11,9 +11,9 @@
 #include <utility>
 #include <variant>
 
+#include "../spec/lock_spec.hpp"
 #include "../waiting/backoff.hpp"
 #include "../waiting/handoff.hpp"
-#include "../waiting/lock_spec.hpp"
 #include "action.hpp"
 #include "entry_writer.hpp"
 #include "expired_entries.hpp"

@@ -26,6 +26,7 @@
 #include "../base/parallel.hpp"
 #include "../platform/process.hpp"
 #include "../server/memos.hpp"
+#include "../server/server_items.hpp"
 #include "../waiting/local_queue.hpp"
 #include "../waiting/wait_warnings.hpp"
 #include "cleanup_queue.hpp"
@@ -57,7 +58,7 @@ constexpr int max_refreshes = 4;
 /// Whether a waiter should rewrite the record, because it is long or would expire during the wait.
 bool needs_renewal(const Record& found, const LockAt& lock) {
   const milliseconds needed = min_lifetime(*lock, lock->first_lease.length) + grace;
-  const bool ends_soon = found.expiry != 0 && found.expiry < lock.server().end_of(needed);
+  const bool ends_soon = found.expiry != 0 && found.expiry < lock.server().clock().end_of(needed);
   return ends_soon || found.is_long();
 }
 
@@ -68,7 +69,7 @@ void note_state(const Record& found, const LockAt& lock, const std::string& acqu
   // EXPIRY can only be put off by a `cas`. If it is near, new clients pause as for a long
   // record.
   const bool ends_soon = is_shared && found.entries.size() > 1 && found.expiry != 0 &&
-                         found.expiry <= lock.server().end_of(lock->options.timeout);
+                         found.expiry <= lock.server().clock().end_of(lock->options.timeout);
   lock->stats.note_length(found);
   if (ends_soon) lock->stats.note_near_expiry();
   if (!is_shared) return;
@@ -212,7 +213,7 @@ Contender::Attempt Contender::act_on(Answer answer) {
     // nothing.
     if (!answer.snapshot.lock) {
       new_acquisition_id();
-      if (adds++ == max_tries) server.raise_full(spec().key);
+      if (adds++ == max_tries) raise_full(server, spec().key);
       answer = writer_.add();
       continue;
     }
@@ -220,7 +221,7 @@ Contender::Attempt Contender::act_on(Answer answer) {
     // If our last request has removed an entry, waiters behind that may hold the lock now.
     Record found = read(answer);
     if (last == Action::remove_expired || last == Action::dequeue)
-      server.notify_holders(found, answer.snapshot, writer_.acquisition_id());
+      server.notifier().notify_holders(found, answer.snapshot, writer_.acquisition_id());
     last = Action::nothing;
 
     // The usual case: we hold the lock. The lease counts from before our write, because the answer
@@ -295,7 +296,8 @@ void Contender::new_acquisition_id() {
 void Contender::note_holding(const Record& found) {
   const bool was_granted = is_in_record_ && !found.find(writer_.acquisition_id())->confirmed;
   is_in_record_ = true;
-  if (was_granted && wait_.learn_of_grant()) lock_at().server().note_grant(GrantKind::polled);
+  if (was_granted && wait_.learn_of_grant())
+    lock_at().server().notifier().note_grant(GrantKind::polled);
 }
 
 /// Our writes have no reply, and may fail. So we rely on a lease only as the record shows it
@@ -432,8 +434,8 @@ void Contender::note_waiting(const Record& found, const Answer& answer, const Si
   // A holder that knows of a waiter releases by a word at once, and notifies that waiter.
   Server& server = lock_at().server();
   const bool has_become_first = at.is_new && at.position == 0U;
-  if (has_become_first && server.notifies())
-    server.notification_socket().notify_of_waiter(found.entries.front());
+  if (has_become_first && server.notifier().is_on())
+    server.notifier().socket().notify_of_waiter(found.entries.front());
 }
 
 void Contender::check_modes(const Record& found) {
@@ -531,7 +533,7 @@ Contender::Attempt Contender::accept(const GrantNotice& grant) {
   is_in_record_ = true;
   (void)wait_.learn_of_grant();
   spec().stats.learn(found->hold);
-  lock_at().server().note_grant(GrantKind::notified, grant.by_datagram);
+  lock_at().server().notifier().note_grant(GrantKind::notified, grant.by_datagram);
 
   const auto lease = wait_.lease_of(grant, *own, writer_.lease());
   if (!lease || must_confirm_first()) return act_on(writer_.extend(*own, writer_.lease()));
@@ -677,7 +679,7 @@ std::optional<Contender::Guarded> Contender::find_guard(Answer& answer) {
     if (!is_new_epoch) return std::nullopt;
     answer = writer_.read_with_server_item();
   }
-  lock_at().server().raise_full(spec().key);
+  raise_full(lock_at().server(), spec().key);
 }
 
 bool Contender::may_be_guarded(const Snapshot& snapshot) const {

@@ -9,7 +9,7 @@
 
 #include "../platform/clock.hpp"
 #include "../server/server.hpp"
-#include "../waiting/lock_spec.hpp"
+#include "../spec/lock_spec.hpp"
 #include "../wire/record.hpp"
 
 namespace memcachedlock::detail {

@@ -6,8 +6,8 @@
 #include "../base/key_name.hpp"
 #include "../base/owner_and_note.hpp"
 #include "../platform/process.hpp"
+#include "../spec/lifetimes.hpp"
 #include "../waiting/crowd.hpp"
-#include "../waiting/lifetimes.hpp"
 #include "lock_item.hpp"
 
 namespace memcachedlock::detail {
@@ -17,7 +17,7 @@ Entry entry_of(const LockRequest& lock_request, const std::string& acquisition_i
   entry.acquisition_id = acquisition_id;
   entry.capacity = lock_request.lock->capacity;
   entry.lease = lock_request.lease;
-  entry.since = lock_request.lock.server().wall_clock_now();
+  entry.since = lock_request.lock.server().clock().wall_clock_now();
   entry.who = lock_request.owner.word();
   entry.who += '@';
   entry.who += lock_request.thread_label;
@@ -32,8 +32,8 @@ Record record_of(const LockRequest& lock_request, const std::string& acquisition
   record.entries.push_back(entry_of(lock_request, acquisition_id));
   record.entries.front().confirmed = true;
   Server& server = lock_request.lock.server();
-  if (server.notifies())
-    record.entries.front().notify_address = server.notification_socket().known_address();
+  if (server.notifier().is_on())
+    record.entries.front().notify_address = server.notifier().socket().known_address();
   record.hold = lock_request.lock->stats.hold();
   return record;
 }

@@ -8,7 +8,7 @@
 #include <vector>
 
 #include "../platform/clock.hpp"
-#include "../waiting/lock_spec.hpp"
+#include "../spec/lock_spec.hpp"
 #include "../wire/record.hpp"
 
 namespace memcachedlock::detail {

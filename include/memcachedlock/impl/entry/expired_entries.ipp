@@ -3,8 +3,8 @@
 #include <algorithm>
 #include <span>
 
+#include "../spec/lifetimes.hpp"
 #include "../waiting/backoff.hpp"
-#include "../waiting/lifetimes.hpp"
 #include "../waiting/sightings.hpp"
 #include "../waiting/wait_warnings.hpp"
 #include "released_ids.hpp"
@@ -104,10 +104,10 @@ void ExpiredEntries::find_by_end(const Record& found, const std::string& acquisi
   std::size_t turns = 0;  // waiters ahead that may remove entries first
   bool may_be_over = false;
   for (std::size_t at = 0; at < ahead.size(); ++at) {
-    const bool seems_over = ahead[at].end != 0 && lock_.server().seems_past(ahead[at].end);
+    const bool seems_over = ahead[at].end != 0 && lock_.server().clock().seems_past(ahead[at].end);
     // Our reading of the server's clock may be a second behind. A try_lock() has no later poll.
     const bool is_close =
-        !takes_turns && ahead[at].end != 0 && lock_.server().seems_past(ahead[at].end - 1);
+        !takes_turns && ahead[at].end != 0 && lock_.server().clock().seems_past(ahead[at].end - 1);
     may_be_over = may_be_over || seems_over || is_close;
     if (takes_turns && at >= holders && !seems_over) ++turns;
   }
@@ -166,7 +166,7 @@ std::string ExpiredEntries::removals() const {
 /// The short lease of such a holder began before `record` was read, so it ends before the new END.
 /// A confirmation that comes first makes the `cas` fail, and a later one sets its own END.
 void shorten_unconfirmed(Server& server, const Key& key, Record record, const Cas& cas) {
-  const std::int64_t end = server.end_of(grace);
+  const std::int64_t end = server.clock().end_of(grace);
   bool is_shortened = false;
   for (Entry& holder : std::span(record.entries).first(record.holders())) {
     if (holder.confirmed || end == 0 || holder.end <= end) continue;

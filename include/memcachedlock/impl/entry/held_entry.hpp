@@ -11,8 +11,8 @@
 
 #include "../platform/clock.hpp"
 #include "../platform/mutex.hpp"
+#include "../spec/lock_spec.hpp"
 #include "../waiting/handoff.hpp"
-#include "../waiting/lock_spec.hpp"
 #include "../wire/record.hpp"
 #include "homes.hpp"
 #include "memcachedlock/fencing_token.hpp"
@@ -61,7 +61,7 @@ struct Granted {
 struct HeldEntry {
   explicit HeldEntry(Granted&& granted);
 
-  /// Whether a lease that began hidden has outlasted `until` (waiting/lease_term.hpp).
+  /// Whether a lease that began hidden has outlasted `until` (spec/lease_term.hpp).
   [[nodiscard]] bool has_lapsed() const {
     return lock->first_lease.is_hidden && Clock::now() >= until.load();
   }

@@ -163,7 +163,7 @@ bool HeldEntry::is_short_hold() const {
 
 bool HeldEntry::has_waiter() {
   expects_waiter =
-      expects_waiter || lock.server().notification_socket().take_waiter_notice(acquisition_id);
+      expects_waiter || lock.server().notifier().socket().take_waiter_notice(acquisition_id);
   return expects_waiter;
 }
 
@@ -174,7 +174,7 @@ bool HeldEntry::can_detect_waiters() const {
   if (lock->capacity != exclusive) return false;
   const Entry* const own = record.find(acquisition_id);
   return own != nullptr && own->notify_address != "-" &&
-         lock.server().notification_socket().is_open();
+         lock.server().notifier().socket().is_open();
 }
 
 void HeldEntry::remove_now() noexcept {

@@ -8,7 +8,7 @@
 
 #include "../cluster/cluster.hpp"
 #include "../platform/clock.hpp"
-#include "../waiting/lock_spec.hpp"
+#include "../spec/lock_spec.hpp"
 #include "memcachedlock/fencing_token.hpp"
 
 namespace memcachedlock::detail {

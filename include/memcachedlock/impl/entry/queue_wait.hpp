@@ -10,7 +10,7 @@
 
 #include "../net/notification_socket.hpp"
 #include "../platform/clock.hpp"
-#include "../waiting/lock_spec.hpp"
+#include "../spec/lock_spec.hpp"
 #include "../wire/record.hpp"
 #include "entry_writer.hpp"
 

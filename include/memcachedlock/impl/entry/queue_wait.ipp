@@ -3,7 +3,7 @@
 #include <algorithm>
 #include <utility>
 
-#include "../waiting/lifetimes.hpp"
+#include "../spec/lifetimes.hpp"
 
 namespace memcachedlock::detail {
 
@@ -40,7 +40,7 @@ milliseconds QueueWait::prolong() {
 void QueueWait::note(const Record& found, const Entry& own, const Answer& answer,
                      const EntryWriter::Written& written) {
   polled_ = answer.sent_at;
-  item_lasts_ = found.expiry != 0 && found.expiry >= lock_.server().end_of(grace);
+  item_lasts_ = found.expiry != 0 && found.expiry >= lock_.server().clock().end_of(grace);
   is_reachable_ = own.notify_address != "-";
   if (own.end == 0) {
     until_ = Clock::time_point::max();
@@ -53,7 +53,7 @@ void QueueWait::note(const Record& found, const Entry& own, const Answer& answer
 }
 
 bool QueueWait::is_notifiable() const {
-  return is_reachable_ && lock_.server().notification_socket().is_trusted();
+  return is_reachable_ && lock_.server().notifier().socket().is_trusted();
 }
 
 std::optional<GrantNotice> QueueWait::take_grant() {

@@ -5,8 +5,8 @@
 #include <string>
 
 #include "../server/server.hpp"
-#include "../waiting/lifetimes.hpp"
-#include "../waiting/lock_spec.hpp"
+#include "../spec/lifetimes.hpp"
+#include "../spec/lock_spec.hpp"
 #include "../wire/record.hpp"
 #include "memcachedlock/release.hpp"
 

@@ -7,8 +7,8 @@
 #include <optional>
 #include <utility>
 
+#include "../spec/key_stats.hpp"
 #include "../waiting/crowd.hpp"
-#include "../waiting/key_stats.hpp"
 #include "lock_item.hpp"
 
 namespace memcachedlock::detail {
@@ -92,7 +92,7 @@ class Remover {
 
     // The next waiter holds the lock now, and learns that by a datagram.
     KeyStats::of(key_).note_length(*found);
-    server_.notify_holders(*found, snapshot);
+    server_.notifier().notify_holders(*found, snapshot);
     tidy_record(server_, key_, *found, cas_);
 
     // Our word is gone if another client has rewritten the record, or after a flush.
@@ -118,7 +118,7 @@ class Remover {
       return std::nullopt;
 
     const Snapshot after = server_.read(key_);
-    if (const auto left = record_in(after.lock)) server_.notify_holders(*left, after);
+    if (const auto left = record_in(after.lock)) server_.notifier().notify_holders(*left, after);
     return Release::released;
   }
 
@@ -165,7 +165,7 @@ bool remove_foreign_entry(Server& server, const Key& key, const std::string& acq
   const Snapshot snapshot = append(server, key, std::move(word));
   const auto found = record_in(snapshot.lock);
   if (!found || found->includes(acquisition_id)) return false;
-  server.notify_holders(*found, snapshot);
+  server.notifier().notify_holders(*found, snapshot);
   tidy_record(server, key, *found, snapshot.lock->cas);
   return true;
 }

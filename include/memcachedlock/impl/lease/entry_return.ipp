@@ -79,7 +79,7 @@ Entry EntryReturn::entry_to_write() const {
   own.mutex.assert_held();
   assert(own.record.includes(own.acquisition_id));
   Entry entry = *own.record.find(own.acquisition_id);
-  entry.end = own.lock.server().end_of(time_left());
+  entry.end = own.lock.server().clock().end_of(time_left());
   entry.is_marked = entry.is_bounded();
   entry.count += 1 + 2 * own.unanswered;  // each may have been sent twice
   entry.confirmed = true;

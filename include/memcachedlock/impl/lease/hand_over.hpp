@@ -2,8 +2,8 @@
 #pragma once
 
 #include "../entry/held_entry.hpp"
+#include "../spec/lease_term.hpp"
 #include "../waiting/handoff.hpp"
-#include "../waiting/lease_term.hpp"
 
 namespace memcachedlock::detail {
 

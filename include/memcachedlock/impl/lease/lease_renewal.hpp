@@ -8,7 +8,7 @@
 #include "../entry/held_entry.hpp"
 #include "../platform/clock.hpp"
 #include "../server/server.hpp"
-#include "../waiting/lease_term.hpp"
+#include "../spec/lease_term.hpp"
 
 namespace memcachedlock::detail {
 

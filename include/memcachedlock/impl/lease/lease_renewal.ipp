@@ -26,8 +26,9 @@ Server::Write LeaseRenewal::next() {
   assert(own.record.includes(own.acquisition_id));
   const Entry& entry = *own.record.find(own.acquisition_id);
 
-  const bool wants_record = own.record.is_long() || !entry.is_bounded() || outgrows(entry) ||
-                            own.record.expiry < own.lock.server().end_of(max_lifetime(lease_) / 2);
+  const bool wants_record =
+      own.record.is_long() || !entry.is_bounded() || outgrows(entry) ||
+      own.record.expiry < own.lock.server().clock().end_of(max_lifetime(lease_) / 2);
   // In a crowd, others have surely written since our last read.
   const bool may_cas = own.cas.sent_at != Clock::time_point::min() && !own.lock->stats.is_crowded();
   const bool needs_record = way_ == Way::record || own.is_alone() || own.record.expiry == 0;
@@ -81,7 +82,7 @@ Server::Write LeaseRenewal::whole_record() {
   next.count = count_;
   next.confirmed = true;
   const auto held_for = std::chrono::ceil<milliseconds>(Clock::now() - own.since);
-  const milliseconds since = own.lock.server().wall_clock_now() - held_for;
+  const milliseconds since = own.lock.server().clock().wall_clock_now() - held_for;
   next.since = std::max(since, milliseconds(0));  // the wall clock may be wrong by decades
   next.reserved = reserves_;
   next.fence = own.fence;
@@ -130,7 +131,7 @@ LeaseRenewal::Verdict LeaseRenewal::judge_write(std::int64_t end) {
   way_ = way_after_failure(entry);
   partial_end_ = {};
   if (has_landed && expiry != 0) {
-    const milliseconds left = own.lock.server().time_left(expiry);
+    const milliseconds left = own.lock.server().clock().time_left(expiry);
     partial_end_ = std::min<Clock::time_point>(
         *began_ + lease_, Clock::now() + left - left / 100 - std::chrono::seconds(1));
   }

@@ -7,7 +7,7 @@
 #include <string>
 #include <string_view>
 
-#include "../waiting/lock_spec.hpp"
+#include "../spec/lock_spec.hpp"
 #include "memcachedlock/fencing_token.hpp"
 
 namespace memcachedlock::detail {

@@ -5,7 +5,7 @@
 #include <chrono>
 #include <string_view>
 
-#include "../waiting/lock_spec.hpp"
+#include "../spec/lock_spec.hpp"
 #include "../wire/record.hpp"
 #include "memcachedlock/error.hpp"
 

@@ -9,7 +9,7 @@
 #include "../acquire/key_acquire.hpp"
 #include "../acquire/reentry_table.hpp"
 #include "../base/small_array.hpp"
-#include "../waiting/lock_spec.hpp"
+#include "../spec/lock_spec.hpp"
 #include "../waiting/pending_call.hpp"
 #include "memcachedlock/release.hpp"
 

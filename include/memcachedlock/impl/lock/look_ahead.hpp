@@ -7,7 +7,7 @@
 
 #include "../base/parallel.hpp"
 #include "../entry/lock_item.hpp"
-#include "../waiting/lock_spec.hpp"
+#include "../spec/lock_spec.hpp"
 #include "../waiting/sightings.hpp"
 
 namespace memcachedlock::detail {

@@ -1,16 +1,12 @@
 #include "pending.hpp"
 
 #include <algorithm>
-#include <memory>
 #include <new>
-#include <vector>
 
 #include "../platform/thread_identity.hpp"
 #include "../waiting/local_queue.hpp"
 #include "../waiting/wait_warnings.hpp"
-#include "lock_core.hpp"
 #include "memcachedlock/detail/calls/outer_attempt.hpp"
-#include "memcachedlock/detail/calls/zlock_run.hpp"
 
 namespace memcachedlock::detail {
 
@@ -124,18 +120,6 @@ AfterTurns take_turns(const LockKeys& keys, const LockLevel& level, ThreadDriver
   return is_back && !driver.wait().deadline ? AfterTurns::acquire_again : AfterTurns::run;
 } catch (const std::bad_alloc&) {  // a turn is only a courtesy
   return AfterTurns::run;
-}
-
-std::shared_ptr<const void> stay_pending(LockRef held) {
-  const LockCore& core = held.core();
-  const OwnerId owner = core.levels().visit(
-      known_thread_life(), Whose::own_or_handed_over,
-      [](const LockLevel* level, bool) { return level != nullptr ? level->owner : OwnerId(); });
-
-  auto places = std::make_shared<std::vector<std::optional<PendingCall>>>();
-  for (const SharedSpec& spec : core.keys()->specs)
-    places->push_back(PendingCall::join(spec, owner, PendingCall::Limit::waived));
-  return places;
 }
 
 }  // namespace memcachedlock::detail

@@ -6,6 +6,7 @@
 #include <algorithm>
 
 #include "../platform/process.hpp"
+#include "../platform/thread_identity.hpp"
 #include "lock_core.hpp"
 #include "memcachedlock/error.hpp"
 
@@ -51,6 +52,18 @@ void warn_of_no_retry(LockRef lock, Repetition why) noexcept {
       at->key.text(),
       why == Repetition::move_only ? "can't be copied"
                                    : "may be of a derived class, which a copy would slice");
+}
+
+std::shared_ptr<const void> stay_pending(LockRef held) {
+  const LockCore& core = held.core();
+  const OwnerId owner = core.levels().visit(
+      known_thread_life(), Whose::own_or_handed_over,
+      [](const LockLevel* level, bool) { return level != nullptr ? level->owner : OwnerId(); });
+
+  auto places = std::make_shared<std::vector<std::optional<PendingCall>>>();
+  for (const SharedSpec& spec : core.keys()->specs)
+    places->push_back(PendingCall::join(spec, owner, PendingCall::Limit::waived));
+  return places;
 }
 
 /// Writers that run unlocked would conflict again if they paused for the same time.

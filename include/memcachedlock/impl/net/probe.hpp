@@ -32,9 +32,6 @@ std::optional<ServiceProblem> identify_service(const ServerAddress& server,
 std::optional<ServiceProblem> explain_outage(const ServerAddress& server,
                                              const ClientOptions& options);
 
-/// Whether the server's host answers, within `limit`, that nothing listens at the address.
-bool refuses_connections(const ServerAddress& server, std::chrono::milliseconds limit) noexcept;
-
 /// Returns the nodes of a managed cluster, such as ElastiCache, as a server list. Returns nothing
 /// unless `server` is the configuration address of a cluster with several nodes.
 std::optional<std::string> nodes_of_cluster(const ServerAddress& server,

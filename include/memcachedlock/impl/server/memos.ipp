@@ -10,20 +10,34 @@ std::optional<Memo> memo_in(const Snapshot& found) {
   return found.lock ? Memo::parse(found.lock->value) : std::nullopt;
 }
 
+/// Writes and reads a memo, whose name is given without the prefix. Only reads unless the server
+/// has the ClockReading::start_number() `start`.
+Snapshot exchange_memo(Server& server, Connection::Write write, std::string_view key,
+                       std::uint64_t start = 0) {
+  const std::string item = server.options().prefix + std::string(write.key);
+  write.key = item;
+  return server.ask(key, [&](Connection& connection) {
+    if (!connection.has_read_clock()) server.read_clock(connection);
+    return connection.write_and_read(
+        start == connection.start_number() ? write : Connection::Write{.key = item});
+  });
+}
+
 /// Writes what `change` makes of the memo, until it returns nothing.
 template <class Change>
 void update_memo(Server& server, std::string_view key, std::string_view name,
                  const Change& change) {
   constexpr int max_tries = 16;  // each failed try means that another client has written the memo
-  Snapshot found = server.exchange_memo({.key = name}, key);
+  Snapshot found = exchange_memo(server, {.key = name}, key);
   for (int tries = 0; tries < max_tries; ++tries) {
     const std::optional<Memo> next = change(memo_in(found));
     if (!next) return;
-    found = server.exchange_memo({.key = name,
-                                  .how = found.lock ? Server::How::cas : Server::How::add,
-                                  .value = next->encode(),
-                                  .cas = found.lock ? found.lock->cas : Cas{}},
-                                 key, found.start);
+    found = exchange_memo(server,
+                          {.key = name,
+                           .how = found.lock ? Server::How::cas : Server::How::add,
+                           .value = next->encode(),
+                           .cas = found.lock ? found.lock->cas : Cas{}},
+                          key, found.start);
     if (found.as_sent || !found.lock) return;  // a full server keeps no memo
   }
 }
@@ -37,7 +51,7 @@ bool write_granted_memo(Server& server, std::string_view key, const Admission& a
   const std::string word = granted_word(epoch.item_id);
   const Connection::Write write{
       .key = granted_memo, .how = Server::How::append_or_add, .words = word, .value = word};
-  if (server.exchange_memo(write, key, epoch.start).start != epoch.start) return false;
+  if (exchange_memo(server, write, key, epoch.start).start != epoch.start) return false;
   server.restart_tracker().note_grant(epoch.item_id);
   return true;
 }
@@ -61,7 +75,7 @@ void note_earlier_lease(Server& server, std::string_view key, std::uint64_t id, 
 }
 
 std::optional<milliseconds> earlier_lease(Server& server, std::string_view key, std::uint64_t id) {
-  const auto memo = memo_in(server.exchange_memo({.key = earlier_memo}, key));
+  const auto memo = memo_in(exchange_memo(server, {.key = earlier_memo}, key));
   if (!memo || memo->subject != id) return std::nullopt;
   return milliseconds(memo->number);
 }
@@ -74,7 +88,7 @@ void note_doubt(Server& server, std::string_view key, std::uint64_t cas, std::in
 }
 
 std::optional<Memo> last_doubt(Server& server, std::string_view key) {
-  return memo_in(server.exchange_memo({.key = doubt_memo}, key));
+  return memo_in(exchange_memo(server, {.key = doubt_memo}, key));
 }
 
 }  // namespace memcachedlock::detail

@@ -1,4 +1,4 @@
-// Helpers for the server's item, which each server keeps of itself (wire/server_item.hpp).
+// Reads and writes the server's item, which each server keeps of itself (wire/server_item.hpp).
 #pragma once
 
 #include <cstddef>
@@ -14,6 +14,26 @@
 #include "server.hpp"
 
 namespace memcachedlock::detail {
+
+/// Reads the server's item. `key` is for errors.
+Snapshot read_item(Server& server, std::string_view key,
+                   std::chrono::milliseconds limit = Server::longest);
+/// Returns the item to write, or nothing to leave it as it is. `made` is the latest time that the
+/// server's clock may show.
+using MakeItem =
+    std::function<std::optional<ServerItem>(const ClockReading& reading, std::int64_t made)>;
+/// Replaces the server's item if it still has the CAS id `replaced`. Without `replaced`, adds an
+/// item if there is none. Returns the item that the server has afterwards. The item stays for
+/// `lifetime`, or for good.
+///
+/// Clients of earlier versions use an item of their own, which gets the same number and longest
+/// lease. So tokens rise whichever version the holders have, and after a restart all clients wait
+/// for the leases of all versions.
+Snapshot write_item(Server& server, std::string_view key, const MakeItem& make,
+                    const std::optional<Cas>& replaced,
+                    std::optional<std::chrono::seconds> lifetime = {});
+/// Removes the server's item. Only for a server without compare-and-swap.
+void remove_item(Server& server, std::string_view key);
 
 /// Whether locks may be granted by this item. When it was confirmed, all servers of its list had
 /// the list.
@@ -38,6 +58,8 @@ std::string printable_start(std::string_view text);
 /// Throws the ServerError for an item that this version can't read.
 [[noreturn]] void reject_server_item(const Server& server, std::string_view text,
                                      const ClientOptions& options, const Key& key);
+/// Throws ServerError, because the server does not have what was just stored.
+[[noreturn]] void raise_full(Server& server, const Key& key);
 /// Throws the ServerError of a server that runs without compare-and-swap.
 [[noreturn]] void raise_no_cas(Server& server, const Key& key);
 

@@ -2,10 +2,116 @@
 
 #include <fmt/format.h>
 
+#include "flushes.hpp"
 #include "memcachedlock/detail/visible.hpp"
 #include "memcachedlock/error.hpp"
 
 namespace memcachedlock::detail {
+
+namespace {
+
+using std::chrono::milliseconds;
+using How = Connection::How;
+
+constexpr std::time_t forever = 0;
+
+/// Raises number and longest lease in the item of earlier versions, whose clients may write it,
+/// too.
+void update_legacy_epoch(Connection& connection, const std::string& former_key,
+                         const ServerItem& item, std::optional<Item> former) {
+  constexpr int max_tries = 16;
+  for (int tries = 0; tries < max_tries; ++tries) {
+    const auto found = former_epoch_in(former);
+    if (!found || (found->number >= item.number && found->max_lease >= item.max_lease)) return;
+    const FormerEpoch next{std::max(found->number, item.number),
+                           std::max(found->max_lease, item.max_lease)};
+    former = connection
+                 .write_and_read({.key = former_key,
+                                  .how = How::cas,
+                                  .value = next.encode(),
+                                  .expiry = forever,
+                                  .cas = former->cas})
+                 .lock;
+  }
+}
+
+}  // namespace
+
+Snapshot read_item(Server& server, std::string_view key, milliseconds limit) {
+  const std::string item_key = Key::server_item(server.options().prefix);
+  const auto read = [&](Connection& connection) {
+    if (!connection.has_read_clock()) server.read_clock(connection);
+    return connection.write_and_read({.key = item_key}, item_key);
+  };
+  return server.ask(key, read, limit);
+}
+
+Snapshot write_item(Server& server, std::string_view key, const MakeItem& make,
+                    const std::optional<Cas>& replaced,
+                    std::optional<std::chrono::seconds> lifetime) {
+  const std::string item_key = Key::server_item(server.options().prefix);
+  const std::string former_key = Key::epoch_item(server.options().prefix);
+  const std::string flushes_key = flushes_item(server.options().prefix);
+  bool was_written = false;
+  Snapshot result = server.ask(key, [&](Connection& connection) {
+    ClockReading reading = server.read_clock(connection);
+
+    // The item of earlier versions comes first, because ours takes its number.
+    const std::string epoch = FormerEpoch{reading.time_number(), milliseconds(0)}.encode();
+    const std::array<Connection::Write, 2> requests{
+        {{.key = former_key, .how = How::add, .value = epoch, .expiry = forever},
+         {.key = flushes_key,
+          .how = How::add,
+          .value = std::to_string(reading.flushes),
+          .expiry = forever}}};
+    std::array<Snapshot, 2> found;
+    connection.write_and_read(requests, {}, found);
+    std::optional<Item> former = found.front().lock;
+    if (found.front().as_sent) former->value = epoch;
+    if (former && former->cas.id == 0) {  // no compare-and-swap: such a server is left as it was
+      connection.remove(former_key);
+      connection.remove(flushes_key);
+      former.reset();
+    }
+    if (const auto known = former_epoch_in(former)) reading.former_number = known->number;
+
+    const auto item = make(reading, server.clock().latest_time());
+    was_written = item && (!replaced || connection.may_use(*replaced));
+    Connection::Write request{.key = item_key};
+    if (was_written) {
+      request.how = replaced ? How::cas : How::add;
+      request.value = item->encode();
+      request.expiry = lifetime ? server.clock().expiry(*lifetime) : forever;
+      request.cas = replaced.value_or(Cas{});
+    }
+    Snapshot seen = connection.write_and_read(request, item_key);
+
+    const bool is_ours = was_written && seen.server_item && seen.server_item->item;
+    if (is_ours)
+      update_legacy_epoch(connection, former_key, *seen.server_item->item, std::move(former));
+    return seen;
+  });
+  if (was_written && !result.server_item) wait_for_flush();
+  return result;
+}
+
+void remove_item(Server& server, std::string_view key) {
+  server.ask(key, [&](Connection& connection) {
+    connection.remove(Key::server_item(server.options().prefix));
+    return 0;
+  });
+}
+
+void raise_full(Server& server, const Key& key) {
+  const ServerError error(
+      fmt::format("{} does not keep what it is given: is its memory full (-M), or "
+                  "are its items evicted at once? Give it more memory (-m)",
+                  server.name()),
+      key.text(), server.name());
+  server.open_breaker(CircuitBreaker::State::refusing,
+                      error);  // it takes many requests to find out
+  throw ServerError(error);
+}
 
 bool is_confirmed(const std::optional<SeenItem>& seen) {
   return seen && seen->item && seen->item->confirmed;
@@ -17,8 +123,9 @@ std::uint64_t id_of(const std::optional<SeenItem>& seen) {
 
 Snapshot replace_item(Server& server, std::string_view key, const ServerItem& item,
                       const Cas& replaced) {
-  return server.write_item(
-      key, [&](const ClockReading&, std::int64_t) { return std::optional(item); }, replaced);
+  return write_item(
+      server, key, [&](const ClockReading&, std::int64_t) { return std::optional(item); },
+      replaced);
 }
 
 void update_item(Server& server, const Key& key, std::optional<SeenItem> seen,
@@ -29,7 +136,7 @@ void update_item(Server& server, const Key& key, std::optional<SeenItem> seen,
     ServerItem item = *seen->item;
     change(item);
     if (item == *seen->item) return;
-    if (tries == max_tries) server.raise_full(key);
+    if (tries == max_tries) raise_full(server, key);
     if (Clock::now() > until) {
       throw Unavailable(fmt::format("{} answers too slowly", server.name()), key.text(),
                         server.name());

@@ -11,7 +11,7 @@
 
 #include "../platform/process.hpp"
 #include "../server/circuit_breaker.hpp"
-#include "../waiting/lock_spec.hpp"
+#include "../spec/lock_spec.hpp"
 #include "../wire/record.hpp"
 #include "../wire/server_item.hpp"
 #include "memcachedlock/key.hpp"

@@ -12,7 +12,7 @@
 #include "../base/event_buffer.hpp"
 #include "../platform/shared_by_name.hpp"
 #include "../platform/thread_guards.hpp"
-#include "lifetimes.hpp"
+#include "../spec/lifetimes.hpp"
 
 namespace memcachedlock::detail {
 

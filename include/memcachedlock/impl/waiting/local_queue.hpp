@@ -21,8 +21,8 @@
 
 #include "../platform/clock.hpp"
 #include "../platform/mutex.hpp"
+#include "../spec/lock_spec.hpp"
 #include "handoff.hpp"
-#include "lock_spec.hpp"
 
 namespace memcachedlock::detail {
 

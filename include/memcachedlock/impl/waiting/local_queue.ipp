@@ -9,7 +9,7 @@
 #include <utility>
 
 #include "../platform/process.hpp"
-#include "lifetimes.hpp"
+#include "../spec/lifetimes.hpp"
 
 namespace memcachedlock::detail {
 

@@ -15,7 +15,7 @@
 #include <optional>
 
 #include "../platform/clock.hpp"
-#include "lock_spec.hpp"
+#include "../spec/lock_spec.hpp"
 
 namespace memcachedlock::detail {
 

@@ -9,8 +9,8 @@
 #include <vector>
 
 #include "../platform/clock.hpp"
+#include "../spec/lock_spec.hpp"
 #include "../wire/record.hpp"
-#include "lock_spec.hpp"
 
 namespace memcachedlock::detail {
 

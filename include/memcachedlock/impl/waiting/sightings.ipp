@@ -7,7 +7,7 @@
 
 #include "../platform/mutex.hpp"
 #include "../platform/process.hpp"
-#include "lifetimes.hpp"
+#include "../spec/lifetimes.hpp"
 
 namespace memcachedlock::detail {
 

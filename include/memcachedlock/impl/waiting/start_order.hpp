@@ -12,7 +12,7 @@
 
 #include "../base/small_array.hpp"
 #include "../platform/process.hpp"
-#include "lock_spec.hpp"
+#include "../spec/lock_spec.hpp"
 
 namespace memcachedlock::detail {
 

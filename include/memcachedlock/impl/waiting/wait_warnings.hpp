@@ -2,8 +2,8 @@
 #pragma once
 
 #include "../platform/clock.hpp"
+#include "../spec/lock_spec.hpp"
 #include "../wire/record.hpp"
-#include "lock_spec.hpp"
 
 namespace memcachedlock::detail {
 

@@ -8,12 +8,12 @@
 #include <memory>
 #include <optional>
 
+#include "../connection/server_clock.hpp"
+#include "../connection/snapshot.hpp"
 #include "../platform/clock.hpp"
 #include "../platform/kept_over_fork.hpp"
 #include "../wire/server_item.hpp"
-#include "connection.hpp"
 #include "memcachedlock/options.hpp"
-#include "server_clock.hpp"
 
 namespace memcachedlock::detail {
 
@@ -80,7 +80,7 @@ class RestartTracker {
                                                    std::chrono::milliseconds lease,
                                                    std::uint64_t start, Clock::time_point now,
                                                    std::int64_t last_flush = 0);
-  /// Whether the pause depends on Server::last_flush(), which must be read after the item.
+  /// Whether the pause depends on Connection::read_last_flush(), which must be read after the item.
   [[nodiscard]] bool needs_last_flush(const ServerItem& found) const;
   /// Whether the item of an earlier epoch has come back. `sent_at` is when it was requested. No
   /// restart brings an item back, so two servers must have answered.

@@ -25,8 +25,10 @@ constexpr seconds until_second_reading{1};
 constexpr seconds between_readings{20};
 constexpr seconds kept_for{60};
 
-// The latest time of the text protocol, which has 31 bits for it.
+// The latest time of the text protocol, which has 31 bits for it. A record may have a later expiry,
+// because any program can write it.
 constexpr std::int64_t last_time = std::numeric_limits<std::int32_t>::max();
+constexpr std::time_t latest_ttl = 2'592'000;  // for memcached, a higher number is an absolute time
 
 }  // namespace
 
@@ -93,6 +95,34 @@ std::time_t ServerClock::expiry(milliseconds lease) const {
   if (time <= last_time) return static_cast<std::time_t>(time);
   // From 2038 on the expiry must be a TTL, which a stop of the server can shorten.
   return static_cast<std::time_t>(std::chrono::ceil<seconds>(lease).count() + 1);
+}
+
+std::int64_t ServerClock::end_of(std::chrono::milliseconds lease) const {
+  const std::time_t end = expiry(lease);
+  return end > latest_ttl ? end : 0;
+}
+
+std::time_t ServerClock::set_end_and_expiry(Record& record, const Lifetime& lifetime) const {
+  std::time_t item = expiry(lifetime.item);
+  std::int64_t end = 0;
+  if (Entry* const entry = lifetime.holder.empty() ? nullptr : record.find(lifetime.holder)) {
+    entry->end = end = end_of(lifetime.lease);
+  }
+  if (item > latest_ttl) {
+    // The item must not expire before the lease ends, but the clock may have gone on between the
+    // two calls.
+    item = std::max(item, static_cast<std::time_t>(end));
+    // The expiry never becomes earlier, because other clients count on it.
+    item = std::max(item, static_cast<std::time_t>(std::min(record.expiry, last_time)));
+    record.expiry = item;
+  } else {
+    record.expiry = 0;
+  }
+  return item;
+}
+
+std::chrono::seconds ServerClock::time_left(std::int64_t end) const {
+  return std::chrono::seconds(std::max<std::int64_t>(end - latest_time(), 0));
 }
 
 bool ServerClock::seems_past(std::int64_t expiry) const {

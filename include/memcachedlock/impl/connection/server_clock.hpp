@@ -8,6 +8,7 @@
 
 #include "../platform/clock.hpp"
 #include "../platform/kept_over_fork.hpp"
+#include "../wire/record.hpp"
 
 namespace memcachedlock::detail {
 
@@ -34,6 +35,13 @@ struct ClockReading {
   [[nodiscard]] std::uint64_t time_number() const noexcept;
 };
 
+/// How long a record that is written must last.
+struct Lifetime {
+  std::string_view holder;             ///< the acquisition id whose lease begins; may be empty
+  std::chrono::milliseconds lease{0};  ///< length of that lease
+  std::chrono::milliseconds item{0};   ///< shortest lifetime of the item
+};
+
 /// A TTL counts from what the server's clock shows, so a stop would shorten it. An absolute expiry
 /// counts from the start of the server instead. It is computed from the highest reading of the last
 /// two minutes, because a clock that stood still only reads too low.
@@ -51,6 +59,12 @@ class ServerClock {
 
   /// Returns the expiry for an item that is sent now and must live at least as long as `lease`.
   [[nodiscard]] std::time_t expiry(std::chrono::milliseconds lease) const;
+  /// Returns END for a lease that begins now; 0 if the server takes no absolute times any more.
+  [[nodiscard]] std::int64_t end_of(std::chrono::milliseconds lease) const;
+  /// Puts the end of the lease and the expiry of the item into the record. Returns the expiry.
+  std::time_t set_end_and_expiry(Record& record, const Lifetime& lifetime) const;
+  /// About how long a lease with this END still runs; 0 if it is over.
+  [[nodiscard]] std::chrono::seconds time_left(std::int64_t end) const;
 
   /// Whether an expiry time has passed, as far as is known without a request.
   [[nodiscard]] bool seems_past(std::int64_t expiry) const;

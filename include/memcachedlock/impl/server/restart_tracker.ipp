@@ -1,4 +1,4 @@
-#include "restart_guard.hpp"
+#include "restart_tracker.hpp"
 
 #include <algorithm>
 #include <utility>

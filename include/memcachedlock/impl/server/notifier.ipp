@@ -1,0 +1,39 @@
+#include "notifier.hpp"
+
+#include "../base/event_buffer.hpp"
+
+namespace memcachedlock::detail {
+
+void Notifier::notify_holders(const Record& record, const Snapshot& snapshot,
+                              std::string_view but) const {
+  const std::size_t holders = record.holders();
+  for (std::size_t at = 0; at < holders; ++at) {
+    const Entry& holder = record.entries[at];
+    if (holder.confirmed || holder.acquisition_id == but) continue;
+
+    GrantNotice grant;
+    grant.cas = snapshot.lock->cas.id;
+    if (snapshot.server_item && snapshot.server_item->item) {
+      grant.item_id = snapshot.server_item->item->id;
+      grant.item_cas = snapshot.server_item->cas.id;
+    }
+    grant.alone = record.entries.size() == 1;
+
+    // The receiver gets only its own entry, because anyone who reads the id of another waiter
+    // on the network could forge a grant to it.
+    Record own;
+    own.expiry = record.expiry;
+    own.entries = {holder};
+    own.hold = record.hold;
+    grant.record = own.encode();
+    socket_.notify_waiter(holder, grant, options_.notify);
+  }
+}
+
+void Notifier::note_grant(GrantKind kind, bool by_datagram) const {
+  if (by_datagram) socket_.note_notified();
+  if (kind == GrantKind::found) socket_.note_found();
+  notify_grant(options_, server_, kind, socket_.take_late());
+}
+
+}  // namespace memcachedlock::detail

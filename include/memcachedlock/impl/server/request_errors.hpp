@@ -1,0 +1,41 @@
+// Turns the failure of a request into an error that names its cause, and says what to do.
+#pragma once
+
+#include <chrono>
+#include <optional>
+#include <string>
+#include <string_view>
+
+#include "../base/failure.hpp"
+#include "../net/probe.hpp"
+
+namespace memcachedlock::detail {
+
+/// The errors of one server. Keeps references to its arguments. Thread safe.
+class RequestErrors {
+ public:
+  RequestErrors(const ServerAddress& address, const std::string& name, const ClientOptions& options)
+      : address_(address), name_(name), options_(options) {}
+
+  /// May ask the server, over a connection of its own. `is_known`: it has answered as memcached.
+  [[nodiscard]] std::optional<ServiceProblem> find_cause(const Failure& failure,
+                                                         bool is_known) const;
+  /// Whether each further call would look the name up, shake hands, log in, or ask for the cause
+  /// again. A server that has simply ended costs none of that, and may be back at any moment.
+  [[nodiscard]] bool is_costly(const Failure& failure,
+                               const std::optional<ServiceProblem>& cause) const;
+
+  [[nodiscard]] Unavailable unavailable(std::string_view cause, std::string_view key) const;
+  /// Throws Unavailable or ServerError.
+  [[noreturn]] void raise(const Failure& failure, const std::optional<ServiceProblem>& cause,
+                          std::string_view key) const;
+  [[noreturn]] void raise_no_connection(std::string_view key, std::chrono::milliseconds waited,
+                                        bool is_behind_handshake) const;
+
+ private:
+  const ServerAddress& address_;
+  const std::string& name_;
+  const ClientOptions& options_;
+};
+
+}  // namespace memcachedlock::detail

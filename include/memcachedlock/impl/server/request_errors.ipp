@@ -1,0 +1,82 @@
+#include "request_errors.hpp"
+
+#include <fmt/format.h>
+
+#include "../base/text.hpp"
+#include "../platform/scheduler.hpp"
+#include "health.hpp"
+
+namespace memcachedlock::detail {
+
+std::optional<ServiceProblem> RequestErrors::find_cause(const Failure& failure,
+                                                        bool is_known) const {
+  using Kind = Failure::Kind;
+  const bool is_clear = failure.kind == Kind::absent || failure.kind == Kind::setting ||
+                        failure.kind == Kind::password;
+  const bool is_recovery_probe =
+      CallerScope::current() == CallerKind::probe && failure.kind != Kind::timeout;
+  if (is_clear || (Scheduler::is_background() && !is_recovery_probe)) return std::nullopt;
+
+  if (failure.kind == Kind::timeout) {
+    // A server that speaks another protocol waits for the rest of the request. In a scope, other
+    // requests wait behind this one.
+    const bool may_ask = failure.is_first_request && !is_known && !FailFastScope::is_open();
+    return may_ask ? explain_outage(address_, options_) : std::nullopt;
+  }
+  if (failure.kind == Kind::refused || !is_known)
+    return identify_service(address_, options_, options_.operation_timeout);
+  return failure.kind == Kind::turned_away ? explain_outage(address_, options_) : std::nullopt;
+}
+
+void RequestErrors::raise(const Failure& failure, const std::optional<ServiceProblem>& cause,
+                          std::string_view key) const {
+  const auto server_error = [&](std::string_view text) {
+    return ServerError(fmt::format("{} {}{}", name_, text, naming(key)), std::string(key), name_);
+  };
+  if (failure.kind == Failure::Kind::setting || failure.kind == Failure::Kind::password)
+    throw server_error(failure.what());
+  if (cause) {
+    if (cause->is_transient) throw unavailable(cause->text, key);
+    throw server_error(cause->text);
+  }
+  if (failure.kind == Failure::Kind::refused)
+    throw server_error(fmt::format("does not answer as memcached does: {}", failure.what()));
+  throw unavailable(failure.what(), key);
+}
+
+Unavailable RequestErrors::unavailable(std::string_view cause, std::string_view key) const {
+  // The path of a socket may have any character, so the server list has accepted it.
+  const std::string stray = address_.is_unix_socket() && address_.host.ends_with(":0")
+                                ? "; a socket has no port, so leave out \":0\""
+                                : stray_text_in("its path", address_.host);
+  // The constructor is explicit. NOLINTNEXTLINE(modernize-return-braced-init-list)
+  return Unavailable(fmt::format("{} is unavailable: {}{}{}", name_, cause, stray, naming(key)),
+                     std::string(key), name_);
+}
+
+void RequestErrors::raise_no_connection(std::string_view key, std::chrono::milliseconds waited,
+                                        bool is_behind_handshake) const {
+  if (is_behind_handshake) {
+    throw unavailable(
+        fmt::format("no answer to the {} of another request within {} ms; check whether "
+                    "memcached hangs or is overloaded",
+                    options_.tls ? "TLS handshake" : "login", waited.count()),
+        key);
+  }
+  throw Unavailable(
+      fmt::format("{}: all {} connections were in use for {} ms; find out why the server is "
+                  "slow, or raise ClientOptions::connections{}",
+                  name_, options_.connections, waited.count(), naming(key)),
+      std::string(key), name_);
+}
+
+bool RequestErrors::is_costly(const Failure& failure,
+                              const std::optional<ServiceProblem>& cause) const {
+  using Kind = Failure::Kind;
+  if (failure.kind == Kind::absent || (cause && cause->is_absent)) return false;
+  const bool is_only_closed =
+      failure.kind == Kind::disconnected || failure.kind == Kind::turned_away;
+  return !is_only_closed || cause || options_.tls;
+}
+
+}  // namespace memcachedlock::detail
