@@ -1,9 +1,22 @@
+// Finds out how far a move has come (PROTOCOL.md, "Changing the server list"). A mover keeps no
+// state of its own, so an interrupted move goes on from what the items show:
+//
+//   the items have            the mover has stopped    next step
+//   OLD, or OLD and OLD>NEW   before or in step 2      begin
+//   OLD>NEW                   in the wait of step 3    begin, which waits again in full
+//   OLD>NEW and NEW           in step 4                finish, because NEW proves the wait
+//   NEW                       at the end               nothing
+//   NEW>OTHER                 in a move elsewhere      go_back
+//
+// check_all() first refuses servers that can't take part. take_census() sorts the items into these
+// kinds, and next_step() chooses the row.
 #include "move_state.hpp"
 
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 
 #include <algorithm>
+#include <cassert>
 #include <cstddef>
 #include <set>
 #include <string>
@@ -54,6 +67,7 @@ void check(CurrentLists& lists, const Fleet& fleet, const FleetServer& one, cons
     problems.push_back(one.error);
     return;
   }
+
   try {
     if (lacks_cas(one)) {
       problems.push_back(fmt::format("{} runs without compare-and-swap (-C)", one.server->name()));
@@ -62,6 +76,8 @@ void check(CurrentLists& lists, const Fleet& fleet, const FleetServer& one, cons
   } catch (const Error& error) {
     problems.emplace_back(error.what());
   }
+
+  // An item marks only one name of its server, so clients would refuse the other.
   for (const FleetServer& other : fleet.all()) {
     if (&other == &one) break;
     if (is_same_server(one, other) && has_server(to, *one.server) &&
@@ -75,11 +91,13 @@ void check(CurrentLists& lists, const Fleet& fleet, const FleetServer& one, cons
 void check_all(CurrentLists& lists, const Fleet& fleet, const Routing& to) {
   Problems problems;
   for (const FleetServer& one : fleet.all()) check(lists, fleet, one, to, problems);
+
+  // A caller may try again after Unavailable, but must change something after a ServerError.
   const auto unresponsive =
       std::count_if(fleet.all().begin(), fleet.all().end(),
                     [](const FleetServer& one) { return one.is_unresponsive; });
-  const bool may_pass = problems.size() == static_cast<std::size_t>(unresponsive);
-  if (!problems.empty() && may_pass) throw Unavailable(refusal(problems));
+  const bool is_only_an_outage = problems.size() == static_cast<std::size_t>(unresponsive);
+  if (!problems.empty() && is_only_an_outage) throw Unavailable(refusal(problems));
   refuse_if_any(problems);
 }
 
@@ -91,56 +109,67 @@ void add_figures(MoveState& state, const FleetServer& one, const Routing& to) {
     state.has_lost_memory = state.has_lost_memory || is_of_new;
     return;
   }
+
   state.highest_number = std::max({state.highest_number, item->number, item->floor});
   state.longest_lease = std::max(state.longest_lease, item->max_lease);
+
   // An item that was made anew in the move has a higher number than the others.
   const bool is_remade = item->next && item->number > item->floor;
   state.has_lost_memory = state.has_lost_memory || (is_of_new && is_remade);
 }
 
-/// The signs of a move in the items of all servers.
-struct Signs {
-  const Routing* from = nullptr;      ///< the list that is moved from, if there is one
-  std::vector<const Server*> at_end;  ///< servers that have the new list alone
-  std::set<std::string> left_out_of;  ///< the lists that left-out servers have
-  bool all_at_end = true;             ///< all servers of the new list, and no other is in use
+/// Which lists the items of all servers have.
+struct Census {
+  const Routing* from = nullptr;        ///< the list that is moved from, if there is one
+  std::vector<const Server*> with_new;  ///< servers that have the new list alone
+  std::set<std::string> left_out_of;    ///< the lists that left-out servers have
+  bool is_complete =
+      true;  ///< all servers of the new list have it alone, and no other list is in use
   bool any_confirmed = false;
   bool any_old = false;         ///< a server has the old list alone
   bool any_to_go_back = false;  ///< a server is in a move away from the new list
 };
 
 /// Throws ServerError if the servers disagree about the list that is moved from.
-Signs read_signs(CurrentLists& lists, const Fleet& fleet, const Routing& to) {
-  Signs signs;
+Census take_census(CurrentLists& lists, const Fleet& fleet, const Routing& to) {
+  Census census;
   Problems problems;
   for (const FleetServer& one : fleet.all()) {
     const ServerItem* const item = one.item();
     const bool is_of_new = has_server(to, *one.server);
+
+    // A server without a confirmed item grants nothing, and shows nothing of the move.
     if (item == nullptr) {
-      signs.all_at_end = signs.all_at_end && !is_of_new;
+      census.is_complete = census.is_complete && !is_of_new;
       continue;
     }
     if (!item->confirmed) {
-      signs.all_at_end = false;
+      census.is_complete = false;
       continue;
     }
-    signs.any_confirmed = true;
+
+    census.any_confirmed = true;
     if (one.has_only(to)) {
-      signs.at_end.push_back(one.server);
+      census.with_new.push_back(one.server);
       continue;
     }
+
     if (item->list.self.empty() && !item->next) {  // left out by an earlier move, or by this one
-      signs.left_out_of.insert(item->list.text);
-      signs.all_at_end = signs.all_at_end && !is_of_new;
+      census.left_out_of.insert(item->list.text);
+      census.is_complete = census.is_complete && !is_of_new;
       continue;
     }
-    signs.all_at_end = false;
-    signs.any_old = signs.any_old || !item->next;
+
+    // The server is in use with another list, or with two.
+    census.is_complete = false;
+    census.any_old = census.any_old || !item->next;
     if (item->next && item->list.text == to.text()) {
-      signs.any_to_go_back = true;
-      signs.from = &lists.known().routing(item->next->text);
+      census.any_to_go_back = true;
+      census.from = &lists.known().routing(item->next->text);
       continue;
     }
+
+    // An item has room for two lists, so a third would drop a home at which keys are held.
     if (item->next && item->next->text != to.text()) {
       problems.push_back(
           fmt::format("{} is moving to \"{}\" already: let that end first (memcachedlock servers "
@@ -148,22 +177,26 @@ Signs read_signs(CurrentLists& lists, const Fleet& fleet, const Routing& to) {
                       one.server->name(), item->next->text, item->next->text));
       continue;
     }
+
+    // Clients of two old lists would have no record in common.
     const Routing& from = lists.known().routing(item->list.text);
-    if (signs.from != nullptr && signs.from != &from) {
+    if (census.from != nullptr && census.from != &from) {
       problems.push_back(fmt::format(R"({} is used with "{}", but others with "{}")",
-                                     one.server->name(), from.text(), signs.from->text()));
+                                     one.server->name(), from.text(), census.from->text()));
     }
-    signs.from = &from;
+    census.from = &from;
   }
   refuse_if_any(problems);
-  return signs;
+  return census;
 }
 
-/// Refuses to undo a move if the list to which it leads is already in force alone somewhere.
-void check_way_back(const Fleet& fleet, const Signs& signs) {
-  const Routing& from = *signs.from;
+/// Refuses to undo a move if the list to which it leads is already in force alone somewhere. A
+/// client may hold a key at its new home alone, and the old list would grant it again.
+void check_way_back(const Fleet& fleet, const Census& census) {
+  assert(census.from != nullptr);
+  const Routing& from = *census.from;
   const bool has_ended =
-      signs.left_out_of.contains(from.text()) ||
+      census.left_out_of.contains(from.text()) ||
       std::any_of(fleet.all().begin(), fleet.all().end(), [&](const FleetServer& one) {
         return one.has_only(from) && one.item()->confirmed;
       });
@@ -190,17 +223,22 @@ void check_gone(const CurrentLists& lists, const std::vector<ServerAddress>& gon
   refuse_if_any(problems);
 }
 
-MoveState::Next next_step(const Signs& signs, const Routing& to) {
+MoveState::Next next_step(const Census& census, const Routing& to) {
   // A server that is in neither list was left out by an earlier move to the same list. It says
   // nothing about this move.
-  const bool any_at_end =
-      std::any_of(signs.at_end.begin(), signs.at_end.end(), [&](const Server* server) {
-        return signs.from == nullptr || has_server(to, *server) || has_server(*signs.from, *server);
+  const bool has_reached_last_step =
+      std::any_of(census.with_new.begin(), census.with_new.end(), [&](const Server* server) {
+        return census.from == nullptr || has_server(to, *server) ||
+               has_server(*census.from, *server);
       });
-  if (!signs.any_confirmed) return MoveState::Next::first_list;
-  if (any_at_end && signs.all_at_end) return MoveState::Next::nothing;
-  if (any_at_end && !signs.any_old) return MoveState::Next::finish;
-  if (signs.from == nullptr) {
+
+  if (!census.any_confirmed) return MoveState::Next::first_list;
+  if (has_reached_last_step && census.is_complete) return MoveState::Next::nothing;
+
+  // A server with the old list alone may have granted leases since the wait, so the move must begin
+  // again then.
+  if (has_reached_last_step && !census.any_old) return MoveState::Next::finish;
+  if (census.from == nullptr) {
     refuse_if_any(
         {"all servers that can be asked were left out of the list that is in use; give "
          "the servers that are in use as --servers"});
@@ -213,17 +251,20 @@ MoveState::Next next_step(const Signs& signs, const Routing& to) {
 MoveState examine_move(CurrentLists& lists, const Fleet& fleet, const Routing& to,
                        const std::vector<ServerAddress>& gone) {
   check_all(lists, fleet, to);
+
   MoveState state;
   for (const FleetServer& one : fleet.all()) add_figures(state, one, to);
-  const Signs signs = read_signs(lists, fleet, to);
-  state.from = signs.from;
-  if (signs.any_to_go_back) {
-    check_way_back(fleet, signs);
+  const Census census = take_census(lists, fleet, to);
+  state.from = census.from;
+
+  if (census.any_to_go_back) {
+    check_way_back(fleet, census);
     state.next = MoveState::Next::go_back;
     return state;
   }
+
   check_gone(lists, gone, state.from, to);
-  state.next = next_step(signs, to);
+  state.next = next_step(census, to);
   return state;
 }
 

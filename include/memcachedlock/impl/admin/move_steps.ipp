@@ -1,8 +1,21 @@
+// The writes of a move from the list OLD to NEW (PROTOCOL.md, "Rules of a move").
+//
+// begin() gives all servers `OLD>NEW`. From then on a client holds a key at both of its homes. The
+// mover then waits until no lease by OLD alone is left. is_begun() checks that no server has
+// forgotten the move meanwhile, and finish() gives all servers NEW.
+//
+// A key that changes its home gets its fencing tokens from another server. So that they still rise,
+// begin() chooses a *floor* above the numbers of all servers, which tokens of the new home start
+// from.
+//
+// Each write is a `cas` or an `add`. If one fails, the step returns false, and the mover examines
+// the servers again (move_state.ipp). The mover may stop after any write.
 #include "move_steps.hpp"
 
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <cassert>
 #include <optional>
 #include <utility>
 
@@ -48,25 +61,35 @@ MoveSteps::MoveSteps(Fleet& fleet, const MoveState& state, const Routing& to, st
       longest_lease_(state.longest_lease) {}
 
 bool MoveSteps::begin() {
+  assert(from_ != nullptr);
   const std::vector<FleetServer*> all = in_order(from_);
   longest_lease_ = longest_lease_of(all);
   floor_ = floor_above(all);
+
+  // If an earlier mover has reached all servers, its floor stays. A new one would make that mover
+  // wait again, if it still runs.
   const std::uint64_t begun = floor_of(all.front());
   const bool has_begun = begun != 0 && std::all_of(all.begin(), all.end(), [&](const auto* one) {
                            return floor_of(one) == begun;
                          });
   if (has_begun && !has_needless_guard(all)) {
     floor_ = begun;
-  } else if (!raise_numbers(all, floor_ - 1) || !write_both(all) || has_needless_guard(all)) {
-    return false;
+  } else {
+    // The numbers come first, so that a server which loses the floor gets a number above it.
+    if (!raise_numbers(all, floor_ - 1) || !write_both(all)) return false;
+    if (has_needless_guard(all)) return false;  // the next round removes it
   }
+
   for (const FleetServer* one : all) begun_[one->server] = one->item()->id;
   longest_lease_ = longest_lease_of(all);
   share_highest_number(all);
   return true;
 }
 
+/// A server that has lost its item during the wait may have got the old list again, and granted a
+/// lease that still runs. So even an item with both lists must have kept its id.
 bool MoveSteps::is_begun() {
+  assert(!begun_.empty());
   read_at_once(fleet_.all());
   for (const FleetServer& one : fleet_.all()) {
     const auto known = begun_.find(one.server);
@@ -77,6 +100,7 @@ bool MoveSteps::is_begun() {
   return true;
 }
 
+/// Servers of the old list alone get the new one too, so that they turn late clients away.
 bool MoveSteps::finish() {
   const auto is_there = [&](const FleetServer& one) {
     return one.has_only(to_) && one.item()->confirmed;
@@ -98,6 +122,8 @@ bool MoveSteps::go_back() {
     throw_if_stopped(stop_);
     const bool is_unused = one->item() == nullptr && !has_server(to_, *one->server);
     if (one->has_only(to_) || is_unused) continue;
+
+    // Another mover has reached its last step, so keys may be held by the other list alone.
     if (one->item() != nullptr && !one->item()->next) return false;
     write_new(*one, std::min(floor_ + 1, ServerItem::max_number));  // above all tokens of the move
     if (!one->has_only(to_)) return false;
@@ -117,11 +143,13 @@ std::vector<FleetServer*> MoveSteps::in_order(const Routing* old) const {
   for (FleetServer& one : fleet_.all()) {
     if (!one.gone && (is_in(&to_, one) || is_in(from_, one))) all.push_back(&one);
   }
+
   std::sort(all.begin(), all.end(), [&](const FleetServer* one, const FleetServer* other) {
     const bool is_old = is_in(old, *one);
     if (is_old != is_in(old, *other)) return is_old;
     return one->server->name() < other->server->name();
   });
+
   // A server may be in the lists under several names.
   std::vector<FleetServer*> result;
   for (FleetServer* one : all) {
@@ -140,6 +168,7 @@ std::uint64_t MoveSteps::floor_above(const std::vector<FleetServer*>& all) const
     if (one->item() != nullptr)
       highest = std::max({highest, one->item()->number, one->item()->floor});
   }
+
   // The number of a server that is gone, or has lost its memory, can't be read. It was no higher
   // than the time of the server's clock.
   constexpr std::chrono::seconds clocks_apart{10};
@@ -176,6 +205,7 @@ void MoveSteps::share_highest_number(const std::vector<FleetServer*>& all) const
   for (const FleetServer* one : all) {
     if (one->item() != nullptr) highest = std::max(highest, one->item()->number);
   }
+
   constexpr int max_rounds = 16;  // each failed one means that another client has written
   for (int round = 0; highest > floor_ && round < max_rounds; ++round) {
     if (raise_numbers(all, highest)) return;
@@ -190,16 +220,18 @@ bool MoveSteps::write_both(const std::vector<FleetServer*>& all) const {
   for (auto at = all.begin(); at != all.end(); ++at) {
     FleetServer& one = **at;
     throw_if_stopped(stop_);
+
     const bool is_added = !has_server(*from_, *one.server);
     // At a server that is new in use, no earlier lease can run, unless the move has already begun.
     const bool is_new = is_added && one.item() == nullptr && !has_begun;
     // An added server may have lost leases before its item was made. These are held at old servers
     // too. They end before the move does, because the new floor makes all movers wait again.
     const bool needs_no_guard = is_new || (is_added && one.item() != nullptr);
+
     one.write([&](const ClockReading& reading, std::int64_t made) {
       ServerItem item = item_of(one, reading, made);
       if (is_new) item.number = floor_;
-      if (needs_no_guard) item.made = 0;
+      if (needs_no_guard) item.made = 0;  // a guard that counts from 1970 is open
       item.confirmed = true;
       item.list = fleet_.marked(*from_, one);
       item.next = fleet_.marked(to_, one);
@@ -207,6 +239,8 @@ bool MoveSteps::write_both(const std::vector<FleetServer*>& all) const {
       return std::optional(item);
     });
     if (!has_both(one)) return false;
+
+    // Two names of one server show only once it has an item. Its marks must then be written again.
     if (std::any_of(all.begin(), at,
                     [&](const FleetServer* other) { return is_same_server(*other, one); })) {
       return false;
@@ -266,6 +300,9 @@ void give_first_list(Fleet& fleet, const Routing& to, const ClientOptions& optio
           {}, one.server->name());
     }
   }
+
+  // The rest is what a first client does. That returns quietly if another client interferes, so the
+  // items are checked.
   CurrentLists fresh(to.text(), options);
   bootstrap_server_item(fresh, *fresh.configured().servers().front(), no_key(), milliseconds(1));
   in_parallel_or_throw(fresh.configured().servers(), [&](Server* server) {

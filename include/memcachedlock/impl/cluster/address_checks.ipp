@@ -107,21 +107,21 @@ bool are_only_swapped(const std::vector<OtherAnswer>& all, const Routing& list) 
 /// Makes the item unconfirmed. Returns whether it has been so for longer than any lease.
 bool has_lapsed(Server& server, SeenItem seen, const Key& key) {
   const std::int64_t time = server.time(key);
-  const std::optional<Memo> doubt = last_doubt(server, key.text());
-  const std::chrono::seconds age(doubt ? time - static_cast<std::int64_t>(doubt->number) : time);
+  const std::optional<Memo> memo = last_unconfirmed(server, key.text());
+  const std::chrono::seconds age(memo ? time - static_cast<std::int64_t>(memo->number) : time);
   if (seen.item->confirmed) {
-    // Each doubt costs the clients that agree some requests.
+    // The clients that agree must confirm the item again, so this is not done too often.
     if (age.count() < 0) return false;
     ServerItem item = *seen.item;
     item.confirmed = false;
     const auto written = replace_item(server, key.text(), item, seen.cas).server_item;
     if (!written || !written->item || *written->item != item) return false;
     seen = *written;
-  } else if (doubt && doubt->subject == seen.cas.id) {
+  } else if (memo && memo->subject == seen.cas.id) {
     constexpr std::chrono::milliseconds first_lease{2'000};  // of a waiter that is notified
     return age >= by_any_clock(std::max(seen.item->max_lease, first_lease));
   }
-  note_doubt(server, key.text(), seen.cas.id, server.clock().latest_time());
+  note_unconfirmed(server, key.text(), seen.cas.id, server.clock().latest_time());
   return false;
 }
 

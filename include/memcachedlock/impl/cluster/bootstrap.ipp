@@ -1,8 +1,20 @@
+// How a server gets its item, at its first use or after it has lost its memory (PROTOCOL.md, "Rules
+// of the server list").
+//
+// bootstrap_server_item() asks the other servers. If one of them has a list, restore_item() copies
+// it, and confirm_item() lets it grant locks. If none has, as with a list of one server,
+// begin_list() gives the client's own list to all.
+//
+// Many clients may do this at once, and any of them may die. So an item is made by `add`, which
+// only one wins, and is unconfirmed at first. Each client then works on the item that it reads
+// back, whoever has made it, and changes it only by `cas`. A client that loses a `cas` just
+// returns, and Cluster::agree_on_item() reads the item again.
 #include "bootstrap.hpp"
 
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <cassert>
 #include <cstdint>
 #include <exception>
 #include <memory>
@@ -25,7 +37,7 @@ namespace {
 using std::chrono::milliseconds;
 
 /// What the other servers of the lists know.
-struct Known {
+struct Survey {
   std::shared_ptr<const ServerItem> best;  // the confirmed item that is furthest in a move
   std::vector<OtherAnswer> confirmed;      // the answers with a confirmed item
   std::uint64_t highest = 0;               // the highest number for fencing tokens
@@ -41,8 +53,8 @@ bool is_further(const ServerItem& one, const ServerItem& other) {
   return other.next && other.next->text == one.list.text;
 }
 
-/// Asks the servers that are avoided only if no other has a list. No lock is granted without them
-/// then, and they may be back.
+/// Asks the servers that have been silent lately only if no other has a list. No lock is granted
+/// without them then, and they may be back.
 std::vector<OtherAnswer> ask_for_list(std::vector<Server*> servers, const Key& key) {
   std::vector<Server*> avoided;
   std::erase_if(servers, [&](Server* server) {
@@ -50,6 +62,7 @@ std::vector<OtherAnswer> ask_for_list(std::vector<Server*> servers, const Key& k
     avoided.push_back(server);
     return true;
   });
+
   std::vector<OtherAnswer> answers = send_to_all(servers, key);
   const auto has_list = [](const OtherAnswer& answer) { return is_confirmed(answer.item); };
   if (!avoided.empty() && std::ranges::none_of(answers, has_list)) {
@@ -61,13 +74,14 @@ std::vector<OtherAnswer> ask_for_list(std::vector<Server*> servers, const Key& k
 /// Reads the items of the other servers of `asked`, except those in `unresponsive`, and adds those
 /// that do not answer. `id` is that of the item of `here`, which shows by what other names the
 /// lists know it.
-Known query_others(CurrentLists& lists, Membership asked, const Server& here, std::uint64_t id,
-                   const Key& key, std::vector<const Server*>& unresponsive) {
-  Known known;
+Survey query_others(CurrentLists& lists, Membership asked, const Server& here, std::uint64_t id,
+                    const Key& key, std::vector<const Server*>& unresponsive) {
+  Survey known;
   std::vector<Server*> others = other_servers(asked, &here);
   std::erase_if(others, [&](const Server* other) {
     return std::find(unresponsive.begin(), unresponsive.end(), other) != unresponsive.end();
   });
+
   for (const OtherAnswer& answer : ask_for_list(std::move(others), key)) {
     try {
       if (!answer.error.empty()) throw Unavailable(answer.error);
@@ -80,11 +94,15 @@ Known query_others(CurrentLists& lists, Membership asked, const Server& here, st
       continue;
     }
     if (!answer.item) continue;
+
+    // Even an unconfirmed item may have a number that others use, or the lease of a holder.
     const ServerItem& item = *answer.item->item;
     if (item.id == id) known.own_names.push_back(answer.from->name());
     known.highest = std::max({known.highest, item.number, item.floor});
     known.longest = std::max(known.longest, item.max_lease);
     lists.check_marks(*answer.from, item, key);
+
+    // Its list counts only once it is confirmed, because it may be from before a move.
     if (!item.confirmed) continue;
     known.confirmed.push_back(answer);
     learn_with_others(lists, *answer.from, *answer.item, key);
@@ -94,7 +112,8 @@ Known query_others(CurrentLists& lists, Membership asked, const Server& here, st
 }
 
 /// Gives an item of the server `here` the lists that the others have, and marks `here` in them.
-void copy_lists(ServerItem& item, const Known& known, const Server& here) {
+void copy_lists(ServerItem& item, const Survey& known, const Server& here) {
+  assert(known.best && known.best->confirmed);
   const auto marked = [&](const MarkedList& list) -> MarkedList {
     if (names_server(list.text, here.name())) return {list.text, here.name()};
     for (const std::string& name : known.own_names) {
@@ -102,6 +121,7 @@ void copy_lists(ServerItem& item, const Known& known, const Server& here) {
     }
     return {list.text, {}};
   };
+
   item.list = marked(known.best->list);
   item.next.reset();
   if (known.best->next) item.next = marked(*known.best->next);
@@ -110,7 +130,7 @@ void copy_lists(ServerItem& item, const Known& known, const Server& here) {
 
 /// Raises the numbers of the other servers to `number`, so that they remember it if this server
 /// loses its item, or is gone.
-void share_number(const Known& known, std::uint64_t number, const Key& key,
+void share_number(const Survey& known, std::uint64_t number, const Key& key,
                   const ClientOptions& options) {
   in_parallel(known.confirmed, [&](const OtherAnswer& other) {
     try {
@@ -151,16 +171,19 @@ Snapshot add_item(Server& server, const Key& key, milliseconds lease, millisecon
     id = item.id;
     return fill(item, reading) ? std::optional(item) : std::nullopt;
   };
+
   Snapshot seen = write_item(server, key.text(), make, std::nullopt);
-  // A server without compare-and-swap is left as it was.
-  if (id != 0 && id_of(seen.server_item) == id && seen.server_item->cas.id != 0)
+
+  // Restart guards need to know which leases are from before. A server without compare-and-swap is
+  // left as it was.
+  const bool is_ours = id != 0 && id_of(seen.server_item) == id;
+  if (is_ours && seen.server_item->cas.id != 0)
     note_earlier_lease(server, key.text(), id, earlier, WriteAs::maker);
   return seen;
 }
 
 /// Gives the client's current list to all of its servers, if none of them has a confirmed one.
-/// Writes all items unconfirmed first, and then confirms them with the highest of their numbers.
-/// Stops if another client interferes. Only the writes need the order of the list.
+/// Stops if another client interferes.
 void begin_list(CurrentLists& lists, const Key& key, milliseconds lease) {
   const Routing& list = *lists.membership().list;
   const auto check = [&](Server& server, const Snapshot& seen) {
@@ -172,6 +195,9 @@ void begin_list(CurrentLists& lists, const Key& key, milliseconds lease) {
     lists.learn(server, *seen.server_item, key);
     return true;
   };
+
+  // All items are added before any is confirmed. Otherwise two clients with different lists could
+  // each lock at one server, before they meet at the server that they have in common.
   for (Server* server : list.servers()) {
     const auto fill = [&](ServerItem& item, const ClockReading& /*reading*/) {
       item.list = {list.text(), server->name()};
@@ -179,6 +205,8 @@ void begin_list(CurrentLists& lists, const Key& key, milliseconds lease) {
     };
     if (!check(*server, add_item(*server, key, lease, {}, 0, fill))) return;
   }
+
+  // A server may have lost its item since, and got another list.
   struct Read {
     Server* server;
     Snapshot seen = {};
@@ -191,6 +219,8 @@ void begin_list(CurrentLists& lists, const Key& key, milliseconds lease) {
     if (!check(*server, seen)) return;
     highest = std::max(highest, seen.server_item->item->number);
   }
+
+  // Two servers behind one address would each grant the same key.
   std::erase_if(all, [](const Read& one) { return is_confirmed(one.seen.server_item); });
   const unsigned generation = process_generation();
   constexpr std::size_t most = 8;  // each check opens several connections
@@ -198,6 +228,8 @@ void begin_list(CurrentLists& lists, const Key& key, milliseconds lease) {
     in_parallel_or_throw(part, [&](const Read& one) { check_one_server(lists, *one.server, key); });
   });
   if (generation != process_generation()) return;  // an observer has forked during the checks
+
+  // All items get the highest number, so each server remembers those of the others.
   for (const auto& [server, seen] : all) {
     ServerItem item = *seen.server_item->item;
     item.confirmed = true;
@@ -213,66 +245,89 @@ void begin_list(CurrentLists& lists, const Key& key, milliseconds lease) {
   }
 }
 
+/// The `silent` server may be the only one that knows another list, by which locks are held.
+[[noreturn]] void refuse_first_list(const Routing& list, const Server& silent,
+                                    const std::string& error, const Key& key) {
+  throw Unavailable(
+      fmt::format("no server of \"{}\" knows that they are used together, and {} does not "
+                  "answer: a new list needs all of its servers once ({}){}",
+                  list.text(), silent.name(), error, advice_without(list, silent)),
+      key.text(), silent.name());
+}
+
+/// Adds an unconfirmed item with the list of the `first` survey. The client's own list would not
+/// do, because it may be from before a move. `start` is that of the server before the survey.
+Snapshot restore_item(Server& here, const Survey& first, std::uint64_t start, const Key& key,
+                      milliseconds lease) {
+  const auto fill = [&](ServerItem& item, const ClockReading& reading) {
+    copy_lists(item, first, here);
+    item.next.reset();  // an unconfirmed item has one list
+    // After one more restart, the others may have a number that this server has used meanwhile.
+    return reading.start_number() == start;
+  };
+  return add_item(here, key, lease, first.longest, first.highest, fill);
+}
+
+/// Confirms the item with the lists of a `second` survey, which has begun after the item was seen.
+void confirm_item(CurrentLists& lists, Server& here, SeenItem seen, const Survey& second,
+                  const Key& key, milliseconds lease) {
+  assert(seen.item && !seen.item->confirmed);
+  ServerItem item = *seen.item;
+  check_one_server(lists, here, key);
+
+  // The other servers use a shared number at once, and may restart. So it is stored here first. If
+  // their number equals this item's, another client is sharing it, and raising it would undo that
+  // work (PROTOCOL.md, "Rules of fencing tokens").
+  if (item.number < second.highest) {
+    item.number = std::min(second.highest + 2, ServerItem::max_number);  // see make_item()
+    const auto written = replace_item(here, key.text(), item, seen.cas).server_item;
+    if (!written || !written->item || *written->item != item) return;
+    seen = *written;
+  }
+  share_number(second, item.number, key, lists.options());
+
+  copy_lists(item, second, here);
+  item.confirmed = true;
+  item.max_lease = std::max({item.max_lease, lease, second.longest});
+  (void)replace_item(here, key.text(), item, seen.cas);
+}
+
 }  // namespace
 
 void bootstrap_server_item(CurrentLists& lists, Server& here, const Key& key, milliseconds lease) {
   Snapshot seen = read_item(here, key.text());
-  if (is_confirmed(seen.server_item)) return;
+  if (is_confirmed(seen.server_item)) return;  // another client was faster
+
   std::vector<const Server*> unresponsive;
-  const Known first = query_others(lists, lists.membership(), here, 0, key, unresponsive);
+  const Survey first = query_others(lists, lists.membership(), here, 0, key, unresponsive);
   if (!first.best) {
-    if (!unresponsive.empty()) {
-      const Routing& list = *lists.membership().list;
-      throw Unavailable(
-          fmt::format("no server of \"{}\" knows that they are used together, and {} does not "
-                      "answer: a new list needs all of its servers once ({}){}",
-                      list.text(), unresponsive.front()->name(), first.error,
-                      advice_without(list, *unresponsive.front())),
-          key.text(), unresponsive.front()->name());
-    }
-    // Threads with keys at different servers would each check all servers.
-    Server& first_server = *lists.membership().list->servers().front();
-    first_server.first_contact().run(key.text(), [&] { begin_list(lists, key, lease); });
+    const Routing& list = *lists.membership().list;
+    if (!unresponsive.empty()) refuse_first_list(list, *unresponsive.front(), first.error, key);
+
+    // Threads with keys at different servers would each check all servers, so they meet at the
+    // first.
+    list.servers().front()->first_contact().run(key.text(), [&] { begin_list(lists, key, lease); });
     return;
   }
+
   lists.announce(here);
-  if (!seen.server_item) {
-    const auto fill = [&](ServerItem& item, const ClockReading& reading) {
-      copy_lists(item, first, here);
-      item.next.reset();
-      // After one more restart, the others may have a number that this server has used meanwhile.
-      return reading.start_number() == seen.start;
-    };
-    seen = add_item(here, key, lease, first.longest, first.highest, fill);
-  }
-  if (!seen.server_item) return;
+  if (!seen.server_item) seen = restore_item(here, first, seen.start, key, lease);
+  if (!seen.server_item) return;  // the server has lost its memory once more
   check_cas(here, *seen.server_item, key);
-  if (!seen.server_item->item || seen.server_item->item->confirmed) return;
-  // The other servers are read again, now that this item exists. A client that moves the list will
-  // read this item, or has already written what is read here.
-  ServerItem item = *seen.server_item->item;
-  lists.check_marks(here, item, key);
+  const ServerItem* const item = item_in(seen);
+  if (item == nullptr || item->confirmed) return;
+  lists.check_marks(here, *item, key);
+
   // To the client, a move that has reached only some servers may seem to have gone back. This item
   // gets both lists all the same, so the servers of both need its number.
   Membership asked = lists.membership();
   if (asked.next == nullptr && first.best->next)
     asked.next = &lists.routing_of(*first.best->next, here, key);
-  const Known second = query_others(lists, asked, here, item.id, key, unresponsive);
-  if (!second.best) return;
-  check_one_server(lists, here, key);
-  // The other servers use a shared number at once, and may restart. So it is stored here first. If
-  // their number equals this item's, another client is sharing it, and raising it would undo that
-  // work.
-  if (item.number < second.highest) {
-    item.number = std::min(second.highest + 2, ServerItem::max_number);
-    seen = replace_item(here, key.text(), item, seen.server_item->cas);
-    if (!seen.server_item || !seen.server_item->item || *seen.server_item->item != item) return;
-  }
-  share_number(second, item.number, key, lists.options());
-  copy_lists(item, second, here);
-  item.confirmed = true;
-  item.max_lease = std::max({item.max_lease, lease, second.longest});
-  (void)replace_item(here, key.text(), item, seen.server_item->cas);
+
+  // A whole move may have passed since the first survey. Now that this item exists, a mover will
+  // read it, or has already written what the second survey finds.
+  const Survey second = query_others(lists, asked, here, item->id, key, unresponsive);
+  if (second.best) confirm_item(lists, here, *seen.server_item, second, key, lease);
 }
 
 }  // namespace memcachedlock::detail

@@ -1,7 +1,17 @@
+// Whether a server may grant a lock: it must have this client's server list, and its restart guard
+// must be open (PROTOCOL.md, "Rules of the server list" and "Rules of restarts").
+//
+// An acquire calls prepare() before it writes its entry, and admit() with the answer, which has the
+// server's item. Usually that is the item of the last time, and neither makes a request.
+//
+// If the item is missing or has changed, agree_on_item() makes or corrects it, until it is fit.
+// observe() then tells the RestartTracker, which notices a new epoch. decide() asks that tracker
+// whether the acquire must wait.
 #include "cluster.hpp"
 
 #include <fmt/format.h>
 
+#include <cassert>
 #include <utility>
 
 #include "../base/event_buffer.hpp"
@@ -47,6 +57,9 @@ Admission Cluster::prepare(Server& server, const Key& key, milliseconds lease, R
   lists_.disagreement().raise_if_recent(server, key.text());
   const bool differed = lists_.disagreement().is_open(server);
   if (server.restart_tracker().knows_any() && !differed) return decide(server, key, lease, guard);
+
+  // The server is new to this client, or has disagreed. An entry there could disturb its real
+  // users, so the item is read first.
   Admission admission = admit(server, key, server.read(key), lease, guard);
   if (differed) lists_.disagreement().clear();
   return admission;
@@ -60,9 +73,12 @@ Admission Cluster::admit(Server& server, const Key& key, const Snapshot& snapsho
   try {
     if (!item) item = agree_on_item(server, key, snapshot, lease);
   } catch (const ServersDiffer& error) {
+    // Stale DNS may only have swapped the names of two servers, which a client can mend.
     if (!settle_names(lists_, error, key)) throw;
     item = agree_on_item(server, key, {}, lease);
   }
+
+  assert(item->max_lease >= lease);
   Admission admission = decide(server, key, lease, guard);
   admission.item = std::move(item);
   return admission;
@@ -74,30 +90,42 @@ std::shared_ptr<const ServerItem> Cluster::agree_on_item(Server& server, const K
   RestartTracker& tracker = server.restart_tracker();
   const bool was_requested = snapshot.server_item || snapshot.includes_server_item;
   Snapshot seen = was_requested ? snapshot : read_item(server, key.text());
+
+  // Each round finds the item fit, or mends one thing and reads it again.
   constexpr int max_tries = 16;  // each failed try means that another client has changed the item
   for (int tries = 0; tries < max_tries; ++tries) {
     if (seen.server_item && seen.server_item->cas.id == 0) raise_no_cas(server, key);
     if (seen.server_item && !seen.server_item->item) {
       reject_server_item(server, seen.server_item->text, options_, key);
     }
+
+    // The server is new, or has lost its memory. One thread of the client sets it up.
     if (!is_confirmed(seen.server_item)) {
       server.first_contact().run(key.text(),
                                  [&] { bootstrap_server_item(lists_, server, key, lease); });
       seen = read_item(server, key.text());
       continue;
     }
+
+    // The client follows a move that the item shows. Any other difference throws, because a key
+    // would have two homes.
     auto item = seen.server_item->item;
     if (tracker.has_come_back(*item, seen.server_item->cas.sent_at))
       raise_earlier_epoch(lists_, server, *item, key);
     const Membership* const before = &membership();
     learn_with_others(lists_, server, *seen.server_item, key);
     announce(server);
+
+    // A move waits only for the leases that the items know, so all servers must record a longer
+    // one.
     const auto corrected = tracker.corrected(*item, seen.server_item->cas.id, lease, seen.start);
     if (corrected && corrected->max_lease > item->max_lease) {
       raise_longest_lease(lists_, server, key, corrected->max_lease, lease > item->max_lease);
       seen = read_item(server, key.text());
       continue;
     }
+
+    // The item has outlived a flush, or its number would let fencing tokens fall.
     if (corrected) {
       const auto make = [&](const ClockReading&, std::int64_t made) {
         ServerItem next = *corrected;
@@ -108,6 +136,8 @@ std::shared_ptr<const ServerItem> Cluster::agree_on_item(Server& server, const K
       seen = write_item(server, key.text(), make, seen.server_item->cas);
       continue;
     }
+
+    // If the lists have changed meanwhile, the next acquire must compare them with the item again.
     const auto restart = observe(server, key, seen, lease);
     server.state<Agreement>().membership.store(&membership() == before ? before : nullptr,
                                                std::memory_order_release);
@@ -117,10 +147,12 @@ std::shared_ptr<const ServerItem> Cluster::agree_on_item(Server& server, const K
   raise_full(server, key);
 }
 
-/// A new epoch is checked before the client takes note of it, so that is repeated while it throws.
+/// The tracker learns of a new epoch only after its checks. So if one throws, the next call repeats
+/// it.
 std::optional<milliseconds> Cluster::observe(Server& server, const Key& key, const Snapshot& seen,
                                              milliseconds lease) {
   RestartTracker& tracker = server.restart_tracker();
+  assert(is_confirmed(seen.server_item));
   const ServerItem& item = *seen.server_item->item;
   std::optional<milliseconds> restart;
   const auto take_note = [&] {
@@ -129,12 +161,17 @@ std::optional<milliseconds> Cluster::observe(Server& server, const Key& key, con
     restart = tracker.observe(item, seen.server_item->cas.id, lease, seen.start, Clock::now(),
                               last_flush);
   };
+
+  // A new epoch may be a second server behind the same name. And the maker of its item may not have
+  // known our leases, for which the guards of other clients must wait.
   const auto meet_epoch = [&] {
     check_addresses(server, key);
     if (const milliseconds earlier = tracker.longest_lease(); earlier.count() > 0)
-      note_earlier_lease(server, key.text(), item.id, earlier, WriteAs::witness);
+      note_earlier_lease(server, key.text(), item.id, earlier, WriteAs::other_client);
     take_note();
   };
+
+  // One thread does that for all. The others find the epoch known afterwards.
   while (item.id != tracker.id()) {
     if (server.first_contact().run(key.text(), meet_epoch)) return restart;
   }
@@ -153,16 +190,20 @@ void Cluster::report_restart(Server& server, const Key& key, milliseconds guard)
   notify(event);
 }
 
-/// If the restart guard is closed, the server may show that the restart was long ago, or that its
-/// longest lease came afterwards.
 Admission Cluster::decide(Server& server, const Key& key, milliseconds lease, RestartGuard guard) {
   check_name(lists_, server, key);
   RestartTracker& tracker = server.restart_tracker();
   Admission admission = tracker.decide(guard, lease, Clock::now());
   if (admission.open || admission.is_pause) return admission;
+
+  // The guard counts from our first sight of the epoch, unless the server's clock shows that the
+  // item is older.
   (void)server.time(key);
   admission = tracker.decide(guard, lease, Clock::now());
   if (admission.open || lease <= options_.restart_window) return admission;
+
+  // Only the length of our lease may keep the guard closed. `^earlier` shows whether such leases
+  // were in use before.
   const std::uint64_t id = admission.epoch.item_id;
   const auto earlier = earlier_lease(server, key.text(), id);
   return id == tracker.id() ? tracker.decide(guard, lease, Clock::now(), earlier) : admission;
@@ -179,6 +220,8 @@ bool Cluster::allows_renewal(Server& server, const std::optional<SeenItem>& seen
                              milliseconds lease, const Key& key) {
   if (!is_confirmed(seen) || seen->item->max_lease < lease) return false;
   if (server.restart_tracker().has_come_back(*seen->item, seen->cas.sent_at)) return false;
+
+  // A process that only renews must follow a name or a move too.
   check_name(lists_, server, key);
   server.restart_tracker().note_seen(*seen->item);
   lists_.learn(server, *seen, key);
@@ -194,6 +237,8 @@ void Cluster::check(Server& server, const std::optional<SeenItem>& seen, const K
 
 bool Cluster::refresh_membership(const Server& unresponsive, const Key& key) {
   lists_.disagreement().raise_if_recent(unresponsive, key.text());
+
+  // In an outage each acquire comes here, and only one a second may ask the other servers.
   constexpr std::chrono::seconds between_checks{1};
   const auto now = Clock::now();
   auto last = refreshed_at_.load();

@@ -24,7 +24,7 @@ namespace memcachedlock::detail {
 
 /// Whether note_earlier_lease() may write the first memo for an item. Only the maker of the item
 /// knows all that it has inherited.
-enum class WriteAs { maker, witness };
+enum class WriteAs { maker, other_client };
 /// Notes that a lease of this length may still run from before the server's item `id` was made.
 void note_earlier_lease(Server& server, std::string_view key, std::uint64_t id,
                         std::chrono::milliseconds lease, WriteAs role);
@@ -35,8 +35,8 @@ void note_earlier_lease(Server& server, std::string_view key, std::uint64_t id,
 
 /// Notes that the server's item with the CAS id `cas` is unconfirmed at `time`, unless an earlier
 /// time is noted for it.
-void note_doubt(Server& server, std::string_view key, std::uint64_t cas, std::int64_t time);
+void note_unconfirmed(Server& server, std::string_view key, std::uint64_t cas, std::int64_t time);
 /// Returns the last such memo.
-[[nodiscard]] std::optional<Memo> last_doubt(Server& server, std::string_view key);
+[[nodiscard]] std::optional<Memo> last_unconfirmed(Server& server, std::string_view key);
 
 }  // namespace memcachedlock::detail

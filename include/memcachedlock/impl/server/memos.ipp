@@ -80,14 +80,14 @@ std::optional<milliseconds> earlier_lease(Server& server, std::string_view key, 
   return milliseconds(memo->number);
 }
 
-void note_doubt(Server& server, std::string_view key, std::uint64_t cas, std::int64_t time) {
+void note_unconfirmed(Server& server, std::string_view key, std::uint64_t cas, std::int64_t time) {
   const Memo ours{cas, static_cast<std::uint64_t>(time)};
   update_memo(server, key, doubt_memo, [&](const std::optional<Memo>& found) {
     return found && found->subject == cas ? std::nullopt : std::optional(ours);
   });
 }
 
-std::optional<Memo> last_doubt(Server& server, std::string_view key) {
+std::optional<Memo> last_unconfirmed(Server& server, std::string_view key) {
   return memo_in(exchange_memo(server, {.key = doubt_memo}, key));
 }
 

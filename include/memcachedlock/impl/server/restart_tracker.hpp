@@ -132,6 +132,7 @@ class RestartTracker {
   };
 
   Known known() const;
+  void begin_epoch(std::uint64_t id, Clock::time_point now) MCL_REQUIRES(kept_over_fork);
   void date_epoch() MCL_REQUIRES(kept_over_fork);
   [[nodiscard]] Clock::time_point end_of_pause(std::chrono::milliseconds limit) const
       MCL_REQUIRES(kept_over_fork);

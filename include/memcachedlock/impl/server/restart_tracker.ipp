@@ -1,6 +1,18 @@
+// What one client knows of a server's epochs, and for how long its acquires must wait in a new one
+// (PROTOCOL.md, "Rules of restarts").
+//
+// The id of the server's item names the epoch. is_current() says that nothing has changed, which is
+// the usual case. Otherwise the Cluster writes what make_item() or corrected() returns, and passes
+// the item that it then reads to observe(). A new id there means that the locks are gone, while
+// their holders may still work.
+//
+// decide() has two ways to protect those holders. The short *pause* lets running holders write
+// their entries again. The long *guard* outlasts the leases of those that can't. Both count from
+// the beginning of the epoch, which date_epoch() finds.
 #include "restart_tracker.hpp"
 
 #include <algorithm>
+#include <cassert>
 #include <utility>
 
 #include "../platform/process.hpp"
@@ -83,6 +95,7 @@ bool RestartTracker::is_current(const ServerItem& item, std::uint64_t cas, milli
   const MutexLock lock(kept_over_fork);
   const Known& now = known_;
   if (item.id == now.id) last_seen_ = Clock::now();
+
   // The start is compared too, because a server may keep its memory over a restart (memcached -e).
   return item.id == now.id && cas == now.cas && start == now.start &&
          std::max(lease, now.max_lease) <= item.max_lease && !is_before(item, now.flushes);
@@ -93,12 +106,14 @@ ServerItem RestartTracker::make_item(milliseconds longest, const ClockReading& r
   const Known before = known();
   ServerItem item;
   item.id = id_after(reading.flushes);
+
   // CAS ids begin again with each start of the server, so the number must be higher than before.
   // Within one start they go on rising, and the number that earlier versions use is still valid.
   const std::uint64_t begun =
       reading.former_number != 0 ? reading.former_number : reading.time_number();
   item.number = std::max({begun, before.number + 1, seen + 2});
   item.number = std::min(item.number, ServerItem::max_number);
+
   item.max_lease = std::max(before.max_lease, longest);
   item.made = made;
   return item;
@@ -109,10 +124,13 @@ std::optional<ServerItem> RestartTracker::corrected(const ServerItem& found, std
   const Known before = known();
   ServerItem next = found;
   next.max_lease = std::max({before.max_lease, lease, found.max_lease});
+
+  // With its old id, no client would see that the flush has taken the locks.
   if (is_before(found, before.flushes)) {
     next.id = id_after(before.flushes);
     return next;
   }
+
   // The number is too low if the server's clock was set back before a restart. It is also too low
   // if the item is older than the one that is known.
   const bool other = found.id != before.id;
@@ -120,6 +138,7 @@ std::optional<ServerItem> RestartTracker::corrected(const ServerItem& found, std
     next.number = before.number + (other ? 1 : 0);
     return next;
   }
+
   if (found.max_lease < next.max_lease) return next;
   return std::nullopt;
 }
@@ -134,35 +153,48 @@ std::optional<milliseconds> RestartTracker::observe(const ServerItem& found, std
                                                     Clock::time_point now,
                                                     std::int64_t last_flush) {
   const MutexLock lock(kept_over_fork);
-  Known& next = known_;
+  if (known_.is_later_than(found, cas, start)) return std::nullopt;  // another thread was faster
+
   std::optional<milliseconds> restart;
-  if (next.is_later_than(found, cas, start)) return restart;  // another thread was faster
-  if (found.id != next.id) {
-    if (next.id != 0) restart = std::max({least_window_, next.max_lease, found.max_lease});
-    // A client that has seen the server only during its pause knows no more than a new one.
-    if (next.id != 0 && last_seen_ >= end_of_pause(least_window_)) next.follows_another = true;
-    next.expects_holders = next.id != 0 || !is_first_use(found, start, reading_, last_flush);
-    next.has_granted = granted_in_ == found.id;
-    if (next.id != 0) next.former.at(next.replaced++ % next.former.size()) = next.id;
-    next.id = found.id;
-    next.began = next.first_seen = now;
-    next.last_before = std::exchange(last_seen_, now);
-    next.longest_guarded.reset();
-    next.earlier = next.max_lease;
+  if (found.id != known_.id) {
+    const bool knew_another = known_.id != 0;
+    if (knew_another) restart = std::max({least_window_, known_.max_lease, found.max_lease});
+    begin_epoch(found.id, now);
+    known_.expects_holders = knew_another || !is_first_use(found, start, reading_, last_flush);
   }
-  next.number = found.number;
-  next.cas = cas;
-  next.start = start;
-  next.made = found.made;
-  next.max_lease = std::max({next.max_lease, found.max_lease, lease});
+
+  assert(found.number >= known_.number);  // or fencing tokens would fall
+  known_.number = found.number;
+  known_.cas = cas;
+  known_.start = start;
+  known_.made = found.made;
+  known_.max_lease = std::max({known_.max_lease, found.max_lease, lease});
   date_epoch();
   return restart;
+}
+
+void RestartTracker::begin_epoch(std::uint64_t id, Clock::time_point now) {
+  if (known_.id != 0) {
+    // A client that has seen the server only during its pause knows no more than a new one.
+    if (last_seen_ >= end_of_pause(least_window_)) known_.follows_another = true;
+    known_.former.at(known_.replaced++ % known_.former.size()) = known_.id;  // for has_come_back()
+  }
+
+  // The epoch may be older, but a guard that begins too early would end within an old lease.
+  known_.id = id;
+  known_.began = known_.first_seen = now;
+  known_.last_before = std::exchange(last_seen_, now);
+
+  known_.has_granted = granted_in_ == id;
+  known_.longest_guarded.reset();
+  known_.earlier = known_.max_lease;
 }
 
 /// The item's age is used only if this epoch began after the previous one was last seen. Otherwise
 /// the address may now lead to another server, whose age says nothing.
 void RestartTracker::date_epoch() {
   if (reading_.start_number() != known_.start || reading_.time <= known_.made) return;
+
   constexpr std::chrono::seconds oldest = std::chrono::hours(24 * 365);  // more could overflow
   constexpr std::chrono::seconds rounding{2};
   const Clock::time_point made =
@@ -183,8 +215,12 @@ Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::
   Admission admission{
       .open = true, .token_number = known_.number, .epoch = {known_.start, known_.id}};
   if (guard == RestartGuard::off) return admission;
+
+  // Writing `^granted` within the pause would stop holders from restoring their entries.
   admission.needs_memo = !known_.has_granted && now >= end_of_pause(pause);
   admission.is_after_loss = known_.follows_another || follows_flush(known_.id);
+
+  // With `known`, a new client only pauses, because it can't tell a restart from a first start.
   admission.is_pause =
       guard == RestartGuard::pause || (guard == RestartGuard::known && !known_.follows_another);
   if (admission.is_pause) {
@@ -194,6 +230,8 @@ Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::
     std::optional<milliseconds>& longest = known_.longest_guarded;
     if (longest && earlier_lease)
       longest = std::min(*longest, std::max(known_.earlier, *earlier_lease));
+
+    // The last holder of the key may have had the same lease, and may be suspended.
     const milliseconds guarded = std::min(lease, longest.value_or(lease));
     admission.retry_at = known_.began + by_any_clock(std::max(least_window_, guarded));
     if (!longest && now >= admission.retry_at) longest = known_.max_lease;
