@@ -10,18 +10,21 @@ chart_names='{
   "redis-subscribed": "Redis, publish/subscribe",
   "pg_advisory_lock": "pg_advisory_lock",
   "etcd": "etcd",
+  "zlock-limited": "with_zlock, max_pending = 8",
   "zlock": "with_zlock",
   "optimistic": "optimistic, again at once",
   "optimistic-backoff": "optimistic, with pauses",
+  "no-lock": "no lock",
   "for-update": "SELECT ... FOR UPDATE",
+  "for-update-limited": "FOR UPDATE, own limit of 8",
   "advisory-lock": "advisory lock"
 }'
 
-# chart JSON CASES X FIGURE linear|logarithmic SVG TITLE XLABEL: a line for each side, of FIGURE over X,
+# chart JSON CASES X FIGURE linear|logarithmic SVG TITLE XLABEL [MORE]: a line for each side, of FIGURE over X,
 # from those entries of JSON for which CASES, a condition of jq, holds. It is narrow enough for a phone,
-# and its grey can be read on white and on black.
+# and its grey can be read on white and on black. MORE is further commands for gnuplot.
 chart() {
-  local json=$1 cases=$2 x=$3 figure=$4 scale=$5 svg=$6 title=$7 xlabel=$8
+  local json=$1 cases=$2 x=$3 figure=$4 scale=$5 svg=$6 title=$7 xlabel=$8 more=${9:-}
   {
     cat <<END
 set terminal svg size 420,560 font "sans-serif,15" noenhanced
@@ -29,7 +32,7 @@ set output "$svg"
 grey = "#808080"
 set title "$title" textcolor rgb grey
 set xlabel "$xlabel" offset 0,0.6 textcolor rgb grey
-set key below vertical maxcols 1 Left reverse samplen 2 title " " textcolor rgb grey
+set key below vertical maxcols 1 Left reverse samplen 2 textcolor rgb grey title " "
 set border 3 linecolor rgb grey
 set tics nomirror textcolor rgb grey
 set grid linecolor rgb "#c0808080"
@@ -40,6 +43,7 @@ set for [i = 1:7] linetype i linecolor rgb colours[i] linewidth (i == 1 ? 4 : 1.
   pointtype i + 6 pointsize 0.6
 END
     if [ "$scale" = logarithmic ]; then echo "set logscale y"; else echo "set yrange [0:*]"; fi
+    echo "$more"
     jq -r --argjson names "$chart_names" "
       map(select(($cases) and .$figure > 0)) as \$all
       | [\$names | keys_unsorted[] as \$side | \$all | map(select(.side == \$side)) | select(length > 0) | sort_by($x)]

@@ -5,9 +5,8 @@
 //   conflicts_benchmark FILE [ROUNDS [MILLISECONDS]]
 //       Prints the medians of the rounds, and writes them to FILE as JSON.
 //
-// In the store "pool", all writers are threads of one process that has only 8 connections. Most of
-// them write one row, and 8 others have a row each. The variables STORES, ROWS, WRITERS, COMPUTE_MS
-// and SIDES are lists that choose from the cases. COMPUTE_MS is processor time.
+// The variables STORES, ROWS, WRITERS, COMPUTE_MS and SIDES are lists that choose from the cases.
+// COMPUTE_MS is processor time.
 #include <sys/resource.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -16,7 +15,6 @@
 #include <array>
 #include <atomic>
 #include <chrono>
-#include <condition_variable>
 #include <cstdio>
 #include <cstdlib>
 #include <ctime>
@@ -25,7 +23,6 @@
 #include <functional>
 #include <map>
 #include <memory>
-#include <mutex>
 #include <pqxx/pqxx>
 #include <random>
 #include <sstream>
@@ -78,8 +75,6 @@ double seconds_of(clockid_t clock) {
   return static_cast<double>(time.tv_sec) + static_cast<double>(time.tv_nsec) / 1e9;
 }
 
-double cpu_of_this_thread() { return seconds_of(CLOCK_THREAD_CPUTIME_ID); }
-
 /// Writes a row, again and again until that is committed.
 class Writer {
  public:
@@ -93,9 +88,7 @@ class Writer {
  protected:
   void compute() {
     ++tally_.computations;
-    const double end = cpu_of_this_thread() + case_.compute_ms / 1000.0;
-    while (cpu_of_this_thread() < end) {
-    }
+    compute_for(std::chrono::milliseconds(case_.compute_ms));
   }
   /// Calls `attempt` until it throws no conflict, in the way of this side.
   template <class Conflict>
@@ -135,46 +128,18 @@ class Writer {
   const mcl::MemcachedClient client_;
 };
 
-/// Connections to PostgreSQL, each lent to one thread at a time.
-class Connections {
- public:
-  Connections(const std::string& address, int count) {
-    for (int i = 0; i < count; ++i) {
-      auto connection = std::make_unique<pqxx::connection>(address);
-      pqxx::nontransaction work(*connection);
-      work.exec("SET enable_seqscan = off");  // a scan of all rows would conflict with each writer
-      connection->prepare("lock", "SELECT pg_advisory_xact_lock($1::int)");
-      connection->prepare("read", "SELECT value FROM pages WHERE id = $1::int");
-      connection->prepare("read_for_update",
-                          "SELECT value FROM pages WHERE id = $1::int FOR UPDATE");
-      connection->prepare("write", "UPDATE pages SET value = $2::int WHERE id = $1::int");
-      idle_.push_back(std::move(connection));
-    }
-  }
-  auto borrow() {
-    std::unique_lock lock(mutex_);
-    freed_.wait(lock, [&] { return !idle_.empty(); });
-    pqxx::connection* connection = idle_.back().release();
-    idle_.pop_back();
-    const auto give_back = [this](pqxx::connection* mine) {
-      const std::lock_guard again(mutex_);
-      idle_.emplace_back(mine);
-      freed_.notify_one();
-    };
-    return std::unique_ptr<pqxx::connection, decltype(give_back)>(connection, give_back);
-  }
-
- private:
-  std::mutex mutex_;
-  std::condition_variable freed_;
-  std::vector<std::unique_ptr<pqxx::connection>> idle_;
-};
-
 class PostgresWriter final : public Writer {
  public:
   PostgresWriter(const Case& which, Tally& tally, const mcl::MemcachedClient& client,
-                 std::shared_ptr<Connections> connections)
-      : Writer(which, tally, client), connections_(std::move(connections)) {}
+                 const std::string& address)
+      : Writer(which, tally, client), connection_(address) {
+    pqxx::nontransaction work(connection_);
+    work.exec("SET enable_seqscan = off");  // a scan of all rows would conflict with each writer
+    connection_.prepare("lock", "SELECT pg_advisory_xact_lock($1::int)");
+    connection_.prepare("read", "SELECT value FROM pages WHERE id = $1::int");
+    connection_.prepare("read_for_update", "SELECT value FROM pages WHERE id = $1::int FOR UPDATE");
+    connection_.prepare("write", "UPDATE pages SET value = $2::int WHERE id = $1::int");
+  }
   void write(int row) override {
     write_by<mcl::PostgresConflict>(row, [&] {
       // With the database's own locks, a transaction must see what the holder before it has
@@ -192,15 +157,14 @@ class PostgresWriter final : public Writer {
  private:
   template <pqxx::isolation_level level>
   void write_in(int row, const char* read) {
-    const auto connection = connections_->borrow();
-    pqxx::transaction<level> work(*connection);
+    pqxx::transaction<level> work(connection_);
     if (case_.side == "advisory-lock") work.exec_prepared("lock", row);
     const int before = work.exec_prepared1(read, row)[0].template as<int>();
     compute();
     work.exec_prepared0("write", row, before + 1);
     work.commit();
   }
-  std::shared_ptr<Connections> connections_;
+  pqxx::connection connection_;
 };
 
 class SqliteWriter final : public Writer {
@@ -240,10 +204,8 @@ struct Figures {
   double computations_per_commit = 0;
   double p50_ms = 0;
   double p99_ms = 0;
-  double database_cpu_ms = 0;    // per commit, of PostgreSQL's processes
-  double writer_cpu_ms = 0;      // per commit
-  double others_per_second = 0;  // in the pool, of the writers with a row each
-  double others_p99_ms = 0;
+  double database_cpu_ms = 0;  // per commit, of PostgreSQL's processes
+  double writer_cpu_ms = 0;    // per commit
 };
 
 /// Processor time of a running process; 0 if it has ended.
@@ -301,15 +263,11 @@ class Stores {
   Stores(const Stores&) = delete;
   Stores& operator=(const Stores&) = delete;
 
-  [[nodiscard]] std::unique_ptr<Writer> writer(const Case& which, Tally& tally,
-                                               std::shared_ptr<Connections> connections) const {
+  [[nodiscard]] std::unique_ptr<Writer> writer(const Case& which, Tally& tally) const {
     if (which.store == "sqlite") {
       return std::make_unique<SqliteWriter>(which, tally, client(), sqlite_file());
     }
-    return std::make_unique<PostgresWriter>(which, tally, client(), std::move(connections));
-  }
-  [[nodiscard]] std::shared_ptr<Connections> connections(int count) const {
-    return std::make_shared<Connections>(postgres_.address(), count);
+    return std::make_unique<PostgresWriter>(which, tally, client(), postgres_.address());
   }
   [[nodiscard]] double cpu_of_postgres() const { return cpu_seconds_of(postgres_.pid()); }
 
@@ -341,53 +299,30 @@ struct Arena {
   std::array<Tally, max_writers> tallies;
 };
 
-/// In the pool, the last writers have a row each, and all others write the first row.
-constexpr int others = 8;
-constexpr int pool_connections = 8;
-
 void write_until_stopped(const Case& which, int number, Arena& arena, Writer& writer) {
   Tally& tally = arena.tallies[static_cast<std::size_t>(number)];
   std::minstd_rand random(static_cast<unsigned>(number) + 1);
   auto choose = skewed(which.rows);
-  const auto next_row = [&] {
-    if (which.store != "pool") return choose(random);
-    return std::max(number - (which.writers - others) + 1, 0);
-  };
   writer.write(number);  // a warm-up, with the first contact
   tally.computations = tally.conflicts = 0;
   ++arena.ready;
   while (!arena.go) std::this_thread::sleep_for(1ms);
   do {  // at least once, because the figures are per commit
     const auto begun = Clock::now();
-    writer.write(next_row());
+    writer.write(choose(random));
     const std::chrono::duration<float, std::milli> took = Clock::now() - begun;
     if (tally.commits < Tally::most) tally.latency_ms[tally.commits] = took.count();
     ++tally.commits;
   } while (!arena.stop);
 }
 
-/// Starts the processes of a case: one for each writer, or one for all.
+/// Starts a process for each writer.
 std::vector<pid_t> start_writers(const Stores& stores, const Case& which, Arena& arena) {
-  const auto write = [&stores, &which, &arena](int number,
-                                               const std::shared_ptr<Connections>& connections) {
-    Tally& tally = arena.tallies[static_cast<std::size_t>(number)];
-    const auto writer = stores.writer(which, tally, connections);
-    write_until_stopped(which, number, arena, *writer);
-  };
   std::vector<pid_t> children;
-  if (which.store == "pool") {
-    children.push_back(in_child([&] {
-      const auto connections = stores.connections(pool_connections);
-      std::vector<std::thread> threads;
-      for (int i = 0; i < which.writers; ++i) threads.emplace_back(write, i, connections);
-      for (std::thread& thread : threads) thread.join();
-      return true;
-    }));
-    return children;
-  }
   for (int i = 0; i < which.writers; ++i) {
     children.push_back(in_child([&, i] {
-      write(i, which.store == "postgres" ? stores.connections(1) : nullptr);
+      Tally& tally = arena.tallies[static_cast<std::size_t>(i)];
+      write_until_stopped(which, i, arena, *stores.writer(which, tally));
       return true;
     }));
   }
@@ -444,20 +379,15 @@ Figures measure(const Stores& stores, Case which, std::chrono::milliseconds time
   const double database_cpu = stores.cpu_of_postgres() - database_before;
 
   const Tally* tallies = arena->tallies.data();
-  const Tally* middle = tallies + (which.store == "pool" ? count - others : count);
-  const Sum most(tallies, middle);
-  const Sum rest(middle, tallies + count);
-  const double commits = most.commits + rest.commits;
+  const Sum all(tallies, tallies + count);
   Figures figures;
-  figures.commits_per_second = most.commits / took.count();
-  figures.conflicts_per_commit = most.conflicts / most.commits;
-  figures.computations_per_commit = most.computations / most.commits;
-  figures.p50_ms = most.percentile(50);
-  figures.p99_ms = most.percentile(99);
-  figures.database_cpu_ms = which.store == "sqlite" ? 0 : database_cpu * 1000 / commits;
-  figures.writer_cpu_ms = writer_cpu * 1000 / commits;
-  figures.others_per_second = rest.commits / took.count();
-  figures.others_p99_ms = rest.percentile(99);
+  figures.commits_per_second = all.commits / took.count();
+  figures.conflicts_per_commit = all.conflicts / all.commits;
+  figures.computations_per_commit = all.computations / all.commits;
+  figures.p50_ms = all.percentile(50);
+  figures.p99_ms = all.percentile(99);
+  figures.database_cpu_ms = which.store == "sqlite" ? 0 : database_cpu * 1000 / all.commits;
+  figures.writer_cpu_ms = writer_cpu * 1000 / all.commits;
   return figures;
 }
 
@@ -472,18 +402,14 @@ std::vector<std::string> list_of(const char* variable, const std::string& otherw
 std::vector<Case> chosen_cases() {
   const std::map<std::string, std::vector<std::string>> sides{
       {"postgres", {"optimistic", "optimistic-backoff", "zlock", "for-update", "advisory-lock"}},
-      {"sqlite", {"optimistic", "optimistic-backoff", "zlock", "begin-immediate"}},
-      {"pool", {"zlock", "for-update", "advisory-lock"}}};
-  const char* const threads = brief ? "10" : "64";
+      {"sqlite", {"optimistic", "optimistic-backoff", "zlock", "begin-immediate"}}};
   const char* const processes = brief ? "2" : "1 2 4 8 16 32";
   std::vector<Case> cases;
-  for (const std::string& store : list_of("STORES", "postgres sqlite pool")) {
-    const bool pool = store == "pool";
-    for (const std::string& rows : list_of("ROWS", pool || brief ? "1" : "1 10 1000")) {
-      for (const std::string& compute : list_of("COMPUTE_MS", pool || brief ? "5" : "1 5 20")) {
-        const char* const usual = pool ? threads : rows == "1" ? processes : "16";
+  for (const std::string& store : list_of("STORES", "postgres sqlite")) {
+    for (const std::string& rows : list_of("ROWS", brief ? "1" : "1 10 1000")) {
+      for (const std::string& compute : list_of("COMPUTE_MS", brief ? "5" : "1 5 20")) {
+        const char* const usual = rows == "1" ? processes : "16";
         for (const std::string& writers : list_of("WRITERS", usual)) {
-          if (pool && std::stoi(writers) <= others) continue;
           for (const std::string& side : sides.at(store)) {
             const auto wanted = list_of("SIDES", side);
             if (std::find(wanted.begin(), wanted.end(), side) == wanted.end()) continue;
@@ -519,14 +445,12 @@ int main(int argc, char** argv) {
       {"p50_ms", &Figures::p50_ms},
       {"p99_ms", &Figures::p99_ms},
       {"database_cpu_ms", &Figures::database_cpu_ms},
-      {"writer_cpu_ms", &Figures::writer_cpu_ms},
-      {"others_per_second", &Figures::others_per_second},
-      {"others_p99_ms", &Figures::others_p99_ms}};
+      {"writer_cpu_ms", &Figures::writer_cpu_ms}};
   std::ofstream json(argv[1]);
   json << "[";
-  std::printf("%-9s %-18s %5s %7s %7s %10s %10s %9s %9s %9s %8s %8s %9s %9s\n", "store", "side",
-              "rows", "writers", "compute", "commits/s", "conflicts", "computed", "p50 ms",
-              "p99 ms", "db cpu", "cpu", "others/s", "p99 ms");
+  std::printf("%-9s %-18s %5s %7s %7s %10s %10s %9s %9s %9s %8s %8s\n", "store", "side", "rows",
+              "writers", "compute", "commits/s", "conflicts", "computed", "p50 ms", "p99 ms",
+              "db cpu", "cpu");
   for (const Case& which : cases) {
     const std::vector<Figures>& all = results.at(which);
     json << (&which == cases.data() ? "\n" : ",\n") << R"({"store": ")" << which.store
@@ -536,14 +460,13 @@ int main(int argc, char** argv) {
       json << ", \"" << name << "\": " << median(all, figure);
     }
     json << "}";
-    std::printf("%-9s %-18s %5d %7d %7d %10.1f %10.3f %9.2f %9.1f %9.1f %8.2f %8.2f %9.1f %9.1f\n",
+    std::printf("%-9s %-18s %5d %7d %7d %10.1f %10.3f %9.2f %9.1f %9.1f %8.2f %8.2f\n",
                 which.store.c_str(), which.side.c_str(), which.rows, which.writers,
                 which.compute_ms, median(all, &Figures::commits_per_second),
                 median(all, &Figures::conflicts_per_commit),
                 median(all, &Figures::computations_per_commit), median(all, &Figures::p50_ms),
                 median(all, &Figures::p99_ms), median(all, &Figures::database_cpu_ms),
-                median(all, &Figures::writer_cpu_ms), median(all, &Figures::others_per_second),
-                median(all, &Figures::others_p99_ms));
+                median(all, &Figures::writer_cpu_ms));
   }
   json << "\n]\n";
   return 0;

@@ -23,7 +23,7 @@ else
     -DMEMCACHEDLOCK_BUILD_BENCHMARKS=ON -DMEMCACHEDLOCK_BUILD_EXAMPLES=OFF >/dev/null
   cmake --build $build --target uncontended_benchmark contended_benchmark scale_benchmark \
     modes_benchmark failover_benchmark outage_benchmark threads_benchmark service_benchmark \
-    conflicts_benchmark faults_benchmark handler_benchmark memcachedlock_cli
+    conflicts_benchmark burst_benchmark faults_benchmark handler_benchmark memcachedlock_cli
 fi
 programs=$build/tests/benchmarks
 
@@ -106,6 +106,7 @@ if $brief; then
   start $programs/service_benchmark 1 20
   start $programs/scale_benchmark "$work/scale.json"
   start $programs/conflicts_benchmark "$work/conflicts.json" 1 20
+  start $programs/burst_benchmark "$work/burst.json"
   start tests/benchmarks/startup.sh $build/src/cli/memcachedlock 1
   # These two share the peers' keys, but each side waits for a key that is held.
   start $programs/uncontended_benchmark
@@ -135,7 +136,9 @@ $programs/scale_benchmark $build/scale.json
 contended=$build/contended.json
 $programs/contended_benchmark $contended "$@"
 conflicts=$build/conflicts.json
-STORES="postgres pool" COMPUTE_MS=5 $programs/conflicts_benchmark $conflicts 5 1000
+STORES=postgres COMPUTE_MS=5 $programs/conflicts_benchmark $conflicts 5 1000
+burst=$build/burst.json
+$programs/burst_benchmark $burst
 tests/benchmarks/startup.sh $build/src/cli/memcachedlock 200
 
 # contended_chart FIGURE SCALE NAME TITLE, and the same for conflicts.
@@ -152,3 +155,11 @@ contended_chart handover_p50_us logarithmic handover "Hand-over, median us"
 conflicts_chart commits_per_second linear conflicts_rate "Commits a second"
 conflicts_chart computations_per_commit linear conflicts_waste "Runs of the function for each commit"
 conflicts_chart p99_ms logarithmic conflicts_p99 "ms until committed, p99"
+# The shaded seconds are those of the burst in burst_benchmark.cpp.
+chart $burst true .second median_ms logarithmic examples/guide/burst.svg \
+  "Requests for other rows, median ms" "second of arrival" '
+  set xtics 2
+  set object rectangle from 2, graph 0 to 6, graph 1 behind fillcolor rgb grey \
+    fillstyle transparent solid 0.15 noborder
+  set label "burst on\none row" at 4, graph 0.09 center textcolor rgb grey
+  set yrange [1:*]'
