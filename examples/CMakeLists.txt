@@ -26,7 +26,7 @@ function(memcachedlock_example name source)
 endfunction()
 
 foreach(name IN ITEMS deadline first_lock first_writer guard keys long_work majority member operations
-    options readers restart service transfer with_lock with_rlock with_zlock worker write_function zlock)
+    options readers request restart service transfer with_lock with_rlock with_zlock worker write_function zlock)
   memcachedlock_example(${name} ${name}.cpp)
 endforeach()
 memcachedlock_example(catalog catalog/main.cpp SQLite SQLite::SQLite3)

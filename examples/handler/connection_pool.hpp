@@ -1,6 +1,8 @@
 // A small pool of PostgreSQL connections. If your service has a pool already, use that one.
 #pragma once
 
+#include <poll.h>
+
 #include <chrono>
 #include <condition_variable>
 #include <cstddef>
@@ -32,7 +34,7 @@ class ConnectionPool {
 
     /// @throws pqxx::broken_connection if PostgreSQL can't be reached.
     pqxx::connection& connection() {
-      if (!slot_ || !slot_->is_open()) slot_ = std::make_unique<pqxx::connection>(pool_.address_);
+      if (!slot_ || is_broken(*slot_)) slot_ = std::make_unique<pqxx::connection>(pool_.address_);
       return *slot_;
     }
 
@@ -42,6 +44,13 @@ class ConnectionPool {
   };
 
  private:
+  /// is_open() learns of a restart only from a statement. But an idle connection has nothing to
+  /// read, unless the server has closed it.
+  static bool is_broken(const pqxx::connection& idle) {
+    pollfd socket{.fd = idle.sock(), .events = POLLIN, .revents = 0};
+    return !idle.is_open() || poll(&socket, 1, /*timeout=*/0) != 0;
+  }
+
   std::unique_ptr<pqxx::connection> take() {
     std::unique_lock guard(mutex_);
     const auto has_free = [this] { return !free_.empty(); };
@@ -53,6 +62,9 @@ class ConnectionPool {
 
   void give_back(std::unique_ptr<pqxx::connection> slot) {
     const std::lock_guard guard(mutex_);
+    if (slot && !slot->is_open()) {  // after a failover, the idle ones are silent too
+      for (auto& idle : free_) idle.reset();
+    }
     free_.push_back(std::move(slot));
     returned_.notify_one();
   }

@@ -43,10 +43,15 @@ int main() {
   sql.exec("ANALYZE accounts");
 
   const auto servers = memcachedlock::servers_from_environment();
-  AccountHandler handler("application_name=example_handler", servers);
+  AccountHandler handler(
+      "application_name=example_handler "
+      "connect_timeout=2 tcp_user_timeout=5000 keepalives_idle=2 keepalives_interval=1",
+      servers);
   std::printf("failed requests: %d\n", failures_of_four_writers(handler));
   std::printf("deposited: %ld\n", sql.exec("SELECT sum(balance) FROM accounts")[0][0].as<long>());
   std::printf("no such account: %d\n", handler.handle(99, deposit));
+  std::printf("a transfer: %d\n", handler.transfer(2, 1, 25));
+  std::printf("the same again, without the money: %d\n", handler.transfer(2, 1, 25));
 
   const auto overtaken = [&](long balance) {
     sql.exec("UPDATE accounts SET balance = balance + 1 WHERE id = 1");  // takes no lock
@@ -63,6 +68,17 @@ int main() {
   std::printf("the connection breaks: %d\n", handler.handle(1, disconnected));
   std::printf("the next request: %d\n", handler.handle(1, deposit));
 
+  sql.exec(
+      "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity"
+      " WHERE application_name = 'example_handler'");
+  std::printf("failed requests after all idle connections have ended: %d\n",
+              failures_of_four_writers(handler));
+
+  sql.exec("BEGIN; LOCK TABLE accounts");
+  AccountHandler impatient("options='-c statement_timeout=500'", servers);
+  std::printf("a statement times out: %d\n", impatient.handle(1, deposit));
+  sql.exec("ROLLBACK");
+
   sql.exec("DROP TABLE accounts");
 }
 
@@ -70,6 +86,10 @@ int main() {
 // failed requests: 0
 // deposited: 100
 // no such account: 404
+// a transfer: 200
+// the same again, without the money: 422
 // a conflict in each attempt: 409
 // the connection breaks: 503
 // the next request: 200
+// failed requests after all idle connections have ended: 0
+// a statement times out: 503

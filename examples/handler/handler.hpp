@@ -1,9 +1,14 @@
-// A request handler to copy. It changes rows of PostgreSQL under with_zlock, and goes on answering
-// if a call is slow, a writer dies, or memcached fails. guide/services.md explains its settings.
+// A request handler to copy. It changes rows of PostgreSQL under with_zlock. It goes on answering
+// if a row is overloaded, a call is slow, a writer dies, or a server fails. guide/services.md
+// explains its settings.
 #pragma once
 
+#include <array>
 #include <chrono>
+#include <cstdio>
 #include <functional>
+#include <map>
+#include <optional>
 #include <pqxx/pqxx>
 #include <string>
 #include <utility>
@@ -18,59 +23,111 @@ class AccountHandler {
   /// Computes the new balance. It may run several times for one request.
   using Change = std::function<long(long balance)>;
 
-  /// `database` is a connection string of libpq, and `servers` the server list of memcached.
+  /// `database` is a connection string of libpq, which needs the time limits of handler.cpp.
+  /// `servers` is the server list of memcached.
   AccountHandler(std::string database, const std::string& servers)
       : pool_(std::move(database), /*size=*/8) {
     using namespace std::chrono_literals;
     auto options = memcachedlock::options_from_environment();
     options.connect_timeout = options.operation_timeout = 50ms;  // a slower memcached is skipped
     const memcachedlock::MemcachedClient client(servers, options);
+    const memcachedlock::ZLockOptions limits{
+        .timeout = 500ms,    // a slow attempt keeps its key for this long at most
+        .max_attempts = 10,  // conflicts come back while memcached is away
+        .max_pending = 8};   // a busy key occupies so many threads at most
     update_ = memcachedlock::with_zlock<memcachedlock::PostgresConflict>(
-        client, key_fn, std::bind_front(&AccountHandler::update, this),
-        {.timeout = 500ms,    // a slow call keeps its key for this long at most
-         .max_attempts = 10,  // conflicts come back while memcached is away
-         .max_pending = 8});  // a busy key occupies so many threads at most
+        client, key_fn, std::bind_front(&AccountHandler::update, this), limits);
+    move_money_ = memcachedlock::with_zlock<memcachedlock::PostgresConflict>(
+        client, keys_fn, std::bind_front(&AccountHandler::move_money, this), limits);
   }
   AccountHandler& operator=(AccountHandler&&) = delete;  // no copies or moves: update_ keeps `this`
 
-  /// Returns an HTTP status. Other exceptions are left to the server, which should log them.
+  /// Both return an HTTP status. Other exceptions are left to the server, which should log them.
   int handle(int id, const Change& change) {
-    try {
-      return update_(id, change) ? 200 : 404;
-    } catch (const memcachedlock::Overloaded&) {
-      return 429;  // the account has too many requests, and nothing was written
-    } catch (const pqxx::serialization_failure&) {
-      return 409;  // the attempts are used up, and nothing was written
-    } catch (const pqxx::deadlock_detected&) {
-      return 409;
-    } catch (const pqxx::broken_connection&) {
-      return 503;  // PostgreSQL is away
-    } catch (const ConnectionPool::Exhausted&) {
-      return 503;  // other calls hang
-    } catch (const pqxx::in_doubt_error&) {
-      return 500;  // the commit may have succeeded, so a repetition could write twice
-    }
+    return status_of([&] { return update_(id, change); });
+  }
+  int transfer(int from, int to, long sum) {
+    if (from == to || sum <= 0) return 400;
+    return status_of([&] { return move_money_(from, to, sum); });
   }
 
  private:
-  static std::string key_fn(int id, const Change&) { return "accounts/" + std::to_string(id); }
+  // Under SERIALIZABLE, the writers of different rows of a small table would conflict.
+  using Work = pqxx::transaction<pqxx::repeatable_read>;
 
-  /// Makes one attempt. Returns false if there is no such account.
-  bool update(int id, const Change& change) {
+  static std::string key_of(int id) { return "accounts/" + std::to_string(id); }
+  static std::string key_fn(int id, const Change&) { return key_of(id); }
+  static std::array<std::string, 2> keys_fn(int from, int to, long) {
+    return {key_of(from), key_of(to)};
+  }
+
+  /// Makes one attempt.
+  int update(int id, const Change& change) {
     ConnectionPool::Loan loan(pool_);  // after the wait for the lock, so waiters occupy none
-    // Under SERIALIZABLE, the writers of different rows of a small table would conflict.
-    pqxx::transaction<pqxx::repeatable_read> work(loan.connection());
-    const pqxx::result found = execute(work, "SELECT balance FROM accounts WHERE id = $1", id);
-    if (found.empty()) return false;
+    Work work(loan.connection());
+    const std::optional<long> balance = read_balance(work, id);
+    if (!balance) return 404;
 
-    const long balance = change(found[0][0].as<long>());
-    execute(work, "UPDATE accounts SET balance = $2 WHERE id = $1", id, balance);
+    write_balance(work, id, change(*balance));
     work.commit();
-    return true;
+    return 200;
+  }
+
+  /// Makes one attempt.
+  int move_money(int from, int to, long sum) {
+    ConnectionPool::Loan loan(pool_);
+    Work work(loan.connection());
+    const std::optional<long> source = read_balance(work, from);
+    const std::optional<long> target = read_balance(work, to);
+    if (!source || !target) return 404;
+    if (*source < sum) return 422;
+
+    // In the order of the ids, or opposite transfers would deadlock while memcached is away.
+    const std::map<int, long> balances{{from, *source - sum}, {to, *target + sum}};
+    for (const auto& [id, balance] : balances) write_balance(work, id, balance);
+    work.commit();
+    return 200;
+  }
+
+  static int status_of(const std::function<int()>& request) {
+    try {
+      return request();
+    } catch (const memcachedlock::Overloaded&) {
+      return 429;  // the account has too many requests, which the library logs
+    } catch (const pqxx::serialization_failure&) {
+      return 409;  // the attempts are used up
+    } catch (const pqxx::deadlock_detected&) {
+      return 409;
+    } catch (const pqxx::in_doubt_error& error) {
+      return logged(500, error);  // the commit may have succeeded, so don't repeat it
+    } catch (const pqxx::broken_connection& error) {
+      return logged(503, error);  // PostgreSQL is away, or refuses the login
+    } catch (const pqxx::sql_error& error) {
+      if (!error.sqlstate().starts_with("57")) throw;
+      return logged(503, error);  // the statement has timed out, or PostgreSQL shuts down
+    } catch (const ConnectionPool::Exhausted& error) {
+      return logged(503, error);  // other calls hang
+    } catch (const memcachedlock::ServersDiffer& error) {
+      return logged(503, error);  // the server list is wrong
+    }
+  }
+
+  static int logged(int status, const std::exception& error) {
+    std::fprintf(stderr, "status %d: %s\n", status, error.what());
+    return status;
+  }
+
+  static std::optional<long> read_balance(Work& work, int id) {
+    const pqxx::result found = execute(work, "SELECT balance FROM accounts WHERE id = $1", id);
+    return found.empty() ? std::nullopt : std::optional(found[0][0].as<long>());
+  }
+
+  static void write_balance(Work& work, int id, long balance) {
+    execute(work, "UPDATE accounts SET balance = $2 WHERE id = $1", id, balance);
   }
 
   /// Runs a statement with parameters. libpqxx 7.10 deprecates exec_params().
-  static pqxx::result execute(pqxx::transaction_base& work, const char* sql, auto... values) {
+  static pqxx::result execute(Work& work, const char* sql, auto... values) {
 #if PQXX_VERSION_MAJOR * 100 + PQXX_VERSION_MINOR >= 710
     return work.exec(sql, pqxx::params{values...});
 #else
@@ -79,5 +136,6 @@ class AccountHandler {
   }
 
   ConnectionPool pool_;
-  memcachedlock::LockedFunction<bool(int, const Change&)> update_;
+  memcachedlock::LockedFunction<int(int, const Change&)> update_;
+  memcachedlock::LockedFunction<int(int, int, long)> move_money_;
 };
