@@ -1,15 +1,16 @@
 // Finds out how far a move has come (PROTOCOL.md, "Changing the server list"). A mover keeps no
 // state of its own, so an interrupted move goes on from what the items show:
 //
-//   the items have            the mover has stopped    next step
-//   OLD, or OLD and OLD>NEW   before or in step 2      begin
-//   OLD>NEW                   in the wait of step 3    begin, which waits again in full
-//   OLD>NEW and NEW           in step 4                finish, because NEW proves the wait
-//   NEW                       at the end               nothing
-//   NEW>OTHER                 in a move elsewhere      go_back
+//   the items have      the mover has stopped              next step
+//   no confirmed list   -                                  first_list
+//   OLD at any server   before it has reached all servers  begin
+//   OLD>NEW             during its wait                    begin, which waits again in full
+//   OLD>NEW and NEW     after its wait                     finish
+//   NEW                 at the end                         nothing
+//   NEW>OTHER           in a move away from NEW            go_back
 //
 // check_all() first refuses servers that can't take part. take_census() sorts the items into these
-// kinds, and next_step() chooses the row.
+// kinds, and examine_move() chooses the row.
 #include "move_state.hpp"
 
 #include <fmt/format.h>
@@ -154,7 +155,7 @@ Census take_census(CurrentLists& lists, const Fleet& fleet, const Routing& to) {
       continue;
     }
 
-    if (item->list.self.empty() && !item->next) {  // left out by an earlier move, or by this one
+    if (item->list.self.empty() && !item->next) {  // left out by a move to another list
       census.left_out_of.insert(item->list.text);
       census.is_complete = census.is_complete && !is_of_new;
       continue;

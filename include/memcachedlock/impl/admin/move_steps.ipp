@@ -8,8 +8,8 @@
 // begin() chooses a *floor* above the numbers of all servers, which tokens of the new home start
 // from.
 //
-// Each write is a `cas` or an `add`. If one fails, the step returns false, and the mover examines
-// the servers again (move_state.ipp). The mover may stop after any write.
+// Each write is a `cas` or an `add`. If a write of the lists fails, the step returns false, and the
+// mover examines the servers again (move_state.ipp). The mover may stop after any write.
 #include "move_steps.hpp"
 
 #include <fmt/format.h>
@@ -123,7 +123,8 @@ bool MoveSteps::go_back() {
     const bool is_unused = one->item() == nullptr && !has_server(to_, *one->server);
     if (one->has_only(to_) || is_unused) continue;
 
-    // Another mover has reached its last step, so keys may be held by the other list alone.
+    // A client restores this item, or another mover has reached its last step, so keys may be held
+    // by the other list alone.
     if (one->item() != nullptr && !one->item()->next) return false;
     write_new(*one, std::min(floor_ + 1, ServerItem::max_number));  // above all tokens of the move
     if (!one->has_only(to_)) return false;
@@ -178,7 +179,9 @@ std::uint64_t MoveSteps::floor_above(const std::vector<FleetServer*>& all) const
   for (const FleetServer* one : all) {
     const bool is_lost = one->item() == nullptr && has_server(*from_, *one->server);
     if (!any_gone && !is_lost) continue;
-    const auto time = one->server->time(no_key()) + (is_lost ? this_second : clocks_apart).count();
+    const auto read = [&](Connection& connection) { return one->server->read_clock(connection); };
+    const auto time =
+        one->server->ask({}, read).time + (is_lost ? this_second : clocks_apart).count();
     highest = std::max(highest, ClockReading{.time = time}.start_number());
   }
   return std::min(highest, ServerItem::max_number - 1) + 1;

@@ -7,7 +7,7 @@
 //
 // Many clients may do this at once, and any of them may die. So an item is made by `add`, which
 // only one wins, and is unconfirmed at first. Each client then works on the item that it reads
-// back, whoever has made it, and changes it only by `cas`. A client that loses a `cas` just
+// back, whoever has made it, and changes it only by `cas`. A client that loses such a `cas` just
 // returns, and Cluster::agree_on_item() reads the item again.
 #include "bootstrap.hpp"
 
@@ -76,7 +76,7 @@ std::vector<OtherAnswer> ask_for_list(std::vector<Server*> servers, const Key& k
 /// lists know it.
 Survey query_others(CurrentLists& lists, Membership asked, const Server& here, std::uint64_t id,
                     const Key& key, std::vector<const Server*>& unresponsive) {
-  Survey known;
+  Survey survey;
   std::vector<Server*> others = other_servers(asked, &here);
   std::erase_if(others, [&](const Server* other) {
     return std::find(unresponsive.begin(), unresponsive.end(), other) != unresponsive.end();
@@ -90,49 +90,49 @@ Survey query_others(CurrentLists& lists, Membership asked, const Server& here, s
       }
     } catch (const Error& error) {
       unresponsive.push_back(answer.from);
-      known.error = error.what();
+      survey.error = error.what();
       continue;
     }
     if (!answer.item) continue;
 
     // Even an unconfirmed item may have a number that others use, or the lease of a holder.
     const ServerItem& item = *answer.item->item;
-    if (item.id == id) known.own_names.push_back(answer.from->name());
-    known.highest = std::max({known.highest, item.number, item.floor});
-    known.longest = std::max(known.longest, item.max_lease);
+    if (item.id == id) survey.own_names.push_back(answer.from->name());
+    survey.highest = std::max({survey.highest, item.number, item.floor});
+    survey.longest = std::max(survey.longest, item.max_lease);
     lists.check_marks(*answer.from, item, key);
 
     // Its list counts only once it is confirmed, because it may be from before a move.
     if (!item.confirmed) continue;
-    known.confirmed.push_back(answer);
+    survey.confirmed.push_back(answer);
     learn_with_others(lists, *answer.from, *answer.item, key);
-    if (!known.best || is_further(item, *known.best)) known.best = answer.item->item;
+    if (!survey.best || is_further(item, *survey.best)) survey.best = answer.item->item;
   }
-  return known;
+  return survey;
 }
 
 /// Gives an item of the server `here` the lists that the others have, and marks `here` in them.
-void copy_lists(ServerItem& item, const Survey& known, const Server& here) {
-  assert(known.best && known.best->confirmed);
+void copy_lists(ServerItem& item, const Survey& survey, const Server& here) {
+  assert(survey.best && survey.best->confirmed);
   const auto marked = [&](const MarkedList& list) -> MarkedList {
     if (names_server(list.text, here.name())) return {list.text, here.name()};
-    for (const std::string& name : known.own_names) {
+    for (const std::string& name : survey.own_names) {
       if (names_server(list.text, name)) return {list.text, name};
     }
     return {list.text, {}};
   };
 
-  item.list = marked(known.best->list);
+  item.list = marked(survey.best->list);
   item.next.reset();
-  if (known.best->next) item.next = marked(*known.best->next);
-  item.floor = known.best->floor;
+  if (survey.best->next) item.next = marked(*survey.best->next);
+  item.floor = survey.best->floor;
 }
 
 /// Raises the numbers of the other servers to `number`, so that they remember it if this server
 /// loses its item, or is gone.
-void share_number(const Survey& known, std::uint64_t number, const Key& key,
+void share_number(const Survey& survey, std::uint64_t number, const Key& key,
                   const ClientOptions& options) {
-  in_parallel(known.confirmed, [&](const OtherAnswer& other) {
+  in_parallel(survey.confirmed, [&](const OtherAnswer& other) {
     try {
       update_item(*other.from, key, other.item, options,
                   [&](ServerItem& item) { item.number = std::max(item.number, number); });
@@ -229,12 +229,12 @@ void begin_list(CurrentLists& lists, const Key& key, milliseconds lease) {
   });
   if (generation != process_generation()) return;  // an observer has forked during the checks
 
-  // All items get the highest number, so each server remembers those of the others.
+  // Each item is confirmed with the highest number, so that it remembers those of the others.
   for (const auto& [server, seen] : all) {
     ServerItem item = *seen.server_item->item;
     item.confirmed = true;
     const auto confirm = [&](const ClockReading& reading, std::int64_t /*made*/) {
-      // If a flush has overtaken the item, an epoch with a higher number may have come between.
+      // If the item is from before a flush, an epoch with a higher number may have come between.
       if (RestartTracker::is_before(item, reading.flushes))
         highest = std::max(highest, reading.time_number());
       item.number = highest;
@@ -279,7 +279,7 @@ void confirm_item(CurrentLists& lists, Server& here, SeenItem seen, const Survey
   // their number equals this item's, another client is sharing it, and raising it would undo that
   // work (PROTOCOL.md, "Rules of fencing tokens").
   if (item.number < second.highest) {
-    item.number = std::min(second.highest + 2, ServerItem::max_number);  // see make_item()
+    item.number = std::min(second.highest + 2, ServerItem::max_number);  // a move may use +1
     const auto written = replace_item(here, key.text(), item, seen.cas).server_item;
     if (!written || !written->item || *written->item != item) return;
     seen = *written;
@@ -312,14 +312,14 @@ void bootstrap_server_item(CurrentLists& lists, Server& here, const Key& key, mi
 
   lists.announce(here);
   if (!seen.server_item) seen = restore_item(here, first, seen.start, key, lease);
-  if (!seen.server_item) return;  // the server has lost its memory once more
+  if (!seen.server_item) return;  // the server has restarted again, or is full
   check_cas(here, *seen.server_item, key);
   const ServerItem* const item = item_in(seen);
   if (item == nullptr || item->confirmed) return;
   lists.check_marks(here, *item, key);
 
-  // To the client, a move that has reached only some servers may seem to have gone back. This item
-  // gets both lists all the same, so the servers of both need its number.
+  // If a move has reached only some servers, the client may have learned the old list last. This
+  // item gets both lists all the same, so the servers of both need its number.
   Membership asked = lists.membership();
   if (asked.next == nullptr && first.best->next)
     asked.next = &lists.routing_of(*first.best->next, here, key);

@@ -92,7 +92,7 @@ std::shared_ptr<const ServerItem> Cluster::agree_on_item(Server& server, const K
   Snapshot seen = was_requested ? snapshot : read_item(server, key.text());
 
   // Each round finds the item fit, or mends one thing and reads it again.
-  constexpr int max_tries = 16;  // each failed try means that another client has changed the item
+  constexpr int max_tries = 16;  // one for each repair, and each lost race
   for (int tries = 0; tries < max_tries; ++tries) {
     if (seen.server_item && seen.server_item->cas.id == 0) raise_no_cas(server, key);
     if (seen.server_item && !seen.server_item->item) {

@@ -100,7 +100,6 @@ Contention contention_of(const Record& found, const Situation& at, Clock::durati
   assert(!found.entries.empty());
   const Entry& holder = found.entries.front();
   return {.holder = fmt::format("{}:{}", holder.acquisition_id, holder.count),
-          .confirmed = holder.confirmed,
           .hold = found.hold,
           .round_trip = round_trip,
           .queue_position = at.position,

@@ -7,8 +7,8 @@
 // their holders may still work.
 //
 // decide() has two ways to protect those holders. The short *pause* lets running holders write
-// their entries again. The long *guard* outlasts the leases of those that can't. Both count from
-// the beginning of the epoch, which date_epoch() finds.
+// their entries again. The long *guard* lasts for a lease like the acquire's own, for those that
+// can't. Both count from the beginning of the epoch, which date_epoch() finds.
 #include "restart_tracker.hpp"
 
 #include <algorithm>
@@ -108,7 +108,7 @@ ServerItem RestartTracker::make_item(milliseconds longest, const ClockReading& r
   item.id = id_after(reading.flushes);
 
   // CAS ids begin again with each start of the server, so the number must be higher than before.
-  // Within one start they go on rising, and the number that earlier versions use is still valid.
+  // Within one start they go on rising, and the number that earlier releases use is still valid.
   const std::uint64_t begun =
       reading.former_number != 0 ? reading.former_number : reading.time_number();
   item.number = std::max({begun, before.number + 1, seen + 2});
@@ -190,8 +190,9 @@ void RestartTracker::begin_epoch(std::uint64_t id, Clock::time_point now) {
   known_.earlier = known_.max_lease;
 }
 
-/// The item's age is used only if this epoch began after the previous one was last seen. Otherwise
-/// the address may now lead to another server, whose age says nothing.
+/// If the client knew another epoch, the item's age is used only if this epoch began after the
+/// previous one was last seen. Otherwise the address may now lead to another server, whose age says
+/// nothing.
 void RestartTracker::date_epoch() {
   if (reading_.start_number() != known_.start || reading_.time <= known_.made) return;
 

@@ -13,8 +13,7 @@
 namespace memcachedlock::detail {
 
 struct Contention {
-  std::string holder;     ///< unchanged as long as the holder and its lease are
-  bool confirmed = true;  ///< false: granted to a holder that has not confirmed it yet
+  std::string holder;  ///< unchanged as long as the holder and its lease are
   HoldStatistics hold;
   std::chrono::nanoseconds round_trip{0};  ///< of the request that has read this
   /// How many waiters precede ours in the record's queue; nothing if we have no entry there.
