@@ -172,13 +172,16 @@ std::string description(const LockStatus& lock, bool colour) {
   if (!mode_of(lock).empty()) line("mode", mode_of(lock));
   if (!lock.owner.empty()) line("holds", std::to_string(lock.holders.size()));
   line("held for", shown_if_known(lock.held_for));
-  const bool over = lock.lease_left == milliseconds(0);
-  line("lease",
-       fmt::format(
-           "{} of {} left",
-           coloured(shown_if_known(lock.lease_left), over ? Colour::red : Colour::none, colour),
-           lock.lease_left > lock.timeout ? "the reservation" : shown(lock.timeout)));
-  line("token", lock.token ? lock.token.to_string() : "unknown, because the lock has had a queue");
+  if (lock.lease_left) {
+    const bool over = lock.lease_left == milliseconds(0);
+    const std::string left =
+        coloured(shown_if_known(lock.lease_left), over ? Colour::red : Colour::none, colour);
+    const std::string of = lock.lease_left > lock.timeout ? "the reservation" : shown(lock.timeout);
+    line("lease", fmt::format("{} of {} left", left, of));
+  } else {
+    line("lease", fmt::format("{}, once the new holder has confirmed", shown(lock.timeout)));
+  }
+  line("token", lock.token ? lock.token.to_string() : "not recorded in memcached yet");
   if (lock.usual_hold.count() != 0) line("usual hold", shown(lock.usual_hold));
   if (lock.waiters.empty()) line("waiters", "none in the queue");
   for (std::size_t at = 0; at < lock.waiters.size(); ++at) {
