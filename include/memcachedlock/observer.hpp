@@ -94,6 +94,10 @@ enum class GrantKind {
 [[nodiscard]] MEMCACHEDLOCK_EXPORT std::string_view to_string(GrantKind kind) noexcept;
 
 /// The cause of a warning, which says what no result or exception reports.
+///
+/// Most kinds come with the event `warning`. But `lost_lease` comes with `lost`, `unlocked_run`
+/// with `proceeded_unlocked`, `outage` with `unavailable`, `not_held` with `misused`, and
+/// `failing_worker` with `unavailable` or `stepped_down`. `overloaded` also has a `given_up`.
 enum class WarningKind {
   lost_lease,           ///< A lease was lost, and the program has not noticed that.
   unlocked_run,         ///< Work runs without its lock, because memcached is gone.

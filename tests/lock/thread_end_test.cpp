@@ -117,7 +117,7 @@ TEST_F(ThreadEnd, ReleasesTheLocksOfATransaction) {
 
 TEST_F(ThreadEnd, CommitsNothing) {
 #if defined(_LIBCPP_VERSION)
-  GTEST_SKIP() << "libc++abi aborts if the result can't be moved: see examples/guide/guarantees.md";
+  GTEST_SKIP() << "libc++abi aborts if the result can't be moved: see Limits in src/PROTOCOL.md";
 #endif
   expect_well([&] {
     struct Report : Store {
@@ -134,7 +134,7 @@ TEST_F(ThreadEnd, CommitsNothing) {
 
 TEST_F(ThreadEnd, OfAWorkerReleasesItsLock) {
 #if defined(_LIBCPP_VERSION)
-  GTEST_SKIP() << "libc++abi aborts: see examples/guide/guarantees.md";
+  GTEST_SKIP() << "libc++abi aborts: see Limits in src/PROTOCOL.md";
 #endif
   EXPECT_TRUE(ended_well(in_child([&] {
     const mcl::LockedWorker worker(client_, key(),
