@@ -32,6 +32,7 @@ struct Attempt {
   sim::Time renewable_until = sim::never;  ///< By `max_hold`.
   sim::Time displaced = sim::never;  ///< When a newcomer got the lock, after a loss of memory.
   bool is_released = false;
+  bool has_returned = false;  ///< Its release has ended too.
   bool is_overtaken = false;  ///< A later holder has come, rightly, after its lease.
 
   [[nodiscard]] bool has(std::size_t key) const {
