@@ -23,7 +23,7 @@ class AccountHandler {
   /// Computes the new balance. It may run several times for one request.
   using Change = std::function<long(long balance)>;
 
-  /// `database` is a connection string of libpq, which needs the time limits of handler.cpp.
+  /// `database` is a connection string of libpq, with the time limits of guide/services.md.
   /// `servers` is the server list of memcached.
   AccountHandler(std::string database, const std::string& servers)
       : pool_(std::move(database), /*size=*/8) {
@@ -37,8 +37,11 @@ class AccountHandler {
         .max_pending = 8};   // a busy key occupies so many threads at most
     update_ = memcachedlock::with_zlock<memcachedlock::PostgresConflict>(
         client, key_fn, std::bind_front(&AccountHandler::update, this), limits);
+
+    auto of_transfers = limits;
+    of_transfers.max_pending = 4;  // fewer, because a waiting transfer may keep its other account
     move_money_ = memcachedlock::with_zlock<memcachedlock::PostgresConflict>(
-        client, keys_fn, std::bind_front(&AccountHandler::move_money, this), limits);
+        client, keys_fn, std::bind_front(&AccountHandler::move_money, this), of_transfers);
   }
   AccountHandler& operator=(AccountHandler&&) = delete;  // no copies or moves: update_ keeps `this`
 

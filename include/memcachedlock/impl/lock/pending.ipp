@@ -22,12 +22,13 @@ PendingCall::Limit limit_for(const LockSpec& spec, const OwnerId& owner) {
   return is_back ? PendingCall::Limit::waived : PendingCall::Limit::applies;
 }
 
-/// A server that only just answers in time would cost more calls than a dead one.
+/// A server that only just answers in time would cost more calls than a dead one. A faster one is
+/// still better than none, because a busy key would drown in conflicts.
 void skip_server_if_it_is_to_blame(const LockAt& full) {
   Server& server = full.server();
-  if (!full->is_soft() || !server.took_long(server.steady_round_trip()) ||
-      !full.is_slowed_by_server())
-    return;
+  const bool is_near_timeout =
+      3 * server.steady_round_trip() >= 2 * server.options().operation_timeout;
+  if (!full->is_soft() || !is_near_timeout || !full.is_slowed_by_server()) return;
 
   const auto skips = full->skip_scope();
   server.open_breaker(

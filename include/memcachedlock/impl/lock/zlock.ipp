@@ -38,7 +38,8 @@ void warn_of_last_conflict(LockRef lock, const Lease& first, int attempts) noexc
   const LockAt at = lock.core().lock_at();
   at.warn(WarningKind::conflict_under_lock,
           "a call has met a conflict in each of its {} attempts, although it held \"{}\"; look for "
-          "writers without that lock, a transaction that began before the call, or reads of other "
+          "writers without that lock or without memcached, a transaction that began before the "
+          "call, or reads of other "
           "rows, as by a sequential scan of a small table under SERIALIZABLE",
           attempts, at->key.text());
 }
