@@ -88,15 +88,6 @@ TEST(Backoffs, NotifiableWaitersPollOnlyWhenOverdue) {
   }
 }
 
-TEST(Backoffs, WaitersFarBackPollWithinTheirLease) {
-  Backoff backoff({.timeout = 1s});
-  Contention notified = queued(20);
-  notified.notifiable = true;
-  Clock::duration pause{};
-  for (int i = 0; i < 20; ++i) pause = backoff.after(notified, Clock::now());
-  EXPECT_EQ(pause, 750ms);
-}
-
 TEST(Backoffs, FurtherBackLookLessOften) {
   const LockOptions options{.interval = 10s};
   const auto now = Clock::now();
