@@ -1,3 +1,5 @@
+// Runs a move: move_state.ipp chooses each step, move_steps.ipp makes its writes, and this file
+// waits between them. An interrupted move goes on only when an operator starts it again.
 #include "memcachedlock/move_servers.hpp"
 
 #include <fmt/format.h>

@@ -1,16 +1,17 @@
 // Finds out how far a move has come (PROTOCOL.md, "Changing the server list"). A mover keeps no
 // state of its own, so an interrupted move goes on from what the items show:
 //
-//   the items have      the mover has stopped              next step
-//   no confirmed list   -                                  first_list
-//   OLD at any server   before it has reached all servers  begin
-//   OLD>NEW             during its wait                    begin, which waits again in full
-//   OLD>NEW and NEW     after its wait                     finish
-//   NEW                 at the end                         nothing
-//   NEW>OTHER           in a move away from NEW            go_back
+//   the items have       the mover has stopped              next step
+//   no confirmed list    -                                  first_list
+//   OLD at any server    before it has reached all servers  begin
+//   OLD>NEW              before its first write of NEW      begin, which waits again in full
+//   OLD>NEW and NEW      after that write                   finish
+//   NEW, but one is lost at the end                         finish
+//   NEW                  at the end                         nothing
+//   NEW>OTHER            in a move away from NEW            go_back
 //
 // check_all() first refuses servers that can't take part. take_census() sorts the items into these
-// kinds, and examine_move() chooses the row.
+// kinds. examine_move() and next_step() choose the row, and move_servers.ipp runs its step.
 #include "move_state.hpp"
 
 #include <fmt/format.h>
@@ -81,8 +82,8 @@ void check(CurrentLists& lists, const Fleet& fleet, const FleetServer& one, cons
   // An item marks only one name of its server, so clients would refuse the other.
   for (const FleetServer& other : fleet.all()) {
     if (&other == &one) break;
-    if (is_same_server(one, other) && has_server(to, *one.server) &&
-        has_server(to, *other.server)) {
+    const bool are_both_listed = has_server(to, *one.server) && has_server(to, *other.server);
+    if (are_both_listed && is_same_server(one, other)) {
       problems.push_back(
           fmt::format("{} and {} are one server", other.server->name(), one.server->name()));
     }
@@ -124,8 +125,8 @@ struct Census {
   const Routing* from = nullptr;        ///< the list that is moved from, if there is one
   std::vector<const Server*> with_new;  ///< servers that have the new list alone
   std::set<std::string> left_out_of;    ///< the lists that left-out servers have
-  bool is_complete =
-      true;  ///< all servers of the new list have it alone, and no other list is in use
+  /// All servers of the new list have it alone, and no other list is in use.
+  bool is_complete = true;
   bool any_confirmed = false;
   bool any_old = false;         ///< a server has the old list alone
   bool any_to_go_back = false;  ///< a server is in a move away from the new list
@@ -208,14 +209,15 @@ void check_way_back(const Fleet& fleet, const Census& census) {
                    from.text(), from.text())});
 }
 
-/// A server that is dead for good must be of the old list, and not of the new one.
+/// A server that is dead for good must be of the old list, and not of the new one. The move writes
+/// nothing to it, so the keys of such a server in the new list could never be locked.
 void check_gone(const CurrentLists& lists, const std::vector<ServerAddress>& gone,
                 const Routing* from, const Routing& to) {
   Problems problems;
   for (const ServerAddress& address : gone) {
     const Server* const server = lists.known().find_server(address);
-    if (server == nullptr || (from != nullptr && !has_server(*from, *server)) ||
-        has_server(to, *server)) {
+    const bool is_of_old = server != nullptr && (from == nullptr || has_server(*from, *server));
+    if (!is_of_old || has_server(to, *server)) {
       problems.push_back(
           fmt::format("{} can't be gone: it must be of the old list, and not of the new one",
                       address.to_string()));

@@ -8,8 +8,9 @@
 // begin() chooses a *floor* above the numbers of all servers, which tokens of the new home start
 // from.
 //
-// Each write is a `cas` or an `add`. If a write of the lists fails, the step returns false, and the
-// mover examines the servers again (move_state.ipp). The mover may stop after any write.
+// Each write is a `cas` or an `add`. If an item has changed or is gone, the step returns false, and
+// the mover examines the servers again (move_state.ipp). A failed request throws, which ends the
+// mover. It may stop after any write.
 #include "move_steps.hpp"
 
 #include <fmt/format.h>
@@ -67,7 +68,7 @@ bool MoveSteps::begin() {
   floor_ = floor_above(all);
 
   // If an earlier mover has reached all servers, its floor stays. A new one would make that mover
-  // wait again, if it still runs.
+  // wait again, if it still runs. That is needed only to remove the guard of an added server.
   const std::uint64_t begun = floor_of(all.front());
   const bool has_begun = begun != 0 && std::all_of(all.begin(), all.end(), [&](const auto* one) {
                            return floor_of(one) == begun;
@@ -75,7 +76,8 @@ bool MoveSteps::begin() {
   if (has_begun && !has_needless_guard(all)) {
     floor_ = begun;
   } else {
-    // The numbers come first, so that a server which loses the floor gets a number above it.
+    // The numbers come first. An item that is made anew gets the highest number plus 2, and so is
+    // above the floor even if no server has that yet.
     if (!raise_numbers(all, floor_ - 1) || !write_both(all)) return false;
     if (has_needless_guard(all)) return false;  // the next round removes it
   }
@@ -100,7 +102,9 @@ bool MoveSteps::is_begun() {
   return true;
 }
 
-/// Servers of the old list alone get the new one too, so that they turn late clients away.
+/// Servers that the move removes also get the new list, so that they refuse clients of the old one.
+/// If this mover has skipped begin(), `floor_` is the highest number or floor of any server, which
+/// covers the floor of the earlier mover.
 bool MoveSteps::finish() {
   const auto is_there = [&](const FleetServer& one) {
     return one.has_only(to_) && one.item()->confirmed;
@@ -123,8 +127,8 @@ bool MoveSteps::go_back() {
     const bool is_unused = one->item() == nullptr && !has_server(to_, *one->server);
     if (one->has_only(to_) || is_unused) continue;
 
-    // A client restores this item, or another mover has reached its last step, so keys may be held
-    // by the other list alone.
+    // This server has the other list alone, so keys may be held by that list. Another mover has
+    // reached its last step, or a client restores the item. The next round finds out which.
     if (one->item() != nullptr && !one->item()->next) return false;
     write_new(*one, std::min(floor_ + 1, ServerItem::max_number));  // above all tokens of the move
     if (!one->has_only(to_)) return false;
@@ -234,7 +238,7 @@ bool MoveSteps::write_both(const std::vector<FleetServer*>& all) const {
     one.write([&](const ClockReading& reading, std::int64_t made) {
       ServerItem item = item_of(one, reading, made);
       if (is_new) item.number = floor_;
-      if (needs_no_guard) item.made = 0;  // a guard that counts from 1970 is open
+      if (needs_no_guard) item.made = 0;  // opens it for clients that knew no earlier epoch
       item.confirmed = true;
       item.list = fleet_.marked(*from_, one);
       item.next = fleet_.marked(to_, one);
@@ -252,8 +256,8 @@ bool MoveSteps::write_both(const std::vector<FleetServer*>& all) const {
   return true;
 }
 
-/// Whether a server of the new list alone has a restart guard. A client may have made its item
-/// before the mover did, as after a restart.
+/// Whether a server that the move adds has a restart guard. A client may have made its item before
+/// the mover did, as after a restart.
 bool MoveSteps::has_needless_guard(const std::vector<FleetServer*>& all) const {
   return std::any_of(all.begin(), all.end(), [&](const FleetServer* one) {
     return !has_server(*from_, *one->server) && one->item()->made != 0;
@@ -291,13 +295,13 @@ void give_first_list(Fleet& fleet, const Routing& to, const ClientOptions& optio
   // Servers of other lists get it too, because a client may be about to confirm its first list
   // there.
   for (FleetServer& one : fleet.all()) {
-    if (one.item() == nullptr || one.item()->confirmed || one.item()->list.text == to.text()) {
-      continue;
-    }
+    const auto is_unconfirmed = [&] { return one.item() != nullptr && !one.item()->confirmed; };
+    if (!is_unconfirmed() || one.item()->list.text == to.text()) continue;
+
     ServerItem item = *one.item();
     item.list = fleet.marked(to, one);
     one.write([&](const ClockReading&, std::int64_t) { return std::optional(item); });
-    if (one.item() == nullptr || one.item()->confirmed || one.item()->list.text != to.text()) {
+    if (!is_unconfirmed() || one.item()->list.text != to.text()) {
       throw Unavailable(
           fmt::format("{} was given another list meanwhile; begin it again", one.server->name()),
           {}, one.server->name());

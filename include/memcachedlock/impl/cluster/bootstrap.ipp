@@ -73,7 +73,7 @@ std::vector<OtherAnswer> ask_for_list(std::vector<Server*> servers, const Key& k
 
 /// Reads the items of the other servers of `asked`, except those in `unresponsive`, and adds those
 /// that do not answer. `id` is that of the item of `here`, which shows by what other names the
-/// lists know it.
+/// lists know it. It is 0 while the server may have no item.
 Survey query_others(CurrentLists& lists, Membership asked, const Server& here, std::uint64_t id,
                     const Key& key, std::vector<const Server*>& unresponsive) {
   Survey survey;
@@ -174,8 +174,8 @@ Snapshot add_item(Server& server, const Key& key, milliseconds lease, millisecon
 
   Snapshot seen = write_item(server, key.text(), make, std::nullopt);
 
-  // Restart guards need to know which leases are from before. A server without compare-and-swap is
-  // left as it was.
+  // Only the winner of the `add` tells restart guards which leases are from before. Without that
+  // memo, they wait for any lease in the item. A server without compare-and-swap is left as it was.
   const bool is_ours = id != 0 && id_of(seen.server_item) == id;
   if (is_ours && seen.server_item->cas.id != 0)
     note_earlier_lease(server, key.text(), id, earlier, WriteAs::maker);
@@ -197,7 +197,8 @@ void begin_list(CurrentLists& lists, const Key& key, milliseconds lease) {
   };
 
   // All items are added before any is confirmed. Otherwise two clients with different lists could
-  // each lock at one server, before they meet at the server that they have in common.
+  // each lock at one server, before they meet at the server that they have in common (PROTOCOL.md,
+  // "Rules of the server list").
   for (Server* server : list.servers()) {
     const auto fill = [&](ServerItem& item, const ClockReading& /*reading*/) {
       item.list = {list.text(), server->name()};
@@ -220,8 +221,9 @@ void begin_list(CurrentLists& lists, const Key& key, milliseconds lease) {
     highest = std::max(highest, seen.server_item->item->number);
   }
 
-  // Two servers behind one address would each grant the same key.
   std::erase_if(all, [](const Read& one) { return is_confirmed(one.seen.server_item); });
+
+  // Two servers behind one address would each grant the same key.
   const unsigned generation = process_generation();
   constexpr std::size_t most = 8;  // each check opens several connections
   for_each_part(all, most, [&](const auto part) {
@@ -237,6 +239,7 @@ void begin_list(CurrentLists& lists, const Key& key, milliseconds lease) {
       // If the item is from before a flush, an epoch with a higher number may have come between.
       if (RestartTracker::is_before(item, reading.flushes))
         highest = std::max(highest, reading.time_number());
+      assert(highest >= item.number);  // or fencing tokens would fall
       item.number = highest;
       return std::optional(item);
     };
@@ -261,8 +264,9 @@ Snapshot restore_item(Server& here, const Survey& first, std::uint64_t start, co
                       milliseconds lease) {
   const auto fill = [&](ServerItem& item, const ClockReading& reading) {
     copy_lists(item, first, here);
-    item.next.reset();  // an unconfirmed item has one list
-    // After one more restart, the others may have a number that this server has used meanwhile.
+    item.next.reset();  // the format has no unconfirmed move; confirm_item() adds the second list
+
+    // Add nothing after one more restart, because the surveyed number may have been used meanwhile.
     return reading.start_number() == start;
   };
   return add_item(here, key, lease, first.longest, first.highest, fill);
@@ -281,7 +285,8 @@ void confirm_item(CurrentLists& lists, Server& here, SeenItem seen, const Survey
   if (item.number < second.highest) {
     item.number = std::min(second.highest + 2, ServerItem::max_number);  // a move may use +1
     const auto written = replace_item(here, key.text(), item, seen.cas).server_item;
-    if (!written || !written->item || *written->item != item) return;
+    const bool is_stored = written && written->item && *written->item == item;
+    if (!is_stored) return;
     seen = *written;
   }
   share_number(second, item.number, key, lists.options());
@@ -299,7 +304,7 @@ void bootstrap_server_item(CurrentLists& lists, Server& here, const Key& key, mi
   if (is_confirmed(seen.server_item)) return;  // another client was faster
 
   std::vector<const Server*> unresponsive;
-  const Survey first = query_others(lists, lists.membership(), here, 0, key, unresponsive);
+  const Survey first = query_others(lists, lists.membership(), here, /*id=*/0, key, unresponsive);
   if (!first.best) {
     const Routing& list = *lists.membership().list;
     if (!unresponsive.empty()) refuse_first_list(list, *unresponsive.front(), first.error, key);
@@ -325,7 +330,8 @@ void bootstrap_server_item(CurrentLists& lists, Server& here, const Key& key, mi
     asked.next = &lists.routing_of(*first.best->next, here, key);
 
   // A whole move may have passed since the first survey. Now that this item exists, a mover will
-  // read it, or has already written what the second survey finds.
+  // read it, or has already written what the second survey finds. If that finds no list, the item
+  // stays unconfirmed, and the caller begins again.
   const Survey second = query_others(lists, asked, here, item->id, key, unresponsive);
   if (second.best) confirm_item(lists, here, *seen.server_item, second, key, lease);
 }

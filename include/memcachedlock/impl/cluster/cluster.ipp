@@ -4,7 +4,7 @@
 // An acquire calls prepare() before it writes its entry, and admit() with the answer, which has the
 // server's item. Usually that is the item of the last time, and neither makes a request.
 //
-// If the item is missing or has changed, agree_on_item() makes or corrects it, until it is fit.
+// If the item is missing or has changed, agree_on_item() makes or corrects it.
 // observe() then tells the RestartTracker, which notices a new epoch. decide() asks that tracker
 // whether the acquire must wait.
 #include "cluster.hpp"
@@ -91,8 +91,9 @@ std::shared_ptr<const ServerItem> Cluster::agree_on_item(Server& server, const K
   const bool was_requested = snapshot.server_item || snapshot.includes_server_item;
   Snapshot seen = was_requested ? snapshot : read_item(server, key.text());
 
-  // Each round finds the item fit, or mends one thing and reads it again.
-  constexpr int max_tries = 16;  // one for each repair, and each lost race
+  // Each round accepts the item, or corrects one thing and reads it again. Corrections and lost
+  // races take fewer rounds than this, so at the end the server must be dropping what it is given.
+  constexpr int max_tries = 16;
   for (int tries = 0; tries < max_tries; ++tries) {
     if (seen.server_item && seen.server_item->cas.id == 0) raise_no_cas(server, key);
     if (seen.server_item && !seen.server_item->item) {
@@ -107,17 +108,20 @@ std::shared_ptr<const ServerItem> Cluster::agree_on_item(Server& server, const K
       continue;
     }
 
-    // The client follows a move that the item shows. Any other difference throws, because a key
-    // would have two homes.
+    // No restart brings an id back. So this address leads to two servers, which would each grant
+    // the key (PROTOCOL.md, "One server list").
     auto item = seen.server_item->item;
     if (tracker.has_come_back(*item, seen.server_item->cas.sent_at))
       raise_earlier_epoch(lists_, server, *item, key);
+
+    // The client follows a move that the item shows. Any other difference throws, because a key
+    // would have two homes (PROTOCOL.md, "Rules of the server list").
     const Membership* const before = &membership();
     learn_with_others(lists_, server, *seen.server_item, key);
     announce(server);
 
     // A move waits only for the leases that the items know, so all servers must record a longer
-    // one.
+    // one (PROTOCOL.md, "Rules of a move").
     const auto corrected = tracker.corrected(*item, seen.server_item->cas.id, lease, seen.start);
     if (corrected && corrected->max_lease > item->max_lease) {
       raise_longest_lease(lists_, server, key, corrected->max_lease, lease > item->max_lease);
@@ -155,7 +159,7 @@ std::optional<milliseconds> Cluster::observe(Server& server, const Key& key, con
   assert(is_confirmed(seen.server_item));
   const ServerItem& item = *seen.server_item->item;
   std::optional<milliseconds> restart;
-  const auto take_note = [&] {
+  const auto update_tracker = [&] {
     const std::int64_t last_flush =
         tracker.needs_last_flush(item) ? server.ask(key.text(), &Connection::read_last_flush) : 0;
     restart = tracker.observe(item, seen.server_item->cas.id, lease, seen.start, Clock::now(),
@@ -164,18 +168,18 @@ std::optional<milliseconds> Cluster::observe(Server& server, const Key& key, con
 
   // A new epoch may be a second server behind the same name. And the maker of its item may not have
   // known our leases, for which the guards of other clients must wait.
-  const auto meet_epoch = [&] {
+  const auto check_new_epoch = [&] {
     check_addresses(server, key);
     if (const milliseconds earlier = tracker.longest_lease(); earlier.count() > 0)
       note_earlier_lease(server, key.text(), item.id, earlier, WriteAs::other_client);
-    take_note();
+    update_tracker();
   };
 
   // One thread does that for all. The others find the epoch known afterwards.
   while (item.id != tracker.id()) {
-    if (server.first_contact().run(key.text(), meet_epoch)) return restart;
+    if (server.first_contact().run(key.text(), check_new_epoch)) return restart;
   }
-  take_note();
+  update_tracker();
   return restart;
 }
 
@@ -202,8 +206,8 @@ Admission Cluster::decide(Server& server, const Key& key, milliseconds lease, Re
   admission = tracker.decide(guard, lease, Clock::now());
   if (admission.open || lease <= options_.restart_window) return admission;
 
-  // Only the length of our lease may keep the guard closed. `^earlier` shows whether such leases
-  // were in use before.
+  // Perhaps the guard is closed only because our lease is long. `^earlier` shows whether such
+  // leases were in use before.
   const std::uint64_t id = admission.epoch.item_id;
   const auto earlier = earlier_lease(server, key.text(), id);
   return id == tracker.id() ? tracker.decide(guard, lease, Clock::now(), earlier) : admission;
@@ -218,6 +222,8 @@ bool Cluster::is_item_current(Server& server, const std::optional<SeenItem>& see
 
 bool Cluster::allows_renewal(Server& server, const std::optional<SeenItem>& seen,
                              milliseconds lease, const Key& key) {
+  // A move would not wait for a lease that the item lacks. And an id that has come back shows a
+  // second server behind the address, which may have granted the key.
   if (!is_confirmed(seen) || seen->item->max_lease < lease) return false;
   if (server.restart_tracker().has_come_back(*seen->item, seen->cas.sent_at)) return false;
 

@@ -28,7 +28,7 @@ enum class WriteAs { maker, other_client };
 /// Notes that a lease of this length may still run from before the server's item `id` was made.
 void note_earlier_lease(Server& server, std::string_view key, std::uint64_t id,
                         std::chrono::milliseconds lease, WriteAs role);
-/// Returns the longest of these leases. Nothing if an earlier version has made the item.
+/// Returns the longest of these leases. Nothing if the maker of the item has written no memo.
 [[nodiscard]] std::optional<std::chrono::milliseconds> earlier_lease(Server& server,
                                                                      std::string_view key,
                                                                      std::uint64_t id);

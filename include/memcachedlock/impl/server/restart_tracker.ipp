@@ -3,8 +3,8 @@
 //
 // The id of the server's item names the epoch. is_current() says that nothing has changed, which is
 // the usual case. Otherwise the Cluster writes what make_item() or corrected() returns, and passes
-// the item that it then reads to observe(). A new id there means that the locks are gone, while
-// their holders may still work.
+// the item that it then reads to observe(). If the client knew another id, the locks may be gone,
+// while their holders still work.
 //
 // decide() has two ways to protect those holders. The short *pause* lets running holders write
 // their entries again. The long *guard* lasts for a lease like the acquire's own, for those that
@@ -97,8 +97,9 @@ bool RestartTracker::is_current(const ServerItem& item, std::uint64_t cas, milli
   if (item.id == now.id) last_seen_ = Clock::now();
 
   // The start is compared too, because a server may keep its memory over a restart (memcached -e).
-  return item.id == now.id && cas == now.cas && start == now.start &&
-         std::max(lease, now.max_lease) <= item.max_lease && !is_before(item, now.flushes);
+  const bool is_unchanged = item.id == now.id && cas == now.cas && start == now.start;
+  const bool covers_our_leases = std::max(lease, now.max_lease) <= item.max_lease;
+  return is_unchanged && covers_our_leases && !is_before(item, now.flushes);
 }
 
 ServerItem RestartTracker::make_item(milliseconds longest, const ClockReading& reading,
@@ -108,7 +109,7 @@ ServerItem RestartTracker::make_item(milliseconds longest, const ClockReading& r
   item.id = id_after(reading.flushes);
 
   // CAS ids begin again with each start of the server, so the number must be higher than before.
-  // Within one start they go on rising, and the number that earlier releases use is still valid.
+  // Within one start they go on rising, and the number that earlier versions use is still valid.
   const std::uint64_t begun =
       reading.former_number != 0 ? reading.former_number : reading.time_number();
   item.number = std::max({begun, before.number + 1, seen + 2});
@@ -132,10 +133,10 @@ std::optional<ServerItem> RestartTracker::corrected(const ServerItem& found, std
   }
 
   // The number is too low if the server's clock was set back before a restart. It is also too low
-  // if the item is older than the one that is known.
-  const bool other = found.id != before.id;
+  // if the item is older than the one that is known. Another epoch must exceed the known number,
+  // because its CAS ids may have begun again (PROTOCOL.md, "Rules of fencing tokens").
   if (before.is_later_than(found, cas, start)) {
-    next.number = before.number + (other ? 1 : 0);
+    next.number = before.number + (found.id != before.id ? 1 : 0);
     return next;
   }
 
@@ -160,6 +161,8 @@ std::optional<milliseconds> RestartTracker::observe(const ServerItem& found, std
     const bool knew_another = known_.id != 0;
     if (knew_another) restart = std::max({least_window_, known_.max_lease, found.max_lease});
     begin_epoch(found.id, now);
+
+    // Without a pause, we could take a key before its holder has restored its entry.
     known_.expects_holders = knew_another || !is_first_use(found, start, reading_, last_flush);
   }
 
@@ -180,8 +183,9 @@ void RestartTracker::begin_epoch(std::uint64_t id, Clock::time_point now) {
     known_.former.at(known_.replaced++ % known_.former.size()) = known_.id;  // for has_come_back()
   }
 
-  // The epoch may be older, but a guard that begins too early would end within an old lease.
   known_.id = id;
+
+  // The epoch may be older, but a guard that begins too early would end within an old lease.
   known_.began = known_.first_seen = now;
   known_.last_before = std::exchange(last_seen_, now);
 
@@ -227,7 +231,8 @@ Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::
   if (admission.is_pause) {
     admission.retry_at = end_of_pause(least_window_);
   } else {
-    // A lease that is first used after the guard has opened was not granted before the epoch.
+    // When the guard first opens, the longest lease known then limits all later waits of this
+    // epoch. A longer one was not granted before it, and would otherwise wait for its whole length.
     std::optional<milliseconds>& longest = known_.longest_guarded;
     if (longest && earlier_lease)
       longest = std::min(*longest, std::max(known_.earlier, *earlier_lease));

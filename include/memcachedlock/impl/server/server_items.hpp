@@ -35,8 +35,7 @@ Snapshot write_item(Server& server, std::string_view key, const MakeItem& make,
 /// Removes the server's item. Only for a server without compare-and-swap.
 void remove_item(Server& server, std::string_view key);
 
-/// Whether locks may be granted by this item. When it was confirmed, all servers of its list had
-/// the list.
+/// Whether locks may be granted by this item, because its list was checked with the other servers.
 bool is_confirmed(const std::optional<SeenItem>& seen);
 /// The id of an item; 0 if there is none, or if this version can't read it.
 std::uint64_t id_of(const std::optional<SeenItem>& seen);
