@@ -594,6 +594,9 @@ TEST_F(Moving, AMoveIsNotTakenBackWhileLeasesOfItsLastStepRun) {
                 {.restart_guard = mcl::RestartGuard::off});
   ASSERT_TRUE(one.try_lock());
   first.restart();
+  if (sim::chance(0.5)) {  // a client has begun to restore the item, and has stalled
+    put_item(first, "mcl-server1 ab 5 30000 9 ?*" + first.address() + "," + second.address());
+  }
   second.resume();
   ASSERT_EQ(move(ab, ab), mcl::Moved::moved);
   EXPECT_FALSE(one.owns_lock());
