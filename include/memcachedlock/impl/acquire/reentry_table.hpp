@@ -73,11 +73,6 @@ class ReentryTable {
       return lock.lock_hash() ^ std::hash<std::string_view>{}(owner) ^
              std::hash<std::uint64_t>{}(number);
     }
-    friend bool operator==(const NameView& one, const NameView& other) {
-      return one.number == other.number && one.owner == other.owner &&
-             one.lock.is_same_lock(other.lock) &&
-             one.lock.is_majority() == other.lock.is_majority();
-    }
   };
   struct Name {
     SharedSpec lock;
@@ -90,7 +85,11 @@ class ReentryTable {
   };
   struct Equal {
     using is_transparent = void;
-    bool operator()(const NameView& one, const NameView& other) const { return one == other; }
+    bool operator()(const NameView& one, const NameView& other) const {
+      return one.number == other.number && one.owner == other.owner &&
+             one.lock.is_same_lock(other.lock) &&
+             one.lock.is_majority() == other.lock.is_majority();
+    }
   };
   using Leases = std::unordered_map<Name, std::shared_ptr<KeyLease>, Hash, Equal>;
   struct Shard {

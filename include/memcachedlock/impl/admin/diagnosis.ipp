@@ -7,6 +7,7 @@
 
 #include "../base/failure.hpp"
 #include "../base/text.hpp"
+#include "../cluster/address_checks.hpp"
 #include "../cluster/cluster.hpp"
 #include "../net/notification_socket.hpp"
 #include "../net/socket.hpp"
@@ -133,8 +134,8 @@ Diagnosis diagnose(const MemcachedClient& client, const ServerAddress& address, 
     try {
       detail::Cluster& cluster = detail::Cluster::of(client);
       cluster.check(server, item, unused);
-      cluster.check_addresses(server, unused);
-      cluster.check_one_server(server, unused);
+      detail::check_addresses(cluster.lists(), server, unused);
+      detail::check_one_server(cluster.lists(), server, unused);
     } catch (const ServerError& error) {
       result.differs = error.what();
     }

@@ -9,6 +9,7 @@
 
 namespace memcachedlock::detail {
 
+/// Calls the observer, if there is one, and swallows its exceptions.
 void notify_observer(const ClientOptions& options, const Event& event) noexcept;
 void notify_round_trip(const ClientOptions& options, const std::string& server,
                        std::chrono::nanoseconds took) noexcept;

@@ -10,7 +10,6 @@
 
 #include "../platform/clock.hpp"
 #include "../server/server.hpp"
-#include "address_checks.hpp"
 #include "current_lists.hpp"
 #include "memcachedlock/client_options.hpp"
 #include "memcachedlock/key.hpp"
@@ -37,8 +36,6 @@ class Cluster {
  public:
   /// `servers` is a server list, or `OLD>NEW` while the list changes. Throws InvalidServers.
   Cluster(std::string_view servers, ClientOptions options);
-  Cluster(const Cluster&) = delete;
-  Cluster& operator=(const Cluster&) = delete;
   [[nodiscard]] static Cluster& of(const MemcachedClient& client);
 
   [[nodiscard]] const ClientOptions& options() const noexcept { return options_; }
@@ -52,8 +49,6 @@ class Cluster {
   }
   /// Throws InvalidServers if no list of this client has the address.
   [[nodiscard]] Server& server_at(const ServerAddress& address);
-  /// Calls the observer, if there is one, and swallows its exceptions.
-  void notify(const Event& event) const noexcept;
 
   /// Checks the server before an entry for `key` is written there. Makes no request if the server's
   /// item is known and the restart guard is open. Throws as admit() does.
@@ -86,15 +81,6 @@ class Cluster {
     return lists_.precedes(list, at, membership);
   }
   void announce(const Server& at) { lists_.announce(at); }
-  [[nodiscard]] Placement placement(const ServerItem& item, Server& at, const Key& key) {
-    return placement_of(lists_, item, at, key);
-  }
-  void check_addresses(Server& server, const Key& key) {
-    detail::check_addresses(lists_, server, key);
-  }
-  void check_one_server(Server& server, const Key& key) {
-    detail::check_one_server(lists_, server, key);
-  }
 
   /// How many MemcachedClients refer to this object. Locks and background work keep it alive too.
   std::atomic<int> client_objects{0};

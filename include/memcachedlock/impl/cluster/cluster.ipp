@@ -51,8 +51,6 @@ Server& Cluster::server_at(const ServerAddress& address) {
   return *found;
 }
 
-void Cluster::notify(const Event& event) const noexcept { notify_observer(options_, event); }
-
 Admission Cluster::prepare(Server& server, const Key& key, milliseconds lease, RestartGuard guard) {
   lists_.disagreement().raise_if_recent(server, key.text());
   const bool differed = lists_.disagreement().is_open(server);
@@ -169,7 +167,7 @@ std::optional<milliseconds> Cluster::observe(Server& server, const Key& key, con
   // A new epoch may be a second server behind the same name. And the maker of its item may not have
   // known our leases, for which the guards of other clients must wait.
   const auto check_new_epoch = [&] {
-    check_addresses(server, key);
+    check_addresses(lists_, server, key);
     if (const milliseconds earlier = tracker.longest_lease(); earlier.count() > 0)
       note_earlier_lease(server, key.text(), item.id, earlier, WriteAs::other_client);
     update_tracker();
@@ -191,7 +189,7 @@ void Cluster::report_restart(Server& server, const Key& key, milliseconds guard)
   event.server = server.name();
   event.duration = guard;
   event.token = FencingToken{server.restart_tracker().number(), 0};
-  notify(event);
+  notify_observer(options_, event);
 }
 
 Admission Cluster::decide(Server& server, const Key& key, milliseconds lease, RestartGuard guard) {

@@ -4,6 +4,7 @@
 #include <exception>
 #include <optional>
 
+#include "../base/event_buffer.hpp"
 #include "../base/failure.hpp"
 #include "../server/server_items.hpp"
 #include "memcachedlock/error.hpp"
@@ -48,7 +49,7 @@ void poll_now(Cluster& cluster, Server& server, milliseconds lease, milliseconds
     event.kind = differs ? EventKind::servers_differ : EventKind::unavailable;
     event.server = server.name();
     event.detail = error.what();
-    cluster.notify(event);
+    notify_observer(cluster.options(), event);
   }
 }
 

@@ -30,9 +30,6 @@ class ConnectionPool {
   /// connection needs none.
   ConnectionPool(const ServerAddress& address, const ClientOptions& options, std::size_t most,
                  Handshakes* handshakes);
-  ~ConnectionPool() = default;
-  ConnectionPool(const ConnectionPool&) = delete;
-  ConnectionPool& operator=(const ConnectionPool&) = delete;
 
   /// Returns nothing if no connection became idle, or could be opened, within `limit`. Makes no
   /// request.

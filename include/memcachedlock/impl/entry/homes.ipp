@@ -15,7 +15,7 @@ bool Homes::is_first(const std::optional<SeenItem>& seen) const {
 }
 
 Placement Homes::placement(const ServerItem& item) const {
-  return lock_->cluster->placement(item, lock_.server(), lock_->key);
+  return placement_of(lock_->cluster->lists(), item, lock_.server(), lock_->key);
 }
 
 bool Homes::needs_other_server(const SeenItem& seen) const {

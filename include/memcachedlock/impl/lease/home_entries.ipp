@@ -143,7 +143,8 @@ bool HomeEntries::reconcile_placement(Renewal& renewal, const std::optional<Seen
     if (!cluster.allows_renewal(lock.server(), seen, recorded, lock->key)) return false;
 
     // Other clients may acquire the key at any home where this lease has no entry.
-    const Placement placement = cluster.placement(*seen->item, lock.server(), lock->key);
+    const Placement placement =
+        placement_of(cluster.lists(), *seen->item, lock.server(), lock->key);
     for (Server* other : {placement.current_home, placement.next_home}) {
       if (other == nullptr || is_held_at(*other)) continue;
       if (placement.includes_this_server) {

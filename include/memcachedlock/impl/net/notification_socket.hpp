@@ -100,11 +100,6 @@ class NotificationSocket : public std::enable_shared_from_this<NotificationSocke
     virtual ~Reader() = default;
     /// Makes this thread read from now on. Must not call the NotificationSocket.
     virtual void take_over() noexcept = 0;
-
-   protected:
-    Reader() = default;
-    Reader(const Reader&) = default;
-    Reader& operator=(const Reader&) = default;
   };
   /// Adds a waiting thread, and returns whether it must read now.
   bool add_reader(Reader& reader);

@@ -19,10 +19,6 @@ unsigned process_generation() noexcept;
 template <class T>
 class PerProcessForever {
  public:
-  PerProcessForever() = default;
-  PerProcessForever(const PerProcessForever&) = delete;
-  PerProcessForever& operator=(const PerProcessForever&) = delete;
-
   template <class... Args>
   T& get(const Args&... args) {
     const unsigned generation = process_generation();

@@ -202,7 +202,7 @@ class LockAt {
     event.lock = spec_->type;
     event.mode = spec_->options.mode;
     event.slots = spec_->options.slots;
-    spec_->cluster->notify(event);
+    notify_observer(spec_->cluster->options(), event);
   }
   /// Gives a warning to the observer, or to the default one.
   template <class... Args>

@@ -48,7 +48,7 @@ class Store {
   Stored write(Write request);
   [[nodiscard]] const Item* get(const std::string& key);
   /// The same as get(), but not counted.
-  [[nodiscard]] Item* peek(const std::string& key) { return find(key); }
+  [[nodiscard]] Item* peek(const std::string& key);
   bool remove(const std::string& key);
   void flush();
 
@@ -60,7 +60,6 @@ class Store {
   [[nodiscard]] std::uint64_t last_cas() const { return last_cas_; }
 
  private:
-  Item* find(const std::string& key);
   [[nodiscard]] std::int64_t uptime() const;
 
   const Startup startup_;

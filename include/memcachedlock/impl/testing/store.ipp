@@ -10,7 +10,7 @@ Store::Store(Startup startup)
   }
 }
 
-Item* Store::find(const std::string& key) {
+Item* Store::peek(const std::string& key) {
   const auto found = items_.find(key);
   if (found == items_.end()) return nullptr;
   if (found->second.expiry == 0 || found->second.expiry > time_) return &found->second;
@@ -20,7 +20,7 @@ Item* Store::find(const std::string& key) {
 
 Stored Store::write(Write request) {
   count("cmd_set");
-  Item* const item = find(request.key);
+  Item* const item = peek(request.key);
   switch (request.verb) {
     case Verb::set:
       break;
@@ -50,11 +50,11 @@ Stored Store::write(Write request) {
 
 const Item* Store::get(const std::string& key) {
   count("cmd_get");
-  return find(key);
+  return peek(key);
 }
 
 bool Store::remove(const std::string& key) {
-  const bool is_there = find(key) != nullptr;
+  const bool is_there = peek(key) != nullptr;
   count(is_there ? "delete_hits" : "delete_misses");
   items_.erase(key);
   return is_there;

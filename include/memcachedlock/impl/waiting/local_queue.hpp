@@ -32,9 +32,6 @@ class LocalQueue {
   class Waiter;
   class Claim;
 
-  LocalQueue();
-  ~LocalQueue();
-
   /// Whether a thread of this process waits for the lock. May miss one that begins just now.
   static bool has(const LockSpec& spec);
   /// Claims the first waiter, if it sleeps. No other holder can hand the lock over to it meanwhile.
@@ -121,7 +118,7 @@ class LocalQueue::Waiter {
 class LocalQueue::Claim {
  public:
   Claim(std::shared_ptr<LocalQueue> queue, std::shared_ptr<Node> node) noexcept;
-  Claim(Claim&& other) noexcept;
+  Claim(Claim&& other) noexcept = default;
   Claim& operator=(Claim&&) = delete;
   ~Claim();
   [[nodiscard]] const LockRequest& lock_request() const noexcept;

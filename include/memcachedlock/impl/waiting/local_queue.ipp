@@ -76,9 +76,6 @@ struct LocalQueue::Node {
   }
 };
 
-LocalQueue::LocalQueue() = default;
-LocalQueue::~LocalQueue() = default;
-
 std::shared_ptr<LocalQueue> LocalQueue::find(const LockSpec& spec) {
   Queues& queues = Queues::instance();
   if (queues.waiting.load() == 0) return nullptr;
@@ -273,8 +270,6 @@ std::optional<Clock::time_point> LocalQueue::Waiter::sleep_until_woken(
 
 LocalQueue::Claim::Claim(std::shared_ptr<LocalQueue> queue, std::shared_ptr<Node> node) noexcept
     : queue_(std::move(queue)), node_(std::move(node)) {}
-
-LocalQueue::Claim::Claim(Claim&& other) noexcept = default;
 
 LocalQueue::Claim::~Claim() {
   if (node_ == nullptr) return;
