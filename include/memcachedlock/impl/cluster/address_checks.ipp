@@ -23,7 +23,7 @@
 namespace memcachedlock::detail {
 
 void check_name(CurrentLists& lists, Server& server, const Key& key) {
-  if (!has_name_moved(server, lists.options())) return;
+  if (!has_name_moved(server)) return;
   const std::string before = server.starts()->last().address;
   server.disconnect();
   lists.raise_differing(
@@ -38,8 +38,8 @@ namespace {
 
 /// The id of the server's item at each address that answers.
 using Ids = std::vector<std::pair<std::string, std::uint64_t>>;
-Ids ids_at(const std::vector<std::string>& addresses, const Server& server, const Key& key,
-           const ClientOptions& options) {
+Ids ids_at(const std::vector<std::string>& addresses, const Server& server, const Key& key) {
+  const ClientOptions options = options_for_addresses(server);
   Ids all;
   for (const std::string& address : addresses) {
     try {
@@ -76,7 +76,7 @@ void compare_items(const std::vector<std::string>& addresses, CurrentLists& list
   // The ids are trusted only if two rounds agree, because an item may be made or lost between two
   // answers.
   for (int tries = 0; tries < 4; ++tries) {
-    const Ids now = ids_at(addresses, server, key, options_for_addresses(server, lists.options()));
+    const Ids now = ids_at(addresses, server, key);
     const auto other = std::find_if(
         now.begin(), now.end(), [&](const auto& one) { return one.second != now.front().second; });
     if (other == now.end()) return;

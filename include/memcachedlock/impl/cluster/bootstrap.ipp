@@ -86,7 +86,7 @@ Survey query_others(CurrentLists& lists, Membership asked, const Server& here, s
     try {
       if (!answer.error.empty()) throw Unavailable(answer.error);
       if (answer.item && !answer.item->item) {
-        reject_server_item(*answer.from, answer.item->text, lists.options(), key);
+        reject_server_item(*answer.from, answer.item->text, key);
       }
     } catch (const Error& error) {
       unresponsive.push_back(answer.from);
@@ -130,11 +130,10 @@ void copy_lists(ServerItem& item, const Survey& survey, const Server& here) {
 
 /// Raises the numbers of the other servers to `number`, so that they remember it if this server
 /// loses its item, or is gone.
-void share_number(const Survey& survey, std::uint64_t number, const Key& key,
-                  const ClientOptions& options) {
+void share_number(const Survey& survey, std::uint64_t number, const Key& key) {
   in_parallel(survey.confirmed, [&](const OtherAnswer& other) {
     try {
-      update_item(*other.from, key, other.item, options,
+      update_item(*other.from, key, other.item,
                   [&](ServerItem& item) { item.number = std::max(item.number, number); });
     } catch (const std::exception&) {  // a server that fails must not keep this one from serving
     }
@@ -190,7 +189,7 @@ void begin_list(CurrentLists& lists, const Key& key, milliseconds lease) {
     if (!seen.server_item) return false;
     check_cas(server, *seen.server_item, key);
     if (!seen.server_item->item) {
-      reject_server_item(server, seen.server_item->text, lists.options(), key);
+      reject_server_item(server, seen.server_item->text, key);
     }
     lists.learn(server, *seen.server_item, key);
     return true;
@@ -289,7 +288,7 @@ void confirm_item(CurrentLists& lists, Server& here, SeenItem seen, const Survey
     if (!is_stored) return;
     seen = *written;
   }
-  share_number(second, item.number, key, lists.options());
+  share_number(second, item.number, key);
 
   copy_lists(item, second, here);
   item.confirmed = true;

@@ -95,7 +95,7 @@ std::shared_ptr<const ServerItem> Cluster::agree_on_item(Server& server, const K
   for (int tries = 0; tries < max_tries; ++tries) {
     if (seen.server_item && seen.server_item->cas.id == 0) raise_no_cas(server, key);
     if (seen.server_item && !seen.server_item->item) {
-      reject_server_item(server, seen.server_item->text, options_, key);
+      reject_server_item(server, seen.server_item->text, key);
     }
 
     // The server is new, or has lost its memory. One thread of the client sets it up.
@@ -234,7 +234,7 @@ bool Cluster::allows_renewal(Server& server, const std::optional<SeenItem>& seen
 
 void Cluster::check(Server& server, const std::optional<SeenItem>& seen, const Key& key) {
   if (!seen) return;
-  if (!seen->item) reject_server_item(server, seen->text, options_, key);
+  if (!seen->item) reject_server_item(server, seen->text, key);
   if (seen->item->confirmed) learn_with_others(lists_, server, *seen, key);
   announce(server);
 }

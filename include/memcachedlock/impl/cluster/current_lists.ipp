@@ -68,7 +68,7 @@ const Routing& CurrentLists::routing_of(const MarkedList& list, const Server& at
     if (fresh.text() == list.text) return fresh;
   } catch (const InvalidServers&) {  // any program may have written the text
   }
-  reject_server_item(at, list.text, options_, key);
+  reject_server_item(at, list.text, key);
 }
 
 bool CurrentLists::precedes(const MarkedList& list, const Server& at,

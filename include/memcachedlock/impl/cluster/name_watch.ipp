@@ -39,9 +39,9 @@ struct NameOfServer {
 
 class NameCheck final : public Scheduler::Task {
  public:
-  NameCheck(Server& server, const ClientOptions& options)
+  explicit NameCheck(Server& server)
       : server_(server.address()),
-        options_(options_for_addresses(server, options)),
+        options_(options_for_addresses(server)),
         state_(server.state<NameOfServer>().state),
         known_id_(server.restart_tracker().id()),
         in_use_{server.starts()->last().address, server_.port} {}
@@ -89,10 +89,10 @@ class NameCheck final : public Scheduler::Task {
 /// Finds out which of the starts that a client has seen have ended.
 class StartsCheck final : public Scheduler::Task {
  public:
-  StartsCheck(const Server& server, const ClientOptions& options)
+  explicit StartsCheck(const Server& server)
       : starts_(server.starts()),
         port_(server.address().port),
-        options_(options_for_addresses(server, options)) {}
+        options_(options_for_addresses(server)) {}
 
   /// The latest start comes first, because its address may soon stop answering at all.
   std::optional<Scheduler::Times> run(milliseconds /*limit*/) override {
@@ -122,18 +122,19 @@ class StartsCheck final : public Scheduler::Task {
 
 }  // namespace
 
-ClientOptions options_for_addresses(const Server& server, ClientOptions options) {
+ClientOptions options_for_addresses(const Server& server) {
+  ClientOptions options = server.options();
   options.observer = nullptr;
   options.tls = tls_for(server.address(), options);
   return options;
 }
 
-void check_starts_async(Server& server, const ClientOptions& options) noexcept try {
+void check_starts_async(Server& server) noexcept try {
   if (server.address().host == server.starts()->last().address) return;  // it has no other address
   const auto now = Clock::now();
   auto& slot = server.state<PerProcess<std::shared_ptr<StartsCheck>>>();
   const auto* task = slot.find();
-  if (task == nullptr) task = &slot.get(std::make_shared<StartsCheck>(server, options));
+  if (task == nullptr) task = &slot.get(std::make_shared<StartsCheck>(server));
   (void)server.checking().schedule(*task, {now, now + std::chrono::hours(1)});
 } catch (const std::exception&) {  // no thread or no memory: the next call tries again
 }
@@ -142,7 +143,7 @@ bool is_moved_marker(const ServerItem& item) {
   return item.number == marker_number && item.list.self.empty();
 }
 
-bool has_name_moved(Server& server, const ClientOptions& options) {
+bool has_name_moved(Server& server) {
   if (!server.has_name()) return false;
   NameState& state = *server.state<NameOfServer>().state;
   if (state.leads_to_used_server.exchange(false)) return true;
@@ -154,7 +155,7 @@ bool has_name_moved(Server& server, const ClientOptions& options) {
   if (!state.looked_up.compare_exchange_strong(last, now) || is_first) return false;
   if (!server.restart_tracker().knows_any()) return false;
   try {
-    (void)server.checking().schedule(std::make_shared<NameCheck>(server, options),
+    (void)server.checking().schedule(std::make_shared<NameCheck>(server),
                                      {now, now + between_checks});
   } catch (const std::exception&) {  // no thread or no memory: the next call tries again
   }

@@ -34,8 +34,8 @@ void read_server_item(OtherAnswer& answer, const Key& key) {
 }
 
 void raise_at(Server& server, const Key& key, std::chrono::milliseconds lease,
-              std::optional<SeenItem> seen, const ClientOptions& options) {
-  update_item(server, key, std::move(seen), options,
+              std::optional<SeenItem> seen) {
+  update_item(server, key, std::move(seen),
               [&](ServerItem& item) { item.max_lease = std::max(item.max_lease, lease); });
 }
 
@@ -133,13 +133,13 @@ void raise_longest_lease(CurrentLists& lists, Server& here, const Key& key,
   const auto own = read_item(here, key.text()).server_item;
   in_parallel(others, [&](OtherAnswer& other) {
     try {
-      raise_at(*other.from, key, lease, other.item, lists.options());
+      raise_at(*other.from, key, lease, other.item);
     } catch (const std::exception& error) {
       other.error = error.what();
     }
   });
   check(others);
-  raise_at(here, key, lease, own, lists.options());
+  raise_at(here, key, lease, own);
 }
 
 }  // namespace memcachedlock::detail

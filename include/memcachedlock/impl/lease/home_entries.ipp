@@ -115,7 +115,7 @@ namespace {
 bool has_left_for_good(HeldEntry& own) MCL_REQUIRES(own.mutex) {
   Server& server = own.lock.server();
   if (own.left_start != 0 && server.starts()->may_run_elsewhere(own.left_start)) {
-    check_starts_async(server, own.lock->cluster->options());
+    check_starts_async(server);
     return false;
   }
   own.left_start = 0;

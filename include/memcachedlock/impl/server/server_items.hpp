@@ -46,7 +46,7 @@ Snapshot replace_item(Server& server, std::string_view key, const ServerItem& it
 /// Applies `change` to the server's item, which was read as `seen`, until that changes nothing.
 /// Does nothing if the server has no item. Throws Unavailable, ServerError.
 void update_item(Server& server, const Key& key, std::optional<SeenItem> seen,
-                 const ClientOptions& options, const std::function<void(ServerItem&)>& change);
+                 const std::function<void(ServerItem&)>& change);
 /// Whether the text of a server list names this server.
 bool names_server(std::string_view list, std::string_view server);
 
@@ -55,8 +55,7 @@ constexpr std::size_t longest_shown = 120;
 /// Returns the first bytes of such an item in printable form.
 std::string printable_start(std::string_view text);
 /// Throws the ServerError for an item that this version can't read.
-[[noreturn]] void reject_server_item(const Server& server, std::string_view text,
-                                     const ClientOptions& options, const Key& key);
+[[noreturn]] void reject_server_item(const Server& server, std::string_view text, const Key& key);
 /// Throws ServerError, because the server does not have what was just stored.
 [[noreturn]] void raise_full(Server& server, const Key& key);
 /// Throws the ServerError of a server that runs without compare-and-swap.

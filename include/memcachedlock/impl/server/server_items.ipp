@@ -129,9 +129,9 @@ Snapshot replace_item(Server& server, std::string_view key, const ServerItem& it
 }
 
 void update_item(Server& server, const Key& key, std::optional<SeenItem> seen,
-                 const ClientOptions& options, const std::function<void(ServerItem&)>& change) {
+                 const std::function<void(ServerItem&)>& change) {
   constexpr int max_tries = 64;  // each failed try means that another client has changed the item
-  const auto until = Clock::now() + 2 * options.operation_timeout;
+  const auto until = Clock::now() + 2 * server.options().operation_timeout;
   for (int tries = 0; seen && seen->item; ++tries) {
     ServerItem item = *seen->item;
     change(item);
@@ -158,13 +158,12 @@ std::string printable_start(std::string_view text) {
   return visible(text.substr(0, longest_shown));
 }
 
-void reject_server_item(const Server& server, std::string_view text, const ClientOptions& options,
-                        const Key& key) {
+void reject_server_item(const Server& server, std::string_view text, const Key& key) {
   throw ServerError(
       fmt::format("the item \"{}\" on {} is not what this version of memcachedlock keeps there, so "
                   "it is left alone: \"{}{}\"; use one version for all clients of a server, or "
                   "delete the item if nobody holds a lock",
-                  Key::server_item(options.prefix), server.name(), printable_start(text),
+                  Key::server_item(server.options().prefix), server.name(), printable_start(text),
                   text.size() > longest_shown ? "..." : ""),
       key.text(), server.name());
 }
