@@ -135,7 +135,7 @@ void check_starts_async(Server& server) noexcept try {
   auto& slot = server.state<PerProcess<std::shared_ptr<StartsCheck>>>();
   const auto* task = slot.find();
   if (task == nullptr) task = &slot.get(std::make_shared<StartsCheck>(server));
-  (void)server.checking().schedule(*task, {now, now + std::chrono::hours(1)});
+  (void)server.checking().schedule(*task, Scheduler::Times::unhurried(now));
 } catch (const std::exception&) {  // no thread or no memory: the next call tries again
 }
 

@@ -23,8 +23,7 @@ milliseconds poll_interval(const Cluster& cluster, milliseconds lease) {
 }
 
 Scheduler::Times poll_after(milliseconds pause) {
-  const auto due = Clock::now() + pause;
-  return {due, due + std::chrono::hours(1)};  // no other request is cut short for a poll
+  return Scheduler::Times::unhurried(Clock::now() + pause);
 }
 
 Scheduler::Times probe_time(Server& server) {

@@ -83,8 +83,6 @@ class ServerClock {
   using Offset = std::chrono::nanoseconds;  // the server's clock minus ours
 
   ClockReading last_ MCL_GUARDED_BY(kept_over_fork);
-  std::int64_t started_ MCL_GUARDED_BY(kept_over_fork) = 0;
-  std::int64_t pid_ MCL_GUARDED_BY(kept_over_fork) = 0;
   Clock::time_point sent_at_ MCL_GUARDED_BY(kept_over_fork) = Clock::time_point::min();
   Offset before_ MCL_GUARDED_BY(kept_over_fork){0};
   Offset latest_ MCL_GUARDED_BY(kept_over_fork){0};

@@ -57,11 +57,9 @@ bool ServerClock::add(const ClockReading& reading) {
   const std::int64_t started = reading.time - reading.uptime;
   const MutexLock lock(kept_over_fork);
   if (reading.sent_at <= sent_at_) return false;
+  const bool first = sent_at_ == Clock::time_point::min() || started != last_.time - last_.uptime ||
+                     reading.pid != last_.pid;
   last_ = reading;
-  const bool first =
-      sent_at_ == Clock::time_point::min() || started != started_ || reading.pid != pid_;
-  started_ = started;
-  pid_ = reading.pid;
   sent_at_ = reading.sent_at;
   if (first) {
     // The first reading may come from a clock that stood still. The server took its start time from

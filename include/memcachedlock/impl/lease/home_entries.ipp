@@ -342,12 +342,10 @@ Release HomeEntries::release(bool was_held) {
     } catch (const std::exception&) {  // also if there is no memory
     }
     if (outcome == Release::unavailable) one.own.remove_async();
-    if (there != Release::lost && outcome != Release::released) there = outcome;
+    there = worst(there, outcome);
   });
   if (!first_.own.is_needed.load()) return there;
-  const Release here = release_one(first_.own);
-  if (there == Release::lost || here == Release::lost) return Release::lost;
-  return there == Release::unavailable ? there : here;
+  return worst(there, release_one(first_.own));
 }
 
 }  // namespace memcachedlock::detail

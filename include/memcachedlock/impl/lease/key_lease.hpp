@@ -29,6 +29,12 @@ using Replicas = std::array<std::shared_ptr<SingleLease>, max_replicas>;
 /// The outcome of the release of each replica; nothing for those that were not held.
 using ReplicaOutcomes = std::array<std::optional<Release>, max_replicas>;
 
+/// Returns `lost` if one outcome is, else `unavailable` if one is.
+[[nodiscard]] constexpr Release worst(Release one, Release other) {
+  if (one == Release::lost || other == Release::lost) return Release::lost;
+  return one == Release::unavailable ? one : other;
+}
+
 enum class ExtendReason {
   by_caller,  ///< restarts LockOptions::max_hold, and is reported to the observer
   by_acquire  ///< keeps what an acquire has got while it waits for the rest

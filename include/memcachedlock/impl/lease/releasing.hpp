@@ -26,10 +26,4 @@ class Releasing final : public ServerBatches<ReleaseCall> {
 /// Releases the leases in the calling thread, and returns the worst outcome. Works without memory.
 Release release(KeyLeases leases, ReleaseOptions options) noexcept;
 
-/// Returns `lost` if one outcome is, else `unavailable` if one is.
-[[nodiscard]] constexpr Release worst(Release one, Release other) {
-  if (one == Release::lost || other == Release::lost) return Release::lost;
-  return one == Release::unavailable ? one : other;
-}
-
 }  // namespace memcachedlock::detail

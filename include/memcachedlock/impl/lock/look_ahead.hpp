@@ -49,7 +49,7 @@ inline void look_ahead(std::span<const SharedSpec> keys) noexcept try {
   const auto now = Clock::now();
   for (auto& [server, locks] : by_server) {
     server->acquiring().schedule(std::make_shared<ReadAhead>(std::move(locks)),
-                                 {now, now + std::chrono::hours(1)});
+                                 Scheduler::Times::unhurried(now));
   }
 } catch (const std::exception&) {  // no thread or memory: each holder is watched in its turn
 }

@@ -58,8 +58,7 @@ struct ProcessStops {
   struct NotifyChild final : Scheduler::Task {
     explicit NotifyChild(pid_t its_parent) : parent(its_parent) {}
     static Scheduler::Times after(std::chrono::milliseconds pause) {
-      const auto due = Clock::now() + pause;
-      return {due, due};
+      return Scheduler::Times::at(Clock::now() + pause);
     }
     std::optional<Scheduler::Times> run(std::chrono::milliseconds /*limit*/) override {
       // 0: the parent is in another PID namespace, so its end can't be seen.

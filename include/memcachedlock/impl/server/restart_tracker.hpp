@@ -98,9 +98,9 @@ class RestartTracker {
   /// Notes that the server has shown this item just now.
   void note_seen(const ServerItem& item);
 
-  [[nodiscard]] bool knows_any() const;
+  [[nodiscard]] bool knows_any() const { return id() != 0; }
   /// The number of the epoch that was seen last, for fencing tokens.
-  [[nodiscard]] std::uint64_t number() const;
+  [[nodiscard]] std::uint64_t number() const { return known().number; }
   /// The id of that epoch's item; 0 if none was seen.
   [[nodiscard]] std::uint64_t id() const;
   /// The longest lease that was seen or used so far.

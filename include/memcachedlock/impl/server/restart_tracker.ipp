@@ -246,16 +246,6 @@ Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::
   return admission;
 }
 
-bool RestartTracker::knows_any() const {
-  const MutexLock lock(kept_over_fork);
-  return known_.id != 0;
-}
-
-std::uint64_t RestartTracker::number() const {
-  const MutexLock lock(kept_over_fork);
-  return known_.number;
-}
-
 std::uint64_t RestartTracker::id() const {
   const MutexLock lock(kept_over_fork);
   return known_.id;

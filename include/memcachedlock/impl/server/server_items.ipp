@@ -2,6 +2,7 @@
 
 #include <fmt/format.h>
 
+#include "../wire/words.hpp"
 #include "flushes.hpp"
 #include "memcachedlock/detail/visible.hpp"
 #include "memcachedlock/error.hpp"
@@ -146,12 +147,10 @@ void update_item(Server& server, const Key& key, std::optional<SeenItem> seen,
 }
 
 bool names_server(std::string_view list, std::string_view server) {
-  for (std::size_t start = 0;;) {
-    const auto comma = list.find(',', start);
-    if (list.substr(start, comma - start) == server) return true;
-    if (comma == std::string_view::npos) return false;
-    start = comma + 1;
+  while (!list.empty()) {
+    if (take_until(',', list) == server) return true;
   }
+  return false;
 }
 
 std::string printable_start(std::string_view text) {

@@ -494,11 +494,9 @@ bool Record::holds(std::string_view acquisition_id) const {
 }
 
 std::optional<std::size_t> Record::queue_position(std::string_view acquisition_id) const {
-  const Entry* const found = find(acquisition_id);
-  if (found == nullptr) return {};
-  const auto at = static_cast<std::size_t>(found - entries.data());
+  const std::size_t at = index_of(entries, acquisition_id);
   const std::size_t first = holders();
-  if (at < first) return {};
+  if (at < first || at == entries.size()) return {};
   return at - first;
 }
 

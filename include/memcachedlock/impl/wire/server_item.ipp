@@ -160,9 +160,7 @@ std::optional<FormerEpoch> FormerEpoch::parse(std::string_view text) {
   if (next_word(text) != epoch_version) return {};
   const auto number = next_number(text);
   const auto lease = next_lease(text);
-  if (!number || *number == 0 || *number > ServerItem::max_number || !lease || !text.empty()) {
-    return {};
-  }
+  if (!is_token_number(number) || !lease || !text.empty()) return {};
   return FormerEpoch{*number, *lease};
 }
 
