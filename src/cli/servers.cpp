@@ -32,8 +32,7 @@ std::string summary(const std::vector<ServerState>& all) {
   for (const ServerState& one : all) {
     if (!one.in_use || !one.confirmed) continue;
     std::string list = one.next.empty() ? one.list : one.list + " > " + one.next;
-    if (std::find(lists.begin(), lists.end(), list) == lists.end())
-      lists.push_back(std::move(list));
+    if (std::ranges::find(lists, list) == lists.end()) lists.push_back(std::move(list));
   }
   const bool all_answered = std::all_of(
       all.begin(), all.end(), [](const ServerState& one) { return one.problem().empty(); });

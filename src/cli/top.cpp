@@ -163,9 +163,8 @@ class Observation {
 
   /// Returns the exit status: `unavailable` if no server has answered.
   [[nodiscard]] int status() const {
-    const bool all_down = std::all_of(samples_.begin(), samples_.end(), [](const auto& sample) {
-      return !sample.second.error.empty();
-    });
+    const bool all_down = std::ranges::all_of(
+        samples_, [](const auto& sample) { return !sample.second.error.empty(); });
     return all_down ? status::unavailable : status::fine;
   }
 
@@ -177,9 +176,8 @@ class Observation {
         result += "  " + coloured(sample.error, Colour::red, colour) + '\n';
         continue;
       }
-      const auto waited =
-          std::count_if(sample.locks.begin(), sample.locks.end(),
-                        [](const LockStatus& lock) { return !lock.waiters.empty(); });
+      const auto waited = std::ranges::count_if(
+          sample.locks, [](const LockStatus& lock) { return !lock.waiters.empty(); });
       result += fmt::format("  {} lock{}, {} with a queue", sample.locks.size(),
                             sample.locks.size() == 1 ? "" : "s", waited);
       for (const auto& [what, rate] : sample.rates) {
@@ -189,10 +187,7 @@ class Observation {
       result += '\n';
     }
     std::vector<std::vector<std::string>> rows{heading()};
-    rows.front().emplace_back("BUSY");
-    rows.front().emplace_back("TAKEN");
-    rows.front().emplace_back("HAND-OVER");
-    rows.front().emplace_back("WHO WAITS");
+    rows.front().insert(rows.front().end(), {"BUSY", "TAKEN", "HAND-OVER", "WHO WAITS"});
     for (const LockStatus* lock : by_queue()) {
       rows.push_back(row(*lock));
       rows.back().push_back(fmt::format("{:.0f} %", 100 * busy(*lock)));

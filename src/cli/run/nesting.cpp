@@ -61,8 +61,7 @@ pid_t waits_for_us(const LockStatus& lock) {
   const auto found = std::find_if(lock.holders.begin(), lock.holders.end(), is_outer);
   if (found == lock.holders.end()) return 0;
   // A holder that is no outer run may leave its slot.
-  const bool others_may_leave =
-      lock.slots > 1 && !std::all_of(lock.holders.begin(), lock.holders.end(), is_outer);
+  const bool others_may_leave = lock.slots > 1 && !std::ranges::all_of(lock.holders, is_outer);
   return others_may_leave ? 0 : found->pid;
 }
 

@@ -81,8 +81,7 @@ std::vector<Process> process_trees(const std::function<bool(const Process&)>& is
 bool has_living_members(pid_t group) {
   if (kill(-group, 0) != 0 && errno == ESRCH) return false;
   if (!is_proc_ours() || !find_process(1)) return true;  // other users' processes may be hidden
-  const std::vector<Process> all = all_processes();
-  return std::any_of(all.begin(), all.end(), [&](const Process& process) {
+  return std::ranges::any_of(all_processes(), [&](const Process& process) {
     return process.group == group && !process.has_ended;
   });
 }

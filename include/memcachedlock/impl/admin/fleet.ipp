@@ -70,9 +70,7 @@ Fleet::Fleet(CurrentLists& lists, const std::vector<const Routing*>& roots,
 void Fleet::add(const Routing& list, const std::vector<ServerAddress>& gone) {
   const std::size_t known = all_.size();
   for (Server* server : list.servers()) {
-    const bool is_known = std::any_of(all_.begin(), all_.end(),
-                                      [&](const FleetServer& one) { return one.server == server; });
-    if (is_known) continue;
+    if (std::ranges::find(all_, server, &FleetServer::server) != all_.end()) continue;
     FleetServer& one = all_.emplace_back();
     one.server = server;
     one.gone = std::find(gone.begin(), gone.end(), server->address()) != gone.end();

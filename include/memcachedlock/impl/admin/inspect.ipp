@@ -170,10 +170,9 @@ std::vector<std::string> remove_holders(detail::Server& server, const Key& key,
   for (int tries = 0; tries < detail::max_tries; ++tries) {
     const auto record = detail::record_in(server.read_lock(key).lock);
     if (!record) break;
-    const auto found = std::find_if(
-        record->entries.begin(), record->entries.end(), [&](const detail::Entry& entry) {
-          return record->holds(entry.acquisition_id) && is_selected(entry);
-        });
+    const auto found = std::ranges::find_if(record->entries, [&](const detail::Entry& entry) {
+      return record->holds(entry.acquisition_id) && is_selected(entry);
+    });
     if (found == record->entries.end()) break;
     // If the holder has renewed its lease meanwhile, the record is read again.
     if (!detail::remove_foreign_entry(server, key, found->acquisition_id, found->count)) continue;
@@ -301,8 +300,7 @@ std::vector<LockStatus> list_locks(const MemcachedClient& client, const ServerAd
       locks.push_back(*std::move(status));
     }
   });
-  std::sort(locks.begin(), locks.end(),
-            [](const LockStatus& one, const LockStatus& other) { return one.key < other.key; });
+  std::ranges::sort(locks, {}, &LockStatus::key);
   return locks;
 }
 
@@ -317,9 +315,7 @@ Broken break_lock(const MemcachedClient& client, const LockStatus& status) {
   std::vector<std::string> labels;
   const auto shown = find_replica(client, *key, [&](const Key& replica) {
     labels = remove_holders(cluster.server_of(replica), replica, [&](const detail::Entry& entry) {
-      return std::any_of(
-          status.holders.begin(), status.holders.end(),
-          [&](const Participant& holder) { return holder.token == entry.acquisition_id; });
+      return std::ranges::count(status.holders, entry.acquisition_id, &Participant::token) > 0;
     });
     return !labels.empty();
   });

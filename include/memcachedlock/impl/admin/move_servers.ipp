@@ -145,9 +145,7 @@ std::vector<ServerState> show_servers(const MemcachedClient& client) {
     state.epoch = item->number;
     state.longest_lease = item->max_lease;
   }
-  std::sort(result.begin(), result.end(), [](const ServerState& one, const ServerState& other) {
-    return one.server < other.server;
-  });
+  std::ranges::sort(result, {}, &ServerState::server);
   return result;
 }
 

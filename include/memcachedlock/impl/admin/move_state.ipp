@@ -95,9 +95,7 @@ void check_all(CurrentLists& lists, const Fleet& fleet, const Routing& to) {
   for (const FleetServer& one : fleet.all()) check(lists, fleet, one, to, problems);
 
   // A caller may try again after Unavailable, but must change something after a ServerError.
-  const auto unresponsive =
-      std::count_if(fleet.all().begin(), fleet.all().end(),
-                    [](const FleetServer& one) { return one.is_unresponsive; });
+  const auto unresponsive = std::ranges::count_if(fleet.all(), &FleetServer::is_unresponsive);
   const bool is_only_an_outage = problems.size() == static_cast<std::size_t>(unresponsive);
   if (!problems.empty() && is_only_an_outage) throw Unavailable(refusal(problems));
   refuse_if_any(problems);
@@ -231,7 +229,7 @@ MoveState::Next next_step(const Census& census, const Routing& to) {
   // A server that is in neither list was left out by an earlier move to the same list. It says
   // nothing about this move.
   const bool has_reached_last_step =
-      std::any_of(census.with_new.begin(), census.with_new.end(), [&](const Server* server) {
+      std::ranges::any_of(census.with_new, [&](const Server* server) {
         return census.from == nullptr || has_server(to, *server) ||
                has_server(*census.from, *server);
       });

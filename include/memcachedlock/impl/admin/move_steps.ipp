@@ -70,7 +70,7 @@ bool MoveSteps::begin() {
   // If an earlier mover has reached all servers, its floor stays. A new one would make that mover
   // wait again, if it still runs. That is needed only to remove the guard of an added server.
   const std::uint64_t begun = floor_of(all.front());
-  const bool has_begun = begun != 0 && std::all_of(all.begin(), all.end(), [&](const auto* one) {
+  const bool has_begun = begun != 0 && std::ranges::all_of(all, [&](const auto* one) {
                            return floor_of(one) == begun;
                          });
   if (has_begun && !has_needless_guard(all)) {
@@ -158,9 +158,8 @@ std::vector<FleetServer*> MoveSteps::in_order(const Routing* old) const {
   // A server may be in the lists under several names.
   std::vector<FleetServer*> result;
   for (FleetServer* one : all) {
-    const bool is_known = std::any_of(result.begin(), result.end(), [&](const FleetServer* other) {
-      return is_same_server(*one, *other);
-    });
+    const bool is_known = std::ranges::any_of(
+        result, [&](const FleetServer* other) { return is_same_server(*one, *other); });
     if (!is_known) result.push_back(one);
   }
   return result;
@@ -178,8 +177,7 @@ std::uint64_t MoveSteps::floor_above(const std::vector<FleetServer*>& all) const
   // than the time of the server's clock.
   constexpr std::chrono::seconds clocks_apart{10};
   constexpr std::chrono::seconds this_second{1};
-  const bool any_gone = std::any_of(fleet_.all().begin(), fleet_.all().end(),
-                                    [](const FleetServer& one) { return one.gone; });
+  const bool any_gone = std::ranges::any_of(fleet_.all(), &FleetServer::gone);
   for (const FleetServer* one : all) {
     const bool is_lost = one->item() == nullptr && has_server(*from_, *one->server);
     if (!any_gone && !is_lost) continue;

@@ -1,6 +1,7 @@
 #include "text.hpp"
 
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 #include <openssl/sha.h>
 
 #include <algorithm>
@@ -116,16 +117,12 @@ std::string to_word(std::string_view text, std::size_t most) {
   if (text.size() <= most && !is_digest(text) && std::all_of(text.begin(), text.end(), plain)) {
     return std::string(text);
   }
-  std::string result;
-  for (const unsigned char byte : sha256(text))
-    fmt::format_to(std::back_inserter(result), "{:02x}", byte);
-  return result;
+  return fmt::format("{:02x}", fmt::join(sha256(text), ""));
 }
 
 bool is_digest(std::string_view text) {
   const auto hex = [](char c) { return (c >= '0' && c <= '9') || (c >= 'a' && c <= 'f'); };
-  return text.size() == std::size_t{2} * SHA256_DIGEST_LENGTH &&
-         std::all_of(text.begin(), text.end(), hex);
+  return text.size() == std::size_t{2} * SHA256_DIGEST_LENGTH && std::ranges::all_of(text, hex);
 }
 
 std::string percent_encoded(std::string_view text) {

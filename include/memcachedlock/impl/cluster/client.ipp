@@ -62,8 +62,7 @@ ClientOptions checked(ClientOptions options) {
   }
 
   const auto plain = [](char c) { return c > ' ' && c <= '~' && c != '^'; };
-  if (options.prefix.size() > 64 ||
-      !std::all_of(options.prefix.begin(), options.prefix.end(), plain)) {
+  if (options.prefix.size() > 64 || !std::ranges::all_of(options.prefix, plain)) {
     throw InvalidOption(
         "ClientOptions::prefix must be printable ASCII without spaces and '^', at most 64 bytes");
   }

@@ -46,8 +46,7 @@ std::vector<Server*> other_servers(const Membership& membership, const Server* b
   for (const Routing* list : {membership.next, membership.list}) {
     if (list == nullptr) continue;
     for (Server* server : list->servers()) {
-      if (server != but && std::find(all.begin(), all.end(), server) == all.end())
-        all.push_back(server);
+      if (server != but && std::ranges::find(all, server) == all.end()) all.push_back(server);
     }
   }
   std::stable_partition(all.begin(), all.end(),

@@ -48,9 +48,7 @@ class RequestDeadline::Watch final : public Scheduler::Task,
   /// Returns false if the request was cut off, perhaps after its answer had come.
   bool end(const Connection* connection) noexcept {
     const MutexLock lock(mutex_);
-    const auto found =
-        std::find_if(requests_.begin(), requests_.end(),
-                     [&](const Request& request) { return request.connection == connection; });
+    const auto found = std::ranges::find(requests_, connection, &Request::connection);
     assert(found != requests_.end());
     const bool cut = found->cut;
     requests_.erase(found);

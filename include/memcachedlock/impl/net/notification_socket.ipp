@@ -3,6 +3,7 @@
 #include <arpa/inet.h>
 #include <fcntl.h>
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 #include <netdb.h>
 #include <netinet/in.h>
 #include <poll.h>
@@ -133,21 +134,17 @@ bool SocketAddress::is_local() const {
 /// Returns the address as a record contains it: the bytes of the host in hex, a point, and the
 /// port.
 std::string encode(const SocketAddress& endpoint) {
-  std::string text;
-  const auto append = [&](const auto& host, in_port_t port) {
+  const auto joined = [](const auto& host, in_port_t port) {
     std::array<unsigned char, sizeof host> bytes;  // NOLINT(*-member-init): all are copied into
     std::memcpy(bytes.data(), &host, sizeof host);
-    for (const unsigned char byte : bytes) text += fmt::format("{:02x}", byte);
-    text += fmt::format(".{}", ntohs(port));
+    return fmt::format("{:02x}.{}", fmt::join(bytes, ""), ntohs(port));
   };
   if (endpoint.family() == AF_INET) {
     const auto address = as<sockaddr_in>(endpoint);
-    append(address.sin_addr, address.sin_port);
-  } else {
-    const auto address = as<sockaddr_in6>(endpoint);
-    append(address.sin6_addr, address.sin6_port);
+    return joined(address.sin_addr, address.sin_port);
   }
-  return text;
+  const auto address = as<sockaddr_in6>(endpoint);
+  return joined(address.sin6_addr, address.sin6_port);
 }
 
 std::optional<SocketAddress> decode(std::string_view text) {
