@@ -129,18 +129,18 @@ enum class WarningKind {
 struct Event {
   EventKind kind{};  ///< What happened.
   /// Key of the lock, shortened if it is long. Empty for events of a server.
-  std::string_view key;
-  std::string_view scope;  ///< LockOptions::scope of the lock.
+  std::string_view key = {};
+  std::string_view scope = {};  ///< LockOptions::scope of the lock.
   /// Address of the server. A MajorityLock names the first of its three, except in `unavailable`
   /// and `servers_differ`.
-  std::string_view server;
+  std::string_view server = {};
   LockType lock = LockType::lock;  ///< Class of the lock. Has no meaning for events of a server.
   Mode mode = Mode::exclusive;     ///< Mode of the lock. Has no meaning for events of a server.
   int slots = 1;                   ///< LockOptions::slots of the lock.
   std::chrono::nanoseconds duration{0};  ///< Duration as EventKind describes it, else 0.
-  int attempt = 0;          ///< Number of the run of a ZLock's function, from 1; else 0.
-  FencingToken token{};     ///< Fencing token, if the lock is held.
-  std::string_view detail;  ///< Explanation for people.
+  int attempt = 0;               ///< Number of the run of a ZLock's function, from 1; else 0.
+  FencingToken token{};          ///< Fencing token, if the lock is held.
+  std::string_view detail = {};  ///< Explanation for people.
   /// Whether this event ends a wait that was reported as `contended`.
   bool ends_contention = false;
   GiveUp give_up = GiveUp::none;        ///< Reason of a `given_up` event.

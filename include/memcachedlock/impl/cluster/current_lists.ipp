@@ -83,11 +83,8 @@ void CurrentLists::announce(const Server& at) {
   const Routing* const before = announced_.exchange(now.list);
   if (before == now.list) return;
   const std::string lists = fmt::format("{} > {}", before->text(), now.list->text());
-  Event event;
-  event.kind = EventKind::servers_moved;
-  event.server = at.name();
-  event.detail = lists;
-  notify_observer(options_, event);
+  notify_observer(options_,
+                  {.kind = EventKind::servers_moved, .server = at.name(), .detail = lists});
 }
 
 void CurrentLists::raise_differing(const Server& at, const std::string& theirs,

@@ -43,12 +43,10 @@ void poll_now(Cluster& cluster, Server& server, milliseconds lease, milliseconds
     server.breaker().note_probe(began, Clock::now());
     (void)cluster.admit(server, no_key(), seen, lease, RestartGuard::off);
   } catch (const Error& error) {
-    Event event;
-    const bool differs = is_a<ServersDiffer>(error);
-    event.kind = differs ? EventKind::servers_differ : EventKind::unavailable;
-    event.server = server.name();
-    event.detail = error.what();
-    notify_observer(cluster.options(), event);
+    const auto kind =
+        is_a<ServersDiffer>(error) ? EventKind::servers_differ : EventKind::unavailable;
+    notify_observer(cluster.options(),
+                    {.kind = kind, .server = server.name(), .detail = error.what()});
   }
 }
 

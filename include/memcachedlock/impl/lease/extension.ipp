@@ -45,9 +45,7 @@ bool Extension::finish() {
       if (!first_error) first_error = failed->error;
     } else if (is_for_caller) {
       lease.restart_max_hold();
-      Event event;
-      event.kind = EventKind::extended;
-      lease.notify(lease.lock_at(), event);
+      lease.notify(lease.lock_at(), {.kind = EventKind::extended});
     }
   });
   if (first_error && !is_lost) std::rethrow_exception(first_error);

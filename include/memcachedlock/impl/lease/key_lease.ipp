@@ -86,9 +86,7 @@ void KeyLease::announce_loss() {
   LocalQueue::wake(spec());
   if (!loss_.give()) return;
   const auto now = Clock::now();
-  Event event;
-  event.kind = EventKind::lost;
-  event.duration = now - term_.since();
+  Event event{.kind = EventKind::lost, .duration = now - term_.since()};
   if (has_reached_max_hold(now)) event.detail = max_hold_text;
   notify(lock_, event);
 }

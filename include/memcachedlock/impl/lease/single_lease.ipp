@@ -157,10 +157,7 @@ void SingleLease::conclude_release(ReleaseCall& call) {
     return announce_loss();
   }
   if (call.outcome == Release::unavailable) {
-    Event event;
-    event.kind = EventKind::unavailable;
-    event.detail = call.error;
-    notify(lock_at(), event);
+    notify(lock_at(), {.kind = EventKind::unavailable, .detail = call.error});
   }
   notify_released(call.outcome.value_or(Release::unavailable));
 }
@@ -482,10 +479,7 @@ bool SingleLease::reserve(milliseconds time, std::function<void()> on_expiry) {
   }
 
   if (is_reserved) {
-    Event event;
-    event.kind = EventKind::reserved;
-    event.duration = time;
-    notify(lock_at(), event);
+    notify(lock_at(), {.kind = EventKind::reserved, .duration = time});
   } else if (state() == State::lost) {  // not if another thread of the owner has removed it
     announce_loss();
   }

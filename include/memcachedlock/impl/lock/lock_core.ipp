@@ -233,10 +233,7 @@ LockAt LockCore::lock_at() const noexcept {
 }
 
 void LockCore::notify(EventKind kind, int attempt, std::string_view detail) const noexcept {
-  Event event;
-  event.kind = kind;
-  event.attempt = attempt;
-  event.detail = detail;
+  Event event{.kind = kind, .attempt = attempt, .detail = detail};
   levels_.visit(known_thread_life(), Whose::own, [&](const LockLevel* level, bool) {
     const bool has_one_lease = level != nullptr && level->keys.size() == 1 && level->keys[0].lease;
     if (has_one_lease) event.token = level->keys[0].lease->event_token();

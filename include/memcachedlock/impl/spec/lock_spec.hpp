@@ -218,10 +218,7 @@ class LockAt {
 
     notify_warning(options, kind, text);
     if (!is_warning_event(kind)) return;
-    Event event;
-    event.kind = EventKind::warning;
-    event.detail = text;
-    notify(event);
+    notify({.kind = EventKind::warning, .detail = text});
   } catch (const std::exception&) {  // no memory: the warning is lost
   }
 

@@ -64,11 +64,8 @@ void warn_of_long_queue(const LockAt& lock, std::chrono::seconds time) noexcept 
 }
 
 void report_refusal(const LockAt& lock) noexcept {
-  Event event;
-  event.kind = EventKind::given_up;
-  event.give_up = GiveUp::overloaded;
-  event.detail = to_string(event.give_up);
-  lock.notify(event);
+  constexpr GiveUp reason = GiveUp::overloaded;
+  lock.notify({.kind = EventKind::given_up, .detail = to_string(reason), .give_up = reason});
   lock.warn(
       WarningKind::overloaded,
       "calls for \"{}\" are refused, because this process has reached its max_pending of {}{}",
