@@ -3,7 +3,6 @@
 
 #include <functional>
 
-#include "cli/run/child.hpp"
 #include "cli/run/run_lock.hpp"
 #include "cli/run/wake.hpp"
 

@@ -1,9 +1,7 @@
 // An acquire at all home servers of its key. There are two while the server list changes.
 #pragma once
 
-#include <functional>
 #include <optional>
-#include <string>
 #include <variant>
 
 #include "../entry/contender.hpp"

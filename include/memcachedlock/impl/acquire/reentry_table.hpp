@@ -11,7 +11,6 @@
 #include <string_view>
 #include <unordered_map>
 #include <utility>
-#include <vector>
 
 #include "../lease/key_lease.hpp"
 #include "../platform/mutex.hpp"

@@ -19,7 +19,6 @@
 #include "../base/failure.hpp"
 #include "../net/tls_relay.hpp"
 #include "../platform/clock.hpp"
-#include "../wire/record.hpp"
 #include "../wire/server_item.hpp"
 #include "memcachedlock/client_options.hpp"
 #include "memcachedlock/servers.hpp"

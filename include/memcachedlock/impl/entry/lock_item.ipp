@@ -2,8 +2,6 @@
 
 #include <fmt/format.h>
 
-#include "memcachedlock/error.hpp"
-
 namespace memcachedlock::detail {
 
 std::optional<Record> record_in(const std::optional<Item>& item, std::string_view removed_id) {

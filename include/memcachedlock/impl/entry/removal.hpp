@@ -6,7 +6,6 @@
 
 #include "../server/server.hpp"
 #include "../spec/lifetimes.hpp"
-#include "../spec/lock_spec.hpp"
 #include "../wire/record.hpp"
 #include "memcachedlock/release.hpp"
 

@@ -2,8 +2,6 @@
 // appends `-ID`, and notifies the waiter that now holds the lock.
 #include "removal.hpp"
 
-#include <algorithm>
-#include <cstddef>
 #include <optional>
 #include <utility>
 

@@ -13,7 +13,6 @@
 #include <system_error>
 #include <utility>
 
-#include "../base/failure.hpp"
 #include "../cluster/name_watch.hpp"
 #include "../entry/contender.hpp"
 #include "../entry/removal.hpp"

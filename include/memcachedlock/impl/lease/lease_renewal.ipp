@@ -5,7 +5,6 @@
 
 #include <algorithm>
 #include <cassert>
-#include <string>
 #include <utility>
 
 #include "../entry/lock_item.hpp"

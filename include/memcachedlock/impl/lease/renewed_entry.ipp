@@ -18,7 +18,6 @@
 #include "../platform/process.hpp"
 #include "../waiting/crowd.hpp"
 #include "entry_return.hpp"
-#include "memcachedlock/error.hpp"
 
 namespace memcachedlock::detail {
 

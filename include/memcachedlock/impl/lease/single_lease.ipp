@@ -18,7 +18,6 @@
 #include "../base/text.hpp"
 #include "../entry/cleanup_queue.hpp"
 #include "../entry/removal.hpp"
-#include "../platform/thread_guards.hpp"
 #include "../server/memos.hpp"
 #include "../server/server_items.hpp"
 #include "../waiting/local_queue.hpp"

@@ -3,7 +3,6 @@
 #include <algorithm>
 #include <utility>
 
-#include "../lease/releasing.hpp"
 #include "set_lease.hpp"
 
 namespace memcachedlock::detail {

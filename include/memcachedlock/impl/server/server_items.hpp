@@ -9,7 +9,6 @@
 #include <string_view>
 
 #include "../wire/server_item.hpp"
-#include "memcachedlock/client_options.hpp"
 #include "memcachedlock/key.hpp"
 #include "server.hpp"
 
