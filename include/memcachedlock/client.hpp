@@ -90,7 +90,9 @@ MEMCACHEDLOCK_EXPORT void set_default_client(const std::optional<MemcachedClient
 ///
 /// The library starts the threads that it can't do without in any case: a few for each server. 0
 /// removes the limit. With or without it, the pools leave the program half of RLIMIT_NPROC, and of
-/// a container's limit of tasks. A forked child keeps the choice. Thread safe.
+/// a container's limit of tasks. The limit also applies to the threads that restore locks after a
+/// restart, of which dozens of separate clients need several. A forked child keeps the choice.
+/// Thread safe.
 MEMCACHEDLOCK_EXPORT void set_thread_limit(std::size_t threads) noexcept;
 
 namespace detail {

@@ -21,6 +21,7 @@ class InnerGuard : public testing::TestWithParam<int> {
     mcl::with_zlock<Conflict>(
         through, "key", [&] { strict(); }, GetParam() * 1ms)();
   }
+  [[nodiscard]] static std::vector<std::string> both_keys() { return {"a", "b"}; }
   void lose_memory() { sim::chance(0.5) ? server.restart() : (void)server.ask("flush_all"); }
 
   sim::Server server;
@@ -74,6 +75,59 @@ TEST_P(InnerGuard, LeavesTheOuterCallItsLockAtANewServer) {
     mcl::with_rlock(
         client, "key", [] {}, 1s)();
     EXPECT_FALSE(mcl::Lock(client, "key").try_lock());
+  };
+  mcl::with_zlock<Conflict>(client, "key", outer, GetParam() * 1ms)();
+}
+
+TEST_P(InnerGuard, CostsAnOuterSetNoneOfItsKeys) {
+  const auto work = [] {};
+  const auto strict = [&] {
+    mcl::with_rlock(client, "a", work)();
+    mcl::with_rlock(client, "b", work)();
+  };
+  const auto outer = mcl::with_zlock<Conflict>(client, both_keys, strict, GetParam() * 1ms);
+  server.restart();
+  EXPECT_NO_THROW(outer());  // waits for the pause
+  sim::sleep(2s);
+  lose_memory();
+  EXPECT_NO_THROW(outer());  // waits for the guard
+}
+
+TEST_P(InnerGuard, KeepsAllKeysIfOneOfThemIsVisible) {
+  write(client, 1ms);
+  sim::sleep(2s);
+  lose_memory();
+  mcl::ZLock<Conflict> visible(client, "visible", {.timeout = GetParam() * 1ms});
+  visible.lock();
+  write(client, 1ms);
+  EXPECT_TRUE(visible.owns_lock());
+}
+
+TEST_P(InnerGuard, BreaksNoLockOrder) {
+  write(client, 1ms);
+  (void)server.ask("flush_all");
+  const auto request = [&] {
+    const mcl::MemcachedClient own = new_client();
+    const auto strict = mcl::with_rlock(own, "a", [] {});
+    mcl::with_zlock<Conflict>(
+        own, both_keys, [&] { strict(); }, GetParam() * 1ms)();
+  };
+  const sim::Process first(request);
+  sim::sleep(300ms);
+  EXPECT_LT(sim::time_of([&] { sim::Process(request).join(); }), 3s);
+  first.join();
+}
+
+TEST_P(InnerGuard, OfAStrictZLockOutlastsTheLossOfTheOuterLease) {
+  write(client, 1ms);
+  sim::sleep(2s);
+  const mcl::ZLockOptions guarded{.on_unavailable = mcl::OnUnavailable::fail,
+                                  .restart_guard = mcl::RestartGuard::known};
+  const auto strict = mcl::with_zlock<Conflict>(
+      client, "key", [](const mcl::Lease& lease) { EXPECT_TRUE(lease.owns_lock()); }, guarded);
+  const auto outer = [&] {
+    (void)server.ask("flush_all");
+    EXPECT_GT(sim::time_of(strict), 29s);
   };
   mcl::with_zlock<Conflict>(client, "key", outer, GetParam() * 1ms)();
 }

@@ -34,6 +34,13 @@ void give_up_unseen(KeyLease& lease) {
   lease.remove_async();  // its entry may still be in the way
 }
 
+/// Gives an unseen lease up after its server has lost its memory.
+void give_way(KeyLease& lease) {
+  lease.self_wait.advice =
+      "memcached has lost its memory, and an inner lock has waited for its restart guard";
+  give_up_unseen(lease);
+}
+
 }  // namespace
 
 KeyAcquire::KeyAcquire(const OwnerId& owner, Wait& wait) : owner_(owner), wait_(wait) {
@@ -144,25 +151,25 @@ KeyAcquire::Reentry KeyAcquire::prepare_to_join(const std::shared_ptr<KeyLease>&
   const auto admission = brings_guard ? single->admit(spec()) : Admission{.open = true};
 
   // Our entry would keep a holder from before from returning, and other writers out for the whole
-  // guard. At a server that may just be new, the outer call keeps its lock.
-  const bool is_in_the_way = admission && !admission->open && admission->is_after_loss;
-  if (held->term().is_unseen() && (!admission || is_in_the_way)) {
-    held->self_wait.advice =
-        "memcached has lost its memory, and an inner lock has waited for its restart guard";
-    give_up_unseen(*held);
-    return Reentry::none;
+  // guard. At a server that may just be new, the outer call keeps its lock. The thread gives up all
+  // its keys or none, because a rival could otherwise take this key and wait for another.
+  const bool is_after_loss = !admission || (!admission->open && admission->is_after_loss);
+  if (is_after_loss && held->term().is_unseen()) {
+    const auto own = own_leases();
+    if (std::ranges::all_of(own, [](const auto& lease) { return lease->term().is_unseen(); })) {
+      give_way(*held);
+      for (const auto& lease : own) give_way(*lease);
+      return Reentry::none;
+    }
   }
 
   if (!admission || !reveal_to(spec(), held)) {
-    if (held->term().is_hidden()) give_up_unseen(*held);
+    if (held->term().is_unseen()) give_up_unseen(*held);
     return Reentry::none;
   }
 
-  // The wait for the guard may outlast the lease, so each step extends that.
   if (!admission->open) {
-    if (!extend_to_whole({&held, 1}, {})) return Reentry::none;
-    set_guarded_until(
-        std::min<Clock::time_point>(admission->retry_at, Clock::now() + held->remaining() / 2));
+    set_guarded_until(std::min(admission->retry_at, prolong_outer_leases(held)));
     return admission->is_pause ? Reentry::paused : Reentry::guarded;
   }
 

@@ -5,15 +5,10 @@
 #include <memory>
 #include <span>
 
-#include "../lease/extension.hpp"
 #include "../lease/key_lease.hpp"
 #include "operation.hpp"
 
 namespace memcachedlock::detail {
-
-/// Extends widened leases to their whole length, and at least to `least`. Ends as
-/// Extension::finish().
-bool extend_to_whole(KeyLeases leases, std::chrono::milliseconds least);
 
 /// Prepares an owner's lease for another level. Makes a request only if the lease is too short for
 /// that level. Returns false if the lease is lost, or is hidden and was not extended. Throws
@@ -23,5 +18,9 @@ bool extend_to_whole(KeyLeases leases, std::chrono::milliseconds least);
 /// Extends the hidden leases of the calling thread, before it takes the strict locks `wanted`. They
 /// stay hidden. Each is tried once, and a failure is left to its renewals.
 void widen_own_leases(std::span<const SharedSpec> wanted, const Wait& wait);
+
+/// Extends `held` and the calling thread's other ZLocks, while a level waits for its restart guard.
+/// They have not waited for it, so they could all end first. Returns when to do that again.
+[[nodiscard]] Clock::time_point prolong_outer_leases(const std::shared_ptr<KeyLease>& held);
 
 }  // namespace memcachedlock::detail

@@ -11,11 +11,27 @@
 
 namespace memcachedlock::detail {
 
+namespace {
+
+/// Extends widened leases to their whole length, and at least to `least`. Ends as
+/// Extension::finish().
 bool extend_to_whole(KeyLeases leases, std::chrono::milliseconds least) {
   Extension extension(leases, least, ExtendReason::by_acquire);
   extension.run();
   return extension.finish();
 }
+
+/// The same for leases that the acquire can do without, so a failure is not its own.
+void try_to_extend(std::vector<std::shared_ptr<KeyLease>>& leases) {
+  // All threads lock the mutexes of entries in the order of their keys.
+  std::ranges::sort(leases, {}, [](const auto& lease) { return lease->spec().key.item(); });
+  try {
+    (void)extend_to_whole(leases, {});
+  } catch (const Error&) {  // the leases run on unchanged
+  }
+}
+
+}  // namespace
 
 bool reveal_to(const LockSpec& level, const std::shared_ptr<KeyLease>& lease) {
   LeaseTerm& term = lease->term();
@@ -52,14 +68,24 @@ void widen_own_leases(std::span<const SharedSpec> wanted, const Wait& wait) {
 
   // An acquire with a time limit must not wait for other servers, so it leaves the request to the
   // next renewal.
-  if (leases.empty() || wait.deadline) return;
+  if (!leases.empty() && !wait.deadline) try_to_extend(leases);
+}
 
-  // All threads lock the mutexes of entries in the order of their keys.
-  std::ranges::sort(leases, {}, [](const auto& lease) { return lease->spec().key.item(); });
-  try {
-    (void)extend_to_whole(leases, {});
-  } catch (const Error&) {  // the strict lock may be at another server
-  }
+Clock::time_point prolong_outer_leases(const std::shared_ptr<KeyLease>& held) {
+  std::vector<std::shared_ptr<KeyLease>> leases = own_leases();
+  if (std::ranges::find(leases, held) == leases.end()) leases.push_back(held);
+
+  // A renewed lease is left alone, so that its LockOptions::max_hold still ends it.
+  std::erase_if(leases, [](const auto& lease) {
+    return lease->spec().type != LockType::zlock || lease->term().is_renewed();
+  });
+  for (const auto& lease : leases) lease->term().widen();
+  try_to_extend(leases);
+
+  constexpr std::chrono::milliseconds soonest{5};
+  std::chrono::milliseconds shortest = held->remaining();
+  for (const auto& lease : leases) shortest = std::min(shortest, lease->remaining());
+  return Clock::now() + std::max(shortest / 2, soonest);
 }
 
 }  // namespace memcachedlock::detail
