@@ -95,8 +95,8 @@ class AccountHandler {
   static int status_of(const std::function<int()>& request) {
     try {
       return request();
-    } catch (const memcachedlock::Overloaded&) {
-      return 429;  // the account has too many requests, which the library logs
+    } catch (const memcachedlock::TimedOut&) {
+      return 429;  // Overloaded: the account has too many requests, which the library logs
     } catch (const pqxx::serialization_failure&) {
       return 409;  // the attempts are used up
     } catch (const pqxx::deadlock_detected&) {

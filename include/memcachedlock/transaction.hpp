@@ -187,6 +187,7 @@ auto run_transaction(Begin& begin, Body&& body, int max_attempts = 10)
     } catch (const detail::Retry&) {  // the next attempt follows
     }
     std::this_thread::sleep_for(detail::retry_pause(attempt));
+    detail::note_retry(waits);
     waits.wait();
   }
 }

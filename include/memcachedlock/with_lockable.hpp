@@ -14,6 +14,7 @@
 #include <utility>
 
 #include "memcachedlock/error.hpp"
+#include "memcachedlock/majority_lock.hpp"
 #include "memcachedlock/with_lock.hpp"
 
 namespace memcachedlock {
@@ -27,6 +28,11 @@ concept TimedLockable = requires(T& lock, std::chrono::milliseconds time) {
 };
 
 namespace detail {
+
+/// Leaves derived classes out, because they may have a try_lock_for() of their own.
+template <class T>
+constexpr bool is_own_lock = std::same_as<T, Lock> || std::same_as<T, RLock> ||
+                             std::same_as<T, LockSet> || std::same_as<T, MajorityLock>;
 
 /// Runs one call under the lock that `make_lock` returns.
 template <class MakeLock>
@@ -42,7 +48,7 @@ struct RunLockable {
       left = std::chrono::ceil<std::chrono::milliseconds>(*own);
     const bool is_shorter = left && (!max_wait || limits.skips || *left <= *max_wait);
     if (!limits.acquires_in_time(
-            lock, [&] { return acquire(lock, key, is_shorter ? left : max_wait, limits.stop); })) {
+            lock, [&] { return acquire(lock, key, is_shorter ? left : max_wait, limits); })) {
       if (is_shorter || limits.is_late()) limits.give_up(key);
       throw TimedOut("\"" + key + "\" was not free within " + std::to_string(max_wait->count()) +
                          " ms; wait longer, or find the holder",
@@ -54,9 +60,15 @@ struct RunLockable {
   /// Returns false after `longest`. A lock that takes no stop token is tried for 50 ms at a time.
   template <class AnyLock>
   static bool acquire(AnyLock& lock, const std::string& key,
-                      std::optional<std::chrono::milliseconds> longest,
-                      const std::stop_token& stop) {
+                      std::optional<std::chrono::milliseconds> longest, const CallLimits& limits) {
     using std::chrono::milliseconds;
+    const std::stop_token& stop = limits.stop;
+
+    // The try_lock_for() of our own locks would report a refusal by `max_pending` as a timeout.
+    if constexpr (is_own_lock<AnyLock>) {
+      if (longest && !limits.skips) return detail::lock_within(lock, wait_limit(*longest), stop);
+    }
+
     if (!stop.stop_possible()) {
       if (longest) return lock.try_lock_for(*longest);
       lock.lock();

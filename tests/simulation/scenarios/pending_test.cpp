@@ -2,6 +2,7 @@
 // entry.
 #include <map>
 #include <memcachedlock/transaction.hpp>
+#include <memcachedlock/with_lockable.hpp>
 
 #include "event_loop.hpp"
 #include "scenario.hpp"
@@ -66,6 +67,9 @@ TEST_F(MaxPending, RefusesEachKindOfAcquireWithoutARequest) {
   EXPECT_FALSE(wrapped([] {}).try_call());
   EXPECT_THROW(lock.lock(), mcl::TimedOut);
   EXPECT_THROW(lock.lock_shared(), mcl::Overloaded);
+  const auto the_lock = [&](const std::string&) -> mcl::Lock& { return lock; };
+  const Work nothing = [] {};
+  EXPECT_THROW(mcl::with_lockable(the_lock, "key", nothing, 1s)(), mcl::Overloaded);
   EXPECT_FALSE(lock.try_lock_for(std::chrono::hours::max()));
   EXPECT_THROW(set.lock(), mcl::Overloaded);
   EXPECT_THROW(event_loop::acquire(set).get(), mcl::Overloaded);
@@ -74,7 +78,7 @@ TEST_F(MaxPending, RefusesEachKindOfAcquireWithoutARequest) {
   EXPECT_THROW(call(), mcl::Overloaded);
   EXPECT_LT(sim::now() - began, 5ms);
 
-  EXPECT_EQ(recorder->count(mcl::GiveUp::overloaded), 10);
+  EXPECT_EQ(recorder->count(mcl::GiveUp::overloaded), 11);
   EXPECT_NE(warnings[mcl::WarningKind::overloaded].find("\"key\""), std::string::npos);
   EXPECT_TRUE(mcl::Lock(client, "a", {.max_pending = 1}).try_lock());
   threads.clear();
@@ -132,16 +136,40 @@ TEST_F(MaxPending, RefusesNoLaterAttempt) {
   EXPECT_EQ(attempts, 3);
 }
 
+struct EmptyTransaction {
+  explicit EmptyTransaction(int& /*connection*/) {}
+  void commit() {}
+  void abort() {}
+};
+
 TEST_F(MaxPending, RefusesNoLaterAttemptOfAnOuterTransaction) {
   options.transaction = mcl::Transaction::outside;
   const auto write = wrapped([] {});
   options = {};
   server.stop();
+
+  int attempts = 0;
+  using Transaction = mcl::LockedTransaction<EmptyTransaction, Conflict>;
+  mcl::run_transaction<Transaction>(attempts, [&](Transaction&) {
+    if (++attempts == 2) throw Conflict();  // before it has reached the key
+    write();
+    if (attempts == 1) {
+      fill();
+      throw Conflict();
+    }
+    EXPECT_THROW(write(), mcl::Overloaded);
+  });
+  EXPECT_EQ(attempts, 3);
+}
+
+TEST_F(MaxPending, RefusesTheNextTransactionOfALongLivedDeferredWaits) {
+  options.transaction = mcl::Transaction::outside;
+  const auto write = wrapped([] {});
+  options = {};
   mcl::DeferredWaits waits;
   write();
   fill();
   waits.wait();
-  EXPECT_NO_THROW(write());
   EXPECT_THROW(write(), mcl::Overloaded);
 }
 
@@ -248,11 +276,32 @@ TEST_F(Turns, FailNoCall) {
   EXPECT_LT(sim::now() - began, 110ms);
 }
 
+TEST_F(Turns, KeepToTheLimitsOfACallInItsLaterAttempts) {
+  start(1s);
+  int runs = 0;
+  const auto write = wrapped([&] {
+    if (++runs % 2 == 1) throw Conflict();
+  });
+  EXPECT_LT(sim::time_of([&] { EXPECT_TRUE(write.try_call()); }), 10ms);
+  EXPECT_LT(sim::time_of(write.with_deadline(std::chrono::steady_clock::now() + 200ms)), 100ms);
+  EXPECT_EQ(runs, 4);
+}
+
+TEST_F(Turns, AreNotForReaders) {
+  mcl::ZLock<Conflict> first(client, "key");
+  first.lock_shared();
+  std::jthread([&] {
+    mcl::ZLock<Conflict> second(client, "key");
+    EXPECT_LT(sim::time_of([&] { second.lock_shared(); }), 5ms);
+  }).join();
+}
+
 TEST_F(Turns, DelayNoNestedCallAndNoEventLoop) {
   start(1s);
   EXPECT_LT(sim::time_of(wrapped([&] { call(); }, "outer")), 5ms);
   mcl::ZLock<Conflict> lock(client, "key");
   EXPECT_LT(sim::time_of([&] { EXPECT_TRUE(event_loop::acquire(lock).get()); }), 5ms);
+  EXPECT_LT(sim::time_of([&] { lock.lock(); }), 5ms);
 }
 
 TEST_F(Turns, AreTakenForEachKeyOfASet) {

@@ -20,7 +20,8 @@ namespace memcachedlock::detail {
 struct Skipped {};
 
 /// Like try_lock_for(), but throws Overloaded as lock() does.
-[[nodiscard]] MEMCACHEDLOCK_EXPORT bool lock_within(LockRef lock, std::chrono::nanoseconds limit,
+[[nodiscard]] MEMCACHEDLOCK_EXPORT bool lock_within(LockRef lock,
+                                                    std::optional<std::chrono::nanoseconds> limit,
                                                     const std::stop_token& stop);
 
 struct CallLimits {

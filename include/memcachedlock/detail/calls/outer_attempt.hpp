@@ -28,10 +28,12 @@ enum class OuterWait {
 MEMCACHEDLOCK_EXPORT void note_last_attempt(DeferredWaits& waits);
 /// Returns whether that was said of the innermost DeferredWaits of this thread.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT bool is_last_outer_attempt();
+/// Says that the next attempt belongs to the same transaction.
+MEMCACHEDLOCK_EXPORT void note_retry(DeferredWaits& waits);
 /// Counts a lock among those that the attempt of this thread's DeferredWaits has used, if any.
 MEMCACHEDLOCK_EXPORT void note_outer_lock(LockRef held);
-/// Returns whether the attempt before this one has used the key or waited for it, and this one has
-/// not used it yet.
+/// Returns whether an earlier attempt of the transaction has used the key or waited for it, and
+/// this one has not used it yet.
 [[nodiscard]] bool repeats_outer_call(const LockSpec& spec);
 /// Notes that a call has waited and reserved its lock, so that the transaction begins again.
 MEMCACHEDLOCK_EXPORT void note_outer_reservation();

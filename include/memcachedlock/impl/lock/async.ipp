@@ -28,7 +28,7 @@ class LoopAcquire final : public BackgroundOperation {
         wait_(driver.wait(limit ? limit : longest_wait(keys_->first()))),
         done_(std::move(done)),
         next_(lock.levels(), *keys_, wait_.how),
-        full_(join_pending_calls(*keys_, next_.level())),
+        full_(join_pending_calls(*keys_, next_.level(), wait_)),
         acquire_(*keys_, next_.level(), wait_) {}
 
   [[nodiscard]] Pending first_step() const override { return Pending::now_at(acquire_.server()); }

@@ -58,11 +58,12 @@ struct OuterAttempt {
   struct State {
     LimitedWaits limited_waits = LimitedWaits::deferred;
     std::optional<Failed> failed = {};
-    OrderedKeys admitted = {};  ///< the keys that the attempt before has used or waited for
+    OrderedKeys admitted = {};  ///< the keys that earlier attempts have used or waited for
     std::optional<Deferred> deferred = {};
     OrderedKeys used = {};      ///< the keys that this attempt has acquired
     bool has_reserved = false;  ///< a call has waited itself, so the transaction begins again
     bool is_last = false;       ///< run_transaction() will not begin again
+    bool is_repeated = false;   ///< run_transaction() begins again after this attempt
   };
   ForkGuarded<State> state;  // a fiber may go on in another thread
 };
@@ -133,6 +134,8 @@ bool has_used_up(const OuterAttempt::Failed& wait, const LockKeys& wanted) {
 }  // namespace
 
 void note_last_attempt(DeferredWaits& waits) { waits.attempt_->state.lock()->is_last = true; }
+
+void note_retry(DeferredWaits& waits) { waits.attempt_->state.lock()->is_repeated = true; }
 
 bool is_last_outer_attempt() {
   const auto all = attempts_of_this_thread();
@@ -215,15 +218,18 @@ DeferredWaits::DeferredWaits() : attempt_(std::make_shared<detail::OuterAttempt>
 
 void DeferredWaits::wait() {
   using LimitedWaits = detail::OuterAttempt::LimitedWaits;
-  const auto ended = std::exchange(*attempt_->state.lock(), {});
+  auto ended = std::exchange(*attempt_->state.lock(), {});
 
-  // `max_pending` does not refuse a transaction that comes back for its keys.
-  detail::OrderedKeys admitted = ended.used;
-  if (ended.deferred) admitted.insert(ended.deferred->busy.begin(), ended.deferred->busy.end());
-  attempt_->state.lock()->admitted = std::move(admitted);
+  // One object may serve many transactions, and `max_pending` must be able to refuse a new one. It
+  // does not refuse one that comes back for its keys.
+  if (ended.is_repeated || ended.has_reserved || ended.deferred) {
+    ended.admitted.merge(ended.used);
+    if (ended.deferred) ended.admitted.merge(detail::OrderedKeys(ended.deferred->busy));
+    attempt_->state.lock()->admitted = std::move(ended.admitted);
+  }
 
-  // One object may serve many transactions. Only an attempt that has reserved a lock is surely
-  // followed by another of the same transaction.
+  // Only an attempt that has reserved a lock passes on where limited calls wait, because a
+  // transaction surely goes on after it.
   if (ended.has_reserved) attempt_->state.lock()->limited_waits = ended.limited_waits;
   if (!ended.deferred) return;
 

@@ -109,6 +109,8 @@ class LevelTable::NewLevel {
   NewLevel& operator=(const NewLevel&) = delete;
 
   [[nodiscard]] LockLevel& level() noexcept { return level_.front(); }
+  /// Returns whether the thread holds another level of this object.
+  [[nodiscard]] bool is_inner() const noexcept { return is_inner_; }
   /// Returns whether threads have used the lock object at the same time, as they use a mutex.
   [[nodiscard]] bool is_object_shared() const noexcept { return is_object_shared_; }
 
@@ -127,7 +129,7 @@ class LevelTable::NewLevel {
   LevelTable& table_;
   const LockKeys& keys_;
   const bool is_of_thread_;  // not of an event loop, or of an owner that the options name
-  bool is_inner_ = false;    // the thread holds another level of this object
+  bool is_inner_ = false;
   bool is_object_shared_ = false;
   List level_;  // empty after the commit
 };

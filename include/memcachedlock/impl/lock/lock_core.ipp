@@ -58,7 +58,7 @@ bool LockCore::lock_within(Limit limit, const std::stop_token& stop) {
   return !acquire(Access::as_configured, limit, stop, OnRefusal::raise);
 }
 
-bool lock_within(LockRef lock, std::chrono::nanoseconds limit, const std::stop_token& stop) {
+bool lock_within(LockRef lock, LockCore::Limit limit, const std::stop_token& stop) {
   return lock.core().lock_within(limit, stop);
 }
 
@@ -70,7 +70,7 @@ std::optional<LockAt> LockCore::acquire(Access access, Limit limit, const std::s
   ThreadDriver driver(limit, stop);
   LevelTable::NewLevel next(levels_, *keys, driver.wait().how);
 
-  if (auto full = join_pending_calls(*keys, next.level())) {
+  if (auto full = join_pending_calls(*keys, next.level(), driver.wait())) {
     if (on_refusal == OnRefusal::raise) raise_overloaded(*full);
     return full;
   }
@@ -94,9 +94,10 @@ std::optional<LockAt> LockCore::acquire(Access access, Limit limit, const std::s
     driver.run(acquire);
     if (!acquire.has_succeeded()) return give_up(acquire.busy());
 
-    // A call that runs unlocked waits for its turn. It tries for the lock only once more, because
+    // A writer that runs unlocked waits for its turn. It tries for the lock only once more, because
     // the server may answer others and still fail this key.
-    const AfterTurns then = is_soft ? take_turns(*keys, next.level(), driver) : AfterTurns::run;
+    const bool has_turns = is_soft && next.level().is_exclusive && !next.is_inner();
+    const AfterTurns then = has_turns ? take_turns(*keys, next.level(), driver) : AfterTurns::run;
     if (then == AfterTurns::acquire_again && is_first) {
       next.level().prepare(keys->specs.size());
       continue;

@@ -22,34 +22,33 @@ PendingCall::Limit limit_for(const LockSpec& spec, const OwnerId& owner) {
   return is_back ? PendingCall::Limit::waived : PendingCall::Limit::applies;
 }
 
-/// A server that only just answers in time would cost more calls than a dead one. A faster one is
-/// still better than none, because a busy key would drown in conflicts.
-void skip_server_if_it_is_to_blame(const LockAt& full) {
-  Server& server = full.server();
-  const bool is_near_timeout =
-      3 * server.steady_round_trip() >= 2 * server.options().operation_timeout;
-  if (!full->is_soft() || !is_near_timeout || !full.is_slowed_by_server()) return;
+/// Lets soft locks skip the server if a round trip takes this `share` of its timeout, and is what
+/// makes the queue of the key long (PROTOCOL.md, "Skipped servers").
+void skip_server_if_it_is_to_blame(const LockAt& busy, double share) {
+  Server& server = busy.server();
+  const bool is_slow = server.steady_round_trip() >= share * server.options().operation_timeout;
+  if (!busy->is_soft() || !is_slow || !busy.is_slowed_by_server()) return;
 
-  const auto skips = full->skip_scope();
+  const auto skips = busy->skip_scope();
   server.open_breaker(
       CircuitBreaker::State::slow,
       Unavailable(fmt::format(
           "{} answers too slowly for the queue of \"{}\": a round trip takes {} ms", server.name(),
-          full->key.text(), server.steady_round_trip() / std::chrono::milliseconds(1))));
-  LocalQueue::wake(*full);
+          busy->key.text(), server.steady_round_trip() / std::chrono::milliseconds(1))));
+  LocalQueue::wake(*busy);
 }
 
-/// Returns until when the level may wait for its turns.
-Clock::time_point end_of_patience(const LockLevel& level, const Wait& wait) {
+/// Returns until when the level may wait for its turns, if it begins `now`.
+Clock::time_point end_of_patience(const LockLevel& level, PendingCall::Deadline deadline,
+                                  Clock::time_point now) {
   // A call that has another key would use up that lease, or wait in a circle.
-  const auto now = Clock::now();
   if (level.is_nested() || std::ranges::any_of(level.keys, &KeyLevel::is_locked)) return now;
-  if (!wait.deadline) return Clock::time_point::max();
+  if (!deadline) return Clock::time_point::max();
 
   // The function must keep most of its time, and begin before the deadline even if the thread wakes
   // late.
   constexpr std::chrono::milliseconds margin{20};
-  return now + (*wait.deadline - now) / 4 - margin;
+  return now + (*deadline - now) / 4 - margin;
 }
 
 /// Ends with the turn, or without it at `until` or by a cancellation.
@@ -83,27 +82,36 @@ class TurnWait final : public Operation {
 
 }  // namespace
 
-std::optional<LockAt> join_pending_calls(const LockKeys& keys, LockLevel& level) {
+std::optional<LockAt> join_pending_calls(const LockKeys& keys, LockLevel& level, const Wait& wait) {
   if (!level.is_on_loop) level.thread_mark = this_thread_mark();
   for (std::size_t at = 0; at < keys.specs.size(); ++at) {
     const SharedSpec& spec = keys.specs[at];
-    level.pending[at] = PendingCall::join(spec, level.owner, limit_for(*spec, level.owner));
+    level.pending[at] =
+        PendingCall::join(spec, level.owner, limit_for(*spec, level.owner), wait.deadline);
     const std::optional<PendingCall>& call = level.pending[at];
     if (!call) {
       level.leave_pending_calls();
       report_refusal(LockAt(spec));
       return LockAt(spec);
     }
-    if (call->has_filled_queue()) skip_server_if_it_is_to_blame(LockAt(spec));
+
+    // A server that only just answers in time would cost more calls than a dead one. A faster one
+    // is still better than none, because a busy key would drown in conflicts.
+    if (call->has_filled_queue()) skip_server_if_it_is_to_blame(LockAt(spec), 2.0 / 3);
   }
   return std::nullopt;
+}
+
+/// Such a set keeps its keys for several round trips. So the waits spread from key to key, and
+/// occupy all threads before any queue is full.
+void note_wait_of_set(const LockAt& busy) {
+  if (busy->options.max_pending > 0) skip_server_if_it_is_to_blame(busy, 1.0 / 3);
 }
 
 AfterTurns take_turns(const LockKeys& keys, const LockLevel& level, ThreadDriver& driver) try {
   if (std::ranges::all_of(level.keys, &KeyLevel::is_locked)) return AfterTurns::run;
 
   const auto began = Clock::now();
-  const auto until = end_of_patience(level, driver.wait());
   const bool may_be_inner = level.is_nested() || keys.first().has_common_owner();
   bool is_back = false;
   for (std::size_t at = 0; at < keys.specs.size(); ++at) {
@@ -111,6 +119,7 @@ AfterTurns take_turns(const LockKeys& keys, const LockLevel& level, ThreadDriver
     const std::optional<PendingCall>& call = level.pending[at];
     if (level.keys[at].is_locked() || !call || (may_be_inner && call->shares_place())) continue;
 
+    const auto until = end_of_patience(level, call->deadline(), began);
     TurnWait turn(*keys.specs[at], *call, driver.wait(), until);
     driver.run(turn);
     const LockAt lock(keys.specs[at]);

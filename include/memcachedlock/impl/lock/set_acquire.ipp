@@ -7,6 +7,7 @@
 #include "../platform/thread_guards.hpp"
 #include "look_ahead.hpp"
 #include "memcachedlock/error.hpp"
+#include "pending.hpp"
 
 namespace memcachedlock::detail {
 
@@ -166,6 +167,8 @@ std::optional<Pending> SetAcquire::keep_waiting(Pending pending) {
   if (std::ranges::none_of(level_.keys, &KeyLevel::is_locked)) return pending;
   // The wait for one restarted or absent server must not block the keys at the others.
   if (guarded) return begin_again(*guarded);
+
+  if (acquire.is_contended()) note_wait_of_set(acquire.busy());
   pending.due = std::min<Clock::time_point>({pending.due, extend_at_, Clock::now() + max_sleep});
   return pending;
 }

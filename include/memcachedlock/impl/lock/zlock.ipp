@@ -63,7 +63,7 @@ std::shared_ptr<const void> stay_pending(LockRef held) {
 
   auto places = std::make_shared<std::vector<std::optional<PendingCall>>>();
   for (const SharedSpec& spec : core.keys()->specs)
-    places->push_back(PendingCall::join(spec, owner, PendingCall::Limit::waived));
+    places->push_back(PendingCall::join(spec, owner, PendingCall::Limit::waived, std::nullopt));
   return places;
 }
 

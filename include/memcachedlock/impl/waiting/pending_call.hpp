@@ -25,17 +25,20 @@ class PendingCall {
  public:
   class TurnRequest;
   enum class Limit { applies, waived };
+  using Deadline = std::optional<Clock::time_point>;
 
   /// Returns nothing if the key has LockOptions::max_pending calls already. An owner that enters
   /// its key again shares the place that it has. May warn of a long queue.
   [[nodiscard]] static std::optional<PendingCall> join(const SharedSpec& spec, const OwnerId& owner,
-                                                       Limit limit);
+                                                       Limit limit, Deadline deadline);
   PendingCall(PendingCall&& other) noexcept;
   PendingCall& operator=(PendingCall&& other) noexcept;
   ~PendingCall();
 
   /// Whether the call shares the place of an outer level, or of an earlier attempt.
   [[nodiscard]] bool shares_place() const noexcept { return at_.shares_place; }
+  /// Returns the deadline of the call's first acquire, which its later attempts lack.
+  [[nodiscard]] Deadline deadline() const noexcept { return at_.place->second.deadline; }
   /// Whether the call has queued behind others, in the last place that `max_pending` allows.
   [[nodiscard]] bool has_filled_queue() const noexcept { return at_.has_filled_queue; }
   /// Lets the owner's further acquires share this place. Call it when the wait has ended.
@@ -44,6 +47,7 @@ class PendingCall {
  private:
   struct Place {
     OwnerId owner;
+    Deadline deadline;  // does not change while the place has users
     unsigned users = 0;
     std::atomic<bool> allows_reentry{false};
   };

@@ -43,7 +43,7 @@ struct PendingCall::Shard {
 };
 
 std::optional<PendingCall> PendingCall::join(const SharedSpec& spec, const OwnerId& owner,
-                                             Limit limit) {
+                                             Limit limit, Deadline deadline) {
   const auto most = static_cast<std::size_t>(spec->options.max_pending);
   Shard& shard = Shard::of(*spec);
   Position at{.shard = &shard, .generation = process_generation()};
@@ -68,6 +68,7 @@ std::optional<PendingCall> PendingCall::join(const SharedSpec& spec, const Owner
       OwnerId copy = owner;  // first, because nothing may throw once the place is there
       at.place = insert_with(shard.spare_place, queue.places, owner.number());
       at.place->second.owner = std::move(copy);
+      at.place->second.deadline = deadline;
       at.place->second.allows_reentry.store(false);
       at.has_filled_queue = most > 1 && queue.places.size() == most;
     }
