@@ -198,7 +198,7 @@ TEST_F(Liveness, EventLoopsShareOneTimeLimit) {
   }
   sim::sleep(1'010ms);
   EXPECT_EQ(ended, 2 * keys);
-  EXPECT_LE(lines_through(proxy), 9);
+  EXPECT_LE(lines_through(proxy), 10);  // one of them is that of the restart watch
   server.resume();
   sim::sleep(200ms);
   for (const std::string& key : wanted) {
