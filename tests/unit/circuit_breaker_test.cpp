@@ -40,13 +40,13 @@ TEST_F(Breaker, LetsMajoritiesSkipOnlyASilentServer) {
     breaker.close();
     fail(why);
     EXPECT_TRUE(breaker.skips(CallerKind::soft));
-    EXPECT_EQ(breaker.skips(CallerKind::majority), why == State::silent);
+    EXPECT_EQ(breaker.skips(CallerKind::patient), why == State::silent);
     EXPECT_FALSE(breaker.skips(CallerKind::strict) || breaker.skips(CallerKind::probe));
   }
   EXPECT_TRUE(breaker.cause()->what.ends_with("the cause"));
   EXPECT_EQ(probe(), State::on_probation);
   EXPECT_TRUE(breaker.skips(CallerKind::soft));
-  EXPECT_FALSE(breaker.skips(CallerKind::majority));
+  EXPECT_FALSE(breaker.skips(CallerKind::patient));
 }
 
 TEST_F(Breaker, AsksForALongerProofAfterEachRelapse) {

@@ -28,6 +28,24 @@ class SickServer : public testing::Test {
   }
   /// A round trip then takes between half of `longest` and all of it.
   static void delay_requests(sim::Time longest) { sim::faults.latency = 100us + longest / 4; }
+  /// Delays each read of the key "busy", and lets the client measure that.
+  void delay_reads(sim::Time delay) {
+    server.after_command = [delay](std::string_view command, std::string_view key) {
+      if (command == "gets" && key.ends_with(":busy")) sim::sleep(delay);
+    };
+    const auto write = mcl::with_zlock<Conflict>(client, "busy", [] {});
+    for (int call = 0; call < 15; ++call) write();
+  }
+  /// Returns whether a third call runs, beside two that fill the queue of their key.
+  [[nodiscard]] bool fill_queue(sim::Time delay) {
+    delay_reads(delay);
+    const auto write = mcl::with_zlock<Conflict>(client, "busy", [] {}, {.max_pending = 2});
+    const std::jthread first(write);
+    sim::sleep(1ms);
+    const std::jthread second(write);
+    sim::sleep(1ms);
+    return write.try_call();
+  }
   [[nodiscard]] bool has_said(mcl::WarningKind kind, const std::string& text) {
     return !lines[kind].empty() && lines[kind].back().find(text) != std::string::npos;
   }
@@ -73,19 +91,6 @@ TEST_F(SickServer, ThatIsStarvedMustProveItselfButMayStayDistant) {
 
 TEST_F(SickServer, ThatFillsAQueueIsNamedOrSkipped) {
   ASSERT_TRUE(runs_locked());
-  const auto write = mcl::with_zlock<Conflict>(client, "busy", [] {}, {.max_pending = 2});
-  const auto fill_queue = [&](sim::Time delay) {
-    server.after_command = [delay](std::string_view command, std::string_view) {
-      if (command == "add") sim::sleep(delay);
-    };
-    for (int call = 0; call < 15; ++call) write();
-    const std::jthread first(write);
-    sim::sleep(1ms);
-    const std::jthread second(write);
-    sim::sleep(1ms);
-    return write.try_call();
-  };
-
   EXPECT_FALSE(fill_queue(10ms));
   EXPECT_TRUE(
       has_said(mcl::WarningKind::overloaded, "a round trip to locks.test:11211 takes 10 ms"));
@@ -97,6 +102,60 @@ TEST_F(SickServer, ThatFillsAQueueIsNamedOrSkipped) {
   EXPECT_FALSE(runs_locked());
   EXPECT_TRUE(has_said(mcl::WarningKind::unlocked_run, "a round trip takes"));
   sim::sleep(1s);
+  EXPECT_TRUE(runs_locked());
+}
+
+TEST_F(SickServer, ThatIsSkippedAsSlowStillExtendsALeaseForAStrictLevel) {
+  mcl::ZLock<Conflict> outer(client, "outer", {.timeout = 5s});
+  outer.lock();
+  (void)fill_queue(40ms);
+  server.after_command = nullptr;
+  ASSERT_FALSE(runs_locked());
+  mcl::RLock inner(client, "outer");
+  EXPECT_NO_THROW(inner.lock());
+}
+
+TEST_F(SickServer, ThatHoldsUpASetIsSkippedSoonerButOnlyWithMaxPending) {
+  mcl::Lock rival(mcl::MemcachedClient("locks.test"), "busy");
+  const auto keys = [] { return std::vector<std::string>{"a", "busy"}; };
+  const auto waits_for_rival = [&](sim::Time delay, int max_pending) {
+    delay_reads(delay);
+    rival.lock();
+    const mcl::ZLockOptions options{.max_wait = 1s, .max_pending = max_pending};
+    const auto transfer = mcl::with_zlock<Conflict>(
+        client, keys, [] {}, options);
+    try {
+      transfer();
+      return false;
+    } catch (const mcl::TimedOut&) {
+      rival.unlock();
+      return true;
+    }
+  };
+  EXPECT_TRUE(waits_for_rival(10ms, 4));
+  EXPECT_TRUE(waits_for_rival(20ms, 0));
+  EXPECT_FALSE(waits_for_rival(20ms, 4));
+}
+
+TEST_F(SickServer, ThatFailsBrieflyAndOftenEndsTheLogWithItsReturn) {
+  for (int outage = 0; outage < 8; ++outage) {
+    ASSERT_TRUE(runs_locked());
+    server.pause(150ms);
+    ASSERT_FALSE(runs_locked());
+    sim::sleep(4s);
+  }
+  ASSERT_TRUE(runs_locked());
+  EXPECT_EQ(lines[mcl::WarningKind::locks_back].size(),
+            lines[mcl::WarningKind::unlocked_run].size());
+  EXPECT_LE(lines[mcl::WarningKind::locks_back].size(), 6U);
+}
+
+TEST_F(SickServer, ThatCannotKeepOneKeyStillLocksTheOthers) {
+  server.after_command = [&](std::string_view command, std::string_view key) {
+    if (command == "add" && key.ends_with("large")) (void)server.ask("delete memcachedlock:large");
+  };
+  mcl::with_zlock<Conflict>(client, "large", [] {})();
+  EXPECT_TRUE(has_said(mcl::WarningKind::unlocked_run, "does not keep"));
   EXPECT_TRUE(runs_locked());
 }
 
@@ -181,13 +240,15 @@ TEST(TooManyRenewals, LoseOnlyTheExcess) {
   const sim::Server server;
   const mcl::MemcachedClient client(server.address(), {.observer = std::make_shared<Recorder>()});
   std::deque<mcl::Lock> locks;
+  const bool has_caller_measured = sim::chance(0.5);
   for (int number = 0; number < 900; ++number) {
-    if (number == 899) sim::faults.latency = 16ms;
+    if (number == 899 && has_caller_measured) sim::faults.latency = 16ms;
     locks
         .emplace_back(client, std::to_string(number),
                       mcl::LockOptions{.timeout = 1s, .renew = true})
         .lock();
   }
+  sim::faults.latency = 16ms;
   sim::sleep(6s);
   EXPECT_GT(std::ranges::count_if(locks, &mcl::Lock::owns_lock), 250);
 }

@@ -37,13 +37,22 @@ class WarningRates {
       minute.end = now + std::chrono::minutes(1);
       minute.written.clear();
     }
-    if (minute.written.size() < most && minute.written.emplace(text).second) {
-      // Good news must not stay the last line if the outage goes on.
-      if (kind == WarningKind::locks_back) minutes_[WarningKind::unlocked_run].written.clear();
-      return std::exchange(minute.left_out, 0);
+
+    // The log must not end on an outage that is over, because no later line would correct that.
+    const bool is_new = minute.written.size() < most && minute.written.emplace(text).second;
+    const bool ends_outage = kind == WarningKind::locks_back && shows_outage_;
+    if (!is_new && !ends_outage) {
+      ++minute.left_out;
+      return std::nullopt;
     }
-    ++minute.left_out;
-    return std::nullopt;
+
+    // The next outage is then news again, unless the locks come and go all the time.
+    if (kind == WarningKind::unlocked_run) shows_outage_ = true;
+    if (kind == WarningKind::locks_back) {
+      shows_outage_ = false;
+      if (is_new) minutes_[WarningKind::unlocked_run].written.clear();
+    }
+    return std::exchange(minute.left_out, 0);
   }
 
  private:
@@ -54,6 +63,7 @@ class WarningRates {
   };
   Mutex mutex_;
   std::map<WarningKind, Minute> minutes_ MCL_GUARDED_BY(mutex_);
+  bool shows_outage_ MCL_GUARDED_BY(mutex_) = false;  // since the last line of `locks_back`
 };
 
 /// Returns the line for a warning; nothing if that is left out.

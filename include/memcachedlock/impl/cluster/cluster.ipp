@@ -146,7 +146,7 @@ std::shared_ptr<const ServerItem> Cluster::agree_on_item(Server& server, const K
     if (restart) report_restart(server, key, *restart);
     return item;
   }
-  raise_full(server, key);
+  raise_item_not_kept(server, key);
 }
 
 /// The tracker learns of a new epoch only after its checks. So if one throws, the next call repeats

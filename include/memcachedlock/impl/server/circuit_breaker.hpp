@@ -18,10 +18,10 @@ namespace memcachedlock::detail {
 
 /// How much the caller of a request needs the server.
 enum class CallerKind {
-  strict,    ///< It can't do without it.
-  majority,  ///< Other servers may stand in. It fails if too many are skipped.
-  soft,      ///< It can run unlocked.
-  probe      ///< It asks for those that skip the server.
+  strict,   ///< It can't do without it.
+  patient,  ///< It does without the server only if that is silent, as a majority does.
+  soft,     ///< It can run unlocked.
+  probe     ///< It asks for those that skip the server.
 };
 
 /// The circuit breaker of one client for one server. It makes no request. Thread safe.
@@ -37,7 +37,7 @@ class CircuitBreaker {
  public:
   enum class State {
     closed,       ///< All callers ask the server.
-    silent,       ///< A request has timed out. Soft locks and majorities skip the server.
+    silent,       ///< A request has timed out. Soft and patient callers skip the server.
     refusing,     ///< A request has failed quickly, but is costly to repeat. Soft locks skip it.
     slow,         ///< The answers are so late that a queue is full. Soft locks skip it.
     on_probation  ///< Probes are good, but the server has failed repeatedly. Soft locks still skip

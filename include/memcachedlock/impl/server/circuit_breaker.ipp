@@ -14,7 +14,7 @@ CircuitBreaker::CircuitBreaker(const std::string& server)
 
 bool CircuitBreaker::skips(CallerKind caller) const noexcept {
   if (state_.load() == State::closed) return false;
-  return caller == CallerKind::soft ? is_open() : caller == CallerKind::majority && is_silent();
+  return caller == CallerKind::soft ? is_open() : caller == CallerKind::patient && is_silent();
 }
 
 CircuitBreaker::State CircuitBreaker::state(Clock::time_point now) const noexcept {

@@ -103,14 +103,16 @@ void remove_item(Server& server, std::string_view key) {
   });
 }
 
-void raise_full(Server& server, const Key& key) {
-  const ServerError error(
-      fmt::format("{} does not keep what it is given: is its memory full (-M), or "
-                  "are its items evicted at once? Give it more memory (-m)",
-                  server.name()),
-      key.text(), server.name());
-  server.open_breaker(CircuitBreaker::State::refusing,
-                      error);  // it takes many requests to find out
+ServerError full_server_error(const Server& server, const Key& key) {
+  return ServerError(fmt::format("{} does not keep what it is given: is its memory full (-M), or "
+                                 "are its items evicted at once? Give it more memory (-m)",
+                                 server.name()),
+                     key.text(), server.name());
+}
+
+void raise_item_not_kept(Server& server, const Key& key) {
+  const ServerError error = full_server_error(server, key);
+  server.open_breaker(CircuitBreaker::State::refusing, error);  // each call would set it up anew
   throw ServerError(error);
 }
 
@@ -137,7 +139,7 @@ void update_item(Server& server, const Key& key, std::optional<SeenItem> seen,
     ServerItem item = *seen->item;
     change(item);
     if (item == *seen->item) return;
-    if (tries == max_tries) raise_full(server, key);
+    if (tries == max_tries) raise_item_not_kept(server, key);
     if (Clock::now() > until) {
       throw Unavailable(fmt::format("{} answers too slowly", server.name()), key.text(),
                         server.name());

@@ -112,7 +112,7 @@ struct LockSpec {
     return is_a<ServersDiffer>(error) && !(is_soft() && is_a<ServerReplaced>(error));
   }
   [[nodiscard]] CallerKind caller() const noexcept {
-    if (options.majority) return CallerKind::majority;
+    if (options.majority) return CallerKind::patient;
     return is_soft() ? CallerKind::soft : CallerKind::strict;
   }
   /// Returns the scope for the requests that a caller of this lock waits for.
