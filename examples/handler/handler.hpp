@@ -96,7 +96,7 @@ class AccountHandler {
     try {
       return request();
     } catch (const memcachedlock::TimedOut&) {
-      return 429;  // Overloaded: the account has too many requests, which the library logs
+      return 429;  // usually Overloaded, which the library logs; or a max_wait of yours has passed
     } catch (const pqxx::serialization_failure&) {
       return 409;  // the attempts are used up
     } catch (const pqxx::deadlock_detected&) {

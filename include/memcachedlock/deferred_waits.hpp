@@ -15,6 +15,9 @@ namespace memcachedlock {
 /// attempt, and call wait() after each abort. While it lives, a call of this thread with
 /// Transaction::outside waits only for the first lock of an attempt. If a later one is held, the
 /// call throws its conflict at once. Several objects in one thread have no effect.
+///
+/// LockOptions::max_pending takes an attempt of such a loop for a new transaction, and so may
+/// refuse it, unless the attempt before has waited for a lock.
 class MEMCACHEDLOCK_EXPORT DeferredWaits {
  public:
   /// Begins the first attempt. Makes no request.

@@ -33,6 +33,8 @@ namespace detail {
 template <class T>
 constexpr bool is_own_lock = std::same_as<T, Lock> || std::same_as<T, RLock> ||
                              std::same_as<T, LockSet> || std::same_as<T, MajorityLock>;
+template <class... ConflictErrors>
+constexpr bool is_own_lock<ZLock<ConflictErrors...>> = true;
 
 /// Runs one call under the lock that `make_lock` returns.
 template <class MakeLock>

@@ -36,6 +36,8 @@ TEST_P(InnerGuard, RestoresItsEntryBeforeANestedNewcomer) {
   const bool is_flush = sim::chance(0.5);
   is_flush ? (void)server.ask("flush_all") : server.restart();
   sim::sleep(sim::between(is_flush ? 1ms : 150ms, 2s));
+  mcl::ZLock<Conflict> unrelated(client, "other");
+  if (sim::chance(0.5)) unrelated.lock();
   write(client, 100ms);
 }
 
@@ -80,27 +82,19 @@ TEST_P(InnerGuard, LeavesTheOuterCallItsLockAtANewServer) {
 }
 
 TEST_P(InnerGuard, CostsAnOuterSetNoneOfItsKeys) {
+  const auto owner = sim::chance(0.5) ? mcl::OwnerId::this_thread() : mcl::OwnerId::unique();
   const auto work = [] {};
   const auto strict = [&] {
-    mcl::with_rlock(client, "a", work)();
-    mcl::with_rlock(client, "b", work)();
+    mcl::with_rlock(client, "a", work, {.owner = owner})();
+    mcl::with_rlock(client, "b", work, {.owner = owner})();
   };
-  const auto outer = mcl::with_zlock<Conflict>(client, both_keys, strict, GetParam() * 1ms);
+  const mcl::ZLockOptions options{.timeout = GetParam() * 1ms, .owner = owner};
+  const auto outer = mcl::with_zlock<Conflict>(client, both_keys, strict, options);
   server.restart();
   EXPECT_NO_THROW(outer());  // waits for the pause
   sim::sleep(2s);
   lose_memory();
   EXPECT_NO_THROW(outer());  // waits for the guard
-}
-
-TEST_P(InnerGuard, KeepsAllKeysIfOneOfThemIsVisible) {
-  write(client, 1ms);
-  sim::sleep(2s);
-  lose_memory();
-  mcl::ZLock<Conflict> visible(client, "visible", {.timeout = GetParam() * 1ms});
-  visible.lock();
-  write(client, 1ms);
-  EXPECT_TRUE(visible.owns_lock());
 }
 
 TEST_P(InnerGuard, BreaksNoLockOrder) {

@@ -70,6 +70,10 @@ TEST_F(MaxPending, RefusesEachKindOfAcquireWithoutARequest) {
   const auto the_lock = [&](const std::string&) -> mcl::Lock& { return lock; };
   const Work nothing = [] {};
   EXPECT_THROW(mcl::with_lockable(the_lock, "key", nothing, 1s)(), mcl::Overloaded);
+  const auto zlock = [&](const std::string& key) {
+    return mcl::ZLock<Conflict>(client, key, options);
+  };
+  EXPECT_THROW(mcl::with_lockable(zlock, "key", nothing, 1s)(), mcl::Overloaded);
   EXPECT_FALSE(lock.try_lock_for(std::chrono::hours::max()));
   EXPECT_THROW(set.lock(), mcl::Overloaded);
   EXPECT_THROW(event_loop::acquire(set).get(), mcl::Overloaded);
@@ -78,7 +82,7 @@ TEST_F(MaxPending, RefusesEachKindOfAcquireWithoutARequest) {
   EXPECT_THROW(call(), mcl::Overloaded);
   EXPECT_LT(sim::now() - began, 5ms);
 
-  EXPECT_EQ(recorder->count(mcl::GiveUp::overloaded), 11);
+  EXPECT_EQ(recorder->count(mcl::GiveUp::overloaded), 12);
   EXPECT_NE(warnings[mcl::WarningKind::overloaded].find("\"key\""), std::string::npos);
   EXPECT_TRUE(mcl::Lock(client, "a", {.max_pending = 1}).try_lock());
   threads.clear();

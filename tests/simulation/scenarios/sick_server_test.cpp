@@ -28,10 +28,10 @@ class SickServer : public testing::Test {
   }
   /// A round trip then takes between half of `longest` and all of it.
   static void delay_requests(sim::Time longest) { sim::faults.latency = 100us + longest / 4; }
-  /// Delays each read of the key "busy", and lets the client measure that.
+  /// Delays each read of the keys "a" and "busy", and lets the client measure that.
   void delay_reads(sim::Time delay) {
     server.after_command = [delay](std::string_view command, std::string_view key) {
-      if (command == "gets" && key.ends_with(":busy")) sim::sleep(delay);
+      if (command == "gets" && (key.ends_with(":a") || key.ends_with(":busy"))) sim::sleep(delay);
     };
     const auto write = mcl::with_zlock<Conflict>(client, "busy", [] {});
     for (int call = 0; call < 15; ++call) write();
@@ -135,6 +135,18 @@ TEST_F(SickServer, ThatHoldsUpASetIsSkippedSoonerButOnlyWithMaxPending) {
   EXPECT_TRUE(waits_for_rival(10ms, 4));
   EXPECT_TRUE(waits_for_rival(20ms, 0));
   EXPECT_FALSE(waits_for_rival(20ms, 4));
+}
+
+TEST_F(SickServer, IsNotSkippedForOneLateAnswerToASet) {
+  mcl::Lock rival(mcl::MemcachedClient("locks.test"), "busy");
+  rival.lock();
+  ASSERT_TRUE(runs_locked());
+  sim::sleep(600ms);
+  server.pause(25ms);
+  const auto keys = [] { return std::vector<std::string>{"a", "busy"}; };
+  const mcl::ZLockOptions options{.max_wait = 100ms, .max_pending = 4};
+  const auto work = [] {};
+  EXPECT_THROW(mcl::with_zlock<Conflict>(client, keys, work, options)(), mcl::TimedOut);
 }
 
 TEST_F(SickServer, ThatFailsBrieflyAndOftenEndsTheLogWithItsReturn) {

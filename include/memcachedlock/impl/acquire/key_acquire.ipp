@@ -34,11 +34,15 @@ void give_up_unseen(KeyLease& lease) {
   lease.remove_async();  // its entry may still be in the way
 }
 
-/// Gives an unseen lease up after its server has lost its memory.
-void give_way(KeyLease& lease) {
-  lease.self_wait.advice =
-      "memcached has lost its memory, and an inner lock has waited for its restart guard";
-  give_up_unseen(lease);
+/// Gives all unseen leases of the owner up, before one of its levels waits for a restart guard. If
+/// it kept one, a rival could take another and wait for that one, against the order of both.
+void give_way(const OwnerId& owner) {
+  for (const auto& lease : ReentryTable::instance().leases_of(owner)) {
+    if (!lease->term().is_unseen()) continue;
+    lease->self_wait.advice =
+        "memcached has lost its memory, and an inner lock has waited for its restart guard";
+    give_up_unseen(*lease);
+  }
 }
 
 }  // namespace
@@ -151,16 +155,11 @@ KeyAcquire::Reentry KeyAcquire::prepare_to_join(const std::shared_ptr<KeyLease>&
   const auto admission = brings_guard ? single->admit(spec()) : Admission{.open = true};
 
   // Our entry would keep a holder from before from returning, and other writers out for the whole
-  // guard. At a server that may just be new, the outer call keeps its lock. The thread gives up all
-  // its keys or none, because a rival could otherwise take this key and wait for another.
+  // guard. At a server that may just be new, the outer call keeps its lock.
   const bool is_after_loss = !admission || (!admission->open && admission->is_after_loss);
   if (is_after_loss && held->term().is_unseen()) {
-    const auto own = own_leases();
-    if (std::ranges::all_of(own, [](const auto& lease) { return lease->term().is_unseen(); })) {
-      give_way(*held);
-      for (const auto& lease : own) give_way(*lease);
-      return Reentry::none;
-    }
+    give_way(owner_);
+    return Reentry::none;
   }
 
   if (!admission || !reveal_to(spec(), held)) {
@@ -169,7 +168,7 @@ KeyAcquire::Reentry KeyAcquire::prepare_to_join(const std::shared_ptr<KeyLease>&
   }
 
   if (!admission->open) {
-    set_guarded_until(std::min(admission->retry_at, prolong_outer_leases(held)));
+    set_guarded_until(std::min(admission->retry_at, prolong_zlocks_of(owner_)));
     return admission->is_pause ? Reentry::paused : Reentry::guarded;
   }
 

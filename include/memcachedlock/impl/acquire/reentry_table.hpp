@@ -11,6 +11,7 @@
 #include <string_view>
 #include <unordered_map>
 #include <utility>
+#include <vector>
 
 #include "../lease/key_lease.hpp"
 #include "../platform/mutex.hpp"
@@ -46,6 +47,8 @@ class ReentryTable {
   void end_resume(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease);
   /// Whether the owner holds the lock, or has a reservation.
   bool has(const LockSpec& spec, const OwnerId& owner);
+  /// Returns the leases in which the owner has a level, lost ones too. Searches the whole table.
+  std::vector<std::shared_ptr<KeyLease>> leases_of(const OwnerId& owner);
   /// Whether the owner has left this lease, and would not re-enter it.
   bool is_abandoned(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease);
   /// Enters a new or resumed lease. If another thread of the owner has acquired the lock

@@ -115,6 +115,18 @@ bool ReentryTable::has(const LockSpec& spec, const OwnerId& owner) {
   return part.leases.contains(name);
 }
 
+std::vector<std::shared_ptr<KeyLease>> ReentryTable::leases_of(const OwnerId& owner) {
+  std::vector<std::shared_ptr<KeyLease>> leases;
+  for (Shard& one : shards_) {
+    const MutexLock lock(one.mutex);
+    for (const auto& [name, lease] : one.leases) {
+      const bool is_of_owner = name.number == owner.number() && name.owner == owner.name();
+      if (is_of_owner && lease->reentry.levels > 0) leases.push_back(lease);
+    }
+  }
+  return leases;
+}
+
 bool ReentryTable::is_abandoned(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease) {
   const NameView name(lease->spec(), owner);
   Shard& part = shard(name);

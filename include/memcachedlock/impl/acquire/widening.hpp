@@ -19,8 +19,8 @@ namespace memcachedlock::detail {
 /// stay hidden. Each is tried once, and a failure is left to its renewals.
 void widen_own_leases(std::span<const SharedSpec> wanted, const Wait& wait);
 
-/// Extends `held` and the calling thread's other ZLocks, while a level waits for its restart guard.
-/// They have not waited for it, so they could all end first. Returns when to do that again.
-[[nodiscard]] Clock::time_point prolong_outer_leases(const std::shared_ptr<KeyLease>& held);
+/// Extends the owner's ZLocks while an inner level waits for its restart guard, because they could
+/// all end first. Returns when to do that again.
+[[nodiscard]] Clock::time_point prolong_zlocks_of(const OwnerId& owner);
 
 }  // namespace memcachedlock::detail

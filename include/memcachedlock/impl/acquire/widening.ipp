@@ -7,6 +7,7 @@
 
 #include "../lease/extension.hpp"
 #include "memcachedlock/error.hpp"
+#include "reentry_table.hpp"
 #include "self_wait.hpp"
 
 namespace memcachedlock::detail {
@@ -71,21 +72,20 @@ void widen_own_leases(std::span<const SharedSpec> wanted, const Wait& wait) {
   if (!leases.empty() && !wait.deadline) try_to_extend(leases);
 }
 
-Clock::time_point prolong_outer_leases(const std::shared_ptr<KeyLease>& held) {
-  std::vector<std::shared_ptr<KeyLease>> leases = own_leases();
-  if (std::ranges::find(leases, held) == leases.end()) leases.push_back(held);
-
+Clock::time_point prolong_zlocks_of(const OwnerId& owner) {
   // A renewed lease is left alone, so that its LockOptions::max_hold still ends it.
+  auto leases = ReentryTable::instance().leases_of(owner);
   std::erase_if(leases, [](const auto& lease) {
-    return lease->spec().type != LockType::zlock || lease->term().is_renewed();
+    return lease->spec().type != LockType::zlock || lease->term().is_renewed() || !lease->is_held();
   });
+  if (leases.empty()) return Clock::time_point::max();
+
   for (const auto& lease : leases) lease->term().widen();
   try_to_extend(leases);
 
   constexpr std::chrono::milliseconds soonest{5};
-  std::chrono::milliseconds shortest = held->remaining();
-  for (const auto& lease : leases) shortest = std::min(shortest, lease->remaining());
-  return Clock::now() + std::max(shortest / 2, soonest);
+  const auto shortest = std::ranges::min(leases, {}, &KeyLease::remaining);
+  return Clock::now() + std::max(shortest->remaining() / 2, soonest);
 }
 
 }  // namespace memcachedlock::detail

@@ -46,10 +46,10 @@ class WarningRates {
       return std::nullopt;
     }
 
-    // The next outage is then news again, unless the locks come and go all the time.
     if (kind == WarningKind::unlocked_run) shows_outage_ = true;
     if (kind == WarningKind::locks_back) {
       shows_outage_ = false;
+      // The next outage is news again, unless the locks come and go all the time.
       if (is_new) minutes_[WarningKind::unlocked_run].written.clear();
     }
     return std::exchange(minute.left_out, 0);

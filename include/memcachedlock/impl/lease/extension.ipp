@@ -15,7 +15,7 @@ Extension::Extension(KeyLeases leases, std::chrono::milliseconds length, ExtendR
 void Extension::send(std::span<RenewalCall> batch) noexcept {
   const LockAt& lock = batch.front().replica->lock_at();
 
-  // A strict level may depend on the extension of a soft lease, so a server that answers is asked.
+  // An acquire that extends a soft lease may be that of a strict level, which needs the answer.
   const bool is_needed = reason_ == ExtendReason::by_acquire && lock->caller() == CallerKind::soft;
   const ProbingScope skips(lock->cluster, is_needed ? CallerKind::patient : lock->caller());
   try {

@@ -102,8 +102,8 @@ std::optional<LockAt> join_pending_calls(const LockKeys& keys, LockLevel& level,
   return std::nullopt;
 }
 
-/// Such a set keeps its keys for several round trips. So the waits spread from key to key, and
-/// occupy all threads before any queue is full.
+/// A set that has to wait keeps its keys for several round trips. So behind a slow server the waits
+/// spread from key to key, and occupy all threads before any queue is full.
 void note_wait_of_set(const LockAt& busy) {
   if (busy->options.max_pending > 0) skip_server_if_it_is_to_blame(busy, 1.0 / 3);
 }
