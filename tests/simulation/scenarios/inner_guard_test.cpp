@@ -97,6 +97,15 @@ TEST_P(InnerGuard, CostsAnOuterSetNoneOfItsKeys) {
   EXPECT_NO_THROW(outer());  // waits for the guard
 }
 
+TEST_P(InnerGuard, WaitsAgainAfterAFlushDuringItsWait) {
+  server.restart();
+  const std::jthread flusher([&] {
+    sim::sleep(sim::between(100ms, 1'400ms));
+    (void)server.ask("flush_all");
+  });
+  EXPECT_NO_THROW(write(client, 1ms));
+}
+
 TEST_P(InnerGuard, BreaksNoLockOrder) {
   write(client, 1ms);
   (void)server.ask("flush_all");

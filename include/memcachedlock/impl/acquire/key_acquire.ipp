@@ -153,23 +153,28 @@ KeyAcquire::Reentry KeyAcquire::prepare_to_join(const std::shared_ptr<KeyLease>&
   auto* const single = spec().is_majority() ? nullptr : static_cast<SingleLease*>(held.get());
   const bool brings_guard = single != nullptr && single->lacks_guard_of(spec());
   const auto admission = brings_guard ? single->admit(spec()) : Admission{.open = true};
+  const bool is_closed = admission && !admission->open;
 
-  // Our entry would keep a holder from before from returning, and other writers out for the whole
-  // guard. At a server that may just be new, the outer call keeps its lock.
-  const bool is_after_loss = !admission || (!admission->open && admission->is_after_loss);
-  if (is_after_loss && held->term().is_unseen()) {
-    give_way(owner_);
-    return Reentry::none;
+  // After a loss of memory, our entry would keep a holder from before from returning, and other
+  // writers out for the whole guard. At a server that may just be new, the outer call keeps its
+  // lock.
+  const bool is_in_the_way = is_closed && admission->is_after_loss && held->term().is_unseen();
+  if (is_closed && !is_in_the_way) {
+    const Clock::time_point next_extension = prolong_zlocks_of(owner_);
+    if (held->is_held()) {
+      set_guarded_until(std::min(admission->retry_at, next_extension));
+      return admission->is_pause ? Reentry::paused : Reentry::guarded;
+    }
   }
 
-  if (!admission || !reveal_to(spec(), held)) {
+  // The lease is lost, or in the way. If no code has seen it, the level acquires the key anew.
+  if (!admission || is_closed) {
+    if (held->term().is_unseen()) give_way(owner_);
+    return Reentry::none;
+  }
+  if (!reveal_to(spec(), held)) {
     if (held->term().is_unseen()) give_up_unseen(*held);
     return Reentry::none;
-  }
-
-  if (!admission->open) {
-    set_guarded_until(std::min(admission->retry_at, prolong_zlocks_of(owner_)));
-    return admission->is_pause ? Reentry::paused : Reentry::guarded;
   }
 
   if (brings_guard) single->adopt_guard();
