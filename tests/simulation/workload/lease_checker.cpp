@@ -187,13 +187,17 @@ void LeaseChecker::check_tokens(const Attempt& earlier, const Attempt& hold,
 
 /// The two cases in which tokens may fall, by "What this assumes" in guarantees.md.
 bool LeaseChecker::may_fall_below(const Attempt& hold, memcachedlock::FencingToken token) const {
-  const Time loss = fleet_.next_memory_loss(hold.entered);
-  if (loss == sim::never) return false;
-  for (std::size_t at = 0; at < fleet_.size(); ++at) {
-    const Time shown = fleet_[at].host().clock.since_1970() - (now() - loss);
-    const Time age = shown - Time(token.epoch) / 1s * 1s;
-    if (age > -20ms && age < 1s + 20ms) return true;  // lost in the second of its first use
+  // A late answer may grant the lock when its server has ended already.
+  for (Time loss = fleet_.next_memory_loss(hold.asked); loss != sim::never;
+       loss = fleet_.next_memory_loss(loss + 1ns)) {
+    for (std::size_t at = 0; at < fleet_.size(); ++at) {
+      const Time shown = fleet_[at].host().clock.since_1970() - (now() - loss);
+      const Time age = shown - Time(token.epoch) / 1s * 1s;
+      if (age > -20ms && age < 1s + 20ms) return true;  // lost in the second of its first use
+    }
   }
+
+  if (fleet_.next_memory_loss(hold.entered) == sim::never) return false;
   return plan_.servers > 1 && plan_.clocks_differ && plan_.may_miss_answers();
 }
 

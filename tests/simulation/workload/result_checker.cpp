@@ -16,8 +16,10 @@ bool has_lost_memory(const World& world, const Attempt& hold, Time since) {
   });
 }
 
-/// The library gives a lease up shortly before its end.
+/// The library gives a lease up shortly before its end. When a stall ends, it may still do that by
+/// the old end, just as a late renewal moves that.
 bool is_surely_held(const World& world, const Attempt& hold) {
+  if (hold.host->stalled_until > now() - 1ms) return false;
   return now() < hold.promised - hold.options.timeout / 4 &&
          (world.plan.weather == Weather::restarts || !has_lost_memory(world, hold, hold.entered));
 }
