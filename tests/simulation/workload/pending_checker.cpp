@@ -16,8 +16,12 @@ void PendingChecker::note_asked(Attempt& attempt) {
 bool PendingChecker::has_full_key(const Attempt& call) const {
   if (call.options.max_pending == 0) return false;
   return std::ranges::any_of(call.keys, [&](std::size_t key) {
-    const auto is_rival = [&](const Attempt* other) { return other != &call && other->has(key); };
-    return std::ranges::count_if(calls_, is_rival) >= call.options.max_pending;
+    int places = 0;
+    for (const Attempt* const other : calls_) {
+      // The inner level of a member may keep the place of another member that has left.
+      if (other != &call && other->has(key)) places += other->options.owner.is_named() ? 2 : 1;
+    }
+    return places >= call.options.max_pending;
   });
 }
 
