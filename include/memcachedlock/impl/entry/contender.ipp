@@ -212,7 +212,7 @@ Contender::Attempt Contender::act_on(Answer answer) {
     // nothing.
     if (!answer.snapshot.lock) {
       new_acquisition_id();
-      if (adds++ == max_tries) throw full_server_error(server, spec().key);
+      if (adds++ == max_tries) raise_full(server, spec().key);
       answer = writer_.add();
       continue;
     }
@@ -678,7 +678,7 @@ std::optional<Contender::Guarded> Contender::find_guard(Answer& answer) {
     if (!is_new_epoch) return std::nullopt;
     answer = writer_.read_with_server_item();
   }
-  throw full_server_error(lock_at().server(), spec().key);
+  raise_full(lock_at().server(), spec().key);
 }
 
 bool Contender::may_be_guarded(const Snapshot& snapshot) const {

@@ -91,9 +91,9 @@ Clock::duration CircuitBreaker::next_probation(const Outage& outage) const noexc
 /// that they meet each stall.
 Clock::time_point CircuitBreaker::next_probe() const noexcept {
   const auto last = outage_.lock()->probed_at;
-  const State current = state_.load();
-  if (current == State::refusing) return last + milliseconds(250);
-  return last + milliseconds(current == State::on_probation ? 20 : 50);
+  const State present = state_.load();
+  if (present == State::refusing) return last + milliseconds(250);
+  return last + milliseconds(present == State::on_probation ? 20 : 50);
 }
 
 }  // namespace memcachedlock::detail

@@ -9,7 +9,6 @@
 #include <string_view>
 
 #include "../wire/server_item.hpp"
-#include "memcachedlock/error.hpp"
 #include "memcachedlock/key.hpp"
 #include "server.hpp"
 
@@ -56,9 +55,9 @@ constexpr std::size_t longest_shown = 120;
 std::string printable_start(std::string_view text);
 /// Throws the ServerError for an item that this version can't read.
 [[noreturn]] void reject_server_item(const Server& server, std::string_view text, const Key& key);
-/// Returns the error for a server that does not have what was just stored. Its memory is divided by
-/// the size of items, so other keys may still fit.
-[[nodiscard]] ServerError full_server_error(const Server& server, const Key& key);
+/// Throws ServerError, because the server does not have what was just stored. Its memory is divided
+/// by the size of items, so other keys may still fit.
+[[noreturn]] void raise_full(const Server& server, const Key& key);
 /// Throws that error for the server's own item, without which no key can be locked.
 [[noreturn]] void raise_item_not_kept(Server& server, const Key& key);
 /// Throws the ServerError of a server that runs without compare-and-swap.

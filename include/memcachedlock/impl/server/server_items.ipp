@@ -103,17 +103,18 @@ void remove_item(Server& server, std::string_view key) {
   });
 }
 
-ServerError full_server_error(const Server& server, const Key& key) {
-  return ServerError(fmt::format("{} does not keep what it is given: is its memory full (-M), or "
-                                 "are its items evicted at once? Give it more memory (-m)",
-                                 server.name()),
-                     key.text(), server.name());
+void raise_full(const Server& server, const Key& key) {
+  throw ServerError(fmt::format("{} does not keep what it is given: is its memory full (-M), or "
+                                "are its items evicted at once? Give it more memory (-m)",
+                                server.name()),
+                    key.text(), server.name());
 }
 
-void raise_item_not_kept(Server& server, const Key& key) {
-  const ServerError error = full_server_error(server, key);
+void raise_item_not_kept(Server& server, const Key& key) try {
+  raise_full(server, key);
+} catch (const ServerError& error) {
   server.open_breaker(CircuitBreaker::State::refusing, error);  // each call would set it up anew
-  throw ServerError(error);
+  throw;
 }
 
 bool is_confirmed(const std::optional<SeenItem>& seen) {
