@@ -3,13 +3,6 @@
 
 # The sides that charts show, in this order, by the names that performance.md gives them.
 chart_names='{
-  "memcachedlock": "memcachedlock",
-  "memcachedlock-polling": "memcachedlock, polling",
-  "memcached-polled-1ms": "memcached, polled every 1 ms",
-  "redis-polled-1ms": "Redis, polled every 1 ms",
-  "redis-subscribed": "Redis, publish/subscribe",
-  "pg_advisory_lock": "pg_advisory_lock",
-  "etcd": "etcd",
   "zlock-limited": "with_zlock, max_pending = 8",
   "zlock": "with_zlock",
   "optimistic": "optimistic, again at once",

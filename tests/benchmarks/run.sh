@@ -133,33 +133,20 @@ $programs/outage_benchmark
 $programs/faults_benchmark
 $programs/handler_benchmark
 $programs/scale_benchmark $build/scale.json
-contended=$build/contended.json
-$programs/contended_benchmark $contended "$@"
+$programs/contended_benchmark $build/contended.json "$@"
 conflicts=$build/conflicts.json
-STORES=postgres COMPUTE_MS=5 $programs/conflicts_benchmark $conflicts 5 1000
+STORES=postgres ROWS="1 1000" COMPUTE_MS=5 $programs/conflicts_benchmark $conflicts 5 1000
 burst=$build/burst.json
 $programs/burst_benchmark $burst
 tests/benchmarks/startup.sh $build/src/cli/memcachedlock 200
 
-# contended_chart FIGURE SCALE NAME TITLE, and the same for conflicts.
-contended_chart() {
-  chart $contended '.kind == "processes" and .hold_us == 1000 and .actors > 1' .actors "$1" "$2" \
-    "examples/guide/$3.svg" "$4" "processes that hold one key for 1 ms"
-}
-conflicts_chart() {
-  chart $conflicts '.store == "postgres" and .rows == 1 and .compute_ms == 5' .writers "$1" "$2" \
-    "examples/guide/$3.svg" "$4" "writers of one row"
-}
-contended_chart per_second linear rate "Acquisitions a second"
-contended_chart handover_p50_us logarithmic handover "Hand-over, median us"
-conflicts_chart commits_per_second linear conflicts_rate "Commits a second"
-conflicts_chart computations_per_commit linear conflicts_waste "Runs of the function for each commit"
-conflicts_chart p99_ms logarithmic conflicts_p99 "ms until committed, p99"
+chart $conflicts '.rows == 1' .writers commits_per_second linear examples/guide/conflicts_rate.svg \
+  "Commits a second" "writers of one row"
 # The shaded seconds are those of the burst in burst_benchmark.cpp.
 chart $burst true .second median_ms logarithmic examples/guide/burst.svg \
   "Requests for other rows, median ms" "second of arrival" '
   set xtics 2
   set object rectangle from 2, graph 0 to 6, graph 1 behind fillcolor rgb grey \
     fillstyle transparent solid 0.15 noborder
-  set label "burst on\none row" at 4, graph 0.09 center textcolor rgb grey
+  set label "burst" at 4, graph 0.05 center textcolor rgb grey
   set yrange [1:*]'
