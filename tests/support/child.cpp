@@ -1,6 +1,5 @@
 #include "support/child.hpp"
 
-#include <pthread.h>
 #include <sys/prctl.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -15,21 +14,6 @@ const pid_t first_process = getpid();
 // The leak sanitizer calls this before it looks for leaks. A forked child has none of its parent's
 // other threads, so memory that only these referred to would be reported there.
 extern "C" int __lsan_is_turned_off() { return getpid() == first_process ? 0 : 1; }
-
-#ifdef __clang__
-#if __has_feature(address_sanitizer) && __clang_major__ < 17
-// The heap of the address sanitizer must be locked during a fork. Otherwise the child waits for
-// ever if another thread was inside malloc(). Clang's sanitizer does this itself since version 17.
-namespace __asan {
-void asan_mz_force_lock();
-void asan_mz_force_unlock();
-}  // namespace __asan
-namespace {
-const int fork_keeps_memory_usable = pthread_atfork(
-    __asan::asan_mz_force_lock, __asan::asan_mz_force_unlock, __asan::asan_mz_force_unlock);
-}
-#endif
-#endif
 
 pid_t in_child(const std::function<bool()>& body) {
   const pid_t child = fork();
