@@ -181,7 +181,9 @@ std::uint64_t MoveSteps::floor_above(const std::vector<FleetServer*>& all) const
   for (const FleetServer* one : all) {
     const bool is_lost = one->item() == nullptr && has_server(*from_, *one->server);
     if (!any_gone && !is_lost) continue;
-    const auto read = [&](Connection& connection) { return one->server->read_clock(connection); };
+    const auto read = [&](Connection& connection) {
+      return one->server->clock_reader().read(connection);
+    };
     const auto time =
         one->server->ask({}, read).time + (is_lost ? this_second : clocks_apart).count();
     highest = std::max(highest, ClockReading{.time = time}.start_number());

@@ -26,15 +26,16 @@ PendingCall::Limit limit_for(const LockSpec& spec, const OwnerId& owner) {
 /// makes the queue of the key long (PROTOCOL.md, "Skipped servers").
 void skip_server_if_it_is_to_blame(const LockAt& busy, double share) {
   Server& server = busy.server();
-  const bool is_slow = server.steady_round_trip() >= share * server.options().operation_timeout;
+  const Clock::duration round_trip = server.round_trips().steady();
+  const bool is_slow = round_trip >= share * server.options().operation_timeout;
   if (!busy->is_soft() || !is_slow || !busy.is_slowed_by_server()) return;
 
   const auto skips = busy->skip_scope();
   server.open_breaker(
       CircuitBreaker::State::slow,
-      Unavailable(fmt::format(
-          "{} answers too slowly for the queue of \"{}\": a round trip takes {} ms", server.name(),
-          busy->key.text(), server.steady_round_trip() / std::chrono::milliseconds(1))));
+      Unavailable(
+          fmt::format("{} answers too slowly for the queue of \"{}\": a round trip takes {} ms",
+                      server.name(), busy->key.text(), round_trip / std::chrono::milliseconds(1))));
   LocalQueue::wake(*busy);
 }
 
@@ -123,7 +124,8 @@ AfterTurns take_turns(const LockKeys& keys, const LockLevel& level, ThreadDriver
     TurnWait turn(*keys.specs[at], *call, driver.wait(), until);
     driver.run(turn);
     const LockAt lock(keys.specs[at]);
-    is_back |= turn.was_delayed() && lock.server().answered_at() > began && !lock.is_skipped();
+    const bool has_answered = lock.server().round_trips().answered_at().load() > began;
+    is_back |= turn.was_delayed() && has_answered && !lock.is_skipped();
   }
 
   // A call with a time limit could fail in a further wait.

@@ -18,7 +18,7 @@ namespace {
 bool has_aged(const KeyLevel& key) {
   if (key.kind != KeyLevel::Kind::acquired || key.lease->spec().is_soft()) return false;
   const std::chrono::milliseconds length = key.lease->last_term();
-  const Clock::duration requests = 4 * key.lease->lock_at().server().round_trip();
+  const Clock::duration requests = 4 * key.lease->lock_at().server().round_trips().last();
   return length - key.lease->remaining() >
          std::min<Clock::duration>(tolerance_of(length) + requests, length / 2);
 }

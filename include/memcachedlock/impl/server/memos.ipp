@@ -17,7 +17,7 @@ Snapshot exchange_memo(Server& server, Connection::Write write, std::string_view
   const std::string item = server.options().prefix + std::string(write.key);
   write.key = item;
   return server.ask(key, [&](Connection& connection) {
-    if (!connection.has_read_clock()) server.read_clock(connection);
+    server.clock_reader().read_if_new(connection);
     return connection.write_and_read(
         start == connection.start_number() ? write : Connection::Write{.key = item});
   });

@@ -41,7 +41,7 @@ void update_legacy_epoch(Connection& connection, const std::string& former_key,
 Snapshot read_item(Server& server, std::string_view key, milliseconds limit) {
   const std::string item_key = Key::server_item(server.options().prefix);
   const auto read = [&](Connection& connection) {
-    if (!connection.has_read_clock()) server.read_clock(connection);
+    server.clock_reader().read_if_new(connection);
     return connection.write_and_read({.key = item_key}, item_key);
   };
   return server.ask(key, read, limit);
@@ -55,7 +55,7 @@ Snapshot write_item(Server& server, std::string_view key, const MakeItem& make,
   const std::string flushes_key = flushes_item(server.options().prefix);
   bool was_written = false;
   Snapshot result = server.ask(key, [&](Connection& connection) {
-    ClockReading reading = server.read_clock(connection);
+    ClockReading reading = server.clock_reader().read(connection);
 
     // The item of earlier versions comes first, because ours takes its number.
     const std::string epoch = FormerEpoch{reading.time_number(), milliseconds(0)}.encode();

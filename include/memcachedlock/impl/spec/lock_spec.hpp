@@ -171,7 +171,7 @@ class LockAt {
   /// Returns whether requests take a good part of each hold, so that they make its queue long.
   [[nodiscard]] bool is_slowed_by_server() const {
     constexpr std::chrono::milliseconds noticeable{5};
-    const Clock::duration round_trip = server_->steady_round_trip();
+    const Clock::duration round_trip = server_->round_trips().steady();
     return round_trip >= noticeable && 4 * round_trip >= spec_->stats.hold().usual && !is_skipped();
   }
 
@@ -226,9 +226,9 @@ class LockAt {
   /// In a move, the entry at each home must also last while the other home answers.
   [[nodiscard]] Clock::duration longest_round_trip() const {
     const Membership& now = spec_->cluster->membership();
-    if (now.next == nullptr) return server_->round_trip();
-    return std::max(now.list->server_of(spec_->key).round_trip(),
-                    now.next->server_of(spec_->key).round_trip());
+    if (now.next == nullptr) return server_->round_trips().last();
+    return std::max(now.list->server_of(spec_->key).round_trips().last(),
+                    now.next->server_of(spec_->key).round_trips().last());
   }
 
   SharedSpec spec_;

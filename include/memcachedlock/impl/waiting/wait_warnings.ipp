@@ -24,7 +24,7 @@ std::string slow_server_text(const LockAt& lock) noexcept {
   if (!lock.is_slowed_by_server()) return {};
   return text_of([&] {
     return fmt::format("; memcached is slow: a round trip to {} takes {} ms", lock.server().name(),
-                       lock.server().steady_round_trip() / std::chrono::milliseconds(1));
+                       lock.server().round_trips().steady() / std::chrono::milliseconds(1));
   });
 }
 

@@ -1,0 +1,45 @@
+// How long one server takes to answer.
+#pragma once
+
+#include <algorithm>
+#include <atomic>
+#include <chrono>
+
+#include "../platform/clock.hpp"
+
+namespace memcachedlock::detail {
+
+/// Thread safe. Of two answers at the same moment, either may count.
+class RoundTrips {
+ public:
+  /// Returns how long the last request took that was answered.
+  [[nodiscard]] Clock::duration last() const noexcept { return last_.load(relaxed); }
+  /// The same for callers, without short stalls: it falls at once, and rises only slowly.
+  [[nodiscard]] Clock::duration steady() const noexcept { return steady_.load(relaxed); }
+  /// When a caller last got an answer.
+  [[nodiscard]] const std::atomic<Clock::time_point>& answered_at() const noexcept {
+    return answered_at_;
+  }
+
+  /// Notes that a request was answered just now. See Server::is_caller().
+  void note_answer(Clock::time_point began, bool is_caller) noexcept {
+    const auto now = Clock::now();
+    last_.store(now - began, relaxed);
+    if (!is_caller) return;
+
+    // After a quiet time, one late answer must not be enough.
+    constexpr std::chrono::milliseconds largest_rise{3};
+    const auto since_last = now - answered_at_.exchange(now, relaxed);
+    const auto rise = std::min<Clock::duration>(since_last / 10, largest_rise);
+    steady_.store(std::min(now - began, steady() + rise), relaxed);
+  }
+
+ private:
+  static constexpr auto relaxed = std::memory_order_relaxed;
+
+  std::atomic<Clock::time_point> answered_at_{};
+  std::atomic<Clock::duration> last_{};
+  std::atomic<Clock::duration> steady_{};
+};
+
+}  // namespace memcachedlock::detail
