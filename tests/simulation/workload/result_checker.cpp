@@ -38,6 +38,14 @@ bool may_be_mistaken(const World& world, const Attempt& hold) {
   return hold.displaced != sim::never && world.fleet.memory_losses_since(hold.entered) > 1;
 }
 
+/// If the entry is missing and the server ends again, the release can't rule out another holder.
+bool must_assume_loss(const World& world, const Attempt& hold, Time release_began) {
+  const bool was_missing = std::ranges::any_of(hold.keys, [&](std::size_t key) {
+    return world.fleet.next_memory_loss(hold.entered, key) < release_began;
+  });
+  return was_missing && has_lost_memory(world, hold, release_began);
+}
+
 void check_key_after_release(const World& world, const Attempt& hold) {
   const Plan& plan = world.plan;
   const auto& options = hold.options;
@@ -88,12 +96,10 @@ void check_release(const World& world, const Attempt& hold, const Lease& lease,
                    const std::function<Release()>& release) {
   const bool was_lost = is_surely_lost(world, hold, lease);
   const Time began = now();
-  const bool may_be_missing = has_lost_memory(world, hold, hold.entered);
   const Release result = release();
   sim::count(was_lost ? "checked: a release of a lost lock" : "checked: a release");
-  // If the entry is missing and the server ends again, the release can't rule out another holder.
-  const bool must_assume_loss = may_be_missing && has_lost_memory(world, hold, began);
-  if (result == Release::lost && is_surely_held(world, hold) && !must_assume_loss)
+  if (result == Release::lost && is_surely_held(world, hold) &&
+      !must_assume_loss(world, hold, began))
     sim::fail("the release of {} reports a loss within the lease", hold.host->name);
   if (result == Release::unavailable && world.is_calm_for(hold) && world.plan.move == Move::none)
     sim::fail("the release of {} fails without a fault", hold.host->name);
@@ -105,7 +111,9 @@ void check_release(const World& world, const Attempt& hold, const Lease& lease,
 
 void check_lease_lost(const World& world, const Attempt& hold) {
   sim::count("checked: LeaseLost");
-  if (is_surely_held(world, hold)) sim::fail("{} gets LeaseLost within the lease", hold.host->name);
+  // A wrapper releases the lock as soon as the work has ended.
+  if (is_surely_held(world, hold) && !must_assume_loss(world, hold, hold.ended))
+    sim::fail("{} gets LeaseLost within the lease", hold.host->name);
 }
 
 }  // namespace workload
