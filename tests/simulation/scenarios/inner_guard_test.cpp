@@ -71,6 +71,19 @@ TEST_P(InnerGuard, KeepsAVisibleLeaseForTheWholeGuard) {
   EXPECT_TRUE(outer.owns_lock());
 }
 
+TEST_P(InnerGuard, ExtendsNoLeaseForALevelThatDoesNotWait) {
+  write(client, 1ms);
+  sim::sleep(2s);
+  lose_memory();
+  mcl::ZLock<Conflict> outer(client, "key", {.timeout = GetParam() * 1ms});
+  outer.lock();
+  sim::sleep(100ms);
+  const auto before = outer.remaining();
+  EXPECT_FALSE(mcl::RLock(client, "key").try_lock());
+  EXPECT_TRUE(outer.owns_lock());
+  EXPECT_LE(outer.remaining(), before);
+}
+
 TEST_P(InnerGuard, LeavesTheOuterCallItsLockAtANewServer) {
   server.restart();
   const auto outer = [&] {

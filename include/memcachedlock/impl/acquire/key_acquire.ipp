@@ -160,7 +160,8 @@ KeyAcquire::Reentry KeyAcquire::prepare_to_join(const std::shared_ptr<KeyLease>&
   // lock.
   const bool is_in_the_way = is_closed && admission->is_after_loss && held->term().is_unseen();
   if (is_closed && !is_in_the_way) {
-    const Clock::time_point next_extension = prolong_zlocks_of(owner_);
+    const bool will_wait = admission->is_pause || !wait_.is_over();  // see Wait::sit_out()
+    const auto next_extension = will_wait ? prolong_zlocks_of(owner_) : Clock::time_point::max();
     if (held->is_held()) {
       set_guarded_until(std::min(admission->retry_at, next_extension));
       return admission->is_pause ? Reentry::paused : Reentry::guarded;

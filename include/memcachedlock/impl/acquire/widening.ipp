@@ -82,10 +82,7 @@ Clock::time_point prolong_zlocks_of(const OwnerId& owner) {
 
   for (const auto& lease : leases) lease->term().widen();
   try_to_extend(leases);
-
-  constexpr std::chrono::milliseconds soonest{5};
-  const auto shortest = std::ranges::min(leases, {}, &KeyLease::remaining);
-  return Clock::now() + std::max(shortest->remaining() / 2, soonest);
+  return next_extension_of(*std::ranges::min(leases, {}, &KeyLease::remaining));
 }
 
 }  // namespace memcachedlock::detail

@@ -24,4 +24,7 @@ class Extension final : public ServerBatches<RenewalCall> {
   const bool is_complete_;  // each key has a lease
 };
 
+/// Returns when an acquire extends a lease that it keeps while it waits.
+[[nodiscard]] Clock::time_point next_extension_of(const KeyLease& lease);
+
 }  // namespace memcachedlock::detail

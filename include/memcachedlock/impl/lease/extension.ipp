@@ -56,4 +56,9 @@ bool Extension::finish() {
   return !is_lost && is_complete_;
 }
 
+Clock::time_point next_extension_of(const KeyLease& lease) {
+  constexpr std::chrono::milliseconds soonest{5};
+  return Clock::now() + std::max(lease.remaining() / 2, soonest);
+}
+
 }  // namespace memcachedlock::detail

@@ -197,10 +197,7 @@ Clock::time_point SetAcquire::watch_later_records() {
 }
 
 void SetAcquire::schedule_extension(const KeyLevel& key) {
-  constexpr std::chrono::milliseconds soonest{5};
-  if (!key.is_locked()) return;
-  const auto pause = std::max(key.lease->remaining() / 2, soonest);
-  extend_at_ = std::min<Clock::time_point>(extend_at_, Clock::now() + pause);
+  if (key.is_locked()) extend_at_ = std::min(extend_at_, next_extension_of(*key.lease));
 }
 
 /// A lease that an outer level renews is left alone, so that its LockOptions::max_hold still ends

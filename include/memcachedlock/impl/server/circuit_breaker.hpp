@@ -39,9 +39,8 @@ class CircuitBreaker {
     closed,       ///< All callers ask the server.
     silent,       ///< A request has timed out. Soft and patient callers skip the server.
     refusing,     ///< A request has failed quickly, but is costly to repeat. Soft locks skip it.
-    slow,         ///< The answers are so late that a queue is full. Soft locks skip it.
-    on_probation  ///< Probes are good, but the server has failed repeatedly. Soft locks still skip
-                  ///< it.
+    slow,         ///< Late answers fill a queue, or hold a set up. Soft locks skip it.
+    on_probation  ///< Probes are good, but failures were frequent. Soft locks still skip it.
   };
 
   explicit CircuitBreaker(const std::string& server);
