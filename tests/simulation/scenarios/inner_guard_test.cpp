@@ -157,5 +157,131 @@ TEST_P(InnerGuard, EntersNoLeaseThatTheServerHasLostUnnoticed) {
   EXPECT_THROW(inner.lock(), mcl::LeaseLost);
 }
 
+TEST_P(InnerGuard, KeepsAnEarlierVisibleLeaseAfterGivingWay) {
+  write(client, 1ms);
+  sim::sleep(2s);
+  lose_memory();
+  mcl::ZLock<Conflict> visible(client, "visible", {.timeout = GetParam() * 1ms});
+  visible.lock();
+  write(client, 1ms);
+  EXPECT_TRUE(visible.owns_lock());
+}
+
+TEST_P(InnerGuard, LetsATryLockSitThePauseOut) {
+  sim::faults.latency = 2ms;
+
+  // At one of these times, the pause ends during the extension of the outer lease.
+  for (auto begin = 1'440ms; begin < 1'500ms; begin += 2ms) {
+    sim::Server started;
+    started.restart();
+    const mcl::MemcachedClient own(started.address());
+    mcl::with_zlock<Conflict>(own, "other", [] {})();
+    sim::sleep(begin);
+    const auto outer = [&] { EXPECT_TRUE(mcl::RLock(own, "key").try_lock()); };
+    mcl::with_zlock<Conflict>(own, "key", outer, GetParam() * 1ms)();
+  }
+}
+
+/// Two servers, of which only the first loses its memory.
+class InnerGuardAtOneServer : public testing::TestWithParam<int> {
+ protected:
+  [[nodiscard]] mcl::MemcachedClient new_client() const {
+    return mcl::MemcachedClient(flushed.address() + ',' + healthy.address(),
+                                {.observer = std::make_shared<Recorder>()});
+  }
+  [[nodiscard]] std::string key_at(const sim::Server& home, const std::string& stem) const {
+    for (int number = 0;; ++number) {
+      std::string key = stem + std::to_string(number);
+      mcl::Lock lock(client, key);
+      const std::lock_guard held(lock);
+      if (!home.get("memcachedlock:" + key).empty()) return key;
+    }
+  }
+  void flush() const { (void)flushed.ask("flush_all"); }
+  void lock_strictly(const std::string& key) const {
+    mcl::with_rlock(client, key, [] {})();
+  }
+  void under_set(const std::vector<std::string>& keys, const std::function<void()>& work) const {
+    const auto keys_of_call = [&] { return keys; };
+    mcl::with_zlock<Conflict>(client, keys_of_call, work, GetParam() * 1ms)();
+  }
+
+  sim::Server flushed;
+  sim::Server healthy;
+  const mcl::MemcachedClient client = new_client();
+  const std::string before = key_at(healthy, "a");
+  const std::string guarded = key_at(flushed, "b");
+  const std::string after = key_at(healthy, "c");
+};
+INSTANTIATE_TEST_SUITE_P(Timeouts, InnerGuardAtOneServer, testing::Values(30'000, 500));
+
+TEST_P(InnerGuardAtOneServer, KeepsAKeyOfTheSetThatWasSeenBefore) {
+  sim::sleep(2s);
+  flush();
+  EXPECT_NO_THROW(under_set({before, guarded}, [&] {
+    lock_strictly(before);
+    lock_strictly(guarded);
+    lock_strictly(before);
+  }));
+}
+
+TEST_P(InnerGuardAtOneServer, CostsNoKeyOfTheSetWheneverTheFlushComes) {
+  const std::string other = sim::chance(0.5) ? after : key_at(flushed, "c");
+  sim::sleep(2s);
+  EXPECT_NO_THROW(under_set({guarded, other}, [&] {
+    sim::sleep(sim::between(1ms, 200ms));
+    flush();
+    sim::sleep(sim::between(1ms, 200ms));
+    lock_strictly(guarded);
+    lock_strictly(other);
+  }));
+}
+
+TEST_P(InnerGuardAtOneServer, KeepsItsKeyWhileItHoldsALaterOne) {
+  flush();
+  const auto request = [&] {
+    const mcl::MemcachedClient own = new_client();
+    const auto inner = mcl::with_rlock(own, guarded, [] {});
+    const auto middle = [&] {
+      sim::chance(0.5) ? mcl::with_rlock(own, after, inner)() : mcl::with_lock(own, after, inner)();
+    };
+    EXPECT_NO_THROW(mcl::with_zlock<Conflict>(own, guarded, middle, GetParam() * 1ms)());
+  };
+  const sim::Process first(request);
+  sim::sleep(300ms);
+  EXPECT_LT(sim::time_of([&] { sim::Process(request).join(); }), 4s);
+  first.join();
+}
+
+// Fault: a thread stalls while it enters a lease, which another thread of its owner gives up.
+// Promise: it does not work without the key.
+TEST_P(InnerGuardAtOneServer, GivesUpNoEntryThatAnotherThreadReliesOn) {
+  const auto owner = mcl::OwnerId::unique();
+  const mcl::ZLockOptions options{.timeout = GetParam() * 1ms, .owner = owner};
+  const auto give_way = mcl::with_zlock<Conflict>(
+      client, guarded,
+      [&] { EXPECT_FALSE(mcl::RLock(client, guarded, {.owner = owner}).try_lock_for(10ms)); },
+      options);
+
+  for (int step = 1; step < 160; ++step) {
+    const auto work = [&] {
+      sim::sleep(20ms);
+      EXPECT_FALSE(mcl::Lock(client, after).try_lock()) << step;
+    };
+    const auto enter = [&] {
+      sim::stall_at_step(step, 100ms);
+      try {
+        mcl::with_rlock(client, after, work, {.owner = owner})();
+      } catch (const mcl::LeaseLost&) {
+        sim::count("a lease was given up while a level entered it");
+      }
+    };
+    flush();
+    const std::jthread other(mcl::with_zlock<Conflict>(client, after, enter, options));
+    sim::sleep(10ms);
+    give_way();
+  }
+}
+
 }  // namespace
 }  // namespace inner_guard_test

@@ -14,38 +14,12 @@
 #include "../platform/thread_guards.hpp"
 #include "../waiting/sightings.hpp"
 #include "limits.hpp"
+#include "outer_leases.hpp"
 #include "reentry_table.hpp"
 #include "self_wait.hpp"
 #include "widening.hpp"
 
 namespace memcachedlock::detail {
-
-namespace {
-
-/// Ends an unseen lease, so that an inner level can acquire the key anew. The outer level goes on
-/// as in an outage. It has seen no fencing token, so the inner one may get a new token
-/// (PROTOCOL.md, "Rules of growing leases").
-void give_up_unseen(KeyLease& lease) {
-  // Each poll of the inner level comes here, and a removal would wake it for the next one at once.
-  if (lease.state() == KeyLease::State::ended) return;
-
-  lease.mark_lost();
-  lease.announce_if_lost();
-  lease.remove_async();  // its entry may still be in the way
-}
-
-/// Gives all unseen leases of the owner up, before one of its levels waits for a restart guard. If
-/// it kept one, a rival could take another and wait for that one, against the order of both.
-void give_way(const OwnerId& owner) {
-  for (const auto& lease : ReentryTable::instance().leases_of(owner)) {
-    if (!lease->term().is_unseen()) continue;
-    lease->self_wait.advice =
-        "memcached has lost its memory, and an inner lock has waited for its restart guard";
-    give_up_unseen(*lease);
-  }
-}
-
-}  // namespace
 
 KeyAcquire::KeyAcquire(const OwnerId& owner, Wait& wait) : owner_(owner), wait_(wait) {
   set_memory_aside();
@@ -96,7 +70,7 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
   // Waiting for the key again breaks the program's lock order, so only a level that relies on its
   // lease does so (PROTOCOL.md, "Rules of growing leases").
   if (is_lost && spec().relies_on_lease && lease->has_ended_unseen()) {
-    give_up_unseen(*lease);
+    give_up_if_unseen(*lease);
     return Reentry::none;
   }
   if (is_lost) {
@@ -158,23 +132,21 @@ KeyAcquire::Reentry KeyAcquire::prepare_to_join(const std::shared_ptr<KeyLease>&
   // After a loss of memory, our entry would keep a holder from before from returning, and other
   // writers out for the whole guard. At a server that may just be new, the outer call keeps its
   // lock.
-  const bool is_in_the_way = is_closed && admission->is_after_loss && held->term().is_unseen();
+  const bool is_in_the_way = is_closed && admission->is_after_loss && can_give_way(owner_, *held);
   if (is_closed && !is_in_the_way) {
-    const bool will_wait = admission->is_pause || !wait_.is_over();  // see Wait::sit_out()
-    const auto next_extension = will_wait ? prolong_zlocks_of(owner_) : Clock::time_point::max();
-    if (held->is_held()) {
-      set_guarded_until(std::min(admission->retry_at, next_extension));
-      return admission->is_pause ? Reentry::paused : Reentry::guarded;
-    }
+    set_guarded_until(admission->retry_at);
+    return admission->is_pause ? Reentry::paused : Reentry::guarded;
   }
 
   // The lease is lost, or in the way. If no code has seen it, the level acquires the key anew.
   if (!admission || is_closed) {
-    if (held->term().is_unseen()) give_way(owner_);
+    give_way_if_unseen(*held);
     return Reentry::none;
   }
-  if (!reveal_to(spec(), held)) {
-    if (held->term().is_unseen()) give_up_unseen(*held);
+
+  // Another thread of the owner may give the lease up until it is revealed.
+  if (!reveal_to(spec(), held) || !held->is_held()) {
+    give_up_if_unseen(*held);
     return Reentry::none;
   }
 

@@ -23,6 +23,7 @@
 #include "../lease/single_lease.hpp"
 #include "../waiting/wait_warnings.hpp"
 #include "limits.hpp"
+#include "outer_leases.hpp"
 #include "reentry_table.hpp"
 
 namespace memcachedlock::detail {
@@ -262,12 +263,18 @@ SingleAcquire::Step SingleAcquire::pause_for(Clock::duration time) {
 SingleAcquire::Step SingleAcquire::wait_for_guard(const Contender::Guarded& guarded) {
   // The threads behind this one may have another restart guard, so it must not hold them back.
   if (const auto queue_entry = leave_local_queue()) remove_queue_entry(*queue_entry);
-  poll_at_ = guarded.until;
-  set_guarded_until(guarded.until);
 
-  // The short pause after a start does not count as a wait, so even a try_lock() asks again.
+  // Without an extension, the outer leases of an inner level could end before its wait does.
+  const bool is_inner = spec().reenters() && ReentryTable::instance().has(spec(), owner_);
+  const bool will_wait = guarded.is_pause || !wait().is_over();
+  poll_at_ = guarded.until;
+  if (is_inner && will_wait) poll_at_ = std::min(poll_at_, tend_outer_leases(owner_));
+  set_guarded_until(poll_at_);
+
+  // The short pause after a start does not count as a wait, so even a try_lock() asks again. It
+  // does so also if the pause has ended during a request of this step.
   if (guarded.is_pause) {
-    wait().sit_out(guarded.until);
+    wait().sit_out(std::max(guarded.until, Clock::now() + milliseconds(1)));
     has_asked_ = false;
   } else if (!spec().is_replica) {  // a majority polls all of its servers
     poll_restarted_server(spec().cluster, server(), guarded.until);

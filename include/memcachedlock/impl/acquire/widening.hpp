@@ -19,8 +19,7 @@ namespace memcachedlock::detail {
 /// stay hidden. Each is tried once, and a failure is left to its renewals.
 void widen_own_leases(std::span<const SharedSpec> wanted, const Wait& wait);
 
-/// Extends the owner's ZLocks while an inner level waits for its restart guard, because they could
-/// all end first. Returns when to do that again.
+/// Extends all ZLocks of the owner to their whole length. Returns when the first needs that again.
 [[nodiscard]] Clock::time_point prolong_zlocks_of(const OwnerId& owner);
 
 }  // namespace memcachedlock::detail

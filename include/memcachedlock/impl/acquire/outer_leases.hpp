@@ -1,0 +1,26 @@
+// What becomes of an owner's leases when an inner level can't enter one of them (PROTOCOL.md,
+// "Rules of growing leases" and "Rules of restarts").
+#pragma once
+
+#include "../lease/key_lease.hpp"
+#include "../spec/lock_spec.hpp"
+#include "memcachedlock/options.hpp"
+
+namespace memcachedlock::detail {
+
+/// Ends a lease if no code has seen it, so that an inner level can acquire the key anew. The outer
+/// level goes on as in an outage. It has seen no fencing token, so the inner one may get a new one.
+void give_up_if_unseen(KeyLease& lease);
+
+/// The same after memcached has lost its memory, which the warning then names as the cause.
+void give_way_if_unseen(KeyLease& lease);
+
+/// Returns whether the owner can give the lease up and wait for its key again, without breaking its
+/// order of locks.
+[[nodiscard]] bool can_give_way(const OwnerId& owner, const KeyLease& lease);
+
+/// Extends the owner's ZLocks while an inner level waits for its restart guard. If one is lost,
+/// gives up all that can give way. Returns when to call this again.
+[[nodiscard]] Clock::time_point tend_outer_leases(const OwnerId& owner);
+
+}  // namespace memcachedlock::detail
