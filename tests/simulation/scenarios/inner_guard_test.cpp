@@ -243,7 +243,12 @@ TEST_P(InnerGuardAtOneServer, KeepsItsKeyWhileItHoldsALaterOne) {
     const mcl::MemcachedClient own = new_client();
     const auto inner = mcl::with_rlock(own, guarded, [] {});
     const auto middle = [&] {
-      sim::chance(0.5) ? mcl::with_rlock(own, after, inner)() : mcl::with_lock(own, after, inner)();
+      if (sim::chance(0.3)) return mcl::with_rlock(own, after, inner)();
+      mcl::Lock lock(own, after);
+      lock.lock();
+      std::optional<mcl::Lock> moved;
+      if (sim::chance(0.5)) moved.emplace(std::move(lock));
+      inner();
     };
     EXPECT_NO_THROW(mcl::with_zlock<Conflict>(own, guarded, middle, GetParam() * 1ms)());
   };
@@ -251,6 +256,32 @@ TEST_P(InnerGuardAtOneServer, KeepsItsKeyWhileItHoldsALaterOne) {
   sim::sleep(300ms);
   EXPECT_LT(sim::time_of([&] { sim::Process(request).join(); }), 4s);
   first.join();
+}
+
+TEST_P(InnerGuardAtOneServer, LetsThreadsThatWaitForTheSetGoOn) {
+  flush();
+  std::vector<std::jthread> writers;
+  const auto write = [&] {
+    EXPECT_LT(sim::time_of([&] { under_set({guarded, after}, [] { sim::sleep(5ms); }); }), 300ms);
+  };
+  EXPECT_NO_THROW(under_set({guarded, after}, [&] {
+    for (int count = 0; count < 3; ++count) writers.emplace_back(write);
+    sim::sleep(50ms);
+    lock_strictly(guarded);
+    lock_strictly(after);
+  }));
+}
+
+TEST_P(InnerGuardAtOneServer, AcquiresALostKeyAnewAlthoughItHoldsALaterOne) {
+  const std::string other = key_at(flushed, "d");
+  sim::sleep(2s);
+  const auto inner = [&] {
+    sim::sleep(sim::chance(0.5) ? 10ms : 350ms);
+    flush();
+    under_set({other}, [] {});  // the client learns of the flush
+    lock_strictly(guarded);
+  };
+  EXPECT_NO_THROW(under_set({guarded}, mcl::with_lock(client, after, inner, {.renew = true})));
 }
 
 // Fault: a thread stalls while it enters a lease, which another thread of its owner gives up.

@@ -140,11 +140,11 @@ KeyAcquire::Reentry KeyAcquire::prepare_to_join(const std::shared_ptr<KeyLease>&
 
   // The lease is lost, or in the way. If no code has seen it, the level acquires the key anew.
   if (!admission || is_closed) {
-    give_way_if_unseen(*held);
+    if (held->term().is_unseen()) give_way(owner_);
     return Reentry::none;
   }
 
-  // Another thread of the owner may give the lease up until it is revealed.
+  // The lease may be lost at this point too, or another thread may just give_up_if_unseen().
   if (!reveal_to(spec(), held) || !held->is_held()) {
     give_up_if_unseen(*held);
     return Reentry::none;

@@ -3,7 +3,6 @@
 #pragma once
 
 #include "../lease/key_lease.hpp"
-#include "../spec/lock_spec.hpp"
 #include "memcachedlock/options.hpp"
 
 namespace memcachedlock::detail {
@@ -12,15 +11,16 @@ namespace memcachedlock::detail {
 /// level goes on as in an outage. It has seen no fencing token, so the inner one may get a new one.
 void give_up_if_unseen(KeyLease& lease);
 
-/// The same after memcached has lost its memory, which the warning then names as the cause.
-void give_way_if_unseen(KeyLease& lease);
-
 /// Returns whether the owner can give the lease up and wait for its key again, without breaking its
 /// order of locks.
 [[nodiscard]] bool can_give_way(const OwnerId& owner, const KeyLease& lease);
 
-/// Extends the owner's ZLocks while an inner level waits for its restart guard. If one is lost,
-/// gives up all that can give way. Returns when to call this again.
+/// After memcached has lost its memory: gives up each lease of the owner that can_give_way(), or
+/// that was lost unseen.
+void give_way(const OwnerId& owner);
+
+/// Extends the owner's ZLocks while an inner level waits for its restart guard. Calls give_way() if
+/// an unseen one is lost. Returns when to call this again.
 [[nodiscard]] Clock::time_point tend_outer_leases(const OwnerId& owner);
 
 }  // namespace memcachedlock::detail

@@ -8,6 +8,29 @@
 
 namespace memcachedlock::detail {
 
+namespace {
+
+/// Returns when the owner has acquired the last lease that it must keep, because code has seen it.
+/// Earlier leases must stay too. Otherwise a rival could take one of their keys and wait for that
+/// last lease, while the owner waits for the rival.
+Clock::time_point last_visible_acquire(const OwnerId& owner) {
+  auto last = Clock::time_point::min();
+  // A Lock is not in the table.
+  for (const auto& leases : {ReentryTable::instance().leases_of(owner), leases_acquired_here()}) {
+    for (const auto& lease : leases) {
+      const LeaseTerm& term = lease->term();
+      if (lease->is_held() && !term.is_unseen()) last = std::max(last, term.since());
+    }
+  }
+  return last;
+}
+
+bool was_lost_unseen(const std::shared_ptr<KeyLease>& lease) {
+  return lease->term().is_unseen() && !lease->is_held();
+}
+
+}  // namespace
+
 void give_up_if_unseen(KeyLease& lease) {
   // Each poll of the inner level comes here, and a removal would wake it for the next one at once.
   if (!lease.term().is_unseen() || lease.state() == KeyLease::State::ended) return;
@@ -19,34 +42,27 @@ void give_up_if_unseen(KeyLease& lease) {
   if (lease.term().is_unseen()) lease.remove_async();
 }
 
-void give_way_if_unseen(KeyLease& lease) {
-  if (!lease.term().is_unseen()) return;
-  lease.self_wait.advice =
-      "memcached has lost its memory, and an inner lock has waited for its restart guard";
-  give_up_if_unseen(lease);
+bool can_give_way(const OwnerId& owner, const KeyLease& lease) {
+  return lease.term().is_unseen() && lease.term().since() > last_visible_acquire(owner);
 }
 
-/// A lease that code has seen must stay. If it came later than this one, a rival could take this
-/// key and wait for that lease, while the owner waits for the rival.
-bool can_give_way(const OwnerId& owner, const KeyLease& lease) {
-  const auto is_later_and_stays = [&](const std::shared_ptr<KeyLease>& other) {
-    const LeaseTerm& term = other->term();
-    return other->is_held() && !term.is_unseen() && term.since() >= lease.term().since();
-  };
-  return lease.term().is_unseen() &&
-         std::ranges::none_of(ReentryTable::instance().leases_of(owner), is_later_and_stays) &&
-         std::ranges::none_of(own_leases(), is_later_and_stays);  // a Lock is not in the table
+/// The leases go together. If the owner kept one, a rival could take another and wait for that one.
+void give_way(const OwnerId& owner) {
+  const Clock::time_point last_visible = last_visible_acquire(owner);
+  for (const auto& lease : ReentryTable::instance().leases_of(owner)) {
+    const bool must_stay = lease->is_held() && lease->term().since() <= last_visible;
+    if (must_stay || !lease->term().is_unseen()) continue;
+
+    lease->self_wait.advice =
+        "memcached has lost its memory, and an inner lock has waited for its restart guard";
+    give_up_if_unseen(*lease);
+  }
 }
 
 Clock::time_point tend_outer_leases(const OwnerId& owner) {
   const Clock::time_point next_extension = prolong_zlocks_of(owner);
-
-  // Once one lease is lost, all go that can. If the owner kept one, a rival could take the lost key
-  // and wait for that one, against the order of both.
-  auto leases = ReentryTable::instance().leases_of(owner);
-  if (std::ranges::all_of(leases, &KeyLease::is_held)) return next_extension;
-  std::erase_if(leases, [&](const auto& lease) { return !can_give_way(owner, *lease); });
-  for (const auto& lease : leases) give_way_if_unseen(*lease);
+  if (std::ranges::any_of(ReentryTable::instance().leases_of(owner), was_lost_unseen))
+    give_way(owner);
   return next_extension;
 }
 

@@ -23,7 +23,9 @@ void note_own_lease(const std::shared_ptr<KeyLease>& lease) noexcept;
 /// held.
 [[nodiscard]] std::shared_ptr<KeyLease> own_lease_beside(const LockSpec& wanted) noexcept;
 
-/// Returns the leases that the calling thread holds, and that it has not passed on to other code.
+/// Returns the leases that the calling thread has acquired, and that are still held.
+[[nodiscard]] std::vector<std::shared_ptr<KeyLease>> leases_acquired_here();
+/// Returns those of them that it has not passed on to other code.
 [[nodiscard]] std::vector<std::shared_ptr<KeyLease>> own_leases();
 /// Returns those of them that are at LeaseTerm::Stage::hidden.
 [[nodiscard]] std::vector<std::shared_ptr<KeyLease>> own_hidden_leases();

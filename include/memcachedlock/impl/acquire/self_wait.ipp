@@ -61,15 +61,21 @@ std::shared_ptr<KeyLease> own_lease_beside(const LockSpec& wanted) noexcept {
   return last;
 }
 
-std::vector<std::shared_ptr<KeyLease>> own_leases() {
+std::vector<std::shared_ptr<KeyLease>> leases_acquired_here() {
   const ThreadObjects* const leases = objects_of_this_thread(ThreadObjectKind::lease);
   if (leases == nullptr) return {};
   std::vector<std::shared_ptr<KeyLease>> held;
   for (const auto& one : *leases) {
     auto lease = std::static_pointer_cast<KeyLease>(one.object.lock());
-    if (lease && lease->self_wait.is_possible && lease->is_held()) held.push_back(std::move(lease));
+    if (lease && lease->is_held()) held.push_back(std::move(lease));
   }
   return held;
+}
+
+std::vector<std::shared_ptr<KeyLease>> own_leases() {
+  auto leases = leases_acquired_here();
+  std::erase_if(leases, [](const auto& one) { return !one->self_wait.is_possible; });
+  return leases;
 }
 
 std::vector<std::shared_ptr<KeyLease>> own_hidden_leases() {

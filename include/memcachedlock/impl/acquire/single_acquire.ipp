@@ -264,9 +264,10 @@ SingleAcquire::Step SingleAcquire::wait_for_guard(const Contender::Guarded& guar
   // The threads behind this one may have another restart guard, so it must not hold them back.
   if (const auto queue_entry = leave_local_queue()) remove_queue_entry(*queue_entry);
 
-  // Without an extension, the outer leases of an inner level could end before its wait does.
+  // Without an extension, the outer leases of an inner level could end before its wait does. A
+  // lease that has given way is still in the table.
   const bool is_inner = spec().reenters() && ReentryTable::instance().has(spec(), owner_);
-  const bool will_wait = guarded.is_pause || !wait().is_over();
+  const bool will_wait = guarded.is_pause || !wait().is_over();  // see Wait::sit_out()
   poll_at_ = guarded.until;
   if (is_inner && will_wait) poll_at_ = std::min(poll_at_, tend_outer_leases(owner_));
   set_guarded_until(poll_at_);
