@@ -56,9 +56,11 @@ bool Extension::finish() {
   return !is_lost && is_complete_;
 }
 
+/// The clock is read in two statements, so that a seed of the simulator replays with any compiler.
 Clock::time_point next_extension_of(const KeyLease& lease) {
   constexpr std::chrono::milliseconds soonest{5};
-  return Clock::now() + std::max(lease.remaining() / 2, soonest);
+  const auto pause = std::max(lease.remaining() / 2, soonest);
+  return Clock::now() + pause;
 }
 
 }  // namespace memcachedlock::detail
