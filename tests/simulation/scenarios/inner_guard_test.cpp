@@ -2,6 +2,7 @@
 #include "scenario.hpp"
 #include "support/lock_types.hpp"
 #include "support/recorder.hpp"
+#include "three_servers.hpp"
 
 namespace inner_guard_test {
 namespace {
@@ -23,6 +24,12 @@ class InnerGuard : public testing::TestWithParam<int> {
   }
   [[nodiscard]] static std::vector<std::string> both_keys() { return {"a", "b"}; }
   void lose_memory() { sim::chance(0.5) ? server.restart() : (void)server.ask("flush_all"); }
+  /// The client then knows of an earlier lease, and so waits for the whole guard.
+  void lose_memory_after_use() {
+    write(client, 1ms);
+    sim::sleep(2s);
+    lose_memory();
+  }
 
   sim::Server server;
   const mcl::MemcachedClient client = new_client();
@@ -42,9 +49,7 @@ TEST_P(InnerGuard, RestoresItsEntryBeforeANestedNewcomer) {
 }
 
 TEST_P(InnerGuard, WaitsForASuspendedHolder) {
-  write(client, 1ms);
-  sim::sleep(2s);
-  lose_memory();
+  lose_memory_after_use();
   EXPECT_TRUE(sim::is_within(sim::time_of([&] { write(client, 1ms); }), 30s, 32s));
 }
 
@@ -60,9 +65,7 @@ TEST_P(InnerGuard, PausesWithAVisibleLeaseAndKeepsItsToken) {
 }
 
 TEST_P(InnerGuard, KeepsAVisibleLeaseForTheWholeGuard) {
-  write(client, 1ms);
-  sim::sleep(2s);
-  lose_memory();
+  lose_memory_after_use();
   mcl::ZLock<Conflict> outer(client, "key", {.timeout = GetParam() * 1ms});
   outer.lock();
   EXPECT_GT(sim::time_of(mcl::with_rlock(
@@ -72,9 +75,7 @@ TEST_P(InnerGuard, KeepsAVisibleLeaseForTheWholeGuard) {
 }
 
 TEST_P(InnerGuard, ExtendsNoLeaseForALevelThatDoesNotWait) {
-  write(client, 1ms);
-  sim::sleep(2s);
-  lose_memory();
+  lose_memory_after_use();
   mcl::ZLock<Conflict> outer(client, "key", {.timeout = GetParam() * 1ms});
   outer.lock();
   sim::sleep(100ms);
@@ -158,9 +159,7 @@ TEST_P(InnerGuard, EntersNoLeaseThatTheServerHasLostUnnoticed) {
 }
 
 TEST_P(InnerGuard, KeepsAnEarlierVisibleLeaseAfterGivingWay) {
-  write(client, 1ms);
-  sim::sleep(2s);
-  lose_memory();
+  lose_memory_after_use();
   mcl::ZLock<Conflict> visible(client, "visible", {.timeout = GetParam() * 1ms});
   visible.lock();
   write(client, 1ms);
@@ -182,21 +181,13 @@ TEST_P(InnerGuard, LetsATryLockSitThePauseOut) {
   }
 }
 
-/// Two servers, of which only the first loses its memory.
-class InnerGuardAtOneServer : public testing::TestWithParam<int> {
+/// Only the first server loses its memory. The client knows of earlier leases.
+class InnerGuardAtOneServer : public ThreeServers, public testing::WithParamInterface<int> {
  protected:
-  [[nodiscard]] mcl::MemcachedClient new_client() const {
-    return mcl::MemcachedClient(flushed.address() + ',' + healthy.address(),
-                                {.observer = std::make_shared<Recorder>()});
+  InnerGuardAtOneServer() {
+    for (const std::string& key : {guarded, after}) lock_strictly(key);
   }
-  [[nodiscard]] std::string key_at(const sim::Server& home, const std::string& stem) const {
-    for (int number = 0;; ++number) {
-      std::string key = stem + std::to_string(number);
-      mcl::Lock lock(client, key);
-      const std::lock_guard held(lock);
-      if (!home.get("memcachedlock:" + key).empty()) return key;
-    }
-  }
+
   void flush() const { (void)flushed.ask("flush_all"); }
   void lock_strictly(const std::string& key) const {
     mcl::with_rlock(client, key, [] {})();
@@ -206,9 +197,8 @@ class InnerGuardAtOneServer : public testing::TestWithParam<int> {
     mcl::with_zlock<Conflict>(client, keys_of_call, work, GetParam() * 1ms)();
   }
 
-  sim::Server flushed;
-  sim::Server healthy;
-  const mcl::MemcachedClient client = new_client();
+  const sim::Server& flushed = servers[0];
+  const sim::Server& healthy = servers[1];
   const std::string before = key_at(healthy, "a");
   const std::string guarded = key_at(flushed, "b");
   const std::string after = key_at(healthy, "c");
