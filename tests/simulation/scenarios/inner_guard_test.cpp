@@ -1,4 +1,7 @@
 // A strict level inside a ZLock of the same key keeps its own restart guard.
+#include <array>
+#include <mutex>
+
 #include "scenario.hpp"
 #include "support/lock_types.hpp"
 #include "support/recorder.hpp"
@@ -51,6 +54,23 @@ TEST_P(InnerGuard, RestoresItsEntryBeforeANestedNewcomer) {
 TEST_P(InnerGuard, WaitsForASuspendedHolder) {
   lose_memory_after_use();
   EXPECT_TRUE(sim::is_within(sim::time_of([&] { write(client, 1ms); }), 30s, 32s));
+}
+
+TEST_P(InnerGuard, DoesNotDeadlockWithARowThatTheOuterFunctionHolds) {
+  lose_memory_after_use();
+  std::mutex row;
+  const auto update = [&] {
+    const std::lock_guard locked(row);
+    mcl::with_rlock(client, "key", [] {})();
+  };
+  const auto write_concurrently = [&] {
+    std::array<std::jthread, 4> writers;
+    for (std::jthread& writer : writers) {
+      writer = std::jthread(mcl::with_zlock<Conflict>(client, "key", update, GetParam() * 1ms));
+      sim::sleep(100ms);
+    }
+  };
+  EXPECT_TRUE(sim::is_within(sim::time_of(write_concurrently), 30s, 32s));
 }
 
 TEST_P(InnerGuard, PausesWithAVisibleLeaseAndKeepsItsToken) {
@@ -162,7 +182,9 @@ TEST_P(InnerGuard, KeepsAnEarlierVisibleLeaseAfterGivingWay) {
   lose_memory_after_use();
   mcl::ZLock<Conflict> visible(client, "visible", {.timeout = GetParam() * 1ms});
   visible.lock();
-  write(client, 1ms);
+  const auto inner =
+      mcl::with_rlock(client, "key", [] {}, {.restart_guard = mcl::RestartGuard::pause});
+  mcl::with_zlock<Conflict>(client, "key", inner, GetParam() * 1ms)();
   EXPECT_TRUE(visible.owns_lock());
 }
 
@@ -248,11 +270,12 @@ TEST_P(InnerGuardAtOneServer, KeepsItsKeyWhileItHoldsALaterOne) {
   first.join();
 }
 
-TEST_P(InnerGuardAtOneServer, LetsThreadsThatWaitForTheSetGoOn) {
+TEST_P(InnerGuardAtOneServer, KeepsWritersOfTheSetWaitingUntilTheGuardEnds) {
   flush();
   std::vector<std::jthread> writers;
   const auto write = [&] {
-    EXPECT_LT(sim::time_of([&] { under_set({guarded, after}, [] { sim::sleep(5ms); }); }), 300ms);
+    const auto time = sim::time_of([&] { under_set({guarded, after}, [] { sim::sleep(5ms); }); });
+    EXPECT_TRUE(sim::is_within(time, 29s, 32s));
   };
   EXPECT_NO_THROW(under_set({guarded, after}, [&] {
     for (int count = 0; count < 3; ++count) writers.emplace_back(write);
@@ -279,9 +302,9 @@ TEST_P(InnerGuardAtOneServer, AcquiresALostKeyAnewAlthoughItHoldsALaterOne) {
 TEST_P(InnerGuardAtOneServer, GivesUpNoEntryThatAnotherThreadReliesOn) {
   const auto owner = mcl::OwnerId::unique();
   const mcl::ZLockOptions options{.timeout = GetParam() * 1ms, .owner = owner};
+  const mcl::LockOptions pausing{.owner = owner, .restart_guard = mcl::RestartGuard::pause};
   const auto give_way = mcl::with_zlock<Conflict>(
-      client, guarded,
-      [&] { EXPECT_FALSE(mcl::RLock(client, guarded, {.owner = owner}).try_lock_for(10ms)); },
+      client, guarded, [&] { EXPECT_TRUE(mcl::RLock(client, guarded, pausing).try_lock()); },
       options);
 
   for (int step = 1; step < 160; ++step) {

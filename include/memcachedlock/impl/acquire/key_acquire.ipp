@@ -129,10 +129,12 @@ KeyAcquire::Reentry KeyAcquire::prepare_to_join(const std::shared_ptr<KeyLease>&
   const auto admission = brings_guard ? single->admit(spec()) : Admission{.open = true};
   const bool is_closed = admission && !admission->open;
 
-  // After a loss of memory, our entry would keep a holder from before from returning, and other
-  // writers out for the whole guard. At a server that may just be new, the outer call keeps its
-  // lock.
-  const bool is_in_the_way = is_closed && admission->is_after_loss && can_give_way(owner_, *held);
+  // After a restart or flush, our entry stops an earlier holder from restoring its own. A level
+  // that only pauses would then run concurrently with that holder, so it gives the entry up. A
+  // level that waits for the whole guard outlasts the holder and keeps the entry, because the next
+  // writer could otherwise take the key and block on a row or mutex that the outer function holds.
+  const bool is_in_the_way =
+      is_closed && admission->is_pause && admission->is_after_loss && can_give_way(owner_, *held);
   if (is_closed && !is_in_the_way) {
     set_guarded_until(admission->retry_at);
     return admission->is_pause ? Reentry::paused : Reentry::guarded;
