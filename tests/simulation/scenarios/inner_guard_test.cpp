@@ -270,6 +270,22 @@ TEST_P(InnerGuardAtOneServer, KeepsItsKeyWhileItHoldsALaterOne) {
   first.join();
 }
 
+// A rival that got `before` could wait for the visible lock, while the owner waits for the rival.
+TEST_P(InnerGuardAtOneServer, KeepsAnUnseenLeaseThatPrecedesAVisibleLock) {
+  flush();
+  const auto is_free = [&](const std::string& key) {
+    return mcl::Lock(client, key, {.restart_guard = mcl::RestartGuard::off}).try_lock();
+  };
+  const std::jthread rival([&] {
+    sim::sleep(300ms);
+    EXPECT_TRUE(is_free(guarded));
+    EXPECT_FALSE(is_free(before));
+  });
+  const auto inner =
+      mcl::with_rlock(client, guarded, [] {}, {.restart_guard = mcl::RestartGuard::pause});
+  under_set({before}, mcl::with_lock(client, after, [&] { under_set({guarded}, inner); }));
+}
+
 TEST_P(InnerGuardAtOneServer, KeepsWritersOfTheSetWaitingUntilTheGuardEnds) {
   flush();
   std::vector<std::jthread> writers;
