@@ -178,6 +178,22 @@ TEST_P(InnerGuard, EntersNoLeaseThatTheServerHasLostUnnoticed) {
   EXPECT_THROW(inner.lock(), mcl::LeaseLost);
 }
 
+TEST_P(InnerGuard, RetriesThroughAnOutageThatOutlastsTheOuterLease) {
+  const auto inner = mcl::with_rlock(
+      client, "key", [](const mcl::Lease& lease) { EXPECT_TRUE(lease.owns_lock()); },
+      {.on_unavailable = mcl::OnUnavailable::retry});
+  inner();
+  for (const auto work : {0ms, 350ms}) {
+    const auto outer = [&] {
+      sim::sleep(work);
+      server.pause(40s);
+      EXPECT_GT(sim::time_of(inner), 39s);
+    };
+    EXPECT_NO_THROW(mcl::with_zlock<Conflict>(client, "key", outer, GetParam() * 1ms)());
+    sim::sleep(5s);
+  }
+}
+
 TEST_P(InnerGuard, KeepsAnEarlierVisibleLeaseAfterGivingWay) {
   lose_memory_after_use();
   mcl::ZLock<Conflict> visible(client, "visible", {.timeout = GetParam() * 1ms});

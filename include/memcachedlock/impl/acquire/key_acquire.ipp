@@ -21,6 +21,17 @@
 
 namespace memcachedlock::detail {
 
+namespace {
+
+/// Returns whether an inner level may acquire the key of a lost lease anew. An unseen lease may
+/// also have expired while the level was waiting for an outage or a restart guard to end.
+bool may_replace(const KeyLease& lost, Clock::time_point guarded_until) {
+  const bool has_waited = guarded_until != Clock::time_point{};
+  return has_waited ? lost.term().is_unseen() : lost.has_ended_unseen();
+}
+
+}  // namespace
+
 KeyAcquire::KeyAcquire(const OwnerId& owner, Wait& wait) : owner_(owner), wait_(wait) {
   set_memory_aside();
 }
@@ -69,7 +80,7 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
 
   // Waiting for the key again breaks the program's lock order, so only a level that relies on its
   // lease does so (PROTOCOL.md, "Rules of growing leases").
-  if (is_lost && spec().relies_on_lease && lease->has_ended_unseen()) {
+  if (is_lost && spec().relies_on_lease && may_replace(*lease, guarded_until_)) {
     give_up_if_unseen(*lease);
     return Reentry::none;
   }
