@@ -26,12 +26,14 @@ struct Wait {
 
   /// Puts the deadline off by the pause at a server that has just started. A callback in a
   /// background thread does not wait, because holders may need that thread to come back.
-  void sit_out(Clock::time_point end) {
+  /// Returns whether the acquire waits for the pause.
+  [[nodiscard]] bool sit_out(Clock::time_point end) {
+    if (how == Waiting::nothing && Scheduler::is_background()) return false;
     const auto from = std::max(Clock::now(), paused_until);
-    const bool is_callback = how == Waiting::nothing && Scheduler::is_background();
-    if (!deadline || end <= from || is_callback) return;
+    if (!deadline || end <= from) return true;
     deadline = std::max(*deadline, from) + (end - from);
     paused_until = end;
+    return true;
   }
   [[nodiscard]] bool is_over() const { return deadline && Clock::now() >= *deadline; }
   /// Returns when to look at the clock again on the way to `time`. That is within the deadline, and

@@ -29,8 +29,8 @@ class SingleAcquire final : public KeyAcquire {
   [[nodiscard]] Contender* prefetched_contender() noexcept;
 
  private:
-  /// How an attempt has ended.
-  enum class Step { retry_now, wait, done };
+  /// How an attempt has ended. `paused` is a wait for the restart pause, which never times out.
+  enum class Step { retry_now, wait, paused, done };
   /// How the acquire spends the time until its next step.
   enum class Sleep {
     until_poll,  ///< by itself, until `poll_at_` or a datagram; so does a new acquire, for no time

@@ -124,9 +124,10 @@ std::optional<Clock::time_point> SingleAcquire::take_turn(bool cancelled) {
   const bool is_early = sleep() == Sleep::until_poll && !is_notified && Clock::now() < poll_at_;
   if (is_early && !wait().is_over()) return wait().next_check(poll_at_);
 
-  if (begin_turn() && attempt(nullptr) == Step::done) return std::nullopt;
+  const Step step = begin_turn() ? attempt(nullptr) : Step::wait;
+  if (step == Step::done) return std::nullopt;
 
-  if (sleep() != Sleep::none && wait().is_over()) {
+  if (step != Step::paused && sleep() != Sleep::none && wait().is_over()) {
     end_as_timed_out();
     return std::nullopt;
   }
@@ -272,12 +273,12 @@ SingleAcquire::Step SingleAcquire::wait_for_guard(const Contender::Guarded& guar
   if (is_inner && will_wait) poll_at_ = std::min(poll_at_, tend_outer_leases(owner_));
   set_guarded_until(poll_at_);
 
-  // The short pause after a start does not count as a wait, so even a try_lock() asks again. It
-  // does so also if the pause has ended during a request of this step.
+  // The short pause after a start does not count as a wait, so even a try_lock() asks again.
   if (guarded.is_pause) {
-    wait().sit_out(std::max(guarded.until, Clock::now() + milliseconds(1)));
     has_asked_ = false;
-  } else if (!spec().is_replica) {  // a majority polls all of its servers
+    return wait().sit_out(guarded.until) ? Step::paused : Step::wait;
+  }
+  if (!spec().is_replica) {  // a majority polls all of its servers
     poll_restarted_server(spec().cluster, server(), guarded.until);
     warn_of_guard();
   }
