@@ -20,8 +20,10 @@ int handle(const std::function<void(int)>& send, int id) {
   try {
     send(id);
     return 200;
+  } catch (const memcachedlock::RestartGuardTimeout&) {
+    return 503;  // memcached was restarted or flushed; nothing was sent
   } catch (const memcachedlock::TimedOut&) {
-    return 429;  // the key is busy, or memcached has restarted; nothing was sent
+    return 429;  // the key is contended; nothing was sent
   } catch (const memcachedlock::LeaseLost& error) {
     std::fprintf(stderr, "%s\n", error.what());
     return 500;  // the invoice was sent, but perhaps by another holder too

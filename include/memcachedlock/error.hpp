@@ -183,6 +183,16 @@ class MEMCACHEDLOCK_EXPORT Overloaded : public TimedOut {
   ~Overloaded() override;
 };
 
+/// The wait timed out while the restart guard was blocking the lock.
+///
+/// memcached is new or was restarted or flushed, and grants no lock until earlier leases have
+/// expired (see RestartGuard). A service should report this as an outage rather than as contention.
+class MEMCACHEDLOCK_EXPORT RestartGuardTimeout : public TimedOut {
+ public:
+  using TimedOut::TimedOut;
+  ~RestartGuardTimeout() override;
+};
+
 /// The wait for a lock was cancelled, or move_servers() was stopped.
 class MEMCACHEDLOCK_EXPORT Cancelled : public Error {
  public:

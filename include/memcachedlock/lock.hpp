@@ -75,7 +75,8 @@ class MEMCACHEDLOCK_EXPORT BasicLock {
   /// @throws ServersDiffer if other clients use another server list.
   /// @throws SlotsDiffer if the holder uses another number of slots.
   /// @throws WouldDeadlock if the wait would never end.
-  /// @throws TimedOut if LockOptions::max_wait has passed.
+  /// @throws TimedOut if LockOptions::max_wait has passed, or its subclass RestartGuardTimeout if
+  /// the restart guard is the cause.
   /// @throws LeaseLost if the owner enters an RLock again whose lease was lost.
   /// @throws std::system_error if the thread already holds this Lock.
   void lock() &;

@@ -114,7 +114,8 @@ concept MakesTimedLockable =
 /// @param key_fn Returns the key for the arguments of a call: one key, or none.
 /// @param callable The function to wrap.
 /// @param max_wait Longest wait for the lock. Without it there is no limit.
-/// @throws TimedOut if `max_wait` has passed.
+/// @throws TimedOut if `max_wait` has passed, or its subclass RestartGuardTimeout if the restart
+/// guard is the cause.
 template <class MakeLock, class KeyFn, class F>
 requires detail::MakesTimedLockable<MakeLock>
 [[nodiscard]] auto with_lockable(MakeLock&& make_lock, KeyFn&& key_fn, F&& callable,

@@ -24,6 +24,9 @@ struct Skipped {};
                                                     std::optional<std::chrono::nanoseconds> limit,
                                                     const std::stop_token& stop);
 
+/// Throws RestartGuardTimeout if the restart guard is known to block any key of the lock.
+MEMCACHEDLOCK_EXPORT void raise_if_any_guarded(LockRef lock);
+
 struct CallLimits {
   using Clock = std::chrono::steady_clock;
 

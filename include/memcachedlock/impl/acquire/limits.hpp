@@ -17,7 +17,9 @@ namespace memcachedlock::detail {
 
 /// Throws WouldDeadlock, for a callback that asked to wait without a limit.
 [[noreturn]] void refuse_to_wait(const LockAt& lock);
-/// Throws TimedOut, once longest_wait() has passed.
+/// Throws RestartGuardTimeout if the restart guard is known to block the lock.
+void raise_if_guarded(const LockAt& lock);
+/// Throws TimedOut or RestartGuardTimeout, once longest_wait() has passed.
 [[noreturn]] void raise_timed_out(const LockAt& lock);
 [[noreturn]] void raise_overloaded(const LockAt& lock);
 [[noreturn]] void raise_cancelled(const LockAt& lock);

@@ -11,6 +11,21 @@
 
 namespace memcachedlock::detail {
 
+namespace {
+
+/// Returns whether enough servers of a majority lock are neither guarded nor known to be silent.
+bool has_usable_quorum(const LockSpec& spec) {
+  std::size_t usable = 0;
+  for (std::size_t rank = 0; rank < max_replicas; ++rank) {
+    const LockAt replica(spec.replica(rank, RestartGuard::strict));
+    if (restart_guard_left(replica).count() == 0 && !replica.server().breaker().is_silent())
+      ++usable;
+  }
+  return usable >= spec.quorum_size();
+}
+
+}  // namespace
+
 std::optional<std::chrono::nanoseconds> longest_wait(const LockSpec& spec) {
   return spec.options.max_wait.count() > 0 ? wait_limit(spec.options.max_wait) : std::nullopt;
 }
@@ -39,16 +54,21 @@ void refuse_to_wait(const LockAt& lock) {
       lock->key.text(), lock.server().name());
 }
 
+void raise_if_guarded(const LockAt& lock) {
+  const auto left = restart_guard_left(lock).count();
+  if (left == 0 || (lock->is_majority() && has_usable_quorum(*lock))) return;
+  throw RestartGuardTimeout(
+      fmt::format("\"{}\" at {} was not free in time: the server has lost its memory"
+                  ", and leases from before must end first; the restart guard ends in {} ms",
+                  lock->key.text(), lock.server().name(), left),
+      lock->key.text(), lock.server().name());
+}
+
 void raise_timed_out(const LockAt& lock) {
+  raise_if_guarded(lock);
   std::string why = "; wait longer, or find the holder";
-  if (const auto left = restart_guard_left(lock).count(); left > 0) {
-    why = fmt::format(
-        ": the server has lost its memory, and leases from before must end first; the restart "
-        "guard ends in {} ms",
-        left);
-  } else if (const auto own = own_lease_that_blocks(*lock)) {
+  if (const auto own = own_lease_that_blocks(*lock))
     why = fmt::format(": {}", self_wait_advice(*own, *lock));
-  }
   throw TimedOut(fmt::format("\"{}\" at {} was not free within {} ms{}", lock->key.text(),
                              lock.server().name(), lock->options.max_wait.count(), why),
                  lock->key.text(), lock.server().name());

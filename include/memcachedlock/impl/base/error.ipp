@@ -44,6 +44,7 @@ InvalidServers::~InvalidServers() = default;
 InvalidOption::~InvalidOption() = default;
 TimedOut::~TimedOut() = default;
 Overloaded::~Overloaded() = default;
+RestartGuardTimeout::~RestartGuardTimeout() = default;
 Cancelled::~Cancelled() = default;
 
 }  // namespace memcachedlock
