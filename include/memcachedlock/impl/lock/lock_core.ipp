@@ -62,6 +62,10 @@ bool lock_within(LockRef lock, LockCore::Limit limit, const std::stop_token& sto
   return lock.core().lock_within(limit, stop);
 }
 
+void raise_if_any_guarded(LockRef lock) {
+  for (const SharedSpec& spec : lock.core().keys()->specs) raise_if_guarded(LockAt(spec));
+}
+
 std::optional<LockAt> LockCore::acquire(Access access, Limit limit, const std::stop_token& stop,
                                         OnRefusal on_refusal) {
   using Entrance = LevelTable::NewLevel::Entrance;
