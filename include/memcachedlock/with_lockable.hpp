@@ -51,6 +51,7 @@ struct RunLockable {
     const bool is_shorter = left && (!max_wait || limits.skips || *left <= *max_wait);
     if (!limits.acquires_in_time(
             lock, [&] { return acquire(lock, key, is_shorter ? left : max_wait, limits); })) {
+      limits.check_restart_guard(lock);
       if (is_shorter || limits.is_late()) limits.give_up(key);
       throw TimedOut("\"" + key + "\" was not free within " + std::to_string(max_wait->count()) +
                          " ms; wait longer, or find the holder",

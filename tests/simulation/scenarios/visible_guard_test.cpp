@@ -1,7 +1,11 @@
 // TimedOut and a worker's status name the restart guard and its time left.
 #include <array>
+#include <memcachedlock/deferred_waits.hpp>
+#include <memcachedlock/with_lockable.hpp>
 
+#include "event_loop.hpp"
 #include "scenario.hpp"
+#include "support/lock_types.hpp"
 
 namespace visible_guard_test {
 namespace {
@@ -25,6 +29,17 @@ std::chrono::milliseconds time_named_by(Lockable lock) {
   return 0ms;
 }
 
+/// Returns whether the call throws RestartGuardTimeout rather than another TimedOut.
+bool blames_guard(const std::function<void()>& call) {
+  try {
+    call();
+    ADD_FAILURE() << "the call did not time out";
+  } catch (const mcl::TimedOut& error) {
+    return dynamic_cast<const mcl::RestartGuardTimeout*>(&error) != nullptr;
+  }
+  return false;
+}
+
 /// A client that has used three servers for a while.
 class VisibleGuard : public testing::Test {
  protected:
@@ -34,10 +49,37 @@ class VisibleGuard : public testing::Test {
     const std::lock_guard held(all);
     sim::sleep(1min);
   }
-  [[nodiscard]] std::string key_at(const sim::Server& server) const {
-    std::string key = "key";
+  [[nodiscard]] std::string key_at(const sim::Server& server, std::string key = "key") const {
     while (client.server_of(key).to_string() != server.address()) key += 'y';
     return key;
+  }
+
+  /// Lets each kind of wait for `key` time out.
+  void expect_all_waits(bool blame_guard, const std::string& key, bool majority = false) const {
+    const auto expect = [&](const char* form, const std::function<void()>& call) {
+      EXPECT_EQ(blames_guard(call), blame_guard) << form;
+    };
+    const auto nothing = [] {};
+    const auto soon = [] { return std::chrono::steady_clock::now() + 100ms; };
+    const mcl::LockOptions limited{.max_wait = 100ms, .majority = majority};
+    const std::vector keys{key_at(servers[2], "a"), key};
+    mcl::Lock lock(client, key, limited);
+    mcl::LockSet set(client, keys, limited);
+    const auto the_lock = [&](const std::string&) -> mcl::Lock& { return lock; };
+    const auto the_set = [&](const std::string&) -> mcl::LockSet& { return set; };
+    const auto unlimited = mcl::with_lock(client, key, nothing, {.majority = majority});
+
+    expect("lock", [&] { lock.lock(); });
+    expect("set", [&] { set.lock(); });
+    expect("async lock", [&] { event_loop::acquire(lock).get(); });
+    expect("async set", [&] { event_loop::acquire(set).get(); });
+    expect("with_rlock", mcl::with_rlock(client, key, nothing, limited));
+    expect("deadline", unlimited.with_deadline(soon()));
+    expect("with_lockable", mcl::with_lockable(the_set, key, nothing, 100ms));
+    expect("with_lockable, no wait", mcl::with_lockable(the_lock, key, nothing, 0ms));
+    expect("with_lockable, deadline",
+           mcl::with_lockable(the_lock, key, nothing, 1s).with_deadline(soon()));
+    EXPECT_FALSE(unlimited.try_call());
   }
 
   std::array<sim::Server, 3> servers;
@@ -77,6 +119,58 @@ TEST_F(VisibleGuard, NotInATimeoutBehindAHolder) {
   const mcl::LockedWorker holder(client, first, work);
   sim::sleep(1s);
   EXPECT_EQ(time_named_by(mcl::Lock(client, first, {.max_wait = 10s})), 0ms);
+}
+
+TEST_F(VisibleGuard, InTheExceptionTypeOfEveryWait) {
+  servers[0].restart();
+  expect_all_waits(true, first);
+  servers[1].restart();
+  expect_all_waits(true, first, /*majority=*/true);
+}
+
+TEST_F(VisibleGuard, NotInTheExceptionTypeBehindAHolder) {
+  const std::string key = key_at(servers[1]);
+  const mcl::LockedWorker holder(client, key, work);
+  sim::sleep(1s);
+  servers[0].restart();
+  EXPECT_FALSE(mcl::Lock(client, first).try_lock());
+  expect_all_waits(false, key);
+}
+
+TEST_F(VisibleGuard, NotInTheExceptionTypeOfAContendedMajorityWithAQuorum) {
+  const mcl::LockedWorker holder(client, first, work, {.majority = true});
+  sim::sleep(1s);
+  servers[0].restart();
+  EXPECT_FALSE(mcl::Lock(client, key_at(servers[0], "other")).try_lock());
+  expect_all_waits(false, first, /*majority=*/true);
+}
+
+TEST_F(VisibleGuard, InTheExceptionTypeOfAnInnerLock) {
+  servers[0].restart();
+  const auto inner = mcl::with_rlock(client, first, [] {}, {.max_wait = 100ms});
+  EXPECT_TRUE(blames_guard(mcl::with_zlock<Conflict>(client, first, inner)));
+}
+
+TEST_F(VisibleGuard, InTheExceptionTypeAfterADeferredWait) {
+  servers[0].restart();
+  for (const bool has_deadline : {false, true}) {
+    const mcl::ZLockOptions options{.restart_guard = mcl::RestartGuard::known,
+                                    .max_wait = has_deadline ? 0s : 1s,
+                                    .transaction = mcl::Transaction::outside};
+    const auto deadline = std::chrono::steady_clock::now() + (has_deadline ? 1s : 1min);
+    const auto keys = [&] { return std::vector{key_at(servers[2], "a"), first}; };
+    mcl::DeferredWaits waits;
+    const auto attempt = [&] {
+      waits.wait();
+      mcl::with_zlock<Conflict>(
+          client, key_at(servers[1]), [] {}, options)();
+      mcl::with_zlock<Conflict>(
+          client, keys, [] {}, options)
+          .with_deadline(deadline)();
+    };
+    EXPECT_THROW(attempt(), Conflict);
+    EXPECT_TRUE(blames_guard(attempt));
+  }
 }
 
 TEST_F(VisibleGuard, InTheStatusOfAWorker) {

@@ -7,6 +7,7 @@
 #include <optional>
 #include <stop_token>
 #include <string>
+#include <type_traits>
 #include <utility>
 
 #include "memcachedlock/detail/calls/lock_ref.hpp"
@@ -51,6 +52,13 @@ struct CallLimits {
     if (skips) return std::chrono::nanoseconds(0);
     return deadline ? wait_limit(*deadline) : std::nullopt;
   }
+  /// Call this before throwing TimedOut. A call that skips has not waited for the guard.
+  template <class AnyLock>
+  void check_restart_guard([[maybe_unused]] AnyLock& lock) const {
+    if constexpr (std::is_convertible_v<AnyLock&, LockRef>) {
+      if (!skips) detail::raise_if_any_guarded(lock);
+    }
+  }
   /// Ends a call that has used up time_left(). `key` is empty if it has none.
   [[noreturn]] void give_up(const std::string& key) const {
     if (skips && !is_late()) throw Skipped();
@@ -92,7 +100,9 @@ struct CallLimits {
       lock.lock(stop);
       return true;
     });
-    if (!is_acquired) give_up(LockRef(lock).key());
+    if (is_acquired) return;
+    check_restart_guard(lock);
+    give_up(LockRef(lock).key());
   }
 };
 

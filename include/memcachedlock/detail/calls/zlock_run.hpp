@@ -166,7 +166,10 @@ class ZLockRun {
     const auto try_lock = [&] { return limits_.acquires_within(lock_, std::chrono::seconds(0)); };
     if (limits_.acquires_in_time(lock_, try_lock)) return Next::run;
 
-    if (limits_.skips || limits_.is_late()) limits_.give_up(LockRef(lock_).key());
+    if (limits_.skips || limits_.is_late()) {
+      limits_.check_restart_guard(lock_);
+      limits_.give_up(LockRef(lock_).key());
+    }
     const OuterWait wait =
         detail::defer_wait(lock_, options_.reservation, limits_, is_last_outer_attempt());
     if (wait == OuterWait::later) return Next::begin_again;

@@ -181,8 +181,9 @@ OuterWait defer_wait(LockRef busy, std::chrono::milliseconds reservation, const 
   // Another wait between two attempts would end in the same way.
   if (state->failed && has_all_keys(state->failed->busy, wanted)) {
     const auto failed = std::exchange(state->failed, std::nullopt);
-    if (has_used_up(*failed, wanted)) raise_timed_out(busy.core().lock_at());
-    return OuterWait::now;
+    if (!has_used_up(*failed, wanted)) return OuterWait::now;
+    raise_if_any_guarded(busy);
+    raise_timed_out(busy.core().lock_at());
   }
 
   // A body may catch TimedOut or Cancelled, and skip the key. If each such key cost an attempt, or
