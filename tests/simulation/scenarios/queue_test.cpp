@@ -613,5 +613,90 @@ INSTANTIATE_TEST_SUITE_P(, Queue, testing::Values(mcl::Protocol::text, mcl::Prot
                            return setting.param == mcl::Protocol::text ? "Text" : "Binary";
                          });
 
+/// Calls with `max_pending`, which may pass their entry to the next thread without a round trip.
+class EntryReuse : public testing::Test {
+ protected:
+  struct Conflict {};
+  static constexpr auto lease = 500ms;
+
+  /// The first contact with the server would change the order of the threads.
+  EntryReuse() {
+    mcl::with_lock(client, "first", [] {})();
+  }
+
+  /// Starts a thread, and returns when it holds the key or waits for it.
+  void start(const std::function<void()>& call) {
+    threads.emplace_back(call);
+    sim::sleep(2ms);
+  }
+  void start_write(const std::function<void()>& work) {
+    start(mcl::with_zlock<Conflict>(client, "key", work, {.timeout = lease, .max_pending = 100}));
+  }
+  /// Holds the key until the test has queued its other threads.
+  void start_holder() {
+    start(mcl::with_lock(client, "key", [] { sim::sleep(150ms); }));
+  }
+  [[nodiscard]] sim::Process start_rival(const std::function<void()>& work) const {
+    return sim::Process(
+        [this, work] { mcl::with_lock(mcl::MemcachedClient(server.address()), "key", work)(); });
+  }
+
+  sim::Server server;
+  const mcl::MemcachedClient client{server.address()};
+  std::vector<std::jthread> threads;
+};
+
+TEST_F(EntryReuse, DoesNotShortenAVisibleLease) {
+  start_holder();
+  start_write([] { sim::sleep(30ms); });
+  start([&] {
+    mcl::ZLock<Conflict> lock(client, "key", {.timeout = lease, .max_pending = 100});
+    lock.lock();
+    EXPECT_TRUE(sim::is_within(lock.remaining(), lease - at_once, lease));
+  });
+  threads.clear();
+}
+
+// Fault: a slow response uses up most of a lease, and the process stalls during the next call.
+// Promise: that call starts with at least half of its lease, so it keeps the key in a shorter
+// stall.
+TEST_F(EntryReuse, LeavesTheNextCallTimeToRenew) {
+  bool is_delayed = false;
+  bool is_done = false;
+  start_holder();
+  start(mcl::with_lock(client, "key", [&] {
+    server.delay_after("gets", 400ms);  // the hand-over to the next thread
+    is_delayed = true;
+  }));
+  start_write([] {});
+  start_write([&] {
+    sim::this_process::pause(lease / 2 - at_once);
+    is_done = true;
+  });
+  sim::await([&] { return is_delayed; });
+  sim::sleep(at_once);
+  start_rival([&] { EXPECT_TRUE(is_done); }).join();
+  threads.clear();
+}
+
+// An inner RLock prevents reuse, so each call gets the lock by a hand-over that reads the record.
+TEST_F(EntryReuse, StartsNoNewCohortWhileAnotherProcessWaits) {
+  int calls = 0;
+  const auto work = [&] {
+    ++calls;
+    sim::sleep(2ms);
+  };
+  start_holder();
+  for (int left = 30; left > 0; --left) start_write(mcl::with_rlock(client, "key", work, lease));
+  sim::await([&] { return calls > 0; });
+
+  int calls_before = 0;
+  const sim::Process rival = start_rival([&] { EXPECT_LE(calls - calls_before, 1 + 8); });
+  sim::await([&] { return sim::waiters(server) == 1; });
+  calls_before = calls;
+  rival.join();
+  threads.clear();
+}
+
 }  // namespace
 }  // namespace queue_test
