@@ -2,6 +2,7 @@
 #include "waiting/local_queue.hpp"
 
 #include <gtest/gtest.h>
+#include <malloc.h>
 
 #include <memory>
 #include <optional>
@@ -10,6 +11,7 @@
 #include <variant>
 
 #include "cluster/cluster.hpp"
+#include "waiting/pending_call.hpp"
 
 namespace memcachedlock::detail {
 namespace {
@@ -222,6 +224,22 @@ TEST_F(LocalQueues, WakeTheNextOfTheSameOwner) {
   (void)first.waiter.dequeue(std::nullopt, Outcome::acquired);
   EXPECT_EQ(second.wakes, 1);
   EXPECT_TRUE(second.waiter.may_poll());
+}
+
+TEST(PendingCalls, KeepNoMemoryForPastKeys) {
+  const auto cluster = std::make_shared<Cluster>("127.0.0.1:1", ClientOptions{});
+  const auto join_keys = [&](int first, int end) {
+    for (int key = first; key < end; ++key) {
+      const auto spec = std::make_shared<const LockSpec>(
+          cluster, Key("pending:", "", std::to_string(key)), LockOptions{}, LockType::lock);
+      EXPECT_TRUE(PendingCall::join(spec, OwnerId::this_thread().resolved(),
+                                    PendingCall::Limit::applies, std::nullopt));
+    }
+  };
+  join_keys(0, 2'000);  // fills the bounded caches
+  const auto before = mallinfo2().uordblks;
+  join_keys(2'000, 7'000);
+  EXPECT_LT(mallinfo2().uordblks, before + 100'000);  // 5,000 queues would take about 900 KB
 }
 
 }  // namespace
