@@ -1,8 +1,11 @@
 // The calls of a process for one key have a limit, take turns without memcached, and reuse an
 // entry.
+#include <algorithm>
 #include <map>
 #include <memcachedlock/transaction.hpp>
 #include <memcachedlock/with_lockable.hpp>
+#include <set>
+#include <shared_mutex>
 
 #include "event_loop.hpp"
 #include "scenario.hpp"
@@ -200,6 +203,26 @@ TEST_F(LongQueue, WarnsAndNamesTheOption) {
   const std::string& line = warnings[mcl::WarningKind::long_queue];
   EXPECT_NE(line.find("\"key\""), std::string::npos);
   EXPECT_NE(line.find("max_pending"), std::string::npos);
+  EXPECT_EQ(line.find("threads"), std::string::npos);  // the calls may be coroutines
+}
+
+TEST_F(LongQueue, CountsReadersOnlyWhileTheyWait) {
+  const auto read_for_four_seconds = [&] {
+    for (int count = 0; count < 40; ++count) {
+      threads.emplace_back([&] {
+        mcl::ZLock<Conflict> lock(client, "key");
+        const std::shared_lock reading(lock);
+        sim::sleep(1'200ms);
+      });
+      sim::sleep(110ms);
+    }
+    threads.clear();
+  };
+  read_for_four_seconds();
+  EXPECT_FALSE(warnings.contains(mcl::WarningKind::long_queue));
+  start(5s);
+  read_for_four_seconds();
+  EXPECT_TRUE(warnings.contains(mcl::WarningKind::long_queue));
 }
 
 TEST_F(LongQueue, IsQuietAboutSpikesThatDrain) {
@@ -269,15 +292,10 @@ TEST_F(Turns, FailNoCall) {
   const Work work = [&] { ++runs; };
   EXPECT_TRUE(wrapped(work).try_call());
   wrapped(work).with_deadline(std::chrono::steady_clock::now() + 100ms)();
-  {
-    const std::jthread stopped(
-        [&](const std::stop_token& stop) { wrapped(work).with_stop(stop)(); });
-    sim::sleep(10ms);
-  }
   options.max_wait = 100ms;
   wrapped(work)();
-  EXPECT_EQ(runs, 4);
-  EXPECT_LT(sim::now() - began, 110ms);
+  EXPECT_EQ(runs, 3);
+  EXPECT_LT(sim::now() - began, 100ms);
 }
 
 TEST_F(Turns, KeepToTheLimitsOfACallInItsLaterAttempts) {
@@ -313,6 +331,161 @@ TEST_F(Turns, AreTakenForEachKeyOfASet) {
   const auto keys = [] { return std::vector<std::string>{"a", "key"}; };
   EXPECT_TRUE(
       sim::is_within(sim::time_of(mcl::with_zlock<Conflict>(client, keys, [] {})), 95ms, 105ms));
+}
+
+/// Records the outcome events, and checks that each `contended` event has one matching end.
+class Outcomes : public mcl::Observer {
+ public:
+  void on_event(const mcl::Event& event) override {
+    using enum mcl::EventKind;
+    if (event.kind == contended) open_waits.insert(event.wait);
+    if (event.ends_contention) {
+      const auto wait = open_waits.find(event.wait);
+      ASSERT_NE(wait, open_waits.end());
+      open_waits.erase(wait);
+    }
+    if (event.kind == acquired || event.kind == given_up || event.kind == proceeded_unlocked)
+      by_thread[std::this_thread::get_id()].push_back(event);
+  }
+  /// Returns the outcomes of the calling thread since the last call.
+  std::vector<mcl::Event> take() {
+    return std::exchange(by_thread[std::this_thread::get_id()], {});
+  }
+
+  std::multiset<std::uint64_t> open_waits;
+  std::map<std::thread::id, std::vector<mcl::Event>> by_thread;
+};
+
+class ShortOutage : public testing::Test {
+ protected:
+  ShortOutage() {
+    write([](const mcl::Lease&) {});
+  }
+  ~ShortOutage() override {
+    threads.clear();
+    EXPECT_EQ(wrong_outcomes, 0);
+    EXPECT_EQ(short_durations, 0);
+    EXPECT_TRUE(outcomes->open_waits.empty());
+  }
+
+  /// Makes one call, and checks that it reports one outcome, which covers its whole wait.
+  void write(const std::function<void(const mcl::Lease&)>& work, const std::stop_token& stop = {}) {
+    const sim::Time began = sim::now();
+    const auto expect_outcome = [&](mcl::EventKind kind, mcl::GiveUp reason) {
+      const auto events = outcomes->take();
+      if (events.size() != 1 || events[0].kind != kind || events[0].give_up != reason) {
+        ++wrong_outcomes;
+      } else if (events[0].duration < sim::now() - began - 10ms) {
+        ++short_durations;
+      }
+    };
+    try {
+      mcl::with_zlock<Conflict>(client, "key", [&](const mcl::Lease& lease) {
+        using enum mcl::EventKind;
+        expect_outcome(lease.fencing_token() ? acquired : proceeded_unlocked, mcl::GiveUp::none);
+        work(lease);
+      }).with_stop(stop)();
+    } catch (const mcl::Cancelled&) {
+      expect_outcome(mcl::EventKind::given_up, mcl::GiveUp::cancelled);
+      ++cancelled;
+    }
+  }
+
+  /// Runs 16 threads on one key during `fault`, and checks that their calls begin in FIFO order.
+  void expect_order_during(sim::Time length, const Work& fault) {
+    constexpr int count = 16;
+    std::vector<int> order;
+    int arrivals = 0;
+    sim::Time longest{};
+    bool is_locked = false;
+    for (int thread = 0; thread < count; ++thread) {
+      threads.emplace_back([&](const std::stop_token& stop) {
+        while (!stop.stop_requested()) {
+          const sim::Time began = sim::now();
+          write([&, ticket = arrivals++](const mcl::Lease& lease) {
+            order.push_back(ticket);
+            longest = std::max(longest, sim::now() - began);
+            is_locked = lease.owns_lock();
+            sim::sleep(20ms);
+          });
+          sim::sleep(5ms);
+        }
+      });
+      sim::sleep(3ms);
+    }
+    sim::sleep(1s);
+    const sim::Time usual = longest;
+    fault();
+    sim::sleep(2s);
+    for (std::jthread& thread : threads) thread.request_stop();
+    threads.clear();
+    EXPECT_TRUE(std::ranges::is_sorted(order)) << testing::PrintToString(order);
+    EXPECT_LT(longest, usual + length + 500ms);
+    EXPECT_TRUE(is_locked);
+  }
+
+  sim::Server server;
+  const std::shared_ptr<Outcomes> outcomes = std::make_shared<Outcomes>();
+  const mcl::MemcachedClient client{
+      server.address(),
+      {.connect_timeout = 100ms, .operation_timeout = 100ms, .observer = outcomes}};
+  int wrong_outcomes = 0;
+  int short_durations = 0;
+  int cancelled = 0;
+  std::vector<std::jthread> threads;
+};
+
+TEST_F(ShortOutage, KeepsTheOrderAcrossAStall) {
+  for (const auto length : {150ms, 1'000ms})
+    expect_order_during(length, [&] { server.pause(length); });
+}
+
+TEST_F(ShortOutage, KeepsTheOrderAcrossARestart) {
+  expect_order_during(200ms, [&] {
+    server.stop();
+    sim::sleep(200ms);
+    server.start();
+  });
+}
+
+TEST_F(ShortOutage, ReportsOneOutcomeThatIncludesTheWaitForATurn) {
+  server.stop();
+  std::vector<bool> locked;
+  for (int call = 0; call < 4; ++call) {
+    threads.emplace_back([&] {
+      write([&](const mcl::Lease& lease) {
+        locked.push_back(lease.owns_lock());
+        sim::sleep(200ms);
+      });
+    });
+    sim::sleep(2ms);
+  }
+  sim::sleep(300ms);
+  server.start();
+  threads.clear();
+  EXPECT_EQ(locked, (std::vector{false, false, true, true}));
+}
+
+TEST_F(ShortOutage, CancelsCallsThatWaitForATurn) {
+  const std::stop_source shutdown;
+  int runs = 0;
+  const auto start_three = [&] {
+    for (int call = 0; call < 3; ++call) {
+      threads.emplace_back([&] {
+        write([&](const mcl::Lease&) { ++runs, sim::sleep(350ms); }, shutdown.get_token());
+      });
+      sim::sleep(2ms);
+    }
+  };
+  start_three();  // two of them wait for the lock when the outage begins
+  server.stop();
+  sim::await([&] { return runs == 2; });
+  start_three();
+  std::stop_source(shutdown).request_stop();
+  sim::sleep(10ms);
+  EXPECT_EQ(cancelled, 4);
+  threads.clear();
+  EXPECT_EQ(runs, 2);
 }
 
 /// The parameter is `timeout`: a lease that grows, and one that does not.

@@ -1,7 +1,9 @@
 // The acquire of one key, whether one server keeps it or a majority of three.
 #pragma once
 
+#include <algorithm>
 #include <memory>
+#include <new>
 #include <optional>
 #include <string_view>
 
@@ -45,6 +47,11 @@ class KeyAcquire : public Operation {
   void give_up(GiveUp reason) noexcept;
   /// Ends the wait of a soft lock without the key. `cycle` says which threads wait for which keys.
   void pass_deadlock(std::string_view cycle);
+  /// Before the first step: continues an earlier wait, so that the events cover both.
+  void resume(Clock::time_point started, bool is_contended) noexcept {
+    started_ = std::min(started_, started);
+    is_contended_ = is_contended;
+  }
 
   /// After the last step: the level, which the caller must leave unless its kind is `none`.
   [[nodiscard]] const KeyLevel& result() const noexcept { return result_; }
@@ -84,6 +91,17 @@ class KeyAcquire : public Operation {
   /// Ends the acquire with a new lease.
   void succeed(const std::shared_ptr<KeyLease>& lease);
   void proceed_unlocked(std::string_view why, std::shared_ptr<KeyLease> lost = nullptr);
+  /// Ends the acquire unlocked, and adds the error that is being handled to Wait::deferred instead
+  /// of reporting it. Returns false, and does nothing, if the outcome must be reported now.
+  [[nodiscard]] bool defer_outcome() try {
+    if (wait_.deferred == nullptr) return false;
+    wait_.deferred->push_back({lock_at(), started_, is_contended_, std::current_exception()});
+    result_ = {KeyLevel::Kind::unprotected, nullptr};
+    is_contended_ = false;
+    return true;
+  } catch (const std::bad_alloc&) {
+    return false;
+  }
 
   void notify_contended();
   void notify_given_up(GiveUp reason, std::string_view detail = {});
@@ -115,7 +133,7 @@ class KeyAcquire : public Operation {
 
   const OwnerId& owner_;
   Wait& wait_;
-  const Clock::time_point started_ = Clock::now();
+  Clock::time_point started_ = Clock::now();
   unsigned generation_ = process_generation();
   Clock::time_point guarded_until_{};
   bool is_contended_ = false;

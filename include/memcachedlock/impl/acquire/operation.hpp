@@ -2,9 +2,11 @@
 #pragma once
 
 #include <algorithm>
+#include <exception>
 #include <functional>
 #include <optional>
 #include <string>
+#include <vector>
 
 #include "../platform/clock.hpp"
 #include "../platform/scheduler.hpp"
@@ -12,6 +14,14 @@
 #include "../spec/lock_spec.hpp"
 
 namespace memcachedlock::detail {
+
+/// An acquire of one key that an outage has ended, and whose outcome is not reported yet.
+struct DeferredOutcome {
+  LockAt lock;
+  Clock::time_point started;
+  bool is_contended;
+  std::exception_ptr error;
+};
 
 /// How an acquire waits. Its driver supplies this, and all parts of the acquire share it.
 struct Wait {
@@ -23,6 +33,8 @@ struct Wait {
   /// acquire.
   std::string thread_label;
   Clock::time_point paused_until = {};
+  /// Set if the call waits for a turn after an outage, and so may still lock or be cancelled.
+  std::vector<DeferredOutcome>* deferred = nullptr;
 
   /// Puts the deadline off by the pause at a server that has just started. A callback in a
   /// background thread does not wait, because holders may need that thread to come back.

@@ -86,8 +86,12 @@ std::optional<LockAt> LockCore::acquire(Access access, Limit limit, const std::s
     if (!limit) refuse_to_wait(busy);  // only a thread of the library ends such a wait
     return busy;
   };
-  for (bool is_first = true;; is_first = false) {
+  std::optional<Turns> turns;
+  if (is_soft && next.level().is_exclusive && !next.is_inner())
+    turns.emplace(*keys, next.level(), driver);
+  for (;;) {
     SetAcquire acquire(*keys, next.level(), driver.wait());
+    if (turns) acquire.use(*turns);
 
     // Only a ZLock that may run unlocked can end a deadlock, by doing so. A wait with a limit ends
     // by itself. Threads that share an object would still exclude each other, so it would not help
@@ -98,11 +102,7 @@ std::optional<LockAt> LockCore::acquire(Access access, Limit limit, const std::s
     driver.run(acquire);
     if (!acquire.has_succeeded()) return give_up(acquire.busy());
 
-    // A writer that runs unlocked waits for its turn. It tries for the lock only once more, because
-    // the server may answer others and still fail this key.
-    const bool has_turns = is_soft && next.level().is_exclusive && !next.is_inner();
-    const AfterTurns then = has_turns ? take_turns(*keys, next.level(), driver) : AfterTurns::run;
-    if (then == AfterTurns::acquire_again && is_first) {
+    if (turns && !turns->take()) {
       next.level().prepare(keys->specs.size());
       continue;
     }

@@ -2,6 +2,8 @@
 
 #include <algorithm>
 #include <new>
+#include <span>
+#include <utility>
 
 #include "../platform/thread_identity.hpp"
 #include "../waiting/local_queue.hpp"
@@ -52,6 +54,10 @@ Clock::time_point end_of_patience(const LockLevel& level, PendingCall::Deadline 
   return now + (*deadline - now) / 4 - margin;
 }
 
+void end_turns(const LockLevel& level, std::size_t from) {
+  for (const auto& call : std::span(level.pending).subspan(from)) call->end_turn();
+}
+
 /// Ends with the turn, or without it at `until` or by a cancellation.
 class TurnWait final : public Operation {
  public:
@@ -62,23 +68,20 @@ class TurnWait final : public Operation {
         until_(until) {}
 
   std::optional<Pending> step(bool cancelled) override {
-    const auto again = request_.try_begin(length_);
-    was_delayed_ = !again && has_slept_;
-    if (!again || cancelled || Clock::now() >= until_) return std::nullopt;
-    has_slept_ = true;
+    was_cancelled_ = cancelled;
+    const auto again = cancelled ? std::nullopt : request_.try_begin(length_);
+    if (!again || Clock::now() >= until_) return std::nullopt;
     return Pending{.due = wait_.next_check(std::min(*again, until_)), .server = nullptr};
   }
   void abandon() noexcept override {}
-  /// Whether the turn has begun, and only after a wait.
-  [[nodiscard]] bool was_delayed() const noexcept { return was_delayed_; }
+  [[nodiscard]] bool was_cancelled() const noexcept { return was_cancelled_; }
 
  private:
   const std::chrono::milliseconds length_;
   PendingCall::TurnRequest request_;
   const Wait& wait_;
   const Clock::time_point until_;
-  bool has_slept_ = false;
-  bool was_delayed_ = false;
+  bool was_cancelled_ = false;
 };
 
 }  // namespace
@@ -109,29 +112,82 @@ void note_wait_of_set(const LockAt& busy) {
   if (busy->options.max_pending > 0) skip_server_if_it_is_to_blame(busy, 1.0 / 3);
 }
 
-AfterTurns take_turns(const LockKeys& keys, const LockLevel& level, ThreadDriver& driver) try {
-  if (std::ranges::all_of(level.keys, &KeyLevel::is_locked)) return AfterTurns::run;
+std::optional<Pending> Turns::step(std::size_t at, KeyAcquire& acquire, bool is_first,
+                                   bool cancelled) {
+  if (began_ && is_first) {
+    const auto is_own = [&](const auto& one) { return one.lock.spec() == keys_.specs[at]; };
+    const auto earlier = std::ranges::find_if(deferred_, is_own);
+    const bool is_resumed = earlier != deferred_.end();
+    acquire.resume(is_resumed ? earlier->started : *began_, is_resumed && earlier->is_contended);
+    if (is_resumed) deferred_.erase(earlier);
+  }
+  const auto pending = acquire.step(cancelled);
 
-  const auto began = Clock::now();
-  const bool may_be_inner = level.is_nested() || keys.first().has_common_owner();
-  bool is_back = false;
-  for (std::size_t at = 0; at < keys.specs.size(); ++at) {
-    // One turn serves all levels of a call, so a slow call delays its key only once.
-    const std::optional<PendingCall>& call = level.pending[at];
-    if (level.keys[at].is_locked() || !call || (may_be_inner && call->shares_place())) continue;
+  if (acquire.result().kind == KeyLevel::Kind::unprotected) {
+    // Take a free turn before leaving the local queue, or the next waiter there could take it.
+    if (!began_) began_ = Clock::now();
+    if (needs_turn(at)) try {
+        (void)TurnWait(*keys_.specs[at], *level_.pending[at], driver_.wait(), *began_).step(false);
+      } catch (const std::bad_alloc&) {  // a turn is only a courtesy
+      }
+  } else if (began_ && !pending) {
+    if (needs_turn(at)) level_.pending[at]->end_turn();  // an outer level keeps its turn
+  } else if (began_ && (pending->is_in_local_queue || pending->socket != nullptr)) {
+    end_turns(level_, 0);  // the queue of the lock keeps the order from here on
+  }
+  return pending;
+}
 
-    const auto until = end_of_patience(level, call->deadline(), began);
-    TurnWait turn(*keys.specs[at], *call, driver.wait(), until);
-    driver.run(turn);
-    const LockAt lock(keys.specs[at]);
-    const bool has_answered = lock.server().round_trips().answered_at().load() > began;
-    is_back |= turn.was_delayed() && has_answered && !lock.is_skipped();
+/// One turn serves all levels of a call, so a slow call delays its key only once.
+bool Turns::needs_turn(std::size_t at) const {
+  const bool may_be_inner = level_.is_nested() || keys_.first().has_common_owner();
+  return !level_.keys[at].is_locked() && !(may_be_inner && level_.pending[at]->shares_place());
+}
+
+bool Turns::take_after_outage() {
+  if (wait(/*is_before_acquire=*/false)) return false;
+  report(EventKind::proceeded_unlocked);
+  return true;
+}
+
+bool Turns::wait(bool is_before_acquire) try {
+  if (!began_) began_ = Clock::now();
+  bool may_be_back = false;
+  for (std::size_t at = 0; at < keys_.specs.size(); ++at) {
+    const PendingCall& call = *level_.pending[at];
+    if (!needs_turn(at) || (is_before_acquire && !call.is_behind_turns())) continue;
+
+    TurnWait turn(*keys_.specs[at], call, driver_.wait(),
+                  end_of_patience(level_, call.deadline(), *began_));
+    if (!turn.step(/*cancelled=*/false)) continue;
+    end_turns(level_, at + 1);  // sets wait in key order, so that they cannot deadlock
+    driver_.run(turn);
+    if (turn.was_cancelled()) return true;  // the acquire reports that, and throws Cancelled
+    may_be_back |= !LockAt(keys_.specs[at]).is_skipped();
   }
 
-  // A call with a time limit could fail in a further wait.
-  return is_back && !driver.wait().deadline ? AfterTurns::acquire_again : AfterTurns::run;
+  // A call with a time limit could fail in a further wait. Others retry only once, because the
+  // server may respond and still fail this key.
+  if (is_before_acquire || !may_be_back || driver_.wait().deadline) return false;
+  return std::exchange(may_retry_, false);
 } catch (const std::bad_alloc&) {  // a turn is only a courtesy
-  return AfterTurns::run;
+  return false;
+}
+
+void Turns::report(EventKind kind) noexcept {
+  for (const auto& [lock, started, is_contended, error] : std::exchange(deferred_, {})) try {
+      std::rethrow_exception(error);
+    } catch (const Error& cause) {
+      const bool runs = kind == EventKind::proceeded_unlocked;
+      if (runs) warn_of_unlocked_run(lock, cause);
+      const auto number = static_cast<std::uint64_t>(started.time_since_epoch().count());
+      lock.notify({.kind = kind,
+                   .duration = Clock::now() - started,
+                   .detail = cause.what(),
+                   .ends_contention = is_contended,
+                   .give_up = runs ? GiveUp::none : GiveUp::unavailable,
+                   .wait = is_contended ? number : 0});
+    }
 }
 
 }  // namespace memcachedlock::detail

@@ -14,6 +14,7 @@
 #include "../lease/releasing.hpp"
 #include "../majority/majority_acquire.hpp"
 #include "lock_level.hpp"
+#include "pending.hpp"
 
 namespace memcachedlock::detail {
 
@@ -34,6 +35,8 @@ class SetAcquire final : public Operation {
   /// Lets the acquire go on without a key whose holder waits for the calling thread. Only for the
   /// acquire of a thread, before its first step.
   void break_deadlocks() noexcept { breaks_deadlocks_ = true; }
+  /// Runs the steps of each key through `turns`. Only before the first step.
+  void use(Turns& turns) noexcept { turns_ = &turns; }
 
   std::optional<Pending> step(bool cancelled) override;
   void abandon() noexcept override;
@@ -88,6 +91,7 @@ class SetAcquire final : public Operation {
   Phase phase_ = Phase::acquire;
   std::size_t next_ = 0;  // the first key that is not held yet
   Server* server_ = nullptr;
+  Turns* turns_ = nullptr;
   std::optional<LockAt> busy_;
 
   GroupedBy<Server, Contender*> to_prefetch_;

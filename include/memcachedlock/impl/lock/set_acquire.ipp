@@ -7,7 +7,6 @@
 #include "../platform/thread_guards.hpp"
 #include "look_ahead.hpp"
 #include "memcachedlock/error.hpp"
-#include "pending.hpp"
 
 namespace memcachedlock::detail {
 
@@ -80,13 +79,14 @@ std::optional<Pending> SetAcquire::begin_next_key() {
   if (next_ == members_.size()) return needs_fresh_leases() ? begin_extension() : finish();
   phase_ = Phase::acquire;
   is_waiting_ = false;
+  const auto now = Clock::now();
   if (members_[next_].acquire == nullptr) {
     const std::size_t end = keys_.first().is_majority() ? next_ + 1 : members_.size();
     for (std::size_t key = next_; key < end; ++key) begin(key);
-    asked_at_ = Clock::now();
+    asked_at_ = now;
     if (end - next_ > 1) phase_ = Phase::prefetch;
   }
-  return Pending::now_at(members_[next_].acquire->server());
+  return Pending{now, &members_[next_].acquire->server()};
 }
 
 /// A strict lock begins with its whole `timeout` (PROTOCOL.md, "Rules of leases").
@@ -140,7 +140,8 @@ std::optional<Pending> SetAcquire::step_key(bool cancelled) {
     // Keys that were not prefetched ask one by one, and share the wait for a server that hangs.
     std::optional<FailFastScope> scope;
     if (!is_waiting_ && members_.size() > 1) scope.emplace(asked_at_);
-    pending = acquire.step(cancelled);
+    pending = turns_ != nullptr ? turns_->step(next_, acquire, !is_waiting_, cancelled)
+                                : acquire.step(cancelled);
   }
   if (pending && breaks_deadlocks_) pending = watch_for_deadlock(*pending);
   if (pending) return keep_waiting(*pending);

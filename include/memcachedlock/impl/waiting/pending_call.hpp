@@ -10,7 +10,6 @@
 #include <cstddef>
 #include <cstdint>
 #include <functional>
-#include <list>
 #include <map>
 #include <optional>
 
@@ -43,27 +42,35 @@ class PendingCall {
   [[nodiscard]] bool has_filled_queue() const noexcept { return at_.has_filled_queue; }
   /// Lets the owner's further acquires share this place. Call it when the wait has ended.
   void allow_reentry() const noexcept { at_.place->second.allows_reentry.store(true); }
+  /// Whether another call had the turn or was waiting for it when this call arrived.
+  [[nodiscard]] bool is_behind_turns() const noexcept { return at_.is_behind_turns; }
+  /// Passes the turn to the next call, if this call has it.
+  void end_turn() const noexcept;
 
  private:
   struct Place {
     OwnerId owner;
-    Deadline deadline;  // does not change while the place has users
+    Deadline deadline;         // does not change while the place has users
+    std::uint64_t ticket = 0;  // the order of arrival
     unsigned users = 0;
     std::atomic<bool> allows_reentry{false};
   };
-  using Places = std::multimap<std::uint64_t, Place>;  // by OwnerId::number()
+  using Places = std::multimap<std::uint64_t, Place>;                        // by OwnerId::number()
+  using TurnRequests = std::multimap<std::uint64_t, std::function<void()>>;  // by ticket
 
   /// The calls of one key. The mutex of its shard guards it.
   struct Queue {
     /// Returns true every few seconds while the queue stays long.
-    [[nodiscard]] bool has_stayed_long();
+    [[nodiscard]] bool has_stayed_long(bool has_waiters);
     void wake_next() const;
+    void end_turn_of(const Place& place);
 
     Places places;
+    std::uint64_t last_ticket = 0;
     std::optional<Clock::time_point> warn_at;  // set while the queue is long
     const Place* turn = nullptr;               // the call that has begun the latest turn
     Clock::time_point turn_ends;
-    std::list<std::function<void()>> turn_requests;  // each wakes its thread
+    TurnRequests turn_requests;  // each wakes its thread
   };
   using Queues = std::map<std::size_t, Queue>;  // by LockSpec::lock_hash()
   struct Shard;
@@ -75,6 +82,7 @@ class PendingCall {
     unsigned generation = 0;
     bool shares_place = false;
     bool has_filled_queue = false;
+    bool is_behind_turns = false;
   };
   explicit PendingCall(const Position& at) noexcept : at_(at) {}
   [[nodiscard]] bool is_counted() const noexcept;
@@ -82,8 +90,8 @@ class PendingCall {
   Position at_;
 };
 
-/// A call's request for the turn at its key. Requests are served first come, first served. A turn
-/// lasts until the call ends, but no longer than its length.
+/// A call's request for the turn at its key. Requests are served in the order in which their
+/// calls arrived. A turn lasts until end_turn() or the end of the call, and at most for its length.
 class PendingCall::TurnRequest {
  public:
   /// `wake` is called in any thread when the turn may be free, and must not block.
@@ -97,7 +105,7 @@ class PendingCall::TurnRequest {
 
  private:
   const PendingCall& call_;
-  std::list<std::function<void()>>::iterator position_;
+  TurnRequests::iterator position_;
 };
 
 }  // namespace memcachedlock::detail

@@ -7,6 +7,7 @@
 
 #include "../platform/mutex.hpp"
 #include "../platform/process.hpp"
+#include "local_queue.hpp"
 #include "wait_warnings.hpp"
 
 namespace memcachedlock::detail {
@@ -47,6 +48,8 @@ std::optional<PendingCall> PendingCall::join(const SharedSpec& spec, const Owner
   const auto most = static_cast<std::size_t>(spec->options.max_pending);
   Shard& shard = Shard::of(*spec);
   Position at{.shard = &shard, .generation = process_generation()};
+  // Readers and the holders of slots run concurrently, so many of them need not form a queue.
+  const bool may_wait = spec->capacity == exclusive || LocalQueue::has(*spec);
   bool should_warn = false;
   {
     const MutexLock lock(shard.mutex);
@@ -54,6 +57,7 @@ std::optional<PendingCall> PendingCall::join(const SharedSpec& spec, const Owner
     if (at.queue == shard.queues.end())
       at.queue = insert_with(shard.spare_queue, shard.queues, spec->lock_hash());
     Queue& queue = at.queue->second;
+    at.is_behind_turns = queue.turn != nullptr || !queue.turn_requests.empty();
 
     const auto [first, last] = queue.places.equal_range(owner.number());
     at.place = std::find_if(first, last, [&](const auto& one) {
@@ -69,13 +73,14 @@ std::optional<PendingCall> PendingCall::join(const SharedSpec& spec, const Owner
       at.place = insert_with(shard.spare_place, queue.places, owner.number());
       at.place->second.owner = std::move(copy);
       at.place->second.deadline = deadline;
+      at.place->second.ticket = ++queue.last_ticket;
       at.place->second.allows_reentry.store(false);
       at.has_filled_queue = most > 1 && queue.places.size() == most;
     }
     ++at.place->second.users;
 
     // Only a new call warns, so a spike that drains stays quiet. Other locks may guard long jobs.
-    should_warn = most == 0 && spec->type == LockType::zlock && queue.has_stayed_long();
+    should_warn = most == 0 && spec->type == LockType::zlock && queue.has_stayed_long(may_wait);
   }
 
   if (should_warn) warn_of_long_queue(LockAt(spec), long_queue_patience);
@@ -96,11 +101,7 @@ PendingCall::~PendingCall() {
   if (--at_.place->second.users > 0) return;
 
   Queue& queue = at_.queue->second;
-  if (queue.turn == &at_.place->second) {
-    queue.turn = nullptr;
-    queue.wake_next();
-  }
-
+  queue.end_turn_of(at_.place->second);
   shard.spare_place = queue.places.extract(at_.place);
   if (queue.places.size() < long_queue / 2) queue.warn_at.reset();
   if (queue.places.empty()) shard.spare_queue = shard.queues.extract(at_.queue);
@@ -110,8 +111,9 @@ bool PendingCall::is_counted() const noexcept {
   return at_.shard != nullptr && at_.generation == process_generation();
 }
 
-bool PendingCall::Queue::has_stayed_long() {
-  if (places.size() < long_queue) return false;
+bool PendingCall::Queue::has_stayed_long(bool has_waiters) {
+  if (!has_waiters) warn_at.reset();
+  if (!has_waiters || places.size() < long_queue) return false;
   const auto now = Clock::now();
   const bool is_due = warn_at && now >= *warn_at;
   if (is_due || !warn_at) warn_at = now + long_queue_patience;
@@ -121,7 +123,19 @@ bool PendingCall::Queue::has_stayed_long() {
 // Turns
 
 void PendingCall::Queue::wake_next() const {
-  if (!turn_requests.empty()) turn_requests.front()();
+  if (!turn_requests.empty()) turn_requests.begin()->second();
+}
+
+void PendingCall::Queue::end_turn_of(const Place& place) {
+  if (turn != &place) return;
+  turn = nullptr;
+  wake_next();
+}
+
+void PendingCall::end_turn() const noexcept {
+  if (!is_counted()) return;
+  const MutexLock lock(at_.shard->mutex);
+  at_.queue->second.end_turn_of(at_.place->second);
 }
 
 PendingCall::TurnRequest::TurnRequest(const PendingCall& call, std::function<void()> wake)
@@ -129,7 +143,7 @@ PendingCall::TurnRequest::TurnRequest(const PendingCall& call, std::function<voi
   if (!call_.is_counted()) return;
   const MutexLock lock(call_.at_.shard->mutex);
   auto& requests = call_.at_.queue->second.turn_requests;
-  position_ = requests.insert(requests.end(), std::move(wake));
+  position_ = requests.emplace(call_.at_.place->second.ticket, std::move(wake));
 }
 
 PendingCall::TurnRequest::~TurnRequest() {

@@ -58,8 +58,8 @@ void warn_of_dead_holder(const LockAt& lock, const Entry& holder, Clock::duratio
 
 void warn_of_long_queue(const LockAt& lock, std::chrono::seconds time) noexcept {
   lock.warn(WarningKind::long_queue,
-            "the queue for \"{}\" has been long for over {} s, and may occupy all threads of this "
-            "process; set ZLockOptions::max_pending, which refuses the excess{}",
+            "the queue for \"{}\" has been long for over {} s; set ZLockOptions::max_pending "
+            "to limit the queue and reject further calls{}",
             lock->key.text(), time.count(), slow_server_text(lock));
 }
 
