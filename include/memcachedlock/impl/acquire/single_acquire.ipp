@@ -321,6 +321,7 @@ SingleAcquire::Step SingleAcquire::handle(const Error& error) {
     throw;
   }
 
+  if (defer_outcome()) return Step::done;
   warn_of_unlocked_run(lock_at(), error);
   proceed_unlocked(error.what());
   return Step::done;
