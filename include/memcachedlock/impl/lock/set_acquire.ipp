@@ -79,7 +79,9 @@ std::optional<Pending> SetAcquire::begin_next_key() {
   if (next_ == members_.size()) return needs_fresh_leases() ? begin_extension() : finish();
   phase_ = Phase::acquire;
   is_waiting_ = false;
-  const auto now = Clock::now();
+  // The constructor ignores the due time, and a single key at one server needs no `asked_at_`.
+  const bool needs_time = server_ != nullptr || members_.size() > 1 || keys_.first().is_majority();
+  const auto now = needs_time ? Clock::now() : Clock::time_point{};
   if (members_[next_].acquire == nullptr) {
     const std::size_t end = keys_.first().is_majority() ? next_ + 1 : members_.size();
     for (std::size_t key = next_; key < end; ++key) begin(key);
