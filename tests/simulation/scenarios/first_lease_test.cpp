@@ -303,6 +303,25 @@ TEST_F(FirstLease, OutlastsTheRoundTripsToADistantServer) {
   EXPECT_EQ(recorder->count(mcl::EventKind::lost), 0);
 }
 
+// A round trip takes about 80 ms, so some of these leases are first renewed during the first probe
+// of the restart watch, and would expire if the renewal had to open a connection.
+TEST_F(FirstLease, IsRenewedWhileTheRestartWatchProbesADistantServer) {
+  lock_once(mcl::Lock(client, "key"));
+  for (auto timeout = 540ms; timeout <= 640ms; timeout += 10ms) {
+    // Connect quickly, so that the renewal is not also due to read the server's clock.
+    sim::faults.latency = 100us;
+    const mcl::MemcachedClient distant(server.address(), {.restart_window = 0ms});
+    lock_once(
+        mcl::Lock(distant, "other", {.renew = true, .restart_guard = mcl::RestartGuard::off}));
+    sim::faults.latency = 27ms;
+    mcl::Lock lock(distant, "key", {.timeout = timeout, .renew = true});
+    lock.lock();
+    sim::sleep(lock.remaining());
+    EXPECT_TRUE(lock.owns_lock()) << timeout.count();
+    (void)lock.release();
+  }
+}
+
 TEST_F(FirstLease, OutlastsTheAcquireOfALargeSet) {
   sim::faults.latency = 5ms;
   Keys keys;

@@ -44,6 +44,8 @@ class ConnectionPool {
   [[nodiscard]] bool is_exhausted();
   /// Lets requests wait for the open connections for a second, because a new one has failed.
   void stop_growing();
+  /// If no connection is idle, lets requests wait this long for an open one before they connect.
+  void delay_growth(Clock::duration time);
   /// Closes the idle connections, but for those that lead to this ClockReading::start_number().
   void discard_idle(std::optional<std::uint64_t> kept_start = {});
 

@@ -1,5 +1,6 @@
 #include "connection_pool.hpp"
 
+#include <algorithm>
 #include <cassert>
 #include <new>
 #include <utility>
@@ -25,6 +26,11 @@ bool ConnectionPool::has_open() {
 void ConnectionPool::stop_growing() {
   const MutexLock lock(mutex_);
   grows_from_ = Clock::now() + std::chrono::seconds(1);
+}
+
+void ConnectionPool::delay_growth(Clock::duration time) {
+  const MutexLock lock(mutex_);
+  if (idle_.empty()) grows_from_ = std::max(grows_from_, Clock::now() + time);
 }
 
 bool ConnectionPool::may_grow() const {

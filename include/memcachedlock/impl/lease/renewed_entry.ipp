@@ -199,6 +199,7 @@ void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds limit,
   std::string failure;
   try {
     constexpr int rounds = 4;  // few, because other renewals wait meanwhile
+    if (!open.empty()) own.lock.server().prefer_open_connection();
     renew_together(std::move(open), std::max(std::min(limit, of_use), shortest), rounds);
   } catch (const std::exception& error) {  // also if there is no memory, as the mutexes are locked
     failure = text_of([&] { return error.what(); });
