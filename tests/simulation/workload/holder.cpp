@@ -36,12 +36,7 @@ void check_loss_by_restart(const World& world, const Attempt& hold) {
   constexpr Time outage_and_return = 3s + 2s;
   const Time given_up = hold.promised - hold.options.timeout / 4;
   if (now() < given_up) sim::fail("{} has lost its lock within the lease", hold.host->name);
-
-  // A first lease goes by one measured round trip. Later ones may be twice as long, and the renewal
-  // may have to connect.
-  const Time longest_round_trip = 4 * world.plan.faults.latency;
-  const bool had_time = hold.promised - hold.acquired >= 10 * longest_round_trip;
-  const bool could_renew = had_time && hold.options.renew && hold.options.max_hold == 0s &&
+  const bool could_renew = hold.options.renew && hold.options.max_hold == 0s &&
                            !world.fleet.is_one_silent() &&
                            world.fleet.memory_losses_since(given_up - outage_and_return) == 0;
   if (could_renew) sim::fail("{} has not renewed its lease after a restart", hold.host->name);
