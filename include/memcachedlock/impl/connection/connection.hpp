@@ -59,7 +59,8 @@ class Connection {
   [[nodiscard]] const std::string& peer() const noexcept { return peer_; }
   /// Returns libmemcached's TCP socket; -1 if that is not known.
   int descriptor();
-  /// Makes the current request fail instead of waiting or reading on. May be called by any thread.
+  /// Makes the current request fail instead of waiting again. A response that has already arrived
+  /// is still read. May be called by any thread.
   void cut() noexcept;
 
   Statistics statistics(const char* which);
@@ -130,7 +131,9 @@ class Connection {
   void write(const Write& one);
   [[noreturn]] void fail(int code);
   /// Throws if cut() was called. libmemcached checks its limit only when it waits, and it never
-  /// waits while a server keeps sending.
+  /// waits while a server keeps sending. Call this only for a response that is longer than any
+  /// valid one, because a valid response may have arrived in time while this thread was not
+  /// running.
   void check_time() const;
   void note_answer() noexcept;
 

@@ -270,11 +270,11 @@ void Connection::fetch(const Store& store) {
   memcached_st* handle = handle_.get();
   memcached_return_t code{};
   Result result(handle);
-  for (;;) {
+  for (std::size_t items = 0;; ++items) {
     const memcached_result_st* found = memcached_fetch_result(handle, result.get(), &code);
     if (found == nullptr) break;
     if (code != MEMCACHED_SUCCESS) fail(code);
-    check_time();
+    if (items >= max_keys) check_time();
     const std::string_view name(memcached_result_key_value(found),
                                 memcached_result_key_length(found));
     const std::string_view value(memcached_result_value(found), memcached_result_length(found));
@@ -520,10 +520,12 @@ void Connection::fail(int code) {
 
 Statistics Connection::statistics(const char* which) {
   Statistics all;
-  std::exception_ptr error;  // no exception may pass through libmemcached
+  std::exception_ptr error;                  // no exception may pass through libmemcached
+  constexpr std::size_t max_lines = 10'000;  // far more than memcached sends
+  std::size_t lines = 0;
   auto add = [&](std::string_view name, std::string_view value) {
     try {
-      check_time();
+      if (++lines > max_lines) check_time();
       all.emplace(name, value);
     } catch (const std::exception&) {
       error = std::current_exception();

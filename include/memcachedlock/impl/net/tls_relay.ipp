@@ -179,14 +179,15 @@ void TlsRelay::pass_on(const std::function<void()>& write, Until until, millisec
   // After an exception the connection is not used again.
   write();
   const auto deadline = Clock::now() + limit;
-  for (bool is_done = pass_request(deadline) && until == Until::sent;
-       !is_done && !has_ended_.load();) {
-    const auto left = std::chrono::ceil<milliseconds>(deadline - Clock::now());
+  bool is_done = pass_request(deadline) && until == Until::sent;
+  // Polling comes before the first check of the deadline, which may have passed during a pause.
+  for (milliseconds left = limit; !is_done && !has_ended_.load();) {
     if (left.count() <= 0) raise_no_answer(limit);
     std::array ends{pollfd{local_.get(), POLLIN, 0}, pollfd{server_.descriptor(), POLLIN, 0}};
     poll(ends.data(), ends.size(), static_cast<int>(left.count()));
     if (ends[0].revents != 0) is_done = pass_request(deadline) && until == Until::sent;
     if (ends[1].revents != 0 && pass_answer(deadline) && until == Until::answered) is_done = true;
+    if (!is_done) left = std::chrono::ceil<milliseconds>(deadline - Clock::now());
   }
   listen_for(EPOLLIN, EPOLL_CTL_MOD);
 }
