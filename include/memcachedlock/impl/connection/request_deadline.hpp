@@ -28,6 +28,7 @@ class RequestDeadline {
  private:
   class Watch;
 
+  Watch& watch_;
   Connection* connection_;  // null after end()
   const SignalMask no_signals_;
 };

@@ -13,7 +13,9 @@
 
 namespace memcachedlock::detail {
 
-/// Cuts off the requests of this process that have outlasted their limits.
+/// Cuts off the requests of this process that have outlasted their limits. The second half of a
+/// limit starts when this task sees the first half end, so a pause of the whole process (such as
+/// CPU throttling) cannot use up the limit of a request that has not been sent yet.
 class RequestDeadline::Watch final : public Scheduler::Task,
                                      public std::enable_shared_from_this<Watch> {
  public:
@@ -26,12 +28,12 @@ class RequestDeadline::Watch final : public Scheduler::Task,
   }
 
   void begin(Connection& connection, Clock::time_point now, std::chrono::milliseconds limit) {
-    const auto deadline = now + limit;
+    const Clock::duration half = limit.count() * std::chrono::microseconds(500);
+    const auto deadline = now + half;
     {
       const MutexLock lock(mutex_);
-      requests_.push_back({&connection, deadline});
-      limit_ = limit;
-      used_ = true;
+      requests_.push_back({&connection, deadline, half});
+      latest_half_ = half;
       if (next_check_ <= deadline) return;
       // Set before the task is scheduled, because run() may be called at once.
       next_check_ = deadline;
@@ -61,6 +63,7 @@ class RequestDeadline::Watch final : public Scheduler::Task,
     next_check_ = Clock::time_point::max();
     for (Request& request : requests_) {
       if (request.cut) continue;
+      if (request.deadline <= now) request.deadline = now + std::exchange(request.second_half, {});
       if (request.deadline <= now) {
         request.cut = true;
         request.connection->cut();
@@ -70,7 +73,8 @@ class RequestDeadline::Watch final : public Scheduler::Task,
     }
     // After a request, the task runs again in any case, so that the next request need not wake the
     // thread.
-    if (std::exchange(used_, false)) next_check_ = std::min(next_check_, now + limit_);
+    if (const auto half = std::exchange(latest_half_, {}); half.count() > 0)
+      next_check_ = std::min(next_check_, now + half);
     if (next_check_ == Clock::time_point::max()) return std::nullopt;
     return Scheduler::Times::at(next_check_);
   }
@@ -84,26 +88,26 @@ class RequestDeadline::Watch final : public Scheduler::Task,
  private:
   struct Request {
     Connection* connection;
-    Clock::time_point deadline;
+    Clock::time_point deadline;   // of the current half
+    Clock::duration second_half;  // 0 once it has begun
     bool cut = false;
   };
   Mutex mutex_;
   std::vector<Request> requests_ MCL_GUARDED_BY(mutex_);
   Clock::time_point next_check_ MCL_GUARDED_BY(mutex_) = Clock::time_point::max();
-  std::chrono::milliseconds limit_ MCL_GUARDED_BY(mutex_){0};  // of the latest request
-  bool used_ MCL_GUARDED_BY(mutex_) = false;  // a request has begun since the last check
+  Clock::duration latest_half_ MCL_GUARDED_BY(mutex_){};  // 0: no request since the last check
 };
 
 RequestDeadline::RequestDeadline(Connection& connection, std::chrono::milliseconds limit)
-    : connection_(&connection) {
-  Watch::instance().begin(connection, Clock::now(), limit);
+    : watch_(Watch::instance()), connection_(&connection) {
+  watch_.begin(connection, Clock::now(), limit);
 }
 
 RequestDeadline::~RequestDeadline() { (void)end(); }
 
 bool RequestDeadline::end() noexcept {
   const Connection* const ended = std::exchange(connection_, nullptr);
-  return ended == nullptr || Watch::instance().end(ended);
+  return ended == nullptr || watch_.end(ended);
 }
 
 }  // namespace memcachedlock::detail
