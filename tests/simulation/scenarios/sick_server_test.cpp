@@ -171,6 +171,21 @@ TEST_F(SickServer, ThatCannotKeepOneKeyStillLocksTheOthers) {
   EXPECT_TRUE(runs_locked());
 }
 
+TEST_F(SickServer, ThatIsFullGetsFewWritesPerCall) {
+  ASSERT_TRUE(runs_locked());
+  int writes = 0;
+  server.after_command = [&](std::string_view command, std::string_view key) {
+    if (command != "add" || !key.ends_with(":key")) return;
+    ++writes;
+    (void)server.ask("delete memcachedlock:key");
+  };
+  for (int call = 0; call < 100; ++call, sim::sleep(5ms)) EXPECT_FALSE(runs_locked());
+  EXPECT_LT(writes, 400);
+
+  server.after_command = nullptr;
+  EXPECT_TRUE(runs_locked());
+}
+
 TEST_F(SickServer, IsNotSkippedForAShortStallBesideABusyKey) {
   const auto write =
       mcl::with_zlock<Conflict>(client, "busy", [] { sim::sleep(5ms); }, {.max_pending = 4});

@@ -17,6 +17,7 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <atomic>
 #include <cassert>
 #include <exception>
 #include <limits>
@@ -54,6 +55,22 @@ constexpr milliseconds short_wait{5};
 
 // How often one call of try_acquire() may renew the entry of a waiter.
 constexpr int max_refreshes = 4;
+
+/// Until when a server is presumed to be out of memory.
+struct FullServer {
+  std::atomic<Clock::time_point> until;
+};
+
+/// Whether to give up after `retries` repeated writes have left no item. Contention can cause that
+/// too, so only a long series shows that the server is full. For the next second, fail-open locks
+/// then retry only once.
+bool is_out_of_retries(const LockAt& lock, int retries) {
+  auto& full_until = lock.server().state<FullServer>().until;
+  if (retries < max_tries)
+    return retries > 0 && lock->is_soft() && Clock::now() < full_until.load();
+  full_until.store(Clock::now() + std::chrono::seconds(1));
+  return true;
+}
 
 /// Whether a waiter should rewrite the record, because it is long or would expire during the wait.
 bool needs_renewal(const Record& found, const LockAt& lock) {
@@ -212,7 +229,7 @@ Contender::Attempt Contender::act_on(Answer answer) {
     // nothing.
     if (!answer.snapshot.lock) {
       new_acquisition_id();
-      if (adds++ == max_tries) raise_full(server, spec().key);
+      if (is_out_of_retries(lock_at(), adds++)) raise_full(server, spec().key);
       answer = writer_.add();
       continue;
     }
