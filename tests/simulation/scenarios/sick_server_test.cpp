@@ -219,6 +219,18 @@ TEST_F(SickServer, WhoseNameIsUnknownIsNotLookedUpByEachCall) {
   EXPECT_LT(share_of_waits(3s), 0.03);
 }
 
+TEST_F(SickServer, ThatRefusesConnectionsIsNotLookedUpByEachCall) {
+  sim::set_name("locks.test", {server.ip()}, 10ms);
+  for (int outage = 0; outage < 2; ++outage) {  // before and after the client's first contact
+    server.stop();
+    EXPECT_LT(share_of_waits(3s), 0.03);
+    server.start();
+    sim::sleep(300ms);
+    EXPECT_TRUE(runs_locked());
+    (void)share_of_waits(4s);
+  }
+}
+
 TEST_F(SickServer, ThatIsReplacedIsAnOutage) {
   const sim::Server next{{.ip = "127.0.0.3", .port = 11211}};
   (void)share_of_waits(2s);

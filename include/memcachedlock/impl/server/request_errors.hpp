@@ -21,7 +21,8 @@ class RequestErrors {
   [[nodiscard]] std::optional<ServiceProblem> find_cause(const Failure& failure,
                                                          bool is_known) const;
   /// Whether each further call would look the name up, shake hands, log in, or ask for the cause
-  /// again. A server that has simply ended costs none of that, and may be back at any moment.
+  /// again. A stopped server with a numeric address costs none of that, and may be back at any
+  /// moment.
   [[nodiscard]] bool is_costly(const Failure& failure,
                                const std::optional<ServiceProblem>& cause) const;
 

@@ -3,6 +3,7 @@
 #include <fmt/format.h>
 
 #include "../base/text.hpp"
+#include "../net/resolver.hpp"
 #include "../platform/scheduler.hpp"
 #include "health.hpp"
 
@@ -73,6 +74,7 @@ void RequestErrors::raise_no_connection(std::string_view key, std::chrono::milli
 bool RequestErrors::is_costly(const Failure& failure,
                               const std::optional<ServiceProblem>& cause) const {
   using Kind = Failure::Kind;
+  if (!address_.is_unix_socket() && is_name(address_.host)) return true;
   if (failure.kind == Kind::absent || (cause && cause->is_absent)) return false;
   const bool is_only_closed =
       failure.kind == Kind::disconnected || failure.kind == Kind::turned_away;
