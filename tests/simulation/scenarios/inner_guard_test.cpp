@@ -317,6 +317,26 @@ TEST_P(InnerGuardAtOneServer, KeepsWritersOfTheSetWaitingUntilTheGuardEnds) {
   }));
 }
 
+TEST_P(InnerGuardAtOneServer, RetriesASetThroughAnOutageThatOutlastsTheOuterLeases) {
+  const std::string neighbor = key_at(flushed, "c");
+  for (const std::string& other : {before, after, neighbor}) {
+    for (const auto work : {0ms, 350ms}) {
+      const std::vector keys{guarded, other};
+      const auto inner = mcl::with_rlock(
+          client, [&] { return keys; },
+          [](const mcl::Lease& lease) { EXPECT_TRUE(lease.owns_lock()); },
+          {.on_unavailable = mcl::OnUnavailable::retry});
+      const auto outer = [&] {
+        sim::sleep(work);
+        servers[0].pause(40s);
+        EXPECT_GT(sim::time_of(inner), 39s);
+      };
+      EXPECT_NO_THROW(under_set(keys, outer)) << other << ' ' << work.count();
+      sim::sleep(1min);
+    }
+  }
+}
+
 TEST_P(InnerGuardAtOneServer, AcquiresALostKeyAnewAlthoughItHoldsALaterOne) {
   const std::string other = key_at(flushed, "d");
   sim::sleep(2s);

@@ -145,6 +145,13 @@ TEST_F(VisibleGuard, NotInTheExceptionTypeOfAContendedMajorityWithAQuorum) {
   expect_all_waits(false, first, /*majority=*/true);
 }
 
+TEST_F(VisibleGuard, InTheExceptionTypeOfAMajorityWithAStoppedServer) {
+  servers[0].restart();
+  servers[1].stop();
+  mcl::MajorityLock lock(client, first, {.max_wait = 2s});
+  EXPECT_TRUE(blames_guard([&] { lock.lock(); }));
+}
+
 TEST_F(VisibleGuard, InTheExceptionTypeOfAnInnerLock) {
   servers[0].restart();
   const auto inner = mcl::with_rlock(client, first, [] {}, {.max_wait = 100ms});

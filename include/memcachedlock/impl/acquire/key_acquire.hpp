@@ -113,7 +113,10 @@ class KeyAcquire : public Operation {
   [[nodiscard]] const LockSpec& spec() const noexcept { return *lock_at(); }
   [[nodiscard]] Wait& wait() const noexcept { return wait_; }
   [[nodiscard]] Clock::time_point started() const noexcept { return started_; }
-  void set_guarded_until(Clock::time_point time) noexcept { guarded_until_ = time; }
+  void set_guarded_until(Clock::time_point time) noexcept {
+    guarded_until_ = time;
+    if (time != Clock::time_point{}) wait_.has_waited_for_server = true;
+  }
 
  private:
   /// Ends the acquire as a further level of the owner's lease, which the ReentryTable has counted.

@@ -25,9 +25,8 @@ namespace {
 
 /// Returns whether an inner level may acquire the key of a lost lease anew. An unseen lease may
 /// also have expired while the level was waiting for an outage or a restart guard to end.
-bool may_replace(const KeyLease& lost, Clock::time_point guarded_until) {
-  const bool has_waited = guarded_until != Clock::time_point{};
-  return has_waited ? lost.term().is_unseen() : lost.has_ended_unseen();
+bool may_replace(const KeyLease& lost, const Wait& wait) {
+  return wait.has_waited_for_server ? lost.term().is_unseen() : lost.has_ended_unseen();
 }
 
 }  // namespace
@@ -80,7 +79,7 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
 
   // Waiting for the key again breaks the program's lock order, so only a level that relies on its
   // lease does so (PROTOCOL.md, "Rules of growing leases").
-  if (is_lost && spec().relies_on_lease && may_replace(*lease, guarded_until_)) {
+  if (is_lost && spec().relies_on_lease && may_replace(*lease, wait_)) {
     give_up_if_unseen(*lease);
     return Reentry::none;
   }
@@ -142,7 +141,7 @@ KeyAcquire::Reentry KeyAcquire::prepare_to_join(const std::shared_ptr<KeyLease>&
 
   // After a restart or flush, our entry stops an earlier holder from restoring its own. A level
   // that only pauses would then run concurrently with that holder, so it gives the entry up. A
-  // level that waits for the whole guard outlasts the holder and keeps the entry, because the next
+  // level that waits for the whole guard relies on the guard instead, and keeps the entry. The next
   // writer could otherwise take the key and block on a row or mutex that the outer function holds.
   const bool is_in_the_way =
       is_closed && admission->is_pause && admission->is_after_loss && can_give_way(owner_, *held);
