@@ -167,7 +167,7 @@ double RenewedEntry::batch_share() const noexcept {
 /// If there are more renewals than fit, the most overdue ones come too late. They must not go
 /// first, or they would make all others too late as well.
 bool RenewedEntry::can_wait() const noexcept {
-  return Clock::now() + 2 * own.lock.server().round_trips().last() >= lease_.give_up_time();
+  return Clock::now() + 2 * own.lock.server().round_trips().typical() >= lease_.give_up_time();
 }
 
 void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds limit,

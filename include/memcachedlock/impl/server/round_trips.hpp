@@ -16,6 +16,11 @@ class RoundTrips {
   [[nodiscard]] Clock::duration last() const noexcept { return last_.load(relaxed); }
   /// The same for callers, without short stalls: it falls at once, and rises only slowly.
   [[nodiscard]] Clock::duration steady() const noexcept { return steady_.load(relaxed); }
+  /// The shorter of the last two requests, which ignores a single one that also had to connect or
+  /// read the server's clock.
+  [[nodiscard]] Clock::duration typical() const noexcept {
+    return std::min(last(), before_last_.load(relaxed));
+  }
   /// When a caller last got an answer.
   [[nodiscard]] const std::atomic<Clock::time_point>& answered_at() const noexcept {
     return answered_at_;
@@ -24,6 +29,7 @@ class RoundTrips {
   /// Notes that a request was answered just now. See Server::is_caller().
   void note_answer(Clock::time_point began, bool is_caller) noexcept {
     const auto now = Clock::now();
+    before_last_.store(last(), relaxed);
     last_.store(now - began, relaxed);
     if (!is_caller) return;
 
@@ -39,6 +45,7 @@ class RoundTrips {
 
   std::atomic<Clock::time_point> answered_at_{};
   std::atomic<Clock::duration> last_{};
+  std::atomic<Clock::duration> before_last_{};
   std::atomic<Clock::duration> steady_{};
 };
 
