@@ -131,9 +131,9 @@ class Connection {
   void write(const Write& one);
   [[noreturn]] void fail(int code);
   /// Throws if cut() was called. libmemcached checks its limit only when it waits, and it never
-  /// waits while a server keeps sending. Call this only for a response that is longer than any
-  /// valid one, because a valid response may have arrived in time while this thread was not
-  /// running.
+  /// waits while a server keeps sending. Call this before a round trip, and during a response only
+  /// if it is longer than any valid one, because a valid response may have arrived in time while
+  /// this thread was not running.
   void check_time() const;
   void note_answer() noexcept;
 

@@ -183,6 +183,7 @@ class Result {
 void Connection::write_and_read(std::span<const Write> all, std::string_view item_key,
                                 std::span<Snapshot> found) {
   assert(found.size() == all.size());
+  check_time();
   const auto to_read = keys_to_read(all, item_key, keys_);
   relay_ ? send_by_tls(all, to_read) : send_all(all, to_read);
 
@@ -519,6 +520,7 @@ void Connection::fail(int code) {
 // The server's clock and statistics
 
 Statistics Connection::statistics(const char* which) {
+  check_time();
   Statistics all;
   std::exception_ptr error;                  // no exception may pass through libmemcached
   constexpr std::size_t max_lines = 10'000;  // far more than memcached sends
