@@ -298,6 +298,34 @@ TEST_F(Turns, FailNoCall) {
   EXPECT_LT(sim::now() - began, 100ms);
 }
 
+TEST_F(Turns, DoNotCostACallWithATimeLimitAFreeLock) {
+  start(1s);
+  server.start();
+  threads.emplace_back([&] {
+    sim::sleep(50ms);
+    mcl::ZLock<Conflict> rival(client, "key");
+    if (rival.try_lock()) sim::sleep(3s);
+  });
+  options.max_wait = 1s;
+  EXPECT_NO_THROW(wrapped([] { sim::sleep(100ms); })());
+}
+
+TEST_F(Turns, LeaveACallWithADeadlineTimeForANetworkTimeout) {
+  const mcl::MemcachedClient patient(server.address(), {.operation_timeout = 900ms});
+  const auto write = [&](const Work& work) {
+    return mcl::with_zlock<Conflict>(patient, "key", work);
+  };
+  threads.emplace_back(write([] { sim::sleep(2s); }));
+  sim::sleep(2ms);
+  server.start();
+  std::jthread stall([&] { server.pause(2s); });
+  sim::sleep(1ms);
+  const sim::Time began = sim::now();
+  write([] {}).with_deadline(std::chrono::steady_clock::now() + 1s)();
+  EXPECT_LT(sim::now() - began, 1s);
+  threads.clear();
+}
+
 TEST_F(Turns, KeepToTheLimitsOfACallInItsLaterAttempts) {
   start(1s);
   int runs = 0;

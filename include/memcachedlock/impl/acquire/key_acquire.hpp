@@ -56,6 +56,7 @@ class KeyAcquire : public Operation {
   /// After the last step: the level, which the caller must leave unless its kind is `none`.
   [[nodiscard]] const KeyLevel& result() const noexcept { return result_; }
   [[nodiscard]] bool is_contended() const noexcept { return is_contended_; }
+  [[nodiscard]] Clock::time_point started() const noexcept { return started_; }
   /// Returns until when the acquire can't go on, because its server has restarted or is away.
   [[nodiscard]] std::optional<Clock::time_point> guarded_until() const {
     return guarded_until_ > Clock::now() ? std::optional(guarded_until_) : std::nullopt;
@@ -93,14 +94,16 @@ class KeyAcquire : public Operation {
   void proceed_unlocked(std::string_view why, std::shared_ptr<KeyLease> lost = nullptr);
   /// Ends the acquire unlocked, and adds the error that is being handled to Wait::deferred instead
   /// of reporting it. Returns false, and does nothing, if the outcome must be reported now.
-  [[nodiscard]] bool defer_outcome() try {
+  [[nodiscard]] bool defer_outcome() {
     if (wait_.deferred == nullptr) return false;
-    wait_.deferred->push_back({lock_at(), started_, is_contended_, std::current_exception()});
+    try {
+      wait_.deferred->push_back({lock_at(), started_, is_contended_, std::current_exception()});
+    } catch (const std::bad_alloc&) {
+      return false;
+    }
     result_ = {KeyLevel::Kind::unprotected, nullptr};
     is_contended_ = false;
     return true;
-  } catch (const std::bad_alloc&) {
-    return false;
   }
 
   void notify_contended();
@@ -112,7 +115,6 @@ class KeyAcquire : public Operation {
 
   [[nodiscard]] const LockSpec& spec() const noexcept { return *lock_at(); }
   [[nodiscard]] Wait& wait() const noexcept { return wait_; }
-  [[nodiscard]] Clock::time_point started() const noexcept { return started_; }
   void set_guarded_until(Clock::time_point time) noexcept {
     guarded_until_ = time;
     if (time != Clock::time_point{}) wait_.has_waited_for_server = true;

@@ -27,6 +27,7 @@
 #include "memcachedlock/detail/calls/call_limits.hpp"
 #include "pending.hpp"
 #include "set_acquire.hpp"
+#include "turns.hpp"
 
 namespace memcachedlock::detail {
 

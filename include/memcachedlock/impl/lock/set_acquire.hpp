@@ -14,7 +14,7 @@
 #include "../lease/releasing.hpp"
 #include "../majority/majority_acquire.hpp"
 #include "lock_level.hpp"
-#include "pending.hpp"
+#include "turns.hpp"
 
 namespace memcachedlock::detail {
 
@@ -35,7 +35,7 @@ class SetAcquire final : public Operation {
   /// Lets the acquire go on without a key whose holder waits for the calling thread. Only for the
   /// acquire of a thread, before its first step.
   void break_deadlocks() noexcept { breaks_deadlocks_ = true; }
-  /// Runs the steps of each key through `turns`. Only before the first step.
+  /// Tells `turns` about the steps of each key. Only before the first step.
   void use(Turns& turns) noexcept { turns_ = &turns; }
 
   std::optional<Pending> step(bool cancelled) override;

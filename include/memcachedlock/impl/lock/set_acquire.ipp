@@ -7,6 +7,7 @@
 #include "../platform/thread_guards.hpp"
 #include "look_ahead.hpp"
 #include "memcachedlock/error.hpp"
+#include "pending.hpp"
 
 namespace memcachedlock::detail {
 
@@ -79,16 +80,14 @@ std::optional<Pending> SetAcquire::begin_next_key() {
   if (next_ == members_.size()) return needs_fresh_leases() ? begin_extension() : finish();
   phase_ = Phase::acquire;
   is_waiting_ = false;
-  // The constructor ignores the due time, and a single key at one server needs no `asked_at_`.
-  const bool needs_time = server_ != nullptr || members_.size() > 1 || keys_.first().is_majority();
-  const auto now = needs_time ? Clock::now() : Clock::time_point{};
-  if (members_[next_].acquire == nullptr) {
-    const std::size_t end = keys_.first().is_majority() ? next_ + 1 : members_.size();
-    for (std::size_t key = next_; key < end; ++key) begin(key);
-    asked_at_ = now;
-    if (end - next_ > 1) phase_ = Phase::prefetch;
-  }
-  return Pending{now, &members_[next_].acquire->server()};
+  const Member& member = members_[next_];
+  if (member.acquire != nullptr) return Pending::now_at(member.acquire->server());
+
+  const std::size_t end = keys_.first().is_majority() ? next_ + 1 : members_.size();
+  for (std::size_t key = next_; key < end; ++key) begin(key);
+  asked_at_ = member.acquire->started();
+  if (end - next_ > 1) phase_ = Phase::prefetch;
+  return Pending{asked_at_, &member.acquire->server()};
 }
 
 /// A strict lock begins with its whole `timeout` (PROTOCOL.md, "Rules of leases").
@@ -137,14 +136,15 @@ std::optional<Pending> SetAcquire::prefetch() {
 std::optional<Pending> SetAcquire::step_key(bool cancelled) {
   if (is_waiting_ && Clock::now() >= extend_at_) return begin_extension();
   KeyAcquire& acquire = *members_[next_].acquire;
+  if (turns_ != nullptr && !is_waiting_) turns_->before_acquire(next_, acquire);
   std::optional<Pending> pending;
   {
     // Keys that were not prefetched ask one by one, and share the wait for a server that hangs.
     std::optional<FailFastScope> scope;
     if (!is_waiting_ && members_.size() > 1) scope.emplace(asked_at_);
-    pending = turns_ != nullptr ? turns_->step(next_, acquire, !is_waiting_, cancelled)
-                                : acquire.step(cancelled);
+    pending = acquire.step(cancelled);
   }
+  if (turns_ != nullptr) turns_->after_step(next_, acquire, pending);
   if (pending && breaks_deadlocks_) pending = watch_for_deadlock(*pending);
   if (pending) return keep_waiting(*pending);
 

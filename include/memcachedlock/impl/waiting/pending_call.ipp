@@ -48,8 +48,10 @@ std::optional<PendingCall> PendingCall::join(const SharedSpec& spec, const Owner
   const auto most = static_cast<std::size_t>(spec->options.max_pending);
   Shard& shard = Shard::of(*spec);
   Position at{.shard = &shard, .generation = process_generation()};
+  // Other lock types may guard long jobs, for which a long queue is normal.
+  const bool may_warn = most == 0 && spec->type == LockType::zlock;
   // Readers and the holders of slots run concurrently, so many of them need not form a queue.
-  const bool may_wait = spec->capacity == exclusive || LocalQueue::has(*spec);
+  const bool may_wait = may_warn && (spec->capacity == exclusive || LocalQueue::has(*spec));
   bool should_warn = false;
   {
     const MutexLock lock(shard.mutex);
@@ -79,8 +81,8 @@ std::optional<PendingCall> PendingCall::join(const SharedSpec& spec, const Owner
     }
     ++at.place->second.users;
 
-    // Only a new call warns, so a spike that drains stays quiet. Other locks may guard long jobs.
-    should_warn = most == 0 && spec->type == LockType::zlock && queue.has_stayed_long(may_wait);
+    // Only a new call warns, so a spike that drains stays quiet.
+    should_warn = may_warn && queue.has_stayed_long(may_wait);
   }
 
   if (should_warn) warn_of_long_queue(LockAt(spec), long_queue_patience);

@@ -1,0 +1,72 @@
+// The in-process fallback of a soft lock during an outage (PROTOCOL.md, "Pending calls").
+#pragma once
+
+#include <cstddef>
+#include <optional>
+#include <vector>
+
+#include "../acquire/thread_driver.hpp"
+#include "lock_level.hpp"
+
+namespace memcachedlock::detail {
+
+/// Keeps the writers of a soft lock in FIFO order during an outage, and reports the outcome of the
+/// keys that the outage left unlocked. Lives for one call, which has joined the pending calls of
+/// all its keys. The inline checks keep the cost low while there is no outage.
+class Turns {
+ public:
+  /// May wait behind the calls that already take turns, because an acquire would overtake them.
+  Turns(const LockKeys& keys, const LockLevel& level, ThreadDriver& driver)
+      : keys_(keys), level_(level), driver_(driver) {
+    driver.wait().deferred = &deferred_;
+    for (const auto& call : level.pending) {
+      if (!call->is_behind_turns()) continue;
+      wait_behind_earlier_calls();
+      break;
+    }
+  }
+  ~Turns() {
+    driver_.wait().deferred = nullptr;
+    if (!deferred_.empty()) report(EventKind::given_up);
+  }
+  Turns(const Turns&) = delete;
+  Turns& operator=(const Turns&) = delete;
+
+  /// Call before the first step of the acquire of the key with index `at`.
+  void before_acquire(std::size_t at, KeyAcquire& acquire) {
+    if (began_) resume(at, acquire);
+  }
+  /// Call after each step of that acquire, with the result of the step.
+  void after_step(std::size_t at, const KeyAcquire& acquire, const std::optional<Pending>& next) {
+    if (acquire.result().kind == KeyLevel::Kind::unprotected) {
+      take_if_free(at);
+    } else if (began_) {
+      pass_on(at, next);
+    }
+  }
+  /// Takes the turns of the keys that the acquire left unlocked. Returns false if the call must
+  /// acquire its keys again, because memcached may have recovered or the wait was cancelled.
+  [[nodiscard]] bool take() { return !began_ || take_after_outage(); }
+
+ private:
+  enum class Waited { no, yes, cancelled };
+
+  void wait_behind_earlier_calls();
+  void resume(std::size_t at, KeyAcquire& acquire);
+  void take_if_free(std::size_t at);
+  void pass_on(std::size_t at, const std::optional<Pending>& next) const;
+  [[nodiscard]] bool take_after_outage();
+  [[nodiscard]] bool needs_turn(std::size_t at) const;
+  /// Takes the turn of a key if the call needs it, and waits for it no later than `until`.
+  Waited wait_for_turn(std::size_t at, Clock::time_point until);
+  void report(EventKind kind) noexcept;
+
+  const LockKeys& keys_;
+  const LockLevel& level_;
+  ThreadDriver& driver_;
+  std::vector<DeferredOutcome> deferred_;
+  std::optional<Clock::time_point> began_;  // when the call first needed a turn
+  bool may_retry_ = true;
+};
+
+}  // namespace memcachedlock::detail

@@ -1,0 +1,158 @@
+#include "turns.hpp"
+
+#include <algorithm>
+#include <new>
+#include <span>
+#include <utility>
+
+#include "../platform/thread_guards.hpp"
+#include "../waiting/wait_warnings.hpp"
+
+namespace memcachedlock::detail {
+
+namespace {
+
+// A slow call that runs unlocked delays its key for this long at most.
+constexpr std::chrono::milliseconds longest_turn{400};
+
+/// Returns until when the level may wait for its turns, if it begins `now`.
+Clock::time_point end_of_patience(const LockLevel& level, PendingCall::Deadline deadline,
+                                  Clock::time_point now) {
+  // A call that has another key would use up that lease, or wait in a circle.
+  if (level.is_nested() || std::ranges::any_of(level.keys, &KeyLevel::is_locked)) return now;
+  if (!deadline) return Clock::time_point::max();
+
+  // The function must keep most of its time, and begin before the deadline even if the thread wakes
+  // late.
+  constexpr std::chrono::milliseconds margin{20};
+  return now + (*deadline - now) / 4 - margin;
+}
+
+void end_turns(const LockLevel& level, std::size_t from) {
+  for (const auto& call : std::span(level.pending).subspan(from)) call->end_turn();
+}
+
+/// Ends with the turn, or without it at `until` or by a cancellation.
+class TurnWait final : public Operation {
+ public:
+  TurnWait(const LockSpec& spec, const PendingCall& call, const Wait& wait, Clock::time_point until)
+      : length_(std::min(longest_turn, spec.options.timeout)),
+        request_(call, wait.wake),
+        wait_(wait),
+        until_(until) {}
+
+  std::optional<Pending> step(bool cancelled) override {
+    was_cancelled_ = cancelled;
+    const auto again = cancelled ? std::nullopt : request_.try_begin(length_);
+    if (!again || Clock::now() >= until_) return std::nullopt;
+    return Pending{.due = wait_.next_check(std::min(*again, until_)), .server = nullptr};
+  }
+  void abandon() noexcept override {}
+  [[nodiscard]] bool was_cancelled() const noexcept { return was_cancelled_; }
+
+ private:
+  const std::chrono::milliseconds length_;
+  PendingCall::TurnRequest request_;
+  const Wait& wait_;
+  const Clock::time_point until_;
+  bool was_cancelled_ = false;
+};
+
+}  // namespace
+
+void Turns::wait_behind_earlier_calls() {
+  // A call with a time limit could fail for this wait: another process may take the lock meanwhile,
+  // or too little time may remain for a network timeout.
+  const auto has_deadline = [](const auto& call) { return call->deadline().has_value(); };
+  if (driver_.wait().deadline || std::ranges::any_of(level_.pending, has_deadline)) return;
+  if (level_.is_nested()) return;
+
+  began_ = Clock::now();
+  for (std::size_t at = 0; at < keys_.specs.size(); ++at) {
+    if (!level_.pending[at]->is_behind_turns()) continue;
+    // The acquire reports a cancellation, and throws Cancelled.
+    if (wait_for_turn(at, Clock::time_point::max()) == Waited::cancelled) return;
+  }
+}
+
+/// Lets the events of the acquire cover the wait for turns, and any earlier acquire of its key.
+void Turns::resume(std::size_t at, KeyAcquire& acquire) {
+  const auto is_own = [&](const auto& one) { return one.lock.spec() == keys_.specs[at]; };
+  const auto earlier = std::ranges::find_if(deferred_, is_own);
+  if (earlier == deferred_.end()) return acquire.resume(*began_, /*is_contended=*/false);
+  acquire.resume(earlier->started, earlier->is_contended);
+  deferred_.erase(earlier);
+}
+
+/// Runs before the call leaves the local queue, or the next waiter there could take the turn first.
+void Turns::take_if_free(std::size_t at) {
+  if (!began_) began_ = Clock::now();
+  wait_for_turn(at, *began_);
+}
+
+/// Ends turns once the acquire has ended or has joined the lock's queue, which then keeps the
+/// order.
+void Turns::pass_on(std::size_t at, const std::optional<Pending>& next) const {
+  if (!next) {
+    if (needs_turn(at)) level_.pending[at]->end_turn();  // an outer level keeps its turn
+  } else if (next->is_in_local_queue || next->socket != nullptr) {
+    end_turns(level_, 0);
+  }
+}
+
+bool Turns::take_after_outage() {
+  bool may_be_back = false;
+  for (std::size_t at = 0; at < keys_.specs.size(); ++at) {
+    const auto until = end_of_patience(level_, level_.pending[at]->deadline(), *began_);
+    const Waited waited = wait_for_turn(at, until);
+    if (waited == Waited::cancelled)
+      return false;  // the acquire reports that, and throws Cancelled
+    may_be_back |= waited == Waited::yes && !LockAt(keys_.specs[at]).is_skipped();
+  }
+
+  // A call with a time limit could fail in a further wait. Others retry only once, because the
+  // server may respond and still fail this key.
+  if (may_be_back && !driver_.wait().deadline && std::exchange(may_retry_, false)) return false;
+  report(EventKind::proceeded_unlocked);
+  return true;
+}
+
+/// One turn serves all levels of a call, so a slow call delays its key only once.
+bool Turns::needs_turn(std::size_t at) const {
+  const bool may_be_inner = level_.is_nested() || keys_.first().has_common_owner();
+  return !level_.keys[at].is_locked() && !(may_be_inner && level_.pending[at]->shares_place());
+}
+
+Turns::Waited Turns::wait_for_turn(std::size_t at, Clock::time_point until) {
+  if (!needs_turn(at)) return Waited::no;
+  try {
+    TurnWait turn(*keys_.specs[at], *level_.pending[at], driver_.wait(), until);
+    if (!turn.step(/*cancelled=*/false)) return Waited::no;
+    end_turns(level_, at + 1);  // sets wait in key order, so that they cannot deadlock
+    driver_.run(turn);
+    return turn.was_cancelled() ? Waited::cancelled : Waited::yes;
+  } catch (const std::bad_alloc&) {  // mutual exclusion does not depend on turns
+    return Waited::no;
+  }
+}
+
+void Turns::report(EventKind kind) noexcept {
+  const NoCancellation meanwhile;
+  const bool runs = kind == EventKind::proceeded_unlocked;
+  for (const auto& [lock, started, is_contended, error] : std::exchange(deferred_, {})) {
+    try {
+      std::rethrow_exception(error);
+    } catch (const Error& cause) {
+      if (runs) warn_of_unlocked_run(lock, cause);
+      const auto number = static_cast<std::uint64_t>(started.time_since_epoch().count());
+      lock.notify({.kind = kind,
+                   .duration = Clock::now() - started,
+                   .detail = cause.what(),
+                   .ends_contention = is_contended,
+                   .give_up = runs ? GiveUp::none : GiveUp::unavailable,
+                   .wait = is_contended ? number : 0});
+    }
+  }
+}
+
+}  // namespace memcachedlock::detail
