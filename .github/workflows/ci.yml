@@ -6,7 +6,7 @@ jobs:
     outputs:
       names: ${{ steps.list.outputs.names }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - id: list
         run: echo "names=$(tests/run.sh --list | jq -Rnc '[inputs]')" >>"$GITHUB_OUTPUT"
   stage:
@@ -23,12 +23,12 @@ jobs:
     timeout-minutes: 30
     steps:
       - run: apt-get update && apt-get install -y --no-install-recommends git bzip2 ca-certificates
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0  # abi_test.sh builds the last release
       - run: git config --global --add safe.directory '*'
       - if: matrix.stage == 'oldest' || matrix.stage == 'newest'
-        uses: mamba-org/setup-micromamba@v2
+        uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
