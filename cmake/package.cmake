@@ -44,22 +44,7 @@ set(CPACK_DEBIAN_LIBRARY_PACKAGE_CONTROL_EXTRA ${CMAKE_CURRENT_BINARY_DIR}/trigg
 find_program(GZIP gzip REQUIRED)
 execute_process(COMMAND ${GZIP} -9nc ${CMAKE_CURRENT_LIST_DIR}/changelog
   OUTPUT_FILE ${CMAKE_CURRENT_BINARY_DIR}/changelog.Debian.gz)
-foreach(component IN ITEMS LIBRARY DEVELOPMENT PROGRAM)
-  string(TOLOWER ${component} name)
-  set(directory ${CMAKE_INSTALL_DATADIR}/doc/${CPACK_DEBIAN_${component}_PACKAGE_NAME})
-  install(FILES LICENSE RENAME copyright DESTINATION ${directory} COMPONENT ${name})
-  install(FILES ${CMAKE_CURRENT_BINARY_DIR}/changelog.Debian.gz
-    DESTINATION ${directory} COMPONENT ${name})
-endforeach()
-# The manual's pages link to each other by these paths.
-set(directory ${CMAKE_INSTALL_DATADIR}/doc/${CPACK_DEBIAN_DEVELOPMENT_PACKAGE_NAME})
-foreach(page IN ITEMS README.md .github/CHANGES.md .github/CONTRIBUTING.md src/README.md
-    src/PROTOCOL.md src/THREADS.md tests/README.md tests/compatibility/README.md
-    tests/simulation/README.md)
-  cmake_path(GET page PARENT_PATH folder)
-  install(FILES ${page} DESTINATION ${directory}/${folder} COMPONENT development)
-endforeach()
-install(DIRECTORY examples DESTINATION ${directory} COMPONENT development
-  PATTERN CMakeLists.txt EXCLUDE)
+configure_file(cmake/debian-docs.cmake.in debian-docs.cmake @ONLY)
+set(CPACK_PRE_BUILD_SCRIPTS ${CMAKE_CURRENT_BINARY_DIR}/debian-docs.cmake)
 
 include(CPack)

@@ -21,6 +21,13 @@ packages=("$build"/*.deb)
 echo "== lintian"
 lintian --allow-root --fail-on error "${packages[@]}"
 
+echo "== each package has Debian's changelog and one copy of the license"
+for package in "${packages[@]}"; do
+  name=$(dpkg-deb -f "$package" Package)
+  dpkg-deb -c "$package" | grep -oE '[^ ]*/(changelog.Debian.gz|copyright|LICENSE)$' | sort |
+    diff -u <(printf '%s\n' "./usr/share/doc/$name/"{changelog.Debian.gz,copyright}) -
+done
+
 echo "== links of the manual"
 dpkg-deb -x "$build"/libmemcachedlock-dev_*.deb "$work/development"
 "$source/tests/packaging/links_test.sh" "$work/development/usr/share/doc/libmemcachedlock-dev"
@@ -53,6 +60,9 @@ cmake "$build" -DCMAKE_INSTALL_PREFIX="$work/elsewhere" >/dev/null
 cmake --build "$build" >/dev/null
 cmake --install "$build" >/dev/null
 "$work/elsewhere/bin/memcachedlock" --version
+
+echo "== a normal installation has the license and no Debian files"
+find "$work/elsewhere/share/doc" -type f -printf '%P\n' | diff -u <(echo memcachedlock/LICENSE) -
 
 echo "== a Debian of its own"
 release=$(. /etc/os-release && echo "$VERSION_CODENAME")  # the packages' dependencies are its

@@ -27,6 +27,7 @@ echo "== cmake --install"
 cd "$work"
 CXX=$compiler CMAKE_GENERATOR=Ninja bash -ec "$(readme sh | sed "s|-S \.|-S $source $wanted|
   s|/usr/local|$work/prefix|")" >/dev/null
+cmp "$source/LICENSE" prefix/share/doc/memcachedlock/LICENSE
 
 echo "== find_package"
 mkdir service
