@@ -356,4 +356,41 @@ TEST_F(Metrics, PrometheusScrapesThemAndTheDashboardAsksForNoOthers) {
   }
 }
 
+TEST(Dashboard, ContentionCountsRejectedCalls) {
+  need_program("promtool");
+  const Json dashboard =
+      Json::parse(std::ifstream(std::string(MEMCACHEDLOCK_MONITORING) + "/dashboard.json"));
+  std::string expression;
+  for (const Json& panel : dashboard["panels"]) {
+    if (panel["title"] == "Contention") expression = panel["targets"][0]["expr"];
+  }
+  expression = std::regex_replace(expression, std::regex("\\$__rate_interval"), "2m");
+  expression = std::regex_replace(expression, std::regex("\\$scope"), ".*");
+
+  // In the scope "hung", the holder never releases the lock, so every new call is rejected.
+  const TemporaryDirectory directory;
+  const std::string path = directory.path() + "/test.yml";
+  std::ofstream(path) << R"(
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'memcachedlock_contended_total{scope="calm"}', values: 0+10x5}
+      - {series: 'memcachedlock_acquisitions_total{scope="calm",outcome="acquired"}', values: 0+100x5}
+      - {series: 'memcachedlock_acquisitions_total{scope="calm",outcome="overloaded"}', values: 0x5}
+      - {series: 'memcachedlock_contended_total{scope="burst"}', values: 0+100x5}
+      - {series: 'memcachedlock_acquisitions_total{scope="burst",outcome="acquired"}', values: 0+100x5}
+      - {series: 'memcachedlock_acquisitions_total{scope="burst",outcome="overloaded"}', values: 0+900x5}
+      - {series: 'memcachedlock_contended_total{scope="hung"}', values: 7x5}
+      - {series: 'memcachedlock_acquisitions_total{scope="hung",outcome="overloaded"}', values: 0+900x5}
+    promql_expr_test:
+      - eval_time: 5m
+        exp_samples:
+          - {labels: '{scope="calm"}', value: 10}
+          - {labels: '{scope="burst"}', value: 100}
+          - {labels: '{scope="hung"}', value: 100}
+        expr: )" << Json("round(100 * (" + expression + "))");
+  const Ended ended = Program({"promtool", "test", "rules", path}).wait();
+  EXPECT_EQ(ended.status, 0) << ended.output << ended.errors;
+}
+
 }  // namespace
