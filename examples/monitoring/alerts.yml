@@ -2,6 +2,9 @@
 #
 # Some rules count a new series in full, because increase() misses what precedes the first scrape. A series that
 # comes back unchanged within an hour is not new, so a failed scrape does not make old events count again.
+#
+# A single event keeps rate() above zero for its whole window, so a `for` must be longer than that window to ignore a
+# lost packet. The two-minute windows need a scrape interval of at most one minute.
 groups:
   - name: memcachedlock
     rules:
@@ -39,8 +42,10 @@ groups:
             the process, or an outage of memcached.
 
       - alert: MemcachedlockProceedsUnlocked
-        expr: sum by (scope) (rate(memcachedlock_acquisitions_total{outcome="unlocked"}[5m])) > 0
-        for: 2m
+        expr: >-
+          sum by (scope) (rate(memcachedlock_acquisitions_total{outcome="unlocked"}[2m]))
+          / sum by (scope) (rate(memcachedlock_acquisitions_total{outcome=~"acquired|unlocked"}[2m])) > 0.01
+        for: 3m
         labels:
           severity: warning
         annotations:
@@ -50,8 +55,12 @@ groups:
             but work is done again until memcached is back.
 
       - alert: MemcachedlockUnavailable
-        expr: sum by (server) (rate(memcachedlock_unavailable_total[5m])) > 0
-        for: 2m
+        # Failures are ignored while they stay below 1% of the server's responses.
+        expr: >-
+          sum by (server) (rate(memcachedlock_unavailable_total[2m])) > 0
+          unless sum by (server) (rate(memcachedlock_unavailable_total[2m]))
+          < 0.01 * sum by (server) (rate(memcachedlock_round_trip_seconds_count[2m]))
+        for: 3m
         labels:
           severity: warning
         annotations:
@@ -89,13 +98,16 @@ groups:
             `memcachedlock servers show` tells which is in force.
 
       - alert: MemcachedlockWarns
-        # The kinds that are left out have alerts of their own.
+        # `lost_lease` and `unlocked_run` have their own alerts. A lost packet can cause `outage`, `overloaded` and
+        # `failing_worker`, so the last clause requires them to persist for four minutes. Other kinds fire at once.
         expr: >-
           sum by (kind) (
-          (memcachedlock_warnings_total{kind!~"lost_lease|unlocked_run|outage"}
+          (memcachedlock_warnings_total{kind!~"lost_lease|unlocked_run|outage|overloaded|failing_worker"}
           unless memcachedlock_warnings_total offset 10m
           unless memcachedlock_warnings_total == last_over_time(memcachedlock_warnings_total[1h] offset 10m))
-          or increase(memcachedlock_warnings_total{kind!~"lost_lease|unlocked_run|outage"}[10m])) > 0
+          or increase(memcachedlock_warnings_total{kind!~"lost_lease|unlocked_run|outage|overloaded|failing_worker"}[10m])) > 0
+          or count_over_time(
+          (sum by (kind) (rate(memcachedlock_warnings_total{kind=~"outage|overloaded|failing_worker"}[2m])) > 0)[4m:1m]) >= 4
         labels:
           severity: warning
         annotations:

@@ -188,7 +188,7 @@ tests:
   - name: memcached has a second outage
     interval: 1m
     input_series:
-      - {series: 'memcachedlock_acquisitions_total{outcome="unlocked"}', values: '0x5 50x85 90x30'}
+      - {series: 'memcachedlock_acquisitions_total{outcome="unlocked"}', values: '0x5 50x85 90+40x5 290x24'}
     promql_expr_test:
       - expr: *fired
         eval_time: 2h
@@ -224,3 +224,68 @@ tests:
       - expr: *fired
         eval_time: 2h
         exp_samples: [{labels: '{alertname="MemcachedlockLeasesLost", severity="critical"}', value: 1}]
+
+  - name: a single lost packet fires no alert, whatever the traffic
+    interval: 15s
+    input_series:
+      - {series: 'memcachedlock_unavailable_total{server="busy"}', values: '0x360 20 40x120'}
+      - {series: 'memcachedlock_round_trip_seconds_count{server="busy"}', values: '0+30000x480'}
+      - {series: 'memcachedlock_acquisitions_total{scope="busy", outcome="unlocked"}', values: '0x360 20 40x120'}
+      - {series: 'memcachedlock_acquisitions_total{scope="busy", outcome="acquired"}', values: '0+15000x480'}
+      - {series: 'memcachedlock_unavailable_total{server="quiet"}', values: '0x360 1x120'}
+      - {series: 'memcachedlock_round_trip_seconds_count{server="quiet"}', values: '2x480'}
+      - {series: 'memcachedlock_acquisitions_total{scope="quiet", outcome="unlocked"}', values: '0x360 1x120'}
+      - {series: 'memcachedlock_acquisitions_total{scope="quiet", outcome="acquired"}', values: '1x480'}
+      - {series: 'memcachedlock_warnings_total{kind="unlocked_run"}', values: '0x360 21 41x120'}
+      - {series: 'memcachedlock_warnings_total{kind="overloaded"}', values: '0x360 2 4x120'}
+      - {series: 'memcachedlock_warnings_total{kind="outage"}', values: '0x360 1x120'}
+      - {series: 'memcachedlock_warnings_total{kind="failing_worker"}', values: '0x360 1x120'}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 2h
+        exp_samples: []
+
+  - name: a busy service loses one packet per minute
+    interval: 1m
+    input_series:
+      - {series: 'memcachedlock_unavailable_total{server="a"}', values: '0+5x120'}
+      - {series: 'memcachedlock_round_trip_seconds_count{server="a"}', values: '0+120000x120'}
+      - {series: 'memcachedlock_acquisitions_total{outcome="unlocked"}', values: '0+5x120'}
+      - {series: 'memcachedlock_acquisitions_total{outcome="acquired"}', values: '0+60000x120'}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 2h
+        exp_samples: []
+
+  - name: a sustained outage from minute 10 to minute 20 fires both alerts
+    interval: 15s
+    input_series:
+      - {series: 'memcachedlock_unavailable_total{server="a"}', values: '0x40 15+15x39 600x40'}
+      - {series: 'memcachedlock_round_trip_seconds_count{server="a"}', values: '0+200x40 8000x39 8200+200x40'}
+      - {series: 'memcachedlock_acquisitions_total{outcome="unlocked"}', values: '0x40 100+100x39 4000x40'}
+      - {series: 'memcachedlock_acquisitions_total{outcome="acquired"}', values: '0+100x40 4000x39 4100+100x40'}
+    promql_expr_test:
+      - expr: &firing group by (alertname, kind) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="MemcachedlockProceedsUnlocked"}', value: 1}
+          - {labels: '{alertname="MemcachedlockUnavailable"}', value: 1}
+      - expr: *firing
+        eval_time: 23m
+        exp_samples: []
+
+  # An acquire with OnUnavailable::retry counts as unavailable only once, but warns on every retry.
+  - name: transient warnings fire when they persist
+    interval: 1m
+    input_series:
+      - {series: 'memcachedlock_unavailable_total{server="a"}', values: '0x10 1x10'}
+      - {series: 'memcachedlock_warnings_total{kind="outage"}', values: '0x10 60+60x10'}
+      - {series: 'memcachedlock_warnings_total{kind="overloaded"}', values: '0x10 1+1x10'}
+      - {series: 'memcachedlock_warnings_total{kind="failing_worker"}', values: '0x10 1+1x10'}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="MemcachedlockWarns", kind="outage"}', value: 1}
+          - {labels: '{alertname="MemcachedlockWarns", kind="overloaded"}', value: 1}
+          - {labels: '{alertname="MemcachedlockWarns", kind="failing_worker"}', value: 1}

@@ -70,7 +70,8 @@ namespace memcachedlock {
 /// | memcachedlock_round_trip_seconds    | Time of a request that the server answered             |
 ///
 /// `memcachedlock_warnings_total` counts the warnings by `kind` (WarningKind). To have their texts
-/// too, put this observer into a WarningObserver.
+/// too, put this observer into a WarningObserver. The series for `locks_back` is always 0, because
+/// that kind reports a recovery and must not trigger alerts on warnings.
 ///
 /// `outcome` is `acquired`, `unlocked` (the acquire continued without the lock), or a GiveUp. The
 /// times of the two `since` metrics are in seconds since 1970. So
