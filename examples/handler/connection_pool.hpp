@@ -28,7 +28,7 @@ class ConnectionPool {
   class Loan {
    public:
     explicit Loan(ConnectionPool& pool) : pool_(pool), slot_(pool.take()) {}
-    ~Loan() { pool_.give_back(std::move(slot_)); }
+    ~Loan() { pool_.give_back(std::move(slot_), discard_); }
     Loan(const Loan&) = delete;
     Loan& operator=(const Loan&) = delete;
 
@@ -38,9 +38,13 @@ class ConnectionPool {
       return *slot_;
     }
 
+    /// Closes this connection and all idle ones when the loan ends.
+    void discard() { discard_ = true; }
+
    private:
     ConnectionPool& pool_;
     std::unique_ptr<pqxx::connection> slot_;
+    bool discard_ = false;
   };
 
  private:
@@ -60,10 +64,11 @@ class ConnectionPool {
     return slot;
   }
 
-  void give_back(std::unique_ptr<pqxx::connection> slot) {
+  void give_back(std::unique_ptr<pqxx::connection> slot, bool discard) {
     const std::lock_guard guard(mutex_);
-    if (slot && !slot->is_open()) {  // after a failover, the idle ones are silent too
-      for (auto& idle : free_) idle.reset();
+    if (discard || (slot && !slot->is_open())) {
+      slot.reset();
+      for (auto& idle : free_) idle.reset();  // after a failover, they lead to the old primary too
     }
     free_.push_back(std::move(slot));
     returned_.notify_one();

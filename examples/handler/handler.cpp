@@ -6,6 +6,7 @@
 #include <chrono>
 #include <cstdio>
 #include <pqxx/pqxx>
+#include <string>
 #include <thread>
 #include <vector>
 
@@ -33,6 +34,15 @@ int failures_of_four_writers(AccountHandler& handler) {
   return failures;
 }
 
+/// Terminates the handler's sessions that match `condition`, and waits until they have exited.
+void terminate_sessions(pqxx::nontransaction& sql, const std::string& condition) {
+  const std::string statement =
+      "SELECT pg_terminate_backend(pid) FROM pg_stat_activity"
+      " WHERE application_name = 'example_handler' AND " +
+      condition;
+  while (!sql.exec(statement).empty()) std::this_thread::sleep_for(10ms);
+}
+
 }  // namespace
 
 int main() {
@@ -44,7 +54,7 @@ int main() {
 
   const auto servers = memcachedlock::servers_from_environment();
   AccountHandler handler(
-      "application_name=example_handler "
+      "application_name=example_handler target_session_attrs=read-write "
       "connect_timeout=2 tcp_user_timeout=5000 keepalives_idle=2 keepalives_interval=1",
       servers);
   std::printf("failed requests: %d\n", failures_of_four_writers(handler));
@@ -60,17 +70,13 @@ int main() {
   std::printf("a conflict in each attempt: %d\n", handler.handle(1, overtaken));
 
   const auto disconnected = [&](long balance) {
-    sql.exec(
-        "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity"
-        " WHERE application_name = 'example_handler' AND state = 'idle in transaction'");
+    terminate_sessions(sql, "state = 'idle in transaction'");
     return deposit(balance);
   };
   std::printf("the connection breaks: %d\n", handler.handle(1, disconnected));
   std::printf("the next request: %d\n", handler.handle(1, deposit));
 
-  sql.exec(
-      "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity"
-      " WHERE application_name = 'example_handler'");
+  terminate_sessions(sql, "true");
   std::printf("failed requests after all idle connections have ended: %d\n",
               failures_of_four_writers(handler));
 

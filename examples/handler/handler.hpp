@@ -23,10 +23,10 @@ class AccountHandler {
   /// Computes the new balance. It may run several times for one request.
   using Change = std::function<long(long balance)>;
 
-  /// `database` is a connection string of libpq, with the time limits of guide/services.md.
+  /// `database` is a connection string of libpq, with the settings of guide/services.md.
   /// `servers` is the server list of memcached.
   AccountHandler(std::string database, const std::string& servers)
-      : pool_(std::move(database), /*size=*/8) {
+      : pool_(std::move(database), /*size=*/16) {  // at least 2 * max_pending per hot key
     using namespace std::chrono_literals;
     auto options = memcachedlock::options_from_environment();
     options.connect_timeout = options.operation_timeout = 50ms;  // a slower memcached is skipped
@@ -34,7 +34,7 @@ class AccountHandler {
     const memcachedlock::ZLockOptions limits{
         .timeout = 500ms,    // a slow attempt keeps its key for this long at most
         .max_attempts = 10,  // conflicts come back while memcached is away
-        .max_pending = 8};   // a busy key occupies so many threads at most
+        .max_pending = 8};   // limits the threads and connections that a hot key occupies
     update_ = memcachedlock::with_zlock<memcachedlock::PostgresConflict>(
         client, key_fn, std::bind_front(&AccountHandler::update, this), limits);
 
@@ -58,6 +58,11 @@ class AccountHandler {
   // Under SERIALIZABLE, the writers of different rows of a small table would conflict.
   using Work = pqxx::transaction<pqxx::repeatable_read>;
 
+  // SQLSTATE error codes.
+  static constexpr const char* read_only = "25006";
+  static constexpr const char* lock_timeout = "55P03";
+  static constexpr const char* canceled_class = "57";  // statement_timeout, or a shutdown
+
   static std::string key_of(int id) { return "accounts/" + std::to_string(id); }
   static std::string key_fn(int id, const Change&) { return key_of(id); }
   static std::array<std::string, 2> keys_fn(int from, int to, long) {
@@ -66,30 +71,57 @@ class AccountHandler {
 
   /// Makes one attempt.
   int update(int id, const Change& change) {
-    ConnectionPool::Loan loan(pool_);  // after the wait for the lock, so waiters occupy none
-    Work work(loan.connection());
-    const std::optional<long> balance = read_balance(work, id);
-    if (!balance) return 404;
+    return in_transaction([&](Work& work) {
+      const std::optional<long> balance = read_balance(work, id);
+      if (!balance) return 404;
 
-    write_balance(work, id, change(*balance));
-    work.commit();
-    return 200;
+      write_balance(work, id, change(*balance));
+      return 200;
+    });
   }
 
   /// Makes one attempt.
   int move_money(int from, int to, long sum) {
-    ConnectionPool::Loan loan(pool_);
-    Work work(loan.connection());
-    const std::optional<long> source = read_balance(work, from);
-    const std::optional<long> target = read_balance(work, to);
-    if (!source || !target) return 404;
-    if (*source < sum) return 422;
+    return in_transaction([&](Work& work) {
+      const std::optional<long> source = read_balance(work, from);
+      const std::optional<long> target = read_balance(work, to);
+      if (!source || !target) return 404;
+      if (*source < sum) return 422;
 
-    // In the order of the ids, or opposite transfers would deadlock while memcached is away.
-    const std::map<int, long> balances{{from, *source - sum}, {to, *target + sum}};
-    for (const auto& [id, balance] : balances) write_balance(work, id, balance);
-    work.commit();
-    return 200;
+      // In the order of the ids, or opposite transfers would deadlock while memcached is away.
+      const std::map<int, long> balances{{from, *source - sum}, {to, *target + sum}};
+      for (const auto& [id, balance] : balances) write_balance(work, id, balance);
+      return 200;
+    });
+  }
+
+  /// Runs `body` in a transaction, and commits if it returns 200.
+  int in_transaction(const std::function<int(Work&)>& body) {
+    ConnectionPool::Loan loan(pool_);  // after the wait for the lock, so waiters occupy none
+    pqxx::connection& connection = loan.connection();
+    bool committing = false;
+    try {
+      Work work(connection);
+      const int status = body(work);
+      committing = status == 200;
+      if (committing) work.commit();
+      return status;
+    } catch (const pqxx::failure& error) {
+      const auto* sql = dynamic_cast<const pqxx::sql_error*>(&error);
+      if (sql && sql->sqlstate() == read_only) loan.discard();  // the primary was demoted
+      if (!is_connection_failure(error)) throw;
+      loan.discard();
+      if (committing) throw pqxx::in_doubt_error(error.what());
+      throw pqxx::broken_connection(error.what());
+    }
+  }
+
+  /// libpq 13 leaves a connection open after a TCP timeout, so libpqxx does not report the commit
+  /// as in doubt. It throws broken_connection or, in version 6.4, a sql_error without a SQLSTATE.
+  static bool is_connection_failure(const pqxx::failure& error) {
+    if (dynamic_cast<const pqxx::broken_connection*>(&error)) return true;
+    const auto* sql = dynamic_cast<const pqxx::sql_error*>(&error);
+    return sql && (sql->sqlstate().empty() || sql->sqlstate().starts_with("08"));
   }
 
   static int status_of(const std::function<int()>& request) {
@@ -106,8 +138,9 @@ class AccountHandler {
     } catch (const pqxx::broken_connection& error) {
       return logged(503, error);  // PostgreSQL is away, or refuses the login
     } catch (const pqxx::sql_error& error) {
-      if (!error.sqlstate().starts_with("57")) throw;
-      return logged(503, error);  // the statement has timed out, or PostgreSQL shuts down
+      const auto& state = error.sqlstate();
+      if (state != read_only && state != lock_timeout && !state.starts_with(canceled_class)) throw;
+      return logged(503, error);
     } catch (const ConnectionPool::Exhausted& error) {
       return logged(503, error);  // other calls hang
     } catch (const memcachedlock::ServersDiffer& error) {

@@ -67,7 +67,11 @@ struct PostgresRows {
 ///     });
 /// @endcode
 /// It is no exception itself, so catch the two types that it names.
-/// pqxx::in_doubt_error is no conflict. After it, find out whether the transaction was committed.
+///
+/// A connection failure during the commit is not a conflict and is never retried, because the
+/// transaction may have been committed. libpqxx usually reports it as pqxx::in_doubt_error. With
+/// libpq 13, commit() can also throw pqxx::broken_connection or a pqxx::sql_error without a
+/// SQLSTATE, so treat those as in doubt too.
 using PostgresConflict = AnyOf<pqxx::serialization_failure, pqxx::deadlock_detected>;
 
 /// A SERIALIZABLE transaction that keeps locks until it has ended.
