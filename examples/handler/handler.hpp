@@ -61,7 +61,7 @@ class AccountHandler {
   // SQLSTATE error codes.
   static constexpr const char* read_only = "25006";
   static constexpr const char* lock_timeout = "55P03";
-  static constexpr const char* canceled_class = "57";  // statement_timeout, or a shutdown
+  static constexpr const char* canceled = "57014";  // statement_timeout
 
   static std::string key_of(int id) { return "accounts/" + std::to_string(id); }
   static std::string key_fn(int id, const Change&) { return key_of(id); }
@@ -121,7 +121,9 @@ class AccountHandler {
   static bool is_connection_failure(const pqxx::failure& error) {
     if (dynamic_cast<const pqxx::broken_connection*>(&error)) return true;
     const auto* sql = dynamic_cast<const pqxx::sql_error*>(&error);
-    return sql && (sql->sqlstate().empty() || sql->sqlstate().starts_with("08"));
+    if (!sql) return false;
+    const auto& state = sql->sqlstate();
+    return state.empty() || state.starts_with("08") || state.starts_with("57P");  // 57P: shutdown
   }
 
   static int status_of(const std::function<int()>& request) {
@@ -139,7 +141,7 @@ class AccountHandler {
       return logged(503, error);  // PostgreSQL is away, or refuses the login
     } catch (const pqxx::sql_error& error) {
       const auto& state = error.sqlstate();
-      if (state != read_only && state != lock_timeout && !state.starts_with(canceled_class)) throw;
+      if (state != read_only && state != lock_timeout && state != canceled) throw;
       return logged(503, error);
     } catch (const ConnectionPool::Exhausted& error) {
       return logged(503, error);  // other calls hang

@@ -98,9 +98,9 @@ TEST_F(Handler, DisconnectDuringCommitIsInDoubt) {
 }
 
 // SQLSTATE class 08 makes libpqxx report a connection failure while the connection is still open,
-// as it does after a TCP timeout with libpq 13.
+// as it does after a TCP timeout with libpq 13. A server that shuts down sends 57P01.
 TEST_F(Handler, ConnectionFailureDuringCommitIsInDoubtEvenIfTheConnectionStaysOpen) {
-  for (const std::string state : {"08006", "08P01"}) {
+  for (const std::string state : {"08006", "08P01", "57P01"}) {
     during_commit("RAISE SQLSTATE '" + state + "'");
     EXPECT_EQ(handler.transfer(1, 2, 25), 500) << state;
     EXPECT_EQ(handler.handle(1, deposit), 500) << state;
