@@ -99,7 +99,8 @@ groups:
 
       - alert: MemcachedlockWarns
         # `lost_lease` and `unlocked_run` have their own alerts. A lost packet can cause `outage`, `overloaded` and
-        # `failing_worker`, so the last clause requires them to persist for four minutes. Other kinds fire at once.
+        # `failing_worker`, so they must persist for four minutes. Other kinds fire at once, and so does a worker
+        # that fails while memcached responds, because its function may throw on every run but run only rarely.
         expr: >-
           sum by (kind) (
           (memcachedlock_warnings_total{kind!~"lost_lease|unlocked_run|outage|overloaded|failing_worker"}
@@ -108,6 +109,8 @@ groups:
           or increase(memcachedlock_warnings_total{kind!~"lost_lease|unlocked_run|outage|overloaded|failing_worker"}[10m])) > 0
           or count_over_time(
           (sum by (kind) (rate(memcachedlock_warnings_total{kind=~"outage|overloaded|failing_worker"}[2m])) > 0)[4m:1m]) >= 4
+          or sum by (kind) (increase(memcachedlock_warnings_total{kind="failing_worker"}[10m])
+          unless on (job, instance) increase(memcachedlock_unavailable_total[15m]) > 0) > 0
         labels:
           severity: warning
         annotations:

@@ -289,3 +289,14 @@ tests:
           - {labels: '{alertname="MemcachedlockWarns", kind="outage"}', value: 1}
           - {labels: '{alertname="MemcachedlockWarns", kind="overloaded"}', value: 1}
           - {labels: '{alertname="MemcachedlockWarns", kind="failing_worker"}', value: 1}
+
+  - name: a worker function throws every ten minutes, and another process loses packets
+    interval: 1m
+    input_series:
+      - {series: 'memcachedlock_warnings_total{kind="failing_worker", instance="a"}', values: '0x9 1x9 2x9'}
+      - {series: 'memcachedlock_unavailable_total{server="a", instance="a"}', values: '0x29'}
+      - {series: 'memcachedlock_unavailable_total{server="a", instance="b"}', values: '0x9 1x9 2x9'}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 25m
+        exp_samples: [{labels: '{alertname="MemcachedlockWarns", kind="failing_worker"}', value: 1}]
