@@ -337,6 +337,15 @@ TEST_P(InnerGuardAtOneServer, RetriesASetThroughAnOutageThatOutlastsTheOuterLeas
   }
 }
 
+// Waiting for the expired key again could deadlock with a row that the outer function holds.
+TEST_P(InnerGuardAtOneServer, ReportsAnOuterLeaseThatExpiresDuringTheGuardOfAnotherKey) {
+  const std::vector keys{guarded, after};
+  const auto inner = mcl::with_rlock(
+      client, [&] { return keys; }, [] {});
+  const auto outer = mcl::with_zlock<Conflict>(client, after, inner, {.timeout = 5s});
+  EXPECT_THROW(outer(), mcl::LeaseLost);
+}
+
 TEST_P(InnerGuardAtOneServer, AcquiresALostKeyAnewAlthoughItHoldsALaterOne) {
   const std::string other = key_at(flushed, "d");
   sim::sleep(2s);

@@ -115,10 +115,7 @@ class KeyAcquire : public Operation {
 
   [[nodiscard]] const LockSpec& spec() const noexcept { return *lock_at(); }
   [[nodiscard]] Wait& wait() const noexcept { return wait_; }
-  void set_guarded_until(Clock::time_point time) noexcept {
-    guarded_until_ = time;
-    if (time != Clock::time_point{}) wait_.has_waited_for_server = true;
-  }
+  void set_guarded_until(Clock::time_point time) noexcept { guarded_until_ = time; }
 
  private:
   /// Ends the acquire as a further level of the owner's lease, which the ReentryTable has counted.

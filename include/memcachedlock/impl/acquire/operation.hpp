@@ -33,7 +33,8 @@ struct Wait {
   /// acquire.
   std::string thread_label;
   Clock::time_point paused_until = {};
-  /// Whether any key of the acquire has waited for an outage or a restart guard to end.
+  /// Whether the acquire has waited for an outage to end, or for the restart guard of a key that
+  /// its owner already holds.
   bool has_waited_for_server = false;
   /// Set if the call waits for a turn after an outage, and so may still lock or be cancelled.
   std::vector<DeferredOutcome>* deferred = nullptr;

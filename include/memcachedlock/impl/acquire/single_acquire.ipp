@@ -271,6 +271,7 @@ SingleAcquire::Step SingleAcquire::wait_for_guard(const Contender::Guarded& guar
   const bool will_wait = guarded.is_pause || !wait().is_over();  // see Wait::sit_out()
   poll_at_ = guarded.until;
   if (is_inner && will_wait) poll_at_ = std::min(poll_at_, tend_outer_leases(owner_));
+  if (is_inner) wait().has_waited_for_server = true;
   set_guarded_until(poll_at_);
 
   // The short pause after a start does not count as a wait, so even a try_lock() asks again.
@@ -332,6 +333,7 @@ SingleAcquire::Step SingleAcquire::handle(const Error& error) {
 SingleAcquire::Step SingleAcquire::retry_later(const Error& error) {
   if (!wait().is_over()) warn_of_outage(error);
   outage_ = std::current_exception();
+  wait().has_waited_for_server = true;
 
   entry_ = at_homes_.is_queued() ? QueueEntryIs::kept_over_outage : QueueEntryIs::for_the_process;
   if (const auto unused = leave_local_queue())

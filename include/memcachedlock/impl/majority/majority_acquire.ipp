@@ -94,6 +94,7 @@ std::optional<Pending> MajorityAcquire::continue_round() {
     if (wait().is_over() || !(round_->has_waited || spec().retries(error))) throw;
     if (spec().retries(error)) {
       round_->guarded_until = Clock::now() + pause_between_rounds;
+      wait().has_waited_for_server = true;
       warn_of_outage(error);
     }
     return end_round();  // servers that failed before the wait may answer again
