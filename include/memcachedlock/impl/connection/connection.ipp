@@ -327,6 +327,7 @@ bool Connection::may_use(const Cas& cas) const noexcept {
 
 CasResult Connection::compare_and_swap(std::string_view key, std::string_view value,
                                        std::time_t expiry, const Cas& cas) {
+  if (!value.empty()) check_time();  // a late release is still worth sending
   const auto code = memcached_cas(handle_.get(), key.data(), key.size(), value.data(), value.size(),
                                   expiry, 0, cas.id);
   switch (code) {
