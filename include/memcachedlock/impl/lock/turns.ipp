@@ -28,6 +28,11 @@ Clock::time_point end_of_patience(const LockLevel& level, PendingCall::Deadline 
   return now + (*deadline - now) / 4 - margin;
 }
 
+/// The timeout of a fail-closed lock does not open the circuit breaker, but its queue shares it.
+bool is_known_to_be_down(const LockAt& lock) {
+  return lock.is_skipped() || lock.server().health().has_shared_failure();
+}
+
 void end_turns(const LockLevel& level, std::size_t from) {
   for (const auto& call : std::span(level.pending).subspan(from)) call->end_turn();
 }
@@ -107,7 +112,7 @@ bool Turns::take_after_outage() {
     const Waited waited = wait_for_turn(at, until);
     if (waited == Waited::cancelled)
       return false;  // the acquire reports that, and throws Cancelled
-    may_be_back |= waited == Waited::yes && !LockAt(keys_.specs[at]).is_skipped();
+    may_be_back |= waited == Waited::yes && !is_known_to_be_down(LockAt(keys_.specs[at]));
   }
 
   // A call with a time limit could fail in a further wait. Others retry only once, because the

@@ -61,9 +61,13 @@ class ServerHealth {
   void share(const Error& error);
   /// Throws that failure if the calling thread's request was queued before the failure ended.
   void throw_if_shared(std::string_view key) const;
+  /// Whether a queued request has timed out, and the server has not responded since.
+  [[nodiscard]] bool has_shared_failure() const noexcept {
+    return ended_at_.load() != Clock::time_point{};
+  }
   /// To be called when the server has answered.
   void end_sharing() noexcept {
-    if (ended_at_.load() != Clock::time_point{}) ended_at_.store({});
+    if (has_shared_failure()) ended_at_.store({});
   }
 
   /// Keeps the background thread from renewing and removing entries there before `time`.
