@@ -337,7 +337,8 @@ TEST_F(Majority, IsNotWaitedForWithoutTwoServers) {
   all[1]->stop();
   all[2]->stop();
   (void)lock.release();
-  EXPECT_TRUE(sim::is_within(sim::time_of([&] { waiters.clear(); }), 0s, 1'550ms));
+  // A waiter that had to queue retries after 500 ms, so in the worst case one gives up per round.
+  EXPECT_TRUE(sim::is_within(sim::time_of([&] { waiters.clear(); }), 0s, 6 * 500ms + 50ms));
 }
 
 // Fault: a server hangs while the lock is held. Promise: only one extension waits for it.
