@@ -339,6 +339,8 @@ TEST_P(InnerGuardAtOneServer, RetriesASetThroughAnOutageThatOutlastsTheOuterLeas
 
 // Waiting for the expired key again could deadlock with a row that the outer function holds.
 TEST_P(InnerGuardAtOneServer, ReportsAnOuterLeaseThatExpiresDuringTheGuardOfAnotherKey) {
+  sim::sleep(2s);
+  flush();
   const std::vector keys{guarded, after};
   const auto inner = mcl::with_rlock(
       client, [&] { return keys; }, [] {});
