@@ -29,7 +29,7 @@ awaitable<void> write(boost::asio::io_context& loop, const memcachedlock::Memcac
       loop, lock,
       [&]() -> awaitable<void> {
         const int seen = sum;
-        co_await pause_for(loop, 1ms);  // other coroutines run, but none gets the lock
+        co_await pause_for(loop, 1ms);  // other coroutines run, but cannot acquire the lock
         sum = seen + 1;
       },
       use_awaitable);

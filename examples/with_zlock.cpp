@@ -31,10 +31,10 @@ int main() {
   auto key_fn = [](const std::string& page) { return "pages/" + page; };
   auto add_hit = [&](const std::string& page) {
     const int hits = store.read(page);
-    store.commit(page, hits, hits + 1);  // throws ConflictError if another writer was faster
+    store.commit(page, hits, hits + 1);  // throws ConflictError if another writer committed first
   };
   auto count_hit = memcachedlock::with_zlock<ConflictError>(key_fn, add_hit);
-  count_hit("home");  // runs again after a conflict, and runs unlocked if memcached is gone
+  count_hit("home");  // retries after a conflict, and runs unlocked if memcached is down
   std::printf("%d hits after %d attempts\n", store.read("home"), store.attempts);
 }
 

@@ -1,4 +1,4 @@
-// A small pool of PostgreSQL connections. If your service has a pool already, use that one.
+// A small pool of PostgreSQL connections. If your service already has a pool, use it instead.
 #pragma once
 
 #include <poll.h>
@@ -14,7 +14,7 @@
 #include <utility>
 #include <vector>
 
-/// Opens up to `size` connections on demand, and replaces broken ones. Thread safe.
+/// Opens up to `size` connections on demand and replaces broken ones. Thread-safe.
 class ConnectionPool {
  public:
   ConnectionPool(std::string address, std::size_t size)
@@ -24,7 +24,7 @@ class ConnectionPool {
     Exhausted() : std::runtime_error("all connections to PostgreSQL are in use") {}
   };
 
-  /// Borrows a connection for its own lifetime. Throws Exhausted if none is free within 5 s.
+  /// Borrows a connection until destroyed. Throws Exhausted if none is available within 5 s.
   class Loan {
    public:
     explicit Loan(ConnectionPool& pool) : pool_(pool), slot_(pool.take()) {}
@@ -32,7 +32,7 @@ class ConnectionPool {
     Loan(const Loan&) = delete;
     Loan& operator=(const Loan&) = delete;
 
-    /// @throws pqxx::broken_connection if PostgreSQL can't be reached.
+    /// @throws pqxx::broken_connection if PostgreSQL is unreachable.
     pqxx::connection& connection() {
       if (!slot_ || is_broken(*slot_)) slot_ = std::make_unique<pqxx::connection>(pool_.address_);
       return *slot_;
@@ -48,8 +48,8 @@ class ConnectionPool {
   };
 
  private:
-  /// is_open() learns of a restart only from a statement. But an idle connection has nothing to
-  /// read, unless the server has closed it.
+  /// is_open() detects a server restart only after a statement has failed, so this also polls the
+  /// socket. An idle connection is readable only if the server has closed it.
   static bool is_broken(const pqxx::connection& idle) {
     pollfd socket{.fd = idle.sock(), .events = POLLIN, .revents = 0};
     return !idle.is_open() || poll(&socket, 1, /*timeout=*/0) != 0;
@@ -68,7 +68,7 @@ class ConnectionPool {
     const std::lock_guard guard(mutex_);
     if (discard || (slot && !slot->is_open())) {
       slot.reset();
-      for (auto& idle : free_) idle.reset();  // after a failover, they lead to the old primary too
+      for (auto& idle : free_) idle.reset();  // they may still point to the old primary
     }
     free_.push_back(std::move(slot));
     returned_.notify_one();

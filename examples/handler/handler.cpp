@@ -1,5 +1,5 @@
-// Sends requests to the handler of handler.hpp, and shows its answers. Variables such as PGHOST
-// name the database. Use an empty one, because this program creates the table `accounts`.
+// Sends requests to the handler in handler.hpp and prints its responses. Variables such as PGHOST
+// select the database. Use an empty one, because this program creates the table `accounts`.
 #include "handler.hpp"
 
 #include <atomic>
@@ -15,11 +15,11 @@ using namespace std::chrono_literals;
 namespace {
 
 long deposit(long balance) {
-  std::this_thread::sleep_for(3ms);  // stands for the work of a request
+  std::this_thread::sleep_for(3ms);  // simulates the work of a request
   return balance + 1;
 }
 
-/// Four threads write an account each. Returns how many of their requests have failed.
+/// Updates four accounts, each from its own thread, and returns the number of failed requests.
 int failures_of_four_writers(AccountHandler& handler) {
   std::atomic<int> failures = 0;
   std::vector<std::jthread> writers;

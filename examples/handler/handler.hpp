@@ -1,6 +1,6 @@
-// A request handler to copy. It changes rows of PostgreSQL under with_zlock. It goes on answering
-// if a row is overloaded, a call is slow, a writer dies, or a server fails. guide/services.md
-// explains its settings.
+// A request handler that you can copy into your service. It updates PostgreSQL rows under
+// with_zlock, and keeps responding when a row is overloaded, a call is slow, a writer crashes or a
+// server fails. guide/services.md explains its settings.
 #pragma once
 
 #include <array>
@@ -17,35 +17,35 @@
 #include "memcachedlock/memcachedlock.hpp"
 #include "memcachedlock/postgres.hpp"
 
-/// Changes the table `accounts (id, balance)`. All threads of a process share one object.
+/// Updates the table `accounts (id, balance)`. Share one instance among all threads of a process.
 class AccountHandler {
  public:
   /// Computes the new balance. It may run several times for one request.
   using Change = std::function<long(long balance)>;
 
-  /// `database` is a connection string of libpq, with the settings of guide/services.md.
-  /// `servers` is the server list of memcached.
+  /// `database` is a libpq connection string with the settings from guide/services.md.
+  /// `servers` is the memcached server list.
   AccountHandler(std::string database, const std::string& servers)
       : pool_(std::move(database), /*size=*/16) {  // at least 2 * max_pending per hot key
     using namespace std::chrono_literals;
     auto options = memcachedlock::options_from_environment();
-    options.connect_timeout = options.operation_timeout = 50ms;  // a slower memcached is skipped
+    options.connect_timeout = options.operation_timeout = 50ms;  // bypass a slower memcached
     const memcachedlock::MemcachedClient client(servers, options);
     const memcachedlock::ZLockOptions limits{
-        .timeout = 500ms,    // a slow attempt keeps its key for this long at most
-        .max_attempts = 10,  // conflicts come back while memcached is away
+        .timeout = 500ms,    // lease duration: the longest that one attempt holds its key
+        .max_attempts = 10,  // conflicts are more frequent while memcached is down
         .max_pending = 8};   // limits the threads and connections that a hot key occupies
     update_ = memcachedlock::with_zlock<memcachedlock::PostgresConflict>(
         client, key_fn, std::bind_front(&AccountHandler::update, this), limits);
 
     auto of_transfers = limits;
-    of_transfers.max_pending = 4;  // fewer, because a waiting transfer may keep its other account
+    of_transfers.max_pending = 4;  // lower, because a waiting transfer may hold its other key
     move_money_ = memcachedlock::with_zlock<memcachedlock::PostgresConflict>(
         client, keys_fn, std::bind_front(&AccountHandler::move_money, this), of_transfers);
   }
-  AccountHandler& operator=(AccountHandler&&) = delete;  // no copies or moves: update_ keeps `this`
+  AccountHandler& operator=(AccountHandler&&) = delete;  // the wrappers capture `this`
 
-  /// Both return an HTTP status. Other exceptions are left to the server, which should log them.
+  /// Both return an HTTP status. Unexpected exceptions propagate, and the caller should log them.
   int handle(int id, const Change& change) {
     return status_of([&] { return update_(id, change); });
   }
@@ -55,7 +55,7 @@ class AccountHandler {
   }
 
  private:
-  // Under SERIALIZABLE, the writers of different rows of a small table would conflict.
+  // Under SERIALIZABLE, writes to different rows of a small table would conflict.
   using Work = pqxx::transaction<pqxx::repeatable_read>;
 
   // SQLSTATE error codes.
@@ -69,7 +69,7 @@ class AccountHandler {
     return {key_of(from), key_of(to)};
   }
 
-  /// Makes one attempt.
+  /// Runs one attempt. with_zlock retries it after a conflict.
   int update(int id, const Change& change) {
     return in_transaction([&](Work& work) {
       const std::optional<long> balance = read_balance(work, id);
@@ -80,7 +80,7 @@ class AccountHandler {
     });
   }
 
-  /// Makes one attempt.
+  /// Runs one attempt. with_zlock retries it after a conflict.
   int move_money(int from, int to, long sum) {
     return in_transaction([&](Work& work) {
       const std::optional<long> source = read_balance(work, from);
@@ -88,7 +88,7 @@ class AccountHandler {
       if (!source || !target) return 404;
       if (*source < sum) return 422;
 
-      // In the order of the ids, or opposite transfers would deadlock while memcached is away.
+      // Write in ID order, so that opposite transfers cannot deadlock while memcached is down.
       const std::map<int, long> balances{{from, *source - sum}, {to, *target + sum}};
       for (const auto& [id, balance] : balances) write_balance(work, id, balance);
       return 200;
@@ -97,7 +97,7 @@ class AccountHandler {
 
   /// Runs `body` in a transaction, and commits if it returns 200.
   int in_transaction(const std::function<int(Work&)>& body) {
-    ConnectionPool::Loan loan(pool_);  // after the wait for the lock, so waiters occupy none
+    ConnectionPool::Loan loan(pool_);  // borrowed under the lock, so waiters hold no connection
     pqxx::connection& connection = loan.connection();
     bool committing = false;
     try {
@@ -130,23 +130,23 @@ class AccountHandler {
     try {
       return request();
     } catch (const memcachedlock::TimedOut&) {
-      return 429;  // usually Overloaded, which the library logs; or a max_wait of yours has passed
+      return 429;  // Overloaded, which the library logs, or a wait timeout if you set max_wait
     } catch (const pqxx::serialization_failure&) {
-      return 409;  // the attempts are used up
+      return 409;  // all attempts ended in a conflict
     } catch (const pqxx::deadlock_detected&) {
       return 409;
     } catch (const pqxx::in_doubt_error& error) {
-      return logged(500, error);  // the commit may have succeeded, so don't repeat it
+      return logged(500, error);  // the commit may have succeeded, so do not retry blindly
     } catch (const pqxx::broken_connection& error) {
-      return logged(503, error);  // PostgreSQL is away, or refuses the login
+      return logged(503, error);  // PostgreSQL is unreachable, or authentication failed
     } catch (const pqxx::sql_error& error) {
       const auto& state = error.sqlstate();
       if (state != read_only && state != lock_timeout && state != canceled) throw;
       return logged(503, error);
     } catch (const ConnectionPool::Exhausted& error) {
-      return logged(503, error);  // other calls hang
+      return logged(503, error);  // slow calls hold all connections
     } catch (const memcachedlock::ServersDiffer& error) {
-      return logged(503, error);  // the server list is wrong
+      return logged(503, error);  // the memcached server list is misconfigured
     }
   }
 
