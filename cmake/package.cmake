@@ -1,4 +1,4 @@
-# The .deb packages. examples/guide/install.md has the commands that make them.
+# Defines the .deb packages. examples/guide/install.md has the commands that build them.
 set(CPACK_GENERATOR DEB)
 set(CPACK_PACKAGE_VENDOR "memcachedlock maintainers")
 set(CPACK_PACKAGE_CONTACT "memcachedlock maintainers <maintainers@users.noreply.github.com>")
@@ -13,20 +13,21 @@ set(CPACK_DEBIAN_PACKAGE_SHLIBDEPS_PRIVATE_DIRS ${CMAKE_CURRENT_BINARY_DIR})
 set(CPACK_DEBIAN_PACKAGE_GENERATE_SHLIBS ON)
 
 set(package_version "${PROJECT_VERSION}-${CPACK_DEBIAN_PACKAGE_RELEASE}")
-set(common "Serialises the writers of one object, in many processes on many
-hosts, by a lease in a memcached that is dedicated to locks.")
+set(common "memcachedlock is a distributed lock library for C++20. It provides mutexes,
+reader-writer locks, semaphores and leader election across processes and
+hosts, using leases that are stored in a dedicated memcached instance.")
 set(CPACK_DEBIAN_LIBRARY_PACKAGE_NAME libmemcachedlock${so_version})
 set(CPACK_DEBIAN_LIBRARY_PACKAGE_SECTION libs)
 set(CPACK_COMPONENT_LIBRARY_DESCRIPTION "${common}
 .
-This package has the shared library.")
+This package contains the shared library.")
 set(CPACK_DEBIAN_DEVELOPMENT_PACKAGE_NAME libmemcachedlock-dev)
 set(CPACK_DEBIAN_DEVELOPMENT_PACKAGE_SECTION libdevel)
 set(CPACK_DEBIAN_DEVELOPMENT_PACKAGE_DEPENDS
   "${CPACK_DEBIAN_LIBRARY_PACKAGE_NAME} (= ${package_version})")
 set(CPACK_COMPONENT_DEVELOPMENT_DESCRIPTION "${common}
 .
-This package has the headers, what CMake and pkg-config need, and the
+This package contains the headers, the CMake and pkg-config files, and the
 manual with its examples.")
 set(CPACK_DEBIAN_PROGRAM_PACKAGE_NAME memcachedlock)
 set(CPACK_DEBIAN_PROGRAM_PACKAGE_SECTION utils)
@@ -35,8 +36,9 @@ set(CPACK_DEBIAN_PROGRAM_PACKAGE_DEPENDS
 set(CPACK_DEBIAN_PROGRAM_PACKAGE_SUGGESTS memcached)
 set(CPACK_COMPONENT_PROGRAM_DESCRIPTION "${common}
 .
-This package has the program that runs commands under such a lock, shows
-who holds which, and tells whether a memcached is fit for locks.")
+This package contains the command-line tool, which runs a command under a
+lock, lists locks and their holders, and checks whether a memcached server
+is configured correctly for locking.")
 
 # The files that Debian Policy requires in each package.
 file(WRITE ${CMAKE_CURRENT_BINARY_DIR}/triggers "activate-noawait ldconfig\n")

@@ -7,9 +7,9 @@ find_package(TBB QUIET CONFIG)
 find_package(prometheus-cpp CONFIG QUIET)
 find_package(GTest QUIET)
 
-add_compile_options(-O0)  # to optimise them takes longer than to run them
+add_compile_options(-O0)  # optimizing the examples would take longer than running them
 
-# memcachedlock_example(NAME SOURCE [PACKAGE TARGET...]): left out where a target is not at hand.
+# memcachedlock_example(NAME SOURCE [PACKAGE TARGET...]): skips the example if a TARGET is missing.
 function(memcachedlock_example name source)
   set(targets ${ARGN})
   list(POP_FRONT targets package)
@@ -26,7 +26,8 @@ function(memcachedlock_example name source)
 endfunction()
 
 foreach(name IN ITEMS deadline first_lock first_writer guard keys long_work majority member operations
-    options readers request restart service transfer with_lock with_rlock with_zlock worker write_function zlock)
+    options readers request restart service transfer two_processes with_lock with_rlock with_zlock worker
+    write_function zlock)
   memcachedlock_example(${name} ${name}.cpp)
 endforeach()
 memcachedlock_example(catalog catalog/main.cpp SQLite SQLite::SQLite3)
