@@ -1,4 +1,4 @@
-// MajorityLock: a lock that survives the loss of a memcached server.
+// MajorityLock: a highly available lock that tolerates the failure of one memcached server.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -17,40 +17,43 @@
 
 namespace memcachedlock {
 
-/// A lock that survives the loss of a server. It has one holder, or in shared mode any readers.
+/// A highly available distributed lock that is held on a quorum of two out of three servers.
 ///
-/// Three servers of the server list keep each key, and the lock is held as long as two of them keep
-/// it for the same holder. One server may fail, hang or restart meanwhile. Use it for leaders,
-/// scheduled jobs, and work that goes on while memcached is upgraded. For such long work, set
-/// LockOptions::renew. With fewer than three servers in the list, a lock is lost with its server.
+/// Each key maps to three servers in the server list, and the lock stays held while any one of them
+/// is down, hung or restarting. Use it for leader election, scheduled jobs, and work that must
+/// continue during a memcached upgrade, and set LockOptions::renew for such long-running work. With
+/// fewer than three servers the lock still works, but a single server failure can cause lock loss.
+/// An uncontended acquisition takes about twice as long as with a Lock.
 ///
-/// All users of a key must use a MajorityLock, or LockOptions::majority. If a plain Lock and a
-/// MajorityLock use the same key at the same time, the later one throws SlotsDiffer. While the
-/// key's first server is down or has just restarted, they may not notice each other. Acquiring a
-/// free key takes about twice as long as with a Lock.
+/// All users of a key must use MajorityLock or LockOptions::majority. If a plain Lock and a
+/// MajorityLock use the same key concurrently, the later one throws SlotsDiffer. This check can
+/// fail while the key's first server is down or has just restarted.
 ///
-/// After a restart of a server, that server grants no lock for at least 30 s
-/// (RestartGuard::strict). So the first lock after a start of all servers takes that long. To
-/// restart all servers, wait for 45 s after each one, or for 1.5 times the longest lease if
-/// that is more. From its first acquire on, the client polls the servers in the background, every
-/// 5 s by default, to notice restarts.
+/// Majority locks always use RestartGuard::strict, so a new or restarted server grants no lock for
+/// ClientOptions::restart_window (30 s by default) or longer. If all servers have just started, the
+/// first acquisition takes that long. In a rolling restart, wait 45 s after each server, or 1.5
+/// times the longest lease if that is longer. To detect restarts, the client polls the servers in
+/// the background (every 5 s by default) from its first acquisition on.
 ///
-/// The members are those of a LockSet with one key. The lock has a fencing token for each server:
-/// give the whole lease() to fence(). For re-entry or several keys, use an RLock or a LockSet with
-/// LockOptions::majority. The tokens are named `KEY`, `^1^KEY` and `^2^KEY`, so such a set must not
-/// have both `a` and `^1^a`.
+/// The interface and thread safety are the same as for a LockSet with one key, including shared
+/// (read) locking. Each server issues its own fencing token, so pass the whole lease() to fence().
+/// For a reentrant or multi-key majority lock, use RLock or LockSet with LockOptions::majority. The
+/// tokens of a key are named `KEY`, `^1^KEY` and `^2^KEY`, so such a set must not contain both `a`
+/// and `^1^a`.
+///
+/// See `guide/high-availability.md`.
 class MEMCACHEDLOCK_EXPORT MEMCACHEDLOCK_WARN_UNUSED MajorityLock : public LockSet {
  public:
-  /// Makes a free lock. Makes no request.
+  /// Constructs an unlocked lock without contacting memcached.
   /// @throws InvalidKey if `key` is empty.
-  /// @throws InvalidOption if an option is out of its range, or does not fit LockOptions::majority.
+  /// @throws InvalidOption if an option is out of range or incompatible with LockOptions::majority.
   [[nodiscard]] MajorityLock(const MemcachedClient& client, std::string_view key,
                              LockOptions options = {})
       : LockSet(client, std::vector{std::string(key)}, with_majority(std::move(options)),
                 LockType::lock) {}
-  /// Deleted, because a null pointer is no key.
+  /// Deleted, because a null pointer is not a key.
   MajorityLock(const MemcachedClient&, std::nullptr_t, LockOptions = {}) = delete;
-  /// Deleted, because two literals in braces are no key.
+  /// Deleted, because C++ would treat `{"a", "b"}` as the start and end of one string.
   MajorityLock(const MemcachedClient&, detail::TwoLiterals, LockOptions = {}) = delete;
 
  private:

@@ -1,9 +1,10 @@
-// All of the library, except the headers for Boost.Asio, PostgreSQL, SQLite and Prometheus.
+// The umbrella header. It includes the whole API except asio.hpp, postgres.hpp, postgres_lock.hpp,
+// sqlite.hpp, prometheus.hpp and testing.hpp.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
 
-// The three locks, and their wrappers.
+// The basic locks and the function wrappers.
 #include "memcachedlock/lock.hpp"             // IWYU pragma: export
 #include "memcachedlock/locked.hpp"           // IWYU pragma: export
 #include "memcachedlock/locked_function.hpp"  // IWYU pragma: export
@@ -11,7 +12,7 @@
 #include "memcachedlock/with_lock.hpp"        // IWYU pragma: export
 #include "memcachedlock/zlock.hpp"            // IWYU pragma: export
 
-// What these take, return and throw.
+// Their parameter, result and exception types.
 #include "memcachedlock/client.hpp"          // IWYU pragma: export
 #include "memcachedlock/client_options.hpp"  // IWYU pragma: export
 #include "memcachedlock/dont_lock.hpp"       // IWYU pragma: export
@@ -25,20 +26,20 @@
 #include "memcachedlock/version.hpp"         // IWYU pragma: export
 #include "memcachedlock/zlock_options.hpp"   // IWYU pragma: export
 
-// Further locks.
+// Multi-key locks, majority locks, custom lock types and leader election.
 #include "memcachedlock/lock_set.hpp"       // IWYU pragma: export
 #include "memcachedlock/majority_lock.hpp"  // IWYU pragma: export
 #include "memcachedlock/with_lockable.hpp"  // IWYU pragma: export
 #include "memcachedlock/worker.hpp"         // IWYU pragma: export
 
-// Stores with transactions. postgres.hpp and sqlite.hpp build on these.
+// Support for transactional stores, on which postgres.hpp and sqlite.hpp build.
 #include "memcachedlock/any_of.hpp"            // IWYU pragma: export
 #include "memcachedlock/conflict_if.hpp"       // IWYU pragma: export
 #include "memcachedlock/deferred_release.hpp"  // IWYU pragma: export
 #include "memcachedlock/deferred_waits.hpp"    // IWYU pragma: export
 #include "memcachedlock/transaction.hpp"       // IWYU pragma: export
 
-// Tools for operators.
+// Administration and monitoring.
 #include "memcachedlock/diagnosis.hpp"     // IWYU pragma: export
 #include "memcachedlock/inspect.hpp"       // IWYU pragma: export
 #include "memcachedlock/move_servers.hpp"  // IWYU pragma: export
@@ -46,6 +47,7 @@
 
 /// Distributed locks on memcached.
 ///
-/// A MemcachedClient names the servers. Lock, RLock and ZLock are locks with the members of a
-/// mutex. with_lock(), with_rlock() and with_zlock() wrap a function that runs under a lock.
+/// A MemcachedClient manages the connections to the servers. Lock, RLock and ZLock provide the
+/// interface of a standard mutex, and with_lock(), with_rlock() and with_zlock() wrap a function so
+/// that each call runs under a lock.
 namespace memcachedlock {}

@@ -1,4 +1,4 @@
-// move_servers: changes the server list while clients use it.
+// move_servers: changes the server list while clients are running.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -16,97 +16,99 @@
 
 namespace memcachedlock {
 
-/// What one server knows about the server list: see show_servers().
+/// One server's view of the server list, as returned by show_servers().
 struct ServerState {
-  std::string server;   ///< Address of the server as the server lists have it.
-  std::string trouble;  ///< The same as problem().
-  std::string list;     ///< Server list that clients use. Empty if no lock was used here yet.
-  std::string next;     ///< New server list while the list changes. Empty otherwise.
-  bool in_use = false;  ///< Whether one of the lists has this server. False after it was removed.
-  /// Whether all servers of the list have agreed to it. Before that no lock is granted.
+  std::string server;   ///< Address of the server, as spelled in the server list.
+  std::string trouble;  ///< Same as problem().
+  std::string list;     ///< Current server list. Empty if no lock has used this server yet.
+  std::string next;     ///< New server list during a server list change, otherwise empty.
+  bool in_use = false;  ///< Whether `list` or `next` contains this server. False after its removal.
+  /// Whether all servers in the list have confirmed it. No lock is granted until they have.
   bool confirmed = false;
-  std::string id;           ///< Identifies the server's memory: it changes with a restart.
+  std::string id;           ///< Identifies the server instance, and changes on restart.
   std::uint64_t epoch = 0;  ///< FencingToken::epoch of new tokens.
-  std::chrono::milliseconds longest_lease{0};  ///< Longest lease that clients use.
+  std::chrono::milliseconds longest_lease{0};  ///< Longest lease that clients have used.
 
-  /// Why the server can't be asked or understood. Empty if there is no problem.
+  /// Returns why the server could not be queried or its response was invalid. Empty on success.
   [[nodiscard]] const std::string& problem() const noexcept { return trouble; }
 };
 
-/// Returns what each server knows about the server list, without changing anything.
+/// Returns each server's view of the server list, without modifying anything.
 ///
-/// It asks the client's servers, and the ones that these name. Problems of a server are reported in
-/// ServerState::problem() and not thrown. Thread safe.
+/// Queries the client's servers and any other servers that they list. A failure to query a server
+/// is reported in ServerState::problem() instead of being thrown. Thread-safe.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT std::vector<ServerState> show_servers(
     const MemcachedClient& client);
 
-/// The progress of move_servers(): see MoveOptions::progress.
+/// The progress of move_servers(), as passed to MoveOptions::progress.
 struct MoveProgress {
-  /// The steps of a move, in their order.
+  /// The steps of a server list change, in order.
   enum class Step {
-    begin,  ///< All servers receive both lists.
-    /// Waits until the leases that began under the old list have ended: see `left`.
+    begin,  ///< Stores both lists on all servers.
+    /// Waits for leases acquired under the old list to expire. See `left`.
     wait,
-    finish  ///< All servers receive the new list alone.
+    finish  ///< Stores only the new list on all servers.
   };
   Step step = Step::begin;            ///< Current step.
-  std::chrono::milliseconds left{0};  ///< Time that remains of the step `wait`, else 0.
+  std::chrono::milliseconds left{0};  ///< Time remaining in the `wait` step, otherwise 0.
   std::string from;                   ///< Old server list.
   std::string to;                     ///< New server list.
 };
 
-/// Options of move_servers().
+/// Options for move_servers().
 struct MoveOptions {
-  /// Which part of the move is made.
+  /// The part of the server list change to perform.
   ///
-  /// Use `begin` and `finish` if services are restarted one by one, as in a rolling update. Between
-  /// the two, clients may start with either list. Keys whose home server changes cost twice the
-  /// requests for that time.
+  /// For a rolling update, run `begin`, reconfigure your services, and then run `finish`. In
+  /// between, clients may start with either list, and keys that move to another server need twice
+  /// as many memcached commands.
   enum class Part {
-    all,    ///< The whole move.
-    begin,  ///< Only until all servers have both lists.
-    finish  ///< The rest, after `begin`.
+    all,    ///< The whole change.
+    begin,  ///< Stops once all servers have both lists.
+    finish  ///< Completes a change that was started with `begin`.
   };
-  Part part = Part::all;  ///< Which part of the move is made.
-  /// Time to wait for leases of the old list. By default it is the longest lease that clients have
-  /// used, even long ago. A shorter time is safe only if no lease runs longer. Less than 2 s counts
-  /// as 2 s.
+  Part part = Part::all;  ///< The part of the change to perform (default: all of it).
+  /// How long to wait for leases acquired under the old list. The default is the longest lease that
+  /// any client has ever used. A shorter time is safe only if no current lease outlasts it. Values
+  /// below 2 s are raised to 2 s.
   std::optional<std::chrono::milliseconds> wait = {};
-  /// Servers of the old list that have failed for good. They must stay switched off or empty; the
-  /// library can't check that. Their keys are unavailable until the move has ended. When a move is
-  /// undone, servers of the new list may be named, too.
+  /// Servers in the old list that have failed permanently (default: none). They must stay down or
+  /// empty, which the library cannot verify. Their keys are unavailable until the change completes.
+  /// When you roll back a change, you may also name servers in the new list.
   std::vector<ServerAddress> gone = {};
-  /// Called before each step, and about once a second during the step `wait`. Must not throw.
+  /// Optional callback, invoked before each step and about once per second during the `wait` step.
+  /// It must not throw.
   std::function<void(const MoveProgress&)> progress = {};
-  /// Stops the move, which then throws Cancelled. The same call continues it later.
+  /// Interrupts move_servers(), which then throws Cancelled. Repeat the call to resume the change.
   std::stop_token stop = {};
 };
 
 /// The result of move_servers().
 enum class Moved {
-  moved,   ///< All clients use the new list.
-  begun,   ///< Both lists are valid: see MoveOptions::Part::begin.
-  already  ///< The new list was in use before.
+  moved,   ///< The change is complete, and all clients use the new list.
+  begun,   ///< Both lists are valid. See MoveOptions::Part::begin.
+  already  ///< The new list was already in use.
 };
 
-/// Changes the server list of all clients while they work, for example to add a server.
+/// Changes the server list of all clients without downtime, for example to add a server.
 ///
-/// Running clients follow by themselves, without a pause, unless they have a login (see
-/// MemcachedClient). Afterwards give the new list to all clients that start. `client` may have the
-/// old list or the new one.
+/// Running clients switch to the new list automatically, unless they use authentication (see
+/// MemcachedClient). Clients that start after the change must be configured with the new list.
+/// `client` may have either list.
 ///
-/// The call takes about as long as the longest lease that clients use: see MoveOptions::wait. If
-/// all servers seem to have lost their memory, it takes ClientOptions::restart_window. A key that
-/// changes its home server loses what is left of its LockOptions::at_least.
+/// The call blocks for about the longest lease that clients have used (see MoveOptions::wait), or
+/// for ClientOptions::restart_window if all servers appear to have been restarted or flushed. A key
+/// that moves to another server loses the remainder of its LockOptions::at_least.
 ///
-/// The move can be stopped at any time, even by `kill -9`. Locks stay safe, and the same call
-/// continues it. Until its last step, a call with the old list as `to` undoes it.
+/// It is safe to interrupt the change at any time, even with `kill -9`. Repeat the call to resume
+/// it. Until the last step, you can roll it back by passing the old list as `to`. See
+/// `guide/server-list.md`.
 /// @throws InvalidServers if `to` is malformed.
 /// @throws InvalidOption if MoveOptions::wait is negative.
-/// @throws ServerError if a server is not fit for it, or another move has begun. Nothing was
-///   changed.
-/// @throws Unavailable if a server does not answer.
-/// @throws Cancelled if MoveOptions::stop was requested.
+/// @throws ServerError if a server is unsuitable for the change, or another change is in progress.
+///   Nothing has been modified in that case.
+/// @throws Unavailable if a server does not respond.
+/// @throws Cancelled if a stop is requested through MoveOptions::stop.
 MEMCACHEDLOCK_EXPORT Moved move_servers(const MemcachedClient& client, std::string_view to,
                                         const MoveOptions& options = {});
 

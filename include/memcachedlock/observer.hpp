@@ -1,4 +1,4 @@
-// Observer: receives an event for everything that happens to locks, for logs and metrics.
+// Observer: receives lock and server events, for logging and metrics.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -13,64 +13,67 @@
 #include "memcachedlock/options.hpp"
 #include "memcachedlock/release.hpp"
 
-#pragma push_macro("slots")  // a keyword of Qt
+#pragma push_macro("slots")  // Qt defines this name as a macro
 #undef slots
 
 namespace memcachedlock {
 
-/// What happened to a lock. The comments name the members of Event that belong to it.
+/// The type of an Event. Each description names the Event fields that are specific to that type.
 enum class EventKind {
-  acquired,   ///< A lock was acquired. `duration`: time since the acquire began.
-  contended,  ///< Another holder has the lock. Reported once for each acquire.
-  /// An acquire ended without the lock. `give_up`: reason; `duration`: time since it began.
+  acquired,   ///< A lock was acquired. `duration` is the time that the acquisition took.
+  contended,  ///< An acquisition found the lock held. Reported once per acquisition.
+  /// An acquisition failed. `give_up` is the reason, and `duration` is the time that it took.
   given_up,
-  /// A lock was released. `duration`: how long it was held. `release`: the result. If unlock() does
-  /// not wait for the server, it reports `released` even if memcached has lost the lock. If the
-  /// server turns out to be away, `unavailable` follows.
+  /// A lock was released. `duration` is the hold time, and `release` is the result. When unlock()
+  /// does not wait for the response, the result is `released` even if memcached has lost the lock,
+  /// and an `unavailable` event follows if the server turns out to be unreachable.
   released,
-  extended,            ///< A lease was renewed.
-  lost,                ///< A lock was lost while it was held.
-  reserved,            ///< A ZLock was reserved for its owner. `duration`: for how long.
-  conflict,            ///< The store reported a conflict to a ZLock. `attempt`: number of the run.
-  retried,             ///< A ZLock runs its function again. `attempt`: number of the run.
-  unavailable,         ///< A request failed with Unavailable or ServerError. `detail`: why.
-  misused,             ///< unlock() was called for a lock that is not held. `detail`: which lock.
-  proceeded_unlocked,  ///< An acquire continued without the lock. `detail`: why.
-  /// A server was restarted or flushed. `duration`: how long new locks may have to wait
-  /// (RestartGuard).
+  extended,  ///< A lease was renewed.
+  lost,      ///< A lock was lost while it was held.
+  reserved,  ///< A ZLock was reserved for its owner for `duration`.
+  conflict,  ///< The store reported a conflict under a ZLock. `attempt` is the attempt number.
+  retried,   ///< A ZLock is retrying its function. `attempt` is the attempt number.
+  /// A memcached command failed with Unavailable or ServerError. `detail` is the cause.
+  unavailable,
+  misused,             ///< unlock() was called on a lock that is not held. `detail` names the lock.
+  proceeded_unlocked,  ///< A call continued without the lock (fail-open). `detail` is the cause.
+  /// A server was restarted or flushed. `duration` is how long new acquisitions may have to wait
+  /// (see RestartGuard).
   restart_seen,
-  servers_differ,  ///< This client and others have different server lists. `detail`: which ones.
-  servers_moved,   ///< This client uses a new server list from now on. `detail`: `OLD > NEW`.
-  leading,         ///< A LockedWorker has begun to lead.
-  /// A LockedWorker has stopped leading. `detail`: why; empty if its function returned by itself.
+  /// This client's server list differs from that used by other clients. `detail` shows the lists.
+  servers_differ,
+  servers_moved,  ///< This client switched to a new server list. `detail` is `OLD > NEW`.
+  leading,        ///< A LockedWorker became the leader.
+  /// A LockedWorker is no longer the leader. `detail` is the reason, or empty if the worker
+  /// function returned on its own.
   stepped_down,
-  /// A warning that no other event stands for: see WarningKind, from `self_wait` on. `detail`: what
-  /// has happened, and what to do.
+  /// A warning that has no dedicated event type (WarningKind::self_wait and the kinds after it).
+  /// `detail` describes the problem and the remedy.
   warning
 };
 
 /// Returns the name of the enumerator.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT std::string_view to_string(EventKind kind) noexcept;
 
-/// Why an acquire ended without the lock.
+/// The reason why an acquisition failed.
 enum class GiveUp {
-  none,         ///< The acquire did not fail.
-  timed_out,    ///< The limit of the wait has passed, or try_lock() found another holder.
+  none,         ///< The acquisition did not fail.
+  timed_out,    ///< The wait timed out, or try_lock() found the lock held.
   cancelled,    ///< The wait was cancelled.
-  unavailable,  ///< A request failed with Unavailable or ServerError.
-  /// The owner entered the lock again, but its lease was lost. Or a LockSet could not keep its
-  /// other keys during the wait, and begins anew.
+  unavailable,  ///< A memcached command failed with Unavailable or ServerError.
+  /// The owner tried to reenter a lock whose lease was lost, or a LockSet could not keep its other
+  /// keys while waiting and is starting over.
   lost,
-  /// Another thread of the owner acquired the lock meanwhile, and this thread holds it, too.
+  /// Another thread of the same owner acquired the lock first, so this thread now holds it too.
   entered,
-  refused,    ///< The acquire failed with SlotsDiffer or WouldDeadlock.
-  overloaded  ///< The process has LockOptions::max_pending calls for the key already.
+  refused,    ///< The acquisition failed with SlotsDiffer or WouldDeadlock.
+  overloaded  ///< The process has reached LockOptions::max_pending for the key.
 };
 
 /// Returns the name of the enumerator.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT std::string_view to_string(GiveUp reason) noexcept;
 
-/// The class of a lock.
+/// The type of a lock.
 enum class LockType {
   lock,   ///< A Lock.
   rlock,  ///< An RLock.
@@ -82,117 +85,129 @@ enum class LockType {
 
 /// How a waiter learned that the lock was granted to it.
 enum class GrantKind {
-  told,   ///< The same as `notified`.
-  found,  ///< The same as `polled`.
-  late,   ///< It was notified after it had polled the lock, or had stopped waiting.
+  told,   ///< Same as `notified`.
+  found,  ///< Same as `polled`.
+  late,   ///< The notification arrived after the waiter had polled the lock or stopped waiting.
 
-  notified = told,  ///< It was notified in time.
-  polled = found    ///< It polled the lock.
+  notified = told,  ///< The waiter was notified in time.
+  polled = found    ///< The waiter found out by polling.
 };
 
-/// Returns `told`, `found` or `late`, as in the labels of metrics.
+/// Returns `told`, `found` or `late`, the values that metric labels use.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT std::string_view to_string(GrantKind kind) noexcept;
 
-/// The cause of a warning, which says what no result or exception reports.
+/// The cause of a warning. Warnings report problems that no return value or exception reveals.
 ///
-/// Most kinds come with the event `warning`. But `lost_lease` comes with `lost`, `unlocked_run`
-/// with `proceeded_unlocked`, `outage` with `unavailable`, `not_held` with `misused`, and
-/// `failing_worker` with `unavailable` or `stepped_down`. `overloaded` also has a `given_up`.
+/// Most warnings are accompanied by an EventKind::warning event. The exceptions are:
+///
+/// | Warning          | Event                               |
+/// |------------------|-------------------------------------|
+/// | `lost_lease`     | `lost`                              |
+/// | `unlocked_run`   | `proceeded_unlocked`                |
+/// | `failing_worker` | `unavailable` or `stepped_down`     |
+/// | `outage`         | `unavailable`                       |
+/// | `not_held`       | `misused`                           |
+/// | `overloaded`     | `given_up` in addition to `warning` |
+/// | `locks_back`     | none                                |
 enum class WarningKind {
-  lost_lease,           ///< A lease was lost, and the program has not noticed that.
-  unlocked_run,         ///< Work runs without its lock, because memcached is gone.
-  failing_worker,       ///< A LockedWorker can't lock, or its function throws.
-  outage,               ///< An acquire waits for memcached.
-  not_held,             ///< unlock() was called for a lock that is not held.
-  self_wait,            ///< A thread waits for a lock that it holds itself.
-  restart_guard,        ///< A restart guard holds an acquire back.
-  ignored_option,       ///< An option has no effect.
-  nested_wait,          ///< A thread has waited long while it holds another lock.
-  long_lease,           ///< An acquire has waited long for a holder whose lease has run out.
-  wrong_result,         ///< A wrapped function returns a task, or a conflict that it should throw.
-  early_end,            ///< memcached has not confirmed a minimum lock time.
-  deadlock,             ///< A ZLock runs unlocked to end a deadlock.
-  slow_holder,          ///< A ZLock has waited some seconds for one holder, and still waits.
-  conflict_under_lock,  ///< A call has used up its attempts, although it held its ZLock.
-  no_retry,             ///< An argument keeps a call from running again after a conflict.
-  overloaded,           ///< An acquire was refused because of LockOptions::max_pending.
-  long_queue,           ///< Many calls have queued for one ZLock for some seconds, without a limit.
-  /// A server grants locks again, after `unlocked_run`. This is good news, so it is no event, and
-  /// PrometheusObserver does not count it.
+  lost_lease,      ///< A lease was lost, and the application has not noticed.
+  unlocked_run,    ///< A call is running unlocked because memcached is unavailable.
+  failing_worker,  ///< A LockedWorker cannot acquire its lock, or its function threw.
+  outage,          ///< An acquisition is waiting for memcached to recover.
+  not_held,        ///< unlock() was called on a lock that is not held.
+  self_wait,       ///< A thread is waiting for a lock that it already holds.
+  restart_guard,   ///< The restart guard is delaying an acquisition.
+  ignored_option,  ///< An option has no effect.
+  nested_wait,     ///< A thread has waited a long time while holding another lock.
+  long_lease,      ///< An acquisition waited a long time for a holder whose lease expired.
+  /// A wrapped function returned a task, or returned a conflict instead of throwing it.
+  wrong_result,
+  early_end,            ///< memcached did not confirm a minimum lock time (`at_least`).
+  deadlock,             ///< A ZLock call is running unlocked to break a deadlock.
+  slow_holder,          ///< A ZLock has been waiting for the same holder for several seconds.
+  conflict_under_lock,  ///< A call conflicted in every attempt although it held its ZLock.
+  no_retry,             ///< An argument prevents a call from being retried after a conflict.
+  overloaded,           ///< An acquisition was rejected because of LockOptions::max_pending.
+  long_queue,  ///< The queue for a ZLock without `max_pending` has been long for several seconds.
+  /// A server is granting locks again after `unlocked_run`. Because this reports a recovery, it has
+  /// no event and PrometheusObserver does not count it.
   locks_back
 };
 
 /// Returns the name of the enumerator.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT std::string_view to_string(WarningKind kind) noexcept;
 
-/// An event of a lock or a server. Its texts are only valid during the call of the observer.
+/// A lock or server event. Its string views are valid only during the call to the observer.
 struct Event {
   EventKind kind{};  ///< What happened.
-  /// Key of the lock, shortened if it is long. Empty for events of a server.
+  /// Key of the lock, truncated if it is long. Empty for server events.
   std::string_view key = {};
   std::string_view scope = {};  ///< LockOptions::scope of the lock.
-  /// Address of the server. A MajorityLock names the first of its three, except in `unavailable`
-  /// and `servers_differ`.
+  /// Address of the server. For a majority lock this is the first of its three servers, except in
+  /// `unavailable` and `servers_differ` events.
   std::string_view server = {};
-  LockType lock = LockType::lock;  ///< Class of the lock. Has no meaning for events of a server.
-  Mode mode = Mode::exclusive;     ///< Mode of the lock. Has no meaning for events of a server.
-  int slots = 1;                   ///< LockOptions::slots of the lock.
-  std::chrono::nanoseconds duration{0};  ///< Duration as EventKind describes it, else 0.
-  int attempt = 0;               ///< Number of the run of a ZLock's function, from 1; else 0.
+  LockType lock = LockType::lock;        ///< Type of the lock. Not meaningful for server events.
+  Mode mode = Mode::exclusive;           ///< Mode of the lock. Not meaningful for server events.
+  int slots = 1;                         ///< LockOptions::slots of the lock.
+  std::chrono::nanoseconds duration{0};  ///< See EventKind. 0 for events without a duration.
+  int attempt = 0;               ///< Attempt number under a ZLock, starting at 1, otherwise 0.
   FencingToken token{};          ///< Fencing token, if the lock is held.
-  std::string_view detail = {};  ///< Explanation for people.
+  std::string_view detail = {};  ///< Human-readable explanation.
   /// Whether this event ends a wait that was reported as `contended`.
   bool ends_contention = false;
-  GiveUp give_up = GiveUp::none;        ///< Reason of a `given_up` event.
+  GiveUp give_up = GiveUp::none;        ///< Reason for a `given_up` event.
   Release release = Release::released;  ///< Result of a `released` event.
-  /// Number of the wait, the same in its `contended` event and in the event that ends it. Else 0.
+  /// Wait ID, which links a `contended` event to the event that ends the wait. Otherwise 0.
   std::uint64_t wait = 0;
 };
 
-/// Receives the events of all locks of a client: see ClientOptions::observer.
+/// The interface for receiving a client's events. Install it with ClientOptions::observer.
 ///
-/// Derive a class from it for metrics or logs of your own; LogObserver and PrometheusObserver exist
-/// already. The functions are called by the thread in which the event happens, which may be a
-/// thread of the library. A call can come shortly after the client and its locks are destroyed, so
-/// an observer must own the data that it uses. Calls can overlap, so the functions must be thread
-/// safe. They must not block. Exceptions are ignored.
+/// Derive from this class for custom metrics or logging, or use LogObserver or PrometheusObserver.
 ///
-/// An observer may use other locks, but can't wait for them in a thread of the library. There
-/// lock() throws WouldDeadlock if another holder has the lock, and try_lock_for() does not wait. A
-/// child that is forked there ends when the call returns.
+/// Callbacks run in the thread where the event occurs, which may be one of the library's background
+/// threads. They can run concurrently, so they must be thread-safe, and they must not block.
+/// Exceptions that they throw are ignored. An observer must own the data that it uses, because a
+/// callback can still run shortly after the client and its locks have been destroyed.
+///
+/// A callback may use other locks, but it cannot wait for them in a background thread. If the lock
+/// is held, lock() throws WouldDeadlock there and try_lock_for() returns immediately. A child
+/// process that is forked in a background thread exits when the callback returns.
 class MEMCACHEDLOCK_EXPORT Observer {
  public:
   virtual ~Observer();
   /// Called for each event.
   virtual void on_event(const Event& event) = 0;
-  /// Called for each request that a server answered. The default does nothing.
+  /// Called for each memcached command that receives a response. Does nothing by default.
   virtual void on_round_trip(std::string_view server, std::chrono::nanoseconds duration);
-  /// Called when a lock is granted to a waiter of this process. The default does nothing.
+  /// Called when a lock is granted to a waiter in this process. Does nothing by default.
   virtual void on_grant(std::string_view server, GrantKind kind);
-  /// Called for each warning, also for repeated ones. The default does nothing.
+  /// Called for every warning, without rate limiting. Does nothing by default.
   virtual void on_warning(WarningKind kind, std::string_view text);
 };
 
-/// Keeps the warnings for a client that has another observer, or gives them to your own logger.
+/// An observer that logs warnings and forwards all calls to another observer.
 ///
-/// Like a client without an observer, it leaves out warnings that have been frequent lately.
+/// Installing an observer disables the default warnings on standard error. Use this class to keep
+/// them, or to send them to your own logger. Frequent warnings are rate-limited, as they are for a
+/// client without an observer. Thread-safe.
 class MEMCACHEDLOCK_EXPORT WarningObserver : public Observer {
  public:
-  /// A function that gets a warning as one line, without a newline. Several threads may call it at
-  /// the same time.
+  /// A function that receives each warning as one line without a trailing newline. It may be called
+  /// concurrently from several threads.
   using Sink = std::function<void(WarningKind kind, std::string_view line)>;
 
-  /// Makes an observer that passes all calls on to `next`, unless that is null. It also gives the
-  /// warnings to `sink`, or writes them to standard error.
+  /// Constructs an observer that sends warnings to `sink`, or to standard error if `sink` is empty.
+  /// All calls are forwarded to `next` unless it is null.
   explicit WarningObserver(std::shared_ptr<Observer> next, Sink sink = {});
   ~WarningObserver() override;
-  /// Passes the call on.
+  /// Forwards the call to `next`.
   void on_event(const Event& event) override;
-  /// Passes the call on.
+  /// Forwards the call to `next`.
   void on_round_trip(std::string_view server, std::chrono::nanoseconds duration) override;
-  /// Passes the call on.
+  /// Forwards the call to `next`.
   void on_grant(std::string_view server, GrantKind kind) override;
-  /// Reports the warning, and passes the call on.
+  /// Logs the warning and forwards the call to `next`.
   void on_warning(WarningKind kind, std::string_view text) override;
 
  private:
@@ -200,28 +215,28 @@ class MEMCACHEDLOCK_EXPORT WarningObserver : public Observer {
   Sink sink_;
 };
 
-/// Writes a line for each event, to standard error or to a function.
+/// An observer that logs one line per event, to standard error or to a callback. Thread-safe.
 ///
-/// Texts stand in quotation marks, with backslashes as escapes for quotation marks, backslashes and
-/// bytes that can't be shown. So no key can add a field or a line.
+/// String values are quoted, and quotation marks, backslashes and unprintable bytes are escaped
+/// with a backslash, so a key cannot inject a field or a line.
 ///
-/// If nobody reads standard error, an event waits for up to 100 ms. Further lines are left out
-/// until it is read again. Then a line such as `memcachedlock unwritten lines=3` reports how many
-/// are missing. Lines on standard error have up to 4096 bytes.
+/// Lines on standard error are limited to 4096 bytes. If standard error is not being read, an event
+/// blocks for up to 100 ms, and later lines are dropped until reading resumes. A line such as
+/// `memcachedlock unwritten lines=3` then reports how many were dropped.
 class MEMCACHEDLOCK_EXPORT LogObserver : public Observer {
  public:
-  /// Makes an observer that writes to standard error.
+  /// Constructs an observer that writes to standard error.
   LogObserver();
-  /// Makes an observer that calls `sink` with each line, which ends in a newline.
+  /// Constructs an observer that calls `sink` with each line, including its trailing newline.
   ///
-  /// Several threads may call `sink` at the same time.
+  /// `sink` may be called concurrently from several threads.
   explicit LogObserver(std::function<void(std::string_view line)> sink);
   ~LogObserver() override;
-  /// Writes a line for the event.
+  /// Logs the event.
   void on_event(const Event& event) override;
 
  private:
-  std::function<void(std::string_view)> sink_;  // empty: standard error
+  std::function<void(std::string_view)> sink_;  // If empty, lines go to standard error.
 };
 
 }  // namespace memcachedlock

@@ -1,4 +1,4 @@
-// LockOptions and the types of its members: what can be chosen for a lock.
+// LockOptions and the types of its fields.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -10,152 +10,181 @@
 
 #include "memcachedlock/error.hpp"
 
-#pragma push_macro("slots")  // a keyword of Qt
+#pragma push_macro("slots")  // Qt defines this name as a macro
 #undef slots
 
 namespace memcachedlock {
 
-/// The owner of an RLock or ZLock, which may enter the lock again.
+/// Identifies the owner of a reentrant lock (RLock or ZLock), which may acquire it recursively.
 ///
-/// The default is the calling thread. Choose another owner if the work changes threads, or if
-/// several threads or processes work together under one lock.
+/// The default owner is the calling thread. Use another owner if the work migrates between threads,
+/// or if several threads or processes cooperate under one lock.
 class MEMCACHEDLOCK_EXPORT OwnerId {
  public:
-  /// Returns the owner that means "whichever thread calls lock()". So several threads can use the
-  /// same options, and each is an owner of its own.
+  /// Returns a placeholder for whichever thread calls lock(). Threads that share the same options
+  /// are therefore still separate owners.
   [[nodiscard]] static OwnerId this_thread();
-  /// Returns a new owner in this process: for a request, a transaction or a coroutine.
+  /// Returns a new owner that is unique in this process, for example for a request, a transaction
+  /// or a coroutine.
   [[nodiscard]] static OwnerId unique();
-  /// Returns an owner that is shared by all processes that give the same text.
+  /// Returns an owner that is shared by all processes that pass the same string.
   /// @throws InvalidOption if `text` is empty.
   [[nodiscard]] static OwnerId named(std::string_view text);
 
-  /// Returns whether both are the same owner. this_thread() only equals itself.
+  /// Returns whether both are the same owner. The this_thread() placeholder equals only itself.
   friend bool operator==(const OwnerId&, const OwnerId&) = default;
 
-  /// Returns the owner of the calling thread if this is this_thread(), else a copy.
+  /// Returns the calling thread's owner for the this_thread() placeholder, and otherwise a copy.
   [[nodiscard]] OwnerId resolved() const;
-  /// Returns whether the owner was made by named(), so that processes can share it.
+  /// Returns whether the owner was created by named() and can therefore be shared by processes.
   [[nodiscard]] bool is_named() const noexcept { return !name_.empty(); }
-  /// Returns the text that was given to named(). Empty for other owners.
+  /// Returns the string that was passed to named(), or an empty string for other owners.
   [[nodiscard]] const std::string& name() const noexcept { return name_; }
-  /// Returns the owner's name as the library stores it in memcached. "-" without a name.
+  /// Returns the owner's name as it is stored in memcached, or "-" for an unnamed owner.
   [[nodiscard]] std::string word() const;
-  /// Returns the number of an owner in this process. 0 for this_thread() and named().
+  /// Returns the owner's process-local ID, or 0 for this_thread() and named().
   [[nodiscard]] std::uint64_t number() const noexcept { return number_; }
 
  private:
-  std::uint64_t number_ = 0;  // 0: the calling thread, or named
+  std::uint64_t number_ = 0;  // 0 for this_thread() and named()
   std::string name_;
 };
 
-/// What an acquire does if memcached can't be used.
+/// What an acquisition does when memcached is unavailable.
 enum class OnUnavailable {
-  fail,     ///< Throws Unavailable or ServerError.
-  proceed,  ///< Continues without the lock, and notifies the observer.
-  /// Tries again until the acquire's own limit or its cancellation, and throws Unavailable only if
-  /// the server is still away at that limit. A ServerError is thrown at once.
+  fail,     ///< Fail-closed: throws Unavailable or ServerError.
+  proceed,  ///< Fail-open: continues without the lock and notifies the observer.
+  /// Fail-closed: retries until the wait times out or is cancelled. Throws Unavailable only if the
+  /// server is still unreachable at the timeout. ServerError is thrown immediately.
   retry
 };
 
-/// Which clients get no new lock for a time after a restart of memcached.
+/// Selects which clients wait for earlier leases to expire after memcached is restarted or flushed.
 ///
-/// memcached forgets all locks when it restarts or is flushed, but their holders may still work.
-/// Running holders write their locks again at once. So that they come first, all other clients
-/// pause for up to 1.5 s. The pause does not count towards any time limit, so even try_lock() sits
-/// it out.
+/// A restart or flush erases all locks while their holders may still be working. Two mechanisms
+/// protect those holders:
+/// - The *restart pause* delays other clients for up to 1.5 s, so that running holders can restore
+///   their locks first. It ignores wait timeouts, so even try_lock() can block for that long.
+/// - The *restart guard* also protects holders that are suspended or cut off from the network.
+///   While it lasts, lock() waits and try_lock() returns false.
 ///
-/// The restart guard also protects holders that are suspended or cut off. Under it, lock() waits
-/// and try_lock() returns false. It lasts for the longer of ClientOptions::restart_window and the
-/// acquire's own lease, from the first use of the restarted server. A client that has waited this
-/// out may later ask for a longer lease. It then waits again only if such long leases are known to
-/// have been in use before the restart.
+/// The guard starts with the first use of the restarted server, and lasts for
+/// ClientOptions::restart_window or the requested lease duration, whichever is longer. If a client
+/// has waited for the guard and later requests a longer lease, it waits again only if leases that
+/// long are known to have been in use before the restart. See `guide/restarts.md`.
 enum class RestartGuard {
-  known,   ///< Clients that had used the server.
-  strict,  ///< All clients. A lock with LockOptions::majority always has this guard.
-  /// No clients, and no pause. A restart loses the lock. Choose it if a store protects its data
-  /// itself.
+  /// Clients that used the server before the restart wait for the guard. Other clients wait only
+  /// for the pause.
+  known,
+  /// All clients wait for the guard. Locks with LockOptions::majority always use this setting.
+  strict,
+  /// Disables both the guard and the pause, so a restart causes lock loss. Use it if the store
+  /// detects conflicts itself.
   off,
-  /// No clients, but all of them pause, and running holders keep their locks. Choose it if a store
-  /// checks the fencing token.
+  /// Disables the guard but keeps the pause, so running holders keep their locks. Use it if the
+  /// store checks fencing tokens.
   pause
 };
 
-/// Whether a lock can have several holders.
+/// The mode of a reader-writer lock.
 enum class Mode {
-  exclusive,  ///< One holder, or as many as LockOptions::slots.
-  shared      ///< Any number of holders that all share the lock.
+  exclusive,  ///< Write lock with one holder, or a semaphore with LockOptions::slots holders.
+  shared      ///< Read lock with any number of concurrent holders.
 };
 
 /// Returns the name of the enumerator.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT std::string_view to_string(Mode mode) noexcept;
 
-/// Options of Lock, RLock, LockSet and MajorityLock.
+/// Options for Lock, RLock, LockSet and MajorityLock.
 ///
-/// Waiting processes are served first come, first served, up to 200 for each key. Threads of one
-/// process may pass the lock on among themselves, 8 times or for 50 ms, before the next process
-/// gets it. Waiters that have died delay the next one by 2 s, or by their shorter lease. For
-/// try_lock(), that delay begins with the first call that fails, and takes up to 6 s.
+/// A lock's constructor throws InvalidOption if a value is out of range.
+///
+/// Up to 200 waiting processes per key are served in FIFO order. Threads of one process may hand
+/// the lock to each other up to 8 times or for 50 ms before the next process gets it.
+///
+/// Waiters that crash delay the next waiter by up to about 2.5 s in total, or less if their lease
+/// is shorter than 2 s. A caller that only uses try_lock() can find the key locked for up to about
+/// 6 s after its first failed attempt.
 struct LockOptions {
-  /// Length of the lease. More than 0, up to 30 days less 2 s. If the holder dies, a waiter gets
-  /// the lock when the lease ends. One that comes late may need up to 4.5 s more. This is not how
-  /// long lock() waits: see `max_wait`.
+  /// Lease duration (TTL). This is not the wait timeout, which is `max_wait`.
+  ///
+  /// Must be positive and at most 30 days minus 2 s (default: 30 s). If the holder crashes, a
+  /// waiter gets the lock when the lease expires, or up to 4.5 s later if no waiter has observed
+  /// the whole lease. See `guide/leases.md`.
   std::chrono::milliseconds timeout{30'000};
-  /// How often the first waiter polls the lock if it can't be notified (ClientOptions::notify).
-  /// More than 0, up to 30 days less 2 s. If another process holds the lock, more than 250 ms
-  /// counts as 250 ms.
+  /// Polling interval of the first waiter when it cannot be notified (see ClientOptions::notify).
+  ///
+  /// Must be positive and at most 30 days minus 2 s (default: 50 ms). It is capped at 250 ms while
+  /// another process holds the lock.
   std::chrono::milliseconds interval{50};
-  /// Renews the lease from a background thread while the lock is held.
+  /// Whether a background thread renews the lease while the lock is held (default: false). Without
+  /// renewal, the lease expires after `timeout` even if the holder is still working.
   bool renew = false;
-  /// Separates locks: the same key in two scopes is two locks.
+  /// Namespace of the key (default: empty). The same key in two scopes names two independent locks.
   std::string scope = {};
-  /// The owner that may enter an RLock or ZLock again. Lock ignores it.
+  /// The owner that may reenter an RLock or ZLock (default: the calling thread). Lock ignores it.
   OwnerId owner = OwnerId::this_thread();
-  /// What lock() does if memcached can't be used. It does not apply to release() and extend(),
-  /// which report failures themselves.
+  /// What an acquisition does when memcached is unavailable (default: throw). It does not affect
+  /// release() and extend(), which report failures themselves.
   OnUnavailable on_unavailable = OnUnavailable::fail;
-  /// Whether an acquire waits after a restart of memcached until earlier leases have ended.
+  /// Whether an acquisition waits for earlier leases to expire after memcached is restarted or
+  /// flushed (default: RestartGuard::known).
   RestartGuard restart_guard = RestartGuard::known;
-  /// Has no effect. It is kept for programs that set it.
+  /// Has no effect, and exists only for source compatibility.
   bool fair = false;
-  /// Whether lock() shares the lock with other holders. lock_shared() does so in any case. A reader
-  /// that comes after a waiting writer waits behind it, so readers can't keep a writer out. Readers
-  /// may have equal fencing tokens.
+  /// Whether lock() acquires an exclusive (write) or a shared (read) lock (default: exclusive).
+  ///
+  /// lock_shared() always acquires a shared lock. A new reader queues behind a waiting writer, so
+  /// readers cannot starve writers. Readers may have equal fencing tokens.
   Mode mode = Mode::exclusive;
-  /// How many holders the lock can have at the same time, from 1 to 1000. More than 1 needs
-  /// Mode::exclusive. All users of a key must give the same number, else SlotsDiffer is thrown.
-  /// An exclusive lock with 1 slot may be mixed with any number: it takes all slots. Fencing tokens
-  /// of slots have no order.
+  /// Maximum number of concurrent holders, from 1 to 1000 (default: 1).
+  ///
+  /// A value above 1 makes the lock a semaphore, which requires Mode::exclusive and whose fencing
+  /// tokens are unordered. All users of a key must use the same value, or the acquisition throws
+  /// SlotsDiffer. The exception is an exclusive lock with 1 slot, which takes all slots and can be
+  /// mixed with any value.
   int slots = 1;
-  /// Minimum lock time, from 0 to 30 days less 2 s. A release that comes earlier keeps the key
-  /// locked until then, for its owner, too. Use it with try_lock() so that a short job runs once,
-  /// although several hosts start it at slightly different times. If the process ends meanwhile,
-  /// the key may be freed late by 5 s plus a thousandth of this time. A release that is not
-  /// answered is repeated in the background while the lease runs, for which exit() waits up to a
-  /// minute. A holder that dies before its release keeps the key only for its lease. A move of the
-  /// server list ends what lies beyond the lease. It can't be combined with OwnerId::named(). If an
-  /// owner enters an RLock several times, the first acquire decides.
+  /// Minimum lock time, from 0 to 30 days minus 2 s (default: 0).
+  ///
+  /// If the lock is released earlier, the key stays locked until this time has elapsed since the
+  /// acquisition, even for the same owner. Use it with try_lock() to run a short job only once when
+  /// several hosts start it at slightly different times. It cannot be combined with
+  /// OwnerId::named(). See `guide/leases.md` for the behavior on crashes, process exit, outages and
+  /// reentry.
   std::chrono::milliseconds at_least{0};
-  /// Longest wait of lock(), with_lock() and with_rlock(), which then throw TimedOut. 0: no limit.
-  /// For a deadline use try_lock_until(), because the time that is left may be rounded to 0.
+  /// Wait timeout of lock(), with_lock() and with_rlock(), which throw TimedOut when it elapses.
+  ///
+  /// Must not be negative (default: 0, which means no limit). The restart pause ignores this
+  /// timeout and can add up to 1.5 s (see RestartGuard). For a deadline, use try_lock_until(),
+  /// because a remaining time that rounds to 0 would disable the timeout.
   std::chrono::milliseconds max_wait{0};
-  /// Longest time for which `renew` keeps the lock. 0: no limit; else at least `timeout`. After
-  /// this time BasicLock::lost() is stopped and the lease ends, so a holder that hangs can't keep
-  /// the lock. extend() restarts this time.
+  /// Maximum time for which `renew` keeps the lock, so that a hung holder cannot keep it forever.
+  ///
+  /// Must be at least `timeout`, or 0 for no limit (default: 0). When it elapses, the
+  /// BasicLock::lost() token is stopped and the lease expires. extend() restarts this time.
   std::chrono::milliseconds max_hold{0};
-  /// Keeps the lock on three servers, so that it survives the loss of one: see MajorityLock.
-  /// `timeout` must be at least 100 ms. It can't be combined with `slots`, OnUnavailable::proceed,
-  /// RestartGuard::off, a ZLock, or an RLock whose owner is OwnerId::named(). Each server has a
-  /// fencing token of its own, so give the whole Lease to fence().
+  /// Whether to hold the lock on a quorum of three servers for high availability (default: false).
+  ///
+  /// Requires a `timeout` of at least 100 ms. It cannot be combined with `slots`,
+  /// OnUnavailable::proceed, RestartGuard::off, a ZLock, or an RLock whose owner is
+  /// OwnerId::named(). Each server issues its own fencing token, so pass the whole Lease to
+  /// fence(). See MajorityLock.
   bool majority = false;
-  /// A short text about the holder, such as its address, of up to 200 bytes. inspect() returns it
-  /// to any client, as Participant::note. If an owner enters an RLock several times, the first
-  /// acquire decides.
+  /// A description of the holder, such as its address, of up to 200 bytes (default: empty).
+  ///
+  /// Any client can read it with inspect(), as Participant::note. For an RLock that is acquired
+  /// recursively, the note of the outermost acquisition applies.
   std::string note = {};
-  /// Limit of the calls of this process that wait for the key or work under it, with or without
-  /// the lock. 0: no limit. A further acquire is refused at once, so that one busy key can't occupy
-  /// all threads: lock() throws Overloaded, and try_lock() and its relatives return false. An owner
-  /// that enters its key again is never refused, and counts once.
+  /// Maximum number of calls per key in this process, for load shedding on hot keys.
+  ///
+  /// Must not be negative (default: 0, which means no limit). At the limit, an acquisition is
+  /// rejected immediately: lock() throws Overloaded, and try_lock(), try_lock_for() and
+  /// try_lock_until() return false without waiting, so a retry loop needs its own backoff.
+  ///
+  /// The count includes calls that are waiting, holding the lock or running unlocked. Readers and
+  /// semaphore holders count too, so enough readers can starve a writer that has a limit. An owner
+  /// that reenters its lock is never rejected and counts once, but threads of one owner that wait
+  /// concurrently each count. See `guide/services.md` for how to choose the value.
   int max_pending = 0;
 };
 

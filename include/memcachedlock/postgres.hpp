@@ -1,5 +1,5 @@
-// PostgreSQL (libpqxx 6.4 or later, or 7): conflicts, transactions that keep locks, and a fence.
-// Only programs that include this header need libpqxx.
+// PostgreSQL support: conflict types, transactions that hold locks, and fencing. Only code that
+// includes this header needs libpqxx (6.4 or later, including 7).
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -23,12 +23,12 @@ namespace memcachedlock {
 
 namespace detail {
 
-/// Runs the statements of a FenceTable.
+/// Executes the statements of a FenceTable on PostgreSQL.
 struct PostgresRows {
   pqxx::transaction_base* work;
 
-  /// The name of a row is sent as hex digits, because the connection's encoding may not have all
-  /// its characters.
+  /// The row name is sent in hexadecimal, because the connection's encoding may be unable to
+  /// represent all of its characters.
   static constexpr const char* row_parameter =
       "convert_from(decode($1, 'hex'), getdatabaseencoding())";
 
@@ -54,10 +54,10 @@ struct PostgresRows {
 
 }  // namespace detail
 
-/// The conflicts of PostgreSQL: `could not serialize access` and `deadlock detected`.
+/// PostgreSQL's conflict errors: `could not serialize access` and `deadlock detected`.
 ///
-/// Use it with with_zlock() for writers in front of the database. A writer gets the lock before it
-/// begins its transaction, so waiting costs the database nothing:
+/// Pass it to with_zlock(). Each writer then acquires the lock before it begins its transaction, so
+/// waiting writers put no load on the database:
 /// @code
 /// auto write = memcachedlock::with_zlock<memcachedlock::PostgresConflict>(
 ///     client, key_of_page, [&](const Page& page) {
@@ -66,27 +66,32 @@ struct PostgresRows {
 ///       work.commit();
 ///     });
 /// @endcode
-/// It is no exception itself, so catch the two types that it names.
+/// PostgresConflict is a list of exception types, so you cannot catch it. Catch
+/// pqxx::serialization_failure and pqxx::deadlock_detected instead.
 ///
 /// A connection failure during the commit is not a conflict and is never retried, because the
-/// transaction may have been committed. libpqxx usually reports it as pqxx::in_doubt_error. With
-/// libpq 13, commit() can also throw pqxx::broken_connection or a pqxx::sql_error without a
-/// SQLSTATE, so treat those as in doubt too.
+/// transaction may have been committed. libpqxx usually reports it as pqxx::in_doubt_error, but not
+/// always (for example, with libpq 13). Treat these exceptions from commit() as in doubt too:
+/// - pqxx::broken_connection
+/// - pqxx::sql_error without a SQLSTATE
+/// - pqxx::sql_error whose SQLSTATE starts with `08` (connection exception) or `57P` (such as a
+///   server shutdown)
 using PostgresConflict = AnyOf<pqxx::serialization_failure, pqxx::deadlock_detected>;
 
-/// A SERIALIZABLE transaction that keeps locks until it has ended.
+/// A SERIALIZABLE transaction that holds locks until it commits or aborts.
 ///
-/// It is made with a pqxx::connection, which no other transaction can use meanwhile. Acquire the
-/// locks before its first statement, because that statement takes the snapshot that the transaction
-/// reads.
+/// Construct it from a pqxx::connection, which no other transaction may use in the meantime.
+/// Acquire the locks before the first statement, because that statement takes the transaction's
+/// snapshot. Not thread-safe.
 using PostgresTransaction =
     LockedTransaction<pqxx::transaction<pqxx::serializable>, PostgresConflict>;
 
-/// The statement that creates the table of fence(), unless the `search_path` has one: see
-/// create_fence_table().
+/// The SQL statement that creates the fence table, unless the `search_path` already contains one.
+/// See create_fence_table().
 inline constexpr const char* postgres_fence_table =
-    // The lock is for processes that run this at the same time. Reading pg_class also refreshes the
-    // caches of the session, so that to_regclass() finds a table that was created during the wait.
+    // The advisory lock serializes concurrent callers. Reading pg_class also refreshes the
+    // session's catalog caches, so that to_regclass() finds a table that was created during the
+    // wait.
     "DO $$DECLARE other name; BEGIN"
     " PERFORM pg_advisory_xact_lock(hashtextextended('memcachedlock_fence', 0));"
     " SELECT nspname INTO other FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace"
@@ -97,50 +102,47 @@ inline constexpr const char* postgres_fence_table =
     " IF other IS NOT NULL THEN RAISE WARNING 'memcachedlock: schema % has a fence table too;"
     " writers of the same data must use one table: see FenceOptions::schema', other; END IF; END$$";
 
-/// Refuses a late writer: throws LeaseLost if a later holder of `key` has already called fence().
+/// Checks a fencing token, and rejects the writer if a later holder of `key` has called fence().
 ///
-/// Prefer the overload that takes the lease, because this one can't tell scopes or prefixes apart.
+/// Prefer the overload that takes a Lease, because this one cannot distinguish scopes or prefixes.
 ///
-/// Call it in each transaction that writes under the lock, as the first statement. What a READ
-/// COMMITTED transaction has read before the call may be out of date. Every writer of the key must
-/// call it. If two holders write at the same time, one of them gets a PostgresConflict. Without a
-/// lock the token is {0, 0}, and only the transactions protect the data.
+/// Every writer of the key must call fence() as the first statement of each transaction that writes
+/// under the lock, because data that a READ COMMITTED transaction reads earlier may be stale. If
+/// two holders write concurrently, one of them gets a PostgresConflict. A call that runs unlocked
+/// has the token {0, 0} and is never rejected, so only transaction isolation protects its data.
 ///
-/// If each row has a key of its own, a column of the row can replace the call and its table.
-/// Declare it as `token text COLLATE "C" NOT NULL DEFAULT ''`, and set it to
-/// FencingToken::to_string(). The transaction must be REPEATABLE READ or SERIALIZABLE. A late
-/// writer changes 0 rows then:
-/// @code
-/// UPDATE pages SET text = $1, token = CASE WHEN token < $2 THEN $2 ELSE token END
-///   WHERE id = $3 AND (token <= $2 OR $2 = '0000000000000000-0000000000000000')
-/// @endcode
-/// @throws LeaseLost if the writer is late. Abort the transaction and begin again.
+/// If each row has its own key, a token column can replace this call and the fence table, provided
+/// that the transaction is REPEATABLE READ or SERIALIZABLE. See `guide/fences.md` for the SQL.
+/// @throws LeaseLost if the token is stale. Abort the transaction and retry with a new lock.
 inline void fence(pqxx::transaction_base& work, const std::string& key, const FencingToken& token,
                   const FenceOptions& options) {
   detail::FenceTable(detail::PostgresRows{&work}, options).fence(key, token);
 }
-/// Refuses a late writer by a token, with the default options.
+/// Checks a fencing token, using the default FenceOptions.
 inline void fence(pqxx::transaction_base& work, const std::string& key, const FencingToken& token) {
   fence(work, key, token, {});
 }
-/// Deleted, because two literals in braces are no key.
+/// Deleted, because C++ would treat `{"a", "b"}` as the start and end of one string.
 void fence(pqxx::transaction_base&, detail::TwoLiterals, const FencingToken&,
            const FenceOptions& = {}) = delete;
 
-/// Refuses a late writer by all fencing tokens of a lease, of whatever kind of lock.
+/// Checks all fencing tokens of a lease, which may belong to any type of lock.
 ///
-/// Unlike a token, a lease names its scope and prefix. So holders of the same key in another scope
-/// don't refuse this writer, if they give their leases too. They still write one common row, beside
-/// a row for each lock, so their transactions may wait for each other or conflict.
+/// Unlike a token, a lease identifies its scope and prefix, so holders of the same key in another
+/// scope do not cause a rejection, provided that they also pass their leases. Their transactions
+/// can still block or conflict with this one, because each writes a row for the key in addition to
+/// the row for its lock.
+/// @throws LeaseLost if a token is stale. Abort the transaction and retry with a new lock.
 inline void fence(pqxx::transaction_base& work, const Lease& lease, const FenceOptions& options) {
   detail::FenceTable(detail::PostgresRows{&work}, options).fence(lease);
 }
-/// Refuses a late writer by a lease, with the default options.
+/// Checks all fencing tokens of a lease, using the default FenceOptions.
 inline void fence(pqxx::transaction_base& work, const Lease& lease) {
   fence(work, lease, FenceOptions{});
 }
 
-/// Refuses a late writer of some of the keys of a LockSet. `lease` is that of the set.
+/// Checks the fencing tokens of a subset of a LockSet's keys. `lease` is the set's lease.
+/// @throws LeaseLost if a token is stale. Abort the transaction and retry with a new lock.
 template <class Keys>
 void fence(pqxx::transaction_base& work, const Keys& keys, const Lease& lease,
            const FenceOptions& options = {}) {

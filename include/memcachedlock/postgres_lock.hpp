@@ -1,4 +1,4 @@
-// PostgresLock: an advisory lock of PostgreSQL as a lock of the standard library.
+// PostgresLock: a PostgreSQL advisory lock with the interface of a standard mutex.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -24,48 +24,50 @@
 
 namespace memcachedlock {
 
-/// An advisory lock of PostgreSQL that can be used like a mutex.
+/// A session-level PostgreSQL advisory lock with the interface of a standard mutex.
 ///
-/// Use it with with_lockable() where each writer has a connection to the database. It needs no
-/// memcached, and has no lease and no fencing token. It is held until unlock() or the end of the
-/// session. Waiters are served in order. All functions except unlock() throw the errors of libpqxx.
+/// Use it, for example through with_lockable(), when each writer has its own database connection.
+/// It does not need memcached, and has no lease or fencing token. The lock is held until unlock()
+/// is called or the session ends, and waiters are served in FIFO order. All functions except
+/// unlock() propagate libpqxx exceptions.
 ///
-/// Rules for the connection:
-/// - It must outlive the lock, and one thread at a time may use both.
-/// - No transaction may be open on it in lock() and unlock().
-/// - It must lead to the primary. A standby has locks of its own, so an acquire there throws
-///   pqxx::sql_error.
-/// - `idle_session_timeout` ends the session of an idle holder, and with it the lock.
-/// - A pooler must not share its session: PgBouncer needs `pool_mode = session`. An acquire
-///   throws pqxx::sql_error if it sees a shared session, which it can't always do: a quiet test may
-///   pass. In a shared session, a key may stay locked after its holder has ended, or get a second
-///   holder. Behind any pooler, an acquire takes up to twice as many statements, and reads
-///   `pg_locks`.
-/// - While a lock on it is held, it does not reconnect after the end of its session.
-/// - `connect_timeout` and `tcp_user_timeout` in its connection string limit the wait for a server
-///   that does not answer.
+/// Not thread-safe: only one thread at a time may use the lock and its connection. In addition:
+/// - The connection must outlive the lock.
+/// - No transaction may be open on the connection during lock() or unlock().
+/// - The connection must be to the primary. A standby has separate advisory locks, so an
+///   acquisition there throws pqxx::sql_error.
+/// - A connection pooler must not share the session, so PgBouncer needs `pool_mode = session`. In a
+///   shared session, a key can get two holders or stay locked after its holder exits. An
+///   acquisition throws pqxx::sql_error if it detects sharing, but it cannot always do so, and a
+///   test under light load may pass.
+/// - Behind any pooler, an acquisition needs up to twice as many statements and reads `pg_locks`.
+/// - `idle_session_timeout` terminates the session of an idle holder, which releases the lock.
+/// - If the session ends, the connection does not reconnect while a lock is held on it.
+/// - To bound the wait for an unresponsive server, set `connect_timeout` and `tcp_user_timeout` in
+///   the connection string.
 ///
-/// The lock's number in PostgreSQL is a 64-bit hash of the key. Two keys with the same hash exclude
-/// each other.
+/// The advisory lock ID is a 64-bit hash of the key, so two keys with the same hash exclude each
+/// other.
 class MEMCACHEDLOCK_WARN_UNUSED PostgresLock {
  public:
-  /// Makes a free lock. Makes no request.
+  /// Constructs an unlocked lock without contacting the database.
   PostgresLock(pqxx::connection& connection, std::string_view key)
       : connection_(connection), key_(detail::plain_text(key)) {}
-  /// Deleted, because two literals in braces are no key.
+  /// Deleted, because C++ would treat `{"a", "b"}` as the start and end of one string.
   PostgresLock(pqxx::connection&, detail::TwoLiterals) = delete;
   ~PostgresLock() { unlock(); }
   PostgresLock(const PostgresLock&) = delete;
   PostgresLock& operator=(const PostgresLock&) = delete;
 
-  /// Acquires the lock, and waits for it as long as necessary.
+  /// Acquires the lock, blocking until it is available.
   ///
-  /// The limits of the database apply: `lock_timeout` and `statement_timeout`.
-  /// If this thread holds the key by another object of the connection, the locks nest: the key is
-  /// held until both are released.
-  /// @throws std::system_error if this object, or another thread on the connection, holds the lock.
+  /// The database's `lock_timeout` and `statement_timeout` apply. If this thread already holds the
+  /// key through another object on the same connection, the locks nest, and the key is held until
+  /// both are released.
+  /// @throws std::system_error if this object already holds the lock, or another thread holds it on
+  ///   the same connection.
   void lock() { lock({}); }
-  /// Acquires the lock like lock(), but throws Cancelled once `stop` is requested.
+  /// Like lock(), but throws Cancelled if a stop is requested through `stop`.
   void lock(const std::stop_token& stop) {
     const auto outer = Connections::find(connection_, key_);
     if (held_ || (outer && !is_of_this_thread(*outer))) refuse_to_wait_for_itself();
@@ -74,11 +76,12 @@ class MEMCACHEDLOCK_WARN_UNUSED PostgresLock {
     acquire(stop, "SELECT pg_advisory_lock(hashtextextended($1, 0)) IS NOT NULL");
   }
 
-  /// Acquires the lock if it is free. Returns false if another object or session has it.
+  /// Tries to acquire the lock without waiting. Returns false if another object or session holds
+  /// it.
   ///
-  /// It nests like lock() only while some key of the connection is held by two objects, because a
-  /// nested std::scoped_lock would otherwise try for ever. One std::scoped_lock of two objects
-  /// with the same key and connection never returns.
+  /// As an exception, the call nests like lock() while any key on the connection is already held by
+  /// two objects, because a nested std::scoped_lock would otherwise retry forever. A single
+  /// std::scoped_lock on two objects with the same key and connection never returns.
   /// @throws std::system_error if this object already holds the lock.
   [[nodiscard]] bool try_lock() {
     if (held_) refuse_to_wait_for_itself();
@@ -89,38 +92,37 @@ class MEMCACHEDLOCK_WARN_UNUSED PostgresLock {
     return held_;
   }
 
-  /// Acquires the lock if that is possible within `limit`. Returns false otherwise.
+  /// Waits up to `limit` for the lock, and returns whether it was acquired.
   ///
-  /// A limit of 0 or less means not to wait, and one of more than a year means no limit. The call
-  /// does not wait for another object of the same connection.
+  /// A limit of 0 or less does not wait, and a limit of more than a year waits indefinitely. The
+  /// call never waits for another object on the same connection.
   template <class Rep, class Period>
   [[nodiscard]] bool try_lock_for(const std::chrono::duration<Rep, Period>& limit) {
     return try_within(detail::wait_limit(limit), {});
   }
-  /// Acquires the lock like try_lock_for(), but throws Cancelled once `stop` is requested.
+  /// Like try_lock_for(), but throws Cancelled if a stop is requested through `stop`.
   template <class Rep, class Period>
   [[nodiscard]] bool try_lock_for(const std::chrono::duration<Rep, Period>& limit,
                                   const std::stop_token& stop) {
     return try_within(detail::wait_limit(limit), stop);
   }
 
-  /// Acquires the lock if that is possible before `deadline`. Returns false otherwise.
+  /// Waits until `deadline` for the lock, and returns whether it was acquired.
   template <class Clock, class Duration>
   [[nodiscard]] bool try_lock_until(const std::chrono::time_point<Clock, Duration>& deadline) {
     return try_within(detail::wait_limit(deadline), {});
   }
-  /// Acquires the lock like try_lock_until(), but throws Cancelled once `stop` is requested.
+  /// Like try_lock_until(), but throws Cancelled if a stop is requested through `stop`.
   template <class Clock, class Duration>
   [[nodiscard]] bool try_lock_until(const std::chrono::time_point<Clock, Duration>& deadline,
                                     const std::stop_token& stop) {
     return try_within(detail::wait_limit(deadline), stop);
   }
 
-  /// Releases the lock. Does not throw.
+  /// Releases the lock. Never throws.
   ///
-  /// If the connection has broken, PostgreSQL has already released the lock. If a transaction is
-  /// still open, the connection is closed, because the transaction must not commit without the
-  /// lock.
+  /// If the connection is broken, PostgreSQL has already released the lock. If a transaction is
+  /// still open, the connection is closed so that the transaction cannot commit without the lock.
   void unlock() noexcept {
     if (!std::exchange(held_, false)) return;
     const auto hold = Connections::find(connection_, key_);
@@ -129,7 +131,8 @@ class MEMCACHEDLOCK_WARN_UNUSED PostgresLock {
     Connections::remove(connection_, key_, in_transaction);
   }
 
-  /// Returns whether the lock is held. A broken connection is only noticed at its next statement.
+  /// Returns whether the lock is held. A broken connection is not detected until its next
+  /// statement.
   [[nodiscard]] bool owns_lock() const {
     return held_ && connection_.is_open() && connection_.backendpid() == session_.announced;
   }
@@ -155,9 +158,10 @@ class MEMCACHEDLOCK_WARN_UNUSED PostgresLock {
     while (!try_lock()) {
       const auto left = std::chrono::ceil<milliseconds>(deadline - Clock::now());
       if (left.count() <= 0) return false;
-      constexpr milliseconds longest{std::numeric_limits<std::int32_t>::max()};  // of lock_timeout
+      // lock_timeout's max
+      constexpr milliseconds longest{std::numeric_limits<std::int32_t>::max()};
       try {
-        // The setting ends with the statement.
+        // The setting applies only to this statement.
         return acquire(stop,
                        "SELECT pg_advisory_lock(hashtextextended($1, 0)) IS NOT NULL"
                        " FROM set_config('lock_timeout', $3, true)",
@@ -170,7 +174,7 @@ class MEMCACHEDLOCK_WARN_UNUSED PostgresLock {
     return true;
   }
 
-  /// Runs `select`, whose result says whether it has acquired the lock.
+  /// Executes `select`, which returns whether it acquired the lock.
   template <class... Texts>
   bool acquire(const std::stop_token& stop, const std::string& select, const Texts&... texts) {
     throw_if_cancelled(stop);
@@ -182,7 +186,7 @@ class MEMCACHEDLOCK_WARN_UNUSED PostgresLock {
     if (const auto other = Connections::find_if(connection_, is_current)) session_ = other->session;
     pqxx::result result = run_in_session(stop, select, texts...);
     if (result[0]["acquired"].is_null() && !session_.is_pooled()) {
-      // The first statement behind a pooler only finds out which session the connection has.
+      // Behind a pooler, the first statement only identifies the connection's session.
       session_ = {.announced = connection_.backendpid(), .backend = result[0]["backend"].as<int>()};
       result = run_in_session(stop, select, texts...);
     }
@@ -191,7 +195,7 @@ class MEMCACHEDLOCK_WARN_UNUSED PostgresLock {
     return held_;
   }
 
-  /// Shares the advisory lock of `outer`, after a check that its session is still there.
+  /// Shares the advisory lock of `outer`, after checking that its session still exists.
   void nest_in(const Hold& outer) {
     pqxx::nontransaction work(connection_);
     const int backend = work.exec("SELECT pg_backend_pid()")[0][0].as<int>();
@@ -206,9 +210,9 @@ class MEMCACHEDLOCK_WARN_UNUSED PostgresLock {
     Connections::add(connection_, key_, session_);
   }
 
-  /// Returns a row with the columns `backend` and `acquired`. The latter is null, and `select` does
-  /// not run, in another session than `session_`, or if another client of a pooler has the lock
-  /// there.
+  /// Returns a row with the columns `backend` and `acquired`. If the current session is not
+  /// `session_`, or another client of the pooler holds the lock in it, `select` is skipped and
+  /// `acquired` is null.
   template <class... Texts>
   pqxx::result run_in_session(const std::stop_token& stop, const std::string& select,
                               const Texts&... texts) {
@@ -227,7 +231,7 @@ class MEMCACHEDLOCK_WARN_UNUSED PostgresLock {
       const detail::CancelOnStop cancel(connection_, stop);
       result = detail::exec_params(work, statement, key_, session_.backend, texts...);
     } catch (const pqxx::sql_error&) {
-      // PostgreSQL may grant the lock and still end the statement by a timeout or a cancellation.
+      // PostgreSQL can grant the lock even though the statement times out or is cancelled.
       release();
       throw_if_cancelled(stop);
       throw;
@@ -242,13 +246,13 @@ class MEMCACHEDLOCK_WARN_UNUSED PostgresLock {
     return result;
   }
 
-  /// Makes sure that the session does not have the lock, if necessary by ending the session.
-  /// Returns whether a transaction was open.
+  /// Ensures that the session does not hold the lock, closing the session if necessary. Returns
+  /// whether a transaction was open.
   bool release() noexcept {
     try {
       pqxx::nontransaction work(connection_);
       if (connection_.is_open()) {
-        // PostgreSQL would warn if the session does not have the lock.
+        // Suppress PostgreSQL's warning about a lock that the session does not hold.
         const pqxx::result result = detail::exec_params(
             work,
             "SELECT pg_advisory_unlock(hashtextextended($1, 0))"

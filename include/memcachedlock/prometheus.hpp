@@ -1,4 +1,4 @@
-// PrometheusObserver: metrics of locks. Only programs that include this header need prometheus-cpp.
+// PrometheusObserver: lock metrics. Only code that includes this header needs prometheus-cpp.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -29,69 +29,68 @@
 #include "memcachedlock/fencing_token.hpp"
 #include "memcachedlock/observer.hpp"
 
-#pragma push_macro("slots")  // a keyword of Qt
+#pragma push_macro("slots")  // Qt defines this name as a macro
 #undef slots
 
 namespace memcachedlock {
 
-/// Counts and times the locks of a client in a registry of prometheus-cpp.
+/// An observer that records lock metrics in a prometheus-cpp registry. Thread-safe.
 ///
-/// Give it to ClientOptions::observer of one client or of several. These metrics have the labels
+/// Set it as ClientOptions::observer of one or more clients. The following metrics have the labels
 /// `scope`, `lock` (lock, rlock, zlock) and `mode` (exclusive, shared, slots):
 ///
 /// | Metric                              | Meaning                                                |
 /// |-------------------------------------|--------------------------------------------------------|
-/// | memcachedlock_acquisitions_total    | Acquires that have ended, by `outcome` (below)         |
-/// | memcachedlock_contended_total       | Acquires that found another holder                     |
-/// | memcachedlock_wait_seconds          | Time until a lock was acquired                         |
-/// | memcachedlock_hold_seconds          | Time from the acquire of a lock to its release         |
-/// | memcachedlock_held                  | Locks that are held now                                |
-/// | memcachedlock_held_since_seconds    | When the oldest of them was acquired; 0 without any    |
-/// | memcachedlock_waiting               | Acquires that wait now                                 |
-/// | memcachedlock_waiting_since_seconds | When the oldest of them began; 0 without any           |
-/// | memcachedlock_leading               | Workers that lead now                                  |
-/// | memcachedlock_terms_total           | Times that a worker has stopped leading                |
-/// | memcachedlock_lost_total            | Locks that were lost while they were held              |
-/// | memcachedlock_extended_total        | Leases that were renewed                               |
-/// | memcachedlock_reserved_total        | Times that a ZLock was reserved for its owner          |
-/// | memcachedlock_conflicts_total       | Conflicts that a store has reported to a ZLock         |
-/// | memcachedlock_retries_total         | Times that a ZLock has run its function again          |
-/// | memcachedlock_misused_total         | Calls of unlock() for a lock that was not held         |
+/// | memcachedlock_acquisitions_total    | Finished acquisition attempts, by `outcome`            |
+/// | memcachedlock_contended_total       | Acquisitions that found the lock held                  |
+/// | memcachedlock_wait_seconds          | Latency of successful acquisitions                     |
+/// | memcachedlock_hold_seconds          | Time from acquisition to release                       |
+/// | memcachedlock_held                  | Locks currently held                                   |
+/// | memcachedlock_held_since_seconds    | When the oldest held lock was acquired, or 0 if none   |
+/// | memcachedlock_waiting               | Acquisitions currently waiting                         |
+/// | memcachedlock_waiting_since_seconds | When the oldest current wait began, or 0 if none       |
+/// | memcachedlock_leading               | Workers that are currently the leader                  |
+/// | memcachedlock_terms_total           | Leadership terms that have ended                       |
+/// | memcachedlock_lost_total            | Locks lost while held                                  |
+/// | memcachedlock_extended_total        | Lease renewals                                         |
+/// | memcachedlock_reserved_total        | Reservations of a ZLock for its owner                  |
+/// | memcachedlock_conflicts_total       | Conflicts that the store reported under a ZLock        |
+/// | memcachedlock_retries_total         | Retries of a function under a ZLock                    |
+/// | memcachedlock_misused_total         | Calls to unlock() on a lock that was not held          |
 ///
-/// These metrics have the label `server`:
+/// The following metrics have the label `server`:
 ///
 /// | Metric                              | Meaning                                                |
 /// |-------------------------------------|--------------------------------------------------------|
-/// | memcachedlock_unavailable_total     | Requests that failed with Unavailable or ServerError   |
-/// | memcachedlock_restarts_total        | Restarts and flushes of the server                     |
-/// | memcachedlock_servers_differ_total  | Uses of a key that failed with ServersDiffer           |
-/// | memcachedlock_servers_moved_total   | Changes of the server list                             |
+/// | memcachedlock_unavailable_total     | Commands that failed with Unavailable or ServerError   |
+/// | memcachedlock_restarts_total        | Server restarts and flushes                            |
+/// | memcachedlock_servers_differ_total  | Operations that failed with ServersDiffer              |
+/// | memcachedlock_servers_moved_total   | Server list changes                                    |
 /// | memcachedlock_grants_total          | Locks granted to waiters, by `how` (GrantKind)         |
-/// | memcachedlock_round_trip_seconds    | Time of a request that the server answered             |
+/// | memcachedlock_round_trip_seconds    | Latency of commands that received a response           |
 ///
-/// `memcachedlock_warnings_total` counts the warnings by `kind` (WarningKind). To have their texts
-/// too, put this observer into a WarningObserver. The series for `locks_back` is always 0, because
+/// `memcachedlock_warnings_total` counts warnings by `kind` (WarningKind). To log their messages as
+/// well, wrap this observer in a WarningObserver. The series for `locks_back` is always 0, because
 /// that kind reports a recovery and must not trigger alerts on warnings.
 ///
-/// `outcome` is `acquired`, `unlocked` (the acquire continued without the lock), or a GiveUp. The
-/// times of the two `since` metrics are in seconds since 1970. So
-/// `time() - (memcachedlock_waiting_since_seconds > 0)` is the age of the oldest wait. It grows
-/// while a holder hangs.
+/// `outcome` is `acquired`, `unlocked` (the call continued without the lock), or a GiveUp value.
+/// The two `since` metrics are Unix timestamps, so `time() - (memcachedlock_waiting_since_seconds >
+/// 0)` is the age of the oldest wait, which grows while a holder hangs.
 ///
-/// All metrics of a server begin at 0 with its first request, and those of a lock with its first
-/// event, because `increase()` misses the event that creates a series.
+/// Because `increase()` misses the event that creates a series, all of a server's series are
+/// initialized to 0 on its first command, and all of a lock's series on its first event.
 ///
-/// No label has the key of a lock, because there may be any number of keys. Bytes of a scope that
-/// are not UTF-8 are shown as `\xHH`. Thread safe.
+/// Keys are never used as labels, because their cardinality is unbounded. Bytes in a scope that are
+/// not valid UTF-8 are shown as `\xHH`.
 class PrometheusObserver : public Observer {
  public:
-  /// Makes an observer that adds its metrics to `registry`.
+  /// Constructs an observer and registers its metrics in `registry`.
   ///
-  /// Throws what prometheus-cpp throws if the registry has one of the names for another kind of
-  /// metric.
-  /// @param registry The registry that the program exposes.
-  /// @param max_scopes How many values the label `scope` can have. Further ones are counted as
-  ///   "other".
+  /// Propagates the exception from prometheus-cpp if one of the names is already registered with a
+  /// different metric type.
+  /// @param registry The registry that your application exposes.
+  /// @param max_scopes Maximum number of distinct values of the `scope` label (default: 100).
+  ///   Additional scopes are reported as "other".
   explicit PrometheusObserver(std::shared_ptr<prometheus::Registry> registry,
                               std::size_t max_scopes = 100)
       : registry_(std::move(registry)),
@@ -124,7 +123,7 @@ class PrometheusObserver : public Observer {
         warnings_(counter(*registry_, "warnings_total", "Warnings of the library, by kind.")),
         round_trips_(histogram(*registry_, "round_trip_seconds", "Requests to memcached.")) {}
 
-  /// Counts the event.
+  /// Updates the metrics for the event.
   void on_event(const Event& event) override {
     if (Counters* const counters = by_server(event.kind)) {
       counters->Add(series_at(event.server).labels).Increment();
@@ -193,12 +192,12 @@ class PrometheusObserver : public Observer {
     grants(series_at(server).labels, kind).Increment();
   }
 
-  /// Counts the warning, unless it is good news.
+  /// Counts the warning, unless it is WarningKind::locks_back.
   void on_warning(WarningKind kind, std::string_view /*text*/) override {
     if (kind != WarningKind::locks_back) warnings(kind).Increment();
   }
 
-  /// Adds the time of a request to the histogram of the server.
+  /// Records the latency of a memcached command in the server's histogram.
   void on_round_trip(std::string_view server, std::chrono::nanoseconds duration) override {
     series_at(server).round_trips.Observe(std::chrono::duration<double>(duration).count());
   }
@@ -209,7 +208,7 @@ class PrometheusObserver : public Observer {
   using Histograms = prometheus::Family<prometheus::Histogram>;
   using Buckets = prometheus::Histogram::BucketBoundaries;
 
-  /// Counts what goes on at the moment, and keeps the time when the oldest began.
+  /// Tracks the number of holds or waits in progress, and the start time of the oldest.
   template <class Id>
   class Lasting {
    public:
@@ -234,10 +233,10 @@ class PrometheusObserver : public Observer {
     prometheus::Gauge& count_;
     prometheus::Gauge& oldest_;
     std::mutex mutex_;
-    std::list<std::pair<Id, double>> all_;  // the oldest first
+    std::list<std::pair<Id, double>> all_;  // oldest first
   };
 
-  /// The metrics of one scope, class and mode of lock.
+  /// The metrics for one combination of scope, lock type and mode.
   struct Series {
     prometheus::Labels labels;
     prometheus::Counter& contended;
@@ -261,7 +260,7 @@ class PrometheusObserver : public Observer {
     prometheus::Histogram& round_trips;
   };
 
-  /// Returns the counter of an event that is counted for each server. Null for the other events.
+  /// Returns the counter family for a per-server event, or null for other events.
   Counters* by_server(EventKind kind) const {
     switch (kind) {
       case EventKind::unavailable:
@@ -340,7 +339,7 @@ class PrometheusObserver : public Observer {
       if (known != series_.end()) return *known->second;
     }
     const std::unique_lock lock(mutex_);
-    // other bytes would spoil a whole scrape
+    // Invalid UTF-8 in a label would make the whole scrape fail.
     std::string scope = detail::utf8_or_plain(std::get<0>(place));
     if (!scopes_.contains(scope)) {
       if (scopes_.size() >= max_scopes_) {
@@ -379,7 +378,7 @@ class PrometheusObserver : public Observer {
     return *series;
   }
 
-  // events may come after the program has dropped it
+  // Shared ownership, because events can arrive after the application has released the registry.
   const std::shared_ptr<prometheus::Registry> registry_;
   const std::size_t max_scopes_;
   Counters& acquisitions_;
@@ -408,7 +407,7 @@ class PrometheusObserver : public Observer {
 
   std::shared_mutex mutex_;
   std::set<std::string> scopes_;
-  /// By scope, class and mode of lock.
+  /// Indexed by scope, lock type and mode.
   std::map<std::tuple<std::string, LockType, std::string_view>, std::unique_ptr<Series>> series_;
   std::map<std::string, ServerSeries, std::less<>> servers_;
 };

@@ -1,16 +1,16 @@
-// Release: what became of a lock at its release.
+// Release: the result of releasing a lock.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
 
 namespace memcachedlock {
 
-/// The result of a release.
+/// The result of releasing a lock.
 enum class Release {
   released,  ///< The lock was held until this release.
-  lost,      ///< The lock was lost before. Other holders are not affected.
-  /// The server did not answer. The lock is freed later: by a background thread, or at the end of
-  /// the lease. This is also the result if the work ran without the lock (OnUnavailable::proceed).
+  lost,      ///< The lock had already been lost. The release does not affect other holders.
+  /// The server did not respond, so the lock is freed later, by a background thread or when the
+  /// lease expires. Also returned if the work ran without the lock (OnUnavailable::proceed).
   unavailable
 };
 

@@ -1,4 +1,4 @@
-// RLock: a lock that its owner may enter again.
+// RLock: a reentrant distributed lock.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -12,32 +12,31 @@
 
 namespace memcachedlock {
 
-/// A lock that its owner may acquire again while holding it.
+/// A reentrant (recursive) distributed lock, which its owner may acquire again while holding it.
 ///
-/// Use it for functions that call each other under one lock. The owner is the calling thread, or
-/// LockOptions::owner. It may use this object or another one with the same key. The lock is free
-/// after as many releases as acquires.
+/// Use it for functions that call each other under the same lock. The owner is LockOptions::owner,
+/// by default the calling thread, and it may reenter through this object or another one with the
+/// same key. The lock is freed when every acquisition has been released. With OwnerId::named(),
+/// several processes can hold the lock together until the last of them releases it. See BasicLock
+/// for the member functions and thread safety.
 ///
-/// Entering again in the same process makes no request, and does not shorten the lease. If an inner
-/// level has LockOptions::renew, the lease is renewed from then on. If the lease is lost, each
-/// release() returns Release::lost, and entering again throws LeaseLost. An owner that holds the
-/// lock shared can't make it exclusive: see WouldDeadlock.
+/// Reentering within a process never shortens the lease, and normally does not contact memcached.
+/// The exception is an enclosing ZLock that has OnUnavailable::proceed or a `first_lease`: if less
+/// than `timeout` remains of its lease, reentering first extends that lease. If a nested
+/// acquisition sets LockOptions::renew, the lease is renewed from then on.
 ///
-/// If the outer level is a ZLock with OnUnavailable::proceed or a `first_lease`, and less than
-/// `timeout` is left of its lease, entering first extends that lease by a request.
-///
-/// With OwnerId::named(), several processes can hold the lock together. It is free when the last of
-/// them has released it.
+/// After lock loss, every release() returns Release::lost, and reentering throws LeaseLost. A
+/// shared lock cannot be upgraded to an exclusive one (see WouldDeadlock).
 class MEMCACHEDLOCK_EXPORT MEMCACHEDLOCK_WARN_UNUSED RLock : public BasicLock {
  public:
-  /// Makes a free lock. Makes no request.
+  /// Constructs an unlocked lock without contacting memcached.
   /// @throws InvalidKey if `key` is empty.
-  /// @throws InvalidOption if an option is out of its range.
+  /// @throws InvalidOption if an option is out of range.
   [[nodiscard]] RLock(const MemcachedClient& client, std::string_view key, LockOptions options = {})
       : BasicLock(client, key, std::move(options), LockType::rlock) {}
-  /// Deleted, because a null pointer is no key.
+  /// Deleted, because a null pointer is not a key.
   RLock(const MemcachedClient&, std::nullptr_t, LockOptions = {}) = delete;
-  /// Deleted, because two literals in braces are no key.
+  /// Deleted, because C++ would treat `{"a", "b"}` as the start and end of one string.
   RLock(const MemcachedClient&, detail::TwoLiterals, LockOptions = {}) = delete;
 };
 

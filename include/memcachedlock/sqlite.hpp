@@ -1,5 +1,5 @@
-// SQLite: conflicts, transactions that keep locks, and a fence. Only programs that include this
-// header need SQLite.
+// SQLite support: conflict types, transactions that hold locks, and fencing. Only code that
+// includes this header needs SQLite.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -21,33 +21,33 @@
 
 namespace memcachedlock {
 
-/// An error that SQLite reports. Its text is that of SQLite.
+/// An error reported by SQLite. what() contains SQLite's error message.
 class SqliteError : public std::runtime_error {
  public:
-  /// Makes an error with the extended result code `code`.
+  /// Constructs an error with the extended result code `code`.
   SqliteError(const std::string& what, int code) : std::runtime_error(what), code_(code) {}
-  /// Returns the extended result code of SQLite.
+  /// Returns SQLite's extended result code.
   [[nodiscard]] int code() const noexcept { return code_; }
 
  private:
   int code_;
 };
 
-/// A conflict of SQLite: another connection was faster (SQLITE_BUSY in all its forms).
+/// A conflict with another SQLite connection: SQLITE_BUSY or any of its extended result codes.
 ///
-/// Use it with with_zlock() for writers of a database file. The transaction must begin again. In
-/// WAL mode a conflict also arises if a transaction has read data and wants to write after another
-/// one has written.
+/// The transaction must be retried from the start, which with_zlock() does if you pass this type to
+/// it. In WAL mode, a conflict also occurs when a transaction reads, another one writes, and the
+/// first then tries to write.
 class SqliteConflict : public SqliteError {
  public:
   using SqliteError::SqliteError;
-  /// Makes a conflict that SQLite has not reported itself. Its code is SQLITE_BUSY.
+  /// Constructs a conflict with the code SQLITE_BUSY, for conflicts that your application detects.
   explicit SqliteConflict(const std::string& what) : SqliteError(what, SQLITE_BUSY) {}
 };
 
-/// Throws if the SQLite result code `result` reports an error.
-/// @throws SqliteConflict if it is a conflict.
-/// @throws SqliteError if it is another error.
+/// Throws an exception if the SQLite result code `result` indicates an error.
+/// @throws SqliteConflict for SQLITE_BUSY and its extended result codes.
+/// @throws SqliteError for any other error.
 inline void check_sqlite(sqlite3* database, int result) {
   if (result == SQLITE_OK || result == SQLITE_ROW || result == SQLITE_DONE) return;
   constexpr int primary = 0xff;
@@ -60,7 +60,7 @@ inline void check_sqlite(sqlite3* database, int result) {
 
 namespace detail {
 
-/// Runs the statements of a FenceTable.
+/// Executes the statements of a FenceTable on SQLite.
 struct SqliteRows {
   sqlite3* database;
 
@@ -77,7 +77,7 @@ struct SqliteRows {
       check_sqlite(database, sqlite3_bind_text64(made, ++place, text->data(), text->size(),
                                                  SQLITE_STATIC, SQLITE_UTF8));
     }
-    // With `PRAGMA count_changes` there is a row, and the changes are only counted after it.
+    // With `PRAGMA count_changes`, the statement returns a row before the change count is updated.
     int result = SQLITE_ROW;
     while (result == SQLITE_ROW) result = sqlite3_step(made);
     check_sqlite(database, result);
@@ -85,7 +85,7 @@ struct SqliteRows {
   }
 };
 
-/// Whether the connection finds the table, in whichever of its attached databases.
+/// Returns whether the table exists in any database that is attached to the connection.
 inline bool has_table(sqlite3* database, const std::string& table) {
   const std::string read = "SELECT 1 FROM " + table + " LIMIT 0";
   const int result = sqlite3_exec(database, read.c_str(), nullptr, nullptr, nullptr);
@@ -96,18 +96,20 @@ inline bool has_table(sqlite3* database, const std::string& table) {
 
 }  // namespace detail
 
-/// When a transaction acquires the write lock of the database file.
+/// When a transaction acquires the database file's write lock.
 enum class SqliteBegin {
-  deferred,  ///< At its first write. It conflicts if another one has written since it first read.
-  immediate  ///< At its beginning. It can only conflict there.
+  /// On its first write, which conflicts if another transaction has written since its first read.
+  deferred,
+  immediate  ///< When it begins, which is the only point at which it can conflict.
 };
 
-/// A transaction of SQLite, which the destructor aborts unless it was committed.
+/// An SQLite transaction that is rolled back on destruction unless committed. Not thread-safe.
 class SqliteTransaction {
  public:
   /// Begins the transaction.
-  /// @throws SqliteConflict if another connection has the write lock (SqliteBegin::immediate).
-  /// @throws SqliteError if SQLite reports another error.
+  /// @throws SqliteConflict if `how` is SqliteBegin::immediate and another connection holds the
+  ///   write lock.
+  /// @throws SqliteError if SQLite reports any other error.
   explicit SqliteTransaction(sqlite3* database, SqliteBegin how = SqliteBegin::deferred)
       : database_(database) {
     run(how == SqliteBegin::deferred ? "BEGIN" : "BEGIN IMMEDIATE");
@@ -116,11 +118,11 @@ class SqliteTransaction {
   SqliteTransaction(const SqliteTransaction&) = delete;
   SqliteTransaction& operator=(const SqliteTransaction&) = delete;
 
-  /// Commits the transaction. Has no effect if that was done before.
+  /// Commits the transaction, or does nothing if it is already committed.
   ///
-  /// If it throws, the transaction is aborted.
-  /// @throws SqliteConflict if another connection was faster.
-  /// @throws SqliteError if SQLite reports another error.
+  /// If the commit fails, the transaction is rolled back.
+  /// @throws SqliteConflict if the commit conflicts with another connection.
+  /// @throws SqliteError if SQLite reports any other error.
   void commit() {
     if (is_committed_) return;
     try {
@@ -132,7 +134,7 @@ class SqliteTransaction {
     open_ = false;
     is_committed_ = true;
   }
-  /// Aborts the transaction. Has no effect if it has ended. Does not throw.
+  /// Rolls back the transaction, or does nothing if it has already ended. Never throws.
   void abort() { roll_back(); }
 
  private:
@@ -140,7 +142,7 @@ class SqliteTransaction {
     check_sqlite(database_, sqlite3_exec(database_, sql, nullptr, nullptr, nullptr));
   }
   void roll_back() noexcept {
-    // After some errors SQLite has aborted the transaction itself.
+    // SQLite rolls back automatically after some errors.
     if (open_ && sqlite3_get_autocommit(database_) == 0) {
       sqlite3_exec(database_, "ROLLBACK", nullptr, nullptr, nullptr);
     }
@@ -151,58 +153,62 @@ class SqliteTransaction {
   bool is_committed_ = false;
 };
 
-/// A transaction that begins by `BEGIN IMMEDIATE`. Use it with fence(), which writes at once.
+/// A `BEGIN IMMEDIATE` transaction. Use it with fence(), which needs the write lock from the start.
 class SqliteImmediateTransaction : public SqliteTransaction {
  public:
   /// Begins the transaction.
-  /// @throws SqliteConflict if another connection has the write lock.
-  /// @throws SqliteError if SQLite reports another error.
+  /// @throws SqliteConflict if another connection holds the write lock.
+  /// @throws SqliteError if SQLite reports any other error.
   explicit SqliteImmediateTransaction(sqlite3* database)
       : SqliteTransaction(database, SqliteBegin::immediate) {}
 };
 
-/// A transaction that keeps locks until it has ended. It is made with a `sqlite3*`.
+/// An SQLite transaction that holds locks until it ends. Construct it from a `sqlite3*`.
 using LockedSqliteTransaction = LockedTransaction<SqliteTransaction, SqliteConflict>;
-/// A LockedSqliteTransaction that begins by `BEGIN IMMEDIATE`.
+/// Like LockedSqliteTransaction, but uses `BEGIN IMMEDIATE`.
 using LockedSqliteImmediateTransaction =
     LockedTransaction<SqliteImmediateTransaction, SqliteConflict>;
 
-/// The statement that creates the table of fence() in the main database: see create_fence_table().
+/// The SQL statement that creates the fence table in the main database. See create_fence_table().
 inline constexpr const char* sqlite_fence_table =
     "CREATE TABLE IF NOT EXISTS memcachedlock_fence (key TEXT PRIMARY KEY, token TEXT NOT NULL)";
 
-/// Refuses a late writer: throws LeaseLost if a later holder of `key` has already called fence().
+/// Checks a fencing token, and rejects the writer if a later holder of `key` has called fence().
 ///
-/// Prefer the overload that takes the lease, because this one can't tell scopes or prefixes apart.
+/// Prefer the overload that takes a Lease, because this one cannot distinguish scopes or prefixes.
 ///
-/// Call it in each transaction that writes under the lock, before the transaction reads. If you
-/// read outside this transaction, call it before that read too. Every writer of the key must do so.
-/// The call acquires the write lock of the database file. Without a lock the token is {0, 0}, and
-/// only the transactions protect the data.
-/// @throws LeaseLost if the writer is late. Abort the transaction and begin again.
-/// @throws SqliteConflict if another connection has the write lock.
+/// Every writer of the key must call fence() before the first read of each transaction that writes
+/// under the lock. If you read outside that transaction, also call it before that read. The call
+/// acquires the database file's write lock. A call that runs unlocked has the token {0, 0} and is
+/// never rejected, so only transaction isolation protects its data. See `guide/fences.md`.
+/// @throws LeaseLost if the token is stale. Abort the transaction and retry with a new lock.
+/// @throws SqliteConflict if another connection holds the write lock.
 inline void fence(sqlite3* database, const std::string& key, const FencingToken& token,
                   const FenceOptions& options) {
   detail::FenceTable(detail::SqliteRows{database}, options).fence(key, token);
 }
-/// Refuses a late writer by a token, with the default options.
+/// Checks a fencing token, using the default FenceOptions.
 inline void fence(sqlite3* database, const std::string& key, const FencingToken& token) {
   fence(database, key, token, {});
 }
-/// Deleted, because two literals in braces are no key.
+/// Deleted, because C++ would treat `{"a", "b"}` as the start and end of one string.
 void fence(sqlite3*, detail::TwoLiterals, const FencingToken&, const FenceOptions& = {}) = delete;
 
-/// Refuses a late writer by all fencing tokens of a lease, of whatever kind of lock.
+/// Checks all fencing tokens of a lease, which may belong to any type of lock.
 ///
-/// Unlike a token, a lease names its scope and prefix. So holders of the same key in another scope
-/// don't refuse this writer, if they give their leases too.
+/// Unlike a token, a lease identifies its scope and prefix, so holders of the same key in another
+/// scope do not cause a rejection, provided that they also pass their leases.
+/// @throws LeaseLost if a token is stale. Abort the transaction and retry with a new lock.
+/// @throws SqliteConflict if another connection holds the write lock.
 inline void fence(sqlite3* database, const Lease& lease, const FenceOptions& options) {
   detail::FenceTable(detail::SqliteRows{database}, options).fence(lease);
 }
-/// Refuses a late writer by a lease, with the default options.
+/// Checks all fencing tokens of a lease, using the default FenceOptions.
 inline void fence(sqlite3* database, const Lease& lease) { fence(database, lease, FenceOptions{}); }
 
-/// Refuses a late writer of some of the keys of a LockSet. `lease` is that of the set.
+/// Checks the fencing tokens of a subset of a LockSet's keys. `lease` is the set's lease.
+/// @throws LeaseLost if a token is stale. Abort the transaction and retry with a new lock.
+/// @throws SqliteConflict if another connection holds the write lock.
 template <class Keys>
 void fence(sqlite3* database, const Keys& keys, const Lease& lease,
            const FenceOptions& options = {}) {

@@ -1,4 +1,4 @@
-// testing::Server: a memcached inside the process, for the tests of a program that uses locks.
+// testing::Server: an in-process fake memcached for unit tests of code that uses locks.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -9,53 +9,57 @@
 
 #include "memcachedlock/client_options.hpp"
 
-/// Help for the tests of programs that use locks.
+/// Utilities for unit testing code that uses locks.
 namespace memcachedlock::testing {
 
-/// A model of memcached that runs in a thread of the test's process, on a private Unix socket.
+/// A fake memcached server that runs in a thread of the test process, on a private Unix socket.
 /// @code
 /// memcachedlock::testing::Server server;
 /// const memcachedlock::MemcachedClient client(server.address());
 /// @endcode
-/// All locks work on it, in real time, also from child processes. For a MajorityLock, join the
-/// addresses of three servers with commas. It has the commands that locks, inspect() and
-/// break_lock() need, so list_locks() and diagnose() do not work on it.
+/// It supports all lock types, runs in real time, and accepts connections from child processes. For
+/// a MajorityLock, join the addresses of three servers with commas. It implements only the commands
+/// that locks, inspect() and break_lock() need, so list_locks() and diagnose() do not work with it.
+/// See `guide/testing.md`.
 ///
-/// Thread safe. In a forked child, the members that change the server throw std::system_error.
+/// Thread-safe. In a forked child, functions that modify the server throw std::system_error.
 class MEMCACHEDLOCK_EXPORT Server {
  public:
-  /// Starts the server. It grants locks at once, without a pause or a restart guard. Its fencing
-  /// tokens are higher than those of servers that were used before.
-  /// @throws std::system_error if the system can't make its directory, socket or thread.
+  /// Starts the server, which grants locks immediately, without a restart pause or restart guard.
+  ///
+  /// Its fencing tokens are higher than those issued by previously used servers.
+  /// @throws std::system_error if the directory, socket or thread cannot be created.
   Server();
-  /// Stops the server, and removes its socket. In a forked child it leaves the server alone.
+  /// Stops the server and removes its socket. In a forked child, it leaves the server running.
   ~Server();
   Server(const Server&) = delete;
   Server& operator=(const Server&) = delete;
 
-  /// Returns the address for a MemcachedClient. It stays the same over restarts.
+  /// Returns the address to pass to MemcachedClient. It does not change across restarts.
   [[nodiscard]] const std::string& address() const noexcept;
 
-  /// Ends the server as a crash does: its locks are gone, and it refuses connections.
+  /// Simulates a crash: the server loses all locks and refuses connections.
   void stop();
-  /// Stops the server if it runs, and starts it empty. Clients treat that as any restart of
-  /// memcached: holders write their entries again, and other acquires wait.
-  /// @throws std::system_error if the system can't make the socket or the thread.
+  /// Simulates a restart: stops the server if it is running, and starts it empty.
+  ///
+  /// Clients react as to a real restart, so holders restore their locks and other acquisitions
+  /// wait.
+  /// @throws std::system_error if the socket or thread cannot be created.
   void restart();
-  /// Lets the server hang: it answers nothing, but keeps its locks, and their leases run on.
+  /// Simulates a hang: the server stops responding. It keeps its locks, whose leases still expire.
   void pause();
-  /// Ends a pause. The server then answers the requests that came meanwhile.
-  /// @throws std::system_error if the system can't start the thread.
+  /// Resumes after pause(). The server then responds to the commands that arrived in the meantime.
+  /// @throws std::system_error if the thread cannot be started.
   void resume();
 
-  /// Takes a lock away from its holders, as an operator does with break_lock().
+  /// Simulates lock loss by removing a lock's holders, as break_lock() does.
   ///
-  /// A holder notices that at its next renewal, extend() or release(). For a MajorityLock, call
-  /// this on all three servers. One of them may have no holder, because two suffice.
+  /// A holder detects the loss on its next renewal, extend() or release(). For a MajorityLock, call
+  /// this function on all three servers. One of them may have no holder, because two are a quorum.
   /// @param key The key of the lock.
-  /// @param scope LockOptions::scope of the lock.
-  /// @param prefix ClientOptions::prefix of its client.
-  /// @returns Whether the lock had a holder at this server.
+  /// @param scope The lock's LockOptions::scope.
+  /// @param prefix The ClientOptions::prefix of the lock's client.
+  /// @returns Whether the lock had a holder on this server.
   /// @throws InvalidKey if `key` is empty.
   bool take_away(std::string_view key, std::string_view scope = {},
                  std::string_view prefix = ClientOptions{}.prefix);

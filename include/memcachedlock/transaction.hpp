@@ -1,4 +1,4 @@
-// LockedTransaction: a transaction of a database that keeps locks until it has ended.
+// LockedTransaction: a database transaction that holds locks until it commits or aborts.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -20,37 +20,39 @@
 
 namespace memcachedlock {
 
-/// A transaction that keeps locks until it has ended.
+/// A database transaction that holds locks until it commits or aborts.
 ///
-/// Use it if functions under locks write in a transaction that their caller begins. If a lock were
-/// released earlier, the next holder could not see the writes. PostgresTransaction and
-/// LockedSqliteTransaction are such classes. One thread at a time may use an object.
+/// Use it when locked functions write in a transaction that their caller began. If such a function
+/// released its lock before the commit, the next holder would not see its writes.
+/// PostgresTransaction and LockedSqliteTransaction are ready-made instantiations.
 ///
-/// The locks are released after a commit, an abort or an exception. After a conflict they stay
-/// reserved for their owner, which begins again: see ZLockOptions::reservation.
-/// @tparam Tx Class of the transaction. Its constructor begins one, its destructor aborts it unless
-///   it has ended, and it has `commit()` and `abort()`.
-/// @tparam ConflictErrors What `Tx` throws if another transaction was faster.
+/// The locks are released on commit, on abort, or when an exception destroys the transaction. After
+/// a conflict they stay reserved, so that their owner can retry (see ZLockOptions::reservation).
+///
+/// Not thread-safe: only one thread at a time may use an object. See `guide/nesting.md`.
+/// @tparam Tx The underlying transaction type. It must begin a transaction in its constructor,
+///   abort an unfinished one in its destructor, and provide `commit()` and `abort()`.
+/// @tparam ConflictErrors The exceptions that `Tx` throws on a conflict with another transaction.
 template <class Tx, class... ConflictErrors>
 class LockedTransaction {
  public:
-  /// Begins the transaction. Throws what the constructor of `Tx` throws.
+  /// Begins the transaction by forwarding `args` to the constructor of `Tx`, which may throw.
   template <class... Args>
   requires std::constructible_from<Tx, Args...>
   explicit LockedTransaction(Args&&... args) : transaction_(std::forward<Args>(args)...) {}
-  ~LockedTransaction() = default;  // ends the transaction, then releases the locks
+  ~LockedTransaction() = default;  // Ends the transaction before it releases the locks.
   LockedTransaction(const LockedTransaction&) = delete;
   LockedTransaction& operator=(const LockedTransaction&) = delete;
 
-  /// Returns the transaction. End it by commit() and abort() of this class, not by its own
-  /// functions.
+  /// Returns the underlying transaction. To end it, call commit() or abort() on this wrapper, never
+  /// on the underlying transaction.
   Tx& operator*() noexcept { return transaction_; }
-  /// Returns the transaction, like operator*().
+  /// Returns a pointer to the underlying transaction. See operator*().
   Tx* operator->() noexcept { return &transaction_; }
 
-  /// Keeps a lock until the transaction has ended.
+  /// Takes ownership of a lock and holds it until the transaction ends.
   ///
-  /// Give it to the lock as ZLockOptions::until_transaction_ends:
+  /// Call it from ZLockOptions::until_transaction_ends:
   /// @code
   /// options.until_transaction_ends = [&](memcachedlock::DeferredRelease lock) {
   ///   transaction.keep(std::move(lock));
@@ -58,20 +60,20 @@ class LockedTransaction {
   /// @endcode
   void keep(DeferredRelease lock) { locks_.all.push_back(std::move(lock)); }
 
-  /// Commits the transaction, and then releases the locks.
+  /// Commits the transaction and then releases the locks.
   ///
-  /// Throws what `Tx::commit()` throws. After a conflict the locks stay reserved.
+  /// Propagates exceptions from `Tx::commit()`. After a conflict, the locks stay reserved.
   void commit() {
     const ReleaseAtEnd release{locks_};
     detail::watch_for<ConflictErrors...>([&] { transaction_.commit(); }, [&] { locks_.end(true); });
   }
 
-  /// Aborts the transaction, and then releases the locks. Throws what `Tx::abort()` throws.
+  /// Aborts the transaction and then releases the locks. Propagates exceptions from `Tx::abort()`.
   void abort() { abort(false); }
-  /// Aborts the transaction after a conflict. The locks stay reserved, because it will begin again.
+  /// Aborts the transaction after a conflict, and keeps the locks reserved for the retry.
   void abort_for_retry() { abort(true); }
 
-  /// Returns whether the exception that is being handled is a conflict. Call it in a `catch` block.
+  /// Returns whether the current exception is a conflict. Call it only in a `catch` block.
   [[nodiscard]] static bool handling_conflict() {
     return detail::handling_any_of<ConflictErrors...>();
   }
@@ -94,7 +96,7 @@ class LockedTransaction {
     }
   };
 
-  /// Releases the locks that are left at the end of a scope.
+  /// Releases any remaining locks on scope exit.
   struct ReleaseAtEnd {
     Locks& locks;
 
@@ -114,8 +116,8 @@ class LockedTransaction {
 
 namespace detail {
 
-/// Only its type is used: the ConflictErrors of a LockedTransaction, or of a class derived from it.
-/// `test` must be its handling_conflict(), which a derived class may have replaced.
+/// Deduces the ConflictErrors of a LockedTransaction or a derived class, in unevaluated contexts.
+/// `test` is the class's handling_conflict(), and the constraint fails if a derived class hides it.
 template <auto test, class Tx, class... ConflictErrors>
 requires std::same_as<std::integral_constant<decltype(test), test>,
                       std::integral_constant<
@@ -127,7 +129,7 @@ template <class Transaction>
 using ConflictsOf =
     decltype(detail::conflicts_of<&Transaction::handling_conflict>(std::declval<Transaction&>()));
 
-/// Like watch_for(), with the conflicts of a `Transaction`.
+/// Like watch_for(), but for the conflict types of `Transaction`.
 template <class Transaction, class Call, class OnConflict>
 auto watch_transaction(const Call& call, const OnConflict& on_conflict)
     -> std::invoke_result_t<const Call&> {
@@ -145,20 +147,20 @@ auto watch_transaction(const Call& call, const OnConflict& on_conflict)
 
 }  // namespace detail
 
-/// Runs `body` in a transaction and commits it. After a conflict it begins again.
+/// Runs `body` in a transaction, commits it, and returns the result of `body`. Retries on conflict.
 ///
-/// Use it around functions that are wrapped by with_zlock() with Transaction::outside. A lock for
-/// which such a function had to wait is reserved for the next attempt. Each attempt has a new
-/// transaction and comes after a short pause. Locks may be taken in any order: see DeferredWaits.
-/// Returns what `body` returns.
+/// Use it around functions that are wrapped by with_zlock() with Transaction::outside. If such a
+/// function had to wait for its lock, the lock is reserved for the next attempt. Each retry uses a
+/// new transaction and follows a short backoff. Locks may be acquired in any order (see
+/// DeferredWaits).
 ///
-/// Exceptions other than conflicts leave the function at once, and so does the conflict of the last
-/// attempt. The transaction is aborted then, and its locks are released. Only a lock for which the
-/// attempt had to wait stays reserved, so that the caller can try again in a loop of its own.
+/// Any other exception propagates immediately, as does a conflict in the last attempt. The
+/// transaction is then aborted and its locks are released, except that a lock for which the attempt
+/// had to wait stays reserved, so that the caller can retry in its own loop.
 /// @tparam Transaction A LockedTransaction.
-/// @param begin The only argument of the constructor of `Transaction`, such as a connection.
+/// @param begin The only constructor argument of `Transaction`, such as a connection.
 /// @param body Called as `body(transaction)`.
-/// @param max_attempts How often `body` runs at most. At least 1.
+/// @param max_attempts Maximum number of attempts, at least 1 (default: 10).
 /// @throws InvalidOption if `max_attempts` is less than 1.
 template <class Transaction, class Begin, class Body>
 auto run_transaction(Begin& begin, Body&& body, int max_attempts = 10)
@@ -184,7 +186,7 @@ auto run_transaction(Begin& begin, Body&& body, int max_attempts = 10)
         if (attempt < max_attempts) throw detail::Retry();
         waits.wait();
       });
-    } catch (const detail::Retry&) {  // the next attempt follows
+    } catch (const detail::Retry&) {  // Continue with the next attempt.
     }
     std::this_thread::sleep_for(detail::retry_pause(attempt));
     detail::note_retry(waits);

@@ -1,4 +1,4 @@
-// The version, in one place: CMakeLists.txt reads these three lines.
+// The library version. CMakeLists.txt reads it from these three lines.
 #pragma once
 
 #define MEMCACHEDLOCK_VERSION_MAJOR 1

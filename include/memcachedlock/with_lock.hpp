@@ -1,8 +1,8 @@
-// with_lock, with_rlock, with_zlock: wrap a function so that it runs under a lock.
+// with_lock, with_rlock, with_zlock: wrap a function so that each call runs under a lock.
 //
-// Each returns a Locked (locked.hpp), which keeps three things: the key function, the function, and
-// a runner that knows the client and the options. No request is made until that object is called.
-// detail/wrappers/wrapped_call.hpp has what a call does.
+// Each returns a Locked (locked.hpp), which stores the key function, the wrapped function, and a
+// runner with the client and options. memcached is not contacted until that object is called. The
+// call itself is implemented in detail/wrappers/wrapped_call.hpp.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -30,37 +30,42 @@
 
 namespace memcachedlock {
 
-/// Wraps a function so that each call runs under the Lock of its key.
+/// Wraps a function so that each call runs under the Lock for its key.
 /// @code
 /// const auto save = memcachedlock::with_lock(
 ///     [](const Page& page) { return page.path; },  // the key
 ///     [](Page& page) { write(page); });
 /// save(page);
 /// @endcode
-/// The lock is released when the function returns or throws. The function can take a `const Lease&`
-/// before its other parameters, also if it is a member function. Its work must be done when it
-/// returns, so a coroutine or a function that returns a future does not compile. A task or a
-/// deferred operation of Asio gets a warning.
+/// The lock is released when the function returns or throws, so its work must be complete by then.
+/// A coroutine or a function that returns a future does not compile, and a function that returns a
+/// task or a deferred Asio operation causes a warning. The function, which can be a member
+/// function, may take a `const Lease&` before its other parameters.
 ///
-/// `key_fn` may return a view of a reference parameter, but not through `std::bind` or
-/// `std::mem_fn`, which destroy a converted argument too early. `callable` must not return a view
-/// of an argument that had to be converted. Under with_zlock() it must not return a view of an
-/// rvalue either, because it may get a copy of that, which ends with the attempt.
+/// Overloads without a client use the one passed to set_default_client(), or otherwise
+/// MemcachedClient::from_environment(). Several threads may call a const wrapper concurrently if
+/// the wrapped function allows that. See `guide/functions.md`.
 ///
-/// Without a client, calls use that of set_default_client(), or else
-/// MemcachedClient::from_environment(). They throw what `callable` and BasicLock::lock() throw, and
-/// the errors below.
-/// @param key_fn Returns the key for the arguments of a call. To run the call without a lock, it
-///   returns std::nullopt or throws DontLock. To lock several keys, it returns a range of them.
-///   If all calls have the same key, give that key in place of a function. It is copied. An
-///   object of a `final` class must be converted to a std::string first.
+/// To avoid dangling views:
+/// - `key_fn` may return a view of a reference parameter, but not through `std::bind` or
+///   `std::mem_fn`, which destroy a converted argument too early.
+/// - `callable` must not return a view of an argument that needed a conversion.
+/// - Under with_zlock(), `callable` must not return a view of an rvalue argument either, because it
+///   may receive a copy that is destroyed after the attempt.
+///
+/// Calling the wrapper propagates exceptions from `callable` and BasicLock::lock(), and can also
+/// throw the exceptions listed below.
+/// @param key_fn A function that maps the call's arguments to a key, or to a range of keys for a
+///   multi-key lock. It can return std::nullopt or throw DontLock to run the call unlocked. If all
+///   calls use the same key, pass the key itself, which is copied. (Convert a key whose class is
+///   `final` to std::string first.)
 /// @param callable The function to wrap.
-/// @param timeout LockOptions::timeout: length of the lease.
-/// @param interval LockOptions::interval.
+/// @param timeout Lease duration, not a wait timeout (default: 30 s). See LockOptions::timeout.
+/// @param interval Polling interval (default: 50 ms). See LockOptions::interval.
 /// @throws InvalidKey if the key is empty.
-/// @throws InvalidOption if an option is out of its range.
-/// @throws InvalidServers if there is no client and `MEMCACHEDLOCK_SERVERS` is malformed.
-/// @throws LeaseLost if the lock was lost during the call. The function has run to its end.
+/// @throws InvalidOption if an option is out of range.
+/// @throws InvalidServers if no client was provided and `MEMCACHEDLOCK_SERVERS` is malformed.
+/// @throws LeaseLost if the lock was lost during the call. The function has run to completion.
 template <detail::NotAClient KeyFn, class F>
 [[nodiscard]] auto with_lock(KeyFn&& key_fn, F&& callable,
                              std::chrono::milliseconds timeout = detail::default_timeout,
@@ -69,16 +74,16 @@ template <detail::NotAClient KeyFn, class F>
                                               detail::with_times<LockOptions>(timeout, interval)},
                         std::forward<KeyFn>(key_fn), std::forward<F>(callable));
 }
-/// Wraps a function like with_lock(), with all options.
+/// Overload of with_lock() that takes LockOptions.
 ///
-/// `Options` is a parameter so that `{5s}` still means the timeout alone, and is not ambiguous.
+/// `Options` is a template parameter so that `{5s}` unambiguously selects the `timeout` overload.
 template <detail::NotAClient KeyFn, class F, std::convertible_to<LockOptions> Options = LockOptions>
 [[nodiscard]] auto with_lock(KeyFn&& key_fn, F&& callable, Options options) {
   return detail::locked(
       detail::RunHeld<Lock>{detail::ClientSource(std::nullopt), std::move(options)},
       std::forward<KeyFn>(key_fn), std::forward<F>(callable));
 }
-/// Wraps a function like with_lock(), with a client.
+/// Overload of with_lock() that takes a client.
 template <class KeyFn, class F>
 [[nodiscard]] auto with_lock(const MemcachedClient& client, KeyFn&& key_fn, F&& callable,
                              std::chrono::milliseconds timeout = detail::default_timeout,
@@ -87,7 +92,7 @@ template <class KeyFn, class F>
                                               detail::with_times<LockOptions>(timeout, interval)},
                         std::forward<KeyFn>(key_fn), std::forward<F>(callable));
 }
-/// Wraps a function like with_lock(), with a client and all options.
+/// Overload of with_lock() that takes a client and LockOptions.
 template <class KeyFn, class F>
 [[nodiscard]] auto with_lock(const MemcachedClient& client, KeyFn&& key_fn, F&& callable,
                              LockOptions options) {
@@ -95,10 +100,10 @@ template <class KeyFn, class F>
                         std::forward<KeyFn>(key_fn), std::forward<F>(callable));
 }
 
-/// Wraps a function so that each call runs under the RLock of its key.
+/// Wraps a function so that each call runs under the reentrant lock (RLock) for its key.
 ///
-/// Use it for functions that call each other, or themselves, under one key. Otherwise like
-/// with_lock().
+/// Use it for functions that are recursive or call each other with the same key. Parameters,
+/// exceptions and thread safety are the same as for with_lock().
 template <detail::NotAClient KeyFn, class F>
 [[nodiscard]] auto with_rlock(KeyFn&& key_fn, F&& callable,
                               std::chrono::milliseconds timeout = detail::default_timeout,
@@ -107,14 +112,14 @@ template <detail::NotAClient KeyFn, class F>
                                                detail::with_times<LockOptions>(timeout, interval)},
                         std::forward<KeyFn>(key_fn), std::forward<F>(callable));
 }
-/// Wraps a function like with_rlock(), with all options.
+/// Overload of with_rlock() that takes LockOptions.
 template <detail::NotAClient KeyFn, class F, std::convertible_to<LockOptions> Options = LockOptions>
 [[nodiscard]] auto with_rlock(KeyFn&& key_fn, F&& callable, Options options) {
   return detail::locked(
       detail::RunHeld<RLock>{detail::ClientSource(std::nullopt), std::move(options)},
       std::forward<KeyFn>(key_fn), std::forward<F>(callable));
 }
-/// Wraps a function like with_rlock(), with a client.
+/// Overload of with_rlock() that takes a client.
 template <class KeyFn, class F>
 [[nodiscard]] auto with_rlock(const MemcachedClient& client, KeyFn&& key_fn, F&& callable,
                               std::chrono::milliseconds timeout = detail::default_timeout,
@@ -123,7 +128,7 @@ template <class KeyFn, class F>
                                                detail::with_times<LockOptions>(timeout, interval)},
                         std::forward<KeyFn>(key_fn), std::forward<F>(callable));
 }
-/// Wraps a function like with_rlock(), with a client and all options.
+/// Overload of with_rlock() that takes a client and LockOptions.
 template <class KeyFn, class F>
 [[nodiscard]] auto with_rlock(const MemcachedClient& client, KeyFn&& key_fn, F&& callable,
                               LockOptions options) {
@@ -131,19 +136,22 @@ template <class KeyFn, class F>
                         std::forward<KeyFn>(key_fn), std::forward<F>(callable));
 }
 
-/// Wraps a function so that each call runs under the ZLock of its key.
+/// Wraps a function so that each call runs under the ZLock for its key and is retried on conflict.
 ///
-/// Use it for writers in front of a store that reports conflicts, such as a database with
-/// optimistic transactions. If the function throws one of `ConflictErrors`, or returns a
-/// ConflictResult, it runs again under the lock, up to ZLockOptions::max_attempts times. If
-/// memcached can't be used, it runs without the lock. A client without an observer says so on
-/// standard error. A writer that dies stops the others only briefly: see
-/// ZLockOptions::first_lease.
+/// Use it to serialize writers to a store that detects conflicts, such as a database with
+/// optimistic transactions. If the function throws one of `ConflictErrors` or returns a result that
+/// matches a ConflictResult, it is retried under the lock, for up to ZLockOptions::max_attempts
+/// attempts in total. A writer that crashes usually blocks the others only briefly (see
+/// ZLockOptions::first_lease).
 ///
-/// If the function can move from an argument, it gets a copy in each run but the last. It runs only
-/// once if such an argument can't be copied, or if the call has no key. The call does not throw
-/// LeaseLost, because the store protects its data. A LeaseLost from fence() is passed on, without a
-/// retry. Otherwise like with_lock().
+/// The lock is fail-open by default: if memcached is unavailable, the function runs unlocked, and a
+/// client without an observer logs a warning to standard error. Lock loss does not throw LeaseLost,
+/// because the store protects the data. A LeaseLost thrown by fence() propagates without a retry.
+///
+/// If the function could move from an argument, it receives a copy in every attempt but the last.
+/// The call is not retried if such an argument cannot be copied, or if the call has no key.
+///
+/// In other respects it behaves like with_lock(). See `guide/databases.md`.
 template <class... ConflictErrors, detail::NotAClient KeyFn, class F>
 [[nodiscard]] auto with_zlock(KeyFn&& key_fn, F&& callable,
                               std::chrono::milliseconds timeout = detail::default_timeout,
@@ -153,7 +161,7 @@ template <class... ConflictErrors, detail::NotAClient KeyFn, class F>
                                             detail::with_times<ZLockOptions>(timeout, interval)},
       std::forward<KeyFn>(key_fn), std::forward<F>(callable));
 }
-/// Wraps a function like with_zlock(), with all options.
+/// Overload of with_zlock() that takes ZLockOptions.
 template <class... ConflictErrors, detail::NotAClient KeyFn, class F,
           std::convertible_to<ZLockOptions> Options = ZLockOptions>
 [[nodiscard]] auto with_zlock(KeyFn&& key_fn, F&& callable, Options options) {
@@ -161,7 +169,7 @@ template <class... ConflictErrors, detail::NotAClient KeyFn, class F,
       detail::RunZLocked<ConflictErrors...>{detail::ClientSource(std::nullopt), std::move(options)},
       std::forward<KeyFn>(key_fn), std::forward<F>(callable));
 }
-/// Wraps a function like with_zlock(), with a client.
+/// Overload of with_zlock() that takes a client.
 template <class... ConflictErrors, class KeyFn, class F>
 [[nodiscard]] auto with_zlock(const MemcachedClient& client, KeyFn&& key_fn, F&& callable,
                               std::chrono::milliseconds timeout = detail::default_timeout,
@@ -171,7 +179,7 @@ template <class... ConflictErrors, class KeyFn, class F>
                                             detail::with_times<ZLockOptions>(timeout, interval)},
       std::forward<KeyFn>(key_fn), std::forward<F>(callable));
 }
-/// Wraps a function like with_zlock(), with a client and all options.
+/// Overload of with_zlock() that takes a client and ZLockOptions.
 template <class... ConflictErrors, class KeyFn, class F>
 [[nodiscard]] auto with_zlock(const MemcachedClient& client, KeyFn&& key_fn, F&& callable,
                               ZLockOptions options) {
@@ -181,7 +189,7 @@ template <class... ConflictErrors, class KeyFn, class F>
 }
 
 /// @cond
-// Each of these explains a common mistake in one line, in place of a list of all overloads.
+// These turn common mistakes into a one-line compiler error instead of a list of all overloads.
 template <class... Args>
 requires detail::HasWrongSetting<LockOptions, Args...>
 auto with_lock(Args&&... /*args*/) { return detail::WrongSetting<LockOptions, Args...>(); }
@@ -192,7 +200,7 @@ template <class... ConflictErrors, class... Args>
 requires detail::HasWrongSetting<ZLockOptions, Args...>
 auto with_zlock(Args&&... /*args*/) { return detail::WrongSetting<ZLockOptions, Args...>(); }
 
-// These take their arguments by conversions, so they are chosen only if no other overload fits.
+// These accept their arguments through conversions, so they are selected only as a last resort.
 max_attempts_and_the_other_options_of_a_ZLock_need_with_zlock with_lock(
     detail::Anything, detail::Anything, const ZLockOptions&) = delete;
 max_attempts_and_the_other_options_of_a_ZLock_need_with_zlock with_lock(
@@ -201,7 +209,7 @@ max_attempts_and_the_other_options_of_a_ZLock_need_with_zlock with_rlock(
     detail::Anything, detail::Anything, const ZLockOptions&) = delete;
 max_attempts_and_the_other_options_of_a_ZLock_need_with_zlock with_rlock(
     detail::Anything, detail::Anything, detail::Anything, const ZLockOptions&) = delete;
-// `...` fits worst of all parameters. NOLINTBEGIN(*-avoid-variadic-functions)
+// `...` ranks last in overload resolution. NOLINTBEGIN(*-avoid-variadic-functions)
 template <class... None>
 wrong_options_or_an_overloaded_function_that_needs_a_lambda with_lock(...) = delete;
 template <class... None>

@@ -1,4 +1,4 @@
-// with_lockable: wraps a function so that it runs under a lock of any class.
+// with_lockable: wraps a function so that each call runs under a lock of any type.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -19,7 +19,7 @@
 
 namespace memcachedlock {
 
-/// The requirements of the standard's *TimedLockable* that with_lockable() needs.
+/// The subset of the standard *TimedLockable* requirements that with_lockable() needs.
 template <class T>
 concept TimedLockable = requires(T& lock, std::chrono::milliseconds time) {
   lock.lock();
@@ -29,7 +29,7 @@ concept TimedLockable = requires(T& lock, std::chrono::milliseconds time) {
 
 namespace detail {
 
-/// Leaves derived classes out, because they may have a try_lock_for() of their own.
+/// Excludes derived classes, because they may define their own try_lock_for().
 template <class T>
 constexpr bool is_own_lock = std::same_as<T, Lock> || std::same_as<T, RLock> ||
                              std::same_as<T, LockSet> || std::same_as<T, MajorityLock>;
@@ -60,14 +60,16 @@ struct RunLockable {
     return detail::run_held<Result>(lock, key, callable, std::forward<Args>(args)...);
   }
 
-  /// Returns false after `longest`. A lock that takes no stop token is tried for 50 ms at a time.
+  /// Returns false if `longest` elapses. A lock without stop token support is tried in 50 ms
+  /// slices.
   template <class AnyLock>
   static bool acquire(AnyLock& lock, const std::string& key,
                       std::optional<std::chrono::milliseconds> longest, const CallLimits& limits) {
     using std::chrono::milliseconds;
     const std::stop_token& stop = limits.stop;
 
-    // The try_lock_for() of our own locks would report a refusal by `max_pending` as a timeout.
+    // On the library's locks, try_lock_for() would make a `max_pending` rejection look like a
+    // timeout.
     if constexpr (is_own_lock<AnyLock>) {
       if (longest && !limits.skips) return detail::lock_within(lock, wait_limit(*longest), stop);
     }
@@ -102,21 +104,22 @@ concept MakesTimedLockable =
 
 }  // namespace detail
 
-/// Wraps a function so that each call runs under a lock of any class.
+/// Wraps a function so that each call runs under a lock of any TimedLockable type.
 ///
-/// Use it to choose between a lock on memcached and one of the database by `make_lock` alone:
+/// Use it to switch between a memcached lock and a database lock by changing only `make_lock`:
 /// @code
 /// [&](const std::string& key) { return memcachedlock::Lock(client, key); }
 /// [&](const std::string& key) { return memcachedlock::PostgresLock(connection, key); }
 /// @endcode
-/// Otherwise like with_lock(). If the lock has no lease, the function gets an empty Lease.
-/// @param make_lock Returns the lock of a key, by value or by reference. Several threads may call
-///   it at the same time.
-/// @param key_fn Returns the key for the arguments of a call: one key, or none.
+/// In other respects it behaves like with_lock(). If the lock type has no lease, a function that
+/// takes a Lease receives an empty one.
+/// @param make_lock Returns the lock for a key, by value or by reference. It may be called
+///   concurrently from several threads.
+/// @param key_fn Maps the call's arguments to one key or no key. Multiple keys are not supported.
 /// @param callable The function to wrap.
-/// @param max_wait Longest wait for the lock. Without it there is no limit.
-/// @throws TimedOut if `max_wait` has passed, or its subclass RestartGuardTimeout if the restart
-/// guard is the cause.
+/// @param max_wait Wait timeout (default: no limit).
+/// @throws TimedOut if `max_wait` elapses, or its subclass RestartGuardTimeout if the restart guard
+///   is the cause.
 template <class MakeLock, class KeyFn, class F>
 requires detail::MakesTimedLockable<MakeLock>
 [[nodiscard]] auto with_lockable(MakeLock&& make_lock, KeyFn&& key_fn, F&& callable,

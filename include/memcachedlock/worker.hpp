@@ -1,4 +1,4 @@
-// LockedWorker: work that one process of a service does at a time.
+// LockedWorker: leader election among the processes of a service.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -23,7 +23,7 @@
 #include "memcachedlock/lease.hpp"
 #include "memcachedlock/options.hpp"
 
-#pragma push_macro("slots")  // a keyword of Qt
+#pragma push_macro("slots")  // Qt defines this name as a macro
 #undef slots
 
 namespace memcachedlock {
@@ -34,119 +34,123 @@ concept WorkerFunction = std::invocable<F&, const Lease&, std::stop_token> ||
     std::invocable<F&, std::stop_token> || std::invocable<F&, const Lease&>;
 }  // namespace detail
 
-/// Options of LockedWorker.
+/// Options for LockedWorker. Fields that LockOptions also has accept the same ranges.
 struct WorkerOptions {
-  /// Length of the lease, which is always renewed. If the leader dies, another process leads when
-  /// the lease ends.
+  /// Lease duration (default: 30 s). The lease is always renewed. If the leader crashes, another
+  /// process takes over when the lease expires.
   std::chrono::milliseconds timeout{30'000};
-  /// How often the first waiter polls the lock if it can't be notified (LockOptions::interval).
+  /// Polling interval of the first waiter when it cannot be notified (default: 50 ms).
   std::chrono::milliseconds interval{50};
-  /// Separates locks: the same key in two scopes is two locks.
+  /// Namespace of the key (default: empty). The same key in two scopes names two independent locks.
   std::string scope = {};
-  /// How many processes lead at the same time (LockOptions::slots). With more than 1, the fencing
-  /// tokens have no order.
+  /// Maximum number of concurrent leaders (default: 1). With more than one, fencing tokens are
+  /// unordered. See LockOptions::slots.
   int slots = 1;
-  /// Whether a worker waits after a restart of memcached until earlier leases have ended. With
-  /// RestartGuard::pause it waits only for the short pause, in which a running leader restores its
-  /// lock.
+  /// Whether a worker waits for earlier leases to expire after memcached is restarted or flushed
+  /// (default: RestartGuard::known). With RestartGuard::pause, it waits only for the restart pause,
+  /// during which a running leader restores its lock.
   RestartGuard restart_guard = RestartGuard::known;
-  /// Time that the function needs to return once it is asked to stop. From 0 to half of `timeout`.
-  /// If the lease could not be renewed, the function is asked to stop when only this time is left.
-  /// 0: a third of `timeout`.
+  /// Time that the worker function needs to return after a stop request.
+  ///
+  /// If renewal fails, the stop is requested this long before the lease expires. The range is 0 to
+  /// half of `timeout` (default: 0, which means a third of `timeout`).
   std::chrono::milliseconds margin{0};
-  /// Time from the end of the function, or from an error, to the next attempt. More than 0, up to a
-  /// year.
+  /// Delay before the next attempt to become the leader, after the function returns or an error
+  /// occurs. Must be positive and at most a year (default: 1 s).
   std::chrono::milliseconds pause{1'000};
-  /// Longest time for which one process leads, so that another one follows if the function hangs.
-  /// 0: no limit; else at least `timeout`.
+  /// Maximum length of a leadership term, so that another process takes over if the function hangs.
+  /// Must be at least `timeout`, or 0 for no limit (default: 0).
   std::chrono::milliseconds max_hold{0};
-  /// Keeps the lock on three servers, so that the leader continues if one of them fails or
-  /// restarts.
+  /// Whether to hold the lock on a quorum of three servers, so that the leader continues when one
+  /// of them fails or restarts (default: false). See MajorityLock.
   bool majority = false;
-  /// A short text by which other processes find the leader, such as its address
-  /// (LockOptions::note).
+  /// A string that lets other processes find the leader, such as its address (default: empty). See
+  /// LockOptions::note.
   std::string note = {};
 };
 
-/// What a LockedWorker is doing.
+/// The state of a LockedWorker.
 enum class WorkerState {
-  waiting,  ///< It waits for the lock, or pauses after its function has returned.
-  leading,  ///< Its function runs under the lock.
-  /// It could not ask for the lock, has lost it, or its function has thrown. The state lasts until
-  /// memcached answers the worker's next attempt.
+  waiting,  ///< The worker is waiting for the lock, or pausing after its function returned.
+  leading,  ///< The worker is the leader, and its function is running.
+  /// The worker could not request the lock or has lost it, or its function threw. This state lasts
+  /// until memcached responds to the worker's next attempt.
   failing
 };
 
 /// The result of LockedWorker::status().
 struct WorkerStatus {
-  WorkerState state = WorkerState::waiting;  ///< What the worker is doing.
-  /// Text of the latest error, also after the worker has recovered. Empty if there was none.
+  WorkerState state = WorkerState::waiting;  ///< The current state.
+  /// The most recent error message, which is kept after recovery. Empty if no error has occurred.
   std::string last_error = {};
-  /// How often the worker has begun to fail, so that a rare check notices short failures too.
+  /// Number of transitions to WorkerState::failing, so that an infrequent health check can detect
+  /// short failures.
   std::uint64_t failures = 0;
-  /// Time for which the server still grants this worker no lock after a restart (RestartGuard).
-  /// With WorkerOptions::majority, the longest time of the three servers. 0 if the worker leads.
+  /// Time until the restart guard ends for this worker (see RestartGuard), or 0 if it is the
+  /// leader. With WorkerOptions::majority, this is the maximum over the three servers.
   std::chrono::milliseconds restart_guard_left{0};
 };
 
-/// Runs a function in one process of a service at a time: the leader.
+/// Leader election: runs a function in only one process of a service at a time. Thread-safe.
 ///
-/// Each process of the service makes a worker with the same key. A worker calls its function in a
-/// thread of its own while it holds the lock of the key. The other workers wait in the queue. If
-/// the leader releases the lock, the next worker leads at once. If the leader dies, the next worker
-/// leads when the lease has ended.
+/// Each process constructs a worker with the same key. The worker that holds the lock is the leader
+/// and runs its function in a dedicated thread, while the others wait in the lock's queue. The next
+/// worker takes over immediately if the leader releases the lock, or when the lease expires if the
+/// leader crashes or its function calls `exit()`.
 ///
-/// After the function has returned or thrown, the worker releases the lock, and waits for it again
-/// after WorkerOptions::pause. The function must end soon after it was asked to stop. It is asked
-/// - when the lease is about to end, because it could not be renewed;
-/// - at step_down();
-/// - when the worker is destroyed.
+/// When the function returns or throws, the worker releases the lock and rejoins the queue after
+/// WorkerOptions::pause. The function must return promptly after a stop request, which is made
+/// when:
+/// - the lease is about to expire because it could not be renewed,
+/// - step_down() is called, or
+/// - the worker is destroyed.
 ///
-/// A function that runs on after its lease works beside the next leader. Only a fencing token can
-/// then keep its writes out of a store: see fence(). Callbacks of the stop token must be quick.
+/// A function that outlives its lease runs concurrently with the next leader, and only a fencing
+/// token can then keep its writes out of a store (see fence()). Stop callbacks must return quickly.
 ///
-/// Exceptions of the lock and of the function are reported by status(), and to the observer
-/// (EventKind::unavailable, EventKind::stepped_down) or else on standard error. If the function
-/// ends the process by `exit()`, the next leader follows when the lease has ended. A child that the
-/// function forks has no worker, and ends when it returns from the function. Thread safe.
+/// Exceptions from the lock or the function are reported by status(). They also go to the observer
+/// (EventKind::unavailable, EventKind::stepped_down), or to standard error if there is none. A
+/// child process that the function forks has no worker, and exits when it returns from the
+/// function. See `guide/leader.md`.
 class MEMCACHEDLOCK_EXPORT LockedWorker {
  public:
   /// Starts the worker.
   ///
-  /// The function takes a `const Lease&`, a std::stop_token, or both in this order. Its work must
-  /// be done when it returns, so it can't be a coroutine.
+  /// `function` takes a `const Lease&`, a std::stop_token, or both in that order. It cannot be a
+  /// coroutine, because its work must be complete when it returns.
   /// @throws InvalidKey if `key` is empty.
-  /// @throws InvalidOption if an option is out of its range, or the function is empty.
-  /// @throws std::system_error if the system can't start a thread.
+  /// @throws InvalidOption if an option is out of range or `function` is empty.
+  /// @throws std::system_error if a thread cannot be started.
   template <class F>
   LockedWorker(const MemcachedClient& client, std::string_view key, F function,
                WorkerOptions options = {})  // NOLINT(*-value-param): as released
       : LockedWorker(client, key, options, as_function(std::move(function))) {}
-  /// Deleted, because a null pointer is no key.
+  /// Deleted, because a null pointer is not a key.
   template <class F>
   LockedWorker(const MemcachedClient&, std::nullptr_t, F, WorkerOptions = {}) = delete;
-  /// Deleted, because two literals in braces are no key.
+  /// Deleted, because C++ would treat `{"a", "b"}` as the start and end of one string.
   template <class F>
   LockedWorker(const MemcachedClient&, detail::TwoLiterals, F, WorkerOptions = {}) = delete;
-  /// Asks the function to stop, waits until it has returned, and releases the lock.
+  /// Requests a stop, waits for the function to return, and releases the lock.
   ~LockedWorker();
   LockedWorker(const LockedWorker&) = delete;
   LockedWorker& operator=(const LockedWorker&) = delete;
 
-  /// Returns whether this process leads: the function runs, and its lease has not ended.
+  /// Returns whether this worker is the leader: its function is running and its lease is valid.
   [[nodiscard]] bool is_leader() const;
-  /// Returns whether the worker leads, waits or fails, for a health check. Makes no request.
+  /// Returns the worker's status, for example for a health check, without contacting memcached.
   [[nodiscard]] WorkerStatus status() const;
-  /// Returns since when this process leads, by the clock of this host. No value if it does not
-  /// lead.
+  /// Returns the time on this host's clock at which this worker became the leader, or std::nullopt
+  /// if it is not the leader.
   [[nodiscard]] std::optional<std::chrono::system_clock::time_point> leading_since() const;
-  /// Returns the fencing token of the leader's lock. {0, 0} if this process does not lead.
-  /// @throws InvalidKey with WorkerOptions::majority, because there are several tokens. Use the
-  ///   Lease of the function then.
+  /// Returns the fencing token of the lock, or {0, 0} if this worker is not the leader.
+  /// @throws InvalidKey if WorkerOptions::majority is set, because there are then several tokens.
+  ///   Use the Lease that is passed to the function instead.
   [[nodiscard]] FencingToken fencing_token() const;
-  /// Asks the function to stop, if it runs. Returns at once.
+  /// Requests a stop if the function is running, and returns immediately.
   ///
-  /// When the function has returned, another process can lead. This worker joins the queue again.
+  /// Once the function has returned, another process can become the leader, and this worker rejoins
+  /// the queue.
   void step_down();
 
  private:
@@ -167,7 +171,7 @@ class MEMCACHEDLOCK_EXPORT LockedWorker {
     } else if constexpr (requires { function.operator bool(); }) {
       if (!function) return {};
     }
-    // Behind a pointer, because std::function takes nothing that can only be moved.
+    // std::function requires a copyable target, so a shared_ptr holds the possibly move-only F.
     return [f = std::make_shared<F>(std::move(function))]([[maybe_unused]] const Lease& lease,
                                                           // NOLINTNEXTLINE(*-value-param)
                                                           [[maybe_unused]] std::stop_token stop) {

@@ -1,4 +1,4 @@
-// ZLock: a lock for writers in front of a store that reports conflicts.
+// ZLock: a fail-open lock that serializes writers to a store with optimistic transactions.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -23,21 +23,21 @@
 
 namespace memcachedlock {
 
-/// A lock for writers in front of a store with optimistic transactions.
+/// A reentrant, fail-open lock that serializes writers to a store with optimistic transactions.
 ///
-/// The writers of an object get the lock one after the other, so their transactions seldom
-/// conflict. The store still protects its data: if memcached can't be used, or the lock was lost,
-/// writers continue without it. Like an RLock, it can be entered again by its owner. If the owner
-/// enters it again after the lease was lost, it keeps the old fencing token, so that fence() can
-/// refuse late writes.
+/// Writers of the same object take the lock one at a time, so their transactions rarely conflict.
+/// The store remains responsible for correctness, because by default writers continue unlocked if
+/// memcached is unavailable or the lock is lost. An owner that reenters after lock loss keeps the
+/// old fencing token, so that fence() can reject its stale writes.
 ///
-/// Threads that take such locks in opposite orders don't deadlock. After 100 ms, at least one of
-/// them continues without the lock that it waits for. That needs OnUnavailable::proceed, and waits
-/// without a time limit. The manual's page of limits has further conditions.
+/// Threads that acquire ZLocks in opposite orders do not deadlock, because after 100 ms at least
+/// one of them continues without the lock that it is waiting for. This requires
+/// OnUnavailable::proceed and waits without a timeout. See "Deadlocks" in `guide/guarantees.md` for
+/// the other conditions.
 ///
-/// with_zlock() wraps a function under such a lock. Use the class for code that needs a lock
-/// object.
-/// @tparam ConflictErrors The exceptions by which the store reports a conflict, such as
+/// Use this class if you need a lock object, and with_zlock() to wrap a function. See BasicLock for
+/// the inherited member functions and thread safety.
+/// @tparam ConflictErrors The exceptions with which the store reports a conflict, such as
 ///   PostgresConflict. See also ConflictIf and ConflictResult.
 template <class... ConflictErrors>
 class MEMCACHEDLOCK_WARN_UNUSED ZLock : public BasicLock {
@@ -45,9 +45,9 @@ class MEMCACHEDLOCK_WARN_UNUSED ZLock : public BasicLock {
                 "memcachedlock: name the exceptions that mean a conflict: ZLock<ConflictError>");
 
  public:
-  /// Makes a free lock. Makes no request.
+  /// Constructs an unlocked lock without contacting memcached.
   /// @throws InvalidKey if `key` is empty.
-  /// @throws InvalidOption if an option is out of its range.
+  /// @throws InvalidOption if an option is out of range.
   [[nodiscard]] ZLock(const MemcachedClient& client, std::string_view key,
                       ZLockOptions options = {})
       : ZLock(client, key, std::move(options), detail::LeaseIs::visible) {}
@@ -60,14 +60,14 @@ class MEMCACHEDLOCK_WARN_UNUSED ZLock : public BasicLock {
     detail::check_zlock_options(*options_);
   }
   /// @endcond
-  /// Deleted, because a null pointer is no key.
+  /// Deleted, because a null pointer is not a key.
   ZLock(const MemcachedClient&, std::nullptr_t, ZLockOptions = {}) = delete;
-  /// Deleted, because two literals in braces are no key.
+  /// Deleted, because C++ would treat `{"a", "b"}` as the start and end of one string.
   ZLock(const MemcachedClient&, detail::TwoLiterals, ZLockOptions = {}) = delete;
-  /// Takes over the holds of `other`, which is free afterwards and can be used again.
+  /// Takes over any locks held through `other`, which is left unlocked and remains usable.
   ZLock(ZLock&& other) noexcept
       : BasicLock(std::move(other)), options_(other.options_) {}  // NOLINT(*-move*)
-  /// Releases the holds of this object, and takes over those of `other`.
+  /// Releases any locks held through this object, and takes over those held through `other`.
   ZLock& operator=(ZLock&& other) noexcept {
     options_ = other.options_;
     BasicLock::operator=(std::move(other));
@@ -75,35 +75,34 @@ class MEMCACHEDLOCK_WARN_UNUSED ZLock : public BasicLock {
   }
   ~ZLock() = default;
 
-  /// Releases the lock, but reserves it for its owner for a time.
+  /// Releases the lock, but reserves it for its owner for ZLockOptions::reservation.
   ///
-  /// Other owners can get it after ZLockOptions::reservation. Use it if a transaction has
-  /// conflicted and will begin again.
-  /// @throws std::system_error if the thread does not hold the lock.
+  /// Other owners cannot acquire it until the reservation expires. Use it before retrying a
+  /// transaction that has conflicted.
+  /// @throws std::system_error if the calling thread does not hold the lock.
   void reserve() { BasicLock::reserve(options_->reservation); }
 
-  /// Returns an object that releases the lock later: for a commit or abort hook.
+  /// Transfers the lock to an object that releases it later, for example in a commit or abort hook.
   ///
-  /// This object is free afterwards for the calling thread.
+  /// Afterward, the calling thread no longer holds the lock through this ZLock.
   [[nodiscard]] DeferredRelease defer_release() {
     return DeferredRelease(ZLock(*this, detail::OwnHolds()));
   }
-  /// Another name of defer_release(), for existing programs.
+  /// Alias of defer_release(), kept for source compatibility.
   [[nodiscard]] DeferredRelease hand_over() { return defer_release(); }
 
-  /// Runs `body` under the lock and returns its result. After a conflict it can run again.
+  /// Acquires the lock, runs `body`, releases the lock, and returns the result of `body`.
   ///
-  /// The lock must be free before, and is free afterwards. With Transaction::inside, `body` runs
-  /// again after a conflict, up to ZLockOptions::max_attempts times. The lock stays held meanwhile.
+  /// The caller must not already hold the lock. With Transaction::inside, `body` is retried after a
+  /// conflict while the lock stays held, for up to ZLockOptions::max_attempts attempts in total.
   ///
-  /// With Transaction::outside it runs once. If the lock comes only after a wait, `body` does not
-  /// run, because the caller's transaction is out of date then. Instead the lock is reserved, and
-  /// the first of `ConflictErrors` is thrown.
+  /// With Transaction::outside, `body` runs at most once. If the call had to wait for the lock, the
+  /// caller's transaction is stale, so the call skips `body`, reserves the lock, and throws the
+  /// first type in `ConflictErrors`.
   ///
-  /// Other exceptions of `body` and those of lock() leave the function, and so does the last
-  /// conflict.
-  /// @param body Called as `body(lease, last)`. `last` is true if it will not run again.
-  /// @param stop Ends a wait for the lock with Cancelled.
+  /// A conflict in the last attempt propagates, as do all other exceptions from `body` and lock().
+  /// @param body Called as `body(lease, last)`, where `last` is true in the final attempt.
+  /// @param stop Cancels the wait for the lock, in which case Cancelled is thrown.
   template <class Body>
   auto run(Body&& body, const std::stop_token& stop = {})
       -> std::invoke_result_t<Body&, const Lease&, bool> {
@@ -112,7 +111,7 @@ class MEMCACHEDLOCK_WARN_UNUSED ZLock : public BasicLock {
       return detail::Repetition::possible;
     });
   }
-  /// The same for a `body` that takes only the lease, or nothing, as with_zlock() allows.
+  /// Overload of run() for a `body` that takes only the lease or no arguments, as in with_zlock().
   template <class Body>
   requires detail::TakesAtMostALease<Body&>
   decltype(auto) run(Body&& body, const std::stop_token& stop = {}) {

@@ -1,4 +1,4 @@
-// ZLockOptions: what can be chosen for a ZLock.
+// ZLockOptions: the options for ZLock and with_zlock().
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -13,59 +13,68 @@
 
 namespace memcachedlock {
 
-/// Which code begins the transaction in which a function under a ZLock writes.
+/// Where the transaction begins, relative to the function that runs under a ZLock.
 enum class Transaction {
-  inside,  ///< The function itself. After a conflict it runs again, with the lock still held.
-  outside  ///< A caller of the function. After a conflict the caller repeats the whole transaction.
+  inside,  ///< The function begins it, and is retried after a conflict while the lock stays held.
+  outside  ///< A caller begins it, and retries the whole transaction after a conflict.
 };
 
-/// Options of ZLock.
+/// Options for ZLock and with_zlock().
 ///
-/// LockOptions describes the members that both have, with their ranges. Two of them have other
-/// defaults here, because the store protects its data: `on_unavailable` and `restart_guard`.
+/// See LockOptions for the details and ranges of the fields that both have. Only `on_unavailable`
+/// and `restart_guard` have different defaults here, because the store protects the data.
 struct ZLockOptions {
-  /// Length of the lease: how long a writer that lives keeps the others out. How long a dead one
-  /// does so depends on `first_lease`.
+  /// Lease duration, which limits how long a running writer excludes the others (default: 30 s).
+  /// How long a crashed writer blocks them depends on `first_lease`.
   std::chrono::milliseconds timeout{30'000};
-  std::chrono::milliseconds interval{50};  ///< How often the first waiter polls the lock.
-  bool renew = false;                      ///< Renews the lease while the lock is held.
-  std::string scope = {};                  ///< Separates locks of the same key.
-  OwnerId owner = OwnerId::this_thread();  ///< Owner that may enter the lock again.
-  OnUnavailable on_unavailable = OnUnavailable::proceed;  ///< What to do without memcached.
-  RestartGuard restart_guard = RestartGuard::off;         ///< Which clients wait after a restart.
-  bool fair = false;                                      ///< Has no effect.
-  std::chrono::milliseconds max_wait{0};                  ///< Longest wait of lock(). 0: no limit.
-  std::chrono::milliseconds max_hold{0};  ///< Longest hold with `renew`. 0: no limit.
+  /// Polling interval of the first waiter (default: 50 ms).
+  std::chrono::milliseconds interval{50};
+  bool renew = false;      ///< Whether to renew the lease while the lock is held (default: false).
+  std::string scope = {};  ///< Namespace of the key (default: empty).
+  /// The owner that may reenter the lock (default: the calling thread).
+  OwnerId owner = OwnerId::this_thread();
+  /// What an acquisition does when memcached is unavailable (default: continue unlocked).
+  OnUnavailable on_unavailable = OnUnavailable::proceed;
+  /// Which clients wait after memcached is restarted or flushed (default: none).
+  RestartGuard restart_guard = RestartGuard::off;
+  bool fair = false;  ///< Has no effect, and exists only for source compatibility.
+  std::chrono::milliseconds max_wait{0};  ///< Wait timeout (default: 0, which means no limit).
+  /// Maximum time for which `renew` keeps the lock (default: 0, which means no limit).
+  std::chrono::milliseconds max_hold{0};
 
-  /// How often the function runs at most, if it begins the transaction itself. At least 1.
+  /// Maximum number of attempts with Transaction::inside. Must be at least 1 (default: 3).
   int max_attempts = 3;
-  /// Which code begins the transaction of the store.
+  /// Whether the function or its caller begins the transaction (default: the function).
   Transaction transaction = Transaction::inside;
-  /// How long the lock stays reserved for its owner, which begins the transaction again. More than
-  /// 0, up to `timeout`. Used with Transaction::outside.
+  /// How long the lock stays reserved while its owner retries the transaction (default: 1 s). Must
+  /// be positive and, with Transaction::outside, at most `timeout`.
   std::chrono::milliseconds reservation{1'000};
-  /// Receives the lock after the wrapped function has returned, if a caller begins the transaction.
-  /// It must keep the lock until the transaction has ended, for example by
-  /// LockedTransaction::keep(). Empty: the lock is released when the function returns.
+  /// Callback that takes over the lock when the wrapped function returns, for transactions that a
+  /// caller began. It must hold the lock until the transaction ends, for example with
+  /// LockedTransaction::keep(). If it is empty (the default), the lock is released on return.
   std::function<void(DeferredRelease)> until_transaction_ends = {};
-  /// Length of the lease that an acquire begins with. While the lock is held, a background thread
-  /// renews it to twice its age, up to `timeout`. So a dead writer stops the others for up to twice
-  /// as long as it had worked, but a stall that outlasts the lease costs the lock too. extend()
-  /// renews it in the same way. A value of `timeout` or more switches this off.
+  /// Initial lease duration, which lets other writers take over quickly after a crash.
   ///
-  /// 0 lets the library choose. It takes 400 ms under with_zlock() if no code can see the lease:
-  /// the function takes no Lease, `on_unavailable` is `proceed`, and none of `renew`,
-  /// `restart_guard` and `until_transaction_ends` is set. Otherwise, and for a `timeout` of up to
-  /// 1 s, it takes `timeout`. A stall costs the lease of 400 ms only if another writer takes the
-  /// key.
+  /// While the lock is held, a background thread renews the lease for twice the time that the lock
+  /// has been held, up to `timeout`, and extend() does the same. A crashed writer therefore blocks
+  /// the others for up to twice as long as it had been working. In exchange, a stall that outlasts
+  /// the current lease causes lock loss. Must not be negative, and a value of `timeout` or more
+  /// disables the feature.
+  ///
+  /// The default of 0 selects 400 ms under with_zlock() if `timeout` exceeds 1 s and no code can
+  /// observe the lease, and `timeout` otherwise. No code can observe the lease if the function
+  /// takes no Lease, `on_unavailable` is `proceed`, and `renew`, `restart_guard` and
+  /// `until_transaction_ends` have their defaults. With this automatic first lease, a stall causes
+  /// lock loss only if another writer takes the key. See `guide/leases.md`.
   std::chrono::milliseconds first_lease{0};
-  /// Limit of the calls of this process that wait for the key or work under it. 0: no limit. A
-  /// later attempt of a call is never refused. With a limit, threads under with_zlock() pass the
-  /// key on without a request if no code can see the lease. Their events may then show the same
-  /// fencing token.
+  /// Maximum number of calls per key in this process (default: 0, which means no limit).
+  ///
+  /// See LockOptions::max_pending. A retry of an admitted call is never rejected. If a limit is set
+  /// and no code can observe the lease (see `first_lease`), threads in with_zlock() hand the lock
+  /// to each other without contacting memcached, so their events may show the same fencing token.
   int max_pending = 0;
 
-  /// Returns the options that a ZLock has in common with other locks.
+  /// Returns the subset of these options that LockOptions also has.
   [[nodiscard]] LockOptions lock_options() const {
     LockOptions all;
     all.timeout = timeout;
@@ -84,7 +93,7 @@ struct ZLockOptions {
 
 namespace detail {
 
-/// Whether the program has the Lease of a ZLock, or the lock object that would give it that.
+/// Whether the application has access to the Lease of a ZLock, directly or through the lock object.
 enum class LeaseIs { visible, out_of_sight };
 
 [[nodiscard]] MEMCACHEDLOCK_EXPORT FirstLease first_lease_of(const ZLockOptions& options,
