@@ -1,15 +1,16 @@
-// AnyOf: several exception types where one is expected.
+// AnyOf: a list of exception types that signal a conflict.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
 
 namespace memcachedlock {
 
-/// Names several exception types as one ConflictError, for a store that throws more than one.
+/// Combines several exception types into one ConflictError argument, for a store that reports
+/// conflicts with more than one type.
 ///
-/// ZLock, with_zlock() and LockedTransaction accept it; PostgresConflict is an example. If the
-/// library has to throw a conflict itself, it throws the first type (Transaction::outside). An
-/// AnyOf is never thrown, so catch the types that it names.
+/// ZLock, with_zlock() and LockedTransaction accept an AnyOf, and PostgresConflict is an example.
+/// The AnyOf itself is never thrown, so catch the types that it lists. When the library has to
+/// throw a conflict (see Transaction::outside), it throws the first type in the list.
 template <class... Exceptions>
 struct AnyOf {};
 

@@ -1,4 +1,4 @@
-// MemcachedClient: the memcached servers that keep the locks.
+// MemcachedClient: the connections to the memcached servers that store the locks.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -20,53 +20,56 @@ namespace detail {
 class Cluster;
 }
 
-/// A client of the memcached servers that keep the locks.
+/// A client for the memcached servers that store the locks.
 ///
-/// One client serves all threads of a process. A copy is cheap and shares the connections. A forked
-/// child can use its parent's client, and opens connections of its own.
+/// The client is thread-safe, so one is enough for a process. Copies are cheap and share the
+/// connection pool. A forked child can use its parent's client, which then opens new connections.
 ///
-/// With several servers, each key has one home server, whatever the order of the server list. If a
-/// server is down, its keys are unavailable until it is back. They do not move to other servers.
+/// With several servers, each key maps to one home server, regardless of the order of the server
+/// list. There is no failover: while a server is down, its keys are unavailable. For high
+/// availability, see MajorityLock.
 ///
-/// All clients that share locks need the same server list. They must also spell each server the
-/// same: `localhost` and `127.0.0.1` count as different servers. If the list has only one server,
-/// clients may use different names for it.
+/// All clients that share locks must use the same server list and spell each server the same way.
+/// For example, `localhost` and `127.0.0.1` count as different servers. Only if the list has a
+/// single server may clients use different names for it.
 class MEMCACHEDLOCK_EXPORT MemcachedClient {
  public:
-  /// Makes a client of the servers in `servers`, a list that parse_servers() can read.
+  /// Constructs a client for the list `servers`, in the format of parse_servers().
   ///
-  /// No request is made: the client connects when it is first used. While the server list is being
-  /// changed, `servers` may name both lists as `OLD>NEW`. A client with a login follows the change
-  /// only if it names both.
+  /// The client does not connect until it is first used. During a server list change, `servers` may
+  /// name both lists as `OLD>NEW`. A client that uses authentication follows the change only if it
+  /// is given both lists.
   ///
-  /// Make one client, and copy it. A new client for each request costs six round trips, waits out
-  /// each timeout of an outage, and has no restart guard, because it has never seen the server.
-  /// @throws InvalidServers if the list is malformed, or has more than 100 servers or 8'000 bytes.
-  /// @throws InvalidOption if an option is out of its range.
+  /// Create one client and copy it, instead of creating one per application request. Each new
+  /// client costs six round trips and waits for every network timeout during an outage. By default
+  /// it also has no restart guard, because it has never seen the server.
+  /// @throws InvalidServers if the list is malformed, or exceeds 100 servers or 8,000 bytes.
+  /// @throws InvalidOption if an option is out of range.
   [[nodiscard]] explicit MemcachedClient(std::string_view servers, ClientOptions options = {});
-  /// Deleted, because a null pointer is no server list.
+  /// Deleted, because a null pointer is not a server list.
   explicit MemcachedClient(std::nullptr_t, ClientOptions = {}) = delete;
-  /// Deleted, because two literals in braces are no server list.
+  /// Deleted, because C++ would treat `{"a", "b"}` as the start and end of one string.
   explicit MemcachedClient(detail::TwoLiterals, ClientOptions = {}) = delete;
   ~MemcachedClient();
-  /// Makes a copy that shares the connections.
+  /// Constructs a copy that shares the other client's connections.
   MemcachedClient(const MemcachedClient&) noexcept;
-  /// Shares the connections of the other client from now on.
+  /// Makes this object share the other client's connections.
   MemcachedClient& operator=(const MemcachedClient&) noexcept;
 
-  /// Returns a client of the servers in `MEMCACHEDLOCK_SERVERS`, with options_from_environment().
+  /// Returns a client for the servers in `MEMCACHEDLOCK_SERVERS`, configured by
+  /// options_from_environment().
   ///
-  /// Without that variable the server is 127.0.0.1:11211, so each host has locks of its own. Calls
-  /// that find the same settings share one client.
+  /// If the variable is not set, the server is 127.0.0.1:11211, so locks are not shared between
+  /// hosts. Calls that find the same settings return copies of the same client. Thread-safe.
   /// @throws InvalidServers if the variable is empty or malformed.
-  /// @throws InvalidOption if the settings for TLS can't be used.
+  /// @throws InvalidOption if the TLS settings are invalid.
   [[nodiscard]] static MemcachedClient from_environment();
 
-  /// Returns the servers of this client, sorted. Valid as long as a copy of the client exists.
+  /// Returns the sorted server list. The reference is valid while any copy of the client exists.
   [[nodiscard]] const std::vector<ServerAddress>& servers() const noexcept;
-  /// Returns the options of this client. Valid as long as a copy of the client exists.
+  /// Returns the client's options. The reference is valid while any copy of the client exists.
   [[nodiscard]] const ClientOptions& options() const noexcept;
-  /// Returns the home server of a key. Makes no request.
+  /// Returns the home server of a key, without contacting memcached.
   /// @throws InvalidKey if `key` is empty.
   [[nodiscard]] const ServerAddress& server_of(std::string_view key,
                                                std::string_view scope = {}) const;
@@ -78,25 +81,28 @@ class MEMCACHEDLOCK_EXPORT MemcachedClient {
   std::shared_ptr<detail::Cluster> cluster_;
 };
 
-/// Chooses the client of all wrapped functions that were given none, also of those that exist
-/// already.
+/// Sets the client for all wrapped functions that were created without one, including existing
+/// ones.
 ///
-/// Use it to give them an observer or a login, or a testing::Server in each test. Calls under way
-/// keep their client. With std::nullopt, the functions use MemcachedClient::from_environment()
-/// again. A forked child keeps the choice. Thread safe.
+/// Use it to give those functions an observer or credentials, or a testing::Server in each unit
+/// test. Calls that are in flight keep their previous client. Passing std::nullopt restores the
+/// default, MemcachedClient::from_environment(). A forked child inherits the setting. Thread-safe.
 MEMCACHEDLOCK_EXPORT void set_default_client(const std::optional<MemcachedClient>& client);
 
-/// Keeps the thread pools for event loops from growing once the library has `threads` threads.
+/// Stops the thread pools for asynchronous operations from growing once the library has `threads`
+/// threads.
 ///
-/// The library starts the threads that it can't do without in any case: a few for each server. 0
-/// removes the limit. With or without it, the pools leave the program half of RLIMIT_NPROC, and of
-/// a container's limit of tasks. The limit also applies to the threads that restore locks after a
-/// restart, of which dozens of separate clients need several. A forked child keeps the choice.
-/// Thread safe.
+/// The default is 0, which means no limit. The library always starts the few threads per server
+/// that it cannot work without. Regardless of this setting, the pools leave half of RLIMIT_NPROC
+/// and half of a container's task limit to your application.
+///
+/// The limit also applies to the threads that restore locks after a memcached restart, and a
+/// process with dozens of separate clients needs several of those. A forked child inherits the
+/// setting. Thread-safe.
 MEMCACHEDLOCK_EXPORT void set_thread_limit(std::size_t threads) noexcept;
 
 namespace detail {
-/// Returns what set_default_client() was last given.
+/// Returns the most recent argument of set_default_client().
 [[nodiscard]] MEMCACHEDLOCK_EXPORT std::optional<MemcachedClient> default_client() noexcept;
 }  // namespace detail
 

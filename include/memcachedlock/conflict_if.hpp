@@ -1,29 +1,29 @@
-// ConflictIf and ConflictResult: conflicts that have no exception type of their own.
+// ConflictIf and ConflictResult: conflicts that cannot be identified by an exception type alone.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
 
 namespace memcachedlock {
 
-/// Names a conflict by an exception for which `predicate` returns true, such as one with a certain
-/// code.
+/// Treats an `Exception` as a conflict if `predicate` returns true for it, for example because of
+/// its error code.
 /// @code
 /// bool is_deadlock(const sql::SQLException& error) { return error.getErrorCode() == 1213; }
-/// memcachedlock::with_zlock<memcachedlock::ConflictIf<sql::SQLException, is_deadlock>>(key_fn,
-/// write);
+/// using Deadlock = memcachedlock::ConflictIf<sql::SQLException, is_deadlock>;
+/// const auto save = memcachedlock::with_zlock<Deadlock>(key_fn, write);
 /// @endcode
-/// It can stand wherever an exception type can. The library can't throw it itself, so with
-/// Transaction::outside, name a plain type before it.
+/// A ConflictIf is accepted wherever a conflict's exception type is. The library cannot throw it,
+/// so with Transaction::outside, list a plain exception type first.
 template <class Exception, auto predicate>
 struct ConflictIf {};
 
-/// Names a conflict by a result for which `predicate` returns true.
+/// Treats a function's return value as a conflict if `predicate` returns true for it.
 /// @code
-/// memcachedlock::with_zlock<memcachedlock::ConflictResult<&rocksdb::Status::IsBusy>>(key_fn,
-/// write);
+/// using Busy = memcachedlock::ConflictResult<&rocksdb::Status::IsBusy>;
+/// const auto save = memcachedlock::with_zlock<Busy>(key_fn, write);
 /// @endcode
-/// After the last attempt the caller gets that result. It does not work with Transaction::outside
-/// or LockedTransaction.
+/// If the last attempt also conflicts, its return value is passed to the caller. A ConflictResult
+/// cannot be used with Transaction::outside or LockedTransaction.
 template <auto predicate>
 struct ConflictResult {};
 

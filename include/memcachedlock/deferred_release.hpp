@@ -1,4 +1,4 @@
-// DeferredRelease: releases a lock when a transaction has ended.
+// DeferredRelease: releases a lock when a transaction commits or aborts.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -9,14 +9,14 @@
 
 namespace memcachedlock {
 
-/// Releases a held lock later: for a commit or abort hook of a transaction.
+/// A callable that owns a held lock and releases it, for use in a transaction's commit or abort
+/// hook.
 ///
-/// Calling the object releases the lock. If it is never called, the lock is released when the last
-/// copy is destroyed. Copies share the lock, and any thread may use them, but calls must not
-/// overlap.
+/// Copies share the lock. If none of them is called, the lock is released when the last copy is
+/// destroyed. Any thread may call a copy, but calls must not be concurrent.
 class DeferredRelease {
  public:
-  /// Takes over `lock`, which must be held.
+  /// Takes ownership of `lock`, which must be held.
   template <class AnyLock>
   explicit DeferredRelease(AnyLock lock) {
     end_ = [held = std::make_shared<AnyLock>(std::move(lock)),
@@ -31,13 +31,14 @@ class DeferredRelease {
       held->unlock();
     };
   }
-  /// Releases the lock. Later calls do nothing. Does not throw.
+  /// Releases the lock without throwing. Further calls have no effect.
   void operator()() const {
     if (end_) end_(false);  // empty after a move
   }
-  /// Keeps a ZLock reserved for its owner, because its transaction will begin again.
+  /// Reserves a ZLock for its owner, so that a retry of the transaction gets it without waiting.
   ///
-  /// Any other lock is released. ZLockOptions::reservation says how long the lock is reserved.
+  /// The reservation lasts for ZLockOptions::reservation. Any other kind of lock is released
+  /// instead.
   void reserve() const {
     if (end_) end_(true);
   }
@@ -46,7 +47,7 @@ class DeferredRelease {
   std::function<void(bool reserve)> end_;
 };
 
-/// Another name of DeferredRelease, for existing programs.
+/// An alias of DeferredRelease, for backward compatibility.
 using Handover = DeferredRelease;
 
 }  // namespace memcachedlock

@@ -1,4 +1,4 @@
-// DeferredWaits: keeps outer transactions from waiting for each other in a circle.
+// DeferredWaits: prevents deadlocks between outer transactions that take several locks.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -9,25 +9,32 @@
 
 namespace memcachedlock {
 
-/// Lets a transaction wait for its locks between two attempts, while it holds no lock and no row.
+/// Prevents deadlocks by making a transaction wait for its locks between attempts, when it holds no
+/// locks or rows.
 ///
-/// run_transaction() uses this class. For a retry loop of your own, make an object before the first
-/// attempt, and call wait() after each abort. While it lives, a call of this thread with
-/// Transaction::outside waits only for the first lock of an attempt. If a later one is held, the
-/// call throws its conflict at once. Several objects in one thread have no effect.
+/// run_transaction() does this for you. In your own retry loop, construct a DeferredWaits before
+/// the first attempt, and call wait() after each abort.
 ///
-/// LockOptions::max_pending takes an attempt of such a loop for a new transaction, and so may
-/// refuse it, unless the attempt before has waited for a lock.
+/// The object affects calls with Transaction::outside on the thread that constructed it. Such a
+/// call waits only if its lock is the first one of the attempt. If a later lock is held by someone
+/// else, the call throws its conflict immediately. While a thread has more than one DeferredWaits,
+/// none of them has any effect.
+///
+/// LockOptions::max_pending treats each attempt of your own loop as a new transaction and may
+/// reject it, unless the previous attempt waited for a lock. See `guide/nesting.md` for other
+/// limitations.
 class MEMCACHEDLOCK_EXPORT DeferredWaits {
  public:
-  /// Begins the first attempt. Makes no request.
+  /// Starts the first attempt, without contacting memcached.
   DeferredWaits();
   ~DeferredWaits() = default;
   DeferredWaits(const DeferredWaits&) = delete;
   DeferredWaits& operator=(const DeferredWaits&) = delete;
 
-  /// Begins the next attempt. If the last one has found a lock held, acquires that and its other
-  /// locks in one order, and reserves them. If that fails, the next attempt gets the error.
+  /// Starts the next attempt, after waiting for any lock that the previous attempt could not get.
+  ///
+  /// If there is such a lock, the call acquires it and the attempt's other locks in a fixed order,
+  /// and reserves them all. If that fails, the error is reported in the next attempt.
   void wait();
 
  private:

@@ -1,4 +1,4 @@
-// Diagnosis and Traffic: whether a server is fit for locks, and what it does.
+// Diagnosis and Traffic: a health check and traffic counters for a memcached server.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -13,101 +13,107 @@
 
 namespace memcachedlock {
 
-/// What diagnose() found out about one server.
+/// The result of diagnose() for one server.
 struct Diagnosis {
-  std::string trouble;  ///< The same as problem().
+  std::string trouble;  ///< The value of problem().
 
-  std::string version;  ///< Version of memcached.
-  /// Median time of a request over an open connection.
+  std::string version;  ///< The memcached version.
+  /// The median round-trip time on an open connection.
   std::chrono::nanoseconds round_trip_p50{0};
-  std::chrono::nanoseconds round_trip_p99{0};  ///< 99th percentile of the time of a request.
-  std::chrono::seconds uptime{0};              ///< Time since the server was started.
-  /// Server's wall clock minus that of this host. It is exact to about 2 s, because the server's
-  /// clock has whole seconds.
+  std::chrono::nanoseconds round_trip_p99{0};  ///< The 99th percentile of the round-trip time.
+  std::chrono::seconds uptime{0};              ///< The time since the server started.
+  /// The server's wall clock minus this host's. It is accurate to about 2 s, because the server's
+  /// clock counts whole seconds.
   std::chrono::seconds clock_offset{0};
-  bool used = false;  ///< The same as has_served_locks().
-  /// Time since locks were first used at this server after it last lost its memory. No value if
-  /// that is not known.
+  bool used = false;  ///< The value of has_served_locks().
+  /// The time since the first use of locks after the server was last started or flushed, or
+  /// std::nullopt if unknown.
   std::optional<std::chrono::milliseconds> epoch_age;
-  /// Whether the server reports its settings. Some managed services refuse to; then
-  /// `compare_and_swap`, `evicts` and `login` have no meaning.
+  /// Whether the server reports its settings, which some managed services do not. If false,
+  /// `compare_and_swap`, `evicts` and `login` are meaningless.
   bool tells_settings = true;
 
-  /// Whether compare-and-swap is on. Locks need it, so memcached must run without `-C`.
+  /// Whether compare-and-swap is enabled. Locks require it, so do not run memcached with `-C`.
   bool compare_and_swap = false;
-  /// Whether a full server evicts items, which may be locks. Start memcached with `-M` to prevent
-  /// that.
+  /// Whether the server evicts items, possibly including locks, when its memory is full. Start
+  /// memcached with `-M` to disable eviction.
   bool evicts = false;
-  std::uint64_t evictions = 0;  ///< Items evicted since the server's start.
-  /// Requests refused since the server's start because its memory was full.
+  std::uint64_t evictions = 0;  ///< The number of evictions since the server started.
+  /// The number of commands rejected for lack of memory since the server started.
   std::uint64_t out_of_memory = 0;
-  std::uint64_t memory = 0;            ///< Size of the server's memory in bytes (`-m`).
-  std::uint64_t memory_used = 0;       ///< Bytes of memory in use.
-  std::uint64_t items = 0;             ///< Items on the server: locks and anything else.
-  std::uint64_t connections = 0;       ///< Connections that are open now.
-  std::uint64_t most_connections = 0;  ///< Limit of connections (`-c`). 0: not known.
-  bool login = false;                  ///< The same as needs_login().
+  std::uint64_t memory = 0;            ///< The server's memory limit in bytes (`-m`).
+  std::uint64_t memory_used = 0;       ///< The memory in use, in bytes.
+  std::uint64_t items = 0;             ///< The number of items, whether locks or not.
+  std::uint64_t connections = 0;       ///< The number of open connections.
+  std::uint64_t most_connections = 0;  ///< The connection limit (`-c`), or 0 if unknown.
+  bool login = false;                  ///< The value of needs_login().
 
-  /// Server list as this server has it. `OLD > NEW` while it changes; empty if there is none yet.
+  /// The server list that is stored on this server. It is `OLD > NEW` during a server list change,
+  /// and empty if no list has been stored yet.
   std::string list;
-  /// How this client and others disagree about the servers. Empty if they agree.
+  /// A description of how this client's server list differs from that of other clients, or empty if
+  /// they agree.
   std::string differs;
 
-  /// Whether this process can be notified of granted locks (ClientOptions::notify). The test is a
-  /// datagram to itself, so other hosts may still fail to reach it. No value if notifications are
-  /// off.
+  /// Whether this process can receive notifications (ClientOptions::notify), or std::nullopt if
+  /// they are disabled. The process only sends a datagram to itself, so other hosts may still be
+  /// unable to reach it.
   std::optional<bool> notified;
 
-  /// When the server's TLS certificate ends. No value without TLS.
+  /// The expiration time of the server's TLS certificate, or std::nullopt without TLS.
   std::optional<std::chrono::sys_seconds> certificate_end;
-  /// When the client's own certificate ends. No value if it has none.
+  /// The expiration time of the client certificate, or std::nullopt if there is none.
   std::optional<std::chrono::sys_seconds> client_certificate_end;
 
-  /// Calls of `flush_all` since the server's start, including refused and delayed ones.
+  /// The number of `flush_all` commands since the server started, including rejected and delayed
+  /// ones.
   std::uint64_t flushes = 0;
-  /// Time since the restart guard began (RestartGuard). It is measured by the server's clock, and
-  /// may be a few seconds too low. No value before the first use, and if a move added the server.
+  /// The time since the restart guard began (see RestartGuard). It is measured with the server's
+  /// clock and may be a few seconds too low. It is std::nullopt before the server's first use, and
+  /// for a server that was added by a server list change.
   std::optional<std::chrono::seconds> guard_age;
-  std::chrono::milliseconds longest_lease{0};  ///< Longest lease that clients have used.
-  /// When the certificates of the authorities end, by their subjects. It has those in the chains of
-  /// the server's certificate and of the client's, as far as the client knows them.
+  std::chrono::milliseconds longest_lease{0};  ///< The longest lease that clients have used.
+  /// The expiration times of CA certificates, by subject. The map covers the chains of the server
+  /// and client certificates, as far as the client knows them.
   std::map<std::string, std::chrono::sys_seconds> authority_ends = {};
 
-  /// Why the server can't be used for locks, and what to do about it. Empty if it can be used.
-  /// If there is a problem, the other members may be unset.
+  /// Returns why the server cannot be used for locks and how to fix that, or an empty string if it
+  /// can be used. If there is a problem, the other members may be unset.
   [[nodiscard]] const std::string& problem() const noexcept { return trouble; }
-  /// Whether locks have been used at this server since it last lost its memory.
+  /// Returns whether locks have been used on this server since it was last started or flushed.
   [[nodiscard]] bool has_served_locks() const noexcept { return used; }
-  /// Whether the server asks for a login.
+  /// Returns whether the server requires authentication.
   [[nodiscard]] bool needs_login() const noexcept { return login; }
 };
 
-/// Checks whether a server of the client is fit for locks, and how fast it answers.
+/// Checks whether one of the client's servers is suitable for locks, and measures its latency.
 ///
-/// Problems of the server are reported in Diagnosis::problem() and not thrown. The check changes
-/// nothing on the server. Thread safe.
-/// @param rounds How many requests are timed, from 1 to 1'000'000. The timing ends after 2 s.
-/// @throws InvalidServers if `server` is none of the client's.
-/// @throws InvalidOption if `rounds` is out of its range.
+/// Problems with the server are reported in Diagnosis::problem() instead of being thrown. The check
+/// does not modify the server. Thread-safe.
+/// @param rounds The number of round trips to time, from 1 to 1,000,000 (default: 100). The
+///   measurement stops after 2 s.
+/// @throws InvalidServers if `server` is not in the client's server list.
+/// @throws InvalidOption if `rounds` is out of range.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT Diagnosis diagnose(const MemcachedClient& client,
                                                       const ServerAddress& server,
                                                       int rounds = 100);
 
-/// Counters of a server since its start. Two readings give the rates.
+/// A server's cumulative counters since it started. Subtract two readings to compute rates.
 struct Traffic {
-  std::uint64_t reads = 0;   ///< Keys that clients have read.
-  std::uint64_t writes = 0;  ///< Requests to store an item, including refused ones.
-  /// Compare-and-swaps that succeeded: for locks, most releases and renewals.
+  std::uint64_t reads = 0;   ///< The number of keys that clients have read.
+  std::uint64_t writes = 0;  ///< The number of storage commands, including rejected ones.
+  /// The number of successful compare-and-swap commands. Most lock releases and renewals use one.
   std::uint64_t swaps = 0;
-  std::uint64_t refused_swaps = 0;  ///< Compare-and-swaps refused because the item had changed.
-  std::uint64_t evictions = 0;      ///< Items evicted because the memory was full.
-  std::chrono::seconds uptime{0};   ///< Time from the server's start to this reading.
+  /// The number of compare-and-swap commands that failed because the item had changed.
+  std::uint64_t refused_swaps = 0;
+  std::uint64_t evictions = 0;     ///< The number of items evicted because memory was full.
+  std::chrono::seconds uptime{0};  ///< The server's uptime at this reading.
 };
 
-/// Reads the counters of a server. Thread safe.
-/// @throws InvalidServers if `server` is none of the client's.
-/// @throws Unavailable if the server does not answer.
-/// @throws ServerError if the server does not answer as memcached does.
+/// Reads the traffic counters of a server. Thread-safe.
+/// @throws InvalidServers if `server` is not in the client's server list.
+/// @throws Unavailable if the server does not respond.
+/// @throws ServerError if the response is not a valid memcached response.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT Traffic traffic(const MemcachedClient& client,
                                                    const ServerAddress& server);
 

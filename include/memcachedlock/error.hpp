@@ -1,4 +1,4 @@
-// The errors that the library throws. Their texts say what happened, and what to do.
+// The exceptions that the library throws. See guide/errors.md for troubleshooting.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -8,19 +8,22 @@
 
 namespace memcachedlock {
 
-/// Base of all errors of this library. Its text says what happened and what to do about it.
+/// The base class of the library's exceptions.
 ///
-/// Misuse of a lock throws std::system_error instead, as with the standard's locks. An example is
-/// release() of a lock that the thread does not hold.
+/// The message says what happened and what to do about it. See `guide/errors.md` for
+/// troubleshooting.
+///
+/// Misuse of a lock, such as calling release() on a lock that the thread does not hold, throws
+/// std::system_error instead, as the standard library's locks do.
 class MEMCACHEDLOCK_EXPORT Error : public std::runtime_error {
  public:
-  /// Makes an error whose text is `what` with the name of the library in front.
+  /// Constructs an error whose message is `what`, prefixed with the name of the library.
   explicit Error(const std::string& what, std::string key = {}, std::string server = {});
   ~Error() override;
 
-  /// Returns the key that the error is about, shortened if it is long. Empty if there is none.
+  /// Returns the affected key, shortened if it is long, or an empty string if there is none.
   [[nodiscard]] const std::string& key() const noexcept { return key_; }
-  /// Returns the address of the server that the error is about. Empty if there is none.
+  /// Returns the address of the affected server, or an empty string if there is none.
   [[nodiscard]] const std::string& server() const noexcept { return server_; }
 
  private:
@@ -28,57 +31,60 @@ class MEMCACHEDLOCK_EXPORT Error : public std::runtime_error {
   std::string server_;
 };
 
-/// A server did not answer in time, or can't be reached. Trying again later may help.
+/// Thrown when a server is unreachable or does not respond in time. A later retry may succeed.
 ///
-/// The text names the cause, which can also be one of these:
-/// - All connections of the client were in use (ClientOptions::connections).
+/// The message names the cause, which can also be one of the following:
+/// - The client's connection pool was exhausted (ClientOptions::connections).
 /// - The system could not start a thread.
-/// - A server restarted, or the server list changed, during the request.
-/// - A new server list, or a lease longer than any before, is first used while a server is down.
+/// - A server restarted, or the server list changed, during the operation.
+/// - A server was down during the first use of a new server list, or of a lease that is longer than
+///   any previous one.
 ///
-/// With OnUnavailable::proceed, an acquire continues without the lock instead.
+/// With OnUnavailable::proceed, an acquisition continues without the lock instead of throwing.
 class MEMCACHEDLOCK_EXPORT Unavailable : public Error {
  public:
   using Error::Error;
   ~Unavailable() override;
 };
 
-/// A server answered, but not in a way that a lock can use. The text says what to do.
+/// Thrown when a server responds but cannot be used for the lock. The message says what to do.
 ///
-/// Most causes are settings:
-/// - The server is not memcached, or asks for a login.
-/// - It runs without compare-and-swap (`-C`), or its memory is full.
-/// - Another program uses the name of the lock's item: change ClientOptions::prefix.
+/// The cause is usually a configuration problem:
+/// - The server is not memcached, or requires authentication.
+/// - The server has compare-and-swap disabled (`-C`), or is out of memory.
+/// - Another application uses the same item name as the lock. Change ClientOptions::prefix.
 ///
-/// One cause is load: too many clients change the lock at the same time. Trying again later may
-/// help then. With OnUnavailable::proceed, an acquire continues without the lock instead.
+/// The error also occurs under overload, when too many clients modify the same lock concurrently.
+/// In that case, a later retry may succeed. With OnUnavailable::proceed, an acquisition continues
+/// without the lock instead of throwing.
 class MEMCACHEDLOCK_EXPORT ServerError : public Error {
  public:
   using Error::Error;
   ~ServerError() override;
 };
 
-/// Clients use different server lists, so this client does not lock.
+/// Thrown when clients use different server lists, or when one server name resolves to several
+/// servers.
 ///
-/// With different lists, the same key could have one holder at each of two servers. Give all
-/// clients the same server list; to change the list of running clients, use move_servers(). The
-/// error is also thrown if one server name leads to several servers.
+/// The client does not lock, because the same key could otherwise have a holder on each of two
+/// servers. Every operation on any key throws until the lists agree. Give all clients the same
+/// list, and use move_servers() to change it while they are running. A mismatch can be detected
+/// only if the two lists have a server in common.
 ///
-/// The client can only notice the difference if both lists have a server in common. Until the lists
-/// agree, each use of any key throws the error. ZLock and OnUnavailable::proceed do not suppress
-/// it, because it reports a wrong configuration, not an outage. The exception is a host name that
-/// has moved to a new server: a ZLock that may run unlocked takes that for an outage.
+/// This is a configuration error rather than an outage, so ZLock and OnUnavailable::proceed do not
+/// suppress it. However, if a host name has been repointed to a new server, a fail-open ZLock
+/// treats that as an outage and runs unlocked.
 class MEMCACHEDLOCK_EXPORT ServersDiffer : public ServerError {
  public:
-  /// Makes an error with the server lists of this client and of the others.
+  /// Constructs an error from the server lists of this client and of the other clients.
   ServersDiffer(const std::string& what, std::string ours, std::string theirs, std::string key = {},
                 std::string server = {});
   ~ServersDiffer() override;
 
-  /// Returns the server list of this client, sorted.
+  /// Returns this client's server list, sorted.
   [[nodiscard]] const std::string& ours() const noexcept { return ours_; }
-  /// Returns the server list of the other clients. `OLD > NEW` while it changes; empty if the lists
-  /// are not the cause.
+  /// Returns the other clients' server list. It is `OLD > NEW` during a server list change, and
+  /// empty if the error was not caused by different lists.
   [[nodiscard]] const std::string& theirs() const noexcept { return theirs_; }
 
  private:
@@ -86,22 +92,22 @@ class MEMCACHEDLOCK_EXPORT ServersDiffer : public ServerError {
   std::string theirs_;
 };
 
-/// The users of a key disagree about how many may hold it, so the acquire fails.
+/// Thrown when the users of a key disagree about how many holders it may have.
 ///
-/// Granting the lock could give it too many holders. All users of a key must give the same
-/// LockOptions::slots and the same LockOptions::majority. An exclusive lock with one slot may be
-/// mixed with any number of slots: it waits until all are free. ZLock and OnUnavailable::proceed do
-/// not suppress this error.
+/// The acquisition fails because the lock could otherwise get too many holders. All users of a key
+/// must use the same LockOptions::slots and LockOptions::majority. As an exception, an exclusive
+/// lock with one slot can be mixed with a semaphore of any size, and waits until all slots are
+/// free. ZLock and OnUnavailable::proceed do not suppress this error.
 class MEMCACHEDLOCK_EXPORT SlotsDiffer : public Error {
  public:
-  /// Makes an error with the number of slots of this lock and of its holder.
+  /// Constructs an error from the slot counts of this lock and of the current holder.
   SlotsDiffer(const std::string& what, int ours, int theirs, std::string key = {},
               std::string server = {});
   ~SlotsDiffer() override;
 
-  /// Returns the number of slots that this lock asks for. 0: it is shared.
+  /// Returns the number of slots that this lock specified, or 0 for a shared lock.
   [[nodiscard]] int ours() const noexcept { return ours_; }
-  /// Returns the number of slots that the holder asked for. 0: it is shared.
+  /// Returns the number of slots that the holder specified, or 0 for a shared lock.
   [[nodiscard]] int theirs() const noexcept { return theirs_; }
 
  private:
@@ -109,12 +115,13 @@ class MEMCACHEDLOCK_EXPORT SlotsDiffer : public Error {
   int theirs_;
 };
 
-/// Waiting for the lock would never end, so the acquire fails at once.
+/// Thrown immediately when waiting for the lock would deadlock.
 ///
-/// There are two cases:
-/// - The owner already holds the lock shared, or one of its slots, and now wants it exclusively.
-///   Release it first, or lock it exclusively from the beginning.
-/// - An Observer or a callback of lost() waits in a thread of the library. Use try_lock() there.
+/// This happens in two cases:
+/// - The owner holds a shared lock or a semaphore slot, and tries to upgrade to an exclusive lock.
+///   Release the lock first, or acquire it exclusively from the start.
+/// - An Observer or a lost() callback would have to wait for a lock on one of the library's
+///   threads. Use try_lock() there.
 ///
 /// ZLock and OnUnavailable::proceed do not suppress this error.
 class MEMCACHEDLOCK_EXPORT WouldDeadlock : public Error {
@@ -123,69 +130,74 @@ class MEMCACHEDLOCK_EXPORT WouldDeadlock : public Error {
   ~WouldDeadlock() override;
 };
 
-/// The lock was lost before the work under it had ended. Another holder may have worked meanwhile.
+/// Thrown when a lock was lost before the work under it finished, so another holder may have run
+/// concurrently.
 ///
-/// To prevent it, use a longer LockOptions::timeout, or LockOptions::renew. To keep late writes out
-/// of a database, call fence() in each transaction. The error is thrown by
-/// - with_lock() after the function has ended: its writes are not undone;
-/// - fence() before the commit: abort the transaction and begin again;
-/// - an RLock that its owner enters again after the lease was lost.
+/// The meaning depends on where it is thrown:
+/// - From with_lock(), the function has already returned, and its writes are not undone.
+/// - From fence(), the transaction has not committed. Abort it and start again.
+/// - From an RLock, the owner tried to reenter the lock after losing the lease.
+///
+/// To prevent lock loss, increase the lease duration (LockOptions::timeout) or enable
+/// LockOptions::renew. To keep a former holder's writes out of a database, call fence() in each
+/// transaction. See `guide/leases.md`.
 class MEMCACHEDLOCK_EXPORT LeaseLost : public Error {
  public:
   using Error::Error;
   ~LeaseLost() override;
 };
 
-/// A key is empty, or does not fit the call.
+/// Thrown when a key is empty or is not valid for the call.
 ///
-/// A key does not fit in these cases:
-/// - a LockSet without keys, or with more than LockSet::max_keys;
-/// - Lease::fencing_token() for a key that the lease does not have, or without the key if it has
-///   several;
-/// - break_lock() for a lock with another ClientOptions::prefix.
+/// Apart from an empty key, the causes are:
+/// - A LockSet has no keys, or more than LockSet::max_keys.
+/// - Lease::fencing_token() is called with a key that the lease does not cover, or without a key on
+///   a lease that has several tokens.
+/// - break_lock() is called for a lock with a different ClientOptions::prefix.
 class MEMCACHEDLOCK_EXPORT InvalidKey : public Error {
  public:
   using Error::Error;
   ~InvalidKey() override;
 };
 
-/// The server list is malformed, or a server is none of the client's. The text names the entry.
+/// Thrown when a server list is malformed, or a server is not in the client's list. The message
+/// names the entry.
 class MEMCACHEDLOCK_EXPORT InvalidServers : public Error {
  public:
   using Error::Error;
   ~InvalidServers() override;
 };
 
-/// An option is out of its range. The text names the option and its range.
+/// Thrown when an option is out of range. The message names the option and its range.
 class MEMCACHEDLOCK_EXPORT InvalidOption : public Error {
  public:
   using Error::Error;
   ~InvalidOption() override;
 };
 
-/// The lock was not acquired within the limit of the wait.
+/// Thrown when a lock is not acquired within the wait timeout or before the deadline.
 ///
-/// The limit is LockOptions::max_wait, or that of with_lockable(). try_lock_for() returns false
-/// instead of throwing.
+/// The limit comes from LockOptions::max_wait, Locked::with_deadline() or with_lockable().
+/// try_lock_for() returns false instead of throwing.
 class MEMCACHEDLOCK_EXPORT TimedOut : public Error {
  public:
   using Error::Error;
   ~TimedOut() override;
 };
 
-/// The acquire was refused at once, because this process has too many calls for the key.
+/// Thrown immediately when this process already has LockOptions::max_pending calls for the key
+/// (load shedding).
 ///
-/// The limit is LockOptions::max_pending. A wrapped function has not run, so a service can tell its
-/// caller to try again later.
+/// A wrapped function has not run, so a service can tell its caller to retry later.
 class MEMCACHEDLOCK_EXPORT Overloaded : public TimedOut {
  public:
   using TimedOut::TimedOut;
   ~Overloaded() override;
 };
 
-/// The wait timed out while the restart guard was blocking the lock.
+/// Thrown when a wait times out while the restart guard is blocking the lock.
 ///
-/// memcached is new or was restarted or flushed, and grants no lock until earlier leases have
+/// memcached is new or was restarted or flushed, so no lock is granted until earlier leases have
 /// expired (see RestartGuard). A service should report this as an outage rather than as contention.
 class MEMCACHEDLOCK_EXPORT RestartGuardTimeout : public TimedOut {
  public:
@@ -193,7 +205,7 @@ class MEMCACHEDLOCK_EXPORT RestartGuardTimeout : public TimedOut {
   ~RestartGuardTimeout() override;
 };
 
-/// The wait for a lock was cancelled, or move_servers() was stopped.
+/// Thrown when the wait for a lock is canceled, or when move_servers() is stopped.
 class MEMCACHEDLOCK_EXPORT Cancelled : public Error {
  public:
   using Error::Error;

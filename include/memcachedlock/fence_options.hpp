@@ -1,4 +1,4 @@
-// The table in which fence() keeps its tokens: FenceOptions, create_fence_table(), reset_fence().
+// FenceOptions, create_fence_table() and reset_fence(): the table in which fence() stores tokens.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -20,7 +20,7 @@ namespace memcachedlock {
 struct FenceOptions;
 
 namespace detail {
-/// Lets argument-dependent lookup find the functions that the header of a database declares later.
+/// Lets argument-dependent lookup find the functions that a database's header declares later.
 struct StoreTag {};
 
 template <class Store>
@@ -29,18 +29,19 @@ concept FenceStore = requires(Store& store, const FenceOptions& options) {
 };
 }  // namespace detail
 
-/// Options of fence(), create_fence_table() and reset_fence(). All writers of a key must use the
-/// same table.
+/// The options of fence(), create_fence_table() and reset_fence(). All writers of a key must use
+/// the same table.
 struct FenceOptions {
-  /// The schema of the table `memcachedlock_fence`; in SQLite, the name of an attached database.
+  /// The schema of the table `memcachedlock_fence` or, in SQLite, the name of an attached database.
   ///
-  /// Give the name without quotation marks. Its case counts in PostgreSQL. If it is empty, the
-  /// table is the first one of that name that the connection finds.
+  /// Do not quote the name, which is case-sensitive in PostgreSQL. If it is empty (the default),
+  /// the first `memcachedlock_fence` table that the connection finds is used.
   std::string schema{};
 
   /// @cond
-  // Argument-dependent lookup finds these functions, but not the objects of the same names.
-  // They name the stores, because a deduced parameter would beat a program's own overloads.
+  // These friends exist because argument-dependent lookup does not find the function objects of the
+  // same names. They spell out the store types, because a deduced parameter would take precedence
+  // over an application's own overloads.
   template <class Tag = detail::StoreTag>
   friend void create_fence_table(sqlite3* store, const FenceOptions& options) {
     create_fence_table_in(Tag(), store, options);
@@ -77,31 +78,35 @@ struct ResetFence {
 };
 }  // namespace detail
 
-/// Function objects, which can be passed as callables with or without their last argument.
-inline namespace function_objects {  // keeps them apart from the friends of FenceOptions
+/// Function objects, which can be passed as callables and invoked with or without their last
+/// argument.
+inline namespace function_objects {  // avoids a name clash with the friends of FenceOptions
 
-/// `create_fence_table(store, options = {})` creates the table of fence(), unless the connection
-/// finds one.
+/// `create_fence_table(store, options = {})` creates the table that fence() uses, unless it already
+/// exists.
 ///
-/// `store` is a `pqxx::transaction_base&` (postgres.hpp) or a `sqlite3*` (sqlite.hpp). Several
-/// processes may call it at the same time. The table is `memcachedlock_fence`. It shows unprintable
-/// bytes of a key as `\xHH`, and a long key as its digest.
+/// `store` is a `pqxx::transaction_base&` (include postgres.hpp) or a `sqlite3*` (include
+/// sqlite.hpp). Several processes may call the function concurrently. The table is named
+/// `memcachedlock_fence`. It stores the unprintable bytes of a key as `\xHH`, and a long key as its
+/// digest.
 ///
-/// In PostgreSQL without FenceOptions::schema, a new table is in the first schema of the
-/// `search_path`, which may be the role's own. PostgreSQL sends a warning then if another schema
-/// has such a table. If the table exists, the call needs no privilege to create it.
+/// In PostgreSQL, the call needs the `CREATE` privilege only if the connection does not find the
+/// table. Without FenceOptions::schema, the table is created in the first schema of the
+/// `search_path`, which may be the role's own schema. In that case, PostgreSQL sends a warning if
+/// another schema already has such a table.
 ///
-/// In SQLite, no transaction may be open. If the database file is locked, the call waits for up to
-/// 10 s, and then throws SqliteConflict.
+/// In SQLite, call it outside a transaction. If the database file is locked, the call waits for up
+/// to 10 s and then throws SqliteConflict.
 inline constexpr detail::LikeFunction<detail::CreateFenceTable> create_fence_table{};
 
-/// `reset_fence(store, key, options = {})` forgets the fencing tokens of `key` in all scopes, so
-/// that fence() accepts lower ones again.
+/// `reset_fence(store, key, options = {})` deletes the stored fencing tokens of `key` in all
+/// scopes, so that fence() accepts lower tokens again.
 ///
-/// This is needed if all memcached servers were replaced at once, because tokens begin anew then.
-/// It is also needed once if the key was fenced by tokens of several scopes. Call it when no
-/// earlier holder can still be at work, because its writes are not refused afterwards. It reads the
-/// whole table.
+/// Call it after all memcached servers have been replaced at once, because tokens then start over.
+/// You also need to call it once if the key was fenced with tokens from several scopes. The call
+/// scans the whole table.
+/// @warning Make sure that no earlier holder is still running, because its writes are no longer
+/// rejected after the reset.
 inline constexpr detail::LikeFunction<detail::ResetFence> reset_fence{};
 
 }  // namespace function_objects

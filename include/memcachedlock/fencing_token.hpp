@@ -1,4 +1,4 @@
-// FencingToken: a number by which a store can refuse late writers.
+// FencingToken: an increasing number that lets a store reject writes from a former lock holder.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -9,30 +9,30 @@
 
 namespace memcachedlock {
 
-/// A number by which a store can refuse the write of a former holder.
+/// An increasing number that lets a store reject writes from a former lock holder.
 ///
-/// Each exclusive holder of a key has a higher token than the holders before it, also after a
-/// restart of the server. A holder that was paused for longer than its lease may write without
-/// knowing that it has lost the lock. A store that keeps the highest token of each key can refuse
-/// its write: see fence() for PostgreSQL and SQLite.
+/// Each exclusive holder of a key gets a higher token than all earlier holders, even across a
+/// memcached restart. A holder that is paused for longer than its lease may write without knowing
+/// that it has lost the lock. A store that remembers the highest token per key can reject that
+/// write, as fence() does for PostgreSQL and SQLite. See `guide/fences.md`.
 ///
-/// Holders of a shared lock may have equal tokens, and those of a lock with slots have no order.
-/// The token {0, 0} means that no lock was held. The idea is described in Kleppmann, "How to do
-/// distributed locking" (2016).
+/// Holders of a shared lock may have equal tokens, and the tokens of semaphore holders are
+/// unordered. The token {0, 0} means that no lock was held. The technique is described in
+/// Kleppmann, "How to do distributed locking" (2016).
 struct MEMCACHEDLOCK_EXPORT FencingToken {
-  std::uint64_t epoch = 0;     ///< Rises when the server restarts or is flushed.
-  std::uint64_t sequence = 0;  ///< Rises from holder to holder within an epoch.
+  std::uint64_t epoch = 0;     ///< Increases when the server is restarted or flushed.
+  std::uint64_t sequence = 0;  ///< Increases with each holder within an epoch.
 
-  /// Returns the token of a thread that has no right to the hold of another thread. fence() always
-  /// refuses it, and it is lower than the token of any holder.
+  /// Returns the token that a thread gets for a lock that another thread holds and that it may not
+  /// use. It is lower than any holder's token, and fence() always rejects it.
   [[nodiscard]] static constexpr FencingToken refused() noexcept { return {0, 1}; }
 
-  /// Returns the token as a text of 33 characters, which sorts in the order of the tokens.
+  /// Returns the token as a 33-character string. The strings sort in the same order as the tokens.
   [[nodiscard]] std::string to_string() const;
 
-  /// Returns whether a store must check the token: false only for {0, 0}.
+  /// Returns whether a store must check the token, which is true for every token except {0, 0}.
   explicit operator bool() const noexcept { return epoch != 0 || sequence != 0; }
-  /// Compares two tokens of one key: that of the later holder is greater.
+  /// Compares two tokens of the same key. The later holder's token is greater.
   friend auto operator<=>(const FencingToken&, const FencingToken&) = default;
 };
 

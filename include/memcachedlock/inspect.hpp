@@ -1,4 +1,4 @@
-// Shows the holders and waiters of locks, and frees a lock by hand: for operators and their tools.
+// Administrative functions that show the holders and waiters of locks, and force a release.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -13,94 +13,94 @@
 #include "memcachedlock/fencing_token.hpp"
 #include "memcachedlock/options.hpp"
 
-#pragma push_macro("slots")  // a keyword of Qt
+#pragma push_macro("slots")  // Qt defines this keyword as a macro
 #undef slots
 
 namespace memcachedlock {
 
-/// A thread that holds a lock or waits for it.
+/// A thread that holds a lock or is waiting for it.
 struct Participant {
-  std::string token;  ///< The same as acquisition_id(). It is no fencing token.
-  std::string host;   ///< Host name, as gethostname() returns it.
-  int pid = 0;        ///< Process id on that host.
-  int thread = 0;     ///< Thread id of the thread that asked for the lock, as gettid() returns it.
-  std::string note = {};  ///< LockOptions::note, as it was given.
+  std::string token;      ///< The value of acquisition_id(). This is not a fencing token.
+  std::string host;       ///< The host name, from gethostname().
+  int pid = 0;            ///< The process ID on that host.
+  int thread = 0;         ///< The ID of the thread that requested the lock, from gettid().
+  std::string note = {};  ///< The unmodified LockOptions::note.
 
-  /// Identifies this acquire. No two acquires have the same id.
+  /// Returns the unique ID of this acquisition.
   [[nodiscard]] const std::string& acquisition_id() const noexcept { return token; }
 
-  /// Returns whether both are the same acquire.
+  /// Returns whether both objects describe the same acquisition.
   friend bool operator==(const Participant&, const Participant&) = default;
 };
 
-/// Returns the beginning of Participant::acquisition_id() that all acquires of this process have in
-/// common.
+/// Returns the prefix of Participant::acquisition_id() that all acquisitions by this process share.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT std::string own_token_prefix();
 
-/// The holders and waiters of a lock at one moment.
+/// A snapshot of a lock's holders and waiters.
 ///
-/// If there are several holders, the times and the fencing token are those of the first one. The
-/// times are off by the difference between the clocks of the holder's host and this host. If that
-/// difference is large, or the lock has had waiters, the times are exact to a few seconds.
+/// If there are several holders, the times and the fencing token refer to the first one. The times
+/// include any clock skew between the holder's host and this host. If the skew is large, or if the
+/// lock has had waiters, they are accurate to a few seconds.
 struct LockStatus {
-  /// Key as it was given to inspect(). list_locks() returns `scope^key` if there is a scope. A key
-  /// with control characters or of more than 400 bytes is shown as 64 digits. inspect() accepts all
-  /// of these forms.
+  /// The key, as passed to inspect(). For a key with a scope, list_locks() returns `scope^key`. A
+  /// key that contains control characters or exceeds 400 bytes is shown as a 64-digit digest.
+  /// inspect() accepts all of these forms.
   std::string key;
-  std::string item;    ///< Name of the lock's item on the server.
-  std::string server;  ///< Address of the home server.
-  /// Second server that keeps the lock while the server list changes. Empty otherwise.
+  std::string item;    ///< The name of the lock's item in memcached.
+  std::string server;  ///< The address of the home server.
+  /// The second server that stores the lock during a server list change, and otherwise empty.
   std::string moves_to;
-  /// Whether the lock is reserved: for the owner of a ZLock, or by LockOptions::at_least.
+  /// Whether the lock is reserved, either for the owner of a ZLock or by LockOptions::at_least.
   bool reserved = false;
-  /// Name of the owner if it has one (OwnerId::named()). Empty otherwise.
+  /// The name of the owner (OwnerId::named()), or empty if the owner has no name.
   std::string owner;
-  /// Mode in which the lock is held.
+  /// The mode in which the lock is held.
   Mode mode = Mode::exclusive;
-  int slots = 1;  ///< LockOptions::slots of the holders.
-  /// Holders of the lock: several if it is shared or has slots. A named owner has one for each
-  /// process.
+  int slots = 1;  ///< The holders' LockOptions::slots.
+  /// The holders, of which a shared lock or a semaphore can have several. A named owner is listed
+  /// once per process.
   std::vector<Participant> holders;
-  /// Waiters in the queue, in order. A local queue of threads appears as one waiter.
+  /// The waiters, in queue order. Threads that are queued within a process appear as one waiter.
   std::vector<Participant> waiters;
-  /// Length of the lease.
+  /// The lease duration (TTL).
   std::chrono::milliseconds timeout{0};
-  /// Time until the lease ends. 0 if it has ended. No value if the lock was just granted to a
-  /// waiter that has not confirmed it yet. For a reservation it may be more than `timeout`.
+  /// The time until the lease expires, or 0 if it has expired. It is std::nullopt if the lock has
+  /// just been granted to a waiter that has not confirmed it yet. For a reservation, it may exceed
+  /// `timeout`.
   std::optional<std::chrono::milliseconds> lease_left;
-  /// Time since the lock was acquired. No value if `lease_left` has none.
+  /// The time since the lock was acquired. It is std::nullopt whenever `lease_left` is.
   std::optional<std::chrono::milliseconds> held_for;
-  /// How long holders have recently kept the lock. 0 if that is not known.
+  /// The typical recent hold time, or 0 if unknown.
   std::chrono::microseconds usual_hold{0};
-  /// Number of releases since the lock was last free without waiters.
+  /// The number of releases since the lock was last free and had no waiters.
   std::uint64_t releases = 0;
-  /// Fencing token of the holder. {0, 0} if it is not known, for example before the first renewal
-  /// of a lock that has had waiters.
+  /// The holder's fencing token, or {0, 0} if unknown. For example, the token of a lock that has
+  /// had waiters is unknown until its first renewal.
   FencingToken token;
 };
 
-/// Returns the holders and waiters of a lock. No value if the lock is free. Thread safe.
+/// Returns the holders and waiters of a lock, or std::nullopt if the lock is free.
 ///
-/// After a restart, even a free lock may not be granted yet: see Diagnosis::guard_age.
-/// @param key The key, or LockStatus::key of a lock that list_locks() has returned.
-/// @param scope LockOptions::scope of the lock.
+/// After a memcached restart, the restart guard can block even a free lock (see
+/// Diagnosis::guard_age). Thread-safe.
+/// @param key The key, or a LockStatus::key from list_locks().
+/// @param scope The lock's LockOptions::scope.
 /// @throws InvalidKey if `key` is empty.
-/// @throws Unavailable if the server does not answer.
-/// @throws ServersDiffer if other clients use another server list.
-/// @throws ServerError if the item of that name is not a lock.
+/// @throws Unavailable if the server does not respond.
+/// @throws ServersDiffer if other clients use a different server list.
+/// @throws ServerError if the item with that name is not a lock.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT std::optional<LockStatus> inspect(const MemcachedClient& client,
                                                                      std::string_view key,
                                                                      std::string_view scope = {});
 
-/// Returns all locks of one server, sorted by key.
+/// Returns all locks on one server that have the client's ClientOptions::prefix, sorted by key.
 ///
-/// The list has the locks with the client's ClientOptions::prefix. It needs memcached 1.4.31 or
-/// later, without a login. Before memcached 1.6.10, a lock that changes during the call can be
-/// missing. Thread safe.
-/// @param limit Longest time for reading the names of all items on the server.
-/// @throws InvalidServers if `server` is none of the client's.
-/// @throws Unavailable if the server does not answer, or if the names take longer than `limit`.
-/// @throws ServersDiffer if other clients use another server list.
+/// This requires memcached 1.4.31 or later, without authentication. Before memcached 1.6.10, a lock
+/// that changes during the call may be missing from the result. Thread-safe.
+/// @param limit The timeout for listing the names of all items on the server (default: 1 minute).
+/// @throws InvalidServers if `server` is not in the client's server list.
+/// @throws Unavailable if the server does not respond, or if the listing takes longer than `limit`.
+/// @throws ServersDiffer if other clients use a different server list.
 /// @throws ServerError if the server does not list its items.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT std::vector<LockStatus> list_locks(
     const MemcachedClient& client, const ServerAddress& server,
@@ -108,18 +108,19 @@ struct LockStatus {
 
 /// The result of break_lock().
 enum class Broken {
-  freed,   ///< The lock was taken from its holders. It is free, or the first waiter has it.
-  changed  ///< These holders had already left the lock. Later holders keep it.
+  freed,   ///< The holders were removed, so the lock is free or belongs to the first waiter.
+  changed  ///< The given holders no longer held the lock. Later holders are not affected.
 };
 
-/// Frees a lock whose holder has died or hangs.
+/// Forcibly releases a lock whose holder has crashed or hung.
 ///
-/// The holders in `status` lose the lock, even if they have renewed their lease meanwhile. Later
-/// holders keep it. A holder that is still alive works on until its next renewal. Until then only a
-/// fencing token can keep its writes out of a store. Thread safe.
-/// @throws InvalidKey if the lock has another ClientOptions::prefix.
-/// @throws Unavailable if the server does not answer.
-/// @throws ServerError if the server does not answer as memcached does.
+/// The holders listed in `status` lose the lock, even if they have since renewed their lease. Later
+/// holders are not affected. Thread-safe.
+/// @warning A holder that is still running does not notice the loss until its next renewal. Until
+/// then, only a fencing token can keep its writes out of a store.
+/// @throws InvalidKey if the lock has a different ClientOptions::prefix.
+/// @throws Unavailable if the server does not respond.
+/// @throws ServerError if the response is not a valid memcached response.
 MEMCACHEDLOCK_EXPORT Broken break_lock(const MemcachedClient& client, const LockStatus& status);
 
 }  // namespace memcachedlock

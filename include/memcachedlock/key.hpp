@@ -1,4 +1,4 @@
-// Key: the name of a lock, and of its item in memcached.
+// Key: maps the name of a lock to the name of its item in memcached.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -13,55 +13,55 @@
 
 namespace memcachedlock {
 
-/// The name of a lock, and the name of the item in which memcached keeps it.
+/// The name of a lock, together with the name of the memcached item that stores it.
 ///
-/// Programs seldom need this class, because locks take their key as text. Use item() to lock
-/// several keys one by one in the order in which a LockSet does, or to find a lock in memcached.
+/// Applications rarely need this class, because locks take their key as a string. Use item() to
+/// find a lock in memcached, or to acquire several locks one by one in the same order as a LockSet.
 ///
-/// The item's name is the prefix, the scope and the text, if memcached accepts these as a key.
-/// Otherwise a part is replaced by its SHA-256 digest. Different locks have different items.
-///
-/// Never put two pointers or literals in braces for a key or a scope. Where the compiler can't
-/// refuse that, C++ reads them as the ends of one text. Several keys need a LockSet.
+/// The item name consists of the prefix, the scope and the key. If that is not a valid memcached
+/// key, part of it is replaced by its SHA-256 digest. Different locks have different item names.
+/// @warning Never pass two pointers or string literals in braces, such as `{"a", "b"}`, as a key or
+/// scope. Where the compiler cannot reject this, it treats them as the start and end of one string.
+/// To lock several keys, use a LockSet.
 class MEMCACHEDLOCK_EXPORT Key {
  public:
-  /// Makes the name of a lock. `prefix` is ClientOptions::prefix, and `scope` is
-  /// LockOptions::scope.
+  /// Constructs a key from ClientOptions::prefix, LockOptions::scope and the key string `text`.
   /// @throws InvalidKey if `text` is empty.
   Key(std::string_view prefix, std::string_view scope, std::string_view text);
 
-  /// Returns the text for messages: shortened, and with `\xHH` for bytes that can't be shown.
+  /// Returns the key for use in messages, shortened and with unprintable bytes escaped as `\xHH`.
   [[nodiscard]] const std::string& text() const noexcept { return text_; }
-  /// Returns the whole text as it was given.
+  /// Returns the complete, unmodified key string.
   [[nodiscard]] const std::string& given() const noexcept {
     return given_.empty() ? text_ : given_;
   }
-  /// Returns the name of the lock's item in memcached: up to 250 printable characters.
+  /// Returns the name of the lock's item in memcached, which has up to 250 printable characters.
   [[nodiscard]] const std::string& item() const noexcept { return item_; }
 
-  /// Returns the key of the same lock on another server of a MajorityLock.
+  /// Returns the key of one replica of a MajorityLock. For internal use.
   ///
-  /// Used by the library. `number` is 0 for this key itself, 1 and 2 for the others.
+  /// A `number` of 0 selects this key itself, and 1 and 2 select the replicas on the other servers.
   [[nodiscard]] Key copy(std::string_view prefix, int number) const;
-  /// Returns the item name that decides the home server. It is the same for all results of copy().
+  /// Returns the item name that determines the home server, which is the same for all replicas.
   [[nodiscard]] const std::string& placed_by() const noexcept {
     return placed_by_.empty() ? item_ : placed_by_;
   }
-  /// Returns the number that was given to copy(), else 0.
+  /// Returns the replica number that was passed to copy(), or 0 for the original key.
   [[nodiscard]] int number() const noexcept { return number_; }
 
-  /// Returns the key of an item that was found on a server.
+  /// Returns the key for an item name that was found on a server.
   ///
-  /// Its text is what follows the prefix. No value if the item has another prefix or is not a lock.
+  /// The key's text is the part of the name after the prefix. Returns std::nullopt if the item has
+  /// a different prefix or is not a lock.
   [[nodiscard]] static std::optional<Key> from_item(std::string_view prefix, std::string_view item);
 
-  /// Returns the name of the item in which the library keeps data about the server.
+  /// Returns the name of the item in which the library stores its metadata about the server.
   [[nodiscard]] static std::string server_item(std::string_view prefix);
-  /// Returns the name of the item in which early versions of the library keep data about the
-  /// server.
+  /// Returns the name of the metadata item that early versions of the library use.
   [[nodiscard]] static std::string epoch_item(std::string_view prefix);
 
-  /// @name Deleted, because two literals in braces are no text
+  /// @name Deleted, because C++ would treat two literals in braces as the start and end of one
+  /// string
   /// @{
   Key(detail::TwoLiterals, std::string_view, std::string_view) = delete;
   Key(std::string_view, detail::TwoLiterals, std::string_view) = delete;

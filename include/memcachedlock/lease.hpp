@@ -1,4 +1,4 @@
-// Lease: what the code under a lock can ask about it.
+// Lease: the state of a held lock, for the code that runs under it.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -22,56 +22,62 @@ class Lease;
 namespace detail {
 class Holding;
 class LeaseView;
-/// Returns what the LeaseLost for this lease advises.
+/// Returns the advice for the LeaseLost message about this lease.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT const char* loss_advice(const Lease& lease) noexcept;
-/// Writes the warning of a lost lease, for a caller that can't throw LeaseLost.
+/// Logs a warning if the lease was lost, for callers that cannot throw LeaseLost.
 MEMCACHEDLOCK_EXPORT void warn_if_lost(const Lease& lease) noexcept;
 }  // namespace detail
 
-/// The lease of a held lock: time left, fencing token, and notice of its loss.
+/// A handle to a held lock that provides its remaining time, its fencing token and notification of
+/// lock loss.
 ///
-/// Functions under with_lock() can take a `const Lease&` as their first parameter. Copies refer to
-/// the same hold, and any thread may use them. The member functions make no request.
+/// Get one from BasicLock::lease(), or declare a `const Lease&` as the first parameter of a
+/// function that you pass to with_lock(). Copies refer to the same acquisition, and any thread may
+/// use them. No member function contacts memcached. See `guide/leases.md`.
 ///
-/// A default-constructed Lease is for code that runs without a lock. It has no token and no time
-/// left, and is never lost.
+/// A default-constructed Lease represents code that runs without a lock.
 class MEMCACHEDLOCK_EXPORT Lease {
  public:
-  /// Makes a lease of no lock: no token, no time left, never lost.
+  /// Constructs an empty lease, which has no fencing token and no remaining time, and is never
+  /// lost.
   Lease() noexcept;
   ~Lease();
-  /// Makes a copy that refers to the same hold.
+  /// Constructs a copy that refers to the same acquisition.
   Lease(const Lease&) noexcept;
-  /// Refers to the hold of the other lease from now on.
+  /// Makes this object refer to the same acquisition as the other lease.
   Lease& operator=(const Lease&) noexcept;
 
-  /// Returns whether the lock is held and its lease has not ended. Time in which the host sleeps
-  /// counts.
+  /// Returns whether the lock is held and its lease has not expired. Time during which the host is
+  /// suspended counts toward the lease.
   [[nodiscard]] bool owns_lock() const;
-  /// Returns the time until the lease ends. 0 if the lock is not held.
+  /// Returns the time until the lease expires, or 0 if the lock is not held.
   [[nodiscard]] std::chrono::milliseconds remaining() const;
-  /// Returns the fencing token of the hold. It stays the same after the lock was released or lost.
-  /// @throws InvalidKey if there are several tokens, as with LockOptions::majority or several keys.
+  /// Returns the fencing token, which does not change when the lock is released or lost.
+  /// @throws InvalidKey if the lease has several tokens, because it covers several keys or uses
+  ///   LockOptions::majority.
   [[nodiscard]] FencingToken fencing_token() const;
-  /// Returns the fencing token of one key of a lease that has several. {0, 0} without a lock.
-  /// @throws InvalidKey if `key` is none of the keys, or the lock has LockOptions::majority.
+  /// Returns the fencing token for one key of a multi-key lock, or {0, 0} without a lock.
+  /// @throws InvalidKey if the lease does not cover `key`, or uses LockOptions::majority.
   [[nodiscard]] FencingToken fencing_token(std::string_view key) const;
-  /// Deleted, because two literals in braces are no key.
+  /// Deleted, because C++ would treat `{"a", "b"}` as the start and end of one string.
   void fencing_token(detail::TwoLiterals) const = delete;
-  /// Returns all fencing tokens of the lease with their names, for fence().
+  /// Returns all fencing tokens of the lease by name, for use by fence().
   ///
-  /// The name of a token is its key. With LockOptions::majority, a key has a token for each server
-  /// on which it was acquired, and {0, 0} for the other ones.
+  /// Each token is named after its key. With LockOptions::majority, a key has one token per server,
+  /// which is {0, 0} for the servers on which the key was not acquired.
   [[nodiscard]] std::map<std::string, FencingToken> fencing_tokens() const;
-  /// Returns a text that stands for ClientOptions::prefix and LockOptions::scope, for fence().
+  /// Returns a string that identifies the lock's ClientOptions::prefix and LockOptions::scope, for
+  /// use by fence().
   ///
-  /// Tokens of a key can only be compared if their leases have the same text. Empty without a lock.
+  /// Two tokens of a key are comparable only if their leases have the same key space. The string is
+  /// empty without a lock.
   [[nodiscard]] std::string key_space() const;
-  /// Returns a stop token that is stopped when the lock is lost: see BasicLock::lost().
+  /// Returns a stop token that signals lock loss. See BasicLock::lost().
   [[nodiscard]] std::stop_token lost() const;
-  /// Lets the release free the key at once, in spite of LockOptions::at_least.
+  /// Cancels the minimum lock time (LockOptions::at_least), so that the release frees the key
+  /// immediately.
   ///
-  /// A wrapped job calls this if it has failed, so that another host can try.
+  /// Call it from a wrapped job that has failed, so that another host can retry the job.
   void waive_at_least() const noexcept;
 
  private:
@@ -85,7 +91,7 @@ class MEMCACHEDLOCK_EXPORT Lease {
   MEMCACHEDLOCK_HIDDEN explicit Lease(std::shared_ptr<detail::LeaseView> view) noexcept;
   std::shared_ptr<detail::LeaseView> view_;
 
-  // These keep the exported symbols and the size of the class as earlier versions had them.
+  // These members preserve the exported symbols and the class size, for ABI compatibility.
   explicit Lease(std::shared_ptr<detail::Holding> unused) noexcept;
   std::shared_ptr<detail::Holding> unused_;
 };

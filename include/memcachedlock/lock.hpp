@@ -1,4 +1,4 @@
-// Lock: one holder at a time, over all processes; and the members that Lock, RLock and ZLock share.
+// Lock, a distributed mutex, and BasicLock, the common interface of Lock, RLock and ZLock.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -29,255 +29,278 @@ namespace memcachedlock {
 namespace detail {
 class LockCore;
 class LockRef;
-/// Selects the constructor that takes over only the holds that the calling thread may use.
+/// Selects the constructor that takes over only the acquisitions that the calling thread may use.
 struct OwnHolds {};
 }  // namespace detail
 
-/// The members that Lock, RLock and ZLock have in common.
+/// The common interface of Lock, RLock and ZLock.
 ///
-/// They meet the standard's *TimedLockable* and *SharedTimedLockable* requirements. So
-/// std::lock_guard, std::unique_lock, std::scoped_lock and std::shared_lock work with them.
+/// The class meets the standard *TimedLockable* and *SharedTimedLockable* requirements, so it works
+/// with std::lock_guard, std::unique_lock, std::shared_lock and a std::scoped_lock of one lock.
 ///
-/// Threads may share a lock object, as they share a std::mutex. Each thread then sees and releases
-/// its own hold. An exclusive hold keeps other threads of the object out even if it runs without
-/// the lock (OnUnavailable::proceed). For each thread an object is in one of these states:
+/// @warning Do not pass several locks to `std::scoped_lock` or `std::lock`, which starve under
+/// contention and ignore LockOptions::max_wait. They wait for one lock, only try the others, and
+/// start over if that fails, but try_lock() cannot overtake the waiters in a FIFO queue. Use a
+/// LockSet instead. Alternatively, nest guards in a fixed order and set LockOptions::renew, so that
+/// the first lease does not expire while you wait for the second lock.
+///
+/// Threads may share a lock object like a std::mutex, and each thread sees and releases only its
+/// own acquisition. An exclusive lock excludes the other threads that use the same object even when
+/// it fails open (OnUnavailable::proceed). For each thread, the object is in one of these states:
 ///
 /// | State       | Reached by                             | owns_lock() | lock()   | release()   |
 /// |-------------|----------------------------------------|-------------|----------|-------------|
-/// | free        | constructor, release                   | false       | acquires | throws      |
+/// | free        | construction or release                | false       | acquires | throws      |
 /// | held        | lock(), try_lock() and their variants  | true        | throws   | released    |
-/// | lost        | the lease ended, or was taken away     | false       | throws   | lost        |
-/// | unprotected | lock() with OnUnavailable::proceed     | false       | throws   | unavailable |
+/// | lost        | the lease expiring or being taken away | false       | throws   | lost        |
+/// | unprotected | lock() failing open                    | false       | throws   | unavailable |
 ///
-/// `throws` means std::system_error. An RLock or ZLock does not throw it from lock(), because its
-/// owner may enter it again. If such a lock is lost, lock() throws LeaseLost for an RLock, and
-/// continues without the lock for a ZLock. A lost lock stays lost until it is released.
+/// In the table, "throws" means std::system_error. RLock and ZLock are reentrant, so their owner
+/// may call lock() again. If the lock has been lost, that call throws LeaseLost for an RLock, and
+/// continues without the lock for a ZLock. A lost lock remains lost until it is released.
 ///
 /// @dotfile states.dot "The states of a lock"
 ///
-/// In a forked child no lock is held. Within a process, a hold belongs to the thread that acquired
-/// it, with these exceptions:
-/// - If the thread has ended, or the object was moved, the hold belongs to the next thread that
-///   uses the object. Do not move an object while other threads use it.
-/// - If no other thread has asked for the lock through this object, any thread may release and
-///   extend it, and gets its lease(). So a coroutine may change threads while it holds the lock.
-///   Only owns_lock() is false there.
-/// - If an event loop acquired the lock (asio.hpp), or if LockOptions::owner names an owner of an
-///   RLock or ZLock, any thread may use the hold.
+/// A forked child holds none of its parent's locks. Within a process, a lock belongs to the thread
+/// that acquired it, with these exceptions:
+/// - If that thread has exited or the object has been moved, the lock passes to the next thread
+///   that uses the object. Do not move an object while other threads are using it.
+/// - If no other thread has requested the lock through this object, any thread may release it,
+///   extend it or get its lease(), although owns_lock() returns false on the other threads. This
+///   allows a coroutine to switch threads while it holds the lock.
+/// - If the lock was acquired asynchronously (asio.hpp), or is an RLock or ZLock with an explicit
+///   LockOptions::owner, any thread may use it.
 class MEMCACHEDLOCK_EXPORT BasicLock {
  public:
-  /// Acquires the lock, and waits for it as long as necessary.
+  /// Acquires the lock, blocking until it is available.
   ///
-  /// LockOptions::max_wait limits the wait. After a restart of memcached, even a free lock may be
-  /// granted only after 30 s or more: see RestartGuard.
-  /// @throws Unavailable if the server does not answer, unless OnUnavailable::proceed is set.
-  /// @throws ServerError if the server can't keep locks, unless OnUnavailable::proceed is set.
-  /// @throws ServersDiffer if other clients use another server list.
-  /// @throws SlotsDiffer if the holder uses another number of slots.
-  /// @throws WouldDeadlock if the wait would never end.
-  /// @throws TimedOut if LockOptions::max_wait has passed, or its subclass RestartGuardTimeout if
-  /// the restart guard is the cause.
-  /// @throws LeaseLost if the owner enters an RLock again whose lease was lost.
+  /// The wait is unlimited unless you set LockOptions::max_wait. After a memcached restart, the
+  /// restart guard can block even an uncontended lock for 30 s or more, and the restart pause of up
+  /// to 1.5 s ignores `max_wait`. See RestartGuard.
+  /// @throws Unavailable if the server does not respond, unless OnUnavailable::proceed is set.
+  /// @throws ServerError if the server cannot store locks, unless OnUnavailable::proceed is set.
+  /// @throws ServersDiffer if other clients use a different server list.
+  /// @throws SlotsDiffer if the holder uses a different number of slots.
+  /// @throws WouldDeadlock if the wait could never succeed.
+  /// @throws TimedOut if LockOptions::max_wait elapses. The subclass RestartGuardTimeout is thrown
+  ///   if the restart guard is the cause.
+  /// @throws Overloaded if the key has reached LockOptions::max_pending.
+  /// @throws LeaseLost if the owner reenters an RLock whose lease has been lost.
   /// @throws std::system_error if the thread already holds this Lock.
   void lock() &;
-  /// Acquires the lock like lock(), but throws Cancelled once `stop` is requested.
+  /// Like lock(), but throws Cancelled when a stop is requested.
   void lock(const std::stop_token& stop) &;
-  /// Deprecated, because a temporary lock is released at the end of its statement.
+  /// Deprecated, because a temporary releases the lock at the end of the statement.
   [[deprecated("a temporary releases the lock at once; give it a name")]] void lock() && { lock(); }
-  /// Deprecated, because a temporary lock is released at the end of its statement.
+  /// Deprecated, because a temporary releases the lock at the end of the statement.
   [[deprecated("a temporary releases the lock at once; give it a name")]] void lock(
       const std::stop_token& stop) && {
     lock(stop);
   }
-  /// Acquires the lock if it is free, without waiting.
+  /// Tries to acquire the lock without waiting for another holder, and returns whether it
+  /// succeeded.
   ///
-  /// Returns false if there is another holder. It also returns false for a time after a restart of
-  /// memcached, and may pause at one that has just started: see RestartGuard. Throws what lock()
-  /// throws, except TimedOut.
+  /// Returns false if the lock is taken, if the key has reached LockOptions::max_pending, or during
+  /// the restart guard. After a memcached restart, the call can block for the restart pause of up
+  /// to 1.5 s (see RestartGuard). It throws the same exceptions as lock(), except TimedOut and its
+  /// subclasses.
   [[nodiscard]] bool try_lock();
-  /// Acquires the lock if that is possible within `limit`.
+  /// Tries to acquire the lock within `limit`, and returns whether it succeeded.
   ///
-  /// Returns false otherwise, and throws what lock() throws, except TimedOut. A request that has
-  /// begun may end later than `limit`. A limit of 0 or less means not to wait, and one of more than
-  /// a year means no limit.
+  /// A `limit` of 0 or less means not to wait, and a `limit` of more than a year means to wait
+  /// indefinitely. The call can exceed `limit` while a memcached command is in flight, or during
+  /// the restart pause. It throws the same exceptions as try_lock().
+  ///
+  /// If the key has reached LockOptions::max_pending, the call returns false immediately, so a
+  /// retry loop needs its own backoff.
   template <class Rep, class Period>
   [[nodiscard]] bool try_lock_for(const std::chrono::duration<Rep, Period>& limit) {
     return try_lock_for(limit, {});
   }
-  /// Acquires the lock like try_lock_for(), but throws Cancelled once `stop` is requested.
+  /// Like try_lock_for(), but throws Cancelled when a stop is requested.
   template <class Rep, class Period>
   [[nodiscard]] bool try_lock_for(const std::chrono::duration<Rep, Period>& limit,
                                   const std::stop_token& stop) {
     return acquire(detail::wait_limit(limit), stop);
   }
-  /// Acquires the lock if that is possible before `deadline`: see try_lock_for().
+  /// Like try_lock_for(), but waits until `deadline`.
   ///
-  /// The time that is left is computed once. Setting the clock later makes no difference.
+  /// The remaining time is computed once, so later clock adjustments have no effect.
   template <class Clock, class Duration>
   [[nodiscard]] bool try_lock_until(const std::chrono::time_point<Clock, Duration>& deadline) {
     return try_lock_until(deadline, {});
   }
-  /// Acquires the lock like try_lock_until(), but throws Cancelled once `stop` is requested.
+  /// Like try_lock_until(), but throws Cancelled when a stop is requested.
   template <class Clock, class Duration>
   [[nodiscard]] bool try_lock_until(const std::chrono::time_point<Clock, Duration>& deadline,
                                     const std::stop_token& stop) {
     return acquire(detail::wait_limit(deadline), stop);
   }
 
-  /// Acquires the lock in shared mode, whatever LockOptions::mode says. Otherwise like lock().
-  /// @throws InvalidOption if LockOptions::slots is more than 1.
+  /// Like lock(), but acquires a shared (read) lock, regardless of LockOptions::mode.
+  /// @throws InvalidOption if LockOptions::slots is greater than 1.
   void lock_shared() &;
-  /// Acquires the lock like lock_shared(), but throws Cancelled once `stop` is requested.
+  /// Like lock_shared(), but throws Cancelled when a stop is requested.
   void lock_shared(const std::stop_token& stop) &;
-  /// Deprecated, because a temporary lock is released at the end of its statement.
+  /// Deprecated, because a temporary releases the lock at the end of the statement.
   [[deprecated("a temporary releases the lock at once; give it a name")]] void lock_shared() && {
     lock_shared();
   }
-  /// Deprecated, because a temporary lock is released at the end of its statement.
+  /// Deprecated, because a temporary releases the lock at the end of the statement.
   [[deprecated("a temporary releases the lock at once; give it a name")]] void lock_shared(
       const std::stop_token& stop) && {
     lock_shared(stop);
   }
-  /// Acquires the lock in shared mode if that is possible without waiting: see try_lock().
+  /// Like try_lock(), but acquires a shared (read) lock.
   [[nodiscard]] bool try_lock_shared();
-  /// Acquires the lock in shared mode if that is possible within `limit`: see try_lock_for().
+  /// Like try_lock_for(), but acquires a shared (read) lock.
   template <class Rep, class Period>
   [[nodiscard]] bool try_lock_shared_for(const std::chrono::duration<Rep, Period>& limit) {
     return try_lock_shared_for(limit, {});
   }
-  /// Acquires the lock like try_lock_shared_for(), but throws Cancelled once `stop` is requested.
+  /// Like try_lock_shared_for(), but throws Cancelled when a stop is requested.
   template <class Rep, class Period>
   [[nodiscard]] bool try_lock_shared_for(const std::chrono::duration<Rep, Period>& limit,
                                          const std::stop_token& stop) {
     return acquire_shared(detail::wait_limit(limit), stop);
   }
-  /// Acquires the lock in shared mode if that is possible before `deadline`: see try_lock_until().
+  /// Like try_lock_until(), but acquires a shared (read) lock.
   template <class Clock, class Duration>
   [[nodiscard]] bool try_lock_shared_until(
       const std::chrono::time_point<Clock, Duration>& deadline) {
     return try_lock_shared_until(deadline, {});
   }
-  /// Acquires the lock like try_lock_shared_until(), but throws Cancelled once `stop` is requested.
+  /// Like try_lock_shared_until(), but throws Cancelled when a stop is requested.
   template <class Clock, class Duration>
   [[nodiscard]] bool try_lock_shared_until(const std::chrono::time_point<Clock, Duration>& deadline,
                                            const std::stop_token& stop) {
     return acquire_shared(detail::wait_limit(deadline), stop);
   }
 
-  /// Releases the lock. Does not throw: errors are reported to the observer.
+  /// Releases the lock, and reports any error to the observer instead of throwing.
   ///
-  /// It may return before the server has released the lock. Use release() if the lock must be free
-  /// at once.
+  /// The call may return before the server has processed the release. Use release() if the lock
+  /// must be free on return, or if you need to know whether it was lost.
   void unlock() noexcept;
-  /// Releases the lock, whatever its mode: the same as unlock().
+  /// Equivalent to unlock(), which releases the lock in either mode.
   void unlock_shared() noexcept { unlock(); }
-  /// Releases the lock, waits for the answer, and returns whether the lock was held until now.
+  /// Releases the lock, waits for the server's response, and reports whether the lock was still
+  /// held.
   /// @throws std::system_error if the thread does not hold the lock.
   [[nodiscard]] Release release();
-  /// Lets the next release free the key at once, in spite of LockOptions::at_least.
+  /// Cancels the minimum lock time (LockOptions::at_least), so that the next release frees the key
+  /// immediately.
   ///
-  /// Use it if the work was not done, so that another host can do it. It has no effect if the lock
-  /// is not held.
+  /// Call it if the work was not completed, so that another host can retry it. It has no effect if
+  /// the lock is not held.
   void waive_at_least() noexcept;
-  /// Begins a new lease. Returns false if the lock is lost.
+  /// Renews the lease, and returns whether the lock is still held.
   ///
-  /// The new lease is as long as the last one, or as LockOptions::timeout of this object if that is
-  /// longer. Work that may take longer than its lease can call this between its steps;
-  /// LockOptions::renew does so by itself. Without the lock (OnUnavailable::proceed) it returns
-  /// false, too.
-  /// @throws Unavailable if the server does not answer. The old lease goes on.
+  /// The new lease lasts as long as the previous one or this object's LockOptions::timeout,
+  /// whichever is longer. Call it between the steps of work that may outlast the lease, or set
+  /// LockOptions::renew to renew automatically. It returns false if the lock has been lost, or if
+  /// the acquisition continued without the lock (OnUnavailable::proceed).
+  /// @throws Unavailable if the server does not respond. The previous lease remains in effect.
   /// @throws std::system_error if the thread does not hold the lock.
   [[nodiscard]] bool extend();
 
-  /// Returns whether the lock is held and its lease has not ended. Makes no request.
+  /// Returns whether the lock is held and its lease has not expired, without contacting memcached.
   [[nodiscard]] bool owns_lock() const;
-  /// Returns the time until the lease ends. 0 if the lock is not held.
+  /// Returns the time until the lease expires, or 0 if the lock is not held.
   [[nodiscard]] std::chrono::milliseconds remaining() const;
-  /// Returns the fencing token of this hold, with which a store can refuse late writes.
+  /// Returns the fencing token, which lets a store reject writes from a former holder.
   ///
-  /// The token of a lost lock stays the same. Without a lock the token is {0, 0}. A thread that may
-  /// not release the hold of another thread gets FencingToken::refused(), and so does its lease().
-  /// @throws InvalidKey with LockOptions::majority, which has a token for each server: use lease().
+  /// The token is {0, 0} without a lock, and does not change when the lock is lost. If another
+  /// thread holds the lock through this object and the calling thread may not release it, both this
+  /// function and lease() give FencingToken::refused().
+  /// @throws InvalidKey with LockOptions::majority, which has one token per server. Use lease()
+  ///   instead.
   [[nodiscard]] FencingToken fencing_token() const;
-  /// Returns a stop token that is stopped when the lock is lost.
+  /// Returns a stop token that signals lock loss.
   ///
-  /// If the lease is not renewed, the token is stopped shortly before the lease ends: by an eighth
-  /// of its length, but at most 500 ms. If the lock was taken away earlier, the holder only notices
-  /// at its next request, such as a renewal.
+  /// If the lease is not renewed, the stop is requested shortly before it expires. The margin is
+  /// one eighth of the lease duration, and at most 500 ms. If the lock is taken away earlier, the
+  /// holder notices only at its next memcached command, such as a renewal.
   ///
-  /// Callbacks of the token run in a thread of the library and must be quick. They may use a copy
-  /// of lease(), but not the lock object, because that shows each thread only its own hold.
+  /// Stop callbacks run on one of the library's threads and must return quickly. They may use a
+  /// copy of lease(), but not the lock object, which shows each thread only its own acquisition.
   [[nodiscard]] std::stop_token lost() const;
-  /// Returns the key as it was given. Valid until the object is moved, assigned to or destroyed.
+  /// Returns the unmodified key. The reference is valid until the object is moved, assigned to or
+  /// destroyed.
   [[nodiscard]] const std::string& key() const noexcept;
-  /// Returns the address of the home server of the key, or of its first server with a majority.
+  /// Returns the address of the key's home server or, for a majority lock, of its first server.
   [[nodiscard]] const std::string& server() const noexcept;
-  /// Returns the lease of this hold, for the code that works under the lock.
+  /// Returns the Lease of the current acquisition, to pass to the code that runs under the lock.
   [[nodiscard]] Lease lease() const;
 
  protected:
-  /// A time of the steady clock, for derived classes.
+  /// A time point of the steady clock, for use by derived classes.
   using SteadyTime = std::chrono::steady_clock::time_point;
 
-  /// Makes a free lock.
+  /// Constructs an unlocked lock.
   /// @throws InvalidKey if `key` is empty.
-  /// @throws InvalidOption if an option is out of its range.
+  /// @throws InvalidOption if an option is out of range.
   BasicLock(const MemcachedClient& client, std::string_view key, LockOptions options,
             LockType type);
-  /// Makes a free lock whose lease begins with `first_lease`.
+  /// Constructs an unlocked lock whose first lease is given by `first_lease`.
   BasicLock(const MemcachedClient& client, std::string_view key, const LockOptions& options,
             LockType type, detail::FirstLease first_lease);
-  /// Releases what all threads hold through this object.
+  /// Releases every acquisition that any thread holds through this object.
   ~BasicLock();
-  /// Takes over the holds of `other`, which is free afterwards and can be used again.
+  /// Takes over the acquisitions of `other`, which is left unlocked and can be reused.
   BasicLock(BasicLock&& other) noexcept;
-  /// Takes over the holds that the calling thread has through `whole`.
+  /// Takes over the acquisitions that the calling thread holds through `whole`.
   BasicLock(BasicLock& whole, detail::OwnHolds part);
-  /// Releases the holds of this object, and takes over those of `other`.
+  /// Releases this object's acquisitions and takes over those of `other`.
   BasicLock& operator=(BasicLock&& other) noexcept;
 
-  /// Reserves the lock for its owner for `time`. This object is free afterwards.
+  /// Reserves the lock for its owner for the duration `time`, and leaves this object unlocked.
   void reserve(std::chrono::milliseconds time);
-  /// Notifies the observer of the client, if there is one.
+  /// Sends an event to the client's observer, if there is one.
   void notify(EventKind kind, int attempt = 0, std::string_view detail = {}) const noexcept;
 
  private:
   friend class detail::LockRef;
 
-  /// Longest wait. No value: no limit.
+  /// A wait timeout, where std::nullopt means no limit.
   using Limit = std::optional<std::chrono::nanoseconds>;
   bool acquire(Limit limit, const std::stop_token& stop);
   bool acquire_shared(Limit limit, const std::stop_token& stop);
   [[nodiscard]] MEMCACHEDLOCK_HIDDEN detail::LockCore& core() const noexcept;
 
-  /// Has the size that programs were built with.
+  /// Fixes the size of the storage, for ABI compatibility.
   struct Layout {
     std::array<void*, 10> pointers;
     std::array<unsigned, 3> numbers;
     OwnerId owner;
   };
-  /// Has the LockCore, so that a move needs no memory.
+  /// Stores the LockCore inline, so that a move does not allocate.
   alignas(Layout) mutable std::array<std::byte, sizeof(Layout)> storage_;
 };
 
-/// A lock with one holder at a time, over all processes and hosts that use the same server list.
-///
-/// Two objects of the same key exclude each other in one thread, too. Use an RLock for functions
-/// that call each other under a lock.
+/// A distributed mutex, which excludes all processes and hosts that use the same key and server
+/// list.
 /// @code
 /// memcachedlock::Lock lock(client, "reports/daily");
 /// const std::lock_guard held(lock);
 /// @endcode
+/// The lock expires after the lease duration (LockOptions::timeout, 30 s by default) unless you set
+/// LockOptions::renew or call extend(). It is not reentrant, and two objects for the same key
+/// exclude each other even within one thread. Use an RLock for functions that call each other under
+/// the same lock.
+///
+/// See BasicLock for thread safety. To lock several keys, use a LockSet, because `std::scoped_lock`
+/// and `std::lock` over several locks starve under contention.
 class MEMCACHEDLOCK_EXPORT MEMCACHEDLOCK_WARN_UNUSED Lock : public BasicLock {
  public:
-  /// Makes a free lock. Makes no request.
+  /// Constructs an unlocked lock without contacting memcached.
   /// @throws InvalidKey if `key` is empty.
-  /// @throws InvalidOption if an option is out of its range.
+  /// @throws InvalidOption if an option is out of range.
   [[nodiscard]] Lock(const MemcachedClient& client, std::string_view key, LockOptions options = {})
       : BasicLock(client, key, std::move(options), LockType::lock) {}
-  /// Deleted, because a null pointer is no key.
+  /// Deleted, because a null pointer is not a key.
   Lock(const MemcachedClient&, std::nullptr_t, LockOptions = {}) = delete;
-  /// Deleted, because two literals in braces are no key.
+  /// Deleted, because C++ would treat `{"a", "b"}` as the start and end of one string.
   Lock(const MemcachedClient&, detail::TwoLiterals, LockOptions = {}) = delete;
 };
 

@@ -1,4 +1,4 @@
-// LockSet: several keys under one lock object.
+// LockSet: a multi-key lock.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -34,151 +34,153 @@ class LockCore;
 class LockRef;
 }  // namespace detail
 
-/// Holds several keys at once, all or none: for a write that touches several objects.
+/// A multi-key lock that acquires all of its keys or none, for work that modifies several objects.
 ///
-/// Sets can't deadlock with each other, whatever the order of their keys. Code that locks some of
-/// the keys one by one must do so in the order of Key::item(). Otherwise it can deadlock with a
-/// set.
+/// Sets cannot deadlock with each other, regardless of the order in which you list their keys. Code
+/// that locks some of the same keys one by one must do so in the order of Key::item(), or it can
+/// deadlock with a set.
 ///
-/// A set meets the standard's *TimedLockable* and *SharedTimedLockable* requirements, so
-/// std::lock_guard, std::unique_lock and std::shared_lock work with it. Threads may share a set,
-/// and its states are those of a BasicLock. The observer receives the events of each key. Free keys
-/// of one server are acquired together, in one round trip for up to 32 keys. With
-/// LockOptions::majority, the keys are acquired one after the other.
+/// The class meets the standard *TimedLockable* and *SharedTimedLockable* requirements, so it works
+/// with std::lock_guard, std::unique_lock and std::shared_lock. Threads may share a set, which has
+/// the same states as a BasicLock. The observer receives events for each key.
+///
+/// Up to 32 uncontended keys on the same server are acquired in one round trip. With
+/// LockOptions::majority, the keys are acquired one at a time. See `guide/lock-modes.md`.
 class MEMCACHEDLOCK_EXPORT MEMCACHEDLOCK_WARN_UNUSED LockSet {
  public:
-  /// Largest number of keys in a set.
+  /// The maximum number of keys in a set.
   static constexpr std::size_t max_keys = 1'000;
 
-  /// Makes a free set of locks. Makes no request. A key that is given twice counts once.
-  /// @throws InvalidKey if a key is empty, or if there are no keys or more than `max_keys`
-  /// different ones.
-  /// @throws InvalidOption if an option is out of its range.
+  /// Constructs an unlocked set without contacting memcached. Duplicate keys are ignored.
+  /// @throws InvalidKey if a key is empty, or if there are no keys or more than `max_keys` distinct
+  ///   keys.
+  /// @throws InvalidOption if an option is out of range.
   template <std::ranges::input_range Keys>
   requires std::convertible_to<std::ranges::range_reference_t<Keys>, std::string_view> &&
       (!std::convertible_to<Keys, std::string_view>)
           [[nodiscard]] LockSet(const MemcachedClient& client, Keys&& keys,
                                 LockOptions options = {})
       : LockSet(client, strings(std::forward<Keys>(keys)), std::move(options), LockType::lock) {}
-  /// Makes a free set of locks from a list such as `{"account/ann", "account/bob"}`.
+  /// Constructs an unlocked set from a list such as `{"account/ann", "account/bob"}`.
   [[nodiscard]] LockSet(const MemcachedClient& client, std::initializer_list<std::string_view> keys,
                         LockOptions options = {})
       : LockSet(client, strings(keys), std::move(options), LockType::lock) {}
-  /// Makes a free set of locks of the given type. Owners of RLocks and ZLocks may enter them again.
+  /// Constructs an unlocked set of the given lock type. Sets of RLocks or ZLocks are reentrant.
   LockSet(const MemcachedClient& client, std::vector<std::string> keys, LockOptions options,
           LockType type);
-  /// Deleted, because two literals in braces are no key.
+  /// Deleted, because C++ would treat a nested `{"a", "b"}` as the start and end of one string.
   LockSet(const MemcachedClient&, std::initializer_list<detail::TwoLiterals>, LockOptions = {},
           LockType = {}) = delete;
-  /// Releases what all threads hold through this object.
+  /// Releases every acquisition that any thread holds through this object.
   ~LockSet();
-  /// Takes over the holds of `other`, which can then only be assigned to or destroyed.
+  /// Takes over the acquisitions of `other`, which can then only be assigned to or destroyed.
   LockSet(LockSet&& other) noexcept;
-  /// Releases the holds of this object, and takes over those of `other`.
+  /// Releases this object's acquisitions and takes over those of `other`.
   LockSet& operator=(LockSet&& other) noexcept;
 
-  /// Acquires all keys, and waits for them as long as necessary: see BasicLock::lock().
+  /// Acquires all keys, blocking until they are available.
   ///
-  /// If it throws, none of the keys is held.
+  /// The wait timeout and the exceptions are those of BasicLock::lock(). If the call throws, none
+  /// of the keys is held.
   void lock() &;
-  /// Acquires all keys like lock(), but throws Cancelled once `stop` is requested.
+  /// Like lock(), but throws Cancelled when a stop is requested.
   void lock(const std::stop_token& stop) &;
-  /// Deprecated, because a temporary set is released at the end of its statement.
+  /// Deprecated, because a temporary releases its locks at the end of the statement.
   [[deprecated("a temporary releases its locks at once: give it a name")]] void lock() && {
     lock({});
   }
-  /// Deprecated, because a temporary set is released at the end of its statement.
+  /// Deprecated, because a temporary releases its locks at the end of the statement.
   [[deprecated("a temporary releases its locks at once: give it a name")]] void lock(
       const std::stop_token& stop) && {
     lock(stop);
   }
-  /// Acquires all keys if they are free, without waiting. Otherwise acquires none and returns
-  /// false.
+  /// Tries to acquire all keys without waiting for other holders. On failure, it acquires none and
+  /// returns false. See BasicLock::try_lock().
   [[nodiscard]] bool try_lock();
-  /// Acquires all keys if that is possible within `limit`. Otherwise acquires none and returns
-  /// false.
+  /// Tries to acquire all keys within `limit`. On failure, it acquires none and returns false. See
+  /// BasicLock::try_lock_for().
   template <class Rep, class Period>
   [[nodiscard]] bool try_lock_for(const std::chrono::duration<Rep, Period>& limit) {
     return try_lock_for(limit, {});
   }
-  /// Acquires all keys like try_lock_for(), but throws Cancelled once `stop` is requested.
+  /// Like try_lock_for(), but throws Cancelled when a stop is requested.
   template <class Rep, class Period>
   [[nodiscard]] bool try_lock_for(const std::chrono::duration<Rep, Period>& limit,
                                   const std::stop_token& stop) {
     return acquire(detail::wait_limit(limit), stop);
   }
-  /// Acquires all keys if that is possible before `deadline`. Otherwise acquires none and returns
-  /// false.
+  /// Like try_lock_for(), but waits until `deadline`.
   template <class Clock, class Duration>
   [[nodiscard]] bool try_lock_until(const std::chrono::time_point<Clock, Duration>& deadline) {
     return try_lock_until(deadline, {});
   }
-  /// Acquires all keys like try_lock_until(), but throws Cancelled once `stop` is requested.
+  /// Like try_lock_until(), but throws Cancelled when a stop is requested.
   template <class Clock, class Duration>
   [[nodiscard]] bool try_lock_until(const std::chrono::time_point<Clock, Duration>& deadline,
                                     const std::stop_token& stop) {
     return acquire(detail::wait_limit(deadline), stop);
   }
 
-  /// Acquires all keys in shared mode, whatever LockOptions::mode says. Otherwise like lock().
-  /// @throws InvalidOption if LockOptions::slots is more than 1.
+  /// Like lock(), but acquires shared (read) locks, regardless of LockOptions::mode.
+  /// @throws InvalidOption if LockOptions::slots is greater than 1.
   void lock_shared(const std::stop_token& stop = {}) &;
-  /// Acquires all keys in shared mode if that is possible without waiting: see try_lock().
+  /// Like try_lock(), but acquires shared (read) locks.
   [[nodiscard]] bool try_lock_shared() { return acquire_shared(std::chrono::nanoseconds(0), {}); }
-  /// Acquires all keys in shared mode if that is possible within `limit`: see try_lock_for().
+  /// Like try_lock_for(), but acquires shared (read) locks.
   template <class Rep, class Period>
   [[nodiscard]] bool try_lock_shared_for(const std::chrono::duration<Rep, Period>& limit,
                                          const std::stop_token& stop = {}) {
     return acquire_shared(detail::wait_limit(limit), stop);
   }
-  /// Acquires all keys in shared mode if that is possible before `deadline`: see try_lock_until().
+  /// Like try_lock_until(), but acquires shared (read) locks.
   template <class Clock, class Duration>
   [[nodiscard]] bool try_lock_shared_until(const std::chrono::time_point<Clock, Duration>& deadline,
                                            const std::stop_token& stop = {}) {
     return acquire_shared(detail::wait_limit(deadline), stop);
   }
-  /// Releases all keys, whatever their mode: the same as unlock().
+  /// Equivalent to unlock(), which releases the keys in either mode.
   void unlock_shared() noexcept { unlock(); }
 
-  /// Releases all keys. Does not throw: errors are reported to the observer. It may return before
-  /// the servers have released the keys: see BasicLock::unlock().
-  void unlock() noexcept;
-  /// Releases all keys, waits for the answers, and returns the worst result.
+  /// Releases all keys, and reports any error to the observer instead of throwing.
   ///
-  /// The result is Release::lost if a key was lost, else Release::unavailable if a server did not
-  /// answer.
+  /// Like BasicLock::unlock(), it may return before the servers have processed the releases.
+  void unlock() noexcept;
+  /// Releases all keys, waits for the servers' responses, and returns the worst result.
+  ///
+  /// The result is Release::lost if any key was lost. Otherwise, it is Release::unavailable if any
+  /// server did not respond.
   /// @throws std::system_error if the thread does not hold the set.
   [[nodiscard]] Release release();
-  /// Lets the next release free all keys at once: see BasicLock::waive_at_least().
+  /// Cancels the minimum lock time of all keys. See BasicLock::waive_at_least().
   void waive_at_least() noexcept;
-  /// Begins new leases for all keys: see BasicLock::extend(). Returns false if one key is lost.
+  /// Renews the leases of all keys, and returns false if any key is lost. See BasicLock::extend().
   [[nodiscard]] bool extend();
 
-  /// Returns whether all keys are held and no lease has ended. Makes no request.
+  /// Returns whether all keys are held and no lease has expired, without contacting memcached.
   [[nodiscard]] bool owns_lock() const;
-  /// Returns the time until the first lease ends. 0 if not all keys are held.
+  /// Returns the time until the earliest lease expires, or 0 unless all keys are held.
   [[nodiscard]] std::chrono::milliseconds remaining() const;
-  /// Returns the fencing token of one of the keys. See BasicLock::fencing_token().
-  /// @throws InvalidKey if `key` is none of the keys, or is held with LockOptions::majority.
+  /// Returns the fencing token for one of the keys. See BasicLock::fencing_token().
+  /// @throws InvalidKey if `key` is not in the set, or is held with LockOptions::majority.
   [[nodiscard]] FencingToken fencing_token(std::string_view key) const;
-  /// Returns a stop token that is stopped when one of the keys is lost: see BasicLock::lost().
+  /// Returns a stop token that signals the loss of any key. See BasicLock::lost().
   [[nodiscard]] std::stop_token lost() const;
-  /// Returns one lease for all keys, for the code that works under the locks.
+  /// Returns a single Lease for all keys, to pass to the code that runs under the lock.
   [[nodiscard]] Lease lease() const;
-  /// Returns the keys that were lost, after a release that returned Release::lost.
+  /// Returns the keys that were lost, after release() has returned Release::lost.
   ///
-  /// Valid until the thread acquires the set again.
+  /// The reference is valid until the thread acquires the set again.
   [[nodiscard]] const std::vector<std::string>& lost_keys() const;
-  /// Returns the keys as they were given, each once.
+  /// Returns the unmodified keys, without duplicates.
   [[nodiscard]] const std::vector<std::string>& keys() const;
 
  protected:
-  /// Makes a free set of locks whose leases begin with `first_lease`.
+  /// Constructs an unlocked set whose first leases are given by `first_lease`.
   LockSet(const MemcachedClient& client, std::vector<std::string> keys, const LockOptions& options,
           LockType type, detail::FirstLease first_lease);
-  /// Reserves all keys for their owner for `time`. This object is free afterwards.
+  /// Reserves all keys for their owner for the duration `time`, and leaves this object unlocked.
   void reserve(std::chrono::milliseconds time);
-  /// Notifies the observer of the client. The event names the first key.
+  /// Sends an event that names the first key to the client's observer.
   void notify(EventKind kind, int attempt = 0, std::string_view detail = {}) const noexcept;
 
  private:
@@ -190,7 +192,7 @@ class MEMCACHEDLOCK_EXPORT MEMCACHEDLOCK_WARN_UNUSED LockSet {
     std::vector<std::string> all;
     for (auto&& key : keys) {
       if constexpr (std::is_pointer_v<std::remove_cvref_t<decltype(key)>>) {
-        all.emplace_back(key != nullptr ? key : "");  // empty: InvalidKey
+        all.emplace_back(key != nullptr ? key : "");  // an empty key throws InvalidKey
       } else {
         all.emplace_back(std::string_view(key));
       }

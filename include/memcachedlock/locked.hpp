@@ -1,4 +1,4 @@
-// Locked: the function object that with_lock() and its siblings return.
+// Locked: the function object that with_lock(), with_rlock() and with_zlock() return.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -21,80 +21,85 @@ namespace memcachedlock {
 template <class Signature>
 class LockedFunction;
 
-/// The function object that with_lock(), with_rlock() and with_zlock() return.
+/// A function object that calls a wrapped function under a lock, as returned by with_lock(),
+/// with_rlock() and with_zlock().
 ///
-/// It is called like the wrapped function. Several threads may call a const one at the same time if
-/// the wrapped function allows that. Copies share the client. To keep one as a member of a class,
-/// use LockedFunction.
+/// Call it with the wrapped function's arguments. Several threads may call a const Locked
+/// concurrently if the wrapped function is thread-safe. Copies share the client. To store one as a
+/// class member, use LockedFunction.
 template <class Runner, class KeyFn, class F>
 class MEMCACHEDLOCK_WARN_UNUSED Locked {
  public:
-  /// Used by with_lock(), with_rlock() and with_zlock().
+  /// For internal use by with_lock(), with_rlock() and with_zlock().
   Locked(Runner runner, KeyFn key_fn, F callable, std::stop_token stop = {})
       : runner_(std::forward<Runner>(runner)),
         key_fn_(std::forward<KeyFn>(key_fn)),
         callable_(std::forward<F>(callable)),
         limits_{std::move(stop)} {}
 
-  /// Returns a function whose calls throw Cancelled if `stop` is requested before they have the
+  /// Returns a wrapper whose calls throw Cancelled if a stop is requested before they acquire the
   /// lock.
   /// @code
   /// save.with_stop(token)(page);
   /// @endcode
-  /// The result refers to this object. A wrapped function that has begun is not interrupted.
+  /// The wrapped function is not interrupted once it has started. The result refers to this object
+  /// and must not outlive it.
   [[nodiscard]] auto with_stop(std::stop_token stop) const& {
     return view(callable_, limits_.with(std::move(stop)));
   }
-  /// The same for a wrapped function object that is not const.
+  /// Overload for a non-const wrapped function object.
   [[nodiscard]] auto with_stop(std::stop_token stop) & {
     return view(callable_, limits_.with(std::move(stop)));
   }
-  /// The same for a temporary, which is moved into the result.
+  /// Overload for a temporary, which is moved into the result.
   [[nodiscard]] Locked with_stop(std::stop_token stop) && {
     limits_.stop = std::move(stop);
     return std::move(*this);
   }
 
-  /// Returns a function whose calls throw TimedOut if the wrapped function has not begun by `time`.
+  /// Returns a wrapper whose calls throw TimedOut if the wrapped function has not started by the
+  /// deadline `time`.
   /// @code
   /// save.with_deadline(context.deadline()).with_stop(token)(page);
   /// @endcode
-  /// The clock of `time` is read only here. LockOptions::max_wait still counts. Otherwise like
-  /// with_stop().
+  /// LockOptions::max_wait still applies. The remaining time is computed once, so later clock
+  /// adjustments have no effect. As with with_stop(), a running function is not interrupted, and
+  /// the result must not outlive this object.
   template <class Clock, class Duration>
   [[nodiscard]] auto with_deadline(const std::chrono::time_point<Clock, Duration>& time) const& {
     return view(callable_, limits_.with(time));
   }
-  /// The same for a wrapped function object that is not const.
+  /// Overload for a non-const wrapped function object.
   template <class Clock, class Duration>
   [[nodiscard]] auto with_deadline(const std::chrono::time_point<Clock, Duration>& time) & {
     return view(callable_, limits_.with(time));
   }
-  /// The same for a temporary, which is moved into the result.
+  /// Overload for a temporary, which is moved into the result.
   template <class Clock, class Duration>
   [[nodiscard]] Locked with_deadline(const std::chrono::time_point<Clock, Duration>& time) && {
     limits_ = limits_.with(time);
     return std::move(*this);
   }
 
-  /// Calls the wrapped function only if BasicLock::try_lock() gets its lock.
+  /// Calls the wrapped function if BasicLock::try_lock() acquires the lock, and skips the call
+  /// otherwise.
   ///
-  /// Returns a std::optional of the result, which is empty if the call was skipped. A reference
-  /// comes as a std::reference_wrapper. For a function without a result, returns whether it has
-  /// run.
+  /// Returns the function's result in a std::optional, which is empty if the call was skipped. An
+  /// lvalue reference is returned as a std::reference_wrapper. For a void function, returns whether
+  /// the function ran.
   template <class... Args>
   requires detail::Wrappable<const F&, Args...>
   [[nodiscard]] auto try_call(Args&&... args) const {
     return try_run(callable_, std::forward<Args>(args)...);
   }
-  /// The same for a wrapped function object that is not const.
+  /// Overload for a non-const wrapped function object.
   template <class... Args>
   requires detail::CallableOnlyWhenMutable<F, Args...>
   [[nodiscard]] auto try_call(Args&&... args) {
     return try_run(callable_, std::forward<Args>(args)...);
   }
 
-  /// Calls the wrapped function under the lock. Throws what with_lock() describes.
+  /// Calls the wrapped function under the lock. See with_lock() for the exceptions.
   template <class... Args>
   requires detail::Wrappable<const F&, Args...>
   auto operator()(Args&&... args) const -> typename detail::ResultOf<const F&, Args...>::type {
@@ -102,7 +107,7 @@ class MEMCACHEDLOCK_WARN_UNUSED Locked {
                                                                    std::forward<Args>(args)...);
   }
 
-  /// Calls a wrapped function object that is not const, such as a mutable lambda.
+  /// Overload for a non-const wrapped function object, such as a mutable lambda.
   template <class... Args>
   requires detail::CallableOnlyWhenMutable<F, Args...>
   auto operator()(Args&&... args) -> typename detail::ResultOf<F&, Args...>::type {
@@ -155,12 +160,12 @@ class MEMCACHEDLOCK_WARN_UNUSED Locked {
 
     if constexpr (detail::KeyFunction<KeyFn, Args...> &&
                   !detail::NotDoneYet<typename detail::ResultOf<G&, Args...>::type>) {
-      // The key is read before the call can move from the arguments.
+      // Compute the key first, because the call may move from the arguments.
       const auto key = detail::key_of(key_fn_, args...);
       if (key)
         return runner_.template run<Result>(*key, limits, callable, std::forward<Args>(args)...);
 
-      // The key function has asked for a call without a lock.
+      // The key function requested a call without a lock.
       if (limits.is_late()) limits.give_up({});
       return static_cast<Result>(detail::call(callable, Lease(), std::forward<Args>(args)...));
     }

@@ -1,4 +1,4 @@
-// LockedFunction: a type for a wrapped function that a header can name.
+// LockedFunction: a type-erased wrapped function, for class members and declarations in headers.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -15,30 +15,31 @@
 
 namespace memcachedlock {
 
-/// Keeps the result of with_lock(), with_rlock() or with_zlock(), such as a member of a class.
+/// Stores the result of with_lock(), with_rlock() or with_zlock() in a type that you can name, for
+/// example as a class member.
 /// @code
 /// memcachedlock::LockedFunction<int(const std::string&)> count =
 ///     memcachedlock::with_zlock<Conflict>(key_fn, std::bind_front(&Pages::add_hit, this));
 /// @endcode
-/// It behaves like a std::function, but also has with_stop(), with_deadline() and try_call() of
-/// Locked. The wrapped function must be copyable. Several threads may call it at the same time if
-/// the wrapped function allows that.
-/// @tparam Result What a call returns. A value is made under the outermost lock, also from a
-///   reference that the wrapped function returns. If `Result` is a reference, the caller and
-///   try_call() use its object without the lock.
-/// @tparam Args The parameters of a call. A Lease is none of them, because the wrapper supplies it.
+/// It behaves like std::function, and also provides with_stop(), with_deadline() and try_call() as
+/// Locked does. The wrapped function must be copyable. Several threads may call the object
+/// concurrently if the wrapped function is thread-safe.
+/// @tparam Result The return type. A value is constructed while the outermost lock is still held,
+///   even if the wrapped function returns a reference. If `Result` is a reference, the caller and
+///   try_call() access the referenced object without the lock.
+/// @tparam Args The parameter types. Omit the Lease parameter, which the wrapper supplies.
 template <class Result, class... Args>
 class LockedFunction<Result(Args...)> {
  public:
-  /// Makes an empty function, whose calls throw std::bad_function_call.
+  /// Constructs an empty function, which throws std::bad_function_call when called.
   LockedFunction() noexcept = default;
-  /// Makes an empty function.
+  /// Constructs an empty function.
   explicit(false) LockedFunction(std::nullptr_t /*none*/) noexcept {}
-  /// Keeps a copy of a wrapper, with the stop token and the deadline that it has.
+  /// Stores a copy of `wrapper`, including its stop token and deadline.
   template <class Runner, class KeyFn, class F>
   // NOLINTNEXTLINE(performance-unnecessary-value-param): its parts are moved if it owns them.
   explicit(false) LockedFunction(Locked<Runner, KeyFn, F> wrapper) : limits_(wrapper.limits_) {
-    // The result of Locked::with_stop() only refers to its parts.
+    // The result of Locked::with_stop() holds references, so decay them to get an owning type.
     using Own = Locked<std::decay_t<Runner>, std::decay_t<KeyFn>, std::decay_t<F>>;
     if constexpr (detail::CheckedSignature<std::decay_t<F>, Result, Args...>::fits) {
       Own own(std::forward<Runner>(wrapper.runner_), std::forward<KeyFn>(wrapper.key_fn_),
@@ -59,37 +60,40 @@ class LockedFunction<Result(Args...)> {
     if (this != &other) *this = LockedFunction(other);
     return *this;
   }
-  /// Takes the function of `other`, which is empty afterwards.
+  /// Moves the function from `other`, which is left empty.
   LockedFunction(LockedFunction&& other) noexcept = default;
-  /// Takes the function of `other`, which is empty afterwards.
+  /// Moves the function from `other`, which is left empty.
   LockedFunction& operator=(LockedFunction&& other) noexcept = default;
   ~LockedFunction() = default;
 
-  /// Returns whether it has a function.
+  /// Returns whether the object stores a function.
   explicit operator bool() const noexcept { return call_ != nullptr; }
   /// Returns whether `function` is empty.
   friend bool operator==(const LockedFunction& function, std::nullptr_t /*none*/) noexcept {
     return !function;
   }
 
-  /// Calls the wrapped function under the lock. Throws what with_lock() describes.
+  /// Calls the wrapped function under the lock. See with_lock() for the exceptions.
   Result operator()(Args... args) const { return call()(limits_, std::forward<Args>(args)...); }
 
-  /// Calls the wrapped function only if its lock is free: see Locked::try_call().
+  /// Calls the wrapped function only if the lock is available. See Locked::try_call().
   [[nodiscard]] typename detail::Tried<Result>::type try_call(Args... args) const {
     return detail::try_call<Result>(limits_, [&](const detail::CallLimits& limits) -> Result {
       return call()(limits, std::forward<Args>(args)...);
     });
   }
 
-  /// Returns a function whose waits end at `stop`: see Locked::with_stop().
+  /// Returns a function whose wait for the lock can be canceled through `stop`.
   ///
-  /// The result shares the wrapped function with this object, and may outlive it.
+  /// The result shares the wrapped function with this object and may outlive this object. In other
+  /// respects, it behaves like Locked::with_stop().
   [[nodiscard]] LockedFunction with_stop(std::stop_token stop) const {
     return {limits_.with(std::move(stop)), call_};
   }
-  /// Returns a function whose waits end at `time`: see Locked::with_deadline(). Otherwise like
-  /// with_stop().
+  /// Returns a function whose wait for the lock times out at the deadline `time`.
+  ///
+  /// The result shares the wrapped function with this object and may outlive this object. In other
+  /// respects, it behaves like Locked::with_deadline().
   template <class Clock, class Duration>
   [[nodiscard]] LockedFunction with_deadline(
       const std::chrono::time_point<Clock, Duration>& time) const {
