@@ -103,12 +103,14 @@ namespace {
 /// Shows the holder, and asks whether to free the lock.
 bool is_confirmed(const CommonOptions& common, const LockStatus& lock) {
   if (isatty(STDIN_FILENO) == 0) {
-    throw UsageError("break asks before it frees a lock: without a terminal, give --yes");
+    throw UsageError(
+        "break requires confirmation, but standard input is not a terminal; use --yes");
   }
   prompt(description(lock, common.colour) +
-         "A holder that is alive goes on working until its next renewal.\nFree it? [y/N] ");
+         "If the holder is still running, it will not notice until its next renewal.\nBreak the "
+         "lock? [y/N] ");
   if (says_yes()) return true;
-  warn("left as it was");
+  warn("canceled; the lock was not changed");
   if (common.json) {
     print(text(nlohmann::json{{"freed", false}, {"holder", to_json(lock)}}) + '\n');
   }

@@ -50,7 +50,7 @@ struct CommandLine {
   /// CLI::ParseError and UsageError.
   void parse(std::vector<std::string> arguments);
 
-  CLI::App app{"Distributed locks on memcached."};
+  CLI::App app{"Run commands under distributed locks on memcached, and manage those locks."};
   CommonOptions common;
   RunOptions run;
   ListOptions list;
@@ -73,8 +73,8 @@ void add_duration(CLI::App& app, const std::string& name, const std::string& tex
   const auto read = [names, set](const std::string& value) {
     if (const auto duration = parse_duration(value)) return set(*duration);
     throw UsageError(
-        fmt::format("{}: \"{}\" is no duration; write it as 500ms, 30s, 5min, 1h30m or 1d, or as "
-                    "seconds, up to 31 years",
+        fmt::format("{}: \"{}\" is not a valid duration; use a value such as 500ms, 30s, 5min, "
+                    "1h30m or 1d, or a number of seconds (maximum: 31 years)",
                     names, value));
   };
   app.add_option_function<std::string>(name, read, text)->type_name("DURATION");
@@ -136,9 +136,9 @@ CommandLine::CommandLine() {
   app.require_subcommand(1);
   app.fallthrough();
   app.footer(
-      "See memcachedlock(1). Durations are written as 500ms, 30s, 5min, 1h30m, 1d; a bare number "
-      "is "
-      "seconds.");
+      "Every command accepts the options in memcachedlock --help, such as --servers and --scope.\n"
+      "Write durations as 500ms, 30s, 5min, 1h30m or 1d. A number without a unit means seconds.\n"
+      "See memcachedlock(1) for details.");
   add_common();
   add_tls();
   add_run();
@@ -150,36 +150,45 @@ CommandLine::CommandLine() {
 /// Adds the key, which can be given by its position or as `--key`. `--key` is for keys that begin
 /// with a dash.
 void CommandLine::add_key(CLI::App& command, const std::string& text) {
-  command.add_option("KEY,--key", key, text)->required();
+  // Without option_text(), the help marks both spellings as REQUIRED.
+  command.add_option("KEY,--key", key, text + " (write --key=KEY if it begins with a dash)")
+      ->required()
+      ->option_text("TEXT");
 }
 
 void CommandLine::add_common() {
-  app.add_option("--servers", common.servers,
-                 "server list, the same on all hosts: host:port, [::1]:port or /path/to.sock, "
-                 "separated by commas (MEMCACHEDLOCK_SERVERS, or 127.0.0.1:11211)")
+  app.add_option(
+         "--servers", common.servers,
+         "Use these servers, which must be the same on all hosts: host:port, [::1]:port or "
+         "/path/to.sock, separated by commas (default: $MEMCACHEDLOCK_SERVERS, or 127.0.0.1:11211)")
       ->type_name("LIST");
-  app.add_option("--scope", common.scope,
-                 "text in front of the key, to separate locks with the same key")
+  app.add_option(
+         "--scope", common.scope,
+         "Use this scope, a namespace that separates locks with the same key (default: none)")
       ->type_name("TEXT");
-  app.add_option("--prefix", common.prefix, "beginning of all names in memcached (memcachedlock:)")
+  app.add_option("--prefix", common.prefix,
+                 "Prefix all item names in memcached with TEXT (default: \"memcachedlock:\")")
       ->type_name("TEXT");
   app.add_option("--sasl-user", common.sasl_user,
-                 "log in as this user, by the binary protocol (MEMCACHEDLOCK_SASL_USER)")
+                 "Authenticate as this SASL user, over the binary protocol (default: "
+                 "$MEMCACHEDLOCK_SASL_USER)")
       ->type_name("NAME");
-  app.add_option("--password-file", common.password_file,
-                 "file whose first line is the password (MEMCACHEDLOCK_PASSWORD)")
+  app.add_option(
+         "--password-file", common.password_file,
+         "Read the password from the first line of FILE (default: use $MEMCACHEDLOCK_PASSWORD)")
       ->type_name("FILE");
-  add_duration(app, "--request-timeout", "longest wait for a connection, and for an answer (1s)",
+  add_duration(app, "--request-timeout",
+               "Set the network timeout for connecting and for each response (default: 1s)",
                [this](milliseconds limit) { common.request_timeout = limit; });
-  app.add_flag("--json", common.json, "print JSON");
-  app.add_option("--colour,--color", colour, "auto, always or never")
+  app.add_flag("--json", common.json, "Print the output as JSON");
+  app.add_option("--colour,--color", colour, "Choose when to color the output (default: auto)")
       ->check(CLI::IsMember({"auto", "always", "never"}))
       ->type_name("WHEN");
 }
 
 void CommandLine::add_tls() {
   app.add_flag("--tls", common.uses_tls,
-               "speak TLS, as the options below imply (MEMCACHEDLOCK_TLS=on)");
+               "Connect with TLS (implied by the TLS options below and by MEMCACHEDLOCK_TLS=on)");
   const auto add = [this](const char* name, std::string& value, const char* text,
                           const char* type) {
     // An empty value, as from a variable that is not set, must not leave TLS off.
@@ -188,22 +197,26 @@ void CommandLine::add_tls() {
         ->type_name(type);
   };
   add("--tls-ca", common.tls.ca_file,
-      "authorities of the servers' certificates (MEMCACHEDLOCK_TLS_CA, or the system's)", "FILE");
-  add("--tls-cert", common.tls.certificate_file,
-      "this client's certificate (MEMCACHEDLOCK_TLS_CERT)", "FILE");
-  add("--tls-key", common.tls.key_file, "the key of that certificate (MEMCACHEDLOCK_TLS_KEY)",
+      "Verify servers against these CA certificates (default: $MEMCACHEDLOCK_TLS_CA, or the "
+      "system's trust store)",
       "FILE");
+  add("--tls-cert", common.tls.certificate_file,
+      "Present this client certificate (default: $MEMCACHEDLOCK_TLS_CERT)", "FILE");
+  add("--tls-key", common.tls.key_file,
+      "Use this private key for the client certificate (default: $MEMCACHEDLOCK_TLS_KEY)", "FILE");
   add("--tls-name", common.tls.server_name,
-      "name in the servers' certificates (MEMCACHEDLOCK_TLS_NAME, or each server's host)", "NAME");
+      "Require this name in server certificates (default: $MEMCACHEDLOCK_TLS_NAME, or each "
+      "server's host)",
+      "NAME");
 }
 
 void CommandLine::add_run() {
   CLI::App& command = *app.add_subcommand(
-      "run", "Run a command while a lock is held: run KEY [options] -- command args...");
-  add_key(command, "name of the lock");
+      "run", "Run a command while holding a lock: run KEY [options] -- command args...");
+  add_key(command, "Lock this key");
   command
       .add_option("--shell,--command,-c", shell,
-                  "run this command by /bin/sh, instead of one after --")
+                  "Run COMMAND with /bin/sh, instead of a command after --")
       ->type_name("COMMAND");
   add_wait(command);
   add_mode(command);
@@ -215,13 +228,14 @@ void CommandLine::add_run() {
           [this](const std::string& mode) {
             if (mode == "mixed") run.kill_mode = KillMode::mixed;
           },
-          "mixed passes signals on to the command alone, and not to its processes (control-group)")
+          "Forward signals to the command's process group (control-group) or only to the command "
+          "(mixed) (default: control-group)")
       ->check(CLI::IsMember({"control-group", "mixed"}))
       ->type_name("MODE");
   command.add_flag("--no-fork,-F", run.in_place,
-                   "replace this process by the command; another process keeps the lock");
+                   "Replace this process with the command, and hold the lock in a helper process");
   command.add_flag("--verbose", run.verbose,
-                   "print who holds the lock, and how long the wait took");
+                   "Report the current holder and the time spent waiting");
   command.callback([this] {
     action = [this] {
       run.keys = {key};
@@ -232,43 +246,49 @@ void CommandLine::add_run() {
 }
 
 void CommandLine::add_wait(CLI::App& command) {
-  add_duration(command, "--wait,-w", "longest wait for the lock (no limit)",
+  add_duration(command, "--wait,-w",
+               "Give up if the lock is not acquired within this time (default: no limit)",
                [this](milliseconds limit) { run.wait = limit; });
   command.add_flag_callback(
       "--no-wait,--nonblock,--nb,-n", [this] { run.wait = milliseconds(0); },
-      "do not wait for the lock");
+      "Give up instead of waiting if the lock is held");
   add_number(command, "--conflict-exit-code,-E", run.conflict_status,
-             "exit status if the lock is not acquired in time (1)")
+             "Exit with this status if the lock is not acquired in time (default: 1)")
       ->check(CLI::Range(0, 255));
   command.add_flag("--strict", run.strict,
-                   "after a restart of memcached, wait until earlier leases have ended");
+                   "Wait for earlier leases to expire if memcached is new or was restarted");
   command.add_flag(
       "--fair",
       [](std::int64_t) {
-        std::fputs("memcachedlock: --fair has no effect: waits are fair by default\n", stderr);
+        std::fputs(
+            "memcachedlock: --fair has no effect, because waiters are served in FIFO order by "
+            "default\n",
+            stderr);
       },
-      "no effect: waits are fair by default");
+      "Has no effect, because waiters are served in FIFO order by default");
 }
 
 /// Adds the options that say which keys to lock, and whether other processes may hold them too.
 void CommandLine::add_mode(CLI::App& command) {
   CLI::Option* const others =
-      add_repeated(command, "--also", "lock this key too; may be given several times",
+      add_repeated(command, "--also", "Lock this key as well (multi-key lock; can be repeated)",
                    [this](const std::string& other) { also.push_back(other); })
           ->type_name("KEY");
   CLI::Option* const shared =
-      command.add_flag("--shared,-s", run.shared, "share the lock with others that share it");
+      command.add_flag("--shared,-s", run.shared, "Acquire a shared (read) lock");
   CLI::Option* const slots =
       add_number(command, "--slots", run.slots,
-                 "number of processes that may hold the lock at the same time (1)")
+                 "Allow up to N concurrent holders, as a semaphore (default: 1)")
           ->excludes(shared);
   command
-      .add_flag("--majority", run.majority, "keep the lock on three servers, of which one may fail")
+      .add_flag(
+          "--majority", run.majority,
+          "Hold the lock on a quorum of three servers, so that it survives the failure of one")
       ->excludes(slots)
       ->excludes(others);
   command
       .add_flag_callback(
-          "--exclusive,-x,-e", [] {}, "hold the lock alone (default)")
+          "--exclusive,-x,-e", [] {}, "Acquire an exclusive (write) lock (default)")
       ->excludes(shared)
       ->excludes(slots);
 }
@@ -276,15 +296,20 @@ void CommandLine::add_mode(CLI::App& command) {
 /// Adds the options for the length of the lease, for how long the lock is held, and for its note.
 void CommandLine::add_lease(CLI::App& command) {
   add_duration(command, "--lease,--timeout",
-               "length of the lease: how long others wait if this host dies (30s)",
+               "Set the lease duration (TTL), which is how long others wait if this host crashes "
+               "(default: 30s)",
                [this](milliseconds lease) { run.lease = lease; });
-  add_duration(command, "--max-hold", "longest time to hold the lock; then it is lost (no limit)",
+  add_duration(command, "--max-hold",
+               "Treat the lock as lost after holding it for this long (default: no limit)",
                [this](milliseconds time) { run.max_hold = time; });
-  add_duration(command, "--at-least", "minimum lock time, unless the command fails (0)",
+  add_duration(command, "--at-least",
+               "Keep the key locked for at least this long, unless the command fails (default: 0)",
                [this](milliseconds time) { run.at_least = time; });
   command.add_flag("--even-if-failed", run.even_if_failed,
-                   "apply --at-least to a failed command too");
-  command.add_option("--note", run.note, "text about the holder that inspect, list and top show")
+                   "Apply --at-least even if the command fails");
+  command
+      .add_option("--note", run.note,
+                  "Attach a note about the holder, which inspect, list and top display")
       ->type_name("TEXT");
 }
 
@@ -294,10 +319,11 @@ void CommandLine::add_loss(CLI::App& command) {
   command
       .add_option_function<std::string>(
           "--on-lost", [this](const std::string& way) { run.on_lost = ways.at(way); },
-          "what to do to the command if the lock is lost: term, kill or ignore (term)")
+          "Terminate the command, kill it or let it continue if the lock is lost (default: term)")
       ->check(CLI::IsMember({"term", "kill", "ignore"}))
-      ->type_name("WAY");
-  add_duration(command, "--grace", "time between SIGTERM and SIGKILL if the lock is lost (10s)",
+      ->type_name("ACTION");
+  add_duration(command, "--grace",
+               "Wait this long between SIGTERM and SIGKILL if the lock is lost (default: 10s)",
                [this](milliseconds grace) { run.grace = grace; });
 }
 
@@ -307,44 +333,45 @@ void CommandLine::add_others() {
     command->callback([this, what = std::move(what)] { action = what; });
     return command;
   };
-  CLI::App* one = add("inspect", "Show the holder of a lock and its queue",
+  CLI::App* one = add("inspect", "Show the holder and the waiters of a lock",
                       [this] { return inspect_lock(common, key); });
-  add_key(*one, "name of the lock");
-  CLI::App* all = add("list", "Show all locks", [this] { return cli::list(common, list); });
-  all->add_flag("--names", list.names, "print only the keys, one a line");
-  add_duration(*all, "--within", "longest time for all servers together (1m)",
+  add_key(*one, "Inspect this key");
+  CLI::App* all = add("list", "List all locks", [this] { return cli::list(common, list); });
+  all->add_flag("--names", list.names, "Print only the keys, one per line");
+  add_duration(*all, "--within", "Limit the total time for listing all servers (default: 1m)",
                [this](milliseconds time) { list.within = time; });
-  CLI::App* live = add("top", "Show all locks, live, with queues and rates; q ends it",
+  CLI::App* live = add("top", "Monitor locks, queues and command rates (press q to quit)",
                        [this] { return cli::top(common, top); });
-  add_duration(*live, "--interval,-d", "time between two updates (1s)",
+  add_duration(*live, "--interval,-d", "Set the refresh interval (default: 1s)",
                [this](milliseconds time) { top.interval = time; });
-  add_number(*live, "--count,-n", top.count, "number of updates (no limit)")
+  add_number(*live, "--count,-n", top.count, "Exit after N updates (default: no limit)")
       ->check(CLI::Range(1, std::numeric_limits<int>::max()));
-  CLI::App* breaking = add("break", "Free a lock whose holder is gone or stuck",
+  CLI::App* breaking = add("break", "Force the release of a lock whose holder has crashed or hangs",
                            [this] { return cli::break_lock(common, key, yes); });
-  add_key(*breaking, "name of the lock");
-  breaking->add_flag("--yes,-y", yes, "do not ask");
-  add("doctor", "Check whether the servers are fit for locks",
+  add_key(*breaking, "Release this key");
+  breaking->add_flag("--yes,-y", yes, "Skip the confirmation prompt");
+  add("doctor", "Check the health and configuration of the servers",
       [this] { return doctor(common, fails_on_expiry); })
       ->add_flag("--fail-on-expiry", fails_on_expiry,
-                 "exit with 1 if a certificate ends within two weeks");
+                 "Exit with status 1 if a certificate expires within two weeks");
 }
 
 void CommandLine::add_servers() {
   CLI::App& servers = *app.add_subcommand("servers", "Show or change the server list");
   servers.require_subcommand(1);
   servers.fallthrough();
-  servers.add_subcommand("show", "Show the server list that each server knows")->callback([this] {
-    action = [this] { return cli::show_servers(common); };
-  });
+  servers.add_subcommand("show", "Show the server list that is stored on each server")
+      ->callback([this] { action = [this] { return cli::show_servers(common); }; });
   CLI::App& command =
-      *servers.add_subcommand("move", "Make all clients use another server list, while they work");
-  command.add_option("--to", move.to, "the new list, as --servers takes it")
+      *servers.add_subcommand("move", "Switch all clients to a new server list without downtime");
+  command.add_option("--to", move.to, "Switch to this server list (same format as --servers)")
       ->required()
       ->type_name("LIST");
-  add_duration(command, "--wait", "time to wait instead of the longest lease in use (at least 2s)",
-               [this](milliseconds time) { move.move.wait = time; });
-  add_repeated(command, "--gone", "a server of the old list that has failed for good",
+  add_duration(
+      command, "--wait",
+      "Wait this long, but at least 2s, for old leases to expire (default: the longest lease used)",
+      [this](milliseconds time) { move.move.wait = time; });
+  add_repeated(command, "--gone", "Skip this server of the old list, which has failed permanently",
                [this](const std::string& servers_gone) {
                  for (const ServerAddress& server : parse_servers(servers_gone)) {
                    move.move.gone.push_back(server);
@@ -354,13 +381,13 @@ void CommandLine::add_servers() {
       ->type_name("HOST:PORT");
   CLI::Option* const begin = command.add_flag_callback(
       "--begin", [this] { move.move.part = MoveOptions::Part::begin; },
-      "only make both lists known, so that clients with either may start");
+      "Only publish the new list, so that clients can start with either list");
   command
       .add_flag_callback(
           "--finish", [this] { move.move.part = MoveOptions::Part::finish; },
-          "do the rest of a move after --begin")
+          "Complete a change that was started with --begin")
       ->excludes(begin);
-  command.add_flag("--yes,-y", move.yes, "do not ask");
+  command.add_flag("--yes,-y", move.yes, "Skip the confirmation prompt");
   command.callback([this] { action = [this] { return cli::move_servers(common, move); }; });
 }
 
@@ -386,11 +413,13 @@ void CommandLine::parse(std::vector<std::string> arguments) {
                                          std::getenv("NO_COLOR") == nullptr);
   if (!app.got_subcommand("run")) return;
   if (!shell.empty()) {
-    if (!run.command.empty()) throw UsageError("give --shell or a command after --, not both");
+    if (!run.command.empty())
+      throw UsageError("specify either --shell or a command after --, not both");
     run.command = {"/bin/sh", "-c", shell};
   }
   if (run.command.empty()) {
-    throw UsageError("no command: memcachedlock run KEY [options] -- command args...");
+    throw UsageError(
+        "no command to run; usage: memcachedlock run KEY [options] -- command args...");
   }
 }
 
@@ -406,7 +435,7 @@ std::string up_to_first_option(const std::vector<std::string>& words) {
   return fmt::format("{}", fmt::join(shown, " "));
 }
 
-constexpr const char* dash_advice = "; a key that begins with - is given as --key=-NAME";
+constexpr const char* dash_advice = "; if the key begins with a dash, write --key=-NAME";
 
 bool is_option(const std::string& word) { return word.starts_with('-'); }
 
@@ -416,8 +445,9 @@ std::string explain_missing_command(const CommandLine& line,
   const std::string word = subcommand(line.app, arguments.begin(), arguments.end());
   constexpr const char* all = "run, inspect, list, top, break, doctor, servers";
   if (!extra.empty() && is_option(extra.front()))
-    return fmt::format("a command must come before {}: {}", up_to_first_option(extra), all);
-  if (word.empty()) return fmt::format("a command is missing: {}", all);
+    return fmt::format("expected a command before {}; the commands are: {}",
+                       up_to_first_option(extra), all);
+  if (word.empty()) return fmt::format("missing command; the commands are: {}", all);
   return fmt::format("unknown command \"{}\"; the commands are: {}", word, all);
 }
 
@@ -439,7 +469,8 @@ std::string explain(const CommandLine& line, const CLI::ParseError& error,
 
   const std::vector<std::string> extra = line.app.remaining(/*recurse=*/true);
   if (up_to_first_option(extra) == "--password")
-    return "other users could read --password: give --password-file, or set MEMCACHEDLOCK_PASSWORD";
+    return "--password is not supported, because other users can read command lines; use "
+           "--password-file or set MEMCACHEDLOCK_PASSWORD";
   if (line.app.get_subcommands().empty()) return explain_missing_command(line, arguments, extra);
   if (dynamic_cast<const CLI::ExtrasError*>(&error) != nullptr)
     return explain_extra_arguments(line, extra);
@@ -447,9 +478,10 @@ std::string explain(const CommandLine& line, const CLI::ParseError& error,
   std::string text = error.what();
   const bool is_missing = dynamic_cast<const CLI::RequiredError*>(&error) != nullptr;
   if (is_missing && text.starts_with("--key")) return std::string("KEY is required") + dash_advice;
-  if (is_missing && text.starts_with("--to")) return "servers move needs the new list: --to LIST";
+  if (is_missing && text.starts_with("--to"))
+    return "servers move requires the new server list: --to LIST";
   if (is_missing && line.app.got_subcommand("servers"))
-    return "servers needs a command: show or move";
+    return "servers requires a subcommand: show or move";
   return text;
 }
 
@@ -459,7 +491,7 @@ int act(const std::vector<std::string>& arguments) {
     line.parse(arguments);
   } catch (const CLI::Success& wish) {  // --help, --version
     const int result = line.app.exit(wish);
-    if (!std::cout.flush()) throw OutputError("standard output takes no more");
+    if (!std::cout.flush()) throw OutputError("cannot write to standard output");
     return result;
   } catch (const CLI::ParseError& error) {
     return report_failure(

@@ -16,16 +16,17 @@ namespace {
 /// the machine can see command lines.
 std::string read_password(const std::string& file) {
   std::ifstream in(file);
-  const std::string cause = in ? "it has no text" : std::generic_category().message(errno);
+  const std::string cause = in ? "the file is empty" : std::generic_category().message(errno);
   std::string line;
   if (!std::getline(in, line)) {
     // A password may have been given in place of its file.
     const bool is_path = in.is_open() || (file.starts_with('/') && file.rfind('/') > 0);
-    throw UsageError(fmt::format("no password can be read from {}: {}",
+    throw UsageError(fmt::format("cannot read the password from {}: {}",
                                  is_path ? '"' + file + '"' : "--password-file", cause));
   }
   if (line.find('\0') != std::string::npos)
-    throw UsageError(fmt::format("\"{}\" has a NUL byte, as UTF-16 does; save it as UTF-8", file));
+    throw UsageError(
+        fmt::format("\"{}\" contains a NUL byte and may be UTF-16; save it as UTF-8", file));
   return line;
 }
 
@@ -44,14 +45,14 @@ void add_login(const CommonOptions& common, ClientOptions& options) {
   if (!common.sasl_user.empty()) options.sasl_user = common.sasl_user;
   if (options.sasl_user.empty()) {
     if (common.password_file.empty()) return;
-    throw UsageError("--password-file is for a login: give --sasl-user too");
+    throw UsageError("--password-file requires --sasl-user");
   }
   options.protocol = Protocol::binary;
   if (!common.password_file.empty()) {
     options.sasl_password = read_password(common.password_file);
   } else if (std::getenv("MEMCACHEDLOCK_PASSWORD") == nullptr) {
     throw UsageError(
-        "a login needs a password: give --password-file, or set MEMCACHEDLOCK_PASSWORD");
+        "authentication requires a password; use --password-file or set MEMCACHEDLOCK_PASSWORD");
   }
 }
 

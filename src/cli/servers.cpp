@@ -38,19 +38,21 @@ std::string summary(const std::vector<ServerState>& all) {
       all.begin(), all.end(), [](const ServerState& one) { return one.problem().empty(); });
   if (lists.empty()) {
     return all_answered ? "no list of servers was used here yet"
-                        : "those that have answered know of no list of servers";
+                        : "none of the servers that responded has a server list";
   }
   if (lists.size() == 1) {
     const auto arrow = lists[0].find(" > ");
     if (arrow == std::string::npos) {
-      return (all_answered ? "all clients use " : "by those that have answered, all clients use ") +
+      return (all_answered ? "all clients use "
+                           : "according to the servers that responded, all clients use ") +
              lists[0];
     }
-    return fmt::format("moving from {} to {}: memcachedlock servers move --to {} ends it",
-                       lists[0].substr(0, arrow), lists[0].substr(arrow + 3),
-                       lists[0].substr(arrow + 3));
+    return fmt::format(
+        "moving from {} to {}: memcachedlock servers move --to {} completes the change",
+        lists[0].substr(0, arrow), lists[0].substr(arrow + 3), lists[0].substr(arrow + 3));
   }
-  std::string text = "they are used with several lists; in a move that is so for a moment:";
+  std::string text =
+      "the servers report different lists, which happens briefly during a server list change:";
   for (const std::string& list : lists) text += "\n  " + list;
   return text;
 }
@@ -90,9 +92,9 @@ class Reporter {
         constexpr std::chrono::minutes long_wait{5};
         if (progress.left > long_wait && std::exchange(may_advise_, false)) {
           warn(
-              "the move waits for the longest lease that was used, which may have ended long ago: "
-              "to shorten that, interrupt it, and run it again with --wait and the longest lease "
-              "that still runs");
+              "servers move waits for the longest lease that was used, even if it expired long "
+              "ago; to finish sooner, interrupt it and run it again with --wait set to the longest "
+              "lease that is still active");
         }
         const std::string text =
             fmt::format("step 2 of 3: waiting until leases of the old list have ended: {} left",
@@ -152,16 +154,17 @@ int move_servers(const CommonOptions& common, const MoveServersOptions& options)
   const MemcachedClient client = common.connect();
   if (!options.yes) {
     if (isatty(STDIN_FILENO) == 0) {
-      throw UsageError("servers move asks before it begins: without a terminal, give --yes");
+      throw UsageError(
+          "servers move requires confirmation, but standard input is not a terminal; use --yes");
     }
     const auto all = memcachedlock::show_servers(client);
     std::string question = summary(all) + '\n';
     if (!options.move.gone.empty()) {
-      question += "Those that are gone must be off, or empty, for good.\n";
+      question += "The servers named by --gone must stay shut down or empty permanently.\n";
     }
-    prompt(question + fmt::format("Make all clients use {}? [y/N] ", options.to));
+    prompt(question + fmt::format("Switch all clients to {}? [y/N] ", options.to));
     if (!says_yes()) {
-      warn("left as it was");
+      warn("canceled; the server list was not changed");
       return status::no;
     }
   }
@@ -177,10 +180,10 @@ int move_servers(const CommonOptions& common, const MoveServersOptions& options)
   } else if (outcome == Moved::already) {
     print(fmt::format("{} is the list that is in use already\n", options.to));
   } else if (outcome == Moved::begun) {
-    print(
-        fmt::format("both lists are in force: clients with either may start; the move goes on with "
-                    "memcachedlock servers move --to {}\n",
-                    options.to));
+    print(fmt::format(
+        "both lists are in force: clients can start with either list; complete the change with "
+        "memcachedlock servers move --to {}\n",
+        options.to));
   } else {
     print(fmt::format(
         "all clients use {} now; configure it for all clients before they are restarted\n",

@@ -29,7 +29,7 @@ constexpr std::array<std::pair<std::string_view, std::string_view>, 18> options_
      {"ClientOptions::sasl_password", "the password"},
      {", with Protocol::binary", ""},
      {"choose Protocol::binary, or ", ""},
-     {" for the program and for MemcachedClient::from_environment()", ""},
+     {" for the command-line tool and MemcachedClient::from_environment()", ""},
      {"ClientOptions::tls", "--tls"},
      {"TlsOptions::ca_file", "--tls-ca"},
      {"TlsOptions::certificate_file", "--tls-cert"},
@@ -226,24 +226,24 @@ std::string guard_note(const Diagnosis& found) {
   const auto& age = found.guard_age;
   std::string refused;
   if (!found.has_served_locks()) {
-    refused =
-        fmt::format("for {} from the next attempt to lock, or for their lease if that is longer",
-                    shown(window));
+    refused = fmt::format(
+        "for {} after the next lock attempt, or for their lease duration if that is longer",
+        shown(window));
   } else if (age && *age < window) {
-    refused = fmt::format("for about {} more, or longer with a lease of more than {}",
+    refused = fmt::format("for about {} more, or longer if their lease exceeds {}",
                           shown(window - *age), shown(window));
   } else if (age && *age < found.longest_lease) {
-    refused = fmt::format("with a lease of more than {}, for up to {} more", shown(*age),
+    refused = fmt::format("if their lease exceeds {} (for up to {} more)", shown(*age),
                           shown(found.longest_lease - *age));
   } else {
     return {};
   }
   // A flush is dated by the first use that followed it.
   const std::string flush_time =
-      age && age->count() > 0 ? fmt::format("at least {} ago", shown(*age)) : "since";
+      age && age->count() > 0 ? fmt::format("at least {} ago", shown(*age)) : "since then";
   return fmt::format(
-      "memcached was started {} ago{}, so any earlier locks are lost; under the restart guard, "
-      "clients that used it before, --strict and majorities may get no new lock {}",
+      "memcached was started {} ago{}, so any earlier locks are lost; the restart guard may block "
+      "--strict, --majority and previously connected clients from acquiring locks {}",
       shown(found.uptime), found.flushes > 0 ? " and flushed " + flush_time : "", refused);
 }
 

@@ -27,7 +27,8 @@ void open_standard_streams() noexcept {
 namespace {
 
 [[noreturn]] void refuse_output() {
-  throw OutputError(fmt::format("standard output: {}", std::generic_category().message(errno)));
+  throw OutputError(
+      fmt::format("cannot write to standard output: {}", std::generic_category().message(errno)));
 }
 
 }  // namespace

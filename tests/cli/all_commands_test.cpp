@@ -19,7 +19,7 @@ using namespace std::chrono_literals;
 
 TEST_F(Cli, BadInputIsReportedInOneLineAndChangesNothing) {
   const std::vector<std::pair<Words, std::string>> cases{
-      {{}, "a command is missing: run, "},
+      {{}, "missing command; the commands are: run, "},
       {{"run"}, "KEY"},
       {{"run", "job"}, "no command"},
       {{"run", "job", "--"}, "no command"},
@@ -29,9 +29,9 @@ TEST_F(Cli, BadInputIsReportedInOneLineAndChangesNothing) {
       {{"--password-file", "/etc/passwd", "list"}, "--sasl-user"},
       {{"servers", "move"}, "--to"},
       {{"run", "job", "--wait", "soon", "--", "true"}, "soon"},
-      {{"run", "job", "--wait", "5x", "--", "true"}, "no duration"},
-      {{"run", "job", "--wait", "1e3s", "--", "true"}, "no duration"},
-      {{"run", "job", "--wait", "0x10", "--", "true"}, "no duration"},
+      {{"run", "job", "--wait", "5x", "--", "true"}, "not a valid duration"},
+      {{"run", "job", "--wait", "1e3s", "--", "true"}, "not a valid duration"},
+      {{"run", "job", "--wait", "0x10", "--", "true"}, "not a valid duration"},
       {{"run", "-key", "--", "true"}, "--key="},
       {{"inspect", "-key"}, "--key="},
       {{"run", "job", "--lease", "-1s", "--", "true"}, "-1s"},
@@ -74,6 +74,13 @@ TEST_F(Cli, BadInputIsReportedInOneLineAndChangesNothing) {
   EXPECT_EQ(nowhere.status, 64);
   EXPECT_TRUE(is_one_line(nowhere.errors)) << nowhere.errors;
   EXPECT_NE(nowhere.errors.find("nowhere:0"), std::string::npos) << nowhere.errors;
+}
+
+TEST_F(Cli, RunHelpPointsToCommonOptionsAndDoesNotRequireTheKeyTwice) {
+  const std::string help = run({"run", "--help"}).output;
+  EXPECT_PRED_FORMAT2(testing::IsSubstring, "--servers", help);
+  EXPECT_PRED_FORMAT2(testing::IsSubstring, "--scope", help);
+  EXPECT_PRED_FORMAT2(testing::IsNotSubstring, "REQUIRED", help);
 }
 
 TEST_F(Cli, HelpAndVersionAreNoErrors) {
@@ -159,7 +166,7 @@ TEST_F(Cli, SpeaksTlsByOptionsOrByTheEnvironment) {
                            .wait();
   EXPECT_EQ(listed.output, "job\n") << listed.errors;
   const Ended unknown = run_at(secure.address(), {"--tls", "inspect", "job"});
-  EXPECT_NE(unknown.errors.find("give that authority's certificate as --tls-ca"), std::string::npos)
+  EXPECT_NE(unknown.errors.find("set --tls-ca to that CA's certificate"), std::string::npos)
       << unknown.errors;
   EXPECT_EQ(run_at(secure.address(), {"--tls-ca", "/no/file", "list"}).status, 64);
 }

@@ -84,7 +84,8 @@ TEST_F(Arguments, AWrongDurationNamesItsOption) {
     const Ended ended = run(words);
     EXPECT_EQ(ended.status, 64);
     EXPECT_NE(ended.errors.find(option), std::string::npos) << ended.errors;
-    EXPECT_NE(ended.errors.find("\"soon\" is no duration"), std::string::npos) << ended.errors;
+    EXPECT_NE(ended.errors.find("\"soon\" is not a valid duration"), std::string::npos)
+        << ended.errors;
   }
 }
 
@@ -107,7 +108,7 @@ TEST_F(Arguments, AServerThatIsGoneKeepsItsBrackets) {
   const Ended ended =
       run({"servers", "move", "--to", server.address(), "--wait", "2s", "--yes", "--gone", "[]"});
   EXPECT_EQ(ended.status, 64);
-  EXPECT_NE(ended.errors.find("leave out its brackets"), std::string::npos) << ended.errors;
+  EXPECT_NE(ended.errors.find("remove the brackets"), std::string::npos) << ended.errors;
 }
 
 TEST_F(Arguments, AnErrorShowsAWordAsItIsWritten) {

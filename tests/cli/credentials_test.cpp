@@ -105,7 +105,7 @@ TEST_F(IssuingAuthority, DoctorWarnsTwoWeeksBeforeEachEnd) {
   issue(13);
   const Ended ended = run({"doctor", "--fail-on-expiry"});
   EXPECT_EQ(ended.status, 1);
-  for (const std::string whose : {"the server", "this client", "the authority /CN=issuing"})
+  for (const std::string whose : {"the server", "this client", "the CA /CN=issuing"})
     EXPECT_TRUE(contains(ended.output, "warning: the certificate of " + whose + " expires on 2"));
   EXPECT_TRUE(eventually([&] {  // a busy machine gets a warning about slow answers
     const Ended usual = run({"doctor"});
@@ -119,7 +119,7 @@ TEST_F(IssuingAuthority, DoctorKnowsTheChainOfTheClient) {
   certificates.issue("client", "DNS:client", "clients", 15);
   std::ofstream(certificates.file("client.pem"), std::ios::app)
       << content(certificates.file("clients.pem"));
-  EXPECT_TRUE(contains(run({"doctor", "--json"}).output, "the authority /CN=clients expires"));
+  EXPECT_TRUE(contains(run({"doctor", "--json"}).output, "the CA /CN=clients expires"));
 }
 
 }  // namespace

@@ -55,7 +55,7 @@ TEST_F(Cli, DoctorReportsWhatIsWrongAndWhatToDo) {
   std::vector<std::string> findings;
   for (const Json& finding : json[0]["findings"]) {
     const auto text = finding["text"].get<std::string>();
-    if (text.find("one request in a hundred") != 0) findings.push_back(text);  // a slow machine
+    if (text.find("p99 latency is") != 0) findings.push_back(text);  // a slow machine
   }
   ASSERT_EQ(findings.size(), 1U) << json.dump();
   EXPECT_NE(findings.front().find("was started"), std::string::npos);

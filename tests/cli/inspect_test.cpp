@@ -142,7 +142,7 @@ class CliOutage : public Cli {
 
 TEST_F(CliOutage, AGuardIsShownBeforeTheFirstUse) {
   expect_note("ago, so any earlier locks are lost");
-  expect_note("for 30 s from the next attempt to lock");
+  expect_note("for 30 s after the next lock attempt");
   EXPECT_EQ(server.counted({"curr_items"}), 0);
 }
 
@@ -152,7 +152,7 @@ TEST_F(CliOutage, AGuardIsShownAfterAFlushUntilItEnds) {
   expect_note("and flushed since");
   ASSERT_EQ(run({"run", "job", "--", "true"}).status, 0);
   set_first_use(-3'600);  // keeps the guard at its beginning, however slow the machine is
-  expect_note("no new lock for about 30 s more");
+  expect_note("from acquiring locks for about 30 s more");
   set_first_use(60);
   EXPECT_EQ(run({"inspect", "job"}).errors, "");
   EXPECT_TRUE(Json::parse(run({"doctor", "--json"}).output)[0].at("restart_guard").is_null());
@@ -163,7 +163,7 @@ TEST_F(CliOutage, TheGuardOfALongLeaseIsShown) {
   ASSERT_EQ(run({"run", "job", "--lease", "6h", "--", "true"}).status, 0);
   set_first_use(5'400);
   expect_note("and flushed at least 1 h 3");
-  expect_note("a lease of more than 1 h 3");
+  expect_note("their lease exceeds 1 h 3");
 }
 
 }  // namespace

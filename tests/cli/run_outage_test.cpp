@@ -193,7 +193,7 @@ TEST_F(Cli, StrictRunsWaitAfterARestart) {
   server.start();
   const Ended guarded = run({"run", "job", "--strict", "--no-wait", "--", "true"});
   EXPECT_EQ(guarded.status, 1);
-  EXPECT_NE(guarded.errors.find("memcached has lost its memory"), std::string::npos);
+  EXPECT_NE(guarded.errors.find("memcached is new or was restarted"), std::string::npos);
   EXPECT_EQ(run({"run", "job", "--no-wait", "--", "true"}).status, 0);
 }
 

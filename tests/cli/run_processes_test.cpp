@@ -173,7 +173,7 @@ TEST_F(StartScript, ALongWaitNamesAProcessAndPassesSignalsOn) {
   Program program(job(""), {}, On::terminal);
   ASSERT_TRUE(program.says("up"));
   program.signal(SIGTERM);
-  ASSERT_TRUE(program.says("is held until its other processes have ended, such as process "));
+  ASSERT_TRUE(program.says("stays held until its remaining processes exit, including process "));
   program.signal(SIGUSR1);
   EXPECT_EQ(program.wait().status, 128 + SIGTERM);
   EXPECT_FALSE(is_running(worker()));

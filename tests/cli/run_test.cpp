@@ -204,13 +204,13 @@ TEST_F(Cli, VerboseReportsHowLongItTook) {
   const Ended ended = run({"run", "job", "--verbose", "--", "true"});
   EXPECT_TRUE(std::regex_match(
       ended.errors,
-      std::regex("memcachedlock: getting the lock \"job\" took [0-9.]+ s; token \\S+\n"
+      std::regex("memcachedlock: acquiring the lock \"job\" took [0-9.]+ s; token \\S+\n"
                  "memcachedlock: executing true\n"
-                 "memcachedlock: the lock \"job\" is released\n")))
+                 "memcachedlock: the lock \"job\" was released\n")))
       << ended.errors;
   Program holder(line({"run", "job", "--shell", wait_for(file("go"))}));
   holder_of("job");
-  EXPECT_NE(run({"run", "job", "--verbose", "-n", "--", "true"}).errors.find("could not get "),
+  EXPECT_NE(run({"run", "job", "--verbose", "-n", "--", "true"}).errors.find("could not acquire "),
             std::string::npos);
   std::ofstream(file("go")).put('\n');
 }

@@ -135,7 +135,7 @@ TEST_F(CliList, DoctorWarnsOfWhatIsAnotherServerOnEachHost) {
   // The doctor takes this form of the loopback's address for a remote one.
   const std::string remote = "[::ffff:127.0.0.1]:" + std::to_string(second.port());
   const Ended doctor = run_at(server.address() + "," + remote, {"doctor"});
-  EXPECT_NE(doctor.output.find(server.address() + " is another server on each host"),
+  EXPECT_NE(doctor.output.find(server.address() + " refers to a different server on each host"),
             std::string::npos)
       << doctor.output;
 }

@@ -53,7 +53,7 @@ TEST_F(Terminal, TopShowsLocksAndWaitersAndEndsWithQ) {
   ASSERT_TRUE(shell.says("writes"));  // the rates
   ASSERT_TRUE(shell.says("long-job"));
   server.pause();
-  ASSERT_TRUE(shell.says("no answer within"));
+  ASSERT_TRUE(shell.says("no response within"));
   server.resume();
   shell.type("q");
   ASSERT_TRUE(shell.says("\x1b[?1049l"));

@@ -43,7 +43,7 @@ bool keeps_key(const RunOptions& options) {
 Ending run_under(RunLock& lock, int signals) {
   const RunOptions& options = lock.options;
   if (!lock.set.owns_lock()) {  // this process may have been stopped for a while
-    warn(lock.name() + " was lost before the command began");
+    warn(lock.name() + " was lost before the command started");
     lock.set.unlock();
     return {.lost = true};
   }

@@ -165,15 +165,17 @@ int run_in_place(const CommonOptions& common, const RunOptions& options) {
   prctl(PR_GET_CHILD_SUBREAPER, &adopts);
   if (getpid() == 1 || adopts != 0) {
     throw UsageError(
-        "--no-fork can't be used by a process that adopts other processes, such as the first one "
-        "of a container: it would become the parent of the process that keeps the lock");
+        "--no-fork cannot be used in a process that adopts orphans (PID 1 of a container, or a "
+        "subreaper), because the command would become the parent of the helper process that holds "
+        "the lock; omit --no-fork");
   }
   const Channel channel;
   start_keeper(channel, common, options);
   const std::string message = receive_message(channel.command);
   if (message.starts_with(exits_with)) return std::stoi(message.substr(exits_with.size()));
   if (!message.starts_with(lock_is_held)) {
-    return report_failure(status::system, "the process that was to keep the lock has ended");
+    return report_failure(status::system,
+                          "the helper process that holds the lock exited unexpectedly");
   }
   const auto space = message.find(' ', lock_is_held.size());
   export_lock(message.substr(space + 1),

@@ -27,8 +27,8 @@ void warn_of_loss(const RunLock& lock, Clock::duration held_for) {
   const bool is_limit = options.max_hold.count() > 0 && held_for + margin >= options.max_hold;
   warn(fmt::format(
       "{} {}, and another process may hold it now; {}", lock.name(),
-      is_limit ? "was held as long as --max-hold allows" : "was lost",
-      options.on_lost == OnLost::ignore ? "the command runs on" : "the command is ended"));
+      is_limit ? "reached the --max-hold limit" : "was lost",
+      options.on_lost == OnLost::ignore ? "the command keeps running" : "terminating the command"));
 }
 
 void forward_signals(const Command& command, const Sources& from) {
@@ -94,10 +94,10 @@ void wait_for_rest(const Command& command, const RunLock& lock, const Sources& f
     if (!loss.is_lost() && Clock::now() >= warn_at) {
       warn_at = Clock::time_point::max();
       warn(
-          fmt::format("the command has ended, but {} is held until its other processes have ended, "
-                      "such as {} {}",
-                      lock.name(RunLock::About::all_keys), survivor < 0 ? "group" : "process",
-                      std::abs(survivor)));
+          fmt::format("the command has exited, but {} stays held until its remaining processes "
+                      "exit, including {} {}",
+                      lock.name(RunLock::About::all_keys),
+                      survivor < 0 ? "process group" : "process", std::abs(survivor)));
     }
     loss.wait(from, Clock::now() + between_checks);
     forward_signals(command, from);
