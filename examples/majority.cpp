@@ -7,7 +7,7 @@
 
 void migrate(const memcachedlock::MemcachedClient& client) {  // the client has three servers
   memcachedlock::MajorityLock lock(client, "schema/migration", {.renew = true});
-  const std::lock_guard guard(lock);  // any two of the servers suffice
+  const std::lock_guard guard(lock);  // needs a quorum of two servers
   std::puts("migrating");
 }
 

@@ -7,7 +7,7 @@
 using namespace std::chrono_literals;
 
 int main() {
-  auto options = memcachedlock::options_from_environment();  // has the TLS settings and the login
+  auto options = memcachedlock::options_from_environment();  // reads TLS settings and credentials
   options.prefix = "shop:";
   const memcachedlock::MemcachedClient client(memcachedlock::servers_from_environment(), options);
 

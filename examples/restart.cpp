@@ -11,9 +11,9 @@ int main() {
   use_server();
   server.restart();
 
-  // By default, a running service gets no new lock for about 30 s after a restart.
+  // By default, a running application gets no new lock for about 30 s after a restart.
   memcachedlock::Lock index(client, "index");
-  // The database checks the fencing token, so this lock may be granted right after the pause.
+  // The database checks the fencing token, so this lock only needs the 1.5 s restart pause.
   memcachedlock::Lock order(client, "order/17",
                             {.restart_guard = memcachedlock::RestartGuard::pause});
 

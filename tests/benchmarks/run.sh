@@ -141,10 +141,10 @@ $programs/burst_benchmark $burst
 tests/benchmarks/startup.sh $build/src/cli/memcachedlock 200
 
 chart $conflicts '.rows == 1' .writers commits_per_second linear examples/guide/conflicts_rate.svg \
-  "Commits a second" "writers of one row"
+  "Throughput (commits per second)" "Concurrent writers on one row"
 # The shaded seconds are those of the burst in burst_benchmark.cpp.
 chart $burst true .second median_ms logarithmic examples/guide/burst.svg \
-  "Requests for other rows, median ms" "second of arrival" '
+  "Median latency, other rows (ms)" "Arrival time (s)" '
   set xtics 2
   set object rectangle from 2, graph 0 to 6, graph 1 behind fillcolor rgb grey \
     fillstyle transparent solid 0.15 noborder
