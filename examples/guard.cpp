@@ -11,15 +11,16 @@ int main() {
   const auto client = memcachedlock::MemcachedClient::from_environment();
   memcachedlock::Lock report(client, "reports/daily");
   {
-    const std::lock_guard guard(report);  // waits as long as necessary
+    const std::lock_guard guard(report);  // blocks until the lock is acquired
     std::puts("writing the report");
   }
   if (const std::unique_lock guard(report, 5s); guard) {  // waits for up to 5 s
     std::puts("sending the report");
   }
 
-  memcachedlock::Lock archive(client, "archive");
-  const std::scoped_lock both(report, archive);  // no deadlock, whatever the order
+  // A LockSet waits in each key's queue and acquires the keys in an order that cannot deadlock.
+  memcachedlock::LockSet both(client, {"reports/daily", "archive"}, {.max_wait = 5s});
+  const std::lock_guard guard(both);
   std::puts("archiving the report");
 }
 

@@ -75,7 +75,7 @@ int main() {
       key_fn,
       [&](const memcachedlock::Lease& lease, const std::string& path) {
         pqxx::transaction<pqxx::repeatable_read> work(connection);
-        memcachedlock::fence(work, lease);  // refuses a late writer
+        memcachedlock::fence(work, lease);  // throws LeaseLost if the token is stale
         const int hits = add_hit(work, path);
         work.commit();
         return hits;

@@ -20,16 +20,16 @@ int main() {
 
   memcachedlock::Lock prices(client, "price-list");
   {
-    const std::shared_lock reading(prices);  // beside other readers
+    const std::shared_lock reading(prices);  // shared with other readers
     read_prices();
   }
   {
-    const std::lock_guard writing(prices);  // alone
+    const std::lock_guard writing(prices);  // exclusive
     write_prices();
   }
 
   memcachedlock::Lock slot(client, "slow-service", {.slots = 2});
-  const std::lock_guard calling(slot);  // beside at most one other holder
+  const std::lock_guard calling(slot);  // at most two holders at a time
 
   memcachedlock::Lock second(client, "slow-service", {.slots = 2});
   memcachedlock::Lock third(client, "slow-service", {.slots = 2});

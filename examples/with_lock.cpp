@@ -26,7 +26,7 @@ int main() {
   const std::string path = "counter.txt";
   std::ofstream(path) << 0;
 
-  // The key names the object that is written: here the file.
+  // The key identifies the object that the call writes, which here is a file.
   const auto key_fn = [](const std::string& file) { return "files/" + file; };
   const auto locked_add_one =
       memcachedlock::with_lock(key_fn, add_one, {.timeout = 10s, .renew = true, .max_wait = 1min});
@@ -40,7 +40,7 @@ int main() {
   }
   for (int i = 0; i < processes; ++i) wait(nullptr);
 
-  const int last = locked_add_one(path);  // has the parameters and the result of add_one()
+  const int last = locked_add_one(path);  // same parameters and result as add_one()
   std::printf("counted to %d\n", last);
   return last == 201 ? 0 : 1;
 }

@@ -19,7 +19,7 @@ void lead(const std::stop_token& stop) {
   std::condition_variable_any timer;
   while (!stop.stop_requested()) {
     clean_up();
-    timer.wait_for(guard, stop, 1min, [] { return false; });  // sleeps, but wakes up for a stop
+    timer.wait_for(guard, stop, 1min, [] { return false; });  // a stop request ends the sleep
   }
 }
 
@@ -34,5 +34,5 @@ int main() {
 
   const auto client = memcachedlock::MemcachedClient::from_environment();
   const memcachedlock::LockedWorker worker(client, "catalog/clean-up", lead, {.timeout = 10s});
-  sigwait(&ending, &signal);  // afterwards, the worker's destructor stops lead()
+  sigwait(&ending, &signal);  // on SIGTERM or SIGINT, the worker's destructor stops lead()
 }
