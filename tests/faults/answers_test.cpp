@@ -158,10 +158,12 @@ TEST_F(Answers, TwoServersBehindOneAddressAreAnError) {
   proxy.take_turns_with(second.port());
   for (int tries = 0; tries < 10; ++tries) {
     const std::string error_text = notify_address(proxy.address());
-    EXPECT_NE(error_text.find("take turns behind"), std::string::npos) << error_text;
+    EXPECT_NE(error_text.find("several memcached servers respond"), std::string::npos)
+        << error_text;
   }
   const mcl::Diagnosis found = mcl::diagnose(client, client.servers().front(), 1);
-  EXPECT_NE((found.differs + found.trouble).find("take turns behind"), std::string::npos);
+  EXPECT_NE((found.differs + found.trouble).find("several memcached servers respond"),
+            std::string::npos);
 }
 
 // Fault: a server is flushed while a new client checks whether its address leads to several
@@ -175,7 +177,7 @@ TEST_F(Answers, AFlushedServerIsNotTakenForTwo) {
   });
   for (int tries = 0; tries < 3; ++tries) {
     const std::string error_text = notify_address(proxy.address());
-    EXPECT_EQ(error_text.find("take turns"), std::string::npos) << error_text;
+    EXPECT_EQ(error_text.find("several memcached servers"), std::string::npos) << error_text;
   }
   proxy.follow(nullptr);
   EXPECT_GT(asked, 3);
@@ -256,7 +258,7 @@ TEST(EndlessAnswers, EndAtTheLimit) {
                                       {.operation_timeout = 200ms});
     const std::string error_text =
         message_of<mcl::Unavailable>([&] { (void)mcl::Lock(client, "key").try_lock(); });
-    EXPECT_NE(error_text.find("no answer within"), std::string::npos)
+    EXPECT_NE(error_text.find("no response within"), std::string::npos)
         << command << ": " << error_text;
   }
 }
@@ -266,7 +268,7 @@ TEST(Advice, IsAboutTheName) {
   const std::string error_text = message_of<mcl::Unavailable>(
       [] { (void)mcl::Lock(patient_client("no.such.host.invalid"), "key").try_lock(); });
   EXPECT_NE(error_text.find("does not resolve"), std::string::npos) << error_text;
-  EXPECT_EQ(error_text.find("check that memcached runs"), std::string::npos) << error_text;
+  EXPECT_EQ(error_text.find("that memcached is running"), std::string::npos) << error_text;
 }
 
 TEST(Advice, IsAboutOpenFiles) {
@@ -284,7 +286,7 @@ TEST(Advice, IsAboutOpenFiles) {
   const std::string error_text =
       message_of<mcl::Unavailable>([&] { (void)mcl::Lock(client, "key").try_lock(); });
   ASSERT_EQ(setrlimit(RLIMIT_NOFILE, &before), 0);
-  EXPECT_NE(error_text.find("limit of open files"), std::string::npos) << error_text;
+  EXPECT_NE(error_text.find("open file limit"), std::string::npos) << error_text;
 }
 
 }  // namespace

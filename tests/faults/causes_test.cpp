@@ -58,7 +58,8 @@ TEST(Causes, ATlsServerHasNoConnectionLeft) {
   EXPECT_TRUE(ended_well(in_child([&] {
     const auto client = patient_client(server.address(), {.tls = certificates.of_client()});
     return eventually([&] {
-      return use_up_connections(server.port()) && contains(error_of(client), "no connection left");
+      return use_up_connections(server.port()) &&
+             contains(error_of(client), "reached its connection limit");
     });
   })));
 }
@@ -74,7 +75,7 @@ void expect_lack_of_descriptors(const std::string& address, const mcl::ClientOpt
     for (const int one : taken) {
       const std::string said = error_of(client);
       if (said == "nothing was thrown") return !testing::Test::HasFailure();
-      EXPECT_TRUE(contains(said, "Too many open files; raise the limit"));
+      EXPECT_TRUE(contains(said, "Too many open files; raise the open file limit"));
       close(one);
     }
     return false;
@@ -97,14 +98,15 @@ TEST(Causes, ThisProcessHasNoDescriptorLeft) {
 TEST(Causes, OnlyOneSideHasALogin) {
   if (!has_sasl()) GTEST_SKIP() << without_sasl;
   const LocalServer plain;
-  EXPECT_TRUE(contains(error_of(patient_client(plain.address(), login())), "it takes no login"));
+  EXPECT_TRUE(contains(error_of(patient_client(plain.address(), login())),
+                       "it does not accept authentication"));
   const SaslServer server;
   EXPECT_TRUE(contains(error_of<mcl::ServerError>(
                            patient_client(server.address(), {.protocol = mcl::Protocol::binary})),
-                       "asks for a login"));
+                       "requires authentication"));
   const mcl::MemcachedClient of_text(server.address());
-  EXPECT_TRUE(
-      eventually([&] { return bool(contains(error_of(of_text), "it asks for a login (SASL)")); }));
+  EXPECT_TRUE(eventually(
+      [&] { return bool(contains(error_of(of_text), "it requires authentication (SASL)")); }));
 }
 
 TEST(Causes, AKnownServerHasNoConnectionLeft) {
@@ -115,7 +117,7 @@ TEST(Causes, AKnownServerHasNoConnectionLeft) {
     EXPECT_TRUE(ended_well(in_child([&] {  // a child needs new connections
       return eventually([&] {
         return use_up_connections(server.port()) &&
-               contains(error_of(client), "no connection left");
+               contains(error_of(client), "reached its connection limit");
       });
     })));
   }
@@ -134,8 +136,9 @@ TEST(Causes, AServerThatHangsGetsNoAdviceAboutLogins) {
   server.pause();
   const std::string said =
       error_of(mcl::MemcachedClient(server.address(), {.operation_timeout = 100ms}));
-  EXPECT_TRUE(contains(said, "hang"));
-  EXPECT_FALSE(contains(said, "login"));
+  EXPECT_TRUE(contains(said, "is hung"));
+  EXPECT_FALSE(contains(said, "authenticat"));
+  EXPECT_FALSE(contains(said, "credentials"));
 }
 
 TEST(Causes, AnAuthorityHasExpired) {
@@ -147,7 +150,7 @@ TEST(Causes, AnAuthorityHasExpired) {
   tls.ca_file = certificates.file("issuing.pem");
   EXPECT_TRUE(eventually([&] {
     return bool(contains(error_of<mcl::ServerError>(patient_client(server.address(), {.tls = tls})),
-                         "whose authority /CN=issuing is refused (certificate has expired)"));
+                         "whose CA /CN=issuing was rejected (certificate has expired)"));
   }));
 }
 
@@ -156,15 +159,16 @@ TEST(Causes, APasswordIsWrongInBothForms) {
   const SaslServer server;
   const std::string said =
       error_of<mcl::ServerError>(patient_client(server.address(), login("wrong\r\n")));
-  EXPECT_TRUE(contains(said, server.address() + " has refused the login"));
+  EXPECT_TRUE(contains(said, server.address() + " rejected the credentials"));
 }
 
 TEST(Causes, APasswordHasStrayText) {
   if (!has_sasl()) GTEST_SKIP() << without_sasl;
   const SaslServer server;
-  for (const auto& [password, cause] : {std::pair("wrong ", "the password has blanks"),
-                                        std::pair("wrong # main", "the password has a comment"),
-                                        std::pair("'wrong'", "the password has quotation marks")}) {
+  for (const auto& [password, cause] :
+       {std::pair("wrong ", "the password has leading or trailing whitespace"),
+        std::pair("wrong # main", "the password has a trailing comment"),
+        std::pair("'wrong'", "the password has surrounding quotation marks")}) {
     const std::string said =
         error_of<mcl::ServerError>(patient_client(server.address(), login(password)));
     EXPECT_TRUE(contains(said, cause));
@@ -174,12 +178,12 @@ TEST(Causes, APasswordHasStrayText) {
 
 TEST(Causes, ThePathOfASocketHasAComment) {
   EXPECT_TRUE(contains(error_of<mcl::Unavailable>(patient_client("/nonexistent/socket # main")),
-                       "its path has a comment"));
+                       "its path has a trailing comment"));
 }
 
 TEST(Causes, ThePathOfASocketHasThePortOfOtherClients) {
   EXPECT_TRUE(contains(error_of<mcl::Unavailable>(patient_client("/nonexistent/socket:0")),
-                       "a socket has no port"));
+                       "a Unix socket has no port"));
 }
 
 }  // namespace

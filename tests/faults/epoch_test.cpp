@@ -144,7 +144,7 @@ TEST(Epochs, WithoutOneServerNameTheWayOut) {
       ADD_FAILURE() << "the acquire did not throw";
     } catch (const mcl::Unavailable& error) {
       const std::string text = error.what();
-      if (text.find("no server of") != std::string::npos) error_text = text;
+      if (text.find("no server has recorded the list") != std::string::npos) error_text = text;
     }
   }
   const std::string way = "servers move --to " + rest + " --gone " + dead.address();

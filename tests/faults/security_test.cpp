@@ -189,7 +189,7 @@ TEST_P(Hostile, AForgedServerItemIsNotOverwritten) {
     put("memcachedlock:^server", item);
     mcl::Lock lock(client(), "key");
     const std::string said = message_of<mcl::ServerError>([&] { (void)lock.try_lock(); });
-    EXPECT_NE(said.find("is not what this version of memcachedlock keeps there"), std::string::npos)
+    EXPECT_NE(said.find("this version of memcachedlock does not recognize"), std::string::npos)
         << said;
     EXPECT_EQ(said.find('\x1b'), std::string::npos);
     EXPECT_EQ(server.get("memcachedlock:^server"), item);

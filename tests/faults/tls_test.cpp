@@ -165,19 +165,21 @@ TEST_F(Tls, ItsRelayServesNoOtherConnection) {
 TEST_F(Tls, RefusesAnUnknownAuthority) {
   for (const std::string& file : {certificates.file("other-ca.pem"), std::string()}) {
     options.tls->ca_file = file;
-    expect_refusal(server.address(), {"its authority is unknown", "TlsOptions::ca_file"});
+    expect_refusal(server.address(), {"its CA is unknown", "TlsOptions::ca_file"});
   }
 }
 
 TEST_F(Tls, VerifiesTheName) {
   certificates.issue("named", "DNS:localhost,DNS:locks.test");
   const LocalServer named(certificates.arguments("named"));
-  expect_refusal(named.address(), {"not for the name \"127.0.0.1\"", "TlsOptions::server_name"});
-  expect_refusal("localhost:" + std::to_string(server.port()), {"not for the name \"localhost\""});
+  expect_refusal(named.address(),
+                 {"not valid for the name \"127.0.0.1\"", "TlsOptions::server_name"});
+  expect_refusal("localhost:" + std::to_string(server.port()),
+                 {"not valid for the name \"localhost\""});
   lock_once(mcl::Lock(client("localhost:" + std::to_string(named.port())), "first"));
   options.tls->server_name = "locks.test";
   lock_once(mcl::Lock(client(named.address()), "second"));
-  expect_refusal(server.address(), {"not for the name \"locks.test\""});
+  expect_refusal(server.address(), {"not valid for the name \"locks.test\""});
 }
 
 TEST_F(Tls, RefusesAnExpiredCertificate) {
@@ -190,18 +192,18 @@ TEST_F(Tls, RefusesAnExpiredCertificate) {
 
 TEST_F(Tls, SaysThatTheServerWantsAnotherCertificate) {
   certificates.issue("client", "DNS:client", "other-ca");
-  expect_refusal(server.address(), {"has refused this client's TLS certificate"});
+  expect_refusal(server.address(), {"rejected this client's TLS certificate"});
   options.tls->certificate_file = options.tls->key_file = "";
   expect_refusal(server.address(), {"client certificate", "TlsOptions::certificate_file"});
 }
 
 TEST_F(Tls, OnOneSideOnlyIsReported) {
   const LocalServer plain;
-  expect_refusal(plain.address(), {"speaks no TLS", "-Z"});
+  expect_refusal(plain.address(), {"does not use TLS", "-Z"});
   options.tls.reset();
-  expect_refusal(server.address(), {"speaks TLS", "MEMCACHEDLOCK_TLS=on"});
+  expect_refusal(server.address(), {"requires TLS", "MEMCACHEDLOCK_TLS=on"});
   options.protocol = mcl::Protocol::binary;
-  expect_refusal(server.address(), {"speaks TLS"});
+  expect_refusal(server.address(), {"requires TLS"});
 }
 
 TEST_F(Tls, RefusesAServerWithoutACertificate) {
@@ -215,7 +217,7 @@ TEST_F(Tls, RefusesAServerWithoutACertificate) {
   EXPECT_TRUE(ended_well(in_child([&] {
     OPENSSL_init_ssl(OPENSSL_INIT_NO_ATEXIT, nullptr);
     CONF_modules_load_file(certificates.file("openssl.cnf").c_str(), nullptr, 0);
-    expect_refusal(anonymous.address(), {"has shown no TLS certificate"});
+    expect_refusal(anonymous.address(), {"presented no TLS certificate"});
     return !HasFailure();
   })));
 }
@@ -237,11 +239,11 @@ TEST_F(Tls, RefusesBadFilesAtOnce) {
     EXPECT_NE(said.find(part), std::string::npos) << said;
   };
   const auto file = [&](const char* name) { return certificates.file(name); };
-  expect_invalid({file("missing")}, "missing\" can't be used for TLS (No such file");
-  expect_invalid({file("ca.key")}, "the certificates of authorities");
+  expect_invalid({file("missing")}, "missing\" cannot be used for TLS (No such file");
+  expect_invalid({file("ca.key")}, "the CA certificates");
   expect_invalid({file("ca.pem"), file("client.pem"), file("server.key")},
-                 "the key of the client's");
-  expect_invalid({file("ca.pem"), "", file("client.key")}, "needs TlsOptions::certificate_file");
+                 "the private key of the client certificate");
+  expect_invalid({file("ca.pem"), "", file("client.key")}, "requires TlsOptions::certificate_file");
   expect_invalid({.server_name = ".test"}, "must be a host name");
 }
 
@@ -288,7 +290,7 @@ TEST_F(Tls, KeepsToTheTimeLimits) {
   server.pause();
   EXPECT_THROW((void)held.extend(), mcl::Unavailable);
   const std::string said = message_of<mcl::Unavailable>([&] { (void)held.extend(); });
-  EXPECT_NE(said.find("no answer to the TLS handshake"), std::string::npos) << said;
+  EXPECT_NE(said.find("no response to the TLS handshake"), std::string::npos) << said;
   server.resume();
   EXPECT_TRUE(until_answered([&] { return held.extend(); }));
 }

@@ -176,7 +176,7 @@ TEST(WrongServers, HaveNoConnectionLeft) {
     return connect(descriptor, reinterpret_cast<const sockaddr*>(&address), sizeof address) == 0 &&
            taken.size() >= 130;
   }));
-  expect_error<mcl::Unavailable>(server.address(), "no connection left");
+  expect_error<mcl::Unavailable>(server.address(), "reached its connection limit");
   for (const int descriptor : taken) close(descriptor);
 }
 

@@ -311,7 +311,7 @@ TEST_F(Moving, UnsuitableServersAreRefusedBeforeAnyWrite) {
       [&] { (void)move(ab, abc + "," + no_cas.address() + "," + alias(a)); });
   EXPECT_NE(said.find(c.address()), std::string::npos) << said;
   EXPECT_NE(said.find(no_cas.address() + " runs without"), std::string::npos) << said;
-  EXPECT_NE(said.find("are one server"), std::string::npos) << said;
+  EXPECT_NE(said.find("are the same server"), std::string::npos) << said;
   EXPECT_EQ(item(a) + item(b), before);
   EXPECT_EQ(item(no_cas), "");
   EXPECT_THROW((void)move(ab, "a:0"), mcl::InvalidServers);

@@ -116,7 +116,7 @@ std::string outcome_of_all() {
       mcl::Lock lock(patient_client(name), "key" + std::to_string(i));
       if (!lock.try_lock()) one = "held";
     } catch (const mcl::ServersDiffer& error) {
-      one = std::string(error.what()).find(" leads to two servers") != std::string::npos
+      one = std::string(error.what()).find(" points to two servers") != std::string::npos
                 ? "refused"
                 : error.what();
     } catch (const mcl::Error& error) {
@@ -174,8 +174,8 @@ TEST(Names, ThatChangeWhileTheOldServerRunsFail) {
         if (eventually([&] { return lock.try_lock(); })) _exit(1);  // so that its record stays
       });
       // After a second, the check of the name in the background may come first.
-      return said.find("leads to two servers") != std::string::npos ||
-             said.find("clients that run still lock at") != std::string::npos;
+      return said.find("points to two servers") != std::string::npos ||
+             said.find("running clients still lock at") != std::string::npos;
     };
     // After a slow look-up, a child uses the address that it knows, and locks there.
     for (int tries = 0; tries < 5; ++tries) {

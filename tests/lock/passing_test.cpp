@@ -160,7 +160,7 @@ TEST_F(Passing, SaysWhyThereIsNoRetry) {
   EXPECT_THROW(write(1), Conflict);
   EXPECT_EQ(*said, "");
   EXPECT_THROW(write(std::make_unique<int>()), Conflict);
-  EXPECT_TRUE(contains(*said, "can't be copied"));
+  EXPECT_TRUE(contains(*said, "cannot be copied"));
   EXPECT_THROW(write(static_cast<std::exception&&>(std::bad_alloc())), Conflict);
   EXPECT_TRUE(contains(*said, "would slice"));
 }

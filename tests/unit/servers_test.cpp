@@ -80,7 +80,7 @@ TEST(Servers, ErrorsNameTheCause) {
       {R"(["a:1", "b:2"])", "JSON"},
       {R"(["[::1]:1"])", "JSON"},
       {"[a:1, b:2]", "array"},
-      {"[a:1]", "not an IPv6"},
+      {"[a:1]", "only an IPv6 address"},
       {"tls://a:1", "scheme"},
       {"unix://m.sock", "absolute"},
       {"\"a:1,b:2", "quotation"},
@@ -94,7 +94,7 @@ TEST(Servers, ErrorsNameTheCause) {
       {"MEMCACHEDLOCK_SERVERS=a:1", "repeats the name"},
       {"\xe2\x80\x9c"
        "a:1",
-       "not ASCII"},
+       "non-ASCII"},
       {"./m.sock", "absolute"},
       {"inet:a:1", "family"},
       {"unix:/m.sock", "family"},
@@ -129,7 +129,7 @@ TEST(Servers, AHugeListIsRefusedByAShortMessage) {
     EXPECT_LT(message(list).size(), 400U);
   }
   EXPECT_EQ(message(std::string(1'000'000, ',')),
-            "memcachedlock: the server list is too long: 1000000 bytes of at most 65536");
+            "memcachedlock: the server list is too long: 1000000 bytes, but the limit is 65536");
 }
 
 TEST(Servers, BadEntriesAreNamed) {

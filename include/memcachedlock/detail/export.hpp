@@ -8,7 +8,7 @@
 #include <version>
 
 #if !defined(__cpp_exceptions)
-#error "memcachedlock reports failures by exceptions: compile without -fno-exceptions"
+#error "memcachedlock reports errors with exceptions: compile without -fno-exceptions"
 #endif
 #if !defined(__cpp_lib_jthread)
 #error "memcachedlock needs <stop_token>: use libstdc++ 11 or later, or libc++ 20 or later"

@@ -125,7 +125,8 @@ TEST_F(Combination, AMajorityIsRefusedWithItsReason) {
     expect([&] { (void)mcl::Lock(client, "a", options); });
     expect([&] { (void)mcl::MajorityLock(client, "a", options); });
   };
-  expect_refusal({.slots = 2}, mcl::LockType::lock, "slots, because more clients than slots");
+  expect_refusal({.slots = 2}, mcl::LockType::lock,
+                 "slots, because more clients than there are slots");
   expect_refusal({.owner = mcl::OwnerId::named("ann")}, mcl::LockType::rlock,
                  "OwnerId::named(), because its processes could not agree");
   expect_refusal({}, mcl::LockType::zlock, "a ZLock, because its store protects");

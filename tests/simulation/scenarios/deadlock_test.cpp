@@ -46,7 +46,7 @@ TEST_F(Deadlock, OfTwoProcessesEndsAtOnceWithAWarning) {
   sim::standard_error().clear();
   EXPECT_TRUE(sim::is_within(time_crosswise(), 120ms, 150ms));
   EXPECT_GE(unlocked, 1);
-  EXPECT_TRUE(contains(sim::standard_error(), "to end a deadlock"));
+  EXPECT_TRUE(contains(sim::standard_error(), "to break a deadlock"));
   EXPECT_TRUE(contains(sim::standard_error(), "\"a\""));
   EXPECT_TRUE(contains(sim::standard_error(), "\"b\""));
 }

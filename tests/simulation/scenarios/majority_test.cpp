@@ -512,7 +512,7 @@ TEST_F(Majority, IsNotEnteredAgainOnceItIsLost) {
 TEST_F(Majority, ThatTimesOutInRestartGuardsSaysSo) {
   mcl::MajorityLock lock(client, "key", {.max_wait = 100ms});
   const std::string said = message_of<mcl::TimedOut>([&] { lock.lock(); });
-  EXPECT_NE(said.find("leases from before must end first"), std::string::npos) << said;
+  EXPECT_NE(said.find("until earlier leases have expired"), std::string::npos) << said;
 }
 
 // Fault: the first server is in its restart guard, and the lock is held at the others. Promise: the

@@ -48,7 +48,7 @@ TEST_F(Names, ThatLeadToANewServerAreWatchedByClientsThatRun) {
   sim::Process([] {
     const std::string said = message_of<mcl::ServersDiffer>(
         [] { (void)mcl::Lock(mcl::MemcachedClient(name), "key").try_lock(); });
-    EXPECT_NE(said.find("clients that run still lock at 127.0.0.2"), std::string::npos) << said;
+    EXPECT_NE(said.find("running clients still lock at 127.0.0.2"), std::string::npos) << said;
   }).join();
   sim::sleep(1min);
   EXPECT_TRUE(held.owns_lock());

@@ -191,7 +191,7 @@ TEST_F(OneCall, RunsAgainAfterAConflictByTypeCodeOrResult) {
   code = 8;
   EXPECT_EQ(write(false).code, 10);
   EXPECT_EQ(thrown_code(), 11);
-  EXPECT_TRUE(contains(sim::standard_error(), "each of its 3 attempts"));
+  EXPECT_TRUE(contains(sim::standard_error(), "all 3 of its attempts"));
   EXPECT_EQ(std::ranges::count(sim::standard_error(), '\n'), 1);
 }
 
@@ -223,7 +223,7 @@ TEST_F(OneCall, WarnsOfATask) {
   const auto start = [] { return Task(); };
   mcl::with_lock(client, "one", start)();
   mcl::with_zlock<Conflict>(client, "other", start)();
-  for (const char* const part : {"after the release", "\"one\"", "\"other\""})
+  for (const char* const part : {"after the lock is released", "\"one\"", "\"other\""})
     EXPECT_TRUE(contains(sim::standard_error(), part));
 }
 

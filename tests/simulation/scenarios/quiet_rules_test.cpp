@@ -87,7 +87,7 @@ TEST_F(QuietRules, AnEpochThatComesBackIsASecondServer) {
     sim::sleep(1s);
     balancer.emplace(next, port);
   }
-  EXPECT_NE(message_of<mcl::ServersDiffer>(write).find("has come back"), std::string::npos);
+  EXPECT_NE(message_of<mcl::ServersDiffer>(write).find("has reappeared"), std::string::npos);
 }
 
 }  // namespace

@@ -167,7 +167,7 @@ TEST_F(SickServer, ThatCannotKeepOneKeyStillLocksTheOthers) {
     if (command == "add" && key.ends_with("large")) (void)server.ask("delete memcachedlock:large");
   };
   mcl::with_zlock<Conflict>(client, "large", [] {})();
-  EXPECT_TRUE(has_said(mcl::WarningKind::unlocked_run, "does not keep"));
+  EXPECT_TRUE(has_said(mcl::WarningKind::unlocked_run, "does not retain"));
   EXPECT_TRUE(runs_locked());
 }
 

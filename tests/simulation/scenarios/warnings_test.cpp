@@ -44,8 +44,8 @@ TEST_F(Warnings, NameALossUnderAGuardOrAtTheDestructor) {
       outlast_the_lease();
     }
     const std::string line = said();
-    EXPECT_TRUE(contains(line, "memcachedlock: the lease of \"key\" was lost"));
-    EXPECT_TRUE(contains(line, "or renew"));
+    EXPECT_TRUE(contains(line, "memcachedlock: the lease on \"key\" was lost"));
+    EXPECT_TRUE(contains(line, "or set renew"));
   }
 }
 
@@ -60,8 +60,8 @@ TEST_F(Warnings, NameBothKeysAndTheHolderOfANestedWait) {
     sim::sleep(2'900ms);
     EXPECT_EQ(said(), "");
     sim::sleep(200ms);
-    EXPECT_TRUE(contains(said(), "holds \"outer\", and has waited 3 s for \"" + inner +
-                                     "\", which " + holder.host().name));
+    EXPECT_TRUE(contains(said(), "holds \"outer\" and has waited 3 s for \"" + inner +
+                                     "\", which is held by " + holder.host().name));
     holder.join();
     EXPECT_EQ(said(), "");
   }
@@ -72,7 +72,7 @@ TEST_F(Warnings, DoNotAdviseRenewalAfterANestedWait) {
   mcl::with_zlock<Conflict>(plain, "outer", mcl::with_zlock<Conflict>(plain, "inner", [] {}),
                             200ms)();
   const std::string line = said();
-  EXPECT_TRUE(contains(line, "in one order"));
+  EXPECT_TRUE(contains(line, "in the same order"));
   EXPECT_FALSE(contains(line, "renew"));
 }
 
@@ -84,7 +84,7 @@ TEST_F(Warnings, NameASlowHolderOnceWhileAZLockWaits) {
   sim::sleep(2'900ms);
   EXPECT_EQ(said(), "");
   sim::sleep(1s);
-  EXPECT_TRUE(contains(said(), "writers of \"key\" wait for " + slow.host().name));
+  EXPECT_TRUE(contains(said(), "writers of \"key\" are waiting for " + slow.host().name));
   write();
   EXPECT_EQ(said(), "");
 }
@@ -100,7 +100,7 @@ TEST_F(Warnings, NameASlowThreadOfTheSameProcessThoughEachWaitIsShort) {
 TEST_F(Warnings, NameADeadHolderThatAnyLockHasWaitedOut) {
   hold_elsewhere("key", 1h).kill();
   mcl::with_zlock<Conflict>(plain, key, [] {})();
-  EXPECT_TRUE(contains(said(), "has ended or hangs, give its ZLock a shorter timeout"));
+  EXPECT_TRUE(contains(said(), "crashed or is hung, give its ZLock a shorter timeout"));
   for (const bool majority : {false, true}) {
     const auto dead = hold_elsewhere("key", 1h, majority);
     dead.kill();
@@ -108,6 +108,20 @@ TEST_F(Warnings, NameADeadHolderThatAnyLockHasWaitedOut) {
     const std::string line = said();
     EXPECT_TRUE(contains(line, "writers of \"key\" have waited"));
     EXPECT_TRUE(contains(line, "ms for " + dead.host().name));
+  }
+}
+
+TEST_F(Warnings, AdviseRenewAfterADeadHolderOnlyIfItIsNotSet) {
+  for (const bool renew : {false, true}) {
+    const mcl::LockOptions options{.timeout = 5s, .renew = renew};
+    const sim::Process dead(
+        [&] { mcl::with_lock(new_client(), key, sim::this_process::kill, options)(); });
+    dead.join();
+    mcl::with_lock(
+        plain, key, [] {}, options)();
+    const std::string line = said();
+    EXPECT_TRUE(contains(line, "give its lock a shorter timeout"));
+    EXPECT_EQ(line.find("with renew") == std::string::npos, renew) << line;
   }
 }
 
@@ -130,7 +144,7 @@ TEST_F(Warnings, DoNotBlameAShortTimeoutForAnInnerRLock) {
   mcl::with_zlock<Conflict>(
       plain, key, [] {}, 1s)();
   const std::string lines = said();
-  EXPECT_TRUE(contains(lines, "a set that waits"));
+  EXPECT_TRUE(contains(lines, "a waiting multi-key lock"));
   EXPECT_TRUE(contains(lines, "may be an RLock inside"));
   EXPECT_FALSE(contains(lines, "give its ZLock"));
 }
@@ -170,7 +184,7 @@ TEST_F(Warnings, AdviseALongerTimeoutOnlyToAStrictLock) {
   EXPECT_FALSE(contains(line, "renew"));
   mcl::with_zlock<Conflict>(plain, key, overrun,
                             {.timeout = 500ms, .on_unavailable = mcl::OnUnavailable::fail})();
-  EXPECT_TRUE(contains(said(), "a longer timeout, or renew"));
+  EXPECT_TRUE(contains(said(), "increase the lease duration (timeout), or set renew"));
 }
 
 TEST_F(Warnings, NameConflictsOnlyIfTheLockWasHeldThroughout) {
@@ -183,7 +197,7 @@ TEST_F(Warnings, NameConflictsOnlyIfTheLockWasHeldThroughout) {
                  Conflict);
     return said();
   };
-  EXPECT_TRUE(contains(said_after("a", 1ms), "3 attempts, although it held \"a\""));
+  EXPECT_TRUE(contains(said_after("a", 1ms), "3 of its attempts, although it held \"a\""));
   EXPECT_TRUE(contains(said_after(std::vector<std::string>{"b", "c"}, 1ms), "sequential scan"));
   EXPECT_EQ(said_after("inner", 1ms, 1), "");
   EXPECT_FALSE(contains(said_after("overrun", 31s), "attempts"));
@@ -208,7 +222,7 @@ TEST_F(Warnings, NameTheLossOfAHolderThatNeverReleases) {
     lock.lock();
     if (renew) break_key();
     sim::sleep(41s);
-    EXPECT_TRUE(contains(said(), renew ? "broke the lock" : "or renew"));
+    EXPECT_TRUE(contains(said(), renew ? "broke the lock" : "or set renew"));
     lock.unlock();
     EXPECT_EQ(said(), "");
   }
@@ -240,22 +254,23 @@ TEST_F(Warnings, NameALeadersErrorOnceAMinute) {
   const mcl::LockedWorker worker(
       plain, "audit", [](const std::stop_token&) { throw std::runtime_error("no\ntable"); });
   sim::sleep(59s);
-  EXPECT_EQ(said(),
-            "memcachedlock: the worker for \"audit\" fails: its function threw: no\\x0atable\n");
+  EXPECT_EQ(
+      said(),
+      "memcachedlock: the worker for \"audit\" failed: the worker function threw: no\\x0atable\n");
   sim::sleep(10s);
-  EXPECT_TRUE(contains(said(), "left out before: 5"));
+  EXPECT_TRUE(contains(said(), "(5 similar warnings suppressed)"));
 }
 
 TEST_F(Warnings, NameAnOutageThatIsWaitedOut) {
   for (sim::Server& server : servers) server.stop();
   const mcl::LockedWorker worker(plain, "audit", [](const std::stop_token&) {});
   sim::sleep(1s);
-  EXPECT_TRUE(contains(said(), "nothing listens there"));
+  EXPECT_TRUE(contains(said(), "nothing is listening"));
   for (const bool majority : {false, true}) {
     mcl::Lock lock(plain, majority ? "a" : "b",
                    {.on_unavailable = mcl::OnUnavailable::retry, .majority = majority});
     EXPECT_THROW((void)lock.try_lock_for(5s), mcl::Unavailable);
-    EXPECT_TRUE(contains(said(), "waits for memcached"));
+    EXPECT_TRUE(contains(said(), "waiting for memcached"));
   }
 }
 
@@ -289,7 +304,7 @@ TEST_F(Warnings, NameTheSelfWaitOfAReader) {
   mcl::Lock outer(plain, "key");
   outer.lock_shared();
   EXPECT_FALSE(mcl::Lock(plain, "key").try_lock_for(10ms));
-  EXPECT_TRUE(contains(said(), "exclusively from the beginning"));
+  EXPECT_TRUE(contains(said(), "exclusively from the start"));
   EXPECT_TRUE(mcl::Lock(plain, "key").try_lock_shared_for(5s));
   const std::jthread writer(mcl::with_lock(plain, key, [] {}));
   sim::sleep(1s);
@@ -298,7 +313,7 @@ TEST_F(Warnings, NameTheSelfWaitOfAReader) {
   EXPECT_TRUE(contains(said(), "use with_rlock"));
   outlast_the_lease();
   outer.unlock_shared();
-  EXPECT_TRUE(contains(said(), "or renew")) << "the waits ended within the lease";
+  EXPECT_TRUE(contains(said(), "or set renew")) << "the waits ended within the lease";
 }
 
 TEST_F(Warnings, SpareALeaderWhoseWaitIsStopped) {
@@ -325,7 +340,7 @@ TEST_F(Warnings, TakeNoOtherWaitForASelfWait) {
 }
 
 TEST_F(Warnings, NameARestartGuard) {
-  EXPECT_TRUE(contains(at_first_use, "the restart guard holds \"first\" back for up to 3"));
+  EXPECT_TRUE(contains(at_first_use, "the restart guard delays \"first\" for up to 3"));
   EXPECT_EQ(std::ranges::count(at_first_use, '\n'), 1);
   const auto write = mcl::with_lock(
       plain, [&] { return key_at(servers[0]); }, [] {});

@@ -48,7 +48,7 @@ TEST_F(Decorators, MaxWaitEndsBeforeTheLeasesFromBeforeARestart) {
   EXPECT_EQ(write(), 1);
   (void)server.ask("flush_all");
   const std::string said = message_of<mcl::TimedOut>(write);
-  EXPECT_NE(said.find("leases from before"), std::string::npos) << said;
+  EXPECT_NE(said.find("until earlier leases"), std::string::npos) << said;
 }
 
 TEST_F(Decorators, LockableWaitsNoLongerThanItsLimit) {

@@ -113,7 +113,7 @@ TEST_F(Worker, FailsWithAWrongServerListOrAFunctionThatThrows) {
       client, "key", [](const std::stop_token&) { throw std::runtime_error("no disk"); });
   sim::sleep(500ms);
   EXPECT_EQ(throwing.status().state, mcl::WorkerState::failing);
-  EXPECT_EQ(throwing.status().last_error, "its function threw: no disk");
+  EXPECT_EQ(throwing.status().last_error, "the worker function threw: no disk");
   const sim::Server second;
   const mcl::LockedWorker astray(mcl::MemcachedClient(server.address() + "," + second.address()),
                                  "other", work);

@@ -63,7 +63,7 @@ struct CallLimits {
   [[noreturn]] void give_up(const std::string& key) const {
     if (skips && !is_late()) throw Skipped();
     const std::string name = key.empty() ? key : Key({}, {}, key).text();
-    throw TimedOut("the deadline has passed before the function began" +
+    throw TimedOut("the deadline passed before the function started" +
                        (name.empty() ? name : " (key \"" + name + "\")"),
                    name);
   }

@@ -26,8 +26,8 @@ inline std::string name_of(const std::vector<std::string>& keys) {
                                     const FencingToken& token, const Lease& lease) {
   const Key name({}, {}, key);
   throw LeaseLost(
-      "the lease of \"" + name.text() + "\" (token " + token.to_string() +
-          ") was lost before the work had ended, so another may have worked at the same time; " +
+      "the lease on \"" + name.text() + "\" (token " + token.to_string() +
+          ") was lost before the work finished, so another holder may have run concurrently; " +
           loss_advice(lease),
       name.text(), server);
 }

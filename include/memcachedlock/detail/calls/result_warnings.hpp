@@ -39,8 +39,8 @@ void warn_if_unfinished([[maybe_unused]] AnyLock& lock) {
     std::optional<LockRef> ours;
     if constexpr (std::convertible_to<AnyLock&, LockRef>) ours = lock;
     warn_of_result(ours ? &*ours : nullptr,
-                   "a wrapped function returns a task or a deferred operation, which may work "
-                   "after the release; wait for it inside the function, or use async_with_lock");
+                   "a wrapped function returns a task or a deferred operation, which may run after "
+                   "the lock is released; wait for it inside the function, or use async_with_lock");
   }
 }
 
@@ -48,8 +48,8 @@ template <class Result, class... ConflictErrors>
 void warn_if_conflict_is_returned([[maybe_unused]] LockRef lock) {
   if constexpr (std::is_class_v<Result> && (std::is_same_v<Result, ConflictErrors> || ...)) {
     warn_of_result(&lock,
-                   "a function under a ZLock returns its conflict, but runs again only if that is "
-                   "thrown; name it by ConflictResult<predicate>");
+                   "a function under a ZLock returned its conflict type, but only a thrown "
+                   "conflict is retried; use ConflictResult<predicate> to retry on a return value");
   }
 }
 

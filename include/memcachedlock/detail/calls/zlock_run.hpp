@@ -67,11 +67,10 @@ class ZLockRun {
   template <class Result, class Body, class CheckArguments>
   Result run(Body& body, const CheckArguments& check_arguments) {
     using Own = std::invoke_result_t<Body&, const Lease&, bool>;
-    static_assert(
-        !NotDoneYet<Own>,
-        "memcachedlock: the body returns a coroutine, an awaitable or a future, whose work "
-        "would be done when the lock is released; take the lock inside it, by co_await "
-        "async_lock() of memcachedlock/asio.hpp");
+    static_assert(!NotDoneYet<Own>,
+                  "memcachedlock: the body returns a coroutine, an awaitable or a future, whose "
+                  "work would run after the lock is released; acquire the lock inside it with "
+                  "co_await async_lock() from memcachedlock/asio.hpp");
 
     detail::warn_if_unfinished<Own>(lock_);
     detail::warn_if_conflict_is_returned<Own, ConflictErrors...>(lock_);
@@ -81,7 +80,7 @@ class ZLockRun {
     if constexpr (has_conflict_result<AnyOf<ConflictErrors...>>) {
       throw InvalidOption(
           "ZLockOptions::transaction is Transaction::outside, where only an exception aborts the "
-          "caller's transaction; throw the conflict in place of a ConflictResult");
+          "caller's transaction; throw the conflict instead of using a ConflictResult");
     } else {
       return run_outside<Result>(body);
     }
@@ -125,13 +124,14 @@ class ZLockRun {
     using First = typename detail::Handling<AnyOf<ConflictErrors...>>::First;
     if constexpr (!Throwable<First>) {
       throw InvalidOption(
-          "ZLockOptions::transaction is Transaction::outside, which throws the first ConflictError "
-          "itself; name one before it that can be made from a std::string, or from nothing");
+          "ZLockOptions::transaction is Transaction::outside, which throws the first listed "
+          "ConflictError type; list a type first that is constructible from a string or "
+          "default-constructible");
     } else if (acquire_outside() == Next::begin_again) {
       lock_.notify(EventKind::conflict);
       detail::throw_conflict<First>(
-          "memcachedlock: had to wait for the lock, so this transaction is out of date; begin it "
-          "anew, the lock is reserved");
+          "memcachedlock: this transaction had to wait for the lock and is now stale; retry the "
+          "transaction, for which the lock is reserved");
     }
     std::unique_lock<AnyLock> held(lock_, std::adopt_lock);
     detail::note_outer_lock(lock_);

@@ -229,9 +229,10 @@ class AsioOperation final
 
   void end_copy() override {
     const Key key({}, {}, lock_.key());
-    const Cancelled forked("the operation on \"" + key.text() +
-                               "\" was cancelled: the process was forked, and it is the parent's",
-                           key.text(), lock_.server());
+    const Cancelled forked(
+        "the operation on \"" + key.text() +
+            "\" was cancelled: the process forked, and the operation belongs to the parent",
+        key.text(), lock_.server());
     fail(std::make_exception_ptr(forked));
   }
 

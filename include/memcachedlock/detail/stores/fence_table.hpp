@@ -37,7 +37,7 @@ inline std::string fence_table_name(const FenceOptions& options) {
   if (options.schema.empty()) return "memcachedlock_fence";
   std::string quoted = "\"";
   for (const char c : options.schema) {
-    if (c == '\0') throw InvalidOption("FenceOptions::schema has a NUL byte; no schema has one");
+    if (c == '\0') throw InvalidOption("FenceOptions::schema must not contain a NUL byte");
     quoted.append(c == '"' ? 2 : 1, c);
   }
   return quoted + "\".memcachedlock_fence";
@@ -94,8 +94,8 @@ class FenceTable {
  private:
   static constexpr const char* lock_mark = "\\lock:";  // in no database_key()
   static constexpr const char* if_another_lock =
-      ". If the key is also locked in another scope or under another prefix, use fence(work, lease)"
-      " in all programs, and then call reset_fence() once";
+      ". If the key is also locked in another scope or under another prefix, use fence(work, "
+      "lease) in all applications, and then call reset_fence() once";
 
   /// Stores the token, unless the row has a higher one.
   [[nodiscard]] bool raise(const std::string& row, const FencingToken& token) const {
@@ -141,8 +141,8 @@ class FenceTable {
                                   const char* advice) {
     const Key name({}, {}, key_of_token(key));
     throw LeaseLost("a later holder of \"" + name.text() +
-                        "\" has written already, so what was done under token " +
-                        token.to_string() + " is refused; abort the transaction and begin anew" +
+                        "\" has already written, so the write with fencing token " +
+                        token.to_string() + " is rejected; roll back the transaction and retry" +
                         advice,
                     name.text());
   }

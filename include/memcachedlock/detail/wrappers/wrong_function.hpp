@@ -51,18 +51,19 @@ struct WrongKeyFunction {
   };
 
   static_assert(!lacks_object,
-                "memcachedlock: with a member function, both functions get its object as their "
-                "first argument; to leave the object out, bind it by std::bind_front");
-  static_assert(!is_swapped,
-                "memcachedlock: the key function returns no text, but the wrapped one does; if the "
-                "arguments are swapped, give the key function first; a key can't be a number");
+                "memcachedlock: with a member function, both functions receive the object as their "
+                "first argument; to omit the object, bind it with std::bind_front");
+  static_assert(
+      !is_swapped,
+      "memcachedlock: the key function does not return a string, but the wrapped function does; if "
+      "the arguments are swapped, pass the key function first; a key cannot be a number");
   static_assert(!returns_number,
-                "memcachedlock: the key function returns a number, but a key is a text, such as "
-                "\"pages/\" + std::to_string(id)");
-  static_assert(lacks_object || is_swapped || returns_number,
-                "memcachedlock: the key function must take the arguments of the call and return "
-                "text (std::string, std::string_view), a range of texts, or a std::optional of "
-                "these");
+                "memcachedlock: the key function returns a number, but a key must be a string, "
+                "such as \"pages/\" + std::to_string(id)");
+  static_assert(
+      lacks_object || is_swapped || returns_number,
+      "memcachedlock: the key function must take the arguments of the call and return a string "
+      "(std::string, std::string_view), a range of strings, or a std::optional of either");
 };
 
 /// Whether a call with this result can return a `Result`. A reference must not be one to a
@@ -89,11 +90,11 @@ struct CheckedSignature {
                 "the wrapper supplies it");
   static_assert(names_lease || takes_arguments,
                 "memcachedlock: the wrapped function does not take the arguments of the "
-                "LockedFunction; a member function needs its object, as by std::bind_front, and a "
+                "LockedFunction; a member function needs its object (use std::bind_front), and a "
                 "Lease must be the first parameter");
   static_assert(!takes_arguments || yields_result,
-                "memcachedlock: the result of the wrapped function does not fit that of the "
-                "LockedFunction, or a reference to it would dangle");
+                "memcachedlock: the result of the wrapped function is not convertible to the "
+                "result type of the LockedFunction, or a reference to it would dangle");
 };
 
 }  // namespace detail

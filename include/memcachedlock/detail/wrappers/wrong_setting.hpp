@@ -47,8 +47,8 @@ struct WrongSetting {
                 "memcachedlock: timeout and interval are whole milliseconds: write 1500ms, or use "
                 "std::chrono::ceil");
   static_assert(!(OtherOptions<Args, Options> || ...),
-                "memcachedlock: these are the options of another lock: with_lock and with_rlock "
-                "take LockOptions, and with_zlock takes ZLockOptions");
+                "memcachedlock: wrong options type for this lock: with_lock and with_rlock take "
+                "LockOptions, and with_zlock takes ZLockOptions");
 
   template <class... Any>
   WrongSetting operator()(Any&&...) const;

@@ -198,8 +198,8 @@ void KeyAcquire::proceed_unlocked(std::string_view why, std::shared_ptr<KeyLease
 
 void KeyAcquire::pass_deadlock(std::string_view cycle) {
   lock_at().warn(WarningKind::deadlock,
-                 "a writer runs without the ZLock \"{}\" to end a deadlock: {}; lock keys in one "
-                 "order everywhere, or all in one call",
+                 "running without the ZLock \"{}\" to break a deadlock: {}; always lock keys in "
+                 "the same order, or lock them all in one call",
                  spec().key.text(), cycle);
   proceed_unlocked(cycle);
 }
@@ -226,7 +226,7 @@ void KeyAcquire::warn_of_self_wait() {
   own_lease_ = own;
   const char* const advice = self_wait_advice(*own, spec());
   own->self_wait.advice = advice;
-  lock_at().warn(WarningKind::self_wait, "this thread holds \"{}\" already: {}", spec().key.text(),
+  lock_at().warn(WarningKind::self_wait, "this thread already holds \"{}\": {}", spec().key.text(),
                  advice);
 }
 
@@ -237,25 +237,25 @@ void KeyAcquire::warn_of_nested_wait(Clock::time_point& due) {
   if (may_be_nested_) due = std::min(due, started_ + patience);
   if (may_be_nested_ || !own) return;
   const std::string holder = last_seen_holder(busy());
-  lock_at().warn(WarningKind::nested_wait,
-                 "this thread holds \"{}\", and has waited {} s for \"{}\", which {} holds; if "
-                 "that is a deadlock, lock keys in one order everywhere, or all in one call",
-                 own->spec().key.text(), patience.count(), spec().key.text(),
-                 holder.empty() ? "another owner" : holder);
+  lock_at().warn(
+      WarningKind::nested_wait,
+      "this thread holds \"{}\" and has waited {} s for \"{}\", which is held by {}; if this is a "
+      "deadlock, always lock keys in the same order, or lock them all in one call",
+      own->spec().key.text(), patience.count(), spec().key.text(),
+      holder.empty() ? "another owner" : holder);
 }
 
 void KeyAcquire::warn_of_guard() {
   const auto left = std::chrono::ceil<std::chrono::seconds>(restart_guard_left(lock_at())).count();
   if (left == 0 || std::exchange(has_warned_of_guard_, true)) return;
-  lock_at().warn(
-      WarningKind::restart_guard,
-      "the restart guard holds \"{}\" back for up to {} s: memcached is new to locks or has "
-      "lost its memory, and leases from before must end first",
-      spec().key.text(), left);
+  lock_at().warn(WarningKind::restart_guard,
+                 "the restart guard delays \"{}\" for up to {} s: memcached is new or was "
+                 "restarted or flushed, so no lock is granted until earlier leases have expired",
+                 spec().key.text(), left);
 }
 
 void KeyAcquire::warn_of_outage(const std::exception& error) const {
-  lock_at().warn(WarningKind::outage, "an acquire waits for memcached: {}", error.what());
+  lock_at().warn(WarningKind::outage, "waiting for memcached to recover: {}", error.what());
 }
 
 void KeyAcquire::notify_given_up(GiveUp reason, std::string_view detail) {

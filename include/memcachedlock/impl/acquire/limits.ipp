@@ -48,8 +48,8 @@ std::chrono::milliseconds restart_guard_left(const LockAt& lock) {
 
 void refuse_to_wait(const LockAt& lock) {
   throw WouldDeadlock(
-      fmt::format("\"{}\" at {} is held by another, and a callback can't wait for it, "
-                  "as others wait for its thread; use try_lock()",
+      fmt::format("\"{}\" at {} is held by another owner, and a callback cannot wait for it, "
+                  "because that would block a shared thread; use try_lock()",
                   lock->key.text(), lock.server().name()),
       lock->key.text(), lock.server().name());
 }
@@ -58,26 +58,28 @@ void raise_if_guarded(const LockAt& lock) {
   const auto left = restart_guard_left(lock).count();
   if (left == 0 || (lock->is_majority() && has_usable_quorum(*lock))) return;
   throw RestartGuardTimeout(
-      fmt::format("\"{}\" at {} was not free in time: the server has lost its memory"
-                  ", and leases from before must end first; the restart guard ends in {} ms",
-                  lock->key.text(), lock.server().name(), left),
+      fmt::format(
+          "timed out waiting for \"{}\" at {}: memcached is new or was restarted or flushed, so no "
+          "lock is granted until earlier leases have expired; the restart guard ends in {} ms",
+          lock->key.text(), lock.server().name(), left),
       lock->key.text(), lock.server().name());
 }
 
 void raise_timed_out(const LockAt& lock) {
   raise_if_guarded(lock);
-  std::string why = "; wait longer, or find the holder";
+  std::string why = "; increase max_wait, or find the holder with `memcachedlock inspect`";
   if (const auto own = own_lease_that_blocks(*lock))
     why = fmt::format(": {}", self_wait_advice(*own, *lock));
-  throw TimedOut(fmt::format("\"{}\" at {} was not free within {} ms{}", lock->key.text(),
+  throw TimedOut(fmt::format("timed out waiting for \"{}\" at {} after {} ms{}", lock->key.text(),
                              lock.server().name(), lock->options.max_wait.count(), why),
                  lock->key.text(), lock.server().name());
 }
 
 void raise_overloaded(const LockAt& lock) {
   throw Overloaded(
-      fmt::format("\"{}\" has too many calls in this process (max_pending is {}); try again later",
-                  lock->key.text(), lock->options.max_pending),
+      fmt::format(
+          "too many pending calls for \"{}\" in this process (max_pending is {}); try again later",
+          lock->key.text(), lock->options.max_pending),
       lock->key.text(), lock.server().name());
 }
 

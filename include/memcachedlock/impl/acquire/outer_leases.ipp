@@ -54,7 +54,7 @@ void give_way(const OwnerId& owner) {
     if (must_stay || !lease->term().is_unseen()) continue;
 
     lease->self_wait.advice =
-        "memcached has lost its memory, and an inner lock has waited for its restart guard";
+        "memcached was restarted or flushed, and an inner lock had to wait for the restart guard";
     give_up_if_unseen(*lease);
   }
 }

@@ -51,16 +51,17 @@ SingleLease& reservable(KeyLease& lease) {
                                     key, mode_text(held.capacity)),
                         key, server);
   }
-  throw SlotsDiffer(fmt::format("\"{}\" is already held {} by the same owner, and wanted {}", key,
-                                mode_text(held.capacity), mode_text(wanted.capacity)),
-                    slots_of(wanted.capacity), slots_of(held.capacity), key, server);
+  throw SlotsDiffer(
+      fmt::format("\"{}\" is already held {} by the same owner, so it cannot be acquired {}", key,
+                  mode_text(held.capacity), mode_text(wanted.capacity)),
+      slots_of(wanted.capacity), slots_of(held.capacity), key, server);
 }
 
 }  // namespace
 
 LeaseLost lost_in_outer_level(const LockAt& lock) {
-  LeaseLost error(fmt::format("the lease of \"{}\" was lost further out; leave all its levels "
-                              "before taking it again",
+  LeaseLost error(fmt::format("the lease on \"{}\" was lost further out, in an enclosing lock; "
+                              "release all nesting levels before acquiring it again",
                               lock->key.text()),
                   lock->key.text(), lock.server().name());
   return error;

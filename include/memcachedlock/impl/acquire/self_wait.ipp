@@ -91,19 +91,20 @@ void blame_wait(const LockSpec& wanted, Clock::duration waited) noexcept {
   for_own_leases_beside(wanted, [&](const auto& lease) {
     if (lease->term().is_renewed() || waited < lease->term().length() / 2) return;
     lease->self_wait.advice =
-        "the thread has waited for another lock meanwhile; lock keys in one order everywhere, or "
-        "all in one call";
+        "the thread was waiting for another lock during the lease; always lock keys in the same "
+        "order, or lock them all in one call";
   });
 }
 
 const char* self_wait_advice(const KeyLease& own, const LockSpec& wanted) noexcept {
   if (own.spec().covers(wanted)) {
-    return "a nested call makes the thread wait for itself; use with_rlock, or an RLock, for both "
-           "calls, but not for two fibers, coroutines or tasks, which would enter together";
+    return "a nested call makes the thread wait for itself; use with_rlock or an RLock for both "
+           "calls, unless they are separate fibers, coroutines or tasks, which would then hold the "
+           "lock concurrently";
   }
-  return "a nested call makes the thread wait for itself; lock exclusively from the beginning, by "
-         "with_rlock or an RLock, but not in two fibers, coroutines or tasks, which would enter "
-         "together";
+  return "a nested call makes the thread wait for itself; lock exclusively from the start with "
+         "with_rlock or an RLock, unless the calls are separate fibers, coroutines or tasks, which "
+         "would then hold the lock concurrently";
 }
 
 }  // namespace memcachedlock::detail

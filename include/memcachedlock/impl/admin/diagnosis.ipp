@@ -89,7 +89,7 @@ Diagnosis diagnose(const MemcachedClient& client, const ServerAddress& address, 
   constexpr int max_rounds = 1'000'000;
   if (rounds < 1 || rounds > max_rounds) {
     throw InvalidOption(
-        fmt::format("diagnose: {} rounds; they must be from 1 to {}", rounds, max_rounds));
+        fmt::format("diagnose: rounds is {}; it must be from 1 to {}", rounds, max_rounds));
   }
   Diagnosis result;
   detail::Server& server = detail::Cluster::of(client).server_at(address);

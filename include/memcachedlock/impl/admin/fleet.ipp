@@ -20,8 +20,8 @@ void FleetServer::read() {
   try {
     seen = read_item(*server, {}).server_item;
     if (seen && !seen->item) {
-      error = fmt::format("{} keeps something else in place of its list: \"{}\"", server->name(),
-                          printable_start(seen->text));
+      error = fmt::format("{} stores unrecognized data instead of its server list: \"{}\"",
+                          server->name(), printable_start(seen->text));
     }
   } catch (const std::exception& failure) {
     error = failure.what();
@@ -62,7 +62,8 @@ Fleet::Fleet(CurrentLists& lists, const std::vector<const Routing*>& roots,
       add(lists.known().routing(item.list.text), gone);
       if (item.next) add(lists.known().routing(item.next->text), gone);
     } catch (const InvalidServers& error) {  // any client can write an item
-      all_[at].error = fmt::format("{} keeps no list: {}", all_[at].server->name(), error.what());
+      all_[at].error = fmt::format("{} stores an invalid server list: {}", all_[at].server->name(),
+                                   error.what());
     }
   }
 }

@@ -309,7 +309,8 @@ Broken break_lock(const MemcachedClient& client, const LockStatus& status) {
   const auto key = Key::from_item(client.options().prefix, status.item);
   if (!key) {
     throw InvalidKey(
-        fmt::format("\"{}\" is no lock of this client: it has another prefix", status.item),
+        fmt::format("\"{}\" is not one of this client's locks: it has a different prefix",
+                    status.item),
         status.key, status.server);
   }
   std::vector<std::string> labels;

@@ -24,14 +24,14 @@ using std::chrono::milliseconds;
 [[noreturn]] void refuse(const std::string& server, std::string_view answer) {
   const std::string_view advice =
       answer.starts_with("ERROR metadump not allowed")
-          ? "it was started with -X, which refuses lists: start it without"
+          ? "it was started with -X, which disables key listing, so restart it without that option"
       : answer.find("crawler disabled") != std::string_view::npos
-          ? "it was started with -o no_lru_crawler: start it without"
-          : "this needs memcached 1.4.31 or later, and the text protocol without a login";
+          ? "it was started with -o no_lru_crawler, so restart it without that option"
+          : "listing requires memcached 1.4.31 or later and the text protocol without "
+            "authentication";
   throw ServerError(
-      fmt::format(
-          "{} does not list its keys: \"{}\"; {}. Single keys can be inspected all the same",
-          server, visible(answer.substr(0, 80)), advice),
+      fmt::format("{} cannot list its keys: \"{}\"; {}. You can still inspect individual keys",
+                  server, visible(answer.substr(0, 80)), advice),
       {}, server);
 }
 
@@ -97,7 +97,7 @@ std::vector<std::string> items_of(const ServerAddress& server, const ClientOptio
     }
   }
   throw Unavailable(
-      fmt::format("{} is busy with another list of its keys; try again", server.to_string()), {},
+      fmt::format("{} is busy with another key listing; try again", server.to_string()), {},
       server.to_string());
 }
 
@@ -105,8 +105,9 @@ std::vector<std::string> items_of(const ServerAddress& server, const ClientOptio
 [[noreturn]] void raise(const Failure& failure, const std::string& server, milliseconds passed) {
   if (passed.count() > 0) {
     throw Unavailable(
-        fmt::format("{} did not list its keys within {} ms, as it has many items; allow more time",
-                    server, passed.count()),
+        fmt::format(
+            "{} did not list its keys within {} ms, because it has many items; allow more time",
+            server, passed.count()),
         {}, server);
   }
   throw Unavailable(fmt::format("{} is unavailable: {}", server, failure.what()), {}, server);

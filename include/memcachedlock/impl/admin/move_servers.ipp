@@ -34,13 +34,13 @@ class Move {
 
   Moved run() {
     if (options_.wait && options_.wait->count() < 0) {
-      throw InvalidOption("MoveOptions::wait is negative");
+      throw InvalidOption("MoveOptions::wait must not be negative");
     }
     constexpr int max_rounds = 100;  // a server may lose its memory in each
     for (int round = 0; round < max_rounds; ++round) {
       if (const auto moved = run_round()) return *moved;
     }
-    throw ServerError("the servers restart again and again, so the list was not moved");
+    throw ServerError("the servers keep restarting, so the server list was not changed");
   }
 
  private:

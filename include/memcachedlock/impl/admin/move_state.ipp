@@ -33,7 +33,7 @@ namespace {
 using Problems = std::vector<std::string>;
 
 std::string refusal(const Problems& problems) {
-  return fmt::format("the list of servers is left as it is: {}", fmt::join(problems, "; "));
+  return fmt::format("the server list was not changed: {}", fmt::join(problems, "; "));
 }
 
 void refuse_if_any(const Problems& problems) {
@@ -85,7 +85,7 @@ void check(CurrentLists& lists, const Fleet& fleet, const FleetServer& one, cons
     const bool are_both_listed = has_server(to, *one.server) && has_server(to, *other.server);
     if (are_both_listed && is_same_server(one, other)) {
       problems.push_back(
-          fmt::format("{} and {} are one server", other.server->name(), one.server->name()));
+          fmt::format("{} and {} are the same server", other.server->name(), one.server->name()));
     }
   }
 }
@@ -173,8 +173,8 @@ Census take_census(CurrentLists& lists, const Fleet& fleet, const Routing& to) {
     // An item has room for two lists, so a third would drop a home at which keys are held.
     if (item->next && item->next->text != to.text()) {
       problems.push_back(
-          fmt::format("{} is moving to \"{}\" already: let that end first (memcachedlock servers "
-                      "move --to {})",
+          fmt::format("{} is already moving to \"{}\": finish that change first (memcachedlock "
+                      "servers move --to {})",
                       one.server->name(), item->next->text, item->next->text));
       continue;
     }
@@ -182,7 +182,7 @@ Census take_census(CurrentLists& lists, const Fleet& fleet, const Routing& to) {
     // Clients of two old lists would have no record in common.
     const Routing& from = lists.known().routing(item->list.text);
     if (census.from != nullptr && census.from != &from) {
-      problems.push_back(fmt::format(R"({} is used with "{}", but others with "{}")",
+      problems.push_back(fmt::format("{} uses the server list \"{}\", but other servers use \"{}\"",
                                      one.server->name(), from.text(), census.from->text()));
     }
     census.from = &from;
@@ -203,8 +203,8 @@ void check_way_back(const Fleet& fleet, const Census& census) {
       });
   if (!has_ended) return;
   refuse_if_any(
-      {fmt::format("the move to \"{}\" has reached its last step: let it end, and then "
-                   "move back (memcachedlock servers move --to {})",
+      {fmt::format("the move to \"{}\" has reached its last step: finish it, and then move back "
+                   "(memcachedlock servers move --to {})",
                    from.text(), from.text())});
 }
 
@@ -217,9 +217,9 @@ void check_gone(const CurrentLists& lists, const std::vector<ServerAddress>& gon
     const Server* const server = lists.known().find_server(address);
     const bool is_of_old = server != nullptr && (from == nullptr || has_server(*from, *server));
     if (!is_of_old || has_server(to, *server)) {
-      problems.push_back(
-          fmt::format("{} can't be gone: it must be of the old list, and not of the new one",
-                      address.to_string()));
+      problems.push_back(fmt::format(
+          "{} cannot be declared gone: it must be in the old list and not in the new one",
+          address.to_string()));
     }
   }
   refuse_if_any(problems);
@@ -242,8 +242,8 @@ MoveState::Next next_step(const Census& census, const Routing& to) {
   if (has_reached_last_step && !census.any_old) return MoveState::Next::finish;
   if (census.from == nullptr) {
     refuse_if_any(
-        {"all servers that can be asked were left out of the list that is in use; give "
-         "the servers that are in use as --servers"});
+        {"none of the reachable servers is in the current server list; pass the current list as "
+         "--servers"});
   }
   return MoveState::Next::begin;
 }

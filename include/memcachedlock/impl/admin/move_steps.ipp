@@ -49,7 +49,7 @@ std::uint64_t floor_of(const FleetServer* one) {
 
 void throw_if_stopped(const std::stop_token& stop) {
   if (stop.stop_requested()) {
-    throw Cancelled("the move was stopped; it goes on when it is begun again");
+    throw Cancelled("the server list change was interrupted; run it again to resume");
   }
 }
 
@@ -303,7 +303,8 @@ void give_first_list(Fleet& fleet, const Routing& to, const ClientOptions& optio
     one.write([&](const ClockReading&, std::int64_t) { return std::optional(item); });
     if (!is_unconfirmed() || one.item()->list.text != to.text()) {
       throw Unavailable(
-          fmt::format("{} was given another list meanwhile; begin it again", one.server->name()),
+          fmt::format("the server list of {} was changed concurrently; run the move again",
+                      one.server->name()),
           {}, one.server->name());
     }
   }
@@ -315,8 +316,9 @@ void give_first_list(Fleet& fleet, const Routing& to, const ClientOptions& optio
   in_parallel_or_throw(fresh.configured().servers(), [&](Server* server) {
     const auto seen = read_item(*server, {}).server_item;
     if (!is_confirmed(seen) || seen->item->list.text != to.text()) {
-      throw Unavailable(fmt::format("{} was given another list meanwhile", server->name()), {},
-                        server->name());
+      throw Unavailable(
+          fmt::format("the server list of {} was changed concurrently", server->name()), {},
+          server->name());
     }
   });
 }

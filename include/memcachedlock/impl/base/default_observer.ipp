@@ -71,7 +71,8 @@ std::optional<std::string> line_for(WarningKind kind, std::string_view text, War
   const auto left_out = rates.admit(kind, text);
   if (!left_out) return std::nullopt;
   std::string line = Error(visible(text)).what();  // has the library's name once, in front
-  if (*left_out > 0) line += fmt::format(" (such warnings left out before: {})", *left_out);
+  if (*left_out > 0)
+    line += fmt::format(" ({} similar warning{} suppressed)", *left_out, *left_out == 1 ? "" : "s");
   return line;
 }
 

@@ -29,7 +29,7 @@ struct Failure : std::runtime_error {
 };
 
 inline constexpr const char* closed_text =
-    "the connection was closed; check whether memcached has restarted, and the network on the way";
+    "the connection was closed; check the network, and whether memcached was restarted";
 /// Throws the timeout of a connection on which the server has answered before.
 [[noreturn]] void raise_no_answer(std::chrono::milliseconds limit);
 

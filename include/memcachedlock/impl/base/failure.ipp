@@ -5,10 +5,9 @@
 namespace memcachedlock::detail {
 
 void raise_no_answer(std::chrono::milliseconds limit) {
-  throw Failure(Failure::Kind::timeout,
-                fmt::format("no answer within {} ms; check whether memcached hangs or is "
-                            "overloaded, and the network on the way",
-                            limit.count()));
+  throw Failure(Failure::Kind::timeout, fmt::format("no response within {} ms; check the network, "
+                                                    "and whether memcached is hung or overloaded",
+                                                    limit.count()));
 }
 
 std::string naming(std::string_view key) {

@@ -17,7 +17,8 @@ namespace {
 
 constexpr std::uint16_t default_port = 11211;
 constexpr std::size_t longest_list = 65'536;  // far more than the longest list of a client needs
-constexpr const char* comment_text = "'#' begins a comment, but the list can't have one";
+constexpr const char* comment_text =
+    "'#' starts a comment, and a server list cannot contain comments";
 
 /// Where the host of an entry begins.
 std::size_t behind_scheme(std::string_view entry) {
@@ -100,9 +101,10 @@ void reject_login(const std::vector<std::string_view>& entries) {
   // In `password=a@b` and `host:1:user:a@b`, the password goes on behind the '@'.
   const bool host_follows = login.find('=') == login.npos &&
                             std::ranges::count(login.substr(behind_scheme(login)), ':') <= 1;
-  throw InvalidServers(fmt::format(
-      "server entry \"...{}\": an address has no login; give it by ClientOptions::sasl_user",
-      host_follows ? shown_entry(last.substr(login.size())) : ""));
+  throw InvalidServers(
+      fmt::format("server entry \"...{}\": an address cannot contain credentials; set "
+                  "ClientOptions::sasl_user instead",
+                  host_follows ? shown_entry(last.substr(login.size())) : ""));
 }
 
 /// Whether the list begins with a bracket that holds no IPv6 address, but texts or several entries.
@@ -116,7 +118,7 @@ std::uint16_t parse_port(std::string_view entry, std::string_view text) {
   const auto port = detail::number_in<std::uint16_t>(text.substr(0, text.find_first_of(":=?/")));
   if (!port || *port == 0) reject(entry, "the port is not a number from 1 to 65535");
   if (text.find_first_not_of("0123456789") != std::string_view::npos) {
-    reject(entry, "a weight or an option follows the port, but servers have none");
+    reject(entry, "a weight or an option follows the port, but neither is supported");
   }
   return *port;
 }
@@ -139,9 +141,9 @@ std::string_view without_scheme(std::string_view entry) {
   const auto end = entry.find(mark);
   if (end == std::string_view::npos) return entry;
   const std::string scheme = detail::lower_case(entry.substr(0, end));
-  if (scheme == "unix") reject(entry, "the path of a socket must be absolute");
+  if (scheme == "unix") reject(entry, "a socket path must be absolute");
   if (scheme != "memcached" && scheme != "tcp") {
-    reject(entry, "the scheme is none of memcached://, tcp:// and unix://");
+    reject(entry, "the scheme must be memcached://, tcp:// or unix://");
   }
   std::string_view rest = entry.substr(end + mark.size());
   if (rest.ends_with('/')) rest.remove_suffix(1);
@@ -154,10 +156,10 @@ ServerAddress parse_ipv6(std::string_view entry, std::string_view text) {
   if (close == std::string_view::npos) reject(entry, "no closing bracket");
   ServerAddress address{parse_host(entry, text.substr(1, close - 1), ":.%"), default_port};
   if (std::ranges::count(address.host, ':') < 2)
-    reject(entry, "not an IPv6 address, and only that stands in brackets");
+    reject(entry, "only an IPv6 address may be in brackets");
   const std::string_view rest = text.substr(close + 1);
   if (rest.empty()) return address;
-  if (rest.front() != ':') reject(entry, "something follows the bracket");
+  if (rest.front() != ':') reject(entry, "unexpected text after the closing bracket");
   address.port = parse_port(entry, rest.substr(1));
   return address;
 }
@@ -168,12 +170,12 @@ const char* stray_character_in(std::string_view entry) {
   const auto is_no_ascii = [](char c) { return static_cast<unsigned char>(c) > '~'; };
 
   if (has('#')) return comment_text;
-  if (has('$')) return "a variable was not replaced by its value";
-  if (has('|')) return "commas separate the servers, and not '|'";
+  if (has('$')) return "a variable was not expanded";
+  if (has('|')) return "separate servers with commas, not '|'";
   if (entry.starts_with('(')) return "this looks like a tuple of host and port";
   if (std::ranges::any_of(entry, is_no_ascii))
-    return "not a host name, because it has a character that is not ASCII, such as a no-break "
-           "space or a curly quotation mark";
+    return "not a host name, because it contains a non-ASCII character, such as a no-break space "
+           "or a curly quotation mark";
   return nullptr;
 }
 
@@ -182,7 +184,7 @@ void reject_foreign_spelling(std::string_view entry) {
   const std::string name = detail::lower_case(entry.substr(0, entry.find_first_of(":=")));
   const std::string_view rest = entry.substr(name.size());
 
-  if (name == "--server") reject(entry, "this is libmemcached's syntax; leave out --SERVER=");
+  if (name == "--server") reject(entry, "this is libmemcached's syntax; remove --SERVER=");
   // A secret may follow, as in `--password x` and in the text of a key.
   if (entry.starts_with("--")) reject(entry, "not a host name");
   if (name == "memcachedlock_servers") reject(entry, "the value repeats the name of its variable");
@@ -190,12 +192,12 @@ void reject_foreign_spelling(std::string_view entry) {
 
   const bool is_relative =
       entry.starts_with("./") || entry.starts_with("../") || entry.starts_with("~/");
-  if (is_relative) reject(entry, "the path of a socket must be absolute");
+  if (is_relative) reject(entry, "a socket path must be absolute");
 
   const bool is_inet = (name == "inet" || name == "inet6") && std::ranges::count(rest, ':') > 1;
   const bool is_unix = name == "unix" && rest.starts_with(":/");
   if ((is_inet || is_unix) && !rest.starts_with("://"))
-    reject(entry, fmt::format("leave out \"{}:\", the family of the address", name));
+    reject(entry, fmt::format("remove the address family \"{}:\"", name));
 }
 
 ServerAddress parse_entry(std::string_view entry) {
@@ -232,12 +234,12 @@ std::string ServerAddress::to_string() const {
 
 std::vector<ServerAddress> parse_servers(std::string_view list) {
   if (list.size() > longest_list) {
-    throw InvalidServers(fmt::format("the server list is too long: {} bytes of at most {}",
+    throw InvalidServers(fmt::format("the server list is too long: {} bytes, but the limit is {}",
                                      list.size(), longest_list));
   }
   list = detail::bare(list);
   if (is_array(list)) {
-    throw InvalidServers("the server list is a JSON or YAML array; leave out its brackets");
+    throw InvalidServers("the server list is a JSON or YAML array; remove the brackets");
   }
   const std::vector<std::string_view> entries = entries_of(list);
   for (const std::string_view entry : entries) {  // first, because a comment may have any text
@@ -262,7 +264,8 @@ std::string servers_from_environment() {
   if (variable == nullptr) return "127.0.0.1:11211";
   if (detail::bare(variable).empty()) {
     throw InvalidServers(
-        "MEMCACHEDLOCK_SERVERS is set but empty: unset it for 127.0.0.1:11211, or list servers");
+        "MEMCACHEDLOCK_SERVERS is set but empty: list the servers, or unset it to use "
+        "127.0.0.1:11211");
   }
   return variable;
 }

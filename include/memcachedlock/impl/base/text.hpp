@@ -57,14 +57,14 @@ std::optional<Number> number_in(std::string_view text) {
   return number;
 }
 
-/// Returns the text that `make` returns, or "no memory" if it throws. That text needs no
+/// Returns the text that `make` returns, or "out of memory" if it throws. That text needs no
 /// allocation. So the caller can always go on to unlock a mutex or to end a release.
 template <class F>
 std::string text_of(const F& make) noexcept {
   try {
     return std::string(make());
   } catch (const std::exception&) {
-    return "no memory";
+    return "out of memory";
   }
 }
 

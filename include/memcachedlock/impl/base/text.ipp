@@ -64,10 +64,10 @@ std::string stray_text_in(std::string_view name, std::string_view value) {
   const bool has_blanks = trimmed(value) != value;
   if (!has_comment && bare(value) == value) return {};
 
-  const char* const what = has_comment  ? "a comment (#) behind it"
-                           : has_blanks ? "blanks at its beginning or end"
-                                        : "quotation marks around it";
-  return fmt::format("; {} has {}, which the library takes as part of the value", name, what);
+  const char* const what = has_comment  ? "a trailing comment (#)"
+                           : has_blanks ? "leading or trailing whitespace"
+                                        : "surrounding quotation marks";
+  return fmt::format("; {} has {}, which the library treats as part of the value", name, what);
 }
 
 std::string lower_case(std::string_view text) {

@@ -28,9 +28,10 @@ void check_name(CurrentLists& lists, Server& server, const Key& key) {
   server.disconnect();
   lists.raise_differing(
       server, {},
-      fmt::format("{} leads to another server now, at which others lock already, and this client "
-                  "has locked at {} until now: it follows the name, and waits for old leases",
-                  server.name(), before),
+      fmt::format(
+          "{} now points to a different server, which other clients already use; this client has "
+          "been locking at {}, so it switches to the new server and waits for old leases to expire",
+          server.name(), before),
       key, SharedFailure::Kind::replaced);
 }
 
@@ -81,12 +82,11 @@ void compare_items(const std::vector<std::string>& addresses, CurrentLists& list
         now.begin(), now.end(), [&](const auto& one) { return one.second != now.front().second; });
     if (other == now.end()) return;
     if (now == before) {
-      lists.raise_differing(
-          server, {},
-          fmt::format("{} leads to two servers: {} and {}; give a name that leads to one, or "
-                      "its address",
-                      server.name(), now.front().first, other->first),
-          key, kind);
+      lists.raise_differing(server, {},
+                            fmt::format("{} points to two servers: {} and {}; use a name that "
+                                        "points to one server, or an IP address",
+                                        server.name(), now.front().first, other->first),
+                            key, kind);
     }
     before = now;
   }
@@ -152,8 +152,8 @@ void raise_earlier_epoch(CurrentLists& lists, Server& server, const ServerItem& 
   if (has_moved) server.disconnect(server.starts()->last().number);
   lists.raise_differing(
       server, item.lists(),
-      fmt::format("{} leads to two servers, in turn: one that was gone has come back with its "
-                  "epoch; a name must lead to one server",
+      fmt::format("{} points to two servers alternately: an earlier server has reappeared with its "
+                  "old epoch; a name must point to one server",
                   server.name()),
       key, has_moved ? Kind::replaced : Kind::servers_differ);
 }
@@ -162,8 +162,8 @@ void check_one_server(CurrentLists& lists, Server& server, const Key& key) {
   if (const auto nodes = nodes_of_cluster(server.address(), lists.options())) {
     lists.raise_differing(
         server, *nodes,
-        fmt::format("{} is the configuration address of a managed cluster, which leads to one "
-                    "node after the other: give all clients the list of its nodes, {}",
+        fmt::format("{} is the configuration endpoint of a managed cluster, which rotates among "
+                    "the nodes: give all clients the list of nodes, {}",
                     server.name(), *nodes),
         key);
   }
@@ -191,8 +191,8 @@ void check_one_server(CurrentLists& lists, Server& server, const Key& key) {
     if (starts.comes_back(seen.start) || items.comes_back(id_of(seen.server_item))) {
       lists.raise_differing(
           server, {},
-          fmt::format("several memcached servers take turns behind {}, as behind a balancer: give "
-                      "all clients the list of their own addresses",
+          fmt::format("several memcached servers respond at {}, as they would behind a load "
+                      "balancer: give all clients the list of individual server addresses",
                       server.name()),
           key);
     }

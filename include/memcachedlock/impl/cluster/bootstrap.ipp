@@ -145,8 +145,9 @@ void share_number(const Survey& survey, std::uint64_t number, const Key& key) {
 std::string advice_without(const Routing& list, const Server& gone) {
   std::vector<ServerAddress> rest = list.addresses();
   std::erase(rest, gone.address());
-  return fmt::format("; if it is gone for good: memcachedlock servers move --to {} --gone {}",
-                     list_text(rest), gone.name());
+  return fmt::format(
+      "; if it is permanently gone, run: memcachedlock servers move --to {} --gone {}",
+      list_text(rest), gone.name());
 }
 
 /// Throws ServerError if the server has no compare-and-swap, and removes the item that was made.
@@ -251,8 +252,8 @@ void begin_list(CurrentLists& lists, const Key& key, milliseconds lease) {
 [[noreturn]] void refuse_first_list(const Routing& list, const Server& silent,
                                     const std::string& error, const Key& key) {
   throw Unavailable(
-      fmt::format("no server of \"{}\" knows that they are used together, and {} does not "
-                  "answer: a new list needs all of its servers once ({}){}",
+      fmt::format("no server has recorded the list \"{}\" yet, and {} does not respond: all "
+                  "servers must be reachable when a list is first used ({}){}",
                   list.text(), silent.name(), error, advice_without(list, silent)),
       key.text(), silent.name());
 }

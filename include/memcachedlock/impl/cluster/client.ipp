@@ -30,11 +30,11 @@ constinit const MemcachedClient* chosen_client MCL_GUARDED_BY(detail::kept_over_
 
 void check_login(const ClientOptions& options) {
   if (!options.sasl_user.empty() && options.protocol != Protocol::binary) {
-    throw InvalidOption("ClientOptions::sasl_user needs Protocol::binary");
+    throw InvalidOption("ClientOptions::sasl_user requires Protocol::binary");
   }
   if (options.sasl_user.find('\0') != std::string::npos ||
       options.sasl_password.find('\0') != std::string::npos) {
-    throw InvalidOption("ClientOptions::sasl_user and sasl_password can't hold a NUL byte");
+    throw InvalidOption("ClientOptions::sasl_user and sasl_password must not contain a NUL byte");
   }
   if (!options.sasl_user.empty() && !detail::Connection::can_log_in()) {
     throw InvalidOption(

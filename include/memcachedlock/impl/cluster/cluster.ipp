@@ -46,7 +46,8 @@ Cluster::Cluster(std::string_view servers, ClientOptions options)
 Server& Cluster::server_at(const ServerAddress& address) {
   Server* const found = lists_.known().find_server(address);
   if (found == nullptr) {
-    throw InvalidServers(fmt::format("{} is none of this client's servers", address.to_string()));
+    throw InvalidServers(
+        fmt::format("{} is not one of this client's servers", address.to_string()));
   }
   return *found;
 }

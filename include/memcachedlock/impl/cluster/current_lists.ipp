@@ -114,12 +114,13 @@ void CurrentLists::check_mark(const Server& at, const MarkedList& list, const Ke
   if (list.self == at.name() || !names_server(list.text, at.name())) return;
   const std::string why =
       list.self.empty()
-          ? fmt::format("{} leads to a server that is none of \"{}\"", at.name(), list.text)
-          : fmt::format("{} leads to the server that others call {}", at.name(), list.self);
+          ? fmt::format("{} points to a server that is not in the list \"{}\"", at.name(),
+                        list.text)
+          : fmt::format("{} points to the server that other clients call {}", at.name(), list.self);
   raise_differing(at, list.text,
                   why +
-                      ": a name must lead to the same server for all clients; correct the list, or "
-                      "where the name leads to",
+                      ": a name must point to the same server for all clients; correct the server "
+                      "list or the DNS entry",
                   key);
 }
 
@@ -145,17 +146,17 @@ Membership CurrentLists::membership_after(Server& at, const SeenItem& seen, cons
   if (is_moved_marker(item)) {
     raise_differing(
         at, item.list.text,
-        fmt::format("{} leads to a new server, which grants no locks while clients that run still "
-                    "lock at {}, and for 10 s afterwards: if the old server has stopped, wait; "
-                    "otherwise stop it, or start its clients again",
+        fmt::format("{} points to a new server, which grants no locks while running clients still "
+                    "lock at {}, and for 10 s afterward: if the old server has stopped, wait; "
+                    "otherwise stop it, or restart its clients",
                     at.name(), item.list.text),
         key, SharedFailure::Kind::replaced);
   }
   raise_differing(
       at, item.list.text,
       fmt::format("this client uses the server list \"{0}\", but {1} is used with \"{2}\", so two "
-                  "clients could hold a lock at once: give this client the list \"{2}\" too, for "
-                  "example by MEMCACHEDLOCK_SERVERS. If \"{0}\" is the new list for all clients: "
+                  "clients could hold the same lock: configure this client with \"{2}\", for "
+                  "example in MEMCACHEDLOCK_SERVERS. To switch all clients to \"{0}\", run: "
                   "memcachedlock servers move --to {0}",
                   now.list->text(), at.name(), item.list.text),
       key);
@@ -171,7 +172,7 @@ Membership CurrentLists::membership_in_move(const Server& at, const ServerItem& 
     raise_differing(
         at, item.lists(),
         fmt::format("this client uses the server list \"{}\", but {} is moving from \"{}\" to "
-                    "\"{}\": give it one of these lists",
+                    "\"{}\": configure the client with one of these two lists",
                     now.list->text(), at.name(), item.list.text, item.next->text),
         key);
   }
@@ -189,8 +190,8 @@ void CurrentLists::check_login(const Membership& next, const Server& at, const K
     if (list == nullptr || list == configured_ || list == configured_next_) continue;
     raise_differing(
         at, list->text(),
-        fmt::format("{} is used with \"{}\" from now on, and a client that logs in goes only to "
-                    "servers that it was given: give it the list \"{}>{}\"",
+        fmt::format("{} is now used with \"{}\", but a client with credentials connects only to "
+                    "its configured servers: configure it with the list \"{}>{}\"",
                     at.name(), list->text(), configured_->text(), list->text()),
         key);
   }

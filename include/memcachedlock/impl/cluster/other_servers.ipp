@@ -119,8 +119,8 @@ void raise_longest_lease(CurrentLists& lists, Server& here, const Key& key,
   const auto check = [&](const std::vector<OtherAnswer>& others) {
     for (const OtherAnswer& other : others) {
       if (!must || other.error.empty()) continue;
-      throw Unavailable(fmt::format("a lease of {} ms is longer than any before, so all servers "
-                                    "must record it once, and {} does not answer ({})",
+      throw Unavailable(fmt::format("a lease of {} ms is longer than any earlier lease, so all "
+                                    "servers must record it once, but {} does not respond ({})",
                                     lease.count(), other.from->name(), other.error),
                         key.text(), other.from->name());
     }

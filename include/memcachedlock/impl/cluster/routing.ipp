@@ -53,12 +53,13 @@ const Routing& KnownLists::routing(std::string_view list) {
   std::vector<ServerAddress> addresses = parse_servers(list);
   const std::string text = list_text(addresses);
   if (addresses.size() > ServerItem::max_servers) {
-    throw InvalidServers(fmt::format("{} servers are too many: at most {} make a list",
-                                     addresses.size(), ServerItem::max_servers));
+    throw InvalidServers(fmt::format("too many servers: {}, but the limit is {}", addresses.size(),
+                                     ServerItem::max_servers));
   }
   if (text.size() > ServerItem::max_list) {
-    throw InvalidServers(fmt::format("the list of {} servers is too long: {} bytes of at most {}",
-                                     addresses.size(), text.size(), ServerItem::max_list));
+    throw InvalidServers(
+        fmt::format("the list of {} servers is too long: {} bytes, but the limit is {}",
+                    addresses.size(), text.size(), ServerItem::max_list));
   }
   const auto has_text = [&](const Routing& one) { return one.text() == text; };
   if (const Routing* const known = routings_.find(has_text)) return *known;

@@ -108,18 +108,19 @@ Failure refused_login(const ClientOptions& options) {
   if (options.sasl_user.empty()) return {Failure::Kind::setting, login_text};
   if (options.sasl_password.empty())
     return {Failure::Kind::password,
-            "has refused the login: ClientOptions::sasl_password is empty"};
-  return {Failure::Kind::password,
-          "has refused the login: check ClientOptions::sasl_user and ClientOptions::sasl_password" +
-              stray_text_in("the user", options.sasl_user) +
-              stray_text_in("the password", options.sasl_password)};
+            "rejected the credentials: ClientOptions::sasl_password is empty"};
+  return {
+      Failure::Kind::password,
+      "rejected the credentials: check ClientOptions::sasl_user and ClientOptions::sasl_password" +
+          stray_text_in("the user", options.sasl_user) +
+          stray_text_in("the password", options.sasl_password)};
 }
 
 /// Explains an error of libmemcached, other than a timeout. `system` is its errno.
 Failure failure_of(memcached_return_t code, int system, const ClientOptions& options, bool is_new) {
   using Kind = Failure::Kind;
   constexpr const char* no_connection =
-      "no connection can be made; check that memcached runs there, and the network on the way";
+      "cannot connect; check the network, and that memcached is running at that address";
   const Kind broken = is_new ? Kind::turned_away : Kind::disconnected;
   if (system == EINPROGRESS) return {Kind::disconnected, no_connection};  // connect() failed later
   if (system != 0)
@@ -128,19 +129,19 @@ Failure failure_of(memcached_return_t code, int system, const ClientOptions& opt
   const std::string what = memcached_strerror(nullptr, code);
   switch (code) {
     case MEMCACHED_ERROR:
-      if (is_new) return {broken, "it refused a request; check its limit of connections (-c)"};
+      if (is_new) return {broken, "it rejected a command; check its connection limit (-c)"};
       [[fallthrough]];
     case MEMCACHED_SERVER_ERROR:
     case MEMCACHED_SERVER_MEMORY_ALLOCATION_FAILURE:
       return {Kind::disconnected,
-              fmt::format("it refused a request ({}); give it more memory (-m)", what)};
+              fmt::format("it rejected a command ({}); give it more memory (-m)", what)};
     case MEMCACHED_SERVER_MARKED_DEAD:
     case MEMCACHED_SERVER_TEMPORARILY_DISABLED:  // by an earlier step of this request
     case MEMCACHED_HOST_LOOKUP_FAILURE:
     case MEMCACHED_FAIL_UNIX_SOCKET:
       return {Kind::disconnected, no_connection};
     case MEMCACHED_UNKNOWN_READ_FAILURE:
-      return {broken, "its answer can't be read; check memcached, and the network on the way"};
+      return {broken, "its response cannot be parsed; check memcached and the network"};
     case MEMCACHED_CONNECTION_FAILURE:
     case MEMCACHED_FAILURE:  // from version 1.0.18, if the socket was closed during a wait
     case MEMCACHED_ERRNO:
@@ -149,8 +150,8 @@ Failure failure_of(memcached_return_t code, int system, const ClientOptions& opt
       return {broken, is_new ? no_connection : closed_text};
     case MEMCACHED_AUTH_PROBLEM:
       return {Kind::setting,
-              "offers no SASL mechanism that this host can use: install the modules of "
-              "Cyrus SASL (libsasl2-modules) here, or change the server's mech_list"};
+              "offers no SASL mechanism that this host can use: install the Cyrus SASL modules "
+              "(libsasl2-modules) on this host, or change the server's mech_list"};
     case MEMCACHED_AUTH_FAILURE:
     case MEMCACHED_AUTH_CONTINUE:
       return refused_login(options);
@@ -281,7 +282,7 @@ void Connection::fetch(const Store& store) {
     const std::string_view value(memcached_result_value(found), memcached_result_length(found));
     if (!store(name, value, Cas{memcached_result_cas(found), number_, sent_at_})) {
       throw Failure(Failure::Kind::refused,
-                    fmt::format("the server answered with another key{}", check_address));
+                    fmt::format("the server responded with a different key{}", check_address));
     }
   }
 
@@ -499,19 +500,19 @@ void Connection::fail(int code) {
   const int system = memcached_last_error_errno(handle_.get());
   const bool is_timeout = code == MEMCACHED_TIMEOUT;
   if (relay_ && !relay_->is_reached() && !lacks_descriptors(system) && system != EADDRNOTAVAIL) {
-    throw Failure(
-        is_timeout ? Failure::Kind::timeout : Failure::Kind::disconnected,
-        "this process can't connect to itself, as it must for TLS; let the firewall of this "
-        "host pass TCP to all ports of 127.0.0.1");
+    throw Failure(is_timeout ? Failure::Kind::timeout : Failure::Kind::disconnected,
+                  "this process cannot connect to itself, which TLS support requires; allow TCP "
+                  "connections to all ports of 127.0.0.1 in this host's firewall");
   }
 
   if (is_timeout && is_open()) raise_no_answer(limit_);
   if (is_timeout) {
     Failure silence(
         Failure::Kind::timeout,
-        fmt::format("no answer within {} ms on a new connection; check the host and its firewall, "
-                    "and whether memcached hangs, or expects SASL or another protocol (-B)",
-                    limit_.count()));
+        fmt::format(
+            "no response within {} ms on a new connection; check the host and its firewall, and "
+            "whether memcached is hung or expects SASL or another protocol (-B)",
+            limit_.count()));
     silence.is_first_request = true;
     throw silence;
   }
@@ -561,7 +562,7 @@ ClockReading Connection::read_clock() {
     const auto result = found != all.end() ? number_in<std::int64_t>(found->second) : std::nullopt;
     if (!result) {
       throw Failure(Failure::Kind::refused,
-                    fmt::format("`stats` does not show its time, uptime and pid{}", check_address));
+                    fmt::format("`stats` does not report time, uptime and pid{}", check_address));
     }
     return *result;
   };
@@ -569,7 +570,7 @@ ClockReading Connection::read_clock() {
   if (all.contains("proxy_conn_requests") ||
       (version != all.end() && version->second.find("mcrouter") != std::string::npos)) {
     throw Failure(Failure::Kind::refused,
-                  "it is a proxy; give the addresses of the memcached servers behind it");
+                  "it is a proxy; use the addresses of the memcached servers behind it");
   }
 
   reading.time = number("time");
@@ -578,8 +579,8 @@ ClockReading Connection::read_clock() {
   if (all.contains("cmd_flush")) reading.flushes = static_cast<std::uint64_t>(number("cmd_flush"));
   if (reading.time - reading.uptime <= in_the_past) {
     throw Failure(Failure::Kind::refused,
-                  "it was started with a clock in January 1970, so it would not free what is "
-                  "released; set the clock and start it again");
+                  "it was started with its clock in January 1970, so released locks would not be "
+                  "freed; set the clock and restart it");
   }
   start_number_ = reading.start_number();
   return reading;

@@ -262,11 +262,10 @@ Contender::Attempt Contender::act_on(Answer answer) {
     if (last == Action::nothing) return report_contention(std::move(found), now, answer);
     answer = carry_out(last, found, answer.snapshot.lock->cas);
   }
-  throw ServerError(
-      fmt::format(
-          "the lock \"{}\" at {} has changed during each attempt: let fewer clients wait for it",
-          spec().key.text(), server.name()),
-      spec().key.text(), server.name());
+  throw ServerError(fmt::format("the lock \"{}\" at {} was modified concurrently during every "
+                                "attempt: reduce the number of clients that wait for it",
+                                spec().key.text(), server.name()),
+                    spec().key.text(), server.name());
 }
 
 Record Contender::read(Answer& answer) {
@@ -781,9 +780,9 @@ std::optional<Answer> Contender::propose_fencing_token(const Snapshot& snapshot)
   if (!snapshot.includes_server_item) return writer_.read_with_server_item();
   const Admission now = lock_at().admit(snapshot, RestartGuard::off);
   if (now.epoch.start != snapshot.start) {
-    throw Unavailable(
-        fmt::format("{} was restarted during a request; try again", lock_at().server().name()),
-        spec().key.text(), lock_at().server().name());
+    throw Unavailable(fmt::format("{} was restarted while a command was in flight; try again",
+                                  lock_at().server().name()),
+                      spec().key.text(), lock_at().server().name());
   }
 
   // If the lock must be held at another server too, the fencing token comes from there.

@@ -13,24 +13,23 @@ std::optional<Record> record_in(const std::optional<Item>& item, std::string_vie
 void reject_item(const Key& key, const Server& server, std::string_view value) {
   if (Record::is_of_another_version(value)) {
     throw UnreadableItem(
-        fmt::format("the lock \"{}\" on {} was written by another version of memcachedlock, whose "
-                    "records this one does not read; use one version for all clients of a server",
-                    key.item(), server.name()),
+        fmt::format(
+            "the lock \"{}\" on {} was written by another version of memcachedlock, in a format "
+            "that this version cannot read; use the same version for all clients of a server",
+            key.item(), server.name()),
         key.text(), server.name());
   }
   if (Record::is_of_this_version(value)) {
     throw UnreadableItem(
-        fmt::format(
-            "the lock \"{}\" on {} can't be read: too many have written to it, or something "
-            "else has; it can be used again once its item has expired or was deleted",
-            key.item(), server.name()),
+        fmt::format("the lock \"{}\" on {} is unreadable: too many clients have written to it, or "
+                    "other software has; it is usable again once its item expires or is deleted",
+                    key.item(), server.name()),
         key.text(), server.name());
   }
-  throw UnreadableItem(
-      fmt::format("the item \"{}\" on {} is no lock: something else uses this name; choose "
-                  "another key, or another ClientOptions::prefix",
-                  key.item(), server.name()),
-      key.text(), server.name());
+  throw UnreadableItem(fmt::format("the item \"{}\" on {} is not a lock: something else uses this "
+                                   "name; choose another key or another ClientOptions::prefix",
+                                   key.item(), server.name()),
+                       key.text(), server.name());
 }
 
 }  // namespace memcachedlock::detail

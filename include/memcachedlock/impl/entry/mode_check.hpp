@@ -38,24 +38,21 @@ inline bool would_wait_for_itself(const Record& found, const LockRequest& lock_r
   const std::string& key = lock_request.lock->key.text();
   const std::string& server = lock_request.lock.server().name();
   if (would_wait_for_itself(found, lock_request)) {
-    throw WouldDeadlock(
-        fmt::format(
-            "\"{}\" at {} is already held {} by this named owner, so an acquire {} would wait "
-            "for itself; release it first",
-            key, server, mode_text(theirs), mode_text(ours)),
-        key, server);
+    throw WouldDeadlock(fmt::format("\"{}\" at {} is already held {} by this named owner, so "
+                                    "acquiring it {} would wait for itself; release it first",
+                                    key, server, mode_text(theirs), mode_text(ours)),
+                        key, server);
   }
   if (found.entries.front().needs_majority() != lock_request.lock->options.majority) {
     throw SlotsDiffer(
-        fmt::format(
-            "\"{}\" at {} is wanted by a {}, and held by a {}; all users of a key must give "
-            "the same LockOptions::majority",
-            key, server, lock_request.lock->options.majority ? "MajorityLock" : "Lock",
-            lock_request.lock->options.majority ? "Lock" : "MajorityLock"),
+        fmt::format("\"{}\" at {} is requested by a {}, but held by a {}; all users of a key must "
+                    "set the same LockOptions::majority",
+                    key, server, lock_request.lock->options.majority ? "MajorityLock" : "Lock",
+                    lock_request.lock->options.majority ? "Lock" : "MajorityLock"),
         slots_of(ours), slots_of(theirs), key, server);
   }
-  throw SlotsDiffer(fmt::format("\"{}\" at {} is held {}, and wanted {}; all users of a key must "
-                                "give the same LockOptions::slots",
+  throw SlotsDiffer(fmt::format("\"{}\" at {} is held {}, but requested {}; all users of a key "
+                                "must set the same LockOptions::slots",
                                 key, server, mode_text(theirs), mode_text(ours)),
                     slots_of(ours), slots_of(theirs), key, server);
 }

@@ -8,11 +8,10 @@
 namespace memcachedlock::detail {
 
 void raise_no_thread(const LockAt& lock, const std::system_error& error) {
-  throw Unavailable(
-      fmt::format("\"{}\" was not acquired: the thread that would renew its lease can't be made "
-                  "({}); raise the limit of threads",
-                  lock->key.text(), error.what()),
-      lock->key.text(), lock.server().name());
+  throw Unavailable(fmt::format("\"{}\" was not acquired: cannot create the thread that renews its "
+                                "lease ({}); raise the thread limit",
+                                lock->key.text(), error.what()),
+                    lock->key.text(), lock.server().name());
 }
 
 void prepare_renewal(const LockAt& lock) {

@@ -131,8 +131,8 @@ bool HomeEntries::reconcile_placement(Renewal& renewal, const std::optional<Seen
   renewal.error.clear();
   if (!has_left_for_good(renewal.entry->own)) {
     renewal.error = fmt::format(
-        "the lease of \"{}\" is not renewed: {} leads to a new server, and the old one may still "
-        "run, because its address does not refuse connections",
+        "the lease on \"{}\" is not being renewed: {} points to a new server, and the old one may "
+        "still be running, because its address does not refuse connections",
         lock->key.text(), lock.server().name());
     return false;
   }
@@ -150,8 +150,8 @@ bool HomeEntries::reconcile_placement(Renewal& renewal, const std::optional<Seen
         renewal.missing_home = other;
       } else {
         renewal.error = fmt::format(
-            "the lease of \"{}\" ends as it is: the list of servers has "
-            "changed, and it was not held at {} in time",
+            "the lease on \"{}\" cannot be extended: the server list has changed, and the lock was "
+            "not acquired at {} in time",
             lock->key.text(), other->name());
       }
       return false;
@@ -194,11 +194,10 @@ void HomeEntries::acquire_at(Server& other, RenewedEntry& beside) {
   auto taken = acquire_at_second_home(LockAt(lock.spec(), other), std::move(label), beside.own.home,
                                       {fence, beside.own.until.load()}, term);
   if (!taken) {
-    throw Unavailable(
-        fmt::format("the list of servers changes, and \"{}\" can't be held at {} too: "
-                    "another holds it there",
-                    lock->key.text(), other.name()),
-        lock->key.text(), other.name());
+    throw Unavailable(fmt::format("the server list is changing, and \"{}\" cannot also be acquired "
+                                  "at {}, where another owner holds it",
+                                  lock->key.text(), other.name()),
+                      lock->key.text(), other.name());
   }
 
   // After a lapse, the old entry shows at its next renewal whether another client has had the key.
@@ -300,7 +299,7 @@ bool HomeEntries::renew(milliseconds length, RenewalKind kind) {
 bool HomeEntries::renew_at(RenewedEntry& one, milliseconds length, RenewalKind kind) {
   constexpr int max_changes = 4;  // of the server list during one renewal
   const LockAt& lock = one.own.lock;
-  std::string failure = "the list of servers changes all the time";
+  std::string failure = "the server list keeps changing";
   for (int tries = 0; tries < max_changes; ++tries) {
     // The term is read under the mutex, because a background renewal may have let it grow.
     std::unique_lock guard(one.own.mutex);

@@ -20,10 +20,11 @@ using std::chrono::milliseconds;
 
 namespace {
 
-constexpr const char* max_hold_text = "it was held as long as LockOptions::max_hold allows";
+constexpr const char* max_hold_text =
+    "it was held for the maximum time that LockOptions::max_hold allows";
 // A short `timeout` is how a service gets past a slow writer, so a longer one is no cure.
 constexpr const char* soft_overrun_text =
-    "the timeout of a ZLock lets other writers pass a slow call, and the store detects their "
+    "a ZLock's timeout lets other writers overtake a slow call, and the store detects any "
     "conflicts; find out why this call was slow";
 
 }  // namespace
@@ -101,8 +102,8 @@ void KeyLease::announce_if_lost() {
 void KeyLease::warn_if_lost() noexcept {
   if (is_inherited() || !was_lost() || is_loss_reported_.exchange(true)) return;
   lock_.warn(WarningKind::lost_lease,
-             "the lease of \"{}\" was lost during {} ms of work, so another may have worked at the "
-             "same time; {}",
+             "the lease on \"{}\" was lost during {} ms of work, so another holder may have run "
+             "concurrently; {}",
              spec().key.text(), (Clock::now() - term_.since()) / milliseconds(1), loss_advice());
 }
 
@@ -121,11 +122,11 @@ const char* KeyLease::loss_advice() const noexcept {
   if (has_overrun) return spec().is_soft() ? soft_overrun_text : short_lease_advice;
 
   if (spec().grows() && last_term() < length) {
-    return "the lease was still short; look for an outage of memcached or a pause of this "
-           "process, or set a longer ZLockOptions::first_lease";
+    return "the lease was still short; check for a memcached outage or a pause of this process, or "
+           "increase ZLockOptions::first_lease";
   }
-  return "look for an outage or a restart of memcached, a pause of this process, "
-         "or an operator who broke the lock";
+  return "check for a memcached outage or restart, a pause of this process, or an operator who "
+         "broke the lock";
 }
 
 bool KeyLease::has_ended_unseen() const {

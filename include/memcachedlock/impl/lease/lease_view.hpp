@@ -12,7 +12,8 @@
 
 namespace memcachedlock::detail {
 
-inline constexpr const char* short_lease_advice = "take a longer timeout, or renew";
+inline constexpr const char* short_lease_advice =
+    "increase the lease duration (timeout), or set renew";
 
 /// What the code under a lock can ask about the lease of one key (KeyLease) or of several
 /// (SetLease). Thread safe; makes no requests.

@@ -55,8 +55,8 @@ void bring_back(const std::vector<Renewal*>& missing, milliseconds limit) {
 std::string Renewal::conflict_message() const {
   const LockAt& lock = entry->own.lock;
   constexpr const char* text =
-      "the lease of \"{}\" was not renewed: others change the lock at {} all the time, or it has "
-      "no room for more; fewer should wait for it";
+      "the lease on \"{}\" was not renewed: other clients keep modifying the lock at {}, or its "
+      "record is full; reduce the number of waiters";
   return fmt::format(text, lock->key.text(), lock.server().name());
 }
 

@@ -324,7 +324,7 @@ void SingleLease::keep_for_at_least(std::span<ReleaseCall> calls) noexcept {
       if (renewal.error) std::rethrow_exception(renewal.error);
       // The entry may be missing only because its reservation is over.
       if (!renewal.is_renewed && Clock::now() - began >= renewal.length)
-        throw Unavailable("no answer within the minimum lock time");
+        throw Unavailable("no response within the minimum lock time");
       calls[renewal.key].outcome = renewal.is_renewed ? Release::released : Release::lost;
     } catch (const std::exception& error) {
       fail(calls[renewal.key], error);
@@ -372,11 +372,10 @@ void SingleLease::retry_at_least(std::span<const ReleaseCall> calls) noexcept {
 }
 
 void SingleLease::warn_of_early_end() const noexcept {
-  lock_at().warn(
-      WarningKind::early_end,
-      "{} has not confirmed the minimum lock time of \"{}\", so the key may be free when "
-      "its lease ends, and the job may run again",
-      lock_at().server().name(), spec().key.text());
+  lock_at().warn(WarningKind::early_end,
+                 "{} did not confirm the minimum lock time of \"{}\", so the key may become free "
+                 "when its lease expires, and the job may run again",
+                 lock_at().server().name(), spec().key.text());
 }
 
 // Extension

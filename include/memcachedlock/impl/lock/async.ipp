@@ -62,8 +62,8 @@ class LoopAcquire final : public BackgroundOperation {
     if (acquire_.has_succeeded()) return next_.commit();  // it runs without the lock
     abandon();
     const std::string& key = keys_->first().key.text();
-    throw Cancelled(fmt::format("waiting for \"{}\" was cancelled: the process ends", key), key,
-                    acquire_.server().name());
+    throw Cancelled(fmt::format("waiting for \"{}\" was cancelled: the process is exiting", key),
+                    key, acquire_.server().name());
   }
   void report(std::exception_ptr error) override {
     if (!acquire_.has_succeeded()) next_.level().leave_pending_calls();  // the caller may try again

@@ -22,10 +22,9 @@ constexpr std::size_t longest_note = 200;
 
 void check_range(std::string_view name, milliseconds value) {
   if (value.count() > 0 && value <= max_lease) return;
-  throw InvalidOption(
-      fmt::format("LockOptions::{} is {} ms; it must be more than 0 and at most {} "
-                  "ms (30 days less 2 s)",
-                  name, value.count(), max_lease.count()));
+  throw InvalidOption(fmt::format(
+      "LockOptions::{} is {} ms; it must be more than 0 and at most {} ms (30 days minus 2 s)",
+      name, value.count(), max_lease.count()));
 }
 
 bool has_named_owner(const LockOptions& options, LockType type) {
@@ -34,21 +33,22 @@ bool has_named_owner(const LockOptions& options, LockType type) {
 
 [[noreturn]] void refuse_majority(std::string_view other, std::string_view reason) {
   throw InvalidOption(
-      fmt::format("LockOptions::majority can't be combined with {}, because {}", other, reason));
+      fmt::format("LockOptions::majority cannot be combined with {}, because {}", other, reason));
 }
 
 void check_majority(const LockOptions& options, LockType type) {
   if (type == LockType::zlock)
     refuse_majority("a ZLock", "its store protects the data when a server fails");
   if (options.slots > 1)
-    refuse_majority("slots", "more clients than slots could each hold two of the three servers");
+    refuse_majority("slots",
+                    "more clients than there are slots could each hold two of the three servers");
   if (has_named_owner(options, type)) {
     refuse_majority("OwnerId::named()",
                     "its processes could not agree on the fencing tokens of three servers");
   }
   if (options.on_unavailable == OnUnavailable::proceed) {
     refuse_majority("OnUnavailable::proceed",
-                    "clients that reach one server would work beside the holder");
+                    "clients that reach only one server would run concurrently with the holder");
   }
   if (options.restart_guard == RestartGuard::off) {
     refuse_majority("RestartGuard::off", "one restart could give a second client a majority");
@@ -56,7 +56,7 @@ void check_majority(const LockOptions& options, LockType type) {
   constexpr milliseconds shortest_lease{100};  // usually enough for answers of two servers
   if (options.timeout < shortest_lease) {
     throw InvalidOption(fmt::format(
-        "LockOptions::timeout is {} ms; with LockOptions::majority it must be {} ms at least",
+        "LockOptions::timeout is {} ms; with LockOptions::majority it must be at least {} ms",
         options.timeout.count(), shortest_lease.count()));
   }
 }
@@ -64,8 +64,10 @@ void check_majority(const LockOptions& options, LockType type) {
 }  // namespace
 
 void refuse_shared(int slots) {
-  throw InvalidOption(fmt::format(
-      "a lock with LockOptions::slots = {} can't be shared; choose one of the two", slots));
+  throw InvalidOption(
+      fmt::format("a lock with LockOptions::slots = {} cannot be acquired in shared mode; use "
+                  "either slots or shared mode",
+                  slots));
 }
 
 void check_options(const LockOptions& options, LockType type) {
@@ -78,9 +80,9 @@ void check_options(const LockOptions& options, LockType type) {
   }
   if (options.slots > 1 && options.mode == Mode::shared) refuse_shared(options.slots);
   if (options.at_least.count() < 0 || options.at_least > max_lease) {
-    throw InvalidOption(
-        fmt::format("LockOptions::at_least is {} ms; it must be from 0 to {} ms (30 days less 2 s)",
-                    options.at_least.count(), max_lease.count()));
+    throw InvalidOption(fmt::format(
+        "LockOptions::at_least is {} ms; it must be from 0 to {} ms (30 days minus 2 s)",
+        options.at_least.count(), max_lease.count()));
   }
   if (options.max_wait.count() < 0) {
     throw InvalidOption(
@@ -98,13 +100,14 @@ void check_options(const LockOptions& options, LockType type) {
         options.max_hold.count(), options.timeout.count()));
   }
   if (options.note.size() > longest_note) {
-    throw InvalidOption(fmt::format("LockOptions::note has {} bytes; it may have {} at most",
+    throw InvalidOption(fmt::format("LockOptions::note has {} bytes, but the limit is {}",
                                     options.note.size(), longest_note));
   }
   if (options.majority) check_majority(options, type);
   if (options.at_least.count() > 0 && has_named_owner(options, type)) {
     throw InvalidOption(
-        "LockOptions::at_least is not for a named owner, whose other members would enter");
+        "LockOptions::at_least cannot be combined with a named owner, because its other members "
+        "could still acquire the lock");
   }
 }
 

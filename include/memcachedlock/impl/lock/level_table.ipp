@@ -126,8 +126,8 @@ LevelTable::NewLevel::NewLevel(LevelTable& table, const LockKeys& keys, Waiting 
   }
   if (is_inner_ && !spec.reenters()) {
     throw std::system_error(std::make_error_code(std::errc::resource_deadlock_would_occur),
-                            fmt::format("memcachedlock: \"{}\" is already held by this object; an "
-                                        "RLock may be entered again",
+                            fmt::format("memcachedlock: \"{}\" is already held by this object; use "
+                                        "an RLock for reentrant locking",
                                         spec.key.text()));
   }
 

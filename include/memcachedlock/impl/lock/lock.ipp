@@ -12,7 +12,7 @@ using detail::LockCore;
 
 #if defined(__GLIBCXX__) && defined(__LP64__)
 static_assert(sizeof(BasicLock) == 136 && sizeof(Lease) == 32,
-              "built programs rely on these sizes");
+              "compiled applications rely on these sizes");
 #endif
 
 // NOLINTNEXTLINE(*-value-param): built programs call it so

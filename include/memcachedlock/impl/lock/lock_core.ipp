@@ -175,7 +175,7 @@ void LockCore::take_all(LockCore& other) noexcept {
 void LockCore::reserve(std::chrono::milliseconds time) {
   const KeepErrno unchanged;
   if (keys_->first().is_majority())
-    throw InvalidOption("a lock with LockOptions::majority can't be reserved");
+    throw InvalidOption("a lock with LockOptions::majority cannot be reserved");
   const Departure left = leave(known_thread_life(), Leaving::to_reserve);
   std::optional<FailFastScope> scope;
   if (left.leases.size() > 1) scope.emplace(Clock::now());

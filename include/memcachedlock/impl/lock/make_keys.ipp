@@ -17,7 +17,7 @@ namespace {
 void warn_if_ignored(std::chrono::milliseconds max_hold, const SharedSpec& spec) {
   if (max_hold == spec->options.max_hold) return;
   LockAt(spec).warn(WarningKind::ignored_option,
-                    "LockOptions::max_hold has no effect on \"{}\", whose lease ends after its "
+                    "LockOptions::max_hold has no effect on \"{}\", whose lease expires after its "
                     "timeout; set renew too",
                     spec->key.text());
 }
@@ -41,7 +41,7 @@ std::shared_ptr<const LockKeys> make_key_set(const std::shared_ptr<Cluster>& clu
                                              std::vector<std::string>& keys,
                                              const LockOptions& options, LockType type,
                                              FirstLease first_lease) {
-  if (keys.empty()) throw InvalidKey("a set of locks needs one key at least");
+  if (keys.empty()) throw InvalidKey("a multi-key lock needs at least one key");
   check_options(options, type);
 
   // All clients lock the keys of a set in one order, so that sets can't wait in a circle.
@@ -51,9 +51,8 @@ std::shared_ptr<const LockKeys> make_key_set(const std::shared_ptr<Cluster>& clu
     return !by_item.try_emplace(name.item(), name).second;
   });
   if (keys.size() > LockSet::max_keys) {
-    throw InvalidKey(
-        fmt::format("{} keys are too many for one set of locks; at most {} are taken together",
-                    keys.size(), LockSet::max_keys));
+    throw InvalidKey(fmt::format("too many keys for a multi-key lock: {}, but the limit is {}",
+                                 keys.size(), LockSet::max_keys));
   }
 
   // A large set takes several requests, which the lease of its first key must outlast.

@@ -30,7 +30,7 @@ void skip_server_if_it_is_to_blame(const LockAt& busy, double share) {
   server.open_breaker(
       CircuitBreaker::State::slow,
       Unavailable(
-          fmt::format("{} answers too slowly for the queue of \"{}\": a round trip takes {} ms",
+          fmt::format("{} responds too slowly for the queue of \"{}\": a round trip takes {} ms",
                       server.name(), busy->key.text(), round_trip / std::chrono::milliseconds(1))));
   LocalQueue::wake(*busy);
 }

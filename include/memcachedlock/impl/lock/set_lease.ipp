@@ -13,7 +13,7 @@ using std::chrono::milliseconds;
 
 void raise_unknown_key(std::string_view key) {
   const Key asked({}, {}, key);
-  throw InvalidKey(fmt::format("\"{}\" is none of the keys of this lease", asked.text()),
+  throw InvalidKey(fmt::format("\"{}\" is not one of the keys of this lease", asked.text()),
                    asked.text());
 }
 
@@ -32,8 +32,9 @@ milliseconds SetLease::remaining() const {
 
 FencingToken SetLease::only_token() const {
   if (parts_.size() == 1 || missing_) return token_of(spec().key.given());
-  throw InvalidKey(fmt::format(
-      "this lease is of {} keys, each with a token of its own; give the key", parts_.size()));
+  throw InvalidKey(
+      fmt::format("this lease covers {} keys, each with its own fencing token; specify the key",
+                  parts_.size()));
 }
 
 FencingToken SetLease::token_of(std::string_view key) const {

@@ -56,7 +56,7 @@ void check(const WorkerOptions& options) {
   constexpr milliseconds longest = std::chrono::hours(24 * 365);
   if (options.pause.count() <= 0 || options.pause > longest) {
     throw InvalidOption(
-        fmt::format("WorkerOptions::pause is {} ms; it must be more than 0, and a year at most",
+        fmt::format("WorkerOptions::pause is {} ms; it must be more than 0 and at most a year",
                     options.pause.count()));
   }
 }
@@ -124,7 +124,7 @@ class LockedWorker::State {
       leadership = leadership_;
     }
     // With the mutex unlocked, because callbacks may use the worker.
-    if (leadership) ask(*leadership, "it was to step down");
+    if (leadership) ask(*leadership, "the worker was asked to step down");
   }
 
  private:
@@ -169,7 +169,7 @@ class LockedWorker::State {
 
   void fail(std::string_view error) noexcept {
     if (!is_of_this_process()) return;
-    detail::LockAt(spec_).warn(WarningKind::failing_worker, "the worker for \"{}\" fails: {}",
+    detail::LockAt(spec_).warn(WarningKind::failing_worker, "the worker for \"{}\" failed: {}",
                                spec_->key.text(), error);
     note_failure(error);
   }
@@ -225,7 +225,7 @@ class LockedWorker::State {
   void lead(const std::stop_token& end) {
     const Leadership leadership;
     const Lease lease = lock_.lease();
-    const std::stop_callback on_end(end, [&] { ask(leadership, "the worker ends"); });
+    const std::stop_callback on_end(end, [&] { ask(leadership, "the worker is stopping"); });
     const std::stop_callback on_loss(lease.lost(),
                                      [&] { give_up(leadership, "the lease was lost"); });
     const std::jthread watch(
@@ -243,11 +243,11 @@ class LockedWorker::State {
     try {
       function_(lease, leadership.stop.get_token());
     } catch (const std::exception& error) {
-      why = fmt::format("its function threw: {}", error.what());
+      why = fmt::format("the worker function threw: {}", error.what());
       has_obeyed = leadership.stop.stop_requested() && detail::is_a<Cancelled>(error);
     } catch (...) {
       if (detail::thread_ends()) throw;
-      why = "its function threw what is no std::exception";
+      why = "the worker function threw an exception of unknown type";
     }
     exit_if_forked();
     if (!why.empty()) has_obeyed ? note_failure(why) : fail(why);
@@ -324,7 +324,7 @@ thread_local const LockedWorker::State::Asking* LockedWorker::State::asking_ = n
 LockedWorker::LockedWorker(const MemcachedClient& client, std::string_view key,
                            const WorkerOptions& options, Function function)
     : state_([&] {
-        if (!function) throw InvalidOption("a LockedWorker was given no function");
+        if (!function) throw InvalidOption("a LockedWorker was given an empty function");
         (void)lock_options(options);
         check(options);
         return std::make_shared<State>(client, key, std::move(function), options);

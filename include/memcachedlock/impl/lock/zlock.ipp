@@ -36,23 +36,23 @@ void warn_of_last_conflict(LockRef lock, const Lease& first, int attempts) noexc
   if (attempts == 1 || !first.owns_lock()) return;
 
   const LockAt at = lock.core().lock_at();
-  at.warn(WarningKind::conflict_under_lock,
-          "a call has met a conflict in each of its {} attempts, although it held \"{}\"; look for "
-          "writers without that lock or without memcached, a transaction that began before the "
-          "call, or reads of other "
-          "rows, as by a sequential scan of a small table under SERIALIZABLE",
-          attempts, at->key.text());
+  at.warn(
+      WarningKind::conflict_under_lock,
+      "a call conflicted in all {} of its attempts, although it held \"{}\"; check for writers "
+      "that do not use this lock or cannot reach memcached, a transaction that began before the "
+      "call, or reads of other rows, such as a sequential scan of a small table under SERIALIZABLE",
+      attempts, at->key.text());
 }
 
 void warn_of_no_retry(LockRef lock, Repetition why) noexcept {
   const LockAt at = lock.core().lock_at();
-  at.warn(
-      WarningKind::no_retry,
-      "a call under \"{}\" does not run again after its conflict, because it may have moved from "
-      "an argument that {}; take that by const reference, in a function that is no template",
-      at->key.text(),
-      why == Repetition::move_only ? "can't be copied"
-                                   : "may be of a derived class, which a copy would slice");
+  at.warn(WarningKind::no_retry,
+          "a call under \"{}\" is not retried after its conflict, because it may have moved from "
+          "an argument that {}; take the argument by const reference, in a function that is not a "
+          "template",
+          at->key.text(),
+          why == Repetition::move_only ? "cannot be copied"
+                                       : "may be of a derived class, which a copy would slice");
 }
 
 std::shared_ptr<const void> stay_pending(LockRef held) {

@@ -110,8 +110,8 @@ MajorityLease::MajorityLease(LockAt lock, Replicas replicas)
 
 FencingToken MajorityLease::only_token() const {
   const std::string& key = spec().key.text();
-  throw InvalidKey(fmt::format("\"{}\" has a token at each of its servers: give the lease to "
-                               "fence(), or use fencing_tokens()",
+  throw InvalidKey(fmt::format("\"{}\" has a separate fencing token on each server: pass the lease "
+                               "to fence(), or use fencing_tokens()",
                                key),
                    key);
 }

@@ -24,12 +24,12 @@ bool means_absent(int error) {
 const char* advice_for(int error) {
   switch (error) {
     case EMFILE:
-      return "; raise the limit of open files (ulimit -n) of this process";
+      return "; raise the open file limit (ulimit -n) of this process";
     case ENFILE:
-      return "; raise the limit of open files (fs.file-max) of this host";
+      return "; raise the open file limit (fs.file-max) of this host";
     case EADDRINUSE:
     case EADDRNOTAVAIL:
-      return "; this host has no free port, or no address, to connect from";
+      return "; this host has no free local port or address to connect from";
     case ENOBUFS:
     case ENOMEM:
       return "; this host has no memory left for a connection";
@@ -42,12 +42,12 @@ const char* advice_for(int error) {
     case ENETUNREACH:
     case EHOSTDOWN:
     case EHOSTUNREACH:
-      return "; check the address, that its host is up, and the routes and firewalls on the way";
+      return "; check the address, that the host is up, and the routes and firewalls";
     case EAGAIN:
     case ENOTCONN:
-      return "; memcached accepts no connections: check whether it hangs";
+      return "; memcached is not accepting connections: check whether it is hung";
     default:
-      return "; check memcached, and the network on the way";
+      return "; check memcached and the network";
   }
 }
 
@@ -55,7 +55,7 @@ const char* advice_for(int error) {
 
 std::string explain_errno(int error) {
   if (means_absent(error))
-    return "nothing listens there; check that memcached runs there, and the address";
+    return "nothing is listening at that address; check the address, and that memcached is running";
   return std::generic_category().message(error) + advice_for(error);
 }
 
@@ -85,8 +85,8 @@ void Descriptor::wait(short events, Clock::time_point deadline) const {
     const auto left = std::chrono::ceil<std::chrono::milliseconds>(deadline - Clock::now());
     if (left.count() <= 0)
       throw Failure(Failure::Kind::timeout,
-                    "no answer in time; check that memcached runs there, and that no firewall "
-                    "drops its packets");
+                    "no response in time; check that memcached is running at that address, and "
+                    "that no firewall drops its packets");
     pollfd one{number_, events, 0};
     const auto time = std::min<std::chrono::milliseconds>(left, max_sleep);
     const int ready = poll(&one, 1, static_cast<int>(time.count()));

@@ -57,8 +57,8 @@ std::optional<TlsOptions> tls_from_environment() {
     for (const char* const name :
          {"MEMCACHEDLOCK_TLS_CA", "MEMCACHEDLOCK_TLS_CERT", "MEMCACHEDLOCK_TLS_KEY"}) {
       if (std::getenv(name) == nullptr) continue;  // NOLINT(concurrency-mt-unsafe)
-      throw InvalidOption(
-          fmt::format("{} is empty; name a file, or set MEMCACHEDLOCK_TLS to on or off", name));
+      throw InvalidOption(fmt::format(
+          "{} is empty; set it to a file path, or set MEMCACHEDLOCK_TLS to on or off", name));
     }
     return std::nullopt;
   }

@@ -50,7 +50,8 @@ void add_sasl_user() {
 
 /// Any other kind of failure would delay the exit by a search for its cause at the server.
 [[noreturn]] void refuse_login() {
-  throw Failure(Failure::Kind::timeout, "no login while the process exits; end the thread earlier");
+  throw Failure(Failure::Kind::timeout,
+                "cannot authenticate while the process is exiting; stop the thread earlier");
 }
 
 }  // namespace
@@ -72,7 +73,7 @@ KeepOpenSsl::~KeepOpenSsl() { --openssl_users; }
 void KeepOpenSsl::require() const {
   if (!is_usable_)
     throw Failure(Failure::Kind::disconnected,
-                  "OpenSSL has been shut down; end the thread earlier");
+                  "OpenSSL has been shut down; stop the thread earlier");
 }
 
 void KeepOpenSsl::forget_this_thread() const noexcept {

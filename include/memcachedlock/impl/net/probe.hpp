@@ -11,7 +11,7 @@
 namespace memcachedlock::detail {
 
 inline constexpr const char* login_text =
-    "asks for a login (SASL): give ClientOptions::sasl_user, with Protocol::binary";
+    "requires authentication (SASL): set ClientOptions::sasl_user, with Protocol::binary";
 
 struct ServiceProblem {
   /// The cause and advice. It follows the server's name, and "is unavailable:" if it is transient.

@@ -53,16 +53,16 @@ std::string query(const Target& target, std::string_view request) {
 }
 
 constexpr const char* proxy_text =
-    "is a proxy, which does not pass on all that a lock needs, or to several servers: give the "
-    "addresses of the memcached servers behind it";
+    "is a proxy that does not forward every command that locks need, or that routes to several "
+    "servers: use the addresses of the memcached servers behind it";
 
 // A connection may also break by chance, so an answer that is missing proves nothing.
 constexpr const char* closing_text =
-    "it answers some requests and closes the connection at others; if it is a "
-    "proxy, give the addresses of the memcached servers behind it";
+    "it responds to some commands and closes the connection on others; if it is a proxy, use the "
+    "addresses of the memcached servers behind it";
 
 constexpr const char* reset_text =
-    "some of its connections are reset; check memcached, and the network on the way";
+    "some of its connections are reset; check memcached and the network";
 
 // As long as a binary header, so that a memcached which speaks only binary does not wait for more.
 constexpr std::string_view padded_version = "version                \r\n";
@@ -71,11 +71,11 @@ constexpr std::string_view list_sasl_mechanisms =
     "\x80\x20\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"sv;
 
 constexpr const char* no_login_text =
-    "it takes no login; start memcached with -S, or leave ClientOptions::sasl_user out";
+    "it does not accept authentication; start memcached with -S, or unset ClientOptions::sasl_user";
 
 constexpr const char* only_binary_text =
-    "it has answered only in the binary protocol; if that stays so, choose Protocol::binary, or "
-    "start it with another protocol (-B)";
+    "it responded only in the binary protocol; if this persists, choose Protocol::binary, or start "
+    "it with another protocol (-B)";
 
 // A greeting of TLS 1.2. Every TLS server answers it, if only by an alert.
 constexpr std::string_view tls_hello =
@@ -88,8 +88,8 @@ ServiceProblem transient(std::string text) {
 }
 
 constexpr const char* tls_text =
-    "speaks TLS, and this client does not: give ClientOptions::tls, or set MEMCACHEDLOCK_TLS=on "
-    "for the program and for MemcachedClient::from_environment()";
+    "requires TLS, which this client does not use: set ClientOptions::tls, or set "
+    "MEMCACHEDLOCK_TLS=on for the command-line tool and MemcachedClient::from_environment()";
 
 bool speaks_tls(const Target& target) {
   const std::string answer = query(target, tls_hello);
@@ -108,17 +108,17 @@ std::optional<bool> wants_login(const Target& target) {
 /// Returns what a server with this answer to `version` is; null if it may be a memcached for locks.
 const char* wrong_service(std::string_view answer) {
   if (answer.starts_with("CLIENT_ERROR unauthenticated")) {
-    return "asks for a login of the text protocol (-Y), which libmemcached does not "
-           "know: use SASL (-S), or give locks a memcached without it";
+    return "requires text protocol authentication (-Y), which libmemcached does not support: use "
+           "SASL (-S), or a separate memcached without -Y for locks";
   }
   if (answer.starts_with("-"))
-    return "is a Redis, or something that speaks its protocol; give a memcached";
-  if (answer.starts_with("HTTP/")) return "is a web server; give a memcached";
+    return "is a Redis server or uses the Redis protocol; use the address of a memcached server";
+  if (answer.starts_with("HTTP/")) return "is a web server; use the address of a memcached server";
   constexpr std::string_view version = "VERSION";
   const bool is_version =
       version.starts_with(answer.substr(0, version.size()));  // it may come in parts
   const bool is_error = answer.find("ERROR") < 8;             // `ERROR`, or `SERVER_ERROR ...`
-  return is_version || is_error ? nullptr : "does not answer as memcached does: check the address";
+  return is_version || is_error ? nullptr : "does not respond like memcached: check the address";
 }
 
 /// Returns how the server disagrees with a client of the binary protocol, if it does.
@@ -133,7 +133,7 @@ std::optional<ServiceProblem> check_binary(const Target& target, const ClientOpt
 } catch (const Failure& failure) {
   if (failure.kind != Failure::Kind::timeout || !speaks_text) throw;
   return transient(
-      "it has answered in time only in the text protocol; if that stays so, start it with another "
+      "it responded in time only in the text protocol; if this persists, start it with another "
       "protocol (-B)");
 }
 
@@ -145,8 +145,8 @@ ServiceProblem identify_after_close(const Target& target, bool was_reset) {
   if (!query(target, "get memcachedlock\r\n").empty())
     return transient(was_reset ? reset_text : closing_text);
   return transient(
-      "it closes each connection without an answer, as a tunnel does whose server "
-      "is away; check memcached, and the log of the tunnel");
+      "it closes every connection without responding, like a tunnel whose server is down; check "
+      "memcached and the tunnel's log");
 }
 
 /// For a service that has closed the connection without an answer to `version`.

@@ -66,10 +66,9 @@ class LastAnswer {
 std::string explain_lookup(int code, int error) {
   if (lacks_descriptors(error)) return explain_errno(error);
   if (code == EAI_NONAME || code == EAI_NODATA)
-    return fmt::format("{}; correct it in the list of servers, or in DNS or /etc/hosts",
-                       gai_strerror(code));
+    return fmt::format("{}; correct it in the server list, DNS or /etc/hosts", gai_strerror(code));
   return fmt::format(
-      "{}; look at DNS, or give the address",
+      "{}; check DNS, or use an IP address",
       code == EAI_SYSTEM ? std::generic_category().message(error) : gai_strerror(code));
 }
 
@@ -141,8 +140,7 @@ struct Lookups {
       under_way.erase(host);
       throw Failure(
           Failure::Kind::disconnected,
-          fmt::format("no thread can be made to look up the name ({}); raise the limit of "
-                      "threads",
+          fmt::format("cannot create a thread to resolve the name ({}); raise the thread limit",
                       error.what()));
     }
     return lookup;
@@ -157,7 +155,7 @@ struct Lookups {
         answer = call_getaddrinfo(host, AI_CANONNAME);
         if (!answer.addresses.empty()) LastAnswer::keep(host, answer);
       } catch (const std::exception&) {
-        answer.error = "no memory";
+        answer.error = "out of memory";
       }
     };
     run_name_lookup(std::cref(look_up));  // by reference, which needs no memory
@@ -195,9 +193,9 @@ Resolved resolve(const std::string& host, std::chrono::milliseconds limit) {
     if (!answer) {
       throw Failure(
           Failure::Kind::timeout,
-          fmt::format("the name \"{}\" was not resolved within {} ms; look at DNS, or give the "
-                      "address",
-                      host, limit.count()));
+          fmt::format(
+              "the name \"{}\" was not resolved within {} ms; check DNS, or use an IP address",
+              host, limit.count()));
     }
     if (!answer->addresses.empty()) return *std::move(answer);
     if (joined) continue;

@@ -17,7 +17,8 @@ namespace memcachedlock::detail {
 /// What memcached writes at its limit of connections, before any request and without TLS.
 inline constexpr std::string_view at_connection_limit = "ERROR Too many open connections";
 inline constexpr const char* connection_limit_text =
-    "it has no connection left; raise memcached's limit (-c), or lower ClientOptions::connections";
+    "it has reached its connection limit; raise memcached's limit (-c), or lower "
+    "ClientOptions::connections";
 
 /// A stream of bytes, with or without TLS. Used by one thread at a time. All members throw Failure.
 class RawSocket {

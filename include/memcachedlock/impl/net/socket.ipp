@@ -78,7 +78,7 @@ void check_first_answer(std::string_view bytes) {
   if (bytes.starts_with(at_connection_limit))
     throw Failure(Failure::Kind::disconnected, connection_limit_text);
   if (!bytes.starts_with("ERROR") && !bytes.starts_with("CLIENT_ERROR"))
-    throw Failure(Failure::Kind::setting, "does not answer as memcached does: check the address");
+    throw Failure(Failure::Kind::setting, "does not respond like memcached: check the address");
 }
 
 }  // namespace
@@ -109,8 +109,8 @@ void RawSocket::shake_hands(Clock::time_point deadline) try {
     if (tls_->is_established()) return;
     if (!is_open) {
       throw Failure(Failure::Kind::disconnected,
-                    "it closed the connection during the TLS handshake; check that memcached runs "
-                    "there with -Z");
+                    "it closed the connection during the TLS handshake; check that memcached is "
+                    "running with -Z");
     }
     descriptor_.wait(POLLIN, deadline);
     std::string bytes;
@@ -121,8 +121,8 @@ void RawSocket::shake_hands(Clock::time_point deadline) try {
 } catch (const Failure& failure) {
   if (failure.kind != Failure::Kind::timeout) throw;
   throw Failure(failure.kind,
-                "no answer to the TLS handshake in time; check that memcached does not hang, and "
-                "that it runs with -Z");
+                "no response to the TLS handshake in time; check that memcached is not hung, and "
+                "that it is running with -Z");
 }
 
 void RawSocket::send(std::string_view text, Clock::time_point deadline) {

@@ -81,17 +81,17 @@ int verify_chain(X509_STORE_CTX* check, void* /*unused*/) {
 void check_file(int result, const std::string& file, std::string_view content) {
   if (result == 1) return;
   const auto code = ERR_peek_error();
-  std::string advice = fmt::format("give a file with {} in PEM format", content);
+  std::string advice = fmt::format("provide a file that contains {} in PEM format", content);
   if (ERR_GET_LIB(code) == ERR_LIB_SYS) {
     advice = lacks_descriptors(ERR_GET_REASON(code))
-                 ? "raise the limit of open files"
-                 : "give the path of a file that this user can read";
+                 ? "raise the open file limit"
+                 : "specify the path of a file that this user can read";
   } else if (ERR_GET_LIB(code) == ERR_LIB_X509 &&
              ERR_GET_REASON(code) == X509_R_KEY_VALUES_MISMATCH) {
-    advice = "it belongs to another certificate; give the key of the client's certificate";
+    advice = "it belongs to another certificate; provide the private key of the client certificate";
   }
   throw Failure(Failure::Kind::setting,
-                fmt::format("the file \"{}\" can't be used for TLS ({}): {}", visible(file),
+                fmt::format("the file \"{}\" cannot be used for TLS ({}): {}", visible(file),
                             InOpenSsl::reason(), advice));
 }
 
@@ -107,17 +107,18 @@ std::shared_ptr<SSL_CTX> read_context(const TlsOptions& tls) {
   check_file(tls.ca_file.empty()
                  ? SSL_CTX_set_default_verify_paths(context)
                  : SSL_CTX_load_verify_locations(context, tls.ca_file.c_str(), nullptr),
-             tls.ca_file, "the certificates of authorities");
+             tls.ca_file, "the CA certificates");
   parse_extensions_of_authorities(context);
   if (tls.certificate_file.empty()) return owner;
   SSL_CTX_set_default_passwd_cb(context, [](char*, int, int, void*) { return 0; });  // no prompt
   check_file(SSL_CTX_use_certificate_chain_file(context, tls.certificate_file.c_str()),
-             tls.certificate_file, "the client's certificate");
+             tls.certificate_file, "the client certificate");
   const std::string& key = tls.key_file.empty() ? tls.certificate_file : tls.key_file;
   const bool fits = SSL_CTX_use_PrivateKey_file(context, key.c_str(), SSL_FILETYPE_PEM) == 1 &&
                     SSL_CTX_check_private_key(context) == 1;
-  check_file(fits ? 1 : 0, key,
-             "the key of the client's certificate as TlsOptions::key_file, without a passphrase,");
+  check_file(
+      fits ? 1 : 0, key,
+      "the private key of the client certificate (TlsOptions::key_file), without a passphrase,");
   return owner;
 }
 
@@ -141,7 +142,7 @@ std::shared_ptr<SSL_CTX> context_of(const TlsOptions& tls, IfUnusable choice) {
   } catch (const Failure& failure) {
     if (choice == IfUnusable::fail) throw;
     if (!known.context)
-      throw Failure(failure.kind, fmt::format("was not asked, because {}", failure.what()));
+      throw Failure(failure.kind, fmt::format("was not contacted, because {}", failure.what()));
     ERR_clear_error();
   }
   return known.context;
@@ -152,8 +153,8 @@ void check_path(std::string& file, std::string_view option) {
   std::error_code error;
   if (may_be_private_key(file) && !std::filesystem::exists(file, error)) {
     throw InvalidOption(
-        fmt::format("{} names no file, and is not shown because it may be a secret; give the path "
-                    "of a file, and not its content",
+        fmt::format("{} is not a file path, and is not shown because it may be a secret; specify "
+                    "the path of a file, not its contents",
                     option));
   }
   const std::filesystem::path whole = std::filesystem::absolute(file, error);
@@ -175,7 +176,7 @@ std::string InOpenSsl::reason() {
   if (ERR_GET_LIB(code) == ERR_LIB_SYS)
     return std::generic_category().message(ERR_GET_REASON(code));
   const char* const text = ERR_reason_error_string(code);
-  return text != nullptr ? text : "no reason is known";
+  return text != nullptr ? text : "unknown reason";
 }
 
 std::shared_ptr<SSL_CTX> tls_context(const TlsOptions& tls, const InOpenSsl& /*in_openssl*/) {
@@ -190,11 +191,11 @@ TlsOptions checked_tls(TlsOptions tls) {
   check_path(tls.certificate_file, "TlsOptions::certificate_file");
   check_path(tls.key_file, "TlsOptions::key_file");
   if (tls.certificate_file.empty() && !tls.key_file.empty()) {
-    throw InvalidOption("TlsOptions::key_file needs TlsOptions::certificate_file");
+    throw InvalidOption("TlsOptions::key_file requires TlsOptions::certificate_file");
   }
   if ((tls.ca_file + tls.certificate_file + tls.key_file + tls.server_name).find('\0') !=
       std::string::npos) {
-    throw InvalidOption("the texts of ClientOptions::tls can't hold a NUL byte");
+    throw InvalidOption("the strings in ClientOptions::tls must not contain a NUL byte");
   }
   constexpr std::size_t longest_host = 253;
   // OpenSSL takes a name that begins with a dot for all names below it.

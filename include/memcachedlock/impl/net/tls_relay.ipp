@@ -87,9 +87,9 @@ void TlsRelay::begin() {
     const SignalMask none;  // the new thread inherits the mask, and so gets no signals
     thread_ = std::thread([this] { run(); });
   } catch (const std::system_error& error) {
-    throw Failure(Failure::Kind::disconnected,
-                  fmt::format("no thread can be made for TLS ({}); raise the limit of threads",
-                              error.what()));
+    throw Failure(
+        Failure::Kind::disconnected,
+        fmt::format("cannot create a thread for TLS ({}); raise the thread limit", error.what()));
   }
   is_running_ = true;
   Scheduler::count_other_thread(true);

@@ -29,8 +29,8 @@ std::string certificate_advice(long verdict, const std::string& name) {
     case X509_V_ERR_HOSTNAME_MISMATCH:
     case X509_V_ERR_IP_ADDRESS_MISMATCH:
       return fmt::format(
-          "it is not for the name \"{}\"; list the server by a name that its "
-          "certificate has, or give that as TlsOptions::server_name{}",
+          "it is not valid for the name \"{}\"; list the server under a name in its certificate, "
+          "or set TlsOptions::server_name to such a name{}",
           shown_setting(name), stray_text_in("that name", name));
     case X509_V_ERR_CERT_HAS_EXPIRED:
       return "renew it, or correct the clock of this host";
@@ -41,12 +41,12 @@ std::string certificate_advice(long verdict, const std::string& name) {
     case X509_V_ERR_UNABLE_TO_VERIFY_LEAF_SIGNATURE:
     case X509_V_ERR_DEPTH_ZERO_SELF_SIGNED_CERT:
     case X509_V_ERR_SELF_SIGNED_CERT_IN_CHAIN:
-      return "its authority is unknown; give that authority's certificate as TlsOptions::ca_file, "
-             "or add missing intermediates to the server's ssl_chain_cert";
+      return "its CA is unknown; set TlsOptions::ca_file to that CA's certificate, or add missing "
+             "intermediates to the server's ssl_chain_cert";
     case X509_V_ERR_INVALID_PURPOSE:
       return "issue it for servers (extendedKeyUsage=serverAuth)";
     default:
-      return "give the server another one";
+      return "replace the server's certificate";
   }
 }
 
@@ -55,27 +55,27 @@ const char* meaning_of(int reason) {
   switch (reason) {
     case SSL_R_WRONG_VERSION_NUMBER:
     case SSL_R_PACKET_LENGTH_TOO_LONG:
-      return "speaks no TLS ({}): start memcached with -Z, or switch TLS off for this client";
+      return "does not use TLS ({}): start memcached with -Z, or disable TLS for this client";
     case SSL_R_TLSV13_ALERT_CERTIFICATE_REQUIRED:
-      return "wants a client certificate ({}): give TlsOptions::certificate_file and "
+      return "requires a client certificate ({}): set TlsOptions::certificate_file and "
              "TlsOptions::key_file";
     case SSL_R_SSLV3_ALERT_HANDSHAKE_FAILURE:
-      return "has refused the TLS handshake ({}): if it wants a client certificate, give "
-             "TlsOptions::certificate_file, and else check its ssl_ciphers";
+      return "rejected the TLS handshake ({}): if it requires a client certificate, set "
+             "TlsOptions::certificate_file; otherwise check its ssl_ciphers";
     case SSL_R_SSLV3_ALERT_CERTIFICATE_EXPIRED:
-      return "has refused this client's TLS certificate ({}): renew it, or that of its authority";
+      return "rejected this client's TLS certificate ({}): renew it or its CA's certificate";
     case SSL_R_SSLV3_ALERT_UNSUPPORTED_CERTIFICATE:
-      return "has refused this client's TLS certificate ({}): issue it for clients "
+      return "rejected this client's TLS certificate ({}): issue it for clients "
              "(extendedKeyUsage=clientAuth)";
     case SSL_R_TLSV1_ALERT_UNKNOWN_CA:
     case SSL_R_SSLV3_ALERT_BAD_CERTIFICATE:
     case SSL_R_SSLV3_ALERT_CERTIFICATE_REVOKED:
     case SSL_R_SSLV3_ALERT_CERTIFICATE_UNKNOWN:
-      return "has refused this client's TLS certificate ({}): give a valid one as "
-             "TlsOptions::certificate_file, from an authority that the server knows";
+      return "rejected this client's TLS certificate ({}): set TlsOptions::certificate_file to a "
+             "valid certificate from a CA that the server trusts";
     case SSL_R_TLSV1_ALERT_PROTOCOL_VERSION:
     case SSL_R_UNSUPPORTED_PROTOCOL:
-      return "speaks only an old version of TLS ({}): let it speak TLS 1.2 or later";
+      return "supports only an old TLS version ({}): enable TLS 1.2 or later on the server";
     default:
       return nullptr;
   }
@@ -146,8 +146,9 @@ TlsSession::TlsSession(const TlsOptions& tls) : name_(tls.server_name) {
       SSL_ctrl(ssl, SSL_CTRL_SET_TLSEXT_HOSTNAME, TLSEXT_NAMETYPE_host_name, name.data()) != 1) {
     throw Failure(
         Failure::Kind::setting,
-        fmt::format("can't be verified by the name \"{}\": give another as TlsOptions::server_name",
-                    shown_setting(name_)));
+        fmt::format(
+            "cannot be verified under the name \"{}\": set TlsOptions::server_name to another name",
+            shown_setting(name_)));
   }
 }
 
@@ -155,14 +156,14 @@ void TlsSession::fail() const {
   if (const long verdict = SSL_get_verify_result(ssl_.get()); verdict != X509_V_OK) {
     throw Failure(
         Failure::Kind::setting,
-        fmt::format("has a TLS certificate {} is refused ({}): {}",
-                    refused_authority_.empty() ? "that" : "whose authority " + refused_authority_,
+        fmt::format("has a TLS certificate {} was rejected ({}): {}",
+                    refused_authority_.empty() ? "that" : "whose CA " + refused_authority_,
                     X509_verify_cert_error_string(verdict), certificate_advice(verdict, name_)));
   }
   if (const char* const meaning = meaning_of(ERR_GET_REASON(ERR_peek_error())))
     throw Failure(Failure::Kind::setting, fmt::format(fmt::runtime(meaning), InOpenSsl::reason()));
   throw Failure(Failure::Kind::disconnected,
-                fmt::format("TLS has failed ({}); see the log of memcached", InOpenSsl::reason()));
+                fmt::format("TLS failed ({}); see memcached's log", InOpenSsl::reason()));
 }
 
 bool TlsSession::decrypt(std::string_view bytes, std::string& text) {
@@ -179,9 +180,9 @@ bool TlsSession::decrypt(std::string_view bytes, std::string& text) {
   if (!is_established_ && SSL_is_init_finished(ssl) == 1) {
     // OpenSSL verifies nothing if the host's configuration allows a cipher without certificates.
     if (SSL_get0_verified_chain(ssl) == nullptr) {
-      throw Failure(Failure::Kind::setting,
-                    "has shown no TLS certificate: take the anonymous ciphers out of its "
-                    "ssl_ciphers");
+      throw Failure(
+          Failure::Kind::setting,
+          "presented no TLS certificate: remove the anonymous ciphers from its ssl_ciphers");
     }
     is_established_ = true;
   }

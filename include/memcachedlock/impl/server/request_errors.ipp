@@ -41,14 +41,14 @@ void RequestErrors::raise(const Failure& failure, const std::optional<ServicePro
     throw server_error(cause->text);
   }
   if (failure.kind == Failure::Kind::refused)
-    throw server_error(fmt::format("does not answer as memcached does: {}", failure.what()));
+    throw server_error(fmt::format("does not respond like memcached: {}", failure.what()));
   throw unavailable(failure.what(), key);
 }
 
 Unavailable RequestErrors::unavailable(std::string_view cause, std::string_view key) const {
   // The path of a socket may have any character, so the server list has accepted it.
   const std::string stray = address_.is_unix_socket() && address_.host.ends_with(":0")
-                                ? "; a socket has no port, so leave out \":0\""
+                                ? "; a Unix socket has no port, so remove \":0\""
                                 : stray_text_in("its path", address_.host);
   // The constructor is explicit. NOLINTNEXTLINE(modernize-return-braced-init-list)
   return Unavailable(fmt::format("{} is unavailable: {}{}{}", name_, cause, stray, naming(key)),
@@ -59,9 +59,9 @@ void RequestErrors::raise_no_connection(std::string_view key, std::chrono::milli
                                         bool is_behind_handshake) const {
   if (is_behind_handshake) {
     throw unavailable(
-        fmt::format("no answer to the {} of another request within {} ms; check whether "
-                    "memcached hangs or is overloaded",
-                    options_.tls ? "TLS handshake" : "login", waited.count()),
+        fmt::format("no response to the {} on another connection within {} ms; check whether "
+                    "memcached is hung or overloaded",
+                    options_.tls ? "TLS handshake" : "authentication request", waited.count()),
         key);
   }
   throw Unavailable(

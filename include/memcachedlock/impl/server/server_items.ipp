@@ -104,8 +104,8 @@ void remove_item(Server& server, std::string_view key) {
 }
 
 void raise_full(const Server& server, const Key& key) {
-  throw ServerError(fmt::format("{} does not keep what it is given: is its memory full (-M), or "
-                                "are its items evicted at once? Give it more memory (-m)",
+  throw ServerError(fmt::format("{} does not retain stored items: its memory may be full (-M), or "
+                                "items may be evicted immediately; give it more memory (-m)",
                                 server.name()),
                     key.text(), server.name());
 }
@@ -142,7 +142,7 @@ void update_item(Server& server, const Key& key, std::optional<SeenItem> seen,
     if (item == *seen->item) return;
     if (tries == max_tries) raise_item_not_kept(server, key);
     if (Clock::now() > until) {
-      throw Unavailable(fmt::format("{} answers too slowly", server.name()), key.text(),
+      throw Unavailable(fmt::format("{} responds too slowly", server.name()), key.text(),
                         server.name());
     }
     seen = replace_item(server, key.text(), item, seen->cas).server_item;
@@ -162,9 +162,9 @@ std::string printable_start(std::string_view text) {
 
 void reject_server_item(const Server& server, std::string_view text, const Key& key) {
   throw ServerError(
-      fmt::format("the item \"{}\" on {} is not what this version of memcachedlock keeps there, so "
-                  "it is left alone: \"{}{}\"; use one version for all clients of a server, or "
-                  "delete the item if nobody holds a lock",
+      fmt::format("the item \"{}\" on {} has contents that this version of memcachedlock does not "
+                  "recognize, so it was left unchanged: \"{}{}\"; use the same version for all "
+                  "clients of a server, or delete the item if no lock is held",
                   Key::server_item(server.options().prefix), server.name(), printable_start(text),
                   text.size() > longest_shown ? "..." : ""),
       key.text(), server.name());

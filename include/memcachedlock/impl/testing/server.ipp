@@ -78,7 +78,7 @@ class Server::State {
   [[nodiscard]] std::unique_lock<std::mutex> lock() {
     if (!is_inherited()) return std::unique_lock(mutex);
     throw std::system_error(std::make_error_code(std::errc::operation_not_permitted),
-                            "memcachedlock: a forked child can't control a testing::Server");
+                            "memcachedlock: a forked child cannot control a testing::Server");
   }
 
   /// Within a second, fencing tokens rise with the process id of memcached. The microsecond serves

@@ -12,7 +12,10 @@ namespace {
 thread_local bool is_standby = false;
 
 const char* advice_on_dead_holder(const LockSpec& spec, const Entry& holder) {
-  if (spec.type != LockType::zlock) return "its lock a shorter timeout, with renew for long work";
+  if (spec.type != LockType::zlock) {
+    return spec.options.renew ? "its lock a shorter timeout"
+                              : "its lock a shorter timeout, with renew for long work";
+  }
   if (holder.lease > spec.options.timeout)
     return "a shorter timeout to the lock with that lease, which may be an RLock inside its ZLock";
   return spec.grows() ? "its ZLock a shorter timeout, and any RLock inside it too"
@@ -36,22 +39,21 @@ void warn_of_slow_holder(const LockAt& lock, const Entry& holder) {
 
   const char* const advice =
       lock->options.timeout > patience
-          ? ", or give its ZLock a shorter timeout, after which others pass it"
-          : "; an inner RLock, further attempts or a set that waits can keep a key beyond its "
+          ? ", or give its ZLock a shorter timeout, after which other writers overtake it"
+          : "; an inner RLock, retries or a waiting multi-key lock can hold a key beyond its "
             "timeout";
-  lock.warn(
-      WarningKind::slow_holder,
-      "writers of \"{}\" wait for {}, which has held it for over {} s; find out why that call "
-      "is slow or waits{}",
-      lock->key.text(), holder.label(), patience.count(), advice);
+  lock.warn(WarningKind::slow_holder,
+            "writers of \"{}\" are waiting for {}, which has held the lock for over {} s; find out "
+            "why that call is slow or blocked{}",
+            lock->key.text(), holder.label(), patience.count(), advice);
 }
 
 void warn_of_dead_holder(const LockAt& lock, const Entry& holder, Clock::duration waited) noexcept {
   constexpr std::chrono::seconds patience{2};
   if (waited < patience || is_standby) return;
   lock.warn(WarningKind::long_lease,
-            "writers of \"{}\" have waited {} ms for {}, whose lease of {} ms has run out; if that "
-            "process has ended or hangs, give {}",
+            "writers of \"{}\" have waited {} ms for {}, whose lease of {} ms has expired; if that "
+            "process crashed or is hung, give {}",
             lock->key.text(), waited / std::chrono::milliseconds(1), holder.label(),
             holder.lease.count(), advice_on_dead_holder(*lock, holder));
 }
@@ -68,7 +70,7 @@ void report_refusal(const LockAt& lock) noexcept {
   lock.notify({.kind = EventKind::given_up, .detail = to_string(reason), .give_up = reason});
   lock.warn(
       WarningKind::overloaded,
-      "calls for \"{}\" are refused, because this process has reached its max_pending of {}{}",
+      "calls for \"{}\" are rejected, because this process has reached its max_pending of {}{}",
       lock->key.text(), lock->options.max_pending, slow_server_text(lock));
 }
 
@@ -77,7 +79,7 @@ void warn_of_unlocked_run(const LockAt& lock, const Error& error) noexcept {
   const bool is_outage =
       is_a<Unavailable>(error) || is_a<ServerReplaced>(error) || lock.is_skipped();
   if (is_outage) ++lock.server().health().unlocked_runs;
-  lock.warn(WarningKind::unlocked_run, "a writer runs without its {}: {}",
+  lock.warn(WarningKind::unlocked_run, "a writer is running without its {}: {}",
             lock->type == LockType::zlock ? "ZLock" : "lock", error.what());
 }
 
@@ -86,7 +88,7 @@ void report_recovery(const LockAt& lock) noexcept {
   auto& unlocked_runs = server.health().unlocked_runs;
   if (unlocked_runs.load() == 0 || lock->is_replica || server.breaker().is_open()) return;
   if (const std::size_t runs = unlocked_runs.exchange(0); runs > 0) {
-    lock.warn(WarningKind::locks_back, "the locks at {} are back; runs without a lock: {}",
+    lock.warn(WarningKind::locks_back, "locking at {} has recovered; calls that ran unlocked: {}",
               server.name(), runs);
   }
 }
