@@ -1,4 +1,4 @@
-# Alert rules for Prometheus, on what PrometheusObserver counts. `critical` means that data may be at risk.
+# Prometheus alert rules based on the metrics of PrometheusObserver. `critical` means that data may be at risk.
 #
 # Some rules count a new series in full, because increase() misses what precedes the first scrape. A series that
 # comes back unchanged within an hour is not new, so a failed scrape does not make old events count again.
@@ -18,11 +18,11 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "Leases are lost under locks of scope \"{{ $labels.scope }}\""
+          summary: "Locks were lost in scope \"{{ $labels.scope }}\""
           description: >-
-            {{ $value | printf "%.0f" }} leases ended in 10 minutes while they were held: another
-            holder may have worked at the same time. Take a longer timeout or `renew`, check fencing
-            tokens in the store, and look with `memcachedlock doctor` whether memcached evicts or
+            Locks lost in the last 10 minutes: {{ $value | printf "%.0f" }}. Another holder may have
+            run concurrently. Increase the lease duration (`timeout`) or set `renew`, and verify
+            fencing tokens in the store. Run `memcachedlock doctor` to check for evictions and
             restarts.
 
       - alert: MemcachedlockLeasesLost
@@ -36,10 +36,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Writers of scope \"{{ $labels.scope }}\" have lost their ZLock"
+          summary: "ZLocks were lost in scope \"{{ $labels.scope }}\""
           description: >-
-            The store protects the data, but work may be done again. Look for slow calls, a pause of
-            the process, or an outage of memcached.
+            The store protects the data, but work may be retried. Check for slow calls, a paused
+            process, or a memcached outage.
 
       - alert: MemcachedlockProceedsUnlocked
         expr: >-
@@ -49,10 +49,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Writers of scope \"{{ $labels.scope }}\" run without their lock"
+          summary: "Writers in scope \"{{ $labels.scope }}\" are running unlocked"
           description: >-
-            memcached is away, so writers go on and their store finds the conflicts. Nothing is lost,
-            but work is done again until memcached is back.
+            memcached is unavailable, so writers continue without locks and rely on the store to
+            detect conflicts. No data is lost, but conflicting work is retried until memcached
+            recovers.
 
       - alert: MemcachedlockUnavailable
         # Failures are ignored while they stay below 1% of the server's responses.
@@ -64,11 +65,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "memcached {{ $labels.server }} does not answer"
-          description: "See `memcachedlock doctor`."
+          summary: "memcached {{ $labels.server }} is not responding"
+          description: "Run `memcachedlock doctor` to find the cause."
 
       - alert: MemcachedlockLongWaits
-        # Waits that have ended, and the oldest that has not: behind a holder that hangs, none ends.
+        # Also checks the oldest wait in progress, because no wait completes behind a hung holder.
         expr: >-
           histogram_quantile(0.99,
           sum by (scope, le) (rate(memcachedlock_wait_seconds_bucket[5m]))) > 5
@@ -77,10 +78,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Locks of scope \"{{ $labels.scope }}\" are waited for longer than 5 s"
+          summary: "Lock waits in scope \"{{ $labels.scope }}\" exceed 5 s"
           description: >-
-            A holder hangs, the key is too coarse, or the work under it too long; `memcachedlock top`
-            shows which.
+            A holder is hung, the key is too coarse, or the critical section is too long. Run
+            `memcachedlock top` to find out which.
 
       - alert: MemcachedlockServersDiffer
         expr: >-
@@ -92,10 +93,10 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "Clients do not agree about the servers, says {{ $labels.server }}"
+          summary: "Clients have different server lists for {{ $labels.server }}"
           description: >-
-            Some clients use another server list, and get no locks. The error names both lists;
-            `memcachedlock servers show` tells which is in force.
+            Clients with a different server list cannot acquire locks. Their error message names both
+            lists, and `memcachedlock servers show` prints the current one.
 
       - alert: MemcachedlockWarns
         # `lost_lease` and `unlocked_run` have their own alerts. A lost packet can cause `outage`, `overloaded` and
@@ -114,5 +115,5 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The lock library warns of {{ $labels.kind }}"
-          description: "With a WarningObserver, the service's log names the key, and says what to do."
+          summary: "memcachedlock reported a warning of kind {{ $labels.kind }}"
+          description: "If the application uses a WarningObserver, its log names the key and the remedy."

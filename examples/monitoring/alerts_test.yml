@@ -16,11 +16,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, scope: catalog, lock: rlock}
             exp_annotations:
-              summary: 'Leases are lost under locks of scope "catalog"'
+              summary: 'Locks were lost in scope "catalog"'
               description: >-
-                1 leases ended in 10 minutes while they were held: another holder may have worked at
-                the same time. Take a longer timeout or `renew`, check fencing tokens in the store,
-                and look with `memcachedlock doctor` whether memcached evicts or restarts.
+                Locks lost in the last 10 minutes: 1. Another holder may have run concurrently.
+                Increase the lease duration (`timeout`) or set `renew`, and verify fencing tokens in
+                the store. Run `memcachedlock doctor` to check for evictions and restarts.
       - eval_time: 25m
         alertname: MemcachedlockLeasesLost
 
@@ -38,10 +38,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, scope: catalog}
             exp_annotations:
-              summary: 'Writers of scope "catalog" run without their lock'
+              summary: 'Writers in scope "catalog" are running unlocked'
               description: >-
-                memcached is away, so writers go on and their store finds the conflicts. Nothing is
-                lost, but work is done again until memcached is back.
+                memcached is unavailable, so writers continue without locks and rely on the store to
+                detect conflicts. No data is lost, but conflicting work is retried until memcached
+                recovers.
       - eval_time: 30m
         alertname: MemcachedlockProceedsUnlocked
 
@@ -57,8 +58,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, server: '10.0.0.1:11211'}
             exp_annotations:
-              summary: 'memcached 10.0.0.1:11211 does not answer'
-              description: 'See `memcachedlock doctor`.'
+              summary: 'memcached 10.0.0.1:11211 is not responding'
+              description: 'Run `memcachedlock doctor` to find the cause.'
 
   - interval: 1m
     input_series:
@@ -80,10 +81,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, scope: slow}
             exp_annotations:
-              summary: 'Locks of scope "slow" are waited for longer than 5 s'
+              summary: 'Lock waits in scope "slow" exceed 5 s'
               description: >-
-                A holder hangs, the key is too coarse, or the work under it too long; `memcachedlock
-                top` shows which.
+                A holder is hung, the key is too coarse, or the critical section is too long. Run
+                `memcachedlock top` to find out which.
 
   - interval: 1m
     input_series:
@@ -99,10 +100,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, scope: hangs}
             exp_annotations:
-              summary: 'Locks of scope "hangs" are waited for longer than 5 s'
+              summary: 'Lock waits in scope "hangs" exceed 5 s'
               description: >-
-                A holder hangs, the key is too coarse, or the work under it too long; `memcachedlock
-                top` shows which.
+                A holder is hung, the key is too coarse, or the critical section is too long. Run
+                `memcachedlock top` to find out which.
 
   - interval: 1m
     input_series:
@@ -116,10 +117,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, server: '10.0.0.1:11211'}
             exp_annotations:
-              summary: 'Clients do not agree about the servers, says 10.0.0.1:11211'
+              summary: 'Clients have different server lists for 10.0.0.1:11211'
               description: >-
-                Some clients use another server list, and get no locks. The error names both
-                lists; `memcachedlock servers show` tells which is in force.
+                Clients with a different server list cannot acquire locks. Their error message names
+                both lists, and `memcachedlock servers show` prints the current one.
       - eval_time: 25m
         alertname: MemcachedlockServersDiffer
 
@@ -152,8 +153,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, kind: deadlock}
             exp_annotations:
-              summary: 'The lock library warns of deadlock'
-              description: "With a WarningObserver, the service's log names the key, and says what to do."
+              summary: 'memcachedlock reported a warning of kind deadlock'
+              description: "If the application uses a WarningObserver, its log names the key and the remedy."
       - eval_time: 30m
         alertname: MemcachedlockWarns
 

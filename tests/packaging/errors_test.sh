@@ -5,7 +5,7 @@ cd "$1"
 perl -0777 -e '
   use strict;
   open(my $file, "<", "examples/guide/errors.md") or die;
-  my ($section) = <$file> =~ /## What the errors say\n(.*)/s or die "the page has no such section\n";
+  my ($section) = <$file> =~ /## Error messages\n(.*)/s or die "the page has no such section\n";
   my @listed = $section =~ /^\|([^|]*)\|/mg;
   my @pieces = map { /`([^`]+)`/g } @listed;
   @pieces or die "the page lists no text\n";
