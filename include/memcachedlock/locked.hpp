@@ -152,11 +152,10 @@ class MEMCACHEDLOCK_WARN_UNUSED Locked {
   Result run(const detail::CallLimits& limits, G& callable, Args&&... args) const {
     if constexpr (!detail::KeyFunction<KeyFn, Args...>)
       (void)detail::WrongKeyFunction<KeyFn, G, Args...>();
-    static_assert(
-        !detail::NotDoneYet<typename detail::ResultOf<G&, Args...>::type>,
-        "memcachedlock: the callable returns a coroutine, an awaitable or a future, whose "
-        "work would be done when the lock is released; take the lock inside it, by "
-        "co_await async_lock() of memcachedlock/asio.hpp");
+    static_assert(!detail::NotDoneYet<typename detail::ResultOf<G&, Args...>::type>,
+                  "memcachedlock: the callable returns a coroutine, an awaitable or a future, "
+                  "whose work would run after the lock is released; acquire the lock inside it "
+                  "with co_await async_lock() from memcachedlock/asio.hpp");
 
     if constexpr (detail::KeyFunction<KeyFn, Args...> &&
                   !detail::NotDoneYet<typename detail::ResultOf<G&, Args...>::type>) {
@@ -181,15 +180,14 @@ namespace detail {
 
 template <class Runner, class KeyFn, class F>
 auto locked(Runner runner, KeyFn&& key_fn, F&& callable) {
-  static_assert(
-      CallableThing<KeyFn>,
-      "memcachedlock: the key function is not callable: give a text, or a function, a lambda or a "
-      "member pointer that returns the key");
+  static_assert(CallableThing<KeyFn>,
+                "memcachedlock: the key function is not callable: pass a string, or a function, "
+                "lambda or member pointer that returns the key");
   static_assert(CallableThing<F> || Text<F>,
-                "memcachedlock: what is to be wrapped is not callable: give a function, a function "
+                "memcachedlock: the function to wrap is not callable: pass a function, a function "
                 "object or a member pointer");
   static_assert(!IsPlainText<F>,
-                "memcachedlock: the arguments are swapped: give the key first, and then the "
+                "memcachedlock: the arguments are swapped: pass the key first, and then the "
                 "function to wrap");
   return Locked<Runner, std::decay_t<KeyFn>, std::decay_t<F>>(
       std::move(runner), std::forward<KeyFn>(key_fn), std::forward<F>(callable));

@@ -142,8 +142,9 @@ class MEMCACHEDLOCK_WARN_UNUSED PostgresLock {
   using Hold = Connections::Hold;
 
   static constexpr const char* shared_session =
-      "memcachedlock: a pooler shares the session between its clients, so a PostgresLock can have "
-      "two holders or stay locked; set pool_mode = session, or use with_zlock";
+      "memcachedlock: a connection pooler shares the session between its clients, so a "
+      "PostgresLock can have two holders or stay locked; set pool_mode = session, or use "
+      "with_zlock";
 
   bool try_within(std::optional<std::chrono::nanoseconds> limit, const std::stop_token& stop) {
     using std::chrono::milliseconds;
@@ -239,8 +240,8 @@ class MEMCACHEDLOCK_WARN_UNUSED PostgresLock {
     if (result.empty()) {
       constexpr const char* read_only_transaction = "25006";
       throw pqxx::sql_error(
-          "memcachedlock: the server is a standby, where a PostgresLock excludes no holder at the "
-          "primary; connect with target_session_attrs=read-write",
+          "memcachedlock: the server is a standby, where a PostgresLock does not exclude holders "
+          "on the primary; connect with target_session_attrs=read-write",
           statement, read_only_transaction);
     }
     return result;

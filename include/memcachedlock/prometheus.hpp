@@ -95,33 +95,43 @@ class PrometheusObserver : public Observer {
                               std::size_t max_scopes = 100)
       : registry_(std::move(registry)),
         max_scopes_(max_scopes),
-        acquisitions_(counter(*registry_, "acquisitions_total", "Ends of acquires, by outcome.")),
-        contended_(counter(*registry_, "contended_total", "Acquires that found another holder.")),
-        lost_(counter(*registry_, "lost_total", "Leases that ended while they were held.")),
-        extended_(counter(*registry_, "extended_total", "Leases that were renewed.")),
-        reserved_(counter(*registry_, "reserved_total", "Locks that were kept for their owner.")),
-        conflicts_(counter(*registry_, "conflicts_total", "Writes that the store refused.")),
-        retries_(counter(*registry_, "retries_total", "Callables that were run again.")),
-        unavailable_(
-            counter(*registry_, "unavailable_total", "Requests that memcached did not answer.")),
-        misused_(counter(*registry_, "misused_total", "Calls for locks that were not held.")),
-        restarts_(counter(*registry_, "restarts_total", "Restarts and flushes of a server.")),
+        acquisitions_(counter(*registry_, "acquisitions_total",
+                              "Completed lock acquisition attempts, by outcome.")),
+        contended_(counter(*registry_, "contended_total",
+                           "Acquisitions that found the lock held by another owner.")),
+        lost_(counter(*registry_, "lost_total", "Locks that were lost while held.")),
+        extended_(counter(*registry_, "extended_total", "Lease renewals and extensions.")),
+        reserved_(
+            counter(*registry_, "reserved_total", "Locks that were reserved for their owner.")),
+        conflicts_(counter(*registry_, "conflicts_total",
+                           "Conflicts that the store reported to a ZLock.")),
+        retries_(counter(*registry_, "retries_total", "Retries of a function after a conflict.")),
+        unavailable_(counter(*registry_, "unavailable_total",
+                             "Commands that failed with Unavailable or ServerError.")),
+        misused_(
+            counter(*registry_, "misused_total", "Calls to unlock() on a lock that was not held.")),
+        restarts_(
+            counter(*registry_, "restarts_total", "Detected restarts and flushes of a server.")),
         differ_(counter(*registry_, "servers_differ_total",
-                        "Uses refused, as clients do not agree about the servers.")),
-        moved_(counter(*registry_, "servers_moved_total", "Changes of the list of servers.")),
-        held_(gauge(*registry_, "held", "Locks that are held.")),
-        waiting_(gauge(*registry_, "waiting", "Acquires that wait for another holder.")),
-        held_since_(
-            gauge(*registry_, "held_since_seconds", "When the oldest of these was acquired.")),
-        waiting_since_(
-            gauge(*registry_, "waiting_since_seconds", "When the oldest of these began.")),
-        leading_(gauge(*registry_, "leading", "Workers that lead.")),
-        terms_(counter(*registry_, "terms_total", "Ends of a worker's time as the leader.")),
-        wait_(histogram(*registry_, "wait_seconds", "From asking for a lock to having it.")),
-        hold_(histogram(*registry_, "hold_seconds", "From having a lock to releasing it.")),
-        grants_(counter(*registry_, "grants_total", "How waiters learned that they hold a lock.")),
-        warnings_(counter(*registry_, "warnings_total", "Warnings of the library, by kind.")),
-        round_trips_(histogram(*registry_, "round_trip_seconds", "Requests to memcached.")) {}
+                        "Operations rejected because clients have different server lists.")),
+        moved_(counter(*registry_, "servers_moved_total", "Server list changes.")),
+        held_(gauge(*registry_, "held", "Locks currently held.")),
+        waiting_(
+            gauge(*registry_, "waiting", "Acquisitions currently waiting for another holder.")),
+        held_since_(gauge(*registry_, "held_since_seconds",
+                          "Unix time at which the oldest held lock was acquired.")),
+        waiting_since_(gauge(*registry_, "waiting_since_seconds",
+                             "Unix time at which the oldest current wait began.")),
+        leading_(gauge(*registry_, "leading", "Workers that are currently the leader.")),
+        terms_(counter(*registry_, "terms_total", "Completed leadership terms of workers.")),
+        wait_(
+            histogram(*registry_, "wait_seconds", "Time from requesting a lock to acquiring it.")),
+        hold_(histogram(*registry_, "hold_seconds", "Time from acquiring a lock to releasing it.")),
+        grants_(counter(*registry_, "grants_total",
+                        "Locks granted to waiters, by how the waiter found out.")),
+        warnings_(counter(*registry_, "warnings_total", "Library warnings, by kind.")),
+        round_trips_(histogram(*registry_, "round_trip_seconds",
+                               "Round-trip latency of memcached commands.")) {}
 
   /// Updates the metrics for the event.
   void on_event(const Event& event) override {

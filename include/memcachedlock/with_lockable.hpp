@@ -53,8 +53,9 @@ struct RunLockable {
             lock, [&] { return acquire(lock, key, is_shorter ? left : max_wait, limits); })) {
       limits.check_restart_guard(lock);
       if (is_shorter || limits.is_late()) limits.give_up(key);
-      throw TimedOut("\"" + key + "\" was not free within " + std::to_string(max_wait->count()) +
-                         " ms; wait longer, or find the holder",
+      throw TimedOut("timed out waiting for \"" + key + "\" after " +
+                         std::to_string(max_wait->count()) +
+                         " ms; increase the wait timeout, or find the holder",
                      key);
     }
     return detail::run_held<Result>(lock, key, callable, std::forward<Args>(args)...);

@@ -186,10 +186,9 @@ class MEMCACHEDLOCK_EXPORT LockedWorker {
   }
   template <class F, class... Args>
   static void call(F& function, Args&&... args) {
-    static_assert(
-        !detail::NotDoneYet<std::invoke_result_t<F&, Args...>>,
-        "memcachedlock: the function returns a coroutine, an awaitable or a future, whose "
-        "work would not be done when it returns");
+    static_assert(!detail::NotDoneYet<std::invoke_result_t<F&, Args...>>,
+                  "memcachedlock: the function returns a coroutine, an awaitable or a future, "
+                  "whose work would still be unfinished when the function returns");
     (void)function(std::forward<Args>(args)...);
   }
 
