@@ -5,8 +5,8 @@
 chart_names='{
   "zlock-limited": "with_zlock, max_pending = 8",
   "zlock": "with_zlock",
-  "optimistic": "optimistic, again at once",
-  "optimistic-backoff": "optimistic, with pauses",
+  "optimistic": "optimistic, immediate retry",
+  "optimistic-backoff": "optimistic, with backoff",
   "no-lock": "no lock",
   "for-update": "SELECT ... FOR UPDATE",
   "for-update-limited": "FOR UPDATE, own limit of 8",
