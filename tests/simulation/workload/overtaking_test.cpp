@@ -3,9 +3,11 @@
 #include <algorithm>
 #include <deque>
 #include <list>
+#include <memory>
 #include <string>
 #include <vector>
 
+#include "../../support/recorder.hpp"
 #include "scenario.hpp"
 #include "workload/store.hpp"
 
@@ -55,14 +57,27 @@ class HotKey {
     if (fault_ == Fault::hang) server_.pause(outage_);
     if (fault_ == Fault::partition) sim::partition(&server_.host(), sim::anyone, outage_);
     if (fault_ == Fault::crash) server_.stop();
-    has_fault_begun_ = fault_ != Fault::none;
-    sim::sleep(outage_);
-    if (fault_ == Fault::crash) server_.start();
+    if (fault_ == Fault::none) return;
+
+    // When an outage begins, a call may get its turn before an earlier call has detected the
+    // outage.
+    max_overtakes_ = 1;
+    sim::sleep(outage_ - 2ms);
+    const int failures = recorder_->count(mcl::EventKind::unavailable);
+    sim::sleep(2ms);
+    if (fault_ != Fault::crash) return;
+
+    // Waiters detect a refused connection one after another. If the server recovers in the middle
+    // of that, the rest of the queue locks ahead of the calls that already wait for turns.
+    if (recorder_->count(mcl::EventKind::unavailable) > failures + 1) max_overtakes_ = threads_;
+    server_.start();
   }
 
   void serve() {
-    const mcl::MemcachedClient client(server_.address(), {.connect_timeout = network_timeout_,
-                                                          .operation_timeout = network_timeout_});
+    mcl::ClientOptions options;
+    options.connect_timeout = options.operation_timeout = network_timeout_;
+    options.observer = recorder_;
+    const mcl::MemcachedClient client(server_.address(), options);
     mcl::with_zlock<Conflict>(client, "first", [] {})();
     Waiting waiting;
     std::vector<std::jthread> threads;
@@ -100,10 +115,9 @@ class HotKey {
     }
   }
 
-  /// When an outage begins, a call may get its turn before an earlier call has detected the outage.
   void overtake(Call& call) const {
     sim::count("hot key: calls that were overtaken");
-    if (++call.overtaken > (has_fault_begun_ ? 1 : 0))
+    if (++call.overtaken > max_overtakes_)
       sim::fail("later calls overtake a call {} time(s)", call.overtaken);
   }
 
@@ -120,7 +134,8 @@ class HotKey {
                            ? Fault::none
                            : one_of({Fault::hang, Fault::hang, Fault::partition, Fault::crash});
   const Time outage_ = fault_ == Fault::none ? 0s : between(network_timeout_, 600ms);
-  bool has_fault_begun_ = false;
+  const std::shared_ptr<Recorder> recorder_ = std::make_shared<Recorder>();
+  int max_overtakes_ = 0;
   bool is_over_ = false;
   int finished_ = 0;
   Time longest_{};

@@ -63,9 +63,11 @@ class RowLocks {
 
   /// The accepted risk: a transaction can be left with its rows but without its keys if it locked
   /// them before the restart pause ended. Old clients wait for the whole guard instead of the
-  /// pause, so only their transactions that span the restart itself are exposed.
+  /// pause, so only their transactions that span the restart itself are exposed. That includes a
+  /// set that acquires one key before the restart and starts its function afterward.
   [[nodiscard]] bool is_exposed(const Writer& writer) const {
-    return now() >= restart_ && writer.locked_at < writer.pause_ends;
+    const bool set_spans_restart = writer.keys.size() > 1 && writer.began < restart_;
+    return now() >= restart_ && (writer.locked_at < writer.pause_ends || set_spans_restart);
   }
 
   void serve() {
