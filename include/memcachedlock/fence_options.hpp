@@ -82,8 +82,8 @@ struct ResetFence {
 /// argument.
 inline namespace function_objects {  // avoids a name clash with the friends of FenceOptions
 
-/// `create_fence_table(store, options = {})` creates the table that fence() uses, unless it already
-/// exists.
+/// `create_fence_table(store, options = {})` creates the table that fence() uses, unless the
+/// connection already finds one.
 ///
 /// `store` is a `pqxx::transaction_base&` (include postgres.hpp) or a `sqlite3*` (include
 /// sqlite.hpp). Several processes may call the function concurrently. The table is named

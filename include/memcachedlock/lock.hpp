@@ -100,10 +100,10 @@ class MEMCACHEDLOCK_EXPORT BasicLock {
   /// Tries to acquire the lock without waiting for another holder, and returns whether it
   /// succeeded.
   ///
-  /// Returns false if the lock is taken, if the key has reached LockOptions::max_pending, or during
-  /// the restart guard. After a memcached restart, the call can block for the restart pause of up
-  /// to 1.5 s (see RestartGuard). It throws the same exceptions as lock(), except TimedOut and its
-  /// subclasses.
+  /// Returns false if the lock is held, the key has reached LockOptions::max_pending, or the
+  /// restart guard blocks the acquisition. After a memcached restart, the call can block for the
+  /// restart pause of up to 1.5 s (see RestartGuard). It throws the same exceptions as lock(),
+  /// except TimedOut and its subclasses.
   [[nodiscard]] bool try_lock();
   /// Tries to acquire the lock within `limit`, and returns whether it succeeded.
   ///

@@ -59,7 +59,7 @@ enum class EventKind {
 enum class GiveUp {
   none,         ///< The acquisition did not fail.
   timed_out,    ///< The wait timed out, or try_lock() found the lock held.
-  cancelled,    ///< The wait was cancelled.
+  cancelled,    ///< The wait was canceled.
   unavailable,  ///< A memcached command failed with Unavailable or ServerError.
   /// The owner tried to reenter a lock whose lease was lost, or a LockSet could not keep its other
   /// keys while waiting and is starting over.

@@ -54,7 +54,7 @@ class MEMCACHEDLOCK_EXPORT OwnerId {
 enum class OnUnavailable {
   fail,     ///< Fail-closed: throws Unavailable or ServerError.
   proceed,  ///< Fail-open: continues without the lock and notifies the observer.
-  /// Fail-closed: retries until the wait times out or is cancelled. Throws Unavailable only if the
+  /// Fail-closed: retries until the wait times out or is canceled. Throws Unavailable only if the
   /// server is still unreachable at the timeout. ServerError is thrown immediately.
   retry
 };
@@ -104,7 +104,7 @@ enum class Mode {
 ///
 /// Waiters that crash delay the next waiter by up to about 2.5 s in total, or less if their lease
 /// is shorter than 2 s. A caller that only uses try_lock() can find the key locked for up to about
-/// 6 s after its first failed attempt.
+/// 6 s after its first failed attempt, and that delay can repeat for each crashed waiter.
 struct LockOptions {
   /// Lease duration (TTL). This is not the wait timeout, which is `max_wait`.
   ///
@@ -163,7 +163,8 @@ struct LockOptions {
   /// Must be at least `timeout`, or 0 for no limit (default: 0). When it elapses, the
   /// BasicLock::lost() token is stopped and the lease expires. extend() restarts this time.
   std::chrono::milliseconds max_hold{0};
-  /// Whether to hold the lock on a quorum of three servers for high availability (default: false).
+  /// Whether to hold the lock on a quorum (two of three servers) for high availability
+  /// (default: false).
   ///
   /// Requires a `timeout` of at least 100 ms. It cannot be combined with `slots`,
   /// OnUnavailable::proceed, RestartGuard::off, a ZLock, or an RLock whose owner is

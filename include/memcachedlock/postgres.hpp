@@ -108,8 +108,8 @@ inline constexpr const char* postgres_fence_table =
 ///
 /// Every writer of the key must call fence() as the first statement of each transaction that writes
 /// under the lock, because data that a READ COMMITTED transaction reads earlier may be stale. If
-/// two holders write concurrently, one of them gets a PostgresConflict. A call that runs unlocked
-/// has the token {0, 0} and is never rejected, so only transaction isolation protects its data.
+/// two holders write concurrently, one of them gets a PostgresConflict. Without a lock the token is
+/// {0, 0}, which is never rejected, so only transaction isolation protects the data.
 ///
 /// If each row has its own key, a token column can replace this call and the fence table, provided
 /// that the transaction is REPEATABLE READ or SERIALIZABLE. See `guide/fences.md` for the SQL.

@@ -159,7 +159,7 @@ class MEMCACHEDLOCK_WARN_UNUSED PostgresLock {
     while (!try_lock()) {
       const auto left = std::chrono::ceil<milliseconds>(deadline - Clock::now());
       if (left.count() <= 0) return false;
-      // lock_timeout's max
+      // This is the largest value that lock_timeout accepts.
       constexpr milliseconds longest{std::numeric_limits<std::int32_t>::max()};
       try {
         // The setting applies only to this statement.
@@ -232,7 +232,7 @@ class MEMCACHEDLOCK_WARN_UNUSED PostgresLock {
       const detail::CancelOnStop cancel(connection_, stop);
       result = detail::exec_params(work, statement, key_, session_.backend, texts...);
     } catch (const pqxx::sql_error&) {
-      // PostgreSQL can grant the lock even though the statement times out or is cancelled.
+      // PostgreSQL can grant the lock even though the statement times out or is canceled.
       release();
       throw_if_cancelled(stop);
       throw;

@@ -74,8 +74,8 @@ namespace memcachedlock {
 /// that kind reports a recovery and must not trigger alerts on warnings.
 ///
 /// `outcome` is `acquired`, `unlocked` (the call continued without the lock), or a GiveUp value.
-/// The two `since` metrics are Unix timestamps, so `time() - (memcachedlock_waiting_since_seconds >
-/// 0)` is the age of the oldest wait, which grows while a holder hangs.
+/// The two `since` metrics are Unix timestamps, so the age of the oldest wait is
+/// `time() - (memcachedlock_waiting_since_seconds > 0)`, which grows while a holder hangs.
 ///
 /// Because `increase()` misses the event that creates a series, all of a server's series are
 /// initialized to 0 on its first command, and all of a lock's series on its first event.

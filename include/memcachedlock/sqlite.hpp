@@ -41,7 +41,7 @@ class SqliteError : public std::runtime_error {
 class SqliteConflict : public SqliteError {
  public:
   using SqliteError::SqliteError;
-  /// Constructs a conflict with the code SQLITE_BUSY, for conflicts that your application detects.
+  /// Constructs a conflict with the code SQLITE_BUSY, for one that SQLite itself did not report.
   explicit SqliteConflict(const std::string& what) : SqliteError(what, SQLITE_BUSY) {}
 };
 
@@ -179,8 +179,8 @@ inline constexpr const char* sqlite_fence_table =
 ///
 /// Every writer of the key must call fence() before the first read of each transaction that writes
 /// under the lock. If you read outside that transaction, also call it before that read. The call
-/// acquires the database file's write lock. A call that runs unlocked has the token {0, 0} and is
-/// never rejected, so only transaction isolation protects its data. See `guide/fences.md`.
+/// acquires the database file's write lock. Without a lock the token is {0, 0}, which is never
+/// rejected, so only transaction isolation protects the data. See `guide/fences.md`.
 /// @throws LeaseLost if the token is stale. Abort the transaction and retry with a new lock.
 /// @throws SqliteConflict if another connection holds the write lock.
 inline void fence(sqlite3* database, const std::string& key, const FencingToken& token,

@@ -61,8 +61,8 @@ struct WorkerOptions {
   /// Maximum length of a leadership term, so that another process takes over if the function hangs.
   /// Must be at least `timeout`, or 0 for no limit (default: 0).
   std::chrono::milliseconds max_hold{0};
-  /// Whether to hold the lock on a quorum of three servers, so that the leader continues when one
-  /// of them fails or restarts (default: false). See MajorityLock.
+  /// Whether to hold the lock on a quorum (two of three servers), so that the leader continues when
+  /// one server fails or restarts (default: false). See MajorityLock.
   bool majority = false;
   /// A string that lets other processes find the leader, such as its address (default: empty). See
   /// LockOptions::note.

@@ -31,9 +31,9 @@ namespace memcachedlock {
 /// old fencing token, so that fence() can reject its stale writes.
 ///
 /// Threads that acquire ZLocks in opposite orders do not deadlock, because after 100 ms at least
-/// one of them continues without the lock that it is waiting for. This requires
-/// OnUnavailable::proceed and waits without a timeout. See "Deadlocks" in `guide/guarantees.md` for
-/// the other conditions.
+/// one of them continues without the lock that it is waiting for. This applies only to waits that
+/// use OnUnavailable::proceed and have no timeout. See "Deadlocks" in `guide/guarantees.md` for the
+/// other conditions.
 ///
 /// Use this class if you need a lock object, and with_zlock() to wrap a function. See BasicLock for
 /// the inherited member functions and thread safety.
@@ -93,8 +93,9 @@ class MEMCACHEDLOCK_WARN_UNUSED ZLock : public BasicLock {
 
   /// Acquires the lock, runs `body`, releases the lock, and returns the result of `body`.
   ///
-  /// The caller must not already hold the lock. With Transaction::inside, `body` is retried after a
-  /// conflict while the lock stays held, for up to ZLockOptions::max_attempts attempts in total.
+  /// This object must be unlocked before the call. With Transaction::inside, `body` is retried
+  /// after a conflict while the lock stays held, for up to ZLockOptions::max_attempts attempts in
+  /// total.
   ///
   /// With Transaction::outside, `body` runs at most once. If the call had to wait for the lock, the
   /// caller's transaction is stale, so the call skips `body`, reserves the lock, and throws the
