@@ -256,7 +256,7 @@ void CommandLine::add_wait(CLI::App& command) {
              "Exit with this status if the lock is not acquired in time (default: 1)")
       ->check(CLI::Range(0, 255));
   command.add_flag("--strict", run.strict,
-                   "Wait for earlier leases to expire if memcached is new or was restarted");
+                   "Wait for earlier leases to expire if memcached is new, restarted or flushed");
   command.add_flag(
       "--fair",
       [](std::int64_t) {
@@ -281,9 +281,8 @@ void CommandLine::add_mode(CLI::App& command) {
                  "Allow up to N concurrent holders, as a semaphore (default: 1)")
           ->excludes(shared);
   command
-      .add_flag(
-          "--majority", run.majority,
-          "Hold the lock on a quorum of three servers, so that it survives the failure of one")
+      .add_flag("--majority", run.majority,
+                "Hold the lock on a quorum (two of three servers), so that one server can fail")
       ->excludes(slots)
       ->excludes(others);
   command

@@ -37,7 +37,7 @@ std::string summary(const std::vector<ServerState>& all) {
   const bool all_answered = std::all_of(
       all.begin(), all.end(), [](const ServerState& one) { return one.problem().empty(); });
   if (lists.empty()) {
-    return all_answered ? "no list of servers was used here yet"
+    return all_answered ? "no server list has been used on these servers yet"
                         : "none of the servers that responded has a server list";
   }
   if (lists.size() == 1) {
@@ -178,10 +178,10 @@ int move_servers(const CommonOptions& common, const MoveServersOptions& options)
   if (common.json) {
     print(text(nlohmann::json{{"result", word}, {"to", options.to}}) + '\n');
   } else if (outcome == Moved::already) {
-    print(fmt::format("{} is the list that is in use already\n", options.to));
+    print(fmt::format("{} is already the current server list\n", options.to));
   } else if (outcome == Moved::begun) {
     print(fmt::format(
-        "both lists are in force: clients can start with either list; complete the change with "
+        "both lists are active, so clients can start with either; complete the change with "
         "memcachedlock servers move --to {}\n",
         options.to));
   } else {

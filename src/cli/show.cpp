@@ -243,7 +243,7 @@ std::string guard_note(const Diagnosis& found) {
       age && age->count() > 0 ? fmt::format("at least {} ago", shown(*age)) : "since then";
   return fmt::format(
       "memcached was started {} ago{}, so any earlier locks are lost; the restart guard may block "
-      "--strict, --majority and previously connected clients from acquiring locks {}",
+      "clients that used it before, or that use --strict or --majority, from acquiring locks {}",
       shown(found.uptime), found.flushes > 0 ? " and flushed " + flush_time : "", refused);
 }
 

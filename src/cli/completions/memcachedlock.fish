@@ -68,7 +68,7 @@ complete -c memcachedlock -n $run -l also -x -a '(__memcachedlock_keys)' -d 'Loc
 complete -c memcachedlock -n $run -s x -s e -l exclusive -d 'Acquire an exclusive (write) lock (default)'
 complete -c memcachedlock -n $run -s s -l shared -d 'Acquire a shared (read) lock'
 complete -c memcachedlock -n $run -l slots -x -d 'Allow this many concurrent holders (semaphore)'
-complete -c memcachedlock -n $run -l majority -d 'Hold the lock on a quorum of three servers'
+complete -c memcachedlock -n $run -l majority -d 'Hold the lock on a quorum (two of three servers)'
 complete -c memcachedlock -n $run -l at-least -x -a '30s 2m' -d 'Keep the key locked for at least this long'
 complete -c memcachedlock -n $run -l even-if-failed -d 'Apply --at-least even if the command fails'
 complete -c memcachedlock -n $run -l note -x -d 'Attach a note about the holder'

@@ -125,7 +125,7 @@ class ZLockRun {
     if constexpr (!Throwable<First>) {
       throw InvalidOption(
           "ZLockOptions::transaction is Transaction::outside, which throws the first listed "
-          "ConflictError type; list a type first that is constructible from a string or "
+          "ConflictError type; that type must be constructible from a std::string or "
           "default-constructible");
     } else if (acquire_outside() == Next::begin_again) {
       lock_.notify(EventKind::conflict);

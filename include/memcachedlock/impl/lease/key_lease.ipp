@@ -122,8 +122,8 @@ const char* KeyLease::loss_advice() const noexcept {
   if (has_overrun) return spec().is_soft() ? soft_overrun_text : short_lease_advice;
 
   if (spec().grows() && last_term() < length) {
-    return "the lease was still short; check for a memcached outage or a pause of this process, or "
-           "increase ZLockOptions::first_lease";
+    return "the lease had not yet grown to its full duration; check for a memcached outage or a "
+           "pause of this process, or increase ZLockOptions::first_lease";
   }
   return "check for a memcached outage or restart, a pause of this process, or an operator who "
          "broke the lock";
