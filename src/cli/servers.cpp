@@ -85,7 +85,7 @@ class Reporter {
     const auto now = std::chrono::steady_clock::now();
     switch (progress.step) {
       case MoveProgress::Step::begin:
-        warn(fmt::format("step 1 of 3: all servers learn the new list {} beside {}", progress.to,
+        warn(fmt::format("step 1 of 3: publishing the new list {} alongside {}", progress.to,
                          progress.from.empty() ? "none" : progress.from));
         break;
       case MoveProgress::Step::wait: {
@@ -97,7 +97,7 @@ class Reporter {
               "lease that is still active");
         }
         const std::string text =
-            fmt::format("step 2 of 3: waiting until leases of the old list have ended: {} left",
+            fmt::format("step 2 of 3: waiting for leases under the old list to expire: {} left",
                         shown(std::chrono::ceil<std::chrono::seconds>(progress.left)));
         constexpr std::chrono::seconds between_lines{10};
         if (is_terminal_) {
@@ -111,7 +111,7 @@ class Reporter {
       }
       case MoveProgress::Step::finish:
         if (std::exchange(in_line_, false)) prompt("\n");
-        warn(fmt::format("step 3 of 3: all servers learn that only {} is valid", progress.to));
+        warn(fmt::format("step 3 of 3: switching all servers to {}", progress.to));
         break;
     }
   }
