@@ -23,8 +23,9 @@ struct MEMCACHEDLOCK_EXPORT FencingToken {
   std::uint64_t epoch = 0;     ///< Increases when the server is restarted or flushed.
   std::uint64_t sequence = 0;  ///< Increases with each holder within an epoch.
 
-  /// Returns the token that a thread gets for a lock that another thread holds and that it may not
-  /// use. It is lower than any holder's token, and fence() always rejects it.
+  /// Returns a placeholder token that is lower than any holder's token and that fence() always
+  /// rejects. A thread gets it from a lock object if another thread holds the lock through that
+  /// object and the calling thread may not use that acquisition (see BasicLock).
   [[nodiscard]] static constexpr FencingToken refused() noexcept { return {0, 1}; }
 
   /// Returns the token as a 33-character string. The strings sort in the same order as the tokens.

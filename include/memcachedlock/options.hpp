@@ -69,9 +69,9 @@ enum class OnUnavailable {
 ///   While it lasts, lock() waits and try_lock() returns false.
 ///
 /// The guard starts with the first use of the restarted server, and lasts for
-/// ClientOptions::restart_window or the requested lease duration, whichever is longer. If a client
-/// has waited for the guard and later requests a longer lease, it waits again only if leases that
-/// long are known to have been in use before the restart. See `guide/restarts.md`.
+/// ClientOptions::restart_window or the requested lease duration, whichever is longer. A client
+/// normally waits for the guard once. It waits again only if it requests a longer lease, and leases
+/// of that length are known to have been in use before the restart. See `guide/restarts.md`.
 enum class RestartGuard {
   /// Clients that used the server before the restart wait for the guard. Other clients wait only
   /// for the pause.

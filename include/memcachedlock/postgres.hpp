@@ -130,8 +130,8 @@ void fence(pqxx::transaction_base&, detail::TwoLiterals, const FencingToken&,
 ///
 /// Unlike a token, a lease identifies its scope and prefix, so holders of the same key in another
 /// scope do not cause a rejection, provided that they also pass their leases. Their transactions
-/// can still block or conflict with this one, because each writes a row for the key in addition to
-/// the row for its lock.
+/// can still block or conflict with this one, because fence() writes not only a row for the lock,
+/// but also a row for the key, which all scopes share.
 /// @throws LeaseLost if a token is stale. Abort the transaction and retry with a new lock.
 inline void fence(pqxx::transaction_base& work, const Lease& lease, const FenceOptions& options) {
   detail::FenceTable(detail::PostgresRows{&work}, options).fence(lease);

@@ -79,8 +79,9 @@ class MEMCACHEDLOCK_WARN_UNUSED PostgresLock {
   /// Tries to acquire the lock without waiting. Returns false if another object or session holds
   /// it.
   ///
-  /// As an exception, the call nests like lock() while any key on the connection is already held by
-  /// two objects, because a nested std::scoped_lock would otherwise retry forever. A single
+  /// There is one exception, without which a nested std::scoped_lock would retry forever. If this
+  /// thread holds the key through another object on the same connection, and any key on that
+  /// connection is already held by two objects, the call succeeds and nests like lock(). A single
   /// std::scoped_lock on two objects with the same key and connection never returns.
   /// @throws std::system_error if this object already holds the lock.
   [[nodiscard]] bool try_lock() {
