@@ -24,8 +24,8 @@ struct MEMCACHEDLOCK_EXPORT FencingToken {
   std::uint64_t sequence = 0;  ///< Increases with each holder within an epoch.
 
   /// Returns a placeholder token that is lower than any holder's token and that fence() always
-  /// rejects. A thread gets it from a lock object if another thread holds the lock through that
-  /// object and the calling thread may not use that acquisition (see BasicLock).
+  /// rejects. When threads share a lock object and one of them holds the lock, the others get this
+  /// token, unless they are allowed to use the holder's acquisition (see BasicLock).
   [[nodiscard]] static constexpr FencingToken refused() noexcept { return {0, 1}; }
 
   /// Returns the token as a 33-character string. The strings sort in the same order as the tokens.

@@ -79,10 +79,11 @@ class MEMCACHEDLOCK_WARN_UNUSED PostgresLock {
   /// Tries to acquire the lock without waiting. Returns false if another object or session holds
   /// it.
   ///
-  /// There is one exception, without which a nested std::scoped_lock would retry forever. If this
-  /// thread holds the key through another object on the same connection, and any key on that
-  /// connection is already held by two objects, the call succeeds and nests like lock(). A single
-  /// std::scoped_lock on two objects with the same key and connection never returns.
+  /// As an exception, the call succeeds and nests like lock() if two conditions both hold: this
+  /// thread holds the key through another object on the same connection, and some key on that
+  /// connection is already held by two objects. Without this exception, a nested std::scoped_lock
+  /// would retry forever. A single std::scoped_lock on two objects with the same key and connection
+  /// never returns.
   /// @throws std::system_error if this object already holds the lock.
   [[nodiscard]] bool try_lock() {
     if (held_) refuse_to_wait_for_itself();

@@ -21,9 +21,9 @@ namespace memcachedlock {
 /// for the member functions and thread safety.
 ///
 /// Reentering within a process never shortens the lease, and normally does not contact memcached.
-/// The exception is an enclosing ZLock that has OnUnavailable::proceed or a `first_lease`: if less
-/// than `timeout` remains of its lease, reentering first extends that lease. If a nested
-/// acquisition sets LockOptions::renew, the lease is renewed from then on.
+/// It does contact memcached to extend the lease of an enclosing ZLock that has
+/// OnUnavailable::proceed or a `first_lease`, if that lease has less than this lock's `timeout`
+/// left. If a nested acquisition sets LockOptions::renew, the lease is renewed from then on.
 ///
 /// After lock loss, every release() returns Release::lost, and reentering throws LeaseLost. A
 /// shared lock cannot be upgraded to an exclusive one (see WouldDeadlock).

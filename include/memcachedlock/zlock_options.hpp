@@ -62,11 +62,11 @@ struct ZLockOptions {
   /// disables the feature.
   ///
   /// With the default of 0, with_zlock() starts with 400 ms (more for many keys or a distant
-  /// server) if `timeout` exceeds 1 s and no code can observe the lease. Otherwise, the first lease
-  /// is `timeout`. No code can observe the lease if the function takes no Lease, `on_unavailable`
-  /// is `proceed`, and `renew`, `restart_guard` and `until_transaction_ends` have their defaults.
-  /// With this automatic first lease, a stall causes lock loss only if another writer takes the
-  /// key. See `guide/leases.md`.
+  /// server) if `timeout` exceeds 1 s and no code can observe the lease, which means that the
+  /// function takes no Lease, `on_unavailable` is `proceed`, and `renew`, `restart_guard` and
+  /// `until_transaction_ends` have their defaults. In all other cases, the first lease is
+  /// `timeout`. With the short automatic first lease, a stall causes lock loss only if another
+  /// writer takes the key. See `guide/leases.md`.
   std::chrono::milliseconds first_lease{0};
   /// Maximum number of calls per key in this process (default: 0, which means no limit).
   ///
