@@ -30,19 +30,20 @@ class Cluster;
 /// availability, see MajorityLock.
 ///
 /// All clients that share locks must use the same server list and spell each server the same way.
-/// For example, `localhost` and `127.0.0.1` count as different servers. Only if the list has a
-/// single server may clients use different names for it.
+/// For example, `localhost` and `127.0.0.1` count as different servers. If the list has only one
+/// server, clients may use different names for it.
 class MEMCACHEDLOCK_EXPORT MemcachedClient {
  public:
   /// Constructs a client for the list `servers`, in the format of parse_servers().
   ///
   /// The client does not connect until it is first used. During a server list change, `servers` may
-  /// name both lists as `OLD>NEW`. A client that uses authentication follows the change only if it
-  /// is given both lists.
+  /// name both lists as `OLD>NEW`. A client that uses authentication must be given both lists, or
+  /// it does not switch to the new one.
   ///
   /// Create one client and copy it, instead of creating one per application request. Each new
-  /// client costs six round trips and waits for every network timeout during an outage. By default
-  /// it also has no restart guard, because it has never seen the server.
+  /// client costs six round trips. It also knows nothing about the server's history, so it waits
+  /// for every network timeout during an outage, and by default it does not wait for the restart
+  /// guard.
   /// @throws InvalidServers if the list is malformed, or exceeds 100 servers or 8,000 bytes.
   /// @throws InvalidOption if an option is out of range.
   [[nodiscard]] explicit MemcachedClient(std::string_view servers, ClientOptions options = {});
@@ -96,9 +97,9 @@ MEMCACHEDLOCK_EXPORT void set_default_client(const std::optional<MemcachedClient
 /// that it cannot work without. Regardless of this setting, the pools leave half of RLIMIT_NPROC
 /// and half of a container's task limit to your application.
 ///
-/// The limit also applies to the threads that restore locks after a memcached restart, and a
-/// process with dozens of separate clients needs several of those. A forked child inherits the
-/// setting. Thread-safe.
+/// The limit also applies to the threads that restore locks after a memcached restart. A process
+/// with dozens of separate clients needs several such threads. A forked child inherits the setting.
+/// Thread-safe.
 MEMCACHEDLOCK_EXPORT void set_thread_limit(std::size_t threads) noexcept;
 
 namespace detail {

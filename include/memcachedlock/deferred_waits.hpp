@@ -15,13 +15,13 @@ namespace memcachedlock {
 /// run_transaction() does this for you. In your own retry loop, construct a DeferredWaits before
 /// the first attempt, and call wait() after each abort.
 ///
-/// The object affects calls with Transaction::outside on the thread that constructed it. Such a
-/// call waits only if its lock is the first one of the attempt. If a later lock is held by someone
-/// else, the call throws its conflict immediately. While a thread has more than one DeferredWaits,
-/// none of them has any effect.
+/// The object affects calls with Transaction::outside on the thread that constructed it. In each
+/// attempt, only the call that takes the first lock may wait. If a later call finds its lock held
+/// by someone else, it immediately throws its conflict exception. While a thread has more than one
+/// DeferredWaits, none of them has any effect.
 ///
-/// LockOptions::max_pending treats each attempt of your own loop as a new transaction and may
-/// reject it, unless the previous attempt waited for a lock. See `guide/nesting.md` for other
+/// In your own loop, LockOptions::max_pending can reject a retry as if it were a new transaction. A
+/// retry is exempt only if the previous attempt waited for a lock. See `guide/nesting.md` for other
 /// limitations.
 class MEMCACHEDLOCK_EXPORT DeferredWaits {
  public:
@@ -33,8 +33,9 @@ class MEMCACHEDLOCK_EXPORT DeferredWaits {
 
   /// Starts the next attempt, after waiting for any lock that the previous attempt could not get.
   ///
-  /// If there is such a lock, the call acquires it and the attempt's other locks in a fixed order,
-  /// and reserves them all. If that fails, the error is reported in the next attempt.
+  /// If the previous attempt could not get a lock, wait() acquires all locks of that attempt,
+  /// including the missing one, in a fixed order and reserves them. If an acquisition fails, the
+  /// error is reported in the next attempt.
   void wait();
 
  private:

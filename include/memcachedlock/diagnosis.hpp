@@ -26,8 +26,8 @@ struct Diagnosis {
   /// clock counts whole seconds.
   std::chrono::seconds clock_offset{0};
   bool used = false;  ///< The value of has_served_locks().
-  /// The time since the first use of locks after the server was last started or flushed, or
-  /// std::nullopt if unknown.
+  /// The time since locks were first used on this server, or std::nullopt if unknown. Uses before
+  /// the latest restart or flush do not count.
   std::optional<std::chrono::milliseconds> epoch_age;
   /// Whether the server reports its settings, which some managed services do not. If false,
   /// `compare_and_swap`, `evicts` and `login` are meaningless.

@@ -37,8 +37,8 @@ class MEMCACHEDLOCK_EXPORT Error : public std::runtime_error {
 /// - The client's connection pool was exhausted (ClientOptions::connections).
 /// - The system could not start a thread.
 /// - A server restarted, or the server list changed, during the operation.
-/// - A server was down during the first use of a new server list, or of a lease that is longer than
-///   any previous one.
+/// - A server was down when a new server list was first used.
+/// - A server was down when a client requested a longer lease than any used before.
 ///
 /// With OnUnavailable::proceed, an acquisition continues without the lock instead of throwing.
 class MEMCACHEDLOCK_EXPORT Unavailable : public Error {
@@ -66,14 +66,14 @@ class MEMCACHEDLOCK_EXPORT ServerError : public Error {
 /// Thrown when clients use different server lists, or when one server name resolves to several
 /// servers.
 ///
-/// The client does not lock, because the same key could otherwise have a holder on each of two
-/// servers. Every operation on any key throws until the lists agree. Give all clients the same
-/// list, and use move_servers() to change it while they are running. A mismatch can be detected
-/// only if the two lists have a server in common.
+/// With different lists, two clients could hold the same key on different servers, so the client
+/// refuses to lock. Every operation on any key throws until the lists agree. Give all clients the
+/// same list, and use move_servers() to change it while they are running. A mismatch can be
+/// detected only if the two lists have a server in common.
 ///
 /// This is a configuration error rather than an outage, so ZLock and OnUnavailable::proceed do not
-/// suppress it. However, if a host name has been repointed to a new server, a fail-open ZLock
-/// treats that as an outage and runs unlocked.
+/// suppress it. The exception is a host name that now resolves to a new server: a fail-open ZLock
+/// treats the change as an outage and runs unlocked.
 class MEMCACHEDLOCK_EXPORT ServersDiffer : public ServerError {
  public:
   /// Constructs an error from the server lists of this client and of the other clients.
@@ -151,8 +151,8 @@ class MEMCACHEDLOCK_EXPORT LeaseLost : public Error {
 ///
 /// Apart from an empty key, the causes are:
 /// - A LockSet has no keys, or more than LockSet::max_keys.
-/// - Lease::fencing_token() is called with a key that the lease does not cover, or without a key on
-///   a lease that has several tokens.
+/// - Lease::fencing_token() is called with a key that the lease does not cover.
+/// - Lease::fencing_token() is called without a key, but the lease has several tokens.
 /// - break_lock() is called for a lock with a different ClientOptions::prefix.
 class MEMCACHEDLOCK_EXPORT InvalidKey : public Error {
  public:

@@ -92,8 +92,8 @@ inline namespace function_objects {  // avoids a name clash with the friends of 
 ///
 /// In PostgreSQL, the call needs the `CREATE` privilege only if the connection does not find the
 /// table. Without FenceOptions::schema, the table is created in the first schema of the
-/// `search_path`, which may be the role's own schema. In that case, PostgreSQL sends a warning if
-/// another schema already has such a table.
+/// `search_path`, which may be the role's own schema. If you set no schema and another schema
+/// already has a fence table, PostgreSQL sends a warning when it creates the new table.
 ///
 /// In SQLite, call it outside a transaction. If the database file is locked, the call waits for up
 /// to 10 s and then throws SqliteConflict.
@@ -103,8 +103,8 @@ inline constexpr detail::LikeFunction<detail::CreateFenceTable> create_fence_tab
 /// scopes, so that fence() accepts lower tokens again.
 ///
 /// Call it after all memcached servers have been replaced at once, because tokens then start over.
-/// You also need to call it once if the key was fenced with tokens from several scopes. The call
-/// scans the whole table.
+/// Also call it once if fence() has received tokens for this key from more than one
+/// LockOptions::scope. The call scans the whole table.
 /// @warning Make sure that no earlier holder is still running, because its writes are no longer
 /// rejected after the reset.
 inline constexpr detail::LikeFunction<detail::ResetFence> reset_fence{};

@@ -39,8 +39,8 @@ struct Participant {
 /// A snapshot of a lock's holders and waiters.
 ///
 /// If there are several holders, the times and the fencing token refer to the first one. The times
-/// include any clock skew between the holder's host and this host. If the skew is large, or if the
-/// lock has had waiters, they are accurate to a few seconds.
+/// include any clock skew between the holder's host and this host. If the skew is large or the lock
+/// has had waiters, the times are accurate only to a few seconds.
 struct LockStatus {
   /// The key, as passed to inspect(). For a key with a scope, list_locks() returns `scope^key`. A
   /// key that contains control characters or exceeds 400 bytes is shown as a 64-digit digest.
@@ -68,7 +68,7 @@ struct LockStatus {
   /// just been granted to a waiter that has not confirmed it yet. For a reservation, it may exceed
   /// `timeout`.
   std::optional<std::chrono::milliseconds> lease_left;
-  /// The time since the lock was acquired. It is std::nullopt whenever `lease_left` is.
+  /// The time since the lock was acquired. It is std::nullopt if `lease_left` is std::nullopt.
   std::optional<std::chrono::milliseconds> held_for;
   /// The typical recent hold time, or 0 if unknown.
   std::chrono::microseconds usual_hold{0};

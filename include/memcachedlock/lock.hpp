@@ -39,14 +39,16 @@ struct OwnHolds {};
 /// with std::lock_guard, std::unique_lock, std::shared_lock and a std::scoped_lock of one lock.
 ///
 /// @warning Do not pass several locks to `std::scoped_lock` or `std::lock`, which starve under
-/// contention and ignore LockOptions::max_wait. They wait for one lock, only try the others, and
-/// start over if that fails, but try_lock() cannot overtake the waiters in a FIFO queue. Use a
-/// LockSet instead. Alternatively, nest guards in a fixed order and set LockOptions::renew, so that
-/// the first lease does not expire while you wait for the second lock.
+/// contention and ignore LockOptions::max_wait. Both wait for one lock, call try_lock() on the
+/// others, and start over if a try_lock() fails. Because try_lock() cannot overtake the waiters in
+/// a FIFO queue, it keeps failing on a contended lock. Use a LockSet instead. Alternatively, nest
+/// guards in a fixed order and set LockOptions::renew, so that the outer lock does not expire
+/// while you wait for the inner one.
 ///
 /// Threads may share a lock object like a std::mutex, and each thread sees and releases only its
-/// own acquisition. An exclusive lock excludes the other threads that use the same object even when
-/// it fails open (OnUnavailable::proceed). For each thread, the object is in one of these states:
+/// own acquisition. Even when an exclusive lock fails open (OnUnavailable::proceed), threads that
+/// share the object still exclude each other. For each thread, the object is in one of these
+/// states:
 ///
 /// | State       | Reached by                             | owns_lock() | lock()   | release()   |
 /// |-------------|----------------------------------------|-------------|----------|-------------|
@@ -65,9 +67,9 @@ struct OwnHolds {};
 /// that acquired it, with these exceptions:
 /// - If that thread has exited or the object has been moved, the lock passes to the next thread
 ///   that uses the object. Do not move an object while other threads are using it.
-/// - If no other thread has requested the lock through this object, any thread may release it,
-///   extend it or get its lease(), although owns_lock() returns false on the other threads. This
-///   allows a coroutine to switch threads while it holds the lock.
+/// - A coroutine may switch threads while it holds the lock. As long as only the acquiring thread
+///   has requested the lock through this object, any thread may release the lock, extend it or get
+///   its lease(). However, owns_lock() returns false on those other threads.
 /// - If the lock was acquired asynchronously (asio.hpp), or is an RLock or ZLock with an explicit
 ///   LockOptions::owner, any thread may use it.
 class MEMCACHEDLOCK_EXPORT BasicLock {
@@ -210,9 +212,9 @@ class MEMCACHEDLOCK_EXPORT BasicLock {
   [[nodiscard]] std::chrono::milliseconds remaining() const;
   /// Returns the fencing token, which lets a store reject writes from a former holder.
   ///
-  /// The token is {0, 0} without a lock, and does not change when the lock is lost. If another
-  /// thread holds the lock through this object and the calling thread may not release it, both this
-  /// function and lease() give FencingToken::refused().
+  /// The token is {0, 0} without a lock, and does not change when the lock is lost. If this object
+  /// holds a lock that belongs to another thread (see BasicLock), the token is
+  /// FencingToken::refused(), both here and in lease().
   /// @throws InvalidKey with LockOptions::majority, which has one token per server. Use lease()
   ///   instead.
   [[nodiscard]] FencingToken fencing_token() const;
@@ -222,8 +224,9 @@ class MEMCACHEDLOCK_EXPORT BasicLock {
   /// one eighth of the lease duration, and at most 500 ms. If the lock is taken away earlier, the
   /// holder notices only at its next memcached command, such as a renewal.
   ///
-  /// Stop callbacks run on one of the library's threads and must return quickly. They may use a
-  /// copy of lease(), but not the lock object, which shows each thread only its own acquisition.
+  /// Stop callbacks run on one of the library's threads and must return quickly. Because the lock
+  /// object shows each thread only its own acquisition, a callback cannot use it. Use a copy of
+  /// lease() instead.
   [[nodiscard]] std::stop_token lost() const;
   /// Returns the unmodified key. The reference is valid until the object is moved, assigned to or
   /// destroyed.

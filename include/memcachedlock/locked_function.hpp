@@ -24,9 +24,10 @@ namespace memcachedlock {
 /// It behaves like std::function, and also provides with_stop(), with_deadline() and try_call() as
 /// Locked does. The wrapped function must be copyable. Several threads may call the object
 /// concurrently if the wrapped function is thread-safe.
-/// @tparam Result The return type. A value is constructed while the outermost lock is still held,
-///   even if the wrapped function returns a reference. If `Result` is a reference, the caller and
-///   try_call() access the referenced object without the lock.
+/// @tparam Result The return type. If `Result` is not a reference, the result is constructed while
+///   the outermost lock is still held, even if the wrapped function returns a reference. If
+///   `Result` is a reference, the caller and try_call() access the referenced object without the
+///   lock.
 /// @tparam Args The parameter types. Omit the Lease parameter, which the wrapper supplies.
 template <class Result, class... Args>
 class LockedFunction<Result(Args...)> {

@@ -26,20 +26,20 @@ namespace memcachedlock {
 /// An uncontended acquisition takes about twice as long as with a Lock.
 ///
 /// All users of a key must use MajorityLock or LockOptions::majority. If a plain Lock and a
-/// MajorityLock use the same key concurrently, the later one throws SlotsDiffer. This check can
-/// fail while the key's first server is down or has just restarted.
+/// MajorityLock use the same key concurrently, the later one throws SlotsDiffer. The mismatch can
+/// go undetected while the key's first server is down or has just restarted.
 ///
 /// Majority locks always use RestartGuard::strict, so a new or restarted server grants no lock for
 /// ClientOptions::restart_window (30 s by default) or longer. If all servers have just started, the
-/// first acquisition takes that long. In a rolling restart, wait 45 s after each server, or 1.5
-/// times the longest lease if that is longer. To detect restarts, the client polls the servers in
-/// the background (every 5 s by default) from its first acquisition on.
+/// first acquisition takes that long. In a rolling restart, wait between servers for 45 s or 1.5
+/// times the longest lease, whichever is longer. To detect restarts, the client polls the servers
+/// in the background (every 5 s by default) from its first acquisition on.
 ///
 /// The interface and thread safety are the same as for a LockSet with one key, including shared
 /// (read) locking. Each server issues its own fencing token, so pass the whole lease() to fence().
 /// For a reentrant or multi-key majority lock, use RLock or LockSet with LockOptions::majority. The
-/// tokens of a key are named `KEY`, `^1^KEY` and `^2^KEY`, so such a set must not contain both `a`
-/// and `^1^a`.
+/// tokens of a key are named `KEY`, `^1^KEY` and `^2^KEY`, so a LockSet with LockOptions::majority
+/// must not contain both `a` and `^1^a`, whose token names would collide.
 ///
 /// See `guide/high-availability.md`.
 class MEMCACHEDLOCK_EXPORT MEMCACHEDLOCK_WARN_UNUSED MajorityLock : public LockSet {

@@ -97,8 +97,8 @@ enum class Moved {
 /// `client` may have either list.
 ///
 /// The call blocks for about the longest lease that clients have used (see MoveOptions::wait), or
-/// for ClientOptions::restart_window if all servers appear to have been restarted or flushed. A key
-/// that moves to another server loses the remainder of its LockOptions::at_least.
+/// for ClientOptions::restart_window if all servers appear to have been restarted or flushed. If a
+/// key moves to another server, its minimum lock time (LockOptions::at_least) ends early.
 ///
 /// It is safe to interrupt the change at any time, even with `kill -9`. Repeat the call to resume
 /// it. Until the last step, you can roll it back by passing the old list as `to`. See

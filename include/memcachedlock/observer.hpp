@@ -24,9 +24,10 @@ enum class EventKind {
   contended,  ///< An acquisition found the lock held. Reported once per acquisition.
   /// An acquisition failed. `give_up` is the reason, and `duration` is the time that it took.
   given_up,
-  /// A lock was released. `duration` is the hold time, and `release` is the result. When unlock()
-  /// does not wait for the response, the result is `released` even if memcached has lost the lock,
-  /// and an `unavailable` event follows if the server turns out to be unreachable.
+  /// A lock was released. `duration` is the hold time, and `release` is the result. unlock() may
+  /// return without waiting for the response, and then reports `released` even if memcached has
+  /// lost the lock. If the server later turns out to be unreachable, an `unavailable` event
+  /// follows.
   released,
   extended,  ///< A lease was renewed.
   lost,      ///< A lock was lost while it was held.
@@ -170,9 +171,10 @@ struct Event {
 /// Exceptions that they throw are ignored. An observer must own the data that it uses, because a
 /// callback can still run shortly after the client and its locks have been destroyed.
 ///
-/// A callback may use other locks, but it cannot wait for them in a background thread. If the lock
-/// is held, lock() throws WouldDeadlock there and try_lock_for() returns immediately. A child
-/// process that is forked in a background thread exits when the callback returns.
+/// A callback may use other locks. When it runs in a background thread, two restrictions apply:
+/// - It cannot wait for a lock. If the lock is held, lock() throws WouldDeadlock and try_lock_for()
+///   returns immediately.
+/// - If it forks, the child process exits when the callback returns.
 class MEMCACHEDLOCK_EXPORT Observer {
  public:
   virtual ~Observer();

@@ -70,8 +70,9 @@ enum class OnUnavailable {
 ///
 /// The guard starts with the first use of the restarted server, and lasts for
 /// ClientOptions::restart_window or the requested lease duration, whichever is longer. A client
-/// normally waits for the guard once. It waits again only if it requests a longer lease, and leases
-/// of that length are known to have been in use before the restart. See `guide/restarts.md`.
+/// normally waits for the guard once. A second wait occurs only if the client later requests a
+/// longer lease, and leases of that length are known to have been used before the restart. See
+/// `guide/restarts.md`.
 enum class RestartGuard {
   /// Clients that used the server before the restart wait for the guard. Other clients wait only
   /// for the pause.
@@ -102,15 +103,17 @@ enum class Mode {
 /// Up to 200 waiting processes per key are served in FIFO order. Threads of one process may hand
 /// the lock to each other up to 8 times or for 50 ms before the next process gets it.
 ///
-/// Waiters that crash delay the next waiter by up to about 2.5 s in total, or less if their lease
-/// is shorter than 2 s. A caller that only uses try_lock() can find the key locked for up to about
-/// 6 s after its first failed attempt, and that delay can repeat for each crashed waiter.
+/// Processes that crash while they wait for a lock delay other callers:
+/// - The next waiter is delayed by up to about 2.5 s for all crashed waiters together. The delay is
+///   shorter if they requested leases of less than 2 s.
+/// - A caller that only uses try_lock() can find the key locked for up to about 6 s after its first
+///   failed attempt. This delay can repeat for each crashed waiter.
 struct LockOptions {
   /// Lease duration (TTL). This is not the wait timeout, which is `max_wait`.
   ///
   /// Must be positive and at most 30 days minus 2 s (default: 30 s). If the holder crashes, a
-  /// waiter gets the lock when the lease expires, or up to 4.5 s later if no waiter has observed
-  /// the whole lease. See `guide/leases.md`.
+  /// waiter gets the lock when the lease expires. If no waiter was watching the lock for the whole
+  /// lease, the takeover can take up to 4.5 s longer. See `guide/leases.md`.
   std::chrono::milliseconds timeout{30'000};
   /// Polling interval of the first waiter when it cannot be notified (see ClientOptions::notify).
   ///
@@ -141,27 +144,28 @@ struct LockOptions {
   ///
   /// A value above 1 makes the lock a semaphore, which requires Mode::exclusive and whose fencing
   /// tokens are unordered. All users of a key must use the same value, or the acquisition throws
-  /// SlotsDiffer. The exception is an exclusive lock with 1 slot, which takes all slots and can be
-  /// mixed with any value.
+  /// SlotsDiffer. The exception is an ordinary exclusive lock (`slots` = 1), which may share its
+  /// key with a semaphore of any size and then takes all of the semaphore's slots.
   int slots = 1;
   /// Minimum lock time, from 0 to 30 days minus 2 s (default: 0).
   ///
-  /// If the lock is released earlier, the key stays locked until this time has elapsed since the
-  /// acquisition, even for the same owner. Use it with try_lock() to run a short job only once when
-  /// several hosts start it at slightly different times. It cannot be combined with
-  /// OwnerId::named(). See `guide/leases.md` for the behavior on crashes, process exit, outages and
-  /// reentry.
+  /// The key stays locked for at least this long after the acquisition, even if the holder releases
+  /// it earlier. Until then, not even the same owner can acquire it again. Use this option with
+  /// try_lock() to run a short job only once when several hosts start it at slightly different
+  /// times. It cannot be combined with OwnerId::named(). See `guide/leases.md` for the behavior on
+  /// crashes, process exit, outages and reentry.
   std::chrono::milliseconds at_least{0};
   /// Wait timeout of lock(), with_lock() and with_rlock(), which throw TimedOut when it elapses.
   ///
   /// Must not be negative (default: 0, which means no limit). The restart pause ignores this
-  /// timeout and can add up to 1.5 s (see RestartGuard). For a deadline, use try_lock_until(),
-  /// because a remaining time that rounds to 0 would disable the timeout.
+  /// timeout and can add up to 1.5 s (see RestartGuard). Do not compute `max_wait` from a deadline,
+  /// because a remaining time that rounds to 0 would mean no limit. Use try_lock_until() instead.
   std::chrono::milliseconds max_wait{0};
   /// Maximum time for which `renew` keeps the lock, so that a hung holder cannot keep it forever.
   ///
-  /// Must be at least `timeout`, or 0 for no limit (default: 0). When it elapses, the
-  /// BasicLock::lost() token is stopped and the lease expires. extend() restarts this time.
+  /// Must be at least `timeout`, or 0 for no limit (default: 0). When the limit is reached, a stop
+  /// is requested on the BasicLock::lost() token and the lease expires. Each call to extend()
+  /// restarts the countdown.
   std::chrono::milliseconds max_hold{0};
   /// Whether to hold the lock on a quorum (two of three servers) for high availability
   /// (default: false).
@@ -183,9 +187,10 @@ struct LockOptions {
   /// try_lock_until() return false without waiting, so a retry loop needs its own backoff.
   ///
   /// The count includes calls that are waiting, holding the lock or running unlocked. Readers and
-  /// semaphore holders count too, so enough readers can starve a writer that has a limit. An owner
-  /// that reenters its lock is never rejected and counts once, but threads of one owner that wait
-  /// concurrently each count. See `guide/services.md` for how to choose the value.
+  /// semaphore holders count too, so a writer that sets `max_pending` keeps being rejected while
+  /// that many readers use the key. An owner that reenters its lock is never rejected and counts
+  /// only once. However, if several threads with the same owner wait concurrently, each of them
+  /// counts. See `guide/services.md` for how to choose the value.
   int max_pending = 0;
 };
 

@@ -128,10 +128,10 @@ void fence(pqxx::transaction_base&, detail::TwoLiterals, const FencingToken&,
 
 /// Checks all fencing tokens of a lease, which may belong to any type of lock.
 ///
-/// Unlike a token, a lease identifies its scope and prefix, so holders of the same key in another
-/// scope do not cause a rejection, provided that they also pass their leases. Their transactions
-/// can still block or conflict with this one, because fence() writes not only a row for the lock,
-/// but also a row for the key, which all scopes share.
+/// Unlike a token, a lease identifies its scope and prefix. If all writers pass their leases,
+/// fence() therefore never rejects a writer because of a holder of the same key in another scope.
+/// However, fence() also writes a row that all scopes of the key share, so transactions in
+/// different scopes can still block or conflict with each other.
 /// @throws LeaseLost if a token is stale. Abort the transaction and retry with a new lock.
 inline void fence(pqxx::transaction_base& work, const Lease& lease, const FenceOptions& options) {
   detail::FenceTable(detail::PostgresRows{&work}, options).fence(lease);

@@ -79,11 +79,14 @@ class MEMCACHEDLOCK_WARN_UNUSED PostgresLock {
   /// Tries to acquire the lock without waiting. Returns false if another object or session holds
   /// it.
   ///
-  /// As an exception, the call succeeds and nests like lock() if two conditions both hold: this
-  /// thread holds the key through another object on the same connection, and some key on that
-  /// connection is already held by two objects. Without this exception, a nested std::scoped_lock
-  /// would retry forever. A single std::scoped_lock on two objects with the same key and connection
-  /// never returns.
+  /// A nested std::scoped_lock calls try_lock() on keys that the thread already holds, and would
+  /// retry forever if those calls always failed. try_lock() therefore succeeds and nests like
+  /// lock() if both of these conditions hold:
+  /// - This thread holds the key through another object on the same connection.
+  /// - Some key on that connection is already held by two objects.
+  ///
+  /// Do not pass two objects with the same key and connection to a single std::scoped_lock, because
+  /// it would never return.
   /// @throws std::system_error if this object already holds the lock.
   [[nodiscard]] bool try_lock() {
     if (held_) refuse_to_wait_for_itself();

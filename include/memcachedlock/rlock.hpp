@@ -21,9 +21,12 @@ namespace memcachedlock {
 /// for the member functions and thread safety.
 ///
 /// Reentering within a process never shortens the lease, and normally does not contact memcached.
-/// It does contact memcached to extend the lease of an enclosing ZLock that has
-/// OnUnavailable::proceed or a `first_lease`, if that lease has less than this lock's `timeout`
-/// left. If a nested acquisition sets LockOptions::renew, the lease is renewed from then on.
+/// If a nested acquisition sets LockOptions::renew, the lease is renewed from then on.
+///
+/// An RLock that reenters an enclosing ZLock first extends the lease in memcached if both of these
+/// conditions hold:
+/// - The ZLock uses OnUnavailable::proceed or a `first_lease`.
+/// - The time left on the lease is less than the RLock's `timeout`.
 ///
 /// After lock loss, every release() returns Release::lost, and reentering throws LeaseLost. A
 /// shared lock cannot be upgraded to an exclusive one (see WouldDeadlock).

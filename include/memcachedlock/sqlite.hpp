@@ -178,9 +178,9 @@ inline constexpr const char* sqlite_fence_table =
 /// Prefer the overload that takes a Lease, because this one cannot distinguish scopes or prefixes.
 ///
 /// Every writer of the key must call fence() before the first read of each transaction that writes
-/// under the lock. If you read outside that transaction, also call it before that read. The call
-/// acquires the database file's write lock. Without a lock the token is {0, 0}, which is never
-/// rejected, so only transaction isolation protects the data. See `guide/fences.md`.
+/// under the lock. If the writer also reads outside the transaction, call fence() before that read
+/// as well. The call acquires the database file's write lock. Without a lock the token is {0, 0},
+/// which is never rejected, so only transaction isolation protects the data. See `guide/fences.md`.
 /// @throws LeaseLost if the token is stale. Abort the transaction and retry with a new lock.
 /// @throws SqliteConflict if another connection holds the write lock.
 inline void fence(sqlite3* database, const std::string& key, const FencingToken& token,
@@ -196,8 +196,8 @@ void fence(sqlite3*, detail::TwoLiterals, const FencingToken&, const FenceOption
 
 /// Checks all fencing tokens of a lease, which may belong to any type of lock.
 ///
-/// Unlike a token, a lease identifies its scope and prefix, so holders of the same key in another
-/// scope do not cause a rejection, provided that they also pass their leases.
+/// Unlike a token, a lease identifies its scope and prefix. If all writers pass their leases,
+/// fence() therefore never rejects a writer because of a holder of the same key in another scope.
 /// @throws LeaseLost if a token is stale. Abort the transaction and retry with a new lock.
 /// @throws SqliteConflict if another connection holds the write lock.
 inline void fence(sqlite3* database, const Lease& lease, const FenceOptions& options) {

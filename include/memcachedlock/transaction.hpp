@@ -154,9 +154,9 @@ auto watch_transaction(const Call& call, const OnConflict& on_conflict)
 /// new transaction and follows a short backoff. Locks may be acquired in any order (see
 /// DeferredWaits).
 ///
-/// Any other exception propagates immediately, as does a conflict in the last attempt. The
-/// transaction is then aborted and its locks are released, except that a lock for which the attempt
-/// had to wait stays reserved, so that the caller can retry in its own loop.
+/// If an exception is not a conflict, or the last attempt conflicts, the transaction is aborted and
+/// the exception propagates. A lock for which that attempt had to wait stays reserved, so that the
+/// caller can retry in its own loop. All other locks are released.
 /// @tparam Transaction A LockedTransaction.
 /// @param begin The only constructor argument of `Transaction`, such as a connection.
 /// @param body Called as `body(transaction)`.

@@ -47,8 +47,9 @@ namespace memcachedlock {
 /// the wrapped function allows that. See `guide/functions.md`.
 ///
 /// To avoid dangling views:
-/// - `key_fn` may return a view of a reference parameter, but not through `std::bind` or
-///   `std::mem_fn`, which destroy a converted argument too early.
+/// - `key_fn` may return a view of a reference parameter, unless `key_fn` comes from `std::bind` or
+///   `std::mem_fn`. Those wrappers destroy the temporary of an argument conversion before the view
+///   is used.
 /// - `callable` must not return a view of an argument that needed a conversion.
 /// - Under with_zlock(), `callable` must not return a view of an rvalue argument either, because it
 ///   may receive a copy that is destroyed after the attempt.
@@ -148,8 +149,9 @@ template <class KeyFn, class F>
 /// client without an observer logs a warning to standard error. Lock loss does not throw LeaseLost,
 /// because the store protects the data. A LeaseLost thrown by fence() propagates without a retry.
 ///
-/// If the function could move from an argument, it receives a copy in every attempt but the last.
-/// The call is not retried if such an argument cannot be copied, or if the call has no key.
+/// A retry needs the original arguments, so if the function could move from an argument, it
+/// receives a copy in every attempt but the last. If that argument cannot be copied, the call is
+/// not retried. A call without a key is not retried either.
 ///
 /// In other respects it behaves like with_lock(). See `guide/databases.md`.
 template <class... ConflictErrors, detail::NotAClient KeyFn, class F>

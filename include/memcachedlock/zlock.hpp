@@ -31,9 +31,9 @@ namespace memcachedlock {
 /// old fencing token, so that fence() can reject its stale writes.
 ///
 /// Threads that acquire ZLocks in opposite orders do not deadlock, because after 100 ms at least
-/// one of them continues without the lock that it is waiting for. This applies only to waits that
-/// use OnUnavailable::proceed and have no timeout. See "Deadlocks" in `guide/guarantees.md` for the
-/// other conditions.
+/// one of them continues without the lock that it is waiting for. Deadlocks are broken in this way
+/// only for waits that use OnUnavailable::proceed and have no timeout. See "Deadlocks" in
+/// `guide/guarantees.md` for the other conditions.
 ///
 /// Use this class if you need a lock object, and with_zlock() to wrap a function. See BasicLock for
 /// the inherited member functions and thread safety.

@@ -55,18 +55,22 @@ struct ZLockOptions {
   std::function<void(DeferredRelease)> until_transaction_ends = {};
   /// Initial lease duration, which lets other writers take over quickly after a crash.
   ///
-  /// While the lock is held, a background thread renews the lease for twice the time that the lock
-  /// has been held, up to `timeout`, and extend() does the same. A crashed writer therefore blocks
-  /// the others for up to twice as long as it had been working. In exchange, a stall that outlasts
-  /// the current lease causes lock loss. Must not be negative, and a value of `timeout` or more
-  /// disables the feature.
+  /// A background thread renews the lease while the lock is held. Each renewal, including one by
+  /// extend(), lasts twice as long as the lock has been held so far, up to `timeout`. A crashed
+  /// writer therefore blocks the others for up to twice as long as it had been working. In
+  /// exchange, a stall that outlasts the current lease causes lock loss. Must not be negative, and
+  /// a value of `timeout` or more disables the feature.
   ///
-  /// With the default of 0, with_zlock() starts with 400 ms (more for many keys or a distant
-  /// server) if `timeout` exceeds 1 s and no code can observe the lease, which means that the
-  /// function takes no Lease, `on_unavailable` is `proceed`, and `renew`, `restart_guard` and
-  /// `until_transaction_ends` have their defaults. In all other cases, the first lease is
-  /// `timeout`. With the short automatic first lease, a stall causes lock loss only if another
-  /// writer takes the key. See `guide/leases.md`.
+  /// With the default of 0, the first lease is `timeout`, except that with_zlock() chooses a short
+  /// one automatically if all of these conditions hold:
+  /// - `timeout` exceeds 1 s.
+  /// - The function takes no Lease.
+  /// - `on_unavailable` is `proceed`.
+  /// - `renew`, `restart_guard` and `until_transaction_ends` have their defaults.
+  ///
+  /// The last three conditions ensure that no code can observe the lease. The automatic first lease
+  /// is 400 ms, or more for many keys or a distant server. With this lease, a stall causes lock
+  /// loss only if another writer takes the key. See `guide/leases.md`.
   std::chrono::milliseconds first_lease{0};
   /// Maximum number of calls per key in this process (default: 0, which means no limit).
   ///
