@@ -1,8 +1,10 @@
 // Decides whether the callers that can do without a server skip it (PROTOCOL.md, "Skipped
 // servers").
 //
-// Server reports failures here, and asks before each request. While the breaker is not closed, a
-// background probe asks the server in place of the callers (cluster/server_poller.ipp).
+// Server consults the breaker before each request, and most failures reach it through
+// Server::open_breaker(). The exception is send_to_all() in cluster/other_servers.ipp, which opens
+// it directly, even for a strict caller. While the breaker is not closed, a background probe
+// contacts the server in place of the callers that skip it (cluster/server_poller.ipp).
 #pragma once
 
 #include <atomic>
@@ -26,13 +28,19 @@ enum class CallerKind {
 
 /// The circuit breaker of one client for one server. It makes no request. Thread safe.
 ///
-///     from              event                                       to
-///     any state         open()                                      silent, refusing, slow
-///     silent, refusing  a good probe                                closed
-///     silent, refusing  a good probe, if the failure was a relapse  on_probation
-///     slow              a good probe                                on_probation
-///     on_probation      good probes for the whole probation         closed
-///     any state         no news for some time; close()              closed
+///     from              event                                         to
+///     any state         open(silent), open(refusing)                  silent, refusing
+///     closed            open(slow), which other states ignore         slow
+///     silent, refusing  a good probe, if no probation is due          closed
+///     silent, refusing  a good probe, if a probation is due           on_probation
+///     slow              a good probe                                  on_probation
+///     on_probation      a good probe after the probation has elapsed  closed
+///     any state         no failure or probe for `memory`, see open()  closed
+///     any state         close(), close_all()                          closed
+///
+/// A probation is due after a relapse (see next_probation()), and after a failure that interrupted
+/// a probation. A probe is good unless a failure opened the breaker again while it ran. So a probe
+/// that fails quickly and cheaply is good too, because callers lose no time on such a server.
 class CircuitBreaker {
  public:
   enum class State {
@@ -53,10 +61,12 @@ class CircuitBreaker {
   [[nodiscard]] std::shared_ptr<const SharedFailure> cause() const noexcept;
   [[nodiscard]] Clock::time_point next_probe() const noexcept;
 
-  /// `why` is `silent`, `refusing` or `slow`. Without further news, the breaker closes after
-  /// `memory`, so a server is not skipped for ever if no probe runs.
+  /// `why` is `silent`, `refusing` or `slow`, and `slow` is ignored unless the breaker is closed.
+  /// The breaker closes by itself `memory` after the last failure or the start of the last probe,
+  /// so a server is not skipped forever if no probe runs.
   void open(State why, const Error& cause, Clock::time_point now, Clock::duration memory);
-  /// Notes the end of a probe. It is good unless the breaker was opened since it `began`.
+  /// Records the end of a probe, or of a successful poll. It counts as good, whatever its result,
+  /// unless open() has recorded a failure since it `began`.
   void note_probe(Clock::time_point began, Clock::time_point now) noexcept;
   void count_answer() noexcept { answers_.fetch_add(1, std::memory_order_relaxed); }
   void count_failure() noexcept { failures_.fetch_add(1, std::memory_order_relaxed); }
