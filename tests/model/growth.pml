@@ -87,7 +87,8 @@
 #define RELEASE_READS (left == 0)
 #endif
 
-/* The stages of spec/lease_term.hpp, whose `hidden` is a keyword of Promela. `provisional` is
+/* Combinations of the flags in spec/lease_term.hpp: `widened` is hidden but no longer growing.
+ * `provisional` is
  * a whole lease that no answer has confirmed yet, which the code recognizes by the time left. */
 mtype = { hidden_growing, widened, growing, provisional, whole };
 mtype = { word, rewrite, stored };

@@ -81,8 +81,7 @@ std::vector<std::shared_ptr<KeyLease>> own_leases() {
 std::vector<std::shared_ptr<KeyLease>> own_hidden_leases() {
   if (!may_have_hidden_lease) return {};
   auto leases = own_leases();
-  std::erase_if(leases,
-                [](const auto& one) { return one->term().stage() != LeaseTerm::Stage::hidden; });
+  std::erase_if(leases, [](const auto& one) { return !one->term().is_hidden_and_growing(); });
   may_have_hidden_lease = !leases.empty();
   return leases;
 }

@@ -17,31 +17,28 @@ constexpr std::chrono::milliseconds tolerance_of(std::chrono::milliseconds lease
 }
 
 /// Decides how long a lease should last. It makes no request, and does not know what memcached has
-/// granted. Its stage moves only along these arrows, and its length() never falls.
+/// granted. Its length() never decreases, and its three flags are only ever cleared: widen() clears
+/// is_growing(), and reveal() clears is_unseen() and is_hidden().
 ///
-///     hidden --widen()--> widened --reveal()--> whole
-///     growing ------------widen()-------------> whole
-///     unseen -------------reveal()------------> whole
+///     lease                                    initial flags
+///     with_zlock() by default                  growing, unseen, hidden
+///     with_zlock() with a short `timeout`      unseen
+///     ZLockOptions::first_lease has been set   growing
+///     any other                                none
 ///
 /// Thread safe. A hidden lease is soft, and is not is_renewed(). All other combinations are legal.
 class LeaseTerm {
  public:
-  enum class Stage {
-    hidden,   ///< It grows, and no code can see that. The default of with_zlock().
-    widened,  ///< It is still hidden, but renewals ask for the whole length.
-    growing,  ///< It grows, because the program has set ZLockOptions::first_lease.
-    unseen,   ///< It does not grow, and no code has seen it: with_zlock() with a short `timeout`.
-    whole     ///< Renewals ask for the whole length. Most leases begin here.
-  };
-
   /// Keeps a reference to `spec`.
   explicit LeaseTerm(const LockSpec& spec);
 
-  [[nodiscard]] Stage stage() const noexcept { return stage_.load(); }
-  [[nodiscard]] bool is_hidden() const noexcept;
-  [[nodiscard]] bool is_growing() const noexcept;
-  /// Returns whether no code has seen the lease or its token. That includes each hidden lease.
-  [[nodiscard]] bool is_unseen() const noexcept { return is_hidden() || stage() == Stage::unseen; }
+  /// Returns whether renewals still ask for less than the whole length().
+  [[nodiscard]] bool is_growing() const noexcept { return (flags_.load() & growing) != 0; }
+  /// Returns whether no code has seen the lease or its token.
+  [[nodiscard]] bool is_unseen() const noexcept { return (flags_.load() & unseen) != 0; }
+  /// Returns whether the lease is unseen and began shorter than its length().
+  [[nodiscard]] bool is_hidden() const noexcept { return (flags_.load() & hidden) != 0; }
+  [[nodiscard]] bool is_hidden_and_growing() const noexcept { return flags_.load() == all_flags; }
   /// Returns whether the next call may go on with this lease's entry, and so with its token.
   [[nodiscard]] bool is_reusable() const;
   /// Returns until when the lease goes on although its entry has lapsed: limit() while it is
@@ -86,11 +83,19 @@ class LeaseTerm {
   void renew_until(Clock::time_point limit) noexcept;
 
  private:
+  static constexpr unsigned growing = 1;
+  static constexpr unsigned unseen = 2;
+  static constexpr unsigned hidden = 4;
+  static constexpr unsigned all_flags = growing | unseen | hidden;
+
+  [[nodiscard]] static unsigned initial_flags(const LockSpec& spec);
   [[nodiscard]] Clock::time_point limit_from_now() const;
 
   const LockSpec& spec_;
   const Clock::time_point since_ = Clock::now();
-  std::atomic<Stage> stage_;
+  // The flags share one atomic, so that a single load sees a consistent combination. Accesses must
+  // be sequentially consistent, because give_up_if_unseen() relies on their order.
+  std::atomic<unsigned> flags_;
   std::atomic<std::chrono::milliseconds> length_;
   std::atomic<bool> is_renewed_;                     // never becomes false
   std::atomic<std::chrono::milliseconds> max_hold_;  // 0 unless `is_renewed_`

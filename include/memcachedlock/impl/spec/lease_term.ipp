@@ -17,16 +17,6 @@ namespace memcachedlock::detail {
 
 using std::chrono::milliseconds;
 
-namespace {
-
-LeaseTerm::Stage first_stage(const LockSpec& spec) {
-  using Stage = LeaseTerm::Stage;
-  if (!spec.grows()) return spec.relies_on_lease ? Stage::whole : Stage::unseen;
-  return spec.first_lease.is_hidden ? Stage::hidden : Stage::growing;
-}
-
-}  // namespace
-
 FirstLease first_lease_of(const ZLockOptions& options, LeaseIs lease) noexcept {
   if (options.first_lease.count() > 0) return {options.first_lease};
 
@@ -45,7 +35,7 @@ FirstLease first_lease_of(const ZLockOptions& options, LeaseIs lease) noexcept {
 
 LeaseTerm::LeaseTerm(const LockSpec& spec)
     : spec_(spec),
-      stage_(first_stage(spec)),
+      flags_(initial_flags(spec)),
       length_(spec.options.timeout),
       is_renewed_(spec.options.renew),
       max_hold_(spec.options.max_hold),
@@ -53,21 +43,17 @@ LeaseTerm::LeaseTerm(const LockSpec& spec)
   assert(!is_hidden() || (spec.is_soft() && !is_renewed()));
 }
 
-// The stage
+// The flags
 
-bool LeaseTerm::is_hidden() const noexcept {
-  const Stage now = stage();
-  return now == Stage::hidden || now == Stage::widened;
+unsigned LeaseTerm::initial_flags(const LockSpec& spec) {
+  if (!spec.grows()) return spec.relies_on_lease ? 0 : unseen;
+  return spec.first_lease.is_hidden ? all_flags : growing;
 }
 
-bool LeaseTerm::is_growing() const noexcept {
-  const Stage now = stage();
-  return now == Stage::hidden || now == Stage::growing;
-}
-
+/// A hidden lease is no longer reusable once it has been widened.
 bool LeaseTerm::is_reusable() const {
-  const Stage now = stage();
-  return spec_.may_reuse_entry() && (now == Stage::hidden || now == Stage::unseen);
+  const unsigned flags = flags_.load();
+  return spec_.may_reuse_entry() && (flags == all_flags || flags == unseen);
 }
 
 bool LeaseTerm::is_too_short_for(const LockSpec& level, milliseconds left) const noexcept {
@@ -83,20 +69,11 @@ bool LeaseTerm::is_too_short_for(const LockSpec& level, milliseconds left) const
   return !protects_work && left < level.options.timeout - tolerance_of(level.options.timeout);
 }
 
-/// An exchange fails only if another thread of the owner has taken the same step.
-void LeaseTerm::widen() noexcept {
-  Stage before = stage();
-  if (before == Stage::hidden) {
-    stage_.compare_exchange_strong(before, Stage::widened);
-  } else if (before == Stage::growing) {
-    stage_.compare_exchange_strong(before, Stage::whole);
-  }
-  assert(!is_growing());
-}
+void LeaseTerm::widen() noexcept { flags_.fetch_and(~growing); }
 
 void LeaseTerm::reveal() noexcept {
   assert(!is_growing());
-  stage_.store(Stage::whole);
+  flags_.store(0);
 }
 
 // The length
