@@ -315,15 +315,14 @@ void Contender::note_holding(const Record& found) {
     lock_at().server().notifier().note_grant(GrantKind::polled);
 }
 
-/// Our writes have no reply, and may fail. So we rely on a lease only as the record shows it
-/// (PROTOCOL.md, "Rules of leases"). After the `add` of a free key, only the last case can apply.
-/// LeaseRenewal::judge_write() applies the same rules to a renewal.
+/// Applies the read-back rule (PROTOCOL.md, "Rules of leases") to an acquire, and repairs the first
+/// condition that fails. After the `add` of a free key, only the last case can apply.
 std::optional<Answer> Contender::secure_lease(const Record& found, const Snapshot& snapshot) {
   assert(found.holds(writer_.acquisition_id()));
   const Entry& own = *found.find(writer_.acquisition_id());
   const EntryWriter::Written& written = writer_.written();
   const milliseconds lease = writer_.lease();
-  const bool item_lasts = found.expiry != 0 ? own.end <= found.expiry : written.with_expiry;
+  const bool item_lasts = found.outlasts(own, written.with_expiry);
   const bool shows_our_write =
       own.count >= written.count && (written.is_bounded || !own.is_bounded());
   const bool was_shown_before = has_shown_unbounded_write_;

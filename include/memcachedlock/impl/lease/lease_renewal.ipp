@@ -109,7 +109,7 @@ LeaseRenewal::Verdict LeaseRenewal::judge(Clock::time_point sent_at, const Snaps
   return has_written ? judge_write(end) : Verdict::again;
 }
 
-/// The holder relies on a lease only as the record shows it (PROTOCOL.md, "Rules of leases").
+/// Applies the read-back rule (PROTOCOL.md, "Rules of leases") to a renewal.
 LeaseRenewal::Verdict LeaseRenewal::judge_write(std::int64_t end) {
   HeldEntry& own = *own_;
   own.mutex.assert_held();
@@ -117,7 +117,7 @@ LeaseRenewal::Verdict LeaseRenewal::judge_write(std::int64_t end) {
   const std::int64_t expiry = own.record.expiry;
   const bool has_landed = entry.count >= count_ && entry.reserved == reserves_ &&
                           entry.end >= end && entry.allows(lease_);
-  const bool item_lasts = expiry != 0 ? expiry >= entry.end : is_record_;
+  const bool item_lasts = own.record.outlasts(entry, is_record_);
   const bool is_first_sight = has_landed && !has_landed_;
   has_landed_ = has_landed;
 

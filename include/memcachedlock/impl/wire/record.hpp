@@ -184,6 +184,11 @@ struct Record {
     return find(acquisition_id) != nullptr;
   }
   [[nodiscard]] bool holds(std::string_view acquisition_id) const;
+  /// Returns whether the item lasts until the END of `entry`. A record without EXPIRY does not show
+  /// that, so it qualifies only if the caller's own write has set the item's expiration time.
+  [[nodiscard]] bool outlasts(const Entry& entry, bool was_written_with_expiry) const noexcept {
+    return expiry != 0 ? entry.end <= expiry : was_written_with_expiry;
+  }
   /// Whether a new entry of this capacity would hold the lock at once.
   [[nodiscard]] bool has_room_for(Capacity capacity) const;
   /// Whether a named owner, given by OwnerId::word(), holds the lock in this mode.
