@@ -6,6 +6,7 @@
 #include <string>
 
 #include "memcachedlock/error.hpp"
+#include "server/request_scopes.hpp"
 
 namespace memcachedlock::detail {
 namespace {

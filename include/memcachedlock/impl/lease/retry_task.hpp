@@ -7,7 +7,7 @@
 
 #include "../net/probe.hpp"
 #include "../platform/scheduler.hpp"
-#include "../server/health.hpp"
+#include "../server/request_scopes.hpp"
 
 namespace memcachedlock::detail {
 

@@ -5,7 +5,7 @@
 #include "../base/text.hpp"
 #include "../net/resolver.hpp"
 #include "../platform/scheduler.hpp"
-#include "health.hpp"
+#include "request_scopes.hpp"
 
 namespace memcachedlock::detail {
 
