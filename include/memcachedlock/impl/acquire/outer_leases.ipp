@@ -1,7 +1,9 @@
 #include "outer_leases.hpp"
 
 #include <algorithm>
+#include <vector>
 
+#include "../lease/extension.hpp"
 #include "reentry_table.hpp"
 #include "self_wait.hpp"
 #include "widening.hpp"
@@ -27,6 +29,20 @@ Clock::time_point last_visible_acquire(const OwnerId& owner) {
 
 bool was_lost_unseen(const std::shared_ptr<KeyLease>& lease) {
   return lease->term().is_unseen() && !lease->is_held();
+}
+
+/// Extends all ZLocks of the owner to their whole length. Returns when the next extension is due.
+Clock::time_point prolong_zlocks_of(const OwnerId& owner) {
+  // A renewed lease is left alone, so that its LockOptions::max_hold still ends it.
+  auto leases = ReentryTable::instance().leases_of(owner);
+  std::erase_if(leases, [](const auto& lease) {
+    return lease->spec().type != LockType::zlock || lease->term().is_renewed() || !lease->is_held();
+  });
+  if (leases.empty()) return Clock::time_point::max();
+
+  for (const auto& lease : leases) lease->term().widen();
+  try_to_extend(leases);
+  return next_extension_of(*std::ranges::min(leases, {}, &KeyLease::remaining));
 }
 
 }  // namespace

@@ -4,6 +4,7 @@
 
 #include <memory>
 #include <span>
+#include <vector>
 
 #include "../lease/key_lease.hpp"
 #include "operation.hpp"
@@ -19,7 +20,8 @@ namespace memcachedlock::detail {
 /// stay hidden. Each is tried once, and a failure is left to its renewals.
 void widen_own_leases(std::span<const SharedSpec> wanted, const Wait& wait);
 
-/// Extends all ZLocks of the owner to their whole length. Returns when the first needs that again.
-[[nodiscard]] Clock::time_point prolong_zlocks_of(const OwnerId& owner);
+/// Sorts the widened `leases` by key and extends them to their whole length. Ignores a failed
+/// request, because the acquire can continue without the extension.
+void try_to_extend(std::vector<std::shared_ptr<KeyLease>>& leases);
 
 }  // namespace memcachedlock::detail

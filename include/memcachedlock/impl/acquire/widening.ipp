@@ -7,7 +7,6 @@
 
 #include "../lease/extension.hpp"
 #include "memcachedlock/error.hpp"
-#include "reentry_table.hpp"
 #include "self_wait.hpp"
 
 namespace memcachedlock::detail {
@@ -22,7 +21,8 @@ bool extend_to_whole(KeyLeases leases, std::chrono::milliseconds least) {
   return extension.finish();
 }
 
-/// The same for leases that the acquire can do without, so a failure is not its own.
+}  // namespace
+
 void try_to_extend(std::vector<std::shared_ptr<KeyLease>>& leases) {
   // All threads lock the mutexes of entries in the order of their keys.
   std::ranges::sort(leases, {}, [](const auto& lease) { return lease->spec().key.item(); });
@@ -31,8 +31,6 @@ void try_to_extend(std::vector<std::shared_ptr<KeyLease>>& leases) {
   } catch (const Error&) {  // the leases run on unchanged
   }
 }
-
-}  // namespace
 
 bool reveal_to(const LockSpec& level, const std::shared_ptr<KeyLease>& lease) {
   LeaseTerm& term = lease->term();
@@ -70,19 +68,6 @@ void widen_own_leases(std::span<const SharedSpec> wanted, const Wait& wait) {
   // An acquire with a time limit must not wait for other servers, so it leaves the request to the
   // next renewal.
   if (!leases.empty() && !wait.deadline) try_to_extend(leases);
-}
-
-Clock::time_point prolong_zlocks_of(const OwnerId& owner) {
-  // A renewed lease is left alone, so that its LockOptions::max_hold still ends it.
-  auto leases = ReentryTable::instance().leases_of(owner);
-  std::erase_if(leases, [](const auto& lease) {
-    return lease->spec().type != LockType::zlock || lease->term().is_renewed() || !lease->is_held();
-  });
-  if (leases.empty()) return Clock::time_point::max();
-
-  for (const auto& lease : leases) lease->term().widen();
-  try_to_extend(leases);
-  return next_extension_of(*std::ranges::min(leases, {}, &KeyLease::remaining));
 }
 
 }  // namespace memcachedlock::detail
