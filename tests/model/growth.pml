@@ -88,8 +88,8 @@
 #endif
 
 /* Combinations of the flags in spec/lease_term.hpp: `widened` is hidden but no longer growing.
- * `provisional` is
- * a whole lease that no answer has confirmed yet, which the code recognizes by the time left. */
+ * `provisional` is a whole lease that no answer has confirmed yet, which the code recognizes by
+ * the time left. */
 mtype = { hidden_growing, widened, growing, provisional, whole };
 mtype = { word, rewrite, stored };
 mtype = { waits, holds, has_released };
