@@ -92,7 +92,7 @@ class MEMCACHEDLOCK_WARN_UNUSED PostgresLock {
     if (held_) refuse_to_wait_for_itself();
     const auto outer = Connections::find(connection_, key_);
     if (!outer) return acquire({}, "SELECT pg_try_advisory_lock(hashtextextended($1, 0))");
-    const auto is_nested = [](const Hold& hold) { return hold.levels > 1; };
+    const auto is_nested = [](const Hold& hold) { return hold.depth > 1; };
     if (is_of_this_thread(*outer) && Connections::find_if(connection_, is_nested)) nest_in(*outer);
     return held_;
   }
@@ -131,7 +131,7 @@ class MEMCACHEDLOCK_WARN_UNUSED PostgresLock {
   void unlock() noexcept {
     if (!std::exchange(held_, false)) return;
     const auto hold = Connections::find(connection_, key_);
-    const bool is_last = !hold || hold->levels == 1;
+    const bool is_last = !hold || hold->depth == 1;
     const bool in_transaction = is_last && release();
     Connections::remove(connection_, key_, in_transaction);
   }

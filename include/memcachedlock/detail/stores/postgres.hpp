@@ -89,12 +89,12 @@ class MEMCACHEDLOCK_EXPORT LockedConnections {
   struct Hold {
     PostgresSession session;
     std::uint64_t thread = this_thread();
-    int levels = 0;  ///< the number of nested objects that share it
+    int depth = 0;  ///< the number of nested objects that share it
   };
 
   static void add(pqxx::connection& connection, const std::string& key, PostgresSession session) {
     const std::lock_guard lock(mutex);
-    ++keys[&connection].try_emplace(key, Hold{.session = session}).first->second.levels;
+    ++keys[&connection].try_emplace(key, Hold{.session = session}).first->second.depth;
     set_reconnect(connection, Reconnect::forbidden);
   }
   [[nodiscard]] static std::optional<Hold> find(pqxx::connection& connection,
@@ -126,7 +126,7 @@ class MEMCACHEDLOCK_EXPORT LockedConnections {
     const auto found = keys.find(&connection);
     if (found == keys.end()) return;
     const auto hold = found->second.find(key);
-    if (hold != found->second.end() && --hold->second.levels == 0) found->second.erase(hold);
+    if (hold != found->second.end() && --hold->second.depth == 0) found->second.erase(hold);
     if (!found->second.empty()) return;
     keys.erase(found);
     if (for_good) return;

@@ -18,7 +18,7 @@ namespace memcachedlock::detail {
 class DeadlockWatch {
  public:
   /// `earlier` are the keys that the same acquire has got so far. Makes no request.
-  DeadlockWatch(SharedSpec wanted, std::span<const KeyLevel> earlier);
+  DeadlockWatch(SharedSpec wanted, std::span<const KeyHold> earlier);
   /// Removes the marks by a request. Those that it can't remove expire.
   ~DeadlockWatch();
   DeadlockWatch(const DeadlockWatch&) = delete;

@@ -26,11 +26,11 @@ constexpr std::size_t longest_cycle = 64;
 
 }  // namespace
 
-DeadlockWatch::DeadlockWatch(SharedSpec wanted, std::span<const KeyLevel> earlier)
+DeadlockWatch::DeadlockWatch(SharedSpec wanted, std::span<const KeyHold> earlier)
     : wanted_(std::move(wanted)) {
   for (const auto& lease : own_leases()) add(lease);
-  for (const KeyLevel& key : earlier) {
-    if (key.kind == KeyLevel::Kind::acquired) add(key.lease);
+  for (const KeyHold& key : earlier) {
+    if (key.kind == KeyHold::Kind::acquired) add(key.lease);
   }
   if (!held_.empty()) next_check_ = began_ + first_deadlock_check;
 }

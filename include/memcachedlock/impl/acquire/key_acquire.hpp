@@ -17,7 +17,7 @@
 namespace memcachedlock::detail {
 
 /// How an acquire has ended for one key.
-struct KeyLevel {
+struct KeyHold {
   enum class Kind {
     none,        ///< the key was not acquired
     acquired,    ///< `lease` is new
@@ -54,7 +54,7 @@ class KeyAcquire : public Operation {
   }
 
   /// After the last step: the level, which the caller must leave unless its kind is `none`.
-  [[nodiscard]] const KeyLevel& result() const noexcept { return result_; }
+  [[nodiscard]] const KeyHold& result() const noexcept { return result_; }
   [[nodiscard]] bool is_contended() const noexcept { return is_contended_; }
   [[nodiscard]] Clock::time_point started() const noexcept { return started_; }
   /// Returns until when the acquire can't go on, because its server has restarted or is away.
@@ -101,7 +101,7 @@ class KeyAcquire : public Operation {
     } catch (const std::bad_alloc&) {
       return false;
     }
-    result_ = {KeyLevel::Kind::unprotected, nullptr};
+    result_ = {KeyHold::Kind::unprotected, nullptr};
     is_contended_ = false;
     return true;
   }
@@ -142,7 +142,7 @@ class KeyAcquire : public Operation {
   bool has_warned_of_guard_ = false;
   bool may_be_nested_ = true;            // false once that was warned of, or ruled out
   std::shared_ptr<KeyLease> own_lease_;  // for which this thread waits
-  KeyLevel result_;
+  KeyHold result_;
 };
 
 }  // namespace memcachedlock::detail

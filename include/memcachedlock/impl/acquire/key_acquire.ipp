@@ -42,7 +42,7 @@ KeyAcquire::~KeyAcquire() {
 std::optional<Pending> KeyAcquire::step(bool cancelled) {
   const NoCancellation meanwhile;  // pthread_cancel() takes effect while the thread sleeps
   (void)notice_fork();
-  assert(result_.kind == KeyLevel::Kind::none);
+  assert(result_.kind == KeyHold::Kind::none);
   std::optional<Pending> next;
   {
     const EventBuffer buffer;
@@ -84,7 +84,7 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
     return Reentry::none;
   }
   if (is_lost) {
-    const LeaseLost error = lost_in_outer_level(lock_at());
+    const LeaseLost error = lost_in_outer_hold(lock_at());
     // A ZLock may go on unlocked, because the store behind it refuses conflicting writes.
     if (spec().type == LockType::zlock) {
       proceed_unlocked(error.what(), std::move(lease));
@@ -129,7 +129,7 @@ KeyAcquire::Reentry KeyAcquire::join(const std::shared_ptr<KeyLease>& held) {
   }
 
   held->renew_if_asked(spec().options);
-  result_ = {KeyLevel::Kind::reentered, held};
+  result_ = {KeyHold::Kind::reentered, held};
   return Reentry::entered;
 }
 
@@ -183,7 +183,7 @@ void KeyAcquire::succeed(const std::shared_ptr<KeyLease>& lease) {
     throw;
   }
 
-  result_ = {KeyLevel::Kind::acquired, lease};
+  result_ = {KeyHold::Kind::acquired, lease};
   notify_end(EventKind::acquired);
 }
 
@@ -192,7 +192,7 @@ std::shared_ptr<KeyLease> KeyAcquire::register_lease(const std::shared_ptr<KeyLe
 }
 
 void KeyAcquire::proceed_unlocked(std::string_view why, std::shared_ptr<KeyLease> lost) {
-  result_ = {KeyLevel::Kind::unprotected, std::move(lost)};
+  result_ = {KeyHold::Kind::unprotected, std::move(lost)};
   notify_end(EventKind::proceeded_unlocked, why);
 }
 

@@ -24,7 +24,7 @@ class Displaced {
   Displaced(const Displaced&) = delete;
   Displaced& operator=(const Displaced&) = delete;
   void by(std::shared_ptr<KeyLease>& entry, const std::shared_ptr<KeyLease>& next) {
-    if (entry && entry != next && entry->reentry.levels == 0) lease_ = entry;
+    if (entry && entry != next && entry->reentry.hold_count == 0) lease_ = entry;
     entry = next;
   }
   void add(const std::shared_ptr<KeyLease>& lease) { lease_ = lease; }
@@ -59,7 +59,7 @@ SingleLease& reservable(KeyLease& lease) {
 
 }  // namespace
 
-LeaseLost lost_in_outer_level(const LockAt& lock) {
+LeaseLost lost_in_outer_hold(const LockAt& lock) {
   LeaseLost error(fmt::format("the lease on \"{}\" was lost further out, in an enclosing lock; "
                               "release all nesting levels before acquiring it again",
                               lock->key.text()),
@@ -80,15 +80,15 @@ ReentryTable::Entered ReentryTable::enter(const LockSpec& spec, const OwnerId& o
   if (found == part.leases.end()) return {};
   const std::shared_ptr<KeyLease>& lease = found->second;
   if (lease->reentry.is_resuming) return {.is_busy = true};
-  if (lease->reentry.levels == 0) {
+  if (lease->reentry.hold_count == 0) {
     if (lease->state() != KeyLease::State::reserved) return {};
-    lease->reentry.levels = 1;
+    lease->reentry.hold_count = 1;
     lease->reentry.is_resuming = true;
     return {.lease = lease, .is_reserved = true};
   }
   if (!lease->is_held()) return {.lease = lease, .is_lost = true};
   if (!lease->spec().covers(spec)) raise_not_covered(lease->lock_at(), spec);
-  ++lease->reentry.levels;
+  ++lease->reentry.hold_count;
   return {.lease = lease};
 }
 
@@ -98,8 +98,8 @@ void ReentryTable::end_resume(const OwnerId& owner, const std::shared_ptr<KeyLea
   Displaced displaced;
   const MutexLock lock(part.mutex);
   lease->reentry.is_resuming = false;
-  assert(lease->reentry.levels > 0);
-  if (--lease->reentry.levels > 0) return;
+  assert(lease->reentry.hold_count > 0);
+  if (--lease->reentry.hold_count > 0) return;
   const auto found = part.leases.find(name);
   const bool is_there = found != part.leases.end() && found->second == lease;
   if (lease->state() != KeyLease::State::reserved) {
@@ -122,7 +122,7 @@ std::vector<std::shared_ptr<KeyLease>> ReentryTable::leases_of(const OwnerId& ow
     const MutexLock lock(one.mutex);
     for (const auto& [name, lease] : one.leases) {
       const bool is_of_owner = name.number == owner.number() && name.owner == owner.name();
-      if (is_of_owner && lease->reentry.levels > 0) leases.push_back(lease);
+      if (is_of_owner && lease->reentry.hold_count > 0) leases.push_back(lease);
     }
   }
   return leases;
@@ -134,7 +134,7 @@ bool ReentryTable::is_abandoned(const OwnerId& owner, const std::shared_ptr<KeyL
   const MutexLock lock(part.mutex);
   const auto found = part.leases.find(name);
   const bool is_there = found != part.leases.end() && found->second == lease;
-  return !is_there && lease->reentry.levels == 0 && !lease->reentry.is_resuming;
+  return !is_there && lease->reentry.hold_count == 0 && !lease->reentry.is_resuming;
 }
 
 std::shared_ptr<KeyLease> ReentryTable::put(const OwnerId& owner,
@@ -153,11 +153,11 @@ std::shared_ptr<KeyLease> ReentryTable::put(const OwnerId& owner,
     // enter() has counted this entry already. Other threads of the owner may have entered since the
     // lease was resumed.
     if (entry == lease) return entry;
-    --lease->reentry.levels;
+    --lease->reentry.hold_count;
   }
-  if (entry == nullptr || entry->reentry.levels == 0 || !entry->is_held())
+  if (entry == nullptr || entry->reentry.hold_count == 0 || !entry->is_held())
     displaced.by(entry, lease);
-  ++entry->reentry.levels;
+  ++entry->reentry.hold_count;
   return entry;
 }
 
@@ -166,8 +166,8 @@ bool ReentryTable::leave(const OwnerId& owner, const std::shared_ptr<KeyLease>& 
   const NameView name(lease->spec(), owner);
   Shard& part = shard(name);
   const MutexLock lock(part.mutex);
-  assert(lease->reentry.levels > 0);
-  if (--lease->reentry.levels > 0) return false;
+  assert(lease->reentry.hold_count > 0);
+  if (--lease->reentry.hold_count > 0) return false;
   const auto found = part.leases.find(name);
   if (how == Leaving::to_release && found != part.leases.end() && found->second == lease)
     part.leases.erase(found);
@@ -179,7 +179,7 @@ void ReentryTable::forget(const OwnerId& owner, const std::shared_ptr<KeyLease>&
   Shard& part = shard(name);
   const MutexLock lock(part.mutex);
   const auto found = part.leases.find(name);
-  if (found != part.leases.end() && found->second == lease && lease->reentry.levels == 0) {
+  if (found != part.leases.end() && found->second == lease && lease->reentry.hold_count == 0) {
     part.leases.erase(found);
   }
 }
@@ -191,7 +191,7 @@ void ReentryTable::drop_reservation(const LockSpec& spec, const OwnerId& owner) 
   Displaced displaced;
   const MutexLock lock(part.mutex);
   const auto found = part.leases.find(name);
-  if (found == part.leases.end() || found->second->reentry.levels > 0) return;
+  if (found == part.leases.end() || found->second->reentry.hold_count > 0) return;
   displaced.add(found->second);
   part.leases.erase(found);
 }

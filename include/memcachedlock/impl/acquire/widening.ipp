@@ -32,17 +32,17 @@ void try_to_extend(std::vector<std::shared_ptr<KeyLease>>& leases) {
   }
 }
 
-bool reveal_to(const LockSpec& level, const std::shared_ptr<KeyLease>& lease) {
+bool reveal_to(const LockSpec& inner, const std::shared_ptr<KeyLease>& lease) {
   LeaseTerm& term = lease->term();
-  if (!term.is_too_short_for(level, lease->remaining())) {
-    if (level.relies_on_lease && term.is_unseen()) term.reveal();
+  if (!term.is_too_short_for(inner, lease->remaining())) {
+    if (inner.relies_on_lease && term.is_unseen()) term.reveal();
     return true;
   }
 
   // Growth stops first, because the extension would ask for the next short term otherwise.
   term.widen();
   try {
-    const auto least = level.is_soft() ? term.length() : level.options.timeout;
+    const auto least = inner.is_soft() ? term.length() : inner.options.timeout;
     if (!extend_to_whole({&lease, 1}, least)) return false;
   } catch (const std::exception&) {  // no answer, or no memory
     if (term.is_hidden()) return false;

@@ -145,7 +145,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
 
   /// The owner's use of the lease. The mutex of the ReentryTable guards it.
   struct Reentry {
-    unsigned levels = 0;
+    unsigned hold_count = 0;
     bool is_resuming = false;  ///< a thread of the owner is resuming the reservation
   } reentry;
   /// See acquire/self_wait.hpp.

@@ -61,11 +61,11 @@ class SingleLease final : public KeyLease {
   void add(Granted&& second);
   /// Must be called once, after add(): see WatchedEntry.
   void watch_for_restarts() noexcept;
-  /// Returns whether `level` has a restart guard that this lease, which is that of a ZLock, lacks.
-  [[nodiscard]] bool lacks_guard_of(const LockSpec& level) const noexcept;
+  /// Returns whether `inner` has a restart guard that this lease, which is that of a ZLock, lacks.
+  [[nodiscard]] bool lacks_guard_of(const LockSpec& inner) const noexcept;
   /// Decides by that guard whether the level may enter, and writes `^granted` if so. Returns
   /// nothing if a server has lost the lease, which is then lost. Throws Unavailable, ServerError.
-  [[nodiscard]] std::optional<Admission> admit(const LockSpec& level);
+  [[nodiscard]] std::optional<Admission> admit(const LockSpec& inner);
   /// Lets the entries return after a restart from now on.
   void adopt_guard() noexcept;
 

@@ -257,12 +257,12 @@ void SingleLease::remove_in_shared_requests(std::span<ReleaseCall> calls, Await 
 
 // The restart guard of an inner level (PROTOCOL.md, "Rules of restarts")
 
-bool SingleLease::lacks_guard_of(const LockSpec& level) const noexcept {
-  return level.options.restart_guard != RestartGuard::off && spec().type == LockType::zlock &&
+bool SingleLease::lacks_guard_of(const LockSpec& inner) const noexcept {
+  return inner.options.restart_guard != RestartGuard::off && spec().type == LockType::zlock &&
          !entries_.first().own.may_return.load();
 }
 
-std::optional<Admission> SingleLease::admit(const LockSpec& level) {
+std::optional<Admission> SingleLease::admit(const LockSpec& inner) {
   // Nobody has watched the server so far. The watch will notice only a recent loss within the
   // pause.
   constexpr milliseconds recent{300};
@@ -277,7 +277,7 @@ std::optional<Admission> SingleLease::admit(const LockSpec& level) {
       return mark_lost();
 
     admission =
-        spec().cluster->prepare(server, key, level.options.timeout, level.options.restart_guard);
+        spec().cluster->prepare(server, key, inner.options.timeout, inner.options.restart_guard);
     if (admission.open && !write_granted_memo(server, key.text(), admission)) mark_lost();
   });
   return was_lost() ? std::nullopt : std::optional(admission);

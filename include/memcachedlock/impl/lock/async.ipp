@@ -27,9 +27,9 @@ class LoopAcquire final : public BackgroundOperation {
         must_succeed_(!limit),
         wait_(driver.wait(limit ? limit : longest_wait(keys_->first()))),
         done_(std::move(done)),
-        next_(lock.levels(), *keys_, wait_.how),
-        full_(join_pending_calls(*keys_, next_.level(), wait_)),
-        acquire_(*keys_, next_.level(), wait_) {}
+        next_(lock.holds(), *keys_, wait_.how),
+        full_(join_pending_calls(*keys_, next_.hold(), wait_)),
+        acquire_(*keys_, next_.hold(), wait_) {}
 
   [[nodiscard]] Pending first_step() const override { return Pending::now_at(acquire_.server()); }
   [[nodiscard]] bool skips(Server& server) const override {
@@ -66,7 +66,7 @@ class LoopAcquire final : public BackgroundOperation {
                     key, acquire_.server().name());
   }
   void report(std::exception_ptr error) override {
-    if (!acquire_.has_succeeded()) next_.level().leave_pending_calls();  // the caller may try again
+    if (!acquire_.has_succeeded()) next_.hold().leave_pending_calls();  // the caller may try again
     done_(std::move(error), acquire_.has_succeeded());
   }
 
@@ -75,7 +75,7 @@ class LoopAcquire final : public BackgroundOperation {
   const bool must_succeed_;
   Wait wait_;
   const AsyncAcquire::Done done_;
-  LevelTable::NewLevel next_;
+  HoldTable::NewHold next_;
   const std::optional<LockAt> full_;  // the key whose `max_pending` has refused the acquire
   SetAcquire acquire_;
 };

@@ -29,12 +29,12 @@ BasicLock::BasicLock(const MemcachedClient& client, std::string_view key,
 
 BasicLock::BasicLock(BasicLock&& other) noexcept {
   new (storage_.data()) LockCore(other.core().keys());
-  core().levels().take_all(other.core().levels());
+  core().holds().take_all(other.core().holds());
 }
 
 BasicLock::BasicLock(BasicLock& whole, detail::OwnHolds /*part*/) {
   new (storage_.data()) LockCore(whole.core().keys());
-  core().levels().take_own(whole.core().levels());
+  core().holds().take_own(whole.core().holds());
 }
 
 BasicLock::~BasicLock() { core().~LockCore(); }

@@ -8,8 +8,8 @@
 #include <string_view>
 
 #include "../lease/releasing.hpp"
-#include "level_table.hpp"
-#include "lock_level.hpp"
+#include "hold_table.hpp"
+#include "lock_hold.hpp"
 
 namespace memcachedlock::detail {
 
@@ -32,7 +32,7 @@ class LockCore {
   void take_all(LockCore& other) noexcept;
 
   [[nodiscard]] const std::shared_ptr<const LockKeys>& keys() const noexcept { return keys_; }
-  [[nodiscard]] LevelTable& levels() const noexcept { return levels_; }
+  [[nodiscard]] HoldTable& holds() const noexcept { return holds_; }
 
   void lock(Access access, const std::stop_token& stop);
   [[nodiscard]] bool try_lock(Access access, Limit limit, const std::stop_token& stop);
@@ -69,7 +69,7 @@ class LockCore {
   [[nodiscard]] std::shared_ptr<const LockKeys> keys_for(Access access) const;
 
   std::shared_ptr<const LockKeys> keys_;
-  mutable LevelTable levels_;
+  mutable HoldTable holds_;
 };
 
 }  // namespace memcachedlock::detail

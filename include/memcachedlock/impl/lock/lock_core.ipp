@@ -1,7 +1,7 @@
 // The lock object. Lock, RLock, ZLock and LockSet all forward to it, and a Lock is a set of one
 // key.
 //
-// Each successful acquire leaves a *level* in the object's LevelTable: the leases of its keys, and
+// Each successful acquire leaves a *level* in the object's HoldTable: the leases of its keys, and
 // the thread that may release them. An RLock that is entered twice has two levels with the same
 // lease.
 //
@@ -69,13 +69,13 @@ void raise_if_any_guarded(LockRef lock) {
 
 std::optional<LockAt> LockCore::acquire(Access access, Limit limit, const std::stop_token& stop,
                                         OnRefusal on_refusal) {
-  using Entrance = LevelTable::NewLevel::Entrance;
+  using Entrance = HoldTable::NewHold::Entrance;
   const KeepErrno unchanged;
   const auto keys = keys_for(access);
   ThreadDriver driver(limit, stop);
-  LevelTable::NewLevel next(levels_, *keys, driver.wait().how);
+  HoldTable::NewHold next(holds_, *keys, driver.wait().how);
 
-  if (auto full = join_pending_calls(*keys, next.level(), driver.wait())) {
+  if (auto full = join_pending_calls(*keys, next.hold(), driver.wait())) {
     if (on_refusal == OnRefusal::raise) raise_overloaded(*full);
     return full;
   }
@@ -88,10 +88,10 @@ std::optional<LockAt> LockCore::acquire(Access access, Limit limit, const std::s
     return busy;
   };
   std::optional<Turns> turns;
-  if (is_soft && next.level().is_exclusive && !next.is_inner())
-    turns.emplace(*keys, next.level(), driver);
+  if (is_soft && next.hold().is_exclusive && !next.is_inner())
+    turns.emplace(*keys, next.hold(), driver);
   for (;;) {
-    SetAcquire acquire(*keys, next.level(), driver.wait());
+    SetAcquire acquire(*keys, next.hold(), driver.wait());
     if (turns) acquire.use(*turns);
 
     // Only a ZLock that may run unlocked can end a deadlock, by doing so. A wait with a limit ends
@@ -104,7 +104,7 @@ std::optional<LockAt> LockCore::acquire(Access access, Limit limit, const std::s
     if (!acquire.has_succeeded()) return give_up(acquire.busy());
 
     if (turns && !turns->take()) {
-      next.level().prepare(keys->specs.size());
+      next.hold().prepare(keys->specs.size());
       continue;
     }
 
@@ -120,7 +120,7 @@ std::shared_ptr<const LockKeys> LockCore::keys_for(Access access) const {
   if (access == Access::as_configured) return keys_;
   const LockOptions& options = keys_->first().options;
   if (options.slots > 1) refuse_shared(options.slots);
-  return options.mode == Mode::shared ? keys_ : levels_.as_shared(*keys_);
+  return options.mode == Mode::shared ? keys_ : holds_.as_shared(*keys_);
 }
 
 // Release
@@ -147,15 +147,15 @@ void LockCore::unlock() noexcept {
 }
 
 Departure LockCore::leave(const ThreadLife& thread, Leaving how) {
-  auto departure = levels_.leave(*keys_, thread, how);
+  auto departure = holds_.leave(*keys_, thread, how);
   if (!departure) raise_not_held(keys_->first());
   return *std::move(departure);
 }
 
 /// If several objects end at once and their server hangs, only the first one waits for it.
 void LockCore::release_all() noexcept {
-  levels_.open();
-  while (const auto left = levels_.leave(*keys_, nullptr, Leaving::to_release)) {
+  holds_.open_to_all_threads();
+  while (const auto left = holds_.leave(*keys_, nullptr, Leaving::to_release)) {
     const KeepErrno unchanged;
     const NoCancellation meanwhile;
     const FailFastScope scope(Clock::now() - std::chrono::seconds(1));
@@ -168,7 +168,7 @@ void LockCore::release_all() noexcept {
 void LockCore::take_all(LockCore& other) noexcept {
   release_all();
   keys_ = other.keys_;
-  levels_.take_all(other.levels_);
+  holds_.take_all(other.holds_);
 }
 
 /// If a server hangs, only the first of its keys waits for it.
@@ -189,19 +189,19 @@ void LockCore::reserve(std::chrono::milliseconds time) {
 // While the lock is held
 
 void LockCore::waive_at_least() noexcept {
-  levels_.visit(known_thread_life(), Whose::own_or_handed_over, [](const LockLevel* level, bool) {
-    if (level == nullptr) return;
-    for (const KeyLevel& key : level->keys) {
+  holds_.visit(known_thread_life(), Whose::own_or_handed_over, [](const LockHold* hold, bool) {
+    if (hold == nullptr) return;
+    for (const KeyHold& key : hold->keys) {
       if (key.lease) key.lease->waive_at_least();
     }
   });
 }
 
 SmallArray<std::shared_ptr<KeyLease>> LockCore::leases(const ThreadLife& thread) const {
-  return levels_.visit(thread, Whose::own_or_handed_over, [&](const LockLevel* level, bool) {
-    if (level == nullptr || level->is_inherited()) raise_not_held(keys_->first());
-    SmallArray<std::shared_ptr<KeyLease>> all(level->keys.size());
-    std::ranges::transform(level->keys, all.begin(), [](const KeyLevel& key) {
+  return holds_.visit(thread, Whose::own_or_handed_over, [&](const LockHold* hold, bool) {
+    if (hold == nullptr || hold->is_inherited()) raise_not_held(keys_->first());
+    SmallArray<std::shared_ptr<KeyLease>> all(hold->keys.size());
+    std::ranges::transform(hold->keys, all.begin(), [](const KeyHold& key) {
       return key.is_locked() ? key.lease : nullptr;
     });
     return all;
@@ -217,32 +217,32 @@ bool LockCore::extend() {
 }
 
 bool LockCore::owns_lock() const {
-  return levels_.visit(known_thread_life(), Whose::own, [](const LockLevel* level, bool) {
-    return level != nullptr && level->is_held();
+  return holds_.visit(known_thread_life(), Whose::own, [](const LockHold* hold, bool) {
+    return hold != nullptr && hold->is_held();
   });
 }
 
 std::shared_ptr<LeaseView> LockCore::lease() const {
-  return levels_.visit(known_thread_life(), Whose::own_or_handed_over,
-                       [&](LockLevel* level, bool is_in_use) {
-                         if (level != nullptr) return level->view(*keys_);
-                         return is_in_use ? empty_lease(*keys_, FencingToken::refused()) : nullptr;
-                       });
+  return holds_.visit(known_thread_life(), Whose::own_or_handed_over,
+                      [&](LockHold* hold, bool is_in_use) {
+                        if (hold != nullptr) return hold->view(*keys_);
+                        return is_in_use ? empty_lease(*keys_, FencingToken::refused()) : nullptr;
+                      });
 }
 
 LockAt LockCore::lock_at() const noexcept {
-  return levels_.visit(
-      known_thread_life(), Whose::own_or_handed_over, [&](const LockLevel* level, bool) {
-        const bool has_lease = level != nullptr && level->keys[0].lease;
-        return has_lease ? level->keys[0].lease->lock_at() : LockAt(keys_->specs[0]);
-      });
+  return holds_.visit(known_thread_life(), Whose::own_or_handed_over,
+                      [&](const LockHold* hold, bool) {
+                        const bool has_lease = hold != nullptr && hold->keys[0].lease;
+                        return has_lease ? hold->keys[0].lease->lock_at() : LockAt(keys_->specs[0]);
+                      });
 }
 
 void LockCore::notify(EventKind kind, int attempt, std::string_view detail) const noexcept {
   Event event{.kind = kind, .attempt = attempt, .detail = detail};
-  levels_.visit(known_thread_life(), Whose::own, [&](const LockLevel* level, bool) {
-    const bool has_one_lease = level != nullptr && level->keys.size() == 1 && level->keys[0].lease;
-    if (has_one_lease) event.token = level->keys[0].lease->event_token();
+  holds_.visit(known_thread_life(), Whose::own, [&](const LockHold* hold, bool) {
+    const bool has_one_lease = hold != nullptr && hold->keys.size() == 1 && hold->keys[0].lease;
+    if (has_one_lease) event.token = hold->keys[0].lease->event_token();
   });
   lock_at().notify(event);
 }

@@ -41,7 +41,7 @@ LockSet& LockSet::operator=(LockSet&& other) noexcept {
   if (this == &other) return *this;
   if (state_) core().release_all();
   state_ = std::move(other.state_);
-  if (state_) core().levels().open();
+  if (state_) core().holds().open_to_all_threads();
   return *this;
 }
 
@@ -76,7 +76,7 @@ std::stop_token LockSet::lost() const { return lease().lost(); }
 const std::vector<std::string>& LockSet::keys() const { return state_->keys; }
 
 const std::vector<std::string>& LockSet::lost_keys() const {
-  return core().levels().lost_keys(*core().keys(), detail::known_thread_life());
+  return core().holds().lost_keys(*core().keys(), detail::known_thread_life());
 }
 
 FencingToken LockSet::fencing_token(std::string_view key) const {

@@ -6,7 +6,7 @@
 #include <string_view>
 #include <vector>
 
-#include "lock_level.hpp"
+#include "lock_hold.hpp"
 
 namespace memcachedlock::detail {
 

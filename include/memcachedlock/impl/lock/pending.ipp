@@ -37,15 +37,15 @@ void skip_server_if_it_is_to_blame(const LockAt& busy, double share) {
 
 }  // namespace
 
-std::optional<LockAt> join_pending_calls(const LockKeys& keys, LockLevel& level, const Wait& wait) {
-  if (!level.is_on_loop) level.thread_mark = this_thread_mark();
+std::optional<LockAt> join_pending_calls(const LockKeys& keys, LockHold& hold, const Wait& wait) {
+  if (!hold.is_on_loop) hold.thread_mark = this_thread_mark();
   for (std::size_t at = 0; at < keys.specs.size(); ++at) {
     const SharedSpec& spec = keys.specs[at];
-    level.pending[at] =
-        PendingCall::join(spec, level.owner, limit_for(*spec, level.owner), wait.deadline);
-    const std::optional<PendingCall>& call = level.pending[at];
+    hold.pending[at] =
+        PendingCall::join(spec, hold.owner, limit_for(*spec, hold.owner), wait.deadline);
+    const std::optional<PendingCall>& call = hold.pending[at];
     if (!call) {
-      level.leave_pending_calls();
+      hold.leave_pending_calls();
       report_refusal(LockAt(spec));
       return LockAt(spec);
     }

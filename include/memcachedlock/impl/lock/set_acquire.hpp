@@ -13,7 +13,7 @@
 #include "../lease/extension.hpp"
 #include "../lease/releasing.hpp"
 #include "../majority/majority_acquire.hpp"
-#include "lock_level.hpp"
+#include "lock_hold.hpp"
 #include "turns.hpp"
 
 namespace memcachedlock::detail {
@@ -25,9 +25,9 @@ namespace memcachedlock::detail {
 /// again.
 class SetAcquire final : public Operation {
  public:
-  /// Fills in `level`, and skips the keys that are unprotected there. Keeps references to all
+  /// Fills in `hold`, and skips the keys that are unprotected there. Keeps references to all
   /// three. Makes no request.
-  SetAcquire(const LockKeys& keys, LockLevel& level, Wait& wait);
+  SetAcquire(const LockKeys& keys, LockHold& hold, Wait& wait);
   /// Gives all keys back unless the acquire has succeeded. On an event loop that is done in the
   /// background.
   ~SetAcquire() override;
@@ -75,7 +75,7 @@ class SetAcquire final : public Operation {
   std::optional<Pending> watch_for_deadlock(Pending pending);
   /// Calls look_ahead() if that is due. Returns when it is due next.
   Clock::time_point watch_later_records();
-  void schedule_extension(const KeyLevel& key);
+  void schedule_extension(const KeyHold& key);
   [[nodiscard]] bool needs_fresh_leases() const;
   [[nodiscard]] bool holds_all_so_far() const;
   void end(std::size_t key) noexcept;
@@ -85,7 +85,7 @@ class SetAcquire final : public Operation {
   void give_back() noexcept;
 
   const LockKeys& keys_;
-  LockLevel& level_;
+  LockHold& hold_;
   Wait& wait_;
   SmallArray<Member> members_;
   Phase phase_ = Phase::acquire;

@@ -15,8 +15,8 @@ namespace {
 
 /// Whether the acquire has used up more of a strict key's lease than its own requests explain. It
 /// may have waited for another key, for a second replica, or for the second home in a move.
-bool has_aged(const KeyLevel& key) {
-  if (key.kind != KeyLevel::Kind::acquired || key.lease->spec().is_soft()) return false;
+bool has_aged(const KeyHold& key) {
+  if (key.kind != KeyHold::Kind::acquired || key.lease->spec().is_soft()) return false;
   const std::chrono::milliseconds length = key.lease->last_term();
   const Clock::duration requests = 4 * key.lease->lock_at().server().round_trips().last();
   return length - key.lease->remaining() >
@@ -25,10 +25,10 @@ bool has_aged(const KeyLevel& key) {
 
 }  // namespace
 
-SetAcquire::SetAcquire(const LockKeys& keys, LockLevel& level, Wait& wait)
-    : keys_(keys), level_(level), wait_(wait), members_(keys.specs.size()) {
+SetAcquire::SetAcquire(const LockKeys& keys, LockHold& hold, Wait& wait)
+    : keys_(keys), hold_(hold), wait_(wait), members_(keys.specs.size()) {
   for (std::size_t key = 0; key < members_.size(); ++key) {
-    members_[key].is_skipped = level_.keys[key].kind == KeyLevel::Kind::unprotected;
+    members_[key].is_skipped = hold_.keys[key].kind == KeyHold::Kind::unprotected;
   }
   const auto first = begin_next_key();
   server_ = first ? first->server : &busy().server();
@@ -94,7 +94,7 @@ std::optional<Pending> SetAcquire::begin_next_key() {
 bool SetAcquire::needs_fresh_leases() const {
   if (has_waited_ && members_.size() > 1) return true;
   const bool may_have_aged = has_waited_ || keys_.first().is_majority();
-  return may_have_aged && std::ranges::any_of(level_.keys, has_aged);
+  return may_have_aged && std::ranges::any_of(hold_.keys, has_aged);
 }
 
 void SetAcquire::begin(std::size_t key) {
@@ -102,9 +102,9 @@ void SetAcquire::begin(std::size_t key) {
   const SharedSpec& spec = keys_.specs[key];
   if (member.is_skipped) return;
   if (spec->is_majority()) {
-    member.acquire = &member.storage.emplace<MajorityAcquire>(spec, level_.owner, wait_);
+    member.acquire = &member.storage.emplace<MajorityAcquire>(spec, hold_.owner, wait_);
   } else {
-    member.acquire = &member.storage.emplace<SingleAcquire>(spec, level_.owner, wait_);
+    member.acquire = &member.storage.emplace<SingleAcquire>(spec, hold_.owner, wait_);
   }
 }
 
@@ -149,14 +149,14 @@ std::optional<Pending> SetAcquire::step_key(bool cancelled) {
   if (pending) return keep_waiting(*pending);
 
   deadlock_watch_.reset();
-  if (acquire.result().kind == KeyLevel::Kind::none) {
+  if (acquire.result().kind == KeyHold::Kind::none) {
     busy_ = acquire.busy();
     phase_ = Phase::give_back;
     return step_give_back();
   }
-  level_.keys[next_] = acquire.result();
+  hold_.keys[next_] = acquire.result();
   end(next_);
-  if (members_.size() > 1) schedule_extension(level_.keys[next_]);
+  if (members_.size() > 1) schedule_extension(hold_.keys[next_]);
   ++next_;
   return begin_next_key();
 }
@@ -167,7 +167,7 @@ std::optional<Pending> SetAcquire::keep_waiting(Pending pending) {
   const auto guarded = acquire.guarded_until();
   has_waited_ = has_waited_ || acquire.is_contended() || guarded;
   if (pending.socket != nullptr) pending.due = std::min(pending.due, watch_later_records());
-  if (std::ranges::none_of(level_.keys, &KeyLevel::is_locked)) return pending;
+  if (std::ranges::none_of(hold_.keys, &KeyHold::is_locked)) return pending;
   // The wait for one restarted or absent server must not block the keys at the others.
   if (guarded) return begin_again(*guarded);
 
@@ -179,7 +179,7 @@ std::optional<Pending> SetAcquire::keep_waiting(Pending pending) {
 std::optional<Pending> SetAcquire::watch_for_deadlock(Pending pending) {
   KeyAcquire& acquire = *members_[next_].acquire;
   if (!acquire.is_contended()) return pending;
-  if (!deadlock_watch_) deadlock_watch_.emplace(keys_.specs[next_], level_.keys);
+  if (!deadlock_watch_) deadlock_watch_.emplace(keys_.specs[next_], hold_.keys);
 
   if (const auto cycle = deadlock_watch_->check()) {
     acquire.pass_deadlock(*cycle);
@@ -199,7 +199,7 @@ Clock::time_point SetAcquire::watch_later_records() {
   return looked_ahead_at_ + period;
 }
 
-void SetAcquire::schedule_extension(const KeyLevel& key) {
+void SetAcquire::schedule_extension(const KeyHold& key) {
   if (key.is_locked()) extend_at_ = std::min(extend_at_, next_extension_of(*key.lease));
 }
 
@@ -207,8 +207,8 @@ void SetAcquire::schedule_extension(const KeyLevel& key) {
 /// it.
 std::optional<Pending> SetAcquire::begin_extension() {
   std::vector<std::shared_ptr<KeyLease>> leases;
-  for (const KeyLevel& key : level_.keys) {
-    const bool is_outer = key.kind == KeyLevel::Kind::reentered && key.lease->term().is_renewed();
+  for (const KeyHold& key : hold_.keys) {
+    const bool is_outer = key.kind == KeyHold::Kind::reentered && key.lease->term().is_renewed();
     if (!key.is_locked() || is_outer) continue;
     key.lease->restart_max_hold();
     leases.push_back(key.lease);
@@ -228,21 +228,21 @@ std::optional<Pending> SetAcquire::step_extension() {
   try {
     (void)extension_->finish();
   } catch (const Error&) {  // the leases run on unchanged
-    has_old_lease = std::ranges::any_of(level_.keys, has_aged);
+    has_old_lease = std::ranges::any_of(hold_.keys, has_aged);
   }
   extension_.reset();
   if (!holds_all_so_far()) return begin_again({});
   if (next_ == members_.size()) return has_old_lease ? begin_again({}) : finish();
 
   extend_at_ = Clock::time_point::max();
-  for (const KeyLevel& key : level_.keys) schedule_extension(key);
+  for (const KeyHold& key : hold_.keys) schedule_extension(key);
   phase_ = Phase::acquire;
   return Pending::now_at(members_[next_].acquire->server());
 }
 
 bool SetAcquire::holds_all_so_far() const {
-  return std::ranges::all_of(level_.keys, [](const KeyLevel& key) {
-    const bool is_spent = key.kind == KeyLevel::Kind::acquired && key.lease->is_spent();
+  return std::ranges::all_of(hold_.keys, [](const KeyHold& key) {
+    const bool is_spent = key.kind == KeyHold::Kind::acquired && key.lease->is_spent();
     return !key.is_locked() || (key.lease->is_held() && !is_spent);
   });
 }
@@ -251,8 +251,8 @@ bool SetAcquire::holds_all_so_far() const {
 std::optional<Pending> SetAcquire::finish() {
   if (members_.size() > 1 || phase_ == Phase::extend) {
     if (!holds_all_so_far()) return begin_again({});
-    for (const KeyLevel& key : level_.keys) {
-      if (key.kind != KeyLevel::Kind::acquired) continue;
+    for (const KeyHold& key : hold_.keys) {
+      if (key.kind != KeyHold::Kind::acquired) continue;
       key.lease->keep_until(Clock::now() + keys_.first().options.at_least);
       key.lease->restart_max_hold();
     }
@@ -318,8 +318,8 @@ std::optional<Pending> SetAcquire::step_give_back() {
       if (Server* const next = release_prefetched(next_, *server_)) return Pending::now_at(*next);
       end_from(next_);
       leave();
-      releasing_.emplace(level_.leaving, ReleaseOptions{.honour_at_least = false});
-      std::ranges::fill(level_.leaving, nullptr);
+      releasing_.emplace(hold_.leaving, ReleaseOptions{.honour_at_least = false});
+      std::ranges::fill(hold_.leaving, nullptr);
     }
     if (Server* const next = releasing_->step(*server_)) return Pending::now_at(*next);
   }
@@ -329,10 +329,9 @@ std::optional<Pending> SetAcquire::step_give_back() {
 
 /// Moves the keys that were acquired from the level into its `leaving`.
 void SetAcquire::leave() noexcept {
-  if (std::ranges::any_of(level_.keys, &KeyLevel::is_locked))
-    (void)level_.leave(Leaving::to_release);
+  if (std::ranges::any_of(hold_.keys, &KeyHold::is_locked)) (void)hold_.leave(Leaving::to_release);
   for (std::size_t key = 0; key < members_.size(); ++key) {
-    if (!members_[key].is_skipped) level_.keys[key] = {};
+    if (!members_[key].is_skipped) hold_.keys[key] = {};
   }
 }
 
@@ -347,8 +346,8 @@ void SetAcquire::give_back() noexcept {
   end_from(0);
   leave();
   const Await await = wait_.how == Waiting::event_loop ? Await::never : Await::always;
-  (void)release(level_.leaving, {.await = await, .honour_at_least = false});
-  std::ranges::fill(level_.leaving, nullptr);
+  (void)release(hold_.leaving, {.await = await, .honour_at_least = false});
+  std::ranges::fill(hold_.leaving, nullptr);
   next_ = 0;
   has_waited_ = false;
   extend_at_ = Clock::time_point::max();

@@ -6,7 +6,7 @@
 #include <vector>
 
 #include "../acquire/thread_driver.hpp"
-#include "lock_level.hpp"
+#include "lock_hold.hpp"
 
 namespace memcachedlock::detail {
 
@@ -16,10 +16,10 @@ namespace memcachedlock::detail {
 class Turns {
  public:
   /// May wait behind the calls that already take turns, because an acquire would overtake them.
-  Turns(const LockKeys& keys, const LockLevel& level, ThreadDriver& driver)
-      : keys_(keys), level_(level), driver_(driver) {
+  Turns(const LockKeys& keys, const LockHold& hold, ThreadDriver& driver)
+      : keys_(keys), hold_(hold), driver_(driver) {
     driver.wait().deferred = &deferred_;
-    for (const auto& call : level.pending) {
+    for (const auto& call : hold.pending) {
       if (!call->is_behind_turns()) continue;
       wait_behind_earlier_calls();
       break;
@@ -38,7 +38,7 @@ class Turns {
   }
   /// Call after each step of that acquire, with the result of the step.
   void after_step(std::size_t at, const KeyAcquire& acquire, const std::optional<Pending>& next) {
-    if (acquire.result().kind == KeyLevel::Kind::unprotected) {
+    if (acquire.result().kind == KeyHold::Kind::unprotected) {
       take_if_free(at);
     } else if (began_) {
       pass_on(at, next);
@@ -62,7 +62,7 @@ class Turns {
   void report(EventKind kind) noexcept;
 
   const LockKeys& keys_;
-  const LockLevel& level_;
+  const LockHold& hold_;
   ThreadDriver& driver_;
   std::vector<DeferredOutcome> deferred_;
   std::optional<Clock::time_point> began_;  // when the call first needed a turn

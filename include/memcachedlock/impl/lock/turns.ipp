@@ -16,10 +16,10 @@ namespace {
 constexpr std::chrono::milliseconds longest_turn{400};
 
 /// Returns until when the level may wait for its turns, if it begins `now`.
-Clock::time_point end_of_patience(const LockLevel& level, PendingCall::Deadline deadline,
+Clock::time_point end_of_patience(const LockHold& hold, PendingCall::Deadline deadline,
                                   Clock::time_point now) {
   // A call that has another key would use up that lease, or wait in a circle.
-  if (level.is_nested() || std::ranges::any_of(level.keys, &KeyLevel::is_locked)) return now;
+  if (hold.is_nested() || std::ranges::any_of(hold.keys, &KeyHold::is_locked)) return now;
   if (!deadline) return Clock::time_point::max();
 
   // The function must keep most of its time, and begin before the deadline even if the thread wakes
@@ -33,8 +33,8 @@ bool is_known_to_be_down(const LockAt& lock) {
   return lock.is_skipped() || lock.server().health().has_shared_failure();
 }
 
-void end_turns(const LockLevel& level, std::size_t from) {
-  for (const auto& call : std::span(level.pending).subspan(from)) call->end_turn();
+void end_turns(const LockHold& hold, std::size_t from) {
+  for (const auto& call : std::span(hold.pending).subspan(from)) call->end_turn();
 }
 
 /// Ends with the turn, or without it at `until` or by a cancellation.
@@ -69,12 +69,12 @@ void Turns::wait_behind_earlier_calls() {
   // A call with a time limit could fail for this wait: another process may take the lock meanwhile,
   // or too little time may remain for a network timeout.
   const auto has_deadline = [](const auto& call) { return call->deadline().has_value(); };
-  if (driver_.wait().deadline || std::ranges::any_of(level_.pending, has_deadline)) return;
-  if (level_.is_nested()) return;
+  if (driver_.wait().deadline || std::ranges::any_of(hold_.pending, has_deadline)) return;
+  if (hold_.is_nested()) return;
 
   began_ = Clock::now();
   for (std::size_t at = 0; at < keys_.specs.size(); ++at) {
-    if (!level_.pending[at]->is_behind_turns()) continue;
+    if (!hold_.pending[at]->is_behind_turns()) continue;
     // The acquire reports a cancellation, and throws Cancelled.
     if (wait_for_turn(at, Clock::time_point::max()) == Waited::cancelled) return;
   }
@@ -99,16 +99,16 @@ void Turns::take_if_free(std::size_t at) {
 /// order.
 void Turns::pass_on(std::size_t at, const std::optional<Pending>& next) const {
   if (!next) {
-    if (needs_turn(at)) level_.pending[at]->end_turn();  // an outer level keeps its turn
+    if (needs_turn(at)) hold_.pending[at]->end_turn();  // an outer level keeps its turn
   } else if (next->is_in_local_queue || next->socket != nullptr) {
-    end_turns(level_, 0);
+    end_turns(hold_, 0);
   }
 }
 
 bool Turns::take_after_outage() {
   bool may_be_back = false;
   for (std::size_t at = 0; at < keys_.specs.size(); ++at) {
-    const auto until = end_of_patience(level_, level_.pending[at]->deadline(), *began_);
+    const auto until = end_of_patience(hold_, hold_.pending[at]->deadline(), *began_);
     const Waited waited = wait_for_turn(at, until);
     if (waited == Waited::cancelled)
       return false;  // the acquire reports that, and throws Cancelled
@@ -124,16 +124,16 @@ bool Turns::take_after_outage() {
 
 /// One turn serves all levels of a call, so a slow call delays its key only once.
 bool Turns::needs_turn(std::size_t at) const {
-  const bool may_be_inner = level_.is_nested() || keys_.first().has_common_owner();
-  return !level_.keys[at].is_locked() && !(may_be_inner && level_.pending[at]->shares_place());
+  const bool may_be_inner = hold_.is_nested() || keys_.first().has_common_owner();
+  return !hold_.keys[at].is_locked() && !(may_be_inner && hold_.pending[at]->shares_place());
 }
 
 Turns::Waited Turns::wait_for_turn(std::size_t at, Clock::time_point until) {
   if (!needs_turn(at)) return Waited::no;
   try {
-    TurnWait turn(*keys_.specs[at], *level_.pending[at], driver_.wait(), until);
+    TurnWait turn(*keys_.specs[at], *hold_.pending[at], driver_.wait(), until);
     if (!turn.step(/*cancelled=*/false)) return Waited::no;
-    end_turns(level_, at + 1);  // sets wait in key order, so that they cannot deadlock
+    end_turns(hold_, at + 1);  // sets wait in key order, so that they cannot deadlock
     driver_.run(turn);
     return turn.was_cancelled() ? Waited::cancelled : Waited::yes;
   } catch (const std::bad_alloc&) {  // mutual exclusion does not depend on turns

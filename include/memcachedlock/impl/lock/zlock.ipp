@@ -57,9 +57,9 @@ void warn_of_no_retry(LockRef lock, Repetition why) noexcept {
 
 std::shared_ptr<const void> stay_pending(LockRef held) {
   const LockCore& core = held.core();
-  const OwnerId owner = core.levels().visit(
+  const OwnerId owner = core.holds().visit(
       known_thread_life(), Whose::own_or_handed_over,
-      [](const LockLevel* level, bool) { return level != nullptr ? level->owner : OwnerId(); });
+      [](const LockHold* hold, bool) { return hold != nullptr ? hold->owner : OwnerId(); });
 
   auto places = std::make_shared<std::vector<std::optional<PendingCall>>>();
   for (const SharedSpec& spec : core.keys()->specs)

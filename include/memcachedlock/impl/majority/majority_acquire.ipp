@@ -42,7 +42,7 @@ MajorityAcquire::~MajorityAcquire() {
   (void)notice_fork();
   end_replica();
   give_back();
-  if (result().kind != KeyLevel::Kind::reentered)
+  if (result().kind != KeyHold::Kind::reentered)
     poll_servers(lock_->cluster, lock_->options.timeout);
 }
 

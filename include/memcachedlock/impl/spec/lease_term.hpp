@@ -48,9 +48,9 @@ class LeaseTerm {
     const Clock::time_point end = limit();  // first, because renew_for() may follow reveal()
     return is_hidden() ? end : Clock::time_point{};
   }
-  /// Returns whether the lease must be extended before `level` enters it. `left` is what is left of
+  /// Returns whether the lease must be extended before `inner` enters it. `left` is what is left of
   /// it.
-  [[nodiscard]] bool is_too_short_for(const LockSpec& level,
+  [[nodiscard]] bool is_too_short_for(const LockSpec& inner,
                                       std::chrono::milliseconds left) const noexcept;
   /// Lets all later renewals ask for the whole length().
   void widen() noexcept;

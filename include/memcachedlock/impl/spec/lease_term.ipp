@@ -56,17 +56,17 @@ bool LeaseTerm::is_reusable() const {
   return spec_.may_reuse_entry() && (flags == all_flags || flags == unseen);
 }
 
-bool LeaseTerm::is_too_short_for(const LockSpec& level, milliseconds left) const noexcept {
-  if (!level.relies_on_lease) return false;
+bool LeaseTerm::is_too_short_for(const LockSpec& inner, milliseconds left) const noexcept {
+  if (!inner.relies_on_lease) return false;
   if (is_hidden() || is_reusable()) return true;
 
   // A soft level takes a visible lease as it is, and so does one that has asked for a short one.
-  if (level.is_soft() || level.grows()) return false;
+  if (inner.is_soft() || inner.grows()) return false;
 
   // Strict levels share the lease of the outermost one. But a lease that is soft or grows was
   // chosen to pass a slow writer, and not to protect its work.
   const bool protects_work = !spec_.is_soft() && !spec_.grows();
-  return !protects_work && left < level.options.timeout - tolerance_of(level.options.timeout);
+  return !protects_work && left < inner.options.timeout - tolerance_of(inner.options.timeout);
 }
 
 void LeaseTerm::widen() noexcept { flags_.fetch_and(~growing); }

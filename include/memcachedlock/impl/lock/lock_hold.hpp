@@ -25,8 +25,8 @@ struct LockKeys {
 };
 
 /// What one acquire holds through a lock object. An RLock that was entered twice has two levels,
-/// which share their leases. Used by one thread at a time, or under the mutex of its LevelTable.
-struct LockLevel {
+/// which share their leases. Used by one thread at a time, or under the mutex of its HoldTable.
+struct LockHold {
   /// Makes room for the keys, and for their release, which must not need memory.
   void prepare(std::size_t count);
   /// Takes the level out of the ReentryTable. Puts the leases whose last level this was into
@@ -46,7 +46,7 @@ struct LockLevel {
   /// Returns what the public Lease shows; null for a Lock that runs without its key.
   [[nodiscard]] std::shared_ptr<LeaseView> view(const LockKeys& of);
 
-  SmallArray<KeyLevel> keys;  ///< as LockKeys::specs
+  SmallArray<KeyHold> keys;  ///< as LockKeys::specs
   SmallArray<std::shared_ptr<KeyLease>> leaving;
   SmallArray<std::optional<PendingCall>> pending;  ///< from the start of its acquire on
   std::shared_ptr<const void> thread_mark;         ///< of the acquiring thread, for the same time

@@ -9,7 +9,7 @@
 
 #include "../acquire/thread_driver.hpp"
 #include "../platform/fork_guarded.hpp"
-#include "lock_level.hpp"
+#include "lock_hold.hpp"
 
 namespace memcachedlock::detail {
 
@@ -40,16 +40,16 @@ struct Departure {
 /// - LockOptions::owner names another owner than the thread.
 ///
 /// Thread safe, except for moves and the destructor. Its mutex is never locked during a request.
-class LevelTable {
+class HoldTable {
  public:
-  class NewLevel;
+  class NewHold;
 
   /// Takes over the levels of `other`, which are open afterwards. This table must be empty.
-  void take_all(LevelTable& other) noexcept;
+  void take_all(HoldTable& other) noexcept;
   /// The same for the levels that the calling thread may use.
-  void take_own(LevelTable& other) noexcept;
+  void take_own(HoldTable& other) noexcept;
   /// Opens all levels.
-  void open() noexcept;
+  void open_to_all_threads() noexcept;
 
   /// Leaves the latest level that the thread may release. Returns nothing if there is none.
   [[nodiscard]] std::optional<Departure> leave(const LockKeys& keys, const ThreadLife& thread,
@@ -59,10 +59,10 @@ class LevelTable {
   /// second argument says whether the object has levels of this process at all.
   template <class F>
   auto visit(const ThreadLife& thread, Whose whose, const F& f) {
-    const auto levels = levels_.lock();
-    const auto level = levels->find(levels->held, thread, whose);
-    const bool is_in_use = !std::ranges::all_of(levels->held, &LockLevel::is_inherited);
-    return f(level != levels->held.end() ? &*level : nullptr, is_in_use);
+    const auto holds = holds_.lock();
+    const auto hold = holds->find(holds->held, thread, whose);
+    const bool is_in_use = !std::ranges::all_of(holds->held, &LockHold::is_inherited);
+    return f(hold != holds->held.end() ? &*hold : nullptr, is_in_use);
   }
   /// Returns the keys that were lost at the thread's last release of a set.
   [[nodiscard]] const std::vector<std::string>& lost_keys(const LockKeys& keys,
@@ -71,7 +71,7 @@ class LevelTable {
   [[nodiscard]] std::shared_ptr<const LockKeys> as_shared(const LockKeys& keys);
 
  private:
-  using List = std::list<LockLevel>;  // the latest first
+  using List = std::list<LockHold>;  // the latest first
   class ObjectWait;
 
   /// A thread that waits until other threads have left the object.
@@ -80,10 +80,10 @@ class LevelTable {
     unsigned generation;
   };
 
-  struct Levels {
-    [[nodiscard]] List::iterator find(List& levels, const ThreadLife& thread,
+  struct Holds {
+    [[nodiscard]] List::iterator find(List& holds, const ThreadLife& thread,
                                       Whose whose) const noexcept;
-    void open() noexcept;
+    void open_to_all_threads() noexcept;
     void wake_next() const;
 
     List held;
@@ -95,20 +95,20 @@ class LevelTable {
     std::shared_ptr<const LockKeys> shared_keys;
   };
 
-  ForkGuarded<Levels> levels_;
+  ForkGuarded<Holds> holds_;
 };
 
 /// The level of an acquire under way. Other threads see it only after commit() or admit().
-class LevelTable::NewLevel {
+class HoldTable::NewHold {
  public:
   /// Throws std::system_error if the thread already holds a Lock.
-  NewLevel(LevelTable& table, const LockKeys& keys, Waiting how);
+  NewHold(HoldTable& table, const LockKeys& keys, Waiting how);
   /// For an event loop this does not use the table, which may be gone.
-  ~NewLevel();
-  NewLevel(const NewLevel&) = delete;
-  NewLevel& operator=(const NewLevel&) = delete;
+  ~NewHold();
+  NewHold(const NewHold&) = delete;
+  NewHold& operator=(const NewHold&) = delete;
 
-  [[nodiscard]] LockLevel& level() noexcept { return level_.front(); }
+  [[nodiscard]] LockHold& hold() noexcept { return hold_.front(); }
   /// Returns whether the thread holds another level of this object.
   [[nodiscard]] bool is_inner() const noexcept { return is_inner_; }
   /// Returns whether threads have used the lock object at the same time, as they use a mutex.
@@ -123,15 +123,15 @@ class LevelTable::NewLevel {
 
  private:
   friend class ObjectWait;
-  void commit(Levels& levels) noexcept;
-  [[nodiscard]] bool conflicts(const Levels& levels, bool is_locked);
+  void commit(Holds& holds) noexcept;
+  [[nodiscard]] bool conflicts(const Holds& holds, bool is_locked);
 
-  LevelTable& table_;
+  HoldTable& table_;
   const LockKeys& keys_;
   const bool is_of_thread_;  // not of an event loop, or of an owner that the options name
   bool is_inner_ = false;
   bool is_object_shared_ = false;
-  List level_;  // empty after the commit
+  List hold_;  // empty after the commit
 };
 
 }  // namespace memcachedlock::detail

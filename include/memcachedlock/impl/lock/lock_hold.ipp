@@ -1,4 +1,4 @@
-#include "lock_level.hpp"
+#include "lock_hold.hpp"
 
 #include <algorithm>
 #include <utility>
@@ -7,20 +7,20 @@
 
 namespace memcachedlock::detail {
 
-void LockLevel::prepare(std::size_t count) {
-  if (keys.size() != count) keys = SmallArray<KeyLevel>(count);
+void LockHold::prepare(std::size_t count) {
+  if (keys.size() != count) keys = SmallArray<KeyHold>(count);
   if (leaving.size() != count) leaving = SmallArray<std::shared_ptr<KeyLease>>(count);
   if (pending.size() != count) pending = SmallArray<std::optional<PendingCall>>(count);
-  std::ranges::fill(keys, KeyLevel{});
+  std::ranges::fill(keys, KeyHold{});
 }
 
-Release LockLevel::leave(Leaving how) noexcept {
+Release LockHold::leave(Leaving how) noexcept {
   set_lease.reset();
   Release outcome = Release::released;
   for (std::size_t at = 0; at < keys.size(); ++at) {
-    const KeyLevel& key = keys[at];
+    const KeyHold& key = keys[at];
     leaving[at] = nullptr;
-    if (key.kind == KeyLevel::Kind::unprotected) outcome = worst(outcome, Release::unavailable);
+    if (key.kind == KeyHold::Kind::unprotected) outcome = worst(outcome, Release::unavailable);
     if (!key.is_locked() || key.lease->is_inherited()) continue;
     const bool reenters = key.lease->spec().reenters();
     // Once this level has left, another thread of the owner may end the lease.
@@ -34,22 +34,22 @@ Release LockLevel::leave(Leaving how) noexcept {
   return outcome;
 }
 
-void LockLevel::leave_pending_calls() noexcept {
+void LockHold::leave_pending_calls() noexcept {
   for (auto& call : pending) call.reset();
   thread_mark.reset();
 }
 
-bool LockLevel::is_held() const {
+bool LockHold::is_held() const {
   return std::ranges::all_of(keys,
-                             [](const KeyLevel& key) { return key.lease && key.lease->is_held(); });
+                             [](const KeyHold& key) { return key.lease && key.lease->is_held(); });
 }
 
-bool LockLevel::is_lost() const {
-  return std::ranges::any_of(
-      keys, [](const KeyLevel& key) { return key.lease && !key.lease->is_held(); });
+bool LockHold::is_lost() const {
+  return std::ranges::any_of(keys,
+                             [](const KeyHold& key) { return key.lease && !key.lease->is_held(); });
 }
 
-std::shared_ptr<LeaseView> LockLevel::view(const LockKeys& of) {
+std::shared_ptr<LeaseView> LockHold::view(const LockKeys& of) {
   if (keys.size() == 1 && (keys[0].lease || !of.is_set)) return keys[0].lease;
   if (!set_lease) {
     std::vector<SetLease::Part> parts;

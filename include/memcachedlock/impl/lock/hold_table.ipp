@@ -1,0 +1,256 @@
+#include "hold_table.hpp"
+
+#include <fmt/format.h>
+
+#include <cassert>
+#include <system_error>
+#include <utility>
+
+#include "../acquire/limits.hpp"
+#include "../acquire/self_wait.hpp"
+#include "../lease/releasing.hpp"
+#include "../platform/thread_identity.hpp"
+
+namespace memcachedlock::detail {
+
+namespace {
+
+// With g++ 11, a vector can't be constinit. As a local static it would have a guard, which a fork
+// can leave locked.
+const std::vector<std::string> no_lost_keys;
+
+}  // namespace
+
+HoldTable::List::iterator HoldTable::Holds::find(List& holds, const ThreadLife& thread,
+                                                 Whose whose) const noexcept {
+  const auto own = std::ranges::find_if(holds, [&](const LockHold& hold) {
+    const auto its = hold.thread.lock();
+    return its == nullptr || its == thread;
+  });
+  const bool was_handed_over =
+      own == holds.end() && whose == Whose::own_or_handed_over && !is_shared;
+  return was_handed_over ? holds.begin() : own;
+}
+
+void HoldTable::Holds::open_to_all_threads() noexcept {
+  for (LockHold& hold : held) {
+    hold.thread.reset();
+    for (const KeyHold& key : hold.keys) {
+      if (key.kind == KeyHold::Kind::acquired) key.lease->self_wait.is_possible = false;
+    }
+  }
+  is_shared = false;
+}
+
+void HoldTable::Holds::wake_next() const {
+  if (!waiters.empty()) waiters.front().wake();
+}
+
+void HoldTable::take_all(HoldTable& other) noexcept {
+  Holds taken = std::exchange(*other.holds_.lock(), {});
+  taken.open_to_all_threads();
+  *holds_.lock() = std::move(taken);
+}
+
+void HoldTable::take_own(HoldTable& other) noexcept {
+  Holds taken;
+  {
+    const auto thread = known_thread_life();
+    const auto holds = other.holds_.lock();
+    const auto next = [&] { return holds->find(holds->held, thread, Whose::own_or_handed_over); };
+    for (auto hold = next(); hold != holds->held.end(); hold = next()) {
+      taken.held.splice(taken.held.end(), holds->held, hold);
+    }
+    holds->wake_next();
+  }
+  taken.open_to_all_threads();
+  *holds_.lock() = std::move(taken);
+}
+
+void HoldTable::open_to_all_threads() noexcept { holds_.lock()->open_to_all_threads(); }
+
+std::optional<Departure> HoldTable::leave(const LockKeys& keys, const ThreadLife& thread,
+                                          Leaving how) noexcept {
+  const auto holds = holds_.lock();
+  const auto hold = holds->find(holds->held, thread, Whose::own_or_handed_over);
+  if (hold == holds->held.end() || hold->is_inherited()) return std::nullopt;
+  const Release outcome = hold->leave(how);
+  hold->leave_pending_calls();
+  // A set keeps its leases for this thread, which may ask which of them were lost.
+  hold->thread = keys.is_set ? thread : nullptr;
+  for (KeyHold& key : hold->keys) {
+    if (!keys.is_set || !key.is_locked()) key = {};
+  }
+  holds->spare.splice(holds->spare.begin(), holds->held, hold);
+  holds->wake_next();
+  return Departure{std::move(hold->leaving), outcome, std::move(hold->owner), hold->is_on_loop};
+}
+
+const std::vector<std::string>& HoldTable::lost_keys(const LockKeys& keys,
+                                                     const ThreadLife& thread) {
+  const auto holds = holds_.lock();
+  const auto hold = holds->find(holds->spare, thread, Whose::own_or_handed_over);
+  if (hold == holds->spare.end()) return no_lost_keys;
+  std::vector<std::string> lost;
+  for (std::size_t at = 0; at < hold->keys.size(); ++at) {
+    const auto& lease = hold->keys[at].lease;
+    if (lease && lease->was_lost()) lost.push_back(keys.specs[at]->key.given());
+  }
+  if (lost != hold->lost_keys) hold->lost_keys = std::move(lost);
+  return hold->lost_keys;
+}
+
+std::shared_ptr<const LockKeys> HoldTable::as_shared(const LockKeys& keys) {
+  if (auto known = holds_.lock()->shared_keys) return known;
+  auto made = std::make_shared<LockKeys>();
+  *made = {SmallArray<SharedSpec>(keys.specs.size()), keys.is_set};
+  std::ranges::transform(keys.specs, made->specs.begin(), &LockSpec::as_shared);
+  return holds_.lock()->shared_keys = std::move(made);
+}
+
+/// An event loop's acquire belongs to the lock object itself unless LockOptions::owner is set,
+/// because a coroutine has no thread.
+HoldTable::NewHold::NewHold(HoldTable& table, const LockKeys& keys, Waiting how)
+    : table_(table),
+      keys_(keys),
+      is_of_thread_(how != Waiting::event_loop && !keys.first().has_common_owner()) {
+  const LockSpec& spec = keys.first();
+  const ThreadLife thread = is_of_thread_ ? this_thread_life() : known_thread_life();
+  const auto holds = table.holds_.lock();
+  std::erase_if(holds->held, [](const LockHold& hold) { return hold.is_inherited(); });
+  const auto outer = holds->find(holds->held, thread, Whose::own);
+  is_inner_ = outer != holds->held.end();
+  for (LockHold& hold : holds->held) {  // the thread takes open levels over
+    if (is_inner_ && is_of_thread_ && !hold.is_on_loop && hold.thread.expired())
+      hold.thread = thread;
+  }
+  if (is_inner_ && !spec.reenters()) {
+    throw std::system_error(std::make_error_code(std::errc::resource_deadlock_would_occur),
+                            fmt::format("memcachedlock: \"{}\" is already held by this object; use "
+                                        "an RLock for reentrant locking",
+                                        spec.key.text()));
+  }
+
+  auto next = holds->find(holds->spare, thread, Whose::own);
+  if (next == holds->spare.end()) next = holds->spare.emplace(next);
+  next->prepare(keys.specs.size());
+  next->thread = is_of_thread_ ? thread : nullptr;
+  next->is_on_loop = how == Waiting::event_loop;
+  next->is_exclusive = spec.capacity == exclusive;
+  if (is_inner_) {
+    next->owner = outer->owner;
+    for (std::size_t at = 0; at < keys.specs.size(); ++at) {
+      if (!outer->keys[at].is_locked()) next->keys[at] = outer->keys[at];
+    }
+  } else if (next->is_on_loop && !spec.has_common_owner()) {
+    if (!holds->loop_owner) holds->loop_owner = std::make_unique<OwnerId>(OwnerId::unique());
+    next->owner = *holds->loop_owner;
+  } else {
+    next->owner = spec.options.owner.resolved();
+  }
+
+  hold_.splice(hold_.begin(), holds->spare, next);
+  if (!is_inner_ && (!holds->held.empty() || holds->acquiring > 0)) holds->is_shared = true;
+  is_object_shared_ = holds->is_shared;
+  if (is_of_thread_) ++holds->acquiring;
+}
+
+HoldTable::NewHold::~NewHold() {
+  if (hold_.empty() || !is_of_thread_) return;
+  hold().leave_pending_calls();
+  std::ranges::fill(hold().keys, KeyHold{});
+  hold().thread.reset();
+  const auto holds = table_.holds_.lock();
+  --holds->acquiring;
+  holds->spare.splice(holds->spare.end(), hold_);
+}
+
+void HoldTable::NewHold::commit() noexcept { commit(*table_.holds_.lock()); }
+
+void HoldTable::NewHold::commit(Holds& holds) noexcept {
+  assert(std::ranges::none_of(hold().keys,
+                              [](const KeyHold& key) { return key.kind == KeyHold::Kind::none; }));
+  hold().generation = process_generation();
+  if (is_of_thread_) --holds.acquiring;
+  for (const KeyHold& key : hold().keys) {
+    if (is_of_thread_ && key.kind == KeyHold::Kind::acquired) note_own_lease(key.lease);
+  }
+  for (const auto& call : hold().pending) {
+    if (call && keys_.first().reenters()) call->allow_reentry();
+  }
+  holds.held.splice(holds.held.begin(), hold_);
+}
+
+/// A level that memcached has granted passes levels that are lost, as another process would.
+bool HoldTable::NewHold::conflicts(const Holds& holds, bool is_locked) {
+  return std::ranges::any_of(holds.held, [&](const LockHold& other) {
+    return (hold().is_exclusive || other.is_exclusive) && !other.is_inherited() &&
+           !(is_locked && other.is_lost());
+  });
+}
+
+/// Waits in the order of arrival until no level of another thread conflicts with a new one.
+class HoldTable::ObjectWait final : public Operation {
+ public:
+  ObjectWait(NewHold& next, const Wait& wait, bool is_locked)
+      : next_(next), wait_(wait), is_locked_(is_locked) {
+    const auto holds = next_.table_.holds_.lock();
+    const unsigned generation = process_generation();
+    std::erase_if(holds->waiters, [&](const Waiter& one) { return one.generation != generation; });
+    place_ = holds->waiters.insert(holds->waiters.end(), {wait.wake, generation});
+  }
+  ~ObjectWait() override {
+    const auto holds = next_.table_.holds_.lock();
+    holds->waiters.erase(place_);
+    holds->wake_next();
+  }
+
+  std::optional<Pending> step(bool cancelled) override {
+    if (const auto holds = next_.table_.holds_.lock();
+        place_ == holds->waiters.begin() && !next_.conflicts(*holds, is_locked_)) {
+      if (!is_locked_) next_.commit(*holds);
+      result = is_locked_ ? NewHold::Entrance::acquire_again : NewHold::Entrance::admitted;
+      return std::nullopt;
+    }
+    const LockAt lock(next_.keys_.specs[0]);
+    if (cancelled) raise_cancelled(lock);
+    if (wait_.is_over()) return std::nullopt;
+    return Pending{wait_.next_check(Clock::time_point::max()), &lock.server()};
+  }
+  void abandon() noexcept override {}
+
+  NewHold::Entrance result = NewHold::Entrance::timed_out;
+
+ private:
+  NewHold& next_;
+  const Wait& wait_;
+  const bool is_locked_;
+  std::list<Waiter>::iterator place_;
+};
+
+/// Keys that memcached has granted are given back before a wait, so that they keep no other process
+/// out.
+HoldTable::NewHold::Entrance HoldTable::NewHold::admit(ThreadDriver& driver) {
+  const bool is_locked = std::ranges::any_of(hold().keys, &KeyHold::is_locked);
+  {
+    const auto holds = table_.holds_.lock();
+    const bool may_conflict = is_of_thread_ && !is_inner_ &&
+                              keys_.first().options.on_unavailable == OnUnavailable::proceed;
+    if (!may_conflict || (!conflicts(*holds, is_locked) && (is_locked || holds->waiters.empty()))) {
+      commit(*holds);
+      return Entrance::admitted;
+    }
+  }
+  if (is_locked) {
+    (void)hold().leave(Leaving::to_release);
+    (void)release(std::exchange(hold().leaving, {}),
+                  {.await = Await::if_contended, .honour_at_least = false});
+    hold().prepare(keys_.specs.size());
+    is_object_shared_ = true;
+  }
+  ObjectWait wait(*this, driver.wait(), is_locked);
+  driver.run(wait);
+  return wait.result;
+}
+
+}  // namespace memcachedlock::detail
