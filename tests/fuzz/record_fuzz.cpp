@@ -45,8 +45,8 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
   }
   (void)Record::is_of_another_version(text);
   if (const auto item = ServerItem::parse(text)) {
-    if (ServerItem::parse(item->encode()) != item || item->number + 1 < item->number ||
-        item->floor + 1 < item->floor) {
+    if (ServerItem::parse(item->encode()) != item ||
+        item->fencing_epoch + 1 < item->fencing_epoch || item->floor + 1 < item->floor) {
       std::abort();
     }
   }

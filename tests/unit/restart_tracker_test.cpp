@@ -1,11 +1,12 @@
 // RestartTracker decides which acquires wait after a server has lost its memory. It also chooses
 // the numbers with which fencing tokens begin.
+#include "server/restart_tracker.hpp"
+
 #include <gtest/gtest.h>
 
 #include <optional>
 #include <string>
 
-#include "server/restart_tracker.hpp"
 #include "support/child.hpp"
 #include "support/local_server.hpp"
 #include "wire/server_item.hpp"
@@ -30,8 +31,8 @@ class RestartTrackers : public testing::Test {
     return tracker.observe(epoch, cas, lease, start, at(when));
   }
   void read_clock(std::int64_t time, milliseconds when) {
-    const auto start =
-        static_cast<std::int64_t>(tracker.decide(RestartGuard::off, 1s, {}).epoch.start);
+    const auto start = static_cast<std::int64_t>(
+        tracker.decide(RestartGuard::off, 1s, {}).cache_generation.incarnation);
     tracker.note_reading({.time = time, .uptime = time, .pid = start, .received_at = at(when)});
   }
   bool is_open(RestartGuard guard, milliseconds when, std::optional<std::int64_t> time = {}) {
@@ -42,8 +43,8 @@ class RestartTrackers : public testing::Test {
                  std::uint64_t start) const {
     return tracker.corrected(found, cas, lease, start);
   }
-  /// The item that a client makes at `now`, if the server was started at `start`. Both are seconds
-  /// of the server's clock.
+  /// The item that a client makes at `now`, if the server was started at `incarnation`. Both are
+  /// seconds of the server's clock.
   ServerItem fresh(milliseconds lease, std::int64_t start, std::int64_t now,
                    std::uint64_t seen = 0) const {
     ClockReading reading;
@@ -51,7 +52,7 @@ class RestartTrackers : public testing::Test {
     reading.uptime = now - start;
     return tracker.make_item(lease, reading, now + 1, seen);
   }
-  static constexpr std::uint64_t second = 1'000'000'000;  // the unit of ServerItem::number
+  static constexpr std::uint64_t second = 1'000'000'000;  // the unit of ServerItem::fencing_epoch
   const Clock::time_point begin = Clock::now();
   milliseconds lease_of_acquires = 1s;
   RestartTracker tracker{10s};
@@ -207,7 +208,7 @@ TEST_F(RestartTrackers, WhatIsMadeHasALongerLeaseThanAnyKnownAndItsOwnId) {
   const ServerItem first = fresh(3s, 100, 101);
   EXPECT_NE(first.id, 0U);
   EXPECT_NE(first.id, fresh(3s, 100, 101).id);
-  EXPECT_EQ(first.number, 101 * second);
+  EXPECT_EQ(first.fencing_epoch, 101 * second);
   EXPECT_EQ(first.max_lease, 3s);
   EXPECT_EQ(first.made, 102);
   observe({1, first_start, 15s}, 0ms);
@@ -216,10 +217,10 @@ TEST_F(RestartTrackers, WhatIsMadeHasALongerLeaseThanAnyKnownAndItsOwnId) {
 
 TEST_F(RestartTrackers, AnItemMadeAnewHasAHigherNumberThanAnyThatIsKnown) {
   // The server may have lost only this item, after its number had been raised.
-  EXPECT_EQ(fresh(1s, 100, 500).number, 500 * second);
-  EXPECT_EQ(fresh(1s, 100, 500, 600 * second).number, 600 * second + 2);
+  EXPECT_EQ(fresh(1s, 100, 500).fencing_epoch, 500 * second);
+  EXPECT_EQ(fresh(1s, 100, 500, 600 * second).fencing_epoch, 600 * second + 2);
   observe({1, 700 * second, 1s}, 0ms);
-  EXPECT_EQ(fresh(1s, 100, 500).number, 700 * second + 1);
+  EXPECT_EQ(fresh(1s, 100, 500).fencing_epoch, 700 * second + 1);
 }
 
 TEST_F(RestartTrackers, AnItemThatComesBackIsAnotherServers) {
@@ -244,9 +245,9 @@ TEST_F(RestartTrackers, RecognizeLaterStatesOfAKnownItem) {
 TEST_F(RestartTrackers, NumbersFollowTheStartOfTheServerAndNeverFall) {
   observe({1, first_start, 1s}, 0ms, 5);
   // The server restarted with its clock set back. Its CAS ids begin again, so the number must rise.
-  EXPECT_EQ(corrected(ServerItem{2, 500, 1s}, 9, 1s, 500)->number, first_start + 1);
-  EXPECT_EQ(corrected(ServerItem{1, 500, 1s}, 9, 1s, first_start)->number, first_start);
-  EXPECT_EQ(tracker.number(), first_start);
+  EXPECT_EQ(corrected(ServerItem{2, 500, 1s}, 9, 1s, 500)->fencing_epoch, first_start + 1);
+  EXPECT_EQ(corrected(ServerItem{1, 500, 1s}, 9, 1s, first_start)->fencing_epoch, first_start);
+  EXPECT_EQ(tracker.fencing_epoch(), first_start);
 }
 
 // An answer may come late, with an item from before the one that is known.
@@ -270,7 +271,7 @@ TEST_F(RestartTrackers, ALongerLeaseIsWrittenBeforeItIsUsed) {
   const auto longer = corrected(epoch, 1, 3s, first_start);
   ASSERT_TRUE(longer);
   EXPECT_EQ(longer->id, epoch.id);
-  EXPECT_EQ(longer->number, epoch.number);
+  EXPECT_EQ(longer->fencing_epoch, epoch.fencing_epoch);
   EXPECT_EQ(longer->max_lease, 3s);
 }
 

@@ -92,7 +92,7 @@ TEST(ServerClocks, LaterStartsHaveHigherNumbers) {
     result.time = time;
     result.uptime = uptime;
     result.pid = pid;
-    return result.start_number();
+    return result.incarnation();
   };
   EXPECT_EQ(number(1'000, 10, 5), number(1'500, 510, 5));
   EXPECT_LT(number(1'000, 10, 5), number(1'000, 9, 1));
@@ -109,16 +109,16 @@ TEST(ServerClocks, TellTwoStartsWithinASecondApart) {
   first.wall = std::chrono::system_clock::time_point(std::chrono::seconds(long_ago)) + 200ms;
   ClockReading second = first;
   second.wall += 300ms;
-  EXPECT_LT(first.time_number(), second.time_number());
+  EXPECT_LT(first.time_based_epoch(), second.time_based_epoch());
   second = first;
   second.pid = 2;
   second.wall -= 100ms;  // the wall clock of another host
-  EXPECT_LT(first.time_number(), second.time_number());
+  EXPECT_LT(first.time_based_epoch(), second.time_based_epoch());
   ClockReading next = first;
   ++next.time;
   first.pid = (1 << 22) - 1;
   first.wall += std::chrono::hours(1);
-  EXPECT_LT(first.time_number(), next.time_number());
+  EXPECT_LT(first.time_based_epoch(), next.time_based_epoch());
 }
 
 }  // namespace

@@ -44,7 +44,8 @@ TEST(Memos, AreWrittenAfterAClosedConnection) {
   memcached.start();
   Server other(address, options);
   EXPECT_TRUE(write_granted_memo(
-      writer, "key", {.epoch = {read_item(other, "key").start, 7}, .needs_memo = true}));
+      writer, "key",
+      {.cache_generation = {read_item(other, "key").incarnation, 7}, .needs_memo = true}));
   EXPECT_EQ(memcached.get("memcachedlock:^granted"), " 0000000000000007");
 }
 

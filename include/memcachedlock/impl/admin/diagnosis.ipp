@@ -127,7 +127,7 @@ Diagnosis diagnose(const MemcachedClient& client, const ServerAddress& address, 
       if (const seconds began{item->item->made}; began > seconds(0))
         result.guard_age = std::max(count(general, "time") - began, seconds(0));
       // An item's number begins as the time in nanoseconds when locks were first used there.
-      const auto made = std::chrono::nanoseconds(item->item->number);
+      const auto made = std::chrono::nanoseconds(item->item->fencing_epoch);
       const auto wall = std::chrono::system_clock::now().time_since_epoch();
       result.epoch_age = std::max(std::chrono::floor<milliseconds>(wall - made), milliseconds(0));
     }

@@ -21,7 +21,7 @@ void FleetServer::read() {
     seen = read_item(*server, {}).server_item;
     if (seen && !seen->item) {
       error = fmt::format("{} stores unrecognized data instead of its server list: \"{}\"",
-                          server->name(), printable_start(seen->text));
+                          server->name(), printable_prefix(seen->text));
     }
   } catch (const std::exception& failure) {
     error = failure.what();

@@ -91,7 +91,7 @@ FencingToken token_of_holder(const detail::Record& record, const detail::Snapsho
   const detail::ServerItem* const item = detail::item_in(snapshot);
   const bool is_as_added = first.confirmed && first.count == 0 && record.expiry == first.end;
   if (item == nullptr || !is_as_added || record.encode() != snapshot.lock->value) return {};
-  return {item->number, snapshot.lock->cas.id};
+  return {item->fencing_epoch, snapshot.lock->cas.id};
 }
 
 /// Returns nothing if there is no record, or if the lock is free.

@@ -142,7 +142,7 @@ std::vector<ServerState> show_servers(const MemcachedClient& client) {
     state.in_use = !item->list.self.empty() || (item->next && !item->next->self.empty());
     state.confirmed = item->confirmed;
     state.id = fmt::format("{:016x}", item->id);
-    state.epoch = item->number;
+    state.epoch = item->fencing_epoch;
     state.longest_lease = item->max_lease;
   }
   std::ranges::sort(result, {}, &ServerState::server);

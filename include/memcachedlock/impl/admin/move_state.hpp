@@ -23,8 +23,8 @@ struct MoveState {
     nothing      ///< the new list is in force everywhere
   };
   Next next = Next::nothing;
-  const Routing* from = nullptr;     ///< the list that is moved from, if there is one
-  std::uint64_t highest_number = 0;  ///< the highest epoch of fencing tokens at any server
+  const Routing* from = nullptr;            ///< the list that is moved from, if there is one
+  std::uint64_t highest_fencing_epoch = 0;  ///< the highest epoch of fencing tokens at any server
   std::chrono::milliseconds longest_lease{1};  ///< the longest that any server knows of
   /// Whether a server of the new list has lost its memory since a move began.
   bool has_lost_memory = false;

@@ -110,12 +110,13 @@ void add_figures(MoveState& state, const FleetServer& one, const Routing& to) {
     return;
   }
 
-  state.highest_number = std::max({state.highest_number, item->number, item->floor});
+  state.highest_fencing_epoch =
+      std::max({state.highest_fencing_epoch, item->fencing_epoch, item->floor});
   state.longest_lease = std::max(state.longest_lease, item->max_lease);
 
   // An item that is made anew during the move is unconfirmed at first. Its number is above the
   // floor, and is then shared, so any server may show the loss.
-  const bool is_remade = !item->confirmed || (item->next && item->number > item->floor);
+  const bool is_remade = !item->confirmed || (item->next && item->fencing_epoch > item->floor);
   state.has_lost_memory = state.has_lost_memory || (is_of_new && is_remade);
 }
 

@@ -41,13 +41,13 @@ class MoveSteps {
  private:
   [[nodiscard]] std::vector<FleetServer*> in_order(const Routing* old) const;
   [[nodiscard]] std::uint64_t floor_above(const std::vector<FleetServer*>& all) const;
-  [[nodiscard]] bool raise_numbers(const std::vector<FleetServer*>& all,
-                                   std::uint64_t number) const;
-  void share_highest_number(const std::vector<FleetServer*>& all) const;
+  [[nodiscard]] bool raise_fencing_epochs(const std::vector<FleetServer*>& all,
+                                          std::uint64_t fencing_epoch) const;
+  void share_highest_fencing_epoch(const std::vector<FleetServer*>& all) const;
   [[nodiscard]] bool write_both(const std::vector<FleetServer*>& all) const;
   [[nodiscard]] bool has_needless_guard(const std::vector<FleetServer*>& all) const;
   [[nodiscard]] bool has_both(const FleetServer& one) const;
-  void write_new(FleetServer& one, std::uint64_t least_number) const;
+  void write_new(FleetServer& one, std::uint64_t least_fencing_epoch) const;
   [[nodiscard]] ServerItem item_of(const FleetServer& one, const ClockReading& reading,
                                    std::int64_t made) const;
 

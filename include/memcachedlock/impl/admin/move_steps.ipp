@@ -58,7 +58,7 @@ MoveSteps::MoveSteps(Fleet& fleet, const MoveState& state, const Routing& to, st
       from_(state.from),
       to_(to),
       stop_(std::move(stop)),
-      floor_(state.highest_number),
+      floor_(state.highest_fencing_epoch),
       longest_lease_(state.longest_lease) {}
 
 bool MoveSteps::begin() {
@@ -78,13 +78,13 @@ bool MoveSteps::begin() {
   } else {
     // The numbers come first. An item that is made anew gets the highest number plus 2, and so is
     // above the floor even if no server has that yet.
-    if (!raise_numbers(all, floor_ - 1) || !write_both(all)) return false;
+    if (!raise_fencing_epochs(all, floor_ - 1) || !write_both(all)) return false;
     if (has_needless_guard(all)) return false;  // the next round removes it
   }
 
   for (const FleetServer* one : all) begun_[one->server] = one->item()->id;
   longest_lease_ = longest_lease_of(all);
-  share_highest_number(all);
+  share_highest_fencing_epoch(all);
   return true;
 }
 
@@ -116,7 +116,7 @@ bool MoveSteps::finish() {
     write_new(*one, floor_);
     if (!is_there(*one)) return false;
   }
-  share_highest_number(all);
+  share_highest_fencing_epoch(all);
   return true;
 }
 
@@ -130,10 +130,11 @@ bool MoveSteps::go_back() {
     // This server has the other list alone, so keys may be held by that list. Another mover has
     // reached its last step, or a client restores the item. The next round finds out which.
     if (one->item() != nullptr && !one->item()->next) return false;
-    write_new(*one, std::min(floor_ + 1, ServerItem::max_number));  // above all tokens of the move
+    write_new(*one,
+              std::min(floor_ + 1, ServerItem::max_fencing_epoch));  // above all tokens of the move
     if (!one->has_only(to_)) return false;
   }
-  share_highest_number(all);
+  share_highest_fencing_epoch(all);
   return true;
 }
 
@@ -170,7 +171,7 @@ std::uint64_t MoveSteps::floor_above(const std::vector<FleetServer*>& all) const
   std::uint64_t highest = 0;
   for (const FleetServer* one : all) {
     if (one->item() != nullptr)
-      highest = std::max({highest, one->item()->number, one->item()->floor});
+      highest = std::max({highest, one->item()->fencing_epoch, one->item()->floor});
   }
 
   // The number of a server that is gone, or has lost its memory, can't be read. It was no higher
@@ -186,19 +187,20 @@ std::uint64_t MoveSteps::floor_above(const std::vector<FleetServer*>& all) const
     };
     const auto time =
         one->server->ask({}, read).time + (is_lost ? this_second : clocks_apart).count();
-    highest = std::max(highest, ClockReading{.time = time}.start_number());
+    highest = std::max(highest, ClockReading{.time = time}.incarnation());
   }
-  return std::min(highest, ServerItem::max_number - 1) + 1;
+  return std::min(highest, ServerItem::max_fencing_epoch - 1) + 1;
 }
 
 /// Raises the numbers of all servers, because a client that makes a lost item anew derives its
 /// number from the others. False if another client has written meanwhile.
-bool MoveSteps::raise_numbers(const std::vector<FleetServer*>& all, std::uint64_t number) const {
+bool MoveSteps::raise_fencing_epochs(const std::vector<FleetServer*>& all,
+                                     std::uint64_t fencing_epoch) const {
   for (FleetServer* one : all) {
-    if (one->item() == nullptr || one->item()->number >= number) continue;
+    if (one->item() == nullptr || one->item()->fencing_epoch >= fencing_epoch) continue;
     throw_if_stopped(stop_);
     ServerItem item = *one->item();
-    item.number = number;
+    item.fencing_epoch = fencing_epoch;
     one->write([&](const ClockReading&, std::int64_t) { return std::optional(item); });
     if (one->item() == nullptr || *one->item() != item) return false;
   }
@@ -207,15 +209,15 @@ bool MoveSteps::raise_numbers(const std::vector<FleetServer*>& all, std::uint64_
 
 /// An item that this mover has made anew has a number above the floor. The other servers must
 /// remember that number, as the item may be lost again.
-void MoveSteps::share_highest_number(const std::vector<FleetServer*>& all) const {
+void MoveSteps::share_highest_fencing_epoch(const std::vector<FleetServer*>& all) const {
   std::uint64_t highest = 0;
   for (const FleetServer* one : all) {
-    if (one->item() != nullptr) highest = std::max(highest, one->item()->number);
+    if (one->item() != nullptr) highest = std::max(highest, one->item()->fencing_epoch);
   }
 
   constexpr int max_rounds = 16;  // each failed one means that another client has written
   for (int round = 0; highest > floor_ && round < max_rounds; ++round) {
-    if (raise_numbers(all, highest)) return;
+    if (raise_fencing_epochs(all, highest)) return;
   }
 }
 
@@ -237,7 +239,7 @@ bool MoveSteps::write_both(const std::vector<FleetServer*>& all) const {
 
     one.write([&](const ClockReading& reading, std::int64_t made) {
       ServerItem item = item_of(one, reading, made);
-      if (is_new) item.number = floor_;
+      if (is_new) item.fencing_epoch = floor_;
       if (needs_no_guard) item.made = 0;  // opens it for clients that knew no earlier epoch
       item.confirmed = true;
       item.list = fleet_.marked(*from_, one);
@@ -271,11 +273,12 @@ bool MoveSteps::has_both(const FleetServer& one) const {
          item->list.text == from_->text();
 }
 
-/// Writes the new list alone, with a number for fencing tokens that is not below `least_number`.
-void MoveSteps::write_new(FleetServer& one, std::uint64_t least_number) const {
+/// Writes the new list alone, with a number for fencing tokens that is not below
+/// `least_fencing_epoch`.
+void MoveSteps::write_new(FleetServer& one, std::uint64_t least_fencing_epoch) const {
   one.write([&](const ClockReading& reading, std::int64_t made) {
     ServerItem item = item_of(one, reading, made);
-    item.number = std::max({item.number, item.floor, least_number});
+    item.fencing_epoch = std::max({item.fencing_epoch, item.floor, least_fencing_epoch});
     item.confirmed = true;
     item.list = fleet_.marked(to_, one);
     item.next.reset();

@@ -24,7 +24,7 @@ namespace memcachedlock::detail {
 
 void check_name(CurrentLists& lists, Server& server, const Key& key) {
   if (!has_name_moved(server)) return;
-  const std::string before = server.starts()->last().address;
+  const std::string before = server.incarnations()->last().address;
   server.disconnect();
   lists.raise_differing(
       server, {},
@@ -139,17 +139,18 @@ void check_addresses(CurrentLists& lists, Server& server, const Key& key) {
 
 void check_former_addresses(CurrentLists& lists, Server& server, const Key& key) {
   std::vector<std::string> addresses;
-  for (const ServerStart& start : server.starts()->running()) addresses.push_back(start.address);
+  for (const ServerIncarnation& incarnation : server.incarnations()->running())
+    addresses.push_back(incarnation.address);
   compare_items(addresses, lists, server, key, SharedFailure::Kind::replaced);
 }
 
 /// If a name has moved, the client has connections to the old address for a while. Two servers
 /// behind one address are a wrong configuration.
-void raise_earlier_epoch(CurrentLists& lists, Server& server, const ServerItem& item,
-                         const Key& key) {
+void raise_earlier_generation(CurrentLists& lists, Server& server, const ServerItem& item,
+                              const Key& key) {
   using Kind = SharedFailure::Kind;
-  const bool has_moved = server.starts()->running().size() > 1;
-  if (has_moved) server.disconnect(server.starts()->last().number);
+  const bool has_moved = server.incarnations()->running().size() > 1;
+  if (has_moved) server.disconnect(server.incarnations()->last().id);
   lists.raise_differing(
       server, item.lists(),
       fmt::format("{} points to two servers alternately: an earlier server has reappeared with its "
@@ -172,10 +173,10 @@ void check_one_server(CurrentLists& lists, Server& server, const Key& key) {
   const auto until = Clock::now() + std::chrono::milliseconds(100);
   // All connections stay open, because a load balancer may go by the number of open ones.
   std::vector<std::unique_ptr<Server>> all;
-  Succession starts;
+  Succession incarnations;
   Succession items;
   const auto is_enough = [&] {
-    if (starts.has_changed() || items.has_changed()) return all.size() >= 2 * most;
+    if (incarnations.has_changed() || items.has_changed()) return all.size() >= 2 * most;
     return all.size() >= most || (all.size() >= least && Clock::now() >= until);
   };
   while (!is_enough()) {
@@ -188,7 +189,7 @@ void check_one_server(CurrentLists& lists, Server& server, const Key& key) {
       if (server.took_long(Clock::now() - began)) throw;  // so that the limits don't add up
       continue;                                           // clients can't lock there either
     }
-    if (starts.comes_back(seen.start) || items.comes_back(id_of(seen.server_item))) {
+    if (incarnations.comes_back(seen.incarnation) || items.comes_back(id_of(seen.server_item))) {
       lists.raise_differing(
           server, {},
           fmt::format("several memcached servers respond at {}, as they would behind a load "
@@ -209,7 +210,7 @@ bool settle_names(CurrentLists& lists, const ServersDiffer& error, const Key& ke
   if (!are_only_swapped(all, *now.list)) return false;
   std::erase_if(all, [](const OtherAnswer& one) { return !one.item; });
   std::uint64_t highest = 0;
-  for (const OtherAnswer& one : all) highest = std::max(highest, one.item->item->number);
+  for (const OtherAnswer& one : all) highest = std::max(highest, one.item->item->fencing_epoch);
   std::erase_if(all, [](const auto& one) { return one.item->item->list.self == one.from->name(); });
   bool have_lapsed = true;
   for (const OtherAnswer& one : all) have_lapsed &= has_lapsed(*one.from, *one.item, key);
@@ -218,7 +219,7 @@ bool settle_names(CurrentLists& lists, const ServersDiffer& error, const Key& ke
     ServerItem item = *one.item->item;
     item.list.self = one.from->name();
     // The keys change their server, so their fencing tokens need a higher number.
-    item.number = std::min(highest + 2, ServerItem::max_number);
+    item.fencing_epoch = std::min(highest + 2, ServerItem::max_fencing_epoch);
     (void)replace_item(*one.from, key.text(), item, one.item->cas);
   }
   lists.disagreement().clear();

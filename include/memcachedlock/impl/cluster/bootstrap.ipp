@@ -98,7 +98,7 @@ Survey query_others(CurrentLists& lists, Membership asked, const Server& here, s
     // Even an unconfirmed item may have a number that others use, or the lease of a holder.
     const ServerItem& item = *answer.item->item;
     if (item.id == id) survey.own_names.push_back(answer.from->name());
-    survey.highest = std::max({survey.highest, item.number, item.floor});
+    survey.highest = std::max({survey.highest, item.fencing_epoch, item.floor});
     survey.longest = std::max(survey.longest, item.max_lease);
     lists.check_marks(*answer.from, item, key);
 
@@ -128,13 +128,14 @@ void copy_lists(ServerItem& item, const Survey& survey, const Server& here) {
   item.floor = survey.best->floor;
 }
 
-/// Raises the numbers of the other servers to `number`, so that they remember it if this server
-/// loses its item, or is gone.
-void share_number(const Survey& survey, std::uint64_t number, const Key& key) {
+/// Raises the numbers of the other servers to `fencing_epoch`, so that they remember it if this
+/// server loses its item, or is gone.
+void share_fencing_epoch(const Survey& survey, std::uint64_t fencing_epoch, const Key& key) {
   in_parallel(survey.confirmed, [&](const OtherAnswer& other) {
     try {
-      update_item(*other.from, key, other.item,
-                  [&](ServerItem& item) { item.number = std::max(item.number, number); });
+      update_item(*other.from, key, other.item, [&](ServerItem& item) {
+        item.fencing_epoch = std::max(item.fencing_epoch, fencing_epoch);
+      });
     } catch (const std::exception&) {  // a server that fails must not keep this one from serving
     }
   });
@@ -218,7 +219,7 @@ void begin_list(CurrentLists& lists, const Key& key, milliseconds lease) {
   std::uint64_t highest = 0;
   for (const auto& [server, seen] : all) {
     if (!check(*server, seen)) return;
-    highest = std::max(highest, seen.server_item->item->number);
+    highest = std::max(highest, seen.server_item->item->fencing_epoch);
   }
 
   std::erase_if(all, [](const Read& one) { return is_confirmed(one.seen.server_item); });
@@ -238,9 +239,9 @@ void begin_list(CurrentLists& lists, const Key& key, milliseconds lease) {
     const auto confirm = [&](const ClockReading& reading, std::int64_t /*made*/) {
       // If the item is from before a flush, an epoch with a higher number may have come between.
       if (RestartTracker::is_before(item, reading.flushes))
-        highest = std::max(highest, reading.time_number());
-      assert(highest >= item.number);  // or fencing tokens would fall
-      item.number = highest;
+        highest = std::max(highest, reading.time_based_epoch());
+      assert(highest >= item.fencing_epoch);  // or fencing tokens would fall
+      item.fencing_epoch = highest;
       return std::optional(item);
     };
     const Snapshot written = write_item(*server, key.text(), confirm, seen.server_item->cas);
@@ -259,15 +260,15 @@ void begin_list(CurrentLists& lists, const Key& key, milliseconds lease) {
 }
 
 /// Adds an unconfirmed item with the list of the `first` survey. The client's own list would not
-/// do, because it may be from before a move. `start` is that of the server before the survey.
-Snapshot restore_item(Server& here, const Survey& first, std::uint64_t start, const Key& key,
+/// do, because it may be from before a move. `incarnation` is that of the server before the survey.
+Snapshot restore_item(Server& here, const Survey& first, std::uint64_t incarnation, const Key& key,
                       milliseconds lease) {
   const auto fill = [&](ServerItem& item, const ClockReading& reading) {
     copy_lists(item, first, here);
     item.next.reset();  // the format has no unconfirmed move; confirm_item() adds the second list
 
     // Add nothing after one more restart, because the surveyed number may have been used meanwhile.
-    return reading.start_number() == start;
+    return reading.incarnation() == incarnation;
   };
   return add_item(here, key, lease, first.longest, first.highest, fill);
 }
@@ -282,14 +283,15 @@ void confirm_item(CurrentLists& lists, Server& here, SeenItem seen, const Survey
   // The other servers use a shared number at once, and may restart. So it is stored here first. If
   // their number equals this item's, another client is sharing it, and raising it would undo that
   // work (PROTOCOL.md, "Rules of fencing tokens").
-  if (item.number < second.highest) {
-    item.number = std::min(second.highest + 2, ServerItem::max_number);  // a move may use +1
+  if (item.fencing_epoch < second.highest) {
+    item.fencing_epoch =
+        std::min(second.highest + 2, ServerItem::max_fencing_epoch);  // a move may use +1
     const auto written = replace_item(here, key.text(), item, seen.cas).server_item;
     const bool is_stored = written && written->item && *written->item == item;
     if (!is_stored) return;
     seen = *written;
   }
-  share_number(second, item.number, key);
+  share_fencing_epoch(second, item.fencing_epoch, key);
 
   copy_lists(item, second, here);
   item.confirmed = true;
@@ -316,7 +318,7 @@ void bootstrap_server_item(CurrentLists& lists, Server& here, const Key& key, mi
   }
 
   lists.announce(here);
-  if (!seen.server_item) seen = restore_item(here, first, seen.start, key, lease);
+  if (!seen.server_item) seen = restore_item(here, first, seen.incarnation, key, lease);
   if (!seen.server_item) return;  // the server has restarted again, or is full
   check_cas(here, *seen.server_item, key);
   const ServerItem* const item = item_in(seen);

@@ -61,7 +61,8 @@ class Cluster {
                   std::chrono::milliseconds lease, RestartGuard guard);
   /// Whether admit() needs no request, except perhaps for the restart guard.
   [[nodiscard]] bool is_item_current(Server& server, const std::optional<SeenItem>& seen,
-                                     std::uint64_t start, std::chrono::milliseconds lease) const;
+                                     std::uint64_t incarnation,
+                                     std::chrono::milliseconds lease) const;
   /// Whether the server's item, as read with a renewal, allows a lease of this length. If not, the
   /// caller must call admit(). Makes no request. Throws ServersDiffer.
   bool allows_renewal(Server& server, const std::optional<SeenItem>& seen,

@@ -67,7 +67,8 @@ Admission Cluster::prepare(Server& server, const Key& key, milliseconds lease, R
 /// Other threads may do the same meanwhile, and an observer may acquire a lock.
 Admission Cluster::admit(Server& server, const Key& key, const Snapshot& snapshot,
                          milliseconds lease, RestartGuard guard) {
-  const bool is_current = is_item_current(server, snapshot.server_item, snapshot.start, lease);
+  const bool is_current =
+      is_item_current(server, snapshot.server_item, snapshot.incarnation, lease);
   auto item = is_current ? snapshot.server_item->item : nullptr;
   try {
     if (!item) item = agree_on_item(server, key, snapshot, lease);
@@ -111,7 +112,7 @@ std::shared_ptr<const ServerItem> Cluster::agree_on_item(Server& server, const K
     // the key (PROTOCOL.md, "One server list").
     auto item = seen.server_item->item;
     if (tracker.has_come_back(*item, seen.server_item->cas.sent_at))
-      raise_earlier_epoch(lists_, server, *item, key);
+      raise_earlier_generation(lists_, server, *item, key);
 
     // The client follows a move that the item shows. Any other difference throws, because a key
     // would have two homes (PROTOCOL.md, "Rules of the server list").
@@ -121,7 +122,8 @@ std::shared_ptr<const ServerItem> Cluster::agree_on_item(Server& server, const K
 
     // A move waits only for the leases that the items know, so all servers must record a longer
     // one (PROTOCOL.md, "Rules of a move").
-    const auto corrected = tracker.corrected(*item, seen.server_item->cas.id, lease, seen.start);
+    const auto corrected =
+        tracker.corrected(*item, seen.server_item->cas.id, lease, seen.incarnation);
     if (corrected && corrected->max_lease > item->max_lease) {
       raise_longest_lease(lists_, server, key, corrected->max_lease, lease > item->max_lease);
       seen = read_item(server, key.text());
@@ -161,13 +163,13 @@ std::optional<milliseconds> Cluster::observe(Server& server, const Key& key, con
   const auto update_tracker = [&] {
     const std::int64_t last_flush =
         tracker.needs_last_flush(item) ? server.ask(key.text(), &Connection::read_last_flush) : 0;
-    restart = tracker.observe(item, seen.server_item->cas.id, lease, seen.start, Clock::now(),
+    restart = tracker.observe(item, seen.server_item->cas.id, lease, seen.incarnation, Clock::now(),
                               last_flush);
   };
 
   // A new epoch may be a second server behind the same name. And the maker of its item may not have
   // known our leases, for which the guards of other clients must wait.
-  const auto check_new_epoch = [&] {
+  const auto check_new_generation = [&] {
     check_addresses(lists_, server, key);
     if (const milliseconds earlier = tracker.longest_lease(); earlier.count() > 0)
       note_earlier_lease(server, key.text(), item.id, earlier, WriteAs::other_client);
@@ -176,7 +178,7 @@ std::optional<milliseconds> Cluster::observe(Server& server, const Key& key, con
 
   // One thread does that for all. The others find the epoch known afterwards.
   while (item.id != tracker.id()) {
-    if (server.first_contact().run(key.text(), check_new_epoch)) return restart;
+    if (server.first_contact().run(key.text(), check_new_generation)) return restart;
   }
   update_tracker();
   return restart;
@@ -189,7 +191,7 @@ void Cluster::report_restart(Server& server, const Key& key, milliseconds guard)
   event.kind = EventKind::restart_seen;
   event.server = server.name();
   event.duration = guard;
-  event.token = FencingToken{server.restart_tracker().number(), 0};
+  event.token = FencingToken{server.restart_tracker().fencing_epoch(), 0};
   notify_observer(options_, event);
 }
 
@@ -207,15 +209,15 @@ Admission Cluster::decide(Server& server, const Key& key, milliseconds lease, Re
 
   // Perhaps the guard is closed only because our lease is long. `^earlier` shows whether such
   // leases were in use before.
-  const std::uint64_t id = admission.epoch.item_id;
+  const std::uint64_t id = admission.cache_generation.item_id;
   const auto earlier = earlier_lease(server, key.text(), id);
   return id == tracker.id() ? tracker.decide(guard, lease, Clock::now(), earlier) : admission;
 }
 
 bool Cluster::is_item_current(Server& server, const std::optional<SeenItem>& seen,
-                              std::uint64_t start, milliseconds lease) const {
+                              std::uint64_t incarnation, milliseconds lease) const {
   return seen && seen->item &&
-         server.restart_tracker().is_current(*seen->item, seen->cas.id, lease, start) &&
+         server.restart_tracker().is_current(*seen->item, seen->cas.id, lease, incarnation) &&
          server.state<Agreement>().membership.load(std::memory_order_acquire) == &membership();
 }
 

@@ -137,7 +137,7 @@ Membership CurrentLists::membership_after(Server& at, const SeenItem& seen, cons
   if (item.next) return membership_in_move(at, item, was_never_lost, key);
   const Membership now = membership();
   if (matches_list(now.list, item.list, at)) {
-    const bool went_back = now.next != nullptr && item.number > floor_.load();
+    const bool went_back = now.next != nullptr && item.fencing_epoch > floor_.load();
     return went_back ? Membership{now.list, nullptr} : now;
   }
   if (matches_list(now.next, item.list, at)) return {now.next, nullptr};

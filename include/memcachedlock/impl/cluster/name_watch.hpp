@@ -18,9 +18,9 @@ bool has_name_moved(Server& server);
 /// Returns the options for a Server that stands for one address of `server`.
 ClientOptions options_for_addresses(const Server& server);
 
-/// Asks in the background whether the starts in Server::starts() still run. A name may lead to a
-/// new server while the old one still grants locks to other clients.
-void check_starts_async(Server& server) noexcept;
+/// Asks in the background whether the starts in Server::incarnations() still run. A name may lead
+/// to a new server while the old one still grants locks to other clients.
+void check_incarnations_async(Server& server) noexcept;
 
 /// Whether an item is the marker of has_name_moved(). Its list is the address of the old server.
 bool is_moved_marker(const ServerItem& item);

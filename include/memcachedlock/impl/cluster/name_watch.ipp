@@ -23,7 +23,7 @@ using std::chrono::seconds;
 constexpr seconds between_checks{1};
 constexpr seconds marker_lifetime{10};
 // No item in use has this number, because their numbers are times in nanoseconds.
-constexpr std::uint64_t marker_number = 1;
+constexpr std::uint64_t marker_fencing_epoch = 1;
 
 /// What is known of a server's host name.
 struct NameState {
@@ -44,7 +44,7 @@ class NameCheck final : public Scheduler::Task {
         options_(options_for_addresses(server)),
         state_(server.state<NameOfServer>().state),
         known_id_(server.restart_tracker().id()),
-        in_use_{server.starts()->last().address, server_.port} {}
+        in_use_{server.incarnations()->last().address, server_.port} {}
 
   std::optional<Scheduler::Times> run(milliseconds /*limit*/) override {
     try {
@@ -70,7 +70,7 @@ class NameCheck final : public Scheduler::Task {
     const auto make = [&](const ClockReading&, std::int64_t made) {
       ServerItem marker;
       marker.id = random_bits();
-      marker.number = marker_number;
+      marker.fencing_epoch = marker_fencing_epoch;
       marker.made = made;
       marker.list.text = in_use_.to_string();
       return std::optional(marker);
@@ -87,35 +87,36 @@ class NameCheck final : public Scheduler::Task {
 };
 
 /// Finds out which of the starts that a client has seen have ended.
-class StartsCheck final : public Scheduler::Task {
+class IncarnationCheck final : public Scheduler::Task {
  public:
-  explicit StartsCheck(const Server& server)
-      : starts_(server.starts()),
+  explicit IncarnationCheck(const Server& server)
+      : incarnations_(server.incarnations()),
         port_(server.address().port),
         options_(options_for_addresses(server)) {}
 
   /// The latest start comes first, because its address may soon stop answering at all.
   std::optional<Scheduler::Times> run(milliseconds /*limit*/) override {
-    const SeenStarts::Starts all = starts_->running();
-    for (auto start = all.rbegin(); start != all.rend() && !Scheduler::is_ending(); ++start) {
-      if (has_ended(*start)) starts_->note_end(*start);
+    const SeenIncarnations::Incarnations all = incarnations_->running();
+    for (auto incarnation = all.rbegin(); incarnation != all.rend() && !Scheduler::is_ending();
+         ++incarnation) {
+      if (has_ended(*incarnation)) incarnations_->note_end(*incarnation);
     }
     return std::nullopt;
   }
 
  private:
-  [[nodiscard]] bool has_ended(const ServerStart& start) const try {
-    const ServerAddress address{start.address, port_};
+  [[nodiscard]] bool has_ended(const ServerIncarnation& incarnation) const try {
+    const ServerAddress address{incarnation.address, port_};
     (void)RawSocket(address, std::nullopt, options_.connect_timeout);  // sends nothing
     Server server(address, options_);
-    return read_item(server, {}).start != start.number;
+    return read_item(server, {}).incarnation != incarnation.id;
   } catch (const Failure& failure) {
     return failure.kind == Failure::Kind::absent;
   } catch (const Error&) {
     return false;
   }
 
-  const std::shared_ptr<SeenStarts> starts_;
+  const std::shared_ptr<SeenIncarnations> incarnations_;
   const std::uint16_t port_;
   const ClientOptions options_;
 };
@@ -129,18 +130,19 @@ ClientOptions options_for_addresses(const Server& server) {
   return options;
 }
 
-void check_starts_async(Server& server) noexcept try {
-  if (server.address().host == server.starts()->last().address) return;  // it has no other address
+void check_incarnations_async(Server& server) noexcept try {
+  if (server.address().host == server.incarnations()->last().address)
+    return;  // it has no other address
   const auto now = Clock::now();
-  auto& slot = server.state<PerProcess<std::shared_ptr<StartsCheck>>>();
+  auto& slot = server.state<PerProcess<std::shared_ptr<IncarnationCheck>>>();
   const auto* task = slot.find();
-  if (task == nullptr) task = &slot.get(std::make_shared<StartsCheck>(server));
+  if (task == nullptr) task = &slot.get(std::make_shared<IncarnationCheck>(server));
   (void)server.checking().schedule(*task, Scheduler::Times::unhurried(now));
 } catch (const std::exception&) {  // no thread or no memory: the next call tries again
 }
 
 bool is_moved_marker(const ServerItem& item) {
-  return item.number == marker_number && item.list.self.empty();
+  return item.fencing_epoch == marker_fencing_epoch && item.list.self.empty();
 }
 
 bool has_name_moved(Server& server) {

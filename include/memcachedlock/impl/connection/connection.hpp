@@ -72,9 +72,9 @@ class Connection {
   /// Returns the server's uptime at its last flush; 0 if there was none, or the server refuses to
   /// say. Without an answer, returns a time in the future.
   std::int64_t read_last_flush();
-  [[nodiscard]] bool has_read_clock() const noexcept { return start_number_ != 0; }
-  /// ClockReading::start_number() of the server; 0 if its clock was not read over this connection.
-  [[nodiscard]] std::uint64_t start_number() const noexcept { return start_number_; }
+  [[nodiscard]] bool has_read_clock() const noexcept { return incarnation_ != 0; }
+  /// ClockReading::incarnation() of the server; 0 if its clock was not read over this connection.
+  [[nodiscard]] std::uint64_t incarnation() const noexcept { return incarnation_; }
 
   /// How an item is written: always by commands without a reply. `remove` deletes by CAS id. Those
   /// with `or` send both commands, so that the second does the job if the first fails.
@@ -150,7 +150,7 @@ class Connection {
   std::string peer_;
   std::optional<int> descriptor_;
   bool log_in_;
-  std::uint64_t start_number_ = 0;
+  std::uint64_t incarnation_ = 0;
   std::vector<Write> writes_;
   std::array<std::string_view, max_keys> keys_;  // memory for those of one `gets`
   std::string item_text_;                        // the server's item as it was read last

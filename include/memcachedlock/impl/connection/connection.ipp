@@ -209,7 +209,7 @@ void Connection::write_and_read(std::span<const Write> all, std::string_view ite
   for (Snapshot& one : found) {
     one.server_item = item;
     one.includes_server_item = !item_key.empty();
-    one.start = start_number_;
+    one.incarnation = incarnation_;
   }
 }
 
@@ -582,7 +582,7 @@ ClockReading Connection::read_clock() {
                   "it was started with its clock in January 1970, so released locks would not be "
                   "freed; set the clock and restart it");
   }
-  start_number_ = reading.start_number();
+  incarnation_ = reading.incarnation();
   return reading;
 }
 

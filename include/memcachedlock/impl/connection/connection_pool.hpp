@@ -46,8 +46,8 @@ class ConnectionPool {
   void stop_growing();
   /// If no connection is idle, lets requests wait this long for an open one before they connect.
   void delay_growth(Clock::duration time);
-  /// Closes the idle connections, but for those that lead to this ClockReading::start_number().
-  void discard_idle(std::optional<std::uint64_t> kept_start = {});
+  /// Closes the idle connections, but for those that lead to this ClockReading::incarnation().
+  void discard_idle(std::optional<std::uint64_t> kept_incarnation = {});
 
  private:
   /// An idle connection, or else the right to open one.

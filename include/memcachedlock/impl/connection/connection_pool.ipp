@@ -148,12 +148,12 @@ ConnectionPool::PooledConnection::~PooledConnection() {
   pool_->check_in(std::move(connection_), used_before_);
 }
 
-void ConnectionPool::discard_idle(std::optional<std::uint64_t> kept_start) {
+void ConnectionPool::discard_idle(std::optional<std::uint64_t> kept_incarnation) {
   std::vector<std::unique_ptr<Connection>> broken;
   const MutexLock lock(mutex_);
   broken.reserve(idle_.size());
   for (auto& one : idle_) {
-    if (one->start_number() != kept_start) broken.push_back(std::move(one));
+    if (one->incarnation() != kept_incarnation) broken.push_back(std::move(one));
   }
   made_ -= std::erase(idle_, nullptr);
 }

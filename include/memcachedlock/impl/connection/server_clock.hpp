@@ -19,20 +19,20 @@ struct ClockReading {
   std::int64_t time = 0;    ///< seconds; absolute expiry times refer to this clock
   std::int64_t uptime = 0;  ///< seconds; shows a restart, with `time` and `pid`
   std::int64_t pid = 0;
-  std::uint64_t flushes = 0;        ///< how often `flush_all` was called since its start
-  std::uint64_t former_number = 0;  ///< FormerEpoch::number, if it was read too
-  Clock::time_point sent_at{};      ///< before the request was sent
-  Clock::time_point received_at{};  ///< after the answer had come
+  std::uint64_t flushes = 0;               ///< how often `flush_all` was called since its start
+  std::uint64_t legacy_fencing_epoch = 0;  ///< LegacyEpochItem::fencing_epoch, if it was read too
+  Clock::time_point sent_at{};             ///< before the request was sent
+  Clock::time_point received_at{};         ///< after the answer had come
   std::chrono::system_clock::time_point wall{};  ///< the same time by this host's wall clock
 
   /// Returns a number for this start of the server, the same for all clients. It rises with each
   /// start: by the second and, within one second, by the process id. It counts nanoseconds, so that
   /// it looks like a time.
-  [[nodiscard]] std::uint64_t start_number() const noexcept;
+  [[nodiscard]] std::uint64_t incarnation() const noexcept;
   /// Returns such a number for the moment of the reading. No later reading has a lower one, even
   /// after a restart. In a container memcached is process 1 each time. If it starts twice within a
   /// second, this host's wall clock tells the two starts apart.
-  [[nodiscard]] std::uint64_t time_number() const noexcept;
+  [[nodiscard]] std::uint64_t time_based_epoch() const noexcept;
 };
 
 /// How long a record that is written must last.

@@ -32,14 +32,14 @@ constexpr std::time_t latest_ttl = 2'592'000;  // for memcached, a higher number
 
 }  // namespace
 
-std::uint64_t ClockReading::start_number() const noexcept {
+std::uint64_t ClockReading::incarnation() const noexcept {
   constexpr std::uint64_t nanoseconds_a_second = 1'000'000'000;
   return static_cast<std::uint64_t>(std::max<std::int64_t>(time - uptime, 0)) *
              nanoseconds_a_second +
          static_cast<std::uint64_t>(pid) % nanoseconds_a_second;
 }
 
-std::uint64_t ClockReading::time_number() const noexcept {
+std::uint64_t ClockReading::time_based_epoch() const noexcept {
   // A process id has 22 bits at most, so the id and a step fit into the nanoseconds of a second.
   constexpr std::uint64_t process_ids = 1ULL << 22U;
   constexpr std::int64_t steps = 238;
@@ -48,7 +48,7 @@ std::uint64_t ClockReading::time_number() const noexcept {
   const auto lag = std::clamp(std::chrono::floor<milliseconds>(wall - shown), milliseconds(0),
                               longest_lag - milliseconds(1));
   const auto step = static_cast<std::uint64_t>(lag.count() * steps / longest_lag.count());
-  return ClockReading{.time = time}.start_number() +
+  return ClockReading{.time = time}.incarnation() +
          static_cast<std::uint64_t>(pid) % process_ids * steps + step;
 }
 

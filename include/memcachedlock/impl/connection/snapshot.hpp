@@ -38,7 +38,7 @@ struct SeenItem {
 struct Snapshot {
   std::optional<Item> lock;  ///< its `value` is empty if `as_sent`, unless `cas` wrote it
   std::optional<SeenItem> server_item;
-  std::uint64_t start = 0;            ///< ClockReading::start_number() of the server
+  std::uint64_t incarnation = 0;      ///< ClockReading::incarnation() of the server
   bool includes_server_item = false;  ///< the request has read the server's item too
   bool as_sent = false;               ///< `lock` has the value that this request sent
   bool sent_again = false;  ///< the request was sent twice, because the first got no answer
@@ -52,13 +52,13 @@ inline const ServerItem* item_in(const Snapshot& snapshot) {
 
 /// Names the time from one loss of a server's memory to the next. A restart changes both numbers,
 /// and a flush only `item_id`.
-struct Epoch {
-  std::uint64_t start = 0;    ///< ClockReading::start_number()
-  std::uint64_t item_id = 0;  ///< ServerItem::id; 0: the server had no item yet
+struct CacheGeneration {
+  std::uint64_t incarnation = 0;  ///< ClockReading::incarnation()
+  std::uint64_t item_id = 0;      ///< ServerItem::id; 0: the server had no item yet
 
-  static Epoch of(const Snapshot& snapshot) {
+  static CacheGeneration of(const Snapshot& snapshot) {
     const ServerItem* const item = item_in(snapshot);
-    return {snapshot.start, item != nullptr ? item->id : 0};
+    return {snapshot.incarnation, item != nullptr ? item->id : 0};
   }
   /// Whether the server's item in `snapshot` proves that this epoch goes on. memcached may
   /// keep its memory over a restart (-e).
@@ -67,7 +67,7 @@ struct Epoch {
   }
   /// The same, but without an item to compare, the same start suffices.
   [[nodiscard]] bool is_kept_in(const Snapshot& snapshot) const {
-    return is_proven_by(snapshot) || (item_id == 0 && start == snapshot.start);
+    return is_proven_by(snapshot) || (item_id == 0 && incarnation == snapshot.incarnation);
   }
 };
 

@@ -161,7 +161,7 @@ Contender::Attempt Contender::try_acquire(Queueing queueing) {
       dequeue_async();
       return Guarded{before.retry_at, before.is_pause};
     }
-    writer_.note_open_in(before.epoch);
+    writer_.note_open_in(before.cache_generation);
 
     // The last request may have shown that the server is too slow for a short first lease.
     if (!is_in_record_ && !prefetched_)
@@ -377,20 +377,20 @@ Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found
 
   // If the server has restarted since that read, the record is gone. Writing `^granted` may show
   // such a restart, too.
-  bool is_gone = now.epoch.start != snapshot.start;
+  bool is_gone = now.cache_generation.incarnation != snapshot.incarnation;
   if (!is_gone && now.open)
     is_gone = !write_granted_memo(lock_at().server(), spec().key.text(), now);
 
   // From here on, `granted` answers for the entry.
   const Placement placement = homes_.placement(*now.item);
-  const std::uint64_t number = homes_.token_number(now);
+  const std::uint64_t fencing_epoch = homes_.fencing_epoch(now);
   Granted granted{.lock = lock_at(),
                   .acquisition_id = writer_.take_acquisition_id(),
                   .record = std::move(found),
                   .cas = snapshot.lock->cas,
                   .home = Home(lock_at().server(), now.item),
-                  .start = now.epoch.start,
-                  .token_number = number,
+                  .incarnation = now.cache_generation.incarnation,
+                  .fencing_epoch = fencing_epoch,
                   .started = started,
                   .lease = lease,
                   .confirmed = confirmed,
@@ -590,7 +590,7 @@ Contender::Attempt Contender::receive(Handoff handoff) {
       std::move(handoff.acquisition_id),
       {.started = handoff.started, .end = handoff.end, .with_expiry = handoff.with_expiry});
   writer_.set_lease(handoff.lease);
-  writer_.note_open_in(Epoch::of(handoff.snapshot));
+  writer_.note_open_in(CacheGeneration::of(handoff.snapshot));
   is_in_record_ = true;
   cohort_ = handoff.cohort;
 
@@ -678,10 +678,11 @@ std::optional<Contender::Guarded> Contender::find_guard(Answer& answer) {
 
     // The usual case: the server still has the memory for which the guard was found open.
     const Snapshot& snapshot = answer.snapshot;
-    const bool is_new_epoch = may_be_guarded(snapshot);
-    if (!is_new_epoch && snapshot.start == writer_.open_in().start) return std::nullopt;
+    const bool is_new_generation = may_be_guarded(snapshot);
+    if (!is_new_generation && snapshot.incarnation == writer_.open_in().incarnation)
+      return std::nullopt;
 
-    if (is_new_epoch) withdraw(answer);
+    if (is_new_generation) withdraw(answer);
     const Admission now = lock_at().admit(snapshot, guard_);
     if (!now.open) {
       if (!snapshot.lock) forget();
@@ -689,8 +690,8 @@ std::optional<Contender::Guarded> Contender::find_guard(Answer& answer) {
       return Guarded{now.retry_at, now.is_pause};
     }
 
-    writer_.note_open_in(now.epoch);
-    if (!is_new_epoch) return std::nullopt;
+    writer_.note_open_in(now.cache_generation);
+    if (!is_new_generation) return std::nullopt;
     answer = writer_.read_with_server_item();
   }
   raise_full(lock_at().server(), spec().key);
@@ -717,7 +718,7 @@ bool Contender::leaves_to_first_home(const Record& found, const Snapshot& snapsh
   Server& server = lock_at().server();
   const bool has_item_changed =
       snapshot.includes_server_item &&
-      !spec().cluster->is_item_current(server, snapshot.server_item, snapshot.start, {});
+      !spec().cluster->is_item_current(server, snapshot.server_item, snapshot.incarnation, {});
   if (has_item_changed) (void)lock_at().admit(snapshot, RestartGuard::off);
   if (!homes_.is_first(snapshot.server_item)) return false;
 
@@ -778,7 +779,7 @@ std::optional<Answer> Contender::join_named_owner(const Record& found, const Sna
 std::optional<Answer> Contender::propose_fencing_token(const Snapshot& snapshot) {
   if (!snapshot.includes_server_item) return writer_.read_with_server_item();
   const Admission now = lock_at().admit(snapshot, RestartGuard::off);
-  if (now.epoch.start != snapshot.start) {
+  if (now.cache_generation.incarnation != snapshot.incarnation) {
     throw Unavailable(fmt::format("{} was restarted while a command was in flight; try again",
                                   lock_at().server().name()),
                       spec().key.text(), lock_at().server().name());
@@ -791,7 +792,7 @@ std::optional<Answer> Contender::propose_fencing_token(const Snapshot& snapshot)
 
   std::string word;
   append_fence_word(word, writer_.acquisition_id(),
-                    homes_.fence_or({homes_.token_number(now), snapshot.lock->cas.id}));
+                    homes_.fence_or({homes_.fencing_epoch(now), snapshot.lock->cas.id}));
   return writer_.append(std::move(word));
 }
 
@@ -820,7 +821,7 @@ void Contender::prefetch_in_one_request(Server& server, std::span<Contender* con
         spec.cluster->prepare(server, spec.key, spec.options.timeout, one->guard_);
     if (!before.open || one->is_in_record_) continue;
 
-    one->writer_.note_open_in(before.epoch);
+    one->writer_.note_open_in(before.cache_generation);
     one->writer_.set_lease(one->lock_at().first_lease());
     if (one->writer_.acquisition_id().empty()) one->writer_.new_acquisition_id();
     requests.push_back(one->writer_.prepare_add());

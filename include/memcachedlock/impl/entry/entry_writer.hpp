@@ -64,8 +64,10 @@ class EntryWriter {
 
   /// The epoch for which the restart guard was found open. At any other start of the server, the
   /// requests that would add an entry only read.
-  [[nodiscard]] const Epoch& open_in() const noexcept { return open_in_; }
-  void note_open_in(const Epoch& epoch) noexcept { open_in_ = epoch; }
+  [[nodiscard]] const CacheGeneration& open_in() const noexcept { return open_in_; }
+  void note_open_in(const CacheGeneration& cache_generation) noexcept {
+    open_in_ = cache_generation;
+  }
 
   /// Only reads the record, which costs least.
   Answer read();
@@ -99,7 +101,7 @@ class EntryWriter {
   LockRequest lock_request_;
   const LockAt& lock_ = lock_request_.lock;
   std::string acquisition_id_;
-  Epoch open_in_;
+  CacheGeneration open_in_;
   bool stored_ = false;
   unsigned unanswered_ = 0;
   Written written_;

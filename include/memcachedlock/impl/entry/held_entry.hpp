@@ -34,8 +34,8 @@ struct Granted {
   Record record;
   Cas cas;
   Home home;
-  std::uint64_t start = 0;         ///< ClockReading::start_number() of the server
-  std::uint64_t token_number = 0;  ///< the first part of the fencing token
+  std::uint64_t incarnation = 0;    ///< ClockReading::incarnation() of the server
+  std::uint64_t fencing_epoch = 0;  ///< the first part of the fencing token
   Clock::time_point started{};  ///< when the lease began: for a notified waiter, at its last poll
   std::chrono::milliseconds lease{0};  ///< `grace` at most, until it is `confirmed`
   bool confirmed = true;
@@ -110,9 +110,9 @@ struct HeldEntry {
   /// How many writes of this entry were never answered. They may raise its COUNT at any time.
   unsigned unanswered MCL_GUARDED_BY(mutex);
   bool confirmed MCL_GUARDED_BY(mutex);
-  Epoch epoch MCL_GUARDED_BY(mutex);  ///< in which the entry was last seen
+  CacheGeneration cache_generation MCL_GUARDED_BY(mutex);  ///< in which the entry was last seen
   /// The start of the server from which the entry has come back, until its next renewal; else 0.
-  std::uint64_t left_start MCL_GUARDED_BY(mutex) = 0;
+  std::uint64_t previous_incarnation MCL_GUARDED_BY(mutex) = 0;
   bool was_sent_again MCL_GUARDED_BY(mutex) = false;  ///< after a loss of the server's memory
   bool expects_waiter MCL_GUARDED_BY(mutex) = false;  ///< a waiter has notified us
 

@@ -53,7 +53,7 @@ void remove_together(std::span<HeldEntry* const> entries,
   for (std::size_t at = 0; at < entries.size(); ++at) {
     HeldEntry& entry = *entries[at];
     entry.mutex.assert_held();
-    if (entry.is_returning.load() || !entry.epoch.is_proven_by(before[at])) continue;
+    if (entry.is_returning.load() || !entry.cache_generation.is_proven_by(before[at])) continue;
     if (!refresh(entry, before[at])) {
       outcomes[at] = Release::lost;
     } else if (entry.is_alone()) {
@@ -68,7 +68,7 @@ void remove_together(std::span<HeldEntry* const> entries,
   for (std::size_t at = 0; at < removed.size(); ++at) {
     HeldEntry& entry = *entries[removed[at]];
     entry.mutex.assert_held();
-    if (refresh(entry, after[at]) || !entry.epoch.is_proven_by(after[at])) continue;
+    if (refresh(entry, after[at]) || !entry.cache_generation.is_proven_by(after[at])) continue;
     outcomes[removed[at]] = Release::released;
   }
 }
@@ -80,7 +80,7 @@ void remove_together(std::span<HeldEntry* const> entries,
 /// tokens").
 HeldEntry::HeldEntry(Granted&& granted)
     : fence(granted.agreed_token() ? granted.agreed_token()
-                                   : FencingToken{granted.token_number, granted.cas.id}),
+                                   : FencingToken{granted.fencing_epoch, granted.cas.id}),
       lock(std::move(granted.lock)),
       acquisition_id(std::move(granted.acquisition_id)),
       home(std::move(granted.home)),
@@ -93,7 +93,7 @@ HeldEntry::HeldEntry(Granted&& granted)
       cas(granted.cas),
       unanswered(granted.unanswered),
       confirmed(granted.confirmed),
-      epoch{granted.start, home.item().id} {
+      cache_generation{granted.incarnation, home.item().id} {
   lock->stats.note_holder(lock->list_hash);
 }
 
@@ -117,7 +117,7 @@ Release HeldEntry::release() {
   // not hold after a lapse, in which a waiter may have removed it.
   return remove_entry(lock.server(), lock->key, acquisition_id, record, cas,
                       expects_others ? RemoveBy::word : RemoveBy::deletion_first,
-                      has_lapsed() ? Epoch{} : epoch);
+                      has_lapsed() ? CacheGeneration{} : cache_generation);
 }
 
 bool HeldEntry::send_release() {

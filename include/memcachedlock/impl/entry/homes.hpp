@@ -58,7 +58,7 @@ class Homes {
   [[nodiscard]] Placement placement(const ServerItem& item) const;
   /// The NUMBER for a fencing token. Tokens from servers of the new list are higher than all from
   /// servers of the old one.
-  [[nodiscard]] std::uint64_t token_number(const Admission& now) const;
+  [[nodiscard]] std::uint64_t fencing_epoch(const Admission& now) const;
   /// Returns the fencing token for an entry that holds the lock here. That of the first server is
   /// kept only while its lease runs, because other clients may hold the lock afterwards.
   [[nodiscard]] FencingToken fence_or(FencingToken own) const {

@@ -34,15 +34,15 @@ bool Homes::is_second_outdated(const SeenItem& seen) const {
   return is_missing(placement.current_home) || is_missing(placement.next_home);
 }
 
-std::uint64_t Homes::token_number(const Admission& now) const {
-  if (!first_) return now.token_number;
+std::uint64_t Homes::fencing_epoch(const Admission& now) const {
+  if (!first_) return now.fencing_epoch;
   std::uint64_t floor = floor_;
   if (now.item->next) {
     const Placement placement = this->placement(*now.item);
     if (placement.includes_this_server && placement.current_home != nullptr)
       floor = std::max(floor, now.item->floor);
   }
-  return std::max(now.token_number, floor);
+  return std::max(now.fencing_epoch, floor);
 }
 
 }  // namespace memcachedlock::detail

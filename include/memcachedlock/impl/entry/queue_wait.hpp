@@ -68,7 +68,7 @@ class QueueWait {
   Clock::time_point polled_{};   // before the last poll that showed us waiting
   Clock::time_point until_{};    // others do not remove the entry before
   std::optional<SeenItem> item_;
-  std::uint64_t start_ = 0;
+  std::uint64_t incarnation_ = 0;
   bool is_reachable_ = false;
   bool item_lasts_ = false;  // the item lives for a grace after the last poll
   bool knows_of_grant_ = false;

@@ -25,7 +25,7 @@ milliseconds QueueWait::begin(const std::string& acquisition_id, Clock::time_poi
   entered_ = entered;
   polled_ = until_ = {};
   item_.reset();
-  start_ = 0;
+  incarnation_ = 0;
   is_reachable_ = item_lasts_ = knows_of_grant_ = false;
   length_ = std::max(lock_->options.timeout, min_wait);
   if (!pending_grant_) pending_grant_.emplace(acquisition_id, wake_);
@@ -49,7 +49,7 @@ void QueueWait::note(const Record& found, const Entry& own, const Answer& answer
   }
   if (!answer.snapshot.includes_server_item || item_) return;
   item_ = answer.snapshot.server_item;
-  start_ = answer.snapshot.start;
+  incarnation_ = answer.snapshot.incarnation;
 }
 
 bool QueueWait::is_notifiable() const {
@@ -76,7 +76,7 @@ std::optional<QueueWait::Lease> QueueWait::lease_of(const GrantNotice& grant, co
   const auto sent_at = grant.alone ? entered_ : Clock::time_point::min();
   lease.snapshot.lock = Item{{}, {grant.cas, 0, sent_at}};
   lease.snapshot.server_item = item_;
-  lease.snapshot.start = start_;
+  lease.snapshot.incarnation = incarnation_;
   return lease;
 }
 

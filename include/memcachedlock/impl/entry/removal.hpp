@@ -28,10 +28,10 @@ enum class RemoveBy {
 /// has last seen; others may have written since.
 ///
 /// The item may be gone after an unanswered request that may have deleted it. The outcome is then
-/// `released` if the server is still in `epoch`.
+/// `released` if the server is still in `cache_generation`.
 Release remove_entry(Server& server, const Key& key, const std::string& acquisition_id,
                      Record& record, Cas cas, RemoveBy way = RemoveBy::deletion_first,
-                     const Epoch& epoch = {});
+                     const CacheGeneration& cache_generation = {});
 
 /// Removes the entry of another process, if it still has this COUNT. True if the record exists and
 /// does not have the entry any more.

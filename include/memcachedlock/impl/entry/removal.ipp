@@ -23,13 +23,13 @@ Snapshot append(Server& server, const Key& key, std::string words) {
 class Remover {
  public:
   Remover(Server& server, const Key& key, const std::string& acquisition_id, Record& record,
-          Cas cas, const Epoch& epoch)
+          Cas cas, const CacheGeneration& cache_generation)
       : server_(server),
         key_(key),
         id_(acquisition_id),
         record_(record),
         cas_(cas),
-        epoch_(epoch) {}
+        cache_generation_(cache_generation) {}
 
   Release run(RemoveBy way) {
     for (int tries = 0; tries < max_patient_tries; ++tries, way = RemoveBy::deletion_first) {
@@ -123,7 +123,8 @@ class Remover {
   /// No waiter removes a holder within its lease. So if the server has kept its memory, an earlier
   /// request of ours has most likely removed the entry. An eviction would look the same.
   [[nodiscard]] Release outcome_if_gone(const Snapshot& snapshot) const {
-    return may_be_done_ && epoch_.is_kept_in(snapshot) ? Release::released : Release::lost;
+    return may_be_done_ && cache_generation_.is_kept_in(snapshot) ? Release::released
+                                                                  : Release::lost;
   }
 
   Server& server_;
@@ -131,7 +132,7 @@ class Remover {
   const std::string& id_;
   Record& record_;  // as it was last seen, with `cas_`
   Cas cas_;
-  const Epoch& epoch_;
+  const CacheGeneration& cache_generation_;
   bool may_be_done_ = false;  // by a request whose effect we have not seen
 };
 
@@ -152,8 +153,9 @@ void tidy_record(Server& server, const Key& key, const Record& found, const Cas&
 }
 
 Release remove_entry(Server& server, const Key& key, const std::string& acquisition_id,
-                     Record& record, Cas cas, RemoveBy way, const Epoch& epoch) {
-  return Remover(server, key, acquisition_id, record, cas, epoch).run(way);
+                     Record& record, Cas cas, RemoveBy way,
+                     const CacheGeneration& cache_generation) {
+  return Remover(server, key, acquisition_id, record, cas, cache_generation).run(way);
 }
 
 bool remove_foreign_entry(Server& server, const Key& key, const std::string& acquisition_id,
@@ -173,7 +175,7 @@ std::optional<Release> remove_entry(Server& server, const Key& key,
   auto record = record_in(snapshot.lock);
   if (!record || !record->includes(acquisition_id)) return std::nullopt;
   return remove_entry(server, key, acquisition_id, *record, snapshot.lock->cas,
-                      RemoveBy::deletion_first, Epoch::of(snapshot));
+                      RemoveBy::deletion_first, CacheGeneration::of(snapshot));
 }
 
 }  // namespace memcachedlock::detail

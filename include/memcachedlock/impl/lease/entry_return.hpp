@@ -49,7 +49,7 @@ class EntryReturn {
 
   HeldEntry* own_;
   Step step_ = Step::read;
-  Epoch epoch_;                         // of the last answer
+  CacheGeneration cache_generation_;    // of the last answer
   std::chrono::milliseconds pause_{0};  // before the next request, once a newcomer was in the way
   Cas displaced_;
   Record sent_;

@@ -30,7 +30,7 @@ const ServerItem* item_in_use(const Snapshot& found) {
 bool have_come_back(const Record& record, const Entry* end, const Snapshot& found) {
   const ServerItem* const item = item_in_use(found);
   return item == nullptr || std::all_of(record.entries.data(), end, [&](const Entry& one) {
-           return one.needs_majority() || (one.fence && one.fence.epoch != item->number);
+           return one.needs_majority() || (one.fence && one.fence.epoch != item->fencing_epoch);
          });
 }
 
@@ -91,7 +91,7 @@ Entry EntryReturn::entry_to_write() const {
 Server::Write EntryReturn::next() {
   HeldEntry& own = *own_;
   own.mutex.assert_held();
-  Server::Write write{.key = &own.lock->key, .start = epoch_.start};
+  Server::Write write{.key = &own.lock->key, .incarnation = cache_generation_.incarnation};
   const milliseconds left = time_left();
   switch (step_) {
     case Step::add:
@@ -134,14 +134,14 @@ void EntryReturn::answer(const Snapshot& found, bool is_late) {
   own.mutex.assert_held();
   // A record that our `add` has written comes back without its value.
   auto record = found.as_sent ? std::optional(sent_) : record_in(found.lock);
-  epoch_ = Epoch::of(found);
+  cache_generation_ = CacheGeneration::of(found);
   if (record && record->includes(own.acquisition_id))
     return found_own(*std::move(record), found, is_late);
 
   // If the server has kept its memory, an operator has broken the lock. After a grant in this
   // epoch, or after the lease, the key may have had another holder (PROTOCOL.md, "Rules of
   // restarts").
-  const bool is_forbidden = !own.may_return.load() || own.epoch.is_proven_by(found);
+  const bool is_forbidden = !own.may_return.load() || own.cache_generation.is_proven_by(found);
   if (is_forbidden || is_late || time_left().count() == 0) {
     outcome_ = Outcome::lost;
     return;
@@ -189,7 +189,7 @@ void EntryReturn::found_own(Record record, const Snapshot& found, bool is_late) 
   own.cas = found.lock->cas;
   const Entry* const entry = own.record.find(own.acquisition_id);
   if (!own.is_returning.load()) {  // the server has kept its memory, or has the token by now
-    own.epoch = epoch_;
+    own.cache_generation = cache_generation_;
     outcome_ = own.record.holds(own.acquisition_id) ? Outcome::back : Outcome::lost;
   } else if (is_late || time_left().count() == 0) {
     outcome_ = Outcome::lost;  // after the lease, the restart guard may have allowed other holders
@@ -209,9 +209,9 @@ void EntryReturn::settle() {
   HeldEntry& own = *own_;
   own.mutex.assert_held();
   assert(own.is_returning.load() && own.record.holds(own.acquisition_id));
-  if (!own.lock.server().starts()->may_run_elsewhere(own.left_start))
-    own.left_start = own.epoch.start;
-  own.epoch = epoch_;
+  if (!own.lock.server().incarnations()->may_run_elsewhere(own.previous_incarnation))
+    own.previous_incarnation = own.cache_generation.incarnation;
+  own.cache_generation = cache_generation_;
   own.is_returning.store(false);
   if (own.record.find(own.acquisition_id)->fence) {
     outcome_ = Outcome::back;

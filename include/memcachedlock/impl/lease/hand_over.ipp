@@ -68,17 +68,18 @@ Handoff handoff_of_same_entry(const HeldEntry& own, const LockAt& theirs, const 
   Handoff handoff;
   handoff.server = &theirs.server();
   handoff.acquisition_id = own.acquisition_id;
-  handoff.reused = std::make_shared<Granted>(Granted{.lock = theirs,
-                                                     .acquisition_id = own.acquisition_id,
-                                                     .record = own.record,
-                                                     .cas = own.cas,
-                                                     .home = own.home,
-                                                     .start = own.epoch.start,
-                                                     .token_number = own.fence.epoch,
-                                                     .started = own.until.load() - own.lease.load(),
-                                                     .lease = own.lease.load(),
-                                                     .confirmed = false,
-                                                     .cohort = {cohort.passes + 1, cohort.since}});
+  handoff.reused =
+      std::make_shared<Granted>(Granted{.lock = theirs,
+                                        .acquisition_id = own.acquisition_id,
+                                        .record = own.record,
+                                        .cas = own.cas,
+                                        .home = own.home,
+                                        .incarnation = own.cache_generation.incarnation,
+                                        .fencing_epoch = own.fence.epoch,
+                                        .started = own.until.load() - own.lease.load(),
+                                        .lease = own.lease.load(),
+                                        .confirmed = false,
+                                        .cohort = {cohort.passes + 1, cohort.since}});
   return handoff;
 }
 

@@ -113,11 +113,12 @@ namespace {
 /// one has ended. That server may be cut off, and grant the lock to others when the old lease ends.
 bool has_left_for_good(HeldEntry& own) MCL_REQUIRES(own.mutex) {
   Server& server = own.lock.server();
-  if (own.left_start != 0 && server.starts()->may_run_elsewhere(own.left_start)) {
-    check_starts_async(server);
+  if (own.previous_incarnation != 0 &&
+      server.incarnations()->may_run_elsewhere(own.previous_incarnation)) {
+    check_incarnations_async(server);
     return false;
   }
-  own.left_start = 0;
+  own.previous_incarnation = 0;
   return true;
 }
 

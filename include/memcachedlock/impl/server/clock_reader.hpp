@@ -6,7 +6,7 @@
 #include "../connection/connection.hpp"
 #include "../connection/server_clock.hpp"
 #include "restart_tracker.hpp"
-#include "seen_starts.hpp"
+#include "seen_incarnations.hpp"
 
 namespace memcachedlock::detail {
 
@@ -15,8 +15,9 @@ namespace memcachedlock::detail {
 class ClockReader {
  public:
   /// Keeps references to its arguments.
-  ClockReader(const std::string& prefix, RestartTracker& tracker, SeenStarts& starts) noexcept
-      : prefix_(prefix), tracker_(tracker), starts_(starts) {}
+  ClockReader(const std::string& prefix, RestartTracker& tracker,
+              SeenIncarnations& incarnations) noexcept
+      : prefix_(prefix), tracker_(tracker), incarnations_(incarnations) {}
 
   /// Returns what the readings have shown so far.
   [[nodiscard]] const ServerClock& clock() const noexcept { return clock_; }
@@ -32,7 +33,7 @@ class ClockReader {
  private:
   const std::string& prefix_;
   RestartTracker& tracker_;
-  SeenStarts& starts_;
+  SeenIncarnations& incarnations_;
   ServerClock clock_;
 };
 

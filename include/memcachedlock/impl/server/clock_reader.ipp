@@ -12,7 +12,7 @@ const ServerClock& ClockReader::fresh_clock(Connection& connection) {
 ClockReading ClockReader::read(Connection& connection) {
   const bool is_first = !connection.has_read_clock();
   const ClockReading reading = connection.read_clock();
-  if (is_first) starts_.note({connection.peer(), reading.start_number()});
+  if (is_first) incarnations_.note({connection.peer(), reading.incarnation()});
   tracker_.note_reading(reading);
 
   const bool was_due = clock_.add(reading);

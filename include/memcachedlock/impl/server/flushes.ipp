@@ -22,7 +22,7 @@ void look_for_flush(Connection& connection, const ClockReading& reading, const s
   connection.write_and_read(reads, item_key, all);
 
   const Snapshot& found = all.front();
-  const auto former = former_epoch_in(found.lock);
+  const auto former = legacy_epoch_in(found.lock);
   const ServerItem* const item = item_in(found);
   const std::optional<Item>& memo = all.back().lock;
   if (item != nullptr && memo && shows_grant(memo->value, item->id)) tracker.note_grant(item->id);

@@ -11,15 +11,15 @@ std::optional<Memo> memo_in(const Snapshot& found) {
 }
 
 /// Writes and reads a memo, whose name is given without the prefix. Only reads unless the server
-/// has the ClockReading::start_number() `start`.
+/// has the ClockReading::incarnation() `incarnation`.
 Snapshot exchange_memo(Server& server, Connection::Write write, std::string_view key,
-                       std::uint64_t start = 0) {
+                       std::uint64_t incarnation = 0) {
   const std::string item = server.options().prefix + std::string(write.key);
   write.key = item;
   return server.ask(key, [&](Connection& connection) {
     server.clock_reader().read_if_new(connection);
     return connection.write_and_read(
-        start == connection.start_number() ? write : Connection::Write{.key = item});
+        incarnation == connection.incarnation() ? write : Connection::Write{.key = item});
   });
 }
 
@@ -37,7 +37,7 @@ void update_memo(Server& server, std::string_view key, std::string_view name,
                            .how = found.lock ? Server::How::cas : Server::How::add,
                            .value = next->encode(),
                            .cas = found.lock ? found.lock->cas : Cas{}},
-                          key, found.start);
+                          key, found.incarnation);
     if (found.as_sent || !found.lock) return;  // a full server keeps no memo
   }
 }
@@ -47,17 +47,19 @@ void update_memo(Server& server, std::string_view key, std::string_view name,
 bool write_granted_memo(Server& server, std::string_view key, const Admission& admission) {
   if (!admission.needs_memo) return true;
 
-  const Epoch& epoch = admission.epoch;
-  const std::string word = granted_word(epoch.item_id);
+  const CacheGeneration& cache_generation = admission.cache_generation;
+  const std::string word = granted_word(cache_generation.item_id);
   const Connection::Write write{
       .key = granted_memo, .how = Server::How::append_or_add, .words = word, .value = word};
-  if (exchange_memo(server, write, key, epoch.start).start != epoch.start) return false;
-  server.restart_tracker().note_grant(epoch.item_id);
+  if (exchange_memo(server, write, key, cache_generation.incarnation).incarnation !=
+      cache_generation.incarnation)
+    return false;
+  server.restart_tracker().note_grant(cache_generation.item_id);
   return true;
 }
 
 bool has_granted(const Snapshot& memo) {
-  return memo.lock && shows_grant(memo.lock->value, Epoch::of(memo).item_id);
+  return memo.lock && shows_grant(memo.lock->value, CacheGeneration::of(memo).item_id);
 }
 
 Key granted_key(const std::string& prefix) {

@@ -20,11 +20,11 @@ namespace memcachedlock::detail {
 /// Whether a lease may be granted, by the restart guard and the server's item.
 struct Admission {
   bool open = false;
-  std::uint64_t token_number = 0;  ///< the first part of the fencing token
-  Epoch epoch = {};                ///< for which this was decided
-  Clock::time_point retry_at{};    ///< if not `open`: when the guard opens
-  bool is_pause = false;           ///< if not `open`: only the pause blocks this acquire
-  bool is_after_loss = false;      ///< the server has surely lost its memory, and is not just new
+  std::uint64_t fencing_epoch = 0;        ///< the first part of the fencing token
+  CacheGeneration cache_generation = {};  ///< for which this was decided
+  Clock::time_point retry_at{};           ///< if not `open`: when the guard opens
+  bool is_pause = false;                  ///< if not `open`: only the pause blocks this acquire
+  bool is_after_loss = false;  ///< the server has surely lost its memory, and is not just new
   /// A grant needs write_granted_memo(). That is left out if a client does not keep to the whole
   /// pause, because it would come before all holders.
   bool needs_memo = false;
@@ -63,7 +63,7 @@ class RestartTracker {
   /// Whether an item is the one that was seen last, in the same start of the server, and allows a
   /// lease of this length. `cas` is its CAS id.
   [[nodiscard]] bool is_current(const ServerItem& item, std::uint64_t cas,
-                                std::chrono::milliseconds lease, std::uint64_t start);
+                                std::chrono::milliseconds lease, std::uint64_t incarnation);
   /// Returns a new item for a server that has none, still without a server list. Its number is at
   /// least 2 above `seen`, the highest of the other servers, because a move may use the number
   /// between. Its longest lease is no shorter than `longest`. `reading` must be current. `made` is
@@ -73,12 +73,12 @@ class RestartTracker {
   /// Returns the item with the necessary corrections, or nothing if it needs none.
   [[nodiscard]] std::optional<ServerItem> corrected(const ServerItem& found, std::uint64_t cas,
                                                     std::chrono::milliseconds lease,
-                                                    std::uint64_t start) const;
+                                                    std::uint64_t incarnation) const;
   /// Notes the item that was found. If the server has lost its locks since the last call, returns
   /// how long their leases may still run.
   std::optional<std::chrono::milliseconds> observe(const ServerItem& found, std::uint64_t cas,
                                                    std::chrono::milliseconds lease,
-                                                   std::uint64_t start, Clock::time_point now,
+                                                   std::uint64_t incarnation, Clock::time_point now,
                                                    std::int64_t last_flush = 0);
   /// Whether the pause depends on Connection::read_last_flush(), which must be read after the item.
   [[nodiscard]] bool needs_last_flush(const ServerItem& found) const;
@@ -100,7 +100,7 @@ class RestartTracker {
 
   [[nodiscard]] bool knows_any() const { return id() != 0; }
   /// The number of the epoch that was seen last, for fencing tokens.
-  [[nodiscard]] std::uint64_t number() const { return known().number; }
+  [[nodiscard]] std::uint64_t fencing_epoch() const { return known().fencing_epoch; }
   /// The id of that epoch's item; 0 if none was seen.
   [[nodiscard]] std::uint64_t id() const;
   /// The longest lease that was seen or used so far.
@@ -109,13 +109,13 @@ class RestartTracker {
  private:
   struct Known {
     [[nodiscard]] bool is_later_than(const ServerItem& item, std::uint64_t its_cas,
-                                     std::uint64_t its_start) const;
+                                     std::uint64_t its_incarnation) const;
 
-    std::uint64_t id = 0;      // of the server's item; 0: none was seen yet
-    std::uint64_t number = 0;  // the highest one seen
-    std::uint64_t cas = 0;     // CAS id of the item
-    std::uint64_t start = 0;   // ClockReading::start_number() of the server
-    std::int64_t made = 0;     // when the item was made, by the server's clock
+    std::uint64_t id = 0;             // of the server's item; 0: none was seen yet
+    std::uint64_t fencing_epoch = 0;  // the highest one seen
+    std::uint64_t cas = 0;            // CAS id of the item
+    std::uint64_t incarnation = 0;    // ClockReading::incarnation() of the server
+    std::int64_t made = 0;            // when the item was made, by the server's clock
     Clock::time_point first_seen{};
     Clock::time_point began{};               // the latest time at which the epoch may have begun
     Clock::time_point last_before{};         // when the epoch before was last seen
@@ -132,8 +132,8 @@ class RestartTracker {
   };
 
   Known known() const;
-  void begin_epoch(std::uint64_t id, Clock::time_point now) MCL_REQUIRES(kept_over_fork);
-  void date_epoch() MCL_REQUIRES(kept_over_fork);
+  void begin_cache_generation(std::uint64_t id, Clock::time_point now) MCL_REQUIRES(kept_over_fork);
+  void estimate_generation_start() MCL_REQUIRES(kept_over_fork);
   [[nodiscard]] Clock::time_point end_of_pause(std::chrono::milliseconds limit) const
       MCL_REQUIRES(kept_over_fork);
 

@@ -8,7 +8,7 @@
 //
 // decide() has two ways to protect those holders. The short *pause* lets running holders write
 // their entries again. The long *guard* lasts for a lease like the acquire's own, for those that
-// can't. Both count from the beginning of the epoch, which date_epoch() finds.
+// can't. Both count from the beginning of the epoch, which estimate_generation_start() finds.
 #include "restart_tracker.hpp"
 
 #include <algorithm>
@@ -39,10 +39,10 @@ bool follows_flush(std::uint64_t id) {
 
 /// Whether the server can't have lost any locks lately, because it has run for long without a
 /// flush. The number of flushes is the lesser evidence, because `stats reset` clears it.
-bool is_first_use(const ServerItem& item, std::uint64_t start, const ClockReading& reading,
+bool is_first_use(const ServerItem& item, std::uint64_t incarnation, const ClockReading& reading,
                   std::int64_t last_flush) {
   const bool has_undated_flush = last_flush == 0 && (reading.flushes > 0 || follows_flush(item.id));
-  return reading.start_number() == start && !has_undated_flush &&
+  return reading.incarnation() == incarnation && !has_undated_flush &&
          reading.uptime - last_flush >= RestartTracker::long_uptime.count();
 }
 
@@ -54,9 +54,10 @@ bool RestartTracker::is_before(const ServerItem& item, std::uint64_t flushes) no
 
 /// Epochs of one start may have the same number. The CAS ids show their order then.
 bool RestartTracker::Known::is_later_than(const ServerItem& item, std::uint64_t its_cas,
-                                          std::uint64_t its_start) const {
-  return item.number < number ||
-         (item.id != id && item.number == number && its_start == start && its_cas < cas);
+                                          std::uint64_t its_incarnation) const {
+  return item.fencing_epoch < fencing_epoch ||
+         (item.id != id && item.fencing_epoch == fencing_epoch && its_incarnation == incarnation &&
+          its_cas < cas);
 }
 
 RestartTracker::Known RestartTracker::known() const {
@@ -76,7 +77,7 @@ void RestartTracker::note_reading(const ClockReading& reading) {
   const MutexLock lock(kept_over_fork);
   if (reading.sent_at < reading_.sent_at) return;  // a late answer, perhaps of an earlier start
   reading_ = reading;
-  date_epoch();
+  estimate_generation_start();
 }
 
 void RestartTracker::note_seen(const ServerItem& item) {
@@ -91,13 +92,13 @@ void RestartTracker::note_grant(std::uint64_t id) {
 }
 
 bool RestartTracker::is_current(const ServerItem& item, std::uint64_t cas, milliseconds lease,
-                                std::uint64_t start) {
+                                std::uint64_t incarnation) {
   const MutexLock lock(kept_over_fork);
   const Known& now = known_;
   if (item.id == now.id) last_seen_ = Clock::now();
 
   // The start is compared too, because a server may keep its memory over a restart (memcached -e).
-  const bool is_unchanged = item.id == now.id && cas == now.cas && start == now.start;
+  const bool is_unchanged = item.id == now.id && cas == now.cas && incarnation == now.incarnation;
   const bool covers_our_leases = std::max(lease, now.max_lease) <= item.max_lease;
   return is_unchanged && covers_our_leases && !is_before(item, now.flushes);
 }
@@ -111,9 +112,9 @@ ServerItem RestartTracker::make_item(milliseconds longest, const ClockReading& r
   // CAS ids begin again with each start of the server, so the number must be higher than before.
   // Within one start they go on rising, and the number that earlier versions use is still valid.
   const std::uint64_t begun =
-      reading.former_number != 0 ? reading.former_number : reading.time_number();
-  item.number = std::max({begun, before.number + 1, seen + 2});
-  item.number = std::min(item.number, ServerItem::max_number);
+      reading.legacy_fencing_epoch != 0 ? reading.legacy_fencing_epoch : reading.time_based_epoch();
+  item.fencing_epoch = std::max({begun, before.fencing_epoch + 1, seen + 2});
+  item.fencing_epoch = std::min(item.fencing_epoch, ServerItem::max_fencing_epoch);
 
   item.max_lease = std::max(before.max_lease, longest);
   item.made = made;
@@ -121,7 +122,8 @@ ServerItem RestartTracker::make_item(milliseconds longest, const ClockReading& r
 }
 
 std::optional<ServerItem> RestartTracker::corrected(const ServerItem& found, std::uint64_t cas,
-                                                    milliseconds lease, std::uint64_t start) const {
+                                                    milliseconds lease,
+                                                    std::uint64_t incarnation) const {
   const Known before = known();
   ServerItem next = found;
   next.max_lease = std::max({before.max_lease, lease, found.max_lease});
@@ -135,8 +137,8 @@ std::optional<ServerItem> RestartTracker::corrected(const ServerItem& found, std
   // The number is too low if the server's clock was set back before a restart. It is also too low
   // if the item is older than the one that is known. Another epoch must exceed the known number,
   // because its CAS ids may have begun again (PROTOCOL.md, "Rules of fencing tokens").
-  if (before.is_later_than(found, cas, start)) {
-    next.number = before.number + (found.id != before.id ? 1 : 0);
+  if (before.is_later_than(found, cas, incarnation)) {
+    next.fencing_epoch = before.fencing_epoch + (found.id != before.id ? 1 : 0);
     return next;
   }
 
@@ -150,33 +152,35 @@ bool RestartTracker::needs_last_flush(const ServerItem& found) const {
 }
 
 std::optional<milliseconds> RestartTracker::observe(const ServerItem& found, std::uint64_t cas,
-                                                    milliseconds lease, std::uint64_t start,
+                                                    milliseconds lease, std::uint64_t incarnation,
                                                     Clock::time_point now,
                                                     std::int64_t last_flush) {
   const MutexLock lock(kept_over_fork);
-  if (known_.is_later_than(found, cas, start)) return std::nullopt;  // another thread was faster
+  if (known_.is_later_than(found, cas, incarnation))
+    return std::nullopt;  // another thread was faster
 
   std::optional<milliseconds> restart;
   if (found.id != known_.id) {
     const bool knew_another = known_.id != 0;
     if (knew_another) restart = std::max({least_window_, known_.max_lease, found.max_lease});
-    begin_epoch(found.id, now);
+    begin_cache_generation(found.id, now);
 
     // Without a pause, we could take a key before its holder has restored its entry.
-    known_.expects_holders = knew_another || !is_first_use(found, start, reading_, last_flush);
+    known_.expects_holders =
+        knew_another || !is_first_use(found, incarnation, reading_, last_flush);
   }
 
-  assert(found.number >= known_.number);  // or fencing tokens would fall
-  known_.number = found.number;
+  assert(found.fencing_epoch >= known_.fencing_epoch);  // or fencing tokens would fall
+  known_.fencing_epoch = found.fencing_epoch;
   known_.cas = cas;
-  known_.start = start;
+  known_.incarnation = incarnation;
   known_.made = found.made;
   known_.max_lease = std::max({known_.max_lease, found.max_lease, lease});
-  date_epoch();
+  estimate_generation_start();
   return restart;
 }
 
-void RestartTracker::begin_epoch(std::uint64_t id, Clock::time_point now) {
+void RestartTracker::begin_cache_generation(std::uint64_t id, Clock::time_point now) {
   if (known_.id != 0) {
     // A client that has seen the server only during its pause knows no more than a new one.
     if (last_seen_ >= end_of_pause(least_window_)) known_.follows_another = true;
@@ -197,8 +201,8 @@ void RestartTracker::begin_epoch(std::uint64_t id, Clock::time_point now) {
 /// If the client knew another epoch, the item's age is used only if this epoch began after the
 /// previous one was last seen. Otherwise the address may now lead to another server, whose age says
 /// nothing.
-void RestartTracker::date_epoch() {
-  if (reading_.start_number() != known_.start || reading_.time <= known_.made) return;
+void RestartTracker::estimate_generation_start() {
+  if (reading_.incarnation() != known_.incarnation || reading_.time <= known_.made) return;
 
   constexpr std::chrono::seconds oldest = std::chrono::hours(24 * 365);  // more could overflow
   constexpr std::chrono::seconds rounding{2};
@@ -217,8 +221,9 @@ Clock::time_point RestartTracker::end_of_pause(milliseconds limit) const {
 Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::time_point now,
                                  std::optional<milliseconds> earlier_lease) {
   const MutexLock lock(kept_over_fork);
-  Admission admission{
-      .open = true, .token_number = known_.number, .epoch = {known_.start, known_.id}};
+  Admission admission{.open = true,
+                      .fencing_epoch = known_.fencing_epoch,
+                      .cache_generation = {known_.incarnation, known_.id}};
   if (guard == RestartGuard::off) return admission;
 
   // Writing `^granted` within the pause would stop holders from restoring their entries.

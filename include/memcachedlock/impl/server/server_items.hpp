@@ -52,7 +52,7 @@ bool names_server(std::string_view list, std::string_view server);
 /// Errors show at most this many bytes of an item that this version can't read.
 constexpr std::size_t longest_shown = 120;
 /// Returns the first bytes of such an item in printable form.
-std::string printable_start(std::string_view text);
+std::string printable_prefix(std::string_view text);
 /// Throws the ServerError for an item that this version can't read.
 [[noreturn]] void reject_server_item(const Server& server, std::string_view text, const Key& key);
 /// Throws ServerError, because the server does not have what was just stored. Its memory is divided

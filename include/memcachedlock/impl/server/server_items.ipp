@@ -22,10 +22,12 @@ void update_legacy_epoch(Connection& connection, const std::string& former_key,
                          const ServerItem& item, std::optional<Item> former) {
   constexpr int max_tries = 16;
   for (int tries = 0; tries < max_tries; ++tries) {
-    const auto found = former_epoch_in(former);
-    if (!found || (found->number >= item.number && found->max_lease >= item.max_lease)) return;
-    const FormerEpoch next{std::max(found->number, item.number),
-                           std::max(found->max_lease, item.max_lease)};
+    const auto found = legacy_epoch_in(former);
+    if (!found ||
+        (found->fencing_epoch >= item.fencing_epoch && found->max_lease >= item.max_lease))
+      return;
+    const LegacyEpochItem next{std::max(found->fencing_epoch, item.fencing_epoch),
+                               std::max(found->max_lease, item.max_lease)};
     former = connection
                  .write_and_read({.key = former_key,
                                   .how = How::cas,
@@ -58,7 +60,7 @@ Snapshot write_item(Server& server, std::string_view key, const MakeItem& make,
     ClockReading reading = server.clock_reader().read(connection);
 
     // The item of earlier versions comes first, because ours takes its number.
-    const std::string epoch = FormerEpoch{reading.time_number(), milliseconds(0)}.encode();
+    const std::string epoch = LegacyEpochItem{reading.time_based_epoch(), milliseconds(0)}.encode();
     const std::array<Connection::Write, 2> requests{
         {{.key = former_key, .how = How::add, .value = epoch, .expiry = forever},
          {.key = flushes_key,
@@ -74,7 +76,8 @@ Snapshot write_item(Server& server, std::string_view key, const MakeItem& make,
       connection.remove(flushes_key);
       former.reset();
     }
-    if (const auto known = former_epoch_in(former)) reading.former_number = known->number;
+    if (const auto known = legacy_epoch_in(former))
+      reading.legacy_fencing_epoch = known->fencing_epoch;
 
     const auto item = make(reading, server.clock().latest_time());
     was_written = item && (!replaced || connection.may_use(*replaced));
@@ -156,7 +159,7 @@ bool names_server(std::string_view list, std::string_view server) {
   return false;
 }
 
-std::string printable_start(std::string_view text) {
+std::string printable_prefix(std::string_view text) {
   return visible(text.substr(0, longest_shown));
 }
 
@@ -165,7 +168,7 @@ void reject_server_item(const Server& server, std::string_view text, const Key& 
       fmt::format("the item \"{}\" on {} has contents that this version of memcachedlock does not "
                   "recognize, so it was left unchanged: \"{}{}\"; use the same version for all "
                   "clients of a server, or delete the item if no lock is held",
-                  Key::server_item(server.options().prefix), server.name(), printable_start(text),
+                  Key::server_item(server.options().prefix), server.name(), printable_prefix(text),
                   text.size() > longest_shown ? "..." : ""),
       key.text(), server.name());
 }

@@ -22,8 +22,8 @@ struct MarkedList {
 /// The value of the server's item:
 /// `mcl-server1 ID NUMBER LONGEST_LEASE_MS MADE_S [?]LIST`, or `LIST>LIST@FLOOR` in a move.
 struct ServerItem {
-  std::uint64_t id = 0;      ///< changes when the server loses its memory
-  std::uint64_t number = 0;  ///< FencingToken::epoch; never falls
+  std::uint64_t id = 0;             ///< changes when the server loses its memory
+  std::uint64_t fencing_epoch = 0;  ///< FencingToken::epoch; never falls
   std::chrono::milliseconds max_lease{0};
   std::int64_t made = 0;  ///< when, by the server's clock, rounded up; 0: the server was new in use
   bool confirmed = true;  ///< false: no lock is granted by this item yet
@@ -42,20 +42,20 @@ struct ServerItem {
   static constexpr std::size_t max_list = 8'000;
   /// The most servers that libmemcached can distribute keys to.
   static constexpr std::size_t max_servers = 100;
-  /// Highest `number` and `floor`. New numbers are the server's time in nanoseconds, which reaches
-  /// this in the year 2116.
-  static constexpr std::uint64_t max_number = 1ULL << 62U;
+  /// Highest `fencing_epoch` and `floor`. New numbers are the server's time in nanoseconds, which
+  /// reaches this in the year 2116.
+  static constexpr std::uint64_t max_fencing_epoch = 1ULL << 62U;
 };
 
 /// The item by which clients of earlier versions count fencing tokens, and wait after a restart.
 /// The value of the item `PREFIX^epoch`: `mcl-epoch1 NUMBER LONGEST_LEASE_MS`. Both numbers are
 /// those of the server's item (ServerItem).
-struct FormerEpoch {
-  std::uint64_t number = 0;
+struct LegacyEpochItem {
+  std::uint64_t fencing_epoch = 0;
   std::chrono::milliseconds max_lease{0};
 
   [[nodiscard]] std::string encode() const;
-  [[nodiscard]] static std::optional<FormerEpoch> parse(std::string_view text);
+  [[nodiscard]] static std::optional<LegacyEpochItem> parse(std::string_view text);
 };
 
 }  // namespace memcachedlock::detail

@@ -88,8 +88,8 @@ std::optional<MarkedList> parse_list(std::string_view text) {
 }
 
 /// Whether this can be the first part of a fencing token.
-bool is_token_number(const std::optional<std::uint64_t>& number) {
-  return number && *number != 0 && *number <= ServerItem::max_number;
+bool is_valid_fencing_epoch(const std::optional<std::uint64_t>& fencing_epoch) {
+  return fencing_epoch && *fencing_epoch != 0 && *fencing_epoch <= ServerItem::max_fencing_epoch;
 }
 
 /// Reads `LIST@FLOOR` into the item. Only a confirmed item can be in a move.
@@ -100,7 +100,7 @@ bool parse_move(std::string_view text, ServerItem& item) {
   item.next = parse_list(text.substr(0, at));
   std::string_view digits = text.substr(at + 1);
   const auto floor = next_number(digits);
-  if (!item.next || !is_token_number(floor) || !digits.empty()) return false;
+  if (!item.next || !is_valid_fencing_epoch(floor) || !digits.empty()) return false;
   item.floor = *floor;
   return true;
 }
@@ -109,7 +109,7 @@ bool parse_move(std::string_view text, ServerItem& item) {
 
 std::string ServerItem::encode() const {
   std::string text =
-      fmt::format("{} {:016x} {} {} {} ", item_version, id, number, max_lease.count(), made);
+      fmt::format("{} {:016x} {} {} {} ", item_version, id, fencing_epoch, max_lease.count(), made);
   if (!confirmed) text += unconfirmed;
   append_list(text, list);
   if (next) {
@@ -126,11 +126,11 @@ std::optional<ServerItem> ServerItem::parse(std::string_view text) {
   item.id = number_in<std::uint64_t, 16>(next_word(text)).value_or(0);
   if (item.id == 0) return {};
 
-  const auto number = next_number(text);
+  const auto fencing_epoch = next_number(text);
   const auto lease = next_lease(text);
   const auto made = next_number(text);
-  if (!is_token_number(number) || !lease || !made || *made > latest_second) return {};
-  item.number = *number;
+  if (!is_valid_fencing_epoch(fencing_epoch) || !lease || !made || *made > latest_second) return {};
+  item.fencing_epoch = *fencing_epoch;
   item.max_lease = *lease;
   item.made = static_cast<std::int64_t>(*made);
 
@@ -152,16 +152,16 @@ std::string ServerItem::lists() const {
   return next ? fmt::format("{} > {}", list.text, next->text) : list.text;
 }
 
-std::string FormerEpoch::encode() const {
-  return fmt::format("{} {} {}", epoch_version, number, max_lease.count());
+std::string LegacyEpochItem::encode() const {
+  return fmt::format("{} {} {}", epoch_version, fencing_epoch, max_lease.count());
 }
 
-std::optional<FormerEpoch> FormerEpoch::parse(std::string_view text) {
+std::optional<LegacyEpochItem> LegacyEpochItem::parse(std::string_view text) {
   if (next_word(text) != epoch_version) return {};
-  const auto number = next_number(text);
+  const auto fencing_epoch = next_number(text);
   const auto lease = next_lease(text);
-  if (!is_token_number(number) || !lease || !text.empty()) return {};
-  return FormerEpoch{*number, *lease};
+  if (!is_valid_fencing_epoch(fencing_epoch) || !lease || !text.empty()) return {};
+  return LegacyEpochItem{*fencing_epoch, *lease};
 }
 
 }  // namespace memcachedlock::detail

@@ -14,56 +14,57 @@
 namespace memcachedlock::detail {
 
 /// One start of a memcached, at one address.
-struct ServerStart {
+struct ServerIncarnation {
   std::string address;
-  std::uint64_t number = 0;  ///< ClockReading::start_number()
+  std::uint64_t id = 0;  ///< ClockReading::incarnation()
 
-  friend bool operator==(const ServerStart&, const ServerStart&) = default;
+  friend bool operator==(const ServerIncarnation&, const ServerIncarnation&) = default;
 };
 
 /// Keeps the last 8 starts that are not known to have ended. A start has ended if its address
 /// refuses connections, or has another start. An address that is silent may only be cut off.
 ///
 /// Thread safe.
-class SeenStarts {
+class SeenIncarnations {
  public:
-  using Starts = std::vector<ServerStart>;
+  using Incarnations = std::vector<ServerIncarnation>;
 
-  void note(const ServerStart& start) {
+  void note(const ServerIncarnation& incarnation) {
     constexpr std::size_t most = 8;
     change([&](Seen& seen) {
-      std::erase_if(seen.running, [&](const auto& one) { return one.address == start.address; });
+      std::erase_if(seen.running,
+                    [&](const auto& one) { return one.address == incarnation.address; });
       if (seen.running.size() == most) seen.running.erase(seen.running.begin());
-      seen.running.push_back(start);
-      seen.last = start;
+      seen.running.push_back(incarnation);
+      seen.last = incarnation;
     });
   }
-  void note_end(const ServerStart& start) {
-    change([&](Seen& seen) { std::erase(seen.running, start); });
+  void note_end(const ServerIncarnation& incarnation) {
+    change([&](Seen& seen) { std::erase(seen.running, incarnation); });
   }
 
   /// Returns the start that the last new connection has reached. Its address is empty if there was
   /// none.
-  [[nodiscard]] ServerStart last() const {
+  [[nodiscard]] ServerIncarnation last() const {
     const auto seen = known();
-    return seen ? seen->last : ServerStart();
+    return seen ? seen->last : ServerIncarnation();
   }
-  [[nodiscard]] Starts running() const {
+  [[nodiscard]] Incarnations running() const {
     const auto seen = known();
-    return seen ? seen->running : Starts();
+    return seen ? seen->running : Incarnations();
   }
   /// Whether the start with this number may still run, at another address than that of last().
-  [[nodiscard]] bool may_run_elsewhere(std::uint64_t number) const {
+  [[nodiscard]] bool may_run_elsewhere(std::uint64_t id) const {
     const auto seen = known();
-    return seen && std::ranges::any_of(seen->running, [&](const ServerStart& one) {
-             return one.number == number && one != seen->last;
+    return seen && std::ranges::any_of(seen->running, [&](const ServerIncarnation& one) {
+             return one.id == id && one != seen->last;
            });
   }
 
  private:
   struct Seen {
-    Starts running;
-    ServerStart last;
+    Incarnations running;
+    ServerIncarnation last;
   };
 
   std::shared_ptr<const Seen> known() const {
