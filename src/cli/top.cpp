@@ -274,7 +274,7 @@ class Observation {
   /// from the usual hold and the share of time in which the lock is held.
   [[nodiscard]] std::optional<double> taken(const LockStatus& lock) const {
     const Seen& seen = seen_.at(lock.item);
-    if (seen.turns() > 0) return 1 / turn(seen).count();
+    if (seen.counted_releases() > 0) return 1 / release_interval(seen).count();
     // While clients wait, the lock is free between two holders for an unknown time.
     if (lock.usual_hold.count() == 0 || seen.was_waited_for) return std::nullopt;
     return busy(lock) / std::chrono::duration<double>(lock.usual_hold).count();
@@ -289,11 +289,11 @@ class Observation {
   };
   [[nodiscard]] std::optional<HandOver> hand_over(const LockStatus& lock) const {
     const Seen& seen = seen_.at(lock.item);
-    if (seen.turns() == 0 || lock.usual_hold.count() == 0) return std::nullopt;
-    const auto mean = std::chrono::duration_cast<std::chrono::microseconds>(turn(seen));
+    if (seen.counted_releases() == 0 || lock.usual_hold.count() == 0) return std::nullopt;
+    const auto mean = std::chrono::duration_cast<std::chrono::microseconds>(release_interval(seen));
     const auto time = mean - lock.usual_hold;
     // An update may come just before a release or just after it, so the count may be off by one.
-    const auto error = mean / seen.turns();
+    const auto error = mean / seen.counted_releases();
     if (time < error) return HandOver{.time = 2 * error, .is_bound = true};
     return HandOver{.time = time, .is_bound = false};
   }
@@ -321,13 +321,13 @@ class Observation {
     /// Releases are counted from here on. Clients have waited at each update since.
     Clock::time_point counted_since;
     std::uint64_t counted_from = 0;
-    [[nodiscard]] std::int64_t turns() const {
+    [[nodiscard]] std::int64_t counted_releases() const {
       return static_cast<std::int64_t>(releases - counted_from);
     }
   };
   /// Returns the mean time from one release to the next.
-  [[nodiscard]] std::chrono::duration<double> turn(const Seen& seen) const {
-    return (updated_at_ - seen.counted_since) / static_cast<double>(seen.turns());
+  [[nodiscard]] std::chrono::duration<double> release_interval(const Seen& seen) const {
+    return (updated_at_ - seen.counted_since) / static_cast<double>(seen.counted_releases());
   }
   const MemcachedClient client_;
   const Scope scope_;

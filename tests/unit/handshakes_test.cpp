@@ -16,10 +16,10 @@ using Need = Handshakes::Need;
 
 TEST(Handshakes, RunOneAtATimeUnlessOneIsUrgent) {
   Handshakes all;
-  Handshakes::Turn first = all.try_begin(Need::usual, {});
+  Handshakes::Permit first = all.try_begin(Need::usual, {});
   EXPECT_TRUE(first);
   EXPECT_FALSE(all.try_begin(Need::usual, {}));
-  Handshakes::Turn urgent = all.try_begin(Need::urgent, {});
+  Handshakes::Permit urgent = all.try_begin(Need::urgent, {});
   first.reset();
   EXPECT_FALSE(all.try_begin(Need::usual, {}));
   urgent.reset();

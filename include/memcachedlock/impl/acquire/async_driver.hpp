@@ -21,7 +21,7 @@ namespace memcachedlock::detail {
 class BackgroundOperation : public Operation {
  public:
   /// Returns when the first step is due, and which server it asks.
-  [[nodiscard]] virtual Pending first_step() const = 0;
+  [[nodiscard]] virtual NextStep first_step() const = 0;
   /// Returns whether a step for this server makes no request: see LockAt::is_skipped().
   [[nodiscard]] virtual bool skips(Server& /*server*/) const { return false; }
   /// Makes `ticket`, if the order of the operation among those of its key matters.
@@ -53,9 +53,9 @@ class AsyncDriver : public std::enable_shared_from_this<AsyncDriver> {
   class Relay;
 
   std::optional<Scheduler::Times> run(const Relay& relay) MCL_REQUIRES(mutex_);
-  std::optional<Scheduler::Times> plan(const Pending& next) MCL_REQUIRES(mutex_);
+  std::optional<Scheduler::Times> plan(const NextStep& next) MCL_REQUIRES(mutex_);
   void on_stop();
-  std::optional<Pending> take_step() MCL_REQUIRES(mutex_);
+  std::optional<NextStep> take_step() MCL_REQUIRES(mutex_);
   void report() MCL_REQUIRES(mutex_);
   /// Returns false if the process ends.
   bool schedule(Scheduler::Times times);
@@ -63,7 +63,7 @@ class AsyncDriver : public std::enable_shared_from_this<AsyncDriver> {
   bool is_current(const Relay& relay);
 
   const unsigned generation_ = process_generation();
-  Pending first_{};
+  NextStep first_{};
   std::atomic<bool> cancelled_{false};
   std::atomic<bool> forsaken_{false};
   std::atomic<std::thread::id> stepping_thread_{};  // the thread that runs a step now

@@ -116,7 +116,7 @@ std::optional<Scheduler::Times> AsyncDriver::run(const Relay& relay) {
 }
 
 /// Returns when this pool runs the next step; nothing if another pool does.
-std::optional<Scheduler::Times> AsyncDriver::plan(const Pending& next) {
+std::optional<Scheduler::Times> AsyncDriver::plan(const NextStep& next) {
   const bool waits = next.due > Clock::now();
   if (waits || next.is_in_local_queue || next.server != first_.server) ticket_.reset();
   if (next.socket != nullptr) {
@@ -143,8 +143,8 @@ void AsyncDriver::on_stop() {
   }
 }
 
-std::optional<Pending> AsyncDriver::take_step() {
-  std::optional<Pending> next;
+std::optional<NextStep> AsyncDriver::take_step() {
+  std::optional<NextStep> next;
   stepping_thread_.store(std::this_thread::get_id());
   try {
     next = operation_->step(cancelled_.load());

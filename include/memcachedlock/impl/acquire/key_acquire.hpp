@@ -42,7 +42,7 @@ class KeyAcquire : public Operation {
   ~KeyAcquire() override;
 
   /// Throws what BasicLock::lock() throws, except TimedOut.
-  std::optional<Pending> step(bool cancelled) final;
+  std::optional<NextStep> step(bool cancelled) final;
   /// Abandons the acquire, and reports its end if its wait was reported.
   void give_up(GiveUp reason) noexcept;
   /// Ends the wait of a soft lock without the key. `cycle` says which threads wait for which keys.
@@ -71,7 +71,7 @@ class KeyAcquire : public Operation {
   KeyAcquire(const OwnerId& owner, Wait& wait);
 
   /// Does the work of step(). Observers are called only after it, because they may fork.
-  virtual std::optional<Pending> advance(bool cancelled) = 0;
+  virtual std::optional<NextStep> advance(bool cancelled) = 0;
   /// In a forked child: forgets all entries without removing them, because they are the parent's.
   virtual void forget_parent() noexcept = 0;
   /// Returns the lock at the server that events name.

@@ -39,11 +39,11 @@ KeyAcquire::~KeyAcquire() {
   if (own_lease_ && own_lease_->is_held()) own_lease_->self_wait.advice = nullptr;
 }
 
-std::optional<Pending> KeyAcquire::step(bool cancelled) {
+std::optional<NextStep> KeyAcquire::step(bool cancelled) {
   const NoCancellation meanwhile;  // pthread_cancel() takes effect while the thread sleeps
   (void)notice_fork();
   assert(result_.kind == KeyHold::Kind::none);
-  std::optional<Pending> next;
+  std::optional<NextStep> next;
   {
     const EventBuffer buffer;
     const bool is_thread = wait_.how == Waiting::thread;
@@ -54,7 +54,7 @@ std::optional<Pending> KeyAcquire::step(bool cancelled) {
       warn_of_nested_wait(next->due);
     }
   }
-  return notice_fork() ? Pending::now_at(server()) : next;
+  return notice_fork() ? NextStep::now_at(server()) : next;
 }
 
 /// An observer may fork, and return in the child. Entries and leases of the acquire belong to the

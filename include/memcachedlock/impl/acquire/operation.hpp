@@ -59,13 +59,13 @@ struct Wait {
 };
 
 /// Says when and where an operation needs its next step.
-struct Pending {
+struct NextStep {
   Clock::time_point due;  ///< or earlier, after Wait::wake
   Server* server;         ///< the only server that the step may wait for on an event loop
   NotificationSocket* socket = nullptr;  ///< to be read until then, if the acquire is in a queue
   bool is_in_local_queue = false;        ///< so later acquires of the key may start
 
-  static Pending now_at(Server& server) { return {Clock::now(), &server}; }
+  static NextStep now_at(Server& server) { return {Clock::now(), &server}; }
 };
 
 /// A state machine that ThreadDriver or AsyncDriver runs. Used by one thread at a time.
@@ -77,7 +77,7 @@ class Operation {
 
   /// Makes a few requests, and waits for no other client. Returns nothing when the operation has
   /// ended. An exception ends it too.
-  virtual std::optional<Pending> step(bool cancelled) = 0;
+  virtual std::optional<NextStep> step(bool cancelled) = 0;
   /// Ends the operation without a request. What it has written is removed in the background.
   virtual void abandon() noexcept = 0;
 

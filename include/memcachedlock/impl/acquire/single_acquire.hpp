@@ -43,15 +43,15 @@ class SingleAcquire final : public KeyAcquire {
     kept_over_outage  ///< the acquire keeps it, and stays outside the local queue
   };
 
-  std::optional<Pending> advance(bool cancelled) override;
+  std::optional<NextStep> advance(bool cancelled) override;
   void forget_parent() noexcept override;
   [[nodiscard]] const LockAt& lock_at() const noexcept override { return at_homes_.lock(); }
 
   [[nodiscard]] Sleep sleep() const noexcept;
   /// Returns when the next step is due; nothing if the acquire has ended.
-  std::optional<Clock::time_point> take_turn(bool cancelled);
+  std::optional<Clock::time_point> run_step(bool cancelled);
   /// Returns false if this step must not ask memcached.
-  [[nodiscard]] bool begin_turn();
+  [[nodiscard]] bool prepare_attempt();
   /// Makes one attempt, with the lock that another thread has handed over, if any.
   Step attempt(HandedOverLock* given);
   Step try_acquire(HandedOverLock* given);

@@ -2,7 +2,7 @@
 // Contender (entry/contender.hpp).
 //
 // The driver calls advance() again and again, and sleeps until the time that it returns. A free key
-// takes one such step: take_turn(), attempt() and try_acquire() lead to act_on(), which makes the
+// takes one such step: run_step(), attempt() and try_acquire() lead to act_on(), which makes the
 // lease.
 //
 // If the key is held, the thread joins the local queue of its process. The first thread there
@@ -80,18 +80,18 @@ SingleAcquire::SingleAcquire(const SharedSpec& spec, const OwnerId& owner, Wait&
 
 // One step
 
-std::optional<Pending> SingleAcquire::advance(bool cancelled) {
+std::optional<NextStep> SingleAcquire::advance(bool cancelled) {
   // Steps that wait behind each other, for a pool or in a local queue, share one timeout: once
   // a request has timed out, the Server throws its error for those that were waiting.
   std::optional<FailFastScope> scope;
   if (wait().how == Waiting::event_loop || waiter_) scope.emplace(due_);
 
-  const auto due = take_turn(cancelled);
+  const auto due = run_step(cancelled);
   if (!due) return std::nullopt;
-  return Pending{.due = *due,
-                 .server = &server(),
-                 .socket = at_homes_.is_queued() ? &server().notifier().socket() : nullptr,
-                 .is_in_local_queue = sleep() == Sleep::in_local_queue};
+  return NextStep{.due = *due,
+                  .server = &server(),
+                  .socket = at_homes_.is_queued() ? &server().notifier().socket() : nullptr,
+                  .is_in_local_queue = sleep() == Sleep::in_local_queue};
 }
 
 SingleAcquire::Sleep SingleAcquire::sleep() const noexcept {
@@ -100,7 +100,7 @@ SingleAcquire::Sleep SingleAcquire::sleep() const noexcept {
 }
 
 /// The first step of a free key passes all conditions here, and ends with its attempt().
-std::optional<Clock::time_point> SingleAcquire::take_turn(bool cancelled) {
+std::optional<Clock::time_point> SingleAcquire::run_step(bool cancelled) {
   const bool is_notified = at_homes_.is_notified();
 
   // The local queue decides whether the sleep goes on. It may end the sleep with the lock itself.
@@ -124,7 +124,7 @@ std::optional<Clock::time_point> SingleAcquire::take_turn(bool cancelled) {
   const bool is_early = sleep() == Sleep::until_poll && !is_notified && Clock::now() < poll_at_;
   if (is_early && !wait().is_over()) return wait().next_check(poll_at_);
 
-  const Step step = begin_turn() ? attempt(nullptr) : Step::wait;
+  const Step step = prepare_attempt() ? attempt(nullptr) : Step::wait;
   if (step == Step::done) return std::nullopt;
 
   if (step != Step::paused && sleep() != Sleep::none && wait().is_over()) {
@@ -137,7 +137,7 @@ std::optional<Clock::time_point> SingleAcquire::take_turn(bool cancelled) {
   return due_;
 }
 
-bool SingleAcquire::begin_turn() {
+bool SingleAcquire::prepare_attempt() {
   if (is_redirected_) {  // the last attempt goes on
     is_redirected_ = false;
     return true;

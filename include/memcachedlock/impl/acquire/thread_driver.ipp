@@ -16,8 +16,8 @@ ThreadDriver::ThreadDriver(std::optional<nanoseconds> limit, std::stop_token sto
 }
 
 void ThreadDriver::run(Operation& operation) {
-  while (const auto pending = operation.step(stop_.stop_requested())) {
-    waker_.wait_until(pending->due, pending->socket);
+  while (const auto next_step = operation.step(stop_.stop_requested())) {
+    waker_.wait_until(next_step->due, next_step->socket);
   }
 }
 

@@ -53,7 +53,7 @@ class ConnectionPool {
   /// An idle connection, or else the right to open one.
   struct Loan {
     std::unique_ptr<Connection> connection = {};
-    Handshakes::Turn handshake = {};
+    Handshakes::Permit handshake = {};
   };
   /// A thread that waits for a connection.
   struct Waiter {
@@ -108,7 +108,7 @@ class ConnectionPool::PooledConnection {
 
   ConnectionPool* pool_;
   std::unique_ptr<Connection> connection_;
-  Handshakes::Turn handshake_;
+  Handshakes::Permit handshake_;
   bool used_before_;
   bool keep_ = false;
 };

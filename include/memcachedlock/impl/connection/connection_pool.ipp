@@ -131,7 +131,7 @@ ConnectionPool::PooledConnection::PooledConnection(ConnectionPool& pool, Loan lo
       used_before_(used_before) {}
 
 void ConnectionPool::PooledConnection::begin(std::chrono::milliseconds limit) {
-  const Handshakes::Turn handshake = std::move(handshake_);
+  const Handshakes::Permit handshake = std::move(handshake_);
   const auto began = handshake ? Clock::now() : Clock::time_point{};
   try {
     connection_->begin(limit);

@@ -426,8 +426,8 @@ Situation Contender::situation(const Record& found, const Answer& answer) {
   }
 
   // Expired entries are removed first, so their modes and their places don't count.
-  const bool takes_turns = at.position || last_read_ == LastRead::full;
-  expired_.find(found, writer_.acquisition_id(), takes_turns);
+  const bool staggers_removal = at.position || last_read_ == LastRead::full;
+  expired_.find(found, writer_.acquisition_id(), staggers_removal);
   at.has_expired = expired_.any();
   if (!at.has_expired && !expired_.are_seen()) check_modes(found);
   at.is_free = found.entries.empty();

@@ -19,10 +19,10 @@ namespace memcachedlock::detail {
 /// Used by one thread at a time.
 class ExpiredEntries {
  public:
-  /// Finds the expired entries of a record. With `takes_turns`, the waiters before us get time to
-  /// remove those first whose END has passed. May read the server's clock. Throws Unavailable,
+  /// Finds the expired entries of a record. With `staggers_removal`, the waiters before us get time
+  /// to remove those first whose END has passed. May read the server's clock. Throws Unavailable,
   /// ServerError.
-  void find(const Record& found, const std::string& acquisition_id, bool takes_turns);
+  void find(const Record& found, const std::string& acquisition_id, bool staggers_removal);
 
   /// Whether it is our turn to remove some.
   [[nodiscard]] bool any() const noexcept { return !expired_.empty(); }
@@ -51,7 +51,7 @@ class ExpiredEntries {
   [[nodiscard]] bool has_outstayed(const Entry& holder, Clock::time_point since,
                                    Clock::time_point now);
   void find_by_our_clock(const Record& found, const std::string& acquisition_id);
-  void find_by_end(const Record& found, const std::string& acquisition_id, bool takes_turns);
+  void find_by_end(const Record& found, const std::string& acquisition_id, bool staggers_removal);
 
   const LockAt& lock_;
   std::vector<std::pair<std::string, std::uint64_t>> expired_;  // acquisition id and COUNT

@@ -17,8 +17,8 @@ using std::chrono::milliseconds;
 
 // A waiter leaves the removal of an expired entry to the waiters ahead of it, for this long per
 // waiter.
-constexpr milliseconds turn_to_remove{250};
-constexpr std::size_t max_turns = 8;
+constexpr milliseconds stagger_per_waiter{250};
+constexpr std::size_t max_stagger_steps = 8;
 
 // The most entries that one `append` removes.
 constexpr std::size_t most_removals = 16;
@@ -40,7 +40,7 @@ std::span<const Entry> entries_before(const Record& found, const std::string& ac
 }  // namespace
 
 void ExpiredEntries::find(const Record& found, const std::string& acquisition_id,
-                          bool takes_turns) {
+                          bool staggers_removal) {
   expired_.clear();
   inactive_waiters_.clear();
   allowed_silence_ = milliseconds::max();
@@ -52,7 +52,7 @@ void ExpiredEntries::find(const Record& found, const std::string& acquisition_id
     return;
   }
   find_by_our_clock(found, acquisition_id);
-  if (expired_.empty()) find_by_end(found, acquisition_id, takes_turns);
+  if (expired_.empty()) find_by_end(found, acquisition_id, staggers_removal);
   if (expired_.empty()) replaced_last_ = false;
 }
 
@@ -97,30 +97,31 @@ void ExpiredEntries::find_by_our_clock(const Record& found, const std::string& a
 /// An entry has expired once the server's clock shows its END. The holder's own lease is over by
 /// then, because it began earlier, and END allows for a server's clock that runs faster.
 void ExpiredEntries::find_by_end(const Record& found, const std::string& acquisition_id,
-                                 bool takes_turns) {
+                                 bool staggers_removal) {
   const auto now = Clock::now();
   const std::size_t holders = found.holders();
   const auto ahead = entries_before(found, acquisition_id);
-  std::size_t turns = 0;  // waiters ahead that may remove entries first
+  std::size_t waiters_ahead = 0;  // waiters ahead that may remove entries first
   bool may_be_over = false;
   for (std::size_t at = 0; at < ahead.size(); ++at) {
     const bool seems_over = ahead[at].end != 0 && lock_.server().clock().seems_past(ahead[at].end);
     // Our reading of the server's clock may be a second behind. A try_lock() has no later poll.
-    const bool is_close =
-        !takes_turns && ahead[at].end != 0 && lock_.server().clock().seems_past(ahead[at].end - 1);
+    const bool is_close = !staggers_removal && ahead[at].end != 0 &&
+                          lock_.server().clock().seems_past(ahead[at].end - 1);
     may_be_over = may_be_over || seems_over || is_close;
-    if (takes_turns && at >= holders && !seems_over) ++turns;
+    if (staggers_removal && at >= holders && !seems_over) ++waiters_ahead;
   }
-  const Clock::duration patience = turn_to_remove * static_cast<int>(std::min(turns, max_turns));
-  const auto is_our_turn = [&] { return now >= *seen_since_ + patience; };
-  if (seen_since_ && !is_our_turn()) return;
+  const Clock::duration patience =
+      stagger_per_waiter * static_cast<int>(std::min(waiters_ahead, max_stagger_steps));
+  const auto is_stagger_over = [&] { return now >= *seen_since_ + patience; };
+  if (seen_since_ && !is_stagger_over()) return;
   const std::int64_t time = may_be_over ? lock_.server().time(lock_->key) : 0;
   for (const Entry& entry : ahead) {
     if (entry.has_ended(time)) expired_.emplace_back(entry.acquisition_id, entry.count);
   }
   if (!expired_.empty()) {
     if (!seen_since_) seen_since_ = now;
-    if (!is_our_turn()) expired_.clear();
+    if (!is_stagger_over()) expired_.clear();
   } else if (std::ranges::all_of(std::span(found.entries).first(holders), &Entry::confirmed)) {
     // The time is kept while any holder is doubtful, because waiters that left one expired holder
     // to us will leave us the next.

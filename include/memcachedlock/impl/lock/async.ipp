@@ -31,7 +31,7 @@ class LoopAcquire final : public BackgroundOperation {
         full_(join_pending_calls(*keys_, next_.hold(), wait_)),
         acquire_(*keys_, next_.hold(), wait_) {}
 
-  [[nodiscard]] Pending first_step() const override { return Pending::now_at(acquire_.server()); }
+  [[nodiscard]] NextStep first_step() const override { return NextStep::now_at(acquire_.server()); }
   [[nodiscard]] bool skips(Server& server) const override {
     return full_ || server.breaker().skips(keys_->first().caller());
   }
@@ -39,12 +39,12 @@ class LoopAcquire final : public BackgroundOperation {
     if (!full_) ticket.emplace(keys_->specs, acquire_.server(), wait_.wake, wait_.deadline);
   }
 
-  std::optional<Pending> step(bool cancelled) override {
+  std::optional<NextStep> step(bool cancelled) override {
     if (full_ && must_succeed_) raise_overloaded(*full_);
     if (full_) return std::nullopt;
 
     try {
-      if (const auto pending = acquire_.step(cancelled)) return pending;
+      if (const auto next_step = acquire_.step(cancelled)) return next_step;
     } catch (...) {
       abandon();  // leaves the queue before the end is reported
       throw;
@@ -91,12 +91,12 @@ class LoopBatches : public BackgroundOperation {
   LoopBatches(LockCore& lock, Done done, Result failed)
       : lock_(lock), server_(&lock.lock_at().server()), done_(std::move(done)), result_(failed) {}
 
-  [[nodiscard]] Pending first_step() const final {
+  [[nodiscard]] NextStep first_step() const final {
     return {Scheduler::Times::high_priority().due, server_};
   }
   [[nodiscard]] bool skips(Server& server) const final { return server.breaker().skips(caller_); }
 
-  std::optional<Pending> step(bool /*cancelled*/) final {
+  std::optional<NextStep> step(bool /*cancelled*/) final {
     const FailFastScope scope(asked_at_);
     if (!batches_) begin();
     server_ = batches_->step(*server_);

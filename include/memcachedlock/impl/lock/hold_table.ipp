@@ -175,7 +175,7 @@ void HoldTable::NewHold::commit(Holds& holds) noexcept {
   for (const KeyHold& key : hold().keys) {
     if (is_of_thread_ && key.kind == KeyHold::Kind::acquired) note_own_lease(key.lease);
   }
-  for (const auto& call : hold().pending) {
+  for (const auto& call : hold().pending_calls) {
     if (call && keys_.first().reenters()) call->allow_reentry();
   }
   holds.held.splice(holds.held.begin(), hold_);
@@ -205,7 +205,7 @@ class HoldTable::ObjectWait final : public Operation {
     holds->wake_next();
   }
 
-  std::optional<Pending> step(bool cancelled) override {
+  std::optional<NextStep> step(bool cancelled) override {
     if (const auto holds = next_.table_.holds_.lock();
         place_ == holds->waiters.begin() && !next_.conflicts(*holds, is_locked_)) {
       if (!is_locked_) next_.commit(*holds);
@@ -215,7 +215,7 @@ class HoldTable::ObjectWait final : public Operation {
     const LockAt lock(next_.keys_.specs[0]);
     if (cancelled) raise_cancelled(lock);
     if (wait_.is_over()) return std::nullopt;
-    return Pending{wait_.next_check(Clock::time_point::max()), &lock.server()};
+    return NextStep{wait_.next_check(Clock::time_point::max()), &lock.server()};
   }
   void abandon() noexcept override {}
 

@@ -48,8 +48,8 @@ struct LockHold {
 
   SmallArray<KeyHold> keys;  ///< as LockKeys::specs
   SmallArray<std::shared_ptr<KeyLease>> leaving;
-  SmallArray<std::optional<PendingCall>> pending;  ///< from the start of its acquire on
-  std::shared_ptr<const void> thread_mark;         ///< of the acquiring thread, for the same time
+  SmallArray<std::optional<PendingCall>> pending_calls;  ///< from the start of its acquire on
+  std::shared_ptr<const void> thread_mark;  ///< of the acquiring thread, for the same time
   OwnerId owner;
   /// The thread that may use the level (platform/thread_identity.hpp). If it has expired, any may.
   std::weak_ptr<const void> thread;

@@ -10,7 +10,7 @@ namespace memcachedlock::detail {
 void LockHold::prepare(std::size_t count) {
   if (keys.size() != count) keys = SmallArray<KeyHold>(count);
   if (leaving.size() != count) leaving = SmallArray<std::shared_ptr<KeyLease>>(count);
-  if (pending.size() != count) pending = SmallArray<std::optional<PendingCall>>(count);
+  if (pending_calls.size() != count) pending_calls = SmallArray<std::optional<PendingCall>>(count);
   std::ranges::fill(keys, KeyHold{});
 }
 
@@ -35,7 +35,7 @@ Release LockHold::leave(Leaving how) noexcept {
 }
 
 void LockHold::leave_pending_calls() noexcept {
-  for (auto& call : pending) call.reset();
+  for (auto& call : pending_calls) call.reset();
   thread_mark.reset();
 }
 

@@ -41,9 +41,9 @@ std::optional<LockAt> join_pending_calls(const LockKeys& keys, LockHold& hold, c
   if (!hold.is_on_loop) hold.thread_mark = this_thread_mark();
   for (std::size_t at = 0; at < keys.specs.size(); ++at) {
     const SharedSpec& spec = keys.specs[at];
-    hold.pending[at] =
+    hold.pending_calls[at] =
         PendingCall::join(spec, hold.owner, limit_for(*spec, hold.owner), wait.deadline);
-    const std::optional<PendingCall>& call = hold.pending[at];
+    const std::optional<PendingCall>& call = hold.pending_calls[at];
     if (!call) {
       hold.leave_pending_calls();
       report_refusal(LockAt(spec));

@@ -38,7 +38,7 @@ class SetAcquire final : public Operation {
   /// Tells `turns` about the steps of each key. Only before the first step.
   void use(Turns& turns) noexcept { turns_ = &turns; }
 
-  std::optional<Pending> step(bool cancelled) override;
+  std::optional<NextStep> step(bool cancelled) override;
   void abandon() noexcept override;
 
   [[nodiscard]] bool has_succeeded() const noexcept { return phase_ == Phase::succeeded; }
@@ -60,19 +60,19 @@ class SetAcquire final : public Operation {
     bool is_skipped = false;        ///< an outer level runs without this key
   };
 
-  std::optional<Pending> begin_next_key();
+  std::optional<NextStep> begin_next_key();
   void begin(std::size_t key);
-  std::optional<Pending> prefetch();
-  std::optional<Pending> step_key(bool cancelled);
-  std::optional<Pending> keep_waiting(Pending pending);
-  std::optional<Pending> begin_extension();
-  std::optional<Pending> step_extension();
-  std::optional<Pending> finish();
-  std::optional<Pending> begin_again(Clock::time_point time);
-  std::optional<Pending> step_give_back();
+  std::optional<NextStep> prefetch();
+  std::optional<NextStep> step_key(bool cancelled);
+  std::optional<NextStep> keep_waiting(NextStep next_step);
+  std::optional<NextStep> begin_extension();
+  std::optional<NextStep> step_extension();
+  std::optional<NextStep> finish();
+  std::optional<NextStep> begin_again(Clock::time_point time);
+  std::optional<NextStep> step_give_back();
 
   /// Returns what is still pending: nothing if the wait for the key has ended in a deadlock.
-  std::optional<Pending> watch_for_deadlock(Pending pending);
+  std::optional<NextStep> watch_for_deadlock(NextStep next_step);
   /// Calls look_ahead() if that is due. Returns when it is due next.
   Clock::time_point watch_later_records();
   void schedule_extension(const KeyHold& key);

@@ -45,49 +45,49 @@ void SetAcquire::abandon() noexcept {
   give_back();
 }
 
-std::optional<Pending> SetAcquire::step(bool cancelled) {
+std::optional<NextStep> SetAcquire::step(bool cancelled) {
   const auto skips = keys_.first().skip_scope();
-  std::optional<Pending> pending;
+  std::optional<NextStep> next_step;
   switch (phase_) {
     case Phase::prefetch:
-      pending = prefetch();
+      next_step = prefetch();
       break;
     case Phase::acquire:
-      pending = step_key(cancelled);
+      next_step = step_key(cancelled);
       break;
     case Phase::extend:
-      pending = step_extension();
+      next_step = step_extension();
       break;
     case Phase::pause:
       if (!cancelled && !wait_.is_over() && Clock::now() < paused_until_)
-        return Pending{wait_.next_check(paused_until_), server_};
-      pending = begin_next_key();
+        return NextStep{wait_.next_check(paused_until_), server_};
+      next_step = begin_next_key();
       break;
     case Phase::give_back:
-      pending = step_give_back();
+      next_step = step_give_back();
       break;
     case Phase::succeeded:
       break;
   }
-  if (pending) server_ = pending->server;
-  return pending;
+  if (next_step) server_ = next_step->server;
+  return next_step;
 }
 
 /// Free keys of one server cost one round trip together, so the acquires of all keys that are left
 /// begin at once. Keys with a majority begin one after the other.
-std::optional<Pending> SetAcquire::begin_next_key() {
+std::optional<NextStep> SetAcquire::begin_next_key() {
   while (next_ < members_.size() && members_[next_].is_skipped) ++next_;
   if (next_ == members_.size()) return needs_fresh_leases() ? begin_extension() : finish();
   phase_ = Phase::acquire;
   is_waiting_ = false;
   const Member& member = members_[next_];
-  if (member.acquire != nullptr) return Pending::now_at(member.acquire->server());
+  if (member.acquire != nullptr) return NextStep::now_at(member.acquire->server());
 
   const std::size_t end = keys_.first().is_majority() ? next_ + 1 : members_.size();
   for (std::size_t key = next_; key < end; ++key) begin(key);
   asked_at_ = member.acquire->started();
   if (end - next_ > 1) phase_ = Phase::prefetch;
-  return Pending{asked_at_, &member.acquire->server()};
+  return NextStep{asked_at_, &member.acquire->server()};
 }
 
 /// A strict lock begins with its whole `timeout` (PROTOCOL.md, "Rules of leases").
@@ -109,7 +109,7 @@ void SetAcquire::begin(std::size_t key) {
 }
 
 /// Sends the first requests to one server.
-std::optional<Pending> SetAcquire::prefetch() {
+std::optional<NextStep> SetAcquire::prefetch() {
   if (to_prefetch_.empty()) {
     for (Member& member : std::span(members_).subspan(next_)) {
       auto* const acquire = std::get_if<SingleAcquire>(&member.storage);
@@ -128,25 +128,25 @@ std::optional<Pending> SetAcquire::prefetch() {
         !is_answered && keys_.first().options.on_unavailable != OnUnavailable::proceed;
     if (is_in_vain || generation != process_generation()) to_prefetch_.clear();
   }
-  if (!to_prefetch_.empty()) return Pending::now_at(*to_prefetch_.front().first);
+  if (!to_prefetch_.empty()) return NextStep::now_at(*to_prefetch_.front().first);
   phase_ = Phase::acquire;
-  return Pending::now_at(members_[next_].acquire->server());
+  return NextStep::now_at(members_[next_].acquire->server());
 }
 
-std::optional<Pending> SetAcquire::step_key(bool cancelled) {
+std::optional<NextStep> SetAcquire::step_key(bool cancelled) {
   if (is_waiting_ && Clock::now() >= extend_at_) return begin_extension();
   KeyAcquire& acquire = *members_[next_].acquire;
   if (turns_ != nullptr && !is_waiting_) turns_->before_acquire(next_, acquire);
-  std::optional<Pending> pending;
+  std::optional<NextStep> next_step;
   {
     // Keys that were not prefetched ask one by one, and share the wait for a server that hangs.
     std::optional<FailFastScope> scope;
     if (!is_waiting_ && members_.size() > 1) scope.emplace(asked_at_);
-    pending = acquire.step(cancelled);
+    next_step = acquire.step(cancelled);
   }
-  if (turns_ != nullptr) turns_->after_step(next_, acquire, pending);
-  if (pending && breaks_deadlocks_) pending = watch_for_deadlock(*pending);
-  if (pending) return keep_waiting(*pending);
+  if (turns_ != nullptr) turns_->after_step(next_, acquire, next_step);
+  if (next_step && breaks_deadlocks_) next_step = watch_for_deadlock(*next_step);
+  if (next_step) return keep_waiting(*next_step);
 
   deadlock_watch_.reset();
   if (acquire.result().kind == KeyHold::Kind::none) {
@@ -161,32 +161,33 @@ std::optional<Pending> SetAcquire::step_key(bool cancelled) {
   return begin_next_key();
 }
 
-std::optional<Pending> SetAcquire::keep_waiting(Pending pending) {
+std::optional<NextStep> SetAcquire::keep_waiting(NextStep next_step) {
   KeyAcquire& acquire = *members_[next_].acquire;
   if (!std::exchange(is_waiting_, true)) end_from(next_ + 1);
   const auto guarded = acquire.guarded_until();
   has_waited_ = has_waited_ || acquire.is_contended() || guarded;
-  if (pending.socket != nullptr) pending.due = std::min(pending.due, watch_later_records());
-  if (std::ranges::none_of(hold_.keys, &KeyHold::is_locked)) return pending;
+  if (next_step.socket != nullptr) next_step.due = std::min(next_step.due, watch_later_records());
+  if (std::ranges::none_of(hold_.keys, &KeyHold::is_locked)) return next_step;
   // The wait for one restarted or absent server must not block the keys at the others.
   if (guarded) return begin_again(*guarded);
 
   if (acquire.is_contended()) note_wait_of_set(acquire.busy());
-  pending.due = std::min<Clock::time_point>({pending.due, extend_at_, Clock::now() + max_sleep});
-  return pending;
+  next_step.due =
+      std::min<Clock::time_point>({next_step.due, extend_at_, Clock::now() + max_sleep});
+  return next_step;
 }
 
-std::optional<Pending> SetAcquire::watch_for_deadlock(Pending pending) {
+std::optional<NextStep> SetAcquire::watch_for_deadlock(NextStep next_step) {
   KeyAcquire& acquire = *members_[next_].acquire;
-  if (!acquire.is_contended()) return pending;
+  if (!acquire.is_contended()) return next_step;
   if (!deadlock_watch_) deadlock_watch_.emplace(keys_.specs[next_], hold_.keys);
 
   if (const auto cycle = deadlock_watch_->check()) {
     acquire.pass_deadlock(*cycle);
     return std::nullopt;
   }
-  pending.due = std::min(pending.due, deadlock_watch_->next_check());
-  return pending;
+  next_step.due = std::min(next_step.due, deadlock_watch_->next_check());
+  return next_step;
 }
 
 Clock::time_point SetAcquire::watch_later_records() {
@@ -205,7 +206,7 @@ void SetAcquire::schedule_extension(const KeyHold& key) {
 
 /// A lease that an outer level renews is left alone, so that its LockOptions::max_hold still ends
 /// it.
-std::optional<Pending> SetAcquire::begin_extension() {
+std::optional<NextStep> SetAcquire::begin_extension() {
   std::vector<std::shared_ptr<KeyLease>> leases;
   for (const KeyHold& key : hold_.keys) {
     const bool is_outer = key.kind == KeyHold::Kind::reentered && key.lease->term().is_renewed();
@@ -217,12 +218,12 @@ std::optional<Pending> SetAcquire::begin_extension() {
   extension_.emplace(leases, timeout_of(std::ranges::min(keys_.specs, {}, timeout_of)),
                      ExtendReason::by_acquire);
   phase_ = Phase::extend;
-  return Pending::now_at(*server_);
+  return NextStep::now_at(*server_);
 }
 
-std::optional<Pending> SetAcquire::step_extension() {
+std::optional<NextStep> SetAcquire::step_extension() {
   if (wait_.how != Waiting::event_loop) extension_->run();
-  if (Server* const next = extension_->step(*server_)) return Pending::now_at(*next);
+  if (Server* const next = extension_->step(*server_)) return NextStep::now_at(*next);
 
   bool has_old_lease = false;
   try {
@@ -237,7 +238,7 @@ std::optional<Pending> SetAcquire::step_extension() {
   extend_at_ = Clock::time_point::max();
   for (const KeyHold& key : hold_.keys) schedule_extension(key);
   phase_ = Phase::acquire;
-  return Pending::now_at(members_[next_].acquire->server());
+  return NextStep::now_at(members_[next_].acquire->server());
 }
 
 bool SetAcquire::holds_all_so_far() const {
@@ -248,7 +249,7 @@ bool SetAcquire::holds_all_so_far() const {
 }
 
 /// LockOptions::at_least and max_hold count from when all keys are held.
-std::optional<Pending> SetAcquire::finish() {
+std::optional<NextStep> SetAcquire::finish() {
   if (members_.size() > 1 || phase_ == Phase::extend) {
     if (!holds_all_so_far()) return begin_again({});
     for (const KeyHold& key : hold_.keys) {
@@ -262,13 +263,13 @@ std::optional<Pending> SetAcquire::finish() {
 }
 
 /// When the time is over, one more round finds out which key is busy, and reports it.
-std::optional<Pending> SetAcquire::begin_again(Clock::time_point time) {
+std::optional<NextStep> SetAcquire::begin_again(Clock::time_point time) {
   if (next_ < members_.size()) members_[next_].acquire->give_up(GiveUp::lost);
   give_back();
   if (std::exchange(is_last_round_, wait_.is_over())) return std::nullopt;
   phase_ = Phase::pause;
   paused_until_ = time;
-  return Pending::now_at(*server_);
+  return NextStep::now_at(*server_);
 }
 
 void SetAcquire::end(std::size_t key) noexcept {
@@ -312,16 +313,16 @@ Server* SetAcquire::release_prefetched(std::size_t key, Server& here) noexcept t
 
 /// After a timeout, the other keys are free before the acquire ends. An event loop needs a step at
 /// each of their servers for that.
-std::optional<Pending> SetAcquire::step_give_back() {
+std::optional<NextStep> SetAcquire::step_give_back() {
   if (wait_.how == Waiting::event_loop && members_.size() > 1) {
     if (!releasing_) {
-      if (Server* const next = release_prefetched(next_, *server_)) return Pending::now_at(*next);
+      if (Server* const next = release_prefetched(next_, *server_)) return NextStep::now_at(*next);
       end_from(next_);
       leave();
       releasing_.emplace(hold_.leaving, ReleaseOptions{.honour_at_least = false});
       std::ranges::fill(hold_.leaving, nullptr);
     }
-    if (Server* const next = releasing_->step(*server_)) return Pending::now_at(*next);
+    if (Server* const next = releasing_->step(*server_)) return NextStep::now_at(*next);
   }
   give_back();
   return std::nullopt;

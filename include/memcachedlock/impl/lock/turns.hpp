@@ -19,7 +19,7 @@ class Turns {
   Turns(const LockKeys& keys, const LockHold& hold, ThreadDriver& driver)
       : keys_(keys), hold_(hold), driver_(driver) {
     driver.wait().deferred = &deferred_;
-    for (const auto& call : hold.pending) {
+    for (const auto& call : hold.pending_calls) {
       if (!call->is_behind_turns()) continue;
       wait_behind_earlier_calls();
       break;
@@ -37,7 +37,7 @@ class Turns {
     if (began_) resume(at, acquire);
   }
   /// Call after each step of that acquire, with the result of the step.
-  void after_step(std::size_t at, const KeyAcquire& acquire, const std::optional<Pending>& next) {
+  void after_step(std::size_t at, const KeyAcquire& acquire, const std::optional<NextStep>& next) {
     if (acquire.result().kind == KeyHold::Kind::unprotected) {
       take_if_free(at);
     } else if (began_) {
@@ -54,7 +54,7 @@ class Turns {
   void wait_behind_earlier_calls();
   void resume(std::size_t at, KeyAcquire& acquire);
   void take_if_free(std::size_t at);
-  void pass_on(std::size_t at, const std::optional<Pending>& next) const;
+  void pass_on(std::size_t at, const std::optional<NextStep>& next) const;
   [[nodiscard]] bool take_after_outage();
   [[nodiscard]] bool needs_turn(std::size_t at) const;
   /// Takes the turn of a key if the call needs it, and waits for it no later than `until`.

@@ -34,7 +34,7 @@ bool is_known_to_be_down(const LockAt& lock) {
 }
 
 void end_turns(const LockHold& hold, std::size_t from) {
-  for (const auto& call : std::span(hold.pending).subspan(from)) call->end_turn();
+  for (const auto& call : std::span(hold.pending_calls).subspan(from)) call->end_turn();
 }
 
 /// Ends with the turn, or without it at `until` or by a cancellation.
@@ -46,11 +46,11 @@ class TurnWait final : public Operation {
         wait_(wait),
         until_(until) {}
 
-  std::optional<Pending> step(bool cancelled) override {
+  std::optional<NextStep> step(bool cancelled) override {
     was_cancelled_ = cancelled;
     const auto again = cancelled ? std::nullopt : request_.try_begin(length_);
     if (!again || Clock::now() >= until_) return std::nullopt;
-    return Pending{.due = wait_.next_check(std::min(*again, until_)), .server = nullptr};
+    return NextStep{.due = wait_.next_check(std::min(*again, until_)), .server = nullptr};
   }
   void abandon() noexcept override {}
   [[nodiscard]] bool was_cancelled() const noexcept { return was_cancelled_; }
@@ -69,12 +69,12 @@ void Turns::wait_behind_earlier_calls() {
   // A call with a time limit could fail for this wait: another process may take the lock meanwhile,
   // or too little time may remain for a network timeout.
   const auto has_deadline = [](const auto& call) { return call->deadline().has_value(); };
-  if (driver_.wait().deadline || std::ranges::any_of(hold_.pending, has_deadline)) return;
+  if (driver_.wait().deadline || std::ranges::any_of(hold_.pending_calls, has_deadline)) return;
   if (hold_.is_nested()) return;
 
   began_ = Clock::now();
   for (std::size_t at = 0; at < keys_.specs.size(); ++at) {
-    if (!hold_.pending[at]->is_behind_turns()) continue;
+    if (!hold_.pending_calls[at]->is_behind_turns()) continue;
     // The acquire reports a cancellation, and throws Cancelled.
     if (wait_for_turn(at, Clock::time_point::max()) == Waited::cancelled) return;
   }
@@ -97,9 +97,9 @@ void Turns::take_if_free(std::size_t at) {
 
 /// Ends turns once the acquire has ended or has joined the lock's queue, which then keeps the
 /// order.
-void Turns::pass_on(std::size_t at, const std::optional<Pending>& next) const {
+void Turns::pass_on(std::size_t at, const std::optional<NextStep>& next) const {
   if (!next) {
-    if (needs_turn(at)) hold_.pending[at]->end_turn();  // an outer level keeps its turn
+    if (needs_turn(at)) hold_.pending_calls[at]->end_turn();  // an outer level keeps its turn
   } else if (next->is_in_local_queue || next->socket != nullptr) {
     end_turns(hold_, 0);
   }
@@ -108,7 +108,7 @@ void Turns::pass_on(std::size_t at, const std::optional<Pending>& next) const {
 bool Turns::take_after_outage() {
   bool may_be_back = false;
   for (std::size_t at = 0; at < keys_.specs.size(); ++at) {
-    const auto until = end_of_patience(hold_, hold_.pending[at]->deadline(), *began_);
+    const auto until = end_of_patience(hold_, hold_.pending_calls[at]->deadline(), *began_);
     const Waited waited = wait_for_turn(at, until);
     if (waited == Waited::cancelled)
       return false;  // the acquire reports that, and throws Cancelled
@@ -125,13 +125,13 @@ bool Turns::take_after_outage() {
 /// One turn serves all levels of a call, so a slow call delays its key only once.
 bool Turns::needs_turn(std::size_t at) const {
   const bool may_be_inner = hold_.is_nested() || keys_.first().has_common_owner();
-  return !hold_.keys[at].is_locked() && !(may_be_inner && hold_.pending[at]->shares_place());
+  return !hold_.keys[at].is_locked() && !(may_be_inner && hold_.pending_calls[at]->shares_place());
 }
 
 Turns::Waited Turns::wait_for_turn(std::size_t at, Clock::time_point until) {
   if (!needs_turn(at)) return Waited::no;
   try {
-    TurnWait turn(*keys_.specs[at], *hold_.pending[at], driver_.wait(), until);
+    TurnWait turn(*keys_.specs[at], *hold_.pending_calls[at], driver_.wait(), until);
     if (!turn.step(/*cancelled=*/false)) return Waited::no;
     end_turns(hold_, at + 1);  // sets wait in key order, so that they cannot deadlock
     driver_.run(turn);

@@ -40,17 +40,17 @@ class MajorityAcquire final : public KeyAcquire {
     Clock::time_point guarded_until = Clock::time_point::max();
   };
 
-  std::optional<Pending> advance(bool cancelled) override;
+  std::optional<NextStep> advance(bool cancelled) override;
   void forget_parent() noexcept override;
   [[nodiscard]] const LockAt& lock_at() const noexcept override { return lock_; }
 
-  std::optional<Pending> continue_round();
-  std::optional<Pending> step_replica();
-  Pending keep_waiting(Pending pending);
-  std::optional<Pending> begin_next_replica();
-  std::optional<Pending> finish();
-  std::optional<Pending> end_round();
-  std::optional<Pending> time_out();
+  std::optional<NextStep> continue_round();
+  std::optional<NextStep> step_replica();
+  NextStep keep_waiting(NextStep next_step);
+  std::optional<NextStep> begin_next_replica();
+  std::optional<NextStep> finish();
+  std::optional<NextStep> end_round();
+  std::optional<NextStep> time_out();
   void end_replica() noexcept;
   void give_back() noexcept;
 

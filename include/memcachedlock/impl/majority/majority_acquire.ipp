@@ -59,27 +59,27 @@ void MajorityAcquire::forget_parent() noexcept {
   round_.reset();
 }
 
-std::optional<Pending> MajorityAcquire::advance(bool cancelled) try {
+std::optional<NextStep> MajorityAcquire::advance(bool cancelled) try {
   if (cancelled) raise_cancelled(busy_);
   if (reenter() == Reentry::entered) return std::nullopt;
-  auto pending = continue_round();
-  if (!pending) return std::nullopt;
-  server_ = pending->server;
+  auto next_step = continue_round();
+  if (!next_step) return std::nullopt;
+  server_ = next_step->server;
   // No queue wakes this acquire if another thread of its owner gets the key.
   if (spec().has_common_owner()) {
-    pending->due =
-        std::min<Clock::time_point>(pending->due, Clock::now() + spec().options.interval);
+    next_step->due =
+        std::min<Clock::time_point>(next_step->due, Clock::now() + spec().options.interval);
   }
-  return pending;
+  return next_step;
 } catch (const Error& error) {
   if (!is_a<LeaseLost>(error)) notify_given_up(reason_of(error));  // reenter() has reported that
   throw;
 }
 
-std::optional<Pending> MajorityAcquire::continue_round() {
+std::optional<NextStep> MajorityAcquire::continue_round() {
   if (!round_) {
     if (Clock::now() < next_round_ && !wait().is_over())
-      return Pending{wait().next_check(next_round_), server_};
+      return NextStep{wait().next_check(next_round_), server_};
     set_guarded_until({});
     round_ = Round{};
     const auto first = begin_next_replica();
@@ -101,12 +101,12 @@ std::optional<Pending> MajorityAcquire::continue_round() {
   }
 }
 
-std::optional<Pending> MajorityAcquire::step_replica() {
+std::optional<NextStep> MajorityAcquire::step_replica() {
   if (std::exchange(is_first_step_, false)) replica_began_ = Clock::now();
   replica_->busy().throw_if_skipped();
-  const auto pending = replica_->step(/*cancelled=*/false);
+  const auto next_step = replica_->step(/*cancelled=*/false);
   const auto guarded = replica_->guarded_until();
-  if (pending && !guarded) return keep_waiting(*pending);
+  if (next_step && !guarded) return keep_waiting(*next_step);
   held_[rank_] = std::static_pointer_cast<SingleLease>(replica_->result().lease);
   if (!held_[rank_]) busy_ = replica_->busy();
   end_replica();
@@ -122,28 +122,28 @@ std::optional<Pending> MajorityAcquire::step_replica() {
 
 /// If the wait lasts, the holder of the key lacks the replicas that this waiter has. The waiter
 /// then gives them back, because the holder needs them to survive a failure.
-Pending MajorityAcquire::keep_waiting(Pending pending) {
+NextStep MajorityAcquire::keep_waiting(NextStep next_step) {
   if (replica_->is_contended()) {
     notify_contended();
     busy_ = replica_->busy();
     round_->has_waited = true;
   }
-  if (held_ == Replicas{} || round_->is_reclaiming) return pending;
+  if (held_ == Replicas{} || round_->is_reclaiming) return next_step;
   const auto yield_at = replica_began_ + yield_replicas_after;
   if (Clock::now() < yield_at) {
-    pending.due = std::min(pending.due, yield_at);
-    return pending;
+    next_step.due = std::min(next_step.due, yield_at);
+    return next_step;
   }
   for (std::size_t rank = 0; rank < max_replicas; ++rank) {
     if (held_[rank]) round_->yielded.set(rank);
   }
   give_back();
-  return pending;
+  return next_step;
 }
 
 /// A waiter that was granted a replica after it had yielded others keeps the grant, and reclaims
 /// those without waiting. If it began anew, other clients could pass it for ever.
-std::optional<Pending> MajorityAcquire::begin_next_replica() {
+std::optional<NextStep> MajorityAcquire::begin_next_replica() {
   Round& round = *round_;
   if (round.to_ask.none() && !round.is_reclaiming && held_ != Replicas{}) {
     round.to_ask = round.yielded;
@@ -158,11 +158,11 @@ std::optional<Pending> MajorityAcquire::begin_next_replica() {
   replica_.emplace(spec().replica(rank_, RestartGuard::strict), owner_,
                    round.is_reclaiming ? *without_waiting_ : wait());
   is_first_step_ = true;
-  return Pending::now_at(replica_->server());
+  return NextStep::now_at(replica_->server());
 }
 
 /// The first replica may be old by now, so SetAcquire extends the lease if that is needed.
-std::optional<Pending> MajorityAcquire::finish() {
+std::optional<NextStep> MajorityAcquire::finish() {
   const std::shared_ptr<KeyLease> lease = std::make_shared<MajorityLease>(lock_, held_);
   // The process may have been paused.
   if (!lease->is_held() || lease->is_spent()) return end_round();
@@ -182,7 +182,7 @@ std::optional<Pending> MajorityAcquire::finish() {
 
 /// Without a quorum, some servers are down, or grant no locks yet after a restart. The next round
 /// follows after a pause, unless replicas that this round has yielded may be free now.
-std::optional<Pending> MajorityAcquire::end_round() {
+std::optional<NextStep> MajorityAcquire::end_round() {
   const Round round = *std::exchange(round_, std::nullopt);
   const bool is_guarded = round.guarded_until != Clock::time_point::max();
   if (is_guarded && round.yielded.none()) warn_of_guard();
@@ -193,10 +193,10 @@ std::optional<Pending> MajorityAcquire::end_round() {
     next_round_ = std::min(round.guarded_until, next_round_ + pause_between_rounds);
     if (is_guarded) set_guarded_until(next_round_);
   }
-  return Pending{wait().next_check(next_round_), &LockAt(lock_.spec()).server()};
+  return NextStep{wait().next_check(next_round_), &LockAt(lock_.spec()).server()};
 }
 
-std::optional<Pending> MajorityAcquire::time_out() {
+std::optional<NextStep> MajorityAcquire::time_out() {
   give_back();
   notify_given_up(GiveUp::timed_out);
   return std::nullopt;

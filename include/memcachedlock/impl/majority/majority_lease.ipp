@@ -53,17 +53,17 @@ class MajorityLease::Repair final : public BackgroundOperation {
         spec_(lease_->spec().replica(rank, RestartGuard::off)),
         wait_(std::move(wait)) {}
 
-  [[nodiscard]] Pending first_step() const override {
-    return Pending::now_at(LockAt(spec_).server());
+  [[nodiscard]] NextStep first_step() const override {
+    return NextStep::now_at(LockAt(spec_).server());
   }
 
-  std::optional<Pending> step(bool /*cancelled*/) override {
+  std::optional<NextStep> step(bool /*cancelled*/) override {
     const EventBuffer buffer;
     try {
       if (!lease_->is_held()) return give_up();
       if (!is_running(replica_)) {
         if (!acquire_) acquire_.emplace(spec_, owner_, wait_);
-        if (const auto pending = acquire_->step(/*cancelled=*/false)) return pending;
+        if (const auto next_step = acquire_->step(/*cancelled=*/false)) return next_step;
         replica_ = std::static_pointer_cast<SingleLease>(acquire_->result().lease);
         acquire_.reset();
         replica_->term().lengthen(lease_->term().length());
@@ -76,7 +76,7 @@ class MajorityLease::Repair final : public BackgroundOperation {
       acquire_.reset();
     }
     const LockAt lock = is_running(replica_) ? replica_->lock_at() : LockAt(spec_);
-    return Pending{Clock::now() + check_interval, &lock.server()};
+    return NextStep{Clock::now() + check_interval, &lock.server()};
   }
 
   void abandon() noexcept override {
@@ -87,7 +87,7 @@ class MajorityLease::Repair final : public BackgroundOperation {
   void report(std::exception_ptr /*error*/) override {}
 
  private:
-  std::optional<Pending> give_up() noexcept {
+  std::optional<NextStep> give_up() noexcept {
     abandon();
     return std::nullopt;
   }

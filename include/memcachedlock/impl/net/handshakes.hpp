@@ -23,7 +23,7 @@ class Handshakes {
 
  public:
   /// The right to shake hands, until it is destroyed.
-  using Turn = std::unique_ptr<Handshakes, End>;
+  using Permit = std::unique_ptr<Handshakes, End>;
 
   static constexpr std::chrono::milliseconds first_pause{500};
   static constexpr std::chrono::milliseconds longest_pause{2'000};
@@ -35,7 +35,7 @@ class Handshakes {
   };
 
   /// Returns null if the handshake must wait.
-  [[nodiscard]] Turn try_begin(Need need, Clock::time_point now);
+  [[nodiscard]] Permit try_begin(Need need, Clock::time_point now);
   void note_timeout(Clock::time_point now);
   void note_success(Clock::time_point began, Clock::time_point now);
 

@@ -11,12 +11,12 @@ void Handshakes::End::operator()(Handshakes* all) const noexcept {
   --all->running_;
 }
 
-Handshakes::Turn Handshakes::try_begin(Need need, Clock::time_point now) {
+Handshakes::Permit Handshakes::try_begin(Need need, Clock::time_point now) {
   const MutexLock lock(mutex_);
   if (need != Need::urgent && (running_ > 0 || now < paused_until_)) return nullptr;
   if (need == Need::optional && now < next_optional_) return nullptr;
   ++running_;
-  return Turn(this);
+  return Permit(this);
 }
 
 void Handshakes::note_timeout(Clock::time_point now) {
@@ -26,9 +26,9 @@ void Handshakes::note_timeout(Clock::time_point now) {
 }
 
 void Handshakes::note_success(Clock::time_point began, Clock::time_point now) {
-  constexpr int turns_of_others = 8;
+  constexpr int gap_factor = 8;
   const MutexLock lock(mutex_);
-  next_optional_ = now + turns_of_others * (now - began);
+  next_optional_ = now + gap_factor * (now - began);
   paused_until_ = {};
   pause_ = first_pause;
 }

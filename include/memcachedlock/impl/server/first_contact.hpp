@@ -36,8 +36,8 @@ class FirstContact {
   };
 
   /// Returns the call that this thread must make; null if that of another thread has succeeded.
-  std::shared_ptr<Call> take_turn(const std::string& key);
-  void end_turn(const Call& call) noexcept;
+  std::shared_ptr<Call> begin_or_await_call(const std::string& key);
+  void end_call(const Call& call) noexcept;
 
   const std::string server_;
   const std::chrono::milliseconds patience_;  // an observer may keep the first thread for any time

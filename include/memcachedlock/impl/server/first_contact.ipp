@@ -14,16 +14,16 @@ FirstContact::FirstContact(std::string server, const ClientOptions& options)
 
 bool FirstContact::run(const std::string& key, const std::function<void()>& contact) {
   const NoCancellation meanwhile;
-  const std::shared_ptr<Call> call = take_turn(key);
+  const std::shared_ptr<Call> call = begin_or_await_call(key);
   if (!call) return false;
-  struct Turn {
+  struct CallGuard {
     FirstContact& of;
     const Call& own;
     unsigned generation = process_generation();  // an observer may fork
-    ~Turn() {
-      if (generation == process_generation()) of.end_turn(own);
+    ~CallGuard() {
+      if (generation == process_generation()) of.end_call(own);
     }
-  } const turn{*this, *call};
+  } const guard{*this, *call};
   try {
     contact();
     return call->has_succeeded = true;
@@ -33,7 +33,7 @@ bool FirstContact::run(const std::string& key, const std::function<void()>& cont
   }
 }
 
-std::shared_ptr<FirstContact::Call> FirstContact::take_turn(const std::string& key) {
+std::shared_ptr<FirstContact::Call> FirstContact::begin_or_await_call(const std::string& key) {
   const MutexLock lock(mutex_);
   while (const std::shared_ptr<const Call> other = running_) {
     if (other->thread == std::this_thread::get_id()) return std::make_shared<Call>();  // nested
@@ -47,7 +47,7 @@ std::shared_ptr<FirstContact::Call> FirstContact::take_turn(const std::string& k
   return running_ = std::make_shared<Call>();
 }
 
-void FirstContact::end_turn(const Call& call) noexcept {
+void FirstContact::end_call(const Call& call) noexcept {
   const MutexLock lock(mutex_);
   if (running_.get() != &call) return;
   running_.reset();

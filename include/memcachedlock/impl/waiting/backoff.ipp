@@ -37,13 +37,13 @@ Clock::duration Backoff::while_notifiable(const Contention& contention) {
   constexpr int patience = 4;
   constexpr std::chrono::milliseconds shortest_pause{5};
   const std::size_t position = *contention.queue_position;
-  const Clock::duration turn =
+  const Clock::duration time_per_holder =
       std::max<Clock::duration>(contention.hold.usual, shortest_hold) + 2 * contention.round_trip;
   const Clock::duration most = position == 0 ? max_pause_of_next : max_pause_in_queue;
   const bool same = contention.holder == last_holder_ && last_position_ == position;
   last_holder_ = contention.holder;
   last_position_ = position;
-  step_ = same ? 2 * step_ : patience * static_cast<int>(position + 1) * turn;
+  step_ = same ? 2 * step_ : patience * static_cast<int>(position + 1) * time_per_holder;
   step_ = std::clamp<Clock::duration>(step_, shortest_pause, most);
   return step_;
 }
