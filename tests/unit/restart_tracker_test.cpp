@@ -37,7 +37,7 @@ class RestartTrackers : public testing::Test {
   }
   bool is_open(RestartGuard guard, milliseconds when, std::optional<std::int64_t> time = {}) {
     if (time) read_clock(*time, when);
-    return tracker.decide(guard, lease_of_acquires, at(when)).open;
+    return tracker.decide(guard, lease_of_acquires, at(when)).is_admitted;
   }
   auto corrected(const ServerItem& found, std::uint64_t cas, milliseconds lease,
                  std::uint64_t start) const {
@@ -161,11 +161,11 @@ TEST_F(RestartTrackers, ThePauseCountsFromTheFirstUse) {
     read_clock(time, when);
     return tracker.decide(RestartGuard::known, 1s, at(when));
   };
-  EXPECT_TRUE(decide(20, 0ms).is_pause);
+  EXPECT_TRUE(decide(20, 0ms).is_restart_pause);
   EXPECT_EQ(decide(20, 100ms).retry_at, at(1'500ms));
   EXPECT_TRUE(is_open(RestartGuard::off, 100ms));
   EXPECT_EQ(decide(21, 200ms).retry_at, at(700ms));
-  EXPECT_TRUE(decide(22, 300ms).open);
+  EXPECT_TRUE(decide(22, 300ms).is_admitted);
 }
 
 TEST_F(RestartTrackers, ClientsOfAnEarlierVersionMayTellOfALongerLease) {

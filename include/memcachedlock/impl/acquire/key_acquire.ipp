@@ -136,18 +136,18 @@ KeyAcquire::Reentry KeyAcquire::join(const std::shared_ptr<KeyLease>& held) {
 KeyAcquire::Reentry KeyAcquire::prepare_to_join(const std::shared_ptr<KeyLease>& held) {
   auto* const single = spec().is_majority() ? nullptr : static_cast<SingleLease*>(held.get());
   const bool brings_guard = single != nullptr && single->lacks_guard_of(spec());
-  const auto admission = brings_guard ? single->admit(spec()) : Admission{.open = true};
-  const bool is_closed = admission && !admission->open;
+  const auto admission = brings_guard ? single->admit(spec()) : Admission{.is_admitted = true};
+  const bool is_closed = admission && !admission->is_admitted;
 
   // After a restart or flush, our entry stops an earlier holder from restoring its own. A level
   // that only pauses would then run concurrently with that holder, so it gives the entry up. A
   // level that waits for the whole guard relies on the guard instead, and keeps the entry. The next
   // writer could otherwise take the key and block on a row or mutex that the outer function holds.
-  const bool is_in_the_way =
-      is_closed && admission->is_pause && admission->is_after_loss && can_give_way(owner_, *held);
+  const bool is_in_the_way = is_closed && admission->is_restart_pause && admission->is_after_loss &&
+                             can_give_way(owner_, *held);
   if (is_closed && !is_in_the_way) {
     set_guarded_until(admission->retry_at);
-    return admission->is_pause ? Reentry::paused : Reentry::guarded;
+    return admission->is_restart_pause ? Reentry::paused : Reentry::guarded;
   }
 
   // The lease is lost, or in the way. If no code has seen it, the level acquires the key anew.

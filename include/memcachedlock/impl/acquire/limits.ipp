@@ -36,7 +36,7 @@ std::chrono::milliseconds restart_guard_left(const LockAt& lock) {
     if (!tracker.knows_any()) return {};
     const Admission admission =
         tracker.decide(one->options.restart_guard, one->options.timeout, now);
-    if (admission.open || admission.is_pause) return {};
+    if (admission.is_admitted || admission.is_restart_pause) return {};
     return std::chrono::ceil<std::chrono::milliseconds>(admission.retry_at - now);
   };
   if (!lock->is_majority()) return left_at(lock);

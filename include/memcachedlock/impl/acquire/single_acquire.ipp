@@ -268,14 +268,14 @@ SingleAcquire::Step SingleAcquire::wait_for_guard(const Contender::Guarded& guar
   // Without an extension, the outer leases of an inner level could end before its wait does. A
   // lease that has given way is still in the table.
   const bool is_inner = spec().reenters() && ReentryTable::instance().has(spec(), owner_);
-  const bool will_wait = guarded.is_pause || !wait().is_over();  // see Wait::sit_out()
+  const bool will_wait = guarded.is_restart_pause || !wait().is_over();  // see Wait::sit_out()
   poll_at_ = guarded.until;
   if (is_inner && will_wait) poll_at_ = std::min(poll_at_, tend_outer_leases(owner_));
   if (is_inner) wait().has_waited_for_server = true;
   set_guarded_until(poll_at_);
 
   // The short pause after a start does not count as a wait, so even a try_lock() asks again.
-  if (guarded.is_pause) {
+  if (guarded.is_restart_pause) {
     has_asked_ = false;
     return wait().sit_out(guarded.until) ? Step::paused : Step::wait;
   }

@@ -199,13 +199,13 @@ Admission Cluster::decide(Server& server, const Key& key, milliseconds lease, Re
   check_name(lists_, server, key);
   RestartTracker& tracker = server.restart_tracker();
   Admission admission = tracker.decide(guard, lease, Clock::now());
-  if (admission.open || admission.is_pause) return admission;
+  if (admission.is_admitted || admission.is_restart_pause) return admission;
 
   // The guard counts from our first sight of the epoch, unless the server's clock shows that the
   // item is older.
   (void)server.time(key);
   admission = tracker.decide(guard, lease, Clock::now());
-  if (admission.open || lease <= options_.restart_window) return admission;
+  if (admission.is_admitted || lease <= options_.restart_window) return admission;
 
   // Perhaps the guard is closed only because our lease is long. `^earlier` shows whether such
   // leases were in use before.

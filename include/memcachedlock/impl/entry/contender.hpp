@@ -37,7 +37,7 @@ class Contender {
   /// The server was restarted, and the restart guard grants no locks before `until`.
   struct Guarded {
     Clock::time_point until;
-    bool is_pause = false;  ///< see Admission
+    bool is_restart_pause = false;  ///< see Admission
   };
   /// The record has become long. The caller must pause, so that other clients can rewrite it.
   struct PauseFirst {

@@ -157,11 +157,11 @@ Contender::Attempt Contender::try_acquire(Queueing queueing) {
   if (!has_failed()) {
     const Admission before =
         spec().cluster->prepare(lock_at().server(), spec().key, spec().options.timeout, guard_);
-    if (!before.open) {
+    if (!before.is_admitted) {
       dequeue_async();
-      return Guarded{before.retry_at, before.is_pause};
+      return Guarded{before.retry_at, before.is_restart_pause};
     }
-    writer_.note_open_in(before.cache_generation);
+    writer_.set_admitted_generation(before.cache_generation);
 
     // The last request may have shown that the server is too slow for a short first lease.
     if (!is_in_record_ && !prefetched_)
@@ -378,7 +378,7 @@ Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found
   // If the server has restarted since that read, the record is gone. Writing `^granted` may show
   // such a restart, too.
   bool is_gone = now.cache_generation.incarnation != snapshot.incarnation;
-  if (!is_gone && now.open)
+  if (!is_gone && now.is_admitted)
     is_gone = !write_granted_memo(lock_at().server(), spec().key.text(), now);
 
   // From here on, `granted` answers for the entry.
@@ -400,9 +400,9 @@ Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found
   forget();
 
   // A lease is spent if its answer came so late that the caller would lose it at once.
-  if (is_gone || !now.open || granted.is_spent()) {
+  if (is_gone || !now.is_admitted || granted.is_spent()) {
     granted.remove_now();
-    if (!now.open) return Guarded{now.retry_at, now.is_pause};
+    if (!now.is_admitted) return Guarded{now.retry_at, now.is_restart_pause};
     return Contended{};
   }
 
@@ -590,7 +590,7 @@ Contender::Attempt Contender::receive(Handoff handoff) {
       std::move(handoff.acquisition_id),
       {.started = handoff.started, .end = handoff.end, .with_expiry = handoff.with_expiry});
   writer_.set_lease(handoff.lease);
-  writer_.note_open_in(CacheGeneration::of(handoff.snapshot));
+  writer_.set_admitted_generation(CacheGeneration::of(handoff.snapshot));
   is_in_record_ = true;
   cohort_ = handoff.cohort;
 
@@ -679,18 +679,18 @@ std::optional<Contender::Guarded> Contender::find_guard(Answer& answer) {
     // The usual case: the server still has the memory for which the guard was found open.
     const Snapshot& snapshot = answer.snapshot;
     const bool is_new_generation = may_be_guarded(snapshot);
-    if (!is_new_generation && snapshot.incarnation == writer_.open_in().incarnation)
+    if (!is_new_generation && snapshot.incarnation == writer_.admitted_generation().incarnation)
       return std::nullopt;
 
     if (is_new_generation) withdraw(answer);
     const Admission now = lock_at().admit(snapshot, guard_);
-    if (!now.open) {
+    if (!now.is_admitted) {
       if (!snapshot.lock) forget();
       dequeue_async();  // the server may have kept its memory
-      return Guarded{now.retry_at, now.is_pause};
+      return Guarded{now.retry_at, now.is_restart_pause};
     }
 
-    writer_.note_open_in(now.cache_generation);
+    writer_.set_admitted_generation(now.cache_generation);
     if (!is_new_generation) return std::nullopt;
     answer = writer_.read_with_server_item();
   }
@@ -699,7 +699,7 @@ std::optional<Contender::Guarded> Contender::find_guard(Answer& answer) {
 
 bool Contender::may_be_guarded(const Snapshot& snapshot) const {
   return guard_ != RestartGuard::off && snapshot.includes_server_item &&
-         !writer_.open_in().is_proven_by(snapshot);
+         !writer_.admitted_generation().is_proven_by(snapshot);
 }
 
 void Contender::withdraw(Answer& answer) {
@@ -819,9 +819,9 @@ void Contender::prefetch_in_one_request(Server& server, std::span<Contender* con
     const LockSpec& spec = one->spec();
     const Admission before =
         spec.cluster->prepare(server, spec.key, spec.options.timeout, one->guard_);
-    if (!before.open || one->is_in_record_) continue;
+    if (!before.is_admitted || one->is_in_record_) continue;
 
-    one->writer_.note_open_in(before.cache_generation);
+    one->writer_.set_admitted_generation(before.cache_generation);
     one->writer_.set_lease(one->lock_at().first_lease());
     if (one->writer_.acquisition_id().empty()) one->writer_.new_acquisition_id();
     requests.push_back(one->writer_.prepare_add());

@@ -64,9 +64,11 @@ class EntryWriter {
 
   /// The epoch for which the restart guard was found open. At any other start of the server, the
   /// requests that would add an entry only read.
-  [[nodiscard]] const CacheGeneration& open_in() const noexcept { return open_in_; }
-  void note_open_in(const CacheGeneration& cache_generation) noexcept {
-    open_in_ = cache_generation;
+  [[nodiscard]] const CacheGeneration& admitted_generation() const noexcept {
+    return admitted_generation_;
+  }
+  void set_admitted_generation(const CacheGeneration& cache_generation) noexcept {
+    admitted_generation_ = cache_generation;
   }
 
   /// Only reads the record, which costs least.
@@ -101,7 +103,7 @@ class EntryWriter {
   LockRequest lock_request_;
   const LockAt& lock_ = lock_request_.lock;
   std::string acquisition_id_;
-  CacheGeneration open_in_;
+  CacheGeneration admitted_generation_;
   bool stored_ = false;
   unsigned unanswered_ = 0;
   Written written_;

@@ -90,7 +90,7 @@ Server::Write EntryWriter::prepare_add() {
           .how = Server::How::add,
           .record = &*sent_,
           .lifetime = lease_lifetime(acquisition_id_, lock_request_),
-          .incarnation = open_in_.incarnation,
+          .incarnation = admitted_generation_.incarnation,
           .stored = &stored_};
 }
 
@@ -115,7 +115,7 @@ Server::Write EntryWriter::entry_word(milliseconds length) const {
 
 Answer EntryWriter::enqueue(milliseconds length) {
   Server::Write write = entry_word(length);
-  write.incarnation = open_in_.incarnation;
+  write.incarnation = admitted_generation_.incarnation;
   write.stored = &stored_;
   write.is_sent_once = true;
   Answer answer = send(write);

@@ -98,9 +98,9 @@ struct HeldEntry {
   const Clock::time_point began;  ///< when the acquiring request was sent, if there was one
   std::atomic<bool> is_needed{true};
   /// Whether the entry is written again after a restart. An inner level may switch that on.
-  std::atomic<bool> may_return;
+  std::atomic<bool> may_reclaim;
   /// The entry was sent to a server that had lost it, and does not count there yet.
-  std::atomic<bool> is_returning{false};
+  std::atomic<bool> is_reclaiming{false};
   std::atomic<std::chrono::milliseconds> lease;
   std::atomic<Clock::time_point> until;
 

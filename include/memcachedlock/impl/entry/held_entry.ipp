@@ -53,7 +53,7 @@ void remove_together(std::span<HeldEntry* const> entries,
   for (std::size_t at = 0; at < entries.size(); ++at) {
     HeldEntry& entry = *entries[at];
     entry.mutex.assert_held();
-    if (entry.is_returning.load() || !entry.cache_generation.is_proven_by(before[at])) continue;
+    if (entry.is_reclaiming.load() || !entry.cache_generation.is_proven_by(before[at])) continue;
     if (!refresh(entry, before[at])) {
       outcomes[at] = Release::lost;
     } else if (entry.is_alone()) {
@@ -86,7 +86,7 @@ HeldEntry::HeldEntry(Granted&& granted)
       home(std::move(granted.home)),
       began(granted.confirmed ? granted.started : since),
       // Newcomers to a majority keep to the guard, even if this replica was acquired without it.
-      may_return(lock->options.restart_guard != RestartGuard::off || lock->options.majority),
+      may_reclaim(lock->options.restart_guard != RestartGuard::off || lock->options.majority),
       lease(granted.lease),
       until(granted.end()),
       record(std::move(granted.record)),
@@ -98,7 +98,7 @@ HeldEntry::HeldEntry(Granted&& granted)
 }
 
 Release HeldEntry::release() {
-  if (is_returning.load()) schedule_removal(lock, acquisition_id);  // it may still arrive
+  if (is_reclaiming.load()) schedule_removal(lock, acquisition_id);  // it may still arrive
 
   // If others have joined the record, its deletion would fail, and cost a round trip. So the word
   // is sent at once. After its lease, a holder that has seen no other entry tries the deletion all
@@ -143,7 +143,7 @@ bool HeldEntry::send_release() {
 bool HeldEntry::may_send_release() {
   // The binary protocol answers a failed command, and that answer would stay unread.
   if (lock->cluster->options().protocol != Protocol::text) return false;
-  const bool knows_record = !is_returning.load() && is_alone() && cas.id != 0;
+  const bool knows_record = !is_reclaiming.load() && is_alone() && cas.id != 0;
   if (!knows_record) return false;
 
   // Only the answer shows whether another client has taken the key during a lapse.
@@ -180,7 +180,7 @@ bool HeldEntry::can_detect_waiters() const {
 void HeldEntry::remove_now() noexcept {
   const MutexLock guard(mutex);
   if (!is_needed.load()) return;
-  if (is_returning.load()) return schedule_removal(lock, acquisition_id);
+  if (is_reclaiming.load()) return schedule_removal(lock, acquisition_id);
   try {
     remove_entry(lock.server(), lock->key, acquisition_id, record, cas);
   } catch (const std::exception&) {  // no answer, or no memory
@@ -190,7 +190,7 @@ void HeldEntry::remove_now() noexcept {
 
 void HeldEntry::remove_async() noexcept {
   if (!is_needed.exchange(false)) return;
-  schedule_removal(lock, acquisition_id, is_returning.load() ? WasStored::maybe : WasStored::yes);
+  schedule_removal(lock, acquisition_id, is_reclaiming.load() ? WasStored::maybe : WasStored::yes);
 }
 
 void HeldEntry::note_hold() const {

@@ -16,7 +16,7 @@
 #include "../cluster/name_watch.hpp"
 #include "../entry/contender.hpp"
 #include "../entry/removal.hpp"
-#include "entry_return.hpp"
+#include "lock_reclaim.hpp"
 #include "memcachedlock/error.hpp"
 
 namespace memcachedlock::detail {
@@ -79,7 +79,7 @@ RenewedEntry& HomeEntries::add(Granted&& granted) {
     RenewedEntry* last = &first_;
     while (last->next() != nullptr) last = last->next();
     last->append(std::move(fresh));
-    if (first_.own.may_return.load()) added.own.may_return.store(true);
+    if (first_.own.may_reclaim.load()) added.own.may_reclaim.store(true);
   }
   if (suffices) keep_only(added);
   return added;

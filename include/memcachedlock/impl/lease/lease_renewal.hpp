@@ -28,7 +28,7 @@ class LeaseRenewal {
   enum class Verdict {
     again,    ///< send next(): others wrote too, or the item expires too early
     landed,   ///< memcached has the new lease
-    missing,  ///< the server has lost its memory: send next() after an EntryReturn
+    missing,  ///< the server has lost its memory: send next() after an LockReclaim
     lost      ///< the lock is not ours any more
   };
   Verdict judge(Clock::time_point sent_at, const Snapshot& found);

@@ -99,7 +99,7 @@ LeaseRenewal::Verdict LeaseRenewal::judge(Clock::time_point sent_at, const Snaps
   auto record = record_in(found.lock);
   if (!record || !record->holds(own.acquisition_id))
     return own.cache_generation.is_proven_by(found) ? Verdict::lost : Verdict::missing;
-  if (own.is_returning.load()) return Verdict::missing;
+  if (own.is_reclaiming.load()) return Verdict::missing;
 
   own.cache_generation = CacheGeneration::of(found);
   const std::int64_t end = is_record_ ? sent_.find(own.acquisition_id)->end : found.end;

@@ -17,7 +17,7 @@
 #include "../base/text.hpp"
 #include "../platform/process.hpp"
 #include "../waiting/crowd.hpp"
-#include "entry_return.hpp"
+#include "lock_reclaim.hpp"
 
 namespace memcachedlock::detail {
 
@@ -39,14 +39,14 @@ void shorten_one_log(Server& server, std::span<const Server::Write> requests,
 }
 
 /// Writes the entries again that the server has lost.
-void bring_back(const std::vector<Renewal*>& missing, milliseconds limit) {
-  std::vector<EntryReturn> returns;
-  returns.reserve(missing.size());
-  for (Renewal* one : missing) returns.emplace_back(one->entry->own);
+void reclaim(const std::vector<Renewal*>& missing, milliseconds limit) {
+  std::vector<LockReclaim> reclaims;
+  reclaims.reserve(missing.size());
+  for (Renewal* one : missing) reclaims.emplace_back(one->entry->own);
   missing.front()->entry->watched.hurry();
-  for_each_part(returns, EntryReturn::most, [&](auto part) { EntryReturn::run(part, limit); });
+  for_each_part(reclaims, LockReclaim::most, [&](auto part) { LockReclaim::run(part, limit); });
   for (std::size_t at = 0; at < missing.size(); ++at) {
-    if (returns[at].outcome() == EntryReturn::Outcome::lost) missing[at]->outcome = Renewed::lost;
+    if (reclaims[at].outcome() == LockReclaim::Outcome::lost) missing[at]->outcome = Renewed::lost;
   }
 }
 
@@ -95,7 +95,7 @@ void renew_together(std::vector<Renewal*> open, milliseconds limit, int rounds) 
                                                             : Renewed::lost;
     }
 
-    if (!missing.empty()) bring_back(missing, limit);
+    if (!missing.empty()) reclaim(missing, limit);
     shorten_one_log(server, requests, found, limit / 2);
     std::erase_if(open, [](const Renewal* one) { return one->outcome.has_value(); });
   }
@@ -160,7 +160,7 @@ Scheduler::Times RenewedEntry::next_times() const {
 /// restoring them in parallel, so a batch has only few entries that may return. ThreadSanitizer
 /// ends the process if a thread holds 64 mutexes.
 double RenewedEntry::batch_share() const noexcept {
-  const bool must_be_few = own.may_return.load() || has_thread_sanitizer();
+  const bool must_be_few = own.may_reclaim.load() || has_thread_sanitizer();
   return must_be_few ? 1.0 / Server::max_locks : Server::request_share(own.lock->key);
 }
 

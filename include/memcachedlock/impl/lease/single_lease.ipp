@@ -259,7 +259,7 @@ void SingleLease::remove_in_shared_requests(std::span<ReleaseCall> calls, Await 
 
 bool SingleLease::lacks_guard_of(const LockSpec& inner) const noexcept {
   return inner.options.restart_guard != RestartGuard::off && spec().type == LockType::zlock &&
-         !entries_.first().own.may_return.load();
+         !entries_.first().own.may_reclaim.load();
 }
 
 std::optional<Admission> SingleLease::admit(const LockSpec& inner) {
@@ -268,9 +268,9 @@ std::optional<Admission> SingleLease::admit(const LockSpec& inner) {
   constexpr milliseconds recent{300};
   const bool may_have_missed_loss = Clock::now() - term().since() > recent;
 
-  Admission admission{.open = true};
+  Admission admission{.is_admitted = true};
   entries_.for_each([&](RenewedEntry& one) {
-    if (!admission.open || was_lost()) return;
+    if (!admission.is_admitted || was_lost()) return;
     Server& server = one.own.lock.server();
     const Key& key = spec().key;
     if (may_have_missed_loss && id_of(server.read(key).server_item) != one.own.home.item().id)
@@ -278,14 +278,14 @@ std::optional<Admission> SingleLease::admit(const LockSpec& inner) {
 
     admission =
         spec().cluster->prepare(server, key, inner.options.timeout, inner.options.restart_guard);
-    if (admission.open && !write_granted_memo(server, key.text(), admission)) mark_lost();
+    if (admission.is_admitted && !write_granted_memo(server, key.text(), admission)) mark_lost();
   });
   return was_lost() ? std::nullopt : std::optional(admission);
 }
 
 void SingleLease::adopt_guard() noexcept {
-  first_entry().may_return.store(true);  // later entries inherit it, even if this one is dropped
-  entries_.for_each([](RenewedEntry& one) { one.own.may_return.store(true); });
+  first_entry().may_reclaim.store(true);  // later entries inherit it, even if this one is dropped
+  entries_.for_each([](RenewedEntry& one) { one.own.may_reclaim.store(true); });
   watch_for_restarts();
 }
 

@@ -33,8 +33,8 @@ class MajorityAcquire final : public KeyAcquire {
   /// One pass over the replicas. If it ends without a quorum, another one follows.
   struct Round {
     Ranks to_ask = Ranks().set();
-    Ranks yielded = {};          ///< replicas that were given back during the wait for a later one
-    bool is_reclaiming = false;  ///< those are asked for once more, without waiting
+    Ranks yielded = {};           ///< replicas that were given back during the wait for a later one
+    bool is_reacquiring = false;  ///< those are asked for once more, without waiting
     bool has_waited = false;
     std::size_t unavailable = 0;
     Clock::time_point guarded_until = Clock::time_point::max();

@@ -113,7 +113,7 @@ std::optional<NextStep> MajorityAcquire::step_replica() {
   if (guarded) round_->guarded_until = std::min(round_->guarded_until, *guarded);
   // try_lock() stops at a replica that another client holds. Otherwise two clients might get one
   // replica each, and both fail.
-  if (!held_[rank_] && !guarded && !round_->is_reclaiming) {
+  if (!held_[rank_] && !guarded && !round_->is_reacquiring) {
     notify_contended();
     return time_out();
   }
@@ -128,7 +128,7 @@ NextStep MajorityAcquire::keep_waiting(NextStep next_step) {
     busy_ = replica_->busy();
     round_->has_waited = true;
   }
-  if (held_ == Replicas{} || round_->is_reclaiming) return next_step;
+  if (held_ == Replicas{} || round_->is_reacquiring) return next_step;
   const auto yield_at = replica_began_ + yield_replicas_after;
   if (Clock::now() < yield_at) {
     next_step.due = std::min(next_step.due, yield_at);
@@ -145,9 +145,9 @@ NextStep MajorityAcquire::keep_waiting(NextStep next_step) {
 /// those without waiting. If it began anew, other clients could pass it for ever.
 std::optional<NextStep> MajorityAcquire::begin_next_replica() {
   Round& round = *round_;
-  if (round.to_ask.none() && !round.is_reclaiming && held_ != Replicas{}) {
+  if (round.to_ask.none() && !round.is_reacquiring && held_ != Replicas{}) {
     round.to_ask = round.yielded;
-    round.is_reclaiming = true;
+    round.is_reacquiring = true;
     without_waiting_ = wait();
     without_waiting_->deadline = Clock::now();
     if (wait().how == Waiting::thread) without_waiting_->how = Waiting::nothing;
@@ -156,7 +156,7 @@ std::optional<NextStep> MajorityAcquire::begin_next_replica() {
   rank_ = static_cast<std::size_t>(std::countr_zero(round.to_ask.to_ulong()));
   round.to_ask.reset(rank_);
   replica_.emplace(spec().replica(rank_, RestartGuard::strict), owner_,
-                   round.is_reclaiming ? *without_waiting_ : wait());
+                   round.is_reacquiring ? *without_waiting_ : wait());
   is_first_step_ = true;
   return NextStep::now_at(replica_->server());
 }

@@ -71,7 +71,7 @@ class MajorityLease::Repair final : public BackgroundOperation {
       }
       const Admission now = spec_->cluster->prepare(replica_->lock_at().server(), spec_->key,
                                                     spec_->options.timeout, RestartGuard::strict);
-      if (now.open) return lease_->add(rank_, replica_) ? std::nullopt : give_up();
+      if (now.is_admitted) return lease_->add(rank_, replica_) ? std::nullopt : give_up();
     } catch (const std::exception&) {  // no answer, or no memory
       acquire_.reset();
     }

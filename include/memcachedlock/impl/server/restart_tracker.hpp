@@ -19,12 +19,12 @@ namespace memcachedlock::detail {
 
 /// Whether a lease may be granted, by the restart guard and the server's item.
 struct Admission {
-  bool open = false;
+  bool is_admitted = false;
   std::uint64_t fencing_epoch = 0;        ///< the first part of the fencing token
   CacheGeneration cache_generation = {};  ///< for which this was decided
-  Clock::time_point retry_at{};           ///< if not `open`: when the guard opens
-  bool is_pause = false;                  ///< if not `open`: only the pause blocks this acquire
-  bool is_after_loss = false;  ///< the server has surely lost its memory, and is not just new
+  Clock::time_point retry_at{};           ///< if not `is_admitted`: when the guard opens
+  bool is_restart_pause = false;  ///< if not `is_admitted`: only the pause blocks this acquire
+  bool is_after_loss = false;     ///< the server has surely lost its memory, and is not just new
   /// A grant needs write_granted_memo(). That is left out if a client does not keep to the whole
   /// pause, because it would come before all holders.
   bool needs_memo = false;

@@ -221,7 +221,7 @@ Clock::time_point RestartTracker::end_of_pause(milliseconds limit) const {
 Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::time_point now,
                                  std::optional<milliseconds> earlier_lease) {
   const MutexLock lock(kept_over_fork);
-  Admission admission{.open = true,
+  Admission admission{.is_admitted = true,
                       .fencing_epoch = known_.fencing_epoch,
                       .cache_generation = {known_.incarnation, known_.id}};
   if (guard == RestartGuard::off) return admission;
@@ -231,9 +231,9 @@ Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::
   admission.is_after_loss = known_.follows_another || follows_flush(known_.id);
 
   // With `known`, a new client only pauses, because it can't tell a restart from a first start.
-  admission.is_pause =
+  admission.is_restart_pause =
       guard == RestartGuard::pause || (guard == RestartGuard::known && !known_.follows_another);
-  if (admission.is_pause) {
+  if (admission.is_restart_pause) {
     admission.retry_at = end_of_pause(least_window_);
   } else {
     // When the guard first opens, the longest lease known then limits all later waits of this
@@ -247,7 +247,7 @@ Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::
     admission.retry_at = known_.began + by_any_clock(std::max(least_window_, guarded));
     if (!longest && now >= admission.retry_at) longest = known_.max_lease;
   }
-  admission.open = now >= admission.retry_at;
+  admission.is_admitted = now >= admission.retry_at;
   return admission;
 }
 

@@ -16,20 +16,20 @@ namespace memcachedlock::detail {
 /// if no lock was granted at the server before, and if that is known within the lease.
 ///
 /// The caller holds the entry's mutex while it uses this object.
-class EntryReturn {
+class LockReclaim {
  public:
   /// How many entries share a request, beside the memo of the first grant.
   static constexpr std::size_t most = Server::max_locks - 1;
 
-  explicit EntryReturn(HeldEntry& entry) : own_(&entry) {}
+  explicit LockReclaim(HeldEntry& entry) : own_(&entry) {}
 
   /// Brings up to `most` entries at one server back, in two round trips as a rule.
   /// Throws Unavailable, ServerError.
-  static void run(std::span<EntryReturn> all, std::chrono::milliseconds limit);
+  static void run(std::span<LockReclaim> all, std::chrono::milliseconds limit);
 
   enum class Outcome {
-    unknown,  ///< other clients wrote first each time, or run() has failed
-    back,     ///< the entry holds the lock
+    unknown,    ///< other clients wrote first each time, or run() has failed
+    reclaimed,  ///< the entry holds the lock
     lost
   };
   [[nodiscard]] Outcome outcome() const noexcept { return outcome_; }

@@ -1,4 +1,4 @@
-#include "entry_return.hpp"
+#include "lock_reclaim.hpp"
 
 #include <algorithm>
 #include <cassert>
@@ -27,7 +27,7 @@ const ServerItem* item_in_use(const Snapshot& found) {
 
 /// Whether all entries before `end` have come back, as their fencing tokens show. A replica passes
 /// too, because no majority counts a new one until the restart guard is open.
-bool have_come_back(const Record& record, const Entry* end, const Snapshot& found) {
+bool are_reclaimed(const Record& record, const Entry* end, const Snapshot& found) {
   const ServerItem* const item = item_in_use(found);
   return item == nullptr || std::all_of(record.entries.data(), end, [&](const Entry& one) {
            return one.needs_majority() || (one.fence && one.fence.epoch != item->fencing_epoch);
@@ -46,21 +46,21 @@ bool are_outdated(const Record& record, const HeldEntry& own) {
 
 }  // namespace
 
-void EntryReturn::run(std::span<EntryReturn> all, milliseconds limit) {
+void LockReclaim::run(std::span<LockReclaim> all, milliseconds limit) {
   assert(!all.empty() && all.size() <= most);
   const LockAt& first = all.front().own_->lock;
   const Key memo = granted_key(first->cluster->options().prefix);
   constexpr int rounds = 12;
   for (int round = 0; round < rounds; ++round) {
-    std::vector<EntryReturn*> open;
+    std::vector<LockReclaim*> open;
     std::vector<Server::Write> requests;
-    for (EntryReturn& one : all) {
+    for (LockReclaim& one : all) {
       if (one.outcome_ != Outcome::unknown) continue;
       open.push_back(&one);
       requests.push_back(one.next());
     }
     if (open.empty()) return;
-    std::this_thread::sleep_for(std::ranges::min(open, {}, &EntryReturn::pause_)->pause_);
+    std::this_thread::sleep_for(std::ranges::min(open, {}, &LockReclaim::pause_)->pause_);
     // The memo is read after the entries, and a newcomer writes it before it holds a lock.
     requests.push_back({.key = &memo});
     const std::vector<Snapshot> found = first.server().write_and_read_all(requests, limit);
@@ -69,12 +69,12 @@ void EntryReturn::run(std::span<EntryReturn> all, milliseconds limit) {
   }
 }
 
-milliseconds EntryReturn::time_left() const {
+milliseconds LockReclaim::time_left() const {
   return std::max(std::chrono::ceil<milliseconds>(own_->until.load() - Clock::now()),
                   milliseconds(0));
 }
 
-Entry EntryReturn::entry_to_write() const {
+Entry LockReclaim::entry_to_write() const {
   HeldEntry& own = *own_;
   own.mutex.assert_held();
   assert(own.record.includes(own.acquisition_id));
@@ -88,7 +88,7 @@ Entry EntryReturn::entry_to_write() const {
   return entry;
 }
 
-Server::Write EntryReturn::next() {
+Server::Write LockReclaim::next() {
   HeldEntry& own = *own_;
   own.mutex.assert_held();
   Server::Write write{.key = &own.lock->key, .incarnation = cache_generation_.incarnation};
@@ -103,13 +103,13 @@ Server::Write EntryReturn::next() {
       write.record = &sent_;
       write.lifetime = {own.acquisition_id, left,
                         own.lock->capacity == exclusive ? left : max_lifetime(left)};
-      own.is_returning.store(true);
+      own.is_reclaiming.store(true);
       own.was_sent_again = true;
       break;
     case Step::join:
       write.how = Server::How::append;
       append_whole_entry(write.words, entry_to_write());
-      own.is_returning.store(true);
+      own.is_reclaiming.store(true);
       own.was_sent_again = true;
       break;
     case Step::prolong:
@@ -129,7 +129,7 @@ Server::Write EntryReturn::next() {
   return write;
 }
 
-void EntryReturn::answer(const Snapshot& found, bool is_late) {
+void LockReclaim::answer(const Snapshot& found, bool is_late) {
   HeldEntry& own = *own_;
   own.mutex.assert_held();
   // A record that our `add` has written comes back without its value.
@@ -141,7 +141,7 @@ void EntryReturn::answer(const Snapshot& found, bool is_late) {
   // If the server has kept its memory, an operator has broken the lock. After a grant in this
   // epoch, or after the lease, the key may have had another holder (PROTOCOL.md, "Rules of
   // restarts").
-  const bool is_forbidden = !own.may_return.load() || own.cache_generation.is_proven_by(found);
+  const bool is_forbidden = !own.may_reclaim.load() || own.cache_generation.is_proven_by(found);
   if (is_forbidden || is_late || time_left().count() == 0) {
     outcome_ = Outcome::lost;
     return;
@@ -149,7 +149,7 @@ void EntryReturn::answer(const Snapshot& found, bool is_late) {
   choose_step(record, found);
 }
 
-void EntryReturn::choose_step(const std::optional<Record>& record, const Snapshot& found) {
+void LockReclaim::choose_step(const std::optional<Record>& record, const Snapshot& found) {
   if (!found.lock) {
     step_ = Step::add;
     return;
@@ -164,7 +164,7 @@ void EntryReturn::choose_step(const std::optional<Record>& record, const Snapsho
     step_ = Step::read;  // until the first member has written its token
     return;
   }
-  if (!have_come_back(*record, record->entries.data() + record->entries.size(), found))
+  if (!are_reclaimed(*record, record->entries.data() + record->entries.size(), found))
     return wait_for_newcomer();
 
   // The others have returned too. Ours joins them, or replaces those whose locks had been broken.
@@ -175,25 +175,25 @@ void EntryReturn::choose_step(const std::optional<Record>& record, const Snapsho
 }
 
 /// An acquire learns of a flush only after it has written its entry, which it then removes at once.
-void EntryReturn::wait_for_newcomer() {
+void LockReclaim::wait_for_newcomer() {
   constexpr milliseconds longest_pause{32};
   step_ = Step::read;
   pause_ = std::max(2 * pause_, milliseconds(1));
   if (pause_ > longest_pause) outcome_ = Outcome::lost;
 }
 
-void EntryReturn::found_own(Record record, const Snapshot& found, bool is_late) {
+void LockReclaim::found_own(Record record, const Snapshot& found, bool is_late) {
   HeldEntry& own = *own_;
   own.mutex.assert_held();
   own.record = std::move(record);
   own.cas = found.lock->cas;
   const Entry* const entry = own.record.find(own.acquisition_id);
-  if (!own.is_returning.load()) {  // the server has kept its memory, or has the token by now
+  if (!own.is_reclaiming.load()) {  // the server has kept its memory, or has the token by now
     own.cache_generation = cache_generation_;
-    outcome_ = own.record.holds(own.acquisition_id) ? Outcome::back : Outcome::lost;
+    outcome_ = own.record.holds(own.acquisition_id) ? Outcome::reclaimed : Outcome::lost;
   } else if (is_late || time_left().count() == 0) {
     outcome_ = Outcome::lost;  // after the lease, the restart guard may have allowed other holders
-  } else if (!own.record.holds(own.acquisition_id) || !have_come_back(own.record, entry, found)) {
+  } else if (!own.record.holds(own.acquisition_id) || !are_reclaimed(own.record, entry, found)) {
     wait_for_newcomer();
   } else if (own.record.expiry != 0 && own.record.expiry < entry->end) {
     step_ = Step::prolong;
@@ -205,39 +205,39 @@ void EntryReturn::found_own(Record record, const Snapshot& found, bool is_late) 
     schedule_removal(own.lock, own.acquisition_id, WasStored::yes);
 }
 
-void EntryReturn::settle() {
+void LockReclaim::settle() {
   HeldEntry& own = *own_;
   own.mutex.assert_held();
-  assert(own.is_returning.load() && own.record.holds(own.acquisition_id));
+  assert(own.is_reclaiming.load() && own.record.holds(own.acquisition_id));
   if (!own.lock.server().incarnations()->may_run_elsewhere(own.previous_incarnation))
     own.previous_incarnation = own.cache_generation.incarnation;
   own.cache_generation = cache_generation_;
-  own.is_returning.store(false);
+  own.is_reclaiming.store(false);
   if (own.record.find(own.acquisition_id)->fence) {
-    outcome_ = Outcome::back;
+    outcome_ = Outcome::reclaimed;
   } else {
     step_ = Step::write_token;
   }
 }
 
 Release release_over_restart(HeldEntry& own) {
-  if (!own.is_returning.load()) {
+  if (!own.is_reclaiming.load()) {
     const Release outcome = own.release();
-    if (outcome != Release::lost || !own.may_return.load()) return outcome;
+    if (outcome != Release::lost || !own.may_reclaim.load()) return outcome;
   }
 
-  EntryReturn entry(own);
+  LockReclaim entry(own);
   try {
-    EntryReturn::run({&entry, 1}, Server::longest);
+    LockReclaim::run({&entry, 1}, Server::longest);
   } catch (const Error&) {
-    if (own.is_returning.load()) throw;
+    if (own.is_reclaiming.load()) throw;
   }
 
-  if (entry.outcome() == EntryReturn::Outcome::back) return own.release();
-  if (!own.is_returning.load()) return Release::lost;  // nothing of ours is at the server
+  if (entry.outcome() == LockReclaim::Outcome::reclaimed) return own.release();
+  if (!own.is_reclaiming.load()) return Release::lost;  // nothing of ours is at the server
 
   // The entry was sent again, but does not count.
-  if (entry.outcome() == EntryReturn::Outcome::unknown) return Release::unavailable;
+  if (entry.outcome() == LockReclaim::Outcome::unknown) return Release::unavailable;
   (void)own.release();
   return Release::lost;
 }
