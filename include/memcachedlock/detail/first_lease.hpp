@@ -13,7 +13,7 @@ struct FirstLease {
   std::chrono::milliseconds length = std::chrono::milliseconds::max();
   /// No code relies on the lease. The program has not asked for a short one, so it must never get
   /// to see one.
-  bool is_hidden = false;
+  bool is_provisional = false;
 };
 
 }  // namespace memcachedlock::detail

@@ -119,7 +119,7 @@ class KeyAcquire : public Operation {
 
  private:
   /// Ends the acquire as a further level of the owner's lease, which the ReentryTable has counted.
-  /// Returns `none` if that lease has ended, and throws, as reveal_to() does.
+  /// Returns `none` if that lease has ended, and throws, as expose_to() does.
   [[nodiscard]] Reentry join(const std::shared_ptr<KeyLease>& held);
   /// Gives the lease the length and the restart guard that this level needs.
   [[nodiscard]] Reentry prepare_to_join(const std::shared_ptr<KeyLease>& held);

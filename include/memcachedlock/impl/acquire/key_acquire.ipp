@@ -15,9 +15,9 @@
 #include "../waiting/sightings.hpp"
 #include "limits.hpp"
 #include "outer_leases.hpp"
+#include "provisional_leases.hpp"
 #include "reentry_table.hpp"
 #include "self_wait.hpp"
-#include "widening.hpp"
 
 namespace memcachedlock::detail {
 
@@ -26,7 +26,7 @@ namespace {
 /// Returns whether an inner level may acquire the key of a lost lease anew. An unseen lease may
 /// also have expired while the level was waiting for an outage or a restart guard to end.
 bool may_replace(const KeyLease& lost, const Wait& wait) {
-  return wait.has_waited_for_server ? lost.term().is_unseen() : lost.has_ended_unseen();
+  return wait.has_waited_for_server ? lost.term().is_unexposed() : lost.has_ended_unexposed();
 }
 
 }  // namespace
@@ -80,7 +80,7 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
   // Waiting for the key again breaks the program's lock order, so only a level that relies on its
   // lease does so (PROTOCOL.md, "Rules of growing leases").
   if (is_lost && spec().relies_on_lease && may_replace(*lease, wait_)) {
-    give_up_if_unseen(*lease);
+    give_up_if_unexposed(*lease);
     return Reentry::none;
   }
   if (is_lost) {
@@ -152,13 +152,13 @@ KeyAcquire::Reentry KeyAcquire::prepare_to_join(const std::shared_ptr<KeyLease>&
 
   // The lease is lost, or in the way. If no code has seen it, the level acquires the key anew.
   if (!admission || is_closed) {
-    if (held->term().is_unseen()) give_way(owner_);
+    if (held->term().is_unexposed()) give_way(owner_);
     return Reentry::none;
   }
 
-  // The lease may be lost at this point too, or another thread may just give_up_if_unseen().
-  if (!reveal_to(spec(), held) || !held->is_held()) {
-    give_up_if_unseen(*held);
+  // The lease may be lost at this point too, or another thread may just give_up_if_unexposed().
+  if (!expose_to(spec(), held) || !held->is_held()) {
+    give_up_if_unexposed(*held);
     return Reentry::none;
   }
 

@@ -9,7 +9,7 @@ namespace memcachedlock::detail {
 
 /// Ends a lease if no code has seen it, so that an inner level can acquire the key anew. The outer
 /// level goes on as in an outage. It has seen no fencing token, so the inner one may get a new one.
-void give_up_if_unseen(KeyLease& lease);
+void give_up_if_unexposed(KeyLease& lease);
 
 /// Returns whether the owner can give the lease up and wait for its key again, without breaking its
 /// order of locks.

@@ -4,9 +4,9 @@
 #include <vector>
 
 #include "../lease/extension.hpp"
+#include "provisional_leases.hpp"
 #include "reentry_table.hpp"
 #include "self_wait.hpp"
-#include "widening.hpp"
 
 namespace memcachedlock::detail {
 
@@ -21,14 +21,14 @@ Clock::time_point last_visible_acquire(const OwnerId& owner) {
   for (const auto& leases : {ReentryTable::instance().leases_of(owner), leases_acquired_here()}) {
     for (const auto& lease : leases) {
       const LeaseTerm& term = lease->term();
-      if (lease->is_held() && !term.is_unseen()) last = std::max(last, term.since());
+      if (lease->is_held() && !term.is_unexposed()) last = std::max(last, term.since());
     }
   }
   return last;
 }
 
-bool was_lost_unseen(const std::shared_ptr<KeyLease>& lease) {
-  return lease->term().is_unseen() && !lease->is_held();
+bool was_lost_unexposed(const std::shared_ptr<KeyLease>& lease) {
+  return lease->term().is_unexposed() && !lease->is_held();
 }
 
 /// Extends all ZLocks of the owner to their whole length. Returns when the next extension is due.
@@ -40,26 +40,26 @@ Clock::time_point prolong_zlocks_of(const OwnerId& owner) {
   });
   if (leases.empty()) return Clock::time_point::max();
 
-  for (const auto& lease : leases) lease->term().widen();
+  for (const auto& lease : leases) lease->term().use_full_length();
   try_to_extend(leases);
   return next_extension_of(*std::ranges::min(leases, {}, &KeyLease::remaining));
 }
 
 }  // namespace
 
-void give_up_if_unseen(KeyLease& lease) {
+void give_up_if_unexposed(KeyLease& lease) {
   // Each poll of the inner level comes here, and a removal would wake it for the next one at once.
-  if (!lease.term().is_unseen() || lease.state() == KeyLease::State::ended) return;
+  if (!lease.term().is_unexposed() || lease.state() == KeyLease::State::ended) return;
 
   // Another thread of the owner may be entering the lease. It reveals the lease, and then checks
   // that it is held. We do it the other way round, so at least one of us notices the other.
   lease.mark_lost();
   lease.announce_if_lost();
-  if (lease.term().is_unseen()) lease.remove_async();
+  if (lease.term().is_unexposed()) lease.remove_async();
 }
 
 bool can_give_way(const OwnerId& owner, const KeyLease& lease) {
-  return lease.term().is_unseen() && lease.term().since() > last_visible_acquire(owner);
+  return lease.term().is_unexposed() && lease.term().since() > last_visible_acquire(owner);
 }
 
 /// The leases go together. If the owner kept one, a rival could take another and wait for that one.
@@ -67,17 +67,17 @@ void give_way(const OwnerId& owner) {
   const Clock::time_point last_visible = last_visible_acquire(owner);
   for (const auto& lease : ReentryTable::instance().leases_of(owner)) {
     const bool must_stay = lease->is_held() && lease->term().since() <= last_visible;
-    if (must_stay || !lease->term().is_unseen()) continue;
+    if (must_stay || !lease->term().is_unexposed()) continue;
 
     lease->self_wait.advice =
         "memcached was restarted or flushed, and an inner lock had to wait for the restart guard";
-    give_up_if_unseen(*lease);
+    give_up_if_unexposed(*lease);
   }
 }
 
 Clock::time_point tend_outer_leases(const OwnerId& owner) {
   const Clock::time_point next_extension = prolong_zlocks_of(owner);
-  if (std::ranges::any_of(ReentryTable::instance().leases_of(owner), was_lost_unseen))
+  if (std::ranges::any_of(ReentryTable::instance().leases_of(owner), was_lost_unexposed))
     give_way(owner);
   return next_extension;
 }

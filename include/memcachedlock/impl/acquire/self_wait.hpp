@@ -28,7 +28,7 @@ void note_own_lease(const std::shared_ptr<KeyLease>& lease) noexcept;
 /// Returns those of them that it has not passed on to other code.
 [[nodiscard]] std::vector<std::shared_ptr<KeyLease>> own_leases();
 /// Returns those of them that are hidden and still growing.
-[[nodiscard]] std::vector<std::shared_ptr<KeyLease>> own_hidden_leases();
+[[nodiscard]] std::vector<std::shared_ptr<KeyLease>> own_provisional_leases();
 
 /// Names the wait for `wanted` as the cause, should a lease be lost of which it has used up half.
 void blame_wait(const LockSpec& wanted, Clock::duration waited) noexcept;

@@ -10,7 +10,7 @@ namespace memcachedlock::detail {
 namespace {
 
 // Spares each strict acquire a search of the thread's leases, which may be thousands.
-thread_local bool may_have_hidden_lease = false;
+thread_local bool may_have_provisional_lease = false;
 
 /// Calls `f` with the calling thread's leases of other locks, in the order of their acquires.
 template <class F>
@@ -35,7 +35,7 @@ void note_own_lease(const std::shared_ptr<KeyLease>& lease) noexcept try {
     leases->reserve(2 * leases->size());
   }
   leases->push_back({lease->spec().lock_hash(), lease});
-  if (lease->term().is_hidden()) may_have_hidden_lease = true;
+  if (lease->term().is_provisional()) may_have_provisional_lease = true;
 } catch (const std::bad_alloc&) {  // no mutual exclusion depends on the list
 }
 
@@ -78,11 +78,11 @@ std::vector<std::shared_ptr<KeyLease>> own_leases() {
   return leases;
 }
 
-std::vector<std::shared_ptr<KeyLease>> own_hidden_leases() {
-  if (!may_have_hidden_lease) return {};
+std::vector<std::shared_ptr<KeyLease>> own_provisional_leases() {
+  if (!may_have_provisional_lease) return {};
   auto leases = own_leases();
-  std::erase_if(leases, [](const auto& one) { return !one->term().is_hidden_and_growing(); });
-  may_have_hidden_lease = !leases.empty();
+  std::erase_if(leases, [](const auto& one) { return !one->term().is_provisional_and_growing(); });
+  may_have_provisional_lease = !leases.empty();
   return leases;
 }
 

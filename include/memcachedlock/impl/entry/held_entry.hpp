@@ -63,7 +63,7 @@ struct HeldEntry {
 
   /// Whether a lease that began hidden has outlasted `until` (spec/lease_term.hpp).
   [[nodiscard]] bool has_lapsed() const {
-    return lock->first_lease.is_hidden && Clock::now() >= until.load();
+    return lock->first_lease.is_provisional && Clock::now() >= until.load();
   }
   /// Whether the record has no other entry.
   [[nodiscard]] bool is_alone() const MCL_REQUIRES(mutex);

@@ -107,7 +107,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   }
   /// Returns whether a hidden lease has ended while a whole one would still run. It is also
   /// true once an inner level has given an unseen lease up, however long that level then waits.
-  [[nodiscard]] bool has_ended_unseen() const;
+  [[nodiscard]] bool has_ended_unexposed() const;
 
   /// Starts to renew the lease in the background, or only to confirm it. Throws std::system_error
   /// if a thread can't be started, but not soon after prepare_renewal().

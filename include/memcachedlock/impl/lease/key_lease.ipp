@@ -129,10 +129,10 @@ const char* KeyLease::loss_advice() const noexcept {
          "broke the lock";
 }
 
-bool KeyLease::has_ended_unseen() const {
-  if (!term_.is_unseen() || is_held()) return false;
+bool KeyLease::has_ended_unexposed() const {
+  if (!term_.is_unexposed() || is_held()) return false;
   if (state() == State::ended) return true;
-  return term_.is_hidden() && Clock::now() + loss_margin(term_.length()) < term_.limit();
+  return term_.is_provisional() && Clock::now() + loss_margin(term_.length()) < term_.limit();
 }
 
 void KeyLease::renew_until(Clock::time_point limit) noexcept {

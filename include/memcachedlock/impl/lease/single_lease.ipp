@@ -93,7 +93,7 @@ void SingleLease::stop_holding(ReleaseCall& call, ReleaseOptions options) {
   State held = State::held;
   call.was_held =
       is_in_time && state_.compare_exchange_strong(held, keeps ? State::reserved : State::ended);
-  call.had_lapsed = term().is_hidden() && Clock::now() >= valid_until();
+  call.had_lapsed = term().is_provisional() && Clock::now() >= valid_until();
   call.should_keep = call.was_held && keeps;
   is_kept_for_at_least_.store(call.should_keep);
 

@@ -18,8 +18,8 @@
 #include <utility>
 
 #include "../acquire/limits.hpp"
+#include "../acquire/provisional_leases.hpp"
 #include "../acquire/thread_driver.hpp"
-#include "../acquire/widening.hpp"
 #include "../lease/extension.hpp"
 #include "../platform/thread_guards.hpp"
 #include "../platform/thread_identity.hpp"
@@ -81,7 +81,7 @@ std::optional<LockAt> LockCore::acquire(Access access, Limit limit, const std::s
   }
 
   const bool is_soft = keys->first().is_soft();
-  if (!is_soft) widen_own_leases(keys->specs, driver.wait());
+  if (!is_soft) extend_provisional_leases(keys->specs, driver.wait());
 
   const auto give_up = [&](LockAt busy) {
     if (!limit) refuse_to_wait(busy);  // only a thread of the library ends such a wait

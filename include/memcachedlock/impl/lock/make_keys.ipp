@@ -57,7 +57,7 @@ std::shared_ptr<const LockKeys> make_key_set(const std::shared_ptr<Cluster>& clu
 
   // A large set takes several requests, which the lease of its first key must outlast.
   const auto requests = static_cast<int>((keys.size() - 1) / Server::max_locks + 1);
-  if (first_lease.is_hidden) first_lease.length *= requests;
+  if (first_lease.is_provisional) first_lease.length *= requests;
 
   auto set = std::make_shared<LockKeys>();
   *set = {SmallArray<SharedSpec>(by_item.size()), true};

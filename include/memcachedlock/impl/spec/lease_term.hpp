@@ -17,8 +17,8 @@ constexpr std::chrono::milliseconds tolerance_of(std::chrono::milliseconds lease
 }
 
 /// Decides how long a lease should last. It makes no request, and does not know what memcached has
-/// granted. Its length() never decreases, and its three flags are only ever cleared: widen() clears
-/// is_growing(), and reveal() clears is_unseen() and is_hidden().
+/// granted. Its length() never decreases, and its three flags are only ever cleared:
+/// use_full_length() clears is_growing(), and expose() clears is_unexposed() and is_provisional().
 ///
 ///     lease                                    initial flags
 ///     with_zlock() by default                  growing, unseen, hidden
@@ -35,28 +35,30 @@ class LeaseTerm {
   /// Returns whether renewals still ask for less than the whole length().
   [[nodiscard]] bool is_growing() const noexcept { return (flags_.load() & growing) != 0; }
   /// Returns whether no code has seen the lease or its token.
-  [[nodiscard]] bool is_unseen() const noexcept { return (flags_.load() & unseen) != 0; }
+  [[nodiscard]] bool is_unexposed() const noexcept { return (flags_.load() & unexposed) != 0; }
   /// Returns whether the lease is unseen and began shorter than its length().
-  [[nodiscard]] bool is_hidden() const noexcept { return (flags_.load() & hidden) != 0; }
-  [[nodiscard]] bool is_hidden_and_growing() const noexcept { return flags_.load() == all_flags; }
+  [[nodiscard]] bool is_provisional() const noexcept { return (flags_.load() & provisional) != 0; }
+  [[nodiscard]] bool is_provisional_and_growing() const noexcept {
+    return flags_.load() == all_flags;
+  }
   /// Returns whether the next call may go on with this lease's entry, and so with its token.
   [[nodiscard]] bool is_reusable() const;
   /// Returns until when the lease goes on although its entry has lapsed: limit() while it is
   /// hidden, else a time in the past. No code relies on a hidden lease, and an entry that is still
   /// in the record shows that no other client has had the key.
   [[nodiscard]] Clock::time_point resumable_until() const noexcept {
-    const Clock::time_point end = limit();  // first, because renew_for() may follow reveal()
-    return is_hidden() ? end : Clock::time_point{};
+    const Clock::time_point end = limit();  // first, because renew_for() may follow expose()
+    return is_provisional() ? end : Clock::time_point{};
   }
   /// Returns whether the lease must be extended before `inner` enters it. `left` is what is left of
   /// it.
   [[nodiscard]] bool is_too_short_for(const LockSpec& inner,
                                       std::chrono::milliseconds left) const noexcept;
   /// Lets all later renewals ask for the whole length().
-  void widen() noexcept;
+  void use_full_length() noexcept;
   /// Lets code rely on the lease. REQUIRES: if it is hidden, an extension has succeeded since
-  /// widen().
-  void reveal() noexcept;
+  /// use_full_length().
+  void expose() noexcept;
 
   /// Returns when the lease was acquired.
   [[nodiscard]] Clock::time_point since() const noexcept { return since_; }
@@ -84,9 +86,9 @@ class LeaseTerm {
 
  private:
   static constexpr unsigned growing = 1;
-  static constexpr unsigned unseen = 2;
-  static constexpr unsigned hidden = 4;
-  static constexpr unsigned all_flags = growing | unseen | hidden;
+  static constexpr unsigned unexposed = 2;
+  static constexpr unsigned provisional = 4;
+  static constexpr unsigned all_flags = growing | unexposed | provisional;
 
   [[nodiscard]] static unsigned initial_flags(const LockSpec& spec);
   [[nodiscard]] Clock::time_point limit_from_now() const;
@@ -94,7 +96,7 @@ class LeaseTerm {
   const LockSpec& spec_;
   const Clock::time_point since_ = Clock::now();
   // The flags share one atomic, so that a single load sees a consistent combination. Accesses must
-  // be sequentially consistent, because give_up_if_unseen() relies on their order.
+  // be sequentially consistent, because give_up_if_unexposed() relies on their order.
   std::atomic<unsigned> flags_;
   std::atomic<std::chrono::milliseconds> length_;
   std::atomic<bool> is_renewed_;                     // never becomes false

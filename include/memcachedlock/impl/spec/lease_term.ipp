@@ -4,7 +4,7 @@
 // a distant server. RenewedEntry then renews it to next_length(), after each third of it, until
 // limit(). If a renewal comes too late, the entry has *lapsed*, and a waiter may remove it. A
 // hidden lease is lost only if one does. Before other code relies on a short lease,
-// acquire/widening.hpp extends it.
+// acquire/provisional_leases.hpp extends it.
 #include "lease_term.hpp"
 
 #include <algorithm>
@@ -30,7 +30,7 @@ FirstLease first_lease_of(const ZLockOptions& options, LeaseIs lease) noexcept {
   // The first renewal is due after a third of this time, so a usual write needs none.
   constexpr milliseconds usual{400};
   const bool is_short_already = options.timeout <= std::chrono::seconds(1);
-  return {.length = is_short_already ? options.timeout : usual, .is_hidden = true};
+  return {.length = is_short_already ? options.timeout : usual, .is_provisional = true};
 }
 
 LeaseTerm::LeaseTerm(const LockSpec& spec)
@@ -40,25 +40,25 @@ LeaseTerm::LeaseTerm(const LockSpec& spec)
       is_renewed_(spec.options.renew),
       max_hold_(spec.options.max_hold),
       limit_(limit_from_now()) {
-  assert(!is_hidden() || (spec.is_soft() && !is_renewed()));
+  assert(!is_provisional() || (spec.is_soft() && !is_renewed()));
 }
 
 // The flags
 
 unsigned LeaseTerm::initial_flags(const LockSpec& spec) {
-  if (!spec.grows()) return spec.relies_on_lease ? 0 : unseen;
-  return spec.first_lease.is_hidden ? all_flags : growing;
+  if (!spec.grows()) return spec.relies_on_lease ? 0 : unexposed;
+  return spec.first_lease.is_provisional ? all_flags : growing;
 }
 
 /// A hidden lease is no longer reusable once it has been widened.
 bool LeaseTerm::is_reusable() const {
   const unsigned flags = flags_.load();
-  return spec_.may_reuse_entry() && (flags == all_flags || flags == unseen);
+  return spec_.may_reuse_entry() && (flags == all_flags || flags == unexposed);
 }
 
 bool LeaseTerm::is_too_short_for(const LockSpec& inner, milliseconds left) const noexcept {
   if (!inner.relies_on_lease) return false;
-  if (is_hidden() || is_reusable()) return true;
+  if (is_provisional() || is_reusable()) return true;
 
   // A soft level takes a visible lease as it is, and so does one that has asked for a short one.
   if (inner.is_soft() || inner.grows()) return false;
@@ -69,9 +69,9 @@ bool LeaseTerm::is_too_short_for(const LockSpec& inner, milliseconds left) const
   return !protects_work && left < inner.options.timeout - tolerance_of(inner.options.timeout);
 }
 
-void LeaseTerm::widen() noexcept { flags_.fetch_and(~growing); }
+void LeaseTerm::use_full_length() noexcept { flags_.fetch_and(~growing); }
 
-void LeaseTerm::reveal() noexcept {
+void LeaseTerm::expose() noexcept {
   assert(!is_growing());
   flags_.store(0);
 }
@@ -105,7 +105,7 @@ Clock::time_point LeaseTerm::limit_from_now() const {
 }
 
 void LeaseTerm::renew_for(milliseconds max_hold) noexcept {
-  assert(!is_hidden());
+  assert(!is_provisional());
   if (is_renewed_.exchange(true)) return;
   max_hold_.store(max_hold);
   restart_limit();

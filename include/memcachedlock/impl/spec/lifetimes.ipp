@@ -7,7 +7,7 @@ namespace memcachedlock::detail {
 using std::chrono::milliseconds;
 
 milliseconds min_lifetime(const LockSpec& spec, milliseconds lease) {
-  return spec.first_lease.is_hidden ? std::max(lease, spec.options.timeout) : lease;
+  return spec.first_lease.is_provisional ? std::max(lease, spec.options.timeout) : lease;
 }
 
 milliseconds max_lifetime(milliseconds lease) {

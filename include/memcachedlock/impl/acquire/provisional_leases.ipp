@@ -1,4 +1,4 @@
-#include "widening.hpp"
+#include "provisional_leases.hpp"
 
 #include <algorithm>
 #include <chrono>
@@ -32,38 +32,38 @@ void try_to_extend(std::vector<std::shared_ptr<KeyLease>>& leases) {
   }
 }
 
-bool reveal_to(const LockSpec& inner, const std::shared_ptr<KeyLease>& lease) {
+bool expose_to(const LockSpec& inner, const std::shared_ptr<KeyLease>& lease) {
   LeaseTerm& term = lease->term();
   if (!term.is_too_short_for(inner, lease->remaining())) {
-    if (inner.relies_on_lease && term.is_unseen()) term.reveal();
+    if (inner.relies_on_lease && term.is_unexposed()) term.expose();
     return true;
   }
 
   // Growth stops first, because the extension would ask for the next short term otherwise.
-  term.widen();
+  term.use_full_length();
   try {
     const auto least = inner.is_soft() ? term.length() : inner.options.timeout;
     if (!extend_to_whole({&lease, 1}, least)) return false;
   } catch (const std::exception&) {  // no answer, or no memory
-    if (term.is_hidden()) return false;
+    if (term.is_provisional()) return false;
     throw;
   }
 
   // Only now, because further soft levels enter a visible lease without a request.
-  term.reveal();
+  term.expose();
   return true;
 }
 
 /// Without this, a stall could give a hidden key to a rival that then waits for the strict lock.
 /// If the thread entered that key again, the two would wait for each other, although both lock
 /// their keys in one order.
-void widen_own_leases(std::span<const SharedSpec> wanted, const Wait& wait) {
-  std::vector<std::shared_ptr<KeyLease>> leases = own_hidden_leases();
-  std::erase_if(leases, [&](const auto& lease) {  // reveal_to() extends these
+void extend_provisional_leases(std::span<const SharedSpec> wanted, const Wait& wait) {
+  std::vector<std::shared_ptr<KeyLease>> leases = own_provisional_leases();
+  std::erase_if(leases, [&](const auto& lease) {  // expose_to() extends these
     return std::ranges::any_of(wanted,
                                [&](const auto& spec) { return spec->is_same_lock(lease->spec()); });
   });
-  for (const auto& lease : leases) lease->term().widen();
+  for (const auto& lease : leases) lease->term().use_full_length();
 
   // An acquire with a time limit must not wait for other servers, so it leaves the request to the
   // next renewal.
