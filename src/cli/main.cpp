@@ -89,19 +89,19 @@ CLI::Option* add_repeated(CLI::App& app, const std::string& name, const std::str
 
 /// Hides a word from the syntax of CLI11, which reads "[a,b]" as a list, "[[xx]]" as "[x]", and
 /// "++" as the end of a subcommand. The mark is a null byte, because no argument contains one.
-void mark_as_text(std::string& word) {
+void escape_argument(std::string& word) {
   if (word.ends_with(']') || word == "++") word += '\0';
 }
 
-std::string unmarked(std::string text) {
+std::string unescaped(std::string text) {
   std::erase(text, '\0');
   return text;
 }
 
-/// Makes all options of `app` and its subcommands remove the mark of mark_as_text().
-void unmark_values(CLI::App& app) {
-  for (CLI::Option* const option : app.get_options()) option->transform(unmarked);
-  for (CLI::App* const command : app.get_subcommands({})) unmark_values(*command);
+/// Makes all options of `app` and its subcommands remove the mark of escape_argument().
+void unescape_values(CLI::App& app) {
+  for (CLI::Option* const option : app.get_options()) option->transform(unescaped);
+  for (CLI::App* const command : app.get_subcommands({})) unescape_values(*command);
 }
 
 /// Adds an option whose value is a decimal number. CLI11 would take 010 for 8.
@@ -144,7 +144,7 @@ CommandLine::CommandLine() {
   add_run();
   add_others();
   add_servers();
-  unmark_values(app);
+  unescape_values(app);
 }
 
 /// Adds the key, which can be given by its position or as `--key`. `--key` is for keys that begin
@@ -405,7 +405,7 @@ void CommandLine::parse(std::vector<std::string> arguments) {
     word.pop_back();
     arguments.emplace(arguments.begin() + static_cast<std::ptrdiff_t>(at) + 1);
   }
-  std::for_each(arguments.begin(), arguments.end(), mark_as_text);
+  std::for_each(arguments.begin(), arguments.end(), escape_argument);
   std::reverse(arguments.begin(), arguments.end());  // CLI11 expects the last one first
   app.parse(arguments);
   common.colour = colour == "always" || (colour == "auto" && isatty(STDOUT_FILENO) != 0 &&
@@ -494,7 +494,7 @@ int act(const std::vector<std::string>& arguments) {
     return result;
   } catch (const CLI::ParseError& error) {
     return report_failure(
-        status::usage, unmarked(explain(line, error, arguments)) + " (see memcachedlock --help)");
+        status::usage, unescaped(explain(line, error, arguments)) + " (see memcachedlock --help)");
   }
   const int result = line.action();
   print_now("");

@@ -52,7 +52,7 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
   }
   if (const auto memo = Memo::parse(text); memo && Memo::parse(memo->encode()) != memo)
     std::abort();
-  if (const auto mark = WaitMark::parse(text); mark && WaitMark::parse(mark->encode()) != mark)
+  if (const auto mark = WaitEdge::parse(text); mark && WaitEdge::parse(mark->encode()) != mark)
     std::abort();
   return 0;
 }

@@ -26,21 +26,21 @@ TEST(Memos, OfOtherProgramsAreRefused) {
 TEST(WaitMarks, AreReadAsTheyWereWritten) {
   std::mt19937_64 random(1);
   for (int round = 0; round < 1'000; ++round) {
-    WaitMark mark{std::string(static_cast<std::size_t>(1 + random() % 250), ' ')};
+    WaitEdge mark{std::string(static_cast<std::size_t>(1 + random() % 250), ' ')};
     for (char& byte : mark.item) byte = static_cast<char>('!' + random() % ('~' - '!' + 1));
-    EXPECT_EQ(WaitMark::parse(mark.encode()), mark);
+    EXPECT_EQ(WaitEdge::parse(mark.encode()), mark);
   }
 }
 
 TEST(WaitMarks, OfOtherProgramsAreRefused) {
   for (const char* text : {"", "mcl-wait1", "mcl-wait1 ", "mcl-wait1 a b", "mcl-wait2 a"})
-    EXPECT_FALSE(WaitMark::parse(text)) << text;
+    EXPECT_FALSE(WaitEdge::parse(text)) << text;
 }
 
 TEST(WaitMarks, KeepTheirStoredFormat) {
-  EXPECT_EQ(wait_mark_name("p:", "abc"),
+  EXPECT_EQ(wait_edge_name("p:", "abc"),
             "p:^waits^ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad");
-  EXPECT_EQ(WaitMark{"p:key"}.encode(), "mcl-wait1 p:key");
+  EXPECT_EQ(WaitEdge{"p:key"}.encode(), "mcl-wait1 p:key");
 }
 
 }  // namespace

@@ -16,9 +16,9 @@ inline std::array<std::string, 3> token_names(const std::string& key) {
 
 /// The key to which one of token_names() belongs, for people.
 inline std::string key_of_token(const std::string& name) {
-  constexpr std::size_t mark = 3;
-  const bool has_mark = name.size() > mark && name[0] == '^' && name[2] == '^';
-  return has_mark ? name.substr(mark) : name;
+  constexpr std::size_t prefix_size = 3;
+  const bool has_prefix = name.size() > prefix_size && name[0] == '^' && name[2] == '^';
+  return has_prefix ? name.substr(prefix_size) : name;
 }
 
 }  // namespace memcachedlock::detail

@@ -92,7 +92,7 @@ class FenceTable {
   }
 
  private:
-  static constexpr const char* lock_mark = "\\lock:";  // in no database_key()
+  static constexpr const char* lock_prefix = "\\lock:";  // in no database_key()
   static constexpr const char* if_another_lock =
       ". If the key is also locked in another scope or under another prefix, use fence(work, "
       "lease) in all applications, and then call reset_fence() once";
@@ -128,13 +128,13 @@ class FenceTable {
     const bool is_printable =
         std::all_of(key.begin(), key.end(), [](char c) { return c >= ' ' && c <= '~'; });
     const bool may_be_anothers =
-        is_printable && (key.find("\\x") != std::string::npos || key.starts_with(lock_mark));
+        is_printable && (key.find("\\x") != std::string::npos || key.starts_with(lock_prefix));
     if (!may_be_anothers && database_.can_name_row(key)) rows.push_back(key);
     return rows;
   }
 
   static std::string row_of_lock(const std::string& key, const std::string& key_space) {
-    return lock_mark + database_key(key) + "\\in:" + plain_text(key_space);
+    return lock_prefix + database_key(key) + "\\in:" + plain_text(key_space);
   }
 
   [[noreturn]] static void refuse(const std::string& key, const FencingToken& token,

@@ -34,7 +34,7 @@ class DeadlockWatch {
   /// A lock that this thread holds.
   struct Held {
     std::shared_ptr<SingleLease> lease;
-    std::optional<Cas> mark = {};  ///< nothing if no mark is known to be stored
+    std::optional<Cas> edge_cas = {};  ///< nothing if no mark is known to be stored
   };
   /// A lock on the way, and the holder through which the way goes on.
   struct Link {
@@ -43,11 +43,11 @@ class DeadlockWatch {
 
     bool operator==(const Link& other) const { return holder == other.holder; }
   };
-  enum class Marks { write, remove };
+  enum class EdgeChange { write, remove };
 
   void add(const std::shared_ptr<KeyLease>& lease);
-  void send(Marks change);
-  void send(Marks change, Server& server, std::span<Held* const> locks);
+  void send(EdgeChange change);
+  void send(EdgeChange change, Server& server, std::span<Held* const> locks);
   /// Returns the way from the wanted lock, through other threads, to a lock of this thread. It is
   /// empty if there is none.
   [[nodiscard]] std::vector<Link> find_cycle() const;

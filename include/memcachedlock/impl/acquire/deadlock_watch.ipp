@@ -21,7 +21,7 @@ namespace {
 constexpr std::chrono::milliseconds first_deadlock_check{100};
 constexpr std::chrono::seconds longest_deadlock_check_pause{1};
 // memcached may round this down by a second, and the mark must outlast a late check.
-constexpr std::time_t wait_mark_seconds = 4;
+constexpr std::time_t wait_edge_ttl_seconds = 4;
 constexpr std::size_t longest_cycle = 64;
 
 }  // namespace
@@ -38,7 +38,7 @@ DeadlockWatch::DeadlockWatch(SharedSpec wanted, std::span<const KeyHold> earlier
 DeadlockWatch::~DeadlockWatch() {
   if (generation_ != process_generation()) return;  // the marks are those of the parent
   try {
-    send(Marks::remove);
+    send(EdgeChange::remove);
   } catch (const std::exception&) {  // no answer, or no memory
   }
 }
@@ -63,7 +63,7 @@ std::optional<std::string> DeadlockWatch::check() {
   const EventBuffer buffer;
   try {
     // The write comes first, so that at least the last thread of a cycle finds all marks.
-    send(Marks::write);
+    send(EdgeChange::write);
     // The links are read one after the other, so one reading may join waits of different times.
     const std::vector<Link> cycle = find_cycle();
     if (cycle.empty() || cycle != find_cycle()) return std::nullopt;
@@ -73,10 +73,10 @@ std::optional<std::string> DeadlockWatch::check() {
   }
 }
 
-void DeadlockWatch::send(Marks change) {
+void DeadlockWatch::send(EdgeChange change) {
   GroupedBy<Server, Held*> by_home;
   for (Held& one : held_) {
-    if (change == Marks::write || one.mark)
+    if (change == EdgeChange::write || one.edge_cas)
       group_of(home_of(one.lease->spec().key), by_home).push_back(&one);
   }
   if (by_home.empty()) return;
@@ -90,27 +90,27 @@ void DeadlockWatch::send(Marks change) {
 }
 
 /// A CAS id from before a restart does no harm here, because no other thread writes these items.
-void DeadlockWatch::send(Marks change, Server& server, std::span<Held* const> locks) {
+void DeadlockWatch::send(EdgeChange change, Server& server, std::span<Held* const> locks) {
   std::vector<std::string> names;
   for (const Held* one : locks)
-    names.push_back(wait_mark_name(prefix(), one->lease->acquisition_id()));
+    names.push_back(wait_edge_name(prefix(), one->lease->acquisition_id()));
 
   std::vector<Connection::Write> writes;
   for (std::size_t at = 0; at < locks.size(); ++at) {
-    const std::optional<Cas>& stored = locks[at]->mark;
-    const auto how = change == Marks::remove ? Server::How::remove
-                     : stored                ? Server::How::cas
-                                             : Server::How::add;
+    const std::optional<Cas>& stored = locks[at]->edge_cas;
+    const auto how = change == EdgeChange::remove ? Server::How::remove
+                     : stored                     ? Server::How::cas
+                                                  : Server::How::add;
     writes.push_back({.key = names[at],
                       .how = how,
-                      .value = WaitMark{wanted_->key.item()}.encode(),
-                      .expiry = wait_mark_seconds,
+                      .value = WaitEdge{wanted_->key.item()}.encode(),
+                      .expiry = wait_edge_ttl_seconds,
                       .cas = stored.value_or(Cas{})});
   }
 
   const auto found = server.exchange_items(writes, wanted_->key.text());
   for (std::size_t at = 0; at < locks.size(); ++at)
-    locks[at]->mark = found[at].lock ? std::optional(found[at].lock->cas) : std::nullopt;
+    locks[at]->edge_cas = found[at].lock ? std::optional(found[at].lock->cas) : std::nullopt;
 }
 
 std::vector<DeadlockWatch::Link> DeadlockWatch::find_cycle() const {
@@ -146,7 +146,7 @@ std::optional<std::pair<std::string, Key>> DeadlockWatch::first_waiting(
     const Key& lock, std::span<const std::string> holders) const {
   std::vector<std::string> names;
   for (const std::string& holder : holders.first(std::min(holders.size(), Server::max_locks)))
-    names.push_back(wait_mark_name(prefix(), holder));
+    names.push_back(wait_edge_name(prefix(), holder));
   if (names.empty()) return std::nullopt;
 
   std::vector<Connection::Write> reads;
@@ -154,8 +154,8 @@ std::optional<std::pair<std::string, Key>> DeadlockWatch::first_waiting(
   const auto found = home_of(lock).exchange_items(reads, wanted_->key.text());
 
   for (std::size_t at = 0; at < found.size(); ++at) {
-    const auto mark = found[at].lock ? WaitMark::parse(found[at].lock->value) : std::nullopt;
-    if (auto next = mark ? Key::from_item(prefix(), mark->item) : std::nullopt)
+    const auto edge = found[at].lock ? WaitEdge::parse(found[at].lock->value) : std::nullopt;
+    if (auto next = edge ? Key::from_item(prefix(), edge->item) : std::nullopt)
       return std::pair(holders[at], *std::move(next));
   }
   return std::nullopt;

@@ -54,7 +54,7 @@ class Fleet {
   [[nodiscard]] std::vector<FleetServer>& all() noexcept { return all_; }
   [[nodiscard]] const std::vector<FleetServer>& all() const noexcept { return all_; }
   /// Returns the list for the item of the server `at`, with the mark at the entry that leads there.
-  [[nodiscard]] MarkedList marked(const Routing& list, const FleetServer& at) const;
+  [[nodiscard]] StoredServerList with_self(const Routing& list, const FleetServer& at) const;
 
  private:
   void add(const Routing& list, const std::vector<ServerAddress>& gone);

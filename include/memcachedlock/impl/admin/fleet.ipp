@@ -79,7 +79,7 @@ void Fleet::add(const Routing& list, const std::vector<ServerAddress>& gone) {
   read_at_once(std::span(all_).subspan(known));
 }
 
-MarkedList Fleet::marked(const Routing& list, const FleetServer& at) const {
+StoredServerList Fleet::with_self(const Routing& list, const FleetServer& at) const {
   for (const Server* server : list.servers()) {
     const bool leads_there =
         server == at.server || std::any_of(all_.begin(), all_.end(), [&](const FleetServer& one) {

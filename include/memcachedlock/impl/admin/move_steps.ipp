@@ -242,8 +242,8 @@ bool MoveSteps::write_both(const std::vector<FleetServer*>& all) const {
       if (is_new) item.fencing_epoch = floor_;
       if (needs_no_guard) item.made = 0;  // opens it for clients that knew no earlier epoch
       item.confirmed = true;
-      item.list = fleet_.marked(*from_, one);
-      item.next = fleet_.marked(to_, one);
+      item.list = fleet_.with_self(*from_, one);
+      item.next = fleet_.with_self(to_, one);
       item.floor = floor_;
       return std::optional(item);
     });
@@ -280,7 +280,7 @@ void MoveSteps::write_new(FleetServer& one, std::uint64_t least_fencing_epoch) c
     ServerItem item = item_of(one, reading, made);
     item.fencing_epoch = std::max({item.fencing_epoch, item.floor, least_fencing_epoch});
     item.confirmed = true;
-    item.list = fleet_.marked(to_, one);
+    item.list = fleet_.with_self(to_, one);
     item.next.reset();
     item.floor = 0;
     return std::optional(item);
@@ -302,7 +302,7 @@ void give_first_list(Fleet& fleet, const Routing& to, const ClientOptions& optio
     if (!is_unconfirmed() || one.item()->list.text == to.text()) continue;
 
     ServerItem item = *one.item();
-    item.list = fleet.marked(to, one);
+    item.list = fleet.with_self(to, one);
     one.write([&](const ClockReading&, std::int64_t) { return std::optional(item); });
     if (!is_unconfirmed() || one.item()->list.text != to.text()) {
       throw Unavailable(

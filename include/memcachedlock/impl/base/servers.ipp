@@ -22,8 +22,8 @@ constexpr const char* comment_text =
 
 /// Where the host of an entry begins.
 std::size_t behind_scheme(std::string_view entry) {
-  const auto mark = entry.find_first_of(":=?");
-  return mark != entry.npos && entry.substr(mark).starts_with("://") ? mark + 3 : 0;
+  const auto delimiter = entry.find_first_of(":=?");
+  return delimiter != entry.npos && entry.substr(delimiter).starts_with("://") ? delimiter + 3 : 0;
 }
 
 /// The entry for an error. What follows the host may be a password, as in `host:1?password=x` and
@@ -137,15 +137,15 @@ std::string parse_host(std::string_view entry, std::string_view text, std::strin
 
 /// The host and port of an entry that may be a URL.
 std::string_view without_scheme(std::string_view entry) {
-  constexpr std::string_view mark = "://";
-  const auto end = entry.find(mark);
+  constexpr std::string_view delimiter = "://";
+  const auto end = entry.find(delimiter);
   if (end == std::string_view::npos) return entry;
   const std::string scheme = detail::lower_case(entry.substr(0, end));
   if (scheme == "unix") reject(entry, "a socket path must be absolute");
   if (scheme != "memcached" && scheme != "tcp") {
     reject(entry, "the scheme must be memcached://, tcp:// or unix://");
   }
-  std::string_view rest = entry.substr(end + mark.size());
+  std::string_view rest = entry.substr(end + delimiter.size());
   if (rest.ends_with('/')) rest.remove_suffix(1);
   return rest;
 }

@@ -13,7 +13,7 @@ namespace memcachedlock::detail {
 inline constexpr std::string_view white_space = " \t\r\n";
 
 /// The text without what a file adds to a value: a byte order mark, and line ends behind it.
-std::string_view without_file_marks(std::string_view text);
+std::string_view without_bom_and_newlines(std::string_view text);
 
 /// The text without what editors and configuration files put around a value: a byte order mark,
 /// white space, and one pair of quotation marks.

@@ -45,21 +45,21 @@ std::array<unsigned char, SHA256_DIGEST_LENGTH> sha256(std::string_view text) {
 
 }  // namespace
 
-std::string_view without_file_marks(std::string_view text) {
+std::string_view without_bom_and_newlines(std::string_view text) {
   constexpr std::string_view byte_order_mark = "\xef\xbb\xbf";
   if (text.starts_with(byte_order_mark)) text.remove_prefix(byte_order_mark.size());
   return text.substr(0, text.find_last_not_of("\r\n") + 1);
 }
 
 std::string_view bare(std::string_view text) {
-  text = trimmed(without_file_marks(text));
+  text = trimmed(without_bom_and_newlines(text));
   const bool is_quoted = (text.starts_with('"') || text.starts_with('\'')) &&
                          text.find(text.front(), 1) == text.size() - 1;
   return is_quoted ? trimmed(text.substr(1, text.size() - 2)) : text;
 }
 
 std::string stray_text_in(std::string_view name, std::string_view value) {
-  value = without_file_marks(value);
+  value = without_bom_and_newlines(value);
   const bool has_comment = value.find(" #") != value.npos || value.find("\t#") != value.npos;
   const bool has_blanks = trimmed(value) != value;
   if (!has_comment && bare(value) == value) return {};

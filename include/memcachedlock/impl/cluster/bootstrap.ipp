@@ -100,7 +100,7 @@ Survey query_others(CurrentLists& lists, Membership asked, const Server& here, s
     if (item.id == id) survey.own_names.push_back(answer.from->name());
     survey.highest = std::max({survey.highest, item.fencing_epoch, item.floor});
     survey.longest = std::max(survey.longest, item.max_lease);
-    lists.check_marks(*answer.from, item, key);
+    lists.check_self_entries(*answer.from, item, key);
 
     // Its list counts only once it is confirmed, because it may be from before a move.
     if (!item.confirmed) continue;
@@ -114,7 +114,7 @@ Survey query_others(CurrentLists& lists, Membership asked, const Server& here, s
 /// Gives an item of the server `here` the lists that the others have, and marks `here` in them.
 void copy_lists(ServerItem& item, const Survey& survey, const Server& here) {
   assert(survey.best && survey.best->confirmed);
-  const auto marked = [&](const MarkedList& list) -> MarkedList {
+  const auto with_self = [&](const StoredServerList& list) -> StoredServerList {
     if (names_server(list.text, here.name())) return {list.text, here.name()};
     for (const std::string& name : survey.own_names) {
       if (names_server(list.text, name)) return {list.text, name};
@@ -122,9 +122,9 @@ void copy_lists(ServerItem& item, const Survey& survey, const Server& here) {
     return {list.text, {}};
   };
 
-  item.list = marked(survey.best->list);
+  item.list = with_self(survey.best->list);
   item.next.reset();
-  if (survey.best->next) item.next = marked(*survey.best->next);
+  if (survey.best->next) item.next = with_self(*survey.best->next);
   item.floor = survey.best->floor;
 }
 
@@ -323,7 +323,7 @@ void bootstrap_server_item(CurrentLists& lists, Server& here, const Key& key, mi
   check_cas(here, *seen.server_item, key);
   const ServerItem* const item = item_in(seen);
   if (item == nullptr || item->confirmed) return;
-  lists.check_marks(here, *item, key);
+  lists.check_self_entries(here, *item, key);
 
   // If a move has reached only some servers, the client may have learned the old list last. This
   // item gets both lists all the same, so the servers of both need its number.

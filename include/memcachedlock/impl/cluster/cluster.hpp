@@ -77,7 +77,7 @@ class Cluster {
   /// The server lists that this client uses now. The functions below forward to them.
   [[nodiscard]] CurrentLists& lists() noexcept { return lists_; }
   [[nodiscard]] const Membership& membership() const noexcept { return lists_.membership(); }
-  [[nodiscard]] bool precedes(const MarkedList& list, const Server& at,
+  [[nodiscard]] bool precedes(const StoredServerList& list, const Server& at,
                               const Membership& membership) const {
     return lists_.precedes(list, at, membership);
   }

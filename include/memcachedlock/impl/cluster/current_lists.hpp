@@ -76,12 +76,12 @@ class CurrentLists {
   /// item has another list and no move explains it, and ServerError if it has no valid list.
   void learn(Server& at, const SeenItem& seen, const Key& key);
   /// Throws ServersDiffer if the item calls the server `at` by another name of its lists.
-  void check_marks(const Server& at, const ServerItem& item, const Key& key);
+  void check_self_entries(const Server& at, const ServerItem& item, const Key& key);
   /// Returns the list in an item of the server `at`. Throws ServerError if the text is no valid
   /// list.
-  const Routing& routing_of(const MarkedList& list, const Server& at, const Key& key);
+  const Routing& routing_of(const StoredServerList& list, const Server& at, const Key& key);
   /// Whether the last move that this client has seen leads from `list` to the list of `membership`.
-  [[nodiscard]] bool precedes(const MarkedList& list, const Server& at,
+  [[nodiscard]] bool precedes(const StoredServerList& list, const Server& at,
                               const Membership& membership) const;
   /// Reports a move to the observer once it has ended. The caller must not hold a mutex.
   void announce(const Server& at);
@@ -94,8 +94,8 @@ class CurrentLists {
  private:
   /// Returns the list that an item means, or null. Searches the lists of the membership, and those
   /// that the client was given.
-  [[nodiscard]] const Routing* find_matching(const MarkedList& list, const Server& at) const;
-  void check_mark(const Server& at, const MarkedList& list, const Key& key);
+  [[nodiscard]] const Routing* find_matching(const StoredServerList& list, const Server& at) const;
+  void check_self_entry(const Server& at, const StoredServerList& list, const Key& key);
   /// Returns the membership that follows the current one, according to an item.
   [[nodiscard]] Membership membership_after(Server& at, const SeenItem& seen, const Key& key);
   [[nodiscard]] Membership membership_in_move(const Server& at, const ServerItem& item,

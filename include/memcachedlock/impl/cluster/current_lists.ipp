@@ -18,7 +18,7 @@ namespace {
 
 /// Whether an item of the server `at` means the list `ours`. Two lists of one server each mean the
 /// same, even by different names, because that server is then the home of all keys.
-bool matches_list(const Routing* ours, const MarkedList& list, const Server& at) {
+bool matches_list(const Routing* ours, const StoredServerList& list, const Server& at) {
   if (ours == nullptr) return false;
   if (ours->text() == list.text) return true;
   const bool is_alone = ours->servers().size() == 1 && ours->servers().front() == &at;
@@ -61,7 +61,8 @@ void CurrentLists::use(const Membership& next) {
   if (next.next != nullptr) last_move_.store(&kept);
 }
 
-const Routing& CurrentLists::routing_of(const MarkedList& list, const Server& at, const Key& key) {
+const Routing& CurrentLists::routing_of(const StoredServerList& list, const Server& at,
+                                        const Key& key) {
   if (const Routing* const meant = find_matching(list, at)) return *meant;
   try {
     const Routing& fresh = known_.routing(list.text);
@@ -71,7 +72,7 @@ const Routing& CurrentLists::routing_of(const MarkedList& list, const Server& at
   reject_server_item(at, list.text, key);
 }
 
-bool CurrentLists::precedes(const MarkedList& list, const Server& at,
+bool CurrentLists::precedes(const StoredServerList& list, const Server& at,
                             const Membership& membership) const {
   const Membership* const move = last_move_.load();
   return move != nullptr && move->next == membership.list && matches_list(move->list, list, at);
@@ -101,7 +102,7 @@ void CurrentLists::raise_differing(const Server& at, const std::string& theirs,
   disagreement_.raise(failure, key.text());
 }
 
-const Routing* CurrentLists::find_matching(const MarkedList& list, const Server& at) const {
+const Routing* CurrentLists::find_matching(const StoredServerList& list, const Server& at) const {
   const Membership& now = membership();
   for (const Routing* one : {now.list, now.next, configured_, configured_next_}) {
     if (matches_list(one, list, at)) return one;
@@ -110,7 +111,8 @@ const Routing* CurrentLists::find_matching(const MarkedList& list, const Server&
 }
 
 /// Throws ServersDiffer if the list has this server's name, but marks another entry as this server.
-void CurrentLists::check_mark(const Server& at, const MarkedList& list, const Key& key) {
+void CurrentLists::check_self_entry(const Server& at, const StoredServerList& list,
+                                    const Key& key) {
   if (list.self == at.name() || !names_server(list.text, at.name())) return;
   const std::string why =
       list.self.empty()
@@ -124,14 +126,14 @@ void CurrentLists::check_mark(const Server& at, const MarkedList& list, const Ke
                   key);
 }
 
-void CurrentLists::check_marks(const Server& at, const ServerItem& item, const Key& key) {
-  check_mark(at, item.list, key);
-  if (item.next) check_mark(at, *item.next, key);
+void CurrentLists::check_self_entries(const Server& at, const ServerItem& item, const Key& key) {
+  check_self_entry(at, item.list, key);
+  if (item.next) check_self_entry(at, *item.next, key);
 }
 
 Membership CurrentLists::membership_after(Server& at, const SeenItem& seen, const Key& key) {
   const ServerItem& item = *seen.item;
-  check_marks(at, item, key);
+  check_self_entries(at, item, key);
   // An item that was never lost changes its list only by a move.
   const bool was_never_lost = at.restart_tracker().was_never_lost(item.id, seen.cas.id);
   if (item.next) return membership_in_move(at, item, was_never_lost, key);
@@ -235,7 +237,7 @@ void Disagreement::clear() {
 
 Placement placement_of(CurrentLists& lists, const ServerItem& item, Server& at, const Key& key) {
   Placement placement;
-  const auto add_home = [&](const MarkedList& list, Server*& other_home) {
+  const auto add_home = [&](const StoredServerList& list, Server*& other_home) {
     Server& server = lists.routing_of(list, at, key).server_of(key);
     if (&server == &at || server.name() == list.self) {
       placement.includes_this_server = true;

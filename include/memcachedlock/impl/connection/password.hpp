@@ -14,7 +14,7 @@ class Password {
  public:
   /// Keeps a reference to `given`.
   explicit Password(const std::string& given)
-      : given_(given), trimmed_(without_file_marks(given)) {}
+      : given_(given), trimmed_(without_bom_and_newlines(given)) {}
 
   [[nodiscard]] const std::string* likely_form() const noexcept { return likely_.load(); }
   /// Returns the other form, which is the likely one from now on. Null if there is none.

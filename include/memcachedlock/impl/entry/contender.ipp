@@ -356,7 +356,7 @@ Answer Contender::rewrite_with_lease(Record record, const Snapshot& snapshot) {
   ++own.count;
   own.confirmed = true;
   own.lease = std::max(own.lease, writer_.lease());
-  own.is_marked = writer_.unanswered() == 0;
+  own.has_bounded_flag = writer_.unanswered() == 0;
   return writer_.replace(std::move(record), snapshot.lock->cas);
 }
 

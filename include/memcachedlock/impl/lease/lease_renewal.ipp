@@ -51,12 +51,13 @@ LeaseRenewal::Way LeaseRenewal::way_after_failure(const Entry& entry) {
 
 Server::Write LeaseRenewal::word(const Entry& entry) const {
   Server::Write request{.key = &own_->lock->key, .how = Server::How::append, .wait = lease_};
-  const bool is_marked = lease_ <= entry.lease;
+  const bool has_bounded_flag = lease_ <= entry.lease;
   if (reserves_) {
-    append_reserve_word(request.words, entry.acquisition_id, entry.count, end_when_sent, is_marked);
+    append_reserve_word(request.words, entry.acquisition_id, entry.count, end_when_sent,
+                        has_bounded_flag);
     return request;
   }
-  append_lease_word(request.words, entry.acquisition_id, end_when_sent, is_marked);
+  append_lease_word(request.words, entry.acquisition_id, end_when_sent, has_bounded_flag);
   if (!entry.fence && entry.owner() == "-")
     append_fence_word(request.words, entry.acquisition_id, own_->fence);  // for inspect()
   return request;
@@ -77,7 +78,7 @@ Server::Write LeaseRenewal::whole_record() {
   sent_ = own.record;
   Entry& next = *sent_.find(own.acquisition_id);
   if (!reserves_) next.lease = std::max(next.lease, lease_);
-  next.is_marked = lease_ <= next.lease;
+  next.has_bounded_flag = lease_ <= next.lease;
   next.count = count_;
   next.confirmed = true;
   const auto held_for = std::chrono::ceil<milliseconds>(Clock::now() - own.since);

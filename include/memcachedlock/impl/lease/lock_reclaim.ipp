@@ -80,7 +80,7 @@ Entry LockReclaim::entry_to_write() const {
   assert(own.record.includes(own.acquisition_id));
   Entry entry = *own.record.find(own.acquisition_id);
   entry.end = own.lock.server().clock().end_of(time_left());
-  entry.is_marked = entry.is_bounded();
+  entry.has_bounded_flag = entry.is_bounded();
   entry.count += 1 + 2 * own.unanswered;  // each may have been sent twice
   entry.confirmed = true;
   // The entry may come too late, and no member of its owner may take its fencing token then.

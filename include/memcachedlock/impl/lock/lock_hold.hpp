@@ -38,7 +38,7 @@ struct LockHold {
   [[nodiscard]] bool is_inherited() const noexcept { return generation != process_generation(); }
   /// Returns whether the acquiring thread has another level, of any lock object. Two users of its
   /// mark are the thread itself and this level.
-  [[nodiscard]] bool is_nested() const noexcept { return thread_mark.use_count() > 2; }
+  [[nodiscard]] bool is_nested() const noexcept { return thread_hold_counter.use_count() > 2; }
   /// Returns whether all keys are held.
   [[nodiscard]] bool is_held() const;
   /// Returns whether the level had a key, and has lost it.
@@ -49,7 +49,7 @@ struct LockHold {
   SmallArray<KeyHold> keys;  ///< as LockKeys::specs
   SmallArray<std::shared_ptr<KeyLease>> leaving;
   SmallArray<std::optional<PendingCall>> pending_calls;  ///< from the start of its acquire on
-  std::shared_ptr<const void> thread_mark;  ///< of the acquiring thread, for the same time
+  std::shared_ptr<const void> thread_hold_counter;  ///< of the acquiring thread, for the same time
   OwnerId owner;
   /// The thread that may use the level (platform/thread_identity.hpp). If it has expired, any may.
   std::weak_ptr<const void> thread;

@@ -36,7 +36,7 @@ Release LockHold::leave(Leaving how) noexcept {
 
 void LockHold::leave_pending_calls() noexcept {
   for (auto& call : pending_calls) call.reset();
-  thread_mark.reset();
+  thread_hold_counter.reset();
 }
 
 bool LockHold::is_held() const {

@@ -26,7 +26,7 @@ std::string exact_variable(const char* name) {
 }
 
 std::string variable(const char* name) {
-  return std::string(detail::without_file_marks(exact_variable(name)));
+  return std::string(detail::without_bom_and_newlines(exact_variable(name)));
 }
 
 Switch switch_in(const std::string& setting) {

@@ -33,20 +33,20 @@ void begin_generation() noexcept { this_generation.fetch_add(1, std::memory_orde
 
 /// A byte that the kernel clears in any copy of our memory, also in one by clone(2), which calls no
 /// fork handler. The new process sets it again when it first reads it.
-using Mark = std::atomic<unsigned char>;
+using ForkFlag = std::atomic<unsigned char>;
 
-Mark* make_mark() noexcept {
+ForkFlag* make_fork_flag() noexcept {
 #ifdef MADV_WIPEONFORK
   const auto size = static_cast<std::size_t>(sysconf(_SC_PAGESIZE));
   void* page = mmap(nullptr, size, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
   if (page == MAP_FAILED) return nullptr;
-  if (madvise(page, size, MADV_WIPEONFORK) == 0) return new (page) Mark(1);
+  if (madvise(page, size, MADV_WIPEONFORK) == 0) return new (page) ForkFlag(1);
   munmap(page, size);
 #endif
   return nullptr;
 }
 
-Mark* const fork_mark = make_mark();
+ForkFlag* const fork_flag = make_fork_flag();
 
 void before_fork() MCL_ATTRIBUTE(acquire_capability(kept_over_fork)) {
   (void)process_generation();  // a copy by clone(2) may have inherited the mutexes below locked
@@ -66,7 +66,7 @@ void after_fork() {
     after_fork();
     NoFork::forget_all();
     begin_generation();
-    if (fork_mark != nullptr) fork_mark->store(1, std::memory_order_relaxed);
+    if (fork_flag != nullptr) fork_flag->store(1, std::memory_order_relaxed);
   });
 }
 
@@ -101,8 +101,8 @@ Identity& identity() {
 constinit Mutex kept_over_fork;
 
 unsigned process_generation() noexcept {
-  if (fork_mark != nullptr && fork_mark->load(std::memory_order_relaxed) == 0 &&
-      fork_mark->exchange(1, std::memory_order_relaxed) == 0) {
+  if (fork_flag != nullptr && fork_flag->load(std::memory_order_relaxed) == 0 &&
+      fork_flag->exchange(1, std::memory_order_relaxed) == 0) {
     new (&kept_over_fork) Mutex;  // a thread of the parent may have locked it
     NoFork::forget_all();
     begin_generation();

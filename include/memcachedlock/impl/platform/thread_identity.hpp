@@ -14,7 +14,7 @@ std::shared_ptr<const void> this_thread_life();
 std::shared_ptr<const void> known_thread_life() noexcept;
 /// An object of the calling thread that others may keep, so that its use_count() counts them, and
 /// the thread itself. Throws as this_thread_life() does.
-std::shared_ptr<const void> this_thread_mark();
+std::shared_ptr<const void> this_thread_hold_counter();
 
 /// An object that the thread has made, and that any thread may destroy.
 struct ThreadObject {

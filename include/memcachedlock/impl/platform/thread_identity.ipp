@@ -14,7 +14,7 @@ using Life = std::shared_ptr<const void>;
 
 struct ThreadData {
   Life life = std::make_shared<const char>();
-  std::shared_ptr<const void> mark = std::make_shared<const char>();
+  std::shared_ptr<const void> hold_counter = std::make_shared<const char>();
   std::array<ThreadObjects, 2> objects;  // by ThreadObjectKind
 };
 
@@ -58,7 +58,7 @@ Life known_thread_life() noexcept {
 
 Life this_thread_life() { return this_thread_data().life; }
 
-std::shared_ptr<const void> this_thread_mark() { return this_thread_data().mark; }
+std::shared_ptr<const void> this_thread_hold_counter() { return this_thread_data().hold_counter; }
 
 ThreadObjects* objects_of_this_thread(ThreadObjectKind kind) noexcept {
   ThreadData* const data = known_thread_data();

@@ -25,16 +25,16 @@ namespace {
 
 // An id is random, except for a mark and the number of flushes before the item was made. Ids of
 // earlier versions have no mark, and those versions only compare ids.
-constexpr std::uint64_t id_mark = 0x6d63'0000;
-constexpr std::uint64_t id_mark_bits = 0xffff'0000;
+constexpr std::uint64_t id_magic = 0x6d63'0000;
+constexpr std::uint64_t id_magic_mask = 0xffff'0000;
 constexpr std::uint64_t flush_bits = 0xffff;
 
 std::uint64_t id_after(std::uint64_t flushes) {
-  return (random_bits() & ~(id_mark_bits | flush_bits)) | id_mark | (flushes & flush_bits);
+  return (random_bits() & ~(id_magic_mask | flush_bits)) | id_magic | (flushes & flush_bits);
 }
 
 bool follows_flush(std::uint64_t id) {
-  return (id & id_mark_bits) == id_mark && (id & flush_bits) != 0;
+  return (id & id_magic_mask) == id_magic && (id & flush_bits) != 0;
 }
 
 /// Whether the server can't have lost any locks lately, because it has run for long without a
@@ -49,7 +49,7 @@ bool is_first_use(const ServerItem& item, std::uint64_t incarnation, const Clock
 }  // namespace
 
 bool RestartTracker::is_before(const ServerItem& item, std::uint64_t flushes) noexcept {
-  return (item.id & id_mark_bits) == id_mark && (item.id & flush_bits) < (flushes & flush_bits);
+  return (item.id & id_magic_mask) == id_magic && (item.id & flush_bits) < (flushes & flush_bits);
 }
 
 /// Epochs of one start may have the same number. The CAS ids show their order then.

@@ -32,16 +32,16 @@ struct Memo {
 };
 
 /// Returns the name of the item in which the holder with this id says for which lock it waits.
-[[nodiscard]] std::string wait_mark_name(std::string_view prefix, std::string_view acquisition_id);
+[[nodiscard]] std::string wait_edge_name(std::string_view prefix, std::string_view acquisition_id);
 
 /// The value of such an item: `mcl-wait1 ITEM`.
-struct WaitMark {
+struct WaitEdge {
   std::string item;  ///< the name of that lock's record
 
-  friend bool operator==(const WaitMark&, const WaitMark&) = default;
+  friend bool operator==(const WaitEdge&, const WaitEdge&) = default;
 
   [[nodiscard]] std::string encode() const;
-  [[nodiscard]] static std::optional<WaitMark> parse(std::string_view text);
+  [[nodiscard]] static std::optional<WaitEdge> parse(std::string_view text);
 };
 
 }  // namespace memcachedlock::detail

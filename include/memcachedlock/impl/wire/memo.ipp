@@ -10,7 +10,7 @@ namespace memcachedlock::detail {
 namespace {
 
 constexpr std::string_view memo_version = "mcl-note1";
-constexpr std::string_view wait_mark_version = "mcl-wait1";
+constexpr std::string_view wait_edge_version = "mcl-wait1";
 
 }  // namespace
 
@@ -31,17 +31,17 @@ std::optional<Memo> Memo::parse(std::string_view text) {
 }
 
 /// The digest keeps the id secret from those who can only list the names of items.
-std::string wait_mark_name(std::string_view prefix, std::string_view acquisition_id) {
+std::string wait_edge_name(std::string_view prefix, std::string_view acquisition_id) {
   return fmt::format("{}^waits^{}", prefix, to_word(acquisition_id, 0));
 }
 
-std::string WaitMark::encode() const { return fmt::format("{} {}", wait_mark_version, item); }
+std::string WaitEdge::encode() const { return fmt::format("{} {}", wait_edge_version, item); }
 
-std::optional<WaitMark> WaitMark::parse(std::string_view text) {
-  if (next_word(text) != wait_mark_version) return {};
+std::optional<WaitEdge> WaitEdge::parse(std::string_view text) {
+  if (next_word(text) != wait_edge_version) return {};
   const std::string_view item = next_word(text);
   if (item.empty() || !text.empty()) return {};
-  return WaitMark{std::string(item)};
+  return WaitEdge{std::string(item)};
 }
 
 }  // namespace memcachedlock::detail

@@ -80,16 +80,16 @@ struct BasicEntry {
   /// Whether `end` is the end of a lease, not of a wait. True if the entry held the lock at once,
   /// or has confirmed its grant.
   bool confirmed = false;
-  bool reserved = false;   ///< kept for its owner, which does not use it now
-  FencingToken fence{};    ///< of a named owner, for all its members; else {0, 0}, or for inspect()
-  bool is_marked = false;  ///< END has a leading zero: see is_bounded()
+  bool reserved = false;  ///< kept for its owner, which does not use it now
+  FencingToken fence{};   ///< of a named owner, for all its members; else {0, 0}, or for inspect()
+  bool has_bounded_flag = false;  ///< END has a leading zero: see is_bounded()
 
   /// Whether waiters may time this entry by their own clocks, because its present lease or
   /// reservation is known to be no longer than `lease`. They then need not wait for the coarse
   /// `end`. For example, A holds with a `lease` of 1 s, and B sees its `count` stay the same for
   /// 1 s. So B removes A. If A extends its lease to an hour, it writes END without the leading
   /// zero, and B waits for that END.
-  [[nodiscard]] bool is_bounded() const { return count == 0 || is_marked; }
+  [[nodiscard]] bool is_bounded() const { return count == 0 || has_bounded_flag; }
   /// Whether waiters that watch the entry leave it a lease of this length.
   [[nodiscard]] bool allows(std::chrono::milliseconds length) const {
     return !is_bounded() || length <= lease;
@@ -120,7 +120,7 @@ struct BasicEntry {
   template <class Other>
   explicit(false) operator BasicEntry<Other>() const {
     return {Other(acquisition_id), capacity,   lease,     end,      count, since,
-            Other(notify_address), Other(who), confirmed, reserved, fence, is_marked};
+            Other(notify_address), Other(who), confirmed, reserved, fence, has_bounded_flag};
   }
   friend bool operator==(const BasicEntry&, const BasicEntry&) = default;
 };
@@ -231,11 +231,11 @@ void append_whole_entry(std::string& text, const Entry& entry);
 void append_entry_word(std::string& text, const Entry& entry);  ///< ?ENTRY
 void append_handoff_word(std::string& text, std::string_view acquisition_id, const Entry& next);
 void append_lease_word(std::string& text, std::string_view acquisition_id, std::int64_t end,
-                       bool is_marked = false);
+                       bool has_bounded_flag = false);
 void append_leave_word(std::string& text, std::string_view acquisition_id);
 void append_removal_word(std::string& text, std::string_view acquisition_id, std::uint64_t count);
 void append_reserve_word(std::string& text, std::string_view acquisition_id, std::uint64_t count,
-                         std::int64_t end, bool is_marked = false);
+                         std::int64_t end, bool has_bounded_flag = false);
 void append_fence_word(std::string& text, std::string_view acquisition_id,
                        const FencingToken& fence);
 void append_hold_word(std::string& text, const HoldStatistics& hold);

@@ -36,8 +36,8 @@ void append_number_after(std::string& text, char separator, std::uint64_t number
 
 constexpr char end_placeholder = '\x01';
 
-void append_end(std::string& text, std::int64_t end, bool is_marked) {
-  text += is_marked ? ":0" : ":";
+void append_end(std::string& text, std::int64_t end, bool has_bounded_flag) {
+  text += has_bounded_flag ? ":0" : ":";
   if (end == end_when_sent) {
     text += end_placeholder;
   } else {
@@ -57,8 +57,8 @@ bool take_number(std::string_view& text, std::uint64_t most, std::uint64_t& numb
 }
 
 /// Takes the next part as an END; false if it is none.
-bool take_end(std::string_view& text, std::uint64_t& end, bool& is_marked) {
-  is_marked = text.size() > 1 && text[0] == '0' && text[1] != ':';
+bool take_end(std::string_view& text, std::uint64_t& end, bool& has_bounded_flag) {
+  has_bounded_flag = text.size() > 1 && text[0] == '0' && text[1] != ':';
   return take_number(text, latest_second, end);
 }
 
@@ -88,7 +88,7 @@ void append_entry(std::string& text, const Entry& entry, std::uint64_t count) {
   text += ':';
   append_mode(text, entry.capacity);
   append_number_after(text, ':', static_cast<std::uint64_t>(entry.lease.count()));
-  append_end(text, entry.end, entry.is_marked);
+  append_end(text, entry.end, entry.has_bounded_flag);
   append_number_after(text, ':', count);
   append_number_after(text, ':', static_cast<std::uint64_t>(entry.since.count()));
   text += ':';
@@ -111,7 +111,7 @@ bool parse_entry(std::string_view text, EntryView& entry) {
   const std::string_view mode = next_part(text);
   if (entry.acquisition_id.empty() || !parse_mode(mode, entry.capacity) ||
       !take_number(text, static_cast<std::uint64_t>(longest.count()), lease) ||
-      !take_end(text, end, entry.is_marked) || !take_number(text, max_number, entry.count) ||
+      !take_end(text, end, entry.has_bounded_flag) || !take_number(text, max_number, entry.count) ||
       !take_number(text, latest_ms, since)) {
     return false;
   }
@@ -288,8 +288,8 @@ bool Replay::join(Word kind, std::string_view text) {
 bool Replay::renew(std::string_view text) {
   EntryView* const entry = find(next_part(text));
   std::uint64_t end = 0;
-  bool is_marked = false;
-  if (!take_end(text, end, is_marked) || !text.empty()) return false;
+  bool has_bounded_flag = false;
+  if (!take_end(text, end, has_bounded_flag) || !text.empty()) return false;
   if (entry == nullptr) return true;
 
   // A late renewal must not shorten the lease of a later one, or a minimum lock time (PROTOCOL.md,
@@ -298,7 +298,7 @@ bool Replay::renew(std::string_view text) {
   const bool keeps_later_end = entry->confirmed && entry->end != 0 && until != 0;
   entry->end = keeps_later_end ? std::max(entry->end, until) : until;
   // Nor may it make the entry bounded again ("Rules of watched leases").
-  entry->is_marked = is_marked && entry->is_bounded();
+  entry->has_bounded_flag = has_bounded_flag && entry->is_bounded();
   ++entry->count;
   entry->reserved = false;
 
@@ -351,13 +351,14 @@ bool Replay::reserve(std::string_view text) {
   EntryView* const entry = find(next_part(text));
   std::uint64_t count = 0;
   std::uint64_t end = 0;
-  bool is_marked = false;
-  if (!take_number(text, max_number, count) || !take_end(text, end, is_marked) || !text.empty())
+  bool has_bounded_flag = false;
+  if (!take_number(text, max_number, count) || !take_end(text, end, has_bounded_flag) ||
+      !text.empty())
     return false;
   if (entry == nullptr || entry->count != count || !holds(*entry)) return true;
 
   entry->end = static_cast<std::int64_t>(end);
-  entry->is_marked = is_marked && entry->is_bounded();
+  entry->has_bounded_flag = has_bounded_flag && entry->is_bounded();
   ++entry->count;
   entry->reserved = true;
   entry->confirmed = true;
@@ -532,7 +533,8 @@ void append_whole_entry(std::string& text, const Entry& entry) {
   text += entry.confirmed ? " +" : " *";
   append_entry(text, entry, entry.count - (reserved ? 1 : 0));
   if (reserved)
-    append_reserve_word(text, entry.acquisition_id, entry.count - 1, entry.end, entry.is_marked);
+    append_reserve_word(text, entry.acquisition_id, entry.count - 1, entry.end,
+                        entry.has_bounded_flag);
   if (entry.fence) append_fence_word(text, entry.acquisition_id, entry.fence);
 }
 
@@ -544,10 +546,10 @@ void append_handoff_word(std::string& text, std::string_view acquisition_id, con
 }
 
 void append_lease_word(std::string& text, std::string_view acquisition_id, std::int64_t end,
-                       bool is_marked) {
+                       bool has_bounded_flag) {
   text += " =";
   text += acquisition_id;
-  append_end(text, end, is_marked);
+  append_end(text, end, has_bounded_flag);
 }
 
 void append_leave_word(std::string& text, std::string_view acquisition_id) {
@@ -562,11 +564,11 @@ void append_removal_word(std::string& text, std::string_view acquisition_id, std
 }
 
 void append_reserve_word(std::string& text, std::string_view acquisition_id, std::uint64_t count,
-                         std::int64_t end, bool is_marked) {
+                         std::int64_t end, bool has_bounded_flag) {
   text += " %";
   text += acquisition_id;
   append_number_after(text, ':', count);
-  append_end(text, end, is_marked);
+  append_end(text, end, has_bounded_flag);
 }
 
 void append_fence_word(std::string& text, std::string_view acquisition_id,

@@ -11,11 +11,11 @@
 namespace memcachedlock::detail {
 
 /// A server list, and which of its entries is the server that has the item.
-struct MarkedList {
+struct StoredServerList {
   std::string text;  ///< as list_text() writes it
   std::string self;  ///< the marked entry; empty: this server is none of them
 
-  friend bool operator==(const MarkedList&, const MarkedList&) = default;
+  friend bool operator==(const StoredServerList&, const StoredServerList&) = default;
   [[nodiscard]] bool has_one() const { return text.find(',') == std::string::npos; }
 };
 
@@ -27,8 +27,8 @@ struct ServerItem {
   std::chrono::milliseconds max_lease{0};
   std::int64_t made = 0;  ///< when, by the server's clock, rounded up; 0: the server was new in use
   bool confirmed = true;  ///< false: no lock is granted by this item yet
-  MarkedList list = {};   ///< in a move, the old one
-  std::optional<MarkedList> next = {};  ///< in a move, the new one
+  StoredServerList list = {};                 ///< in a move, the old one
+  std::optional<StoredServerList> next = {};  ///< in a move, the new one
   std::uint64_t floor = 0;  ///< in a move: least `epoch` of tokens for keys that change servers
 
   friend bool operator==(const ServerItem&, const ServerItem&) = default;

@@ -13,7 +13,7 @@ namespace {
 
 constexpr std::string_view item_version = "mcl-server1";
 constexpr std::string_view epoch_version = "mcl-epoch1";
-constexpr char self_mark = '*';
+constexpr char self_prefix = '*';
 constexpr char unconfirmed = '?';
 constexpr char move_to = '>';
 constexpr char at_floor = '@';
@@ -52,12 +52,12 @@ std::optional<std::string> unescaped(std::string_view text) {
   return entry;
 }
 
-void append_list(std::string& text, const MarkedList& list) {
+void append_list(std::string& text, const StoredServerList& list) {
   std::string_view rest = list.text;
   for (;;) {
     const auto comma = rest.find(',');
     const std::string_view entry = rest.substr(0, comma);
-    if (entry == list.self) text += self_mark;
+    if (entry == list.self) text += self_prefix;
     append_escaped(text, entry);
     if (comma == std::string_view::npos) return;
     text += ',';
@@ -65,19 +65,19 @@ void append_list(std::string& text, const MarkedList& list) {
   }
 }
 
-std::optional<MarkedList> parse_list(std::string_view text) {
+std::optional<StoredServerList> parse_list(std::string_view text) {
   if (text.size() > 4 * ServerItem::max_list) return std::nullopt;
-  MarkedList list;
+  StoredServerList list;
   std::set<std::string> known;
   for (;;) {
     const auto comma = text.find(',');
     std::string_view word = text.substr(0, comma);
-    const bool marked = word.starts_with(self_mark);
-    if (marked) word.remove_prefix(1);
+    const bool is_self = word.starts_with(self_prefix);
+    if (is_self) word.remove_prefix(1);
     const auto entry = unescaped(word);
-    if (!entry || entry->empty() || (marked && !list.self.empty())) return std::nullopt;
+    if (!entry || entry->empty() || (is_self && !list.self.empty())) return std::nullopt;
     if (!known.insert(*entry).second || known.size() > ServerItem::max_servers) return std::nullopt;
-    if (marked) list.self = *entry;
+    if (is_self) list.self = *entry;
     list.text += *entry;
     if (comma == std::string_view::npos) break;
     list.text += ',';
