@@ -22,12 +22,12 @@ auto query_each_server(const MemcachedClient& client, std::chrono::milliseconds 
   constexpr std::chrono::milliseconds usual{100};
   const auto head_start =
       std::min<std::chrono::milliseconds>(usual, limit / 2 / std::ssize(client.servers()));
-  std::vector<std::future<std::invoke_result_t<Query, ServerAddress>>> answers;
+  std::vector<std::future<std::invoke_result_t<Query, ServerAddress>>> responses;
   for (const ServerAddress& server : client.servers()) {
-    answers.push_back(std::async(std::launch::async | std::launch::deferred, query, server));
-    answers.back().wait_for(head_start);
+    responses.push_back(std::async(std::launch::async | std::launch::deferred, query, server));
+    responses.back().wait_for(head_start);
   }
-  return answers;
+  return responses;
 }
 
 }  // namespace memcachedlock::cli

@@ -46,9 +46,9 @@ namespace {
 
 /// Adds the locks of one server to `locks`. If they can't be listed, reports the error and returns
 /// its status, because the locks of other servers are still worth showing.
-int add_locks(std::future<std::vector<LockStatus>>& answer, std::vector<LockStatus>& locks) {
+int add_locks(std::future<std::vector<LockStatus>>& response, std::vector<LockStatus>& locks) {
   return report_errors([&] {
-    auto found = answer.get();
+    auto found = response.get();
     std::move(found.begin(), found.end(), std::back_inserter(locks));
     return status::fine;
   });
@@ -70,13 +70,13 @@ std::string table_of(const std::vector<LockStatus>& locks, bool several_servers,
 int list(const CommonOptions& common, const ListOptions& options) {
   const MemcachedClient client = common.connect();
   const auto end = std::chrono::steady_clock::now() + options.within;
-  auto answers = query_each_server(client, options.within, [&](const ServerAddress& server) {
+  auto responses = query_each_server(client, options.within, [&](const ServerAddress& server) {
     const auto left = std::chrono::ceil<milliseconds>(end - std::chrono::steady_clock::now());
     return list_locks(client, server, std::max(left, milliseconds(1)));
   });
   std::vector<LockStatus> locks;
   int result = status::fine;
-  for (auto& answer : answers) result = std::max(result, add_locks(answer, locks));
+  for (auto& response : responses) result = std::max(result, add_locks(response, locks));
   const Scope scope(client, common.scope);
   std::erase_if(locks, [&](const LockStatus& lock) { return !scope.has(lock); });
 

@@ -34,17 +34,17 @@ std::string summary(const std::vector<ServerState>& all) {
     std::string list = one.next.empty() ? one.list : one.list + " > " + one.next;
     if (std::ranges::find(lists, list) == lists.end()) lists.push_back(std::move(list));
   }
-  const bool all_answered = std::all_of(
+  const bool all_responded = std::all_of(
       all.begin(), all.end(), [](const ServerState& one) { return one.problem().empty(); });
   if (lists.empty()) {
-    return all_answered ? "no server list has been used on these servers yet"
-                        : "none of the servers that responded has a server list";
+    return all_responded ? "no server list has been used on these servers yet"
+                         : "none of the servers that responded has a server list";
   }
   if (lists.size() == 1) {
     const auto arrow = lists[0].find(" > ");
     if (arrow == std::string::npos) {
-      return (all_answered ? "all clients use "
-                           : "according to the servers that responded, all clients use ") +
+      return (all_responded ? "all clients use "
+                            : "according to the servers that responded, all clients use ") +
              lists[0];
     }
     return fmt::format(

@@ -147,8 +147,8 @@ class Observation {
   void update() {
     const auto now = Clock::now();
     const auto query = [&](const ServerAddress& server) { return sample_of(client_, server); };
-    for (auto& answer : query_each_server(client_, milliseconds::max(), query)) {
-      ServerSample fresh = answer.get();
+    for (auto& response : query_each_server(client_, milliseconds::max(), query)) {
+      ServerSample fresh = response.get();
       std::erase_if(fresh.locks, [&](const LockStatus& lock) { return !scope_.has(lock); });
       ServerSample& sample = samples_[fresh.name];
       if (sample.traffic && fresh.traffic && !has_restarted(*sample.traffic, *fresh.traffic)) {

@@ -81,7 +81,7 @@ class Side {
                        to_big_endian(static_cast<std::uint64_t>(write.expiry), 4);
     }
     std::string rest = exchange(request.bytes() + Packet{.opaque = 1}.bytes(),
-                                Packet{.magic = Packet::answer, .opaque = 1}.bytes());
+                                Packet{.magic = Packet::response, .opaque = 1}.bytes());
     std::string answer;
     while (auto packet = Packet::take(rest)) {
       if (packet->cas != 0) answer += order_of(write.key, std::exchange(packet->cas, 0));
@@ -125,7 +125,7 @@ class ModelSide final : public Side {
   /// Byte by byte, because a segment may end anywhere.
   std::string exchange(const std::string& commands, const std::string& /*end*/) override {
     std::string answer;
-    for (const char& byte : commands) answer += session_.answer({&byte, 1});
+    for (const char& byte : commands) answer += session_.respond({&byte, 1});
     return answer;
   }
 
@@ -211,7 +211,7 @@ TEST(CountersOfTheModel, AreThoseOfARealServer) {
       "set a 0 0 1\r\nx\r\nadd a 0 0 1\r\nx\r\ncas a 0 0 1 999\r\nx\r\ngets a b\r\ndelete a\r\n"
       "delete a\r\nflush_all";
   EXPECT_TRUE(server.ask(commands, "OK\r\n").ends_with("OK\r\n"));
-  Session(store).answer(commands + "\r\n");
+  Session(store).respond(commands + "\r\n");
   for (const char* const figure :
        {"cas_badval", "cmd_flush", "cmd_get", "cmd_set", "delete_hits", "delete_misses"}) {
     EXPECT_EQ(std::stol(store.statistics().at(figure)), server.counted({figure})) << figure;
@@ -232,7 +232,7 @@ TEST(CountersOfTheModel, DateAFlushAsARealServerDoes) {
   long lead = 0;  // the clock may tick between two commands
   for (int tries = 0; tries < 5; ++tries)
     lead = std::max(lead, lead_in(server.ask(commands, "NOT_FOUND\r\n")));
-  EXPECT_EQ(lead_in(Session(store).answer(commands + "\r\n")), lead);
+  EXPECT_EQ(lead_in(Session(store).respond(commands + "\r\n")), lead);
 }
 
 }  // namespace

@@ -61,7 +61,7 @@ TEST_F(Breaker, AsksForALongerProofAfterEachRelapse) {
 
 TEST_F(Breaker, TakesARareFailureForNoRelapse) {
   for (int round = 0; round < 3; ++round) {
-    for (int request = 0; request < 100; ++request) breaker.count_answer();
+    for (int request = 0; request < 100; ++request) breaker.count_response();
     fail();
     EXPECT_EQ(probation(), 0);
   }

@@ -122,7 +122,7 @@ void Server::await_request(Time limit) const { wait(this, now() + limit); }
 std::string Server::ask(const std::string& command) const {
   note("asks {}: {}", host_.name, printable(command));
   if (!is_running()) fail("{} is asked while it is stopped", host_.name);
-  return memcachedlock::model::Session(*store_).answer(
+  return memcachedlock::model::Session(*store_).respond(
       command.ends_with("\r\n") ? command : command + "\r\n");
 }
 

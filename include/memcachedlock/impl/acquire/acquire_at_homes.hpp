@@ -36,7 +36,7 @@ class HandedOverLock {
 class AcquireAtHomes {
  public:
   /// Keeps a reference to `wait`.
-  AcquireAtHomes(SharedSpec spec, OwnerId owner, const Wait& wait);
+  AcquireAtHomes(SharedSpec spec, OwnerId owner, const WaitContext& wait);
   ~AcquireAtHomes() { give_up_first_home(); }
   AcquireAtHomes(const AcquireAtHomes&) = delete;
   AcquireAtHomes& operator=(const AcquireAtHomes&) = delete;
@@ -67,7 +67,9 @@ class AcquireAtHomes {
   [[nodiscard]] LockRequest lock_request() const;
   /// The contender at the first server. It is made when first needed, because re-entry needs none.
   Contender& contender();
-  [[nodiscard]] bool has_answer() const { return contender_ && contender_->has_answer(); }
+  [[nodiscard]] bool has_prefetched_response() const {
+    return contender_ && contender_->has_prefetched_response();
+  }
   /// Whether the key is held at its first home server, but not yet at the second.
   [[nodiscard]] bool has_first_home() const noexcept { return first_home_.has_value(); }
   /// Whether the acquire is in the queue, where it may be notified.
@@ -91,16 +93,16 @@ class AcquireAtHomes {
  private:
   Result try_homes(Contender::Queueing queueing, HandedOverLock* given);
   /// Acts on an answer of the first server. Returns nothing if another request must follow at once.
-  std::optional<Result> act_on(Contender::Attempt answer);
+  std::optional<Result> act_on(Contender::Attempt attempt);
   std::optional<Result> try_second_home();
-  std::optional<Result> act_on_second(Contender::Attempt answer);
+  std::optional<Result> act_on_second(Contender::Attempt attempt);
   std::optional<Result> try_first_home(Contender::Queueing queueing, HandedOverLock* given);
   /// Continues at `where`; null: at the server that the client's server list names now.
   void switch_to(Server* where);
 
   LockAt lock_;
   const OwnerId owner_;
-  const Wait& wait_;
+  const WaitContext& wait_;
   std::optional<Contender> contender_;
   std::optional<Contender::HeldAtOneHome> first_home_;
 };

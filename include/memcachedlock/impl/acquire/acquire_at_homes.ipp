@@ -37,16 +37,16 @@ Handoff HandedOverLock::take() noexcept {
   return taken;
 }
 
-AcquireAtHomes::AcquireAtHomes(SharedSpec spec, OwnerId owner, const Wait& wait)
+AcquireAtHomes::AcquireAtHomes(SharedSpec spec, OwnerId owner, const WaitContext& wait)
     : lock_(std::move(spec)), owner_(std::move(owner)), wait_(wait) {}
 
 LockRequest AcquireAtHomes::lock_request() const {
-  return {lock_, owner_, wait_.how == Waiting::event_loop ? wait_.thread_label : thread_label()};
+  return {lock_, owner_, wait_.mode == WaitMode::event_loop ? wait_.thread_label : thread_label()};
 }
 
 Contender& AcquireAtHomes::contender() {
   if (!contender_) {
-    contender_.emplace(lock_request(), wait_.wake, wait_.how);
+    contender_.emplace(lock_request(), wait_.wake, wait_.mode);
   }
   return *contender_;
 }
@@ -76,30 +76,31 @@ AcquireAtHomes::Result AcquireAtHomes::try_homes(Contender::Queueing queueing,
     auto result =
         first_home_ ? try_second_home() : try_first_home(queueing, std::exchange(given, nullptr));
     if (result) return *std::move(result);
-    if (wait_.how == Waiting::event_loop) return RetryNow{};
+    if (wait_.mode == WaitMode::event_loop) return RetryNow{};
   }
   return Busy{milliseconds(10)};  // the server list changes all the time
 }
 
 std::optional<AcquireAtHomes::Result> AcquireAtHomes::try_first_home(Contender::Queueing queueing,
                                                                      HandedOverLock* given) {
-  const bool is_bound = given != nullptr || has_answer() || is_queued();
+  const bool is_bound = given != nullptr || has_prefetched_response() || is_queued();
   if (!is_bound && !lock_.is_current()) switch_to(nullptr);
   Contender& first = contender();  // may throw, so before take()
   if (lock_->options.renew && !first.has_failed()) prepare_renewal(lock_);
   return act_on(given != nullptr ? first.receive(given->take()) : first.try_acquire(queueing));
 }
 
-std::optional<AcquireAtHomes::Result> AcquireAtHomes::act_on(Contender::Attempt answer) {
-  if (auto* const granted = std::get_if<Granted>(&answer)) return Acquired{std::move(*granted), {}};
-  if (auto* const contended = std::get_if<Contender::Contended>(&answer)) {
+std::optional<AcquireAtHomes::Result> AcquireAtHomes::act_on(Contender::Attempt attempt) {
+  if (auto* const granted = std::get_if<Granted>(&attempt))
+    return Acquired{std::move(*granted), {}};
+  if (auto* const contended = std::get_if<Contender::Contended>(&attempt)) {
     return std::move(*contended);
   }
-  if (const auto* const guarded = std::get_if<Contender::Guarded>(&answer)) return *guarded;
-  if (const auto* const later = std::get_if<Contender::PauseFirst>(&answer)) return *later;
-  if (auto* const first_home = std::get_if<Contender::HeldAtOneHome>(&answer)) {
+  if (const auto* const guarded = std::get_if<Contender::Guarded>(&attempt)) return *guarded;
+  if (const auto* const later = std::get_if<Contender::PauseFirst>(&attempt)) return *later;
+  if (auto* const first_home = std::get_if<Contender::HeldAtOneHome>(&attempt)) {
     first_home_ = std::move(*first_home);
-  } else if (const auto* const elsewhere = std::get_if<Contender::OtherHomeFirst>(&answer)) {
+  } else if (const auto* const elsewhere = std::get_if<Contender::OtherHomeFirst>(&attempt)) {
     switch_to(elsewhere->where);
   }
   return std::nullopt;
@@ -119,7 +120,7 @@ std::optional<AcquireAtHomes::Result> AcquireAtHomes::try_second_home() {
   LockRequest second = lock_request();
   second.lock = LockAt(lock_.spec(), other);
   Contender contender(
-      std::move(second), [] {}, Waiting::nothing);
+      std::move(second), [] {}, WaitMode::no_wait);
   // After the move, a token at the old server may be that of a member whose lease has ended.
   const FencingToken kept =
       first_home_->is_left_over ? FencingToken{} : first_home_->first.agreed_token();
@@ -128,10 +129,10 @@ std::optional<AcquireAtHomes::Result> AcquireAtHomes::try_second_home() {
   return act_on_second(contender.try_acquire({.until = Contender::do_not_queue}));
 }
 
-std::optional<AcquireAtHomes::Result> AcquireAtHomes::act_on_second(Contender::Attempt answer) {
+std::optional<AcquireAtHomes::Result> AcquireAtHomes::act_on_second(Contender::Attempt attempt) {
   // Both leases must run at the same time, or another client may have held the key in between.
-  auto* const granted = std::get_if<Granted>(&answer);
-  if (granted != nullptr || std::holds_alternative<Contender::SameServer>(answer)) {
+  auto* const granted = std::get_if<Granted>(&attempt);
+  if (granted != nullptr || std::holds_alternative<Contender::SameServer>(attempt)) {
     if (first_home_->first.is_spent()) {
       if (granted != nullptr) granted->remove_async();
       return Busy{{}};  // the next attempt starts over
@@ -142,8 +143,8 @@ std::optional<AcquireAtHomes::Result> AcquireAtHomes::act_on_second(Contender::A
     return held;
   }
 
-  const bool is_held = std::holds_alternative<Contender::Contended>(answer);
-  const bool waits = wait_.how != Waiting::nothing;
+  const bool is_held = std::holds_alternative<Contender::Contended>(attempt);
+  const bool waits = wait_.mode != WaitMode::no_wait;
   if (is_held && waits && !first_home_->is_left_over) {
     const auto waited = Clock::now() - first_home_->first.started;
     return Busy{std::clamp<Clock::duration>(waited / 4, milliseconds(1), longest_second_pause)};
@@ -151,7 +152,7 @@ std::optional<AcquireAtHomes::Result> AcquireAtHomes::act_on_second(Contender::A
 
   Server& other = *first_home_->other;
   give_up_first_home();
-  if (const auto* const guarded = std::get_if<Contender::Guarded>(&answer)) return *guarded;
+  if (const auto* const guarded = std::get_if<Contender::Guarded>(&attempt)) return *guarded;
   if (!is_held) {  // the server list has changed again
     switch_to(nullptr);
     return std::nullopt;

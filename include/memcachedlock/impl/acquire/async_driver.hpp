@@ -39,7 +39,7 @@ class BackgroundOperation : public Operation {
 class AsyncDriver : public std::enable_shared_from_this<AsyncDriver> {
  public:
   /// Returns the Wait for an acquire that this object will drive.
-  [[nodiscard]] Wait wait(std::optional<std::chrono::nanoseconds> limit);
+  [[nodiscard]] WaitContext wait(std::optional<std::chrono::nanoseconds> limit);
   /// Takes the operation. Call it once, before all functions below.
   void drive(std::unique_ptr<BackgroundOperation> operation);
 

@@ -46,11 +46,11 @@ class AsyncDriver::Relay final : public Scheduler::Task {
   const std::shared_ptr<AsyncDriver> driver_;
 };
 
-Wait AsyncDriver::wait(std::optional<std::chrono::nanoseconds> limit) {
+WaitContext AsyncDriver::wait(std::optional<std::chrono::nanoseconds> limit) {
   const auto wake = [weak = weak_from_this()] {
     if (const auto self = weak.lock()) (void)self->schedule(Scheduler::Times::high_priority());
   };
-  return {Waiting::event_loop, limit ? std::optional(Clock::now() + *limit) : std::nullopt, wake,
+  return {WaitMode::event_loop, limit ? std::optional(Clock::now() + *limit) : std::nullopt, wake,
           thread_label()};
 }
 

@@ -98,11 +98,11 @@ void DeadlockWatch::send(EdgeChange change, Server& server, std::span<Held* cons
   std::vector<Connection::Write> writes;
   for (std::size_t at = 0; at < locks.size(); ++at) {
     const std::optional<Cas>& stored = locks[at]->edge_cas;
-    const auto how = change == EdgeChange::remove ? Server::How::remove
-                     : stored                     ? Server::How::cas
-                                                  : Server::How::add;
+    const auto command = change == EdgeChange::remove ? Server::Command::remove
+                         : stored                     ? Server::Command::cas
+                                                      : Server::Command::add;
     writes.push_back({.key = names[at],
-                      .how = how,
+                      .command = command,
                       .value = WaitEdge{wanted_->key.item()}.encode(),
                       .expiry = wait_edge_ttl_seconds,
                       .cas = stored.value_or(Cas{})});

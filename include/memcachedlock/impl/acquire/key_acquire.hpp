@@ -68,7 +68,7 @@ class KeyAcquire : public Operation {
 
  protected:
   /// Keeps references to `owner` and `wait`.
-  KeyAcquire(const OwnerId& owner, Wait& wait);
+  KeyAcquire(const OwnerId& owner, WaitContext& wait);
 
   /// Does the work of step(). Observers are called only after it, because they may fork.
   virtual std::optional<NextStep> advance(bool cancelled) = 0;
@@ -92,8 +92,8 @@ class KeyAcquire : public Operation {
   /// Ends the acquire with a new lease.
   void succeed(const std::shared_ptr<KeyLease>& lease);
   void proceed_unlocked(std::string_view why, std::shared_ptr<KeyLease> lost = nullptr);
-  /// Ends the acquire unlocked, and adds the error that is being handled to Wait::deferred instead
-  /// of reporting it. Returns false, and does nothing, if the outcome must be reported now.
+  /// Ends the acquire unlocked, and adds the error that is being handled to WaitContext::deferred
+  /// instead of reporting it. Returns false, and does nothing, if the outcome must be reported now.
   [[nodiscard]] bool defer_outcome() {
     if (wait_.deferred == nullptr) return false;
     try {
@@ -114,7 +114,7 @@ class KeyAcquire : public Operation {
   void warn_of_outage(const std::exception& error) const;
 
   [[nodiscard]] const LockSpec& spec() const noexcept { return *lock_at(); }
-  [[nodiscard]] Wait& wait() const noexcept { return wait_; }
+  [[nodiscard]] WaitContext& wait() const noexcept { return wait_; }
   void set_guarded_until(Clock::time_point time) noexcept { guarded_until_ = time; }
 
  private:
@@ -134,7 +134,7 @@ class KeyAcquire : public Operation {
   [[nodiscard]] std::uint64_t wait_number() const noexcept;
 
   const OwnerId& owner_;
-  Wait& wait_;
+  WaitContext& wait_;
   Clock::time_point started_ = Clock::now();
   unsigned generation_ = process_generation();
   Clock::time_point guarded_until_{};

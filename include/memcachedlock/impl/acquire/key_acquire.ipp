@@ -25,13 +25,13 @@ namespace {
 
 /// Returns whether an inner level may acquire the key of a lost lease anew. An unseen lease may
 /// also have expired while the level was waiting for an outage or a restart guard to end.
-bool may_replace(const KeyLease& lost, const Wait& wait) {
+bool may_replace(const KeyLease& lost, const WaitContext& wait) {
   return wait.has_waited_for_server ? lost.term().is_unexposed() : lost.has_ended_unexposed();
 }
 
 }  // namespace
 
-KeyAcquire::KeyAcquire(const OwnerId& owner, Wait& wait) : owner_(owner), wait_(wait) {
+KeyAcquire::KeyAcquire(const OwnerId& owner, WaitContext& wait) : owner_(owner), wait_(wait) {
   set_memory_aside();
 }
 
@@ -46,7 +46,7 @@ std::optional<NextStep> KeyAcquire::step(bool cancelled) {
   std::optional<NextStep> next;
   {
     const EventBuffer buffer;
-    const bool is_thread = wait_.how == Waiting::thread;
+    const bool is_thread = wait_.mode == WaitMode::thread;
     if (is_thread && is_contended_) blame_wait(spec(), Clock::now() - started_);
     next = advance(cancelled);
     if (is_thread && is_contended_ && next) {
@@ -97,9 +97,9 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
 
   if (is_reserved) lease = resume_reservation(spec(), owner_, lease);
   if (!lease) return Reentry::none;
-  const Reentry how = join(lease);
-  if (how == Reentry::none) return reenter();  // which now finds the lease lost, or gone
-  if (how != Reentry::entered) return how;
+  const Reentry reentry = join(lease);
+  if (reentry == Reentry::none) return reenter();  // which now finds the lease lost, or gone
+  if (reentry != Reentry::entered) return reentry;
 
   if (is_reserved) {
     notify_end(EventKind::acquired);
@@ -116,16 +116,16 @@ KeyAcquire::Reentry KeyAcquire::join(const std::shared_ptr<KeyLease>& held) {
       (void)release({&held, 1}, {.await = Await::never});
   };
 
-  Reentry how = Reentry::none;
+  Reentry reentry = Reentry::none;
   try {
-    how = prepare_to_join(held);
+    reentry = prepare_to_join(held);
   } catch (const std::exception&) {
     leave();
     throw;
   }
-  if (how != Reentry::entered) {
+  if (reentry != Reentry::entered) {
     leave();
-    return how;
+    return reentry;
   }
 
   held->renew_if_asked(spec().options);
@@ -171,8 +171,8 @@ void KeyAcquire::succeed(const std::shared_ptr<KeyLease>& lease) {
   // A lease that can't be joined has ended, so ours takes its place in the next round.
   try {
     for (auto held = register_lease(lease); held != lease; held = register_lease(lease)) {
-      if (const Reentry how = join(held); how != Reentry::entered) {
-        if (how != Reentry::none) held->mark_lost();  // a restart has come since our own grant
+      if (const Reentry reentry = join(held); reentry != Reentry::entered) {
+        if (reentry != Reentry::none) held->mark_lost();  // a restart has come since our own grant
         continue;
       }
       lease->remove_now();

@@ -24,8 +24,8 @@ struct DeferredOutcome {
 };
 
 /// How an acquire waits. Its driver supplies this, and all parts of the acquire share it.
-struct Wait {
-  Waiting how = Waiting::nothing;
+struct WaitContext {
+  WaitMode mode = WaitMode::no_wait;
   std::optional<Clock::time_point> deadline;  ///< nothing if there is no limit
   /// Makes the next step due at once. Any thread may call it, and it does not block.
   std::function<void()> wake;
@@ -43,7 +43,7 @@ struct Wait {
   /// background thread does not wait, because holders may need that thread to come back.
   /// Returns whether the acquire waits for the pause.
   [[nodiscard]] bool sit_out(Clock::time_point end) {
-    if (how == Waiting::nothing && Scheduler::is_background()) return false;
+    if (mode == WaitMode::no_wait && Scheduler::is_background()) return false;
     const auto from = std::max(Clock::now(), paused_until);
     if (!deadline || end <= from) return true;
     deadline = std::max(*deadline, from) + (end - from);
@@ -60,7 +60,7 @@ struct Wait {
 
 /// Says when and where an operation needs its next step.
 struct NextStep {
-  Clock::time_point due;  ///< or earlier, after Wait::wake
+  Clock::time_point due;  ///< or earlier, after WaitContext::wake
   Server* server;         ///< the only server that the step may wait for on an event loop
   NotificationSocket* socket = nullptr;  ///< to be read until then, if the acquire is in a queue
   bool is_in_local_queue = false;        ///< so later acquires of the key may start

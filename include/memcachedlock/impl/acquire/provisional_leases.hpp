@@ -18,7 +18,7 @@ namespace memcachedlock::detail {
 
 /// Extends the hidden leases of the calling thread, before it takes the strict locks `wanted`. They
 /// stay hidden. Each is tried once, and a failure is left to its renewals.
-void extend_provisional_leases(std::span<const SharedSpec> wanted, const Wait& wait);
+void extend_provisional_leases(std::span<const SharedSpec> wanted, const WaitContext& wait);
 
 /// Sorts the widened `leases` by key and extends them to their whole length. Ignores a failed
 /// request, because the acquire can continue without the extension.

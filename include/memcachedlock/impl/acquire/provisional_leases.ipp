@@ -57,7 +57,7 @@ bool expose_to(const LockSpec& inner, const std::shared_ptr<KeyLease>& lease) {
 /// Without this, a stall could give a hidden key to a rival that then waits for the strict lock.
 /// If the thread entered that key again, the two would wait for each other, although both lock
 /// their keys in one order.
-void extend_provisional_leases(std::span<const SharedSpec> wanted, const Wait& wait) {
+void extend_provisional_leases(std::span<const SharedSpec> wanted, const WaitContext& wait) {
   std::vector<std::shared_ptr<KeyLease>> leases = own_provisional_leases();
   std::erase_if(leases, [&](const auto& lease) {  // expose_to() extends these
     return std::ranges::any_of(wanted,

@@ -56,7 +56,7 @@ class ReentryTable {
   std::shared_ptr<KeyLease> put(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease);
   /// Leaves one level. Returns true if it was the last one, so that the caller must release or
   /// reserve the lease.
-  bool leave(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease, Leaving how);
+  bool leave(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease, Leaving intent);
   void forget(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease);
   /// Frees the key by a request, if it is reserved for the owner.
   void drop_reservation(const LockSpec& spec, const OwnerId& owner);

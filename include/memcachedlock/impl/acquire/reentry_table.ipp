@@ -162,14 +162,14 @@ std::shared_ptr<KeyLease> ReentryTable::put(const OwnerId& owner,
 }
 
 bool ReentryTable::leave(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease,
-                         Leaving how) {
+                         Leaving intent) {
   const NameView name(lease->spec(), owner);
   Shard& part = shard(name);
   const MutexLock lock(part.mutex);
   assert(lease->reentry.hold_count > 0);
   if (--lease->reentry.hold_count > 0) return false;
   const auto found = part.leases.find(name);
-  if (how == Leaving::to_release && found != part.leases.end() && found->second == lease)
+  if (intent == Leaving::to_release && found != part.leases.end() && found->second == lease)
     part.leases.erase(found);
   return true;
 }

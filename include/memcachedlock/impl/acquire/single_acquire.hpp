@@ -15,7 +15,7 @@ namespace memcachedlock::detail {
 /// Waits in the local queue, asks memcached when it is the first there, and pauses between polls.
 class SingleAcquire final : public KeyAcquire {
  public:
-  SingleAcquire(const SharedSpec& spec, const OwnerId& owner, Wait& wait);
+  SingleAcquire(const SharedSpec& spec, const OwnerId& owner, WaitContext& wait);
   /// Leaves the queue by a request, unless abandon() was called.
   ~SingleAcquire() override;
 

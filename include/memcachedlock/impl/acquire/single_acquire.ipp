@@ -36,7 +36,7 @@ using std::chrono::milliseconds;
 /// request would fail or jump the queue. Many threads that begin at once would also need a
 /// connection each. An acquire without time left only keeps behind waiters, because it can't wait
 /// for the answer to another request.
-bool should_join_local_queue(const LockSpec& spec, const Wait& wait) {
+bool should_join_local_queue(const LockSpec& spec, const WaitContext& wait) {
   if (LocalQueue::has(spec)) return true;
   if (wait.is_over()) return false;
   return spec.stats.contended() || (spec.capacity == exclusive && spec.stats.has_request());
@@ -72,7 +72,7 @@ std::shared_ptr<SingleLease> make_lease(Granted&& first, std::optional<Granted>&
 
 }  // namespace
 
-SingleAcquire::SingleAcquire(const SharedSpec& spec, const OwnerId& owner, Wait& wait)
+SingleAcquire::SingleAcquire(const SharedSpec& spec, const OwnerId& owner, WaitContext& wait)
     : KeyAcquire(owner, wait),
       owner_(owner),
       at_homes_(spec, owner, wait),
@@ -84,7 +84,7 @@ std::optional<NextStep> SingleAcquire::advance(bool cancelled) {
   // Steps that wait behind each other, for a pool or in a local queue, share one timeout: once
   // a request has timed out, the Server throws its error for those that were waiting.
   std::optional<FailFastScope> scope;
-  if (wait().how == Waiting::event_loop || waiter_) scope.emplace(due_);
+  if (wait().mode == WaitMode::event_loop || waiter_) scope.emplace(due_);
 
   const auto due = run_step(cancelled);
   if (!due) return std::nullopt;
@@ -105,12 +105,12 @@ std::optional<Clock::time_point> SingleAcquire::run_step(bool cancelled) {
 
   // The local queue decides whether the sleep goes on. It may end the sleep with the lock itself.
   if (sleep() == Sleep::in_local_queue) {
-    const LocalQueue::Waiter::Sleep how{
+    const LocalQueue::Waiter::Sleep sleep_options{
         .limit = wait().deadline,
         .stop = cancelled || is_notified,
         .queued = at_homes_.has_first_home() || at_homes_.is_queued()};
     std::optional<Handoff> handoff;
-    if (const auto until = waiter_->sleep_until_woken(how, handoff)) return until;
+    if (const auto until = waiter_->sleep_until_woken(sleep_options, handoff)) return until;
     if (handoff) {
       HandedOverLock given(lock_at().spec(), *std::move(handoff));
       if (attempt(&given) == Step::done) return std::nullopt;
@@ -167,12 +167,12 @@ SingleAcquire::Step SingleAcquire::attempt(HandedOverLock* given) {
 SingleAcquire::Step SingleAcquire::try_acquire(HandedOverLock* given) {
   // An owner that holds the key needs no request, and neither does a thread behind others of its
   // process. A prefetch has ruled out both.
-  if (!at_homes_.has_answer()) {
-    const Reentry how = reenter();
-    if (how == Reentry::busy) return pause_for(milliseconds(1));
-    if (how == Reentry::entered) return Step::done;
-    if (how != Reentry::none)
-      return wait_for_guard({guarded_until().value_or(Clock::now()), how == Reentry::paused});
+  if (!at_homes_.has_prefetched_response()) {
+    const Reentry reentry = reenter();
+    if (reentry == Reentry::busy) return pause_for(milliseconds(1));
+    if (reentry == Reentry::entered) return Step::done;
+    if (reentry != Reentry::none)
+      return wait_for_guard({guarded_until().value_or(Clock::now()), reentry == Reentry::paused});
     if (queues_behind_other_threads()) return Step::wait;
   }
 
@@ -220,7 +220,7 @@ SingleAcquire::Step SingleAcquire::act_on(AcquireAtHomes::Result&& result) {
 // Waiting
 
 bool SingleAcquire::uses_local_queue() const {
-  return wait().how != Waiting::nothing && !spec().has_common_owner() &&
+  return wait().mode != WaitMode::no_wait && !spec().has_common_owner() &&
          entry_ == QueueEntryIs::for_the_process;
 }
 
@@ -238,7 +238,7 @@ bool SingleAcquire::queues_behind_other_threads() {
 /// queue. So a thread that may use the local queue joins that first.
 Contender::Queueing SingleAcquire::queueing() const {
   const bool speaks_for_itself = waiter_ ? waiter_->leads() : !uses_local_queue();
-  const bool may_queue = wait().how != Waiting::nothing && speaks_for_itself;
+  const bool may_queue = wait().mode != WaitMode::no_wait && speaks_for_itself;
   return {.until = may_queue ? wait().deadline.value_or(Clock::time_point::max())
                              : Contender::do_not_queue,
           .in_local_queue = uses_local_queue()};
@@ -268,7 +268,8 @@ SingleAcquire::Step SingleAcquire::wait_for_guard(const Contender::Guarded& guar
   // Without an extension, the outer leases of an inner level could end before its wait does. A
   // lease that has given way is still in the table.
   const bool is_inner = spec().reenters() && ReentryTable::instance().has(spec(), owner_);
-  const bool will_wait = guarded.is_restart_pause || !wait().is_over();  // see Wait::sit_out()
+  const bool will_wait =
+      guarded.is_restart_pause || !wait().is_over();  // see WaitContext::sit_out()
   poll_at_ = guarded.until;
   if (is_inner && will_wait) poll_at_ = std::min(poll_at_, tend_outer_leases(owner_));
   if (is_inner) wait().has_waited_for_server = true;
@@ -291,7 +292,7 @@ SingleAcquire::Step SingleAcquire::wait_for_guard(const Contender::Guarded& guar
 /// `operation_timeout`. A try_lock() always asks once.
 bool SingleAcquire::is_too_late_for_loop() const {
   const auto deadline = wait().deadline;
-  if (!deadline || wait().how != Waiting::event_loop || !wait().is_over()) return false;
+  if (!deadline || wait().mode != WaitMode::event_loop || !wait().is_over()) return false;
 
   const bool is_try_lock = *deadline <= started();
   const auto latest = *deadline + spec().cluster->options().operation_timeout;
@@ -410,7 +411,7 @@ Contender* SingleAcquire::contender_to_prefetch() {
 
 Contender* SingleAcquire::prefetched_contender() noexcept {
   (void)notice_fork();
-  return at_homes_.has_answer() ? &at_homes_.contender() : nullptr;
+  return at_homes_.has_prefetched_response() ? &at_homes_.contender() : nullptr;
 }
 
 }  // namespace memcachedlock::detail

@@ -20,13 +20,13 @@ class ThreadDriver {
   /// not wait at all, because callbacks run there and would delay other tasks.
   ThreadDriver(std::optional<std::chrono::nanoseconds> limit, std::stop_token stop);
 
-  [[nodiscard]] Wait& wait() noexcept { return wait_; }
+  [[nodiscard]] WaitContext& wait() noexcept { return wait_; }
   /// Calls step() until the operation has ended, and sleeps between two steps.
   void run(Operation& operation);
 
  private:
   ThreadWaker waker_;
-  Wait wait_;
+  WaitContext wait_;
   const std::stop_token stop_;
   const std::stop_callback<std::function<void()>> on_stop_;
 };

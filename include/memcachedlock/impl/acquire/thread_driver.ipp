@@ -7,11 +7,11 @@ namespace memcachedlock::detail {
 using std::chrono::nanoseconds;
 
 ThreadDriver::ThreadDriver(std::optional<nanoseconds> limit, std::stop_token stop)
-    : wait_{Waiting::thread, std::nullopt, [this] { waker_.wake(); }, {}},
+    : wait_{WaitMode::thread, std::nullopt, [this] { waker_.wake(); }, {}},
       stop_(std::move(stop)),
       on_stop_(stop_, wait_.wake) {
   if (Scheduler::is_background()) limit = nanoseconds(0);
-  if (limit == nanoseconds(0)) wait_.how = Waiting::nothing;
+  if (limit == nanoseconds(0)) wait_.mode = WaitMode::no_wait;
   if (limit) wait_.deadline = Clock::now() + *limit;
 }
 

@@ -21,17 +21,17 @@ namespace {
 
 using std::chrono::milliseconds;
 
-[[noreturn]] void refuse(const std::string& server, std::string_view answer) {
+[[noreturn]] void refuse(const std::string& server, std::string_view response) {
   const std::string_view advice =
-      answer.starts_with("ERROR metadump not allowed")
+      response.starts_with("ERROR metadump not allowed")
           ? "it was started with -X, which disables key listing, so restart it without that option"
-      : answer.find("crawler disabled") != std::string_view::npos
+      : response.find("crawler disabled") != std::string_view::npos
           ? "it was started with -o no_lru_crawler, so restart it without that option"
           : "listing requires memcached 1.4.31 or later and the text protocol without "
             "authentication";
   throw ServerError(
       fmt::format("{} cannot list its keys: \"{}\"; {}. You can still inspect individual keys",
-                  server, visible(answer.substr(0, 80)), advice),
+                  server, visible(response.substr(0, 80)), advice),
       {}, server);
 }
 
@@ -59,20 +59,20 @@ KeyDump dump(std::string_view which, const ServerAddress& server, const ClientOp
   const auto deadline = [&] { return std::min(Clock::now() + options.operation_timeout, end); };
   RawSocket socket(server, tls_for(server, options), options.connect_timeout);
   socket.send(fmt::format("lru_crawler metadump {}\r\n", which), deadline());
-  KeyDump answer(prefix);
-  for (bool answered = false; answer.state() == KeyDump::State::reading; answered = true) {
+  KeyDump response(prefix);
+  for (bool responded = false; response.state() == KeyDump::State::reading; responded = true) {
     std::string bytes;
     if (receive(socket, bytes, deadline())) {
-      if (!answered && bytes.starts_with(at_connection_limit))
+      if (!responded && bytes.starts_with(at_connection_limit))
         throw Failure(Failure::Kind::disconnected, connection_limit_text);
-      answer.read(bytes);
-    } else if (answered) {
+      response.read(bytes);
+    } else if (responded) {
       throw Failure(Failure::Kind::disconnected, closed_text);
     } else {
       refuse(server.to_string(), "(the connection was closed)");
     }
   }
-  return answer;
+  return response;
 }
 
 /// Lists the items, and tries again while the server is busy.
@@ -84,13 +84,13 @@ std::vector<std::string> items_of(const ServerAddress& server, const ClientOptio
   while (!is_busy || Clock::now() + between_tries < end) {
     if (is_busy) std::this_thread::sleep_for(between_tries);
     try {
-      const KeyDump answer = dump(which, server, options, prefix, end);
-      if (answer.state() == KeyDump::State::done) return answer.items();
-      if (answer.state() == KeyDump::State::not_known && which == "hash") {
+      const KeyDump response = dump(which, server, options, prefix, end);
+      if (response.state() == KeyDump::State::done) return response.items();
+      if (response.state() == KeyDump::State::not_known && which == "hash") {
         which = "all";
         continue;
       }
-      if (answer.state() != KeyDump::State::busy) refuse(server.to_string(), answer.refusal());
+      if (response.state() != KeyDump::State::busy) refuse(server.to_string(), response.refusal());
       is_busy = true;
     } catch (const Failure&) {  // the time ran out while the server was busy
       if (!is_busy || Clock::now() < end) throw;

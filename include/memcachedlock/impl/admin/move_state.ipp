@@ -56,7 +56,7 @@ bool lacks_cas(const FleetServer& one) {
   // The server hides its settings, so a short-lived item must show the CAS id.
   const std::string name = server.options().prefix + "^cas";
   const Connection::Write probe{
-      .key = name, .how = Connection::How::add, .value = "1", .expiry = 10};
+      .key = name, .command = Connection::Command::add, .value = "1", .expiry = 10};
   const auto item = server.exchange_items({&probe, 1}, {}).front().lock;
   return item && item->cas.id == 0;
 }

@@ -31,7 +31,7 @@ struct Failure : std::runtime_error {
 inline constexpr const char* closed_text =
     "the connection was closed; check the network, and whether memcached was restarted";
 /// Throws the timeout of a connection on which the server has answered before.
-[[noreturn]] void raise_no_answer(std::chrono::milliseconds limit);
+[[noreturn]] void raise_no_response(std::chrono::milliseconds limit);
 
 /// A host name leads to a new server, while clients may still lock at the old one. Unlike a wrong
 /// server list, that ends by itself, and concerns only the keys of that server.

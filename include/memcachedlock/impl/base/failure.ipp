@@ -4,7 +4,7 @@
 
 namespace memcachedlock::detail {
 
-void raise_no_answer(std::chrono::milliseconds limit) {
+void raise_no_response(std::chrono::milliseconds limit) {
   throw Failure(Failure::Kind::timeout, fmt::format("no response within {} ms; check the network, "
                                                     "and whether memcached is hung or overloaded",
                                                     limit.count()));

@@ -94,9 +94,9 @@ void compare_items(const std::vector<std::string>& addresses, CurrentLists& list
 
 /// Whether the items differ from this client's only in their marks, and no two names lead to one
 /// server. A server without an item is fine.
-bool are_only_swapped(const std::vector<OtherAnswer>& all, const Routing& list) {
+bool are_only_swapped(const std::vector<PeerResponse>& all, const Routing& list) {
   std::set<std::uint64_t> ids;
-  return std::ranges::all_of(all, [&](const OtherAnswer& one) {
+  return std::ranges::all_of(all, [&](const PeerResponse& one) {
     if (!one.item) return one.error.empty();
     const ServerItem* const item = one.item->item.get();
     return item != nullptr && !item->next && item->list.text == list.text() &&
@@ -206,16 +206,16 @@ bool settle_names(CurrentLists& lists, const ServersDiffer& error, const Key& ke
   const std::vector<Server*>& servers = now.list->servers();
   if (std::ranges::none_of(servers, &Server::has_name)) return false;
   for (Server* const server : servers) server->disconnect();  // our own DNS may have been stale
-  std::vector<OtherAnswer> all = send_to_all(servers, key);
+  std::vector<PeerResponse> all = send_to_all(servers, key);
   if (!are_only_swapped(all, *now.list)) return false;
-  std::erase_if(all, [](const OtherAnswer& one) { return !one.item; });
+  std::erase_if(all, [](const PeerResponse& one) { return !one.item; });
   std::uint64_t highest = 0;
-  for (const OtherAnswer& one : all) highest = std::max(highest, one.item->item->fencing_epoch);
+  for (const PeerResponse& one : all) highest = std::max(highest, one.item->item->fencing_epoch);
   std::erase_if(all, [](const auto& one) { return one.item->item->list.self == one.from->name(); });
   bool have_lapsed = true;
-  for (const OtherAnswer& one : all) have_lapsed &= has_lapsed(*one.from, *one.item, key);
+  for (const PeerResponse& one : all) have_lapsed &= has_lapsed(*one.from, *one.item, key);
   if (!have_lapsed) return false;
-  for (const OtherAnswer& one : all) {
+  for (const PeerResponse& one : all) {
     ServerItem item = *one.item->item;
     item.list.self = one.from->name();
     // The keys change their server, so their fencing tokens need a higher number.

@@ -39,7 +39,7 @@ using std::chrono::milliseconds;
 /// What the other servers of the lists know.
 struct Survey {
   std::shared_ptr<const ServerItem> best;  // the confirmed item that is furthest in a move
-  std::vector<OtherAnswer> confirmed;      // the answers with a confirmed item
+  std::vector<PeerResponse> confirmed;     // the answers with a confirmed item
   std::uint64_t highest = 0;               // the highest number for fencing tokens
   milliseconds longest{0};                 // the longest lease
   std::vector<std::string> own_names;      // other names of the server whose item is made
@@ -55,7 +55,7 @@ bool is_further(const ServerItem& one, const ServerItem& other) {
 
 /// Asks the servers that have been silent lately only if no other has a list. No lock is granted
 /// without them then, and they may be back.
-std::vector<OtherAnswer> ask_for_list(std::vector<Server*> servers, const Key& key) {
+std::vector<PeerResponse> ask_for_list(std::vector<Server*> servers, const Key& key) {
   std::vector<Server*> avoided;
   std::erase_if(servers, [&](Server* server) {
     if (!server->breaker().is_silent()) return false;
@@ -63,12 +63,13 @@ std::vector<OtherAnswer> ask_for_list(std::vector<Server*> servers, const Key& k
     return true;
   });
 
-  std::vector<OtherAnswer> answers = send_to_all(servers, key);
-  const auto has_list = [](const OtherAnswer& answer) { return is_confirmed(answer.item); };
-  if (!avoided.empty() && std::ranges::none_of(answers, has_list)) {
-    for (OtherAnswer& answer : send_to_all(avoided, key)) answers.push_back(std::move(answer));
+  std::vector<PeerResponse> responses = send_to_all(servers, key);
+  const auto has_list = [](const PeerResponse& response) { return is_confirmed(response.item); };
+  if (!avoided.empty() && std::ranges::none_of(responses, has_list)) {
+    for (PeerResponse& response : send_to_all(avoided, key))
+      responses.push_back(std::move(response));
   }
-  return answers;
+  return responses;
 }
 
 /// Reads the items of the other servers of `asked`, except those in `unresponsive`, and adds those
@@ -82,31 +83,31 @@ Survey query_others(CurrentLists& lists, Membership asked, const Server& here, s
     return std::find(unresponsive.begin(), unresponsive.end(), other) != unresponsive.end();
   });
 
-  for (const OtherAnswer& answer : ask_for_list(std::move(others), key)) {
+  for (const PeerResponse& response : ask_for_list(std::move(others), key)) {
     try {
-      if (!answer.error.empty()) throw Unavailable(answer.error);
-      if (answer.item && !answer.item->item) {
-        reject_server_item(*answer.from, answer.item->text, key);
+      if (!response.error.empty()) throw Unavailable(response.error);
+      if (response.item && !response.item->item) {
+        reject_server_item(*response.from, response.item->text, key);
       }
     } catch (const Error& error) {
-      unresponsive.push_back(answer.from);
+      unresponsive.push_back(response.from);
       survey.error = error.what();
       continue;
     }
-    if (!answer.item) continue;
+    if (!response.item) continue;
 
     // Even an unconfirmed item may have a number that others use, or the lease of a holder.
-    const ServerItem& item = *answer.item->item;
-    if (item.id == id) survey.own_names.push_back(answer.from->name());
+    const ServerItem& item = *response.item->item;
+    if (item.id == id) survey.own_names.push_back(response.from->name());
     survey.highest = std::max({survey.highest, item.fencing_epoch, item.floor});
     survey.longest = std::max(survey.longest, item.max_lease);
-    lists.check_self_entries(*answer.from, item, key);
+    lists.check_self_entries(*response.from, item, key);
 
     // Its list counts only once it is confirmed, because it may be from before a move.
     if (!item.confirmed) continue;
-    survey.confirmed.push_back(answer);
-    learn_with_others(lists, *answer.from, *answer.item, key);
-    if (!survey.best || is_further(item, *survey.best)) survey.best = answer.item->item;
+    survey.confirmed.push_back(response);
+    learn_with_others(lists, *response.from, *response.item, key);
+    if (!survey.best || is_further(item, *survey.best)) survey.best = response.item->item;
   }
   return survey;
 }
@@ -131,7 +132,7 @@ void copy_lists(ServerItem& item, const Survey& survey, const Server& here) {
 /// Raises the numbers of the other servers to `fencing_epoch`, so that they remember it if this
 /// server loses its item, or is gone.
 void share_fencing_epoch(const Survey& survey, std::uint64_t fencing_epoch, const Key& key) {
-  in_parallel(survey.confirmed, [&](const OtherAnswer& other) {
+  in_parallel(survey.confirmed, [&](const PeerResponse& other) {
     try {
       update_item(*other.from, key, other.item, [&](ServerItem& item) {
         item.fencing_epoch = std::max(item.fencing_epoch, fencing_epoch);

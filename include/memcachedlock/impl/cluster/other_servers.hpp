@@ -17,14 +17,14 @@ namespace memcachedlock::detail {
 std::vector<Server*> other_servers(const Membership& membership, const Server* but);
 
 /// What a server keeps of itself, or why it could not be read.
-struct OtherAnswer {
+struct PeerResponse {
   Server* from = nullptr;
   std::optional<SeenItem> item = {};
   std::string error = {};  ///< why there is no answer
 };
 /// Reads the items of all these servers in parallel. A server that is slow to fail is avoided for 5
 /// s.
-std::vector<OtherAnswer> send_to_all(const std::vector<Server*>& servers, const Key& key);
+std::vector<PeerResponse> send_to_all(const std::vector<Server*>& servers, const Key& key);
 
 /// Calls CurrentLists::learn(). If the lists differ, first checks at the servers that the client
 /// has used whether a move explains the item.

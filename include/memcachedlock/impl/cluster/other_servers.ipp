@@ -15,21 +15,21 @@ namespace memcachedlock::detail {
 
 namespace {
 
-void read_server_item(OtherAnswer& answer, const Key& key) {
+void read_server_item(PeerResponse& response, const Key& key) {
   constexpr std::chrono::seconds avoided_for{5};
-  Server& server = *answer.from;
+  Server& server = *response.from;
   const auto began = Clock::now();
   try {
-    answer.item = read_item(server, key.text()).server_item;
+    response.item = read_item(server, key.text()).server_item;
   } catch (const Unavailable& error) {
-    answer.error = error.what();
+    response.error = error.what();
     // Only a slow failure makes callers avoid the server. A server that refuses at once costs no
     // time, and may soon be back.
     if (server.took_long(Clock::now() - began)) {
       server.breaker().open(CircuitBreaker::State::silent, error, Clock::now(), avoided_for);
     }
   } catch (const std::exception& error) {
-    answer.error = error.what();
+    response.error = error.what();
   }
 }
 
@@ -54,10 +54,10 @@ std::vector<Server*> other_servers(const Membership& membership, const Server* b
   return all;
 }
 
-std::vector<OtherAnswer> send_to_all(const std::vector<Server*>& servers, const Key& key) {
-  std::vector<OtherAnswer> all;
+std::vector<PeerResponse> send_to_all(const std::vector<Server*>& servers, const Key& key) {
+  std::vector<PeerResponse> all;
   all.reserve(servers.size());
-  std::vector<OtherAnswer*> asked;
+  std::vector<PeerResponse*> asked;
   for (Server* server : servers) {
     all.push_back({server});
     try {
@@ -67,9 +67,9 @@ std::vector<OtherAnswer> send_to_all(const std::vector<Server*>& servers, const 
       all.back().error = error.what();
     }
   }
-  in_parallel(asked, [&](OtherAnswer* answer) { read_server_item(*answer, key); });
-  for (const OtherAnswer* answer : asked) {
-    if (answer->from->breaker().is_silent()) CallerScope::ensure_probe(*answer->from);
+  in_parallel(asked, [&](PeerResponse* response) { read_server_item(*response, key); });
+  for (const PeerResponse* response : asked) {
+    if (response->from->breaker().is_silent()) CallerScope::ensure_probe(*response->from);
   }
   return all;
 }
@@ -84,10 +84,10 @@ void learn_with_others(CurrentLists& lists, Server& at, const SeenItem& seen, co
     std::erase_if(others, [](Server* other) {
       return !other->restart_tracker().knows_any() || other->breaker().is_silent();
     });
-    for (const OtherAnswer& answer : send_to_all(others, key)) {
-      if (!is_confirmed(answer.item)) continue;
+    for (const PeerResponse& response : send_to_all(others, key)) {
+      if (!is_confirmed(response.item)) continue;
       try {
-        lists.learn(*answer.from, *answer.item, key);
+        lists.learn(*response.from, *response.item, key);
       } catch (const Error&) {  // must not fail a request to another server
       }
       if (lists.membership() != before) break;
@@ -100,11 +100,11 @@ bool find_move(CurrentLists& lists, const Server& unresponsive, const Key& key) 
   const Membership before = lists.membership();
   std::vector<Server*> others = other_servers(before, &unresponsive);
   std::erase_if(others, [](Server* other) { return other->breaker().is_silent(); });
-  for (const OtherAnswer& answer : send_to_all(others, key)) {
-    if (!is_confirmed(answer.item)) continue;
+  for (const PeerResponse& response : send_to_all(others, key)) {
+    if (!is_confirmed(response.item)) continue;
     try {
-      learn_with_others(lists, *answer.from, *answer.item, key);
-      lists.announce(*answer.from);
+      learn_with_others(lists, *response.from, *response.item, key);
+      lists.announce(*response.from);
       if (lists.membership() != before) return true;
     } catch (const ServersDiffer&) {
       throw;
@@ -116,8 +116,8 @@ bool find_move(CurrentLists& lists, const Server& unresponsive, const Key& key) 
 
 void raise_longest_lease(CurrentLists& lists, Server& here, const Key& key,
                          std::chrono::milliseconds lease, bool must) {
-  const auto check = [&](const std::vector<OtherAnswer>& others) {
-    for (const OtherAnswer& other : others) {
+  const auto check = [&](const std::vector<PeerResponse>& others) {
+    for (const PeerResponse& other : others) {
       if (!must || other.error.empty()) continue;
       throw Unavailable(fmt::format("a lease of {} ms is longer than any earlier lease, so all "
                                     "servers must record it once, but {} does not respond ({})",
@@ -127,10 +127,10 @@ void raise_longest_lease(CurrentLists& lists, Server& here, const Key& key,
   };
   // All are read before one is written to, because clients assume that all servers know a lease
   // that one of them knows.
-  std::vector<OtherAnswer> others = send_to_all(other_servers(lists.membership(), &here), key);
+  std::vector<PeerResponse> others = send_to_all(other_servers(lists.membership(), &here), key);
   check(others);
   const auto own = read_item(here, key.text()).server_item;
-  in_parallel(others, [&](OtherAnswer& other) {
+  in_parallel(others, [&](PeerResponse& other) {
     try {
       raise_at(*other.from, key, lease, other.item);
     } catch (const std::exception& error) {

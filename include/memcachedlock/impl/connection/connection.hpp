@@ -78,12 +78,12 @@ class Connection {
 
   /// How an item is written: always by commands without a reply. `remove` deletes by CAS id. Those
   /// with `or` send both commands, so that the second does the job if the first fails.
-  enum class How { read, append, add, append_or_add, cas, remove, remove_or_append };
+  enum class Command { read, append, add, append_or_add, cas, remove, remove_or_append };
   struct Write {
     std::string_view key;
-    How how = How::read;
-    std::string words = {};  ///< for `append`; the item keeps its expiry
-    std::string value = {};  ///< of the whole item, for `add` and `cas`
+    Command command = Command::read;
+    std::string log_ops = {};  ///< for `append`; the item keeps its expiry
+    std::string value = {};    ///< of the whole item, for `add` and `cas`
     std::time_t expiry = 0;
     Cas cas = {};
   };
@@ -135,7 +135,7 @@ class Connection {
   /// if it is longer than any valid one, because a valid response may have arrived in time while
   /// this thread was not running.
   void check_time() const;
-  void note_answer() noexcept;
+  void record_response() noexcept;
 
   const ServerAddress& server_;
   const ClientOptions& options_;

@@ -75,7 +75,7 @@ int socket_of(const memcached_st* handle, const ServerAddress& peer) {
   return is_connection(descriptor, port_of(handle), peer) ? descriptor : -1;
 }
 
-bool is_store(const Connection::Write& one) { return one.how != Connection::How::read; }
+bool is_store(const Connection::Write& one) { return one.command != Connection::Command::read; }
 
 /// Returns the keys of the writes and `item_key`, each only once. They are kept in `memory`.
 std::span<const std::string_view> keys_to_read(
@@ -92,10 +92,10 @@ std::span<const std::string_view> keys_to_read(
 }
 
 /// The record that an `add` has just written is not copied, because its writer still has it.
-void store_answer(const Connection::Write& write, std::string_view value, const Cas& cas,
-                  Snapshot& found) {
+void store_response(const Connection::Write& write, std::string_view value, const Cas& cas,
+                    Snapshot& found) {
   found.as_sent = !write.value.empty() && value == write.value;
-  const bool is_known = found.as_sent && write.how != Connection::How::cas;
+  const bool is_known = found.as_sent && write.command != Connection::Command::cas;
   found.lock = Item{is_known ? std::string() : std::string(value), cas};
 }
 
@@ -201,7 +201,7 @@ void Connection::write_and_read(std::span<const Write> all, std::string_view ite
     for (std::size_t at = 0; at < all.size(); ++at) {
       if (all[at].key != name) continue;
       was_requested = true;
-      store_answer(all[at], value, cas, found[at]);
+      store_response(all[at], value, cas, found[at]);
     }
     return was_requested;
   });
@@ -237,18 +237,19 @@ void Connection::write(const Write& one) {
     if (memcached_failed(code)) fail(code);
   };
 
-  if (one.how == How::remove || one.how == How::remove_or_append) {
+  if (one.command == Command::remove || one.command == Command::remove_or_append) {
     check(memcached_cas(handle, key.data(), key.size(), "", 0, in_the_past, 0, one.cas.id));
   }
-  if (one.how == How::append || one.how == How::append_or_add || one.how == How::remove_or_append) {
-    check(
-        memcached_append(handle, key.data(), key.size(), one.words.data(), one.words.size(), 0, 0));
+  if (one.command == Command::append || one.command == Command::append_or_add ||
+      one.command == Command::remove_or_append) {
+    check(memcached_append(handle, key.data(), key.size(), one.log_ops.data(), one.log_ops.size(),
+                           0, 0));
   }
-  if (one.how == How::add || one.how == How::append_or_add) {
+  if (one.command == Command::add || one.command == Command::append_or_add) {
     check(memcached_add(handle, key.data(), key.size(), one.value.data(), one.value.size(),
                         one.expiry, 0));
   }
-  if (one.how == How::cas) {
+  if (one.command == Command::cas) {
     check(memcached_cas(handle, key.data(), key.size(), one.value.data(), one.value.size(),
                         one.expiry, 0, one.cas.id));
   }
@@ -293,7 +294,7 @@ void Connection::fetch(const Store& store) {
   if (code != MEMCACHED_SUCCESS && code != MEMCACHED_END && code != MEMCACHED_NOTFOUND) {
     fail(code);
   }
-  note_answer();
+  record_response();
 }
 
 /// Parses the text only if it has changed since the last request, which is rare.
@@ -344,7 +345,7 @@ CasResult Connection::compare_and_swap(std::string_view key, std::string_view va
 }
 
 void Connection::send_only(const Write& one) {
-  send(2 * one.key.size() + one.words.size(), TlsRelay::Until::sent, [&] {
+  send(2 * one.key.size() + one.log_ops.size(), TlsRelay::Until::sent, [&] {
     const Cork cork(descriptor());
     write(one);
   });
@@ -365,7 +366,7 @@ void Connection::send_by_tls(std::span<const Write> all, std::span<const std::st
   auto first = all.begin();
   std::size_t size = 0;
   const auto send_part = [&](auto end, TlsRelay::Until until) {
-    const auto gets = until == TlsRelay::Until::answered ? keys : keys.first(0);
+    const auto gets = until == TlsRelay::Until::responded ? keys : keys.first(0);
     send(size, until, [&] { send_all({first, end}, gets); });
     first = end;
     size = 0;
@@ -373,7 +374,8 @@ void Connection::send_by_tls(std::span<const Write> all, std::span<const std::st
 
   for (auto one = all.begin(); one != all.end(); ++one) {
     if (!is_store(*one)) continue;
-    const std::size_t own = commands + 2 * one->key.size() + one->words.size() + one->value.size();
+    const std::size_t own =
+        commands + 2 * one->key.size() + one->log_ops.size() + one->value.size();
     if (size > 0 && size + own > TlsRelay::record_size) send_part(one, TlsRelay::Until::sent);
     size += own;
   }
@@ -382,7 +384,7 @@ void Connection::send_by_tls(std::span<const Write> all, std::span<const std::st
   std::size_t with_reads = size;
   for (const std::string_view key : keys) with_reads += binary_header + key.size();
   if (size > 0 && with_reads > TlsRelay::record_size) send_part(all.end(), TlsRelay::Until::sent);
-  send_part(all.end(), TlsRelay::Until::answered);
+  send_part(all.end(), TlsRelay::Until::responded);
 }
 
 template <class F>
@@ -472,7 +474,7 @@ int Connection::descriptor() {
   return descriptor_.value_or(-1);
 }
 
-void Connection::note_answer() noexcept {
+void Connection::record_response() noexcept {
   if (!is_open()) open_since_ = Clock::now();
 }
 
@@ -492,7 +494,7 @@ void Connection::set_limit(std::chrono::milliseconds limit) {
 }
 
 void Connection::check_time() const {
-  if (is_cut_.load(std::memory_order_relaxed)) raise_no_answer(limit_);
+  if (is_cut_.load(std::memory_order_relaxed)) raise_no_response(limit_);
 }
 
 void Connection::fail(int code) {
@@ -505,7 +507,7 @@ void Connection::fail(int code) {
                   "connections to all ports of 127.0.0.1 in this host's firewall");
   }
 
-  if (is_timeout && is_open()) raise_no_answer(limit_);
+  if (is_timeout && is_open()) raise_no_response(limit_);
   if (is_timeout) {
     Failure silence(
         Failure::Kind::timeout,
@@ -546,7 +548,7 @@ Statistics Connection::statistics(const char* which) {
   if (error) std::rethrow_exception(error);
   // memcached_stat_execute() reports success even if it failed.
   if (const auto code = memcached_last_error(handle_.get()); memcached_failed(code)) fail(code);
-  note_answer();
+  record_response();
   return all;
 }
 

@@ -12,10 +12,11 @@ struct WaitLimit {
   Clock::time_point began{};
   Clock::duration length{0};
   /// If set, the time counts anew from each answer of the server.
-  const std::atomic<Clock::time_point>* answered_at = nullptr;
+  const std::atomic<Clock::time_point>* last_response_at = nullptr;
 
   [[nodiscard]] Clock::time_point end() const noexcept {
-    return (answered_at != nullptr ? std::max(began, answered_at->load()) : began) + length;
+    return (last_response_at != nullptr ? std::max(began, last_response_at->load()) : began) +
+           length;
   }
 };
 

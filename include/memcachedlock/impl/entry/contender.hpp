@@ -61,7 +61,7 @@ class Contender {
                                OtherHomeFirst, SameServer>;
 
   /// `wake` is called in any thread when the lock was granted, and must not block.
-  Contender(LockRequest&& lock_request, std::function<void()> wake, Waiting how);
+  Contender(LockRequest&& lock_request, std::function<void()> wake, WaitMode wait_mode);
   /// Leaves the queue.
   ~Contender();
   Contender(const Contender&) = delete;
@@ -95,7 +95,7 @@ class Contender {
   /// try_acquire() of each contender acts on the answer, or throws the error. Returns false if
   /// there was an error.
   static bool prefetch(Server& server, std::span<Contender* const> all) noexcept;
-  [[nodiscard]] bool has_answer() const noexcept { return prefetched_.has_value(); }
+  [[nodiscard]] bool has_prefetched_response() const noexcept { return prefetched_.has_value(); }
   /// Whether that answer is an error, so that no other request to the server should come before
   /// try_acquire().
   [[nodiscard]] bool has_failed() const noexcept { return prefetched_ && prefetched_->error; }
@@ -121,20 +121,20 @@ class Contender {
   };
   enum class Confirmation { done, pending };
   struct Prefetched {
-    Answer answer = {};
+    Response response = {};
     std::exception_ptr error = {};
   };
 
   [[nodiscard]] bool may_queue() const noexcept { return queueing_.until != do_not_queue; }
   /// Sends the request with which an attempt begins.
-  Answer first_request();
+  Response first_request();
   /// Whether the acquire has no entry, and no read has told it to stay out of the queue.
   [[nodiscard]] bool is_about_to_join() const noexcept;
   std::optional<PauseFirst> pause_before_first_request();
   /// Acts on the record that came back. Sends more requests until there is a result.
-  Attempt act_on(Answer answer);
+  Attempt act_on(Response response);
   /// Throws ServerError if the item is not the record of a lock.
-  [[nodiscard]] Record read(Answer& answer);
+  [[nodiscard]] Record read(Response& response);
   void recover_from(const std::exception& error);
   /// Takes a new acquisition id whenever our entry is not in the record. The entry may have been
   /// there, even if no read has shown it.
@@ -142,37 +142,37 @@ class Contender {
 
   void note_holding(const Record& found);
   /// Sends the next write that our lease needs to be valid. Returns nothing if it needs none.
-  std::optional<Answer> secure_lease(const Record& found, const Snapshot& snapshot);
+  std::optional<Response> secure_lease(const Record& found, const Snapshot& snapshot);
   /// Replaces the record by one in which our lease begins anew.
-  Answer rewrite_with_lease(Record record, const Snapshot& snapshot);
+  Response rewrite_with_lease(Record record, const Snapshot& snapshot);
   /// Turns our entry into a Granted, unless the server's own item or the time forbids that.
   Attempt check_grant(const Snapshot& snapshot, Record found, Clock::time_point started,
                       std::chrono::milliseconds lease, Confirmation confirmation);
 
   /// Describes a record in which we don't hold the lock, for next_action().
-  [[nodiscard]] Situation situation(const Record& found, const Answer& answer);
-  void note_waiting(const Record& found, const Answer& answer, const Situation& at);
+  [[nodiscard]] Situation situation(const Record& found, const Response& response);
+  void note_waiting(const Record& found, const Response& response, const Situation& at);
   /// Leaves the queue, and throws SlotsDiffer or WouldDeadlock, if the holders' mode rules out
   /// ours.
   void check_modes(const Record& found);
   [[nodiscard]] bool may_hold_beside_others(const Record& found) const;
   /// Adds to `at` whether the acquire can wait in the queue, and whether it must renew its entry.
   void assess_wait(const Record& found, Situation& at);
-  Answer carry_out(Action action, const Record& found, Cas cas);
-  Answer leave_queue();
-  Contended report_contention(Record found, const Situation& at, const Answer& answer);
+  Response carry_out(Action action, const Record& found, Cas cas);
+  Response leave_queue();
+  Contended report_contention(Record found, const Situation& at, const Response& response);
   /// Acts on a notification that the lock was granted.
   Attempt accept(const GrantNotice& grant);
   /// Whether a notified waiter must confirm its grant by a request, before it works.
   [[nodiscard]] bool must_confirm_first() const;
 
-  /// Returns Guarded if `answer` shows that the server has lost its memory, and its guard is
-  /// closed. May replace `answer` by a later one.
-  std::optional<Guarded> find_guard(Answer& answer);
+  /// Returns Guarded if `response` shows that the server has lost its memory, and its guard is
+  /// closed. May replace `response` by a later one.
+  std::optional<Guarded> find_guard(Response& response);
   /// Whether `snapshot` shows another epoch than the one whose guard was found open.
   [[nodiscard]] bool may_be_guarded(const Snapshot& snapshot) const;
-  /// Removes the entry if `answer` shows it.
-  void withdraw(Answer& answer);
+  /// Removes the entry if `response` shows it.
+  void withdraw(Response& response);
 
   /// Returns true, and removes our entry, if this server is the first home by another name. The
   /// holder in the record is then this very acquire.
@@ -180,8 +180,8 @@ class Contender {
   Attempt check_other_home(Granted&& granted, const Admission& now, const Placement& placement);
 
   /// These send the further writes that a member of a named owner needs, if any.
-  std::optional<Answer> join_named_owner(const Record& found, const Snapshot& snapshot);
-  std::optional<Answer> propose_fencing_token(const Snapshot& snapshot);
+  std::optional<Response> join_named_owner(const Record& found, const Snapshot& snapshot);
+  std::optional<Response> propose_fencing_token(const Snapshot& snapshot);
 
   static void prefetch_in_one_request(Server& server, std::span<Contender* const> all);
   /// Sends one request of prefetch() for each of `senders`, in one round trip.
@@ -190,7 +190,7 @@ class Contender {
   /// Replaces the records whose only entry is one that this process has released.
   static void replace_released(Server& server, std::span<Contender* const> all);
   /// Throws the error of prefetch(), if there was one.
-  Answer take_prefetched_answer();
+  Response take_prefetched_response();
 
   [[nodiscard]] const LockAt& lock_at() const noexcept { return lock_request().lock; }
   [[nodiscard]] const LockSpec& spec() const noexcept { return *lock_at(); }
@@ -207,7 +207,7 @@ class Contender {
   bool is_in_record_ = false;                   // our entry was in the record when it was last read
 
   // Of the whole acquire, so they outlast an entry.
-  bool has_unanswered_request_ = false;     // it could set back the END of an unconfirmed grant
+  bool has_unacked_request_ = false;        // it could set back the END of an unconfirmed grant
   bool has_shown_unbounded_write_ = false;  // of the last answer: see secure_lease()
   LastRead last_read_ = LastRead::none;
   std::uint64_t entered_from_ = 0;  // the CAS id of the record to which we last appended our entry

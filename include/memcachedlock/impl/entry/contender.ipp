@@ -137,13 +137,13 @@ std::exception_ptr current_error_for(const Key& key) noexcept try {
 
 }  // namespace
 
-Contender::Contender(LockRequest&& lock_request, std::function<void()> wake, Waiting how)
+Contender::Contender(LockRequest&& lock_request, std::function<void()> wake, WaitMode wait_mode)
     : writer_(std::move(lock_request)),
       homes_(lock_at()),
       wait_(lock_at(), std::move(wake)),
       expired_(lock_at()),
       guard_(spec().options.restart_guard),
-      may_pause_(how != Waiting::nothing) {}
+      may_pause_(wait_mode != WaitMode::no_wait) {}
 
 // One attempt
 
@@ -170,7 +170,7 @@ Contender::Attempt Contender::try_acquire(Queueing queueing) {
 
   try {
     // A prefetch or a datagram may have brought the answer already.
-    if (prefetched_) return act_on(take_prefetched_answer());
+    if (prefetched_) return act_on(take_prefetched_response());
     if (const auto grant = wait_.take_grant()) return accept(*grant);
 
     if (const auto pause = pause_before_first_request()) return *pause;
@@ -183,7 +183,7 @@ Contender::Attempt Contender::try_acquire(Queueing queueing) {
 
 /// Usually sends the `add` at the end. If this process has lately seen others in the record, that
 /// would fail, so it saves a round trip by appending its entry at once.
-Answer Contender::first_request() {
+Response Contender::first_request() {
   if (!is_about_to_join()) return writer_.read();
   const KeyStats& stats = spec().stats;
   const auto begin_wait = [&] { return wait_.begin(writer_.acquisition_id(), Clock::now()); };
@@ -217,50 +217,50 @@ std::optional<Contender::PauseFirst> Contender::pause_before_first_request() {
 }
 
 /// Each round looks at one answer, and either has a result or sends one more request.
-Contender::Attempt Contender::act_on(Answer answer) {
+Contender::Attempt Contender::act_on(Response response) {
   Server& server = lock_at().server();
   int adds = 0;
   int refreshes = 0;
   Action last = Action::nothing;
   for (int tries = 0; tries < max_patient_tries; ++tries) {
-    if (const auto guarded = find_guard(answer)) return *guarded;
+    if (const auto guarded = find_guard(response)) return *guarded;
 
     // The holder has deleted the record between our write and our read, or the server keeps
     // nothing.
-    if (!answer.snapshot.lock) {
+    if (!response.snapshot.lock) {
       new_acquisition_id();
       if (is_out_of_retries(lock_at(), adds++)) raise_full(server, spec().key);
-      answer = writer_.add();
+      response = writer_.add();
       continue;
     }
 
     // If our last request has removed an entry, waiters behind that may hold the lock now.
-    Record found = read(answer);
+    Record found = read(response);
     if (last == Action::remove_expired || last == Action::dequeue)
-      server.notifier().notify_holders(found, answer.snapshot, writer_.acquisition_id());
+      server.notifier().notify_holders(found, response.snapshot, writer_.acquisition_id());
     last = Action::nothing;
 
     // The usual case: we hold the lock. The lease counts from before our write, because the answer
     // may be late (PROTOCOL.md, "Rules of leases").
     if (found.holds(writer_.acquisition_id())) {
       note_holding(found);
-      auto next = secure_lease(found, answer.snapshot);
+      auto next = secure_lease(found, response.snapshot);
       if (!next) {
-        return check_grant(answer.snapshot, std::move(found), writer_.written().started,
+        return check_grant(response.snapshot, std::move(found), writer_.written().started,
                            writer_.lease(), Confirmation::done);
       }
-      answer = *std::move(next);
+      response = *std::move(next);
       continue;
     }
 
-    if (leaves_to_first_home(found, answer.snapshot)) return SameServer{};
+    if (leaves_to_first_home(found, response.snapshot)) return SameServer{};
 
     // We don't hold the lock, usually because another client does.
-    const Situation now = situation(found, answer);
+    const Situation now = situation(found, response);
     last = next_action(now);
     if (last == Action::refresh_wait && refreshes++ == max_refreshes) last = Action::nothing;
-    if (last == Action::nothing) return report_contention(std::move(found), now, answer);
-    answer = carry_out(last, found, answer.snapshot.lock->cas);
+    if (last == Action::nothing) return report_contention(std::move(found), now, response);
+    response = carry_out(last, found, response.snapshot.lock->cas);
   }
   throw ServerError(fmt::format("the lock \"{}\" at {} was modified concurrently during every "
                                 "attempt: reduce the number of clients that wait for it",
@@ -268,9 +268,9 @@ Contender::Attempt Contender::act_on(Answer answer) {
                     spec().key.text(), server.name());
 }
 
-Record Contender::read(Answer& answer) {
-  const Snapshot& snapshot = answer.snapshot;
-  std::optional<Record> found = writer_.take_record(answer);
+Record Contender::read(Response& response) {
+  const Snapshot& snapshot = response.snapshot;
+  std::optional<Record> found = writer_.take_record(response);
   if (!found) {
     forget();
     spec().stats.forget_record();
@@ -291,7 +291,7 @@ Record Contender::read(Answer& answer) {
 void Contender::recover_from(const std::exception& error) {
   const bool keeps_its_place = is_in_record_ && spec().retries(error);
   if (keeps_its_place) {
-    has_unanswered_request_ = true;
+    has_unacked_request_ = true;
     return adopt_queue_entry(writer_.take_acquisition_id());
   }
 
@@ -317,7 +317,7 @@ void Contender::note_holding(const Record& found) {
 
 /// Applies the read-back rule (PROTOCOL.md, "Rules of leases") to an acquire, and repairs the first
 /// condition that fails. After the `add` of a free key, only the last case can apply.
-std::optional<Answer> Contender::secure_lease(const Record& found, const Snapshot& snapshot) {
+std::optional<Response> Contender::secure_lease(const Record& found, const Snapshot& snapshot) {
   assert(found.holds(writer_.acquisition_id()));
   const Entry& own = *found.find(writer_.acquisition_id());
   const EntryWriter::Written& written = writer_.written();
@@ -341,7 +341,7 @@ std::optional<Answer> Contender::secure_lease(const Record& found, const Snapsho
   // A write that was never answered may have raised COUNT in place of ours. Waiters would then time
   // the lease from an earlier moment than we do. So from then on our writes are not bounded, and
   // two answers in a row must show one of them ("Rules of watched leases").
-  if (writer_.unanswered() > 0 && !was_shown_before) return writer_.extend(own, lease);
+  if (writer_.unacked_writes() > 0 && !was_shown_before) return writer_.extend(own, lease);
 
   // The item would expire during the lease, or waiters would remove the entry after a shorter one.
   // Only a rewrite raises EXPIRY and LEASE_MS.
@@ -351,12 +351,12 @@ std::optional<Answer> Contender::secure_lease(const Record& found, const Snapsho
   return std::nullopt;
 }
 
-Answer Contender::rewrite_with_lease(Record record, const Snapshot& snapshot) {
+Response Contender::rewrite_with_lease(Record record, const Snapshot& snapshot) {
   Entry& own = *record.find(writer_.acquisition_id());
   ++own.count;
   own.confirmed = true;
   own.lease = std::max(own.lease, writer_.lease());
-  own.has_bounded_flag = writer_.unanswered() == 0;
+  own.has_bounded_flag = writer_.unacked_writes() == 0;
   return writer_.replace(std::move(record), snapshot.lock->cas);
 }
 
@@ -396,7 +396,7 @@ Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found
                   .confirmed = confirmed,
                   .cohort = cohort_,
                   .suffices = placement.is_only_this_server(),
-                  .unanswered = writer_.unanswered()};
+                  .unacked_writes = writer_.unacked_writes()};
   forget();
 
   // A lease is spent if its answer came so late that the caller would lose it at once.
@@ -413,12 +413,12 @@ Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found
 
 // When another client holds the lock
 
-Situation Contender::situation(const Record& found, const Answer& answer) {
+Situation Contender::situation(const Record& found, const Response& response) {
   Situation at;
   at.position = found.queue_position(writer_.acquisition_id());
   if (at.position) {
     at.is_new = !wait_.has_polled();
-    note_waiting(found, answer, at);
+    note_waiting(found, response, at);
   } else {
     // Our entry may have been granted and removed unseen. A late datagram for its id must not count
     // for the next entry (PROTOCOL.md, "Rules of the queue").
@@ -435,15 +435,15 @@ Situation Contender::situation(const Record& found, const Answer& answer) {
 
   at.may_share = may_hold_beside_others(found);
   // If our last append has left the CAS id as it was, memcached has refused it: the item is full.
-  at.append_can_succeed = entered_from_ != answer.snapshot.lock->cas.id;
+  at.append_can_succeed = entered_from_ != response.snapshot.lock->cas.id;
   const bool joins_the_holders = !at.position && at.may_share && at.append_can_succeed;
   if (!joins_the_holders) assess_wait(found, at);
   return at;
 }
 
-void Contender::note_waiting(const Record& found, const Answer& answer, const Situation& at) {
+void Contender::note_waiting(const Record& found, const Response& response, const Situation& at) {
   is_in_record_ = true;
-  wait_.note(found, *found.find(writer_.acquisition_id()), answer, writer_.written());
+  wait_.note(found, *found.find(writer_.acquisition_id()), response, writer_.written());
 
   // A holder that knows of a waiter releases by a word at once, and notifies that waiter.
   Server& server = lock_at().server();
@@ -487,12 +487,12 @@ void Contender::assess_wait(const Record& found, Situation& at) {
   last_read_ = at.is_held_here ? LastRead::held_here : LastRead::contended;
 }
 
-Answer Contender::carry_out(Action action, const Record& found, Cas cas) {
+Response Contender::carry_out(Action action, const Record& found, Cas cas) {
   switch (action) {
     case Action::enqueue: {
-      Answer answer = writer_.enqueue(wait_.begin(writer_.acquisition_id(), Clock::now()));
-      entered_from_ = answer.snapshot.sent_again ? 0 : cas.id;  // it may not have arrived
-      return answer;
+      Response response = writer_.enqueue(wait_.begin(writer_.acquisition_id(), Clock::now()));
+      entered_from_ = response.snapshot.sent_again ? 0 : cas.id;  // it may not have arrived
+      return response;
     }
     case Action::refresh_wait:
       if (needs_renewal(found, lock_at())) return writer_.replace(found, cas);
@@ -512,23 +512,23 @@ Answer Contender::carry_out(Action action, const Record& found, Cas cas) {
   return writer_.read();
 }
 
-Answer Contender::leave_queue() {
-  std::string word;
-  append_leave_word(word, writer_.acquisition_id());
+Response Contender::leave_queue() {
+  std::string log_op;
+  append_leave_op(log_op, writer_.acquisition_id());
   is_in_record_ = false;  // after an error, the entry must not be kept
-  Answer answer = writer_.append(std::move(word));
+  Response response = writer_.append(std::move(log_op));
   new_acquisition_id();
-  return answer;
+  return response;
 }
 
 Contender::Contended Contender::report_contention(Record found, const Situation& at,
-                                                  const Answer& answer) {
+                                                  const Response& response) {
   if (may_queue()) warn_of_slow_holder(lock_at(), found.entries.front());
 
   const bool is_notifiable = at.position && wait_.is_notifiable();
-  Contended result{contention_of(found, at, Clock::now() - answer.sent_at, is_notifiable)};
+  Contended result{contention_of(found, at, Clock::now() - response.sent_at, is_notifiable)};
   result.contention.poll_by = expired_.next_check();
-  busy_.emplace(std::move(found), answer.snapshot.lock->cas);
+  busy_.emplace(std::move(found), response.snapshot.lock->cas);
   return result;
 }
 
@@ -567,7 +567,7 @@ bool Contender::must_confirm_first() const {
   // thread has confirmed the grant would let a second holder begin after the grace.
   if (!spec().is_soft() || spec().options.renew) return true;
   // A late request of ours could set the END of the unconfirmed entry back.
-  if (has_unanswered_request_) return true;
+  if (has_unacked_request_) return true;
   // In a move, and for a named owner, the fencing token needs more than the datagram says.
   const bool is_moving = homes_.first() || homes_.needs_other_server(*wait_.item());
   if (is_moving || lock_request().owner.is_named()) return true;
@@ -618,13 +618,13 @@ void Contender::forget() noexcept {
 }
 
 void Contender::dequeue_async() noexcept {
-  const bool is_answered = prefetched_ && !prefetched_->error;
+  const bool has_response = prefetched_ && !prefetched_->error;
   bool may_be_there = is_in_record_ || writer_.may_have_stored();
 
   // A prefetch whose `add` has failed has usually left nothing.
-  if (is_answered && !prefetched_->answer.snapshot.as_sent) {
+  if (has_response && !prefetched_->response.snapshot.as_sent) {
     try {
-      const auto record = record_in(prefetched_->answer.snapshot.lock);
+      const auto record = record_in(prefetched_->response.snapshot.lock);
       may_be_there = record && record->includes(writer_.acquisition_id());
     } catch (const std::exception&) {  // no memory: removing a missing entry does no harm
     }
@@ -632,7 +632,7 @@ void Contender::dequeue_async() noexcept {
 
   if (may_be_there) {
     schedule_removal(lock_at(), writer_.acquisition_id(),
-                     is_in_record_ || is_answered ? WasStored::yes : WasStored::maybe);
+                     is_in_record_ || has_response ? WasStored::yes : WasStored::maybe);
   }
   forget();
 }
@@ -649,7 +649,7 @@ void Contender::shorten_unconfirmed_grants() noexcept {
 
 std::optional<QueueEntry> Contender::detach_queue_entry() noexcept {
   // The next thread would not know of the writes that may still arrive.
-  if (!is_in_record_ || writer_.unanswered() > 0) return std::nullopt;
+  if (!is_in_record_ || writer_.unacked_writes() > 0) return std::nullopt;
   QueueEntry queue_entry{lock_at(), writer_.take_acquisition_id()};
   forget();
   return queue_entry;
@@ -670,19 +670,19 @@ void Contender::adopt_queue_entry(std::string acquisition_id) {
 /// so its removal comes before all other requests, even if the guard then proves to be open.
 ///
 /// A server that shows a new epoch in each round keeps no item at all, because its memory is full.
-std::optional<Contender::Guarded> Contender::find_guard(Answer& answer) {
+std::optional<Contender::Guarded> Contender::find_guard(Response& response) {
   for (int tries = 0; tries < max_tries; ++tries) {
-    const bool has_queue_gone = is_in_record_ && !answer.snapshot.lock;  // which may mean a flush
-    if (has_queue_gone && !answer.snapshot.includes_server_item)
-      answer = writer_.read_with_server_item();
+    const bool has_queue_gone = is_in_record_ && !response.snapshot.lock;  // which may mean a flush
+    if (has_queue_gone && !response.snapshot.includes_server_item)
+      response = writer_.read_with_server_item();
 
     // The usual case: the server still has the memory for which the guard was found open.
-    const Snapshot& snapshot = answer.snapshot;
+    const Snapshot& snapshot = response.snapshot;
     const bool is_new_generation = may_be_guarded(snapshot);
     if (!is_new_generation && snapshot.incarnation == writer_.admitted_generation().incarnation)
       return std::nullopt;
 
-    if (is_new_generation) withdraw(answer);
+    if (is_new_generation) withdraw(response);
     const Admission now = lock_at().admit(snapshot, guard_);
     if (!now.is_admitted) {
       if (!snapshot.lock) forget();
@@ -692,7 +692,7 @@ std::optional<Contender::Guarded> Contender::find_guard(Answer& answer) {
 
     writer_.set_admitted_generation(now.cache_generation);
     if (!is_new_generation) return std::nullopt;
-    answer = writer_.read_with_server_item();
+    response = writer_.read_with_server_item();
   }
   raise_full(lock_at().server(), spec().key);
 }
@@ -702,10 +702,10 @@ bool Contender::may_be_guarded(const Snapshot& snapshot) const {
          !writer_.admitted_generation().is_proven_by(snapshot);
 }
 
-void Contender::withdraw(Answer& answer) {
+void Contender::withdraw(Response& response) {
   is_in_record_ = false;  // after an error, the entry must not be kept
-  if (const std::optional<Item>& item = answer.snapshot.lock) {
-    if (Record found = read(answer); found.includes(writer_.acquisition_id()))
+  if (const std::optional<Item>& item = response.snapshot.lock) {
+    if (Record found = read(response); found.includes(writer_.acquisition_id()))
       remove_entry(lock_at().server(), spec().key, writer_.acquisition_id(), found, item->cas);
   }
   new_acquisition_id();
@@ -760,23 +760,23 @@ Contender::Attempt Contender::check_other_home(Granted&& granted, const Admissio
 
 // An owner that several processes share (OwnerId::named())
 
-std::optional<Answer> Contender::join_named_owner(const Record& found, const Snapshot& snapshot) {
+std::optional<Response> Contender::join_named_owner(const Record& found, const Snapshot& snapshot) {
   const Entry& own = *found.find(writer_.acquisition_id());
   if (!own.fence) return propose_fencing_token(snapshot);
 
   // The owner holds the lock now, so other reservations for it are removed.
-  std::string words;
+  std::string log_ops;
   for (const Entry& one : std::span(found.entries).first(found.holders())) {
     const bool is_its_own = one.owner() == own.owner() && one.capacity == own.capacity;
-    if (one.reserved && is_its_own) append_removal_word(words, one.acquisition_id, one.count);
+    if (one.reserved && is_its_own) append_removal_op(log_ops, one.acquisition_id, one.count);
   }
-  if (words.empty()) return std::nullopt;
-  return writer_.append(std::move(words));
+  if (log_ops.empty()) return std::nullopt;
+  return writer_.append(std::move(log_ops));
 }
 
 /// All members use the first token that one of them writes (PROTOCOL.md, "Rules of fencing
 /// tokens").
-std::optional<Answer> Contender::propose_fencing_token(const Snapshot& snapshot) {
+std::optional<Response> Contender::propose_fencing_token(const Snapshot& snapshot) {
   if (!snapshot.includes_server_item) return writer_.read_with_server_item();
   const Admission now = lock_at().admit(snapshot, RestartGuard::off);
   if (now.cache_generation.incarnation != snapshot.incarnation) {
@@ -790,26 +790,26 @@ std::optional<Answer> Contender::propose_fencing_token(const Snapshot& snapshot)
   if (seen && (homes_.needs_other_server(*seen) || homes_.is_second_outdated(*seen)))
     return std::nullopt;
 
-  std::string word;
-  append_fence_word(word, writer_.acquisition_id(),
-                    homes_.fence_or({homes_.fencing_epoch(now), snapshot.lock->cas.id}));
-  return writer_.append(std::move(word));
+  std::string log_op;
+  append_fence_op(log_op, writer_.acquisition_id(),
+                  homes_.fence_or({homes_.fencing_epoch(now), snapshot.lock->cas.id}));
+  return writer_.append(std::move(log_op));
 }
 
 // The keys of a set, which share their first round trip
 
 bool Contender::prefetch(Server& server, std::span<Contender* const> all) noexcept {
-  bool is_answered = true;
+  bool has_response = true;
   for_each_part(all, Server::max_locks, [&](std::span<Contender* const> part) {
     try {
       prefetch_in_one_request(server, part);
     } catch (...) {
-      is_answered = false;
+      has_response = false;
       for (Contender* one : part)
         one->prefetched_ = Prefetched{{}, current_error_for(one->spec().key)};
     }
   });
-  return is_answered;
+  return has_response;
 }
 
 void Contender::prefetch_in_one_request(Server& server, std::span<Contender* const> all) {
@@ -833,15 +833,15 @@ void Contender::prefetch_in_one_request(Server& server, std::span<Contender* con
   // After a restart, entries must leave at once: see find_guard(). Most keys would reach that only
   // after the first key has set the server up again.
   std::erase_if(senders, [](const Contender* one) {
-    return !one->may_be_guarded(one->prefetched_->answer.snapshot);
+    return !one->may_be_guarded(one->prefetched_->response.snapshot);
   });
   release_prefetched(server, senders);
 }
 
-Answer Contender::take_prefetched_answer() {
+Response Contender::take_prefetched_response() {
   Prefetched prefetched = *std::exchange(prefetched_, std::nullopt);
   if (prefetched.error) std::rethrow_exception(prefetched.error);
-  return std::move(prefetched.answer);
+  return std::move(prefetched.response);
 }
 
 /// After a stall, the background may not have removed those entries yet. Each acquire would remove
@@ -850,13 +850,13 @@ void Contender::replace_released(Server& server, std::span<Contender* const> all
   std::vector<Contender*> senders;
   std::vector<Server::Write> requests;
   for (Contender* one : all) {
-    const Snapshot& snapshot = one->prefetched_->answer.snapshot;
+    const Snapshot& snapshot = one->prefetched_->response.snapshot;
     const auto record = snapshot.as_sent ? std::nullopt : record_in(snapshot.lock);
     const bool has_one_entry = record && record->entries.size() == 1;
     if (!has_one_entry || !was_released(record->entries.front().acquisition_id)) continue;
 
     Server::Write& request = requests.emplace_back(one->writer_.prepare_add());
-    request.how = Server::How::cas;
+    request.command = Server::Command::cas;
     request.cas = snapshot.lock->cas;
     senders.push_back(one);
   }
@@ -879,11 +879,11 @@ void Contender::release_prefetched(Server& server, std::span<Contender* const> a
     std::vector<Contender*> alone;
     std::vector<Server::Write> requests;
     for (Contender* one : all) {
-      if (!one->prefetched_ || !one->prefetched_->answer.snapshot.as_sent) continue;
+      if (!one->prefetched_ || !one->prefetched_->response.snapshot.as_sent) continue;
       alone.push_back(one);
       requests.push_back({.key = &one->spec().key,
-                          .how = Server::How::remove,
-                          .cas = one->prefetched_->answer.snapshot.lock->cas});
+                          .command = Server::Command::remove,
+                          .cas = one->prefetched_->response.snapshot.lock->cas});
     }
     std::vector<Snapshot> found;
     if (!requests.empty()) found = server.write_and_read_all(requests);
@@ -912,7 +912,7 @@ std::optional<Granted> acquire_at_second_home(LockAt lock, std::string label, Ho
                                               KeptFence fence, milliseconds lease) {
   OwnerId owner = lock->options.owner;
   Contender second(
-      {std::move(lock), std::move(owner), std::move(label), lease}, [] {}, Waiting::nothing);
+      {std::move(lock), std::move(owner), std::move(label), lease}, [] {}, WaitMode::no_wait);
   second.homes().set_first(std::move(first), 0, fence);
   second.skip_restart_guard();
   auto result = second.try_acquire({.until = Contender::do_not_queue});

@@ -21,7 +21,7 @@ namespace memcachedlock::detail {
 [[nodiscard]] Record record_of(const LockRequest& lock_request, const std::string& acquisition_id);
 
 /// The Snapshot that a request has found, and when the request was sent.
-struct Answer {
+struct Response {
   Snapshot snapshot;
   Clock::time_point sent_at{};
   std::optional<Record> record = {};  ///< in `snapshot`, if another thread has read it already
@@ -58,7 +58,7 @@ class EntryWriter {
   };
   [[nodiscard]] const Written& written() const noexcept { return written_; }
   /// How many writes that raise the entry's COUNT were never answered.
-  [[nodiscard]] unsigned unanswered() const noexcept { return unanswered_; }
+  [[nodiscard]] unsigned unacked_writes() const noexcept { return unacked_writes_; }
   /// Goes on with an entry that another thread has written.
   void take_over(std::string acquisition_id, const Written& written) noexcept;
 
@@ -72,40 +72,40 @@ class EntryWriter {
   }
 
   /// Only reads the record, which costs least.
-  Answer read();
-  Answer read_with_server_item();
+  Response read();
+  Response read_with_server_item();
   /// Makes a record in which we hold the lock alone, if there is no record yet.
-  Answer add();
+  Response add();
   /// add() in two parts, for several that are sent together.
   [[nodiscard]] Server::Write prepare_add();
-  [[nodiscard]] Answer accept_add(Snapshot&& found, Clock::time_point sent_at);
+  [[nodiscard]] Response accept_add(Snapshot&& found, Clock::time_point sent_at);
   /// Joins the queue for `length`. The entry holds the lock at once if its mode is compatible with
   /// all entries before it.
-  Answer enqueue(std::chrono::milliseconds length);
+  Response enqueue(std::chrono::milliseconds length);
   /// enqueue(), or add() if there is no record.
-  Answer enqueue_or_add(std::chrono::milliseconds length);
+  Response enqueue_or_add(std::chrono::milliseconds length);
   /// Begins the lease or the wait of the entry anew. `own` is the entry as it was found.
-  Answer extend(const Entry& own, std::chrono::milliseconds length);
-  Answer append(std::string words);
+  Response extend(const Entry& own, std::chrono::milliseconds length);
+  Response append(std::string log_ops);
   /// Replaces the record. If we hold the lock in it, our lease begins.
-  Answer replace(Record record, const Cas& cas);
+  Response replace(Record record, const Cas& cas);
 
   /// Returns the record that came back, once. Returns nothing if this version can't read it.
-  [[nodiscard]] std::optional<Record> take_record(Answer& answer);
+  [[nodiscard]] std::optional<Record> take_record(Response& response);
 
  private:
   /// The request that appends the entry, which may wait for `length`.
-  [[nodiscard]] Server::Write entry_word(std::chrono::milliseconds length) const;
-  Answer send(const Server::Write& write);
+  [[nodiscard]] Server::Write enqueue_request(std::chrono::milliseconds length) const;
+  Response send(const Server::Write& write);
   /// send() for a write that may raise COUNT.
-  Answer send_counted(const Server::Write& write);
+  Response send_counted(const Server::Write& write);
 
   LockRequest lock_request_;
   const LockAt& lock_ = lock_request_.lock;
   std::string acquisition_id_;
   CacheGeneration admitted_generation_;
   bool stored_ = false;
-  unsigned unanswered_ = 0;
+  unsigned unacked_writes_ = 0;
   Written written_;
   std::optional<Record> sent_;  // the last whole record that was written
 };

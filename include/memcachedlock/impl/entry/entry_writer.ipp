@@ -47,7 +47,7 @@ void EntryWriter::new_acquisition_id() {
   std::string next = next_acquisition_id();  // may throw, so before a change
   retire_acquisition_id();
   acquisition_id_ = std::move(next);
-  unanswered_ = 0;
+  unacked_writes_ = 0;
 }
 
 void EntryWriter::retire_acquisition_id() noexcept {
@@ -61,15 +61,15 @@ void EntryWriter::take_over(std::string acquisition_id, const Written& written) 
   written_ = written;
 }
 
-Answer EntryWriter::read() {
-  Answer answer{{}, Clock::now()};
-  answer.snapshot = lock_.server().read_lock(lock_->key);
-  return answer;
+Response EntryWriter::read() {
+  Response response{{}, Clock::now()};
+  response.snapshot = lock_.server().read_lock(lock_->key);
+  return response;
 }
 
-Answer EntryWriter::read_with_server_item() { return send({.key = &lock_->key}); }
+Response EntryWriter::read_with_server_item() { return send({.key = &lock_->key}); }
 
-Answer EntryWriter::send(const Server::Write& write) {
+Response EntryWriter::send(const Server::Write& write) {
   const auto sent_at = Clock::now();
   // Many readers may come at once, before any of them has seen the others in the record.
   const bool expects_crowd =
@@ -77,88 +77,88 @@ Answer EntryWriter::send(const Server::Write& write) {
   return {write_record(lock_.server(), write, expects_crowd), sent_at};
 }
 
-Answer EntryWriter::send_counted(const Server::Write& write) {
-  ++unanswered_;
-  Answer answer = send(write);
-  if (!answer.snapshot.sent_again) --unanswered_;
-  return answer;
+Response EntryWriter::send_counted(const Server::Write& write) {
+  ++unacked_writes_;
+  Response response = send(write);
+  if (!response.snapshot.sent_again) --unacked_writes_;
+  return response;
 }
 
 Server::Write EntryWriter::prepare_add() {
   sent_ = record_of(lock_request_, acquisition_id_);
   return {.key = &lock_->key,
-          .how = Server::How::add,
+          .command = Server::Command::add,
           .record = &*sent_,
           .lifetime = lease_lifetime(acquisition_id_, lock_request_),
           .incarnation = admitted_generation_.incarnation,
           .stored = &stored_};
 }
 
-Answer EntryWriter::accept_add(Snapshot&& found, Clock::time_point sent_at) {
+Response EntryWriter::accept_add(Snapshot&& found, Clock::time_point sent_at) {
   written_ = {.started = sent_at, .end = sent_->entries.front().end, .with_expiry = true};
   return {std::move(found), sent_at};
 }
 
-Answer EntryWriter::add() {
-  Answer answer = send(prepare_add());
-  return accept_add(std::move(answer.snapshot), answer.sent_at);
+Response EntryWriter::add() {
+  Response response = send(prepare_add());
+  return accept_add(std::move(response.snapshot), response.sent_at);
 }
 
-Server::Write EntryWriter::entry_word(milliseconds length) const {
+Server::Write EntryWriter::enqueue_request(milliseconds length) const {
   Entry entry = entry_of(lock_request_, acquisition_id_);
   entry.end = end_when_sent;
   entry.notify_address = std::string(address_when_sent);  // g++ 12 warns falsely about assign()
-  Server::Write write{.key = &lock_->key, .how = Server::How::append, .wait = length};
-  append_entry_word(write.words, entry);
+  Server::Write write{.key = &lock_->key, .command = Server::Command::append, .wait = length};
+  append_entry_op(write.log_ops, entry);
   return write;
 }
 
-Answer EntryWriter::enqueue(milliseconds length) {
-  Server::Write write = entry_word(length);
+Response EntryWriter::enqueue(milliseconds length) {
+  Server::Write write = enqueue_request(length);
   write.incarnation = admitted_generation_.incarnation;
   write.stored = &stored_;
   write.is_sent_once = true;
-  Answer answer = send(write);
-  written_ = {.started = answer.sent_at, .end = answer.snapshot.end};
-  return answer;
+  Response response = send(write);
+  written_ = {.started = response.sent_at, .end = response.snapshot.end};
+  return response;
 }
 
-Answer EntryWriter::enqueue_or_add(milliseconds length) {
+Response EntryWriter::enqueue_or_add(milliseconds length) {
   Server::Write write = prepare_add();
-  write.how = Server::How::append_or_add;
-  write.words = entry_word(length).words;
+  write.command = Server::Command::append_or_add;
+  write.log_ops = enqueue_request(length).log_ops;
   write.wait = length;
   write.is_sent_once = true;
-  Answer answer = send(write);
-  if (answer.snapshot.as_sent) return accept_add(std::move(answer.snapshot), answer.sent_at);
-  written_ = {.started = answer.sent_at, .end = answer.snapshot.end};
-  return answer;
+  Response response = send(write);
+  if (response.snapshot.as_sent) return accept_add(std::move(response.snapshot), response.sent_at);
+  written_ = {.started = response.sent_at, .end = response.snapshot.end};
+  return response;
 }
 
-Answer EntryWriter::extend(const Entry& own, milliseconds length) {
+Response EntryWriter::extend(const Entry& own, milliseconds length) {
   Server::Write write{
-      .key = &lock_->key, .how = Server::How::append, .wait = length, .stored = &stored_};
+      .key = &lock_->key, .command = Server::Command::append, .wait = length, .stored = &stored_};
   // An entry that was taken over from another thread has the lease of that thread.
-  const bool is_bounded = unanswered_ == 0 && lease() <= own.lease;
-  append_lease_word(write.words, acquisition_id_, end_when_sent, is_bounded);
-  Answer answer = send_counted(write);
-  written_ = {.started = answer.sent_at,
-              .end = answer.snapshot.end,
+  const bool is_bounded = unacked_writes_ == 0 && lease() <= own.lease;
+  append_lease_op(write.log_ops, acquisition_id_, end_when_sent, is_bounded);
+  Response response = send_counted(write);
+  written_ = {.started = response.sent_at,
+              .end = response.snapshot.end,
               .count = own.count + 1,
               .is_bounded = is_bounded};
-  return answer;
+  return response;
 }
 
-Answer EntryWriter::append(std::string words) {
+Response EntryWriter::append(std::string log_ops) {
   return send({.key = &lock_->key,
-               .how = Server::How::append,
-               .words = std::move(words),
+               .command = Server::Command::append,
+               .log_ops = std::move(log_ops),
                .stored = &stored_});
 }
 
-Answer EntryWriter::replace(Record record, const Cas& cas) {
+Response EntryWriter::replace(Record record, const Cas& cas) {
   sent_ = std::move(record);
-  sent_->words = sent_->entries.size();
+  sent_->op_count = sent_->entries.size();
   const milliseconds needed = min_lifetime(*lock_, lease());
   Lifetime lifetime{{}, lease(), std::max(max_lifetime(needed), same_lifetime(*sent_).item)};
   const Entry* const own = sent_->find(acquisition_id_);
@@ -168,26 +168,26 @@ Answer EntryWriter::replace(Record record, const Cas& cas) {
     if (sent_->entries.size() == 1)
       lifetime.item = lease_lifetime(acquisition_id_, lock_request_).item;
   }
-  Answer answer = send_counted({.key = &lock_->key,
-                                .how = Server::How::cas,
-                                .record = &*sent_,
-                                .lifetime = lifetime,
-                                .cas = cas,
-                                .stored = &stored_});
+  Response response = send_counted({.key = &lock_->key,
+                                    .command = Server::Command::cas,
+                                    .record = &*sent_,
+                                    .lifetime = lifetime,
+                                    .cas = cas,
+                                    .stored = &stored_});
   if (holds)
-    written_ = {.started = answer.sent_at,
+    written_ = {.started = response.sent_at,
                 .end = own->end,
                 .count = own->count,
                 .with_expiry = true,
                 .is_bounded = own->is_bounded()};
-  return answer;
+  return response;
 }
 
-std::optional<Record> EntryWriter::take_record(Answer& answer) {
-  if (answer.record) return std::exchange(answer.record, std::nullopt);
+std::optional<Record> EntryWriter::take_record(Response& response) {
+  if (response.record) return std::exchange(response.record, std::nullopt);
   // Nearly always, this is the record that was just sent.
-  if (answer.snapshot.as_sent) return std::exchange(sent_, std::nullopt);
-  return record_in(answer.snapshot.lock);
+  if (response.snapshot.as_sent) return std::exchange(sent_, std::nullopt);
+  return record_in(response.snapshot.lock);
 }
 
 }  // namespace memcachedlock::detail

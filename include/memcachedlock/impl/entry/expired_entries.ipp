@@ -157,11 +157,11 @@ std::optional<Record> ExpiredEntries::rest_of(const Record& found, std::uint64_t
 }
 
 std::string ExpiredEntries::removals() const {
-  std::string words;
+  std::string log_ops;
   for (std::size_t at = 0; at < std::min(most_removals, expired_.size()); ++at) {
-    append_removal_word(words, expired_[at].first, expired_[at].second);
+    append_removal_op(log_ops, expired_[at].first, expired_[at].second);
   }
-  return words;
+  return log_ops;
 }
 
 /// The short lease of such a holder began before `record` was read, so it ends before the new END.

@@ -40,8 +40,8 @@ struct Granted {
   std::chrono::milliseconds lease{0};  ///< `grace` at most, until it is `confirmed`
   bool confirmed = true;
   Cohort cohort = {};
-  bool suffices = true;     ///< the lock need not be held at another server
-  unsigned unanswered = 0;  ///< as in HeldEntry
+  bool suffices = true;         ///< the lock need not be held at another server
+  unsigned unacked_writes = 0;  ///< as in HeldEntry
 
   /// Returns the fencing token that all members of a named owner use; {0, 0} if they have none yet.
   [[nodiscard]] FencingToken agreed_token() const;
@@ -108,7 +108,7 @@ struct HeldEntry {
   Record record MCL_GUARDED_BY(mutex);
   Cas cas MCL_GUARDED_BY(mutex);
   /// How many writes of this entry were never answered. They may raise its COUNT at any time.
-  unsigned unanswered MCL_GUARDED_BY(mutex);
+  unsigned unacked_writes MCL_GUARDED_BY(mutex);
   bool confirmed MCL_GUARDED_BY(mutex);
   CacheGeneration cache_generation MCL_GUARDED_BY(mutex);  ///< in which the entry was last seen
   /// The start of the server from which the entry has come back, until its next renewal; else 0.

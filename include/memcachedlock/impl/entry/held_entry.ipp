@@ -57,7 +57,8 @@ void remove_together(std::span<HeldEntry* const> entries,
     if (!refresh(entry, before[at])) {
       outcomes[at] = Release::lost;
     } else if (entry.is_alone()) {
-      removals.push_back({.key = &entry.lock->key, .how = Server::How::remove, .cas = entry.cas});
+      removals.push_back(
+          {.key = &entry.lock->key, .command = Server::Command::remove, .cas = entry.cas});
       removed.push_back(at);
     }
   }
@@ -91,7 +92,7 @@ HeldEntry::HeldEntry(Granted&& granted)
       until(granted.end()),
       record(std::move(granted.record)),
       cas(granted.cas),
-      unanswered(granted.unanswered),
+      unacked_writes(granted.unacked_writes),
       confirmed(granted.confirmed),
       cache_generation{granted.incarnation, home.item().id} {
   lock->stats.note_holder(lock->list_hash);
@@ -116,7 +117,7 @@ Release HeldEntry::release() {
   // If the server has kept its memory, an entry that is gone may count as removed by us. That does
   // not hold after a lapse, in which a waiter may have removed it.
   return remove_entry(lock.server(), lock->key, acquisition_id, record, cas,
-                      expects_others ? RemoveBy::word : RemoveBy::deletion_first,
+                      expects_others ? RemoveBy::append : RemoveBy::deletion_first,
                       has_lapsed() ? CacheGeneration{} : cache_generation);
 }
 
@@ -128,7 +129,7 @@ bool HeldEntry::send_release() {
   Server& server = lock.server();
   if (server.is_busy()) {
     const Snapshot found =
-        server.write_and_read({.key = &lock->key, .how = Server::How::remove, .cas = cas});
+        server.write_and_read({.key = &lock->key, .command = Server::Command::remove, .cas = cas});
     return !refresh(*this, found);
   }
 

@@ -37,7 +37,7 @@ class QueueWait {
   [[nodiscard]] std::chrono::milliseconds prolong();
 
   /// Takes note of a poll that has shown our entry `own` waiting in `found`.
-  void note(const Record& found, const Entry& own, const Answer& answer,
+  void note(const Record& found, const Entry& own, const Response& response,
             const EntryWriter::Written& written);
   [[nodiscard]] bool has_polled() const noexcept { return polled_ != Clock::time_point{}; }
   /// Whether this waiter can be notified, and notifications usually arrive.

@@ -37,9 +37,9 @@ milliseconds QueueWait::prolong() {
   return length_;
 }
 
-void QueueWait::note(const Record& found, const Entry& own, const Answer& answer,
+void QueueWait::note(const Record& found, const Entry& own, const Response& response,
                      const EntryWriter::Written& written) {
-  polled_ = answer.sent_at;
+  polled_ = response.sent_at;
   item_lasts_ = found.expiry != 0 && found.expiry >= lock_.server().clock().end_of(grace);
   is_reachable_ = own.notify_address != "-";
   if (own.end == 0) {
@@ -47,9 +47,9 @@ void QueueWait::note(const Record& found, const Entry& own, const Answer& answer
   } else if (own.end >= written.end && own.count >= written.count) {
     until_ = written.started + length_;
   }
-  if (!answer.snapshot.includes_server_item || item_) return;
-  item_ = answer.snapshot.server_item;
-  incarnation_ = answer.snapshot.incarnation;
+  if (!response.snapshot.includes_server_item || item_) return;
+  item_ = response.snapshot.server_item;
+  incarnation_ = response.snapshot.incarnation;
 }
 
 bool QueueWait::is_notifiable() const {

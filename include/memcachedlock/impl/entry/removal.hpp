@@ -20,7 +20,7 @@ constexpr int max_patient_tries = 1'000;
 /// How a removal begins.
 enum class RemoveBy {
   deletion_first,  ///< deletes the item if the caller's record has no other entry
-  word             ///< appends `-ID` at once, because the caller's CAS id is probably stale
+  append           ///< appends `-ID` at once, because the caller's CAS id is probably stale
 };
 
 /// Removes the entry `acquisition_id` from the lock's record. If no other entry is left, deletes

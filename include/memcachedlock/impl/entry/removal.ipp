@@ -13,9 +13,10 @@ namespace memcachedlock::detail {
 
 namespace {
 
-Snapshot append(Server& server, const Key& key, std::string words) {
-  return write_record(server, {.key = &key, .how = Server::How::append, .words = std::move(words)},
-                      KeyStats::of(key).is_crowded());
+Snapshot append(Server& server, const Key& key, std::string log_ops) {
+  return write_record(
+      server, {.key = &key, .command = Server::Command::append, .log_ops = std::move(log_ops)},
+      KeyStats::of(key).is_crowded());
 }
 
 /// One call of remove_entry(). Each step returns the outcome, or nothing if the entry is still
@@ -44,7 +45,7 @@ class Remover {
         if (is_alone() && !is_stuck) continue;
       }
 
-      if (const auto outcome = leave_by_word()) return *outcome;
+      if (const auto outcome = leave_by_append()) return *outcome;
       // The item is too large for another word.
       if (const auto outcome = rewrite_without_entry()) return *outcome;
     }
@@ -71,8 +72,8 @@ class Remover {
     return std::nullopt;
   }
 
-  std::optional<Release> leave_by_word() {
-    const Snapshot snapshot = append(server_, key_, leave_words());
+  std::optional<Release> leave_by_append() {
+    const Snapshot snapshot = append(server_, key_, leave_ops());
     auto found = record_in(snapshot.lock, id_);
 
     // If there is no item, other clients may have acquired the lock after our word, and deleted the
@@ -94,19 +95,19 @@ class Remover {
     tidy_record(server_, key_, *found, cas_);
 
     // Our word is gone if another client has rewritten the record, or after a flush.
-    const bool shows_our_word = found->was_present.has_value();
-    if (shows_our_word && *found->was_present) return Release::released;
-    if (snapshot.sent_again || !shows_our_word) may_be_done_ = true;
+    const bool shows_our_op = found->was_present.has_value();
+    if (shows_our_op && *found->was_present) return Release::released;
+    if (snapshot.sent_again || !shows_our_op) may_be_done_ = true;
     return outcome_if_gone(snapshot);
   }
 
   /// A holder also says how long it has held the lock, by which waiters choose their pauses.
-  [[nodiscard]] std::string leave_words() const {
+  [[nodiscard]] std::string leave_ops() const {
     const HoldStatistics hold = KeyStats::of(key_).after_release(record_.hold);
-    std::string words;
-    append_leave_word(words, id_);
-    if (record_.holds(id_) && hold.usual.count() != 0) append_hold_word(words, hold);
-    return words;
+    std::string log_ops;
+    append_leave_op(log_ops, id_);
+    if (record_.holds(id_) && hold.usual.count() != 0) append_hold_stats_op(log_ops, hold);
+    return log_ops;
   }
 
   std::optional<Release> rewrite_without_entry() {
@@ -143,7 +144,7 @@ void tidy_record(Server& server, const Key& key, const Record& found, const Cas&
   if (!is_empty && !found.is_long()) return;
   Record shorter = found;
   const Server::Write write{.key = &key,
-                            .how = is_empty ? Server::How::remove : Server::How::cas,
+                            .command = is_empty ? Server::Command::remove : Server::Command::cas,
                             .record = is_empty ? nullptr : &shorter,
                             .lifetime = same_lifetime(shorter),
                             .cas = cas};
@@ -160,9 +161,9 @@ Release remove_entry(Server& server, const Key& key, const std::string& acquisit
 
 bool remove_foreign_entry(Server& server, const Key& key, const std::string& acquisition_id,
                           std::uint64_t count) {
-  std::string word;
-  append_removal_word(word, acquisition_id, count);
-  const Snapshot snapshot = append(server, key, std::move(word));
+  std::string log_op;
+  append_removal_op(log_op, acquisition_id, count);
+  const Snapshot snapshot = append(server, key, std::move(log_op));
   const auto found = record_in(snapshot.lock);
   if (!found || found->includes(acquisition_id)) return false;
   server.notifier().notify_holders(*found, snapshot);

@@ -51,7 +51,7 @@ bool may_reuse(const HeldEntry& own, const LocalQueue::Claim& next, const Cohort
   if (is_used_up(cohort) || !may_hand_over(own, next, cohort)) return false;
 
   // A renewal that was not answered may still arrive, during the next call.
-  if (own.unanswered > 0) return false;
+  if (own.unacked_writes > 0) return false;
 
   // The servers have admitted the entry for our client and our `timeout`.
   const LockAt& theirs = next.lock_request().lock;
@@ -99,7 +99,7 @@ Handoff write_handoff(const HeldEntry& own, const LockRequest& lock_request,
   if (own.record.entries.size() == 1) {
     Record record = record_of(lock_request, acquisition_id);
     record.hold = hold;
-    write.how = Server::How::cas;
+    write.command = Server::Command::cas;
     write.record = &record;
     write.lifetime = lease_lifetime(acquisition_id, lock_request);
     handoff.with_expiry = true;
@@ -109,10 +109,10 @@ Handoff write_handoff(const HeldEntry& own, const LockRequest& lock_request,
   } else {
     Entry entry = entry_of(lock_request, acquisition_id);
     entry.end = end_when_sent;
-    write.how = Server::How::append;
+    write.command = Server::Command::append;
     write.wait = entry.lease;
-    append_handoff_word(write.words, own.acquisition_id, entry);
-    if (hold.usual.count() != 0) append_hold_word(write.words, hold);
+    append_handoff_op(write.log_ops, own.acquisition_id, entry);
+    if (hold.usual.count() != 0) append_hold_stats_op(write.log_ops, hold);
     handoff.snapshot = server.write_and_read(write);
     handoff.end = handoff.snapshot.end;
   }

@@ -45,14 +45,14 @@ class LeaseRenewal {
  private:
   /// A word is appended, which never conflicts with other writers. A record replaces the whole item
   /// by `cas`, and sets the item's expiry.
-  enum class Way { any, word, record };
+  enum class Way { any, log_op, record };
 
   /// `end` is the END that was written.
   [[nodiscard]] Verdict judge_write(std::int64_t end);
   /// Whether the entry should get a higher LEASE_MS, which only a record can write.
   [[nodiscard]] bool outgrows(const Entry& entry) const;
   [[nodiscard]] Way way_after_failure(const Entry& entry);
-  [[nodiscard]] Server::Write word(const Entry& entry) const;
+  [[nodiscard]] Server::Write append_request(const Entry& entry) const;
   [[nodiscard]] Server::Write whole_record();
 
   HeldEntry* own_;

@@ -21,7 +21,7 @@ Server::Write LeaseRenewal::next() {
   HeldEntry& own = *own_;
   own.mutex.assert_held();
   // Waiters count the lease from a rise of COUNT, so an earlier rise must not pass for this one.
-  if (own.unanswered > 0 && !began_) return {.key = &own.lock->key};
+  if (own.unacked_writes > 0 && !began_) return {.key = &own.lock->key};
   assert(own.record.includes(own.acquisition_id));
   const Entry& entry = *own.record.find(own.acquisition_id);
 
@@ -33,8 +33,8 @@ Server::Write LeaseRenewal::next() {
   const bool needs_record = way_ == Way::record || own.is_alone() || own.record.expiry == 0;
   is_record_ = needs_record || (way_ == Way::any && wants_record && may_cas);
   count_ = entry.count + 1;
-  ++own.unanswered;
-  return is_record_ ? whole_record() : word(entry);
+  ++own.unacked_writes;
+  return is_record_ ? whole_record() : append_request(entry);
 }
 
 bool LeaseRenewal::outgrows(const Entry& entry) const {
@@ -46,20 +46,21 @@ LeaseRenewal::Way LeaseRenewal::way_after_failure(const Entry& entry) {
   if (way_ == Way::record || !is_record_) return Way::record;
   // A first record fails whenever a waiter has joined since our last read. After a word, waiters
   // could not time a dead holder (PROTOCOL.md, "Rules of growing leases").
-  return outgrows(entry) && ++failed_records_ < 2 ? Way::any : Way::word;
+  return outgrows(entry) && ++failed_records_ < 2 ? Way::any : Way::log_op;
 }
 
-Server::Write LeaseRenewal::word(const Entry& entry) const {
-  Server::Write request{.key = &own_->lock->key, .how = Server::How::append, .wait = lease_};
+Server::Write LeaseRenewal::append_request(const Entry& entry) const {
+  Server::Write request{
+      .key = &own_->lock->key, .command = Server::Command::append, .wait = lease_};
   const bool has_bounded_flag = lease_ <= entry.lease;
   if (reserves_) {
-    append_reserve_word(request.words, entry.acquisition_id, entry.count, end_when_sent,
-                        has_bounded_flag);
+    append_reserve_op(request.log_ops, entry.acquisition_id, entry.count, end_when_sent,
+                      has_bounded_flag);
     return request;
   }
-  append_lease_word(request.words, entry.acquisition_id, end_when_sent, has_bounded_flag);
+  append_lease_op(request.log_ops, entry.acquisition_id, end_when_sent, has_bounded_flag);
   if (!entry.fence && entry.owner() == "-")
-    append_fence_word(request.words, entry.acquisition_id, own_->fence);  // for inspect()
+    append_fence_op(request.log_ops, entry.acquisition_id, own_->fence);  // for inspect()
   return request;
 }
 
@@ -67,7 +68,7 @@ Server::Write LeaseRenewal::whole_record() {
   HeldEntry& own = *own_;
   own.mutex.assert_held();
   Server::Write request{
-      .key = &own.lock->key, .how = Server::How::cas, .record = &sent_, .cas = own.cas};
+      .key = &own.lock->key, .command = Server::Command::cas, .record = &sent_, .cas = own.cas};
   const milliseconds needed = reserves_ ? lease_ : min_lifetime(*own.lock, lease_);
   request.lifetime = {own.acquisition_id, lease_, max_lifetime(needed)};
   // The item of a shared lock lives longer, because others may join at any time and rely on its
@@ -93,8 +94,8 @@ LeaseRenewal::Verdict LeaseRenewal::judge(Clock::time_point sent_at, const Snaps
   HeldEntry& own = *own_;
   own.mutex.assert_held();
   const bool has_written = count_ != 0;
-  assert(!has_written || own.unanswered > 0);
-  if (has_written && !found.sent_again) --own.unanswered;
+  assert(!has_written || own.unacked_writes > 0);
+  if (has_written && !found.sent_again) --own.unacked_writes;
   if (!began_) began_ = sent_at;
 
   auto record = record_in(found.lock);
@@ -124,7 +125,7 @@ LeaseRenewal::Verdict LeaseRenewal::judge_write(std::int64_t end) {
 
   // A late word may have raised COUNT in place of ours, and waiters may have seen that as bounded.
   // So two answers in a row must show the write ("Rules of watched leases").
-  const bool is_in_doubt = own.unanswered > 0 && entry.lease < lease_;
+  const bool is_in_doubt = own.unacked_writes > 0 && entry.lease < lease_;
   if (is_first_sight && is_in_doubt) return Verdict::again;
   if (has_landed && item_lasts) return Verdict::landed;
 

@@ -38,7 +38,7 @@ class LockReclaim {
   enum class Step { read, add, displace, join, prolong, write_token };
 
   [[nodiscard]] Server::Write next();
-  void answer(const Snapshot& found, bool is_late);
+  void handle_response(const Snapshot& found, bool is_late);
   void found_own(Record record, const Snapshot& found, bool is_late);
   /// Chooses how the entry is written into what `found` shows.
   void choose_step(const std::optional<Record>& record, const Snapshot& found);

@@ -65,7 +65,7 @@ void LockReclaim::run(std::span<LockReclaim> all, milliseconds limit) {
     requests.push_back({.key = &memo});
     const std::vector<Snapshot> found = first.server().write_and_read_all(requests, limit);
     const bool is_late = has_granted(found.back());
-    for (std::size_t at = 0; at < open.size(); ++at) open[at]->answer(found[at], is_late);
+    for (std::size_t at = 0; at < open.size(); ++at) open[at]->handle_response(found[at], is_late);
   }
 }
 
@@ -81,7 +81,7 @@ Entry LockReclaim::entry_to_write() const {
   Entry entry = *own.record.find(own.acquisition_id);
   entry.end = own.lock.server().clock().end_of(time_left());
   entry.has_bounded_flag = entry.is_bounded();
-  entry.count += 1 + 2 * own.unanswered;  // each may have been sent twice
+  entry.count += 1 + 2 * own.unacked_writes;  // each may have been sent twice
   entry.confirmed = true;
   // The entry may come too late, and no member of its owner may take its fencing token then.
   entry.fence = entry.owner() == "-" ? own.fence : FencingToken{};
@@ -98,7 +98,7 @@ Server::Write LockReclaim::next() {
     case Step::displace:
       sent_ = Record();
       sent_.entries = {entry_to_write()};
-      write.how = step_ == Step::add ? Server::How::add : Server::How::cas;
+      write.command = step_ == Step::add ? Server::Command::add : Server::Command::cas;
       write.cas = displaced_;
       write.record = &sent_;
       write.lifetime = {own.acquisition_id, left,
@@ -107,21 +107,21 @@ Server::Write LockReclaim::next() {
       own.was_sent_again = true;
       break;
     case Step::join:
-      write.how = Server::How::append;
-      append_whole_entry(write.words, entry_to_write());
+      write.command = Server::Command::append;
+      append_whole_entry(write.log_ops, entry_to_write());
       own.is_reclaiming.store(true);
       own.was_sent_again = true;
       break;
     case Step::prolong:
       sent_ = own.record;
-      write.how = Server::How::cas;
+      write.command = Server::Command::cas;
       write.record = &sent_;
       write.lifetime.item = max_lifetime(left);
       write.cas = own.cas;
       break;
     case Step::write_token:
-      write.how = Server::How::append;
-      append_fence_word(write.words, own.acquisition_id, own.fence);
+      write.command = Server::Command::append;
+      append_fence_op(write.log_ops, own.acquisition_id, own.fence);
       break;
     case Step::read:
       break;
@@ -129,7 +129,7 @@ Server::Write LockReclaim::next() {
   return write;
 }
 
-void LockReclaim::answer(const Snapshot& found, bool is_late) {
+void LockReclaim::handle_response(const Snapshot& found, bool is_late) {
   HeldEntry& own = *own_;
   own.mutex.assert_held();
   // A record that our `add` has written comes back without its value.

@@ -105,7 +105,7 @@ struct RenewedEntry::InBackground {
   Renewal renewal;
   std::size_t index = 0;      // in the batch
   bool is_extension = false;  // for the observer; a confirmation or growth is none
-  bool answered = false;      // the server answered, but others wrote first each time
+  bool responded = false;     // the server answered, but others wrote first each time
   bool should_report = true;  // whether to report the error
   std::string error = {};     // why the lease was not renewed
   std::optional<Scheduler::Times> again = {};
@@ -206,7 +206,7 @@ void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds limit,
   }
   for (InBackground& one : renewals) {
     if (!one.renewal.outcome) {
-      one.answered = failure.empty();
+      one.responded = failure.empty();
       one.error =
           text_of([&] { return failure.empty() ? one.renewal.conflict_message() : failure; });
     }
@@ -273,7 +273,7 @@ void RenewedEntry::end(InBackground& one, Clock::time_point started) {
     constexpr milliseconds shortest_pause{5};
     const auto longest_pause =
         std::clamp(lease_.next_term() / 20, shortest_pause, milliseconds(1'000));
-    if (one.answered) {
+    if (one.responded) {
       // The new lease is valid as long as the item lasts.
       if (renewal.partial_end > own.until.load()) own.until.store(renewal.partial_end);
       one.should_report = conflict_pause_.count() == 0;

@@ -113,8 +113,8 @@ void SingleLease::remove_or_hand_over(ReleaseCall& call, Await await) noexcept t
     HeldEntry& own = first_entry();
     const MutexLock own_lock(own.mutex);
     call.is_handed_over = hand_over(own, term(), cohort_);
-    const bool may_skip_answer = !call.is_handed_over && await == Await::if_contended;
-    const bool is_sent = may_skip_answer && own.send_release();
+    const bool may_skip_response = !call.is_handed_over && await == Await::if_contended;
+    const bool is_sent = may_skip_response && own.send_release();
     if (call.is_handed_over || is_sent) {
       call.outcome = Release::released;
       return;
@@ -166,7 +166,8 @@ void SingleLease::conclude_release(ReleaseCall& call) {
 bool SingleLease::release_async(ReleaseOptions options) noexcept {
   class ReleaseTask final : public Scheduler::Task {
    public:
-    ReleaseTask(std::shared_ptr<SingleLease> lease, ReleaseOptions how) : options_(how) {
+    ReleaseTask(std::shared_ptr<SingleLease> lease, ReleaseOptions release_options)
+        : options_(release_options) {
       options_.await = Await::always;
       if (const LockAt& lock = lease->lock_at(); !lock.is_skipped())
         ticket_.emplace(std::span(&lock.spec(), 1), lock.server());

@@ -27,7 +27,7 @@ class LoopAcquire final : public BackgroundOperation {
         must_succeed_(!limit),
         wait_(driver.wait(limit ? limit : longest_wait(keys_->first()))),
         done_(std::move(done)),
-        next_(lock.holds(), *keys_, wait_.how),
+        next_(lock.holds(), *keys_, wait_.mode),
         full_(join_pending_calls(*keys_, next_.hold(), wait_)),
         acquire_(*keys_, next_.hold(), wait_) {}
 
@@ -73,7 +73,7 @@ class LoopAcquire final : public BackgroundOperation {
  private:
   const std::shared_ptr<const LockKeys> keys_;
   const bool must_succeed_;
-  Wait wait_;
+  WaitContext wait_;
   const AsyncAcquire::Done done_;
   HoldTable::NewHold next_;
   const std::optional<LockAt> full_;  // the key whose `max_pending` has refused the acquire

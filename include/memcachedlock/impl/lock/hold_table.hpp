@@ -53,7 +53,7 @@ class HoldTable {
 
   /// Leaves the latest level that the thread may release. Returns nothing if there is none.
   [[nodiscard]] std::optional<Departure> leave(const LockKeys& keys, const ThreadLife& thread,
-                                               Leaving how) noexcept;
+                                               Leaving intent) noexcept;
 
   /// Calls `f` under the mutex with the latest level that the thread may use, or with null. The
   /// second argument says whether the object has levels of this process at all.
@@ -102,7 +102,7 @@ class HoldTable {
 class HoldTable::NewHold {
  public:
   /// Throws std::system_error if the thread already holds a Lock.
-  NewHold(HoldTable& table, const LockKeys& keys, Waiting how);
+  NewHold(HoldTable& table, const LockKeys& keys, WaitMode wait_mode);
   /// For an event loop this does not use the table, which may be gone.
   ~NewHold();
   NewHold(const NewHold&) = delete;

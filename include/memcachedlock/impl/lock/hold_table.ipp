@@ -70,11 +70,11 @@ void HoldTable::take_own(HoldTable& other) noexcept {
 void HoldTable::open_to_all_threads() noexcept { holds_.lock()->open_to_all_threads(); }
 
 std::optional<Departure> HoldTable::leave(const LockKeys& keys, const ThreadLife& thread,
-                                          Leaving how) noexcept {
+                                          Leaving intent) noexcept {
   const auto holds = holds_.lock();
   const auto hold = holds->find(holds->held, thread, Whose::own_or_handed_over);
   if (hold == holds->held.end() || hold->is_inherited()) return std::nullopt;
-  const Release outcome = hold->leave(how);
+  const Release outcome = hold->leave(intent);
   hold->leave_pending_calls();
   // A set keeps its leases for this thread, which may ask which of them were lost.
   hold->thread = keys.is_set ? thread : nullptr;
@@ -110,10 +110,10 @@ std::shared_ptr<const LockKeys> HoldTable::as_shared(const LockKeys& keys) {
 
 /// An event loop's acquire belongs to the lock object itself unless LockOptions::owner is set,
 /// because a coroutine has no thread.
-HoldTable::NewHold::NewHold(HoldTable& table, const LockKeys& keys, Waiting how)
+HoldTable::NewHold::NewHold(HoldTable& table, const LockKeys& keys, WaitMode wait_mode)
     : table_(table),
       keys_(keys),
-      is_of_thread_(how != Waiting::event_loop && !keys.first().has_common_owner()) {
+      is_of_thread_(wait_mode != WaitMode::event_loop && !keys.first().has_common_owner()) {
   const LockSpec& spec = keys.first();
   const ThreadLife thread = is_of_thread_ ? this_thread_life() : known_thread_life();
   const auto holds = table.holds_.lock();
@@ -135,7 +135,7 @@ HoldTable::NewHold::NewHold(HoldTable& table, const LockKeys& keys, Waiting how)
   if (next == holds->spare.end()) next = holds->spare.emplace(next);
   next->prepare(keys.specs.size());
   next->thread = is_of_thread_ ? thread : nullptr;
-  next->is_on_loop = how == Waiting::event_loop;
+  next->is_on_loop = wait_mode == WaitMode::event_loop;
   next->is_exclusive = spec.capacity == exclusive;
   if (is_inner_) {
     next->owner = outer->owner;
@@ -192,7 +192,7 @@ bool HoldTable::NewHold::conflicts(const Holds& holds, bool is_locked) {
 /// Waits in the order of arrival until no level of another thread conflicts with a new one.
 class HoldTable::ObjectWait final : public Operation {
  public:
-  ObjectWait(NewHold& next, const Wait& wait, bool is_locked)
+  ObjectWait(NewHold& next, const WaitContext& wait, bool is_locked)
       : next_(next), wait_(wait), is_locked_(is_locked) {
     const auto holds = next_.table_.holds_.lock();
     const unsigned generation = process_generation();
@@ -223,7 +223,7 @@ class HoldTable::ObjectWait final : public Operation {
 
  private:
   NewHold& next_;
-  const Wait& wait_;
+  const WaitContext& wait_;
   const bool is_locked_;
   std::list<Waiter>::iterator place_;
 };

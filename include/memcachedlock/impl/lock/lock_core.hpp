@@ -48,7 +48,7 @@ class LockCore {
   [[nodiscard]] bool extend();
 
   /// Leaves the latest level that `thread` may release. Throws std::system_error if there is none.
-  [[nodiscard]] Departure leave(const ThreadLife& thread, Leaving how);
+  [[nodiscard]] Departure leave(const ThreadLife& thread, Leaving intent);
   /// Returns the leases of that level, with null for keys that run without the lock. Throws as
   /// above.
   [[nodiscard]] SmallArray<std::shared_ptr<KeyLease>> leases(const ThreadLife& thread) const;

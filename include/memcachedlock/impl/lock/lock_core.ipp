@@ -73,7 +73,7 @@ std::optional<LockAt> LockCore::acquire(Access access, Limit limit, const std::s
   const KeepErrno unchanged;
   const auto keys = keys_for(access);
   ThreadDriver driver(limit, stop);
-  HoldTable::NewHold next(holds_, *keys, driver.wait().how);
+  HoldTable::NewHold next(holds_, *keys, driver.wait().mode);
 
   if (auto full = join_pending_calls(*keys, next.hold(), driver.wait())) {
     if (on_refusal == OnRefusal::raise) raise_overloaded(*full);
@@ -146,8 +146,8 @@ void LockCore::unlock() noexcept {
   }
 }
 
-Departure LockCore::leave(const ThreadLife& thread, Leaving how) {
-  auto departure = holds_.leave(*keys_, thread, how);
+Departure LockCore::leave(const ThreadLife& thread, Leaving intent) {
+  auto departure = holds_.leave(*keys_, thread, intent);
   if (!departure) raise_not_held(keys_->first());
   return *std::move(departure);
 }

@@ -14,7 +14,7 @@ void LockHold::prepare(std::size_t count) {
   std::ranges::fill(keys, KeyHold{});
 }
 
-Release LockHold::leave(Leaving how) noexcept {
+Release LockHold::leave(Leaving intent) noexcept {
   set_lease.reset();
   Release outcome = Release::released;
   for (std::size_t at = 0; at < keys.size(); ++at) {
@@ -25,7 +25,7 @@ Release LockHold::leave(Leaving how) noexcept {
     const bool reenters = key.lease->spec().reenters();
     // Once this level has left, another thread of the owner may end the lease.
     const bool is_lost = reenters && !key.lease->is_held();
-    if (!reenters || ReentryTable::instance().leave(owner, key.lease, how)) {
+    if (!reenters || ReentryTable::instance().leave(owner, key.lease, intent)) {
       leaving[at] = key.lease;
     } else if (is_lost) {
       outcome = Release::lost;

@@ -37,7 +37,8 @@ void skip_server_if_it_is_to_blame(const LockAt& busy, double share) {
 
 }  // namespace
 
-std::optional<LockAt> join_pending_calls(const LockKeys& keys, LockHold& hold, const Wait& wait) {
+std::optional<LockAt> join_pending_calls(const LockKeys& keys, LockHold& hold,
+                                         const WaitContext& wait) {
   if (!hold.is_on_loop) hold.thread_hold_counter = this_thread_hold_counter();
   for (std::size_t at = 0; at < keys.specs.size(); ++at) {
     const SharedSpec& spec = keys.specs[at];

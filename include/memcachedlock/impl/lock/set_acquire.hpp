@@ -27,7 +27,7 @@ class SetAcquire final : public Operation {
  public:
   /// Fills in `hold`, and skips the keys that are unprotected there. Keeps references to all
   /// three. Makes no request.
-  SetAcquire(const LockKeys& keys, LockHold& hold, Wait& wait);
+  SetAcquire(const LockKeys& keys, LockHold& hold, WaitContext& wait);
   /// Gives all keys back unless the acquire has succeeded. On an event loop that is done in the
   /// background.
   ~SetAcquire() override;
@@ -86,7 +86,7 @@ class SetAcquire final : public Operation {
 
   const LockKeys& keys_;
   LockHold& hold_;
-  Wait& wait_;
+  WaitContext& wait_;
   SmallArray<Member> members_;
   Phase phase_ = Phase::acquire;
   std::size_t next_ = 0;  // the first key that is not held yet

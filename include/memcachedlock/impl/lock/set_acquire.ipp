@@ -25,7 +25,7 @@ bool has_aged(const KeyHold& key) {
 
 }  // namespace
 
-SetAcquire::SetAcquire(const LockKeys& keys, LockHold& hold, Wait& wait)
+SetAcquire::SetAcquire(const LockKeys& keys, LockHold& hold, WaitContext& wait)
     : keys_(keys), hold_(hold), wait_(wait), members_(keys.specs.size()) {
   for (std::size_t key = 0; key < members_.size(); ++key) {
     members_[key].is_skipped = hold_.keys[key].kind == KeyHold::Kind::unprotected;
@@ -122,10 +122,10 @@ std::optional<NextStep> SetAcquire::prefetch() {
     // If one request is not answered, the others fail without being sent.
     const FailFastScope scope(asked_at_);
     const unsigned generation = process_generation();
-    const bool is_answered = Contender::prefetch(*server_, to_prefetch_.front().second);
+    const bool has_response = Contender::prefetch(*server_, to_prefetch_.front().second);
     to_prefetch_.erase(to_prefetch_.begin());
     const bool is_in_vain =
-        !is_answered && keys_.first().options.on_unavailable != OnUnavailable::proceed;
+        !has_response && keys_.first().options.on_unavailable != OnUnavailable::proceed;
     if (is_in_vain || generation != process_generation()) to_prefetch_.clear();
   }
   if (!to_prefetch_.empty()) return NextStep::now_at(*to_prefetch_.front().first);
@@ -222,7 +222,7 @@ std::optional<NextStep> SetAcquire::begin_extension() {
 }
 
 std::optional<NextStep> SetAcquire::step_extension() {
-  if (wait_.how != Waiting::event_loop) extension_->run();
+  if (wait_.mode != WaitMode::event_loop) extension_->run();
   if (Server* const next = extension_->step(*server_)) return NextStep::now_at(*next);
 
   bool has_old_lease = false;
@@ -275,14 +275,14 @@ std::optional<NextStep> SetAcquire::begin_again(Clock::time_point time) {
 void SetAcquire::end(std::size_t key) noexcept {
   Member& member = members_[key];
   if (member.acquire == nullptr) return;
-  if (wait_.how == Waiting::event_loop) member.acquire->abandon();
+  if (wait_.mode == WaitMode::event_loop) member.acquire->abandon();
   member.acquire = nullptr;
   member.storage.emplace<NoAcquire>();
 }
 
 /// Ends unfinished acquires, so that other clients can get their keys at once.
 void SetAcquire::end_from(std::size_t key) noexcept {
-  if (wait_.how != Waiting::event_loop) {
+  if (wait_.mode != WaitMode::event_loop) {
     for (Server* server = server_; server != nullptr;) server = release_prefetched(key, *server);
   }
   for (; key < members_.size(); ++key) end(key);
@@ -314,7 +314,7 @@ Server* SetAcquire::release_prefetched(std::size_t key, Server& here) noexcept t
 /// After a timeout, the other keys are free before the acquire ends. An event loop needs a step at
 /// each of their servers for that.
 std::optional<NextStep> SetAcquire::step_give_back() {
-  if (wait_.how == Waiting::event_loop && members_.size() > 1) {
+  if (wait_.mode == WaitMode::event_loop && members_.size() > 1) {
     if (!releasing_) {
       if (Server* const next = release_prefetched(next_, *server_)) return NextStep::now_at(*next);
       end_from(next_);
@@ -346,7 +346,7 @@ void SetAcquire::give_back() noexcept {
   releasing_.reset();
   end_from(0);
   leave();
-  const Await await = wait_.how == Waiting::event_loop ? Await::never : Await::always;
+  const Await await = wait_.mode == WaitMode::event_loop ? Await::never : Await::always;
   (void)release(hold_.leaving, {.await = await, .honour_at_least = false});
   std::ranges::fill(hold_.leaving, nullptr);
   next_ = 0;

@@ -40,7 +40,8 @@ void end_turns(const LockHold& hold, std::size_t from) {
 /// Ends with the turn, or without it at `until` or by a cancellation.
 class TurnWait final : public Operation {
  public:
-  TurnWait(const LockSpec& spec, const PendingCall& call, const Wait& wait, Clock::time_point until)
+  TurnWait(const LockSpec& spec, const PendingCall& call, const WaitContext& wait,
+           Clock::time_point until)
       : length_(std::min(longest_turn, spec.options.timeout)),
         request_(call, wait.wake),
         wait_(wait),
@@ -58,7 +59,7 @@ class TurnWait final : public Operation {
  private:
   const std::chrono::milliseconds length_;
   PendingCall::TurnRequest request_;
-  const Wait& wait_;
+  const WaitContext& wait_;
   const Clock::time_point until_;
   bool was_cancelled_ = false;
 };

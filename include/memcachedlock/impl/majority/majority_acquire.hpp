@@ -20,7 +20,7 @@ namespace memcachedlock::detail {
 /// restart.
 class MajorityAcquire final : public KeyAcquire {
  public:
-  MajorityAcquire(const SharedSpec& spec, const OwnerId& owner, Wait& wait);
+  MajorityAcquire(const SharedSpec& spec, const OwnerId& owner, WaitContext& wait);
   ~MajorityAcquire() override;
 
   void abandon() noexcept override;
@@ -63,7 +63,7 @@ class MajorityAcquire final : public KeyAcquire {
   Replicas held_;
 
   // The acquire of one replica.
-  std::optional<Wait> without_waiting_;
+  std::optional<WaitContext> without_waiting_;
   std::optional<SingleAcquire> replica_;
   std::size_t rank_ = 0;
   Clock::time_point replica_began_{};

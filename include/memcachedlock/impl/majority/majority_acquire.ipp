@@ -35,7 +35,7 @@ GiveUp reason_of(const Error& error) {
 
 }  // namespace
 
-MajorityAcquire::MajorityAcquire(const SharedSpec& spec, const OwnerId& owner, Wait& wait)
+MajorityAcquire::MajorityAcquire(const SharedSpec& spec, const OwnerId& owner, WaitContext& wait)
     : KeyAcquire(owner, wait), lock_(spec), owner_(owner), busy_(lock_), server_(&lock_.server()) {}
 
 MajorityAcquire::~MajorityAcquire() {
@@ -150,7 +150,7 @@ std::optional<NextStep> MajorityAcquire::begin_next_replica() {
     round.is_reacquiring = true;
     without_waiting_ = wait();
     without_waiting_->deadline = Clock::now();
-    if (wait().how == Waiting::thread) without_waiting_->how = Waiting::nothing;
+    if (wait().mode == WaitMode::thread) without_waiting_->mode = WaitMode::no_wait;
   }
   if (round.to_ask.none()) return end_round();
   rank_ = static_cast<std::size_t>(std::countr_zero(round.to_ask.to_ulong()));
@@ -203,7 +203,7 @@ std::optional<NextStep> MajorityAcquire::time_out() {
 }
 
 void MajorityAcquire::end_replica() noexcept {
-  if (replica_ && wait().how == Waiting::event_loop) replica_->abandon();
+  if (replica_ && wait().mode == WaitMode::event_loop) replica_->abandon();
   replica_.reset();
 }
 
@@ -212,7 +212,7 @@ void MajorityAcquire::give_back() noexcept {
   for (std::size_t rank = max_replicas; rank-- > 0;) {
     const auto replica = std::exchange(held_[rank], nullptr);
     if (!replica) continue;
-    wait().how == Waiting::event_loop ? replica->remove_async() : replica->remove_now();
+    wait().mode == WaitMode::event_loop ? replica->remove_async() : replica->remove_now();
   }
 }
 

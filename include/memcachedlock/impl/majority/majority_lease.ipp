@@ -47,7 +47,7 @@ Clock::time_point quorum_end(const Replicas& replicas) {
 /// only once the restart guard is open, because leases from before may run until then.
 class MajorityLease::Repair final : public BackgroundOperation {
  public:
-  Repair(std::shared_ptr<MajorityLease> lease, std::size_t rank, Wait wait)
+  Repair(std::shared_ptr<MajorityLease> lease, std::size_t rank, WaitContext wait)
       : lease_(std::move(lease)),
         rank_(rank),
         spec_(lease_->spec().replica(rank, RestartGuard::off)),
@@ -96,7 +96,7 @@ class MajorityLease::Repair final : public BackgroundOperation {
   const std::size_t rank_;
   const SharedSpec spec_;
   const OwnerId owner_ = OwnerId::this_thread();
-  Wait wait_;
+  WaitContext wait_;
   std::optional<SingleAcquire> acquire_;
   std::shared_ptr<SingleLease> replica_;
 };

@@ -34,17 +34,17 @@ std::optional<std::string> query_unless_reset(const Target& target, std::string_
   const auto left = std::chrono::ceil<std::chrono::milliseconds>(deadline - Clock::now());
   if (left.count() <= 0) throw Failure(Failure::Kind::timeout, "no time is left");
   RawSocket socket(target.address, target.tls, left);
-  std::string answer;
+  std::string response;
   try {
     socket.send(request, deadline);
-    while (socket.receive(answer, deadline) && answer.starts_with("CONFIG ") &&
-           !answer.ends_with("END\r\n")) {  // a long list of nodes comes in several parts
+    while (socket.receive(response, deadline) && response.starts_with("CONFIG ") &&
+           !response.ends_with("END\r\n")) {  // a long list of nodes comes in several parts
     }
   } catch (const Failure& failure) {
     if (failure.kind == Failure::Kind::timeout || failure.kind == Failure::Kind::setting) throw;
-    if (answer.empty()) return std::nullopt;
+    if (response.empty()) return std::nullopt;
   }
-  return answer;
+  return response;
 }
 
 /// A server that does not understand the question may reset the connection. That is an answer, too.
@@ -92,32 +92,33 @@ constexpr const char* tls_text =
     "MEMCACHEDLOCK_TLS=on for the command-line tool and MemcachedClient::from_environment()";
 
 bool speaks_tls(const Target& target) {
-  const std::string answer = query(target, tls_hello);
-  return answer.starts_with('\x15') || answer.starts_with('\x16');
+  const std::string response = query(target, tls_hello);
+  return response.starts_with('\x15') || response.starts_with('\x16');
 }
 
 /// Returns whether the server wants a login; nothing if it does not answer in the binary protocol.
 std::optional<bool> wants_login(const Target& target) {
   constexpr std::size_t status = 7;
   constexpr char unknown_command = '\x81';
-  const std::string answer = query(target, list_sasl_mechanisms);
-  if (!answer.starts_with('\x81') || answer.size() <= status) return std::nullopt;
-  return answer[status] != unknown_command;
+  const std::string response = query(target, list_sasl_mechanisms);
+  if (!response.starts_with('\x81') || response.size() <= status) return std::nullopt;
+  return response[status] != unknown_command;
 }
 
 /// Returns what a server with this answer to `version` is; null if it may be a memcached for locks.
-const char* wrong_service(std::string_view answer) {
-  if (answer.starts_with("CLIENT_ERROR unauthenticated")) {
+const char* wrong_service(std::string_view response) {
+  if (response.starts_with("CLIENT_ERROR unauthenticated")) {
     return "requires text protocol authentication (-Y), which libmemcached does not support: use "
            "SASL (-S), or a separate memcached without -Y for locks";
   }
-  if (answer.starts_with("-"))
+  if (response.starts_with("-"))
     return "is a Redis server or uses the Redis protocol; use the address of a memcached server";
-  if (answer.starts_with("HTTP/")) return "is a web server; use the address of a memcached server";
+  if (response.starts_with("HTTP/"))
+    return "is a web server; use the address of a memcached server";
   constexpr std::string_view version = "VERSION";
   const bool is_version =
-      version.starts_with(answer.substr(0, version.size()));  // it may come in parts
-  const bool is_error = answer.find("ERROR") < 8;             // `ERROR`, or `SERVER_ERROR ...`
+      version.starts_with(response.substr(0, version.size()));  // it may come in parts
+  const bool is_error = response.find("ERROR") < 8;             // `ERROR`, or `SERVER_ERROR ...`
   return is_version || is_error ? nullptr : "does not respond like memcached: check the address";
 }
 
@@ -181,14 +182,14 @@ std::optional<ServiceProblem> identify_service(const ServerAddress& server,
   const Target target(server, options, limit);
   try {
     const auto first = query_unless_reset(target, padded_version);
-    const std::string answer = first.value_or("");
-    if (answer.starts_with(at_connection_limit)) return transient(connection_limit_text);
-    if (const char* const what = wrong_service(answer)) return ServiceProblem{what};
+    const std::string response = first.value_or("");
+    if (response.starts_with(at_connection_limit)) return transient(connection_limit_text);
+    if (const char* const what = wrong_service(response)) return ServiceProblem{what};
     if (options.protocol == Protocol::binary) {
-      if (auto problem = check_binary(target, options, answer.starts_with('V'))) return problem;
+      if (auto problem = check_binary(target, options, response.starts_with('V'))) return problem;
     }
-    if (answer.empty()) return identify_silent_service(target, options, /*was_reset=*/!first);
-    return answer.starts_with('V') ? check_statistics(target, answer) : std::nullopt;
+    if (response.empty()) return identify_silent_service(target, options, /*was_reset=*/!first);
+    return response.starts_with('V') ? check_statistics(target, response) : std::nullopt;
   } catch (const Failure& failure) {  // the error that is thrown in any case will do
     if (failure.kind == Failure::Kind::setting) return ServiceProblem{failure.what()};
     if (failure.kind == Failure::Kind::absent)
@@ -221,16 +222,16 @@ bool refuses_connections(const ServerAddress& server, std::chrono::milliseconds 
 std::optional<std::string> nodes_of_cluster(const ServerAddress& server,
                                             const ClientOptions& options) {
   if (server.is_unix_socket() || options.protocol == Protocol::binary) return std::nullopt;
-  std::string answer;
+  std::string response;
   try {
     const std::string alias =
         resolve_or_recall(server.host, options.connect_timeout).canonical_name;
     if ((server.host + ' ' + alias).find(".cfg.") == std::string::npos) return std::nullopt;
-    answer = query(Target(server, options, options.operation_timeout), "config get cluster\r\n");
+    response = query(Target(server, options, options.operation_timeout), "config get cluster\r\n");
   } catch (const Failure&) {  // the next request reports it
   }
-  if (!answer.starts_with("CONFIG cluster ")) return std::nullopt;
-  std::istringstream words(answer.substr(answer.find('\n') + 1));
+  if (!response.starts_with("CONFIG cluster ")) return std::nullopt;
+  std::istringstream words(response.substr(response.find('\n') + 1));
   std::string nodes;
   std::size_t count = 0;
   for (std::string word; words >> word;) {

@@ -29,36 +29,36 @@ namespace memcachedlock::detail {
 
 namespace {
 
-struct DnsAnswer : Resolved {
+struct DnsResponse : Resolved {
   std::string error = {};  // why there are no addresses, and what to do
 };
 
 /// The last answer with addresses for one name. A forked child knows those of its parent.
-class LastAnswer {
+class LastResponse {
  public:
-  explicit LastAnswer(std::string host) : host_(std::move(host)) {}
+  explicit LastResponse(std::string host) : host_(std::move(host)) {}
 
   static std::shared_ptr<const Resolved> of(const std::string& host) {
-    const LastAnswer* const one = all().find([&](const auto& its) { return its.host_ == host; });
+    const LastResponse* const one = all().find([&](const auto& its) { return its.host_ == host; });
     const MutexLock lock(kept_over_fork);
-    return one != nullptr ? one->answer_ : nullptr;
+    return one != nullptr ? one->response_ : nullptr;
   }
-  static void keep(const std::string& host, const Resolved& answer) {
-    LastAnswer& one = all().find_or_add([&](const auto& its) { return its.host_ == host; }, host);
-    auto next = std::make_shared<const Resolved>(answer);
+  static void keep(const std::string& host, const Resolved& response) {
+    LastResponse& one = all().find_or_add([&](const auto& its) { return its.host_ == host; }, host);
+    auto next = std::make_shared<const Resolved>(response);
     const MutexLock lock(kept_over_fork);
-    one.answer_.swap(next);
+    one.response_.swap(next);
   }
 
  private:
-  static GrowOnlyList<LastAnswer>& all() {
-    static constinit MadeOnDemand<GrowOnlyList<LastAnswer>> list;
+  static GrowOnlyList<LastResponse>& all() {
+    static constinit MadeOnDemand<GrowOnlyList<LastResponse>> list;
     list.make();
     return *list.find();
   }
 
   const std::string host_;
-  std::shared_ptr<const Resolved> answer_ MCL_GUARDED_BY(kept_over_fork);
+  std::shared_ptr<const Resolved> response_ MCL_GUARDED_BY(kept_over_fork);
 };
 
 /// Without descriptors, the resolver says that the name is unknown. Only `error`, its errno, shows
@@ -72,17 +72,17 @@ std::string explain_lookup(int code, int error) {
       code == EAI_SYSTEM ? std::generic_category().message(error) : gai_strerror(code));
 }
 
-DnsAnswer call_getaddrinfo(const std::string& host, int flags) {
+DnsResponse call_getaddrinfo(const std::string& host, int flags) {
   addrinfo hints{};
   hints.ai_socktype = SOCK_STREAM;
   hints.ai_flags = flags;
   addrinfo* found = nullptr;
   errno = 0;
   const int code = getaddrinfo(host.c_str(), nullptr, &hints, &found);
-  DnsAnswer answer;
+  DnsResponse response;
   if (code != 0) {
-    answer.error = explain_lookup(code, errno);
-    return answer;
+    response.error = explain_lookup(code, errno);
+    return response;
   }
   const std::unique_ptr<addrinfo, decltype(&freeaddrinfo)> owner(found, &freeaddrinfo);
   std::vector<std::pair<int, std::string>> all;
@@ -95,25 +95,25 @@ DnsAnswer call_getaddrinfo(const std::string& host, int flags) {
   }
   std::sort(all.begin(), all.end());
   all.erase(std::unique(all.begin(), all.end()), all.end());
-  if (found->ai_canonname != nullptr) answer.canonical_name = found->ai_canonname;
-  for (auto& one : all) answer.addresses.push_back(std::move(one.second));
-  if (answer.addresses.empty()) answer.error = "it has no address";
-  return answer;
+  if (found->ai_canonname != nullptr) response.canonical_name = found->ai_canonname;
+  for (auto& one : all) response.addresses.push_back(std::move(one.second));
+  if (response.addresses.empty()) response.error = "it has no address";
+  return response;
 }
 
 /// One call of the system's resolver. All threads that need this name wait for it.
 struct Lookup {
   /// Returns nothing if there is no answer by `deadline`.
-  std::optional<DnsAnswer> wait_until(Clock::time_point deadline) {
+  std::optional<DnsResponse> wait_until(Clock::time_point deadline) {
     const MutexLock lock(mutex);
-    while (!answer && Clock::now() < deadline) answered.wait_until(mutex, deadline);
-    return answer;
+    while (!response && Clock::now() < deadline) responded.wait_until(mutex, deadline);
+    return response;
   }
 
   const Clock::time_point began = Clock::now();
   Mutex mutex;
-  std::condition_variable_any answered;
-  std::optional<DnsAnswer> answer MCL_GUARDED_BY(mutex);
+  std::condition_variable_any responded;
+  std::optional<DnsResponse> response MCL_GUARDED_BY(mutex);
 };
 
 struct Lookups {
@@ -148,14 +148,14 @@ struct Lookups {
 
  private:
   void run(const std::string& host, Lookup& lookup) {
-    DnsAnswer answer;
+    DnsResponse response;
     const auto look_up = [&] {
       try {
         // Not AI_ADDRCONFIG, which drops 127.0.0.1 on a host that has only IPv6 addresses besides.
-        answer = call_getaddrinfo(host, AI_CANONNAME);
-        if (!answer.addresses.empty()) LastAnswer::keep(host, answer);
+        response = call_getaddrinfo(host, AI_CANONNAME);
+        if (!response.addresses.empty()) LastResponse::keep(host, response);
       } catch (const std::exception&) {
-        answer.error = "out of memory";
+        response.error = "out of memory";
       }
     };
     run_name_lookup(std::cref(look_up));  // by reference, which needs no memory
@@ -165,9 +165,9 @@ struct Lookups {
     }
     {
       const MutexLock lock(lookup.mutex);
-      lookup.answer = std::move(answer);
+      lookup.response = std::move(response);
     }
-    lookup.answered.notify_all();
+    lookup.responded.notify_all();
   }
 };
 
@@ -183,36 +183,36 @@ Resolved resolve(const std::string& host, std::chrono::milliseconds limit) {
   in_addr address{};
   if (inet_pton(AF_INET, host.c_str(), &address) == 1) return {{host}};
   if (host.find(':') != std::string::npos) {  // IPv6, perhaps with a scope
-    DnsAnswer numeric = call_getaddrinfo(host, AI_NUMERICHOST);
+    DnsResponse numeric = call_getaddrinfo(host, AI_NUMERICHOST);
     if (!numeric.addresses.empty()) return {std::move(numeric.addresses)};
   }
   const auto deadline = Clock::now() + limit;
   for (;;) {
     bool joined = false;
-    auto answer = Lookups::instance().begin(host, joined)->wait_until(deadline);
-    if (!answer) {
+    auto response = Lookups::instance().begin(host, joined)->wait_until(deadline);
+    if (!response) {
       throw Failure(
           Failure::Kind::timeout,
           fmt::format(
               "the name \"{}\" was not resolved within {} ms; check DNS, or use an IP address",
               host, limit.count()));
     }
-    if (!answer->addresses.empty()) return *std::move(answer);
+    if (!response->addresses.empty()) return *std::move(response);
     if (joined) continue;
     throw Failure(Failure::Kind::unknown_host,
-                  fmt::format("the name \"{}\" does not resolve: {}", host, answer->error));
+                  fmt::format("the name \"{}\" does not resolve: {}", host, response->error));
   }
 }
 
 Resolved resolve_or_recall(const std::string& host, std::chrono::milliseconds limit) {
   constexpr std::chrono::milliseconds usual_lookup{20};
-  const auto last = LastAnswer::of(host);
+  const auto last = LastResponse::of(host);
   if (!last) return resolve(host, limit);
   try {
     bool joined = false;
     const auto lookup = Lookups::instance().begin(host, joined);
-    auto answer = lookup->wait_until(lookup->began + std::min(limit, usual_lookup));
-    if (answer && !answer->addresses.empty()) return *std::move(answer);
+    auto response = lookup->wait_until(lookup->began + std::min(limit, usual_lookup));
+    if (response && !response->addresses.empty()) return *std::move(response);
   } catch (const Failure&) {  // no thread
   }
   return {last->addresses, last->canonical_name, /*is_current=*/false};

@@ -73,7 +73,7 @@ std::string first_reachable(const Resolved& found, std::uint16_t port, Clock::ti
 }
 
 /// Throws Failure if the first bytes of a handshake are text, for which OpenSSL has only one error.
-void check_first_answer(std::string_view bytes) {
+void check_first_response(std::string_view bytes) {
   if (bytes.empty() || bytes.front() < ' ') return;
   if (bytes.starts_with(at_connection_limit))
     throw Failure(Failure::Kind::disconnected, connection_limit_text);
@@ -115,7 +115,7 @@ void RawSocket::shake_hands(Clock::time_point deadline) try {
     descriptor_.wait(POLLIN, deadline);
     std::string bytes;
     is_open = descriptor_.receive_now(bytes);
-    if (is_first) check_first_answer(bytes);
+    if (is_first) check_first_response(bytes);
     is_open = is_open && tls_->decrypt(bytes, none);
   }
 } catch (const Failure& failure) {

@@ -42,7 +42,7 @@ class TlsRelay {
   /// Whether libmemcached's connection has arrived.
   [[nodiscard]] bool is_reached() const noexcept { return is_reached_.load(); }
 
-  enum class Until { sent, answered };
+  enum class Until { sent, responded };
   /// The bytes of a TLS record. pass_on() takes up to twice as many, which fit into the buffers of
   /// a socket.
   static constexpr std::size_t record_size = 16'384;
@@ -59,7 +59,7 @@ class TlsRelay {
   void accept_one() MCL_REQUIRES(mutex_);
   /// These two return whether there was anything to pass on.
   bool pass_request(Clock::time_point deadline) MCL_REQUIRES(mutex_);
-  bool pass_answer(Clock::time_point deadline) MCL_REQUIRES(mutex_);
+  bool forward_response(Clock::time_point deadline) MCL_REQUIRES(mutex_);
   /// Lets libmemcached find its connection closed.
   void end() noexcept MCL_REQUIRES(mutex_);
   /// Says which `events` of epoll wake the thread for the two connections.

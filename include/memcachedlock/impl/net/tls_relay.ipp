@@ -107,7 +107,7 @@ void TlsRelay::run() noexcept {
       if (ready > 0 && !has_ended_.load()) {
         if (event.data.fd == listener_.get()) accept_one();
         if (event.data.fd == local_.get()) (void)pass_request(now + limit_);
-        if (event.data.fd == server_.descriptor()) (void)pass_answer(now + limit_);
+        if (event.data.fd == server_.descriptor()) (void)forward_response(now + limit_);
       }
     } catch (const Failure& failure) {
       failure_ = failure;
@@ -156,7 +156,7 @@ bool TlsRelay::pass_request(Clock::time_point deadline) {
   return !bytes_.empty();
 }
 
-bool TlsRelay::pass_answer(Clock::time_point deadline) {
+bool TlsRelay::forward_response(Clock::time_point deadline) {
   bytes_.clear();
   const bool is_open = server_.receive_now(bytes_);
   local_.send(bytes_, deadline);
@@ -182,11 +182,12 @@ void TlsRelay::pass_on(const std::function<void()>& write, Until until, millisec
   bool is_done = pass_request(deadline) && until == Until::sent;
   // Polling comes before the first check of the deadline, which may have passed during a pause.
   for (milliseconds left = limit; !is_done && !has_ended_.load();) {
-    if (left.count() <= 0) raise_no_answer(limit);
+    if (left.count() <= 0) raise_no_response(limit);
     std::array ends{pollfd{local_.get(), POLLIN, 0}, pollfd{server_.descriptor(), POLLIN, 0}};
     poll(ends.data(), ends.size(), static_cast<int>(left.count()));
     if (ends[0].revents != 0) is_done = pass_request(deadline) && until == Until::sent;
-    if (ends[1].revents != 0 && pass_answer(deadline) && until == Until::answered) is_done = true;
+    if (ends[1].revents != 0 && forward_response(deadline) && until == Until::responded)
+      is_done = true;
     if (!is_done) left = std::chrono::ceil<milliseconds>(deadline - Clock::now());
   }
   listen_for(EPOLLIN, EPOLL_CTL_MOD);

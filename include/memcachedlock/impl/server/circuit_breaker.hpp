@@ -68,7 +68,7 @@ class CircuitBreaker {
   /// Records the end of a probe, or of a successful poll. It counts as good, whatever its result,
   /// unless open() has recorded a failure since it `began`.
   void note_probe(Clock::time_point began, Clock::time_point now) noexcept;
-  void count_answer() noexcept { answers_.fetch_add(1, std::memory_order_relaxed); }
+  void count_response() noexcept { responses_.fetch_add(1, std::memory_order_relaxed); }
   void count_failure() noexcept { failures_.fetch_add(1, std::memory_order_relaxed); }
   void close() noexcept { state_.store(State::closed); }
   /// Closes the breakers of all clients of this process, which knows that the server is back.
@@ -96,7 +96,7 @@ class CircuitBreaker {
   const std::shared_ptr<Resets> resets_;
   mutable std::atomic<State> state_{State::closed};  // a closed breaker needs no mutex
   mutable ForkGuarded<Outage> outage_;
-  std::atomic<unsigned> answers_{0};  // since the last outage has ended, as is the next
+  std::atomic<unsigned> responses_{0};  // since the last outage has ended, as is the next
   std::atomic<unsigned> failures_{0};
 };
 

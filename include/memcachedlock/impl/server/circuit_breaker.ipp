@@ -65,7 +65,7 @@ void CircuitBreaker::note_probe(Clock::time_point began, Clock::time_point now) 
   if (now < outage->probation_ends) return state_.store(State::on_probation);
 
   outage->last_ended = now;
-  answers_.store(0);
+  responses_.store(0);
   failures_.store(0);
   state_.store(State::closed);
 }
@@ -79,8 +79,9 @@ Clock::duration CircuitBreaker::next_probation(const Outage& outage) const noexc
 
   // A busy client loses a packet every few seconds even on a good network, so time is not enough.
   constexpr std::chrono::seconds soon{3};
-  constexpr unsigned answers_per_failure = 50;
-  const bool fails_often = answers_.load() / std::max(failures_.load(), 1U) < answers_per_failure;
+  constexpr unsigned responses_per_failure = 50;
+  const bool fails_often =
+      responses_.load() / std::max(failures_.load(), 1U) < responses_per_failure;
   const bool is_relapse = outage.began < outage.last_ended + soon && fails_often;
   if (!is_relapse) return {};
 

@@ -34,7 +34,7 @@ void update_memo(Server& server, std::string_view key, std::string_view name,
     if (!next) return;
     found = exchange_memo(server,
                           {.key = name,
-                           .how = found.lock ? Server::How::cas : Server::How::add,
+                           .command = found.lock ? Server::Command::cas : Server::Command::add,
                            .value = next->encode(),
                            .cas = found.lock ? found.lock->cas : Cas{}},
                           key, found.incarnation);
@@ -48,9 +48,11 @@ bool write_granted_memo(Server& server, std::string_view key, const Admission& a
   if (!admission.needs_memo) return true;
 
   const CacheGeneration& cache_generation = admission.cache_generation;
-  const std::string word = granted_word(cache_generation.item_id);
-  const Connection::Write write{
-      .key = granted_memo, .how = Server::How::append_or_add, .words = word, .value = word};
+  const std::string memo_entry = granted_memo_entry(cache_generation.item_id);
+  const Connection::Write write{.key = granted_memo,
+                                .command = Server::Command::append_or_add,
+                                .log_ops = memo_entry,
+                                .value = memo_entry};
   if (exchange_memo(server, write, key, cache_generation.incarnation).incarnation !=
       cache_generation.incarnation)
     return false;

@@ -22,12 +22,12 @@ class RoundTrips {
     return std::min(last(), before_last_.load(relaxed));
   }
   /// When a caller last got an answer.
-  [[nodiscard]] const std::atomic<Clock::time_point>& answered_at() const noexcept {
-    return answered_at_;
+  [[nodiscard]] const std::atomic<Clock::time_point>& last_response_at() const noexcept {
+    return last_response_at_;
   }
 
   /// Notes that a request was answered just now. See Server::is_caller().
-  void note_answer(Clock::time_point began, bool is_caller) noexcept {
+  void record_response(Clock::time_point began, bool is_caller) noexcept {
     const auto now = Clock::now();
     before_last_.store(last(), relaxed);
     last_.store(now - began, relaxed);
@@ -35,7 +35,7 @@ class RoundTrips {
 
     // After a quiet time, one late answer must not be enough.
     constexpr std::chrono::milliseconds largest_rise{3};
-    const auto since_last = now - answered_at_.exchange(now, relaxed);
+    const auto since_last = now - last_response_at_.exchange(now, relaxed);
     const auto rise = std::min<Clock::duration>(since_last / 10, largest_rise);
     steady_.store(std::min(now - began, steady() + rise), relaxed);
   }
@@ -43,7 +43,7 @@ class RoundTrips {
  private:
   static constexpr auto relaxed = std::memory_order_relaxed;
 
-  std::atomic<Clock::time_point> answered_at_{};
+  std::atomic<Clock::time_point> last_response_at_{};
   std::atomic<Clock::duration> last_{};
   std::atomic<Clock::duration> before_last_{};
   std::atomic<Clock::duration> steady_{};

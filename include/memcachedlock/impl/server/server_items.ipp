@@ -12,7 +12,7 @@ namespace memcachedlock::detail {
 namespace {
 
 using std::chrono::milliseconds;
-using How = Connection::How;
+using Command = Connection::Command;
 
 constexpr std::time_t forever = 0;
 
@@ -30,7 +30,7 @@ void update_legacy_epoch(Connection& connection, const std::string& former_key,
                                std::max(found->max_lease, item.max_lease)};
     former = connection
                  .write_and_read({.key = former_key,
-                                  .how = How::cas,
+                                  .command = Command::cas,
                                   .value = next.encode(),
                                   .expiry = forever,
                                   .cas = former->cas})
@@ -62,9 +62,9 @@ Snapshot write_item(Server& server, std::string_view key, const MakeItem& make,
     // The item of earlier versions comes first, because ours takes its number.
     const std::string epoch = LegacyEpochItem{reading.time_based_epoch(), milliseconds(0)}.encode();
     const std::array<Connection::Write, 2> requests{
-        {{.key = former_key, .how = How::add, .value = epoch, .expiry = forever},
+        {{.key = former_key, .command = Command::add, .value = epoch, .expiry = forever},
          {.key = flushes_key,
-          .how = How::add,
+          .command = Command::add,
           .value = std::to_string(reading.flushes),
           .expiry = forever}}};
     std::array<Snapshot, 2> found;
@@ -83,7 +83,7 @@ Snapshot write_item(Server& server, std::string_view key, const MakeItem& make,
     was_written = item && (!replaced || connection.may_use(*replaced));
     Connection::Write request{.key = item_key};
     if (was_written) {
-      request.how = replaced ? How::cas : How::add;
+      request.command = replaced ? Command::cas : Command::add;
       request.value = item->encode();
       request.expiry = lifetime ? server.clock().expiry(*lifetime) : forever;
       request.cas = replaced.value_or(Cas{});

@@ -112,8 +112,8 @@ bool KeyStats::had_room_for(std::size_t item, Capacity capacity) const {
 
 void KeyStats::note_length(const Record& found) {
   constexpr std::size_t crowd = 8;
-  const std::size_t dead = found.entries.empty() ? 0 : found.dead_words();
-  excess_.store(dead / found.dead_words_allowed(), std::memory_order_relaxed);
+  const std::size_t dead = found.entries.empty() ? 0 : found.obsolete_ops();
+  excess_.store(dead / found.obsolete_ops_allowed(), std::memory_order_relaxed);
   if (found.holders() >= crowd) crowded_at_ns_.store(now_ns(), std::memory_order_relaxed);
 }
 

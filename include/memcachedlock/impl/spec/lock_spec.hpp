@@ -237,7 +237,7 @@ class LockAt {
 };
 
 /// What waits for an acquire.
-enum class Waiting { nothing, thread, event_loop };
+enum class WaitMode { no_wait, thread, event_loop };
 
 /// What a holder must know of a waiter to write the record in that waiter's name.
 struct LockRequest {

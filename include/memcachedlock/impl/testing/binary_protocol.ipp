@@ -38,23 +38,23 @@ class Exchange {
       case Opcode::get_key_quiet:
         return get();
       case Opcode::remove:
-        store_.remove(request_.key) ? answer({}) : refuse(not_found);
+        store_.remove(request_.key) ? respond({}) : refuse(not_found);
         return {"delete", request_.key};
       case Opcode::stat: {
         const auto all = store_.statistics(request_.key);
-        for (const auto& [name, value] : all) answer({.key = name, .value = value});
-        all.empty() ? refuse(not_found) : answer({});
+        for (const auto& [name, value] : all) respond({.key = name, .value = value});
+        all.empty() ? refuse(not_found) : respond({});
         return {"stats", request_.key};
       }
       case Opcode::version:
-        answer({.value = std::string(Store::version)});
+        respond({.value = std::string(Store::version)});
         return {"version"};
       case Opcode::noop:
-        answer({});
+        respond({});
         return {"noop"};
       case Opcode::quit:
       case Opcode::quit_quiet:
-        if (!is_quiet()) answer({});
+        if (!is_quiet()) respond({});
         return {"quit"};
     }
     refuse(unknown_command);
@@ -67,23 +67,23 @@ class Exchange {
     return request_.opcode == Opcode::get_key_quiet || request_.opcode >= Opcode::set_quiet;
   }
 
-  void answer(Packet packet) {
-    packet.magic = Packet::answer;
+  void respond(Packet packet) {
+    packet.magic = Packet::response;
     packet.opcode = request_.opcode;
     packet.opaque = request_.opaque;
     output_ += packet.bytes();
   }
 
-  void refuse(Refusal refusal) { answer({.status = refusal.status, .value = refusal.text}); }
+  void refuse(Refusal refusal) { respond({.status = refusal.status, .value = refusal.text}); }
 
   Done get() {
     if (const Item* const item = store_.get(request_.key)) {
-      answer({.cas = item->cas,
-              .extras = to_big_endian(item->flags, 4),
-              .key = request_.key,
-              .value = item->value});
+      respond({.cas = item->cas,
+               .extras = to_big_endian(item->flags, 4),
+               .key = request_.key,
+               .value = item->value});
     } else if (!is_quiet()) {
-      answer({.status = not_found.status, .key = request_.key});
+      respond({.status = not_found.status, .key = request_.key});
     }
     return {"gets", request_.key};
   }
@@ -95,7 +95,7 @@ class Exchange {
     const Stored result = store_.write({is_cas ? Verb::cas : verb, request_.key, request_.value,
                                         static_cast<std::uint32_t>(extras >> 32U),
                                         static_cast<std::uint32_t>(extras), request_.cas});
-    if (result == Stored::stored && !is_quiet()) answer({.cas = store_.last_cas()});
+    if (result == Stored::stored && !is_quiet()) respond({.cas = store_.last_cas()});
     if (result == Stored::not_stored) refuse(if_not_stored);
     if (result == Stored::exists) refuse(exists);
     if (result == Stored::not_found) refuse(not_found);

@@ -41,7 +41,7 @@ enum class Opcode : std::uint8_t {
 
 struct Packet {
   static constexpr char request = '\x80';
-  static constexpr char answer = '\x81';
+  static constexpr char response = '\x81';
 
   char magic = request;
   Opcode opcode = Opcode::noop;

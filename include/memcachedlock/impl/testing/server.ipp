@@ -53,12 +53,12 @@ bool remove_all_holders(model::Store& store, const Key& key) {
   const model::Item* const item = store.peek(key.item());
   const auto record = item != nullptr ? detail::Record::parse(item->value) : std::nullopt;
   if (!record || record->holders() == 0) return false;
-  std::string words;
+  std::string log_ops;
   for (std::size_t at = 0; at < record->holders(); ++at) {
     const detail::Entry& holder = record->entries[at];
-    detail::append_removal_word(words, holder.acquisition_id, holder.count);
+    detail::append_removal_op(log_ops, holder.acquisition_id, holder.count);
   }
-  store.write({model::Verb::append, key.item(), std::move(words)});
+  store.write({model::Verb::append, key.item(), std::move(log_ops)});
   return true;
 }
 

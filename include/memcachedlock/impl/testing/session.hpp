@@ -28,7 +28,7 @@ class Session {
   [[nodiscard]] bool has_quit() const { return has_quit_; }
 
   /// Carries out all commands at once, and returns their answers.
-  std::string answer(std::string_view commands) {
+  std::string respond(std::string_view commands) {
     receive(commands);
     while (advance()) {
     }

@@ -47,7 +47,7 @@ std::string value_lines(Store& store, const std::string& key, bool with_cas) {
          "\r\n" + item->value + "\r\n";
 }
 
-std::string answer_to_stats(Store& store, std::string_view which) {
+std::string respond_to_stats(Store& store, std::string_view which) {
   if (which == "reset") {
     store.reset_statistics();
     return "RESET\r\n";
@@ -60,12 +60,12 @@ std::string answer_to_stats(Store& store, std::string_view which) {
 }
 
 /// Answers a command without a value.
-std::string answer_to(Store& store, const Words& words) {
+std::string respond_to(Store& store, const Words& words) {
   if (words.size() == 2 && words[0] == "delete") {
     return store.remove(std::string(words[1])) ? "DELETED\r\n" : "NOT_FOUND\r\n";
   }
   if (!words.empty() && words[0] == "stats")
-    return answer_to_stats(store, words.size() > 1 ? words[1] : "");
+    return respond_to_stats(store, words.size() > 1 ? words[1] : "");
   const std::string_view command = words.size() == 1 ? words[0] : "";
   if (command == "quit") return {};
   if (command == "version") return "VERSION " + std::string(Store::version) + "\r\n";
@@ -99,7 +99,7 @@ std::optional<Done> advance_text(Store& store, std::string& input, std::string& 
 
   const bool is_quiet = words.size() > 1 && words.back() == "noreply";
   if (is_quiet) words.pop_back();
-  std::string answer;
+  std::string response;
   if (const auto verb = verb_of(words)) {
     const auto size = number_in<std::size_t>(words[4]);
     if (input.size() < used + size + 2) return std::nullopt;
@@ -109,12 +109,12 @@ std::optional<Done> advance_text(Store& store, std::string& input, std::string& 
             : to_string(store.write(
                   {*verb, done.key, input.substr(used, size), number_in<std::uint32_t>(words[2]),
                    number_in<std::int64_t>(words[3]), number_in<std::uint64_t>(words.back())}));
-    answer = std::string(done.result) + "\r\n";
+    response = std::string(done.result) + "\r\n";
     used += size + 2;
   } else {
-    answer = answer_to(store, words);
+    response = respond_to(store, words);
   }
-  if (!is_quiet) output += answer;
+  if (!is_quiet) output += response;
   input.erase(0, used);
   return done;
 }

@@ -29,7 +29,7 @@ struct CrowdWrite {
 /// The threads of one client that write to one key now.
 struct Crowd {
   Combiner<CrowdWrite, 128> writers{1};
-  std::atomic<Clock::time_point> answered_at{};
+  std::atomic<Clock::time_point> last_response_at{};
   std::size_t entries = 0;  // of the record; used by the thread that sends
 };
 
@@ -43,14 +43,14 @@ void send_for_crowd(Server& server, Crowd& crowd, std::span<CrowdWrite* const> j
     all.push_back(only_reads ? Server::Write{.key = one->write.key} : one->write);
   }
   std::vector<Snapshot> found = server.write_and_read_all(all);
-  crowd.answered_at = Clock::now();
+  crowd.last_response_at = Clock::now();
   parse_crowded(all, found);
   const std::optional<Item>& item = found.back().lock;
   const bool is_parsed = item && item->parsed && item->parsed->record;
   crowd.entries = is_parsed ? item->parsed->record->entries.size() : 0;
   if (needs_shortening(item) && shorten_log(server, *all.back().key, *item, Server::longest)) {
     Record& record = *item->parsed->record;
-    record.words = record.entries.size();  // so that the other writers don't try it too
+    record.op_count = record.entries.size();  // so that the other writers don't try it too
   }
   for (std::size_t at = 0; at < jobs.size(); ++at) jobs[at]->found = std::move(found[at]);
 }
@@ -62,7 +62,7 @@ bool is_long_log(const std::optional<Record>& record) {
 }  // namespace
 
 Snapshot write_record(Server& server, const Server::Write& write, bool expects_crowd) {
-  if (write.words.empty() || !expects_crowd || !Server::is_caller())
+  if (write.log_ops.empty() || !expects_crowd || !Server::is_caller())
     return server.write_and_read(write);
   const NoCancellation meanwhile;
   const EventBuffer buffer;  // an observer may write to the same key
@@ -74,7 +74,7 @@ Snapshot write_record(Server& server, const Server::Write& write, bool expects_c
     send_for_crowd(server, *crowd, jobs);
   };
   CrowdWrite own{write};
-  const WaitLimit limit{Clock::now(), server.options().operation_timeout, &crowd->answered_at};
+  const WaitLimit limit{Clock::now(), server.options().operation_timeout, &crowd->last_response_at};
   if (crowd->writers.run(own, Favour::latency, limit, send)) return std::move(own.found);
   return server.write_and_read(write);
 }
@@ -103,7 +103,7 @@ bool shorten_log(Server& server, const Key& key, const Item& item, milliseconds 
   Cas cas = item.cas;
   for (int tries = 0; tries < most_tries && Clock::now() < end; ++tries) {
     const Server::Write rewrite{.key = &key,
-                                .how = Server::How::cas,
+                                .command = Server::Command::cas,
                                 .record = &*record,
                                 .lifetime = longest_lifetime(*record),
                                 .cas = cas};

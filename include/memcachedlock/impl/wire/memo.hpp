@@ -15,7 +15,7 @@ constexpr std::string_view earlier_memo = "^earlier";
 constexpr std::string_view doubt_memo = "^doubt";
 
 /// Returns what a client appends to `^granted` before its first lock under the server item `id`.
-[[nodiscard]] std::string granted_word(std::uint64_t id);
+[[nodiscard]] std::string granted_memo_entry(std::uint64_t id);
 /// Whether the value of `^granted` has that word, or is the `1` of earlier versions. A word may be
 /// that of another item, because a flush can overtake it.
 [[nodiscard]] bool shows_grant(std::string_view value, std::uint64_t id);

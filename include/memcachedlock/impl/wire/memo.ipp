@@ -14,10 +14,10 @@ constexpr std::string_view wait_edge_version = "mcl-wait1";
 
 }  // namespace
 
-std::string granted_word(std::uint64_t id) { return fmt::format(" {:016x}", id); }
+std::string granted_memo_entry(std::uint64_t id) { return fmt::format(" {:016x}", id); }
 
 bool shows_grant(std::string_view value, std::uint64_t id) {
-  return !value.starts_with(' ') || value.find(granted_word(id)) != std::string_view::npos;
+  return !value.starts_with(' ') || value.find(granted_memo_entry(id)) != std::string_view::npos;
 }
 
 std::string Memo::encode() const { return fmt::format("{} {} {}", memo_version, subject, number); }

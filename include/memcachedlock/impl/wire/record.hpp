@@ -151,13 +151,13 @@ using Entry = BasicEntry<std::string>;
 /// so they never conflict, and all clients that read a log agree on its holders. `cas` replaces the
 /// whole log: to shorten it, or to make a change that no word can make.
 struct Record {
-  static constexpr std::size_t max_dead_words = 40;
+  static constexpr std::size_t max_obsolete_ops = 40;
 
   std::int64_t expiry = 0;  ///< of the item, by the server's clock; 0: not known
   /// Holders first, then waiters, in their order. Members of one named owner are adjacent.
   std::vector<Entry> entries;
   HoldStatistics hold;
-  std::size_t words = 0;  ///< in the text that was parsed, if there was one
+  std::size_t op_count = 0;  ///< in the text that was parsed, if there was one
   /// Whether the entry `removed_id` of parse() was in the record just before any word `-ID`.
   /// Nothing if the text does not have that word (any more).
   std::optional<bool> was_present;
@@ -199,12 +199,12 @@ struct Record {
   [[nodiscard]] std::optional<std::size_t> queue_position(std::string_view acquisition_id) const;
   [[nodiscard]] std::size_t waiters() const { return entries.size() - holders(); }
   /// How many words the log has beyond those for its entries and their fencing tokens.
-  [[nodiscard]] std::size_t dead_words() const;
-  [[nodiscard]] std::size_t dead_words_allowed() const {
-    return std::max(max_dead_words, entries.size() / 2);
+  [[nodiscard]] std::size_t obsolete_ops() const;
+  [[nodiscard]] std::size_t obsolete_ops_allowed() const {
+    return std::max(max_obsolete_ops, entries.size() / 2);
   }
   /// Whether the next client that reads the log and may write should replace it by a shorter one.
-  [[nodiscard]] bool is_long() const { return dead_words() > dead_words_allowed(); }
+  [[nodiscard]] bool is_long() const { return obsolete_ops() > obsolete_ops_allowed(); }
   void remove(std::string_view acquisition_id);
 };
 
@@ -223,21 +223,20 @@ struct ParsedLog {
 constexpr std::int64_t end_when_sent = -1;
 constexpr std::string_view address_when_sent = "\x02";
 /// Replaces the placeholders.
-void fill_in(std::string& words, std::int64_t end, std::string_view notify_address);
+void fill_in(std::string& log_ops, std::int64_t end, std::string_view notify_address);
 
 /// Appends the words that describe an entry in a rewritten log.
 void append_whole_entry(std::string& text, const Entry& entry);
 /// Each of these appends one word, with a leading space.
-void append_entry_word(std::string& text, const Entry& entry);  ///< ?ENTRY
-void append_handoff_word(std::string& text, std::string_view acquisition_id, const Entry& next);
-void append_lease_word(std::string& text, std::string_view acquisition_id, std::int64_t end,
-                       bool has_bounded_flag = false);
-void append_leave_word(std::string& text, std::string_view acquisition_id);
-void append_removal_word(std::string& text, std::string_view acquisition_id, std::uint64_t count);
-void append_reserve_word(std::string& text, std::string_view acquisition_id, std::uint64_t count,
-                         std::int64_t end, bool has_bounded_flag = false);
-void append_fence_word(std::string& text, std::string_view acquisition_id,
-                       const FencingToken& fence);
-void append_hold_word(std::string& text, const HoldStatistics& hold);
+void append_entry_op(std::string& text, const Entry& entry);  ///< ?ENTRY
+void append_handoff_op(std::string& text, std::string_view acquisition_id, const Entry& next);
+void append_lease_op(std::string& text, std::string_view acquisition_id, std::int64_t end,
+                     bool has_bounded_flag = false);
+void append_leave_op(std::string& text, std::string_view acquisition_id);
+void append_removal_op(std::string& text, std::string_view acquisition_id, std::uint64_t count);
+void append_reserve_op(std::string& text, std::string_view acquisition_id, std::uint64_t count,
+                       std::int64_t end, bool has_bounded_flag = false);
+void append_fence_op(std::string& text, std::string_view acquisition_id, const FencingToken& fence);
+void append_hold_stats_op(std::string& text, const HoldStatistics& hold);
 
 }  // namespace memcachedlock::detail

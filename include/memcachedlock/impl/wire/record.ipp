@@ -193,7 +193,7 @@ std::size_t index_of(const std::vector<BasicEntry<Text>>& entries, std::string_v
 }
 
 /// The kinds of words in a log, by their first characters. Record describes them.
-enum class Word : char {
+enum class LogOp : char {
   join = '?',
   whole_holder = '+',
   whole_waiter = '*',
@@ -213,17 +213,17 @@ enum class Word : char {
 /// (PROTOCOL.md, "Invariants").
 class Replay {
  public:
-  [[nodiscard]] bool apply(std::string_view word);
+  [[nodiscard]] bool apply(std::string_view log_op);
   [[nodiscard]] bool includes(std::string_view id) const {
     return index_of(entries, id) < entries.size();
   }
 
   std::vector<EntryView> entries;
   HoldStatistics hold;
-  std::size_t words = 0;
+  std::size_t op_count = 0;
 
  private:
-  bool join(Word kind, std::string_view text);
+  bool join(LogOp kind, std::string_view text);
   bool renew(std::string_view text);
   bool hand_over(std::string_view text);
   bool leave(std::string_view text);
@@ -241,36 +241,36 @@ class Replay {
   void erase(const EntryView& entry) { entries.erase(entries.begin() + (&entry - entries.data())); }
 };
 
-bool Replay::apply(std::string_view word) {
-  if (word.empty()) return false;
-  ++words;
+bool Replay::apply(std::string_view log_op) {
+  if (log_op.empty()) return false;
+  ++op_count;
 
-  const auto kind = static_cast<Word>(word.front());
-  word.remove_prefix(1);
+  const auto kind = static_cast<LogOp>(log_op.front());
+  log_op.remove_prefix(1);
   switch (kind) {
-    case Word::join:
-    case Word::whole_holder:
-    case Word::whole_waiter:
-      return join(kind, word);
-    case Word::renew:
-      return renew(word);
-    case Word::hand_over:
-      return hand_over(word);
-    case Word::leave:
-      return leave(word);
-    case Word::remove:
-      return remove(word);
-    case Word::reserve:
-      return reserve(word);
-    case Word::fence:
-      return set_fence(word);
-    case Word::hold_time:
-      return parse_hold(word, hold);
+    case LogOp::join:
+    case LogOp::whole_holder:
+    case LogOp::whole_waiter:
+      return join(kind, log_op);
+    case LogOp::renew:
+      return renew(log_op);
+    case LogOp::hand_over:
+      return hand_over(log_op);
+    case LogOp::leave:
+      return leave(log_op);
+    case LogOp::remove:
+      return remove(log_op);
+    case LogOp::reserve:
+      return reserve(log_op);
+    case LogOp::fence:
+      return set_fence(log_op);
+    case LogOp::hold_time:
+      return parse_hold(log_op, hold);
   }
   return false;
 }
 
-bool Replay::join(Word kind, std::string_view text) {
+bool Replay::join(LogOp kind, std::string_view text) {
   EntryView entry;
   if (!parse_entry(text, entry) || entries.size() >= max_entries) return false;
   if (includes(entry.acquisition_id)) return true;  // the word was sent twice
@@ -281,7 +281,7 @@ bool Replay::join(Word kind, std::string_view text) {
   EntryView& placed = *entries.insert(entries.begin() + static_cast<std::ptrdiff_t>(at), entry);
 
   // An entry that holds the lock as soon as it joins has no grant to confirm.
-  placed.confirmed = kind == Word::whole_holder || (kind == Word::join && holds(placed));
+  placed.confirmed = kind == LogOp::whole_holder || (kind == LogOp::join && holds(placed));
   return true;
 }
 
@@ -392,15 +392,15 @@ std::optional<Record> parse_with(std::string_view text, const OnLeave& on_leave)
   while (!text.empty()) {
     comparisons += replay.entries.size();
     if (comparisons > max_comparisons) return {};
-    const std::string_view word = next_word(text);
-    if (word.starts_with(static_cast<char>(Word::leave))) on_leave(replay, word.substr(1));
-    if (!replay.apply(word)) return {};
+    const std::string_view log_op = next_word(text);
+    if (log_op.starts_with(static_cast<char>(LogOp::leave))) on_leave(replay, log_op.substr(1));
+    if (!replay.apply(log_op)) return {};
   }
 
   return Record{static_cast<std::int64_t>(*expiry),
                 {replay.entries.begin(), replay.entries.end()},
                 replay.hold,
-                replay.words,
+                replay.op_count,
                 {}};
 }
 
@@ -424,7 +424,7 @@ void Record::encode_into(std::string& text) const {
   text += record_version;
   append_number_after(text, ' ', static_cast<std::uint64_t>(expiry));
   for (const Entry& entry : entries) append_whole_entry(text, entry);
-  if (hold.usual.count() > 0) append_hold_word(text, hold);
+  if (hold.usual.count() > 0) append_hold_stats_op(text, hold);
 }
 
 std::optional<Record> Record::parse(std::string_view text, std::string_view removed_id) {
@@ -501,10 +501,10 @@ std::optional<std::size_t> Record::queue_position(std::string_view acquisition_i
   return at - first;
 }
 
-std::size_t Record::dead_words() const {
+std::size_t Record::obsolete_ops() const {
   std::size_t needed = 0;
   for (const Entry& entry : entries) needed += entry.fence ? 2U : 1U;
-  return words > needed ? words - needed : 0;
+  return op_count > needed ? op_count - needed : 0;
 }
 
 void Record::remove(std::string_view acquisition_id) {
@@ -513,16 +513,16 @@ void Record::remove(std::string_view acquisition_id) {
   }
 }
 
-void fill_in(std::string& words, std::int64_t end, std::string_view notify_address) {
-  if (const auto at = words.find(end_placeholder); at != std::string::npos) {
-    words.replace(at, 1, std::to_string(end));
+void fill_in(std::string& log_ops, std::int64_t end, std::string_view notify_address) {
+  if (const auto at = log_ops.find(end_placeholder); at != std::string::npos) {
+    log_ops.replace(at, 1, std::to_string(end));
   }
-  if (const auto at = words.find(address_when_sent); at != std::string::npos) {
-    words.replace(at, address_when_sent.size(), notify_address);
+  if (const auto at = log_ops.find(address_when_sent); at != std::string::npos) {
+    log_ops.replace(at, address_when_sent.size(), notify_address);
   }
 }
 
-void append_entry_word(std::string& text, const Entry& entry) {
+void append_entry_op(std::string& text, const Entry& entry) {
   text += " ?";
   append_entry(text, entry, entry.count);
 }
@@ -533,53 +533,53 @@ void append_whole_entry(std::string& text, const Entry& entry) {
   text += entry.confirmed ? " +" : " *";
   append_entry(text, entry, entry.count - (reserved ? 1 : 0));
   if (reserved)
-    append_reserve_word(text, entry.acquisition_id, entry.count - 1, entry.end,
-                        entry.has_bounded_flag);
-  if (entry.fence) append_fence_word(text, entry.acquisition_id, entry.fence);
+    append_reserve_op(text, entry.acquisition_id, entry.count - 1, entry.end,
+                      entry.has_bounded_flag);
+  if (entry.fence) append_fence_op(text, entry.acquisition_id, entry.fence);
 }
 
-void append_handoff_word(std::string& text, std::string_view acquisition_id, const Entry& next) {
+void append_handoff_op(std::string& text, std::string_view acquisition_id, const Entry& next) {
   text += " >";
   text += acquisition_id;
   text += ':';
   append_entry(text, next, next.count);
 }
 
-void append_lease_word(std::string& text, std::string_view acquisition_id, std::int64_t end,
-                       bool has_bounded_flag) {
+void append_lease_op(std::string& text, std::string_view acquisition_id, std::int64_t end,
+                     bool has_bounded_flag) {
   text += " =";
   text += acquisition_id;
   append_end(text, end, has_bounded_flag);
 }
 
-void append_leave_word(std::string& text, std::string_view acquisition_id) {
+void append_leave_op(std::string& text, std::string_view acquisition_id) {
   text += " -";
   text += acquisition_id;
 }
 
-void append_removal_word(std::string& text, std::string_view acquisition_id, std::uint64_t count) {
+void append_removal_op(std::string& text, std::string_view acquisition_id, std::uint64_t count) {
   text += " !";
   text += acquisition_id;
   append_number_after(text, ':', count);
 }
 
-void append_reserve_word(std::string& text, std::string_view acquisition_id, std::uint64_t count,
-                         std::int64_t end, bool has_bounded_flag) {
+void append_reserve_op(std::string& text, std::string_view acquisition_id, std::uint64_t count,
+                       std::int64_t end, bool has_bounded_flag) {
   text += " %";
   text += acquisition_id;
   append_number_after(text, ':', count);
   append_end(text, end, has_bounded_flag);
 }
 
-void append_fence_word(std::string& text, std::string_view acquisition_id,
-                       const FencingToken& fence) {
+void append_fence_op(std::string& text, std::string_view acquisition_id,
+                     const FencingToken& fence) {
   text += " #";
   text += acquisition_id;
   append_number_after(text, ':', fence.epoch);
   append_number_after(text, ':', fence.sequence);
 }
 
-void append_hold_word(std::string& text, const HoldStatistics& hold) {
+void append_hold_stats_op(std::string& text, const HoldStatistics& hold) {
   append_number_after(text += ' ', '~', static_cast<std::uint64_t>(hold.usual.count()));
   append_number_after(text, ':', static_cast<std::uint64_t>(hold.deviation.count()));
   append_number_after(text, ':', hold.releases);
