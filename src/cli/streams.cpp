@@ -58,10 +58,10 @@ void warn(std::string_view line) noexcept {
   try {
     const std::string text = fmt::format("memcachedlock: {}\n", line);
     // A reader that does not read must not delay the end of a command.
-    constexpr int patience_ms = 100;
+    constexpr int timeout_ms = 100;
     for (std::string_view left = text; !left.empty();) {
       pollfd ready{STDERR_FILENO, POLLOUT, 0};
-      if (poll(&ready, 1, patience_ms) <= 0) return;
+      if (poll(&ready, 1, timeout_ms) <= 0) return;
       // A pipe that is ready for writing takes this many bytes without blocking.
       const ssize_t written =
           write(STDERR_FILENO, left.data(), std::min<std::size_t>(left.size(), PIPE_BUF));

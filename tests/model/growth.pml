@@ -87,7 +87,7 @@
 #define RELEASE_READS (left == 0)
 #endif
 
-/* Combinations of the flags in spec/lease_term.hpp: `widened` is hidden but no longer growing.
+/* Combinations of the flags in spec/renewal_policy.hpp: `widened` is hidden but no longer growing.
  * `provisional` is a whole lease that no answer has confirmed yet, which the code recognizes by
  * the time left. */
 mtype = { hidden_growing, widened, growing, provisional, whole };

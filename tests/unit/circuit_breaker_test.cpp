@@ -35,18 +35,18 @@ class Breaker : public testing::Test {
 };
 
 TEST_F(Breaker, LetsMajoritiesSkipOnlyASilentServer) {
-  EXPECT_FALSE(breaker.skips(CallerKind::soft));
+  EXPECT_FALSE(breaker.skips(CallerKind::fail_open));
   for (const State why : {State::silent, State::refusing, State::slow}) {
     breaker.close();
     fail(why);
-    EXPECT_TRUE(breaker.skips(CallerKind::soft));
-    EXPECT_EQ(breaker.skips(CallerKind::patient), why == State::silent);
-    EXPECT_FALSE(breaker.skips(CallerKind::strict) || breaker.skips(CallerKind::probe));
+    EXPECT_TRUE(breaker.skips(CallerKind::fail_open));
+    EXPECT_EQ(breaker.skips(CallerKind::quorum), why == State::silent);
+    EXPECT_FALSE(breaker.skips(CallerKind::fail_closed) || breaker.skips(CallerKind::probe));
   }
   EXPECT_TRUE(breaker.cause()->what.ends_with("the cause"));
-  EXPECT_EQ(probe(), State::on_probation);
-  EXPECT_TRUE(breaker.skips(CallerKind::soft));
-  EXPECT_FALSE(breaker.skips(CallerKind::patient));
+  EXPECT_EQ(probe(), State::half_open);
+  EXPECT_TRUE(breaker.skips(CallerKind::fail_open));
+  EXPECT_FALSE(breaker.skips(CallerKind::quorum));
 }
 
 TEST_F(Breaker, AsksForALongerProofAfterEachRelapse) {
@@ -71,7 +71,7 @@ TEST_F(Breaker, BeginsAProbationAnewAfterAFailedProbe) {
   fail();
   probe();
   fail();
-  EXPECT_EQ(probe(), State::on_probation);
+  EXPECT_EQ(probe(), State::half_open);
 
   const auto began = now += 100ms;
   fail();

@@ -26,7 +26,8 @@ namespace {
 /// Returns whether an inner level may acquire the key of a lost lease anew. An unseen lease may
 /// also have expired while the level was waiting for an outage or a restart guard to end.
 bool may_replace(const KeyLease& lost, const WaitContext& wait) {
-  return wait.has_waited_for_server ? lost.term().is_unexposed() : lost.has_ended_unexposed();
+  return wait.has_waited_for_server ? lost.renewal_policy().is_unexposed()
+                                    : lost.has_ended_unexposed();
 }
 
 }  // namespace
@@ -152,7 +153,7 @@ KeyAcquire::Reentry KeyAcquire::prepare_to_join(const std::shared_ptr<KeyLease>&
 
   // The lease is lost, or in the way. If no code has seen it, the level acquires the key anew.
   if (!admission || is_closed) {
-    if (held->term().is_unexposed()) give_way(owner_);
+    if (held->renewal_policy().is_unexposed()) give_way(owner_);
     return Reentry::none;
   }
 
@@ -231,17 +232,17 @@ void KeyAcquire::warn_of_self_wait() {
 }
 
 void KeyAcquire::warn_of_nested_wait(Clock::time_point& due) {
-  constexpr std::chrono::seconds patience{3};
+  constexpr std::chrono::seconds warn_after{3};
   const auto own = may_be_nested_ && !own_lease_ ? own_lease_beside(spec()) : nullptr;
-  may_be_nested_ = own && Clock::now() < started_ + patience;
-  if (may_be_nested_) due = std::min(due, started_ + patience);
+  may_be_nested_ = own && Clock::now() < started_ + warn_after;
+  if (may_be_nested_) due = std::min(due, started_ + warn_after);
   if (may_be_nested_ || !own) return;
   const std::string holder = last_seen_holder(busy());
   lock_at().warn(
       WarningKind::nested_wait,
       "this thread holds \"{}\" and has waited {} s for \"{}\", which is held by {}; if this is a "
       "deadlock, always lock keys in the same order, or lock them all in one call",
-      own->spec().key.text(), patience.count(), spec().key.text(),
+      own->spec().key.text(), warn_after.count(), spec().key.text(),
       holder.empty() ? "another owner" : holder);
 }
 

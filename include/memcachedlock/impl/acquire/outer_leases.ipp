@@ -20,15 +20,15 @@ Clock::time_point last_visible_acquire(const OwnerId& owner) {
   // A Lock is not in the table.
   for (const auto& leases : {ReentryTable::instance().leases_of(owner), leases_acquired_here()}) {
     for (const auto& lease : leases) {
-      const LeaseTerm& term = lease->term();
-      if (lease->is_held() && !term.is_unexposed()) last = std::max(last, term.since());
+      const RenewalPolicy& policy = lease->renewal_policy();
+      if (lease->is_held() && !policy.is_unexposed()) last = std::max(last, policy.since());
     }
   }
   return last;
 }
 
 bool was_lost_unexposed(const std::shared_ptr<KeyLease>& lease) {
-  return lease->term().is_unexposed() && !lease->is_held();
+  return lease->renewal_policy().is_unexposed() && !lease->is_held();
 }
 
 /// Extends all ZLocks of the owner to their whole length. Returns when the next extension is due.
@@ -36,11 +36,12 @@ Clock::time_point prolong_zlocks_of(const OwnerId& owner) {
   // A renewed lease is left alone, so that its LockOptions::max_hold still ends it.
   auto leases = ReentryTable::instance().leases_of(owner);
   std::erase_if(leases, [](const auto& lease) {
-    return lease->spec().type != LockType::zlock || lease->term().is_renewed() || !lease->is_held();
+    return lease->spec().type != LockType::zlock || lease->renewal_policy().is_renewed() ||
+           !lease->is_held();
   });
   if (leases.empty()) return Clock::time_point::max();
 
-  for (const auto& lease : leases) lease->term().use_full_length();
+  for (const auto& lease : leases) lease->renewal_policy().use_full_length();
   try_to_extend(leases);
   return next_extension_of(*std::ranges::min(leases, {}, &KeyLease::remaining));
 }
@@ -49,25 +50,26 @@ Clock::time_point prolong_zlocks_of(const OwnerId& owner) {
 
 void give_up_if_unexposed(KeyLease& lease) {
   // Each poll of the inner level comes here, and a removal would wake it for the next one at once.
-  if (!lease.term().is_unexposed() || lease.state() == KeyLease::State::ended) return;
+  if (!lease.renewal_policy().is_unexposed() || lease.state() == KeyLease::State::ended) return;
 
   // Another thread of the owner may be entering the lease. It reveals the lease, and then checks
   // that it is held. We do it the other way round, so at least one of us notices the other.
   lease.mark_lost();
   lease.announce_if_lost();
-  if (lease.term().is_unexposed()) lease.remove_async();
+  if (lease.renewal_policy().is_unexposed()) lease.remove_async();
 }
 
 bool can_give_way(const OwnerId& owner, const KeyLease& lease) {
-  return lease.term().is_unexposed() && lease.term().since() > last_visible_acquire(owner);
+  return lease.renewal_policy().is_unexposed() &&
+         lease.renewal_policy().since() > last_visible_acquire(owner);
 }
 
 /// The leases go together. If the owner kept one, a rival could take another and wait for that one.
 void give_way(const OwnerId& owner) {
   const Clock::time_point last_visible = last_visible_acquire(owner);
   for (const auto& lease : ReentryTable::instance().leases_of(owner)) {
-    const bool must_stay = lease->is_held() && lease->term().since() <= last_visible;
-    if (must_stay || !lease->term().is_unexposed()) continue;
+    const bool must_stay = lease->is_held() && lease->renewal_policy().since() <= last_visible;
+    if (must_stay || !lease->renewal_policy().is_unexposed()) continue;
 
     lease->self_wait.advice =
         "memcached was restarted or flushed, and an inner lock had to wait for the restart guard";

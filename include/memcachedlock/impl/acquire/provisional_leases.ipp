@@ -33,24 +33,24 @@ void try_to_extend(std::vector<std::shared_ptr<KeyLease>>& leases) {
 }
 
 bool expose_to(const LockSpec& inner, const std::shared_ptr<KeyLease>& lease) {
-  LeaseTerm& term = lease->term();
-  if (!term.is_too_short_for(inner, lease->remaining())) {
-    if (inner.relies_on_lease && term.is_unexposed()) term.expose();
+  RenewalPolicy& policy = lease->renewal_policy();
+  if (!policy.is_too_short_for(inner, lease->remaining())) {
+    if (inner.relies_on_lease && policy.is_unexposed()) policy.expose();
     return true;
   }
 
   // Growth stops first, because the extension would ask for the next short term otherwise.
-  term.use_full_length();
+  policy.use_full_length();
   try {
-    const auto least = inner.is_soft() ? term.length() : inner.options.timeout;
+    const auto least = inner.is_fail_open() ? policy.length() : inner.options.timeout;
     if (!extend_to_whole({&lease, 1}, least)) return false;
   } catch (const std::exception&) {  // no answer, or no memory
-    if (term.is_provisional()) return false;
+    if (policy.is_provisional()) return false;
     throw;
   }
 
   // Only now, because further soft levels enter a visible lease without a request.
-  term.expose();
+  policy.expose();
   return true;
 }
 
@@ -63,7 +63,7 @@ void extend_provisional_leases(std::span<const SharedSpec> wanted, const WaitCon
     return std::ranges::any_of(wanted,
                                [&](const auto& spec) { return spec->is_same_lock(lease->spec()); });
   });
-  for (const auto& lease : leases) lease->term().use_full_length();
+  for (const auto& lease : leases) lease->renewal_policy().use_full_length();
 
   // An acquire with a time limit must not wait for other servers, so it leaves the request to the
   // next renewal.

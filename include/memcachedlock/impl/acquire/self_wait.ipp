@@ -35,7 +35,7 @@ void note_own_lease(const std::shared_ptr<KeyLease>& lease) noexcept try {
     leases->reserve(2 * leases->size());
   }
   leases->push_back({lease->spec().lock_hash(), lease});
-  if (lease->term().is_provisional()) may_have_provisional_lease = true;
+  if (lease->renewal_policy().is_provisional()) may_have_provisional_lease = true;
 } catch (const std::bad_alloc&) {  // no mutual exclusion depends on the list
 }
 
@@ -81,14 +81,16 @@ std::vector<std::shared_ptr<KeyLease>> own_leases() {
 std::vector<std::shared_ptr<KeyLease>> own_provisional_leases() {
   if (!may_have_provisional_lease) return {};
   auto leases = own_leases();
-  std::erase_if(leases, [](const auto& one) { return !one->term().is_provisional_and_growing(); });
+  std::erase_if(
+      leases, [](const auto& one) { return !one->renewal_policy().is_provisional_and_growing(); });
   may_have_provisional_lease = !leases.empty();
   return leases;
 }
 
 void blame_wait(const LockSpec& wanted, Clock::duration waited) noexcept {
   for_own_leases_beside(wanted, [&](const auto& lease) {
-    if (lease->term().is_renewed() || waited < lease->term().length() / 2) return;
+    if (lease->renewal_policy().is_renewed() || waited < lease->renewal_policy().length() / 2)
+      return;
     lease->self_wait.advice =
         "the thread was waiting for another lock during the lease; always lock keys in the same "
         "order, or lock them all in one call";

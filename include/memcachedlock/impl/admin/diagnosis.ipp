@@ -66,7 +66,7 @@ detail::Statistics settings_of(detail::Server& server) {
 
 /// Whether a datagram arrives that this process sends to its own notify address.
 bool receives_own_datagram(detail::Server& server, const Key& key) {
-  constexpr seconds patience{1};
+  constexpr seconds max_wait{1};
   detail::Entry entry;
   entry.acquisition_id = detail::next_acquisition_id();
   entry.notify_address = server.ask(key.text(), [&](detail::Connection& connection) {
@@ -77,7 +77,7 @@ bool receives_own_datagram(detail::Server& server, const Key& key) {
   detail::NotificationSocket& notification_socket = server.notifier().socket();
   if (!notification_socket.is_open()) return false;
   notification_socket.send(entry, {});
-  const auto until = Clock::now() + patience;
+  const auto until = Clock::now() + max_wait;
   while (!pending_grant.is_granted() && Clock::now() < until)
     waker.wait_until(until, &notification_socket);
   return pending_grant.is_granted();

@@ -29,13 +29,13 @@ bool has_become_a_connection() noexcept {
          (fcntl(STDERR_FILENO, F_GETFD) & FD_CLOEXEC) != 0;
 }
 
-/// Writes a line to standard error. False if that would block for longer than `patience`. Does not
+/// Writes a line to standard error. False if that would block for longer than `timeout`. Does not
 /// use stdio, because a thread that is blocked there may hold its lock. A pipe that poll() calls
 /// writable takes PIPE_BUF bytes at once, and does not mix them with others.
-bool write_line(std::string_view line, std::chrono::milliseconds patience) noexcept {
+bool write_line(std::string_view line, std::chrono::milliseconds timeout) noexcept {
   if (has_become_a_connection()) return false;
   pollfd error{STDERR_FILENO, POLLOUT, 0};
-  return poll(&error, 1, static_cast<int>(patience.count())) == 1 && error.revents == POLLOUT &&
+  return poll(&error, 1, static_cast<int>(timeout.count())) == 1 && error.revents == POLLOUT &&
          write(STDERR_FILENO, line.data(), line.size()) >= 0;
 }
 
@@ -53,10 +53,10 @@ bool report_unwritten() noexcept {
   return written;
 }
 
-void log_to_standard_error(std::string line, std::chrono::milliseconds patience) {
+void log_to_standard_error(std::string line, std::chrono::milliseconds timeout) {
   constexpr std::string_view cut = "...\n";
   if (line.size() > PIPE_BUF) line.replace(PIPE_BUF - cut.size(), std::string::npos, cut);
-  if (!report_unwritten() || !write_line(line, patience)) ++unwritten.get();
+  if (!report_unwritten() || !write_line(line, timeout)) ++unwritten.get();
 }
 
 }  // namespace memcachedlock::detail

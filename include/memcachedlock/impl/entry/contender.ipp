@@ -67,7 +67,7 @@ struct FullServer {
 bool is_out_of_retries(const LockAt& lock, int retries) {
   auto& full_until = lock.server().state<FullServer>().until;
   if (retries < max_tries)
-    return retries > 0 && lock->is_soft() && Clock::now() < full_until.load();
+    return retries > 0 && lock->is_fail_open() && Clock::now() < full_until.load();
   full_until.store(Clock::now() + std::chrono::seconds(1));
   return true;
 }
@@ -222,7 +222,7 @@ Contender::Attempt Contender::act_on(Response response) {
   int adds = 0;
   int refreshes = 0;
   Action last = Action::nothing;
-  for (int tries = 0; tries < max_patient_tries; ++tries) {
+  for (int tries = 0; tries < max_contended_attempts; ++tries) {
     if (const auto guarded = find_guard(response)) return *guarded;
 
     // The holder has deleted the record between our write and our read, or the server keeps
@@ -565,7 +565,7 @@ Contender::Attempt Contender::accept(const GrantNotice& grant) {
 bool Contender::must_confirm_first() const {
   // A strict holder, and one that renews, counts on its whole lease. A pause before a background
   // thread has confirmed the grant would let a second holder begin after the grace.
-  if (!spec().is_soft() || spec().options.renew) return true;
+  if (!spec().is_fail_open() || spec().options.renew) return true;
   // A late request of ours could set the END of the unconfirmed entry back.
   if (has_unacked_request_) return true;
   // In a move, and for a named owner, the fencing token needs more than the datagram says.

@@ -7,7 +7,7 @@
 #include "../base/owner_and_note.hpp"
 #include "../platform/process.hpp"
 #include "../spec/lifetimes.hpp"
-#include "../waiting/crowd.hpp"
+#include "../waiting/hot_key.hpp"
 #include "lock_item.hpp"
 
 namespace memcachedlock::detail {
@@ -72,9 +72,9 @@ Response EntryWriter::read_with_server_item() { return send({.key = &lock_->key}
 Response EntryWriter::send(const Server::Write& write) {
   const auto sent_at = Clock::now();
   // Many readers may come at once, before any of them has seen the others in the record.
-  const bool expects_crowd =
-      lock_->stats.is_crowded() || (lock_->capacity != exclusive && lock_.server().is_busy());
-  return {write_record(lock_.server(), write, expects_crowd), sent_at};
+  const bool expects_many_holders =
+      lock_->stats.has_many_holders() || (lock_->capacity != exclusive && lock_.server().is_busy());
+  return {write_record(lock_.server(), write, expects_many_holders), sent_at};
 }
 
 Response EntryWriter::send_counted(const Server::Write& write) {

@@ -111,9 +111,9 @@ void ExpiredEntries::find_by_end(const Record& found, const std::string& acquisi
     may_be_over = may_be_over || seems_over || is_close;
     if (staggers_removal && at >= holders && !seems_over) ++waiters_ahead;
   }
-  const Clock::duration patience =
+  const Clock::duration removal_delay =
       stagger_per_waiter * static_cast<int>(std::min(waiters_ahead, max_stagger_steps));
-  const auto is_stagger_over = [&] { return now >= *seen_since_ + patience; };
+  const auto is_stagger_over = [&] { return now >= *seen_since_ + removal_delay; };
   if (seen_since_ && !is_stagger_over()) return;
   const std::int64_t time = may_be_over ? lock_.server().time(lock_->key) : 0;
   for (const Entry& entry : ahead) {

@@ -61,7 +61,7 @@ struct Granted {
 struct HeldEntry {
   explicit HeldEntry(Granted&& granted);
 
-  /// Whether a lease that began hidden has outlasted `until` (spec/lease_term.hpp).
+  /// Whether a lease that began hidden has outlasted `until` (spec/renewal_policy.hpp).
   [[nodiscard]] bool has_lapsed() const {
     return lock->first_lease.is_provisional && Clock::now() >= until.load();
   }

@@ -15,7 +15,7 @@ namespace memcachedlock::detail {
 constexpr int max_tries = 64;
 /// The limit for acquires and releases. It is higher, because other clients may be faster for a
 /// while.
-constexpr int max_patient_tries = 1'000;
+constexpr int max_contended_attempts = 1'000;
 
 /// How a removal begins.
 enum class RemoveBy {

@@ -6,7 +6,7 @@
 #include <utility>
 
 #include "../spec/key_stats.hpp"
-#include "../waiting/crowd.hpp"
+#include "../waiting/hot_key.hpp"
 #include "lock_item.hpp"
 
 namespace memcachedlock::detail {
@@ -16,7 +16,7 @@ namespace {
 Snapshot append(Server& server, const Key& key, std::string log_ops) {
   return write_record(
       server, {.key = &key, .command = Server::Command::append, .log_ops = std::move(log_ops)},
-      KeyStats::of(key).is_crowded());
+      KeyStats::of(key).has_many_holders());
 }
 
 /// One call of remove_entry(). Each step returns the outcome, or nothing if the entry is still
@@ -33,7 +33,7 @@ class Remover {
         cache_generation_(cache_generation) {}
 
   Release run(RemoveBy way) {
-    for (int tries = 0; tries < max_patient_tries; ++tries, way = RemoveBy::deletion_first) {
+    for (int tries = 0; tries < max_contended_attempts; ++tries, way = RemoveBy::deletion_first) {
       // The usual case: the holder is alone, and deletes the item.
       if (way == RemoveBy::deletion_first && is_alone()) {
         const std::uint64_t tried_id = cas_.id;

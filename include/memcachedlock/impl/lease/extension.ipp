@@ -16,8 +16,9 @@ void Extension::send(std::span<RenewalCall> batch) noexcept {
   const LockAt& lock = batch.front().replica->lock_at();
 
   // An acquire that extends a soft lease may be that of a strict level, which needs the answer.
-  const bool is_needed = reason_ == ExtendReason::by_acquire && lock->caller() == CallerKind::soft;
-  const ProbingScope skips(lock->cluster, is_needed ? CallerKind::patient : lock->caller());
+  const bool is_needed =
+      reason_ == ExtendReason::by_acquire && lock->caller() == CallerKind::fail_open;
+  const ProbingScope skips(lock->cluster, is_needed ? CallerKind::quorum : lock->caller());
   try {
     lock.throw_if_skipped();
   } catch (const std::exception&) {
@@ -36,7 +37,7 @@ bool Extension::finish() {
         replicas, [](const RenewalCall& call) { return call.error != nullptr; });
     const bool has_quorum = static_cast<std::size_t>(renewed) >= lease.spec().quorum_size();
     if (!has_quorum && failed == replicas.end()) lease.mark_lost();
-    if (has_quorum) lease.term().lengthen(replicas.front().length);
+    if (has_quorum) lease.renewal_policy().lengthen(replicas.front().length);
     const bool is_for_caller = reason_ == ExtendReason::by_caller;
     if (!lease.is_held()) {
       is_lost = true;

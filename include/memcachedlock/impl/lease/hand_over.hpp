@@ -2,7 +2,7 @@
 #pragma once
 
 #include "../entry/held_entry.hpp"
-#include "../spec/lease_term.hpp"
+#include "../spec/renewal_policy.hpp"
 #include "../waiting/handoff.hpp"
 
 namespace memcachedlock::detail {
@@ -10,6 +10,7 @@ namespace memcachedlock::detail {
 /// Hands the lock to the first thread in the local queue, which reuses our entry or gets its own.
 /// Returns false if there is no thread that can take it, or if other processes have waited for
 /// long. Throws Unavailable, ServerError.
-bool hand_over(HeldEntry& own, const LeaseTerm& term, const Cohort& cohort) MCL_REQUIRES(own.mutex);
+bool hand_over(HeldEntry& own, const RenewalPolicy& policy, const Cohort& cohort)
+    MCL_REQUIRES(own.mutex);
 
 }  // namespace memcachedlock::detail

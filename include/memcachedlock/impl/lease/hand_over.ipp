@@ -122,7 +122,7 @@ Handoff write_handoff(const HeldEntry& own, const LockRequest& lock_request,
 
 }  // namespace
 
-bool hand_over(HeldEntry& own, const LeaseTerm& term, const Cohort& cohort) {
+bool hand_over(HeldEntry& own, const RenewalPolicy& policy, const Cohort& cohort) {
   if (Scheduler::are_stopped()) return false;  // the waiting threads end with the process
   // After a restart, other holders would take the next thread's entry for a newcomer's.
   if (own.was_sent_again) return false;
@@ -130,7 +130,7 @@ bool hand_over(HeldEntry& own, const LeaseTerm& term, const Cohort& cohort) {
   if (!next) return false;
 
   const LockRequest& lock_request = next->lock_request();
-  if (term.is_reusable() && may_reuse(own, *next, cohort)) {
+  if (policy.is_reusable() && may_reuse(own, *next, cohort)) {
     Handoff handoff = handoff_of_same_entry(own, lock_request.lock, cohort);
     // From here on, nothing that is left of our lease renews the entry or removes it.
     if (!own.is_needed.exchange(false)) return false;

@@ -33,7 +33,7 @@ class HomeEntries final : private RenewedEntry::Siblings {
   }
   [[nodiscard]] Clock::time_point valid_until() const noexcept;
   /// Returns the last lease of an entry that is still renewed, if there is one.
-  [[nodiscard]] std::chrono::milliseconds last_term() const noexcept;
+  [[nodiscard]] std::chrono::milliseconds last_lease_length() const noexcept;
   /// Returns whether only the first entry is needed.
   [[nodiscard]] bool is_single() const noexcept;
 

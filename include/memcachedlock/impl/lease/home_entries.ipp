@@ -34,7 +34,7 @@ Clock::time_point HomeEntries::valid_until() const noexcept {
   return any ? least : Clock::time_point{};
 }
 
-milliseconds HomeEntries::last_term() const noexcept {
+milliseconds HomeEntries::last_lease_length() const noexcept {
   const RenewedEntry* const needed = first_needed();
   return (needed != nullptr ? *needed : first_).own.lease.load();
 }
@@ -139,7 +139,8 @@ bool HomeEntries::reconcile_placement(Renewal& renewal, const std::optional<Seen
   }
   try {
     // The servers don't record a longer reservation, because each move would wait for it.
-    const milliseconds recorded = std::min(renewal.requests.lease(), lease_.term().length());
+    const milliseconds recorded =
+        std::min(renewal.requests.lease(), lease_.renewal_policy().length());
     if (!cluster.allows_renewal(lock.server(), seen, recorded, lock->key)) return false;
 
     // Other clients may acquire the key at any home where this lease has no entry.
@@ -189,11 +190,12 @@ void HomeEntries::acquire_at(Server& other, RenewedEntry& beside) {
 
   // A lease that has grown must not begin anew there, because it ends with its shortest entry.
   // Nor may it grow beyond its limit, or a holder that hangs would keep the key for longer.
-  const auto latest_end = std::max(lease_.term().limit(), valid_until());
-  const milliseconds term = std::min({lease_.next_term(), lock->options.timeout,
-                                      std::chrono::ceil<milliseconds>(latest_end - Clock::now())});
+  const auto latest_end = std::max(lease_.renewal_policy().limit(), valid_until());
+  const milliseconds lease_length =
+      std::min({lease_.next_lease_length(), lock->options.timeout,
+                std::chrono::ceil<milliseconds>(latest_end - Clock::now())});
   auto taken = acquire_at_second_home(LockAt(lock.spec(), other), std::move(label), beside.own.home,
-                                      {fence, beside.own.until.load()}, term);
+                                      {fence, beside.own.until.load()}, lease_length);
   if (!taken) {
     throw Unavailable(fmt::format("the server list is changing, and \"{}\" cannot also be acquired "
                                   "at {}, where another owner holds it",
@@ -208,7 +210,7 @@ void HomeEntries::acquire_at(Server& other, RenewedEntry& beside) {
 
   RenewedEntry& added = add(*std::move(taken));
   added.watched.begin();
-  if (lease_.term().needs_renewals()) {
+  if (lease_.renewal_policy().needs_renewals()) {
     try {
       added.start();
     } catch (const std::system_error&) {  // no thread: the loss is reported when the lease ends
@@ -227,7 +229,7 @@ class HomeEntries::RepairTask final : public Scheduler::Task {
   std::optional<Scheduler::Times> run(milliseconds /*limit*/) override {
     std::string failure;
     try {
-      entries_.repair_placement(kept_, missing_, lease_->term().length());
+      entries_.repair_placement(kept_, missing_, lease_->renewal_policy().length());
     } catch (const std::exception& error) {
       failure = error.what();
     }
@@ -268,9 +270,9 @@ std::string HomeEntries::repair_placement_async(const Renewal& renewal) {
 /// added meanwhile.
 bool HomeEntries::renew(milliseconds length, RenewalKind kind) {
   // A move waits only for the longest lease that the servers know.
-  if (kind == RenewalKind::lease && length > lease_.term().length()) {
+  if (kind == RenewalKind::lease && length > lease_.renewal_policy().length()) {
     for_each([&](RenewedEntry& one) { repair_placement(one, nullptr, length); });
-    lease_.term().lengthen(length);
+    lease_.renewal_policy().lengthen(length);
   }
 
   std::vector<const RenewedEntry*> renewed;
@@ -304,7 +306,7 @@ bool HomeEntries::renew_at(RenewedEntry& one, milliseconds length, RenewalKind k
   for (int tries = 0; tries < max_changes; ++tries) {
     // The term is read under the mutex, because a background renewal may have let it grow.
     std::unique_lock guard(one.own.mutex);
-    if (kind == RenewalKind::lease) length = lease_.next_term();
+    if (kind == RenewalKind::lease) length = lease_.next_lease_length();
     Renewal renewal{&one, LeaseRenewal(one.own, length, kind)};
     renew_together({&renewal}, Server::longest, max_tries);
     guard.unlock();
@@ -317,7 +319,7 @@ bool HomeEntries::renew_at(RenewedEntry& one, milliseconds length, RenewalKind k
       failure = renewal.error;
       break;
     }
-    repair_placement(one, renewal.missing_home, lease_.term().length());
+    repair_placement(one, renewal.missing_home, lease_.renewal_policy().length());
     if (!has_lasted()) return false;
   }
   throw Unavailable(failure, lock->key.text(), lock.server().name());

@@ -12,8 +12,8 @@
 #include "../entry/held_entry.hpp"
 #include "../platform/process.hpp"
 #include "../platform/scheduler.hpp"
-#include "../spec/lease_term.hpp"
 #include "../spec/lock_spec.hpp"
+#include "../spec/renewal_policy.hpp"
 #include "lease_view.hpp"
 #include "loss_signal.hpp"
 #include "memcachedlock/observer.hpp"
@@ -40,8 +40,8 @@ enum class ExtendReason {
 };
 
 /// One owner's lease on one key. This class has the state, the loss signal, the watchdog, the time
-/// of `at_least`, and the events. Its LeaseTerm says how long it should last. Its subclasses know
-/// what memcached keeps.
+/// of `at_least`, and the events. Its RenewalPolicy says how long it should last. Its subclasses
+/// know what memcached keeps.
 ///
 /// A loss is final. A forked child holds nothing. All lock objects through which the owner has
 /// entered the key share the lease. Thread safe.
@@ -71,7 +71,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   /// Returns when the lease is given up as lost. That is before its end, so that the holder can
   /// stop before another client holds the lock.
   [[nodiscard]] Clock::time_point give_up_time() const {
-    return held_until() - loss_margin(last_term());
+    return held_until() - loss_margin(last_lease_length());
   }
 
   /// Whether that time has come.
@@ -96,14 +96,14 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   /// Returns whether the lease was lost, also after its release.
   [[nodiscard]] bool was_lost() const { return state() == State::lost || loss_.is_given(); }
 
-  [[nodiscard]] LeaseTerm& term() noexcept { return term_; }
-  [[nodiscard]] const LeaseTerm& term() const noexcept { return term_; }
+  [[nodiscard]] RenewalPolicy& renewal_policy() noexcept { return renewal_policy_; }
+  [[nodiscard]] const RenewalPolicy& renewal_policy() const noexcept { return renewal_policy_; }
   /// Returns for how long the lease was last granted or renewed. That may be less than its length
   /// while it grows, before a confirmation, and at the end of `max_hold`.
-  [[nodiscard]] virtual std::chrono::milliseconds last_term() const = 0;
+  [[nodiscard]] virtual std::chrono::milliseconds last_lease_length() const = 0;
   /// Returns the lease that a renewal asks for now.
-  [[nodiscard]] std::chrono::milliseconds next_term() const {
-    return term_.next_length(last_term());
+  [[nodiscard]] std::chrono::milliseconds next_lease_length() const {
+    return renewal_policy_.next_length(last_lease_length());
   }
   /// Returns whether a hidden lease has ended while a whole one would still run. It is also
   /// true once an inner level has given an unseen lease up, however long that level then waits.
@@ -118,7 +118,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   void renew_until(Clock::time_point limit) noexcept;
   /// Starts the renewal if an inner level asks for it.
   void renew_if_asked(const LockOptions& options) noexcept;
-  /// Counts LeaseTerm::limit() from now.
+  /// Counts RenewalPolicy::limit() from now.
   void restart_max_hold() noexcept;
 
   /// Returns when LockOptions::at_least ends.
@@ -190,7 +190,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
 
   const LockAt lock_;
   const unsigned generation_ = process_generation();
-  LeaseTerm term_;
+  RenewalPolicy renewal_policy_;
   std::atomic<Clock::time_point> kept_until_;
   LossSignal loss_;
   std::atomic<bool> is_loss_reported_{false};

@@ -23,18 +23,20 @@ namespace {
 constexpr const char* max_hold_text =
     "it was held for the maximum time that LockOptions::max_hold allows";
 // A short `timeout` is how a service gets past a slow writer, so a longer one is no cure.
-constexpr const char* soft_overrun_text =
+constexpr const char* fail_open_overrun_text =
     "a ZLock's timeout lets other writers overtake a slow call, and the store detects any "
     "conflicts; find out why this call was slow";
 
 }  // namespace
 
 KeyLease::KeyLease(LockAt lock)
-    : lock_(std::move(lock)), term_(*lock_), kept_until_(term_.since() + lock_->options.at_least) {}
+    : lock_(std::move(lock)),
+      renewal_policy_(*lock_),
+      kept_until_(renewal_policy_.since() + lock_->options.at_least) {}
 
 Clock::time_point KeyLease::held_until() const {
   // In this order, because another thread of the owner may extend the lease and then reveal it.
-  const auto resumable = term_.resumable_until();
+  const auto resumable = renewal_policy_.resumable_until();
   return std::max(resumable, valid_until());
 }
 
@@ -87,7 +89,7 @@ void KeyLease::announce_loss() {
   LocalQueue::wake(spec());
   if (!loss_.give()) return;
   const auto now = Clock::now();
-  Event event{.kind = EventKind::lost, .duration = now - term_.since()};
+  Event event{.kind = EventKind::lost, .duration = now - renewal_policy_.since()};
   if (has_reached_max_hold(now)) event.detail = max_hold_text;
   notify(lock_, event);
 }
@@ -104,11 +106,13 @@ void KeyLease::warn_if_lost() noexcept {
   lock_.warn(WarningKind::lost_lease,
              "the lease on \"{}\" was lost during {} ms of work, so another holder may have run "
              "concurrently; {}",
-             spec().key.text(), (Clock::now() - term_.since()) / milliseconds(1), loss_advice());
+             spec().key.text(), (Clock::now() - renewal_policy_.since()) / milliseconds(1),
+             loss_advice());
 }
 
 bool KeyLease::has_reached_max_hold(Clock::time_point now) const {
-  return term_.is_renewed() && now + loss_margin(last_term()) >= term_.limit();
+  return renewal_policy_.is_renewed() &&
+         now + loss_margin(last_lease_length()) >= renewal_policy_.limit();
 }
 
 const char* KeyLease::loss_advice() const noexcept {
@@ -116,12 +120,12 @@ const char* KeyLease::loss_advice() const noexcept {
   if (const char* const advice = self_wait.advice) return advice;
   if (has_reached_max_hold(now)) return max_hold_text;
 
-  const milliseconds length = term_.length();
-  const bool has_overrun =
-      !term_.is_renewed() && now + loss_margin(length) >= term_.since() + length;
-  if (has_overrun) return spec().is_soft() ? soft_overrun_text : short_lease_advice;
+  const milliseconds length = renewal_policy_.length();
+  const bool has_overrun = !renewal_policy_.is_renewed() &&
+                           now + loss_margin(length) >= renewal_policy_.since() + length;
+  if (has_overrun) return spec().is_fail_open() ? fail_open_overrun_text : short_lease_advice;
 
-  if (spec().grows() && last_term() < length) {
+  if (spec().grows() && last_lease_length() < length) {
     return "the lease had not yet grown to its full duration; check for a memcached outage or a "
            "pause of this process, or increase ZLockOptions::first_lease";
   }
@@ -130,19 +134,20 @@ const char* KeyLease::loss_advice() const noexcept {
 }
 
 bool KeyLease::has_ended_unexposed() const {
-  if (!term_.is_unexposed() || is_held()) return false;
+  if (!renewal_policy_.is_unexposed() || is_held()) return false;
   if (state() == State::ended) return true;
-  return term_.is_provisional() && Clock::now() + loss_margin(term_.length()) < term_.limit();
+  return renewal_policy_.is_provisional() &&
+         Clock::now() + loss_margin(renewal_policy_.length()) < renewal_policy_.limit();
 }
 
 void KeyLease::renew_until(Clock::time_point limit) noexcept {
-  term_.renew_until(limit);
+  renewal_policy_.renew_until(limit);
   try_to_start_renewal();
 }
 
 void KeyLease::renew_if_asked(const LockOptions& options) noexcept {
   if (!options.renew) return;
-  term_.renew_for(options.max_hold);
+  renewal_policy_.renew_for(options.max_hold);
   try_to_start_renewal();
 }
 
@@ -154,8 +159,9 @@ void KeyLease::try_to_start_renewal() noexcept {
 }
 
 void KeyLease::restart_max_hold() noexcept {
-  term_.restart_limit();
-  if (term_.needs_renewals()) try_to_start_renewal();  // it may have stopped at the former limit
+  renewal_policy_.restart_limit();
+  if (renewal_policy_.needs_renewals())
+    try_to_start_renewal();  // it may have stopped at the former limit
 }
 
 void KeyLease::notify(const LockAt& at, Event event) const noexcept {
@@ -167,7 +173,7 @@ void KeyLease::notify_released(Release outcome) const noexcept {
   if (!spec().cluster->options().observer) return;
   Event event;
   event.kind = EventKind::released;
-  event.duration = Clock::now() - term_.since();
+  event.duration = Clock::now() - renewal_policy_.since();
   event.detail = outcome == Release::unavailable ? "unavailable" : "";
   event.release = outcome;
   notify(lock_, event);
@@ -187,10 +193,10 @@ void KeyLease::start_watchdog() {
 }
 
 void KeyLease::watch_overrun() {
-  constexpr std::chrono::seconds patience{10};
+  constexpr std::chrono::seconds grace_period{10};
   if (auto no = Watched::no; !watched_.compare_exchange_strong(no, Watched::for_overrun)) return;
   Scheduler::notifying().schedule({shared_from_this(), &watchdog_},
-                                  Scheduler::Times::at(valid_until() + patience));
+                                  Scheduler::Times::at(valid_until() + grace_period));
 }
 
 void KeyLease::stop_watchdog() noexcept {

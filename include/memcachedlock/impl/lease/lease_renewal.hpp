@@ -8,7 +8,7 @@
 #include "../entry/held_entry.hpp"
 #include "../platform/clock.hpp"
 #include "../server/server.hpp"
-#include "../spec/lease_term.hpp"
+#include "../spec/renewal_policy.hpp"
 
 namespace memcachedlock::detail {
 
@@ -35,7 +35,7 @@ class LeaseRenewal {
 
   /// Starts the new lease after judge() has returned `landed`. Returns false if the answer came
   /// too late.
-  bool begin(const LeaseTerm& term);
+  bool begin(const RenewalPolicy& policy);
   /// Returns until when the lease is valid if its entry was written, but the item expires earlier.
   [[nodiscard]] Clock::time_point partial_end() const noexcept { return partial_end_; }
 

@@ -29,7 +29,8 @@ Server::Write LeaseRenewal::next() {
       own.record.is_long() || !entry.is_bounded() || outgrows(entry) ||
       own.record.expiry < own.lock.server().clock().end_of(max_lifetime(lease_) / 2);
   // In a crowd, others have surely written since our last read.
-  const bool may_cas = own.cas.sent_at != Clock::time_point::min() && !own.lock->stats.is_crowded();
+  const bool may_cas =
+      own.cas.sent_at != Clock::time_point::min() && !own.lock->stats.has_many_holders();
   const bool needs_record = way_ == Way::record || own.is_alone() || own.record.expiry == 0;
   is_record_ = needs_record || (way_ == Way::any && wants_record && may_cas);
   count_ = entry.count + 1;
@@ -139,14 +140,14 @@ LeaseRenewal::Verdict LeaseRenewal::judge_write(std::int64_t end) {
   return Verdict::again;
 }
 
-bool LeaseRenewal::begin(const LeaseTerm& term) {
+bool LeaseRenewal::begin(const RenewalPolicy& policy) {
   own_->mutex.assert_held();
   assert(began_ && has_landed_ && own_->record.holds(own_->acquisition_id));
   const auto end = *began_ + lease_;
 
   // A late answer still shows that no other client has had the key. That is enough for a
   // reservation, and for a hidden lease, which the next renewal resumes.
-  const bool is_late = Clock::now() >= std::max(end, term.resumable_until());
+  const bool is_late = Clock::now() >= std::max(end, policy.resumable_until());
   if (is_late && !reserves_) return false;
 
   own_->until.store(end);

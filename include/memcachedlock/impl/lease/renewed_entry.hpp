@@ -78,7 +78,9 @@ class RenewedEntry final : public Scheduler::Task {
   /// Returns the next entry of the lease, needed or not.
   [[nodiscard]] RenewedEntry* next() const noexcept { return next_seen_.load(); }
   void append(std::unique_ptr<RenewedEntry> next) noexcept;
-  [[nodiscard]] const LeaseTerm& term() const noexcept { return lease_.term(); }
+  [[nodiscard]] const RenewalPolicy& renewal_policy() const noexcept {
+    return lease_.renewal_policy();
+  }
   [[nodiscard]] Siblings& siblings() const noexcept { return siblings_; }
 
   /// Renewals at one server share a round trip.

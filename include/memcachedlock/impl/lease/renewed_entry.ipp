@@ -1,8 +1,9 @@
 // When a lease is renewed in the background, and so how the short lease of with_zlock() grows.
 //
 // After a third of the lease, the server's renewing thread calls run_batch(). begin() locks each
-// entry that is due, and takes the new length from LeaseTerm::next_length(). renew_together() sends
-// the requests. end() sets the next time and unlocks the entry, and report() calls the observer.
+// entry that is due, and takes the new length from RenewalPolicy::next_length(). renew_together()
+// sends the requests. end() sets the next time and unlocks the entry, and report() calls the
+// observer.
 #include "renewed_entry.hpp"
 
 #include <fmt/format.h>
@@ -16,7 +17,7 @@
 #include "../base/parallel.hpp"
 #include "../base/text.hpp"
 #include "../platform/process.hpp"
-#include "../waiting/crowd.hpp"
+#include "../waiting/hot_key.hpp"
 #include "lock_reclaim.hpp"
 
 namespace memcachedlock::detail {
@@ -68,7 +69,7 @@ void renew_together(std::vector<Renewal*> open, milliseconds limit, int rounds) 
     for (Renewal* one : open) requests.push_back(one->requests.next());
     Server& server = open.front()->entry->own.lock.server();
     std::vector<Snapshot> found = server.write_and_read_all(requests, limit);
-    parse_crowded(requests, found);
+    parse_hot_key_logs(requests, found);
 
     std::vector<Renewal*> missing;
     for (std::size_t at = 0; at < open.size(); ++at) {
@@ -90,9 +91,9 @@ void renew_together(std::vector<Renewal*> open, milliseconds limit, int rounds) 
                              one.entry->siblings().reconcile_placement(one, found[at].server_item);
       one.partial_end = is_placed ? one.requests.partial_end() : Clock::time_point{};
       if (!has_landed) continue;
-      one.outcome = !is_placed                              ? Renewed::misplaced
-                    : one.requests.begin(one.entry->term()) ? Renewed::done
-                                                            : Renewed::lost;
+      one.outcome = !is_placed                                        ? Renewed::misplaced
+                    : one.requests.begin(one.entry->renewal_policy()) ? Renewed::done
+                                                                      : Renewed::lost;
     }
 
     if (!missing.empty()) reclaim(missing, limit);
@@ -143,7 +144,7 @@ void RenewedEntry::stop() noexcept {
 /// more after `renewing_` has changed.
 bool RenewedEntry::stop_at_limit() {
   const auto is_renewable = [this] {
-    return term().needs_renewals() && own.until.load() < term().limit();
+    return renewal_policy().needs_renewals() && own.until.load() < renewal_policy().limit();
   };
   if (is_renewable()) return false;
   if (!renewing_.exchange(false) || !is_renewable()) return true;
@@ -228,19 +229,19 @@ std::optional<Scheduler::Times> RenewedEntry::begin(Clock::time_point now, std::
   // This thread has locked other entries, in no order. So it must not wait for this one.
   if (!own.mutex.try_lock()) return Scheduler::Times{now + milliseconds(5), lease_.give_up_time()};
   if (own.confirmed) (void)stop_at_limit();  // an extension may have done the work meanwhile
-  const auto limit = term().limit();
-  const bool renews = term().needs_renewals();
+  const auto limit = renewal_policy().limit();
+  const bool renews = renewal_policy().needs_renewals();
 
   std::optional<Scheduler::Times> again;
   if (lease_.state() == KeyLease::State::held && renewing_.load()) {
     const auto pause_end = own.lock.server().health().paused_until();
     if (now >= next_renewal_ && now >= pause_end) {
       // The last renewal ends at the limit, or a holder that hangs would keep the key for longer.
-      auto lease = lease_.next_term();
+      auto lease = lease_.next_lease_length();
       if (renews) lease = std::min(lease, std::chrono::ceil<milliseconds>(limit - now));
       renewals.push_back({.renewal = {this, LeaseRenewal(own, lease, RenewalKind::lease)},
                           .index = index,
-                          .is_extension = own.confirmed && term().is_renewed()});
+                          .is_extension = own.confirmed && renewal_policy().is_renewed()});
       return std::nullopt;
     }
     if (now >= next_renewal_) next_renewal_ = pause_end;
@@ -272,7 +273,7 @@ void RenewedEntry::end(InBackground& one, Clock::time_point started) {
     // The old lease still runs, so try again, at shorter intervals than usual.
     constexpr milliseconds shortest_pause{5};
     const auto longest_pause =
-        std::clamp(lease_.next_term() / 20, shortest_pause, milliseconds(1'000));
+        std::clamp(lease_.next_lease_length() / 20, shortest_pause, milliseconds(1'000));
     if (one.responded) {
       // The new lease is valid as long as the item lasts.
       if (renewal.partial_end > own.until.load()) own.until.store(renewal.partial_end);

@@ -117,8 +117,8 @@ class SingleLease final : public KeyLease {
     SingleLease& lease_;
   };
 
-  [[nodiscard]] std::chrono::milliseconds last_term() const override {
-    return entries_.last_term();
+  [[nodiscard]] std::chrono::milliseconds last_lease_length() const override {
+    return entries_.last_lease_length();
   }
   [[nodiscard]] std::shared_ptr<SingleLease> shared() { return {shared_from_this(), this}; }
   [[nodiscard]] HeldEntry& first_entry() noexcept { return entries_.first().own; }

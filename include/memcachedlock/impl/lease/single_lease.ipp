@@ -47,7 +47,7 @@ void SingleLease::watch_for_restarts() noexcept {
 void SingleLease::start_renewal() {
   if (state() != State::held || is_inherited()) return;
   entries_.for_each([](RenewedEntry& one) { one.start(); });
-  if (term().is_renewed()) start_watchdog();
+  if (renewal_policy().is_renewed()) start_watchdog();
 }
 
 void SingleLease::stop_background_work() noexcept {
@@ -93,7 +93,7 @@ void SingleLease::stop_holding(ReleaseCall& call, ReleaseOptions options) {
   State held = State::held;
   call.was_held =
       is_in_time && state_.compare_exchange_strong(held, keeps ? State::reserved : State::ended);
-  call.had_lapsed = term().is_provisional() && Clock::now() >= valid_until();
+  call.had_lapsed = renewal_policy().is_provisional() && Clock::now() >= valid_until();
   call.should_keep = call.was_held && keeps;
   is_kept_for_at_least_.store(call.should_keep);
 
@@ -112,7 +112,7 @@ void SingleLease::remove_or_hand_over(ReleaseCall& call, Await await) noexcept t
   if (call.was_held && entries_.is_single()) {
     HeldEntry& own = first_entry();
     const MutexLock own_lock(own.mutex);
-    call.is_handed_over = hand_over(own, term(), cohort_);
+    call.is_handed_over = hand_over(own, renewal_policy(), cohort_);
     const bool may_skip_response = !call.is_handed_over && await == Await::if_contended;
     const bool is_sent = may_skip_response && own.send_release();
     if (call.is_handed_over || is_sent) {
@@ -267,7 +267,7 @@ std::optional<Admission> SingleLease::admit(const LockSpec& inner) {
   // Nobody has watched the server so far. The watch will notice only a recent loss within the
   // pause.
   constexpr milliseconds recent{300};
-  const bool may_have_missed_loss = Clock::now() - term().since() > recent;
+  const bool may_have_missed_loss = Clock::now() - renewal_policy().since() > recent;
 
   Admission admission{.is_admitted = true};
   entries_.for_each([&](RenewedEntry& one) {
@@ -309,9 +309,9 @@ void SingleLease::keep_for_at_least(std::span<ReleaseCall> calls) noexcept {
       RenewalCall& renewal = renewals.emplace_back();
       renewal.replica = calls[at].replica;
       renewal.key = at;
-      renewal.length =
-          std::min<milliseconds>(left + std::chrono::seconds(1),
-                                 std::max(lease.term().length(), lease.spec().options.at_least));
+      renewal.length = std::min<milliseconds>(
+          left + std::chrono::seconds(1),
+          std::max(lease.renewal_policy().length(), lease.spec().options.at_least));
     } catch (const std::bad_alloc& error) {
       fail(calls[at], error);
     }
@@ -432,9 +432,12 @@ void SingleLease::renew_in_one_request(std::span<RenewalCall> calls, RenewalKind
   const LockedEntries locked(entries);
   for (const RenewalCall& call : calls) {
     SingleLease& lease = *call.replica;
-    const milliseconds term = kind == RenewalKind::lease ? lease.next_term() : call.length;
-    const bool lengthens = kind == RenewalKind::lease && call.length > lease.term().length();
-    renewals.push_back({&lease.entries_.first(), LeaseRenewal(lease.first_entry(), term, kind)});
+    const milliseconds lease_length =
+        kind == RenewalKind::lease ? lease.next_lease_length() : call.length;
+    const bool lengthens =
+        kind == RenewalKind::lease && call.length > lease.renewal_policy().length();
+    renewals.push_back(
+        {&lease.entries_.first(), LeaseRenewal(lease.first_entry(), lease_length, kind)});
     if (lease.entries_.is_single() && !lengthens && lease.may_renew(kind)) {
       open.push_back(&renewals.back());
     }
@@ -460,7 +463,8 @@ bool SingleLease::reserve(milliseconds time, std::function<void()> on_expiry) {
     try {
       const auto skips = spec().skip_scope();
       lock_at().throw_if_skipped();
-      term().lengthen(time);  // the owner relies on this reservation, so the servers must record it
+      renewal_policy().lengthen(
+          time);  // the owner relies on this reservation, so the servers must record it
       is_reserved = was_held && entries_.renew(time, RenewalKind::reservation);
     } catch (const std::exception&) {  // the reservation may not be there, so it does not count
     }

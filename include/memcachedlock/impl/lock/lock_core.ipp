@@ -80,15 +80,15 @@ std::optional<LockAt> LockCore::acquire(Access access, Limit limit, const std::s
     return full;
   }
 
-  const bool is_soft = keys->first().is_soft();
-  if (!is_soft) extend_provisional_leases(keys->specs, driver.wait());
+  const bool is_fail_open = keys->first().is_fail_open();
+  if (!is_fail_open) extend_provisional_leases(keys->specs, driver.wait());
 
   const auto give_up = [&](LockAt busy) {
     if (!limit) refuse_to_wait(busy);  // only a thread of the library ends such a wait
     return busy;
   };
   std::optional<Turns> turns;
-  if (is_soft && next.hold().is_exclusive && !next.is_inner())
+  if (is_fail_open && next.hold().is_exclusive && !next.is_inner())
     turns.emplace(*keys, next.hold(), driver);
   for (;;) {
     SetAcquire acquire(*keys, next.hold(), driver.wait());
@@ -98,7 +98,7 @@ std::optional<LockAt> LockCore::acquire(Access access, Limit limit, const std::s
     // by itself. Threads that share an object would still exclude each other, so it would not help
     // them.
     const bool may_deadlock = !driver.wait().deadline && !next.is_object_shared();
-    if (is_soft && may_deadlock) acquire.break_deadlocks();
+    if (is_fail_open && may_deadlock) acquire.break_deadlocks();
 
     driver.run(acquire);
     if (!acquire.has_succeeded()) return give_up(acquire.busy());

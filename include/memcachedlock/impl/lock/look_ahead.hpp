@@ -17,7 +17,7 @@ class ReadAhead final : public Scheduler::Task {
   explicit ReadAhead(std::vector<LockAt> locks) : locks_(std::move(locks)) {}
 
   std::optional<Scheduler::Times> run(std::chrono::milliseconds /*limit*/) override {
-    const ProbingScope skips(locks_.front()->cluster, CallerKind::soft);
+    const ProbingScope skips(locks_.front()->cluster, CallerKind::fail_open);
     try {
       std::vector<Key> keys;
       for (const LockAt& lock : locks_) keys.push_back(lock->key);

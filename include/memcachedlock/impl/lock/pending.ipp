@@ -24,7 +24,7 @@ void skip_server_if_it_is_to_blame(const LockAt& busy, double share) {
   Server& server = busy.server();
   const Clock::duration round_trip = server.round_trips().steady();
   const bool is_slow = round_trip >= share * server.options().operation_timeout;
-  if (!busy->is_soft() || !is_slow || !busy.is_slowed_by_server()) return;
+  if (!busy->is_fail_open() || !is_slow || !busy.is_slowed_by_server()) return;
 
   const auto skips = busy->skip_scope();
   server.open_breaker(

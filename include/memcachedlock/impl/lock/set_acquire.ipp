@@ -16,8 +16,8 @@ namespace {
 /// Whether the acquire has used up more of a strict key's lease than its own requests explain. It
 /// may have waited for another key, for a second replica, or for the second home in a move.
 bool has_aged(const KeyHold& key) {
-  if (key.kind != KeyHold::Kind::acquired || key.lease->spec().is_soft()) return false;
-  const std::chrono::milliseconds length = key.lease->last_term();
+  if (key.kind != KeyHold::Kind::acquired || key.lease->spec().is_fail_open()) return false;
+  const std::chrono::milliseconds length = key.lease->last_lease_length();
   const Clock::duration requests = 4 * key.lease->lock_at().server().round_trips().last();
   return length - key.lease->remaining() >
          std::min<Clock::duration>(tolerance_of(length) + requests, length / 2);
@@ -209,7 +209,8 @@ void SetAcquire::schedule_extension(const KeyHold& key) {
 std::optional<NextStep> SetAcquire::begin_extension() {
   std::vector<std::shared_ptr<KeyLease>> leases;
   for (const KeyHold& key : hold_.keys) {
-    const bool is_outer = key.kind == KeyHold::Kind::reentered && key.lease->term().is_renewed();
+    const bool is_outer =
+        key.kind == KeyHold::Kind::reentered && key.lease->renewal_policy().is_renewed();
     if (!key.is_locked() || is_outer) continue;
     key.lease->restart_max_hold();
     leases.push_back(key.lease);

@@ -16,8 +16,8 @@ namespace {
 constexpr std::chrono::milliseconds longest_turn{400};
 
 /// Returns until when the level may wait for its turns, if it begins `now`.
-Clock::time_point end_of_patience(const LockHold& hold, PendingCall::Deadline deadline,
-                                  Clock::time_point now) {
+Clock::time_point wait_deadline(const LockHold& hold, PendingCall::Deadline deadline,
+                                Clock::time_point now) {
   // A call that has another key would use up that lease, or wait in a circle.
   if (hold.is_nested() || std::ranges::any_of(hold.keys, &KeyHold::is_locked)) return now;
   if (!deadline) return Clock::time_point::max();
@@ -109,7 +109,7 @@ void Turns::pass_on(std::size_t at, const std::optional<NextStep>& next) const {
 bool Turns::take_after_outage() {
   bool may_be_back = false;
   for (std::size_t at = 0; at < keys_.specs.size(); ++at) {
-    const auto until = end_of_patience(hold_, hold_.pending_calls[at]->deadline(), *began_);
+    const auto until = wait_deadline(hold_, hold_.pending_calls[at]->deadline(), *began_);
     const Waited waited = wait_for_turn(at, until);
     if (waited == Waited::cancelled)
       return false;  // the acquire reports that, and throws Cancelled

@@ -169,7 +169,7 @@ std::optional<NextStep> MajorityAcquire::finish() {
   held_ = {};
   try {
     lease->keep_until(Clock::now() + spec().options.at_least);
-    if (lease->term().is_renewed()) lease->start_renewal();
+    if (lease->renewal_policy().is_renewed()) lease->start_renewal();
   } catch (const std::exception& error) {
     lease->remove_async();
     if (const auto* const no_thread = dynamic_cast<const std::system_error*>(&error))

@@ -42,7 +42,7 @@ class MajorityLease final : public KeyLease {
  private:
   class Repair;
 
-  [[nodiscard]] std::chrono::milliseconds last_term() const override {
+  [[nodiscard]] std::chrono::milliseconds last_lease_length() const override {
     return spec().options.timeout;
   }
   [[nodiscard]] Clock::time_point first_check() const override;

@@ -66,8 +66,9 @@ class MajorityLease::Repair final : public BackgroundOperation {
         if (const auto next_step = acquire_->step(/*cancelled=*/false)) return next_step;
         replica_ = std::static_pointer_cast<SingleLease>(acquire_->result().lease);
         acquire_.reset();
-        replica_->term().lengthen(lease_->term().length());
-        if (lease_->term().is_renewed()) replica_->renew_until(lease_->term().limit());
+        replica_->renewal_policy().lengthen(lease_->renewal_policy().length());
+        if (lease_->renewal_policy().is_renewed())
+          replica_->renew_until(lease_->renewal_policy().limit());
       }
       const Admission now = spec_->cluster->prepare(replica_->lock_at().server(), spec_->key,
                                                     spec_->options.timeout, RestartGuard::strict);
@@ -138,7 +139,7 @@ Replicas MajorityLease::replicas() const {
 void MajorityLease::start_renewal() {
   if (state() != State::held || is_inherited()) return;
   for (const auto& replica : replicas()) {
-    if (replica) replica->renew_until(term().limit());
+    if (replica) replica->renew_until(renewal_policy().limit());
   }
   start_watchdog();
 }
@@ -146,12 +147,12 @@ void MajorityLease::start_renewal() {
 /// A replica may be lost at any renewal, so the quorum is checked regularly.
 Clock::time_point MajorityLease::first_check() const {
   const auto now = Clock::now();
-  return std::min(now + std::min(last_term() / 12, check_interval), give_up_time());
+  return std::min(now + std::min(last_lease_length() / 12, check_interval), give_up_time());
 }
 
 std::optional<Clock::time_point> MajorityLease::watch() {
   if (state() == State::held) {
-    if (term().is_renewed() && Clock::now() < term().limit()) start_repairs();
+    if (renewal_policy().is_renewed() && Clock::now() < renewal_policy().limit()) start_repairs();
     return first_check();
   }
   cancel_repairs();
@@ -174,7 +175,8 @@ bool MajorityLease::needs_repair(std::size_t rank) {
   if (!repairs_[rank].expired() || is_running(replicas_[rank])) return false;
   const auto now = Clock::now();
   if (missing_since_[rank] == Clock::time_point{}) missing_since_[rank] = now;
-  return !replicas_[rank] || now >= missing_since_[rank] + term().length() / 3 + check_interval;
+  return !replicas_[rank] ||
+         now >= missing_since_[rank] + renewal_policy().length() / 3 + check_interval;
 }
 
 /// The driver is made without the mutex, because its steps lock that while they hold the driver's.

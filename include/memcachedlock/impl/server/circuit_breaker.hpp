@@ -20,10 +20,10 @@ namespace memcachedlock::detail {
 
 /// How much the caller of a request needs the server.
 enum class CallerKind {
-  strict,   ///< It can't do without it.
-  patient,  ///< It does without the server only if that is silent, as a majority does.
-  soft,     ///< It can run unlocked.
-  probe     ///< It asks for those that skip the server.
+  fail_closed,  ///< It can't do without it.
+  quorum,       ///< It does without the server only if that is silent, as a majority does.
+  fail_open,    ///< It can run unlocked.
+  probe         ///< It asks for those that skip the server.
 };
 
 /// The circuit breaker of one client for one server. It makes no request. Thread safe.
@@ -32,23 +32,24 @@ enum class CallerKind {
 ///     any state         open(silent), open(refusing)                  silent, refusing
 ///     closed            open(slow), which other states ignore         slow
 ///     silent, refusing  a good probe, if no probation is due          closed
-///     silent, refusing  a good probe, if a probation is due           on_probation
-///     slow              a good probe                                  on_probation
-///     on_probation      a good probe after the probation has elapsed  closed
+///     silent, refusing  a good probe, if a probation is due           half_open
+///     slow              a good probe                                  half_open
+///     half_open      a good probe after the probation has elapsed  closed
 ///     any state         no failure or probe for `memory`, see open()  closed
 ///     any state         close(), close_all()                          closed
 ///
-/// A probation is due after a relapse (see next_probation()), and after a failure that interrupted
-/// a probation. A probe is good unless a failure opened the breaker again while it ran. So a probe
-/// that fails quickly and cheaply is good too, because callers lose no time on such a server.
+/// A probation is due after a relapse (see next_half_open_period()), and after a failure that
+/// interrupted a probation. A probe is good unless a failure opened the breaker again while it ran.
+/// So a probe that fails quickly and cheaply is good too, because callers lose no time on such a
+/// server.
 class CircuitBreaker {
  public:
   enum class State {
-    closed,       ///< All callers ask the server.
-    silent,       ///< A request has timed out. Soft and patient callers skip the server.
-    refusing,     ///< A request has failed quickly, but is costly to repeat. Soft locks skip it.
-    slow,         ///< Late answers fill a queue, or hold a set up. Soft locks skip it.
-    on_probation  ///< Probes are good, but failures were frequent. Soft locks still skip it.
+    closed,    ///< All callers ask the server.
+    silent,    ///< A request has timed out. Soft and patient callers skip the server.
+    refusing,  ///< A request has failed quickly, but is costly to repeat. Soft locks skip it.
+    slow,      ///< Late answers fill a queue, or hold a set up. Soft locks skip it.
+    half_open  ///< Probes are good, but failures were frequent. Soft locks still skip it.
   };
 
   explicit CircuitBreaker(const std::string& server);
@@ -81,8 +82,8 @@ class CircuitBreaker {
     Clock::time_point failed_at{};
     Clock::time_point probed_at{};
     Clock::duration memory{};
-    Clock::duration probation{};
-    Clock::time_point probation_ends{};  // unset until the first good probe of this outage
+    Clock::duration half_open_period{};
+    Clock::time_point half_open_until{};  // unset until the first good probe of this outage
     Clock::time_point last_ended = Clock::time_point::min();  // the outage before this one
     unsigned resets = 0;                                      // as counted at its last failure
   };
@@ -91,7 +92,7 @@ class CircuitBreaker {
   };
 
   [[nodiscard]] State state_in(const Outage& outage, Clock::time_point now) const noexcept;
-  [[nodiscard]] Clock::duration next_probation(const Outage& outage) const noexcept;
+  [[nodiscard]] Clock::duration next_half_open_period(const Outage& outage) const noexcept;
 
   const std::shared_ptr<Resets> resets_;
   mutable std::atomic<State> state_{State::closed};  // a closed breaker needs no mutex

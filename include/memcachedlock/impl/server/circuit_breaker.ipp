@@ -14,7 +14,7 @@ CircuitBreaker::CircuitBreaker(const std::string& server)
 
 bool CircuitBreaker::skips(CallerKind caller) const noexcept {
   if (state_.load() == State::closed) return false;
-  return caller == CallerKind::soft ? is_open() : caller == CallerKind::patient && is_silent();
+  return caller == CallerKind::fail_open ? is_open() : caller == CallerKind::quorum && is_silent();
 }
 
 CircuitBreaker::State CircuitBreaker::state(Clock::time_point now) const noexcept {
@@ -34,12 +34,12 @@ std::shared_ptr<const SharedFailure> CircuitBreaker::cause() const noexcept {
 
 void CircuitBreaker::open(State why, const Error& cause, Clock::time_point now,
                           Clock::duration memory) {
-  assert(why != State::closed && why != State::on_probation);
+  assert(why != State::closed && why != State::half_open);
   auto failure = std::make_shared<const SharedFailure>(SharedFailure::of(cause));
   const auto outage = outage_.lock();
   if (state_in(*outage, now) == State::closed) {
     outage->began = now;
-    outage->probed_at = outage->probation_ends = {};
+    outage->probed_at = outage->half_open_until = {};
   } else if (why == State::slow) {
     return;  // worse is known already
   }
@@ -60,9 +60,10 @@ void CircuitBreaker::note_probe(Clock::time_point began, Clock::time_point now) 
   if (before == State::closed || outage->failed_at > began) return;
 
   // A failure during the probation begins it anew, but does not lengthen it.
-  if (outage->probation_ends == Clock::time_point{}) outage->probation = next_probation(*outage);
-  if (before != State::on_probation) outage->probation_ends = now + outage->probation;
-  if (now < outage->probation_ends) return state_.store(State::on_probation);
+  if (outage->half_open_until == Clock::time_point{})
+    outage->half_open_period = next_half_open_period(*outage);
+  if (before != State::half_open) outage->half_open_until = now + outage->half_open_period;
+  if (now < outage->half_open_until) return state_.store(State::half_open);
 
   outage->last_ended = now;
   responses_.store(0);
@@ -72,7 +73,7 @@ void CircuitBreaker::note_probe(Clock::time_point began, Clock::time_point now) 
 
 /// Each return of a sick server costs its callers a timeout, and lets locked and unlocked calls
 /// conflict. Only failures count against it, so a server that is merely distant always returns.
-Clock::duration CircuitBreaker::next_probation(const Outage& outage) const noexcept {
+Clock::duration CircuitBreaker::next_half_open_period(const Outage& outage) const noexcept {
   constexpr milliseconds shortest{200};
   constexpr milliseconds longest{1'500};
   if (state_.load() == State::slow) return longest;  // no probe shows whether the queue would fit
@@ -85,7 +86,7 @@ Clock::duration CircuitBreaker::next_probation(const Outage& outage) const noexc
   const bool is_relapse = outage.began < outage.last_ended + soon && fails_often;
   if (!is_relapse) return {};
 
-  return std::clamp<Clock::duration>(2 * outage.probation, shortest, longest);
+  return std::clamp<Clock::duration>(2 * outage.half_open_period, shortest, longest);
 }
 
 /// A probe of a refusing server is costly too. Those of a probation follow each other closely, so
@@ -94,7 +95,7 @@ Clock::time_point CircuitBreaker::next_probe() const noexcept {
   const auto last = outage_.lock()->probed_at;
   const State present = state_.load();
   if (present == State::refusing) return last + milliseconds(250);
-  return last + milliseconds(present == State::on_probation ? 20 : 50);
+  return last + milliseconds(present == State::half_open ? 20 : 50);
 }
 
 }  // namespace memcachedlock::detail

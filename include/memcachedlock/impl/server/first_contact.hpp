@@ -40,7 +40,7 @@ class FirstContact {
   void end_call(const Call& call) noexcept;
 
   const std::string server_;
-  const std::chrono::milliseconds patience_;  // an observer may keep the first thread for any time
+  const std::chrono::milliseconds max_wait_;  // an observer may keep the first thread for any time
   Mutex mutex_;
   std::condition_variable_any ended_;
   std::shared_ptr<Call> running_ MCL_GUARDED_BY(mutex_);

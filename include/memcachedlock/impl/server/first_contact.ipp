@@ -10,7 +10,7 @@ namespace memcachedlock::detail {
 
 FirstContact::FirstContact(std::string server, const ClientOptions& options)
     : server_(std::move(server)),
-      patience_(2 * (options.connect_timeout + options.operation_timeout)) {}
+      max_wait_(2 * (options.connect_timeout + options.operation_timeout)) {}
 
 bool FirstContact::run(const std::string& key, const std::function<void()>& contact) {
   const NoCancellation meanwhile;
@@ -37,7 +37,7 @@ std::shared_ptr<FirstContact::Call> FirstContact::begin_or_await_call(const std:
   const MutexLock lock(mutex_);
   while (const std::shared_ptr<const Call> other = running_) {
     if (other->thread == std::this_thread::get_id()) return std::make_shared<Call>();  // nested
-    const auto deadline = Clock::now() + patience_;
+    const auto deadline = Clock::now() + max_wait_;
     while (running_ == other && Clock::now() < deadline) ended_.wait_until(mutex_, deadline);
     if (running_ == other) break;
     if (other->has_succeeded) return nullptr;

@@ -26,11 +26,11 @@ CallerScope::CallerScope(CallerKind caller) noexcept
 CallerScope::~CallerScope() { calling = before_; }
 
 CallerKind CallerScope::current() noexcept {
-  return calling != nullptr ? calling->caller_ : CallerKind::strict;
+  return calling != nullptr ? calling->caller_ : CallerKind::fail_closed;
 }
 
 void CallerScope::ensure_probe(Server& server) noexcept {
-  if (current() != CallerKind::strict) calling->start_probe(server);
+  if (current() != CallerKind::fail_closed) calling->start_probe(server);
 }
 
 }  // namespace memcachedlock::detail

@@ -51,8 +51,8 @@ class KeyStats {
   void note_length(const Record& found);
   /// Asks for a long pause, so that others can put off the expiry of the item.
   void note_near_expiry();
-  /// Whether a record had 8 holders or more within the last second: see crowd.hpp.
-  [[nodiscard]] bool is_crowded() const;
+  /// Whether a record had 8 holders or more within the last second: see hot_key.hpp.
+  [[nodiscard]] bool has_many_holders() const;
   /// How long an acquire should pause before its first request, so that others can shorten a log
   /// that is far too long; else 0. Each note leads to one pause at most.
   [[nodiscard]] std::chrono::microseconds take_pause();
@@ -66,7 +66,7 @@ class KeyStats {
   std::atomic<std::int64_t> contended_at_ns_{0};
   std::atomic<std::size_t> holder_{0};
   std::atomic<std::size_t> excess_{0};  // dead words, in multiples of those allowed
-  std::atomic<std::int64_t> crowded_at_ns_{0};
+  std::atomic<std::int64_t> many_holders_at_ns_{0};
   std::atomic<std::uint32_t> waiters_{0};
   std::atomic<std::int64_t> requested_at_ns_{0};
   // Each with a hash of the item that it is about.

@@ -111,13 +111,13 @@ bool KeyStats::had_room_for(std::size_t item, Capacity capacity) const {
 }
 
 void KeyStats::note_length(const Record& found) {
-  constexpr std::size_t crowd = 8;
+  constexpr std::size_t hot_key = 8;
   const std::size_t dead = found.entries.empty() ? 0 : found.obsolete_ops();
   excess_.store(dead / found.obsolete_ops_allowed(), std::memory_order_relaxed);
-  if (found.holders() >= crowd) crowded_at_ns_.store(now_ns(), std::memory_order_relaxed);
+  if (found.holders() >= hot_key) many_holders_at_ns_.store(now_ns(), std::memory_order_relaxed);
 }
 
-bool KeyStats::is_crowded() const { return was_lately(crowded_at_ns_); }
+bool KeyStats::has_many_holders() const { return was_lately(many_holders_at_ns_); }
 
 void KeyStats::note_near_expiry() { excess_.fetch_add(10, std::memory_order_relaxed); }
 

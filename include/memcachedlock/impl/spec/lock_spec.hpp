@@ -91,7 +91,7 @@ struct LockSpec {
   /// Whether the lease begins shorter than LockOptions::timeout.
   [[nodiscard]] bool grows() const noexcept { return first_lease.length < options.timeout; }
   /// Whether a call may run without the lock, because its store protects the data.
-  [[nodiscard]] bool is_soft() const noexcept {
+  [[nodiscard]] bool is_fail_open() const noexcept {
     return type == LockType::zlock && options.on_unavailable == OnUnavailable::proceed;
   }
   /// Whether the calls of several threads may hold the key by one entry, one after the other.
@@ -109,11 +109,11 @@ struct LockSpec {
   }
   /// Whether the error means a wrong configuration. To a soft lock, a replaced server is an outage.
   [[nodiscard]] bool is_wrong_list(const std::exception& error) const noexcept {
-    return is_a<ServersDiffer>(error) && !(is_soft() && is_a<ServerReplaced>(error));
+    return is_a<ServersDiffer>(error) && !(is_fail_open() && is_a<ServerReplaced>(error));
   }
   [[nodiscard]] CallerKind caller() const noexcept {
-    if (options.majority) return CallerKind::patient;
-    return is_soft() ? CallerKind::soft : CallerKind::strict;
+    if (options.majority) return CallerKind::quorum;
+    return is_fail_open() ? CallerKind::fail_open : CallerKind::fail_closed;
   }
   /// Returns the scope for the requests that a caller of this lock waits for.
   [[nodiscard]] ProbingScope skip_scope() const noexcept { return {cluster, caller()}; }

@@ -34,7 +34,7 @@ Clock::duration Backoff::usual_pause(const Contention& contention, Time now) {
 /// its grant is long overdue, and then less and less often while nothing changes.
 Clock::duration Backoff::while_notifiable(const Contention& contention) {
   assert(contention.queue_position);
-  constexpr int patience = 4;
+  constexpr int overdue_factor = 4;
   constexpr std::chrono::milliseconds shortest_pause{5};
   const std::size_t position = *contention.queue_position;
   const Clock::duration time_per_holder =
@@ -43,7 +43,7 @@ Clock::duration Backoff::while_notifiable(const Contention& contention) {
   const bool same = contention.holder == last_holder_ && last_position_ == position;
   last_holder_ = contention.holder;
   last_position_ = position;
-  step_ = same ? 2 * step_ : patience * static_cast<int>(position + 1) * time_per_holder;
+  step_ = same ? 2 * step_ : overdue_factor * static_cast<int>(position + 1) * time_per_holder;
   step_ = std::clamp<Clock::duration>(step_, shortest_pause, most);
   return step_;
 }

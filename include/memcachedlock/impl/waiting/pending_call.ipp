@@ -16,7 +16,7 @@ namespace {
 
 // A queue is long from this many calls on, until fewer than half of them are left.
 constexpr std::size_t long_queue = 8;
-constexpr std::chrono::seconds long_queue_patience{3};
+constexpr std::chrono::seconds long_queue_threshold{3};
 
 /// Inserts a key. Uses the `spare` node if there is one, so that a usual acquire needs no memory.
 template <class Map>
@@ -85,7 +85,7 @@ std::optional<PendingCall> PendingCall::join(const SharedSpec& spec, const Owner
     should_warn = may_warn && queue.has_stayed_long(may_wait);
   }
 
-  if (should_warn) warn_of_long_queue(LockAt(spec), long_queue_patience);
+  if (should_warn) warn_of_long_queue(LockAt(spec), long_queue_threshold);
   return PendingCall(at);
 }
 
@@ -118,7 +118,7 @@ bool PendingCall::Queue::has_stayed_long(bool has_waiters) {
   if (!has_waiters || places.size() < long_queue) return false;
   const auto now = Clock::now();
   const bool is_due = warn_at && now >= *warn_at;
-  if (is_due || !warn_at) warn_at = now + long_queue_patience;
+  if (is_due || !warn_at) warn_at = now + long_queue_threshold;
   return is_due;
 }
 

@@ -34,23 +34,23 @@ std::string slow_server_text(const LockAt& lock) noexcept {
 }  // namespace
 
 void warn_of_slow_holder(const LockAt& lock, const Entry& holder) {
-  constexpr std::chrono::seconds patience{3};
-  if (lock->type != LockType::zlock || !has_just_held_for(lock, patience)) return;
+  constexpr std::chrono::seconds warn_after{3};
+  if (lock->type != LockType::zlock || !has_just_held_for(lock, warn_after)) return;
 
   const char* const advice =
-      lock->options.timeout > patience
+      lock->options.timeout > warn_after
           ? ", or give its ZLock a shorter timeout, after which other writers overtake it"
           : "; an inner RLock, retries or a waiting multi-key lock can hold a key beyond its "
             "timeout";
   lock.warn(WarningKind::slow_holder,
             "writers of \"{}\" are waiting for {}, which has held the lock for over {} s; find out "
             "why that call is slow or blocked{}",
-            lock->key.text(), holder.label(), patience.count(), advice);
+            lock->key.text(), holder.label(), warn_after.count(), advice);
 }
 
 void warn_of_dead_holder(const LockAt& lock, const Entry& holder, Clock::duration waited) noexcept {
-  constexpr std::chrono::seconds patience{2};
-  if (waited < patience || is_standby) return;
+  constexpr std::chrono::seconds warn_after{2};
+  if (waited < warn_after || is_standby) return;
   lock.warn(WarningKind::long_lease,
             "writers of \"{}\" have waited {} ms for {}, whose lease of {} ms has expired; if that "
             "process crashed or is hung, give {}",

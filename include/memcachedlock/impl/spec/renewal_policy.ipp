@@ -5,7 +5,7 @@
 // limit(). If a renewal comes too late, the entry has *lapsed*, and a waiter may remove it. A
 // hidden lease is lost only if one does. Before other code relies on a short lease,
 // acquire/provisional_leases.hpp extends it.
-#include "lease_term.hpp"
+#include "renewal_policy.hpp"
 
 #include <algorithm>
 #include <cassert>
@@ -33,52 +33,52 @@ FirstLease first_lease_of(const ZLockOptions& options, LeaseIs lease) noexcept {
   return {.length = is_short_already ? options.timeout : usual, .is_provisional = true};
 }
 
-LeaseTerm::LeaseTerm(const LockSpec& spec)
+RenewalPolicy::RenewalPolicy(const LockSpec& spec)
     : spec_(spec),
       flags_(initial_flags(spec)),
       length_(spec.options.timeout),
       is_renewed_(spec.options.renew),
       max_hold_(spec.options.max_hold),
       limit_(limit_from_now()) {
-  assert(!is_provisional() || (spec.is_soft() && !is_renewed()));
+  assert(!is_provisional() || (spec.is_fail_open() && !is_renewed()));
 }
 
 // The flags
 
-unsigned LeaseTerm::initial_flags(const LockSpec& spec) {
+unsigned RenewalPolicy::initial_flags(const LockSpec& spec) {
   if (!spec.grows()) return spec.relies_on_lease ? 0 : unexposed;
   return spec.first_lease.is_provisional ? all_flags : growing;
 }
 
 /// A hidden lease is no longer reusable once it has been widened.
-bool LeaseTerm::is_reusable() const {
+bool RenewalPolicy::is_reusable() const {
   const unsigned flags = flags_.load();
   return spec_.may_reuse_entry() && (flags == all_flags || flags == unexposed);
 }
 
-bool LeaseTerm::is_too_short_for(const LockSpec& inner, milliseconds left) const noexcept {
+bool RenewalPolicy::is_too_short_for(const LockSpec& inner, milliseconds left) const noexcept {
   if (!inner.relies_on_lease) return false;
   if (is_provisional() || is_reusable()) return true;
 
   // A soft level takes a visible lease as it is, and so does one that has asked for a short one.
-  if (inner.is_soft() || inner.grows()) return false;
+  if (inner.is_fail_open() || inner.grows()) return false;
 
   // Strict levels share the lease of the outermost one. But a lease that is soft or grows was
   // chosen to pass a slow writer, and not to protect its work.
-  const bool protects_work = !spec_.is_soft() && !spec_.grows();
+  const bool protects_work = !spec_.is_fail_open() && !spec_.grows();
   return !protects_work && left < inner.options.timeout - tolerance_of(inner.options.timeout);
 }
 
-void LeaseTerm::use_full_length() noexcept { flags_.fetch_and(~growing); }
+void RenewalPolicy::use_full_length() noexcept { flags_.fetch_and(~growing); }
 
-void LeaseTerm::expose() noexcept {
+void RenewalPolicy::expose() noexcept {
   assert(!is_growing());
   flags_.store(0);
 }
 
 // The length
 
-void LeaseTerm::lengthen(milliseconds length) noexcept {
+void RenewalPolicy::lengthen(milliseconds length) noexcept {
   milliseconds before = length_.load();
   while (before < length && !length_.compare_exchange_weak(before, length)) {
   }
@@ -86,7 +86,7 @@ void LeaseTerm::lengthen(milliseconds length) noexcept {
 
 /// Twice the age lets a long hold outlast long stalls. The result never falls, because a renewal
 /// must not shorten the lease.
-milliseconds LeaseTerm::next_length(milliseconds last) const {
+milliseconds RenewalPolicy::next_length(milliseconds last) const {
   if (!is_growing()) return length();
   constexpr int growth_factor = 2;  // as in the manual, and in tests/model/growth.pml
   const auto age = std::chrono::ceil<milliseconds>(Clock::now() - since_);
@@ -95,7 +95,7 @@ milliseconds LeaseTerm::next_length(milliseconds last) const {
 
 // The limit
 
-Clock::time_point LeaseTerm::limit_from_now() const {
+Clock::time_point RenewalPolicy::limit_from_now() const {
   const bool only_grows = spec_.grows() && !is_renewed();
   if (only_grows) return Clock::now() + length();
 
@@ -104,14 +104,14 @@ Clock::time_point LeaseTerm::limit_from_now() const {
   return time ? Clock::now() + *time : Clock::time_point::max();
 }
 
-void LeaseTerm::renew_for(milliseconds max_hold) noexcept {
+void RenewalPolicy::renew_for(milliseconds max_hold) noexcept {
   assert(!is_provisional());
   if (is_renewed_.exchange(true)) return;
   max_hold_.store(max_hold);
   restart_limit();
 }
 
-void LeaseTerm::renew_until(Clock::time_point limit) noexcept {
+void RenewalPolicy::renew_until(Clock::time_point limit) noexcept {
   assert(spec_.is_replica);
   limit_.store(limit);
   is_renewed_.store(true);

@@ -1,4 +1,4 @@
-#include "crowd.hpp"
+#include "hot_key.hpp"
 
 #include <fmt/format.h>
 
@@ -20,34 +20,34 @@ namespace {
 
 using std::chrono::milliseconds;
 
-struct CrowdWrite {
+struct HotKeyWrite {
   const Server::Write& write;
   Snapshot found = {};
   [[nodiscard]] static std::size_t size() noexcept { return 1; }
 };
 
 /// The threads of one client that write to one key now.
-struct Crowd {
-  Combiner<CrowdWrite, 128> writers{1};
+struct HotKey {
+  Combiner<HotKeyWrite, 128> writers{1};
   std::atomic<Clock::time_point> last_response_at{};
   std::size_t entries = 0;  // of the record; used by the thread that sends
 };
 
-void send_for_crowd(Server& server, Crowd& crowd, std::span<CrowdWrite* const> jobs) {
+void send_hot_key_writes(Server& server, HotKey& hot_key, std::span<HotKeyWrite* const> jobs) {
   std::vector<Server::Write> all;
   all.reserve(jobs.size());
-  for (const CrowdWrite* const one : jobs) {
+  for (const HotKeyWrite* const one : jobs) {
     // The record may have filled up since this thread saw room in it.
     const bool joins = one->write.is_sent_once;
-    const bool only_reads = joins && crowd.entries++ >= max_record_entries;
+    const bool only_reads = joins && hot_key.entries++ >= max_record_entries;
     all.push_back(only_reads ? Server::Write{.key = one->write.key} : one->write);
   }
   std::vector<Snapshot> found = server.write_and_read_all(all);
-  crowd.last_response_at = Clock::now();
-  parse_crowded(all, found);
+  hot_key.last_response_at = Clock::now();
+  parse_hot_key_logs(all, found);
   const std::optional<Item>& item = found.back().lock;
   const bool is_parsed = item && item->parsed && item->parsed->record;
-  crowd.entries = is_parsed ? item->parsed->record->entries.size() : 0;
+  hot_key.entries = is_parsed ? item->parsed->record->entries.size() : 0;
   if (needs_shortening(item) && shorten_log(server, *all.back().key, *item, Server::longest)) {
     Record& record = *item->parsed->record;
     record.op_count = record.entries.size();  // so that the other writers don't try it too
@@ -61,29 +61,31 @@ bool is_long_log(const std::optional<Record>& record) {
 
 }  // namespace
 
-Snapshot write_record(Server& server, const Server::Write& write, bool expects_crowd) {
-  if (write.log_ops.empty() || !expects_crowd || !Server::is_caller())
+Snapshot write_record(Server& server, const Server::Write& write, bool expects_many_holders) {
+  if (write.log_ops.empty() || !expects_many_holders || !Server::is_caller())
     return server.write_and_read(write);
   const NoCancellation meanwhile;
   const EventBuffer buffer;  // an observer may write to the same key
-  const auto crowd =
-      shared_by_name<Crowd>(fmt::format("{} {}", fmt::ptr(&server), write.key->item()));
+  const auto hot_key =
+      shared_by_name<HotKey>(fmt::format("{} {}", fmt::ptr(&server), write.key->item()));
   std::optional<FailFastScope> scope;
   if (!FailFastScope::is_open()) scope.emplace(Clock::now());
-  const auto send = [&](std::span<CrowdWrite* const> jobs) {
-    send_for_crowd(server, *crowd, jobs);
+  const auto send = [&](std::span<HotKeyWrite* const> jobs) {
+    send_hot_key_writes(server, *hot_key, jobs);
   };
-  CrowdWrite own{write};
-  const WaitLimit limit{Clock::now(), server.options().operation_timeout, &crowd->last_response_at};
-  if (crowd->writers.run(own, Favour::latency, limit, send)) return std::move(own.found);
+  HotKeyWrite own{write};
+  const WaitLimit limit{Clock::now(), server.options().operation_timeout,
+                        &hot_key->last_response_at};
+  if (hot_key->writers.run(own, Favour::latency, limit, send)) return std::move(own.found);
   return server.write_and_read(write);
 }
 
-void parse_crowded(std::span<const Server::Write> all, std::span<Snapshot> found) {
+void parse_hot_key_logs(std::span<const Server::Write> all, std::span<Snapshot> found) {
   for (std::size_t first = 0; first < all.size(); ++first) {
     const Key& key = *all[first].key;
     const std::optional<Item>& item = found[first].lock;
-    if (!item || item->parsed || found[first].as_sent || !KeyStats::of(key).is_crowded()) continue;
+    if (!item || item->parsed || found[first].as_sent || !KeyStats::of(key).has_many_holders())
+      continue;
     const auto parsed = std::make_shared<ParsedLog>(item->value);
     for (std::size_t at = first; at < all.size(); ++at) {
       if (all[at].key->item() == key.item()) found[at].lock->parsed = parsed;

@@ -27,10 +27,10 @@ constexpr std::chrono::milliseconds tolerance_of(std::chrono::milliseconds lease
 ///     any other                                none
 ///
 /// Thread safe. A hidden lease is soft, and is not is_renewed(). All other combinations are legal.
-class LeaseTerm {
+class RenewalPolicy {
  public:
   /// Keeps a reference to `spec`.
-  explicit LeaseTerm(const LockSpec& spec);
+  explicit RenewalPolicy(const LockSpec& spec);
 
   /// Returns whether renewals still ask for less than the whole length().
   [[nodiscard]] bool is_growing() const noexcept { return (flags_.load() & growing) != 0; }

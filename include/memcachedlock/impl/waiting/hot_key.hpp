@@ -18,10 +18,10 @@
 namespace memcachedlock::detail {
 
 /// Server::write_and_read(), together with the other threads of a crowd if it appends words.
-Snapshot write_record(Server& server, const Server::Write& write, bool expects_crowd);
+Snapshot write_record(Server& server, const Server::Write& write, bool expects_many_holders);
 
 /// Sets Item::parsed in the answers to `all`, once for each crowded key.
-void parse_crowded(std::span<const Server::Write> all, std::span<Snapshot> found);
+void parse_hot_key_logs(std::span<const Server::Write> all, std::span<Snapshot> found);
 
 /// Whether the item has been parsed for a crowd, and its log is long.
 [[nodiscard]] bool needs_shortening(const std::optional<Item>& item);
