@@ -7,7 +7,7 @@
 
 #include "wire/memo.hpp"
 #include "wire/record.hpp"
-#include "wire/server_item.hpp"
+#include "wire/server_metadata.hpp"
 
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {
   using namespace memcachedlock::detail;
@@ -44,8 +44,8 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
       std::abort();
   }
   (void)Record::is_of_another_version(text);
-  if (const auto item = ServerItem::parse(text)) {
-    if (ServerItem::parse(item->encode()) != item ||
+  if (const auto item = ServerMetadata::parse(text)) {
+    if (ServerMetadata::parse(item->encode()) != item ||
         item->fencing_epoch + 1 < item->fencing_epoch || item->floor + 1 < item->floor) {
       std::abort();
     }

@@ -9,7 +9,7 @@
 
 #include "support/child.hpp"
 #include "support/local_server.hpp"
-#include "wire/server_item.hpp"
+#include "wire/server_metadata.hpp"
 
 namespace memcachedlock::detail {
 namespace {
@@ -25,7 +25,7 @@ class RestartTrackers : public testing::Test {
   RestartTrackers() { tracker.note_grant(1); }  // so the epoch with this id has no pause
 
   Clock::time_point at(milliseconds time) const { return begin + time; }
-  std::optional<milliseconds> observe(const ServerItem& epoch, milliseconds when,
+  std::optional<milliseconds> observe(const ServerMetadata& epoch, milliseconds when,
                                       std::uint64_t cas = 1, milliseconds lease = 1s,
                                       std::uint64_t start = first_start) {
     return tracker.observe(epoch, cas, lease, start, at(when));
@@ -39,20 +39,21 @@ class RestartTrackers : public testing::Test {
     if (time) read_clock(*time, when);
     return tracker.decide(guard, lease_of_acquires, at(when)).is_admitted;
   }
-  auto corrected(const ServerItem& found, std::uint64_t cas, milliseconds lease,
+  auto corrected(const ServerMetadata& found, std::uint64_t cas, milliseconds lease,
                  std::uint64_t start) const {
     return tracker.corrected(found, cas, lease, start);
   }
   /// The item that a client makes at `now`, if the server was started at `incarnation`. Both are
   /// seconds of the server's clock.
-  ServerItem fresh(milliseconds lease, std::int64_t start, std::int64_t now,
-                   std::uint64_t seen = 0) const {
+  ServerMetadata fresh(milliseconds lease, std::int64_t start, std::int64_t now,
+                       std::uint64_t seen = 0) const {
     ClockReading reading;
     reading.time = now;
     reading.uptime = now - start;
-    return tracker.make_item(lease, reading, now + 1, seen);
+    return tracker.make_metadata(lease, reading, now + 1, seen);
   }
-  static constexpr std::uint64_t second = 1'000'000'000;  // the unit of ServerItem::fencing_epoch
+  static constexpr std::uint64_t second =
+      1'000'000'000;  // the unit of ServerMetadata::fencing_epoch
   const Clock::time_point begin = Clock::now();
   milliseconds lease_of_acquires = 1s;
   RestartTracker tracker{10s};
@@ -169,7 +170,7 @@ TEST_F(RestartTrackers, ThePauseCountsFromTheFirstUse) {
 }
 
 TEST_F(RestartTrackers, ClientsOfAnEarlierVersionMayTellOfALongerLease) {
-  const ServerItem epoch{1, first_start, 1s};
+  const ServerMetadata epoch{1, first_start, 1s};
   observe(epoch, 0ms);
   tracker.note_flushes(0, 15s);
   EXPECT_FALSE(tracker.is_current(epoch, 1, 1s, first_start));  // other clients must learn of it
@@ -183,7 +184,7 @@ TEST_F(RestartTrackers, ClientsOfAnEarlierVersionMayTellOfALongerLease) {
 }
 
 TEST_F(RestartTrackers, AnItemFromBeforeAFlushIsMadeAnew) {
-  ServerItem epoch = fresh(1s, 100, 101);
+  ServerMetadata epoch = fresh(1s, 100, 101);
   observe(epoch, 0ms);
   EXPECT_TRUE(tracker.is_current(epoch, 1, 1s, first_start));
   tracker.note_flushes(1, 0ms);
@@ -205,12 +206,12 @@ TEST_F(RestartTrackers, AChildKnowsWhatItsParentKnew) {
 }
 
 TEST_F(RestartTrackers, WhatIsMadeHasALongerLeaseThanAnyKnownAndItsOwnId) {
-  const ServerItem first = fresh(3s, 100, 101);
+  const ServerMetadata first = fresh(3s, 100, 101);
   EXPECT_NE(first.id, 0U);
   EXPECT_NE(first.id, fresh(3s, 100, 101).id);
   EXPECT_EQ(first.fencing_epoch, 101 * second);
   EXPECT_EQ(first.max_lease, 3s);
-  EXPECT_EQ(first.made, 102);
+  EXPECT_EQ(first.created_at, 102);
   observe({1, first_start, 15s}, 0ms);
   EXPECT_EQ(fresh(3s, 100, 101).max_lease, 15s);
 }
@@ -245,28 +246,28 @@ TEST_F(RestartTrackers, RecognizeLaterStatesOfAKnownItem) {
 TEST_F(RestartTrackers, NumbersFollowTheStartOfTheServerAndNeverFall) {
   observe({1, first_start, 1s}, 0ms, 5);
   // The server restarted with its clock set back. Its CAS ids begin again, so the number must rise.
-  EXPECT_EQ(corrected(ServerItem{2, 500, 1s}, 9, 1s, 500)->fencing_epoch, first_start + 1);
-  EXPECT_EQ(corrected(ServerItem{1, 500, 1s}, 9, 1s, first_start)->fencing_epoch, first_start);
+  EXPECT_EQ(corrected(ServerMetadata{2, 500, 1s}, 9, 1s, 500)->fencing_epoch, first_start + 1);
+  EXPECT_EQ(corrected(ServerMetadata{1, 500, 1s}, 9, 1s, first_start)->fencing_epoch, first_start);
   EXPECT_EQ(tracker.fencing_epoch(), first_start);
 }
 
 // An answer may come late, with an item from before the one that is known.
 TEST_F(RestartTrackers, AnOlderReadingIsNoRestart) {
   observe({2, first_start, 1s}, 0ms, 50);  // after a flush
-  EXPECT_TRUE(corrected(ServerItem{1, first_start, 1s}, 40, 1s, first_start));
-  EXPECT_FALSE(corrected(ServerItem{3, first_start, 1s}, 60, 1s, first_start));
+  EXPECT_TRUE(corrected(ServerMetadata{1, first_start, 1s}, 40, 1s, first_start));
+  EXPECT_FALSE(corrected(ServerMetadata{3, first_start, 1s}, 60, 1s, first_start));
   EXPECT_EQ(observe({1, first_start - 1, 1s}, 1s), std::nullopt);
   EXPECT_EQ(tracker.id(), 2U);
 }
 
 TEST_F(RestartTrackers, ALongerLeaseIsWrittenBeforeItIsUsed) {
-  const ServerItem epoch{1, first_start, 2s};
+  const ServerMetadata epoch{1, first_start, 2s};
   observe(epoch, 0ms);
   EXPECT_TRUE(tracker.is_current(epoch, 1, 2s, first_start));
   EXPECT_FALSE(tracker.is_current(epoch, 2, 2s, first_start));  // another client has written it
   EXPECT_FALSE(tracker.is_current(epoch, 1, 2'001ms, first_start));
   EXPECT_FALSE(tracker.is_current(epoch, 1, 2s, second_start));  // restarted with its memory
-  EXPECT_FALSE(tracker.is_current(ServerItem{2, first_start, 2s}, 1, 2s, first_start));
+  EXPECT_FALSE(tracker.is_current(ServerMetadata{2, first_start, 2s}, 1, 2s, first_start));
   EXPECT_FALSE(corrected(epoch, 1, 2s, first_start));
   const auto longer = corrected(epoch, 1, 3s, first_start);
   ASSERT_TRUE(longer);
@@ -276,8 +277,8 @@ TEST_F(RestartTrackers, ALongerLeaseIsWrittenBeforeItIsUsed) {
 }
 
 TEST_F(RestartTrackers, IgnoreAnEpochThatAStalledThreadReadBeforeAFlush) {
-  const ServerItem flushed{1, first_start, 1s};
-  const ServerItem current{2, first_start, 1s};
+  const ServerMetadata flushed{1, first_start, 1s};
+  const ServerMetadata current{2, first_start, 1s};
   observe(current, 0ms, /*cas=*/9);
   EXPECT_EQ(observe(flushed, 1s, /*cas=*/5), std::nullopt);
   EXPECT_FALSE(tracker.has_come_back(current, at(2s)));

@@ -4,7 +4,7 @@
 #include <gtest/gtest.h>
 
 #include "server/memos.hpp"
-#include "server/server_items.hpp"
+#include "server/metadata_store.hpp"
 #include "support/local_server.hpp"
 #include "support/patient_client.hpp"
 
@@ -39,13 +39,13 @@ TEST(Memos, AreWrittenAfterAClosedConnection) {
   const ServerAddress address = parse_servers(memcached.address()).front();
   const ClientOptions options{.connect_timeout = patience, .operation_timeout = patience};
   Server writer(address, options);
-  (void)read_item(writer, "key");
+  (void)read_metadata(writer, "key");
   memcached.stop();
   memcached.start();
   Server other(address, options);
   EXPECT_TRUE(write_granted_memo(
       writer, "key",
-      {.cache_generation = {read_item(other, "key").incarnation, 7}, .needs_memo = true}));
+      {.cache_generation = {read_metadata(other, "key").incarnation, 7}, .needs_memo = true}));
   EXPECT_EQ(memcached.get("memcachedlock:^granted"), " 0000000000000007");
 }
 

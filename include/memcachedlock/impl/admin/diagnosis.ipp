@@ -119,21 +119,22 @@ Diagnosis diagnose(const MemcachedClient& client, const ServerAddress& address, 
     // No lock can have this item, because a scope is never empty, and a key with a '^' is hashed.
     const Key unused = *Key::from_item(prefix, prefix + "^doctor");
     measure(server, unused, rounds, result);
-    const auto item = server.read(unused).server_item;
-    result.used = item.has_value();
-    if (item && item->item) {
-      result.list = item->item->lists();
-      result.longest_lease = item->item->max_lease;
-      if (const seconds began{item->item->made}; began > seconds(0))
+    const auto metadata = server.read(unused).metadata;
+    result.used = metadata.has_value();
+    if (metadata && metadata->parsed) {
+      result.list = metadata->parsed->lists();
+      result.longest_lease = metadata->parsed->max_lease;
+      if (const seconds began{metadata->parsed->created_at}; began > seconds(0))
         result.guard_age = std::max(count(general, "time") - began, seconds(0));
       // An item's number begins as the time in nanoseconds when locks were first used there.
-      const auto made = std::chrono::nanoseconds(item->item->fencing_epoch);
+      const auto created_at = std::chrono::nanoseconds(metadata->parsed->fencing_epoch);
       const auto wall = std::chrono::system_clock::now().time_since_epoch();
-      result.epoch_age = std::max(std::chrono::floor<milliseconds>(wall - made), milliseconds(0));
+      result.epoch_age =
+          std::max(std::chrono::floor<milliseconds>(wall - created_at), milliseconds(0));
     }
     try {
       detail::Cluster& cluster = detail::Cluster::of(client);
-      cluster.check(server, item, unused);
+      cluster.check(server, metadata, unused);
       detail::check_addresses(cluster.lists(), server, unused);
       detail::check_one_server(cluster.lists(), server, unused);
     } catch (const ServerError& error) {

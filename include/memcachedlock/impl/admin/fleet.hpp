@@ -1,4 +1,4 @@
-// The servers of some server lists, each with its server item (wire/server_item.hpp).
+// The servers of some server lists, each with its server item (wire/server_metadata.hpp).
 #pragma once
 
 #include <optional>
@@ -8,9 +8,9 @@
 
 #include "../cluster/current_lists.hpp"
 #include "../cluster/routing.hpp"
+#include "../server/metadata_store.hpp"
 #include "../server/server.hpp"
-#include "../server/server_items.hpp"
-#include "../wire/server_item.hpp"
+#include "../wire/server_metadata.hpp"
 #include "memcachedlock/servers.hpp"
 
 namespace memcachedlock::detail {
@@ -18,21 +18,23 @@ namespace memcachedlock::detail {
 /// A server under one address, with its item when that was last read or written.
 struct FleetServer {
   Server* server = nullptr;
-  std::optional<SeenItem> seen = {};
+  std::optional<VersionedMetadata> versioned = {};
   std::string error = {};        ///< why its item can't be used
   bool is_unresponsive = false;  ///< the error is a missing answer
   bool gone = false;             ///< the caller says that it is dead for good, so it is not read
 
   /// Null if the server has no item, or one that is not ours.
-  [[nodiscard]] const ServerItem* item() const { return seen ? seen->item.get() : nullptr; }
+  [[nodiscard]] const ServerMetadata* metadata() const {
+    return versioned ? versioned->parsed.get() : nullptr;
+  }
   /// Whether the item has this list alone, and so no move is under way there.
   [[nodiscard]] bool has_only(const Routing& list) const {
-    return item() != nullptr && !item()->next && item()->list.text == list.text();
+    return metadata() != nullptr && !metadata()->next && metadata()->list.text == list.text();
   }
   void read();
   /// Replaces the item that was read, or adds one if there was none. If another client has written
   /// meanwhile, writes nothing and takes over that client's item.
-  void write(const MakeItem& make);
+  void write(const MetadataFactory& make);
 };
 
 /// Reads the items of all that are not gone, in parallel, so that their timeouts don't add up.

@@ -8,20 +8,20 @@
 
 #include "../base/failure.hpp"
 #include "../base/parallel.hpp"
-#include "../server/server_items.hpp"
+#include "../server/metadata_store.hpp"
 #include "memcachedlock/error.hpp"
 
 namespace memcachedlock::detail {
 
 void FleetServer::read() {
-  seen.reset();
+  versioned.reset();
   error.clear();
   is_unresponsive = false;
   try {
-    seen = read_item(*server, {}).server_item;
-    if (seen && !seen->item) {
+    versioned = read_metadata(*server, {}).metadata;
+    if (versioned && !versioned->parsed) {
       error = fmt::format("{} stores unrecognized data instead of its server list: \"{}\"",
-                          server->name(), printable_prefix(seen->text));
+                          server->name(), printable_prefix(versioned->text));
     }
   } catch (const std::exception& failure) {
     error = failure.what();
@@ -35,14 +35,15 @@ void read_at_once(std::span<FleetServer> servers) {
   });
 }
 
-void FleetServer::write(const MakeItem& make) {
+void FleetServer::write(const MetadataFactory& make) {
   std::optional<Cas> replaced;
-  if (item() != nullptr) replaced = seen->cas;
-  seen = write_item(*server, {}, make, replaced).server_item;
+  if (metadata() != nullptr) replaced = versioned->cas;
+  versioned = write_metadata(*server, {}, make, replaced).metadata;
 }
 
 bool is_same_server(const FleetServer& one, const FleetServer& other) {
-  return one.item() != nullptr && other.item() != nullptr && one.item()->id == other.item()->id;
+  return one.metadata() != nullptr && other.metadata() != nullptr &&
+         one.metadata()->id == other.metadata()->id;
 }
 
 bool has_server(const Routing& list, const Server& server) {
@@ -56,11 +57,11 @@ Fleet::Fleet(CurrentLists& lists, const std::vector<const Routing*>& roots,
   // the list that the others use.
   // NOLINTNEXTLINE(modernize-loop-convert): add() makes it longer
   for (std::size_t at = 0; at < all_.size(); ++at) {
-    if (all_[at].item() == nullptr) continue;
-    const ServerItem item = *all_[at].item();
+    if (all_[at].metadata() == nullptr) continue;
+    const ServerMetadata metadata = *all_[at].metadata();
     try {
-      add(lists.known().routing(item.list.text), gone);
-      if (item.next) add(lists.known().routing(item.next->text), gone);
+      add(lists.known().routing(metadata.list.text), gone);
+      if (metadata.next) add(lists.known().routing(metadata.next->text), gone);
     } catch (const InvalidServers& error) {  // any client can write an item
       all_[at].error = fmt::format("{} stores an invalid server list: {}", all_[at].server->name(),
                                    error.what());

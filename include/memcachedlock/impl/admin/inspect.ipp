@@ -16,10 +16,10 @@
 #include "../entry/lock_item.hpp"
 #include "../entry/removal.hpp"
 #include "../platform/process.hpp"
-#include "../server/server_items.hpp"
+#include "../server/metadata_store.hpp"
 #include "../spec/lock_spec.hpp"
 #include "../wire/record.hpp"
-#include "../wire/server_item.hpp"
+#include "../wire/server_metadata.hpp"
 #include "key_listing.hpp"
 #include "memcachedlock/detail/visible.hpp"
 #include "memcachedlock/error.hpp"
@@ -88,7 +88,7 @@ FencingToken token_of_holder(const detail::Record& record, const detail::Snapsho
   if (first.fence) return first.fence;
 
   // If nothing was written to the item since the acquire, its CAS id is that of the fencing token.
-  const detail::ServerItem* const item = detail::item_in(snapshot);
+  const detail::ServerMetadata* const item = detail::metadata_in(snapshot);
   const bool is_as_added = first.confirmed && first.count == 0 && record.expiry == first.end;
   if (item == nullptr || !is_as_added || record.encode() != snapshot.lock->value) return {};
   return {item->fencing_epoch, snapshot.lock->cas.id};
@@ -194,7 +194,7 @@ std::optional<Shown> inspect_key(const MemcachedClient& client, const Key& key) 
   for (int tries = 0;; ++tries) {
     detail::Server& server = cluster.server_of(key);
     const detail::Snapshot snapshot = server.read(key);
-    cluster.check(server, snapshot.server_item, key);
+    cluster.check(server, snapshot.metadata, key);
     if (&server != &cluster.server_of(key) && tries < max_changes) continue;
     auto status = status_of(server, key, client.options().prefix, snapshot);
     const auto record = detail::record_in(snapshot.lock);
@@ -282,7 +282,7 @@ std::vector<LockStatus> list_locks(const MemcachedClient& client, const ServerAd
   std::vector<Key> keys;
   {
     detail::Server& server = cluster.server_at(address);
-    cluster.check(server, read_item(server, {}, limit).server_item, Key(prefix, {}, "list"));
+    cluster.check(server, read_metadata(server, {}, limit).metadata, Key(prefix, {}, "list"));
   }
   for (const std::string& item : detail::list_items(address, client.options(), prefix, limit)) {
     auto key = Key::from_item(prefix, item);

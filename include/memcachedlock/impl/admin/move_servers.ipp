@@ -135,15 +135,16 @@ std::vector<ServerState> show_servers(const MemcachedClient& client) {
     ServerState& state = result.emplace_back();
     state.server = one.server->name();
     state.trouble = one.error;
-    const detail::ServerItem* const item = one.item();
-    if (item == nullptr) continue;
-    state.list = item->list.text;
-    if (item->next) state.next = item->next->text;
-    state.in_use = !item->list.self.empty() || (item->next && !item->next->self.empty());
-    state.confirmed = item->confirmed;
-    state.id = fmt::format("{:016x}", item->id);
-    state.epoch = item->fencing_epoch;
-    state.longest_lease = item->max_lease;
+    const detail::ServerMetadata* const metadata = one.metadata();
+    if (metadata == nullptr) continue;
+    state.list = metadata->list.text;
+    if (metadata->next) state.next = metadata->next->text;
+    state.in_use =
+        !metadata->list.self.empty() || (metadata->next && !metadata->next->self.empty());
+    state.confirmed = metadata->confirmed;
+    state.id = fmt::format("{:016x}", metadata->id);
+    state.epoch = metadata->fencing_epoch;
+    state.longest_lease = metadata->max_lease;
   }
   std::ranges::sort(result, {}, &ServerState::server);
   return result;

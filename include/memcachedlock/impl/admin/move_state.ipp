@@ -45,7 +45,7 @@ void refuse_if_any(const Problems& problems) {
 bool lacks_cas(const FleetServer& one) {
   // Without compare-and-swap, every item has the CAS id 0. Don't ask for the settings here, because
   // a refusal closes the connection, and the move could then not use the CAS id that it has read.
-  if (one.seen) return one.seen->cas.id == 0;
+  if (one.versioned) return one.versioned->cas.id == 0;
 
   Server& server = *one.server;
   const Statistics settings = server.ask({}, &Connection::read_settings);
@@ -57,8 +57,8 @@ bool lacks_cas(const FleetServer& one) {
   const std::string name = server.options().prefix + "^cas";
   const Connection::Write probe{
       .key = name, .command = Connection::Command::add, .value = "1", .expiry = 10};
-  const auto item = server.exchange_items({&probe, 1}, {}).front().lock;
-  return item && item->cas.id == 0;
+  const auto metadata = server.exchange_items({&probe, 1}, {}).front().lock;
+  return metadata && metadata->cas.id == 0;
 }
 
 /// Adds to `problems` why a server can't take part in a move.
@@ -103,20 +103,21 @@ void check_all(CurrentLists& lists, const Fleet& fleet, const Routing& to) {
 
 /// Adds what one server shows of fencing tokens, the longest lease, and lost memory.
 void add_figures(MoveState& state, const FleetServer& one, const Routing& to) {
-  const ServerItem* const item = one.item();
+  const ServerMetadata* const metadata = one.metadata();
   const bool is_of_new = has_server(to, *one.server);
-  if (item == nullptr) {
+  if (metadata == nullptr) {
     state.has_lost_memory = state.has_lost_memory || is_of_new;
     return;
   }
 
   state.highest_fencing_epoch =
-      std::max({state.highest_fencing_epoch, item->fencing_epoch, item->floor});
-  state.longest_lease = std::max(state.longest_lease, item->max_lease);
+      std::max({state.highest_fencing_epoch, metadata->fencing_epoch, metadata->floor});
+  state.longest_lease = std::max(state.longest_lease, metadata->max_lease);
 
   // An item that is made anew during the move is unconfirmed at first. Its number is above the
   // floor, and is then shared, so any server may show the loss.
-  const bool is_remade = !item->confirmed || (item->next && item->fencing_epoch > item->floor);
+  const bool is_remade =
+      !metadata->confirmed || (metadata->next && metadata->fencing_epoch > metadata->floor);
   state.has_lost_memory = state.has_lost_memory || (is_of_new && is_remade);
 }
 
@@ -137,15 +138,15 @@ Census take_census(CurrentLists& lists, const Fleet& fleet, const Routing& to) {
   Census census;
   Problems problems;
   for (const FleetServer& one : fleet.all()) {
-    const ServerItem* const item = one.item();
+    const ServerMetadata* const metadata = one.metadata();
     const bool is_of_new = has_server(to, *one.server);
 
     // A server without a confirmed item grants nothing, and shows nothing of the move.
-    if (item == nullptr) {
+    if (metadata == nullptr) {
       census.is_complete = census.is_complete && !is_of_new;
       continue;
     }
-    if (!item->confirmed) {
+    if (!metadata->confirmed) {
       census.is_complete = false;
       continue;
     }
@@ -156,32 +157,32 @@ Census take_census(CurrentLists& lists, const Fleet& fleet, const Routing& to) {
       continue;
     }
 
-    if (item->list.self.empty() && !item->next) {  // left out by a move to another list
-      census.left_out_of.insert(item->list.text);
+    if (metadata->list.self.empty() && !metadata->next) {  // left out by a move to another list
+      census.left_out_of.insert(metadata->list.text);
       census.is_complete = census.is_complete && !is_of_new;
       continue;
     }
 
     // The server is in use with another list, or with two.
     census.is_complete = false;
-    census.any_old = census.any_old || !item->next;
-    if (item->next && item->list.text == to.text()) {
+    census.any_old = census.any_old || !metadata->next;
+    if (metadata->next && metadata->list.text == to.text()) {
       census.any_to_go_back = true;
-      census.from = &lists.known().routing(item->next->text);
+      census.from = &lists.known().routing(metadata->next->text);
       continue;
     }
 
     // An item has room for two lists, so a third would drop a home at which keys are held.
-    if (item->next && item->next->text != to.text()) {
+    if (metadata->next && metadata->next->text != to.text()) {
       problems.push_back(
           fmt::format("{} is already moving to \"{}\": finish that change first (memcachedlock "
                       "servers move --to {})",
-                      one.server->name(), item->next->text, item->next->text));
+                      one.server->name(), metadata->next->text, metadata->next->text));
       continue;
     }
 
     // Clients of two old lists would have no record in common.
-    const Routing& from = lists.known().routing(item->list.text);
+    const Routing& from = lists.known().routing(metadata->list.text);
     if (census.from != nullptr && census.from != &from) {
       problems.push_back(fmt::format("{} uses the server list \"{}\", but other servers use \"{}\"",
                                      one.server->name(), from.text(), census.from->text()));
@@ -200,7 +201,7 @@ void check_way_back(const Fleet& fleet, const Census& census) {
   const bool has_ended =
       census.left_out_of.contains(from.text()) ||
       std::any_of(fleet.all().begin(), fleet.all().end(), [&](const FleetServer& one) {
-        return one.has_only(from) && one.item()->confirmed;
+        return one.has_only(from) && one.metadata()->confirmed;
       });
   if (!has_ended) return;
   refuse_if_any(

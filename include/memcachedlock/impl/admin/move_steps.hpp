@@ -48,14 +48,14 @@ class MoveSteps {
   [[nodiscard]] bool has_needless_guard(const std::vector<FleetServer*>& all) const;
   [[nodiscard]] bool has_both(const FleetServer& one) const;
   void write_new(FleetServer& one, std::uint64_t least_fencing_epoch) const;
-  [[nodiscard]] ServerItem item_of(const FleetServer& one, const ClockReading& reading,
-                                   std::int64_t made) const;
+  [[nodiscard]] ServerMetadata metadata_of(const FleetServer& one, const ClockReading& reading,
+                                           std::int64_t created_at) const;
 
   Fleet& fleet_;
   const Routing* const from_;
   const Routing& to_;
   const std::stop_token stop_;
-  std::uint64_t floor_;  // ServerItem::floor of this move; before begin(), the highest number
+  std::uint64_t floor_;  // ServerMetadata::floor of this move; before begin(), the highest number
   std::chrono::milliseconds longest_lease_;
   std::map<const Server*, std::uint64_t> begun_;  // the ids of the items that begin() left
 };

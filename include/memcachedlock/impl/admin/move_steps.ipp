@@ -23,7 +23,7 @@
 #include "../base/parallel.hpp"
 #include "../cluster/bootstrap.hpp"
 #include "../cluster/current_lists.hpp"
-#include "../server/server_items.hpp"
+#include "../server/metadata_store.hpp"
 #include "memcachedlock/error.hpp"
 
 namespace memcachedlock::detail {
@@ -35,14 +35,14 @@ using std::chrono::milliseconds;
 milliseconds longest_lease_of(const std::vector<FleetServer*>& all) {
   milliseconds longest{1};
   for (const FleetServer* one : all) {
-    if (one->item() != nullptr) longest = std::max(longest, one->item()->max_lease);
+    if (one->metadata() != nullptr) longest = std::max(longest, one->metadata()->max_lease);
   }
   return longest;
 }
 
-/// Returns ServerItem::floor if a move has begun there, otherwise 0.
+/// Returns ServerMetadata::floor if a move has begun there, otherwise 0.
 std::uint64_t floor_of(const FleetServer* one) {
-  return one->item() != nullptr && one->item()->next ? one->item()->floor : 0;
+  return one->metadata() != nullptr && one->metadata()->next ? one->metadata()->floor : 0;
 }
 
 }  // namespace
@@ -82,7 +82,7 @@ bool MoveSteps::begin() {
     if (has_needless_guard(all)) return false;  // the next round removes it
   }
 
-  for (const FleetServer* one : all) begun_[one->server] = one->item()->id;
+  for (const FleetServer* one : all) begun_[one->server] = one->metadata()->id;
   longest_lease_ = longest_lease_of(all);
   share_highest_fencing_epoch(all);
   return true;
@@ -97,7 +97,7 @@ bool MoveSteps::is_begun() {
     const auto known = begun_.find(one.server);
     if (known == begun_.end()) continue;
     if (!one.error.empty()) throw Unavailable(one.error, {}, one.server->name());
-    if (!has_both(one) || one.item()->id != known->second) return false;
+    if (!has_both(one) || one.metadata()->id != known->second) return false;
   }
   return true;
 }
@@ -107,7 +107,7 @@ bool MoveSteps::is_begun() {
 /// covers the floor of the earlier mover.
 bool MoveSteps::finish() {
   const auto is_there = [&](const FleetServer& one) {
-    return one.has_only(to_) && one.item()->confirmed;
+    return one.has_only(to_) && one.metadata()->confirmed;
   };
   const std::vector<FleetServer*> all = in_order(from_);
   for (FleetServer* one : all) {
@@ -124,14 +124,14 @@ bool MoveSteps::go_back() {
   const std::vector<FleetServer*> all = in_order(&to_);
   for (FleetServer* one : all) {
     throw_if_stopped(stop_);
-    const bool is_unused = one->item() == nullptr && !has_server(to_, *one->server);
+    const bool is_unused = one->metadata() == nullptr && !has_server(to_, *one->server);
     if (one->has_only(to_) || is_unused) continue;
 
     // This server has the other list alone, so keys may be held by that list. Another mover has
     // reached its last step, or a client restores the item. The next round finds out which.
-    if (one->item() != nullptr && !one->item()->next) return false;
-    write_new(*one,
-              std::min(floor_ + 1, ServerItem::max_fencing_epoch));  // above all tokens of the move
+    if (one->metadata() != nullptr && !one->metadata()->next) return false;
+    write_new(*one, std::min(floor_ + 1,
+                             ServerMetadata::max_fencing_epoch));  // above all tokens of the move
     if (!one->has_only(to_)) return false;
   }
   share_highest_fencing_epoch(all);
@@ -170,8 +170,8 @@ std::vector<FleetServer*> MoveSteps::in_order(const Routing* old) const {
 std::uint64_t MoveSteps::floor_above(const std::vector<FleetServer*>& all) const {
   std::uint64_t highest = 0;
   for (const FleetServer* one : all) {
-    if (one->item() != nullptr)
-      highest = std::max({highest, one->item()->fencing_epoch, one->item()->floor});
+    if (one->metadata() != nullptr)
+      highest = std::max({highest, one->metadata()->fencing_epoch, one->metadata()->floor});
   }
 
   // The number of a server that is gone, or has lost its memory, can't be read. It was no higher
@@ -180,7 +180,7 @@ std::uint64_t MoveSteps::floor_above(const std::vector<FleetServer*>& all) const
   constexpr std::chrono::seconds this_second{1};
   const bool any_gone = std::ranges::any_of(fleet_.all(), &FleetServer::gone);
   for (const FleetServer* one : all) {
-    const bool is_lost = one->item() == nullptr && has_server(*from_, *one->server);
+    const bool is_lost = one->metadata() == nullptr && has_server(*from_, *one->server);
     if (!any_gone && !is_lost) continue;
     const auto read = [&](Connection& connection) {
       return one->server->clock_reader().read(connection);
@@ -189,7 +189,7 @@ std::uint64_t MoveSteps::floor_above(const std::vector<FleetServer*>& all) const
         one->server->ask({}, read).time + (is_lost ? this_second : clocks_apart).count();
     highest = std::max(highest, ClockReading{.time = time}.incarnation());
   }
-  return std::min(highest, ServerItem::max_fencing_epoch - 1) + 1;
+  return std::min(highest, ServerMetadata::max_fencing_epoch - 1) + 1;
 }
 
 /// Raises the numbers of all servers, because a client that makes a lost item anew derives its
@@ -197,12 +197,12 @@ std::uint64_t MoveSteps::floor_above(const std::vector<FleetServer*>& all) const
 bool MoveSteps::raise_fencing_epochs(const std::vector<FleetServer*>& all,
                                      std::uint64_t fencing_epoch) const {
   for (FleetServer* one : all) {
-    if (one->item() == nullptr || one->item()->fencing_epoch >= fencing_epoch) continue;
+    if (one->metadata() == nullptr || one->metadata()->fencing_epoch >= fencing_epoch) continue;
     throw_if_stopped(stop_);
-    ServerItem item = *one->item();
-    item.fencing_epoch = fencing_epoch;
-    one->write([&](const ClockReading&, std::int64_t) { return std::optional(item); });
-    if (one->item() == nullptr || *one->item() != item) return false;
+    ServerMetadata metadata = *one->metadata();
+    metadata.fencing_epoch = fencing_epoch;
+    one->write([&](const ClockReading&, std::int64_t) { return std::optional(metadata); });
+    if (one->metadata() == nullptr || *one->metadata() != metadata) return false;
   }
   return true;
 }
@@ -212,7 +212,7 @@ bool MoveSteps::raise_fencing_epochs(const std::vector<FleetServer*>& all,
 void MoveSteps::share_highest_fencing_epoch(const std::vector<FleetServer*>& all) const {
   std::uint64_t highest = 0;
   for (const FleetServer* one : all) {
-    if (one->item() != nullptr) highest = std::max(highest, one->item()->fencing_epoch);
+    if (one->metadata() != nullptr) highest = std::max(highest, one->metadata()->fencing_epoch);
   }
 
   constexpr int max_rounds = 16;  // each failed one means that another client has written
@@ -232,20 +232,21 @@ bool MoveSteps::write_both(const std::vector<FleetServer*>& all) const {
 
     const bool is_added = !has_server(*from_, *one.server);
     // At a server that is new in use, no earlier lease can run, unless the move has already begun.
-    const bool is_new = is_added && one.item() == nullptr && !has_begun;
+    const bool is_new = is_added && one.metadata() == nullptr && !has_begun;
     // An added server may have lost leases before its item was made. These are held at old servers
     // too. They end before the move does, because the new floor makes all movers wait again.
-    const bool needs_no_guard = is_new || (is_added && one.item() != nullptr);
+    const bool needs_no_guard = is_new || (is_added && one.metadata() != nullptr);
 
-    one.write([&](const ClockReading& reading, std::int64_t made) {
-      ServerItem item = item_of(one, reading, made);
-      if (is_new) item.fencing_epoch = floor_;
-      if (needs_no_guard) item.made = 0;  // opens it for clients that knew no earlier epoch
-      item.confirmed = true;
-      item.list = fleet_.with_self(*from_, one);
-      item.next = fleet_.with_self(to_, one);
-      item.floor = floor_;
-      return std::optional(item);
+    one.write([&](const ClockReading& reading, std::int64_t created_at) {
+      ServerMetadata metadata = metadata_of(one, reading, created_at);
+      if (is_new) metadata.fencing_epoch = floor_;
+      if (needs_no_guard)
+        metadata.created_at = 0;  // opens it for clients that knew no earlier epoch
+      metadata.confirmed = true;
+      metadata.list = fleet_.with_self(*from_, one);
+      metadata.next = fleet_.with_self(to_, one);
+      metadata.floor = floor_;
+      return std::optional(metadata);
     });
     if (!has_both(one)) return false;
 
@@ -262,49 +263,52 @@ bool MoveSteps::write_both(const std::vector<FleetServer*>& all) const {
 /// the mover did, as after a restart.
 bool MoveSteps::has_needless_guard(const std::vector<FleetServer*>& all) const {
   return std::any_of(all.begin(), all.end(), [&](const FleetServer* one) {
-    return !has_server(*from_, *one->server) && one->item()->made != 0;
+    return !has_server(*from_, *one->server) && one->metadata()->created_at != 0;
   });
 }
 
 /// Whether the server has what begin() gives to all.
 bool MoveSteps::has_both(const FleetServer& one) const {
-  const ServerItem* const item = one.item();
-  return item != nullptr && item->next && item->floor == floor_ && item->next->text == to_.text() &&
-         item->list.text == from_->text();
+  const ServerMetadata* const metadata = one.metadata();
+  return metadata != nullptr && metadata->next && metadata->floor == floor_ &&
+         metadata->next->text == to_.text() && metadata->list.text == from_->text();
 }
 
 /// Writes the new list alone, with a number for fencing tokens that is not below
 /// `least_fencing_epoch`.
 void MoveSteps::write_new(FleetServer& one, std::uint64_t least_fencing_epoch) const {
-  one.write([&](const ClockReading& reading, std::int64_t made) {
-    ServerItem item = item_of(one, reading, made);
-    item.fencing_epoch = std::max({item.fencing_epoch, item.floor, least_fencing_epoch});
-    item.confirmed = true;
-    item.list = fleet_.with_self(to_, one);
-    item.next.reset();
-    item.floor = 0;
-    return std::optional(item);
+  one.write([&](const ClockReading& reading, std::int64_t created_at) {
+    ServerMetadata metadata = metadata_of(one, reading, created_at);
+    metadata.fencing_epoch =
+        std::max({metadata.fencing_epoch, metadata.floor, least_fencing_epoch});
+    metadata.confirmed = true;
+    metadata.list = fleet_.with_self(to_, one);
+    metadata.next.reset();
+    metadata.floor = 0;
+    return std::optional(metadata);
   });
 }
 
 /// Returns the item that was read, or a new one if the server has none.
-ServerItem MoveSteps::item_of(const FleetServer& one, const ClockReading& reading,
-                              std::int64_t made) const {
-  if (one.item() != nullptr) return *one.item();
-  return one.server->restart_tracker().make_item(longest_lease_, reading, made, floor_);
+ServerMetadata MoveSteps::metadata_of(const FleetServer& one, const ClockReading& reading,
+                                      std::int64_t created_at) const {
+  if (one.metadata() != nullptr) return *one.metadata();
+  return one.server->restart_tracker().make_metadata(longest_lease_, reading, created_at, floor_);
 }
 
 void give_first_list(Fleet& fleet, const Routing& to, const ClientOptions& options) {
   // Servers of other lists get it too, because a client may be about to confirm its first list
   // there.
   for (FleetServer& one : fleet.all()) {
-    const auto is_unconfirmed = [&] { return one.item() != nullptr && !one.item()->confirmed; };
-    if (!is_unconfirmed() || one.item()->list.text == to.text()) continue;
+    const auto is_unconfirmed = [&] {
+      return one.metadata() != nullptr && !one.metadata()->confirmed;
+    };
+    if (!is_unconfirmed() || one.metadata()->list.text == to.text()) continue;
 
-    ServerItem item = *one.item();
-    item.list = fleet.with_self(to, one);
-    one.write([&](const ClockReading&, std::int64_t) { return std::optional(item); });
-    if (!is_unconfirmed() || one.item()->list.text != to.text()) {
+    ServerMetadata metadata = *one.metadata();
+    metadata.list = fleet.with_self(to, one);
+    one.write([&](const ClockReading&, std::int64_t) { return std::optional(metadata); });
+    if (!is_unconfirmed() || one.metadata()->list.text != to.text()) {
       throw Unavailable(
           fmt::format("the server list of {} was changed concurrently; run the move again",
                       one.server->name()),
@@ -315,10 +319,10 @@ void give_first_list(Fleet& fleet, const Routing& to, const ClientOptions& optio
   // The rest is what a first client does. That returns quietly if another client interferes, so the
   // items are checked.
   CurrentLists fresh(to.text(), options);
-  bootstrap_server_item(fresh, *fresh.configured().servers().front(), no_key(), milliseconds(1));
+  bootstrap_metadata(fresh, *fresh.configured().servers().front(), no_key(), milliseconds(1));
   in_parallel_or_throw(fresh.configured().servers(), [&](Server* server) {
-    const auto seen = read_item(*server, {}).server_item;
-    if (!is_confirmed(seen) || seen->item->list.text != to.text()) {
+    const auto versioned = read_metadata(*server, {}).metadata;
+    if (!is_confirmed(versioned) || versioned->parsed->list.text != to.text()) {
       throw Unavailable(
           fmt::format("the server list of {} was changed concurrently", server->name()), {},
           server->name());

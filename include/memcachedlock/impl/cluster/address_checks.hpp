@@ -21,9 +21,9 @@ void check_former_addresses(CurrentLists& lists, Server& server, const Key& key)
 /// Also throws it for the configuration address of a managed cluster. Opens several connections, so
 /// it is called once for each start of a server, before the server's item is confirmed.
 void check_one_server(CurrentLists& lists, Server& server, const Key& key);
-/// Throws ServersDiffer, because the server has shown the `item` of an earlier epoch again.
+/// Throws ServersDiffer, because the server has shown the `metadata` of an earlier epoch again.
 [[noreturn]] void raise_earlier_generation(CurrentLists& lists, Server& server,
-                                           const ServerItem& item, const Key& key);
+                                           const ServerMetadata& metadata, const Key& key);
 
 /// Mends the items of servers that a client with stale DNS has called by each other's names.
 /// Takes the next step after `error`, and returns true if the items have this client's names now.

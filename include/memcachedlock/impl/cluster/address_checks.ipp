@@ -15,7 +15,7 @@
 #include "../net/probe.hpp"
 #include "../net/resolver.hpp"
 #include "../server/memos.hpp"
-#include "../server/server_items.hpp"
+#include "../server/metadata_store.hpp"
 #include "memcachedlock/error.hpp"
 #include "name_watch.hpp"
 #include "other_servers.hpp"
@@ -45,7 +45,7 @@ Ids ids_at(const std::vector<std::string>& addresses, const Server& server, cons
   for (const std::string& address : addresses) {
     try {
       Server one({address, server.address().port}, options);
-      all.emplace_back(address, id_of(read_item(one, key.text()).server_item));
+      all.emplace_back(address, id_of(read_metadata(one, key.text()).metadata));
     } catch (const Error&) {  // clients can't lock there either
     }
   }
@@ -70,8 +70,8 @@ class Succession {
 };
 
 /// Throws ServersDiffer if the addresses lead to several servers.
-void compare_items(const std::vector<std::string>& addresses, CurrentLists& lists, Server& server,
-                   const Key& key, SharedFailure::Kind kind) {
+void compare_metadata(const std::vector<std::string>& addresses, CurrentLists& lists,
+                      Server& server, const Key& key, SharedFailure::Kind kind) {
   if (addresses.size() < 2) return;
   Ids before;
   // The ids are trusted only if two rounds agree, because an item may be made or lost between two
@@ -97,31 +97,31 @@ void compare_items(const std::vector<std::string>& addresses, CurrentLists& list
 bool are_only_swapped(const std::vector<PeerResponse>& all, const Routing& list) {
   std::set<std::uint64_t> ids;
   return std::ranges::all_of(all, [&](const PeerResponse& one) {
-    if (!one.item) return one.error.empty();
-    const ServerItem* const item = one.item->item.get();
-    return item != nullptr && !item->next && item->list.text == list.text() &&
-           !item->list.self.empty() && ids.insert(item->id).second;
+    if (!one.metadata) return one.error.empty();
+    const ServerMetadata* const metadata = one.metadata->parsed.get();
+    return metadata != nullptr && !metadata->next && metadata->list.text == list.text() &&
+           !metadata->list.self.empty() && ids.insert(metadata->id).second;
   });
 }
 
 /// Makes the item unconfirmed. Returns whether it has been so for longer than any lease.
-bool has_lapsed(Server& server, SeenItem seen, const Key& key) {
+bool has_lapsed(Server& server, VersionedMetadata versioned, const Key& key) {
   const std::int64_t time = server.time(key);
   const std::optional<Memo> memo = last_unconfirmed(server, key.text());
   const std::chrono::seconds age(memo ? time - static_cast<std::int64_t>(memo->number) : time);
-  if (seen.item->confirmed) {
+  if (versioned.parsed->confirmed) {
     // The clients that agree must confirm the item again, so this is not done too often.
     if (age.count() < 0) return false;
-    ServerItem item = *seen.item;
-    item.confirmed = false;
-    const auto written = replace_item(server, key.text(), item, seen.cas).server_item;
-    if (!written || !written->item || *written->item != item) return false;
-    seen = *written;
-  } else if (memo && memo->subject == seen.cas.id) {
+    ServerMetadata metadata = *versioned.parsed;
+    metadata.confirmed = false;
+    const auto written = replace_metadata(server, key.text(), metadata, versioned.cas).metadata;
+    if (!written || !written->parsed || *written->parsed != metadata) return false;
+    versioned = *written;
+  } else if (memo && memo->subject == versioned.cas.id) {
     constexpr std::chrono::milliseconds first_lease{2'000};  // of a waiter that is notified
-    return age >= by_any_clock(std::max(seen.item->max_lease, first_lease));
+    return age >= by_any_clock(std::max(versioned.parsed->max_lease, first_lease));
   }
-  note_unconfirmed(server, key.text(), seen.cas.id, server.clock().latest_time());
+  note_unconfirmed(server, key.text(), versioned.cas.id, server.clock().latest_time());
   return false;
 }
 
@@ -134,25 +134,25 @@ void check_addresses(CurrentLists& lists, Server& server, const Key& key) {
     addresses = resolve_or_recall(server.address().host, lists.options().connect_timeout).addresses;
   } catch (const Failure&) {  // it has never been resolved, so the next request says why
   }
-  compare_items(addresses, lists, server, key, SharedFailure::Kind::servers_differ);
+  compare_metadata(addresses, lists, server, key, SharedFailure::Kind::servers_differ);
 }
 
 void check_former_addresses(CurrentLists& lists, Server& server, const Key& key) {
   std::vector<std::string> addresses;
   for (const ServerIncarnation& incarnation : server.incarnations()->running())
     addresses.push_back(incarnation.address);
-  compare_items(addresses, lists, server, key, SharedFailure::Kind::replaced);
+  compare_metadata(addresses, lists, server, key, SharedFailure::Kind::replaced);
 }
 
 /// If a name has moved, the client has connections to the old address for a while. Two servers
 /// behind one address are a wrong configuration.
-void raise_earlier_generation(CurrentLists& lists, Server& server, const ServerItem& item,
+void raise_earlier_generation(CurrentLists& lists, Server& server, const ServerMetadata& metadata,
                               const Key& key) {
   using Kind = SharedFailure::Kind;
   const bool has_moved = server.incarnations()->running().size() > 1;
   if (has_moved) server.disconnect(server.incarnations()->last().id);
   lists.raise_differing(
-      server, item.lists(),
+      server, metadata.lists(),
       fmt::format("{} points to two servers alternately: an earlier server has reappeared with its "
                   "old epoch; a name must point to one server",
                   server.name()),
@@ -181,15 +181,16 @@ void check_one_server(CurrentLists& lists, Server& server, const Key& key) {
   };
   while (!is_enough()) {
     Server& one = *all.emplace_back(std::make_unique<Server>(server.address(), lists.options()));
-    Snapshot seen;
+    Snapshot snapshot;
     const auto began = Clock::now();
     try {
-      seen = read_item(one, key.text());
+      snapshot = read_metadata(one, key.text());
     } catch (const Error&) {
       if (server.took_long(Clock::now() - began)) throw;  // so that the limits don't add up
       continue;                                           // clients can't lock there either
     }
-    if (incarnations.comes_back(seen.incarnation) || items.comes_back(id_of(seen.server_item))) {
+    if (incarnations.comes_back(snapshot.incarnation) ||
+        items.comes_back(id_of(snapshot.metadata))) {
       lists.raise_differing(
           server, {},
           fmt::format("several memcached servers respond at {}, as they would behind a load "
@@ -208,19 +209,21 @@ bool settle_names(CurrentLists& lists, const ServersDiffer& error, const Key& ke
   for (Server* const server : servers) server->disconnect();  // our own DNS may have been stale
   std::vector<PeerResponse> all = send_to_all(servers, key);
   if (!are_only_swapped(all, *now.list)) return false;
-  std::erase_if(all, [](const PeerResponse& one) { return !one.item; });
+  std::erase_if(all, [](const PeerResponse& one) { return !one.metadata; });
   std::uint64_t highest = 0;
-  for (const PeerResponse& one : all) highest = std::max(highest, one.item->item->fencing_epoch);
-  std::erase_if(all, [](const auto& one) { return one.item->item->list.self == one.from->name(); });
+  for (const PeerResponse& one : all)
+    highest = std::max(highest, one.metadata->parsed->fencing_epoch);
+  std::erase_if(
+      all, [](const auto& one) { return one.metadata->parsed->list.self == one.from->name(); });
   bool have_lapsed = true;
-  for (const PeerResponse& one : all) have_lapsed &= has_lapsed(*one.from, *one.item, key);
+  for (const PeerResponse& one : all) have_lapsed &= has_lapsed(*one.from, *one.metadata, key);
   if (!have_lapsed) return false;
   for (const PeerResponse& one : all) {
-    ServerItem item = *one.item->item;
-    item.list.self = one.from->name();
+    ServerMetadata metadata = *one.metadata->parsed;
+    metadata.list.self = one.from->name();
     // The keys change their server, so their fencing tokens need a higher number.
-    item.fencing_epoch = std::min(highest + 2, ServerItem::max_fencing_epoch);
-    (void)replace_item(*one.from, key.text(), item, one.item->cas);
+    metadata.fencing_epoch = std::min(highest + 2, ServerMetadata::max_fencing_epoch);
+    (void)replace_metadata(*one.from, key.text(), metadata, one.metadata->cas);
   }
   lists.disagreement().clear();
   return true;

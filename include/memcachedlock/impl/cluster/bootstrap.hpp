@@ -15,7 +15,7 @@ namespace memcachedlock::detail {
 /// interfere. So the caller reads the item again, and calls this again if it is not confirmed.
 ///
 /// Throws Unavailable if a server is needed that does not answer, ServersDiffer, ServerError.
-void bootstrap_server_item(CurrentLists& lists, Server& here, const Key& key,
-                           std::chrono::milliseconds lease);
+void bootstrap_metadata(CurrentLists& lists, Server& here, const Key& key,
+                        std::chrono::milliseconds lease);
 
 }  // namespace memcachedlock::detail

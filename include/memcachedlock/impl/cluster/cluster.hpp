@@ -60,15 +60,16 @@ class Cluster {
   Admission admit(Server& server, const Key& key, const Snapshot& snapshot,
                   std::chrono::milliseconds lease, RestartGuard guard);
   /// Whether admit() needs no request, except perhaps for the restart guard.
-  [[nodiscard]] bool is_item_current(Server& server, const std::optional<SeenItem>& seen,
-                                     std::uint64_t incarnation,
-                                     std::chrono::milliseconds lease) const;
+  [[nodiscard]] bool is_metadata_current(Server& server,
+                                         const std::optional<VersionedMetadata>& versioned,
+                                         std::uint64_t incarnation,
+                                         std::chrono::milliseconds lease) const;
   /// Whether the server's item, as read with a renewal, allows a lease of this length. If not, the
   /// caller must call admit(). Makes no request. Throws ServersDiffer.
-  bool allows_renewal(Server& server, const std::optional<SeenItem>& seen,
+  bool allows_renewal(Server& server, const std::optional<VersionedMetadata>& versioned,
                       std::chrono::milliseconds lease, const Key& key);
   /// Throws ServersDiffer or ServerError if the item contradicts the server lists of this client.
-  void check(Server& server, const std::optional<SeenItem>& seen, const Key& key);
+  void check(Server& server, const std::optional<VersionedMetadata>& versioned, const Key& key);
   /// Asks the other servers, once a second at most, whether the lists have changed, because the
   /// server `unresponsive` did not answer. Returns whether they have. Throws ServersDiffer, also
   /// between two such questions, so that a wrong list is not taken for an outage.
@@ -88,12 +89,12 @@ class Cluster {
 
  private:
   /// Returns the server's item, once it is confirmed, has this client's lists, and allows `lease`.
-  std::shared_ptr<const ServerItem> agree_on_item(Server& server, const Key& key,
-                                                  const Snapshot& snapshot,
-                                                  std::chrono::milliseconds lease);
-  /// RestartTracker::observe() for the confirmed item in `seen`.
+  std::shared_ptr<const ServerMetadata> agree_on_metadata(Server& server, const Key& key,
+                                                          const Snapshot& snapshot,
+                                                          std::chrono::milliseconds lease);
+  /// RestartTracker::observe() for the confirmed item in `versioned`.
   std::optional<std::chrono::milliseconds> observe(Server& server, const Key& key,
-                                                   const Snapshot& seen,
+                                                   const Snapshot& latest,
                                                    std::chrono::milliseconds lease);
   void report_restart(Server& server, const Key& key, std::chrono::milliseconds guard);
   Admission decide(Server& server, const Key& key, std::chrono::milliseconds lease,

@@ -4,7 +4,7 @@
 // An acquire calls prepare() before it writes its entry, and admit() with the answer, which has the
 // server's item. Usually that is the item of the last time, and neither makes a request.
 //
-// If the item is missing or has changed, agree_on_item() makes or corrects it.
+// If the item is missing or has changed, agree_on_metadata() makes or corrects it.
 // observe() then tells the RestartTracker, which notices a new epoch. decide() asks that tracker
 // whether the acquire must wait.
 #include "cluster.hpp"
@@ -17,7 +17,7 @@
 #include "../base/event_buffer.hpp"
 #include "../base/text.hpp"
 #include "../server/memos.hpp"
-#include "../server/server_items.hpp"
+#include "../server/metadata_store.hpp"
 #include "address_checks.hpp"
 #include "bootstrap.hpp"
 #include "memcachedlock/error.hpp"
@@ -68,103 +68,104 @@ Admission Cluster::prepare(Server& server, const Key& key, milliseconds lease, R
 Admission Cluster::admit(Server& server, const Key& key, const Snapshot& snapshot,
                          milliseconds lease, RestartGuard guard) {
   const bool is_current =
-      is_item_current(server, snapshot.server_item, snapshot.incarnation, lease);
-  auto item = is_current ? snapshot.server_item->item : nullptr;
+      is_metadata_current(server, snapshot.metadata, snapshot.incarnation, lease);
+  auto metadata = is_current ? snapshot.metadata->parsed : nullptr;
   try {
-    if (!item) item = agree_on_item(server, key, snapshot, lease);
+    if (!metadata) metadata = agree_on_metadata(server, key, snapshot, lease);
   } catch (const ServersDiffer& error) {
     // Stale DNS may only have swapped the names of two servers, which a client can mend.
     if (!settle_names(lists_, error, key)) throw;
-    item = agree_on_item(server, key, {}, lease);
+    metadata = agree_on_metadata(server, key, {}, lease);
   }
 
-  assert(item->max_lease >= lease);
+  assert(metadata->max_lease >= lease);
   Admission admission = decide(server, key, lease, guard);
-  admission.item = std::move(item);
+  admission.metadata = std::move(metadata);
   return admission;
 }
 
-std::shared_ptr<const ServerItem> Cluster::agree_on_item(Server& server, const Key& key,
-                                                         const Snapshot& snapshot,
-                                                         milliseconds lease) {
+std::shared_ptr<const ServerMetadata> Cluster::agree_on_metadata(Server& server, const Key& key,
+                                                                 const Snapshot& snapshot,
+                                                                 milliseconds lease) {
   RestartTracker& tracker = server.restart_tracker();
-  const bool was_requested = snapshot.server_item || snapshot.includes_server_item;
-  Snapshot seen = was_requested ? snapshot : read_item(server, key.text());
+  const bool was_requested = snapshot.metadata || snapshot.includes_metadata;
+  Snapshot latest = was_requested ? snapshot : read_metadata(server, key.text());
 
   // Each round accepts the item, or corrects one thing and reads it again. Corrections and lost
   // races take fewer rounds than this, so at the end the server must be dropping what it is given.
   constexpr int max_tries = 16;
   for (int tries = 0; tries < max_tries; ++tries) {
-    if (seen.server_item && seen.server_item->cas.id == 0) raise_no_cas(server, key);
-    if (seen.server_item && !seen.server_item->item) {
-      reject_server_item(server, seen.server_item->text, key);
+    if (latest.metadata && latest.metadata->cas.id == 0) raise_no_cas(server, key);
+    if (latest.metadata && !latest.metadata->parsed) {
+      reject_metadata(server, latest.metadata->text, key);
     }
 
     // The server is new, or has lost its memory. One thread of the client sets it up.
-    if (!is_confirmed(seen.server_item)) {
+    if (!is_confirmed(latest.metadata)) {
       server.first_contact().run(key.text(),
-                                 [&] { bootstrap_server_item(lists_, server, key, lease); });
-      seen = read_item(server, key.text());
+                                 [&] { bootstrap_metadata(lists_, server, key, lease); });
+      latest = read_metadata(server, key.text());
       continue;
     }
 
     // No restart brings an id back. So this address leads to two servers, which would each grant
     // the key (PROTOCOL.md, "One server list").
-    auto item = seen.server_item->item;
-    if (tracker.has_come_back(*item, seen.server_item->cas.sent_at))
-      raise_earlier_generation(lists_, server, *item, key);
+    auto metadata = latest.metadata->parsed;
+    if (tracker.has_come_back(*metadata, latest.metadata->cas.sent_at))
+      raise_earlier_generation(lists_, server, *metadata, key);
 
     // The client follows a move that the item shows. Any other difference throws, because a key
     // would have two homes (PROTOCOL.md, "Rules of the server list").
     const Membership* const before = &membership();
-    learn_with_others(lists_, server, *seen.server_item, key);
+    learn_with_others(lists_, server, *latest.metadata, key);
     announce(server);
 
     // A move waits only for the leases that the items know, so all servers must record a longer
     // one (PROTOCOL.md, "Rules of a move").
     const auto corrected =
-        tracker.corrected(*item, seen.server_item->cas.id, lease, seen.incarnation);
-    if (corrected && corrected->max_lease > item->max_lease) {
-      raise_longest_lease(lists_, server, key, corrected->max_lease, lease > item->max_lease);
-      seen = read_item(server, key.text());
+        tracker.corrected(*metadata, latest.metadata->cas.id, lease, latest.incarnation);
+    if (corrected && corrected->max_lease > metadata->max_lease) {
+      raise_longest_lease(lists_, server, key, corrected->max_lease, lease > metadata->max_lease);
+      latest = read_metadata(server, key.text());
       continue;
     }
 
     // The item has outlived a flush, or its number would let fencing tokens fall.
     if (corrected) {
-      const auto make = [&](const ClockReading&, std::int64_t made) {
-        ServerItem next = *corrected;
+      const auto make = [&](const ClockReading&, std::int64_t created_at) {
+        ServerMetadata next = *corrected;
         // A new id means that a flush dropped the locks and left this item.
-        if (next.id != item->id) next.made = made;
+        if (next.id != metadata->id) next.created_at = created_at;
         return std::optional(next);
       };
-      seen = write_item(server, key.text(), make, seen.server_item->cas);
+      latest = write_metadata(server, key.text(), make, latest.metadata->cas);
       continue;
     }
 
     // If the lists have changed meanwhile, the next acquire must compare them with the item again.
-    const auto restart = observe(server, key, seen, lease);
+    const auto restart = observe(server, key, latest, lease);
     server.state<Agreement>().membership.store(&membership() == before ? before : nullptr,
                                                std::memory_order_release);
     if (restart) report_restart(server, key, *restart);
-    return item;
+    return metadata;
   }
-  raise_item_not_kept(server, key);
+  raise_metadata_not_stored(server, key);
 }
 
 /// The tracker learns of a new epoch only after its checks. So if one throws, the next call repeats
 /// it.
-std::optional<milliseconds> Cluster::observe(Server& server, const Key& key, const Snapshot& seen,
+std::optional<milliseconds> Cluster::observe(Server& server, const Key& key, const Snapshot& latest,
                                              milliseconds lease) {
   RestartTracker& tracker = server.restart_tracker();
-  assert(is_confirmed(seen.server_item));
-  const ServerItem& item = *seen.server_item->item;
+  assert(is_confirmed(latest.metadata));
+  const ServerMetadata& metadata = *latest.metadata->parsed;
   std::optional<milliseconds> restart;
   const auto update_tracker = [&] {
-    const std::int64_t last_flush =
-        tracker.needs_last_flush(item) ? server.ask(key.text(), &Connection::read_last_flush) : 0;
-    restart = tracker.observe(item, seen.server_item->cas.id, lease, seen.incarnation, Clock::now(),
-                              last_flush);
+    const std::int64_t last_flush = tracker.needs_last_flush(metadata)
+                                        ? server.ask(key.text(), &Connection::read_last_flush)
+                                        : 0;
+    restart = tracker.observe(metadata, latest.metadata->cas.id, lease, latest.incarnation,
+                              Clock::now(), last_flush);
   };
 
   // A new epoch may be a second server behind the same name. And the maker of its item may not have
@@ -172,12 +173,12 @@ std::optional<milliseconds> Cluster::observe(Server& server, const Key& key, con
   const auto check_new_generation = [&] {
     check_addresses(lists_, server, key);
     if (const milliseconds earlier = tracker.longest_lease(); earlier.count() > 0)
-      note_earlier_lease(server, key.text(), item.id, earlier, WriteAs::other_client);
+      note_earlier_lease(server, key.text(), metadata.id, earlier, WriteAs::other_client);
     update_tracker();
   };
 
   // One thread does that for all. The others find the epoch known afterwards.
-  while (item.id != tracker.id()) {
+  while (metadata.id != tracker.id()) {
     if (server.first_contact().run(key.text(), check_new_generation)) return restart;
   }
   update_tracker();
@@ -209,36 +210,39 @@ Admission Cluster::decide(Server& server, const Key& key, milliseconds lease, Re
 
   // Perhaps the guard is closed only because our lease is long. `^earlier` shows whether such
   // leases were in use before.
-  const std::uint64_t id = admission.cache_generation.item_id;
+  const std::uint64_t id = admission.cache_generation.metadata_id;
   const auto earlier = earlier_lease(server, key.text(), id);
   return id == tracker.id() ? tracker.decide(guard, lease, Clock::now(), earlier) : admission;
 }
 
-bool Cluster::is_item_current(Server& server, const std::optional<SeenItem>& seen,
-                              std::uint64_t incarnation, milliseconds lease) const {
-  return seen && seen->item &&
-         server.restart_tracker().is_current(*seen->item, seen->cas.id, lease, incarnation) &&
+bool Cluster::is_metadata_current(Server& server, const std::optional<VersionedMetadata>& versioned,
+                                  std::uint64_t incarnation, milliseconds lease) const {
+  return versioned && versioned->parsed &&
+         server.restart_tracker().is_current(*versioned->parsed, versioned->cas.id, lease,
+                                             incarnation) &&
          server.state<Agreement>().membership.load(std::memory_order_acquire) == &membership();
 }
 
-bool Cluster::allows_renewal(Server& server, const std::optional<SeenItem>& seen,
+bool Cluster::allows_renewal(Server& server, const std::optional<VersionedMetadata>& versioned,
                              milliseconds lease, const Key& key) {
   // A move would not wait for a lease that the item lacks. And an id that has come back shows a
   // second server behind the address, which may have granted the key.
-  if (!is_confirmed(seen) || seen->item->max_lease < lease) return false;
-  if (server.restart_tracker().has_come_back(*seen->item, seen->cas.sent_at)) return false;
+  if (!is_confirmed(versioned) || versioned->parsed->max_lease < lease) return false;
+  if (server.restart_tracker().has_come_back(*versioned->parsed, versioned->cas.sent_at))
+    return false;
 
   // A process that only renews must follow a name or a move too.
   check_name(lists_, server, key);
-  server.restart_tracker().note_seen(*seen->item);
-  lists_.learn(server, *seen, key);
+  server.restart_tracker().note_seen(*versioned->parsed);
+  lists_.learn(server, *versioned, key);
   return true;
 }
 
-void Cluster::check(Server& server, const std::optional<SeenItem>& seen, const Key& key) {
-  if (!seen) return;
-  if (!seen->item) reject_server_item(server, seen->text, key);
-  if (seen->item->confirmed) learn_with_others(lists_, server, *seen, key);
+void Cluster::check(Server& server, const std::optional<VersionedMetadata>& versioned,
+                    const Key& key) {
+  if (!versioned) return;
+  if (!versioned->parsed) reject_metadata(server, versioned->text, key);
+  if (versioned->parsed->confirmed) learn_with_others(lists_, server, *versioned, key);
   announce(server);
 }
 

@@ -12,7 +12,7 @@
 #include "../platform/clock.hpp"
 #include "../platform/kept_over_fork.hpp"
 #include "../server/server.hpp"
-#include "../wire/server_item.hpp"
+#include "../wire/server_metadata.hpp"
 #include "memcachedlock/client_options.hpp"
 #include "memcachedlock/key.hpp"
 #include "routing.hpp"
@@ -74,9 +74,9 @@ class CurrentLists {
 
   /// Follows the move that the item of the server `at` shows, if any. Throws ServersDiffer if the
   /// item has another list and no move explains it, and ServerError if it has no valid list.
-  void learn(Server& at, const SeenItem& seen, const Key& key);
+  void learn(Server& at, const VersionedMetadata& versioned, const Key& key);
   /// Throws ServersDiffer if the item calls the server `at` by another name of its lists.
-  void check_self_entries(const Server& at, const ServerItem& item, const Key& key);
+  void check_self_entries(const Server& at, const ServerMetadata& metadata, const Key& key);
   /// Returns the list in an item of the server `at`. Throws ServerError if the text is no valid
   /// list.
   const Routing& routing_of(const StoredServerList& list, const Server& at, const Key& key);
@@ -97,8 +97,9 @@ class CurrentLists {
   [[nodiscard]] const Routing* find_matching(const StoredServerList& list, const Server& at) const;
   void check_self_entry(const Server& at, const StoredServerList& list, const Key& key);
   /// Returns the membership that follows the current one, according to an item.
-  [[nodiscard]] Membership membership_after(Server& at, const SeenItem& seen, const Key& key);
-  [[nodiscard]] Membership membership_in_move(const Server& at, const ServerItem& item,
+  [[nodiscard]] Membership membership_after(Server& at, const VersionedMetadata& versioned,
+                                            const Key& key);
+  [[nodiscard]] Membership membership_in_move(const Server& at, const ServerMetadata& metadata,
                                               bool was_never_lost, const Key& key);
   /// Throws ServersDiffer if a client that logs in would use servers that it was not given.
   void check_login(const Membership& next, const Server& at, const Key& key);
@@ -112,7 +113,7 @@ class CurrentLists {
   GrowOnlyList<Membership> memberships_;
   std::atomic<const Membership*> membership_{nullptr};
   std::atomic<const Membership*> last_move_{nullptr};
-  /// ServerItem::floor of that move. A server that has gone back to the old list has a higher
+  /// ServerMetadata::floor of that move. A server that has gone back to the old list has a higher
   /// number.
   std::atomic<std::uint64_t> floor_{0};
   std::atomic<const Routing*> announced_{nullptr};  // the new list of the last reported move
@@ -131,7 +132,7 @@ struct Placement {
 
 /// Returns where a key must be locked by an item of the server `at`. Throws ServerError if the item
 /// has no valid list.
-[[nodiscard]] Placement placement_of(CurrentLists& lists, const ServerItem& item, Server& at,
-                                     const Key& key);
+[[nodiscard]] Placement placement_of(CurrentLists& lists, const ServerMetadata& metadata,
+                                     Server& at, const Key& key);
 
 }  // namespace memcachedlock::detail

@@ -8,7 +8,7 @@
 
 #include "../base/event_buffer.hpp"
 #include "../base/text.hpp"
-#include "../server/server_items.hpp"
+#include "../server/metadata_store.hpp"
 #include "memcachedlock/error.hpp"
 #include "name_watch.hpp"
 
@@ -45,10 +45,10 @@ CurrentLists::CurrentLists(std::string_view servers, const ClientOptions& option
   use({configured_, nullptr});
 }
 
-void CurrentLists::learn(Server& at, const SeenItem& seen, const Key& key) {
-  assert(seen.item != nullptr);
-  if (seen.item->next) floor_.store(seen.item->floor);
-  const Membership next = membership_after(at, seen, key);
+void CurrentLists::learn(Server& at, const VersionedMetadata& versioned, const Key& key) {
+  assert(versioned.parsed != nullptr);
+  if (versioned.parsed->next) floor_.store(versioned.parsed->floor);
+  const Membership next = membership_after(at, versioned, key);
   if (membership() == next) return;
   check_login(next, at, key);
   use(next);
@@ -69,7 +69,7 @@ const Routing& CurrentLists::routing_of(const StoredServerList& list, const Serv
     if (fresh.text() == list.text) return fresh;
   } catch (const InvalidServers&) {  // any program may have written the text
   }
-  reject_server_item(at, list.text, key);
+  reject_metadata(at, list.text, key);
 }
 
 bool CurrentLists::precedes(const StoredServerList& list, const Server& at,
@@ -126,63 +126,65 @@ void CurrentLists::check_self_entry(const Server& at, const StoredServerList& li
                   key);
 }
 
-void CurrentLists::check_self_entries(const Server& at, const ServerItem& item, const Key& key) {
-  check_self_entry(at, item.list, key);
-  if (item.next) check_self_entry(at, *item.next, key);
+void CurrentLists::check_self_entries(const Server& at, const ServerMetadata& metadata,
+                                      const Key& key) {
+  check_self_entry(at, metadata.list, key);
+  if (metadata.next) check_self_entry(at, *metadata.next, key);
 }
 
-Membership CurrentLists::membership_after(Server& at, const SeenItem& seen, const Key& key) {
-  const ServerItem& item = *seen.item;
-  check_self_entries(at, item, key);
+Membership CurrentLists::membership_after(Server& at, const VersionedMetadata& versioned,
+                                          const Key& key) {
+  const ServerMetadata& metadata = *versioned.parsed;
+  check_self_entries(at, metadata, key);
   // An item that was never lost changes its list only by a move.
-  const bool was_never_lost = at.restart_tracker().was_never_lost(item.id, seen.cas.id);
-  if (item.next) return membership_in_move(at, item, was_never_lost, key);
+  const bool was_never_lost = at.restart_tracker().was_never_lost(metadata.id, versioned.cas.id);
+  if (metadata.next) return membership_in_move(at, metadata, was_never_lost, key);
   const Membership now = membership();
-  if (matches_list(now.list, item.list, at)) {
-    const bool went_back = now.next != nullptr && item.fencing_epoch > floor_.load();
+  if (matches_list(now.list, metadata.list, at)) {
+    const bool went_back = now.next != nullptr && metadata.fencing_epoch > floor_.load();
     return went_back ? Membership{now.list, nullptr} : now;
   }
-  if (matches_list(now.next, item.list, at)) return {now.next, nullptr};
-  if (was_never_lost) return {&routing_of(item.list, at, key), nullptr};
-  if (matches_list(configured_next_, item.list, at)) return {configured_next_, nullptr};
-  if (is_moved_marker(item)) {
+  if (matches_list(now.next, metadata.list, at)) return {now.next, nullptr};
+  if (was_never_lost) return {&routing_of(metadata.list, at, key), nullptr};
+  if (matches_list(configured_next_, metadata.list, at)) return {configured_next_, nullptr};
+  if (is_moved_marker(metadata)) {
     raise_differing(
-        at, item.list.text,
+        at, metadata.list.text,
         fmt::format("{} points to a new server, which grants no locks while running clients still "
                     "lock at {}, and for 10 s afterward: if the old server has stopped, wait; "
                     "otherwise stop it, or restart its clients",
-                    at.name(), item.list.text),
+                    at.name(), metadata.list.text),
         key, SharedFailure::Kind::replaced);
   }
   raise_differing(
-      at, item.list.text,
+      at, metadata.list.text,
       fmt::format("this client uses the server list \"{0}\", but {1} is used with \"{2}\", so two "
                   "clients could hold the same lock: configure this client with \"{2}\", for "
                   "example in MEMCACHEDLOCK_SERVERS. To switch all clients to \"{0}\", run: "
                   "memcachedlock servers move --to {0}",
-                  now.list->text(), at.name(), item.list.text),
+                  now.list->text(), at.name(), metadata.list.text),
       key);
 }
 
 /// membership_after() for an item that has both lists of a move.
-Membership CurrentLists::membership_in_move(const Server& at, const ServerItem& item,
+Membership CurrentLists::membership_in_move(const Server& at, const ServerMetadata& metadata,
                                             bool was_never_lost, const Key& key) {
   const Membership now = membership();
-  const Routing* list = find_matching(item.list, at);
-  const Routing* const next = find_matching(*item.next, at);
+  const Routing* list = find_matching(metadata.list, at);
+  const Routing* const next = find_matching(*metadata.next, at);
   if (list == nullptr && next == nullptr && !was_never_lost) {
     raise_differing(
-        at, item.lists(),
+        at, metadata.lists(),
         fmt::format("this client uses the server list \"{}\", but {} is moving from \"{}\" to "
                     "\"{}\": configure the client with one of these two lists",
-                    now.list->text(), at.name(), item.list.text, item.next->text),
+                    now.list->text(), at.name(), metadata.list.text, metadata.next->text),
         key);
   }
   // An old list of one server may name it differently. The new list shows that it is the same move.
-  const bool is_this_move = next != nullptr && next == now.next && item.list.has_one();
+  const bool is_this_move = next != nullptr && next == now.next && metadata.list.has_one();
   if (list == nullptr && is_this_move && now.list->servers().size() == 1) list = now.list;
-  return {list != nullptr ? list : &routing_of(item.list, at, key),
-          next != nullptr ? next : &routing_of(*item.next, at, key)};
+  return {list != nullptr ? list : &routing_of(metadata.list, at, key),
+          next != nullptr ? next : &routing_of(*metadata.next, at, key)};
 }
 
 /// Without this check, a forged item could have the password sent to any server.
@@ -235,7 +237,8 @@ void Disagreement::clear() {
   failure_.swap(none);
 }
 
-Placement placement_of(CurrentLists& lists, const ServerItem& item, Server& at, const Key& key) {
+Placement placement_of(CurrentLists& lists, const ServerMetadata& metadata, Server& at,
+                       const Key& key) {
   Placement placement;
   const auto add_home = [&](const StoredServerList& list, Server*& other_home) {
     Server& server = lists.routing_of(list, at, key).server_of(key);
@@ -245,8 +248,8 @@ Placement placement_of(CurrentLists& lists, const ServerItem& item, Server& at, 
       other_home = &server;
     }
   };
-  add_home(item.list, placement.current_home);
-  if (item.next) add_home(*item.next, placement.next_home);
+  add_home(metadata.list, placement.current_home);
+  if (metadata.next) add_home(*metadata.next, placement.next_home);
   return placement;
 }
 

@@ -23,6 +23,6 @@ ClientOptions options_for_addresses(const Server& server);
 void check_incarnations_async(Server& server) noexcept;
 
 /// Whether an item is the marker of has_name_moved(). Its list is the address of the old server.
-bool is_moved_marker(const ServerItem& item);
+bool is_moved_marker(const ServerMetadata& metadata);
 
 }  // namespace memcachedlock::detail

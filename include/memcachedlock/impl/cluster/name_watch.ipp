@@ -10,7 +10,7 @@
 #include "../net/socket.hpp"
 #include "../platform/process.hpp"
 #include "../platform/scheduler.hpp"
-#include "../server/server_items.hpp"
+#include "../server/metadata_store.hpp"
 #include "memcachedlock/error.hpp"
 
 namespace memcachedlock::detail {
@@ -59,24 +59,24 @@ class NameCheck final : public Scheduler::Task {
     const std::vector<std::string> addresses = resolve_or_recall(server_.host, limit).addresses;
     if (std::find(addresses.begin(), addresses.end(), in_use_.host) != addresses.end()) return;
     Server other({addresses.front(), server_.port}, options_);
-    const auto there = read_item(other, {}, limit).server_item;
+    const auto there = read_metadata(other, {}, limit).metadata;
     if (id_of(there) == known_id_) return;  // the same server at another address
     Server before(in_use_, options_);
-    if (id_of(read_item(before, {}, limit).server_item) != known_id_) return;
-    if (there && !(there->item && is_moved_marker(*there->item))) {
+    if (id_of(read_metadata(before, {}, limit).metadata) != known_id_) return;
+    if (there && !(there->parsed && is_moved_marker(*there->parsed))) {
       state_->leads_to_used_server.store(true);
       return;
     }
-    const auto make = [&](const ClockReading&, std::int64_t made) {
-      ServerItem marker;
+    const auto make = [&](const ClockReading&, std::int64_t created_at) {
+      ServerMetadata marker;
       marker.id = random_bits();
       marker.fencing_epoch = marker_fencing_epoch;
-      marker.made = made;
+      marker.created_at = created_at;
       marker.list.text = in_use_.to_string();
       return std::optional(marker);
     };
-    (void)write_item(other, {}, make, there ? std::optional(there->cas) : std::nullopt,
-                     marker_lifetime);
+    (void)write_metadata(other, {}, make, there ? std::optional(there->cas) : std::nullopt,
+                         marker_lifetime);
   }
 
   const ServerAddress server_;
@@ -109,7 +109,7 @@ class IncarnationCheck final : public Scheduler::Task {
     const ServerAddress address{incarnation.address, port_};
     (void)RawSocket(address, std::nullopt, options_.connect_timeout);  // sends nothing
     Server server(address, options_);
-    return read_item(server, {}).incarnation != incarnation.id;
+    return read_metadata(server, {}).incarnation != incarnation.id;
   } catch (const Failure& failure) {
     return failure.kind == Failure::Kind::absent;
   } catch (const Error&) {
@@ -141,8 +141,8 @@ void check_incarnations_async(Server& server) noexcept try {
 } catch (const std::exception&) {  // no thread or no memory: the next call tries again
 }
 
-bool is_moved_marker(const ServerItem& item) {
-  return item.fencing_epoch == marker_fencing_epoch && item.list.self.empty();
+bool is_moved_marker(const ServerMetadata& metadata) {
+  return metadata.fencing_epoch == marker_fencing_epoch && metadata.list.self.empty();
 }
 
 bool has_name_moved(Server& server) {

@@ -19,7 +19,7 @@ std::vector<Server*> other_servers(const Membership& membership, const Server* b
 /// What a server keeps of itself, or why it could not be read.
 struct PeerResponse {
   Server* from = nullptr;
-  std::optional<SeenItem> item = {};
+  std::optional<VersionedMetadata> metadata = {};
   std::string error = {};  ///< why there is no answer
 };
 /// Reads the items of all these servers in parallel. A server that is slow to fail is avoided for 5
@@ -28,12 +28,13 @@ std::vector<PeerResponse> send_to_all(const std::vector<Server*>& servers, const
 
 /// Calls CurrentLists::learn(). If the lists differ, first checks at the servers that the client
 /// has used whether a move explains the item.
-void learn_with_others(CurrentLists& lists, Server& at, const SeenItem& seen, const Key& key);
+void learn_with_others(CurrentLists& lists, Server& at, const VersionedMetadata& versioned,
+                       const Key& key);
 /// Asks the other servers whether the lists have changed, because the server `unresponsive` did not
 /// answer. Returns whether they have. Throws ServersDiffer.
 bool find_move(CurrentLists& lists, const Server& unresponsive, const Key& key);
 
-/// Raises ServerItem::max_lease to `lease` at all servers of the lists. Any of them may be its
+/// Raises ServerMetadata::max_lease to `lease` at all servers of the lists. Any of them may be its
 /// source later, when another server's item is made anew or the list is moved. The server `here`
 /// comes last, so its item shows that all servers know the lease.
 ///

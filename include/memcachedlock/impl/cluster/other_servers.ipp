@@ -8,19 +8,19 @@
 #include <utility>
 
 #include "../base/parallel.hpp"
-#include "../server/server_items.hpp"
+#include "../server/metadata_store.hpp"
 #include "memcachedlock/error.hpp"
 
 namespace memcachedlock::detail {
 
 namespace {
 
-void read_server_item(PeerResponse& response, const Key& key) {
+void read_peer_metadata(PeerResponse& response, const Key& key) {
   constexpr std::chrono::seconds avoided_for{5};
   Server& server = *response.from;
   const auto began = Clock::now();
   try {
-    response.item = read_item(server, key.text()).server_item;
+    response.metadata = read_metadata(server, key.text()).metadata;
   } catch (const Unavailable& error) {
     response.error = error.what();
     // Only a slow failure makes callers avoid the server. A server that refuses at once costs no
@@ -34,9 +34,10 @@ void read_server_item(PeerResponse& response, const Key& key) {
 }
 
 void raise_at(Server& server, const Key& key, std::chrono::milliseconds lease,
-              std::optional<SeenItem> seen) {
-  update_item(server, key, std::move(seen),
-              [&](ServerItem& item) { item.max_lease = std::max(item.max_lease, lease); });
+              std::optional<VersionedMetadata> versioned) {
+  update_metadata(server, key, std::move(versioned), [&](ServerMetadata& metadata) {
+    metadata.max_lease = std::max(metadata.max_lease, lease);
+  });
 }
 
 }  // namespace
@@ -67,16 +68,17 @@ std::vector<PeerResponse> send_to_all(const std::vector<Server*>& servers, const
       all.back().error = error.what();
     }
   }
-  in_parallel(asked, [&](PeerResponse* response) { read_server_item(*response, key); });
+  in_parallel(asked, [&](PeerResponse* response) { read_peer_metadata(*response, key); });
   for (const PeerResponse* response : asked) {
     if (response->from->breaker().is_silent()) CallerScope::ensure_probe(*response->from);
   }
   return all;
 }
 
-void learn_with_others(CurrentLists& lists, Server& at, const SeenItem& seen, const Key& key) {
+void learn_with_others(CurrentLists& lists, Server& at, const VersionedMetadata& versioned,
+                       const Key& key) {
   try {
-    lists.learn(at, seen, key);
+    lists.learn(at, versioned, key);
     return;
   } catch (const ServersDiffer&) {
     const Membership before = lists.membership();
@@ -85,15 +87,15 @@ void learn_with_others(CurrentLists& lists, Server& at, const SeenItem& seen, co
       return !other->restart_tracker().knows_any() || other->breaker().is_silent();
     });
     for (const PeerResponse& response : send_to_all(others, key)) {
-      if (!is_confirmed(response.item)) continue;
+      if (!is_confirmed(response.metadata)) continue;
       try {
-        lists.learn(*response.from, *response.item, key);
+        lists.learn(*response.from, *response.metadata, key);
       } catch (const Error&) {  // must not fail a request to another server
       }
       if (lists.membership() != before) break;
     }
   }
-  lists.learn(at, seen, key);
+  lists.learn(at, versioned, key);
 }
 
 bool find_move(CurrentLists& lists, const Server& unresponsive, const Key& key) {
@@ -101,9 +103,9 @@ bool find_move(CurrentLists& lists, const Server& unresponsive, const Key& key) 
   std::vector<Server*> others = other_servers(before, &unresponsive);
   std::erase_if(others, [](Server* other) { return other->breaker().is_silent(); });
   for (const PeerResponse& response : send_to_all(others, key)) {
-    if (!is_confirmed(response.item)) continue;
+    if (!is_confirmed(response.metadata)) continue;
     try {
-      learn_with_others(lists, *response.from, *response.item, key);
+      learn_with_others(lists, *response.from, *response.metadata, key);
       lists.announce(*response.from);
       if (lists.membership() != before) return true;
     } catch (const ServersDiffer&) {
@@ -129,10 +131,10 @@ void raise_longest_lease(CurrentLists& lists, Server& here, const Key& key,
   // that one of them knows.
   std::vector<PeerResponse> others = send_to_all(other_servers(lists.membership(), &here), key);
   check(others);
-  const auto own = read_item(here, key.text()).server_item;
+  const auto own = read_metadata(here, key.text()).metadata;
   in_parallel(others, [&](PeerResponse& other) {
     try {
-      raise_at(*other.from, key, lease, other.item);
+      raise_at(*other.from, key, lease, other.metadata);
     } catch (const std::exception& error) {
       other.error = error.what();
     }

@@ -9,7 +9,7 @@
 #include <utility>
 #include <vector>
 
-#include "../wire/server_item.hpp"
+#include "../wire/server_metadata.hpp"
 #include "memcachedlock/error.hpp"
 
 namespace memcachedlock::detail {
@@ -52,14 +52,14 @@ Server* KnownLists::find_server(const ServerAddress& address) const {
 const Routing& KnownLists::routing(std::string_view list) {
   std::vector<ServerAddress> addresses = parse_servers(list);
   const std::string text = list_text(addresses);
-  if (addresses.size() > ServerItem::max_servers) {
+  if (addresses.size() > ServerMetadata::max_servers) {
     throw InvalidServers(fmt::format("too many servers: {}, but the limit is {}", addresses.size(),
-                                     ServerItem::max_servers));
+                                     ServerMetadata::max_servers));
   }
-  if (text.size() > ServerItem::max_list) {
+  if (text.size() > ServerMetadata::max_list) {
     throw InvalidServers(
         fmt::format("the list of {} servers is too long: {} bytes, but the limit is {}",
-                    addresses.size(), text.size(), ServerItem::max_list));
+                    addresses.size(), text.size(), ServerMetadata::max_list));
   }
   const auto has_text = [&](const Routing& one) { return one.text() == text; };
   if (const Routing* const known = routings_.find(has_text)) return *known;

@@ -6,7 +6,7 @@
 
 #include "../base/event_buffer.hpp"
 #include "../base/failure.hpp"
-#include "../server/server_items.hpp"
+#include "../server/metadata_store.hpp"
 #include "memcachedlock/error.hpp"
 #include "other_servers.hpp"
 
@@ -39,9 +39,9 @@ bool is_listed(const Cluster& cluster, const Server& server) {
 void poll_now(Cluster& cluster, Server& server, milliseconds lease, milliseconds limit) {
   try {
     const auto began = Clock::now();
-    const Snapshot seen = read_item(server, {}, limit);
+    const Snapshot snapshot = read_metadata(server, {}, limit);
     server.breaker().note_probe(began, Clock::now());
-    (void)cluster.admit(server, no_key(), seen, lease, RestartGuard::off);
+    (void)cluster.admit(server, no_key(), snapshot, lease, RestartGuard::off);
   } catch (const Error& error) {
     const auto kind =
         is_a<ServersDiffer>(error) ? EventKind::servers_differ : EventKind::unavailable;
@@ -104,7 +104,7 @@ class RecoveryProbe final : public Scheduler::Task {
     if (began >= breaker.next_probe()) {
       try {
         const CallerScope scope(CallerKind::probe);
-        (void)read_item(server_, {});
+        (void)read_metadata(server_, {});
       } catch (const Error&) {  // the Server has opened the breaker again, unless this was cheap
       }
       breaker.note_probe(began, Clock::now());

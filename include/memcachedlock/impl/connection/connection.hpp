@@ -19,7 +19,7 @@
 #include "../base/failure.hpp"
 #include "../net/tls_relay.hpp"
 #include "../platform/clock.hpp"
-#include "../wire/server_item.hpp"
+#include "../wire/server_metadata.hpp"
 #include "memcachedlock/client_options.hpp"
 #include "memcachedlock/servers.hpp"
 #include "server_clock.hpp"
@@ -93,12 +93,12 @@ class Connection {
   /// Returns memory for a request, which the next request uses again.
   [[nodiscard]] std::span<Write> writes(std::size_t count);
   /// Writes all, then reads their keys by one `gets`, in one round trip. Reads the server's item
-  /// too, unless `item_key` is empty. The server runs the commands in this order, so a record that
-  /// comes back names the holder. `found` is in the order of `all`, which has fewer
-  /// different keys than `max_keys`.
-  void write_and_read(std::span<const Write> all, std::string_view item_key,
+  /// too, unless `metadata_key` is empty. The server runs the commands in this order, so a record
+  /// that comes back names the holder. `found` is in the order of `all`, which has fewer different
+  /// keys than `max_keys`.
+  void write_and_read(std::span<const Write> all, std::string_view metadata_key,
                       std::span<Snapshot> found);
-  Snapshot write_and_read(const Write& one, std::string_view item_key = {});
+  Snapshot write_and_read(const Write& one, std::string_view metadata_key = {});
   CasResult compare_and_swap(std::string_view key, std::string_view value, std::time_t expiry,
                              const Cas& cas);
   /// Deletes the item if it still has this CAS id.
@@ -127,7 +127,7 @@ class Connection {
   /// returns whether the key was requested.
   template <class Store>
   void fetch(const Store& store);
-  SeenItem seen_item(std::string_view text, const Cas& cas);
+  VersionedMetadata parse_metadata(std::string_view text, const Cas& cas);
   void write(const Write& one);
   [[noreturn]] void fail(int code);
   /// Throws if cut() was called. libmemcached checks its limit only when it waits, and it never
@@ -152,9 +152,9 @@ class Connection {
   bool log_in_;
   std::uint64_t incarnation_ = 0;
   std::vector<Write> writes_;
-  std::array<std::string_view, max_keys> keys_;  // memory for those of one `gets`
-  std::string item_text_;                        // the server's item as it was read last
-  std::shared_ptr<const ServerItem> item_;       // parsed from `item_text_`
+  std::array<std::string_view, max_keys> keys_;     // memory for those of one `gets`
+  std::string metadata_text_;                       // the server's item as it was read last
+  std::shared_ptr<const ServerMetadata> metadata_;  // parsed from `metadata_text_`
 };
 
 }  // namespace memcachedlock::detail

@@ -77,9 +77,9 @@ int socket_of(const memcached_st* handle, const ServerAddress& peer) {
 
 bool is_store(const Connection::Write& one) { return one.command != Connection::Command::read; }
 
-/// Returns the keys of the writes and `item_key`, each only once. They are kept in `memory`.
+/// Returns the keys of the writes and `metadata_key`, each only once. They are kept in `memory`.
 std::span<const std::string_view> keys_to_read(
-    std::span<const Connection::Write> all, std::string_view item_key,
+    std::span<const Connection::Write> all, std::string_view metadata_key,
     std::array<std::string_view, Connection::max_keys>& memory) {
   std::size_t count = 0;
   const auto add_key = [&](std::string_view key) {
@@ -87,7 +87,7 @@ std::span<const std::string_view> keys_to_read(
     if (std::find(memory.begin(), end, key) == end) memory.at(count++) = key;
   };
   for (const Connection::Write& one : all) add_key(one.key);
-  if (!item_key.empty()) add_key(item_key);
+  if (!metadata_key.empty()) add_key(metadata_key);
   return std::span(memory).first(count);
 }
 
@@ -181,11 +181,11 @@ class Result {
 
 // Writing and reading
 
-void Connection::write_and_read(std::span<const Write> all, std::string_view item_key,
+void Connection::write_and_read(std::span<const Write> all, std::string_view metadata_key,
                                 std::span<Snapshot> found) {
   assert(found.size() == all.size());
   check_time();
-  const auto to_read = keys_to_read(all, item_key, keys_);
+  const auto to_read = keys_to_read(all, metadata_key, keys_);
   relay_ ? send_by_tls(all, to_read) : send_all(all, to_read);
 
   for (Snapshot& one : found) {  // it may have a part of an answer that broke off
@@ -193,10 +193,10 @@ void Connection::write_and_read(std::span<const Write> all, std::string_view ite
     one.as_sent = false;
   }
 
-  std::optional<SeenItem> item;
+  std::optional<VersionedMetadata> item;
   fetch([&](std::string_view name, std::string_view value, const Cas& cas) {
-    bool was_requested = name == item_key;
-    if (was_requested) item = seen_item(value, cas);
+    bool was_requested = name == metadata_key;
+    if (was_requested) item = parse_metadata(value, cas);
     // Several writes may have one key, if threads share the request. Each gets the answer.
     for (std::size_t at = 0; at < all.size(); ++at) {
       if (all[at].key != name) continue;
@@ -207,15 +207,15 @@ void Connection::write_and_read(std::span<const Write> all, std::string_view ite
   });
 
   for (Snapshot& one : found) {
-    one.server_item = item;
-    one.includes_server_item = !item_key.empty();
+    one.metadata = item;
+    one.includes_metadata = !metadata_key.empty();
     one.incarnation = incarnation_;
   }
 }
 
-Snapshot Connection::write_and_read(const Write& one, std::string_view item_key) {
+Snapshot Connection::write_and_read(const Write& one, std::string_view metadata_key) {
   Snapshot found;
-  write_and_read(std::span(&one, 1), item_key, std::span(&found, 1));
+  write_and_read(std::span(&one, 1), metadata_key, std::span(&found, 1));
   return found;
 }
 
@@ -298,13 +298,13 @@ void Connection::fetch(const Store& store) {
 }
 
 /// Parses the text only if it has changed since the last request, which is rare.
-SeenItem Connection::seen_item(std::string_view text, const Cas& cas) {
-  if (text != item_text_) {
-    auto item = ServerItem::parse(text);
-    item_ = item ? std::make_shared<const ServerItem>(*std::move(item)) : nullptr;
-    item_text_ = text;
+VersionedMetadata Connection::parse_metadata(std::string_view text, const Cas& cas) {
+  if (text != metadata_text_) {
+    auto item = ServerMetadata::parse(text);
+    metadata_ = item ? std::make_shared<const ServerMetadata>(*std::move(item)) : nullptr;
+    metadata_text_ = text;
   }
-  return {item_, cas, item_ == nullptr ? item_text_ : std::string()};
+  return {metadata_, cas, metadata_ == nullptr ? metadata_text_ : std::string()};
 }
 
 std::span<Connection::Write> Connection::writes(std::size_t count) {

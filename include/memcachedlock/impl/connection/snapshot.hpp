@@ -8,7 +8,7 @@
 
 #include "../platform/clock.hpp"
 #include "../wire/record.hpp"
-#include "../wire/server_item.hpp"
+#include "../wire/server_metadata.hpp"
 
 namespace memcachedlock::detail {
 
@@ -27,9 +27,9 @@ struct Item {
   std::shared_ptr<ParsedLog> parsed = {};  ///< `value`, if it was parsed for several threads
 };
 
-/// The server's item (wire/server_item.hpp) as it was read.
-struct SeenItem {
-  std::shared_ptr<const ServerItem> item;  ///< null if it is not one of ours
+/// The server's item (wire/server_metadata.hpp) as it was read.
+struct VersionedMetadata {
+  std::shared_ptr<const ServerMetadata> parsed;  ///< null if it is not one of ours
   Cas cas;
   std::string text = {};  ///< the item's text if `item` is null, for the error
 };
@@ -37,37 +37,37 @@ struct SeenItem {
 /// The item of one lock and the server's item, both read in one request.
 struct Snapshot {
   std::optional<Item> lock;  ///< its `value` is empty if `as_sent`, unless `cas` wrote it
-  std::optional<SeenItem> server_item;
-  std::uint64_t incarnation = 0;      ///< ClockReading::incarnation() of the server
-  bool includes_server_item = false;  ///< the request has read the server's item too
-  bool as_sent = false;               ///< `lock` has the value that this request sent
-  bool sent_again = false;  ///< the request was sent twice, because the first got no answer
-  std::int64_t end = 0;     ///< END in the words that were sent
+  std::optional<VersionedMetadata> metadata;
+  std::uint64_t incarnation = 0;   ///< ClockReading::incarnation() of the server
+  bool includes_metadata = false;  ///< the request has read the server's item too
+  bool as_sent = false;            ///< `lock` has the value that this request sent
+  bool sent_again = false;         ///< the request was sent twice, because the first got no answer
+  std::int64_t end = 0;            ///< END in the words that were sent
 };
 
 /// Returns the server's item; null if there is none, or if this version can't read it.
-inline const ServerItem* item_in(const Snapshot& snapshot) {
-  return snapshot.server_item ? snapshot.server_item->item.get() : nullptr;
+inline const ServerMetadata* metadata_in(const Snapshot& snapshot) {
+  return snapshot.metadata ? snapshot.metadata->parsed.get() : nullptr;
 }
 
 /// Names the time from one loss of a server's memory to the next. A restart changes both numbers,
-/// and a flush only `item_id`.
+/// and a flush only `metadata_id`.
 struct CacheGeneration {
   std::uint64_t incarnation = 0;  ///< ClockReading::incarnation()
-  std::uint64_t item_id = 0;      ///< ServerItem::id; 0: the server had no item yet
+  std::uint64_t metadata_id = 0;  ///< ServerMetadata::id; 0: the server had no item yet
 
   static CacheGeneration of(const Snapshot& snapshot) {
-    const ServerItem* const item = item_in(snapshot);
-    return {snapshot.incarnation, item != nullptr ? item->id : 0};
+    const ServerMetadata* const metadata = metadata_in(snapshot);
+    return {snapshot.incarnation, metadata != nullptr ? metadata->id : 0};
   }
   /// Whether the server's item in `snapshot` proves that this epoch goes on. memcached may
   /// keep its memory over a restart (-e).
   [[nodiscard]] bool is_proven_by(const Snapshot& snapshot) const {
-    return item_id != 0 && item_id == of(snapshot).item_id;
+    return metadata_id != 0 && metadata_id == of(snapshot).metadata_id;
   }
   /// The same, but without an item to compare, the same start suffices.
   [[nodiscard]] bool is_kept_in(const Snapshot& snapshot) const {
-    return is_proven_by(snapshot) || (item_id == 0 && incarnation == snapshot.incarnation);
+    return is_proven_by(snapshot) || (metadata_id == 0 && incarnation == snapshot.incarnation);
   }
 };
 

@@ -27,7 +27,7 @@
 #include "../base/parallel.hpp"
 #include "../platform/process.hpp"
 #include "../server/memos.hpp"
-#include "../server/server_items.hpp"
+#include "../server/metadata_store.hpp"
 #include "../waiting/local_queue.hpp"
 #include "../waiting/wait_warnings.hpp"
 #include "cleanup_queue.hpp"
@@ -382,13 +382,13 @@ Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found
     is_gone = !write_granted_memo(lock_at().server(), spec().key.text(), now);
 
   // From here on, `granted` answers for the entry.
-  const Placement placement = homes_.placement(*now.item);
+  const Placement placement = homes_.placement(*now.metadata);
   const std::uint64_t fencing_epoch = homes_.fencing_epoch(now);
   Granted granted{.lock = lock_at(),
                   .acquisition_id = writer_.take_acquisition_id(),
                   .record = std::move(found),
                   .cas = snapshot.lock->cas,
-                  .home = Home(lock_at().server(), now.item),
+                  .home = Home(lock_at().server(), now.metadata),
                   .incarnation = now.cache_generation.incarnation,
                   .fencing_epoch = fencing_epoch,
                   .started = started,
@@ -569,7 +569,7 @@ bool Contender::must_confirm_first() const {
   // A late request of ours could set the END of the unconfirmed entry back.
   if (has_unacked_request_) return true;
   // In a move, and for a named owner, the fencing token needs more than the datagram says.
-  const bool is_moving = homes_.first() || homes_.needs_other_server(*wait_.item());
+  const bool is_moving = homes_.first() || homes_.needs_other_server(*wait_.metadata());
   if (is_moving || lock_request().owner.is_named()) return true;
   return !can_renew(lock_at());
 }
@@ -673,8 +673,8 @@ void Contender::adopt_queue_entry(std::string acquisition_id) {
 std::optional<Contender::Guarded> Contender::find_guard(Response& response) {
   for (int tries = 0; tries < max_tries; ++tries) {
     const bool has_queue_gone = is_in_record_ && !response.snapshot.lock;  // which may mean a flush
-    if (has_queue_gone && !response.snapshot.includes_server_item)
-      response = writer_.read_with_server_item();
+    if (has_queue_gone && !response.snapshot.includes_metadata)
+      response = writer_.read_with_metadata();
 
     // The usual case: the server still has the memory for which the guard was found open.
     const Snapshot& snapshot = response.snapshot;
@@ -692,13 +692,13 @@ std::optional<Contender::Guarded> Contender::find_guard(Response& response) {
 
     writer_.set_admitted_generation(now.cache_generation);
     if (!is_new_generation) return std::nullopt;
-    response = writer_.read_with_server_item();
+    response = writer_.read_with_metadata();
   }
   raise_full(lock_at().server(), spec().key);
 }
 
 bool Contender::may_be_guarded(const Snapshot& snapshot) const {
-  return guard_ != RestartGuard::off && snapshot.includes_server_item &&
+  return guard_ != RestartGuard::off && snapshot.includes_metadata &&
          !writer_.admitted_generation().is_proven_by(snapshot);
 }
 
@@ -716,11 +716,11 @@ void Contender::withdraw(Response& response) {
 bool Contender::leaves_to_first_home(const Record& found, const Snapshot& snapshot) {
   // A waiter learns of a move here, because it has no grant to check.
   Server& server = lock_at().server();
-  const bool has_item_changed =
-      snapshot.includes_server_item &&
-      !spec().cluster->is_item_current(server, snapshot.server_item, snapshot.incarnation, {});
-  if (has_item_changed) (void)lock_at().admit(snapshot, RestartGuard::off);
-  if (!homes_.is_first(snapshot.server_item)) return false;
+  const bool has_metadata_changed =
+      snapshot.includes_metadata &&
+      !spec().cluster->is_metadata_current(server, snapshot.metadata, snapshot.incarnation, {});
+  if (has_metadata_changed) (void)lock_at().admit(snapshot, RestartGuard::off);
+  if (!homes_.is_first(snapshot.metadata)) return false;
 
   if (!found.includes(writer_.acquisition_id())) forget();
   dequeue_async();
@@ -732,8 +732,8 @@ Contender::Attempt Contender::check_other_home(Granted&& granted, const Admissio
                                                const Placement& placement) {
   // This is the second home, and the key is held at the first.
   if (const auto& first = homes_.first()) {
-    const bool is_same = first->item().id == now.item->id;
-    if (!is_same && !homes_.is_second_outdated({now.item, {}})) return std::move(granted);
+    const bool is_same = first->metadata().id == now.metadata->id;
+    if (!is_same && !homes_.is_second_outdated({now.metadata, {}})) return std::move(granted);
     granted.remove_now();
     if (is_same) return SameServer{};
     return OtherHomeFirst{};
@@ -743,7 +743,7 @@ Contender::Attempt Contender::check_other_home(Granted&& granted, const Admissio
   // list's server. Mutual exclusion does not depend on this order.
   const bool came_too_early =
       !placement.includes_this_server &&
-      spec().cluster->precedes(now.item->list, lock_at().server(), lock_at().membership());
+      spec().cluster->precedes(now.metadata->list, lock_at().server(), lock_at().membership());
   const bool is_out_of_order =
       placement.includes_this_server || placement.next_home != nullptr || came_too_early;
   if (placement.current_home != nullptr && is_out_of_order) {
@@ -753,7 +753,7 @@ Contender::Attempt Contender::check_other_home(Granted&& granted, const Admissio
 
   if (placement.includes_this_server)
     return HeldAtOneHome{
-        .first = std::move(granted), .other = placement.next_home, .floor = now.item->floor};
+        .first = std::move(granted), .other = placement.next_home, .floor = now.metadata->floor};
   return HeldAtOneHome{
       .first = std::move(granted), .other = placement.current_home, .is_left_over = true};
 }
@@ -777,7 +777,7 @@ std::optional<Response> Contender::join_named_owner(const Record& found, const S
 /// All members use the first token that one of them writes (PROTOCOL.md, "Rules of fencing
 /// tokens").
 std::optional<Response> Contender::propose_fencing_token(const Snapshot& snapshot) {
-  if (!snapshot.includes_server_item) return writer_.read_with_server_item();
+  if (!snapshot.includes_metadata) return writer_.read_with_metadata();
   const Admission now = lock_at().admit(snapshot, RestartGuard::off);
   if (now.cache_generation.incarnation != snapshot.incarnation) {
     throw Unavailable(fmt::format("{} was restarted while a command was in flight; try again",
@@ -786,8 +786,8 @@ std::optional<Response> Contender::propose_fencing_token(const Snapshot& snapsho
   }
 
   // If the lock must be held at another server too, the fencing token comes from there.
-  const auto& seen = snapshot.server_item;
-  if (seen && (homes_.needs_other_server(*seen) || homes_.is_second_outdated(*seen)))
+  const auto& versioned = snapshot.metadata;
+  if (versioned && (homes_.needs_other_server(*versioned) || homes_.is_second_outdated(*versioned)))
     return std::nullopt;
 
   std::string log_op;

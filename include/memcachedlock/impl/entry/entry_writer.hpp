@@ -73,7 +73,7 @@ class EntryWriter {
 
   /// Only reads the record, which costs least.
   Response read();
-  Response read_with_server_item();
+  Response read_with_metadata();
   /// Makes a record in which we hold the lock alone, if there is no record yet.
   Response add();
   /// add() in two parts, for several that are sent together.

@@ -67,7 +67,7 @@ Response EntryWriter::read() {
   return response;
 }
 
-Response EntryWriter::read_with_server_item() { return send({.key = &lock_->key}); }
+Response EntryWriter::read_with_metadata() { return send({.key = &lock_->key}); }
 
 Response EntryWriter::send(const Server::Write& write) {
   const auto sent_at = Clock::now();

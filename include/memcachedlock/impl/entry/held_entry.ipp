@@ -94,7 +94,7 @@ HeldEntry::HeldEntry(Granted&& granted)
       cas(granted.cas),
       unacked_writes(granted.unacked_writes),
       confirmed(granted.confirmed),
-      cache_generation{granted.incarnation, home.item().id} {
+      cache_generation{granted.incarnation, home.metadata().id} {
   lock->stats.note_holder(lock->list_hash);
 }
 

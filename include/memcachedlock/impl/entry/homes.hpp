@@ -16,20 +16,21 @@ namespace memcachedlock::detail {
 /// A home server at which a lock is held.
 class Home {
  public:
-  /// `item` is the server's own item (`^server`) as it was when the lock was acquired.
-  Home(const Server& server, std::shared_ptr<const ServerItem> item)
-      : server_(&server), item_(std::move(item)) {}
+  /// `metadata` is the server's own item (`^server`) as it was when the lock was acquired.
+  Home(const Server& server, std::shared_ptr<const ServerMetadata> metadata)
+      : server_(&server), metadata_(std::move(metadata)) {}
 
-  [[nodiscard]] const ServerItem& item() const noexcept { return *item_; }
+  [[nodiscard]] const ServerMetadata& metadata() const noexcept { return *metadata_; }
   /// Whether `server` is this one, by a name that the client or one of the server lists uses.
   [[nodiscard]] bool is(const Server& server) const {
     return &server == server_ || server.name() == server_->name() ||
-           server.name() == item_->list.self || (item_->next && server.name() == item_->next->self);
+           server.name() == metadata_->list.self ||
+           (metadata_->next && server.name() == metadata_->next->self);
   }
 
  private:
   const Server* server_;
-  std::shared_ptr<const ServerItem> item_;
+  std::shared_ptr<const ServerMetadata> metadata_;
 };
 
 /// The fencing token that a named owner has at one home server, and keeps at the other one.
@@ -48,14 +49,14 @@ class Homes {
   /// lowest NUMBER of a fencing token from here. If `fence` has no token, the owner gets one here.
   void set_first(Home first, std::uint64_t floor, KeptFence fence);
   [[nodiscard]] const std::optional<Home>& first() const noexcept { return first_; }
-  /// Whether `seen`, the item of this server, shows that it is the first one by another name.
-  [[nodiscard]] bool is_first(const std::optional<SeenItem>& seen) const;
+  /// Whether `versioned`, the item of this server, shows that it is the first one by another name.
+  [[nodiscard]] bool is_first(const std::optional<VersionedMetadata>& versioned) const;
 
   /// Whether the key must be locked at another server, in addition to this one or instead.
-  [[nodiscard]] bool needs_other_server(const SeenItem& seen) const;
+  [[nodiscard]] bool needs_other_server(const VersionedMetadata& versioned) const;
   /// Whether a lock at this second server is invalid, because the server list has changed again.
-  [[nodiscard]] bool is_second_outdated(const SeenItem& seen) const;
-  [[nodiscard]] Placement placement(const ServerItem& item) const;
+  [[nodiscard]] bool is_second_outdated(const VersionedMetadata& versioned) const;
+  [[nodiscard]] Placement placement(const ServerMetadata& metadata) const;
   /// The NUMBER for a fencing token. Tokens from servers of the new list are higher than all from
   /// servers of the old one.
   [[nodiscard]] std::uint64_t fencing_epoch(const Admission& now) const;

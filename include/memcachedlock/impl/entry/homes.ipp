@@ -10,22 +10,22 @@ void Homes::set_first(Home first, std::uint64_t floor, KeptFence fence) {
   fence_ = fence;
 }
 
-bool Homes::is_first(const std::optional<SeenItem>& seen) const {
-  return first_ && seen && seen->item && seen->item->id == first_->item().id;
+bool Homes::is_first(const std::optional<VersionedMetadata>& versioned) const {
+  return first_ && versioned && versioned->parsed && versioned->parsed->id == first_->metadata().id;
 }
 
-Placement Homes::placement(const ServerItem& item) const {
-  return placement_of(lock_->cluster->lists(), item, lock_.server(), lock_->key);
+Placement Homes::placement(const ServerMetadata& metadata) const {
+  return placement_of(lock_->cluster->lists(), metadata, lock_.server(), lock_->key);
 }
 
-bool Homes::needs_other_server(const SeenItem& seen) const {
-  if (!seen.item || !seen.item->confirmed || first_) return false;
-  return !placement(*seen.item).is_only_this_server();
+bool Homes::needs_other_server(const VersionedMetadata& versioned) const {
+  if (!versioned.parsed || !versioned.parsed->confirmed || first_) return false;
+  return !placement(*versioned.parsed).is_only_this_server();
 }
 
-bool Homes::is_second_outdated(const SeenItem& seen) const {
-  if (!first_ || !seen.item || !seen.item->confirmed) return false;
-  const Placement placement = this->placement(*seen.item);
+bool Homes::is_second_outdated(const VersionedMetadata& versioned) const {
+  if (!first_ || !versioned.parsed || !versioned.parsed->confirmed) return false;
+  const Placement placement = this->placement(*versioned.parsed);
   // A later move leads from this server to the first one, which then gives the fencing tokens.
   if (placement.includes_this_server && placement.next_home != nullptr) return true;
   const auto is_missing = [&](const Server* server) {
@@ -37,10 +37,10 @@ bool Homes::is_second_outdated(const SeenItem& seen) const {
 std::uint64_t Homes::fencing_epoch(const Admission& now) const {
   if (!first_) return now.fencing_epoch;
   std::uint64_t floor = floor_;
-  if (now.item->next) {
-    const Placement placement = this->placement(*now.item);
+  if (now.metadata->next) {
+    const Placement placement = this->placement(*now.metadata);
     if (placement.includes_this_server && placement.current_home != nullptr)
-      floor = std::max(floor, now.item->floor);
+      floor = std::max(floor, now.metadata->floor);
   }
   return std::max(now.fencing_epoch, floor);
 }

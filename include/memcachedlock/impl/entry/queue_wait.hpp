@@ -58,7 +58,9 @@ class QueueWait {
   [[nodiscard]] std::optional<Lease> lease_of(const GrantNotice& grant, const Entry& own,
                                               std::chrono::milliseconds wanted) const;
   /// Returns the server's own item as it was when the entry was written.
-  [[nodiscard]] const std::optional<SeenItem>& item() const noexcept { return item_; }
+  [[nodiscard]] const std::optional<VersionedMetadata>& metadata() const noexcept {
+    return metadata_;
+  }
 
  private:
   const LockAt& lock_;
@@ -67,7 +69,7 @@ class QueueWait {
   Clock::time_point entered_{};  // before the entry was written
   Clock::time_point polled_{};   // before the last poll that showed us waiting
   Clock::time_point until_{};    // others do not remove the entry before
-  std::optional<SeenItem> item_;
+  std::optional<VersionedMetadata> metadata_;
   std::uint64_t incarnation_ = 0;
   bool is_reachable_ = false;
   bool item_lasts_ = false;  // the item lives for a grace after the last poll

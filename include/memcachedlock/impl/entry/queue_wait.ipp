@@ -24,7 +24,7 @@ QueueWait::QueueWait(const LockAt& lock, std::function<void()> wake)
 milliseconds QueueWait::begin(const std::string& acquisition_id, Clock::time_point entered) {
   entered_ = entered;
   polled_ = until_ = {};
-  item_.reset();
+  metadata_.reset();
   incarnation_ = 0;
   is_reachable_ = item_lasts_ = knows_of_grant_ = false;
   length_ = std::max(lock_->options.timeout, min_wait);
@@ -47,8 +47,8 @@ void QueueWait::note(const Record& found, const Entry& own, const Response& resp
   } else if (own.end >= written.end && own.count >= written.count) {
     until_ = written.started + length_;
   }
-  if (!response.snapshot.includes_server_item || item_) return;
-  item_ = response.snapshot.server_item;
+  if (!response.snapshot.includes_metadata || metadata_) return;
+  metadata_ = response.snapshot.metadata;
   incarnation_ = response.snapshot.incarnation;
 }
 
@@ -67,15 +67,16 @@ std::optional<QueueWait::Lease> QueueWait::lease_of(const GrantNotice& grant, co
   if (own.lease < longest) return std::nullopt;
   const auto end = std::min(polled_ + longest, until_);
   // If the server's item has changed, so may have the server list or the NUMBER of fencing tokens.
-  const bool is_same_item =
-      item_ && item_->item && item_->item->id == grant.item_id && item_->cas.id == grant.item_cas;
-  if (end - Clock::now() < longest / 2 || !item_lasts_ || !is_same_item) return std::nullopt;
+  const bool is_same_metadata = metadata_ && metadata_->parsed &&
+                                metadata_->parsed->id == grant.metadata_id &&
+                                metadata_->cas.id == grant.metadata_cas;
+  if (end - Clock::now() < longest / 2 || !item_lasts_ || !is_same_metadata) return std::nullopt;
   Lease lease{polled_, std::chrono::floor<milliseconds>(end - polled_), {}};
   // The CAS id is good on connections that are older than our entry, because the server has not
   // restarted since. It is not used if others are in the record.
   const auto sent_at = grant.alone ? entered_ : Clock::time_point::min();
   lease.snapshot.lock = Item{{}, {grant.cas, 0, sent_at}};
-  lease.snapshot.server_item = item_;
+  lease.snapshot.metadata = metadata_;
   lease.snapshot.incarnation = incarnation_;
   return lease;
 }

@@ -51,7 +51,8 @@ class HomeEntries final : private RenewedEntry::Siblings {
 
  private:
   class RepairTask;
-  bool reconcile_placement(Renewal& renewal, const std::optional<SeenItem>& seen) override;
+  bool reconcile_placement(Renewal& renewal,
+                           const std::optional<VersionedMetadata>& versioned) override;
   std::string repair_placement_async(const Renewal& renewal) override;
   [[nodiscard]] const RenewedEntry* first_needed() const noexcept override;
 

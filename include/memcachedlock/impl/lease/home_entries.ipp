@@ -124,7 +124,8 @@ bool has_left_for_good(HeldEntry& own) MCL_REQUIRES(own.mutex) {
 
 }  // namespace
 
-bool HomeEntries::reconcile_placement(Renewal& renewal, const std::optional<SeenItem>& seen) {
+bool HomeEntries::reconcile_placement(Renewal& renewal,
+                                      const std::optional<VersionedMetadata>& versioned) {
   renewal.entry->own.mutex.assert_held();
   const LockAt& lock = renewal.entry->own.lock;
   Cluster& cluster = *lock->cluster;
@@ -141,11 +142,11 @@ bool HomeEntries::reconcile_placement(Renewal& renewal, const std::optional<Seen
     // The servers don't record a longer reservation, because each move would wait for it.
     const milliseconds recorded =
         std::min(renewal.requests.lease(), lease_.renewal_policy().length());
-    if (!cluster.allows_renewal(lock.server(), seen, recorded, lock->key)) return false;
+    if (!cluster.allows_renewal(lock.server(), versioned, recorded, lock->key)) return false;
 
     // Other clients may acquire the key at any home where this lease has no entry.
     const Placement placement =
-        placement_of(cluster.lists(), *seen->item, lock.server(), lock->key);
+        placement_of(cluster.lists(), *versioned->parsed, lock.server(), lock->key);
     for (Server* other : {placement.current_home, placement.next_home}) {
       if (other == nullptr || is_held_at(*other)) continue;
       if (placement.includes_this_server) {

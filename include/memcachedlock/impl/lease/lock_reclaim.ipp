@@ -20,17 +20,18 @@ namespace {
 using std::chrono::milliseconds;
 
 /// Returns the server's item if locks may have been granted by it; else null.
-const ServerItem* item_in_use(const Snapshot& found) {
-  const ServerItem* const item = item_in(found);
-  return item != nullptr && item->confirmed && !is_moved_marker(*item) ? item : nullptr;
+const ServerMetadata* metadata_in_use(const Snapshot& found) {
+  const ServerMetadata* const metadata = metadata_in(found);
+  return metadata != nullptr && metadata->confirmed && !is_moved_marker(*metadata) ? metadata
+                                                                                   : nullptr;
 }
 
 /// Whether all entries before `end` have come back, as their fencing tokens show. A replica passes
 /// too, because no majority counts a new one until the restart guard is open.
 bool are_reclaimed(const Record& record, const Entry* end, const Snapshot& found) {
-  const ServerItem* const item = item_in_use(found);
-  return item == nullptr || std::all_of(record.entries.data(), end, [&](const Entry& one) {
-           return one.needs_majority() || (one.fence && one.fence.epoch != item->fencing_epoch);
+  const ServerMetadata* const metadata = metadata_in_use(found);
+  return metadata == nullptr || std::all_of(record.entries.data(), end, [&](const Entry& one) {
+           return one.needs_majority() || (one.fence && one.fence.epoch != metadata->fencing_epoch);
          });
 }
 

@@ -53,9 +53,10 @@ class RenewedEntry final : public Scheduler::Task {
   /// All entries of the lease. There are two while the server list changes.
   class Siblings {
    public:
-    /// Returns true if the key is held at every server that `seen`, the item of the renewal's
+    /// Returns true if the key is held at every server that `versioned`, the item of the renewal's
     /// server, requires. Drops entries at servers that are no longer required.
-    virtual bool reconcile_placement(Renewal& renewal, const std::optional<SeenItem>& seen) = 0;
+    virtual bool reconcile_placement(Renewal& renewal,
+                                     const std::optional<VersionedMetadata>& versioned) = 0;
     /// Does in the background what a misplaced renewal needs to succeed the next time. Returns the
     /// error of the last such attempt, if any.
     virtual std::string repair_placement_async(const Renewal& renewal) = 0;

@@ -88,7 +88,7 @@ void renew_together(std::vector<Renewal*> open, milliseconds limit, int rounds) 
       const bool has_landed = verdict == LeaseRenewal::Verdict::landed;
       const bool is_partial = one.requests.partial_end() != Clock::time_point{};
       const bool is_placed = (has_landed || is_partial) &&
-                             one.entry->siblings().reconcile_placement(one, found[at].server_item);
+                             one.entry->siblings().reconcile_placement(one, found[at].metadata);
       one.partial_end = is_placed ? one.requests.partial_end() : Clock::time_point{};
       if (!has_landed) continue;
       one.outcome = !is_placed                                        ? Renewed::misplaced

@@ -19,7 +19,7 @@
 #include "../entry/cleanup_queue.hpp"
 #include "../entry/removal.hpp"
 #include "../server/memos.hpp"
-#include "../server/server_items.hpp"
+#include "../server/metadata_store.hpp"
 #include "../waiting/local_queue.hpp"
 #include "../waiting/start_order.hpp"
 #include "hand_over.hpp"
@@ -274,7 +274,7 @@ std::optional<Admission> SingleLease::admit(const LockSpec& inner) {
     if (!admission.is_admitted || was_lost()) return;
     Server& server = one.own.lock.server();
     const Key& key = spec().key;
-    if (may_have_missed_loss && id_of(server.read(key).server_item) != one.own.home.item().id)
+    if (may_have_missed_loss && id_of(server.read(key).metadata) != one.own.home.metadata().id)
       return mark_lost();
 
     admission =

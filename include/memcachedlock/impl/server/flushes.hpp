@@ -11,8 +11,8 @@ namespace memcachedlock::detail {
 
 inline std::string flushes_item(const std::string& prefix) { return prefix + "^flushes"; }
 
-inline std::optional<LegacyEpochItem> legacy_epoch_in(const std::optional<Item>& item) {
-  return item ? LegacyEpochItem::parse(item->value) : std::nullopt;
+inline std::optional<LegacyEpochItem> legacy_epoch_in(const std::optional<Item>& metadata) {
+  return metadata ? LegacyEpochItem::parse(metadata->value) : std::nullopt;
 }
 
 /// Tells the tracker of flushes, of the first grant, and of the leases of earlier versions.

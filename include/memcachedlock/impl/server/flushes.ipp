@@ -12,33 +12,34 @@ namespace memcachedlock::detail {
 void look_for_flush(Connection& connection, const ClockReading& reading, const std::string& prefix,
                     RestartTracker& tracker) {
   const std::string former_key = Key::epoch_item(prefix);
-  const std::string item_key = Key::server_item(prefix);
+  const std::string metadata_key = Key::server_item(prefix);
 
   // The memo is read after the server's item, so it can't be from before that item was made.
   const std::string memo_key = prefix + std::string(granted_memo);
   const std::array<Connection::Write, 3> reads{
-      {{.key = former_key}, {.key = item_key}, {.key = memo_key}}};
+      {{.key = former_key}, {.key = metadata_key}, {.key = memo_key}}};
   std::array<Snapshot, 3> all;
-  connection.write_and_read(reads, item_key, all);
+  connection.write_and_read(reads, metadata_key, all);
 
   const Snapshot& found = all.front();
   const auto former = legacy_epoch_in(found.lock);
-  const ServerItem* const item = item_in(found);
+  const ServerMetadata* const metadata = metadata_in(found);
   const std::optional<Item>& memo = all.back().lock;
-  if (item != nullptr && memo && shows_grant(memo->value, item->id)) tracker.note_grant(item->id);
+  if (metadata != nullptr && memo && shows_grant(memo->value, metadata->id))
+    tracker.note_grant(metadata->id);
 
   // memcached also counts a flush that it refuses or puts off. One that it has carried out has
   // removed the item `^flushes`, which may have been made anew since. No flush spares that item,
   // because it is rarely read.
   std::uint64_t flushes = reading.flushes;
-  if (item != nullptr && RestartTracker::is_before(*item, flushes)) {
+  if (metadata != nullptr && RestartTracker::is_before(*metadata, flushes)) {
     const auto kept = connection.write_and_read({.key = flushes_item(prefix)}).lock;
     std::string_view text = kept ? kept->value : std::string_view();
     flushes = next_number(text).value_or(flushes);
   }
 
   // Our clients write their leases into the server's item first, so a longer one is not theirs.
-  const bool is_longer = former && (item == nullptr || former->max_lease > item->max_lease);
+  const bool is_longer = former && (metadata == nullptr || former->max_lease > metadata->max_lease);
   tracker.note_flushes(flushes, is_longer ? former->max_lease : std::chrono::milliseconds(0));
 }
 

@@ -48,7 +48,7 @@ bool write_granted_memo(Server& server, std::string_view key, const Admission& a
   if (!admission.needs_memo) return true;
 
   const CacheGeneration& cache_generation = admission.cache_generation;
-  const std::string memo_entry = granted_memo_entry(cache_generation.item_id);
+  const std::string memo_entry = granted_memo_entry(cache_generation.metadata_id);
   const Connection::Write write{.key = granted_memo,
                                 .command = Server::Command::append_or_add,
                                 .log_ops = memo_entry,
@@ -56,12 +56,12 @@ bool write_granted_memo(Server& server, std::string_view key, const Admission& a
   if (exchange_memo(server, write, key, cache_generation.incarnation).incarnation !=
       cache_generation.incarnation)
     return false;
-  server.restart_tracker().note_grant(cache_generation.item_id);
+  server.restart_tracker().note_grant(cache_generation.metadata_id);
   return true;
 }
 
 bool has_granted(const Snapshot& memo) {
-  return memo.lock && shows_grant(memo.lock->value, CacheGeneration::of(memo).item_id);
+  return memo.lock && shows_grant(memo.lock->value, CacheGeneration::of(memo).metadata_id);
 }
 
 Key granted_key(const std::string& prefix) {

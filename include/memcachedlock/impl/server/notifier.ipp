@@ -13,9 +13,9 @@ void Notifier::notify_holders(const Record& record, const Snapshot& snapshot,
 
     GrantNotice grant;
     grant.cas = snapshot.lock->cas.id;
-    if (snapshot.server_item && snapshot.server_item->item) {
-      grant.item_id = snapshot.server_item->item->id;
-      grant.item_cas = snapshot.server_item->cas.id;
+    if (snapshot.metadata && snapshot.metadata->parsed) {
+      grant.metadata_id = snapshot.metadata->parsed->id;
+      grant.metadata_cas = snapshot.metadata->cas.id;
     }
     grant.alone = record.entries.size() == 1;
 

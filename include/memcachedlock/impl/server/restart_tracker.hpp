@@ -12,7 +12,7 @@
 #include "../connection/snapshot.hpp"
 #include "../platform/clock.hpp"
 #include "../platform/kept_over_fork.hpp"
-#include "../wire/server_item.hpp"
+#include "../wire/server_metadata.hpp"
 #include "memcachedlock/options.hpp"
 
 namespace memcachedlock::detail {
@@ -28,7 +28,7 @@ struct Admission {
   /// A grant needs write_granted_memo(). That is left out if a client does not keep to the whole
   /// pause, because it would come before all holders.
   bool needs_memo = false;
-  std::shared_ptr<const ServerItem> item = {};  ///< the server's item, if it was read
+  std::shared_ptr<const ServerMetadata> metadata = {};  ///< the server's item, if it was read
 };
 
 /// The restart guard of one server.
@@ -59,32 +59,35 @@ class RestartTracker {
   /// and drop the locks. So an item from before a flush is made anew.
   void note_flushes(std::uint64_t flushes, std::chrono::milliseconds lease);
   /// Whether an item was made before the last of `flushes` flushes.
-  [[nodiscard]] static bool is_before(const ServerItem& item, std::uint64_t flushes) noexcept;
+  [[nodiscard]] static bool is_before(const ServerMetadata& metadata,
+                                      std::uint64_t flushes) noexcept;
   /// Whether an item is the one that was seen last, in the same start of the server, and allows a
   /// lease of this length. `cas` is its CAS id.
-  [[nodiscard]] bool is_current(const ServerItem& item, std::uint64_t cas,
+  [[nodiscard]] bool is_current(const ServerMetadata& metadata, std::uint64_t cas,
                                 std::chrono::milliseconds lease, std::uint64_t incarnation);
   /// Returns a new item for a server that has none, still without a server list. Its number is at
   /// least 2 above `seen`, the highest of the other servers, because a move may use the number
-  /// between. Its longest lease is no shorter than `longest`. `reading` must be current. `made` is
-  /// the latest time that the server's clock may show.
-  [[nodiscard]] ServerItem make_item(std::chrono::milliseconds longest, const ClockReading& reading,
-                                     std::int64_t made, std::uint64_t seen) const;
+  /// between. Its longest lease is no shorter than `longest`. `reading` must be current.
+  /// `created_at` is the latest time that the server's clock may show.
+  [[nodiscard]] ServerMetadata make_metadata(std::chrono::milliseconds longest,
+                                             const ClockReading& reading, std::int64_t created_at,
+                                             std::uint64_t seen) const;
   /// Returns the item with the necessary corrections, or nothing if it needs none.
-  [[nodiscard]] std::optional<ServerItem> corrected(const ServerItem& found, std::uint64_t cas,
-                                                    std::chrono::milliseconds lease,
-                                                    std::uint64_t incarnation) const;
+  [[nodiscard]] std::optional<ServerMetadata> corrected(const ServerMetadata& found,
+                                                        std::uint64_t cas,
+                                                        std::chrono::milliseconds lease,
+                                                        std::uint64_t incarnation) const;
   /// Notes the item that was found. If the server has lost its locks since the last call, returns
   /// how long their leases may still run.
-  std::optional<std::chrono::milliseconds> observe(const ServerItem& found, std::uint64_t cas,
+  std::optional<std::chrono::milliseconds> observe(const ServerMetadata& found, std::uint64_t cas,
                                                    std::chrono::milliseconds lease,
                                                    std::uint64_t incarnation, Clock::time_point now,
                                                    std::int64_t last_flush = 0);
   /// Whether the pause depends on Connection::read_last_flush(), which must be read after the item.
-  [[nodiscard]] bool needs_last_flush(const ServerItem& found) const;
+  [[nodiscard]] bool needs_last_flush(const ServerMetadata& found) const;
   /// Whether the item of an earlier epoch has come back. `sent_at` is when it was requested. No
   /// restart brings an item back, so two servers must have answered.
-  [[nodiscard]] bool has_come_back(const ServerItem& found, Clock::time_point sent_at) const;
+  [[nodiscard]] bool has_come_back(const ServerMetadata& found, Clock::time_point sent_at) const;
   /// Whether the item was written since it was last seen, but never lost. Its server list has then
   /// changed only by moves.
   [[nodiscard]] bool was_never_lost(std::uint64_t id, std::uint64_t cas) const;
@@ -96,7 +99,7 @@ class RestartTracker {
   /// Notes that the server with this item has the memo of write_granted_memo() (memos.hpp).
   void note_grant(std::uint64_t id);
   /// Notes that the server has shown this item just now.
-  void note_seen(const ServerItem& item);
+  void note_seen(const ServerMetadata& metadata);
 
   [[nodiscard]] bool knows_any() const { return id() != 0; }
   /// The number of the epoch that was seen last, for fencing tokens.
@@ -108,14 +111,14 @@ class RestartTracker {
 
  private:
   struct Known {
-    [[nodiscard]] bool is_later_than(const ServerItem& item, std::uint64_t its_cas,
+    [[nodiscard]] bool is_later_than(const ServerMetadata& metadata, std::uint64_t its_cas,
                                      std::uint64_t its_incarnation) const;
 
     std::uint64_t id = 0;             // of the server's item; 0: none was seen yet
     std::uint64_t fencing_epoch = 0;  // the highest one seen
     std::uint64_t cas = 0;            // CAS id of the item
     std::uint64_t incarnation = 0;    // ClockReading::incarnation() of the server
-    std::int64_t made = 0;            // when the item was made, by the server's clock
+    std::int64_t created_at = 0;      // when the item was made, by the server's clock
     Clock::time_point first_seen{};
     Clock::time_point began{};               // the latest time at which the epoch may have begun
     Clock::time_point last_before{};         // when the epoch before was last seen

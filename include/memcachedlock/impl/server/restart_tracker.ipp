@@ -2,9 +2,9 @@
 // (PROTOCOL.md, "Rules of restarts").
 //
 // The id of the server's item names the epoch. is_current() says that nothing has changed, which is
-// the usual case. Otherwise the Cluster writes what make_item() or corrected() returns, and passes
-// the item that it then reads to observe(). If the client knew another id, the locks may be gone,
-// while their holders still work.
+// the usual case. Otherwise the Cluster writes what make_metadata() or corrected() returns, and
+// passes the item that it then reads to observe(). If the client knew another id, the locks may be
+// gone, while their holders still work.
 //
 // decide() has two ways to protect those holders. The short *pause* lets running holders write
 // their entries again. The long *guard* lasts for a lease like the acquire's own, for those that
@@ -39,25 +39,27 @@ bool follows_flush(std::uint64_t id) {
 
 /// Whether the server can't have lost any locks lately, because it has run for long without a
 /// flush. The number of flushes is the lesser evidence, because `stats reset` clears it.
-bool is_first_use(const ServerItem& item, std::uint64_t incarnation, const ClockReading& reading,
-                  std::int64_t last_flush) {
-  const bool has_undated_flush = last_flush == 0 && (reading.flushes > 0 || follows_flush(item.id));
+bool is_first_use(const ServerMetadata& metadata, std::uint64_t incarnation,
+                  const ClockReading& reading, std::int64_t last_flush) {
+  const bool has_undated_flush =
+      last_flush == 0 && (reading.flushes > 0 || follows_flush(metadata.id));
   return reading.incarnation() == incarnation && !has_undated_flush &&
          reading.uptime - last_flush >= RestartTracker::long_uptime.count();
 }
 
 }  // namespace
 
-bool RestartTracker::is_before(const ServerItem& item, std::uint64_t flushes) noexcept {
-  return (item.id & id_magic_mask) == id_magic && (item.id & flush_bits) < (flushes & flush_bits);
+bool RestartTracker::is_before(const ServerMetadata& metadata, std::uint64_t flushes) noexcept {
+  return (metadata.id & id_magic_mask) == id_magic &&
+         (metadata.id & flush_bits) < (flushes & flush_bits);
 }
 
 /// Epochs of one start may have the same number. The CAS ids show their order then.
-bool RestartTracker::Known::is_later_than(const ServerItem& item, std::uint64_t its_cas,
+bool RestartTracker::Known::is_later_than(const ServerMetadata& metadata, std::uint64_t its_cas,
                                           std::uint64_t its_incarnation) const {
-  return item.fencing_epoch < fencing_epoch ||
-         (item.id != id && item.fencing_epoch == fencing_epoch && its_incarnation == incarnation &&
-          its_cas < cas);
+  return metadata.fencing_epoch < fencing_epoch ||
+         (metadata.id != id && metadata.fencing_epoch == fencing_epoch &&
+          its_incarnation == incarnation && its_cas < cas);
 }
 
 RestartTracker::Known RestartTracker::known() const {
@@ -80,9 +82,9 @@ void RestartTracker::note_reading(const ClockReading& reading) {
   estimate_generation_start();
 }
 
-void RestartTracker::note_seen(const ServerItem& item) {
+void RestartTracker::note_seen(const ServerMetadata& metadata) {
   const MutexLock lock(kept_over_fork);
-  if (item.id == known_.id) last_seen_ = Clock::now();
+  if (metadata.id == known_.id) last_seen_ = Clock::now();
 }
 
 void RestartTracker::note_grant(std::uint64_t id) {
@@ -91,41 +93,42 @@ void RestartTracker::note_grant(std::uint64_t id) {
   if (id == known_.id) known_.has_granted = true;
 }
 
-bool RestartTracker::is_current(const ServerItem& item, std::uint64_t cas, milliseconds lease,
-                                std::uint64_t incarnation) {
+bool RestartTracker::is_current(const ServerMetadata& metadata, std::uint64_t cas,
+                                milliseconds lease, std::uint64_t incarnation) {
   const MutexLock lock(kept_over_fork);
   const Known& now = known_;
-  if (item.id == now.id) last_seen_ = Clock::now();
+  if (metadata.id == now.id) last_seen_ = Clock::now();
 
   // The start is compared too, because a server may keep its memory over a restart (memcached -e).
-  const bool is_unchanged = item.id == now.id && cas == now.cas && incarnation == now.incarnation;
-  const bool covers_our_leases = std::max(lease, now.max_lease) <= item.max_lease;
-  return is_unchanged && covers_our_leases && !is_before(item, now.flushes);
+  const bool is_unchanged =
+      metadata.id == now.id && cas == now.cas && incarnation == now.incarnation;
+  const bool covers_our_leases = std::max(lease, now.max_lease) <= metadata.max_lease;
+  return is_unchanged && covers_our_leases && !is_before(metadata, now.flushes);
 }
 
-ServerItem RestartTracker::make_item(milliseconds longest, const ClockReading& reading,
-                                     std::int64_t made, std::uint64_t seen) const {
+ServerMetadata RestartTracker::make_metadata(milliseconds longest, const ClockReading& reading,
+                                             std::int64_t created_at, std::uint64_t seen) const {
   const Known before = known();
-  ServerItem item;
-  item.id = id_after(reading.flushes);
+  ServerMetadata metadata;
+  metadata.id = id_after(reading.flushes);
 
   // CAS ids begin again with each start of the server, so the number must be higher than before.
   // Within one start they go on rising, and the number that earlier versions use is still valid.
   const std::uint64_t begun =
       reading.legacy_fencing_epoch != 0 ? reading.legacy_fencing_epoch : reading.time_based_epoch();
-  item.fencing_epoch = std::max({begun, before.fencing_epoch + 1, seen + 2});
-  item.fencing_epoch = std::min(item.fencing_epoch, ServerItem::max_fencing_epoch);
+  metadata.fencing_epoch = std::max({begun, before.fencing_epoch + 1, seen + 2});
+  metadata.fencing_epoch = std::min(metadata.fencing_epoch, ServerMetadata::max_fencing_epoch);
 
-  item.max_lease = std::max(before.max_lease, longest);
-  item.made = made;
-  return item;
+  metadata.max_lease = std::max(before.max_lease, longest);
+  metadata.created_at = created_at;
+  return metadata;
 }
 
-std::optional<ServerItem> RestartTracker::corrected(const ServerItem& found, std::uint64_t cas,
-                                                    milliseconds lease,
-                                                    std::uint64_t incarnation) const {
+std::optional<ServerMetadata> RestartTracker::corrected(const ServerMetadata& found,
+                                                        std::uint64_t cas, milliseconds lease,
+                                                        std::uint64_t incarnation) const {
   const Known before = known();
-  ServerItem next = found;
+  ServerMetadata next = found;
   next.max_lease = std::max({before.max_lease, lease, found.max_lease});
 
   // With its old id, no client would see that the flush has taken the locks.
@@ -146,12 +149,12 @@ std::optional<ServerItem> RestartTracker::corrected(const ServerItem& found, std
   return std::nullopt;
 }
 
-bool RestartTracker::needs_last_flush(const ServerItem& found) const {
+bool RestartTracker::needs_last_flush(const ServerMetadata& found) const {
   const MutexLock lock(kept_over_fork);
   return known_.id == 0 && granted_in_ != found.id && reading_.uptime >= long_uptime.count();
 }
 
-std::optional<milliseconds> RestartTracker::observe(const ServerItem& found, std::uint64_t cas,
+std::optional<milliseconds> RestartTracker::observe(const ServerMetadata& found, std::uint64_t cas,
                                                     milliseconds lease, std::uint64_t incarnation,
                                                     Clock::time_point now,
                                                     std::int64_t last_flush) {
@@ -174,7 +177,7 @@ std::optional<milliseconds> RestartTracker::observe(const ServerItem& found, std
   known_.fencing_epoch = found.fencing_epoch;
   known_.cas = cas;
   known_.incarnation = incarnation;
-  known_.made = found.made;
+  known_.created_at = found.created_at;
   known_.max_lease = std::max({known_.max_lease, found.max_lease, lease});
   estimate_generation_start();
   return restart;
@@ -202,14 +205,15 @@ void RestartTracker::begin_cache_generation(std::uint64_t id, Clock::time_point 
 /// previous one was last seen. Otherwise the address may now lead to another server, whose age says
 /// nothing.
 void RestartTracker::estimate_generation_start() {
-  if (reading_.incarnation() != known_.incarnation || reading_.time <= known_.made) return;
+  if (reading_.incarnation() != known_.incarnation || reading_.time <= known_.created_at) return;
 
   constexpr std::chrono::seconds oldest = std::chrono::hours(24 * 365);  // more could overflow
   constexpr std::chrono::seconds rounding{2};
-  const Clock::time_point made =
-      reading_.received_at - std::min(std::chrono::seconds(reading_.time - known_.made), oldest);
-  if (!known_.follows_another || made - rounding > known_.last_before)
-    known_.began = std::min(known_.began, made);
+  const Clock::time_point created_at =
+      reading_.received_at -
+      std::min(std::chrono::seconds(reading_.time - known_.created_at), oldest);
+  if (!known_.follows_another || created_at - rounding > known_.last_before)
+    known_.began = std::min(known_.began, created_at);
 }
 
 /// No holder returns after the first grant, so that ends the pause for all clients.
@@ -256,7 +260,7 @@ std::uint64_t RestartTracker::id() const {
   return known_.id;
 }
 
-bool RestartTracker::has_come_back(const ServerItem& found, Clock::time_point sent_at) const {
+bool RestartTracker::has_come_back(const ServerMetadata& found, Clock::time_point sent_at) const {
   const MutexLock lock(kept_over_fork);
   const Known& now = known_;
   return found.id != now.id && sent_at > now.first_seen &&

@@ -13,7 +13,7 @@
 #include "../server/circuit_breaker.hpp"
 #include "../spec/lock_spec.hpp"
 #include "../wire/record.hpp"
-#include "../wire/server_item.hpp"
+#include "../wire/server_metadata.hpp"
 #include "memcachedlock/key.hpp"
 #include "memcachedlock/testing.hpp"
 #include "socket_server.hpp"
@@ -40,11 +40,11 @@ std::string make_private_directory() {
 
 /// Dates a server item back to 1970, so that every restart guard has ended. That is safe at the
 /// first start, because no lock was granted before it.
-void backdate_server_item(model::Store& store, const model::Done& done) {
+void backdate_metadata(model::Store& store, const model::Done& done) {
   model::Item* const stored = done.result.empty() ? nullptr : store.peek(done.key);
-  auto item = stored != nullptr ? detail::ServerItem::parse(stored->value) : std::nullopt;
+  auto item = stored != nullptr ? detail::ServerMetadata::parse(stored->value) : std::nullopt;
   if (!item) return;
-  item->made = 0;
+  item->created_at = 0;
   stored->value = item->encode();
 }
 
@@ -94,7 +94,7 @@ class Server::State {
     } else {
       constexpr int beyond_the_pause = 60;
       startup.age = beyond_the_pause;
-      running.emplace(address, startup, backdate_server_item);
+      running.emplace(address, startup, backdate_metadata);
     }
     resume();
   }

@@ -15,8 +15,8 @@ namespace memcachedlock::detail {
 struct GrantNotice {
   std::string record;  ///< has only the waiter's own entry
   std::uint64_t cas = 0;
-  std::uint64_t item_id = 0;  ///< ServerItem::id; 0: the item was not read
-  std::uint64_t item_cas = 0;
+  std::uint64_t metadata_id = 0;  ///< ServerMetadata::id; 0: the item was not read
+  std::uint64_t metadata_cas = 0;
   bool alone = true;         ///< whether the waiter's entry is the only one in the record
   bool by_datagram = false;  ///< whether another process has sent it
 };

@@ -34,8 +34,8 @@ std::string_view body(std::string_view text, std::string_view heading, std::stri
 }  // namespace
 
 std::string GrantMessage::encode(std::string_view acquisition_id, const GrantNotice& grant) {
-  return fmt::format("{}{} {} {} {} {} {}", grant_heading, acquisition_id, grant.item_id,
-                     grant.item_cas, grant.cas, grant.alone ? "alone" : "others", grant.record);
+  return fmt::format("{}{} {} {} {} {} {}", grant_heading, acquisition_id, grant.metadata_id,
+                     grant.metadata_cas, grant.cas, grant.alone ? "alone" : "others", grant.record);
 }
 
 std::optional<GrantMessage> GrantMessage::decode(std::string_view text, std::string_view process) {
@@ -43,15 +43,15 @@ std::optional<GrantMessage> GrantMessage::decode(std::string_view text, std::str
   if (text.empty()) return std::nullopt;
   GrantMessage message;
   message.acquisition_id = next_word(text);
-  const auto item_id = next_number(text);
-  const auto item_cas = next_number(text);
+  const auto metadata_id = next_number(text);
+  const auto metadata_cas = next_number(text);
   const auto cas = next_number(text);
   const std::string_view others = next_word(text);
-  if (!item_id || !item_cas || !cas || (others != "alone" && others != "others")) return {};
+  if (!metadata_id || !metadata_cas || !cas || (others != "alone" && others != "others")) return {};
   message.grant = {.record = std::string(text),
                    .cas = *cas,
-                   .item_id = *item_id,
-                   .item_cas = *item_cas,
+                   .metadata_id = *metadata_id,
+                   .metadata_cas = *metadata_cas,
                    .alone = others == "alone",
                    .by_datagram = true};
   return message;

@@ -1,4 +1,4 @@
-#include "server_item.hpp"
+#include "server_metadata.hpp"
 
 #include <fmt/format.h>
 
@@ -11,7 +11,7 @@ namespace memcachedlock::detail {
 
 namespace {
 
-constexpr std::string_view item_version = "mcl-server1";
+constexpr std::string_view metadata_version = "mcl-server1";
 constexpr std::string_view epoch_version = "mcl-epoch1";
 constexpr char self_prefix = '*';
 constexpr char unconfirmed = '?';
@@ -66,7 +66,7 @@ void append_list(std::string& text, const StoredServerList& list) {
 }
 
 std::optional<StoredServerList> parse_list(std::string_view text) {
-  if (text.size() > 4 * ServerItem::max_list) return std::nullopt;
+  if (text.size() > 4 * ServerMetadata::max_list) return std::nullopt;
   StoredServerList list;
   std::set<std::string> known;
   for (;;) {
@@ -76,40 +76,42 @@ std::optional<StoredServerList> parse_list(std::string_view text) {
     if (is_self) word.remove_prefix(1);
     const auto entry = unescaped(word);
     if (!entry || entry->empty() || (is_self && !list.self.empty())) return std::nullopt;
-    if (!known.insert(*entry).second || known.size() > ServerItem::max_servers) return std::nullopt;
+    if (!known.insert(*entry).second || known.size() > ServerMetadata::max_servers)
+      return std::nullopt;
     if (is_self) list.self = *entry;
     list.text += *entry;
     if (comma == std::string_view::npos) break;
     list.text += ',';
     text.remove_prefix(comma + 1);
   }
-  if (list.text.size() > ServerItem::max_list) return std::nullopt;
+  if (list.text.size() > ServerMetadata::max_list) return std::nullopt;
   return list;
 }
 
 /// Whether this can be the first part of a fencing token.
 bool is_valid_fencing_epoch(const std::optional<std::uint64_t>& fencing_epoch) {
-  return fencing_epoch && *fencing_epoch != 0 && *fencing_epoch <= ServerItem::max_fencing_epoch;
+  return fencing_epoch && *fencing_epoch != 0 &&
+         *fencing_epoch <= ServerMetadata::max_fencing_epoch;
 }
 
 /// Reads `LIST@FLOOR` into the item. Only a confirmed item can be in a move.
-bool parse_move(std::string_view text, ServerItem& item) {
+bool parse_move(std::string_view text, ServerMetadata& metadata) {
   const auto at = text.find(at_floor);
-  if (at == std::string_view::npos || !item.confirmed) return false;
+  if (at == std::string_view::npos || !metadata.confirmed) return false;
 
-  item.next = parse_list(text.substr(0, at));
+  metadata.next = parse_list(text.substr(0, at));
   std::string_view digits = text.substr(at + 1);
   const auto floor = next_number(digits);
-  if (!item.next || !is_valid_fencing_epoch(floor) || !digits.empty()) return false;
-  item.floor = *floor;
+  if (!metadata.next || !is_valid_fencing_epoch(floor) || !digits.empty()) return false;
+  metadata.floor = *floor;
   return true;
 }
 
 }  // namespace
 
-std::string ServerItem::encode() const {
-  std::string text =
-      fmt::format("{} {:016x} {} {} {} ", item_version, id, fencing_epoch, max_lease.count(), made);
+std::string ServerMetadata::encode() const {
+  std::string text = fmt::format("{} {:016x} {} {} {} ", metadata_version, id, fencing_epoch,
+                                 max_lease.count(), created_at);
   if (!confirmed) text += unconfirmed;
   append_list(text, list);
   if (next) {
@@ -120,35 +122,37 @@ std::string ServerItem::encode() const {
   return text;
 }
 
-std::optional<ServerItem> ServerItem::parse(std::string_view text) {
-  if (next_word(text) != item_version) return {};
-  ServerItem item;
-  item.id = number_in<std::uint64_t, 16>(next_word(text)).value_or(0);
-  if (item.id == 0) return {};
+std::optional<ServerMetadata> ServerMetadata::parse(std::string_view text) {
+  if (next_word(text) != metadata_version) return {};
+  ServerMetadata metadata;
+  metadata.id = number_in<std::uint64_t, 16>(next_word(text)).value_or(0);
+  if (metadata.id == 0) return {};
 
   const auto fencing_epoch = next_number(text);
   const auto lease = next_lease(text);
-  const auto made = next_number(text);
-  if (!is_valid_fencing_epoch(fencing_epoch) || !lease || !made || *made > latest_second) return {};
-  item.fencing_epoch = *fencing_epoch;
-  item.max_lease = *lease;
-  item.made = static_cast<std::int64_t>(*made);
+  const auto created_at = next_number(text);
+  if (!is_valid_fencing_epoch(fencing_epoch) || !lease || !created_at ||
+      *created_at > latest_second)
+    return {};
+  metadata.fencing_epoch = *fencing_epoch;
+  metadata.max_lease = *lease;
+  metadata.created_at = static_cast<std::int64_t>(*created_at);
 
   std::string_view lists = next_word(text);
   if (!text.empty()) return {};
-  item.confirmed = !lists.starts_with(unconfirmed);
-  if (!item.confirmed) lists.remove_prefix(1);
+  metadata.confirmed = !lists.starts_with(unconfirmed);
+  if (!metadata.confirmed) lists.remove_prefix(1);
   const auto arrow = lists.find(move_to);
   auto list = parse_list(lists.substr(0, arrow));
   if (!list) return {};
-  item.list = *std::move(list);
+  metadata.list = *std::move(list);
 
   const bool is_moving = arrow != std::string_view::npos;
-  if (is_moving && !parse_move(lists.substr(arrow + 1), item)) return {};
-  return item;
+  if (is_moving && !parse_move(lists.substr(arrow + 1), metadata)) return {};
+  return metadata;
 }
 
-std::string ServerItem::lists() const {
+std::string ServerMetadata::lists() const {
   return next ? fmt::format("{} > {}", list.text, next->text) : list.text;
 }
 

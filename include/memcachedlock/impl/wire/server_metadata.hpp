@@ -21,20 +21,21 @@ struct StoredServerList {
 
 /// The value of the server's item:
 /// `mcl-server1 ID NUMBER LONGEST_LEASE_MS MADE_S [?]LIST`, or `LIST>LIST@FLOOR` in a move.
-struct ServerItem {
+struct ServerMetadata {
   std::uint64_t id = 0;             ///< changes when the server loses its memory
   std::uint64_t fencing_epoch = 0;  ///< FencingToken::epoch; never falls
   std::chrono::milliseconds max_lease{0};
-  std::int64_t made = 0;  ///< when, by the server's clock, rounded up; 0: the server was new in use
+  std::int64_t created_at =
+      0;                  ///< when, by the server's clock, rounded up; 0: the server was new in use
   bool confirmed = true;  ///< false: no lock is granted by this item yet
   StoredServerList list = {};                 ///< in a move, the old one
   std::optional<StoredServerList> next = {};  ///< in a move, the new one
   std::uint64_t floor = 0;  ///< in a move: least `epoch` of tokens for keys that change servers
 
-  friend bool operator==(const ServerItem&, const ServerItem&) = default;
+  friend bool operator==(const ServerMetadata&, const ServerMetadata&) = default;
 
   [[nodiscard]] std::string encode() const;
-  [[nodiscard]] static std::optional<ServerItem> parse(std::string_view text);
+  [[nodiscard]] static std::optional<ServerMetadata> parse(std::string_view text);
   /// The list for people, in a move `OLD > NEW`.
   [[nodiscard]] std::string lists() const;
 
@@ -49,7 +50,7 @@ struct ServerItem {
 
 /// The item by which clients of earlier versions count fencing tokens, and wait after a restart.
 /// The value of the item `PREFIX^epoch`: `mcl-epoch1 NUMBER LONGEST_LEASE_MS`. Both numbers are
-/// those of the server's item (ServerItem).
+/// those of the server's item (ServerMetadata).
 struct LegacyEpochItem {
   std::uint64_t fencing_epoch = 0;
   std::chrono::milliseconds max_lease{0};

@@ -1,4 +1,4 @@
-#include "server_items.hpp"
+#include "metadata_store.hpp"
 
 #include <fmt/format.h>
 
@@ -19,15 +19,15 @@ constexpr std::time_t forever = 0;
 /// Raises number and longest lease in the item of earlier versions, whose clients may write it,
 /// too.
 void update_legacy_epoch(Connection& connection, const std::string& former_key,
-                         const ServerItem& item, std::optional<Item> former) {
+                         const ServerMetadata& metadata, std::optional<Item> former) {
   constexpr int max_tries = 16;
   for (int tries = 0; tries < max_tries; ++tries) {
     const auto found = legacy_epoch_in(former);
     if (!found ||
-        (found->fencing_epoch >= item.fencing_epoch && found->max_lease >= item.max_lease))
+        (found->fencing_epoch >= metadata.fencing_epoch && found->max_lease >= metadata.max_lease))
       return;
-    const LegacyEpochItem next{std::max(found->fencing_epoch, item.fencing_epoch),
-                               std::max(found->max_lease, item.max_lease)};
+    const LegacyEpochItem next{std::max(found->fencing_epoch, metadata.fencing_epoch),
+                               std::max(found->max_lease, metadata.max_lease)};
     former = connection
                  .write_and_read({.key = former_key,
                                   .command = Command::cas,
@@ -40,19 +40,19 @@ void update_legacy_epoch(Connection& connection, const std::string& former_key,
 
 }  // namespace
 
-Snapshot read_item(Server& server, std::string_view key, milliseconds limit) {
-  const std::string item_key = Key::server_item(server.options().prefix);
+Snapshot read_metadata(Server& server, std::string_view key, milliseconds limit) {
+  const std::string metadata_key = Key::server_item(server.options().prefix);
   const auto read = [&](Connection& connection) {
     server.clock_reader().read_if_new(connection);
-    return connection.write_and_read({.key = item_key}, item_key);
+    return connection.write_and_read({.key = metadata_key}, metadata_key);
   };
   return server.ask(key, read, limit);
 }
 
-Snapshot write_item(Server& server, std::string_view key, const MakeItem& make,
-                    const std::optional<Cas>& replaced,
-                    std::optional<std::chrono::seconds> lifetime) {
-  const std::string item_key = Key::server_item(server.options().prefix);
+Snapshot write_metadata(Server& server, std::string_view key, const MetadataFactory& make,
+                        const std::optional<Cas>& replaced,
+                        std::optional<std::chrono::seconds> lifetime) {
+  const std::string metadata_key = Key::server_item(server.options().prefix);
   const std::string former_key = Key::epoch_item(server.options().prefix);
   const std::string flushes_key = flushes_item(server.options().prefix);
   bool was_written = false;
@@ -79,27 +79,27 @@ Snapshot write_item(Server& server, std::string_view key, const MakeItem& make,
     if (const auto known = legacy_epoch_in(former))
       reading.legacy_fencing_epoch = known->fencing_epoch;
 
-    const auto item = make(reading, server.clock().latest_time());
-    was_written = item && (!replaced || connection.may_use(*replaced));
-    Connection::Write request{.key = item_key};
+    const auto metadata = make(reading, server.clock().latest_time());
+    was_written = metadata && (!replaced || connection.may_use(*replaced));
+    Connection::Write request{.key = metadata_key};
     if (was_written) {
       request.command = replaced ? Command::cas : Command::add;
-      request.value = item->encode();
+      request.value = metadata->encode();
       request.expiry = lifetime ? server.clock().expiry(*lifetime) : forever;
       request.cas = replaced.value_or(Cas{});
     }
-    Snapshot seen = connection.write_and_read(request, item_key);
+    Snapshot snapshot = connection.write_and_read(request, metadata_key);
 
-    const bool is_ours = was_written && seen.server_item && seen.server_item->item;
+    const bool is_ours = was_written && snapshot.metadata && snapshot.metadata->parsed;
     if (is_ours)
-      update_legacy_epoch(connection, former_key, *seen.server_item->item, std::move(former));
-    return seen;
+      update_legacy_epoch(connection, former_key, *snapshot.metadata->parsed, std::move(former));
+    return snapshot;
   });
-  if (was_written && !result.server_item) wait_for_flush();
+  if (was_written && !result.metadata) wait_for_flush();
   return result;
 }
 
-void remove_item(Server& server, std::string_view key) {
+void remove_metadata(Server& server, std::string_view key) {
   server.ask(key, [&](Connection& connection) {
     connection.remove(Key::server_item(server.options().prefix));
     return 0;
@@ -113,42 +113,42 @@ void raise_full(const Server& server, const Key& key) {
                     key.text(), server.name());
 }
 
-void raise_item_not_kept(Server& server, const Key& key) try {
+void raise_metadata_not_stored(Server& server, const Key& key) try {
   raise_full(server, key);
 } catch (const ServerError& error) {
   server.open_breaker(CircuitBreaker::State::refusing, error);  // each call would set it up anew
   throw;
 }
 
-bool is_confirmed(const std::optional<SeenItem>& seen) {
-  return seen && seen->item && seen->item->confirmed;
+bool is_confirmed(const std::optional<VersionedMetadata>& versioned) {
+  return versioned && versioned->parsed && versioned->parsed->confirmed;
 }
 
-std::uint64_t id_of(const std::optional<SeenItem>& seen) {
-  return seen && seen->item ? seen->item->id : 0;
+std::uint64_t id_of(const std::optional<VersionedMetadata>& versioned) {
+  return versioned && versioned->parsed ? versioned->parsed->id : 0;
 }
 
-Snapshot replace_item(Server& server, std::string_view key, const ServerItem& item,
-                      const Cas& replaced) {
-  return write_item(
-      server, key, [&](const ClockReading&, std::int64_t) { return std::optional(item); },
+Snapshot replace_metadata(Server& server, std::string_view key, const ServerMetadata& metadata,
+                          const Cas& replaced) {
+  return write_metadata(
+      server, key, [&](const ClockReading&, std::int64_t) { return std::optional(metadata); },
       replaced);
 }
 
-void update_item(Server& server, const Key& key, std::optional<SeenItem> seen,
-                 const std::function<void(ServerItem&)>& change) {
+void update_metadata(Server& server, const Key& key, std::optional<VersionedMetadata> versioned,
+                     const std::function<void(ServerMetadata&)>& change) {
   constexpr int max_tries = 64;  // each failed try means that another client has changed the item
   const auto until = Clock::now() + 2 * server.options().operation_timeout;
-  for (int tries = 0; seen && seen->item; ++tries) {
-    ServerItem item = *seen->item;
-    change(item);
-    if (item == *seen->item) return;
-    if (tries == max_tries) raise_item_not_kept(server, key);
+  for (int tries = 0; versioned && versioned->parsed; ++tries) {
+    ServerMetadata metadata = *versioned->parsed;
+    change(metadata);
+    if (metadata == *versioned->parsed) return;
+    if (tries == max_tries) raise_metadata_not_stored(server, key);
     if (Clock::now() > until) {
       throw Unavailable(fmt::format("{} responds too slowly", server.name()), key.text(),
                         server.name());
     }
-    seen = replace_item(server, key.text(), item, seen->cas).server_item;
+    versioned = replace_metadata(server, key.text(), metadata, versioned->cas).metadata;
   }
 }
 
@@ -163,7 +163,7 @@ std::string printable_prefix(std::string_view text) {
   return visible(text.substr(0, longest_shown));
 }
 
-void reject_server_item(const Server& server, std::string_view text, const Key& key) {
+void reject_metadata(const Server& server, std::string_view text, const Key& key) {
   throw ServerError(
       fmt::format("the item \"{}\" on {} has contents that this version of memcachedlock does not "
                   "recognize, so it was left unchanged: \"{}{}\"; use the same version for all "
