@@ -24,7 +24,7 @@ class LocalQueues : public testing::Test {
 
   struct Waiting {
     explicit Waiting(const SharedSpec& spec, OwnerId owner = OwnerId::this_thread())
-        : waiter({LockAt(spec), std::move(owner), "h:1:2"}, [this] { ++wakes; }) {}
+        : waiter({RoutedLock(spec), std::move(owner), "h:1:2"}, [this] { ++wakes; }) {}
     /// Until when it sleeps, or nothing if it must act now.
     std::optional<Clock::time_point> sleep_until_woken(
         const LocalQueue::Waiter::Sleep& sleep = {}) {
@@ -136,7 +136,7 @@ TEST_F(LocalQueues, ReturnAHandOverThatNobodyTook) {
   first->waiter.poll_after(1h);
   EXPECT_TRUE(first->sleep_until_woken());
   Handoff handoff;
-  handoff.server = &LockAt(spec).server();
+  handoff.server = &RoutedLock(spec).server();
   handoff.acquisition_id = "new";
   EXPECT_TRUE(LocalQueue::claim(*spec)->serve(std::move(handoff)));
   const auto left = first->waiter.dequeue(std::nullopt, Outcome::gave_up);
@@ -164,14 +164,15 @@ TEST_F(LocalQueues, AHolderLearnsThatItsClaimedWaiterLeft) {
 TEST_F(LocalQueues, PassASeatToTheNextAndReturnTheLastOne) {
   std::optional<Waiting> first(std::in_place, spec);
   Waiting second(spec);
-  EXPECT_FALSE(first->waiter.dequeue(QueueEntry{LockAt(spec), "id"}, Outcome::gave_up).queue_entry);
+  EXPECT_FALSE(
+      first->waiter.dequeue(QueueEntry{RoutedLock(spec), "id"}, Outcome::gave_up).queue_entry);
   first.reset();
   EXPECT_TRUE(second.waiter.may_poll());
   const auto queue_entry = second.waiter.take_queue_entry();
   ASSERT_TRUE(queue_entry);
   EXPECT_EQ(queue_entry->acquisition_id, "id");
   EXPECT_FALSE(second.waiter.take_queue_entry());
-  EXPECT_EQ(second.waiter.dequeue(QueueEntry{LockAt(spec), "id"}, Outcome::gave_up)
+  EXPECT_EQ(second.waiter.dequeue(QueueEntry{RoutedLock(spec), "id"}, Outcome::gave_up)
                 .queue_entry->acquisition_id,
             "id");
 }
@@ -213,7 +214,8 @@ TEST_F(LocalQueues, LetOneLookAtTheClock) {
 TEST_F(LocalQueues, LeaveASeatOnlyToWhoMayTakeIt) {
   std::optional<Waiting> first(std::in_place, spec);
   const Waiting reader(spec->as_shared());
-  EXPECT_TRUE(first->waiter.dequeue(QueueEntry{LockAt(spec), "id"}, Outcome::gave_up).queue_entry);
+  EXPECT_TRUE(
+      first->waiter.dequeue(QueueEntry{RoutedLock(spec), "id"}, Outcome::gave_up).queue_entry);
 }
 
 TEST_F(LocalQueues, WakeTheNextOfTheSameOwner) {

@@ -22,7 +22,7 @@ class BackgroundOperation : public Operation {
  public:
   /// Returns when the first step is due, and which server it asks.
   [[nodiscard]] virtual NextStep first_step() const = 0;
-  /// Returns whether a step for this server makes no request: see LockAt::is_skipped().
+  /// Returns whether a step for this server makes no request: see RoutedLock::is_skipped().
   [[nodiscard]] virtual bool skips(Server& /*server*/) const { return false; }
   /// Makes `ticket`, if the order of the operation among those of its key matters.
   virtual void take_ticket(std::optional<StartTicket>& /*ticket*/) const {}

@@ -64,7 +64,7 @@ class KeyAcquire : public Operation {
   /// Returns the server that the next step asks.
   [[nodiscard]] virtual Server& server() const = 0;
   /// Returns the lock that was not free, for the error of a timeout.
-  [[nodiscard]] virtual LockAt busy() const { return lock_at(); }
+  [[nodiscard]] virtual RoutedLock busy() const { return routed_lock(); }
 
  protected:
   /// Keeps references to `owner` and `wait`.
@@ -75,7 +75,7 @@ class KeyAcquire : public Operation {
   /// In a forked child: forgets all entries without removing them, because they are the parent's.
   virtual void forget_parent() noexcept = 0;
   /// Returns the lock at the server that events name.
-  [[nodiscard]] virtual const LockAt& lock_at() const noexcept = 0;
+  [[nodiscard]] virtual const RoutedLock& routed_lock() const noexcept = 0;
 
   /// Returns true in a new forked child, where the acquire begins anew.
   bool notice_fork() noexcept;
@@ -97,7 +97,7 @@ class KeyAcquire : public Operation {
   [[nodiscard]] bool defer_outcome() {
     if (wait_.deferred == nullptr) return false;
     try {
-      wait_.deferred->push_back({lock_at(), started_, is_contended_, std::current_exception()});
+      wait_.deferred->push_back({routed_lock(), started_, is_contended_, std::current_exception()});
     } catch (const std::bad_alloc&) {
       return false;
     }
@@ -113,7 +113,7 @@ class KeyAcquire : public Operation {
   /// For OnUnavailable::retry.
   void warn_of_outage(const std::exception& error) const;
 
-  [[nodiscard]] const LockSpec& spec() const noexcept { return *lock_at(); }
+  [[nodiscard]] const LockSpec& spec() const noexcept { return *routed_lock(); }
   [[nodiscard]] WaitContext& wait() const noexcept { return wait_; }
   void set_guarded_until(Clock::time_point time) noexcept { guarded_until_ = time; }
 

@@ -85,7 +85,7 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
     return Reentry::none;
   }
   if (is_lost) {
-    const LeaseLost error = lost_in_outer_hold(lock_at());
+    const LeaseLost error = lost_in_outer_hold(routed_lock());
     // A ZLock may go on unlocked, because the store behind it refuses conflicting writes.
     if (spec().type == LockType::zlock) {
       proceed_unlocked(error.what(), std::move(lease));
@@ -198,10 +198,11 @@ void KeyAcquire::proceed_unlocked(std::string_view why, std::shared_ptr<KeyLease
 }
 
 void KeyAcquire::pass_deadlock(std::string_view cycle) {
-  lock_at().warn(WarningKind::deadlock,
-                 "running without the ZLock \"{}\" to break a deadlock: {}; always lock keys in "
-                 "the same order, or lock them all in one call",
-                 spec().key.text(), cycle);
+  routed_lock().warn(
+      WarningKind::deadlock,
+      "running without the ZLock \"{}\" to break a deadlock: {}; always lock keys in "
+      "the same order, or lock them all in one call",
+      spec().key.text(), cycle);
   proceed_unlocked(cycle);
 }
 
@@ -214,7 +215,7 @@ void KeyAcquire::notify_contended() {
   Event event;
   event.kind = EventKind::contended;
   event.wait = wait_number();
-  lock_at().notify(event);
+  routed_lock().notify(event);
 }
 
 void KeyAcquire::warn_of_self_wait() {
@@ -227,8 +228,8 @@ void KeyAcquire::warn_of_self_wait() {
   own_lease_ = own;
   const char* const advice = self_wait_advice(*own, spec());
   own->self_wait.advice = advice;
-  lock_at().warn(WarningKind::self_wait, "this thread already holds \"{}\": {}", spec().key.text(),
-                 advice);
+  routed_lock().warn(WarningKind::self_wait, "this thread already holds \"{}\": {}",
+                     spec().key.text(), advice);
 }
 
 void KeyAcquire::warn_of_nested_wait(Clock::time_point& due) {
@@ -238,7 +239,7 @@ void KeyAcquire::warn_of_nested_wait(Clock::time_point& due) {
   if (may_be_nested_) due = std::min(due, started_ + warn_after);
   if (may_be_nested_ || !own) return;
   const std::string holder = last_seen_holder(busy());
-  lock_at().warn(
+  routed_lock().warn(
       WarningKind::nested_wait,
       "this thread holds \"{}\" and has waited {} s for \"{}\", which is held by {}; if this is a "
       "deadlock, always lock keys in the same order, or lock them all in one call",
@@ -247,16 +248,18 @@ void KeyAcquire::warn_of_nested_wait(Clock::time_point& due) {
 }
 
 void KeyAcquire::warn_of_guard() {
-  const auto left = std::chrono::ceil<std::chrono::seconds>(restart_guard_left(lock_at())).count();
+  const auto left =
+      std::chrono::ceil<std::chrono::seconds>(restart_guard_left(routed_lock())).count();
   if (left == 0 || std::exchange(has_warned_of_guard_, true)) return;
-  lock_at().warn(WarningKind::restart_guard,
-                 "the restart guard delays \"{}\" for up to {} s: memcached is new or was "
-                 "restarted or flushed, so no lock is granted until earlier leases have expired",
-                 spec().key.text(), left);
+  routed_lock().warn(
+      WarningKind::restart_guard,
+      "the restart guard delays \"{}\" for up to {} s: memcached is new or was "
+      "restarted or flushed, so no lock is granted until earlier leases have expired",
+      spec().key.text(), left);
 }
 
 void KeyAcquire::warn_of_outage(const std::exception& error) const {
-  lock_at().warn(WarningKind::outage, "waiting for memcached to recover: {}", error.what());
+  routed_lock().warn(WarningKind::outage, "waiting for memcached to recover: {}", error.what());
 }
 
 void KeyAcquire::notify_given_up(GiveUp reason, std::string_view detail) {
@@ -275,7 +278,7 @@ void KeyAcquire::notify_end(EventKind kind, std::string_view detail, GiveUp reas
   if (event.ends_contention) event.wait = wait_number();
   event.give_up = reason;
   if (kind == EventKind::acquired) event.token = result_.lease->event_token();
-  lock_at().notify(event);
+  routed_lock().notify(event);
 }
 
 }  // namespace memcachedlock::detail

@@ -13,15 +13,15 @@ namespace memcachedlock::detail {
 
 /// Returns how long the restart guard still refuses this lock, as far as is known without a
 /// request. For a majority, returns the longest time of its servers. The pause does not count.
-[[nodiscard]] std::chrono::milliseconds restart_guard_left(const LockAt& lock);
+[[nodiscard]] std::chrono::milliseconds restart_guard_left(const RoutedLock& lock);
 
 /// Throws WouldDeadlock, for a callback that asked to wait without a limit.
-[[noreturn]] void refuse_to_wait(const LockAt& lock);
+[[noreturn]] void refuse_to_wait(const RoutedLock& lock);
 /// Throws RestartGuardTimeout if the restart guard is known to block the lock.
-void raise_if_guarded(const LockAt& lock);
+void raise_if_guarded(const RoutedLock& lock);
 /// Throws TimedOut or RestartGuardTimeout, once longest_wait() has passed.
-[[noreturn]] void raise_timed_out(const LockAt& lock);
-[[noreturn]] void raise_overloaded(const LockAt& lock);
-[[noreturn]] void raise_cancelled(const LockAt& lock);
+[[noreturn]] void raise_timed_out(const RoutedLock& lock);
+[[noreturn]] void raise_overloaded(const RoutedLock& lock);
+[[noreturn]] void raise_cancelled(const RoutedLock& lock);
 
 }  // namespace memcachedlock::detail

@@ -17,7 +17,7 @@ namespace {
 bool has_usable_quorum(const LockSpec& spec) {
   std::size_t usable = 0;
   for (std::size_t rank = 0; rank < max_replicas; ++rank) {
-    const LockAt replica(spec.replica(rank, RestartGuard::strict));
+    const RoutedLock replica(spec.replica(rank, RestartGuard::strict));
     if (restart_guard_left(replica).count() == 0 && !replica.server().breaker().is_silent())
       ++usable;
   }
@@ -30,8 +30,8 @@ std::optional<std::chrono::nanoseconds> longest_wait(const LockSpec& spec) {
   return spec.options.max_wait.count() > 0 ? wait_limit(spec.options.max_wait) : std::nullopt;
 }
 
-std::chrono::milliseconds restart_guard_left(const LockAt& lock) {
-  const auto left_at = [now = Clock::now()](const LockAt& one) -> std::chrono::milliseconds {
+std::chrono::milliseconds restart_guard_left(const RoutedLock& lock) {
+  const auto left_at = [now = Clock::now()](const RoutedLock& one) -> std::chrono::milliseconds {
     RestartTracker& tracker = one.server().restart_tracker();
     if (!tracker.knows_any()) return {};
     const Admission admission =
@@ -42,11 +42,11 @@ std::chrono::milliseconds restart_guard_left(const LockAt& lock) {
   if (!lock->is_majority()) return left_at(lock);
   std::chrono::milliseconds longest{0};
   for (std::size_t rank = 0; rank < max_replicas; ++rank)
-    longest = std::max(longest, left_at(LockAt(lock->replica(rank, RestartGuard::strict))));
+    longest = std::max(longest, left_at(RoutedLock(lock->replica(rank, RestartGuard::strict))));
   return longest;
 }
 
-void refuse_to_wait(const LockAt& lock) {
+void refuse_to_wait(const RoutedLock& lock) {
   throw WouldDeadlock(
       fmt::format("\"{}\" at {} is held by another owner, and a callback cannot wait for it, "
                   "because that would block a shared thread; use try_lock()",
@@ -54,7 +54,7 @@ void refuse_to_wait(const LockAt& lock) {
       lock->key.text(), lock.server().name());
 }
 
-void raise_if_guarded(const LockAt& lock) {
+void raise_if_guarded(const RoutedLock& lock) {
   const auto left = restart_guard_left(lock).count();
   if (left == 0 || (lock->is_majority() && has_usable_quorum(*lock))) return;
   throw RestartGuardTimeout(
@@ -65,7 +65,7 @@ void raise_if_guarded(const LockAt& lock) {
       lock->key.text(), lock.server().name());
 }
 
-void raise_timed_out(const LockAt& lock) {
+void raise_timed_out(const RoutedLock& lock) {
   raise_if_guarded(lock);
   std::string why = "; increase max_wait, or find the holder with `memcachedlock inspect`";
   if (const auto own = own_lease_that_blocks(*lock))
@@ -75,7 +75,7 @@ void raise_timed_out(const LockAt& lock) {
                  lock->key.text(), lock.server().name());
 }
 
-void raise_overloaded(const LockAt& lock) {
+void raise_overloaded(const RoutedLock& lock) {
   throw Overloaded(
       fmt::format(
           "too many pending calls for \"{}\" in this process (max_pending is {}); try again later",
@@ -83,7 +83,7 @@ void raise_overloaded(const LockAt& lock) {
       lock->key.text(), lock.server().name());
 }
 
-void raise_cancelled(const LockAt& lock) {
+void raise_cancelled(const RoutedLock& lock) {
   const std::string& key = lock->key.text();
   throw Cancelled(fmt::format("waiting for \"{}\" was cancelled", key), key, lock.server().name());
 }

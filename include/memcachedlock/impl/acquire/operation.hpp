@@ -17,7 +17,7 @@ namespace memcachedlock::detail {
 
 /// An acquire of one key that an outage has ended, and whose outcome is not reported yet.
 struct DeferredOutcome {
-  LockAt lock;
+  RoutedLock lock;
   Clock::time_point started;
   bool is_contended;
   std::exception_ptr error;

@@ -104,7 +104,7 @@ class ReentryTable {
 };
 
 /// Returns the error for an owner that wants to enter a lock which it has lost.
-[[nodiscard]] LeaseLost lost_in_outer_hold(const LockAt& lock);
+[[nodiscard]] LeaseLost lost_in_outer_hold(const RoutedLock& lock);
 
 /// Resumes an owner's reservation. Returns null if it has ended, or if its mode does not cover
 /// `wanted`. If another thread of the owner has acquired the lock meanwhile, returns that lease

@@ -41,7 +41,7 @@ SingleLease& reservable(KeyLease& lease) {
 
 /// Throws WouldDeadlock or SlotsDiffer, for an owner that wants a mode which its own does not
 /// cover.
-[[noreturn]] void raise_not_covered(const LockAt& held_at, const LockSpec& wanted) {
+[[noreturn]] void raise_not_covered(const RoutedLock& held_at, const LockSpec& wanted) {
   const LockSpec& held = *held_at;
   const std::string& key = wanted.key.text();
   const std::string& server = held_at.server().name();
@@ -59,7 +59,7 @@ SingleLease& reservable(KeyLease& lease) {
 
 }  // namespace
 
-LeaseLost lost_in_outer_hold(const LockAt& lock) {
+LeaseLost lost_in_outer_hold(const RoutedLock& lock) {
   LeaseLost error(fmt::format("the lease on \"{}\" was lost further out, in an enclosing lock; "
                               "release all nesting levels before acquiring it again",
                               lock->key.text()),
@@ -87,7 +87,7 @@ ReentryTable::Entered ReentryTable::enter(const LockSpec& spec, const OwnerId& o
     return {.lease = lease, .is_reserved = true};
   }
   if (!lease->is_held()) return {.lease = lease, .is_lost = true};
-  if (!lease->spec().covers(spec)) raise_not_covered(lease->lock_at(), spec);
+  if (!lease->spec().covers(spec)) raise_not_covered(lease->routed_lock(), spec);
   ++lease->reentry.hold_count;
   return {.lease = lease};
 }
@@ -145,7 +145,7 @@ std::shared_ptr<KeyLease> ReentryTable::put(const OwnerId& owner,
   const MutexLock lock(part.mutex);
   auto found = part.leases.find(name);
   if (found == part.leases.end()) {
-    Name own{lease->lock_at().spec(), name.number, std::string(name.owner)};
+    Name own{lease->routed_lock().spec(), name.number, std::string(name.owner)};
     found = part.leases.emplace(std::move(own), nullptr).first;
   }
   std::shared_ptr<KeyLease>& entry = found->second;
@@ -202,7 +202,7 @@ std::shared_ptr<KeyLease> resume_reservation(const LockSpec& wanted, const Owner
   bool is_back = false;
   std::shared_ptr<KeyLease> current;
   try {
-    if (wanted.options.renew) prepare_renewal(reserved->lock_at());
+    if (wanted.options.renew) prepare_renewal(reserved->routed_lock());
     if (reserved->spec().covers(wanted)) {
       is_back = reservable(*reserved).resume(wanted.options.timeout);
     } else {

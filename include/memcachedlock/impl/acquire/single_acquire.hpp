@@ -6,7 +6,7 @@
 
 #include "../waiting/backoff.hpp"
 #include "../waiting/local_queue.hpp"
-#include "acquire_at_homes.hpp"
+#include "joint_acquire.hpp"
 #include "key_acquire.hpp"
 #include "memcachedlock/error.hpp"
 
@@ -20,7 +20,7 @@ class SingleAcquire final : public KeyAcquire {
   ~SingleAcquire() override;
 
   void abandon() noexcept override;
-  [[nodiscard]] Server& server() const override { return at_homes_.server(); }
+  [[nodiscard]] Server& server() const override { return joint_acquire_.server(); }
 
   /// Returns the contender, if its first request may be sent before the first step, together with
   /// those of other keys (Contender::prefetch()). That step then acts on the answer.
@@ -45,7 +45,9 @@ class SingleAcquire final : public KeyAcquire {
 
   std::optional<NextStep> advance(bool cancelled) override;
   void forget_parent() noexcept override;
-  [[nodiscard]] const LockAt& lock_at() const noexcept override { return at_homes_.lock(); }
+  [[nodiscard]] const RoutedLock& routed_lock() const noexcept override {
+    return joint_acquire_.lock();
+  }
 
   [[nodiscard]] Sleep sleep() const noexcept;
   /// Returns when the next step is due; nothing if the acquire has ended.
@@ -55,7 +57,7 @@ class SingleAcquire final : public KeyAcquire {
   /// Makes one attempt, with the lock that another thread has handed over, if any.
   Step attempt(HandedOverLock* given);
   Step try_acquire(HandedOverLock* given);
-  Step act_on(AcquireAtHomes::Result&& result);
+  Step act_on(JointAcquire::Result&& result);
 
   /// Returns whether the acquire may wait in the local queue. It may not if other threads or
   /// processes share its owner, because it may then re-enter a lock that waiters ahead of it can't
@@ -81,7 +83,7 @@ class SingleAcquire final : public KeyAcquire {
   std::optional<QueueEntry> leave_local_queue() noexcept;
 
   const OwnerId& owner_;
-  AcquireAtHomes at_homes_;  // has the Contender; adds only a second server, during a move
+  JointAcquire joint_acquire_;  // has the Contender; adds only a second server, during a move
   std::optional<LocalQueue::Waiter> waiter_;  // the place in the local queue, if any
   QueueEntryIs entry_ = QueueEntryIs::for_the_process;
   Backoff backoff_;

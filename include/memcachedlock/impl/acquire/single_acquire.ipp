@@ -45,7 +45,7 @@ bool should_join_local_queue(const LockSpec& spec, const WaitContext& wait) {
 /// Makes the lease of a lock that was granted at one or two servers. Starts its renewal if the
 /// options ask for it, or if the lease is not confirmed yet, or begins shorter than its `timeout`.
 std::shared_ptr<SingleLease> make_lease(Granted&& first, std::optional<Granted>&& second) {
-  const LockAt lock = first.lock;
+  const RoutedLock lock = first.lock;
   const bool must_renew = lock->options.renew || !first.confirmed;
   std::shared_ptr<SingleLease> lease;
   try {
@@ -75,7 +75,7 @@ std::shared_ptr<SingleLease> make_lease(Granted&& first, std::optional<Granted>&
 SingleAcquire::SingleAcquire(const SharedSpec& spec, const OwnerId& owner, WaitContext& wait)
     : KeyAcquire(owner, wait),
       owner_(owner),
-      at_homes_(spec, owner, wait),
+      joint_acquire_(spec, owner, wait),
       backoff_(spec->options) {}
 
 // One step
@@ -90,7 +90,7 @@ std::optional<NextStep> SingleAcquire::advance(bool cancelled) {
   if (!due) return std::nullopt;
   return NextStep{.due = *due,
                   .server = &server(),
-                  .socket = at_homes_.is_queued() ? &server().notifier().socket() : nullptr,
+                  .socket = joint_acquire_.is_queued() ? &server().notifier().socket() : nullptr,
                   .is_in_local_queue = sleep() == Sleep::in_local_queue};
 }
 
@@ -101,18 +101,18 @@ SingleAcquire::Sleep SingleAcquire::sleep() const noexcept {
 
 /// The first step of a free key passes all conditions here, and ends with its attempt().
 std::optional<Clock::time_point> SingleAcquire::run_step(bool cancelled) {
-  const bool is_notified = at_homes_.is_notified();
+  const bool is_notified = joint_acquire_.is_notified();
 
   // The local queue decides whether the sleep goes on. It may end the sleep with the lock itself.
   if (sleep() == Sleep::in_local_queue) {
     const LocalQueue::Waiter::Sleep sleep_options{
         .limit = wait().deadline,
         .stop = cancelled || is_notified,
-        .queued = at_homes_.has_first_home() || at_homes_.is_queued()};
+        .queued = joint_acquire_.has_first_home() || joint_acquire_.is_queued()};
     std::optional<Handoff> handoff;
     if (const auto until = waiter_->sleep_until_woken(sleep_options, handoff)) return until;
     if (handoff) {
-      HandedOverLock given(lock_at().spec(), *std::move(handoff));
+      HandedOverLock given(routed_lock().spec(), *std::move(handoff));
       if (attempt(&given) == Step::done) return std::nullopt;
     }
   }
@@ -147,9 +147,9 @@ bool SingleAcquire::prepare_attempt() {
   if (!waiter_->may_poll()) return false;
 
   // A thread that has given up leaves its entry to the next, so the process keeps its place.
-  if (!at_homes_.has_first_home()) {
+  if (!joint_acquire_.has_first_home()) {
     if (auto queue_entry = waiter_->take_queue_entry())
-      at_homes_.adopt_queue_entry(*std::move(queue_entry));
+      joint_acquire_.adopt_queue_entry(*std::move(queue_entry));
   }
   return true;
 }
@@ -167,7 +167,7 @@ SingleAcquire::Step SingleAcquire::attempt(HandedOverLock* given) {
 SingleAcquire::Step SingleAcquire::try_acquire(HandedOverLock* given) {
   // An owner that holds the key needs no request, and neither does a thread behind others of its
   // process. A prefetch has ruled out both.
-  if (!at_homes_.has_prefetched_response()) {
+  if (!joint_acquire_.has_prefetched_response()) {
     const Reentry reentry = reenter();
     if (reentry == Reentry::busy) return pause_for(milliseconds(1));
     if (reentry == Reentry::entered) return Step::done;
@@ -183,7 +183,8 @@ SingleAcquire::Step SingleAcquire::try_acquire(HandedOverLock* given) {
   for (;; given = nullptr) {
     // Threads that come during this request join the local queue, in place of sending their own.
     if (!waiter_) stats.begin_request();
-    auto result = at_homes_.try_acquire(given != nullptr ? Contender::Queueing{} : usual, given);
+    auto result =
+        joint_acquire_.try_acquire(given != nullptr ? Contender::Queueing{} : usual, given);
     if (!waiter_) stats.end_request();  // after an error, the note expires in 1 s
 
     const Step step = act_on(std::move(result));
@@ -191,10 +192,10 @@ SingleAcquire::Step SingleAcquire::try_acquire(HandedOverLock* given) {
   }
 }
 
-SingleAcquire::Step SingleAcquire::act_on(AcquireAtHomes::Result&& result) {
-  if (auto* const acquired = std::get_if<AcquireAtHomes::Acquired>(&result)) {
+SingleAcquire::Step SingleAcquire::act_on(JointAcquire::Result&& result) {
+  if (auto* const acquired = std::get_if<JointAcquire::Acquired>(&result)) {
     succeed(make_lease(std::move(acquired->first), std::move(acquired->second)));
-    report_recovery(lock_at());
+    report_recovery(routed_lock());
     return Step::done;
   }
   if (const auto* const contended = std::get_if<Contender::Contended>(&result))
@@ -208,11 +209,11 @@ SingleAcquire::Step SingleAcquire::act_on(AcquireAtHomes::Result&& result) {
   }
 
   // The last two results come only while the server list changes.
-  if (const auto* const busy = std::get_if<AcquireAtHomes::Busy>(&result)) {
+  if (const auto* const busy = std::get_if<JointAcquire::Busy>(&result)) {
     notify_contended();
     return pause_for(busy->pause);
   }
-  assert(std::holds_alternative<AcquireAtHomes::RetryNow>(result));
+  assert(std::holds_alternative<JointAcquire::RetryNow>(result));
   is_redirected_ = true;
   return Step::wait;
 }
@@ -228,7 +229,7 @@ bool SingleAcquire::queues_behind_other_threads() {
   const bool may_join = !waiter_ && uses_local_queue() && !outage_;
   if (!may_join || !should_join_local_queue(spec(), wait())) return false;
 
-  waiter_.emplace(at_homes_.lock_request(), wait().wake);
+  waiter_.emplace(joint_acquire_.lock_request(), wait().wake);
   if (waiter_->may_poll()) return false;
   notify_contended();
   return true;
@@ -250,14 +251,15 @@ SingleAcquire::Step SingleAcquire::back_off(const Contention& contention) {
 
   // The thread has tried without the local queue. From there it can join the record's queue at
   // once.
-  waiter_.emplace(at_homes_.lock_request(), wait().wake);
+  waiter_.emplace(joint_acquire_.lock_request(), wait().wake);
   return pause_for({});
 }
 
 SingleAcquire::Step SingleAcquire::pause_for(Clock::duration time) {
   poll_at_ = Clock::now() + time;
   if (waiter_) waiter_->poll_after(time);
-  if (waiter_ && !waiter_->leads()) at_homes_.give_up_first_home();  // it sleeps until its turn
+  if (waiter_ && !waiter_->leads())
+    joint_acquire_.give_up_first_home();  // it sleeps until its turn
   return Step::wait;
 }
 
@@ -303,7 +305,7 @@ bool SingleAcquire::is_too_late_for_loop() const {
 // Errors
 
 SingleAcquire::Step SingleAcquire::handle(const Error& error) {
-  at_homes_.give_up_first_home();
+  joint_acquire_.give_up_first_home();
   if (is_a<SlotsDiffer>(error) || is_a<WouldDeadlock>(error))
     notify_given_up(GiveUp::refused, error.what());
   const bool is_of_server = is_a<Unavailable>(error) || is_a<ServerError>(error);
@@ -314,7 +316,7 @@ SingleAcquire::Step SingleAcquire::handle(const Error& error) {
   Event event;
   event.kind = lists_differ ? EventKind::servers_differ : EventKind::unavailable;
   event.detail = error.what();
-  if (!outage_ || !spec().retries(error)) lock_at().notify(event);
+  if (!outage_ || !spec().retries(error)) routed_lock().notify(event);
   if (spec().retries(error)) return retry_later(error);
 
   // OnUnavailable::proceed is for outages, not for a wrong configuration.
@@ -324,7 +326,7 @@ SingleAcquire::Step SingleAcquire::handle(const Error& error) {
   }
 
   if (defer_outcome()) return Step::done;
-  warn_of_unlocked_run(lock_at(), error);
+  warn_of_unlocked_run(routed_lock(), error);
   proceed_unlocked(error.what());
   return Step::done;
 }
@@ -336,7 +338,8 @@ SingleAcquire::Step SingleAcquire::retry_later(const Error& error) {
   outage_ = std::current_exception();
   wait().has_waited_for_server = true;
 
-  entry_ = at_homes_.is_queued() ? QueueEntryIs::kept_over_outage : QueueEntryIs::for_the_process;
+  entry_ =
+      joint_acquire_.is_queued() ? QueueEntryIs::kept_over_outage : QueueEntryIs::for_the_process;
   if (const auto unused = leave_local_queue())
     schedule_removal(unused->lock, unused->acquisition_id, WasStored::yes);
 
@@ -349,9 +352,9 @@ SingleAcquire::Step SingleAcquire::retry_later(const Error& error) {
 // Giving up
 
 void SingleAcquire::end_as_cancelled() {
-  at_homes_.give_up_first_home();
+  joint_acquire_.give_up_first_home();
   notify_given_up(GiveUp::cancelled);
-  raise_cancelled(lock_at());
+  raise_cancelled(routed_lock());
 }
 
 void SingleAcquire::end_as_timed_out() {
@@ -359,29 +362,29 @@ void SingleAcquire::end_as_timed_out() {
     notify_given_up(GiveUp::unavailable);
     std::rethrow_exception(outage_);
   }
-  at_homes_.give_up_first_home();
-  at_homes_.shorten_unconfirmed_grants();
+  joint_acquire_.give_up_first_home();
+  joint_acquire_.shorten_unconfirmed_grants();
   notify_given_up(GiveUp::timed_out);
 }
 
 SingleAcquire::~SingleAcquire() {
   (void)notice_fork();
   if (outage_) SingleAcquire::abandon();
-  at_homes_.give_up_first_home();
+  joint_acquire_.give_up_first_home();
   if (const auto queue_entry = leave_local_queue()) remove_queue_entry(*queue_entry);
 }
 
 void SingleAcquire::abandon() noexcept {
   (void)notice_fork();
-  at_homes_.give_up_first_home();
+  joint_acquire_.give_up_first_home();
   if (const auto queue_entry = leave_local_queue()) {
     schedule_removal(queue_entry->lock, queue_entry->acquisition_id, WasStored::yes);
   }
-  at_homes_.dequeue_async();
+  joint_acquire_.dequeue_async();
 }
 
 void SingleAcquire::forget_parent() noexcept {
-  at_homes_.forget();
+  joint_acquire_.forget();
   waiter_.reset();
   is_redirected_ = false;
 }
@@ -391,7 +394,7 @@ std::optional<QueueEntry> SingleAcquire::leave_local_queue() noexcept {
 
   using Outcome = LocalQueue::Waiter::Outcome;
   const bool leaves_entry = entry_ == QueueEntryIs::for_the_process;
-  auto left = waiter_->dequeue(leaves_entry ? at_homes_.detach_queue_entry() : std::nullopt,
+  auto left = waiter_->dequeue(leaves_entry ? joint_acquire_.detach_queue_entry() : std::nullopt,
                                result().is_locked() ? Outcome::acquired : Outcome::gave_up);
   waiter_.reset();
 
@@ -404,14 +407,14 @@ std::optional<QueueEntry> SingleAcquire::leave_local_queue() noexcept {
 Contender* SingleAcquire::contender_to_prefetch() {
   if (spec().reenters() && ReentryTable::instance().has(spec(), owner_)) return nullptr;
   // Others share the lock, so the first step joins them by a word. An `add` in advance would fail.
-  if (spec().stats.had_room_for(lock_at().item_hash(), spec().capacity)) return nullptr;
+  if (spec().stats.had_room_for(routed_lock().item_hash(), spec().capacity)) return nullptr;
   if (uses_local_queue() && should_join_local_queue(spec(), wait())) return nullptr;
-  return &at_homes_.contender();
+  return &joint_acquire_.contender();
 }
 
 Contender* SingleAcquire::prefetched_contender() noexcept {
   (void)notice_fork();
-  return at_homes_.has_prefetched_response() ? &at_homes_.contender() : nullptr;
+  return joint_acquire_.has_prefetched_response() ? &joint_acquire_.contender() : nullptr;
 }
 
 }  // namespace memcachedlock::detail

@@ -135,8 +135,8 @@ Diagnosis diagnose(const MemcachedClient& client, const ServerAddress& address, 
     try {
       detail::Cluster& cluster = detail::Cluster::of(client);
       cluster.check(server, metadata, unused);
-      detail::check_addresses(cluster.lists(), server, unused);
-      detail::check_one_server(cluster.lists(), server, unused);
+      detail::check_addresses(cluster.membership_tracker(), server, unused);
+      detail::check_one_server(cluster.membership_tracker(), server, unused);
     } catch (const ServerError& error) {
       result.differs = error.what();
     }

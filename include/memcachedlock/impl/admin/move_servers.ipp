@@ -11,7 +11,7 @@
 #include "../cluster/cluster.hpp"
 #include "../platform/clock.hpp"
 #include "../platform/mutex.hpp"
-#include "fleet.hpp"
+#include "cluster_view.hpp"
 #include "memcachedlock/error.hpp"
 #include "move_state.hpp"
 #include "move_steps.hpp"
@@ -29,8 +29,11 @@ using std::chrono::milliseconds;
 /// now. So a move continues an earlier one, and repeats what a server has lost with its memory.
 class Move {
  public:
-  Move(detail::CurrentLists& lists, std::string_view to, const MoveOptions& options)
-      : lists_(lists), options_(options), to_(lists.known().routing(to)) {}
+  Move(detail::MembershipTracker& membership_tracker, std::string_view to,
+       const MoveOptions& options)
+      : membership_tracker_(membership_tracker),
+        options_(options),
+        to_(membership_tracker.known().routing(to)) {}
 
   Moved run() {
     if (options_.wait && options_.wait->count() < 0) {
@@ -47,10 +50,12 @@ class Move {
   /// Returns nothing if the servers must be read again.
   std::optional<Moved> run_round() {
     detail::throw_if_stopped(options_.stop);
-    detail::Fleet fleet(lists_, {&lists_.configured(), &to_}, options_.gone);
-    const MoveState state = detail::examine_move(lists_, fleet, to_, options_.gone);
-    detail::MoveSteps steps(fleet, state, to_, options_.stop);
-    const milliseconds restart_window = lists_.options().restart_window;
+    detail::ClusterView cluster_view(membership_tracker_, {&membership_tracker_.configured(), &to_},
+                                     options_.gone);
+    const MoveState state =
+        detail::examine_move(membership_tracker_, cluster_view, to_, options_.gone);
+    detail::MoveSteps steps(cluster_view, state, to_, options_.stop);
+    const milliseconds restart_window = membership_tracker_.options().restart_window;
     from_ = state.from;
     switch (state.next) {
       case MoveState::Next::nothing:
@@ -62,7 +67,7 @@ class Move {
           return {};
         }
         report(MoveProgress::Step::begin);
-        give_first_list(fleet, to_, lists_.options());
+        give_first_list(cluster_view, to_, membership_tracker_.options());
         return Moved::moved;
       case MoveState::Next::go_back:
         // The server that has lost its memory may have been the only one where the other list was
@@ -113,7 +118,7 @@ class Move {
     }
   }
 
-  detail::CurrentLists& lists_;
+  detail::MembershipTracker& membership_tracker_;
   const MoveOptions& options_;
   const Routing& to_;
   const Routing* from_ = nullptr;
@@ -124,14 +129,14 @@ class Move {
 }  // namespace
 
 Moved move_servers(const MemcachedClient& client, std::string_view to, const MoveOptions& options) {
-  return Move(detail::Cluster::of(client).lists(), to, options).run();
+  return Move(detail::Cluster::of(client).membership_tracker(), to, options).run();
 }
 
 std::vector<ServerState> show_servers(const MemcachedClient& client) {
-  detail::CurrentLists& lists = detail::Cluster::of(client).lists();
-  const detail::Fleet fleet(lists, {&lists.configured()});
+  detail::MembershipTracker& membership_tracker = detail::Cluster::of(client).membership_tracker();
+  const detail::ClusterView cluster_view(membership_tracker, {&membership_tracker.configured()});
   std::vector<ServerState> result;
-  for (const detail::FleetServer& one : fleet.all()) {
+  for (const detail::ServerView& one : cluster_view.all()) {
     ServerState& state = result.emplace_back();
     state.server = one.server->name();
     state.trouble = one.error;

@@ -5,9 +5,9 @@
 #include <cstdint>
 #include <vector>
 
-#include "../cluster/current_lists.hpp"
+#include "../cluster/membership_tracker.hpp"
 #include "../cluster/routing.hpp"
-#include "fleet.hpp"
+#include "cluster_view.hpp"
 #include "memcachedlock/servers.hpp"
 
 namespace memcachedlock::detail {
@@ -33,7 +33,7 @@ struct MoveState {
 /// Returns the state of the move to `to`. Changes no server item. Throws ServerError with all
 /// problems of the servers at once. If the only problem is that some do not answer, throws
 /// Unavailable.
-MoveState examine_move(CurrentLists& lists, const Fleet& fleet, const Routing& to,
-                       const std::vector<ServerAddress>& gone);
+MoveState examine_move(MembershipTracker& membership_tracker, const ClusterView& cluster_view,
+                       const Routing& to, const std::vector<ServerAddress>& gone);
 
 }  // namespace memcachedlock::detail

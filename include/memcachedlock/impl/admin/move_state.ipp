@@ -42,7 +42,7 @@ void refuse_if_any(const Problems& problems) {
 
 /// Whether the server runs without compare-and-swap. A move must know that before its first write,
 /// or clients would be sent to a server that can't lock.
-bool lacks_cas(const FleetServer& one) {
+bool lacks_cas(const ServerView& one) {
   // Without compare-and-swap, every item has the CAS id 0. Don't ask for the settings here, because
   // a refusal closes the connection, and the move could then not use the CAS id that it has read.
   if (one.versioned) return one.versioned->cas.id == 0;
@@ -62,8 +62,8 @@ bool lacks_cas(const FleetServer& one) {
 }
 
 /// Adds to `problems` why a server can't take part in a move.
-void check(CurrentLists& lists, const Fleet& fleet, const FleetServer& one, const Routing& to,
-           Problems& problems) {
+void check(MembershipTracker& membership_tracker, const ClusterView& cluster_view,
+           const ServerView& one, const Routing& to, Problems& problems) {
   if (one.gone) return;
   if (!one.error.empty()) {
     problems.push_back(one.error);
@@ -74,13 +74,13 @@ void check(CurrentLists& lists, const Fleet& fleet, const FleetServer& one, cons
     if (lacks_cas(one)) {
       problems.push_back(fmt::format("{} runs without compare-and-swap (-C)", one.server->name()));
     }
-    check_addresses(lists, *one.server, no_key());
+    check_addresses(membership_tracker, *one.server, no_key());
   } catch (const Error& error) {
     problems.emplace_back(error.what());
   }
 
   // An item marks only one name of its server, so clients would refuse the other.
-  for (const FleetServer& other : fleet.all()) {
+  for (const ServerView& other : cluster_view.all()) {
     if (&other == &one) break;
     const bool are_both_listed = has_server(to, *one.server) && has_server(to, *other.server);
     if (are_both_listed && is_same_server(one, other)) {
@@ -90,19 +90,21 @@ void check(CurrentLists& lists, const Fleet& fleet, const FleetServer& one, cons
   }
 }
 
-void check_all(CurrentLists& lists, const Fleet& fleet, const Routing& to) {
+void check_all(MembershipTracker& membership_tracker, const ClusterView& cluster_view,
+               const Routing& to) {
   Problems problems;
-  for (const FleetServer& one : fleet.all()) check(lists, fleet, one, to, problems);
+  for (const ServerView& one : cluster_view.all())
+    check(membership_tracker, cluster_view, one, to, problems);
 
   // A caller may try again after Unavailable, but must change something after a ServerError.
-  const auto unresponsive = std::ranges::count_if(fleet.all(), &FleetServer::is_unresponsive);
+  const auto unresponsive = std::ranges::count_if(cluster_view.all(), &ServerView::is_unresponsive);
   const bool is_only_an_outage = problems.size() == static_cast<std::size_t>(unresponsive);
   if (!problems.empty() && is_only_an_outage) throw Unavailable(refusal(problems));
   refuse_if_any(problems);
 }
 
 /// Adds what one server shows of fencing tokens, the longest lease, and lost memory.
-void add_figures(MoveState& state, const FleetServer& one, const Routing& to) {
+void add_figures(MoveState& state, const ServerView& one, const Routing& to) {
   const ServerMetadata* const metadata = one.metadata();
   const bool is_of_new = has_server(to, *one.server);
   if (metadata == nullptr) {
@@ -116,9 +118,9 @@ void add_figures(MoveState& state, const FleetServer& one, const Routing& to) {
 
   // An item that is made anew during the move is unconfirmed at first. Its number is above the
   // floor, and is then shared, so any server may show the loss.
-  const bool is_remade =
+  const bool is_recreated =
       !metadata->confirmed || (metadata->next && metadata->fencing_epoch > metadata->floor);
-  state.has_lost_memory = state.has_lost_memory || (is_of_new && is_remade);
+  state.has_lost_memory = state.has_lost_memory || (is_of_new && is_recreated);
 }
 
 /// Which lists the items of all servers have.
@@ -134,10 +136,11 @@ struct Census {
 };
 
 /// Throws ServerError if the servers disagree about the list that is moved from.
-Census take_census(CurrentLists& lists, const Fleet& fleet, const Routing& to) {
+Census take_census(MembershipTracker& membership_tracker, const ClusterView& cluster_view,
+                   const Routing& to) {
   Census census;
   Problems problems;
-  for (const FleetServer& one : fleet.all()) {
+  for (const ServerView& one : cluster_view.all()) {
     const ServerMetadata* const metadata = one.metadata();
     const bool is_of_new = has_server(to, *one.server);
 
@@ -168,7 +171,7 @@ Census take_census(CurrentLists& lists, const Fleet& fleet, const Routing& to) {
     census.any_old = census.any_old || !metadata->next;
     if (metadata->next && metadata->list.text == to.text()) {
       census.any_to_go_back = true;
-      census.from = &lists.known().routing(metadata->next->text);
+      census.from = &membership_tracker.known().routing(metadata->next->text);
       continue;
     }
 
@@ -182,7 +185,7 @@ Census take_census(CurrentLists& lists, const Fleet& fleet, const Routing& to) {
     }
 
     // Clients of two old lists would have no record in common.
-    const Routing& from = lists.known().routing(metadata->list.text);
+    const Routing& from = membership_tracker.known().routing(metadata->list.text);
     if (census.from != nullptr && census.from != &from) {
       problems.push_back(fmt::format("{} uses the server list \"{}\", but other servers use \"{}\"",
                                      one.server->name(), from.text(), census.from->text()));
@@ -195,12 +198,12 @@ Census take_census(CurrentLists& lists, const Fleet& fleet, const Routing& to) {
 
 /// Refuses to undo a move if the list to which it leads is already in force alone somewhere. A
 /// client may hold a key at its new home alone, and the old list would grant it again.
-void check_way_back(const Fleet& fleet, const Census& census) {
+void check_way_back(const ClusterView& cluster_view, const Census& census) {
   assert(census.from != nullptr);
   const Routing& from = *census.from;
   const bool has_ended =
       census.left_out_of.contains(from.text()) ||
-      std::any_of(fleet.all().begin(), fleet.all().end(), [&](const FleetServer& one) {
+      std::any_of(cluster_view.all().begin(), cluster_view.all().end(), [&](const ServerView& one) {
         return one.has_only(from) && one.metadata()->confirmed;
       });
   if (!has_ended) return;
@@ -212,11 +215,11 @@ void check_way_back(const Fleet& fleet, const Census& census) {
 
 /// A server that is dead for good must be of the old list, and not of the new one. The move writes
 /// nothing to it, so the keys of such a server in the new list could never be locked.
-void check_gone(const CurrentLists& lists, const std::vector<ServerAddress>& gone,
+void check_gone(const MembershipTracker& membership_tracker, const std::vector<ServerAddress>& gone,
                 const Routing* from, const Routing& to) {
   Problems problems;
   for (const ServerAddress& address : gone) {
-    const Server* const server = lists.known().find_server(address);
+    const Server* const server = membership_tracker.known().find_server(address);
     const bool is_of_old = server != nullptr && (from == nullptr || has_server(*from, *server));
     if (!is_of_old || has_server(to, *server)) {
       problems.push_back(fmt::format(
@@ -252,22 +255,22 @@ MoveState::Next next_step(const Census& census, const Routing& to) {
 
 }  // namespace
 
-MoveState examine_move(CurrentLists& lists, const Fleet& fleet, const Routing& to,
-                       const std::vector<ServerAddress>& gone) {
-  check_all(lists, fleet, to);
+MoveState examine_move(MembershipTracker& membership_tracker, const ClusterView& cluster_view,
+                       const Routing& to, const std::vector<ServerAddress>& gone) {
+  check_all(membership_tracker, cluster_view, to);
 
   MoveState state;
-  for (const FleetServer& one : fleet.all()) add_figures(state, one, to);
-  const Census census = take_census(lists, fleet, to);
+  for (const ServerView& one : cluster_view.all()) add_figures(state, one, to);
+  const Census census = take_census(membership_tracker, cluster_view, to);
   state.from = census.from;
 
   if (census.any_to_go_back) {
-    check_way_back(fleet, census);
+    check_way_back(cluster_view, census);
     state.next = MoveState::Next::go_back;
     return state;
   }
 
-  check_gone(lists, gone, state.from, to);
+  check_gone(membership_tracker, gone, state.from, to);
   state.next = next_step(census, to);
   return state;
 }

@@ -8,7 +8,7 @@
 #include <vector>
 
 #include "../cluster/routing.hpp"
-#include "fleet.hpp"
+#include "cluster_view.hpp"
 #include "memcachedlock/client_options.hpp"
 #include "move_state.hpp"
 
@@ -22,8 +22,9 @@ void throw_if_stopped(const std::stop_token& stop);
 /// false, and the caller reads all servers again. PROTOCOL.md describes the steps.
 class MoveSteps {
  public:
-  /// `fleet` and `to` must outlive this object.
-  MoveSteps(Fleet& fleet, const MoveState& state, const Routing& to, std::stop_token stop);
+  /// `cluster_view` and `to` must outlive this object.
+  MoveSteps(ClusterView& cluster_view, const MoveState& state, const Routing& to,
+            std::stop_token stop);
 
   /// Writes both lists to all of their servers.
   bool begin();
@@ -39,19 +40,19 @@ class MoveSteps {
   [[nodiscard]] std::chrono::milliseconds longest_lease() const noexcept { return longest_lease_; }
 
  private:
-  [[nodiscard]] std::vector<FleetServer*> in_order(const Routing* old) const;
-  [[nodiscard]] std::uint64_t floor_above(const std::vector<FleetServer*>& all) const;
-  [[nodiscard]] bool raise_fencing_epochs(const std::vector<FleetServer*>& all,
+  [[nodiscard]] std::vector<ServerView*> in_order(const Routing* old) const;
+  [[nodiscard]] std::uint64_t floor_above(const std::vector<ServerView*>& all) const;
+  [[nodiscard]] bool raise_fencing_epochs(const std::vector<ServerView*>& all,
                                           std::uint64_t fencing_epoch) const;
-  void share_highest_fencing_epoch(const std::vector<FleetServer*>& all) const;
-  [[nodiscard]] bool write_both(const std::vector<FleetServer*>& all) const;
-  [[nodiscard]] bool has_needless_guard(const std::vector<FleetServer*>& all) const;
-  [[nodiscard]] bool has_both(const FleetServer& one) const;
-  void write_new(FleetServer& one, std::uint64_t least_fencing_epoch) const;
-  [[nodiscard]] ServerMetadata metadata_of(const FleetServer& one, const ClockReading& reading,
+  void share_highest_fencing_epoch(const std::vector<ServerView*>& all) const;
+  [[nodiscard]] bool write_both(const std::vector<ServerView*>& all) const;
+  [[nodiscard]] bool has_needless_guard(const std::vector<ServerView*>& all) const;
+  [[nodiscard]] bool has_both(const ServerView& one) const;
+  void write_new(ServerView& one, std::uint64_t least_fencing_epoch) const;
+  [[nodiscard]] ServerMetadata metadata_of(const ServerView& one, const ClockReading& reading,
                                            std::int64_t created_at) const;
 
-  Fleet& fleet_;
+  ClusterView& cluster_view_;
   const Routing* const from_;
   const Routing& to_;
   const std::stop_token stop_;
@@ -62,6 +63,6 @@ class MoveSteps {
 
 /// Makes the new list the first one, if no server has a confirmed list. Throws Unavailable if
 /// another client writes meanwhile.
-void give_first_list(Fleet& fleet, const Routing& to, const ClientOptions& options);
+void give_first_list(ClusterView& cluster_view, const Routing& to, const ClientOptions& options);
 
 }  // namespace memcachedlock::detail

@@ -22,7 +22,7 @@
 
 #include "../base/parallel.hpp"
 #include "../cluster/bootstrap.hpp"
-#include "../cluster/current_lists.hpp"
+#include "../cluster/membership_tracker.hpp"
 #include "../server/metadata_store.hpp"
 #include "memcachedlock/error.hpp"
 
@@ -32,16 +32,16 @@ namespace {
 
 using std::chrono::milliseconds;
 
-milliseconds longest_lease_of(const std::vector<FleetServer*>& all) {
+milliseconds longest_lease_of(const std::vector<ServerView*>& all) {
   milliseconds longest{1};
-  for (const FleetServer* one : all) {
+  for (const ServerView* one : all) {
     if (one->metadata() != nullptr) longest = std::max(longest, one->metadata()->max_lease);
   }
   return longest;
 }
 
 /// Returns ServerMetadata::floor if a move has begun there, otherwise 0.
-std::uint64_t floor_of(const FleetServer* one) {
+std::uint64_t floor_of(const ServerView* one) {
   return one->metadata() != nullptr && one->metadata()->next ? one->metadata()->floor : 0;
 }
 
@@ -53,8 +53,9 @@ void throw_if_stopped(const std::stop_token& stop) {
   }
 }
 
-MoveSteps::MoveSteps(Fleet& fleet, const MoveState& state, const Routing& to, std::stop_token stop)
-    : fleet_(fleet),
+MoveSteps::MoveSteps(ClusterView& cluster_view, const MoveState& state, const Routing& to,
+                     std::stop_token stop)
+    : cluster_view_(cluster_view),
       from_(state.from),
       to_(to),
       stop_(std::move(stop)),
@@ -63,7 +64,7 @@ MoveSteps::MoveSteps(Fleet& fleet, const MoveState& state, const Routing& to, st
 
 bool MoveSteps::begin() {
   assert(from_ != nullptr);
-  const std::vector<FleetServer*> all = in_order(from_);
+  const std::vector<ServerView*> all = in_order(from_);
   longest_lease_ = longest_lease_of(all);
   floor_ = floor_above(all);
 
@@ -82,7 +83,7 @@ bool MoveSteps::begin() {
     if (has_needless_guard(all)) return false;  // the next round removes it
   }
 
-  for (const FleetServer* one : all) begun_[one->server] = one->metadata()->id;
+  for (const ServerView* one : all) begun_[one->server] = one->metadata()->id;
   longest_lease_ = longest_lease_of(all);
   share_highest_fencing_epoch(all);
   return true;
@@ -92,8 +93,8 @@ bool MoveSteps::begin() {
 /// lease that still runs. So even an item with both lists must have kept its id.
 bool MoveSteps::is_begun() {
   assert(!begun_.empty());
-  read_at_once(fleet_.all());
-  for (const FleetServer& one : fleet_.all()) {
+  read_at_once(cluster_view_.all());
+  for (const ServerView& one : cluster_view_.all()) {
     const auto known = begun_.find(one.server);
     if (known == begun_.end()) continue;
     if (!one.error.empty()) throw Unavailable(one.error, {}, one.server->name());
@@ -106,11 +107,11 @@ bool MoveSteps::is_begun() {
 /// If this mover has skipped begin(), `floor_` is the highest number or floor of any server, which
 /// covers the floor of the earlier mover.
 bool MoveSteps::finish() {
-  const auto is_there = [&](const FleetServer& one) {
+  const auto is_there = [&](const ServerView& one) {
     return one.has_only(to_) && one.metadata()->confirmed;
   };
-  const std::vector<FleetServer*> all = in_order(from_);
-  for (FleetServer* one : all) {
+  const std::vector<ServerView*> all = in_order(from_);
+  for (ServerView* one : all) {
     throw_if_stopped(stop_);
     if (is_there(*one)) continue;
     write_new(*one, floor_);
@@ -121,8 +122,8 @@ bool MoveSteps::finish() {
 }
 
 bool MoveSteps::go_back() {
-  const std::vector<FleetServer*> all = in_order(&to_);
-  for (FleetServer* one : all) {
+  const std::vector<ServerView*> all = in_order(&to_);
+  for (ServerView* one : all) {
     throw_if_stopped(stop_);
     const bool is_unused = one->metadata() == nullptr && !has_server(to_, *one->server);
     if (one->has_only(to_) || is_unused) continue;
@@ -141,35 +142,35 @@ bool MoveSteps::go_back() {
 /// Returns the servers to write to, each once: first those of the list `old`, by name. Because of
 /// this order, one of two concurrent moves is refused before it has written anything, even if one
 /// leads back.
-std::vector<FleetServer*> MoveSteps::in_order(const Routing* old) const {
-  const auto is_in = [](const Routing* list, const FleetServer& one) {
+std::vector<ServerView*> MoveSteps::in_order(const Routing* old) const {
+  const auto is_in = [](const Routing* list, const ServerView& one) {
     return list != nullptr && has_server(*list, *one.server);
   };
-  std::vector<FleetServer*> all;
-  for (FleetServer& one : fleet_.all()) {
+  std::vector<ServerView*> all;
+  for (ServerView& one : cluster_view_.all()) {
     if (!one.gone && (is_in(&to_, one) || is_in(from_, one))) all.push_back(&one);
   }
 
-  std::sort(all.begin(), all.end(), [&](const FleetServer* one, const FleetServer* other) {
+  std::sort(all.begin(), all.end(), [&](const ServerView* one, const ServerView* other) {
     const bool is_old = is_in(old, *one);
     if (is_old != is_in(old, *other)) return is_old;
     return one->server->name() < other->server->name();
   });
 
   // A server may be in the lists under several names.
-  std::vector<FleetServer*> result;
-  for (FleetServer* one : all) {
+  std::vector<ServerView*> result;
+  for (ServerView* one : all) {
     const bool is_known = std::ranges::any_of(
-        result, [&](const FleetServer* other) { return is_same_server(*one, *other); });
+        result, [&](const ServerView* other) { return is_same_server(*one, *other); });
     if (!is_known) result.push_back(one);
   }
   return result;
 }
 
 /// Returns a number above the epochs of all fencing tokens so far.
-std::uint64_t MoveSteps::floor_above(const std::vector<FleetServer*>& all) const {
+std::uint64_t MoveSteps::floor_above(const std::vector<ServerView*>& all) const {
   std::uint64_t highest = 0;
-  for (const FleetServer* one : all) {
+  for (const ServerView* one : all) {
     if (one->metadata() != nullptr)
       highest = std::max({highest, one->metadata()->fencing_epoch, one->metadata()->floor});
   }
@@ -178,8 +179,8 @@ std::uint64_t MoveSteps::floor_above(const std::vector<FleetServer*>& all) const
   // than the time of the server's clock.
   constexpr std::chrono::seconds clocks_apart{10};
   constexpr std::chrono::seconds this_second{1};
-  const bool any_gone = std::ranges::any_of(fleet_.all(), &FleetServer::gone);
-  for (const FleetServer* one : all) {
+  const bool any_gone = std::ranges::any_of(cluster_view_.all(), &ServerView::gone);
+  for (const ServerView* one : all) {
     const bool is_lost = one->metadata() == nullptr && has_server(*from_, *one->server);
     if (!any_gone && !is_lost) continue;
     const auto read = [&](Connection& connection) {
@@ -194,9 +195,9 @@ std::uint64_t MoveSteps::floor_above(const std::vector<FleetServer*>& all) const
 
 /// Raises the numbers of all servers, because a client that makes a lost item anew derives its
 /// number from the others. False if another client has written meanwhile.
-bool MoveSteps::raise_fencing_epochs(const std::vector<FleetServer*>& all,
+bool MoveSteps::raise_fencing_epochs(const std::vector<ServerView*>& all,
                                      std::uint64_t fencing_epoch) const {
-  for (FleetServer* one : all) {
+  for (ServerView* one : all) {
     if (one->metadata() == nullptr || one->metadata()->fencing_epoch >= fencing_epoch) continue;
     throw_if_stopped(stop_);
     ServerMetadata metadata = *one->metadata();
@@ -209,9 +210,9 @@ bool MoveSteps::raise_fencing_epochs(const std::vector<FleetServer*>& all,
 
 /// An item that this mover has made anew has a number above the floor. The other servers must
 /// remember that number, as the item may be lost again.
-void MoveSteps::share_highest_fencing_epoch(const std::vector<FleetServer*>& all) const {
+void MoveSteps::share_highest_fencing_epoch(const std::vector<ServerView*>& all) const {
   std::uint64_t highest = 0;
-  for (const FleetServer* one : all) {
+  for (const ServerView* one : all) {
     if (one->metadata() != nullptr) highest = std::max(highest, one->metadata()->fencing_epoch);
   }
 
@@ -223,11 +224,11 @@ void MoveSteps::share_highest_fencing_epoch(const std::vector<FleetServer*>& all
 
 /// Writes both lists to all servers. False if another client has written meanwhile, or if two
 /// addresses turn out to be one server.
-bool MoveSteps::write_both(const std::vector<FleetServer*>& all) const {
-  const bool has_begun = std::any_of(all.begin(), all.end(),
-                                     [](const FleetServer* one) { return floor_of(one) != 0; });
+bool MoveSteps::write_both(const std::vector<ServerView*>& all) const {
+  const bool has_begun =
+      std::any_of(all.begin(), all.end(), [](const ServerView* one) { return floor_of(one) != 0; });
   for (auto at = all.begin(); at != all.end(); ++at) {
-    FleetServer& one = **at;
+    ServerView& one = **at;
     throw_if_stopped(stop_);
 
     const bool is_added = !has_server(*from_, *one.server);
@@ -243,8 +244,8 @@ bool MoveSteps::write_both(const std::vector<FleetServer*>& all) const {
       if (needs_no_guard)
         metadata.created_at = 0;  // opens it for clients that knew no earlier epoch
       metadata.confirmed = true;
-      metadata.list = fleet_.with_self(*from_, one);
-      metadata.next = fleet_.with_self(to_, one);
+      metadata.list = cluster_view_.with_self(*from_, one);
+      metadata.next = cluster_view_.with_self(to_, one);
       metadata.floor = floor_;
       return std::optional(metadata);
     });
@@ -252,7 +253,7 @@ bool MoveSteps::write_both(const std::vector<FleetServer*>& all) const {
 
     // Two names of one server show only once it has an item. Its marks must then be written again.
     if (std::any_of(all.begin(), at,
-                    [&](const FleetServer* other) { return is_same_server(*other, one); })) {
+                    [&](const ServerView* other) { return is_same_server(*other, one); })) {
       return false;
     }
   }
@@ -261,14 +262,14 @@ bool MoveSteps::write_both(const std::vector<FleetServer*>& all) const {
 
 /// Whether a server that the move adds has a restart guard. A client may have made its item before
 /// the mover did, as after a restart.
-bool MoveSteps::has_needless_guard(const std::vector<FleetServer*>& all) const {
-  return std::any_of(all.begin(), all.end(), [&](const FleetServer* one) {
+bool MoveSteps::has_needless_guard(const std::vector<ServerView*>& all) const {
+  return std::any_of(all.begin(), all.end(), [&](const ServerView* one) {
     return !has_server(*from_, *one->server) && one->metadata()->created_at != 0;
   });
 }
 
 /// Whether the server has what begin() gives to all.
-bool MoveSteps::has_both(const FleetServer& one) const {
+bool MoveSteps::has_both(const ServerView& one) const {
   const ServerMetadata* const metadata = one.metadata();
   return metadata != nullptr && metadata->next && metadata->floor == floor_ &&
          metadata->next->text == to_.text() && metadata->list.text == from_->text();
@@ -276,13 +277,13 @@ bool MoveSteps::has_both(const FleetServer& one) const {
 
 /// Writes the new list alone, with a number for fencing tokens that is not below
 /// `least_fencing_epoch`.
-void MoveSteps::write_new(FleetServer& one, std::uint64_t least_fencing_epoch) const {
+void MoveSteps::write_new(ServerView& one, std::uint64_t least_fencing_epoch) const {
   one.write([&](const ClockReading& reading, std::int64_t created_at) {
     ServerMetadata metadata = metadata_of(one, reading, created_at);
     metadata.fencing_epoch =
         std::max({metadata.fencing_epoch, metadata.floor, least_fencing_epoch});
     metadata.confirmed = true;
-    metadata.list = fleet_.with_self(to_, one);
+    metadata.list = cluster_view_.with_self(to_, one);
     metadata.next.reset();
     metadata.floor = 0;
     return std::optional(metadata);
@@ -290,23 +291,23 @@ void MoveSteps::write_new(FleetServer& one, std::uint64_t least_fencing_epoch) c
 }
 
 /// Returns the item that was read, or a new one if the server has none.
-ServerMetadata MoveSteps::metadata_of(const FleetServer& one, const ClockReading& reading,
+ServerMetadata MoveSteps::metadata_of(const ServerView& one, const ClockReading& reading,
                                       std::int64_t created_at) const {
   if (one.metadata() != nullptr) return *one.metadata();
   return one.server->restart_tracker().make_metadata(longest_lease_, reading, created_at, floor_);
 }
 
-void give_first_list(Fleet& fleet, const Routing& to, const ClientOptions& options) {
+void give_first_list(ClusterView& cluster_view, const Routing& to, const ClientOptions& options) {
   // Servers of other lists get it too, because a client may be about to confirm its first list
   // there.
-  for (FleetServer& one : fleet.all()) {
+  for (ServerView& one : cluster_view.all()) {
     const auto is_unconfirmed = [&] {
       return one.metadata() != nullptr && !one.metadata()->confirmed;
     };
     if (!is_unconfirmed() || one.metadata()->list.text == to.text()) continue;
 
     ServerMetadata metadata = *one.metadata();
-    metadata.list = fleet.with_self(to, one);
+    metadata.list = cluster_view.with_self(to, one);
     one.write([&](const ClockReading&, std::int64_t) { return std::optional(metadata); });
     if (!is_unconfirmed() || one.metadata()->list.text != to.text()) {
       throw Unavailable(
@@ -318,7 +319,7 @@ void give_first_list(Fleet& fleet, const Routing& to, const ClientOptions& optio
 
   // The rest is what a first client does. That returns quietly if another client interferes, so the
   // items are checked.
-  CurrentLists fresh(to.text(), options);
+  MembershipTracker fresh(to.text(), options);
   bootstrap_metadata(fresh, *fresh.configured().servers().front(), no_key(), milliseconds(1));
   in_parallel_or_throw(fresh.configured().servers(), [&](Server* server) {
     const auto versioned = read_metadata(*server, {}).metadata;

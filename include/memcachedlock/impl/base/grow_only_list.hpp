@@ -5,7 +5,7 @@
 #include <list>
 #include <utility>
 
-#include "../platform/kept_over_fork.hpp"
+#include "../platform/atfork_mutex.hpp"
 
 namespace memcachedlock::detail {
 
@@ -18,7 +18,7 @@ class GrowOnlyList {
   /// The element that `matches`, or null.
   template <class Matches>
   [[nodiscard]] T* find(const Matches& matches) const {
-    const MutexLock lock(kept_over_fork);
+    const MutexLock lock(atfork_mutex);
     const auto found = std::find_if(all_.begin(), all_.end(), matches);
     return found != all_.end() ? &*found : nullptr;
   }
@@ -29,7 +29,7 @@ class GrowOnlyList {
     if (T* const known = find(matches)) return *known;
     std::list<T> fresh;
     fresh.emplace_back(std::forward<Arguments>(arguments)...);
-    const MutexLock lock(kept_over_fork);
+    const MutexLock lock(atfork_mutex);
     const auto found = std::find_if(all_.begin(), all_.end(), matches);
     if (found != all_.end()) return *found;  // another thread has added it
     all_.splice(all_.end(), fresh);
@@ -37,7 +37,7 @@ class GrowOnlyList {
   }
 
  private:
-  mutable std::list<T> all_ MCL_GUARDED_BY(kept_over_fork);
+  mutable std::list<T> all_ MCL_GUARDED_BY(atfork_mutex);
 };
 
 }  // namespace memcachedlock::detail

@@ -46,9 +46,9 @@ bool report_unwritten() noexcept {
   const unsigned count = lines != nullptr ? lines->exchange(0) : 0;
   if (count == 0) return true;
   std::array<char, 64> text{};
-  const auto made =
+  const auto formatted =
       fmt::format_to_n(text.data(), text.size(), "memcachedlock unwritten lines={}\n", count);
-  const bool written = write_line({text.data(), made.size}, std::chrono::milliseconds(0));
+  const bool written = write_line({text.data(), formatted.size}, std::chrono::milliseconds(0));
   if (!written) *lines += count;
   return written;
 }

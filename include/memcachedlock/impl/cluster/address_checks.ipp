@@ -22,11 +22,11 @@
 
 namespace memcachedlock::detail {
 
-void check_name(CurrentLists& lists, Server& server, const Key& key) {
+void check_name(MembershipTracker& membership_tracker, Server& server, const Key& key) {
   if (!has_name_moved(server)) return;
   const std::string before = server.incarnations()->last().address;
   server.disconnect();
-  lists.raise_differing(
+  membership_tracker.raise_differing(
       server, {},
       fmt::format(
           "{} now points to a different server, which other clients already use; this client has "
@@ -70,8 +70,9 @@ class Succession {
 };
 
 /// Throws ServersDiffer if the addresses lead to several servers.
-void compare_metadata(const std::vector<std::string>& addresses, CurrentLists& lists,
-                      Server& server, const Key& key, SharedFailure::Kind kind) {
+void compare_metadata(const std::vector<std::string>& addresses,
+                      MembershipTracker& membership_tracker, Server& server, const Key& key,
+                      SharedFailure::Kind kind) {
   if (addresses.size() < 2) return;
   Ids before;
   // The ids are trusted only if two rounds agree, because an item may be made or lost between two
@@ -82,11 +83,12 @@ void compare_metadata(const std::vector<std::string>& addresses, CurrentLists& l
         now.begin(), now.end(), [&](const auto& one) { return one.second != now.front().second; });
     if (other == now.end()) return;
     if (now == before) {
-      lists.raise_differing(server, {},
-                            fmt::format("{} points to two servers: {} and {}; use a name that "
-                                        "points to one server, or an IP address",
-                                        server.name(), now.front().first, other->first),
-                            key, kind);
+      membership_tracker.raise_differing(
+          server, {},
+          fmt::format("{} points to two servers: {} and {}; use a name that "
+                      "points to one server, or an IP address",
+                      server.name(), now.front().first, other->first),
+          key, kind);
     }
     before = now;
   }
@@ -127,31 +129,33 @@ bool has_lapsed(Server& server, VersionedMetadata versioned, const Key& key) {
 
 }  // namespace
 
-void check_addresses(CurrentLists& lists, Server& server, const Key& key) {
+void check_addresses(MembershipTracker& membership_tracker, Server& server, const Key& key) {
   if (server.address().is_unix_socket()) return;
   std::vector<std::string> addresses;
   try {
-    addresses = resolve_or_recall(server.address().host, lists.options().connect_timeout).addresses;
+    addresses =
+        resolve_or_recall(server.address().host, membership_tracker.options().connect_timeout)
+            .addresses;
   } catch (const Failure&) {  // it has never been resolved, so the next request says why
   }
-  compare_metadata(addresses, lists, server, key, SharedFailure::Kind::servers_differ);
+  compare_metadata(addresses, membership_tracker, server, key, SharedFailure::Kind::servers_differ);
 }
 
-void check_former_addresses(CurrentLists& lists, Server& server, const Key& key) {
+void check_former_addresses(MembershipTracker& membership_tracker, Server& server, const Key& key) {
   std::vector<std::string> addresses;
   for (const ServerIncarnation& incarnation : server.incarnations()->running())
     addresses.push_back(incarnation.address);
-  compare_metadata(addresses, lists, server, key, SharedFailure::Kind::replaced);
+  compare_metadata(addresses, membership_tracker, server, key, SharedFailure::Kind::replaced);
 }
 
 /// If a name has moved, the client has connections to the old address for a while. Two servers
 /// behind one address are a wrong configuration.
-void raise_earlier_generation(CurrentLists& lists, Server& server, const ServerMetadata& metadata,
-                              const Key& key) {
+void raise_earlier_generation(MembershipTracker& membership_tracker, Server& server,
+                              const ServerMetadata& metadata, const Key& key) {
   using Kind = SharedFailure::Kind;
   const bool has_moved = server.incarnations()->running().size() > 1;
   if (has_moved) server.disconnect(server.incarnations()->last().id);
-  lists.raise_differing(
+  membership_tracker.raise_differing(
       server, metadata.lists(),
       fmt::format("{} points to two servers alternately: an earlier server has reappeared with its "
                   "old epoch; a name must point to one server",
@@ -159,9 +163,9 @@ void raise_earlier_generation(CurrentLists& lists, Server& server, const ServerM
       key, has_moved ? Kind::replaced : Kind::servers_differ);
 }
 
-void check_one_server(CurrentLists& lists, Server& server, const Key& key) {
-  if (const auto nodes = nodes_of_cluster(server.address(), lists.options())) {
-    lists.raise_differing(
+void check_one_server(MembershipTracker& membership_tracker, Server& server, const Key& key) {
+  if (const auto nodes = nodes_of_cluster(server.address(), membership_tracker.options())) {
+    membership_tracker.raise_differing(
         server, *nodes,
         fmt::format("{} is the configuration endpoint of a managed cluster, which rotates among "
                     "the nodes: give all clients the list of nodes, {}",
@@ -180,7 +184,8 @@ void check_one_server(CurrentLists& lists, Server& server, const Key& key) {
     return all.size() >= most || (all.size() >= least && Clock::now() >= until);
   };
   while (!is_enough()) {
-    Server& one = *all.emplace_back(std::make_unique<Server>(server.address(), lists.options()));
+    Server& one =
+        *all.emplace_back(std::make_unique<Server>(server.address(), membership_tracker.options()));
     Snapshot snapshot;
     const auto began = Clock::now();
     try {
@@ -191,7 +196,7 @@ void check_one_server(CurrentLists& lists, Server& server, const Key& key) {
     }
     if (incarnations.comes_back(snapshot.incarnation) ||
         items.comes_back(id_of(snapshot.metadata))) {
-      lists.raise_differing(
+      membership_tracker.raise_differing(
           server, {},
           fmt::format("several memcached servers respond at {}, as they would behind a load "
                       "balancer: give all clients the list of individual server addresses",
@@ -201,8 +206,9 @@ void check_one_server(CurrentLists& lists, Server& server, const Key& key) {
   }
 }
 
-bool settle_names(CurrentLists& lists, const ServersDiffer& error, const Key& key) {
-  const Membership& now = lists.membership();
+bool settle_names(MembershipTracker& membership_tracker, const ServersDiffer& error,
+                  const Key& key) {
+  const Membership& now = membership_tracker.membership();
   if (now.next != nullptr || error.theirs() != error.ours()) return false;
   const std::vector<Server*>& servers = now.list->servers();
   if (std::ranges::none_of(servers, &Server::has_name)) return false;
@@ -225,7 +231,7 @@ bool settle_names(CurrentLists& lists, const ServersDiffer& error, const Key& ke
     metadata.fencing_epoch = std::min(highest + 2, ServerMetadata::max_fencing_epoch);
     (void)replace_metadata(*one.from, key.text(), metadata, one.metadata->cas);
   }
-  lists.disagreement().clear();
+  membership_tracker.disagreement().clear();
   return true;
 }
 

@@ -5,7 +5,7 @@
 #include <chrono>
 
 #include "../server/server.hpp"
-#include "current_lists.hpp"
+#include "membership_tracker.hpp"
 #include "memcachedlock/key.hpp"
 
 namespace memcachedlock::detail {
@@ -15,7 +15,7 @@ namespace memcachedlock::detail {
 /// interfere. So the caller reads the item again, and calls this again if it is not confirmed.
 ///
 /// Throws Unavailable if a server is needed that does not answer, ServersDiffer, ServerError.
-void bootstrap_metadata(CurrentLists& lists, Server& here, const Key& key,
+void bootstrap_metadata(MembershipTracker& membership_tracker, Server& here, const Key& key,
                         std::chrono::milliseconds lease);
 
 }  // namespace memcachedlock::detail

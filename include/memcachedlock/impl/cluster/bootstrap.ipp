@@ -77,8 +77,8 @@ std::vector<PeerResponse> ask_for_list(std::vector<Server*> servers, const Key& 
 /// Reads the items of the other servers of `asked`, except those in `unresponsive`, and adds those
 /// that do not answer. `id` is that of the item of `here`, which shows by what other names the
 /// lists know it. It is 0 while the server may have no item.
-Survey query_others(CurrentLists& lists, Membership asked, const Server& here, std::uint64_t id,
-                    const Key& key, std::vector<const Server*>& unresponsive) {
+Survey query_others(MembershipTracker& membership_tracker, Membership asked, const Server& here,
+                    std::uint64_t id, const Key& key, std::vector<const Server*>& unresponsive) {
   Survey survey;
   std::vector<Server*> others = other_servers(asked, &here);
   std::erase_if(others, [&](const Server* other) {
@@ -103,12 +103,12 @@ Survey query_others(CurrentLists& lists, Membership asked, const Server& here, s
     if (metadata.id == id) survey.own_names.push_back(response.from->name());
     survey.highest = std::max({survey.highest, metadata.fencing_epoch, metadata.floor});
     survey.longest = std::max(survey.longest, metadata.max_lease);
-    lists.check_self_entries(*response.from, metadata, key);
+    membership_tracker.check_self_entries(*response.from, metadata, key);
 
     // Its list counts only once it is confirmed, because it may be from before a move.
     if (!metadata.confirmed) continue;
     survey.confirmed.push_back(response);
-    learn_with_others(lists, *response.from, *response.metadata, key);
+    learn_with_others(membership_tracker, *response.from, *response.metadata, key);
     if (!survey.best || is_further(metadata, *survey.best)) survey.best = response.metadata->parsed;
   }
   return survey;
@@ -189,15 +189,15 @@ Snapshot add_metadata(Server& server, const Key& key, milliseconds lease, millis
 
 /// Gives the client's current list to all of its servers, if none of them has a confirmed one.
 /// Stops if another client interferes.
-void begin_list(CurrentLists& lists, const Key& key, milliseconds lease) {
-  const Routing& list = *lists.membership().list;
+void begin_list(MembershipTracker& membership_tracker, const Key& key, milliseconds lease) {
+  const Routing& list = *membership_tracker.membership().list;
   const auto check = [&](Server& server, const Snapshot& snapshot) {
     if (!snapshot.metadata) return false;
     check_cas(server, *snapshot.metadata, key);
     if (!snapshot.metadata->parsed) {
       reject_metadata(server, snapshot.metadata->text, key);
     }
-    lists.learn(server, *snapshot.metadata, key);
+    membership_tracker.learn(server, *snapshot.metadata, key);
     return true;
   };
 
@@ -233,7 +233,8 @@ void begin_list(CurrentLists& lists, const Key& key, milliseconds lease) {
   const unsigned generation = process_generation();
   constexpr std::size_t most = 8;  // each check opens several connections
   for_each_part(all, most, [&](const auto part) {
-    in_parallel_or_throw(part, [&](const Read& one) { check_one_server(lists, *one.server, key); });
+    in_parallel_or_throw(
+        part, [&](const Read& one) { check_one_server(membership_tracker, *one.server, key); });
   });
   if (generation != process_generation()) return;  // an observer has forked during the checks
 
@@ -280,11 +281,12 @@ Snapshot restore_metadata(Server& here, const Survey& first, std::uint64_t incar
 }
 
 /// Confirms the item with the lists of a `second` survey, which has begun after the item was seen.
-void confirm_metadata(CurrentLists& lists, Server& here, VersionedMetadata versioned,
-                      const Survey& second, const Key& key, milliseconds lease) {
+void confirm_metadata(MembershipTracker& membership_tracker, Server& here,
+                      VersionedMetadata versioned, const Survey& second, const Key& key,
+                      milliseconds lease) {
   assert(versioned.parsed && !versioned.parsed->confirmed);
   ServerMetadata metadata = *versioned.parsed;
-  check_one_server(lists, here, key);
+  check_one_server(membership_tracker, here, key);
 
   // The other servers use a shared number at once, and may restart. So it is stored here first. If
   // their number equals this item's, another client is sharing it, and raising it would undo that
@@ -307,42 +309,47 @@ void confirm_metadata(CurrentLists& lists, Server& here, VersionedMetadata versi
 
 }  // namespace
 
-void bootstrap_metadata(CurrentLists& lists, Server& here, const Key& key, milliseconds lease) {
+void bootstrap_metadata(MembershipTracker& membership_tracker, Server& here, const Key& key,
+                        milliseconds lease) {
   Snapshot snapshot = read_metadata(here, key.text());
   if (is_confirmed(snapshot.metadata)) return;  // another client was faster
 
   std::vector<const Server*> unresponsive;
-  const Survey first = query_others(lists, lists.membership(), here, /*id=*/0, key, unresponsive);
+  const Survey first = query_others(membership_tracker, membership_tracker.membership(), here,
+                                    /*id=*/0, key, unresponsive);
   if (!first.best) {
-    const Routing& list = *lists.membership().list;
+    const Routing& list = *membership_tracker.membership().list;
     if (!unresponsive.empty()) refuse_first_list(list, *unresponsive.front(), first.error, key);
 
     // Threads with keys at different servers would each check all servers, so they meet at the
     // first.
-    list.servers().front()->first_contact().run(key.text(), [&] { begin_list(lists, key, lease); });
+    list.servers().front()->first_contact().run(
+        key.text(), [&] { begin_list(membership_tracker, key, lease); });
     return;
   }
 
-  lists.announce(here);
+  membership_tracker.announce(here);
   if (!snapshot.metadata)
     snapshot = restore_metadata(here, first, snapshot.incarnation, key, lease);
   if (!snapshot.metadata) return;  // the server has restarted again, or is full
   check_cas(here, *snapshot.metadata, key);
   const ServerMetadata* const metadata = metadata_in(snapshot);
   if (metadata == nullptr || metadata->confirmed) return;
-  lists.check_self_entries(here, *metadata, key);
+  membership_tracker.check_self_entries(here, *metadata, key);
 
   // If a move has reached only some servers, the client may have learned the old list last. This
   // item gets both lists all the same, so the servers of both need its number.
-  Membership asked = lists.membership();
+  Membership asked = membership_tracker.membership();
   if (asked.next == nullptr && first.best->next)
-    asked.next = &lists.routing_of(*first.best->next, here, key);
+    asked.next = &membership_tracker.routing_of(*first.best->next, here, key);
 
   // A whole move may have passed since the first survey. Now that this item exists, a mover will
   // read it, or has already written what the second survey finds. If that finds no list, the item
   // stays unconfirmed, and the caller begins again.
-  const Survey second = query_others(lists, asked, here, metadata->id, key, unresponsive);
-  if (second.best) confirm_metadata(lists, here, *snapshot.metadata, second, key, lease);
+  const Survey second =
+      query_others(membership_tracker, asked, here, metadata->id, key, unresponsive);
+  if (second.best)
+    confirm_metadata(membership_tracker, here, *snapshot.metadata, second, key, lease);
 }
 
 }  // namespace memcachedlock::detail

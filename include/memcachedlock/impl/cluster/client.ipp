@@ -13,7 +13,7 @@
 #include "../connection/connection.hpp"
 #include "../net/environment.hpp"
 #include "../net/tls_context.hpp"
-#include "../platform/kept_over_fork.hpp"
+#include "../platform/atfork_mutex.hpp"
 #include "../platform/pool_budget.hpp"
 #include "../platform/process.hpp"
 #include "cluster.hpp"
@@ -26,7 +26,7 @@ namespace {
 
 // The last one is never destroyed, because wrapped functions may be called after static objects
 // are.
-constinit const MemcachedClient* chosen_client MCL_GUARDED_BY(detail::kept_over_fork) = nullptr;
+constinit const MemcachedClient* chosen_client MCL_GUARDED_BY(detail::atfork_mutex) = nullptr;
 
 void check_login(const ClientOptions& options) {
   if (!options.sasl_user.empty() && options.protocol != Protocol::binary) {
@@ -100,7 +100,7 @@ void link_memcachedlock_or_include_implementation_hpp_in_one_source_file() noexc
 Cluster& Cluster::of(const MemcachedClient& client) { return *client.cluster_; }
 
 std::optional<MemcachedClient> default_client() noexcept {
-  const MutexLock lock(kept_over_fork);
+  const MutexLock lock(atfork_mutex);
   if (chosen_client == nullptr) return std::nullopt;
   return *chosen_client;
 }
@@ -111,7 +111,7 @@ void set_thread_limit(std::size_t threads) noexcept { detail::PoolBudget::chosen
 
 void set_default_client(const std::optional<MemcachedClient>& client) {
   auto other = client ? std::make_unique<const MemcachedClient>(*client) : nullptr;
-  const detail::MutexLock lock(detail::kept_over_fork);  // ends before the former client does
+  const detail::MutexLock lock(detail::atfork_mutex);  // ends before the former client does
   other.reset(std::exchange(chosen_client, other.release()));
 }
 
@@ -154,7 +154,7 @@ MemcachedClient MemcachedClient::from_environment() {
 }
 
 const std::vector<ServerAddress>& MemcachedClient::servers() const noexcept {
-  return cluster_->lists().configured().addresses();
+  return cluster_->membership_tracker().configured().addresses();
 }
 
 const ClientOptions& MemcachedClient::options() const noexcept { return cluster_->options(); }

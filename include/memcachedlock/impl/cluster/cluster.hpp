@@ -10,7 +10,7 @@
 
 #include "../platform/clock.hpp"
 #include "../server/server.hpp"
-#include "current_lists.hpp"
+#include "membership_tracker.hpp"
 #include "memcachedlock/client_options.hpp"
 #include "memcachedlock/key.hpp"
 #include "memcachedlock/options.hpp"
@@ -76,13 +76,15 @@ class Cluster {
   bool refresh_membership(const Server& unresponsive, const Key& key);
 
   /// The server lists that this client uses now. The functions below forward to them.
-  [[nodiscard]] CurrentLists& lists() noexcept { return lists_; }
-  [[nodiscard]] const Membership& membership() const noexcept { return lists_.membership(); }
+  [[nodiscard]] MembershipTracker& membership_tracker() noexcept { return membership_tracker_; }
+  [[nodiscard]] const Membership& membership() const noexcept {
+    return membership_tracker_.membership();
+  }
   [[nodiscard]] bool precedes(const StoredServerList& list, const Server& at,
                               const Membership& membership) const {
-    return lists_.precedes(list, at, membership);
+    return membership_tracker_.precedes(list, at, membership);
   }
-  void announce(const Server& at) { lists_.announce(at); }
+  void announce(const Server& at) { membership_tracker_.announce(at); }
 
   /// How many MemcachedClients refer to this object. Locks and background work keep it alive too.
   std::atomic<int> client_objects{0};
@@ -101,7 +103,7 @@ class Cluster {
                    RestartGuard guard);
 
   const ClientOptions options_;
-  CurrentLists lists_;
+  MembershipTracker membership_tracker_;
   const std::string name_;
   const std::size_t name_hash_ = std::hash<std::string>{}(name_);
   std::atomic<Clock::time_point> refreshed_at_{Clock::time_point::min()};

@@ -40,11 +40,11 @@ struct Agreement {
 
 Cluster::Cluster(std::string_view servers, ClientOptions options)
     : options_(std::move(options)),
-      lists_(servers, options_),
-      name_(to_word(lists_.configured().text(), longest_name)) {}
+      membership_tracker_(servers, options_),
+      name_(to_word(membership_tracker_.configured().text(), longest_name)) {}
 
 Server& Cluster::server_at(const ServerAddress& address) {
-  Server* const found = lists_.known().find_server(address);
+  Server* const found = membership_tracker_.known().find_server(address);
   if (found == nullptr) {
     throw InvalidServers(
         fmt::format("{} is not one of this client's servers", address.to_string()));
@@ -53,14 +53,14 @@ Server& Cluster::server_at(const ServerAddress& address) {
 }
 
 Admission Cluster::prepare(Server& server, const Key& key, milliseconds lease, RestartGuard guard) {
-  lists_.disagreement().raise_if_recent(server, key.text());
-  const bool differed = lists_.disagreement().is_open(server);
+  membership_tracker_.disagreement().raise_if_recent(server, key.text());
+  const bool differed = membership_tracker_.disagreement().is_open(server);
   if (server.restart_tracker().knows_any() && !differed) return decide(server, key, lease, guard);
 
   // The server is new to this client, or has disagreed. An entry there could disturb its real
   // users, so the item is read first.
   Admission admission = admit(server, key, server.read(key), lease, guard);
-  if (differed) lists_.disagreement().clear();
+  if (differed) membership_tracker_.disagreement().clear();
   return admission;
 }
 
@@ -74,7 +74,7 @@ Admission Cluster::admit(Server& server, const Key& key, const Snapshot& snapsho
     if (!metadata) metadata = agree_on_metadata(server, key, snapshot, lease);
   } catch (const ServersDiffer& error) {
     // Stale DNS may only have swapped the names of two servers, which a client can mend.
-    if (!settle_names(lists_, error, key)) throw;
+    if (!settle_names(membership_tracker_, error, key)) throw;
     metadata = agree_on_metadata(server, key, {}, lease);
   }
 
@@ -102,8 +102,8 @@ std::shared_ptr<const ServerMetadata> Cluster::agree_on_metadata(Server& server,
 
     // The server is new, or has lost its memory. One thread of the client sets it up.
     if (!is_confirmed(latest.metadata)) {
-      server.first_contact().run(key.text(),
-                                 [&] { bootstrap_metadata(lists_, server, key, lease); });
+      server.first_contact().run(
+          key.text(), [&] { bootstrap_metadata(membership_tracker_, server, key, lease); });
       latest = read_metadata(server, key.text());
       continue;
     }
@@ -112,12 +112,12 @@ std::shared_ptr<const ServerMetadata> Cluster::agree_on_metadata(Server& server,
     // the key (PROTOCOL.md, "One server list").
     auto metadata = latest.metadata->parsed;
     if (tracker.has_come_back(*metadata, latest.metadata->cas.sent_at))
-      raise_earlier_generation(lists_, server, *metadata, key);
+      raise_earlier_generation(membership_tracker_, server, *metadata, key);
 
     // The client follows a move that the item shows. Any other difference throws, because a key
     // would have two homes (PROTOCOL.md, "Rules of the server list").
     const Membership* const before = &membership();
-    learn_with_others(lists_, server, *latest.metadata, key);
+    learn_with_others(membership_tracker_, server, *latest.metadata, key);
     announce(server);
 
     // A move waits only for the leases that the items know, so all servers must record a longer
@@ -125,7 +125,8 @@ std::shared_ptr<const ServerMetadata> Cluster::agree_on_metadata(Server& server,
     const auto corrected =
         tracker.corrected(*metadata, latest.metadata->cas.id, lease, latest.incarnation);
     if (corrected && corrected->max_lease > metadata->max_lease) {
-      raise_longest_lease(lists_, server, key, corrected->max_lease, lease > metadata->max_lease);
+      raise_longest_lease(membership_tracker_, server, key, corrected->max_lease,
+                          lease > metadata->max_lease);
       latest = read_metadata(server, key.text());
       continue;
     }
@@ -171,7 +172,7 @@ std::optional<milliseconds> Cluster::observe(Server& server, const Key& key, con
   // A new epoch may be a second server behind the same name. And the maker of its item may not have
   // known our leases, for which the guards of other clients must wait.
   const auto check_new_generation = [&] {
-    check_addresses(lists_, server, key);
+    check_addresses(membership_tracker_, server, key);
     if (const milliseconds earlier = tracker.longest_lease(); earlier.count() > 0)
       note_earlier_lease(server, key.text(), metadata.id, earlier, WriteAs::other_client);
     update_tracker();
@@ -186,7 +187,7 @@ std::optional<milliseconds> Cluster::observe(Server& server, const Key& key, con
 }
 
 void Cluster::report_restart(Server& server, const Key& key, milliseconds guard) {
-  check_former_addresses(lists_, server, key);
+  check_former_addresses(membership_tracker_, server, key);
   if (!options_.observer) return;
   Event event;
   event.kind = EventKind::restart_seen;
@@ -197,7 +198,7 @@ void Cluster::report_restart(Server& server, const Key& key, milliseconds guard)
 }
 
 Admission Cluster::decide(Server& server, const Key& key, milliseconds lease, RestartGuard guard) {
-  check_name(lists_, server, key);
+  check_name(membership_tracker_, server, key);
   RestartTracker& tracker = server.restart_tracker();
   Admission admission = tracker.decide(guard, lease, Clock::now());
   if (admission.is_admitted || admission.is_restart_pause) return admission;
@@ -232,9 +233,9 @@ bool Cluster::allows_renewal(Server& server, const std::optional<VersionedMetada
     return false;
 
   // A process that only renews must follow a name or a move too.
-  check_name(lists_, server, key);
+  check_name(membership_tracker_, server, key);
   server.restart_tracker().note_seen(*versioned->parsed);
-  lists_.learn(server, *versioned, key);
+  membership_tracker_.learn(server, *versioned, key);
   return true;
 }
 
@@ -242,12 +243,12 @@ void Cluster::check(Server& server, const std::optional<VersionedMetadata>& vers
                     const Key& key) {
   if (!versioned) return;
   if (!versioned->parsed) reject_metadata(server, versioned->text, key);
-  if (versioned->parsed->confirmed) learn_with_others(lists_, server, *versioned, key);
+  if (versioned->parsed->confirmed) learn_with_others(membership_tracker_, server, *versioned, key);
   announce(server);
 }
 
 bool Cluster::refresh_membership(const Server& unresponsive, const Key& key) {
-  lists_.disagreement().raise_if_recent(unresponsive, key.text());
+  membership_tracker_.disagreement().raise_if_recent(unresponsive, key.text());
 
   // In an outage each acquire comes here, and only one a second may ask the other servers.
   constexpr std::chrono::seconds between_checks{1};
@@ -255,7 +256,7 @@ bool Cluster::refresh_membership(const Server& unresponsive, const Key& key) {
   auto last = refreshed_at_.load();
   if (last != Clock::time_point::min() && now < last + between_checks) return false;
   if (!refreshed_at_.compare_exchange_strong(last, now)) return false;
-  return find_move(lists_, unresponsive, key);
+  return find_move(membership_tracker_, unresponsive, key);
 }
 
 }  // namespace memcachedlock::detail

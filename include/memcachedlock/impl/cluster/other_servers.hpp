@@ -7,7 +7,7 @@
 #include <vector>
 
 #include "../server/server.hpp"
-#include "current_lists.hpp"
+#include "membership_tracker.hpp"
 #include "memcachedlock/key.hpp"
 
 namespace memcachedlock::detail {
@@ -26,20 +26,20 @@ struct PeerResponse {
 /// s.
 std::vector<PeerResponse> send_to_all(const std::vector<Server*>& servers, const Key& key);
 
-/// Calls CurrentLists::learn(). If the lists differ, first checks at the servers that the client
-/// has used whether a move explains the item.
-void learn_with_others(CurrentLists& lists, Server& at, const VersionedMetadata& versioned,
-                       const Key& key);
+/// Calls MembershipTracker::learn(). If the lists differ, first checks at the servers that the
+/// client has used whether a move explains the item.
+void learn_with_others(MembershipTracker& membership_tracker, Server& at,
+                       const VersionedMetadata& versioned, const Key& key);
 /// Asks the other servers whether the lists have changed, because the server `unresponsive` did not
 /// answer. Returns whether they have. Throws ServersDiffer.
-bool find_move(CurrentLists& lists, const Server& unresponsive, const Key& key);
+bool find_move(MembershipTracker& membership_tracker, const Server& unresponsive, const Key& key);
 
 /// Raises ServerMetadata::max_lease to `lease` at all servers of the lists. Any of them may be its
 /// source later, when another server's item is made anew or the list is moved. The server `here`
 /// comes last, so its item shows that all servers know the lease.
 ///
 /// Throws Unavailable if `here` does not answer and, if `must`, if another one does not.
-void raise_longest_lease(CurrentLists& lists, Server& here, const Key& key,
+void raise_longest_lease(MembershipTracker& membership_tracker, Server& here, const Key& key,
                          std::chrono::milliseconds lease, bool must);
 
 }  // namespace memcachedlock::detail

@@ -75,13 +75,13 @@ std::vector<PeerResponse> send_to_all(const std::vector<Server*>& servers, const
   return all;
 }
 
-void learn_with_others(CurrentLists& lists, Server& at, const VersionedMetadata& versioned,
-                       const Key& key) {
+void learn_with_others(MembershipTracker& membership_tracker, Server& at,
+                       const VersionedMetadata& versioned, const Key& key) {
   try {
-    lists.learn(at, versioned, key);
+    membership_tracker.learn(at, versioned, key);
     return;
   } catch (const ServersDiffer&) {
-    const Membership before = lists.membership();
+    const Membership before = membership_tracker.membership();
     std::vector<Server*> others = other_servers(before, &at);
     std::erase_if(others, [](Server* other) {
       return !other->restart_tracker().knows_any() || other->breaker().is_silent();
@@ -89,25 +89,25 @@ void learn_with_others(CurrentLists& lists, Server& at, const VersionedMetadata&
     for (const PeerResponse& response : send_to_all(others, key)) {
       if (!is_confirmed(response.metadata)) continue;
       try {
-        lists.learn(*response.from, *response.metadata, key);
+        membership_tracker.learn(*response.from, *response.metadata, key);
       } catch (const Error&) {  // must not fail a request to another server
       }
-      if (lists.membership() != before) break;
+      if (membership_tracker.membership() != before) break;
     }
   }
-  lists.learn(at, versioned, key);
+  membership_tracker.learn(at, versioned, key);
 }
 
-bool find_move(CurrentLists& lists, const Server& unresponsive, const Key& key) {
-  const Membership before = lists.membership();
+bool find_move(MembershipTracker& membership_tracker, const Server& unresponsive, const Key& key) {
+  const Membership before = membership_tracker.membership();
   std::vector<Server*> others = other_servers(before, &unresponsive);
   std::erase_if(others, [](Server* other) { return other->breaker().is_silent(); });
   for (const PeerResponse& response : send_to_all(others, key)) {
     if (!is_confirmed(response.metadata)) continue;
     try {
-      learn_with_others(lists, *response.from, *response.metadata, key);
-      lists.announce(*response.from);
-      if (lists.membership() != before) return true;
+      learn_with_others(membership_tracker, *response.from, *response.metadata, key);
+      membership_tracker.announce(*response.from);
+      if (membership_tracker.membership() != before) return true;
     } catch (const ServersDiffer&) {
       throw;
     } catch (const ServerError&) {  // must not fail a request to another server
@@ -116,7 +116,7 @@ bool find_move(CurrentLists& lists, const Server& unresponsive, const Key& key) 
   return false;
 }
 
-void raise_longest_lease(CurrentLists& lists, Server& here, const Key& key,
+void raise_longest_lease(MembershipTracker& membership_tracker, Server& here, const Key& key,
                          std::chrono::milliseconds lease, bool must) {
   const auto check = [&](const std::vector<PeerResponse>& others) {
     for (const PeerResponse& other : others) {
@@ -129,7 +129,8 @@ void raise_longest_lease(CurrentLists& lists, Server& here, const Key& key,
   };
   // All are read before one is written to, because clients assume that all servers know a lease
   // that one of them knows.
-  std::vector<PeerResponse> others = send_to_all(other_servers(lists.membership(), &here), key);
+  std::vector<PeerResponse> others =
+      send_to_all(other_servers(membership_tracker.membership(), &here), key);
   check(others);
   const auto own = read_metadata(here, key.text()).metadata;
   in_parallel(others, [&](PeerResponse& other) {

@@ -77,9 +77,9 @@ class ConnectionPool {
   Mutex mutex_;
   std::list<Waiter*> waiters_ MCL_GUARDED_BY(mutex_);
   std::vector<std::unique_ptr<Connection>> idle_ MCL_GUARDED_BY(mutex_);
-  std::size_t made_ MCL_GUARDED_BY(mutex_) = 0;
+  std::size_t connection_count_ MCL_GUARDED_BY(mutex_) = 0;
   std::size_t opening_ MCL_GUARDED_BY(mutex_) =
-      0;  // those of `made_` that have their first request
+      0;  // those of `connection_count_` that have their first request
   Clock::time_point grows_from_ MCL_GUARDED_BY(mutex_){};
 };
 

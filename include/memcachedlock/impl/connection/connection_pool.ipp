@@ -15,12 +15,12 @@ ConnectionPool::ConnectionPool(const ServerAddress& address, const ClientOptions
 
 std::size_t ConnectionPool::size() {
   const MutexLock lock(mutex_);
-  return made_;
+  return connection_count_;
 }
 
 bool ConnectionPool::has_open() {
   const MutexLock lock(mutex_);
-  return made_ > opening_;
+  return connection_count_ > opening_;
 }
 
 void ConnectionPool::stop_growing() {
@@ -34,7 +34,8 @@ void ConnectionPool::delay_growth(Clock::duration time) {
 }
 
 bool ConnectionPool::may_grow() const {
-  return made_ < max_connections_ && (made_ == opening_ || Clock::now() >= grows_from_);
+  return connection_count_ < max_connections_ &&
+         (connection_count_ == opening_ || Clock::now() >= grows_from_);
 }
 
 bool ConnectionPool::is_exhausted() {
@@ -48,12 +49,12 @@ std::optional<ConnectionPool::Loan> ConnectionPool::try_to_open() {
   Loan loan;
   if (handshakes_ != nullptr) {
     using Need = Handshakes::Need;
-    const Need need = made_ > 0 ? Need::optional : Need::usual;
+    const Need need = connection_count_ > 0 ? Need::optional : Need::usual;
     loan.handshake = handshakes_->try_begin(
         Scheduler::is_in(Scheduler::Role::renewing) ? Need::urgent : need, Clock::now());
     if (!loan.handshake) return std::nullopt;
   }
-  ++made_;
+  ++connection_count_;
   ++opening_;
   return loan;
 }
@@ -73,7 +74,7 @@ std::optional<ConnectionPool::Loan> ConnectionPool::check_out(const WaitLimit& l
   while (!loan && Clock::now() < limit.end()) {
     // The first waiter polls, because neither may_grow() nor a turn to shake hands wakes it.
     constexpr std::chrono::milliseconds poll{2};
-    const bool polls = own == waiters_.begin() && made_ < max_connections_;
+    const bool polls = own == waiters_.begin() && connection_count_ < max_connections_;
     self.woken.wait_until(mutex_, polls ? Clock::now() + poll : limit.end());
     if (self.connection) return Loan{std::move(self.connection)};
     loan = try_to_open();
@@ -84,13 +85,14 @@ std::optional<ConnectionPool::Loan> ConnectionPool::check_out(const WaitLimit& l
 }
 
 void ConnectionPool::wake_first_waiter() {
-  if (!waiters_.empty() && made_ < max_connections_) waiters_.front()->woken.notify_one();
+  if (!waiters_.empty() && connection_count_ < max_connections_)
+    waiters_.front()->woken.notify_one();
 }
 
 void ConnectionPool::check_in(std::unique_ptr<Connection> connection, bool used_before) noexcept {
   const MutexLock lock(mutex_);
   if (!used_before) --opening_;
-  assert(idle_.size() < made_ && made_ <= max_connections_);
+  assert(idle_.size() < connection_count_ && connection_count_ <= max_connections_);
   if (connection != nullptr && !waiters_.empty()) {
     Waiter& next = *waiters_.front();
     waiters_.pop_front();
@@ -106,7 +108,7 @@ void ConnectionPool::check_in(std::unique_ptr<Connection> connection, bool used_
     }
   } catch (const std::bad_alloc&) {  // the connection is closed instead
   }
-  --made_;
+  --connection_count_;
   wake_first_waiter();
 }
 
@@ -155,7 +157,7 @@ void ConnectionPool::discard_idle(std::optional<std::uint64_t> kept_incarnation)
   for (auto& one : idle_) {
     if (one->incarnation() != kept_incarnation) broken.push_back(std::move(one));
   }
-  made_ -= std::erase(idle_, nullptr);
+  connection_count_ -= std::erase(idle_, nullptr);
 }
 
 }  // namespace memcachedlock::detail

@@ -20,11 +20,11 @@ class RequestDeadline::Watch final : public Scheduler::Task,
                                      public std::enable_shared_from_this<Watch> {
  public:
   static Watch& instance() {
-    struct Made {
+    struct Singleton {
       const std::shared_ptr<Watch> watch = std::make_shared<Watch>();
     };
-    static constinit PerProcessForever<Made> made;
-    return *made.get().watch;
+    static constinit PerProcessForever<Singleton> singleton;
+    return *singleton.get().watch;
   }
 
   void begin(Connection& connection, Clock::time_point now, std::chrono::milliseconds limit) {

@@ -6,8 +6,8 @@
 #include <cstdint>
 #include <ctime>
 
+#include "../platform/atfork_mutex.hpp"
 #include "../platform/clock.hpp"
-#include "../platform/kept_over_fork.hpp"
 #include "../wire/record.hpp"
 
 namespace memcachedlock::detail {
@@ -82,11 +82,11 @@ class ServerClock {
  private:
   using Offset = std::chrono::nanoseconds;  // the server's clock minus ours
 
-  ClockReading last_ MCL_GUARDED_BY(kept_over_fork);
-  Clock::time_point sent_at_ MCL_GUARDED_BY(kept_over_fork) = Clock::time_point::min();
-  Offset before_ MCL_GUARDED_BY(kept_over_fork){0};
-  Offset latest_ MCL_GUARDED_BY(kept_over_fork){0};
-  Clock::time_point latest_since_ MCL_GUARDED_BY(kept_over_fork){};
+  ClockReading last_ MCL_GUARDED_BY(atfork_mutex);
+  Clock::time_point sent_at_ MCL_GUARDED_BY(atfork_mutex) = Clock::time_point::min();
+  Offset before_ MCL_GUARDED_BY(atfork_mutex){0};
+  Offset latest_ MCL_GUARDED_BY(atfork_mutex){0};
+  Clock::time_point latest_since_ MCL_GUARDED_BY(atfork_mutex){};
   // These two are written in this order, so that a thread that sees the second also sees the first.
   // An expiry is computed only for a connection that has read the clock.
   std::atomic<Offset> offset_{};

@@ -55,7 +55,7 @@ std::uint64_t ClockReading::time_based_epoch() const noexcept {
 bool ServerClock::add(const ClockReading& reading) {
   const Offset offset = seconds(reading.time) - reading.sent_at.time_since_epoch();
   const std::int64_t started = reading.time - reading.uptime;
-  const MutexLock lock(kept_over_fork);
+  const MutexLock lock(atfork_mutex);
   if (reading.sent_at <= sent_at_) return false;
   const bool first = sent_at_ == Clock::time_point::min() || started != last_.time - last_.uptime ||
                      reading.pid != last_.pid;
@@ -124,7 +124,7 @@ std::chrono::seconds ServerClock::time_left(std::int64_t end) const {
 }
 
 bool ServerClock::seems_past(std::int64_t expiry) const {
-  const MutexLock lock(kept_over_fork);
+  const MutexLock lock(atfork_mutex);
   if (sent_at_ == Clock::time_point::min()) return false;
   const auto since = std::chrono::floor<seconds>(Clock::now() - last_.received_at);
   // In seconds, because any program may have written `expiry`, and nanoseconds could overflow.

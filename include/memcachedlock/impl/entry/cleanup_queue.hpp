@@ -28,7 +28,7 @@ enum class WasStored {
 ///
 /// At most 10 000 removals are pending at a time. Other entries expire by themselves, and so do all
 /// if no thread can be made.
-void schedule_removal(const LockAt& lock, const std::string& acquisition_id,
+void schedule_removal(const RoutedLock& lock, const std::string& acquisition_id,
                       WasStored arrival = WasStored::maybe) noexcept;
 /// Sets memory aside for as many removals as a LockSet has keys, because locks are also given up
 /// when no memory is left. Each acquire calls this first, and only the first call allocates. Throws
@@ -45,6 +45,6 @@ bool can_schedule_removal(Server& server) noexcept;
 bool may_defer_check(const Server& server, std::size_t count) noexcept;
 /// remove_entry() while the process ends, and the threads of the library are stopped. Tries once;
 /// all calls together take 300 ms at most.
-void remove_entry_at_exit(const LockAt& lock, std::string_view acquisition_id) noexcept;
+void remove_entry_at_exit(const RoutedLock& lock, std::string_view acquisition_id) noexcept;
 
 }  // namespace memcachedlock::detail

@@ -18,7 +18,7 @@
 #include "entry_writer.hpp"
 #include "expired_entries.hpp"
 #include "held_entry.hpp"
-#include "homes.hpp"
+#include "home_servers.hpp"
 #include "queue_wait.hpp"
 
 namespace memcachedlock::detail {
@@ -74,7 +74,7 @@ class Contender {
   /// Makes the unconfirmed grants of the last read expire after their grace. An acquire that gives
   /// up calls this, because later acquires may not watch them for that long either.
   void shorten_unconfirmed_grants() noexcept;
-  [[nodiscard]] Homes& homes() noexcept { return homes_; }
+  [[nodiscard]] HomeServers& home_servers() noexcept { return home_servers_; }
   void skip_restart_guard() noexcept { guard_ = RestartGuard::off; }
 
   static constexpr Clock::time_point do_not_queue = Clock::time_point::min();
@@ -192,14 +192,14 @@ class Contender {
   /// Throws the error of prefetch(), if there was one.
   Response take_prefetched_response();
 
-  [[nodiscard]] const LockAt& lock_at() const noexcept { return lock_request().lock; }
-  [[nodiscard]] const LockSpec& spec() const noexcept { return *lock_at(); }
+  [[nodiscard]] const RoutedLock& routed_lock() const noexcept { return lock_request().lock; }
+  [[nodiscard]] const LockSpec& spec() const noexcept { return *routed_lock(); }
 
   EntryWriter writer_;
-  Homes homes_;             // matters only in a move
-  QueueWait wait_;          // receives the datagram of a grant
-  ExpiredEntries expired_;  // ahead of ours
-  Cohort cohort_;           // counts how often threads of this process have handed the lock on
+  HomeServers home_servers_;  // matters only in a move
+  QueueWait wait_;            // receives the datagram of a grant
+  ExpiredEntries expired_;    // ahead of ours
+  Cohort cohort_;             // counts how often threads of this process have handed the lock on
 
   // Of the present entry, so forget() resets them.
   std::optional<Prefetched> prefetched_;        // which prefetch() has brought
@@ -221,7 +221,7 @@ void remove_queue_entry(const QueueEntry& queue_entry) noexcept;
 /// Locks a held key at one more server. Returns nothing if it is not free there. It needs no
 /// restart guard, because the lease at `first` keeps other holders out. Throws Unavailable,
 /// ServerError.
-std::optional<Granted> acquire_at_second_home(LockAt lock, std::string label, Home first,
+std::optional<Granted> acquire_at_second_home(RoutedLock lock, std::string label, HomeServer first,
                                               KeptFence fence, std::chrono::milliseconds lease);
 
 }  // namespace memcachedlock::detail

@@ -64,7 +64,7 @@ struct FullServer {
 /// Whether to give up after `retries` repeated writes have left no item. Contention can cause that
 /// too, so only a long series shows that the server is full. For the next second, fail-open locks
 /// then retry only once.
-bool is_out_of_retries(const LockAt& lock, int retries) {
+bool is_out_of_retries(const RoutedLock& lock, int retries) {
   auto& full_until = lock.server().state<FullServer>().until;
   if (retries < max_tries)
     return retries > 0 && lock->is_fail_open() && Clock::now() < full_until.load();
@@ -73,7 +73,7 @@ bool is_out_of_retries(const LockAt& lock, int retries) {
 }
 
 /// Whether a waiter should rewrite the record, because it is long or would expire during the wait.
-bool needs_renewal(const Record& found, const LockAt& lock) {
+bool needs_renewal(const Record& found, const RoutedLock& lock) {
   const milliseconds needed = min_lifetime(*lock, lock->first_lease.length) + grace;
   const bool ends_soon = found.expiry != 0 && found.expiry < lock.server().clock().end_of(needed);
   return ends_soon || found.is_long();
@@ -81,7 +81,7 @@ bool needs_renewal(const Record& found, const LockAt& lock) {
 
 /// Remembers for the next acquires of this process how long the record is, and whether there is
 /// room beside the holders.
-void note_state(const Record& found, const LockAt& lock, const std::string& acquisition_id) {
+void note_state(const Record& found, const RoutedLock& lock, const std::string& acquisition_id) {
   const bool is_shared = lock->capacity != exclusive;
   // EXPIRY can only be put off by a `cas`. If it is near, new clients pause as for a long
   // record.
@@ -139,9 +139,9 @@ std::exception_ptr current_error_for(const Key& key) noexcept try {
 
 Contender::Contender(LockRequest&& lock_request, std::function<void()> wake, WaitMode wait_mode)
     : writer_(std::move(lock_request)),
-      homes_(lock_at()),
-      wait_(lock_at(), std::move(wake)),
-      expired_(lock_at()),
+      home_servers_(routed_lock()),
+      wait_(routed_lock(), std::move(wake)),
+      expired_(routed_lock()),
       guard_(spec().options.restart_guard),
       may_pause_(wait_mode != WaitMode::no_wait) {}
 
@@ -156,7 +156,7 @@ Contender::Attempt Contender::try_acquire(Queueing queueing) {
   // asked again.
   if (!has_failed()) {
     const Admission before =
-        spec().cluster->prepare(lock_at().server(), spec().key, spec().options.timeout, guard_);
+        spec().cluster->prepare(routed_lock().server(), spec().key, spec().options.timeout, guard_);
     if (!before.is_admitted) {
       dequeue_async();
       return Guarded{before.retry_at, before.is_restart_pause};
@@ -165,7 +165,7 @@ Contender::Attempt Contender::try_acquire(Queueing queueing) {
 
     // The last request may have shown that the server is too slow for a short first lease.
     if (!is_in_record_ && !prefetched_)
-      writer_.set_lease(std::max(writer_.lease(), lock_at().first_lease()));
+      writer_.set_lease(std::max(writer_.lease(), routed_lock().first_lease()));
   }
 
   try {
@@ -189,13 +189,14 @@ Response Contender::first_request() {
   const auto begin_wait = [&] { return wait_.begin(writer_.acquisition_id(), Clock::now()); };
 
   const bool expects_room_beside_others =
-      spec().capacity != exclusive && stats.had_room_for(lock_at().item_hash(), spec().capacity);
+      spec().capacity != exclusive &&
+      stats.had_room_for(routed_lock().item_hash(), spec().capacity);
   if (expects_room_beside_others) return writer_.enqueue_or_add(begin_wait());
 
   // A word is appended unread only to an item that was lately seen to be a record. Otherwise it
   // could spoil the item of another program (PROTOCOL.md, "Rules of the record").
   const bool expects_queue =
-      may_queue() && stats.contended() && stats.is_known_record(lock_at().item_hash());
+      may_queue() && stats.contended() && stats.is_known_record(routed_lock().item_hash());
   if (expects_queue && may_be_granted_in_time(spec(), queueing_.until, stats.waiters()))
     return writer_.enqueue(begin_wait());
 
@@ -218,7 +219,7 @@ std::optional<Contender::PauseFirst> Contender::pause_before_first_request() {
 
 /// Each round looks at one answer, and either has a result or sends one more request.
 Contender::Attempt Contender::act_on(Response response) {
-  Server& server = lock_at().server();
+  Server& server = routed_lock().server();
   int adds = 0;
   int refreshes = 0;
   Action last = Action::nothing;
@@ -229,7 +230,7 @@ Contender::Attempt Contender::act_on(Response response) {
     // nothing.
     if (!response.snapshot.lock) {
       new_acquisition_id();
-      if (is_out_of_retries(lock_at(), adds++)) raise_full(server, spec().key);
+      if (is_out_of_retries(routed_lock(), adds++)) raise_full(server, spec().key);
       response = writer_.add();
       continue;
     }
@@ -274,15 +275,15 @@ Record Contender::read(Response& response) {
   if (!found) {
     forget();
     spec().stats.forget_record();
-    reject_item(spec().key, lock_at().server(), snapshot.lock->value);
+    reject_item(spec().key, routed_lock().server(), snapshot.lock->value);
   }
 
   // A record that we have just made tells nothing about other clients.
   if (!snapshot.as_sent) {
     spec().stats.learn(found->hold);
-    spec().stats.note_record(lock_at().item_hash());
+    spec().stats.note_record(routed_lock().item_hash());
   }
-  note_state(*found, lock_at(), writer_.acquisition_id());
+  note_state(*found, routed_lock(), writer_.acquisition_id());
   return *std::move(found);
 }
 
@@ -296,7 +297,7 @@ void Contender::recover_from(const std::exception& error) {
   }
 
   if (is_in_record_ || writer_.may_have_stored())
-    schedule_removal(lock_at(), writer_.acquisition_id());
+    schedule_removal(routed_lock(), writer_.acquisition_id());
   forget();
 }
 
@@ -312,7 +313,7 @@ void Contender::note_holding(const Record& found) {
   const bool was_granted = is_in_record_ && !found.find(writer_.acquisition_id())->confirmed;
   is_in_record_ = true;
   if (was_granted && wait_.learn_of_grant())
-    lock_at().server().notifier().note_grant(GrantKind::polled);
+    routed_lock().server().notifier().note_grant(GrantKind::polled);
 }
 
 /// Applies the read-back rule (PROTOCOL.md, "Rules of leases") to an acquire, and repairs the first
@@ -373,22 +374,22 @@ Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found
 
   // The server's own item came with the record. It shows whether all clients have our server list,
   // and whether the server has kept its memory (PROTOCOL.md, "Rules of the server list").
-  const Admission now = lock_at().admit(snapshot, guard_);
+  const Admission now = routed_lock().admit(snapshot, guard_);
 
   // If the server has restarted since that read, the record is gone. Writing `^granted` may show
   // such a restart, too.
   bool is_gone = now.cache_generation.incarnation != snapshot.incarnation;
   if (!is_gone && now.is_admitted)
-    is_gone = !write_granted_memo(lock_at().server(), spec().key.text(), now);
+    is_gone = !write_granted_memo(routed_lock().server(), spec().key.text(), now);
 
   // From here on, `granted` answers for the entry.
-  const Placement placement = homes_.placement(*now.metadata);
-  const std::uint64_t fencing_epoch = homes_.fencing_epoch(now);
-  Granted granted{.lock = lock_at(),
+  const Placement placement = home_servers_.placement(*now.metadata);
+  const std::uint64_t fencing_epoch = home_servers_.fencing_epoch(now);
+  Granted granted{.lock = routed_lock(),
                   .acquisition_id = writer_.take_acquisition_id(),
                   .record = std::move(found),
                   .cas = snapshot.lock->cas,
-                  .home = Home(lock_at().server(), now.metadata),
+                  .home = HomeServer(routed_lock().server(), now.metadata),
                   .incarnation = now.cache_generation.incarnation,
                   .fencing_epoch = fencing_epoch,
                   .started = started,
@@ -407,7 +408,7 @@ Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found
   }
 
   // The usual case: no move is under way, so the key needs no other server.
-  if (granted.suffices && !homes_.first()) return granted;
+  if (granted.suffices && !home_servers_.first()) return granted;
   return check_other_home(std::move(granted), now, placement);
 }
 
@@ -446,7 +447,7 @@ void Contender::note_waiting(const Record& found, const Response& response, cons
   wait_.note(found, *found.find(writer_.acquisition_id()), response, writer_.written());
 
   // A holder that knows of a waiter releases by a word at once, and notifies that waiter.
-  Server& server = lock_at().server();
+  Server& server = routed_lock().server();
   const bool has_become_first = at.is_new && at.position == 0U;
   if (has_become_first && server.notifier().is_on())
     server.notifier().socket().notify_of_waiter(found.entries.front());
@@ -454,7 +455,7 @@ void Contender::note_waiting(const Record& found, const Response& response, cons
 
 void Contender::check_modes(const Record& found) {
   if (fits(found, lock_request())) return;
-  if (is_in_record_) remove_queue_entry({lock_at(), writer_.take_acquisition_id()});
+  if (is_in_record_) remove_queue_entry({routed_lock(), writer_.take_acquisition_id()});
   forget();
   refuse_wait(found, lock_request());
 }
@@ -475,7 +476,7 @@ void Contender::assess_wait(const Record& found, Situation& at) {
   // Other waiters remove an entry that is silent for too long, so it writes after half that time.
   if (at.position) {
     const milliseconds refresh_period = std::min(wait_.length(), expired_.allowed_silence());
-    at.must_write = needs_renewal(found, lock_at()) ||
+    at.must_write = needs_renewal(found, routed_lock()) ||
                     Clock::now() >= writer_.written().started + refresh_period / 2;
   }
 
@@ -495,7 +496,7 @@ Response Contender::carry_out(Action action, const Record& found, Cas cas) {
       return response;
     }
     case Action::refresh_wait:
-      if (needs_renewal(found, lock_at())) return writer_.replace(found, cas);
+      if (needs_renewal(found, routed_lock())) return writer_.replace(found, cas);
       return writer_.extend(*found.find(writer_.acquisition_id()), wait_.prolong());
     case Action::remove_expired:
       expired_.warn_of_long_lease(found);
@@ -523,7 +524,7 @@ Response Contender::leave_queue() {
 
 Contender::Contended Contender::report_contention(Record found, const Situation& at,
                                                   const Response& response) {
-  if (may_queue()) warn_of_slow_holder(lock_at(), found.entries.front());
+  if (may_queue()) warn_of_slow_holder(routed_lock(), found.entries.front());
 
   const bool is_notifiable = at.position && wait_.is_notifiable();
   Contended result{contention_of(found, at, Clock::now() - response.sent_at, is_notifiable)};
@@ -547,7 +548,7 @@ Contender::Attempt Contender::accept(const GrantNotice& grant) {
   is_in_record_ = true;
   (void)wait_.learn_of_grant();
   spec().stats.learn(found->hold);
-  lock_at().server().notifier().note_grant(GrantKind::notified, grant.by_datagram);
+  routed_lock().server().notifier().note_grant(GrantKind::notified, grant.by_datagram);
 
   const auto lease = wait_.lease_of(grant, *own, writer_.lease());
   if (!lease || must_confirm_first()) return act_on(writer_.extend(*own, writer_.lease()));
@@ -569,9 +570,10 @@ bool Contender::must_confirm_first() const {
   // A late request of ours could set the END of the unconfirmed entry back.
   if (has_unacked_request_) return true;
   // In a move, and for a named owner, the fencing token needs more than the datagram says.
-  const bool is_moving = homes_.first() || homes_.needs_other_server(*wait_.metadata());
+  const bool is_moving =
+      home_servers_.first() || home_servers_.needs_other_server(*wait_.metadata());
   if (is_moving || lock_request().owner.is_named()) return true;
-  return !can_renew(lock_at());
+  return !can_renew(routed_lock());
 }
 
 Contender::Attempt Contender::receive(Handoff handoff) {
@@ -606,7 +608,7 @@ Contender::Attempt Contender::receive(Handoff handoff) {
 
 Contender::~Contender() {
   if (prefetched_) dequeue_async();
-  if (is_in_record_) remove_queue_entry({lock_at(), writer_.take_acquisition_id()});
+  if (is_in_record_) remove_queue_entry({routed_lock(), writer_.take_acquisition_id()});
 }
 
 void Contender::forget() noexcept {
@@ -631,7 +633,7 @@ void Contender::dequeue_async() noexcept {
   }
 
   if (may_be_there) {
-    schedule_removal(lock_at(), writer_.acquisition_id(),
+    schedule_removal(routed_lock(), writer_.acquisition_id(),
                      is_in_record_ || has_response ? WasStored::yes : WasStored::maybe);
   }
   forget();
@@ -641,7 +643,7 @@ void Contender::shorten_unconfirmed_grants() noexcept {
   if (!busy_) return;
   try {
     auto [record, cas] = *std::exchange(busy_, std::nullopt);
-    shorten_unconfirmed(lock_at().server(), spec().key, std::move(record), cas);
+    shorten_unconfirmed(routed_lock().server(), spec().key, std::move(record), cas);
   } catch (const std::exception&) {  // no answer, so the acquire must not wait for another one
     dequeue_async();
   }
@@ -650,7 +652,7 @@ void Contender::shorten_unconfirmed_grants() noexcept {
 std::optional<QueueEntry> Contender::detach_queue_entry() noexcept {
   // The next thread would not know of the writes that may still arrive.
   if (!is_in_record_ || writer_.unacked_writes() > 0) return std::nullopt;
-  QueueEntry queue_entry{lock_at(), writer_.take_acquisition_id()};
+  QueueEntry queue_entry{routed_lock(), writer_.take_acquisition_id()};
   forget();
   return queue_entry;
 }
@@ -683,7 +685,7 @@ std::optional<Contender::Guarded> Contender::find_guard(Response& response) {
       return std::nullopt;
 
     if (is_new_generation) withdraw(response);
-    const Admission now = lock_at().admit(snapshot, guard_);
+    const Admission now = routed_lock().admit(snapshot, guard_);
     if (!now.is_admitted) {
       if (!snapshot.lock) forget();
       dequeue_async();  // the server may have kept its memory
@@ -694,7 +696,7 @@ std::optional<Contender::Guarded> Contender::find_guard(Response& response) {
     if (!is_new_generation) return std::nullopt;
     response = writer_.read_with_metadata();
   }
-  raise_full(lock_at().server(), spec().key);
+  raise_full(routed_lock().server(), spec().key);
 }
 
 bool Contender::may_be_guarded(const Snapshot& snapshot) const {
@@ -706,7 +708,7 @@ void Contender::withdraw(Response& response) {
   is_in_record_ = false;  // after an error, the entry must not be kept
   if (const std::optional<Item>& item = response.snapshot.lock) {
     if (Record found = read(response); found.includes(writer_.acquisition_id()))
-      remove_entry(lock_at().server(), spec().key, writer_.acquisition_id(), found, item->cas);
+      remove_entry(routed_lock().server(), spec().key, writer_.acquisition_id(), found, item->cas);
   }
   new_acquisition_id();
 }
@@ -715,12 +717,12 @@ void Contender::withdraw(Response& response) {
 
 bool Contender::leaves_to_first_home(const Record& found, const Snapshot& snapshot) {
   // A waiter learns of a move here, because it has no grant to check.
-  Server& server = lock_at().server();
+  Server& server = routed_lock().server();
   const bool has_metadata_changed =
       snapshot.includes_metadata &&
       !spec().cluster->is_metadata_current(server, snapshot.metadata, snapshot.incarnation, {});
-  if (has_metadata_changed) (void)lock_at().admit(snapshot, RestartGuard::off);
-  if (!homes_.is_first(snapshot.metadata)) return false;
+  if (has_metadata_changed) (void)routed_lock().admit(snapshot, RestartGuard::off);
+  if (!home_servers_.is_first(snapshot.metadata)) return false;
 
   if (!found.includes(writer_.acquisition_id())) forget();
   dequeue_async();
@@ -731,9 +733,10 @@ bool Contender::leaves_to_first_home(const Record& found, const Snapshot& snapsh
 Contender::Attempt Contender::check_other_home(Granted&& granted, const Admission& now,
                                                const Placement& placement) {
   // This is the second home, and the key is held at the first.
-  if (const auto& first = homes_.first()) {
+  if (const auto& first = home_servers_.first()) {
     const bool is_same = first->metadata().id == now.metadata->id;
-    if (!is_same && !homes_.is_second_outdated({now.metadata, {}})) return std::move(granted);
+    if (!is_same && !home_servers_.is_second_outdated({now.metadata, {}}))
+      return std::move(granted);
     granted.remove_now();
     if (is_same) return SameServer{};
     return OtherHomeFirst{};
@@ -741,9 +744,9 @@ Contender::Attempt Contender::check_other_home(Granted&& granted, const Admissio
 
   // Clients lock at the old list's server first, because fencing tokens must come from the new
   // list's server. Mutual exclusion does not depend on this order.
-  const bool came_too_early =
-      !placement.includes_this_server &&
-      spec().cluster->precedes(now.metadata->list, lock_at().server(), lock_at().membership());
+  const bool came_too_early = !placement.includes_this_server &&
+                              spec().cluster->precedes(now.metadata->list, routed_lock().server(),
+                                                       routed_lock().membership());
   const bool is_out_of_order =
       placement.includes_this_server || placement.next_home != nullptr || came_too_early;
   if (placement.current_home != nullptr && is_out_of_order) {
@@ -778,21 +781,23 @@ std::optional<Response> Contender::join_named_owner(const Record& found, const S
 /// tokens").
 std::optional<Response> Contender::propose_fencing_token(const Snapshot& snapshot) {
   if (!snapshot.includes_metadata) return writer_.read_with_metadata();
-  const Admission now = lock_at().admit(snapshot, RestartGuard::off);
+  const Admission now = routed_lock().admit(snapshot, RestartGuard::off);
   if (now.cache_generation.incarnation != snapshot.incarnation) {
     throw Unavailable(fmt::format("{} was restarted while a command was in flight; try again",
-                                  lock_at().server().name()),
-                      spec().key.text(), lock_at().server().name());
+                                  routed_lock().server().name()),
+                      spec().key.text(), routed_lock().server().name());
   }
 
   // If the lock must be held at another server too, the fencing token comes from there.
   const auto& versioned = snapshot.metadata;
-  if (versioned && (homes_.needs_other_server(*versioned) || homes_.is_second_outdated(*versioned)))
+  if (versioned && (home_servers_.needs_other_server(*versioned) ||
+                    home_servers_.is_second_outdated(*versioned)))
     return std::nullopt;
 
   std::string log_op;
-  append_fence_op(log_op, writer_.acquisition_id(),
-                  homes_.fence_or({homes_.fencing_epoch(now), snapshot.lock->cas.id}));
+  append_fence_op(
+      log_op, writer_.acquisition_id(),
+      home_servers_.fence_or({home_servers_.fencing_epoch(now), snapshot.lock->cas.id}));
   return writer_.append(std::move(log_op));
 }
 
@@ -822,7 +827,7 @@ void Contender::prefetch_in_one_request(Server& server, std::span<Contender* con
     if (!before.is_admitted || one->is_in_record_) continue;
 
     one->writer_.set_admitted_generation(before.cache_generation);
-    one->writer_.set_lease(one->lock_at().first_lease());
+    one->writer_.set_lease(one->routed_lock().first_lease());
     if (one->writer_.acquisition_id().empty()) one->writer_.new_acquisition_id();
     requests.push_back(one->writer_.prepare_add());
     senders.push_back(one);
@@ -908,12 +913,12 @@ void remove_queue_entry(const QueueEntry& queue_entry) noexcept {
   }
 }
 
-std::optional<Granted> acquire_at_second_home(LockAt lock, std::string label, Home first,
+std::optional<Granted> acquire_at_second_home(RoutedLock lock, std::string label, HomeServer first,
                                               KeptFence fence, milliseconds lease) {
   OwnerId owner = lock->options.owner;
   Contender second(
       {std::move(lock), std::move(owner), std::move(label), lease}, [] {}, WaitMode::no_wait);
-  second.homes().set_first(std::move(first), 0, fence);
+  second.home_servers().set_first(std::move(first), 0, fence);
   second.skip_restart_guard();
   auto result = second.try_acquire({.until = Contender::do_not_queue});
   auto* const granted = std::get_if<Granted>(&result);

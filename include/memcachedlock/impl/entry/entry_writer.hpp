@@ -101,7 +101,7 @@ class EntryWriter {
   Response send_counted(const Server::Write& write);
 
   LockRequest lock_request_;
-  const LockAt& lock_ = lock_request_.lock;
+  const RoutedLock& lock_ = lock_request_.lock;
   std::string acquisition_id_;
   CacheGeneration admitted_generation_;
   bool stored_ = false;

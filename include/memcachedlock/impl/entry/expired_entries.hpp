@@ -45,7 +45,7 @@ class ExpiredEntries {
   [[nodiscard]] std::optional<Record> rest_of(const Record& found, std::uint64_t cas_id);
   [[nodiscard]] std::string removals() const;
 
-  explicit ExpiredEntries(const LockAt& lock) : lock_(lock) {}
+  explicit ExpiredEntries(const RoutedLock& lock) : lock_(lock) {}
 
  private:
   [[nodiscard]] bool has_outstayed(const Entry& holder, Clock::time_point since,
@@ -53,7 +53,7 @@ class ExpiredEntries {
   void find_by_our_clock(const Record& found, const std::string& acquisition_id);
   void find_by_end(const Record& found, const std::string& acquisition_id, bool staggers_removal);
 
-  const LockAt& lock_;
+  const RoutedLock& lock_;
   std::vector<std::pair<std::string, std::uint64_t>> expired_;  // acquisition id and COUNT
   /// Acquisition ids of waiters that wrote nothing while a holder did not confirm. They count as
   /// expired, too.

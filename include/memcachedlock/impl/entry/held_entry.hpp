@@ -14,7 +14,7 @@
 #include "../spec/lock_spec.hpp"
 #include "../waiting/handoff.hpp"
 #include "../wire/record.hpp"
-#include "homes.hpp"
+#include "home_servers.hpp"
 #include "memcachedlock/fencing_token.hpp"
 #include "memcachedlock/release.hpp"
 
@@ -29,11 +29,11 @@ namespace memcachedlock::detail {
 /// A lock that was granted to an acquire at one server. `acquisition_id` names its entry in
 /// `record`.
 struct Granted {
-  LockAt lock;
+  RoutedLock lock;
   std::string acquisition_id;
   Record record;
   Cas cas;
-  Home home;
+  HomeServer home;
   std::uint64_t incarnation = 0;    ///< ClockReading::incarnation() of the server
   std::uint64_t fencing_epoch = 0;  ///< the first part of the fencing token
   Clock::time_point started{};  ///< when the lease began: for a notified waiter, at its last poll
@@ -91,9 +91,9 @@ struct HeldEntry {
   void note_hold() const;
 
   FencingToken fence;  ///< constant once other threads know the entry
-  const LockAt lock;
+  const RoutedLock lock;
   const std::string acquisition_id;
-  const Home home;
+  const HomeServer home;
   const Clock::time_point since = Clock::now();
   const Clock::time_point began;  ///< when the acquiring request was sent, if there was one
   std::atomic<bool> is_needed{true};

@@ -22,7 +22,7 @@ namespace memcachedlock::detail {
 class QueueWait {
  public:
   /// `wake` is called in any thread when a notification has come, and must not block.
-  QueueWait(const LockAt& lock, std::function<void()> wake);
+  QueueWait(const RoutedLock& lock, std::function<void()> wake);
 
   /// Begins a wait, and returns how long the entry is to wait. To be called before the entry is
   /// written, because the notification may come before the answer. `entered` is the present time,
@@ -63,7 +63,7 @@ class QueueWait {
   }
 
  private:
-  const LockAt& lock_;
+  const RoutedLock& lock_;
   const std::function<void()> wake_;
   std::optional<PendingGrant> pending_grant_;
   Clock::time_point entered_{};  // before the entry was written

@@ -18,7 +18,7 @@ constexpr milliseconds min_further_wait{10'000};
 
 }  // namespace
 
-QueueWait::QueueWait(const LockAt& lock, std::function<void()> wake)
+QueueWait::QueueWait(const RoutedLock& lock, std::function<void()> wake)
     : lock_(lock), wake_(std::move(wake)) {}
 
 milliseconds QueueWait::begin(const std::string& acquisition_id, Clock::time_point entered) {

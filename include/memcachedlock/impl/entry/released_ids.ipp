@@ -5,7 +5,7 @@
 #include <cstddef>
 #include <functional>
 
-#include "../platform/kept_over_fork.hpp"
+#include "../platform/atfork_mutex.hpp"
 
 namespace memcachedlock::detail {
 
@@ -21,11 +21,11 @@ struct ReleasedId {
 /// The latest ids. Their hashes have an array of their own, which is quick to search.
 struct Ring {
   static constexpr std::size_t size = 2'048;
-  std::size_t noted MCL_GUARDED_BY(kept_over_fork) = 0;
-  std::array<std::size_t, size> hashes MCL_GUARDED_BY(kept_over_fork);
-  std::array<ReleasedId, size> ids MCL_GUARDED_BY(kept_over_fork);
+  std::size_t noted MCL_GUARDED_BY(atfork_mutex) = 0;
+  std::array<std::size_t, size> hashes MCL_GUARDED_BY(atfork_mutex);
+  std::array<ReleasedId, size> ids MCL_GUARDED_BY(atfork_mutex);
 };
-constinit MadeOnDemand<Ring> released_ids;
+constinit LazyInstance<Ring> released_ids;
 
 }  // namespace
 
@@ -34,7 +34,7 @@ void prepare_released_ids() { released_ids.make(); }
 void note_released(std::string_view acquisition_id) noexcept {
   Ring* const ring = released_ids.find();
   if (ring == nullptr) return;
-  const MutexLock lock(kept_over_fork);
+  const MutexLock lock(atfork_mutex);
   const std::size_t at = ring->noted++ % Ring::size;
   ring->hashes[at] = std::hash<std::string_view>{}(acquisition_id);
   ReleasedId& released = ring->ids[at];
@@ -45,7 +45,7 @@ bool was_released(std::string_view acquisition_id) noexcept {
   const Ring* const ring = released_ids.find();
   if (ring == nullptr) return false;
   const std::size_t hash = std::hash<std::string_view>{}(acquisition_id);
-  const MutexLock lock(kept_over_fork);
+  const MutexLock lock(atfork_mutex);
   for (std::size_t at = 0; at < std::min(ring->noted, Ring::size); ++at) {
     if (ring->hashes[at] != hash) continue;
     const ReleasedId& released = ring->ids[at];

@@ -10,10 +10,10 @@ namespace memcachedlock::detail {
 
 /// Starts the threads, and opens the connection, that a renewal needs. Throws Unavailable,
 /// ServerError.
-void prepare_renewal(const LockAt& lock);
+void prepare_renewal(const RoutedLock& lock);
 /// Does the same, and returns false if that fails.
-[[nodiscard]] bool can_renew(const LockAt& lock);
+[[nodiscard]] bool can_renew(const RoutedLock& lock);
 /// Throws Unavailable for a thread that can't be started.
-[[noreturn]] void raise_no_thread(const LockAt& lock, const std::system_error& error);
+[[noreturn]] void raise_no_thread(const RoutedLock& lock, const std::system_error& error);
 
 }  // namespace memcachedlock::detail

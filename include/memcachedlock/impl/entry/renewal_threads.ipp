@@ -7,14 +7,14 @@
 
 namespace memcachedlock::detail {
 
-void raise_no_thread(const LockAt& lock, const std::system_error& error) {
+void raise_no_thread(const RoutedLock& lock, const std::system_error& error) {
   throw Unavailable(fmt::format("\"{}\" was not acquired: cannot create the thread that renews its "
                                 "lease ({}); raise the thread limit",
                                 lock->key.text(), error.what()),
                     lock->key.text(), lock.server().name());
 }
 
-void prepare_renewal(const LockAt& lock) {
+void prepare_renewal(const RoutedLock& lock) {
   try {
     lock.server().prepare_renewal(lock->key.text());
     Scheduler::notifying().prepare();
@@ -23,7 +23,7 @@ void prepare_renewal(const LockAt& lock) {
   }
 }
 
-bool can_renew(const LockAt& lock) {
+bool can_renew(const RoutedLock& lock) {
   try {
     prepare_renewal(lock);
     return true;

@@ -13,7 +13,7 @@ Extension::Extension(KeyLeases leases, std::chrono::milliseconds length, ExtendR
 }
 
 void Extension::send(std::span<RenewalCall> batch) noexcept {
-  const LockAt& lock = batch.front().replica->lock_at();
+  const RoutedLock& lock = batch.front().replica->routed_lock();
 
   // An acquire that extends a soft lease may be that of a strict level, which needs the answer.
   const bool is_needed =
@@ -50,7 +50,7 @@ bool Extension::finish() {
       if (!first_error) first_error = failed->error;
     } else if (is_for_caller) {
       lease.restart_max_hold();
-      lease.notify(lease.lock_at(), {.kind = EventKind::extended});
+      lease.notify(lease.routed_lock(), {.kind = EventKind::extended});
     }
   });
   if (first_error && !is_lost) std::rethrow_exception(first_error);

@@ -34,7 +34,7 @@ bool is_used_up(const Cohort& cohort) {
 bool may_hand_over(const HeldEntry& own, const LocalQueue::Claim& next, const Cohort& cohort)
     MCL_REQUIRES(own.mutex) {
   if (is_used_up(cohort) && own.record.waiters() != 0) return false;
-  const LockAt& theirs = next.lock_request().lock;
+  const RoutedLock& theirs = next.lock_request().lock;
   if (theirs.server().name() != own.lock.server().name()) return false;
   if (next.is_queued() || !own.record.holds(own.acquisition_id)) return false;
   if (own.record.entries.size() == 1) return true;
@@ -54,7 +54,7 @@ bool may_reuse(const HeldEntry& own, const LocalQueue::Claim& next, const Cohort
   if (own.unacked_writes > 0) return false;
 
   // The servers have admitted the entry for our client and our `timeout`.
-  const LockAt& theirs = next.lock_request().lock;
+  const RoutedLock& theirs = next.lock_request().lock;
   const bool is_alike = theirs->may_reuse_entry() && theirs->cluster == own.lock->cluster &&
                         theirs->options.timeout == own.lock->options.timeout;
   const bool has_time_to_renew = own.until.load() - Clock::now() >= next.lock_request().lease / 2;
@@ -63,7 +63,7 @@ bool may_reuse(const HeldEntry& own, const LocalQueue::Claim& next, const Cohort
 
 /// The lease ends when ours would. It counts as unconfirmed, so that the background gives a call
 /// that takes long its whole lease.
-Handoff handoff_of_same_entry(const HeldEntry& own, const LockAt& theirs, const Cohort& cohort)
+Handoff handoff_of_same_entry(const HeldEntry& own, const RoutedLock& theirs, const Cohort& cohort)
     MCL_REQUIRES(own.mutex) {
   Handoff handoff;
   handoff.server = &theirs.server();

@@ -59,7 +59,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   void warn_if_lost() noexcept final;
 
   /// Returns the lock at the server where it was acquired first.
-  [[nodiscard]] const LockAt& lock_at() const noexcept { return lock_; }
+  [[nodiscard]] const RoutedLock& routed_lock() const noexcept { return lock_; }
   [[nodiscard]] State state() const noexcept { return state_.load(); }
   /// Returns whether the lease belongs to the parent of this process. Its mutexes may then stay
   /// locked for ever.
@@ -141,7 +141,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   /// Returns the fencing token for events: {0, 0} if the lease has several.
   [[nodiscard]] virtual FencingToken event_token() const noexcept { return {}; }
   /// Notifies the observer of an event at the server of `at`.
-  void notify(const LockAt& at, Event event) const noexcept;
+  void notify(const RoutedLock& at, Event event) const noexcept;
 
   /// The owner's use of the lease. The mutex of the ReentryTable guards it.
   struct Reentry {
@@ -156,7 +156,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   } self_wait;
 
  protected:
-  explicit KeyLease(LockAt lock);
+  explicit KeyLease(RoutedLock lock);
 
   /// Returns when the watchdog must check the lease next; nothing if no more. Subclasses may do
   /// more work here, but make no request.
@@ -188,7 +188,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   [[nodiscard]] Clock::duration time_left() const;
   [[nodiscard]] bool has_reached_max_hold(Clock::time_point now) const;
 
-  const LockAt lock_;
+  const RoutedLock lock_;
   const unsigned generation_ = process_generation();
   RenewalPolicy renewal_policy_;
   std::atomic<Clock::time_point> kept_until_;

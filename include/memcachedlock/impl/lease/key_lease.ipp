@@ -29,7 +29,7 @@ constexpr const char* fail_open_overrun_text =
 
 }  // namespace
 
-KeyLease::KeyLease(LockAt lock)
+KeyLease::KeyLease(RoutedLock lock)
     : lock_(std::move(lock)),
       renewal_policy_(*lock_),
       kept_until_(renewal_policy_.since() + lock_->options.at_least) {}
@@ -164,7 +164,7 @@ void KeyLease::restart_max_hold() noexcept {
     try_to_start_renewal();  // it may have stopped at the former limit
 }
 
-void KeyLease::notify(const LockAt& at, Event event) const noexcept {
+void KeyLease::notify(const RoutedLock& at, Event event) const noexcept {
   event.token = event_token();
   at.notify(event);
 }

@@ -49,7 +49,7 @@ bool are_outdated(const Record& record, const HeldEntry& own) {
 
 void LockReclaim::run(std::span<LockReclaim> all, milliseconds limit) {
   assert(!all.empty() && all.size() <= most);
-  const LockAt& first = all.front().own_->lock;
+  const RoutedLock& first = all.front().own_->lock;
   const Key memo = granted_key(first->cluster->options().prefix);
   constexpr int rounds = 12;
   for (int round = 0; round < rounds; ++round) {

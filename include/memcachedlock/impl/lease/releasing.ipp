@@ -10,7 +10,7 @@ Releasing::Releasing(KeyLeases leases, ReleaseOptions options)
       options_(options) {}
 
 void Releasing::send(std::span<ReleaseCall> batch) noexcept {
-  const LockAt& lock = batch.front().replica->lock_at();
+  const RoutedLock& lock = batch.front().replica->routed_lock();
   const bool is_skipped = lock.is_skipped();
   ReleaseOptions options = options_;
   if (is_skipped || options.await == Await::never) {

@@ -54,7 +54,7 @@ void reclaim(const std::vector<Renewal*>& missing, milliseconds limit) {
 }  // namespace
 
 std::string Renewal::conflict_message() const {
-  const LockAt& lock = entry->own.lock;
+  const RoutedLock& lock = entry->own.lock;
   constexpr const char* text =
       "the lease on \"{}\" was not renewed: other clients keep modifying the lock at {}, or its "
       "record is full; reduce the number of waiters";
@@ -308,7 +308,7 @@ std::optional<Scheduler::Times> RenewedEntry::report(const InBackground& one) {
   if (lease_.state() != KeyLease::State::held) return std::nullopt;
   if (one.error.empty() && one.is_extension && siblings_.first_needed() == this) {
     event.kind = EventKind::extended;
-    lease_.notify(lease_.lock_at(), event);
+    lease_.notify(lease_.routed_lock(), event);
   }
   return one.again;
 }

@@ -107,7 +107,7 @@ class ServerBatches {
     return std::ranges::any_of(leases,
                                [](const auto& one) { return one && one->spec().is_majority(); });
   }
-  static Server& server_of(const Call& call) { return call.replica->lock_at().server(); }
+  static Server& server_of(const Call& call) { return call.replica->routed_lock().server(); }
 
   static Scheduler& pool_of(std::span<Call> batch) { return server_of(batch.front()).acquiring(); }
 

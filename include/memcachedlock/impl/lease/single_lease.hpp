@@ -11,7 +11,7 @@
 #include <string>
 
 #include "../waiting/handoff.hpp"
-#include "home_entries.hpp"
+#include "joint_entries.hpp"
 #include "key_lease.hpp"
 
 namespace memcachedlock::detail {
@@ -141,7 +141,7 @@ class SingleLease final : public KeyLease {
   void stop_background_work() noexcept;
 
   const Cohort cohort_;
-  HomeEntries entries_;
+  JointEntries entries_;
   Mutex mutex_{Mutex::lease};                      // one operation of the owner at a time
   std::atomic<bool> is_kept_for_at_least_{false};  // reserved after its release, for no owner
   std::function<void()> on_expiry_ MCL_GUARDED_BY(mutex_);

@@ -53,7 +53,7 @@ void SingleLease::start_renewal() {
 void SingleLease::stop_background_work() noexcept {
   entries_.stop_renewal();
   stop_watchdog();
-  if (has_timer_.exchange(false)) lock_at().server().renewing().cancel({shared(), &timer_});
+  if (has_timer_.exchange(false)) routed_lock().server().renewing().cancel({shared(), &timer_});
 }
 
 // Release
@@ -63,7 +63,7 @@ void SingleLease::release(std::span<ReleaseCall> calls, ReleaseOptions options) 
   const EventBuffer buffer;
 
   // If unlock() does not wait for the answer, a background thread must check the removal later.
-  const Server& server = calls.front().replica->lock_at().server();
+  const Server& server = calls.front().replica->routed_lock().server();
   if (options.await == Await::if_contended && !may_defer_check(server, calls.size()))
     options.await = Await::always;
 
@@ -148,7 +148,7 @@ void SingleLease::conclude_release(ReleaseCall& call) {
   // there. After a lapse, only an answer shows that no other client has had the key.
   const bool may_have_been_passed = call.had_lapsed && call.outcome == Release::unavailable;
   if (!call.was_held || may_have_been_passed) call.outcome = Release::lost;
-  lock_at().server().note_release();
+  routed_lock().server().note_release();
   if (!call.is_handed_over) LocalQueue::wake(spec());
 
   if (call.outcome == Release::lost) {
@@ -156,7 +156,7 @@ void SingleLease::conclude_release(ReleaseCall& call) {
     return announce_loss();
   }
   if (call.outcome == Release::unavailable) {
-    notify(lock_at(), {.kind = EventKind::unavailable, .detail = call.error});
+    notify(routed_lock(), {.kind = EventKind::unavailable, .detail = call.error});
   }
   notify_released(call.outcome.value_or(Release::unavailable));
 }
@@ -169,7 +169,7 @@ bool SingleLease::release_async(ReleaseOptions options) noexcept {
     ReleaseTask(std::shared_ptr<SingleLease> lease, ReleaseOptions release_options)
         : options_(release_options) {
       options_.await = Await::always;
-      if (const LockAt& lock = lease->lock_at(); !lock.is_skipped())
+      if (const RoutedLock& lock = lease->routed_lock(); !lock.is_skipped())
         ticket_.emplace(std::span(&lock.spec(), 1), lock.server());
       call_.replica = std::move(lease);
     }
@@ -190,8 +190,8 @@ bool SingleLease::release_async(ReleaseOptions options) noexcept {
     const Clock::time_point due_ = Clock::now();
   };
   try {
-    return lock_at().server().acquiring().schedule(std::make_shared<ReleaseTask>(shared(), options),
-                                                   Scheduler::Times::high_priority());
+    return routed_lock().server().acquiring().schedule(
+        std::make_shared<ReleaseTask>(shared(), options), Scheduler::Times::high_priority());
   } catch (const std::exception&) {
     return false;
   }
@@ -348,7 +348,7 @@ void SingleLease::retry_at_least(std::span<const ReleaseCall> calls) noexcept {
     std::ranges::copy_if(calls, std::back_inserter(failed), has_failed);
     if (failed.empty()) return;
 
-    Server& server = calls.front().replica->lock_at().server();
+    Server& server = calls.front().replica->routed_lock().server();
     const auto task = std::make_shared<RetryTask>(
         server.address(), [open = std::move(failed)](bool has_time) mutable {
           const EventBuffer buffer;
@@ -373,10 +373,11 @@ void SingleLease::retry_at_least(std::span<const ReleaseCall> calls) noexcept {
 }
 
 void SingleLease::warn_of_early_end() const noexcept {
-  lock_at().warn(WarningKind::early_end,
-                 "{} did not confirm the minimum lock time of \"{}\", so the key may become free "
-                 "when its lease expires, and the job may run again",
-                 lock_at().server().name(), spec().key.text());
+  routed_lock().warn(
+      WarningKind::early_end,
+      "{} did not confirm the minimum lock time of \"{}\", so the key may become free "
+      "when its lease expires, and the job may run again",
+      routed_lock().server().name(), spec().key.text());
 }
 
 // Extension
@@ -462,7 +463,7 @@ bool SingleLease::reserve(milliseconds time, std::function<void()> on_expiry) {
     entries_.stop_renewal();
     try {
       const auto skips = spec().skip_scope();
-      lock_at().throw_if_skipped();
+      routed_lock().throw_if_skipped();
       renewal_policy().lengthen(
           time);  // the owner relies on this reservation, so the servers must record it
       is_reserved = was_held && entries_.renew(time, RenewalKind::reservation);
@@ -482,7 +483,7 @@ bool SingleLease::reserve(milliseconds time, std::function<void()> on_expiry) {
   }
 
   if (is_reserved) {
-    notify(lock_at(), {.kind = EventKind::reserved, .duration = time});
+    notify(routed_lock(), {.kind = EventKind::reserved, .duration = time});
   } else if (state() == State::lost) {  // not if another thread of the owner has removed it
     announce_loss();
   }
@@ -511,7 +512,7 @@ bool SingleLease::resume(milliseconds length) {
 void SingleLease::start_reservation_timer(Clock::time_point end) noexcept {
   try {
     has_timer_.store(true);
-    lock_at().server().renewing().schedule({shared(), &timer_}, Scheduler::Times::at(end));
+    routed_lock().server().renewing().schedule({shared(), &timer_}, Scheduler::Times::at(end));
   } catch (const std::exception&) {  // without a thread, memcached ends the reservation
   }
 }

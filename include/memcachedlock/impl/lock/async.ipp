@@ -76,7 +76,7 @@ class LoopAcquire final : public BackgroundOperation {
   WaitContext wait_;
   const AsyncAcquire::Done done_;
   HoldTable::NewHold next_;
-  const std::optional<LockAt> full_;  // the key whose `max_pending` has refused the acquire
+  const std::optional<RoutedLock> full_;  // the key whose `max_pending` has refused the acquire
   SetAcquire acquire_;
 };
 
@@ -89,7 +89,10 @@ class LoopBatches : public BackgroundOperation {
 
   /// `failed` is what `done` gets in addition to an error.
   LoopBatches(LockCore& lock, Done done, Result failed)
-      : lock_(lock), server_(&lock.lock_at().server()), done_(std::move(done)), result_(failed) {}
+      : lock_(lock),
+        server_(&lock.routed_lock().server()),
+        done_(std::move(done)),
+        result_(failed) {}
 
   [[nodiscard]] NextStep first_step() const final {
     return {Scheduler::Times::high_priority().due, server_};
@@ -116,7 +119,7 @@ class LoopBatches : public BackgroundOperation {
   virtual Result finish() = 0;
 
   LockCore& lock_;
-  const ThreadLife thread_ = known_thread_life();  // the thread may end before the operation
+  const ThreadToken thread_ = existing_thread_token();  // the thread may end before the operation
   std::optional<Batches> batches_;
 
  private:

@@ -183,7 +183,7 @@ OuterWait defer_wait(LockRef busy, std::chrono::milliseconds reservation, const 
     const auto failed = std::exchange(state->failed, std::nullopt);
     if (!has_used_up(*failed, wanted)) return OuterWait::now;
     raise_if_any_guarded(busy);
-    raise_timed_out(busy.core().lock_at());
+    raise_timed_out(busy.core().routed_lock());
   }
 
   // A body may catch TimedOut or Cancelled, and skip the key. If each such key cost an attempt, or
@@ -212,7 +212,7 @@ OuterWait defer_wait(LockRef busy, std::chrono::milliseconds reservation, const 
 }  // namespace detail
 
 DeferredWaits::DeferredWaits() : attempt_(std::make_shared<detail::OuterAttempt>()) {
-  (void)detail::this_thread_life();
+  (void)detail::this_thread_token();
   (void)detail::attempt_of_this_thread();  // forgets those that have ended
   detail::objects_of_this_thread(detail::ThreadObjectKind::outer_attempt)->push_back({0, attempt_});
 }

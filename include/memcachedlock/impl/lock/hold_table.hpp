@@ -14,11 +14,11 @@
 namespace memcachedlock::detail {
 
 /// Identifies a thread: see platform/thread_identity.hpp.
-using ThreadLife = std::shared_ptr<const void>;
+using ThreadToken = std::shared_ptr<const void>;
 
 /// Which levels a thread may use. It may have been given the lock object together with another
 /// thread's level, unless threads have shared the object like a mutex.
-enum class Whose {
+enum class HoldFilter {
   own,                ///< its own, and those that are open to all threads
   own_or_handed_over  ///< the same; if it has none, another thread's
 };
@@ -52,21 +52,21 @@ class HoldTable {
   void open_to_all_threads() noexcept;
 
   /// Leaves the latest level that the thread may release. Returns nothing if there is none.
-  [[nodiscard]] std::optional<Departure> leave(const LockKeys& keys, const ThreadLife& thread,
+  [[nodiscard]] std::optional<Departure> leave(const LockKeys& keys, const ThreadToken& thread,
                                                Leaving intent) noexcept;
 
   /// Calls `f` under the mutex with the latest level that the thread may use, or with null. The
   /// second argument says whether the object has levels of this process at all.
   template <class F>
-  auto visit(const ThreadLife& thread, Whose whose, const F& f) {
+  auto visit(const ThreadToken& thread, HoldFilter filter, const F& f) {
     const auto holds = holds_.lock();
-    const auto hold = holds->find(holds->held, thread, whose);
+    const auto hold = holds->find(holds->held, thread, filter);
     const bool is_in_use = !std::ranges::all_of(holds->held, &LockHold::is_inherited);
     return f(hold != holds->held.end() ? &*hold : nullptr, is_in_use);
   }
   /// Returns the keys that were lost at the thread's last release of a set.
   [[nodiscard]] const std::vector<std::string>& lost_keys(const LockKeys& keys,
-                                                          const ThreadLife& thread);
+                                                          const ThreadToken& thread);
   /// Returns the keys in shared mode, which are made at the first call.
   [[nodiscard]] std::shared_ptr<const LockKeys> as_shared(const LockKeys& keys);
 
@@ -81,8 +81,8 @@ class HoldTable {
   };
 
   struct Holds {
-    [[nodiscard]] List::iterator find(List& holds, const ThreadLife& thread,
-                                      Whose whose) const noexcept;
+    [[nodiscard]] List::iterator find(List& holds, const ThreadToken& thread,
+                                      HoldFilter filter) const noexcept;
     void open_to_all_threads() noexcept;
     void wake_next() const;
 

@@ -21,14 +21,14 @@ const std::vector<std::string> no_lost_keys;
 
 }  // namespace
 
-HoldTable::List::iterator HoldTable::Holds::find(List& holds, const ThreadLife& thread,
-                                                 Whose whose) const noexcept {
+HoldTable::List::iterator HoldTable::Holds::find(List& holds, const ThreadToken& thread,
+                                                 HoldFilter filter) const noexcept {
   const auto own = std::ranges::find_if(holds, [&](const LockHold& hold) {
     const auto its = hold.thread.lock();
     return its == nullptr || its == thread;
   });
   const bool was_handed_over =
-      own == holds.end() && whose == Whose::own_or_handed_over && !is_shared;
+      own == holds.end() && filter == HoldFilter::own_or_handed_over && !is_shared;
   return was_handed_over ? holds.begin() : own;
 }
 
@@ -55,9 +55,11 @@ void HoldTable::take_all(HoldTable& other) noexcept {
 void HoldTable::take_own(HoldTable& other) noexcept {
   Holds taken;
   {
-    const auto thread = known_thread_life();
+    const auto thread = existing_thread_token();
     const auto holds = other.holds_.lock();
-    const auto next = [&] { return holds->find(holds->held, thread, Whose::own_or_handed_over); };
+    const auto next = [&] {
+      return holds->find(holds->held, thread, HoldFilter::own_or_handed_over);
+    };
     for (auto hold = next(); hold != holds->held.end(); hold = next()) {
       taken.held.splice(taken.held.end(), holds->held, hold);
     }
@@ -69,10 +71,10 @@ void HoldTable::take_own(HoldTable& other) noexcept {
 
 void HoldTable::open_to_all_threads() noexcept { holds_.lock()->open_to_all_threads(); }
 
-std::optional<Departure> HoldTable::leave(const LockKeys& keys, const ThreadLife& thread,
+std::optional<Departure> HoldTable::leave(const LockKeys& keys, const ThreadToken& thread,
                                           Leaving intent) noexcept {
   const auto holds = holds_.lock();
-  const auto hold = holds->find(holds->held, thread, Whose::own_or_handed_over);
+  const auto hold = holds->find(holds->held, thread, HoldFilter::own_or_handed_over);
   if (hold == holds->held.end() || hold->is_inherited()) return std::nullopt;
   const Release outcome = hold->leave(intent);
   hold->leave_pending_calls();
@@ -87,9 +89,9 @@ std::optional<Departure> HoldTable::leave(const LockKeys& keys, const ThreadLife
 }
 
 const std::vector<std::string>& HoldTable::lost_keys(const LockKeys& keys,
-                                                     const ThreadLife& thread) {
+                                                     const ThreadToken& thread) {
   const auto holds = holds_.lock();
-  const auto hold = holds->find(holds->spare, thread, Whose::own_or_handed_over);
+  const auto hold = holds->find(holds->spare, thread, HoldFilter::own_or_handed_over);
   if (hold == holds->spare.end()) return no_lost_keys;
   std::vector<std::string> lost;
   for (std::size_t at = 0; at < hold->keys.size(); ++at) {
@@ -102,10 +104,10 @@ const std::vector<std::string>& HoldTable::lost_keys(const LockKeys& keys,
 
 std::shared_ptr<const LockKeys> HoldTable::as_shared(const LockKeys& keys) {
   if (auto known = holds_.lock()->shared_keys) return known;
-  auto made = std::make_shared<LockKeys>();
-  *made = {SmallArray<SharedSpec>(keys.specs.size()), keys.is_set};
-  std::ranges::transform(keys.specs, made->specs.begin(), &LockSpec::as_shared);
-  return holds_.lock()->shared_keys = std::move(made);
+  auto created = std::make_shared<LockKeys>();
+  *created = {SmallArray<SharedSpec>(keys.specs.size()), keys.is_set};
+  std::ranges::transform(keys.specs, created->specs.begin(), &LockSpec::as_shared);
+  return holds_.lock()->shared_keys = std::move(created);
 }
 
 /// An event loop's acquire belongs to the lock object itself unless LockOptions::owner is set,
@@ -115,10 +117,10 @@ HoldTable::NewHold::NewHold(HoldTable& table, const LockKeys& keys, WaitMode wai
       keys_(keys),
       is_of_thread_(wait_mode != WaitMode::event_loop && !keys.first().has_common_owner()) {
   const LockSpec& spec = keys.first();
-  const ThreadLife thread = is_of_thread_ ? this_thread_life() : known_thread_life();
+  const ThreadToken thread = is_of_thread_ ? this_thread_token() : existing_thread_token();
   const auto holds = table.holds_.lock();
   std::erase_if(holds->held, [](const LockHold& hold) { return hold.is_inherited(); });
-  const auto outer = holds->find(holds->held, thread, Whose::own);
+  const auto outer = holds->find(holds->held, thread, HoldFilter::own);
   is_inner_ = outer != holds->held.end();
   for (LockHold& hold : holds->held) {  // the thread takes open levels over
     if (is_inner_ && is_of_thread_ && !hold.is_on_loop && hold.thread.expired())
@@ -131,7 +133,7 @@ HoldTable::NewHold::NewHold(HoldTable& table, const LockKeys& keys, WaitMode wai
                                         spec.key.text()));
   }
 
-  auto next = holds->find(holds->spare, thread, Whose::own);
+  auto next = holds->find(holds->spare, thread, HoldFilter::own);
   if (next == holds->spare.end()) next = holds->spare.emplace(next);
   next->prepare(keys.specs.size());
   next->thread = is_of_thread_ ? thread : nullptr;
@@ -212,7 +214,7 @@ class HoldTable::ObjectWait final : public Operation {
       result = is_locked_ ? NewHold::Entrance::acquire_again : NewHold::Entrance::admitted;
       return std::nullopt;
     }
-    const LockAt lock(next_.keys_.specs[0]);
+    const RoutedLock lock(next_.keys_.specs[0]);
     if (cancelled) raise_cancelled(lock);
     if (wait_.is_over()) return std::nullopt;
     return NextStep{wait_.next_check(Clock::time_point::max()), &lock.server()};

@@ -78,7 +78,9 @@ std::chrono::milliseconds BasicLock::remaining() const { return lease().remainin
 FencingToken BasicLock::fencing_token() const { return lease().fencing_token(); }
 std::stop_token BasicLock::lost() const { return lease().lost(); }
 const std::string& BasicLock::key() const noexcept { return core().keys()->first().key.given(); }
-const std::string& BasicLock::server() const noexcept { return core().lock_at().server().name(); }
+const std::string& BasicLock::server() const noexcept {
+  return core().routed_lock().server().name();
+}
 
 void BasicLock::notify(EventKind kind, int attempt, std::string_view detail) const noexcept {
   core().notify(kind, attempt, detail);
@@ -86,7 +88,7 @@ void BasicLock::notify(EventKind kind, int attempt, std::string_view detail) con
 
 void detail::warn_of_result(const LockRef* lock, const char* text) noexcept try {
   if (lock == nullptr) return report_warning(WarningKind::wrong_result, text);
-  const LockAt at = lock->core().lock_at();
+  const RoutedLock at = lock->core().routed_lock();
   at.warn(WarningKind::wrong_result, "{}{}", text, naming(at->key.text()));
 } catch (const std::exception&) {  // no memory: the warning is lost
 }

@@ -48,23 +48,24 @@ class LockCore {
   [[nodiscard]] bool extend();
 
   /// Leaves the latest level that `thread` may release. Throws std::system_error if there is none.
-  [[nodiscard]] Departure leave(const ThreadLife& thread, Leaving intent);
+  [[nodiscard]] Departure leave(const ThreadToken& thread, Leaving intent);
   /// Returns the leases of that level, with null for keys that run without the lock. Throws as
   /// above.
-  [[nodiscard]] SmallArray<std::shared_ptr<KeyLease>> leases(const ThreadLife& thread) const;
+  [[nodiscard]] SmallArray<std::shared_ptr<KeyLease>> leases(const ThreadToken& thread) const;
 
   [[nodiscard]] bool owns_lock() const;
   /// Returns null if there is no level.
   [[nodiscard]] std::shared_ptr<LeaseView> lease() const;
   /// Returns the first key at the server where it is held or, if it is not held, will be acquired.
-  [[nodiscard]] LockAt lock_at() const noexcept;
+  [[nodiscard]] RoutedLock routed_lock() const noexcept;
   void notify(EventKind kind, int attempt, std::string_view detail) const noexcept;
 
  private:
   enum class OnRefusal { raise, report_busy };
   /// Returns the lock that was not free; nothing if all keys are held.
-  [[nodiscard]] std::optional<LockAt> acquire(Access access, Limit limit,
-                                              const std::stop_token& stop, OnRefusal on_refusal);
+  [[nodiscard]] std::optional<RoutedLock> acquire(Access access, Limit limit,
+                                                  const std::stop_token& stop,
+                                                  OnRefusal on_refusal);
   /// Throws InvalidOption if a lock with slots is to be shared.
   [[nodiscard]] std::shared_ptr<const LockKeys> keys_for(Access access) const;
 

@@ -64,11 +64,11 @@ bool lock_within(LockRef lock, LockCore::Limit limit, const std::stop_token& sto
 }
 
 void raise_if_any_guarded(LockRef lock) {
-  for (const SharedSpec& spec : lock.core().keys()->specs) raise_if_guarded(LockAt(spec));
+  for (const SharedSpec& spec : lock.core().keys()->specs) raise_if_guarded(RoutedLock(spec));
 }
 
-std::optional<LockAt> LockCore::acquire(Access access, Limit limit, const std::stop_token& stop,
-                                        OnRefusal on_refusal) {
+std::optional<RoutedLock> LockCore::acquire(Access access, Limit limit, const std::stop_token& stop,
+                                            OnRefusal on_refusal) {
   using Entrance = HoldTable::NewHold::Entrance;
   const KeepErrno unchanged;
   const auto keys = keys_for(access);
@@ -83,7 +83,7 @@ std::optional<LockAt> LockCore::acquire(Access access, Limit limit, const std::s
   const bool is_fail_open = keys->first().is_fail_open();
   if (!is_fail_open) extend_provisional_leases(keys->specs, driver.wait());
 
-  const auto give_up = [&](LockAt busy) {
+  const auto give_up = [&](RoutedLock busy) {
     if (!limit) refuse_to_wait(busy);  // only a thread of the library ends such a wait
     return busy;
   };
@@ -128,7 +128,7 @@ std::shared_ptr<const LockKeys> LockCore::keys_for(Access access) const {
 Release LockCore::release() {
   const KeepErrno unchanged;
   const NoCancellation meanwhile;
-  const Departure left = leave(known_thread_life(), Leaving::to_release);
+  const Departure left = leave(existing_thread_token(), Leaving::to_release);
   return worst(left.outcome, detail::release(left.leases, {.await = Await::always}));
 }
 
@@ -137,16 +137,16 @@ void LockCore::unlock() noexcept {
   const KeepErrno unchanged;
   const NoCancellation meanwhile;
   try {
-    (void)detail::release(leave(known_thread_life(), Leaving::to_release).leases,
+    (void)detail::release(leave(existing_thread_token(), Leaving::to_release).leases,
                           {.await = Await::if_contended, .warn_of_loss = true});
   } catch (const std::exception& not_held) {
-    lock_at().warn(WarningKind::not_held, "unlock() has no effect: \"{}\" is not held",
-                   keys_->first().key.text());
+    routed_lock().warn(WarningKind::not_held, "unlock() has no effect: \"{}\" is not held",
+                       keys_->first().key.text());
     notify(EventKind::misused, 0, not_held.what());
   }
 }
 
-Departure LockCore::leave(const ThreadLife& thread, Leaving intent) {
+Departure LockCore::leave(const ThreadToken& thread, Leaving intent) {
   auto departure = holds_.leave(*keys_, thread, intent);
   if (!departure) raise_not_held(keys_->first());
   return *std::move(departure);
@@ -176,7 +176,7 @@ void LockCore::reserve(std::chrono::milliseconds time) {
   const KeepErrno unchanged;
   if (keys_->first().is_majority())
     throw InvalidOption("a lock with LockOptions::majority cannot be reserved");
-  const Departure left = leave(known_thread_life(), Leaving::to_reserve);
+  const Departure left = leave(existing_thread_token(), Leaving::to_reserve);
   std::optional<FailFastScope> scope;
   if (left.leases.size() > 1) scope.emplace(Clock::now());
   for (const auto& lease : left.leases) {
@@ -189,16 +189,17 @@ void LockCore::reserve(std::chrono::milliseconds time) {
 // While the lock is held
 
 void LockCore::waive_at_least() noexcept {
-  holds_.visit(known_thread_life(), Whose::own_or_handed_over, [](const LockHold* hold, bool) {
-    if (hold == nullptr) return;
-    for (const KeyHold& key : hold->keys) {
-      if (key.lease) key.lease->waive_at_least();
-    }
-  });
+  holds_.visit(existing_thread_token(), HoldFilter::own_or_handed_over,
+               [](const LockHold* hold, bool) {
+                 if (hold == nullptr) return;
+                 for (const KeyHold& key : hold->keys) {
+                   if (key.lease) key.lease->waive_at_least();
+                 }
+               });
 }
 
-SmallArray<std::shared_ptr<KeyLease>> LockCore::leases(const ThreadLife& thread) const {
-  return holds_.visit(thread, Whose::own_or_handed_over, [&](const LockHold* hold, bool) {
+SmallArray<std::shared_ptr<KeyLease>> LockCore::leases(const ThreadToken& thread) const {
+  return holds_.visit(thread, HoldFilter::own_or_handed_over, [&](const LockHold* hold, bool) {
     if (hold == nullptr || hold->is_inherited()) raise_not_held(keys_->first());
     SmallArray<std::shared_ptr<KeyLease>> all(hold->keys.size());
     std::ranges::transform(hold->keys, all.begin(), [](const KeyHold& key) {
@@ -210,41 +211,41 @@ SmallArray<std::shared_ptr<KeyLease>> LockCore::leases(const ThreadLife& thread)
 
 bool LockCore::extend() {
   const KeepErrno unchanged;
-  Extension extension(leases(known_thread_life()), keys_->first().options.timeout,
+  Extension extension(leases(existing_thread_token()), keys_->first().options.timeout,
                       ExtendReason::by_caller);
   extension.run();
   return extension.finish();
 }
 
 bool LockCore::owns_lock() const {
-  return holds_.visit(known_thread_life(), Whose::own, [](const LockHold* hold, bool) {
+  return holds_.visit(existing_thread_token(), HoldFilter::own, [](const LockHold* hold, bool) {
     return hold != nullptr && hold->is_held();
   });
 }
 
 std::shared_ptr<LeaseView> LockCore::lease() const {
-  return holds_.visit(known_thread_life(), Whose::own_or_handed_over,
+  return holds_.visit(existing_thread_token(), HoldFilter::own_or_handed_over,
                       [&](LockHold* hold, bool is_in_use) {
                         if (hold != nullptr) return hold->view(*keys_);
                         return is_in_use ? empty_lease(*keys_, FencingToken::refused()) : nullptr;
                       });
 }
 
-LockAt LockCore::lock_at() const noexcept {
-  return holds_.visit(known_thread_life(), Whose::own_or_handed_over,
-                      [&](const LockHold* hold, bool) {
-                        const bool has_lease = hold != nullptr && hold->keys[0].lease;
-                        return has_lease ? hold->keys[0].lease->lock_at() : LockAt(keys_->specs[0]);
-                      });
+RoutedLock LockCore::routed_lock() const noexcept {
+  return holds_.visit(
+      existing_thread_token(), HoldFilter::own_or_handed_over, [&](const LockHold* hold, bool) {
+        const bool has_lease = hold != nullptr && hold->keys[0].lease;
+        return has_lease ? hold->keys[0].lease->routed_lock() : RoutedLock(keys_->specs[0]);
+      });
 }
 
 void LockCore::notify(EventKind kind, int attempt, std::string_view detail) const noexcept {
   Event event{.kind = kind, .attempt = attempt, .detail = detail};
-  holds_.visit(known_thread_life(), Whose::own, [&](const LockHold* hold, bool) {
+  holds_.visit(existing_thread_token(), HoldFilter::own, [&](const LockHold* hold, bool) {
     const bool has_one_lease = hold != nullptr && hold->keys.size() == 1 && hold->keys[0].lease;
     if (has_one_lease) event.token = hold->keys[0].lease->event_token();
   });
-  lock_at().notify(event);
+  routed_lock().notify(event);
 }
 
 }  // namespace memcachedlock::detail

@@ -76,7 +76,7 @@ std::stop_token LockSet::lost() const { return lease().lost(); }
 const std::vector<std::string>& LockSet::keys() const { return state_->keys; }
 
 const std::vector<std::string>& LockSet::lost_keys() const {
-  return core().holds().lost_keys(*core().keys(), detail::known_thread_life());
+  return core().holds().lost_keys(*core().keys(), detail::existing_thread_token());
 }
 
 FencingToken LockSet::fencing_token(std::string_view key) const {

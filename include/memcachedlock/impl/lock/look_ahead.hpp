@@ -14,13 +14,13 @@ namespace memcachedlock::detail {
 
 class ReadAhead final : public Scheduler::Task {
  public:
-  explicit ReadAhead(std::vector<LockAt> locks) : locks_(std::move(locks)) {}
+  explicit ReadAhead(std::vector<RoutedLock> locks) : locks_(std::move(locks)) {}
 
   std::optional<Scheduler::Times> run(std::chrono::milliseconds /*limit*/) override {
     const ProbingScope skips(locks_.front()->cluster, CallerKind::fail_open);
     try {
       std::vector<Key> keys;
-      for (const LockAt& lock : locks_) keys.push_back(lock->key);
+      for (const RoutedLock& lock : locks_) keys.push_back(lock->key);
       const std::vector<Snapshot> found = locks_.front().server().read_all(keys);
       for (std::size_t at = 0; at < found.size(); ++at) {
         if (const auto record = record_in(found[at].lock))
@@ -32,7 +32,7 @@ class ReadAhead final : public Scheduler::Task {
   }
 
  private:
-  const std::vector<LockAt> locks_;  // of one server
+  const std::vector<RoutedLock> locks_;  // of one server
 };
 
 /// Reads the records behind the one that an acquire waits for, once and in the background. A dead
@@ -40,10 +40,10 @@ class ReadAhead final : public Scheduler::Task {
 /// begin with the key of the wait. Only the next Server::max_locks records are read.
 inline void look_ahead(std::span<const SharedSpec> keys) noexcept try {
   const std::size_t replicas = keys.front()->is_majority() ? max_replicas : 1;
-  GroupedBy<Server, LockAt> by_server;
+  GroupedBy<Server, RoutedLock> by_server;
   for (std::size_t at = 1; at < keys.size() * replicas && at <= Server::max_locks; ++at) {
     const SharedSpec& key = keys[at / replicas];
-    const LockAt lock(replicas > 1 ? key->replica(at % replicas, RestartGuard::off) : key);
+    const RoutedLock lock(replicas > 1 ? key->replica(at % replicas, RestartGuard::off) : key);
     group_of(lock.server(), by_server).push_back(lock);
   }
   const auto now = Clock::now();

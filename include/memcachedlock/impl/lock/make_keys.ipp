@@ -16,10 +16,11 @@ namespace {
 /// `max_hold` is what the program has given.
 void warn_if_ignored(std::chrono::milliseconds max_hold, const SharedSpec& spec) {
   if (max_hold == spec->options.max_hold) return;
-  LockAt(spec).warn(WarningKind::ignored_option,
-                    "LockOptions::max_hold has no effect on \"{}\", whose lease expires after its "
-                    "timeout; set renew too",
-                    spec->key.text());
+  RoutedLock(spec).warn(
+      WarningKind::ignored_option,
+      "LockOptions::max_hold has no effect on \"{}\", whose lease expires after its "
+      "timeout; set renew too",
+      spec->key.text());
 }
 
 }  // namespace

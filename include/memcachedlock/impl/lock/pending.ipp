@@ -20,7 +20,7 @@ PendingCall::Limit limit_for(const LockSpec& spec, const OwnerId& owner) {
 
 /// Lets soft locks skip the server if a round trip takes this `share` of its timeout, and is what
 /// makes the queue of the key long (PROTOCOL.md, "Skipped servers").
-void skip_server_if_it_is_to_blame(const LockAt& busy, double share) {
+void skip_server_if_it_is_to_blame(const RoutedLock& busy, double share) {
   Server& server = busy.server();
   const Clock::duration round_trip = server.round_trips().steady();
   const bool is_slow = round_trip >= share * server.options().operation_timeout;
@@ -37,8 +37,8 @@ void skip_server_if_it_is_to_blame(const LockAt& busy, double share) {
 
 }  // namespace
 
-std::optional<LockAt> join_pending_calls(const LockKeys& keys, LockHold& hold,
-                                         const WaitContext& wait) {
+std::optional<RoutedLock> join_pending_calls(const LockKeys& keys, LockHold& hold,
+                                             const WaitContext& wait) {
   if (!hold.is_on_loop) hold.thread_hold_counter = this_thread_hold_counter();
   for (std::size_t at = 0; at < keys.specs.size(); ++at) {
     const SharedSpec& spec = keys.specs[at];
@@ -47,20 +47,20 @@ std::optional<LockAt> join_pending_calls(const LockKeys& keys, LockHold& hold,
     const std::optional<PendingCall>& call = hold.pending_calls[at];
     if (!call) {
       hold.leave_pending_calls();
-      report_refusal(LockAt(spec));
-      return LockAt(spec);
+      report_refusal(RoutedLock(spec));
+      return RoutedLock(spec);
     }
 
     // A server that only just answers in time would cost more calls than a dead one. A faster one
     // is still better than none, because a busy key would drown in conflicts.
-    if (call->has_filled_queue()) skip_server_if_it_is_to_blame(LockAt(spec), 2.0 / 3);
+    if (call->has_filled_queue()) skip_server_if_it_is_to_blame(RoutedLock(spec), 2.0 / 3);
   }
   return std::nullopt;
 }
 
 /// A set that has to wait keeps its keys for several round trips. So behind a slow server the waits
 /// spread from key to key, and occupy all threads before any queue is full.
-void note_wait_of_set(const LockAt& busy) {
+void note_wait_of_set(const RoutedLock& busy) {
   if (busy->options.max_pending > 0) skip_server_if_it_is_to_blame(busy, 1.0 / 3);
 }
 

@@ -45,7 +45,7 @@ class SetAcquire final : public Operation {
   /// Returns the server that the next step asks.
   [[nodiscard]] Server& server() const noexcept { return *server_; }
   /// After a timeout: returns the lock that was not free.
-  [[nodiscard]] LockAt busy() const { return busy_.value_or(LockAt(keys_.specs[0])); }
+  [[nodiscard]] RoutedLock busy() const { return busy_.value_or(RoutedLock(keys_.specs[0])); }
 
  private:
   enum class Phase { prefetch, acquire, extend, pause, give_back, succeeded };
@@ -92,7 +92,7 @@ class SetAcquire final : public Operation {
   std::size_t next_ = 0;  // the first key that is not held yet
   Server* server_ = nullptr;
   Turns* turns_ = nullptr;
-  std::optional<LockAt> busy_;
+  std::optional<RoutedLock> busy_;
 
   GroupedBy<Server, Contender*> to_prefetch_;
   Clock::time_point asked_at_{};  // when the acquires from `next_` on were begun

@@ -18,7 +18,7 @@ namespace {
 bool has_aged(const KeyHold& key) {
   if (key.kind != KeyHold::Kind::acquired || key.lease->spec().is_fail_open()) return false;
   const std::chrono::milliseconds length = key.lease->last_lease_length();
-  const Clock::duration requests = 4 * key.lease->lock_at().server().round_trips().last();
+  const Clock::duration requests = 4 * key.lease->routed_lock().server().round_trips().last();
   return length - key.lease->remaining() >
          std::min<Clock::duration>(tolerance_of(length) + requests, length / 2);
 }

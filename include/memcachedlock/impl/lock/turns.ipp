@@ -29,7 +29,7 @@ Clock::time_point wait_deadline(const LockHold& hold, PendingCall::Deadline dead
 }
 
 /// The timeout of a fail-closed lock does not open the circuit breaker, but its queue shares it.
-bool is_known_to_be_down(const LockAt& lock) {
+bool is_known_to_be_down(const RoutedLock& lock) {
   return lock.is_skipped() || lock.server().health().has_shared_failure();
 }
 
@@ -113,7 +113,7 @@ bool Turns::take_after_outage() {
     const Waited waited = wait_for_turn(at, until);
     if (waited == Waited::cancelled)
       return false;  // the acquire reports that, and throws Cancelled
-    may_be_back |= waited == Waited::yes && !is_known_to_be_down(LockAt(keys_.specs[at]));
+    may_be_back |= waited == Waited::yes && !is_known_to_be_down(RoutedLock(keys_.specs[at]));
   }
 
   // A call with a time limit could fail in a further wait. Others retry only once, because the

@@ -111,7 +111,7 @@ class LockedWorker::State {
     if (!is_of_this_process()) return {WorkerState::failing, "a forked child has no worker"};
     const bool leads = lease().owns_lock();  // may notice a loss, whose callback locks the mutex
     const milliseconds guard_left =
-        leads ? milliseconds(0) : detail::restart_guard_left(detail::LockAt(spec_));
+        leads ? milliseconds(0) : detail::restart_guard_left(detail::RoutedLock(spec_));
     const std::lock_guard guard(mutex_);
     const WorkerState usual = leads ? WorkerState::leading : WorkerState::waiting;
     return {is_failing_ ? WorkerState::failing : usual, last_error_, failures_, guard_left};
@@ -152,7 +152,7 @@ class LockedWorker::State {
   }
   [[nodiscard]] bool is_asking() const {
     const Asking* one = asking_;
-    while (one != nullptr && one->whose != this) one = one->before;
+    while (one != nullptr && one->worker != this) one = one->before;
     return one != nullptr;
   }
 
@@ -169,8 +169,8 @@ class LockedWorker::State {
 
   void fail(std::string_view error) noexcept {
     if (!is_of_this_process()) return;
-    detail::LockAt(spec_).warn(WarningKind::failing_worker, "the worker for \"{}\" failed: {}",
-                               spec_->key.text(), error);
+    detail::RoutedLock(spec_).warn(WarningKind::failing_worker, "the worker for \"{}\" failed: {}",
+                                   spec_->key.text(), error);
     note_failure(error);
   }
   void note_failure(std::string_view error) noexcept {
@@ -294,7 +294,7 @@ class LockedWorker::State {
   /// The workers whose functions this thread is asking to stop. There may be several, because a
   /// stop callback of one worker may end another.
   struct Asking {
-    const State* whose;
+    const State* worker;
     const Asking* before;
   };
   static thread_local const Asking* asking_;

@@ -35,7 +35,7 @@ void warn_of_last_conflict(LockRef lock, const Lease& first, int attempts) noexc
   // A call with one attempt leaves the retry to its caller, such as an outer with_zlock().
   if (attempts == 1 || !first.owns_lock()) return;
 
-  const LockAt at = lock.core().lock_at();
+  const RoutedLock at = lock.core().routed_lock();
   at.warn(
       WarningKind::conflict_under_lock,
       "a call conflicted in all {} of its attempts, although it held \"{}\"; check for writers "
@@ -45,7 +45,7 @@ void warn_of_last_conflict(LockRef lock, const Lease& first, int attempts) noexc
 }
 
 void warn_of_no_retry(LockRef lock, Repetition why) noexcept {
-  const LockAt at = lock.core().lock_at();
+  const RoutedLock at = lock.core().routed_lock();
   at.warn(WarningKind::no_retry,
           "a call under \"{}\" is not retried after its conflict, because it may have moved from "
           "an argument that {}; take the argument by const reference, in a function that is not a "
@@ -58,7 +58,7 @@ void warn_of_no_retry(LockRef lock, Repetition why) noexcept {
 std::shared_ptr<const void> stay_pending(LockRef held) {
   const LockCore& core = held.core();
   const OwnerId owner = core.holds().visit(
-      known_thread_life(), Whose::own_or_handed_over,
+      existing_thread_token(), HoldFilter::own_or_handed_over,
       [](const LockHold* hold, bool) { return hold != nullptr ? hold->owner : OwnerId(); });
 
   auto places = std::make_shared<std::vector<std::optional<PendingCall>>>();

@@ -25,7 +25,7 @@ class MajorityAcquire final : public KeyAcquire {
 
   void abandon() noexcept override;
   [[nodiscard]] Server& server() const override { return *server_; }
-  [[nodiscard]] LockAt busy() const override { return busy_; }
+  [[nodiscard]] RoutedLock busy() const override { return busy_; }
 
  private:
   using Ranks = std::bitset<max_replicas>;
@@ -42,7 +42,7 @@ class MajorityAcquire final : public KeyAcquire {
 
   std::optional<NextStep> advance(bool cancelled) override;
   void forget_parent() noexcept override;
-  [[nodiscard]] const LockAt& lock_at() const noexcept override { return lock_; }
+  [[nodiscard]] const RoutedLock& routed_lock() const noexcept override { return lock_; }
 
   std::optional<NextStep> continue_round();
   std::optional<NextStep> step_replica();
@@ -54,9 +54,9 @@ class MajorityAcquire final : public KeyAcquire {
   void end_replica() noexcept;
   void give_back() noexcept;
 
-  const LockAt lock_;
+  const RoutedLock lock_;
   const OwnerId& owner_;
-  LockAt busy_;
+  RoutedLock busy_;
   Server* server_;
   std::optional<Round> round_;
   Clock::time_point next_round_{};

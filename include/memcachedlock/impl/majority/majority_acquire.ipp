@@ -193,7 +193,7 @@ std::optional<NextStep> MajorityAcquire::end_round() {
     next_round_ = std::min(round.guarded_until, next_round_ + pause_between_rounds);
     if (is_guarded) set_guarded_until(next_round_);
   }
-  return NextStep{wait().next_check(next_round_), &LockAt(lock_.spec()).server()};
+  return NextStep{wait().next_check(next_round_), &RoutedLock(lock_.spec()).server()};
 }
 
 std::optional<NextStep> MajorityAcquire::time_out() {

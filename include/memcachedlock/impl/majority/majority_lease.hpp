@@ -25,7 +25,7 @@ class MajorityLease final : public KeyLease {
  public:
   /// Reads the fencing tokens of the replicas. The caller checks is_held() after that. So the
   /// holder has the tokens of a quorum, even if the process was stopped in between.
-  MajorityLease(LockAt lock, Replicas replicas);
+  MajorityLease(RoutedLock lock, Replicas replicas);
 
   /// Always throws InvalidKey, because there is a token for each server.
   [[nodiscard]] FencingToken only_token() const override;

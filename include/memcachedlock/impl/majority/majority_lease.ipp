@@ -54,7 +54,7 @@ class MajorityLease::Repair final : public BackgroundOperation {
         wait_(std::move(wait)) {}
 
   [[nodiscard]] NextStep first_step() const override {
-    return NextStep::now_at(LockAt(spec_).server());
+    return NextStep::now_at(RoutedLock(spec_).server());
   }
 
   std::optional<NextStep> step(bool /*cancelled*/) override {
@@ -70,13 +70,13 @@ class MajorityLease::Repair final : public BackgroundOperation {
         if (lease_->renewal_policy().is_renewed())
           replica_->renew_until(lease_->renewal_policy().limit());
       }
-      const Admission now = spec_->cluster->prepare(replica_->lock_at().server(), spec_->key,
+      const Admission now = spec_->cluster->prepare(replica_->routed_lock().server(), spec_->key,
                                                     spec_->options.timeout, RestartGuard::strict);
       if (now.is_admitted) return lease_->add(rank_, replica_) ? std::nullopt : give_up();
     } catch (const std::exception&) {  // no answer, or no memory
       acquire_.reset();
     }
-    const LockAt lock = is_running(replica_) ? replica_->lock_at() : LockAt(spec_);
+    const RoutedLock lock = is_running(replica_) ? replica_->routed_lock() : RoutedLock(spec_);
     return NextStep{Clock::now() + check_interval, &lock.server()};
   }
 
@@ -102,7 +102,7 @@ class MajorityLease::Repair final : public BackgroundOperation {
   std::shared_ptr<SingleLease> replica_;
 };
 
-MajorityLease::MajorityLease(LockAt lock, Replicas replicas)
+MajorityLease::MajorityLease(RoutedLock lock, Replicas replicas)
     : KeyLease(std::move(lock)), replicas_(std::move(replicas)) {
   for (std::size_t rank = 0; rank < max_replicas; ++rank) {
     if (is_running(replicas_[rank])) tokens_[rank] = replicas_[rank]->only_token();

@@ -271,11 +271,11 @@ void NotificationSocket::renew(const std::string& peer) {
   if (!endpoint) return;
   const std::string host = host_of(encode(*endpoint));
   if (channel_ && host_of(channel_->address) == host) return;
-  auto made = std::make_shared<Channel>(*endpoint);
-  if (made->address.empty()) return;
+  auto created = std::make_shared<Channel>(*endpoint);
+  if (created->address.empty()) return;
   missed_.store(0);
   opened_.store(true);
-  if (const auto before = std::exchange(channel_, std::move(made))) before->interrupt();
+  if (const auto before = std::exchange(channel_, std::move(created))) before->interrupt();
 }
 
 /// Closes a channel that can't be read, because a wait for it would end at once.

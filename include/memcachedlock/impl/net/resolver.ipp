@@ -40,25 +40,25 @@ class LastResponse {
 
   static std::shared_ptr<const Resolved> of(const std::string& host) {
     const LastResponse* const one = all().find([&](const auto& its) { return its.host_ == host; });
-    const MutexLock lock(kept_over_fork);
+    const MutexLock lock(atfork_mutex);
     return one != nullptr ? one->response_ : nullptr;
   }
   static void keep(const std::string& host, const Resolved& response) {
     LastResponse& one = all().find_or_add([&](const auto& its) { return its.host_ == host; }, host);
     auto next = std::make_shared<const Resolved>(response);
-    const MutexLock lock(kept_over_fork);
+    const MutexLock lock(atfork_mutex);
     one.response_.swap(next);
   }
 
  private:
   static GrowOnlyList<LastResponse>& all() {
-    static constinit MadeOnDemand<GrowOnlyList<LastResponse>> list;
+    static constinit LazyInstance<GrowOnlyList<LastResponse>> list;
     list.make();
     return *list.find();
   }
 
   const std::string host_;
-  std::shared_ptr<const Resolved> response_ MCL_GUARDED_BY(kept_over_fork);
+  std::shared_ptr<const Resolved> response_ MCL_GUARDED_BY(atfork_mutex);
 };
 
 /// Without descriptors, the resolver says that the name is unknown. Only `error`, its errno, shows

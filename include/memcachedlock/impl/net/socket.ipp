@@ -26,16 +26,16 @@ namespace {
 using std::chrono::milliseconds;
 
 Descriptor connect_to(const sockaddr* address, socklen_t length, milliseconds limit) {
-  Descriptor made(socket(address->sa_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0));
-  int error = ::connect(made.get(), address, length) != 0 ? errno : 0;
+  Descriptor created(socket(address->sa_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0));
+  int error = ::connect(created.get(), address, length) != 0 ? errno : 0;
   if (error == EINPROGRESS) {
-    made.wait(POLLOUT, Clock::now() + limit);
+    created.wait(POLLOUT, Clock::now() + limit);
     socklen_t size = sizeof error;
-    getsockopt(made.get(), SOL_SOCKET, SO_ERROR, &error, &size);
+    getsockopt(created.get(), SOL_SOCKET, SO_ERROR, &error, &size);
   }
   // A connection that was reset has been made, however early the reset came.
   if (error != 0 && error != ECONNRESET) raise_errno(error);
-  return made;
+  return created;
 }
 
 Descriptor connect_to(const std::string& numeric, std::uint16_t port, milliseconds limit) {

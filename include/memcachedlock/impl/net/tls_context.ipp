@@ -15,8 +15,8 @@
 
 #include "../base/failure.hpp"
 #include "../base/text.hpp"
+#include "../platform/atfork_mutex.hpp"
 #include "../platform/fork_guarded.hpp"
-#include "../platform/kept_over_fork.hpp"
 #include "../platform/thread_guards.hpp"
 #include "descriptor.hpp"
 #include "memcachedlock/detail/visible.hpp"
@@ -130,7 +130,7 @@ std::shared_ptr<SSL_CTX> context_of(const TlsOptions& tls, IfUnusable choice) {
     std::shared_ptr<SSL_CTX> context;
   };
   // A forked child keeps them, because it may have given up the right to read the files.
-  static constinit MadeOnDemand<ForkGuarded<std::map<TlsFiles, Known>>> contexts;
+  static constinit LazyInstance<ForkGuarded<std::map<TlsFiles, Known>>> contexts;
   const NoCancellation meanwhile;
   const TlsFiles files{tls.ca_file, tls.certificate_file, tls.key_file};
   std::string version = version_of(files);

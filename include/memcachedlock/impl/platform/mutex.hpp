@@ -26,7 +26,18 @@ namespace memcachedlock::detail {
 class MCL_ATTRIBUTE(capability("mutex")) Mutex {
  public:
   /// A thread must not wait for a mutex while it holds one of a later rank (src/THREADS.md).
-  enum Rank { unranked, driver, lease, entry, homes, reentry, majority, list, pool, scheduler };
+  enum Rank {
+    unranked,
+    driver,
+    lease,
+    entry,
+    joint_entries,
+    reentry,
+    majority,
+    list,
+    pool,
+    scheduler
+  };
 
   Mutex() = default;
   explicit Mutex(Rank rank) noexcept : rank_(rank) {}

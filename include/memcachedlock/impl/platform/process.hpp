@@ -41,8 +41,8 @@ class PerProcessForever {
  protected:
   struct Node {
     template <class... Args>  // NOLINTNEXTLINE(modernize-pass-by-value): they may be references
-    Node(unsigned made_in, Node* before, const Args&... args)
-        : generation(made_in), parent(before), value(args...) {}
+    Node(unsigned created_in, Node* before, const Args&... args)
+        : generation(created_in), parent(before), value(args...) {}
     unsigned generation;
     Node* parent;  // keeps it reachable for leak checkers
     T value;

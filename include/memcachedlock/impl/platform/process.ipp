@@ -16,8 +16,8 @@
 #include <new>
 #include <system_error>
 
+#include "atfork_mutex.hpp"
 #include "fork_gate.hpp"
-#include "kept_over_fork.hpp"
 
 namespace memcachedlock::detail {
 
@@ -48,18 +48,18 @@ ForkFlag* make_fork_flag() noexcept {
 
 ForkFlag* const fork_flag = make_fork_flag();
 
-void before_fork() MCL_ATTRIBUTE(acquire_capability(kept_over_fork)) {
+void before_fork() MCL_ATTRIBUTE(acquire_capability(atfork_mutex)) {
   (void)process_generation();  // a copy by clone(2) may have inherited the mutexes below locked
-  NoFork::pause_all();         // first, because nobody may wait for kept_over_fork
-  kept_over_fork.lock();
+  NoFork::pause_all();         // first, because nobody may wait for atfork_mutex
+  atfork_mutex.lock();
 }
 void after_fork() {
-  kept_over_fork.assert_held();
-  kept_over_fork.unlock();
+  atfork_mutex.assert_held();
+  atfork_mutex.unlock();
   NoFork::resume_all();
 }
 
-/// Runs before all static objects are made. So kept_over_fork is free while the program's own fork
+/// Runs before all static objects are made. So atfork_mutex is free while the program's own fork
 /// handlers run, which may use locks.
 [[gnu::constructor(101)]] void register_handlers() {
   pthread_atfork(before_fork, after_fork, [] {
@@ -98,12 +98,12 @@ Identity& identity() {
 
 }  // namespace
 
-constinit Mutex kept_over_fork;
+constinit Mutex atfork_mutex;
 
 unsigned process_generation() noexcept {
   if (fork_flag != nullptr && fork_flag->load(std::memory_order_relaxed) == 0 &&
       fork_flag->exchange(1, std::memory_order_relaxed) == 0) {
-    new (&kept_over_fork) Mutex;  // a thread of the parent may have locked it
+    new (&atfork_mutex) Mutex;  // a thread of the parent may have locked it
     NoFork::forget_all();
     begin_generation();
   }

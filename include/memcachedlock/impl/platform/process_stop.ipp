@@ -11,7 +11,7 @@
 #include <memory>
 #include <optional>
 
-#include "kept_over_fork.hpp"
+#include "atfork_mutex.hpp"
 #include "process.hpp"
 #include "scheduler.hpp"
 #include "thread_guards.hpp"
@@ -23,11 +23,11 @@ struct ProcessStops {
   /// Never destroyed, because locks may outlive static storage. Made without a mutex, because a
   /// forked child could find that locked.
   static ProcessStops& instance() {
-    static constinit std::atomic<ProcessStops*> made{nullptr};
-    if (ProcessStops* const all = made.load()) return *all;
+    static constinit std::atomic<ProcessStops*> singleton{nullptr};
+    if (ProcessStops* const all = singleton.load()) return *all;
     auto fresh = std::make_unique<ProcessStops>();
     ProcessStops* none = nullptr;
-    if (!made.compare_exchange_strong(none, fresh.get())) return *none;
+    if (!singleton.compare_exchange_strong(none, fresh.get())) return *none;
     pthread_atfork(before_fork, nullptr, in_child);
     return *fresh.release();
   }
@@ -69,7 +69,7 @@ struct ProcessStops {
     const pid_t parent;
   };
   std::optional<std::stop_source> take_inherited() {
-    const MutexLock lock(kept_over_fork);
+    const MutexLock lock(atfork_mutex);
     const auto found = std::find_if(all.begin(), all.end(), [](const auto& registration) {
       return registration.generation != process_generation();
     });
@@ -79,11 +79,11 @@ struct ProcessStops {
   }
 
   bool any() const {
-    const MutexLock lock(kept_over_fork);
+    const MutexLock lock(atfork_mutex);
     return !all.empty();
   }
 
-  std::list<ProcessStop::Registration> all MCL_GUARDED_BY(kept_over_fork);
+  std::list<ProcessStop::Registration> all MCL_GUARDED_BY(atfork_mutex);
   pid_t parent = 0;             // of the last fork
   bool notifies_child = false;  // of that fork
 };
@@ -93,7 +93,7 @@ ProcessStop::ProcessStop(const std::stop_source& source)
         ProcessStops& stops = ProcessStops::instance();
         std::list<Registration> fresh{{source, process_generation()}};
         const auto registration = fresh.begin();
-        const MutexLock lock(kept_over_fork);
+        const MutexLock lock(atfork_mutex);
         stops.all.splice(stops.all.end(), fresh);
         return registration;
       }()) {}
@@ -101,7 +101,7 @@ ProcessStop::ProcessStop(const std::stop_source& source)
 ProcessStop::~ProcessStop() {
   ProcessStops& stops = ProcessStops::instance();
   std::list<Registration> gone;
-  const MutexLock lock(kept_over_fork);
+  const MutexLock lock(atfork_mutex);
   gone.splice(gone.end(), stops.all, registration_);
 }
 

@@ -22,9 +22,9 @@ std::shared_ptr<T> shared_by_name(const std::string& name) {
   const MutexLock lock(known.mutex);
   if (auto found = known.by_name[name].lock()) return found;
   std::erase_if(known.by_name, [](const auto& one) { return one.second.expired(); });
-  auto made = std::make_shared<T>();
-  known.by_name[name] = made;
-  return made;
+  auto created = std::make_shared<T>();
+  known.by_name[name] = created;
+  return created;
 }
 
 }  // namespace memcachedlock::detail

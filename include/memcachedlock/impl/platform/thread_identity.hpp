@@ -9,11 +9,12 @@ namespace memcachedlock::detail {
 /// An object of the calling thread, which ends with the thread: a std::weak_ptr to it shows that.
 /// It outlives the thread's thread_local objects, because their destructors may still use locks.
 /// Throws std::bad_alloc and std::system_error, but only at the thread's first call.
-std::shared_ptr<const void> this_thread_life();
-/// Like this_thread_life(), but returns null in a thread that has never called this_thread_life().
-std::shared_ptr<const void> known_thread_life() noexcept;
+std::shared_ptr<const void> this_thread_token();
+/// Like this_thread_token(), but returns null in a thread that has never called
+/// this_thread_token().
+std::shared_ptr<const void> existing_thread_token() noexcept;
 /// An object of the calling thread that others may keep, so that its use_count() counts them, and
-/// the thread itself. Throws as this_thread_life() does.
+/// the thread itself. Throws as this_thread_token() does.
 std::shared_ptr<const void> this_thread_hold_counter();
 
 /// An object that the thread has made, and that any thread may destroy.
@@ -23,7 +24,7 @@ struct ThreadObject {
 };
 using ThreadObjects = std::vector<ThreadObject>;
 enum class ThreadObjectKind { lease, outer_attempt };
-/// Returns a list that lives as long as this_thread_life(); null if known_thread_life() is.
+/// Returns a list that lives as long as this_thread_token(); null if existing_thread_token() is.
 ThreadObjects* objects_of_this_thread(ThreadObjectKind kind) noexcept;
 
 }  // namespace memcachedlock::detail

@@ -10,35 +10,35 @@ namespace memcachedlock::detail {
 
 namespace {
 
-using Life = std::shared_ptr<const void>;
+using Token = std::shared_ptr<const void>;
 
 struct ThreadData {
-  Life life = std::make_shared<const char>();
+  Token token = std::make_shared<const char>();
   std::shared_ptr<const void> hold_counter = std::make_shared<const char>();
   std::array<ThreadObjects, 2> objects;  // by ThreadObjectKind
 };
 
 // The key plus one; 0 until a thread needs it. Not a static variable of a function, because a child
 // that is forked while another thread initializes that would wait for ever.
-constinit std::atomic<unsigned> key_made{0};
+constinit std::atomic<unsigned> created_key{0};
 
 void check(int error) {
   if (error != 0) throw std::system_error(error, std::generic_category(), "thread-specific data");
 }
 
 pthread_key_t key() {
-  unsigned known = key_made.load();
+  unsigned known = created_key.load();
   if (known != 0) return known - 1;
   pthread_key_t fresh{};
   // POSIX threads call this after the destructors of thread_local objects.
   check(pthread_key_create(&fresh, [](void* data) { delete static_cast<ThreadData*>(data); }));
-  if (key_made.compare_exchange_strong(known, fresh + 1)) return fresh;
+  if (created_key.compare_exchange_strong(known, fresh + 1)) return fresh;
   pthread_key_delete(fresh);
   return known - 1;
 }
 
 ThreadData* known_thread_data() noexcept {
-  const unsigned known = key_made.load();
+  const unsigned known = created_key.load();
   return known != 0 ? static_cast<ThreadData*>(pthread_getspecific(known - 1)) : nullptr;
 }
 
@@ -51,12 +51,12 @@ ThreadData& this_thread_data() {
 
 }  // namespace
 
-Life known_thread_life() noexcept {
+Token existing_thread_token() noexcept {
   const ThreadData* const data = known_thread_data();
-  return data != nullptr ? data->life : nullptr;
+  return data != nullptr ? data->token : nullptr;
 }
 
-Life this_thread_life() { return this_thread_data().life; }
+Token this_thread_token() { return this_thread_data().token; }
 
 std::shared_ptr<const void> this_thread_hold_counter() { return this_thread_data().hold_counter; }
 

@@ -6,8 +6,8 @@
 #include <string_view>
 
 #include "../base/failure.hpp"
+#include "../platform/atfork_mutex.hpp"
 #include "../platform/clock.hpp"
-#include "../platform/kept_over_fork.hpp"
 
 namespace memcachedlock::detail {
 
@@ -35,7 +35,7 @@ class ServerHealth {
   std::atomic<std::size_t> unlocked_runs{0};
 
  private:
-  std::shared_ptr<const SharedFailure> failure_ MCL_GUARDED_BY(kept_over_fork);
+  std::shared_ptr<const SharedFailure> failure_ MCL_GUARDED_BY(atfork_mutex);
   std::atomic<Clock::time_point> ended_at_{};  // unset: there is no failure
   std::atomic<Clock::time_point> paused_until_{};
 };

@@ -9,7 +9,7 @@ namespace memcachedlock::detail {
 void ServerHealth::share(const Error& error) {
   if (!FailFastScope::is_open()) return;
   auto failure = std::make_shared<const SharedFailure>(SharedFailure::of(error));
-  const MutexLock lock(kept_over_fork);
+  const MutexLock lock(atfork_mutex);
   failure_.swap(failure);
   ended_at_.store(Clock::now());
 }
@@ -20,7 +20,7 @@ void ServerHealth::throw_if_shared(std::string_view key) const {
   if (ended_at_.load() <= scope->time()) return;
   std::shared_ptr<const SharedFailure> failure;
   {
-    const MutexLock lock(kept_over_fork);
+    const MutexLock lock(atfork_mutex);
     failure = failure_;
   }
   failure->raise(std::string(key));

@@ -10,8 +10,8 @@
 
 #include "../connection/server_clock.hpp"
 #include "../connection/snapshot.hpp"
+#include "../platform/atfork_mutex.hpp"
 #include "../platform/clock.hpp"
-#include "../platform/kept_over_fork.hpp"
 #include "../wire/server_metadata.hpp"
 #include "memcachedlock/options.hpp"
 
@@ -135,17 +135,17 @@ class RestartTracker {
   };
 
   Known known() const;
-  void begin_cache_generation(std::uint64_t id, Clock::time_point now) MCL_REQUIRES(kept_over_fork);
-  void estimate_generation_start() MCL_REQUIRES(kept_over_fork);
+  void begin_cache_generation(std::uint64_t id, Clock::time_point now) MCL_REQUIRES(atfork_mutex);
+  void estimate_generation_start() MCL_REQUIRES(atfork_mutex);
   [[nodiscard]] Clock::time_point end_of_pause(std::chrono::milliseconds limit) const
-      MCL_REQUIRES(kept_over_fork);
+      MCL_REQUIRES(atfork_mutex);
 
   const std::chrono::milliseconds least_window_;
   // When the known epoch was last seen.
-  Clock::time_point last_seen_ MCL_GUARDED_BY(kept_over_fork){};
-  std::uint64_t granted_in_ MCL_GUARDED_BY(kept_over_fork) = 0;  // the id of an item
-  ClockReading reading_ MCL_GUARDED_BY(kept_over_fork);          // the latest one
-  Known known_ MCL_GUARDED_BY(kept_over_fork);
+  Clock::time_point last_seen_ MCL_GUARDED_BY(atfork_mutex){};
+  std::uint64_t granted_in_ MCL_GUARDED_BY(atfork_mutex) = 0;  // the id of an item
+  ClockReading reading_ MCL_GUARDED_BY(atfork_mutex);          // the latest one
+  Known known_ MCL_GUARDED_BY(atfork_mutex);
 };
 
 }  // namespace memcachedlock::detail

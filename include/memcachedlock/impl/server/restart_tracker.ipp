@@ -63,12 +63,12 @@ bool RestartTracker::Known::is_later_than(const ServerMetadata& metadata, std::u
 }
 
 RestartTracker::Known RestartTracker::known() const {
-  const MutexLock lock(kept_over_fork);
+  const MutexLock lock(atfork_mutex);
   return known_;
 }
 
 void RestartTracker::note_flushes(std::uint64_t flushes, milliseconds lease) {
-  const MutexLock lock(kept_over_fork);
+  const MutexLock lock(atfork_mutex);
   Known& next = known_;
   next.flushes = flushes;
   next.max_lease = std::max(next.max_lease, lease);
@@ -76,26 +76,26 @@ void RestartTracker::note_flushes(std::uint64_t flushes, milliseconds lease) {
 }
 
 void RestartTracker::note_reading(const ClockReading& reading) {
-  const MutexLock lock(kept_over_fork);
+  const MutexLock lock(atfork_mutex);
   if (reading.sent_at < reading_.sent_at) return;  // a late answer, perhaps of an earlier start
   reading_ = reading;
   estimate_generation_start();
 }
 
 void RestartTracker::note_seen(const ServerMetadata& metadata) {
-  const MutexLock lock(kept_over_fork);
+  const MutexLock lock(atfork_mutex);
   if (metadata.id == known_.id) last_seen_ = Clock::now();
 }
 
 void RestartTracker::note_grant(std::uint64_t id) {
-  const MutexLock lock(kept_over_fork);
+  const MutexLock lock(atfork_mutex);
   granted_in_ = id;
   if (id == known_.id) known_.has_granted = true;
 }
 
 bool RestartTracker::is_current(const ServerMetadata& metadata, std::uint64_t cas,
                                 milliseconds lease, std::uint64_t incarnation) {
-  const MutexLock lock(kept_over_fork);
+  const MutexLock lock(atfork_mutex);
   const Known& now = known_;
   if (metadata.id == now.id) last_seen_ = Clock::now();
 
@@ -150,7 +150,7 @@ std::optional<ServerMetadata> RestartTracker::corrected(const ServerMetadata& fo
 }
 
 bool RestartTracker::needs_last_flush(const ServerMetadata& found) const {
-  const MutexLock lock(kept_over_fork);
+  const MutexLock lock(atfork_mutex);
   return known_.id == 0 && granted_in_ != found.id && reading_.uptime >= long_uptime.count();
 }
 
@@ -158,7 +158,7 @@ std::optional<milliseconds> RestartTracker::observe(const ServerMetadata& found,
                                                     milliseconds lease, std::uint64_t incarnation,
                                                     Clock::time_point now,
                                                     std::int64_t last_flush) {
-  const MutexLock lock(kept_over_fork);
+  const MutexLock lock(atfork_mutex);
   if (known_.is_later_than(found, cas, incarnation))
     return std::nullopt;  // another thread was faster
 
@@ -224,7 +224,7 @@ Clock::time_point RestartTracker::end_of_pause(milliseconds limit) const {
 
 Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::time_point now,
                                  std::optional<milliseconds> earlier_lease) {
-  const MutexLock lock(kept_over_fork);
+  const MutexLock lock(atfork_mutex);
   Admission admission{.is_admitted = true,
                       .fencing_epoch = known_.fencing_epoch,
                       .cache_generation = {known_.incarnation, known_.id}};
@@ -256,19 +256,19 @@ Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::
 }
 
 std::uint64_t RestartTracker::id() const {
-  const MutexLock lock(kept_over_fork);
+  const MutexLock lock(atfork_mutex);
   return known_.id;
 }
 
 bool RestartTracker::has_come_back(const ServerMetadata& found, Clock::time_point sent_at) const {
-  const MutexLock lock(kept_over_fork);
+  const MutexLock lock(atfork_mutex);
   const Known& now = known_;
   return found.id != now.id && sent_at > now.first_seen &&
          std::find(now.former.begin(), now.former.end(), found.id) != now.former.end();
 }
 
 bool RestartTracker::was_never_lost(std::uint64_t id, std::uint64_t cas) const {
-  const MutexLock lock(kept_over_fork);
+  const MutexLock lock(atfork_mutex);
   return known_.id == id && cas > known_.cas;
 }
 

@@ -9,7 +9,7 @@
 #include <utility>
 #include <vector>
 
-#include "../platform/kept_over_fork.hpp"
+#include "../platform/atfork_mutex.hpp"
 
 namespace memcachedlock::detail {
 
@@ -68,7 +68,7 @@ class SeenIncarnations {
   };
 
   std::shared_ptr<const Seen> known() const {
-    const MutexLock lock(kept_over_fork);
+    const MutexLock lock(atfork_mutex);
     return seen_;
   }
   /// Changes a copy, because no memory may be allocated or freed under the mutex.
@@ -79,12 +79,12 @@ class SeenIncarnations {
       Seen copy = before ? *before : Seen();
       apply(copy);
       auto next = std::make_shared<const Seen>(std::move(copy));
-      const MutexLock lock(kept_over_fork);
+      const MutexLock lock(atfork_mutex);
       if (seen_ == before) return seen_.swap(next);
     }
   }
 
-  std::shared_ptr<const Seen> seen_ MCL_GUARDED_BY(kept_over_fork);
+  std::shared_ptr<const Seen> seen_ MCL_GUARDED_BY(atfork_mutex);
 };
 
 }  // namespace memcachedlock::detail

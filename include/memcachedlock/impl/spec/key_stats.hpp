@@ -37,7 +37,7 @@ class KeyStats {
   void end_request();
   /// Whether such a request has begun within the last second, and has not ended.
   [[nodiscard]] bool has_request() const;
-  /// Notes that the item (LockAt::item_hash()) was a lock's record when it was last read.
+  /// Notes that the item (RoutedLock::item_hash()) was a lock's record when it was last read.
   void note_record(std::size_t item);
   void forget_record();
   /// Whether the item was a lock's record within the last second. Only then may a word be appended

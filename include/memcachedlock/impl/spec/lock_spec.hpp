@@ -141,14 +141,14 @@ struct LockSpec {
 using SharedSpec = std::shared_ptr<const LockSpec>;
 
 /// A lock, and the server where its record is or may be.
-class LockAt {
+class RoutedLock {
  public:
   /// At the server that the client's current server list gives.
-  explicit LockAt(SharedSpec spec)
+  explicit RoutedLock(SharedSpec spec)
       : spec_(std::move(spec)),
         membership_(&spec_->cluster->membership()),
         server_(&membership_->list->server_of(spec_->key)) {}
-  LockAt(SharedSpec spec, Server& server)
+  RoutedLock(SharedSpec spec, Server& server)
       : spec_(std::move(spec)), membership_(&spec_->cluster->membership()), server_(&server) {}
 
   [[nodiscard]] const SharedSpec& spec() const noexcept { return spec_; }
@@ -241,7 +241,7 @@ enum class WaitMode { no_wait, thread, event_loop };
 
 /// What a holder must know of a waiter to write the record in that waiter's name.
 struct LockRequest {
-  LockAt lock;
+  RoutedLock lock;
   OwnerId owner;
   std::string thread_label;  ///< names the thread that will hold the lock, for operators
   std::chrono::milliseconds lease = lock.first_lease();
@@ -249,9 +249,9 @@ struct LockRequest {
 
 /// An entry in the record's queue. Its waiter may leave it to another waiter of the process.
 struct QueueEntry {
-  LockAt lock;
+  RoutedLock lock;
   std::string acquisition_id;
-  [[nodiscard]] bool fits(const LockAt& other) const noexcept {
+  [[nodiscard]] bool fits(const RoutedLock& other) const noexcept {
     return lock->capacity == other->capacity && &lock.server() == &other.server() &&
            lock->options.note == other->options.note;
   }

@@ -1,7 +1,7 @@
 // How a lease begins short and grows, so that a dead writer does not stop the others for long.
 //
-// first_lease_of() chooses the lease that an acquire writes, which LockAt::first_lease() raises for
-// a distant server. RenewedEntry then renews it to next_length(), after each third of it, until
+// first_lease_of() chooses the lease that an acquire writes, which RoutedLock::first_lease() raises
+// for a distant server. RenewedEntry then renews it to next_length(), after each third of it, until
 // limit(). If a renewal comes too late, the entry has *lapsed*, and a waiter may remove it. A
 // hidden lease is lost only if one does. Before other code relies on a short lease,
 // acquire/provisional_leases.hpp extends it.

@@ -157,7 +157,7 @@ LocalQueue::Waiter::Leftovers LocalQueue::Waiter::dequeue(std::optional<QueueEnt
   // A holder that has claimed this waiter learns from serve() that it has left.
   if (node_->state == Node::State::served) {
     Handoff& handoff = node_->handoff;
-    left.unused = {LockAt(node_->lock_request.lock.spec(), *handoff.server),
+    left.unused = {RoutedLock(node_->lock_request.lock.spec(), *handoff.server),
                    std::move(handoff.acquisition_id)};
   }
   node_->state = Node::State::dequeued;

@@ -85,7 +85,7 @@ std::optional<PendingCall> PendingCall::join(const SharedSpec& spec, const Owner
     should_warn = may_warn && queue.has_stayed_long(may_wait);
   }
 
-  if (should_warn) warn_of_long_queue(LockAt(spec), long_queue_threshold);
+  if (should_warn) warn_of_long_queue(RoutedLock(spec), long_queue_threshold);
   return PendingCall(at);
 }
 

@@ -21,17 +21,18 @@ namespace memcachedlock::detail {
 /// Takes note of a record that was read just before `now`. Returns for each entry since when it has
 /// been seen with its COUNT, and as the holder or the waiter that it is now. The silence of waiters
 /// counts only while a holder has not confirmed. Thread safe.
-[[nodiscard]] std::vector<Clock::time_point> watch_entries(const LockAt& lock, const Record& found,
+[[nodiscard]] std::vector<Clock::time_point> watch_entries(const RoutedLock& lock,
+                                                           const Record& found,
                                                            Clock::time_point now);
 
 /// Returns true once for each first holder that watch_entries() has seen for `time`, whether or not
 /// it has renewed its lease.
-[[nodiscard]] bool has_just_held_for(const LockAt& lock, Clock::duration time);
+[[nodiscard]] bool has_just_held_for(const RoutedLock& lock, Clock::duration time);
 
 /// Returns since when acquires of this process have read the record without a long break.
-[[nodiscard]] Clock::time_point wanted_since(const LockAt& lock) noexcept;
+[[nodiscard]] Clock::time_point wanted_since(const RoutedLock& lock) noexcept;
 
 /// Returns HOST:PID:THREAD of the first holder that was last seen; empty if none is known.
-[[nodiscard]] std::string last_seen_holder(const LockAt& lock);
+[[nodiscard]] std::string last_seen_holder(const RoutedLock& lock);
 
 }  // namespace memcachedlock::detail

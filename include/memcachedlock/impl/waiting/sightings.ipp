@@ -35,7 +35,7 @@ struct Sightings {
   }
 
   /// Forgets the keys that nobody waits for, once there are many.
-  RecordSighting& of(const LockAt& lock, Clock::time_point now) MCL_REQUIRES(mutex) {
+  RecordSighting& of(const RoutedLock& lock, Clock::time_point now) MCL_REQUIRES(mutex) {
     if (by_item.size() >= most) {
       std::erase_if(by_item, [&](const auto& one) { return one.second.at + 4 * grace < now; });
       most = std::max(most, 2 * by_item.size());
@@ -55,7 +55,7 @@ std::chrono::milliseconds time_to_confirm(const Entry& entry) {
   return std::clamp(entry.lease, grace / 10, grace);
 }
 
-std::vector<Clock::time_point> watch_entries(const LockAt& lock, const Record& found,
+std::vector<Clock::time_point> watch_entries(const RoutedLock& lock, const Record& found,
                                              Clock::time_point now) {
   std::vector since(found.entries.size(), now);
   if (found.entries.empty()) return since;
@@ -103,7 +103,7 @@ std::vector<Clock::time_point> watch_entries(const LockAt& lock, const Record& f
   return since;
 }
 
-bool has_just_held_for(const LockAt& lock, Clock::duration time) {
+bool has_just_held_for(const RoutedLock& lock, Clock::duration time) {
   Sightings& all = Sightings::instance();
   const MutexLock guard(all.mutex);
   RecordSighting& last = all.of(lock, Clock::now());
@@ -112,14 +112,14 @@ bool has_just_held_for(const LockAt& lock, Clock::duration time) {
   return true;
 }
 
-Clock::time_point wanted_since(const LockAt& lock) noexcept {
+Clock::time_point wanted_since(const RoutedLock& lock) noexcept {
   Sightings& all = Sightings::instance();
   const MutexLock guard(all.mutex);
   const auto found = all.by_item.find(lock.item_hash());
   return found != all.by_item.end() ? found->second.wanted_since : Clock::now();
 }
 
-std::string last_seen_holder(const LockAt& lock) {
+std::string last_seen_holder(const RoutedLock& lock) {
   Sightings& all = Sightings::instance();
   const MutexLock guard(all.mutex);
   return all.of(lock, Clock::now()).holder;

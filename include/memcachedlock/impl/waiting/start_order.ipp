@@ -61,7 +61,7 @@ StartTicket::StartTicket(std::span<const SharedSpec> keys, const Server& first,
       places_(keys.size()) {
   std::size_t count = 0;
   for (const SharedSpec& key : keys) {
-    if (keys.size() == 1 || &LockAt(key).server() == &first)
+    if (keys.size() == 1 || &RoutedLock(key).server() == &first)
       places_[count++] = {this, key->lock_hash()};
   }
   const auto wanted = std::span(places_).first(count);

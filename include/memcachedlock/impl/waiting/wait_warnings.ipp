@@ -23,7 +23,7 @@ const char* advice_on_dead_holder(const LockSpec& spec, const Entry& holder) {
 }
 
 /// Returns the end of a warning about a queue, if the server is its cause.
-std::string slow_server_text(const LockAt& lock) noexcept {
+std::string slow_server_text(const RoutedLock& lock) noexcept {
   if (!lock.is_slowed_by_server()) return {};
   return text_of([&] {
     return fmt::format("; memcached is slow: a round trip to {} takes {} ms", lock.server().name(),
@@ -33,7 +33,7 @@ std::string slow_server_text(const LockAt& lock) noexcept {
 
 }  // namespace
 
-void warn_of_slow_holder(const LockAt& lock, const Entry& holder) {
+void warn_of_slow_holder(const RoutedLock& lock, const Entry& holder) {
   constexpr std::chrono::seconds warn_after{3};
   if (lock->type != LockType::zlock || !has_just_held_for(lock, warn_after)) return;
 
@@ -48,7 +48,8 @@ void warn_of_slow_holder(const LockAt& lock, const Entry& holder) {
             lock->key.text(), holder.label(), warn_after.count(), advice);
 }
 
-void warn_of_dead_holder(const LockAt& lock, const Entry& holder, Clock::duration waited) noexcept {
+void warn_of_dead_holder(const RoutedLock& lock, const Entry& holder,
+                         Clock::duration waited) noexcept {
   constexpr std::chrono::seconds warn_after{2};
   if (waited < warn_after || is_standby) return;
   lock.warn(WarningKind::long_lease,
@@ -58,14 +59,14 @@ void warn_of_dead_holder(const LockAt& lock, const Entry& holder, Clock::duratio
             holder.lease.count(), advice_on_dead_holder(*lock, holder));
 }
 
-void warn_of_long_queue(const LockAt& lock, std::chrono::seconds time) noexcept {
+void warn_of_long_queue(const RoutedLock& lock, std::chrono::seconds time) noexcept {
   lock.warn(WarningKind::long_queue,
             "the queue for \"{}\" has been long for over {} s; set ZLockOptions::max_pending "
             "to limit the queue and reject further calls{}",
             lock->key.text(), time.count(), slow_server_text(lock));
 }
 
-void report_refusal(const LockAt& lock) noexcept {
+void report_refusal(const RoutedLock& lock) noexcept {
   constexpr GiveUp reason = GiveUp::overloaded;
   lock.notify({.kind = EventKind::given_up, .detail = to_string(reason), .give_up = reason});
   lock.warn(
@@ -74,7 +75,7 @@ void report_refusal(const LockAt& lock) noexcept {
       lock->key.text(), lock->options.max_pending, slow_server_text(lock));
 }
 
-void warn_of_unlocked_run(const LockAt& lock, const Error& error) noexcept {
+void warn_of_unlocked_run(const RoutedLock& lock, const Error& error) noexcept {
   // Other errors may concern only this key, and the grant of another would not end them.
   const bool is_outage =
       is_a<Unavailable>(error) || is_a<ServerReplaced>(error) || lock.is_skipped();
@@ -83,7 +84,7 @@ void warn_of_unlocked_run(const LockAt& lock, const Error& error) noexcept {
             lock->type == LockType::zlock ? "ZLock" : "lock", error.what());
 }
 
-void report_recovery(const LockAt& lock) noexcept {
+void report_recovery(const RoutedLock& lock) noexcept {
   Server& server = lock.server();
   auto& unlocked_runs = server.health().unlocked_runs;
   if (unlocked_runs.load() == 0 || lock->is_replica || server.breaker().is_open()) return;

@@ -33,13 +33,13 @@ class HandedOverLock {
 /// is queued at a server or holds the key at its first home server.
 ///
 /// Used by one thread at a time. After a fork, the child must call forget().
-class AcquireAtHomes {
+class JointAcquire {
  public:
   /// Keeps a reference to `wait`.
-  AcquireAtHomes(SharedSpec spec, OwnerId owner, const WaitContext& wait);
-  ~AcquireAtHomes() { give_up_first_home(); }
-  AcquireAtHomes(const AcquireAtHomes&) = delete;
-  AcquireAtHomes& operator=(const AcquireAtHomes&) = delete;
+  JointAcquire(SharedSpec spec, OwnerId owner, const WaitContext& wait);
+  ~JointAcquire() { give_up_first_home(); }
+  JointAcquire(const JointAcquire&) = delete;
+  JointAcquire& operator=(const JointAcquire&) = delete;
 
   struct Acquired {
     Granted first;
@@ -59,7 +59,7 @@ class AcquireAtHomes {
   Result try_acquire(Contender::Queueing queueing, HandedOverLock* given);
 
   /// The lock at its first home server.
-  [[nodiscard]] const LockAt& lock() const noexcept { return lock_; }
+  [[nodiscard]] const RoutedLock& lock() const noexcept { return lock_; }
   /// The server to which the next request goes.
   [[nodiscard]] Server& server() const {
     return first_home_ ? *first_home_->other : lock_.server();
@@ -91,7 +91,7 @@ class AcquireAtHomes {
   void forget() noexcept;
 
  private:
-  Result try_homes(Contender::Queueing queueing, HandedOverLock* given);
+  Result try_home_servers(Contender::Queueing queueing, HandedOverLock* given);
   /// Acts on an answer of the first server. Returns nothing if another request must follow at once.
   std::optional<Result> act_on(Contender::Attempt attempt);
   std::optional<Result> try_second_home();
@@ -100,7 +100,7 @@ class AcquireAtHomes {
   /// Continues at `where`; null: at the server that the client's server list names now.
   void switch_to(Server* where);
 
-  LockAt lock_;
+  RoutedLock lock_;
   const OwnerId owner_;
   const WaitContext& wait_;
   std::optional<Contender> contender_;

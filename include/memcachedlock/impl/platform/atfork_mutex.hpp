@@ -13,13 +13,13 @@ namespace memcachedlock::detail {
 /// Lock it only to read and write memory. Don't call or wait for anything under it. Don't allocate
 /// or free memory either, because a fork may have locked the program's heap before it locks this
 /// mutex.
-extern Mutex kept_over_fork;
+extern Mutex atfork_mutex;
 
 /// A large T of static lifetime, which takes no memory until it is needed. It is never destroyed,
 /// and a forked child uses its parent's. Unlike a local static variable, it has no guard that a
 /// fork could find locked.
 template <class T>
-class MadeOnDemand {
+class LazyInstance {
  public:
   /// Makes the T unless it exists. Members without an initializer are not written, so their pages
   /// stay unused. Throws std::bad_alloc.
@@ -27,13 +27,13 @@ class MadeOnDemand {
     if (find() != nullptr) return;
     T* const fresh = new T;
     T* none = nullptr;
-    if (!made_.compare_exchange_strong(none, fresh)) delete fresh;
+    if (!instance_.compare_exchange_strong(none, fresh)) delete fresh;
   }
   /// Returns the T; null before make().
-  [[nodiscard]] T* find() const noexcept { return made_.load(); }
+  [[nodiscard]] T* find() const noexcept { return instance_.load(); }
 
  private:
-  std::atomic<T*> made_{nullptr};
+  std::atomic<T*> instance_{nullptr};
 };
 
 }  // namespace memcachedlock::detail

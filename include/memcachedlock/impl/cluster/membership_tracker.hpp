@@ -9,8 +9,8 @@
 
 #include "../base/failure.hpp"
 #include "../base/grow_only_list.hpp"
+#include "../platform/atfork_mutex.hpp"
 #include "../platform/clock.hpp"
-#include "../platform/kept_over_fork.hpp"
 #include "../server/server.hpp"
 #include "../wire/server_metadata.hpp"
 #include "memcachedlock/client_options.hpp"
@@ -47,20 +47,20 @@ class Disagreement {
   void clear();
 
  private:
-  [[nodiscard]] bool concerns(const Server& at) const MCL_REQUIRES(kept_over_fork);
+  [[nodiscard]] bool concerns(const Server& at) const MCL_REQUIRES(atfork_mutex);
 
-  std::shared_ptr<const SharedFailure> failure_ MCL_GUARDED_BY(kept_over_fork);
-  Clock::time_point recent_until_ MCL_GUARDED_BY(kept_over_fork){};
+  std::shared_ptr<const SharedFailure> failure_ MCL_GUARDED_BY(atfork_mutex);
+  Clock::time_point recent_until_ MCL_GUARDED_BY(atfork_mutex){};
 };
 
 /// The membership begins with the list that the client was given, and changes only by moves that
 /// the items of servers show. Membership objects never move, so they can be compared by address.
 /// Thread safe. Makes no requests.
-class CurrentLists {
+class MembershipTracker {
  public:
   /// `servers` is a server list, or `OLD>NEW` while it changes. Throws InvalidServers. `options`
   /// must outlive this object.
-  CurrentLists(std::string_view servers, const ClientOptions& options);
+  MembershipTracker(std::string_view servers, const ClientOptions& options);
 
   [[nodiscard]] const ClientOptions& options() const noexcept { return options_; }
   [[nodiscard]] KnownLists& known() noexcept { return known_; }
@@ -132,7 +132,7 @@ struct Placement {
 
 /// Returns where a key must be locked by an item of the server `at`. Throws ServerError if the item
 /// has no valid list.
-[[nodiscard]] Placement placement_of(CurrentLists& lists, const ServerMetadata& metadata,
-                                     Server& at, const Key& key);
+[[nodiscard]] Placement placement_of(MembershipTracker& membership_tracker,
+                                     const ServerMetadata& metadata, Server& at, const Key& key);
 
 }  // namespace memcachedlock::detail

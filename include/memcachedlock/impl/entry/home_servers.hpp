@@ -14,10 +14,10 @@
 namespace memcachedlock::detail {
 
 /// A home server at which a lock is held.
-class Home {
+class HomeServer {
  public:
   /// `metadata` is the server's own item (`^server`) as it was when the lock was acquired.
-  Home(const Server& server, std::shared_ptr<const ServerMetadata> metadata)
+  HomeServer(const Server& server, std::shared_ptr<const ServerMetadata> metadata)
       : server_(&server), metadata_(std::move(metadata)) {}
 
   [[nodiscard]] const ServerMetadata& metadata() const noexcept { return *metadata_; }
@@ -41,14 +41,14 @@ struct KeptFence {
 
 /// The home servers of a key. An acquire learns them from the item (`^server`) of each server that
 /// it contacts. So clients with different server lists can't hold a lock at once.
-class Homes {
+class HomeServers {
  public:
-  explicit Homes(const LockAt& lock) : lock_(lock) {}
+  explicit HomeServers(const RoutedLock& lock) : lock_(lock) {}
 
   /// The owner already holds the key at `first`, and now acquires it at this server. `floor` is the
   /// lowest NUMBER of a fencing token from here. If `fence` has no token, the owner gets one here.
-  void set_first(Home first, std::uint64_t floor, KeptFence fence);
-  [[nodiscard]] const std::optional<Home>& first() const noexcept { return first_; }
+  void set_first(HomeServer first, std::uint64_t floor, KeptFence fence);
+  [[nodiscard]] const std::optional<HomeServer>& first() const noexcept { return first_; }
   /// Whether `versioned`, the item of this server, shows that it is the first one by another name.
   [[nodiscard]] bool is_first(const std::optional<VersionedMetadata>& versioned) const;
 
@@ -67,8 +67,8 @@ class Homes {
   }
 
  private:
-  const LockAt& lock_;
-  std::optional<Home> first_;
+  const RoutedLock& lock_;
+  std::optional<HomeServer> first_;
   std::uint64_t floor_ = 0;
   KeptFence fence_;
 };

@@ -16,9 +16,9 @@ namespace memcachedlock::detail {
 /// leases of all needed ones run.
 ///
 /// Thread safe.
-class HomeEntries final : private RenewedEntry::Siblings {
+class JointEntries final : private RenewedEntry::Siblings {
  public:
-  HomeEntries(KeyLease& lease, Granted&& granted)
+  JointEntries(KeyLease& lease, Granted&& granted)
       : lease_(lease), first_(lease, *this, std::move(granted)) {}
 
   /// Returns the entry by which the lock was acquired. It may not be needed any more.
@@ -66,7 +66,7 @@ class HomeEntries final : private RenewedEntry::Siblings {
 
   KeyLease& lease_;
   RenewedEntry first_;
-  Mutex mutex_{Mutex::homes};  // locked when entries are added or dropped
+  Mutex mutex_{Mutex::joint_entries};  // locked when entries are added or dropped
   std::string repair_error_ MCL_GUARDED_BY(mutex_);
   std::atomic<bool> is_repairing_{false};
 };

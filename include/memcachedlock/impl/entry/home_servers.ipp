@@ -1,29 +1,29 @@
-#include "homes.hpp"
+#include "home_servers.hpp"
 
 #include <algorithm>
 
 namespace memcachedlock::detail {
 
-void Homes::set_first(Home first, std::uint64_t floor, KeptFence fence) {
+void HomeServers::set_first(HomeServer first, std::uint64_t floor, KeptFence fence) {
   first_ = std::move(first);
   floor_ = floor;
   fence_ = fence;
 }
 
-bool Homes::is_first(const std::optional<VersionedMetadata>& versioned) const {
+bool HomeServers::is_first(const std::optional<VersionedMetadata>& versioned) const {
   return first_ && versioned && versioned->parsed && versioned->parsed->id == first_->metadata().id;
 }
 
-Placement Homes::placement(const ServerMetadata& metadata) const {
-  return placement_of(lock_->cluster->lists(), metadata, lock_.server(), lock_->key);
+Placement HomeServers::placement(const ServerMetadata& metadata) const {
+  return placement_of(lock_->cluster->membership_tracker(), metadata, lock_.server(), lock_->key);
 }
 
-bool Homes::needs_other_server(const VersionedMetadata& versioned) const {
+bool HomeServers::needs_other_server(const VersionedMetadata& versioned) const {
   if (!versioned.parsed || !versioned.parsed->confirmed || first_) return false;
   return !placement(*versioned.parsed).is_only_this_server();
 }
 
-bool Homes::is_second_outdated(const VersionedMetadata& versioned) const {
+bool HomeServers::is_second_outdated(const VersionedMetadata& versioned) const {
   if (!first_ || !versioned.parsed || !versioned.parsed->confirmed) return false;
   const Placement placement = this->placement(*versioned.parsed);
   // A later move leads from this server to the first one, which then gives the fencing tokens.
@@ -34,7 +34,7 @@ bool Homes::is_second_outdated(const VersionedMetadata& versioned) const {
   return is_missing(placement.current_home) || is_missing(placement.next_home);
 }
 
-std::uint64_t Homes::fencing_epoch(const Admission& now) const {
+std::uint64_t HomeServers::fencing_epoch(const Admission& now) const {
   if (!first_) return now.fencing_epoch;
   std::uint64_t floor = floor_;
   if (now.metadata->next) {

@@ -1,4 +1,4 @@
-#include "current_lists.hpp"
+#include "membership_tracker.hpp"
 
 #include <fmt/format.h>
 
@@ -27,7 +27,7 @@ bool matches_list(const Routing* ours, const StoredServerList& list, const Serve
 
 }  // namespace
 
-CurrentLists::CurrentLists(std::string_view servers, const ClientOptions& options)
+MembershipTracker::MembershipTracker(std::string_view servers, const ClientOptions& options)
     : options_(options), known_(options) {
   servers = bare(servers);  // quotation marks may enclose both lists
   const auto arrow = servers.find('>');
@@ -45,7 +45,7 @@ CurrentLists::CurrentLists(std::string_view servers, const ClientOptions& option
   use({configured_, nullptr});
 }
 
-void CurrentLists::learn(Server& at, const VersionedMetadata& versioned, const Key& key) {
+void MembershipTracker::learn(Server& at, const VersionedMetadata& versioned, const Key& key) {
   assert(versioned.parsed != nullptr);
   if (versioned.parsed->next) floor_.store(versioned.parsed->floor);
   const Membership next = membership_after(at, versioned, key);
@@ -54,15 +54,15 @@ void CurrentLists::learn(Server& at, const VersionedMetadata& versioned, const K
   use(next);
 }
 
-void CurrentLists::use(const Membership& next) {
+void MembershipTracker::use(const Membership& next) {
   const Membership& kept =
       memberships_.find_or_add([&](const Membership& one) { return one == next; }, next);
   membership_.store(&kept, std::memory_order_release);
   if (next.next != nullptr) last_move_.store(&kept);
 }
 
-const Routing& CurrentLists::routing_of(const StoredServerList& list, const Server& at,
-                                        const Key& key) {
+const Routing& MembershipTracker::routing_of(const StoredServerList& list, const Server& at,
+                                             const Key& key) {
   if (const Routing* const meant = find_matching(list, at)) return *meant;
   try {
     const Routing& fresh = known_.routing(list.text);
@@ -72,13 +72,13 @@ const Routing& CurrentLists::routing_of(const StoredServerList& list, const Serv
   reject_metadata(at, list.text, key);
 }
 
-bool CurrentLists::precedes(const StoredServerList& list, const Server& at,
-                            const Membership& membership) const {
+bool MembershipTracker::precedes(const StoredServerList& list, const Server& at,
+                                 const Membership& membership) const {
   const Membership* const move = last_move_.load();
   return move != nullptr && move->next == membership.list && matches_list(move->list, list, at);
 }
 
-void CurrentLists::announce(const Server& at) {
+void MembershipTracker::announce(const Server& at) {
   const Membership now = membership();
   if (now.next != nullptr || announced_.load() == now.list) return;
   const Routing* const before = announced_.exchange(now.list);
@@ -88,9 +88,9 @@ void CurrentLists::announce(const Server& at) {
                   {.kind = EventKind::servers_moved, .server = at.name(), .detail = lists});
 }
 
-void CurrentLists::raise_differing(const Server& at, const std::string& theirs,
-                                   const std::string& why, const Key& key,
-                                   SharedFailure::Kind kind) {
+void MembershipTracker::raise_differing(const Server& at, const std::string& theirs,
+                                        const std::string& why, const Key& key,
+                                        SharedFailure::Kind kind) {
   const Membership& now = membership();
   SharedFailure failure;
   failure.kind = kind;
@@ -102,7 +102,8 @@ void CurrentLists::raise_differing(const Server& at, const std::string& theirs,
   disagreement_.raise(failure, key.text());
 }
 
-const Routing* CurrentLists::find_matching(const StoredServerList& list, const Server& at) const {
+const Routing* MembershipTracker::find_matching(const StoredServerList& list,
+                                                const Server& at) const {
   const Membership& now = membership();
   for (const Routing* one : {now.list, now.next, configured_, configured_next_}) {
     if (matches_list(one, list, at)) return one;
@@ -111,8 +112,8 @@ const Routing* CurrentLists::find_matching(const StoredServerList& list, const S
 }
 
 /// Throws ServersDiffer if the list has this server's name, but marks another entry as this server.
-void CurrentLists::check_self_entry(const Server& at, const StoredServerList& list,
-                                    const Key& key) {
+void MembershipTracker::check_self_entry(const Server& at, const StoredServerList& list,
+                                         const Key& key) {
   if (list.self == at.name() || !names_server(list.text, at.name())) return;
   const std::string why =
       list.self.empty()
@@ -126,14 +127,14 @@ void CurrentLists::check_self_entry(const Server& at, const StoredServerList& li
                   key);
 }
 
-void CurrentLists::check_self_entries(const Server& at, const ServerMetadata& metadata,
-                                      const Key& key) {
+void MembershipTracker::check_self_entries(const Server& at, const ServerMetadata& metadata,
+                                           const Key& key) {
   check_self_entry(at, metadata.list, key);
   if (metadata.next) check_self_entry(at, *metadata.next, key);
 }
 
-Membership CurrentLists::membership_after(Server& at, const VersionedMetadata& versioned,
-                                          const Key& key) {
+Membership MembershipTracker::membership_after(Server& at, const VersionedMetadata& versioned,
+                                               const Key& key) {
   const ServerMetadata& metadata = *versioned.parsed;
   check_self_entries(at, metadata, key);
   // An item that was never lost changes its list only by a move.
@@ -167,8 +168,8 @@ Membership CurrentLists::membership_after(Server& at, const VersionedMetadata& v
 }
 
 /// membership_after() for an item that has both lists of a move.
-Membership CurrentLists::membership_in_move(const Server& at, const ServerMetadata& metadata,
-                                            bool was_never_lost, const Key& key) {
+Membership MembershipTracker::membership_in_move(const Server& at, const ServerMetadata& metadata,
+                                                 bool was_never_lost, const Key& key) {
   const Membership now = membership();
   const Routing* list = find_matching(metadata.list, at);
   const Routing* const next = find_matching(*metadata.next, at);
@@ -188,7 +189,7 @@ Membership CurrentLists::membership_in_move(const Server& at, const ServerMetada
 }
 
 /// Without this check, a forged item could have the password sent to any server.
-void CurrentLists::check_login(const Membership& next, const Server& at, const Key& key) {
+void MembershipTracker::check_login(const Membership& next, const Server& at, const Key& key) {
   if (options_.sasl_user.empty()) return;
   for (const Routing* list : {next.list, next.next}) {
     if (list == nullptr || list == configured_ || list == configured_next_) continue;
@@ -204,7 +205,7 @@ void CurrentLists::check_login(const Membership& next, const Server& at, const K
 void Disagreement::raise(const SharedFailure& failure, const std::string& key) {
   {
     auto shared = std::make_shared<const SharedFailure>(failure);
-    const MutexLock lock(kept_over_fork);
+    const MutexLock lock(atfork_mutex);
     failure_.swap(shared);
     recent_until_ = Clock::now() + std::chrono::seconds(1);
   }
@@ -214,7 +215,7 @@ void Disagreement::raise(const SharedFailure& failure, const std::string& key) {
 void Disagreement::raise_if_recent(const Server& at, const std::string& key) const {
   std::shared_ptr<const SharedFailure> recent;
   {
-    const MutexLock lock(kept_over_fork);
+    const MutexLock lock(atfork_mutex);
     if (!concerns(at) || Clock::now() >= recent_until_) return;
     recent = failure_;
   }
@@ -222,7 +223,7 @@ void Disagreement::raise_if_recent(const Server& at, const std::string& key) con
 }
 
 bool Disagreement::is_open(const Server& at) const {
-  const MutexLock lock(kept_over_fork);
+  const MutexLock lock(atfork_mutex);
   return concerns(at);
 }
 
@@ -233,15 +234,15 @@ bool Disagreement::concerns(const Server& at) const {
 
 void Disagreement::clear() {
   std::shared_ptr<const SharedFailure> none;
-  const MutexLock lock(kept_over_fork);
+  const MutexLock lock(atfork_mutex);
   failure_.swap(none);
 }
 
-Placement placement_of(CurrentLists& lists, const ServerMetadata& metadata, Server& at,
-                       const Key& key) {
+Placement placement_of(MembershipTracker& membership_tracker, const ServerMetadata& metadata,
+                       Server& at, const Key& key) {
   Placement placement;
   const auto add_home = [&](const StoredServerList& list, Server*& other_home) {
-    Server& server = lists.routing_of(list, at, key).server_of(key);
+    Server& server = membership_tracker.routing_of(list, at, key).server_of(key);
     if (&server == &at || server.name() == list.self) {
       placement.includes_this_server = true;
     } else {

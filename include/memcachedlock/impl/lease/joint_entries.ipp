@@ -3,7 +3,7 @@
 // A lease usually has one entry, to which renew() and release() pass the call. After each renewal,
 // reconcile_placement() checks the server list. If the key has a second home, the renewal counts
 // only once acquire_at() has added an entry there. After the move, keep_only() drops the old one.
-#include "home_entries.hpp"
+#include "joint_entries.hpp"
 
 #include <fmt/format.h>
 
@@ -23,7 +23,7 @@ namespace memcachedlock::detail {
 
 using std::chrono::milliseconds;
 
-Clock::time_point HomeEntries::valid_until() const noexcept {
+Clock::time_point JointEntries::valid_until() const noexcept {
   auto least = Clock::time_point::max();
   bool any = false;
   for (const RenewedEntry* one = &first_; one != nullptr; one = one->next()) {
@@ -34,12 +34,12 @@ Clock::time_point HomeEntries::valid_until() const noexcept {
   return any ? least : Clock::time_point{};
 }
 
-milliseconds HomeEntries::last_lease_length() const noexcept {
+milliseconds JointEntries::last_lease_length() const noexcept {
   const RenewedEntry* const needed = first_needed();
   return (needed != nullptr ? *needed : first_).own.lease.load();
 }
 
-bool HomeEntries::is_single() const noexcept {
+bool JointEntries::is_single() const noexcept {
   if (!first_.own.is_needed.load()) return false;
   for (const RenewedEntry* one = first_.next(); one != nullptr; one = one->next()) {
     if (one->own.is_needed.load()) return false;
@@ -47,29 +47,29 @@ bool HomeEntries::is_single() const noexcept {
   return true;
 }
 
-const RenewedEntry* HomeEntries::first_needed() const noexcept {
+const RenewedEntry* JointEntries::first_needed() const noexcept {
   const RenewedEntry* one = &first_;
   while (one != nullptr && !one->own.is_needed.load()) one = one->next();
   return one;
 }
 
-bool HomeEntries::is_live() const {
+bool JointEntries::is_live() const {
   const KeyLease::State state = lease_.state();
   return state == KeyLease::State::held || state == KeyLease::State::reserved;
 }
 
-bool HomeEntries::has_lasted() const {
+bool JointEntries::has_lasted() const {
   const auto now = Clock::now();
   return is_live() && now < lease_.held_until();
 }
 
-bool HomeEntries::is_held_at(const Server& server) {
+bool JointEntries::is_held_at(const Server& server) {
   bool is_there = false;
   for_each([&](const RenewedEntry& one) { is_there = is_there || one.own.home.is(server); });
   return is_there && is_live();
 }
 
-RenewedEntry& HomeEntries::add(Granted&& granted) {
+RenewedEntry& JointEntries::add(Granted&& granted) {
   const bool suffices = granted.suffices;
   auto fresh =
       std::make_unique<RenewedEntry>(lease_, static_cast<Siblings&>(*this), std::move(granted));
@@ -85,7 +85,7 @@ RenewedEntry& HomeEntries::add(Granted&& granted) {
   return added;
 }
 
-void HomeEntries::keep_only(RenewedEntry& one) {
+void JointEntries::keep_only(RenewedEntry& one) {
   const MutexLock lock(mutex_);
   if (!one.own.is_needed.load()) return;  // another one was kept
   for_each([&](RenewedEntry& other) {
@@ -93,17 +93,17 @@ void HomeEntries::keep_only(RenewedEntry& one) {
   });
 }
 
-void HomeEntries::remove_all_async() noexcept {
+void JointEntries::remove_all_async() noexcept {
   for_each([](RenewedEntry& one) { one.own.remove_async(); });
 }
 
-void HomeEntries::remove_others_async() noexcept {
+void JointEntries::remove_others_async() noexcept {
   for_each([&](RenewedEntry& one) {
     if (&one != &first_) one.own.remove_async();
   });
 }
 
-void HomeEntries::stop_renewal() noexcept {
+void JointEntries::stop_renewal() noexcept {
   for (RenewedEntry* one = &first_; one != nullptr; one = one->next()) one->stop();
 }
 
@@ -124,10 +124,10 @@ bool has_left_for_good(HeldEntry& own) MCL_REQUIRES(own.mutex) {
 
 }  // namespace
 
-bool HomeEntries::reconcile_placement(Renewal& renewal,
-                                      const std::optional<VersionedMetadata>& versioned) {
+bool JointEntries::reconcile_placement(Renewal& renewal,
+                                       const std::optional<VersionedMetadata>& versioned) {
   renewal.entry->own.mutex.assert_held();
-  const LockAt& lock = renewal.entry->own.lock;
+  const RoutedLock& lock = renewal.entry->own.lock;
   Cluster& cluster = *lock->cluster;
   renewal.missing_home = nullptr;
   renewal.error.clear();
@@ -146,7 +146,7 @@ bool HomeEntries::reconcile_placement(Renewal& renewal,
 
     // Other clients may acquire the key at any home where this lease has no entry.
     const Placement placement =
-        placement_of(cluster.lists(), *versioned->parsed, lock.server(), lock->key);
+        placement_of(cluster.membership_tracker(), *versioned->parsed, lock.server(), lock->key);
     for (Server* other : {placement.current_home, placement.next_home}) {
       if (other == nullptr || is_held_at(*other)) continue;
       if (placement.includes_this_server) {
@@ -169,18 +169,18 @@ bool HomeEntries::reconcile_placement(Renewal& renewal,
 }
 
 /// Acquires the key at its missing home, or lets the server of `one` admit a lease of this length.
-void HomeEntries::repair_placement(RenewedEntry& one, Server* missing_home, milliseconds length) {
+void JointEntries::repair_placement(RenewedEntry& one, Server* missing_home, milliseconds length) {
   if (missing_home != nullptr) return acquire_at(*missing_home, one);
-  const LockAt& lock = one.own.lock;
+  const RoutedLock& lock = one.own.lock;
   (void)lock->cluster->admit(lock.server(), lock->key, lock.server().read(lock->key), length,
                              RestartGuard::off);
 }
 
 /// The lease keeps its fencing token. So the new entry counts only if no other client can have held
 /// the lock in between.
-void HomeEntries::acquire_at(Server& other, RenewedEntry& beside) {
+void JointEntries::acquire_at(Server& other, RenewedEntry& beside) {
   if (is_held_at(other)) return;
-  const LockAt& lock = beside.own.lock;
+  const RoutedLock& lock = beside.own.lock;
   std::string label;
   {
     const MutexLock guard(beside.own.mutex);
@@ -195,8 +195,9 @@ void HomeEntries::acquire_at(Server& other, RenewedEntry& beside) {
   const milliseconds lease_length =
       std::min({lease_.next_lease_length(), lock->options.timeout,
                 std::chrono::ceil<milliseconds>(latest_end - Clock::now())});
-  auto taken = acquire_at_second_home(LockAt(lock.spec(), other), std::move(label), beside.own.home,
-                                      {fence, beside.own.until.load()}, lease_length);
+  auto taken =
+      acquire_at_second_home(RoutedLock(lock.spec(), other), std::move(label), beside.own.home,
+                             {fence, beside.own.until.load()}, lease_length);
   if (!taken) {
     throw Unavailable(fmt::format("the server list is changing, and \"{}\" cannot also be acquired "
                                   "at {}, where another owner holds it",
@@ -220,9 +221,9 @@ void HomeEntries::acquire_at(Server& other, RenewedEntry& beside) {
   if (!is_live()) added.own.remove_async();  // released meanwhile
 }
 
-class HomeEntries::RepairTask final : public Scheduler::Task {
+class JointEntries::RepairTask final : public Scheduler::Task {
  public:
-  RepairTask(std::shared_ptr<KeyLease> owner, HomeEntries& entries, const Renewal& renewal)
+  RepairTask(std::shared_ptr<KeyLease> owner, JointEntries& entries, const Renewal& renewal)
       : lease_(std::move(owner)),
         entries_(entries),
         kept_(*renewal.entry),
@@ -244,12 +245,12 @@ class HomeEntries::RepairTask final : public Scheduler::Task {
 
  private:
   const std::shared_ptr<KeyLease> lease_;  // keeps the entries alive
-  HomeEntries& entries_;
+  JointEntries& entries_;
   RenewedEntry& kept_;
   Server* const missing_;
 };
 
-std::string HomeEntries::repair_placement_async(const Renewal& renewal) {
+std::string JointEntries::repair_placement_async(const Renewal& renewal) {
   if (!is_repairing_.exchange(true)) {
     bool is_scheduled = false;
     try {
@@ -269,7 +270,7 @@ std::string HomeEntries::repair_placement_async(const Renewal& renewal) {
 
 /// Renews the newest entry first, because the others may not be needed after that. Entries may be
 /// added meanwhile.
-bool HomeEntries::renew(milliseconds length, RenewalKind kind) {
+bool JointEntries::renew(milliseconds length, RenewalKind kind) {
   // A move waits only for the longest lease that the servers know.
   if (kind == RenewalKind::lease && length > lease_.renewal_policy().length()) {
     for_each([&](RenewedEntry& one) { repair_placement(one, nullptr, length); });
@@ -300,9 +301,9 @@ bool HomeEntries::renew(milliseconds length, RenewalKind kind) {
   return true;
 }
 
-bool HomeEntries::renew_at(RenewedEntry& one, milliseconds length, RenewalKind kind) {
+bool JointEntries::renew_at(RenewedEntry& one, milliseconds length, RenewalKind kind) {
   constexpr int max_changes = 4;  // of the server list during one renewal
-  const LockAt& lock = one.own.lock;
+  const RoutedLock& lock = one.own.lock;
   std::string failure = "the server list keeps changing";
   for (int tries = 0; tries < max_changes; ++tries) {
     // The term is read under the mutex, because a background renewal may have let it grow.
@@ -328,7 +329,7 @@ bool HomeEntries::renew_at(RenewedEntry& one, milliseconds length, RenewalKind k
 
 /// A background thread serves only one server and must not wait for others. So it removes the
 /// entries at other servers later.
-Release HomeEntries::release(bool was_held) {
+Release JointEntries::release(bool was_held) {
   const auto release_one = [&](HeldEntry& own) {
     const MutexLock lock(own.mutex);
     return was_held ? release_over_restart(own) : own.release();

@@ -6,7 +6,7 @@
 #include <string>
 #include <vector>
 
-#include "../cluster/current_lists.hpp"
+#include "../cluster/membership_tracker.hpp"
 #include "../cluster/routing.hpp"
 #include "../server/metadata_store.hpp"
 #include "../server/server.hpp"
@@ -16,7 +16,7 @@
 namespace memcachedlock::detail {
 
 /// A server under one address, with its item when that was last read or written.
-struct FleetServer {
+struct ServerView {
   Server* server = nullptr;
   std::optional<VersionedMetadata> versioned = {};
   std::string error = {};        ///< why its item can't be used
@@ -38,30 +38,30 @@ struct FleetServer {
 };
 
 /// Reads the items of all that are not gone, in parallel, so that their timeouts don't add up.
-void read_at_once(std::span<FleetServer> servers);
+void read_at_once(std::span<ServerView> servers);
 /// Whether both items have the same id, so that the two addresses lead to one server.
-bool is_same_server(const FleetServer& one, const FleetServer& other);
+bool is_same_server(const ServerView& one, const ServerView& other);
 /// Whether the list has this server, by this address.
 bool has_server(const Routing& list, const Server& server);
 
 /// All servers that some lists name, or the lists that these servers have. Each address occurs
 /// once.
-class Fleet {
+class ClusterView {
  public:
   /// Reads the items of all servers in the lists `roots`, and in the lists that these items have.
   /// Servers that are `gone` are not read.
-  Fleet(CurrentLists& lists, const std::vector<const Routing*>& roots,
-        const std::vector<ServerAddress>& gone = {});
+  ClusterView(MembershipTracker& membership_tracker, const std::vector<const Routing*>& roots,
+              const std::vector<ServerAddress>& gone = {});
 
-  [[nodiscard]] std::vector<FleetServer>& all() noexcept { return all_; }
-  [[nodiscard]] const std::vector<FleetServer>& all() const noexcept { return all_; }
+  [[nodiscard]] std::vector<ServerView>& all() noexcept { return all_; }
+  [[nodiscard]] const std::vector<ServerView>& all() const noexcept { return all_; }
   /// Returns the list for the item of the server `at`, with the mark at the entry that leads there.
-  [[nodiscard]] StoredServerList with_self(const Routing& list, const FleetServer& at) const;
+  [[nodiscard]] StoredServerList with_self(const Routing& list, const ServerView& at) const;
 
  private:
   void add(const Routing& list, const std::vector<ServerAddress>& gone);
 
-  std::vector<FleetServer> all_;
+  std::vector<ServerView> all_;
 };
 
 }  // namespace memcachedlock::detail

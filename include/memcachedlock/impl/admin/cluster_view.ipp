@@ -1,4 +1,4 @@
-#include "fleet.hpp"
+#include "cluster_view.hpp"
 
 #include <fmt/format.h>
 
@@ -13,7 +13,7 @@
 
 namespace memcachedlock::detail {
 
-void FleetServer::read() {
+void ServerView::read() {
   versioned.reset();
   error.clear();
   is_unresponsive = false;
@@ -29,19 +29,19 @@ void FleetServer::read() {
   }
 }
 
-void read_at_once(std::span<FleetServer> servers) {
-  in_parallel(servers, [](FleetServer& one) {
+void read_at_once(std::span<ServerView> servers) {
+  in_parallel(servers, [](ServerView& one) {
     if (!one.gone) one.read();
   });
 }
 
-void FleetServer::write(const MetadataFactory& make) {
+void ServerView::write(const MetadataFactory& make) {
   std::optional<Cas> replaced;
   if (metadata() != nullptr) replaced = versioned->cas;
   versioned = write_metadata(*server, {}, make, replaced).metadata;
 }
 
-bool is_same_server(const FleetServer& one, const FleetServer& other) {
+bool is_same_server(const ServerView& one, const ServerView& other) {
   return one.metadata() != nullptr && other.metadata() != nullptr &&
          one.metadata()->id == other.metadata()->id;
 }
@@ -50,8 +50,9 @@ bool has_server(const Routing& list, const Server& server) {
   return std::find(list.servers().begin(), list.servers().end(), &server) != list.servers().end();
 }
 
-Fleet::Fleet(CurrentLists& lists, const std::vector<const Routing*>& roots,
-             const std::vector<ServerAddress>& gone) {
+ClusterView::ClusterView(MembershipTracker& membership_tracker,
+                         const std::vector<const Routing*>& roots,
+                         const std::vector<ServerAddress>& gone) {
   for (const Routing* list : roots) add(*list, gone);
   // Also adds the servers of the lists in the items. A server that a move has left out still has
   // the list that the others use.
@@ -60,8 +61,8 @@ Fleet::Fleet(CurrentLists& lists, const std::vector<const Routing*>& roots,
     if (all_[at].metadata() == nullptr) continue;
     const ServerMetadata metadata = *all_[at].metadata();
     try {
-      add(lists.known().routing(metadata.list.text), gone);
-      if (metadata.next) add(lists.known().routing(metadata.next->text), gone);
+      add(membership_tracker.known().routing(metadata.list.text), gone);
+      if (metadata.next) add(membership_tracker.known().routing(metadata.next->text), gone);
     } catch (const InvalidServers& error) {  // any client can write an item
       all_[at].error = fmt::format("{} stores an invalid server list: {}", all_[at].server->name(),
                                    error.what());
@@ -69,21 +70,21 @@ Fleet::Fleet(CurrentLists& lists, const std::vector<const Routing*>& roots,
   }
 }
 
-void Fleet::add(const Routing& list, const std::vector<ServerAddress>& gone) {
+void ClusterView::add(const Routing& list, const std::vector<ServerAddress>& gone) {
   const std::size_t known = all_.size();
   for (Server* server : list.servers()) {
-    if (std::ranges::find(all_, server, &FleetServer::server) != all_.end()) continue;
-    FleetServer& one = all_.emplace_back();
+    if (std::ranges::find(all_, server, &ServerView::server) != all_.end()) continue;
+    ServerView& one = all_.emplace_back();
     one.server = server;
     one.gone = std::find(gone.begin(), gone.end(), server->address()) != gone.end();
   }
   read_at_once(std::span(all_).subspan(known));
 }
 
-StoredServerList Fleet::with_self(const Routing& list, const FleetServer& at) const {
+StoredServerList ClusterView::with_self(const Routing& list, const ServerView& at) const {
   for (const Server* server : list.servers()) {
     const bool leads_there =
-        server == at.server || std::any_of(all_.begin(), all_.end(), [&](const FleetServer& one) {
+        server == at.server || std::any_of(all_.begin(), all_.end(), [&](const ServerView& one) {
           return one.server == server && is_same_server(one, at);
         });
     if (leads_there) return {list.text(), server->name()};

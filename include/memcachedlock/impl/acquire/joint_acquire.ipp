@@ -1,4 +1,4 @@
-#include "acquire_at_homes.hpp"
+#include "joint_acquire.hpp"
 
 #include <algorithm>
 #include <cassert>
@@ -26,7 +26,8 @@ constexpr milliseconds longest_second_pause{100};
 
 HandedOverLock::~HandedOverLock() {
   if (handoff_) {
-    schedule_removal(LockAt(spec_, *handoff_->server), handoff_->acquisition_id, WasStored::yes);
+    schedule_removal(RoutedLock(spec_, *handoff_->server), handoff_->acquisition_id,
+                     WasStored::yes);
   }
 }
 
@@ -37,24 +38,24 @@ Handoff HandedOverLock::take() noexcept {
   return taken;
 }
 
-AcquireAtHomes::AcquireAtHomes(SharedSpec spec, OwnerId owner, const WaitContext& wait)
+JointAcquire::JointAcquire(SharedSpec spec, OwnerId owner, const WaitContext& wait)
     : lock_(std::move(spec)), owner_(std::move(owner)), wait_(wait) {}
 
-LockRequest AcquireAtHomes::lock_request() const {
+LockRequest JointAcquire::lock_request() const {
   return {lock_, owner_, wait_.mode == WaitMode::event_loop ? wait_.thread_label : thread_label()};
 }
 
-Contender& AcquireAtHomes::contender() {
+Contender& JointAcquire::contender() {
   if (!contender_) {
     contender_.emplace(lock_request(), wait_.wake, wait_.mode);
   }
   return *contender_;
 }
 
-AcquireAtHomes::Result AcquireAtHomes::try_acquire(Contender::Queueing queueing,
-                                                   HandedOverLock* given) {
+JointAcquire::Result JointAcquire::try_acquire(Contender::Queueing queueing,
+                                               HandedOverLock* given) {
   try {
-    return try_homes(queueing, given);
+    return try_home_servers(queueing, given);
   } catch (const Unavailable&) {
     // A move may have taken the key from the server that does not answer. The lists may have
     // changed before we were sent there, so also check that this server is still a home.
@@ -65,12 +66,12 @@ AcquireAtHomes::Result AcquireAtHomes::try_acquire(Contender::Queueing queueing,
 
     give_up_first_home();
     switch_to(nullptr);
-    return try_homes(queueing, nullptr);
+    return try_home_servers(queueing, nullptr);
   }
 }
 
-AcquireAtHomes::Result AcquireAtHomes::try_homes(Contender::Queueing queueing,
-                                                 HandedOverLock* given) {
+JointAcquire::Result JointAcquire::try_home_servers(Contender::Queueing queueing,
+                                                    HandedOverLock* given) {
   if (given != nullptr && &given->server() != &lock_.server()) switch_to(&given->server());
   for (int tries = 0; tries < max_redirects; ++tries) {
     auto result =
@@ -81,8 +82,8 @@ AcquireAtHomes::Result AcquireAtHomes::try_homes(Contender::Queueing queueing,
   return Busy{milliseconds(10)};  // the server list changes all the time
 }
 
-std::optional<AcquireAtHomes::Result> AcquireAtHomes::try_first_home(Contender::Queueing queueing,
-                                                                     HandedOverLock* given) {
+std::optional<JointAcquire::Result> JointAcquire::try_first_home(Contender::Queueing queueing,
+                                                                 HandedOverLock* given) {
   const bool is_bound = given != nullptr || has_prefetched_response() || is_queued();
   if (!is_bound && !lock_.is_current()) switch_to(nullptr);
   Contender& first = contender();  // may throw, so before take()
@@ -90,7 +91,7 @@ std::optional<AcquireAtHomes::Result> AcquireAtHomes::try_first_home(Contender::
   return act_on(given != nullptr ? first.receive(given->take()) : first.try_acquire(queueing));
 }
 
-std::optional<AcquireAtHomes::Result> AcquireAtHomes::act_on(Contender::Attempt attempt) {
+std::optional<JointAcquire::Result> JointAcquire::act_on(Contender::Attempt attempt) {
   if (auto* const granted = std::get_if<Granted>(&attempt))
     return Acquired{std::move(*granted), {}};
   if (auto* const contended = std::get_if<Contender::Contended>(&attempt)) {
@@ -108,7 +109,7 @@ std::optional<AcquireAtHomes::Result> AcquireAtHomes::act_on(Contender::Attempt 
 
 /// If another client holds the key at the second server, tries again after a pause. Starts over
 /// after two thirds of the first lease, because nobody renews it.
-std::optional<AcquireAtHomes::Result> AcquireAtHomes::try_second_home() {
+std::optional<JointAcquire::Result> JointAcquire::try_second_home() {
   assert(first_home_ && first_home_->other != nullptr);
   Server& other = *first_home_->other;
   if (Clock::now() >= first_home_->first.started + first_home_->first.lease * 2 / 3) {
@@ -118,18 +119,18 @@ std::optional<AcquireAtHomes::Result> AcquireAtHomes::try_second_home() {
   }
 
   LockRequest second = lock_request();
-  second.lock = LockAt(lock_.spec(), other);
+  second.lock = RoutedLock(lock_.spec(), other);
   Contender contender(
       std::move(second), [] {}, WaitMode::no_wait);
   // After the move, a token at the old server may be that of a member whose lease has ended.
   const FencingToken kept =
       first_home_->is_left_over ? FencingToken{} : first_home_->first.agreed_token();
-  contender.homes().set_first(first_home_->first.home, first_home_->floor,
-                              {kept, first_home_->first.end()});
+  contender.home_servers().set_first(first_home_->first.home, first_home_->floor,
+                                     {kept, first_home_->first.end()});
   return act_on_second(contender.try_acquire({.until = Contender::do_not_queue}));
 }
 
-std::optional<AcquireAtHomes::Result> AcquireAtHomes::act_on_second(Contender::Attempt attempt) {
+std::optional<JointAcquire::Result> JointAcquire::act_on_second(Contender::Attempt attempt) {
   // Both leases must run at the same time, or another client may have held the key in between.
   auto* const granted = std::get_if<Granted>(&attempt);
   if (granted != nullptr || std::holds_alternative<Contender::SameServer>(attempt)) {
@@ -163,18 +164,18 @@ std::optional<AcquireAtHomes::Result> AcquireAtHomes::act_on_second(Contender::A
   return Busy{{}};
 }
 
-void AcquireAtHomes::switch_to(Server* where) {
+void JointAcquire::switch_to(Server* where) {
   dequeue_async();
   contender_.reset();
-  lock_ = where != nullptr ? LockAt(lock_.spec(), *where) : LockAt(lock_.spec());
+  lock_ = where != nullptr ? RoutedLock(lock_.spec(), *where) : RoutedLock(lock_.spec());
 }
 
-std::optional<QueueEntry> AcquireAtHomes::detach_queue_entry() noexcept {
+std::optional<QueueEntry> JointAcquire::detach_queue_entry() noexcept {
   return contender_ ? contender_->detach_queue_entry() : std::nullopt;
 }
 
 /// An entry in the queue can be taken over only for the same server and mode.
-void AcquireAtHomes::adopt_queue_entry(QueueEntry queue_entry) {
+void JointAcquire::adopt_queue_entry(QueueEntry queue_entry) {
   if (queue_entry.fits(lock_)) {
     contender().adopt_queue_entry(std::move(queue_entry.acquisition_id));
   } else {
@@ -182,18 +183,18 @@ void AcquireAtHomes::adopt_queue_entry(QueueEntry queue_entry) {
   }
 }
 
-void AcquireAtHomes::give_up_first_home() noexcept {
+void JointAcquire::give_up_first_home() noexcept {
   if (!first_home_) return;
   first_home_->first.remove_async();
   first_home_.reset();
   contender_.reset();
 }
 
-void AcquireAtHomes::dequeue_async() noexcept {
+void JointAcquire::dequeue_async() noexcept {
   if (contender_) contender_->dequeue_async();
 }
 
-void AcquireAtHomes::forget() noexcept {
+void JointAcquire::forget() noexcept {
   if (contender_) contender_->forget();
   contender_.reset();
   first_home_.reset();
