@@ -29,17 +29,17 @@ int inspect_lock(const CommonOptions& common, const std::string& key) {
   const MemcachedClient client = options.connect();
   const auto lock = inspect(client, key, common.scope);
   if (common.json) {
-    print(fmt::format("{}\n", text(lock ? to_json(*lock) : nlohmann::json(nullptr))));
+    print(fmt::format("{}\n", format_json(lock ? to_json(*lock) : nlohmann::json(nullptr))));
   } else if (lock) {
-    print(description(*lock, common.colour));
+    print(format_details(*lock, common.color));
   } else {
     print(fmt::format("{} is free\n", printable(key)));
   }
-  if (lock) return status::fine;
+  if (lock) return status::success;
   const ServerAddress& home = client.server_of(key, common.scope);
-  const std::string note = guard_note(diagnose(client, home, /*rounds=*/1));
+  const std::string note = format_restart_guard(diagnose(client, home, /*rounds=*/1));
   if (!note.empty()) warn(fmt::format("{}: {}", home.to_string(), note));
-  return status::no;
+  return status::negative;
 }
 
 namespace {
@@ -50,19 +50,19 @@ int add_locks(std::future<std::vector<LockStatus>>& response, std::vector<LockSt
   return report_errors([&] {
     auto found = response.get();
     std::move(found.begin(), found.end(), std::back_inserter(locks));
-    return status::fine;
+    return status::success;
   });
 }
 
-std::string table_of(const std::vector<LockStatus>& locks, bool several_servers, bool colour) {
-  std::vector<std::vector<std::string>> rows{heading()};
+std::string table_of(const std::vector<LockStatus>& locks, bool several_servers, bool color) {
+  std::vector<std::vector<std::string>> rows{lock_table_header()};
   if (several_servers) rows.front().emplace_back("SERVER");
   for (const LockStatus& lock : locks) {
-    rows.push_back(row(lock));
+    rows.push_back(lock_table_row(lock));
     if (several_servers) rows.back().push_back(lock.server);
-    add_move(rows, lock);
+    add_move_column(rows, lock);
   }
-  return table(rows, colour);
+  return format_table(rows, color);
 }
 
 }  // namespace
@@ -75,7 +75,7 @@ int list(const CommonOptions& common, const ListOptions& options) {
     return list_locks(client, server, std::max(left, milliseconds(1)));
   });
   std::vector<LockStatus> locks;
-  int result = status::fine;
+  int result = status::success;
   for (auto& response : responses) result = std::max(result, add_locks(response, locks));
   const Scope scope(client, common.scope);
   std::erase_if(locks, [&](const LockStatus& lock) { return !scope.has(lock); });
@@ -89,11 +89,11 @@ int list(const CommonOptions& common, const ListOptions& options) {
     if (options.names && name) all.push_back(*name);
   }
   if (common.json) {
-    print(text(all) + '\n');
+    print(format_json(all) + '\n');
   } else if (options.names) {
     print(names);
-  } else if (result == status::fine || !locks.empty()) {
-    print(table_of(locks, client.servers().size() > 1, common.colour));
+  } else if (result == status::success || !locks.empty()) {
+    print(table_of(locks, client.servers().size() > 1, common.color));
   }
   return result;
 }
@@ -106,13 +106,13 @@ bool is_confirmed(const CommonOptions& common, const LockStatus& lock) {
     throw UsageError(
         "break requires confirmation, but standard input is not a terminal; use --yes");
   }
-  prompt(description(lock, common.colour) +
+  prompt(format_details(lock, common.color) +
          "If the holder is still running, it will not notice until its next renewal.\nBreak the "
          "lock? [y/N] ");
-  if (says_yes()) return true;
+  if (read_confirmation()) return true;
   warn("canceled; the lock was not changed");
   if (common.json) {
-    print(text(nlohmann::json{{"freed", false}, {"holder", to_json(lock)}}) + '\n');
+    print(format_json(nlohmann::json{{"freed", false}, {"holder", to_json(lock)}}) + '\n');
   }
   return false;
 }
@@ -122,22 +122,22 @@ bool is_confirmed(const CommonOptions& common, const LockStatus& lock) {
 int break_lock(const CommonOptions& common, const std::string& key, bool yes) {
   const MemcachedClient client = common.connect();
   const auto lock = inspect(client, key, common.scope);
-  if (lock && !yes && !is_confirmed(common, *lock)) return status::no;
+  if (lock && !yes && !is_confirmed(common, *lock)) return status::negative;
   const Broken outcome = lock ? memcachedlock::break_lock(client, *lock) : Broken::changed;
   const bool freed = outcome == Broken::freed;
   if (common.json) {
     const nlohmann::json result{{"freed", freed},
                                 {"holder", lock ? to_json(*lock) : nlohmann::json(nullptr)}};
-    print(fmt::format("{}\n", text(result)));
+    print(fmt::format("{}\n", format_json(result)));
   } else if (freed) {
-    print(fmt::format("freed {}, which {} held\n", printable(key), shown_holder(*lock)));
+    print(fmt::format("freed {}, which {} held\n", printable(key), format_holder(*lock)));
   } else if (lock) {
     print(fmt::format("{} is no longer held by {}, so nothing was changed\n", printable(key),
-                      shown_holder(*lock)));
+                      format_holder(*lock)));
   } else {
     print(fmt::format("{} is free\n", printable(key)));
   }
-  return freed ? status::fine : status::no;
+  return freed ? status::success : status::negative;
 }
 
 }  // namespace memcachedlock::cli

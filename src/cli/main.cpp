@@ -56,7 +56,7 @@ struct CommandLine {
   ListOptions list;
   TopOptions top;
   MoveServersOptions move;
-  std::string colour = "auto";
+  std::string color = "auto";
   std::string key;
   std::vector<std::string> also;
   std::string shell;
@@ -181,7 +181,7 @@ void CommandLine::add_common() {
                "Set the network timeout for connecting and for each response (default: 1s)",
                [this](milliseconds limit) { common.request_timeout = limit; });
   app.add_flag("--json", common.json, "Print the output as JSON");
-  app.add_option("--colour,--color", colour, "Choose when to color the output (default: auto)")
+  app.add_option("--colour,--color", color, "Choose when to color the output (default: auto)")
       ->check(CLI::IsMember({"auto", "always", "never"}))
       ->type_name("WHEN");
 }
@@ -408,8 +408,8 @@ void CommandLine::parse(std::vector<std::string> arguments) {
   std::for_each(arguments.begin(), arguments.end(), escape_argument);
   std::reverse(arguments.begin(), arguments.end());  // CLI11 expects the last one first
   app.parse(arguments);
-  common.colour = colour == "always" || (colour == "auto" && isatty(STDOUT_FILENO) != 0 &&
-                                         std::getenv("NO_COLOR") == nullptr);
+  common.color = color == "always" || (color == "auto" && isatty(STDOUT_FILENO) != 0 &&
+                                       std::getenv("NO_COLOR") == nullptr);
   if (!app.got_subcommand("run")) return;
   if (!shell.empty()) {
     if (!run.command.empty())
@@ -497,7 +497,7 @@ int act(const std::vector<std::string>& arguments) {
         status::usage, unescaped(explain(line, error, arguments)) + " (see memcachedlock --help)");
   }
   const int result = line.action();
-  print_now("");
+  print_and_flush("");
   return result;
 }
 

@@ -27,7 +27,7 @@ struct CommonOptions {
   TlsOptions tls;  ///< what the options give; the environment has the rest
   bool notify = true;
   bool json = false;
-  bool colour = false;
+  bool color = false;
 
   /// Makes a client with these options. Throws InvalidServers, InvalidOption and UsageError.
   [[nodiscard]] MemcachedClient connect(std::shared_ptr<Observer> observer = nullptr) const;

@@ -26,21 +26,21 @@ int report_errors(const std::function<int()>& action) {
   } catch (const UsageError& error) {
     return report_failure(status::usage, error.what());
   } catch (const InvalidKey& error) {
-    return report_failure(status::usage, text_of(error));
+    return report_failure(status::usage, error_message(error));
   } catch (const InvalidServers& error) {
-    return report_failure(status::usage, text_of(error));
+    return report_failure(status::usage, error_message(error));
   } catch (const InvalidOption& error) {
-    return report_failure(status::usage, text_of(error));
+    return report_failure(status::usage, error_message(error));
   } catch (const Unavailable& error) {
-    return report_failure(status::unavailable, text_of(error));
+    return report_failure(status::unavailable, error_message(error));
   } catch (const ServersDiffer& error) {
-    return report_failure(status::differ, text_of(error));
+    return report_failure(status::mismatch, error_message(error));
   } catch (const SlotsDiffer& error) {
-    return report_failure(status::differ, text_of(error));
+    return report_failure(status::mismatch, error_message(error));
   } catch (const ServerError& error) {
-    return report_failure(status::setting, text_of(error));
+    return report_failure(status::config_error, error_message(error));
   } catch (const std::exception& error) {
-    return report_failure(status::system, text_of(error));
+    return report_failure(status::system, error_message(error));
   }
 }
 

@@ -60,7 +60,7 @@ std::string summary(const std::vector<ServerState>& all) {
 nlohmann::json json_of(const ServerState& one) {
   nlohmann::json result{{"server", one.server}, {"state", state_of(one)}};
   if (!one.problem().empty()) {
-    result["trouble"] = text_of(one.problem());
+    result["trouble"] = error_message(one.problem());
     return result;
   }
   if (one.list.empty()) return result;
@@ -98,7 +98,7 @@ class Reporter {
         }
         const std::string text =
             fmt::format("step 2 of 3: waiting for leases under the old list to expire: {} left",
-                        shown(std::chrono::ceil<std::chrono::seconds>(progress.left)));
+                        format_duration(std::chrono::ceil<std::chrono::seconds>(progress.left)));
         constexpr std::chrono::seconds between_lines{10};
         if (is_terminal_) {
           prompt(fmt::format("\r{:<79}", text));
@@ -127,25 +127,26 @@ class Reporter {
 
 int show_servers(const CommonOptions& common) {
   const auto all = memcachedlock::show_servers(common.connect());
-  int result = status::fine;
+  int result = status::success;
   for (const ServerState& one : all) {
     if (!one.problem().empty()) {
-      warn(text_of(one.problem()));
+      warn(error_message(one.problem()));
       result = status::unavailable;
     }
   }
   if (common.json) {
     nlohmann::json servers = nlohmann::json::array();
     for (const ServerState& one : all) servers.push_back(json_of(one));
-    print(text(servers) + '\n');
+    print(format_json(servers) + '\n');
     return result;
   }
   std::vector<std::vector<std::string>> rows{{"SERVER", "STATE", "LONGEST LEASE", "LIST"}};
   for (const ServerState& one : all) {
-    rows.push_back({one.server, state_of(one), one.list.empty() ? "" : shown(one.longest_lease),
+    rows.push_back({one.server, state_of(one),
+                    one.list.empty() ? "" : format_duration(one.longest_lease),
                     one.next.empty() ? one.list : one.list + " > " + one.next});
   }
-  print(table(rows, common.colour));
+  print(format_table(rows, common.color));
   print(summary(all) + '\n');
   return result;
 }
@@ -163,9 +164,9 @@ int move_servers(const CommonOptions& common, const MoveServersOptions& options)
       question += "The servers named by --gone must stay shut down or empty permanently.\n";
     }
     prompt(question + fmt::format("Switch all clients to {}? [y/N] ", options.to));
-    if (!says_yes()) {
+    if (!read_confirmation()) {
       warn("canceled; the server list was not changed");
-      return status::no;
+      return status::negative;
     }
   }
   Reporter report(options.move);
@@ -176,7 +177,7 @@ int move_servers(const CommonOptions& common, const MoveServersOptions& options)
                            : outcome == Moved::begun ? "begun"
                                                      : "already";
   if (common.json) {
-    print(text(nlohmann::json{{"result", word}, {"to", options.to}}) + '\n');
+    print(format_json(nlohmann::json{{"result", word}, {"to", options.to}}) + '\n');
   } else if (outcome == Moved::already) {
     print(fmt::format("{} is already the current server list\n", options.to));
   } else if (outcome == Moved::begun) {
@@ -189,7 +190,7 @@ int move_servers(const CommonOptions& common, const MoveServersOptions& options)
         "all clients use {} now; configure it for all clients before they are restarted\n",
         options.to));
   }
-  return status::fine;
+  return status::success;
 }
 
 }  // namespace memcachedlock::cli

@@ -54,7 +54,7 @@ nlohmann::json json_of(const std::optional<milliseconds>& time) {
 }
 
 std::string shown_if_known(const std::optional<milliseconds>& time) {
-  return time ? shown(*time) : std::string(unknown);
+  return time ? format_duration(*time) : std::string(unknown);
 }
 
 /// Returns the note as the end of a text about its participant.
@@ -69,13 +69,13 @@ std::string shown_participant(const Participant& one) {
 
 }  // namespace
 
-std::string coloured(std::string text, Colour colour, bool use) {
-  if (!use || colour == Colour::none) return text;
+std::string colorize(std::string text, Color color, bool use) {
+  if (!use || color == Color::none) return text;
   constexpr std::array codes{"0", "1", "31", "33", "32"};
-  return fmt::format("\x1b[{}m{}\x1b[0m", codes.at(static_cast<std::size_t>(colour)), text);
+  return fmt::format("\x1b[{}m{}\x1b[0m", codes.at(static_cast<std::size_t>(color)), text);
 }
 
-std::string shown(std::chrono::nanoseconds duration) {
+std::string format_duration(std::chrono::nanoseconds duration) {
   using std::chrono::duration_cast;
   const auto count = [&](auto unit) { return duration_cast<decltype(unit)>(duration).count(); };
   const auto seconds = count(std::chrono::seconds());
@@ -92,7 +92,7 @@ std::string shown(std::chrono::nanoseconds duration) {
   return fmt::format("{} d {} h", seconds / 86'400, seconds / 3'600 % 24);
 }
 
-std::string shown_bytes(std::uint64_t bytes) {
+std::string format_bytes(std::uint64_t bytes) {
   constexpr std::array units{"bytes", "KiB", "MiB", "GiB", "TiB"};
   auto value = static_cast<double>(bytes);
   std::size_t unit = 0;
@@ -105,9 +105,9 @@ std::string printable(std::string text) {
   return detail::visible(text);
 }
 
-std::string text_of(const std::exception& error) { return text_of(error.what()); }
+std::string error_message(const std::exception& error) { return error_message(error.what()); }
 
-std::string text_of(std::string_view what) {
+std::string error_message(std::string_view what) {
   constexpr std::string_view name = "memcachedlock: ";
   std::string line = printable(std::string(what));
   if (line.starts_with(name)) line.erase(0, name.size());
@@ -119,23 +119,23 @@ std::string text_of(std::string_view what) {
   return line;
 }
 
-std::string mode_of(const LockStatus& lock) {
+std::string format_mode(const LockStatus& lock) {
   if (lock.mode == Mode::shared) return "shared";
   if (lock.slots > 1) return fmt::format("{} of {} slots", lock.holders.size(), lock.slots);
   return "";
 }
 
-std::string shown_holder(const LockStatus& lock) {
+std::string format_holder(const LockStatus& lock) {
   const Participant& first = lock.holders.front();
   std::string text = fmt::format("{}:{}{}", first.host, first.pid, shown_note(first));
   if (lock.holders.size() > 1) text += fmt::format(" and {} more", lock.holders.size() - 1);
   if (!lock.owner.empty()) text += fmt::format(" as {}", lock.owner);
-  const std::string mode = mode_of(lock);
+  const std::string mode = format_mode(lock);
   if (!mode.empty()) text += fmt::format(" ({})", mode);
   return text;
 }
 
-std::string table(const std::vector<std::vector<std::string>>& rows, bool colour) {
+std::string format_table(const std::vector<std::vector<std::string>>& rows, bool color) {
   constexpr std::size_t widest = 40;  // a longer cell shifts only the cells behind it
   std::vector<std::size_t> widths;
   for (const auto& row : rows) {
@@ -151,15 +151,15 @@ std::string table(const std::vector<std::vector<std::string>>& rows, bool colour
       line += fmt::format("{:<{}}  ", row[at], widths[at]);
     }
     line.erase(line.find_last_not_of(' ') + 1);
-    text += coloured(line, &row == rows.data() ? Colour::bold : Colour::none, colour) + '\n';
+    text += colorize(line, &row == rows.data() ? Color::bold : Color::none, color) + '\n';
   }
   return text;
 }
 
-std::string description(const LockStatus& lock, bool colour) {
+std::string format_details(const LockStatus& lock, bool color) {
   std::string text;
   const auto line = [&](std::string_view name, const std::string& value) {
-    text += coloured(fmt::format("{:<11}", name), Colour::bold, colour) + value + '\n';
+    text += colorize(fmt::format("{:<11}", name), Color::bold, color) + value + '\n';
   };
   line("key", printable(lock.key));
   line("server", lock.server);
@@ -169,20 +169,22 @@ std::string description(const LockStatus& lock, bool colour) {
                                   : "granted to a waiter that has not confirmed yet");
   if (!lock.owner.empty()) line("owner", lock.owner);
   for (const Participant& holder : lock.holders) line("holder", shown_participant(holder));
-  if (!mode_of(lock).empty()) line("mode", mode_of(lock));
+  if (!format_mode(lock).empty()) line("mode", format_mode(lock));
   if (!lock.owner.empty()) line("holds", std::to_string(lock.holders.size()));
   line("held for", shown_if_known(lock.held_for));
   if (lock.lease_left) {
     const bool over = lock.lease_left == milliseconds(0);
     const std::string left =
-        coloured(shown_if_known(lock.lease_left), over ? Colour::red : Colour::none, colour);
-    const std::string of = lock.lease_left > lock.timeout ? "the reservation" : shown(lock.timeout);
+        colorize(shown_if_known(lock.lease_left), over ? Color::red : Color::none, color);
+    const std::string of =
+        lock.lease_left > lock.timeout ? "the reservation" : format_duration(lock.timeout);
     line("lease", fmt::format("{} of {} left", left, of));
   } else {
-    line("lease", fmt::format("{}, once the new holder has confirmed", shown(lock.timeout)));
+    line("lease",
+         fmt::format("{}, once the new holder has confirmed", format_duration(lock.timeout)));
   }
   line("token", lock.token ? lock.token.to_string() : "not recorded in memcached yet");
-  if (lock.usual_hold.count() != 0) line("usual hold", shown(lock.usual_hold));
+  if (lock.usual_hold.count() != 0) line("usual hold", format_duration(lock.usual_hold));
   if (lock.waiters.empty()) line("waiters", "none in the queue");
   for (std::size_t at = 0; at < lock.waiters.size(); ++at) {
     line(at == 0 ? "waiters" : "", shown_participant(lock.waiters[at]));
@@ -190,27 +192,27 @@ std::string description(const LockStatus& lock, bool colour) {
   return text;
 }
 
-std::vector<std::string> heading() {
+std::vector<std::string> lock_table_header() {
   return {"KEY", "HOLDER", "HELD", "LEASE LEFT", "WAITERS", "USUAL HOLD"};
 }
 
-std::vector<std::string> row(const LockStatus& lock) {
+std::vector<std::string> lock_table_row(const LockStatus& lock) {
   return {lock.key,
-          lock.reserved ? "(reserved) " + shown_holder(lock) : shown_holder(lock),
+          lock.reserved ? "(reserved) " + format_holder(lock) : format_holder(lock),
           shown_if_known(lock.held_for),
           shown_if_known(lock.lease_left),
           std::to_string(lock.waiters.size()),
-          lock.usual_hold.count() != 0 ? shown(lock.usual_hold) : std::string(unknown)};
+          lock.usual_hold.count() != 0 ? format_duration(lock.usual_hold) : std::string(unknown)};
 }
 
-void add_move(std::vector<std::vector<std::string>>& rows, const LockStatus& lock) {
+void add_move_column(std::vector<std::vector<std::string>>& rows, const LockStatus& lock) {
   const std::string title = "MOVES TO";
   if (lock.moves_to.empty()) return;
   if (rows.front().back() != title) rows.front().push_back(title);
   rows.back().push_back(lock.moves_to);
 }
 
-std::string shown_waiters(const LockStatus& lock) {
+std::string format_waiters(const LockStatus& lock) {
   constexpr std::size_t most = 3;
   std::string text;
   for (std::size_t at = 0; at < std::min(most, lock.waiters.size()); ++at) {
@@ -220,7 +222,7 @@ std::string shown_waiters(const LockStatus& lock) {
   return text.empty() ? std::string(unknown) : text;
 }
 
-std::string guard_note(const Diagnosis& found) {
+std::string format_restart_guard(const Diagnosis& found) {
   if (!found.problem().empty()) return {};
   const milliseconds window = ClientOptions().restart_window;
   const auto& age = found.guard_age;
@@ -228,26 +230,28 @@ std::string guard_note(const Diagnosis& found) {
   if (!found.has_served_locks()) {
     refused = fmt::format(
         "for {} after the next lock attempt, or for their lease duration if that is longer",
-        shown(window));
+        format_duration(window));
   } else if (age && *age < window) {
     refused = fmt::format("for about {} more, or longer if their lease exceeds {}",
-                          shown(window - *age), shown(window));
+                          format_duration(window - *age), format_duration(window));
   } else if (age && *age < found.longest_lease) {
-    refused = fmt::format("if their lease exceeds {} (for up to {} more)", shown(*age),
-                          shown(found.longest_lease - *age));
+    refused = fmt::format("if their lease exceeds {} (for up to {} more)", format_duration(*age),
+                          format_duration(found.longest_lease - *age));
   } else {
     return {};
   }
   // A flush is dated by the first use that followed it.
-  const std::string flush_time =
-      age && age->count() > 0 ? fmt::format("at least {} ago", shown(*age)) : "since then";
+  const std::string flush_time = age && age->count() > 0
+                                     ? fmt::format("at least {} ago", format_duration(*age))
+                                     : "since then";
   return fmt::format(
       "memcached was started {} ago{}, so any earlier locks are lost; the restart guard may block "
       "clients that used it before, or that use --strict or --majority, from acquiring locks {}",
-      shown(found.uptime), found.flushes > 0 ? " and flushed " + flush_time : "", refused);
+      format_duration(found.uptime), found.flushes > 0 ? " and flushed " + flush_time : "",
+      refused);
 }
 
-std::string text(const nlohmann::json& json, JsonLayout layout) {
+std::string format_json(const nlohmann::json& json, JsonLayout layout) {
   return json.dump(layout == JsonLayout::one_line ? -1 : 2, ' ', /*ensure_ascii=*/false,
                    nlohmann::json::error_handler_t::replace);
 }

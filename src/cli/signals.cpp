@@ -62,7 +62,7 @@ int catch_signals_for_command() {
   return catch_signals();
 }
 
-bool ends_a_process(int signal) {
+bool is_fatal_signal(int signal) {
   return signal != 0 && signal != SIGCHLD && signal != SIGURG && signal != SIGWINCH &&
          signal != SIGCONT && signal != SIGTSTP;
 }
@@ -101,7 +101,7 @@ bool suspend_self() noexcept {
   return sigismember(&pending, SIGCONT) == 1;
 }
 
-void end_by(int signal) {
+void exit_by_signal(int signal) {
   const rlimit no_core{0, 0};
   setrlimit(RLIMIT_CORE, &no_core);
   std::signal(signal, SIG_DFL);
@@ -114,11 +114,11 @@ void end_by(int signal) {
 void allow_quick_exit(int descriptor, int exit_status, int final_signal) try {
   std::thread([=] {
     pollfd readable{descriptor, POLLIN, 0};
-    for (int number = 0; number == 0 || !ends_a_process(number);) {
+    for (int number = 0; number == 0 || !is_fatal_signal(number);) {
       poll(&readable, 1, -1);
       number = read_signal(descriptor).number;
     }
-    if (final_signal != 0) end_by(final_signal);
+    if (final_signal != 0) exit_by_signal(final_signal);
     std::_Exit(exit_status);
   }).detach();
 } catch (const std::system_error&) {  // no thread: the handlers have time limits

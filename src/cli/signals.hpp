@@ -24,7 +24,7 @@ int catch_signals();
 /// and ignores SIGPIPE.
 int catch_signals_for_command();
 /// Returns whether `signal` ends a process that does not handle it.
-bool ends_a_process(int signal);
+bool is_fatal_signal(int signal);
 /// Undoes catch_signals_for_command(), in a child that is about to run the command.
 void restore_signals();
 void block_all_signals();
@@ -36,7 +36,7 @@ ReceivedSignal read_signal(int descriptor);
 bool suspend_self() noexcept;
 /// Ends this process by `signal`, so that its parent sees what has ended the command or the wait.
 /// Writes no core dump of its own.
-[[noreturn]] void end_by(int signal);
+[[noreturn]] void exit_by_signal(int signal);
 /// Lets a signal from `descriptor` cut the exit handlers short. The process still ends as planned:
 /// by `final_signal`, or with `exit_status` if that is 0.
 void allow_quick_exit(int descriptor, int exit_status, int final_signal = 0);

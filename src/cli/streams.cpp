@@ -37,7 +37,7 @@ void print(std::string_view text) {
   if (std::fwrite(text.data(), 1, text.size(), stdout) != text.size()) refuse_output();
 }
 
-void print_now(std::string_view text) {
+void print_and_flush(std::string_view text) {
   print(text);
   if (std::fflush(stdout) != 0) refuse_output();
 }
@@ -46,7 +46,7 @@ void prompt(std::string_view text) noexcept {
   (void)!write(STDERR_FILENO, text.data(), text.size());
 }
 
-bool says_yes() {
+bool read_confirmation() {
   std::string answer;
   std::getline(std::cin, answer);
   std::transform(answer.begin(), answer.end(), answer.begin(),

@@ -19,13 +19,13 @@ void open_standard_streams() noexcept;
 /// Writes to standard output, which may keep the text in its buffer. Throws OutputError.
 void print(std::string_view text);
 /// Writes to standard output and flushes its buffer. Throws OutputError.
-void print_now(std::string_view text);
+void print_and_flush(std::string_view text);
 
 /// Writes a text to standard error, unchanged.
 void prompt(std::string_view text) noexcept;
 
 /// Returns whether the next line of standard input is "y" or "yes".
-bool says_yes();
+bool read_confirmation();
 
 /// Writes a line to standard error. Ignores errors, because nothing else should fail if standard
 /// error is full or closed.

@@ -69,7 +69,7 @@ class Screen {
       screen += cut(text.substr(start, end - start), columns) + "\x1b[K\n";
       start = end + 1;
     }
-    print_now(screen + "\x1b[J");
+    print_and_flush(screen + "\x1b[J");
   }
 
  private:
@@ -79,7 +79,7 @@ class Screen {
     before_ = now;
     now.c_lflag &= ~static_cast<tcflag_t>(ICANON | ECHO);
     tcsetattr(STDIN_FILENO, TCSANOW, &now);
-    print_now("\x1b[?1049h\x1b[?25l");
+    print_and_flush("\x1b[?1049h\x1b[?25l");
   }
 
   void leave() noexcept {
@@ -87,7 +87,7 @@ class Screen {
     tcsetattr(STDIN_FILENO, TCSANOW, &*before_);
     before_.reset();
     try {
-      print_now("\x1b[?25h\x1b[?1049l");
+      print_and_flush("\x1b[?25h\x1b[?1049l");
     } catch (const OutputError&) {  // the terminal is gone
     }
   }
@@ -134,7 +134,7 @@ ServerSample sample_of(const MemcachedClient& client, const ServerAddress& serve
     sample.locks = list_locks(client, server, max_listing);
     sample.traffic = traffic(client, server);
   } catch (const Error& error) {
-    sample.error = text_of(error);
+    sample.error = error_message(error);
   }
   return sample;
 }
@@ -165,15 +165,15 @@ class Observation {
   [[nodiscard]] int status() const {
     const bool all_down = std::ranges::all_of(
         samples_, [](const auto& sample) { return !sample.second.error.empty(); });
-    return all_down ? status::unavailable : status::fine;
+    return all_down ? status::unavailable : status::success;
   }
 
-  [[nodiscard]] std::string text(bool colour) const {
+  [[nodiscard]] std::string text(bool color) const {
     std::string result;
     for (const auto& [name, sample] : samples_) {
-      result += coloured(name, Colour::bold, colour);
+      result += colorize(name, Color::bold, color);
       if (!sample.error.empty()) {
-        result += "  " + coloured(sample.error, Colour::red, colour) + '\n';
+        result += "  " + colorize(sample.error, Color::red, color) + '\n';
         continue;
       }
       const auto waited = std::ranges::count_if(
@@ -186,20 +186,20 @@ class Observation {
       }
       result += '\n';
     }
-    std::vector<std::vector<std::string>> rows{heading()};
+    std::vector<std::vector<std::string>> rows{lock_table_header()};
     rows.front().insert(rows.front().end(), {"BUSY", "TAKEN", "HAND-OVER", "WHO WAITS"});
     for (const LockStatus* lock : by_queue()) {
-      rows.push_back(row(*lock));
+      rows.push_back(lock_table_row(*lock));
       rows.back().push_back(fmt::format("{:.0f} %", 100 * busy(*lock)));
       const auto rate = taken(*lock);
       rows.back().push_back(rate ? fmt::format("~{:.1f}/s", *rate) : "-");
       const auto time = hand_over(*lock);
-      rows.back().push_back(time ? fmt::format("{}{}", time->is_bound ? "<" : "", shown(time->time))
-                                 : "-");
-      rows.back().push_back(shown_waiters(*lock));
-      add_move(rows, *lock);
+      rows.back().push_back(
+          time ? fmt::format("{}{}", time->is_bound ? "<" : "", format_duration(time->time)) : "-");
+      rows.back().push_back(format_waiters(*lock));
+      add_move_column(rows, *lock);
     }
-    return result + '\n' + table(rows, colour);
+    return result + '\n' + format_table(rows, color);
   }
 
   [[nodiscard]] nlohmann::json json() const {
@@ -349,7 +349,7 @@ std::optional<int> pause(int signals, milliseconds interval, bool keys) {
     poll(both.data(), both.size(), static_cast<int>(left.count()));
     const int signal = read_signal(signals).number;
     if (signal == SIGWINCH || signal == SIGCONT) return std::nullopt;
-    if (signal == SIGTSTP || ends_a_process(signal)) return signal;
+    if (signal == SIGTSTP || is_fatal_signal(signal)) return signal;
     char key = 0;
     if ((both[1].revents & POLLIN) != 0 && read(STDIN_FILENO, &key, 1) == 1 && key == 'q') return 0;
     if ((both[1].revents & POLLHUP) != 0) return 0;
@@ -369,11 +369,11 @@ int top(const CommonOptions& common, const TopOptions& options) {
   for (int shown = 1;; ++shown) {
     observation.update();
     if (live) {
-      screen->show(observation.text(common.colour));
+      screen->show(observation.text(common.color));
     } else {
-      print_now((common.json ? cli::text(observation.json(), JsonLayout::one_line)
-                             : observation.text(common.colour)) +
-                '\n');
+      print_and_flush((common.json ? cli::format_json(observation.json(), JsonLayout::one_line)
+                                   : observation.text(common.color)) +
+                      '\n');
     }
     if (shown == options.count) return observation.status();
     const auto end = pause(signals, options.interval, live && Screen::is_ours());
@@ -384,7 +384,7 @@ int top(const CommonOptions& common, const TopOptions& options) {
         suspend_self();
       }
     } else if (end) {
-      return *end == 0 ? status::fine : 128 + *end;
+      return *end == 0 ? status::success : 128 + *end;
     }
   }
 }

@@ -121,7 +121,7 @@ void Child::note_arguments(int count, char** arguments) {
   own_arguments = {arguments[0], static_cast<std::size_t>(end - arguments[0])};
 }
 
-void Child::hide() {
+void Child::change_process_name() {
   prctl(PR_SET_NAME, hidden_name.data());
   std::fill(own_arguments.begin(), own_arguments.end(), '\0');
   std::copy_n(hidden_name.begin(), std::min(hidden_name.size(), own_arguments.size()),
@@ -181,7 +181,7 @@ void Child::start_guard(const std::function<void()>& after_kill) {
 
 void Child::guard(int alive, const std::string& holder, const std::function<void()>& after_kill) {
   block_all_signals();
-  hide();
+  change_process_name();
   const pid_t first_group = own_group_ ? pid_ : getpgrp();
   setsid();
   // Release the standard streams, so that a reader of the command's output does not wait for the
@@ -251,17 +251,17 @@ void Child::send_to_all(int signal, pid_t spared) const {
 }
 
 void Child::forward(ReceivedSignal signal, KillMode mode) {
-  const bool adds_daemons = ends_a_process(signal.number) && spares_daemons_;
+  const bool adds_daemons = is_fatal_signal(signal.number) && spares_daemons_;
   if (adds_daemons) spares_daemons_ = false;
 
   const Passed passed = has_ended_ ? pass_to_rest(signal) : pass_to_command(signal, mode);
   if (wants_terminal_ && !has_ended_) kill(reached(), SIGCONT);
 
-  if (ends_a_process(signal.number)) passed_ = passed;
+  if (is_fatal_signal(signal.number)) passed_ = passed;
   if (signal.number == SIGTERM || signal.number == SIGINT) has_end_request_ = true;
   // SIGQUIT is the graceful stop of many daemons.
   if (signal.number == SIGQUIT && mode == KillMode::mixed) has_end_request_ = true;
-  if (adds_daemons) (void)end_rest();  // they may ignore ^C
+  if (adds_daemons) (void)terminate_remaining();  // they may ignore ^C
 }
 
 Child::Passed Child::pass_to_command(ReceivedSignal signal, KillMode mode) const {
@@ -298,7 +298,7 @@ void Child::send(int signal) {
   }
 }
 
-bool Child::end_rest() {
+bool Child::terminate_remaining() {
   // A command may handle a signal and exit. Signals such as SIGHUP often mean "reload", so success
   // after one of them is a normal exit.
   const bool has_obeyed = has_end_request_ || (passed_.signal != 0 && status_ != 0);
@@ -318,7 +318,7 @@ bool Child::end_rest() {
   return true;
 }
 
-pid_t Child::survivor() {
+pid_t Child::find_survivor() {
   reap_others();
   const std::vector<Process> all = processes();
   if (!all.empty()) return all.front().id;

@@ -27,11 +27,11 @@ namespace memcachedlock::cli {
 /// as sudo.
 class Child {
  public:
-  /// Stores the arguments of main(), because hide() overwrites them.
+  /// Stores the arguments of main(), because change_process_name() overwrites them.
   static void note_arguments(int count, char** arguments);
   /// Gives the calling process another name and command line. A tool that ends all processes with
   /// the name or the command line of `run`, such as pkill(1), then does not find it.
-  static void hide();
+  static void change_process_name();
 
   /// Starts the command. `signals` is the descriptor of catch_signals(); signals that are pending
   /// there are sent to the command. If this process is killed, the guard calls `after_kill` when no
@@ -51,7 +51,7 @@ class Child {
   /// After the end: returns whether a signal has ended the command. If so, sends SIGTERM to the
   /// processes that the signal has not reached, or that ignore ^C. If this process was not
   /// signalled, daemons do not count as processes of the command until it is, or until send().
-  [[nodiscard]] bool end_rest();
+  [[nodiscard]] bool terminate_remaining();
   /// After the end: returns a process of the command that still runs, as a target for kill(), or 0.
   [[nodiscard]] pid_t survivor();
   /// Returns whether the command has ended. Call it after SIGCHLD. If job control has stopped the

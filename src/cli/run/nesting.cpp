@@ -47,10 +47,10 @@ void export_lock(const std::string& tokens, const std::string& holder, bool is_m
 bool is_nested() { return !variable(holders_variable).empty(); }
 
 bool runs_under(pid_t process, const std::string& holder) {
-  return variable_of(process, holders_variable).find(holder) != std::string::npos;
+  return read_environment_variable(process, holders_variable).find(holder) != std::string::npos;
 }
 
-pid_t waits_for_us(const LockStatus& lock) {
+pid_t find_blocking_outer_run(const LockStatus& lock) {
   std::istringstream outer(variable(holders_variable));
   std::vector<std::string> names;
   for (std::string name; outer >> name;) names.push_back(name);

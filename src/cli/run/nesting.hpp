@@ -26,7 +26,7 @@ bool is_nested();
 /// Returns the process id of an outer run that holds `lock` and waits for this process. A wait for
 /// the lock would then have no end. Returns 0 if there is no such run, or if another holder may
 /// leave its slot.
-pid_t waits_for_us(const LockStatus& lock);
+pid_t find_blocking_outer_run(const LockStatus& lock);
 
 /// Returns whether the environment of a process shows that it was started under the lock of
 /// `holder`, which is a holder_name().

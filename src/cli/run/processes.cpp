@@ -86,7 +86,7 @@ bool has_living_members(pid_t group) {
   });
 }
 
-std::string variable_of(pid_t id, std::string_view name) {
+std::string read_environment_variable(pid_t id, std::string_view name) {
   std::ifstream file(fmt::format("/proc/{}/environ", id));
   const std::string prefix = fmt::format("{}=", name);
   for (std::string entry; std::getline(file, entry, '\0');) {

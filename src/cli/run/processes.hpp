@@ -36,6 +36,6 @@ bool has_living_members(pid_t group);
 
 /// Returns the value of an environment variable with which a process was started. Returns an empty
 /// text if there is none, or it can't be read.
-std::string variable_of(pid_t id, std::string_view name);
+std::string read_environment_variable(pid_t id, std::string_view name);
 
 }  // namespace memcachedlock::cli

@@ -32,7 +32,7 @@ struct Ending {
 int final_signal = 0;
 
 void end_by_final_signal() {
-  if (final_signal != 0) end_by(final_signal);
+  if (final_signal != 0) exit_by_signal(final_signal);
 }
 
 /// Returns whether the minimum lock time also applies if the command fails.
@@ -49,7 +49,7 @@ Ending run_under(RunLock& lock, int signals) {
   }
   std::function<void()> free_lock;
   if (!keeps_key(options))
-    free_lock = [&lock, self = own_token_prefix()] { lock.free_after(self); };
+    free_lock = [&lock, self = own_token_prefix()] { lock.release_keys_of_killed(self); };
   std::optional<Child> begun;
   try {
     begun.emplace(options.command, signals, free_lock);
@@ -60,8 +60,9 @@ Ending run_under(RunLock& lock, int signals) {
   Child& child = *begun;
   const Command command{[&](int signal) { child.send(signal); },
                         [&](ReceivedSignal signal) { child.forward(signal, options.kill_mode); },
-                        [&] { return child.has_ended(); }, [&] { return child.end_rest(); },
-                        [&] { return child.survivor(); }};
+                        [&] { return child.has_ended(); },
+                        [&] { return child.terminate_remaining(); },
+                        [&] { return child.find_survivor(); }};
   Ending ending{.begun = true};
   ending.lost = supervise(command, lock, {.signals = signals});
   ending.exec_error = child.exec_error();
@@ -84,7 +85,7 @@ int run(const CommonOptions& common, const RunOptions& options) {
   RunLock lock(common, options);
   int signal = 0;
   const LockOutcome outcome = acquire(lock, {.signals = signals}, signal);
-  if (outcome == LockOutcome::interrupted) end_by(signal);
+  if (outcome == LockOutcome::interrupted) exit_by_signal(signal);
   if (outcome == LockOutcome::timed_out) return options.conflict_status;
 
   export_lock(lock.tokens(), holder_name(), options.majority);

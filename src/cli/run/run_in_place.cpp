@@ -73,7 +73,7 @@ bool is_stopped(pid_t process) { return find_process(process).value_or(Process{}
 
 /// Acquires the lock for `process`. If that process is stopped, releases the lock again, so that
 /// others get it, and begins anew when the process is continued.
-LockOutcome acquire_for(pid_t process, RunLock& lock, const Sources& from) {
+LockOutcome acquire_for(pid_t process, RunLock& lock, const EventSources& from) {
   int signal = 0;
   for (;;) {
     const LockOutcome outcome = acquire(lock, from, signal);
@@ -87,11 +87,11 @@ LockOutcome acquire_for(pid_t process, RunLock& lock, const Sources& from) {
 
 /// Holds the lock for `process` until the command that it executes has ended. If the lock is not
 /// acquired, returns the status with which `process` is to exit.
-int keep_for(pid_t process, const Sources& from, int channel, const CommonOptions& common,
+int keep_for(pid_t process, const EventSources& from, int channel, const CommonOptions& common,
              const RunOptions& options) {
   RunLock lock(common, options);
   const LockOutcome outcome = acquire_for(process, lock, from);
-  if (outcome == LockOutcome::interrupted) return status::fine;
+  if (outcome == LockOutcome::interrupted) return status::success;
   if (outcome == LockOutcome::timed_out) return options.conflict_status;
   send_message(channel, fmt::format("{}{} {}", lock_is_held, holder_name(), lock.tokens()));
   const Command command{[&](int number) {
@@ -100,14 +100,14 @@ int keep_for(pid_t process, const Sources& from, int channel, const CommonOption
                         },
                         // `inspect` names the keeper as the holder, so a signal that somebody sends
                         // to the keeper is meant for the command.
-                        [&](ReceivedSignal sent) { pass_on(sent, from.process); },
+                        [&](ReceivedSignal sent) { forward_signal(sent, from.process); },
                         [&] { return has_ended(from.process); }, [] { return false; },
                         [] { return pid_t{0}; }};
   const bool lost = supervise(command, lock, from);
   if (!receive_message(channel).empty()) lock.waive_at_least();
   (void)lock.release(lost);
-  if (lock.reserves) allow_quick_exit(from.signals, status::fine);
-  return status::fine;
+  if (lock.reserves) allow_quick_exit(from.signals, status::success);
+  return status::success;
 }
 
 /// Returns a number above all open descriptors.
@@ -134,7 +134,7 @@ void close_all_but(std::array<int, 2> kept) {
 /// Starts the process that keeps the lock for this one.
 void start_keeper(const Channel& channel, const CommonOptions& common, const RunOptions& options) {
   const pid_t process = getpid();
-  const int self = open_own_process();
+  const int self = open_own_pidfd();
   const pid_t between = fork();
   if (between < 0) throw std::system_error(errno, std::generic_category(), "fork");
   if (between == 0) {
@@ -144,7 +144,7 @@ void start_keeper(const Channel& channel, const CommonOptions& common, const Run
     dup2(null, STDIN_FILENO);
     dup2(null, STDOUT_FILENO);
     close_all_but({self, channel.keeper});
-    Child::hide();
+    Child::change_process_name();
     const int result = report_errors([&] {
       return keep_for(process, {catch_signals_for_command(), self}, channel.keeper, common,
                       options);

@@ -19,9 +19,9 @@ struct RunLock {
   /// Returns the state in memcached of each key that is not free.
   [[nodiscard]] std::vector<LockStatus> inspect_keys() const;
   /// Whether a message is about at least one of the keys, or about all of them.
-  enum class About { any_key, all_keys };
+  enum class KeySelection { any_key, all_keys };
   /// Names the lock in a message.
-  [[nodiscard]] std::string name(About about = About::any_key) const;
+  [[nodiscard]] std::string name(KeySelection about = KeySelection::any_key) const;
   /// Returns the fencing tokens, separated by spaces, in the order in which the keys were given. A
   /// majority lock has one for each of its servers.
   [[nodiscard]] std::string tokens() const;
@@ -32,7 +32,7 @@ struct RunLock {
   bool release(bool was_lost);
   /// Frees the keys that a killed process still holds. `killed` is what all acquisition ids of that
   /// process begin with.
-  void free_after(const std::string& killed) const;
+  void release_keys_of_killed(const std::string& killed) const;
 
   const RunOptions& options;
   const std::string scope;
@@ -48,6 +48,6 @@ enum class LockOutcome { acquired, timed_out, interrupted };
 /// Acquires the lock, and waits for it as long as the options allow. `signal` receives the signal
 /// that has interrupted the wait. Throws what LockSet::lock() throws. Throws UsageError if this
 /// process would wait for itself without a limit.
-LockOutcome acquire(RunLock& lock, const Sources& from, int& signal);
+LockOutcome acquire(RunLock& lock, const EventSources& from, int& signal);
 
 }  // namespace memcachedlock::cli

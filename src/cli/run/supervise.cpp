@@ -31,7 +31,7 @@ void warn_of_loss(const RunLock& lock, Clock::duration held_for) {
       options.on_lost == OnLost::ignore ? "the command keeps running" : "terminating the command"));
 }
 
-void forward_signals(const Command& command, const Sources& from) {
+void forward_signals(const Command& command, const EventSources& from) {
   for (ReceivedSignal sent = read_signal(from.signals); sent.number != 0;
        sent = read_signal(from.signals)) {
     if (sent.number != SIGCHLD) command.forward(sent);
@@ -52,7 +52,7 @@ class LossHandler {
   [[nodiscard]] bool has_killed() const { return is_ending() && !kill_at_; }
 
   /// Waits for an event of `from`, for the loss, or until `until`.
-  void wait(const Sources& from, Clock::time_point until) const {
+  void wait(const EventSources& from, Clock::time_point until) const {
     wait_for(from, wake_fd_, std::min(until, kill_at_.value_or(until)));
   }
 
@@ -83,20 +83,20 @@ class LossHandler {
 
 /// Waits until the processes that an ended command has left have ended too. Does not wait after
 /// SIGKILL, because a process that survives it belongs to another user.
-void wait_for_rest(const Command& command, const RunLock& lock, const Sources& from,
+void wait_for_rest(const Command& command, const RunLock& lock, const EventSources& from,
                    LossHandler& loss) {
   constexpr std::chrono::seconds between_checks{1};  // SIGCHLD usually reports the last end
   constexpr std::chrono::seconds warn_after{3};
   auto warn_at = Clock::now() + warn_after;
   while (!loss.has_killed()) {
-    const pid_t survivor = command.survivor();
+    const pid_t survivor = command.find_survivor();
     if (survivor == 0) return;
     if (!loss.is_lost() && Clock::now() >= warn_at) {
       warn_at = Clock::time_point::max();
       warn(
           fmt::format("the command has exited, but {} stays held until its remaining processes "
                       "exit, including {} {}",
-                      lock.name(RunLock::About::all_keys),
+                      lock.name(RunLock::KeySelection::all_keys),
                       survivor < 0 ? "process group" : "process", std::abs(survivor)));
     }
     loss.wait(from, Clock::now() + between_checks);
@@ -107,7 +107,7 @@ void wait_for_rest(const Command& command, const RunLock& lock, const Sources& f
 
 }  // namespace
 
-bool supervise(const Command& command, const RunLock& lock, const Sources& from) {
+bool supervise(const Command& command, const RunLock& lock, const EventSources& from) {
   LossHandler loss(command, lock);
   while (!command.has_ended()) {
     loss.react();
@@ -115,7 +115,7 @@ bool supervise(const Command& command, const RunLock& lock, const Sources& from)
     forward_signals(command, from);
   }
   forward_signals(command, from);  // a key of the terminal may have reached the command first
-  if (loss.is_ending() || command.end_rest()) wait_for_rest(command, lock, from, loss);
+  if (loss.is_ending() || command.terminate_remaining()) wait_for_rest(command, lock, from, loss);
   return loss.is_lost();
 }
 

@@ -35,7 +35,7 @@ bool WakeFd::take_notification() const noexcept {
   return eventfd_read(descriptor_, &count) == 0;
 }
 
-int open_own_process() {
+int open_own_pidfd() {
   const int process = static_cast<int>(syscall(SYS_pidfd_open, getpid(), 0));
   if (process < 0) throw std::system_error(errno, std::generic_category(), "pidfd_open");
   return process;
@@ -48,11 +48,11 @@ bool has_ended(int process) {
 
 void send(int process, int signal) { syscall(SYS_pidfd_send_signal, process, signal, nullptr, 0); }
 
-void pass_on(ReceivedSignal signal, int process) {
+void forward_signal(ReceivedSignal signal, int process) {
   if (signal.number != 0 && signal.sender != getppid()) send(process, signal.number);
 }
 
-void wait_for(const Sources& from, const WakeFd& wake_fd,
+void wait_for(const EventSources& from, const WakeFd& wake_fd,
               std::optional<std::chrono::steady_clock::time_point> until) {
   std::array<pollfd, 3> all{
       {{from.signals, POLLIN, 0}, {wake_fd.descriptor(), POLLIN, 0}, {from.process, POLLIN, 0}}};

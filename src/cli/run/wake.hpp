@@ -27,23 +27,23 @@ class WakeFd {
 };
 
 /// The descriptors that wait_for() watches besides the WakeFd.
-struct Sources {
+struct EventSources {
   int signals = -1;  ///< from catch_signals()
   int process = -1;  ///< pidfd of the command if that is no child
 };
 
 /// Returns a pidfd of this process. Throws std::system_error, as it does before Linux 5.3.
-int open_own_process();
+int open_own_pidfd();
 /// Returns whether the process of a pidfd has ended; false for -1.
 bool has_ended(int process);
 /// Sends a signal to the process of a pidfd, unless that process has ended.
 void send(int process, int signal);
 /// Passes a received signal on to the process of a pidfd. Signals from our parent are not passed
 /// on. The parent is a service manager, which has sent them to that process too.
-void pass_on(ReceivedSignal signal, int process);
+void forward_signal(ReceivedSignal signal, int process);
 
 /// Waits until a signal arrives, the process ends, `wake_fd` is notified, or `until` has passed.
-void wait_for(const Sources& from, const WakeFd& wake_fd,
+void wait_for(const EventSources& from, const WakeFd& wake_fd,
               std::optional<std::chrono::steady_clock::time_point> until);
 
 }  // namespace memcachedlock::cli
