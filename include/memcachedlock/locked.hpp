@@ -152,13 +152,13 @@ class MEMCACHEDLOCK_WARN_UNUSED Locked {
   Result run(const detail::CallLimits& limits, G& callable, Args&&... args) const {
     if constexpr (!detail::KeyFunction<KeyFn, Args...>)
       (void)detail::WrongKeyFunction<KeyFn, G, Args...>();
-    static_assert(!detail::NotDoneYet<typename detail::ResultOf<G&, Args...>::type>,
+    static_assert(!detail::AsyncResult<typename detail::ResultOf<G&, Args...>::type>,
                   "memcachedlock: the callable returns a coroutine, an awaitable or a future, "
                   "whose work would run after the lock is released; acquire the lock inside it "
                   "with co_await async_lock() from memcachedlock/asio.hpp");
 
     if constexpr (detail::KeyFunction<KeyFn, Args...> &&
-                  !detail::NotDoneYet<typename detail::ResultOf<G&, Args...>::type>) {
+                  !detail::AsyncResult<typename detail::ResultOf<G&, Args...>::type>) {
       // Compute the key first, because the call may move from the arguments.
       const auto key = detail::key_of(key_fn_, args...);
       if (key)
@@ -180,10 +180,10 @@ namespace detail {
 
 template <class Runner, class KeyFn, class F>
 auto locked(Runner runner, KeyFn&& key_fn, F&& callable) {
-  static_assert(CallableThing<KeyFn>,
+  static_assert(MaybeCallable<KeyFn>,
                 "memcachedlock: the key function is not callable: pass a string, or a function, "
                 "lambda or member pointer that returns the key");
-  static_assert(CallableThing<F> || Text<F>,
+  static_assert(MaybeCallable<F> || StringLike<F>,
                 "memcachedlock: the function to wrap is not callable: pass a function, a function "
                 "object or a member pointer");
   static_assert(!IsPlainText<F>,
@@ -196,7 +196,7 @@ auto locked(Runner runner, KeyFn&& key_fn, F&& callable) {
 template <class Runner, FixedKey KeyFn, class F>
 auto locked(Runner runner, KeyFn&& key, F&& callable) {
   auto own = detail::to_key(std::forward<KeyFn>(key));
-  return detail::locked(std::move(runner), Always<decltype(own)>{std::move(own)},
+  return detail::locked(std::move(runner), ConstantKey<decltype(own)>{std::move(own)},
                         std::forward<F>(callable));
 }
 

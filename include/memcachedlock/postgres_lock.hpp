@@ -52,7 +52,7 @@ class MEMCACHEDLOCK_WARN_UNUSED PostgresLock {
  public:
   /// Constructs an unlocked lock without contacting the database.
   PostgresLock(pqxx::connection& connection, std::string_view key)
-      : connection_(connection), key_(detail::plain_text(key)) {}
+      : connection_(connection), key_(detail::escape_to_ascii(key)) {}
   /// Deleted, because C++ would treat `{"a", "b"}` as the start and end of one string.
   PostgresLock(pqxx::connection&, detail::TwoLiterals) = delete;
   ~PostgresLock() { unlock(); }

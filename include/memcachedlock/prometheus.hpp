@@ -326,7 +326,7 @@ class PrometheusObserver : public Observer {
       const auto known = servers_.find(server);
       if (known != servers_.end()) return known->second;
     }
-    const prometheus::Labels labels{{"server", detail::utf8_or_plain(std::string(server))}};
+    const prometheus::Labels labels{{"server", detail::utf8_or_escaped(std::string(server))}};
     for (Counters* const family : {&unavailable_, &restarts_, &differ_, &moved_}) {
       family->Add(labels);
     }
@@ -350,7 +350,7 @@ class PrometheusObserver : public Observer {
     }
     const std::unique_lock lock(mutex_);
     // Invalid UTF-8 in a label would make the whole scrape fail.
-    std::string scope = detail::utf8_or_plain(std::get<0>(place));
+    std::string scope = detail::utf8_or_escaped(std::get<0>(place));
     if (!scopes_.contains(scope)) {
       if (scopes_.size() >= max_scopes_) {
         scope = "other";

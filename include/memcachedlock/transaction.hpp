@@ -65,7 +65,8 @@ class LockedTransaction {
   /// Propagates exceptions from `Tx::commit()`. After a conflict, the locks stay reserved.
   void commit() {
     const ReleaseAtEnd release{locks_};
-    detail::watch_for<ConflictErrors...>([&] { transaction_.commit(); }, [&] { locks_.end(true); });
+    detail::detect_conflict<ConflictErrors...>([&] { transaction_.commit(); },
+                                               [&] { locks_.end(true); });
   }
 
   /// Aborts the transaction and then releases the locks. Propagates exceptions from `Tx::abort()`.
@@ -75,7 +76,7 @@ class LockedTransaction {
 
   /// Returns whether the current exception is a conflict. Call it only in a `catch` block.
   [[nodiscard]] static bool handling_conflict() {
-    return detail::handling_any_of<ConflictErrors...>();
+    return detail::current_exception_matches<ConflictErrors...>();
   }
 
  private:
@@ -105,8 +106,8 @@ class LockedTransaction {
 
   void abort(bool retry) {
     const ReleaseAtEnd release{locks_};
-    detail::watch_for<std::exception, ConflictErrors...>([&] { transaction_.abort(); },
-                                                         [&] { locks_.end(retry); });
+    detail::detect_conflict<std::exception, ConflictErrors...>([&] { transaction_.abort(); },
+                                                               [&] { locks_.end(retry); });
     locks_.end(retry);
   }
 
@@ -129,17 +130,17 @@ template <class Transaction>
 using ConflictsOf =
     decltype(detail::conflicts_of<&Transaction::handling_conflict>(std::declval<Transaction&>()));
 
-/// Like watch_for(), but for the conflict types of `Transaction`.
+/// Like detect_conflict(), but for the conflict types of `Transaction`.
 template <class Transaction, class Call, class OnConflict>
 auto watch_transaction(const Call& call, const OnConflict& on_conflict)
     -> std::invoke_result_t<const Call&> {
   if constexpr (requires { typename ConflictsOf<Transaction>; }) {
-    return detail::watch_for<ConflictsOf<Transaction>>(call, on_conflict);
+    return detail::detect_conflict<ConflictsOf<Transaction>>(call, on_conflict);
   } else {
     try {
       return call();
     } catch (...) {
-      if (!thread_ends() && Transaction::handling_conflict()) on_conflict();
+      if (!is_thread_exiting() && Transaction::handling_conflict()) on_conflict();
       throw;
     }
   }

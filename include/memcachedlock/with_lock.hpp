@@ -71,9 +71,10 @@ template <detail::NotAClient KeyFn, class F>
 [[nodiscard]] auto with_lock(KeyFn&& key_fn, F&& callable,
                              std::chrono::milliseconds timeout = detail::default_timeout,
                              std::chrono::milliseconds interval = detail::default_interval) {
-  return detail::locked(detail::RunHeld<Lock>{detail::ClientSource(std::nullopt),
-                                              detail::with_times<LockOptions>(timeout, interval)},
-                        std::forward<KeyFn>(key_fn), std::forward<F>(callable));
+  return detail::locked(
+      detail::LockedCallRunner<Lock>{detail::ClientSource(std::nullopt),
+                                     detail::make_options<LockOptions>(timeout, interval)},
+      std::forward<KeyFn>(key_fn), std::forward<F>(callable));
 }
 /// Overload of with_lock() that takes LockOptions.
 ///
@@ -81,7 +82,7 @@ template <detail::NotAClient KeyFn, class F>
 template <detail::NotAClient KeyFn, class F, std::convertible_to<LockOptions> Options = LockOptions>
 [[nodiscard]] auto with_lock(KeyFn&& key_fn, F&& callable, Options options) {
   return detail::locked(
-      detail::RunHeld<Lock>{detail::ClientSource(std::nullopt), std::move(options)},
+      detail::LockedCallRunner<Lock>{detail::ClientSource(std::nullopt), std::move(options)},
       std::forward<KeyFn>(key_fn), std::forward<F>(callable));
 }
 /// Overload of with_lock() that takes a client.
@@ -89,16 +90,18 @@ template <class KeyFn, class F>
 [[nodiscard]] auto with_lock(const MemcachedClient& client, KeyFn&& key_fn, F&& callable,
                              std::chrono::milliseconds timeout = detail::default_timeout,
                              std::chrono::milliseconds interval = detail::default_interval) {
-  return detail::locked(detail::RunHeld<Lock>{detail::ClientSource(client),
-                                              detail::with_times<LockOptions>(timeout, interval)},
-                        std::forward<KeyFn>(key_fn), std::forward<F>(callable));
+  return detail::locked(
+      detail::LockedCallRunner<Lock>{detail::ClientSource(client),
+                                     detail::make_options<LockOptions>(timeout, interval)},
+      std::forward<KeyFn>(key_fn), std::forward<F>(callable));
 }
 /// Overload of with_lock() that takes a client and LockOptions.
 template <class KeyFn, class F>
 [[nodiscard]] auto with_lock(const MemcachedClient& client, KeyFn&& key_fn, F&& callable,
                              LockOptions options) {
-  return detail::locked(detail::RunHeld<Lock>{detail::ClientSource(client), std::move(options)},
-                        std::forward<KeyFn>(key_fn), std::forward<F>(callable));
+  return detail::locked(
+      detail::LockedCallRunner<Lock>{detail::ClientSource(client), std::move(options)},
+      std::forward<KeyFn>(key_fn), std::forward<F>(callable));
 }
 
 /// Wraps a function so that each call runs under the reentrant lock (RLock) for its key.
@@ -109,15 +112,16 @@ template <detail::NotAClient KeyFn, class F>
 [[nodiscard]] auto with_rlock(KeyFn&& key_fn, F&& callable,
                               std::chrono::milliseconds timeout = detail::default_timeout,
                               std::chrono::milliseconds interval = detail::default_interval) {
-  return detail::locked(detail::RunHeld<RLock>{detail::ClientSource(std::nullopt),
-                                               detail::with_times<LockOptions>(timeout, interval)},
-                        std::forward<KeyFn>(key_fn), std::forward<F>(callable));
+  return detail::locked(
+      detail::LockedCallRunner<RLock>{detail::ClientSource(std::nullopt),
+                                      detail::make_options<LockOptions>(timeout, interval)},
+      std::forward<KeyFn>(key_fn), std::forward<F>(callable));
 }
 /// Overload of with_rlock() that takes LockOptions.
 template <detail::NotAClient KeyFn, class F, std::convertible_to<LockOptions> Options = LockOptions>
 [[nodiscard]] auto with_rlock(KeyFn&& key_fn, F&& callable, Options options) {
   return detail::locked(
-      detail::RunHeld<RLock>{detail::ClientSource(std::nullopt), std::move(options)},
+      detail::LockedCallRunner<RLock>{detail::ClientSource(std::nullopt), std::move(options)},
       std::forward<KeyFn>(key_fn), std::forward<F>(callable));
 }
 /// Overload of with_rlock() that takes a client.
@@ -125,16 +129,18 @@ template <class KeyFn, class F>
 [[nodiscard]] auto with_rlock(const MemcachedClient& client, KeyFn&& key_fn, F&& callable,
                               std::chrono::milliseconds timeout = detail::default_timeout,
                               std::chrono::milliseconds interval = detail::default_interval) {
-  return detail::locked(detail::RunHeld<RLock>{detail::ClientSource(client),
-                                               detail::with_times<LockOptions>(timeout, interval)},
-                        std::forward<KeyFn>(key_fn), std::forward<F>(callable));
+  return detail::locked(
+      detail::LockedCallRunner<RLock>{detail::ClientSource(client),
+                                      detail::make_options<LockOptions>(timeout, interval)},
+      std::forward<KeyFn>(key_fn), std::forward<F>(callable));
 }
 /// Overload of with_rlock() that takes a client and LockOptions.
 template <class KeyFn, class F>
 [[nodiscard]] auto with_rlock(const MemcachedClient& client, KeyFn&& key_fn, F&& callable,
                               LockOptions options) {
-  return detail::locked(detail::RunHeld<RLock>{detail::ClientSource(client), std::move(options)},
-                        std::forward<KeyFn>(key_fn), std::forward<F>(callable));
+  return detail::locked(
+      detail::LockedCallRunner<RLock>{detail::ClientSource(client), std::move(options)},
+      std::forward<KeyFn>(key_fn), std::forward<F>(callable));
 }
 
 /// Wraps a function so that each call runs under the ZLock for its key and is retried on conflict.
@@ -159,8 +165,9 @@ template <class... ConflictErrors, detail::NotAClient KeyFn, class F>
                               std::chrono::milliseconds timeout = detail::default_timeout,
                               std::chrono::milliseconds interval = detail::default_interval) {
   return detail::locked(
-      detail::RunZLocked<ConflictErrors...>{detail::ClientSource(std::nullopt),
-                                            detail::with_times<ZLockOptions>(timeout, interval)},
+      detail::ZLockedCallRunner<ConflictErrors...>{
+          detail::ClientSource(std::nullopt),
+          detail::make_options<ZLockOptions>(timeout, interval)},
       std::forward<KeyFn>(key_fn), std::forward<F>(callable));
 }
 /// Overload of with_zlock() that takes ZLockOptions.
@@ -168,7 +175,8 @@ template <class... ConflictErrors, detail::NotAClient KeyFn, class F,
           std::convertible_to<ZLockOptions> Options = ZLockOptions>
 [[nodiscard]] auto with_zlock(KeyFn&& key_fn, F&& callable, Options options) {
   return detail::locked(
-      detail::RunZLocked<ConflictErrors...>{detail::ClientSource(std::nullopt), std::move(options)},
+      detail::ZLockedCallRunner<ConflictErrors...>{detail::ClientSource(std::nullopt),
+                                                   std::move(options)},
       std::forward<KeyFn>(key_fn), std::forward<F>(callable));
 }
 /// Overload of with_zlock() that takes a client.
@@ -177,17 +185,17 @@ template <class... ConflictErrors, class KeyFn, class F>
                               std::chrono::milliseconds timeout = detail::default_timeout,
                               std::chrono::milliseconds interval = detail::default_interval) {
   return detail::locked(
-      detail::RunZLocked<ConflictErrors...>{detail::ClientSource(client),
-                                            detail::with_times<ZLockOptions>(timeout, interval)},
+      detail::ZLockedCallRunner<ConflictErrors...>{
+          detail::ClientSource(client), detail::make_options<ZLockOptions>(timeout, interval)},
       std::forward<KeyFn>(key_fn), std::forward<F>(callable));
 }
 /// Overload of with_zlock() that takes a client and ZLockOptions.
 template <class... ConflictErrors, class KeyFn, class F>
 [[nodiscard]] auto with_zlock(const MemcachedClient& client, KeyFn&& key_fn, F&& callable,
                               ZLockOptions options) {
-  return detail::locked(
-      detail::RunZLocked<ConflictErrors...>{detail::ClientSource(client), std::move(options)},
-      std::forward<KeyFn>(key_fn), std::forward<F>(callable));
+  return detail::locked(detail::ZLockedCallRunner<ConflictErrors...>{detail::ClientSource(client),
+                                                                     std::move(options)},
+                        std::forward<KeyFn>(key_fn), std::forward<F>(callable));
 }
 
 /// @cond
@@ -204,13 +212,13 @@ auto with_zlock(Args&&... /*args*/) { return detail::WrongSetting<ZLockOptions, 
 
 // These accept their arguments through conversions, so they are selected only as a last resort.
 max_attempts_and_the_other_options_of_a_ZLock_need_with_zlock with_lock(
-    detail::Anything, detail::Anything, const ZLockOptions&) = delete;
+    detail::AnyArgument, detail::AnyArgument, const ZLockOptions&) = delete;
 max_attempts_and_the_other_options_of_a_ZLock_need_with_zlock with_lock(
-    detail::Anything, detail::Anything, detail::Anything, const ZLockOptions&) = delete;
+    detail::AnyArgument, detail::AnyArgument, detail::AnyArgument, const ZLockOptions&) = delete;
 max_attempts_and_the_other_options_of_a_ZLock_need_with_zlock with_rlock(
-    detail::Anything, detail::Anything, const ZLockOptions&) = delete;
+    detail::AnyArgument, detail::AnyArgument, const ZLockOptions&) = delete;
 max_attempts_and_the_other_options_of_a_ZLock_need_with_zlock with_rlock(
-    detail::Anything, detail::Anything, detail::Anything, const ZLockOptions&) = delete;
+    detail::AnyArgument, detail::AnyArgument, detail::AnyArgument, const ZLockOptions&) = delete;
 // `...` ranks last in overload resolution. NOLINTBEGIN(*-avoid-variadic-functions)
 template <class... None>
 wrong_options_or_an_overloaded_function_that_needs_a_lambda with_lock(...) = delete;

@@ -48,7 +48,7 @@ struct RunLockable {
     std::optional<std::chrono::milliseconds> left;
     if (const auto own = limits.time_left())
       left = std::chrono::ceil<std::chrono::milliseconds>(*own);
-    const bool is_shorter = left && (!max_wait || limits.skips || *left <= *max_wait);
+    const bool is_shorter = left && (!max_wait || limits.skip_if_held || *left <= *max_wait);
     if (!limits.acquires_in_time(
             lock, [&] { return acquire(lock, key, is_shorter ? left : max_wait, limits); })) {
       limits.check_restart_guard(lock);
@@ -58,7 +58,7 @@ struct RunLockable {
                          " ms; increase the wait timeout, or find the holder",
                      key);
     }
-    return detail::run_held<Result>(lock, key, callable, std::forward<Args>(args)...);
+    return detail::run_and_release<Result>(lock, key, callable, std::forward<Args>(args)...);
   }
 
   /// Returns false if `longest` elapses. A lock without stop token support is tried in 50 ms
@@ -72,7 +72,8 @@ struct RunLockable {
     // On the library's locks, try_lock_for() would make a `max_pending` rejection look like a
     // timeout.
     if constexpr (is_own_lock<AnyLock>) {
-      if (longest && !limits.skips) return detail::lock_within(lock, wait_limit(*longest), stop);
+      if (longest && !limits.skip_if_held)
+        return detail::lock_within(lock, wait_limit(*longest), stop);
     }
 
     if (!stop.stop_possible()) {

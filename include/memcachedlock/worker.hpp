@@ -186,7 +186,7 @@ class MEMCACHEDLOCK_EXPORT LockedWorker {
   }
   template <class F, class... Args>
   static void call(F& function, Args&&... args) {
-    static_assert(!detail::NotDoneYet<std::invoke_result_t<F&, Args...>>,
+    static_assert(!detail::AsyncResult<std::invoke_result_t<F&, Args...>>,
                   "memcachedlock: the function returns a coroutine, an awaitable or a future, "
                   "whose work would still be unfinished when the function returns");
     (void)function(std::forward<Args>(args)...);

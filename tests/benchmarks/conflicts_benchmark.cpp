@@ -97,7 +97,7 @@ class Writer {
       try {
         attempt();
       } catch (...) {
-        if (mcl::detail::handling_any_of<Conflict>()) ++tally_.conflicts;
+        if (mcl::detail::current_exception_matches<Conflict>()) ++tally_.conflicts;
         throw;
       }
     };
@@ -113,7 +113,7 @@ class Writer {
         counted();
         return;
       } catch (...) {
-        if (!mcl::detail::handling_any_of<Conflict>()) throw;
+        if (!mcl::detail::current_exception_matches<Conflict>()) throw;
       }
       if (case_.side == "optimistic-backoff") {
         std::this_thread::sleep_for(mcl::detail::retry_pause(tries));

@@ -58,24 +58,24 @@ TEST(WaitLimit, OfADeadlineIsWhatIsLeft) {
 }
 
 TEST(PlainText, KeepsWhatIsPlainAndTellsAllElseApart) {
-  EXPECT_EQ(plain_text("catalog/7 x^y"), "catalog/7 x^y");
-  EXPECT_EQ(plain_text(std::string_view("a\0b", 3)), "a\\x00b");
-  EXPECT_EQ(plain_text("a\\x00b"), "a\\x5cx00b");
-  EXPECT_EQ(plain_text("caf\xc3\xa9\xff"), "caf\\xc3\\xa9\\xff");
-  EXPECT_EQ(plain_text("\x7f\n"), "\\x7f\\x0a");
+  EXPECT_EQ(escape_to_ascii("catalog/7 x^y"), "catalog/7 x^y");
+  EXPECT_EQ(escape_to_ascii(std::string_view("a\0b", 3)), "a\\x00b");
+  EXPECT_EQ(escape_to_ascii("a\\x00b"), "a\\x5cx00b");
+  EXPECT_EQ(escape_to_ascii("caf\xc3\xa9\xff"), "caf\\xc3\\xa9\\xff");
+  EXPECT_EQ(escape_to_ascii("\x7f\n"), "\\x7f\\x0a");
 }
 
 TEST(PlainText, KnowsUtf8) {
   for (const char* const text : {"", "plain", "caf\xc3\xa9", "\xe2\x82\xac", "\xf0\x9f\x94\x92",
                                  "\xed\x9f\xbf", "\xf4\x8f\xbf\xbf", "\xc2\x80"}) {
     EXPECT_TRUE(is_utf8(text)) << text;
-    EXPECT_EQ(utf8_or_plain(text), text);
+    EXPECT_EQ(utf8_or_escaped(text), text);
   }
   for (const char* const text : {"\xff", "caf\xe9", "\xc3", "\xc3(", "\xc1\xbf", "\xe0\x9f\xbf",
                                  "\xf0\x8f\xbf\xbf", "\xed\xa0\x80", "\xf4\x90\x80\x80",
                                  "\xf5\x80\x80\x80", "\x80", "\xe2\x82", "\xf0\x9f\x94"}) {
-    EXPECT_FALSE(is_utf8(text)) << plain_text(text);
-    EXPECT_EQ(utf8_or_plain(text), plain_text(text));
+    EXPECT_FALSE(is_utf8(text)) << escape_to_ascii(text);
+    EXPECT_EQ(utf8_or_escaped(text), escape_to_ascii(text));
   }
 }
 

@@ -38,11 +38,11 @@ concept AwaitableLike = requires(T& result) {
 ;
 
 template <class T>
-concept NotDone = FutureLike<T> || HasPromise<T> || AwaitableLike<T>;
+concept AsyncResultType = FutureLike<T> || HasPromise<T> || AwaitableLike<T>;
 
 /// Whether a callable that returns a T may still have its work to do. Does not use
 /// std::coroutine_traits, because types that are complete when they are returned may have them too.
 template <class T>
-concept NotDoneYet = NotDone<std::remove_cvref_t<T>>;
+concept AsyncResult = AsyncResultType<std::remove_cvref_t<T>>;
 
 }  // namespace memcachedlock::detail

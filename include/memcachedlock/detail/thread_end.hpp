@@ -13,6 +13,6 @@ namespace memcachedlock::detail {
 ///
 /// libc++abi aborts even after `throw;`. So code of the program runs under a `catch (...)` only
 /// where no destructor and no catch of a type can do the job.
-inline bool thread_ends() noexcept { return std::current_exception() == nullptr; }
+inline bool is_thread_exiting() noexcept { return std::current_exception() == nullptr; }
 
 }  // namespace memcachedlock::detail

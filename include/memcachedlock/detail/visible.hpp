@@ -19,7 +19,7 @@ struct Utf8Code {
 };
 
 /// `text` must not be empty.
-inline Utf8Code first_code(std::string_view text) {
+inline Utf8Code decode_utf8_char(std::string_view text) {
   const auto byte = [&](std::size_t at) { return static_cast<unsigned char>(text[at]); };
   const unsigned first = byte(0);
   if (first < 0x80) return {first, 1};
@@ -60,7 +60,7 @@ inline bool is_visible(unsigned code) {
 }
 
 /// Appends each byte as `\xHH`.
-inline void append_bytes(std::string& text, std::string_view bytes) {
+inline void append_hex_escaped(std::string& text, std::string_view bytes) {
   constexpr std::string_view digits = "0123456789abcdef";
   for (const char c : bytes) {
     const auto byte = static_cast<unsigned char>(c);
@@ -76,12 +76,12 @@ inline std::string visible(std::string_view text) {
                                                 [](char c) { return c < ' ' || c > '~'; }));
   text.remove_prefix(result.size());
   while (!text.empty()) {
-    const Utf8Code first = first_code(text);
+    const Utf8Code first = decode_utf8_char(text);
     const std::string_view bytes = text.substr(0, std::max<std::size_t>(first.size, 1));
     if (first.size != 0 && is_visible(first.code)) {
       result += bytes;
     } else {
-      append_bytes(result, bytes);
+      append_hex_escaped(result, bytes);
     }
     text.remove_prefix(bytes.size());
   }

@@ -33,35 +33,35 @@ struct CallLimits {
 
   std::stop_token stop = {};
   std::optional<Clock::time_point> deadline = {};
-  bool skips = false;  ///< if the lock is held
+  bool skip_if_held = false;  ///< if the lock is held
 
   [[nodiscard]] CallLimits with(std::stop_token token) const {
-    return {std::move(token), deadline, skips};
+    return {std::move(token), deadline, skip_if_held};
   }
   /// The earlier of two deadlines counts.
   template <class AnyClock, class Duration>
   [[nodiscard]] CallLimits with(const std::chrono::time_point<AnyClock, Duration>& time) const {
     const auto left = detail::wait_limit(time);
     if (!left || (deadline && *deadline - Clock::now() < *left)) return *this;
-    return {stop, Clock::now() + *left, skips};
+    return {stop, Clock::now() + *left, skip_if_held};
   }
 
   [[nodiscard]] bool is_late() const { return deadline && Clock::now() >= *deadline; }
   /// Returns how long the call may still wait; nothing if it has no limit of its own.
   [[nodiscard]] std::optional<std::chrono::nanoseconds> time_left() const {
-    if (skips) return std::chrono::nanoseconds(0);
+    if (skip_if_held) return std::chrono::nanoseconds(0);
     return deadline ? wait_limit(*deadline) : std::nullopt;
   }
   /// Call this before throwing TimedOut. A call that skips has not waited for the guard.
   template <class AnyLock>
   void check_restart_guard([[maybe_unused]] AnyLock& lock) const {
     if constexpr (std::is_convertible_v<AnyLock&, LockRef>) {
-      if (!skips) detail::raise_if_any_guarded(lock);
+      if (!skip_if_held) detail::raise_if_any_guarded(lock);
     }
   }
   /// Ends a call that has used up time_left(). `key` is empty if it has none.
   [[noreturn]] void give_up(const std::string& key) const {
-    if (skips && !is_late()) throw Skipped();
+    if (skip_if_held && !is_late()) throw Skipped();
     const std::string name = key.empty() ? key : Key({}, {}, key).text();
     throw TimedOut("the deadline passed before the function started" +
                        (name.empty() ? name : " (key \"" + name + "\")"),
@@ -83,13 +83,13 @@ struct CallLimits {
   /// busy key.
   template <class AnyLock>
   [[nodiscard]] bool acquires_within(AnyLock& lock, std::chrono::nanoseconds limit) const {
-    return skips ? lock.try_lock_for(limit, stop) : detail::lock_within(lock, limit, stop);
+    return skip_if_held ? lock.try_lock_for(limit, stop) : detail::lock_within(lock, limit, stop);
   }
 
   /// Acquires a BasicLock or a LockSet that has this LockOptions::max_wait.
   template <class AnyLock>
   void acquire(AnyLock& lock, std::chrono::milliseconds max_wait) const {
-    if (!skips && !deadline) return lock.lock(stop);
+    if (!skip_if_held && !deadline) return lock.lock(stop);
 
     const bool is_acquired = acquires_in_time(lock, [&] {
       const auto left = time_left();

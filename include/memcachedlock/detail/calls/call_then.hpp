@@ -9,14 +9,14 @@ namespace memcachedlock::detail {
 
 /// Calls `finish()`, which may throw, at the end of a scope, unless it was dismissed.
 template <class Finish>
-class AtReturn {
+class ScopeExit {
  public:
-  explicit AtReturn(Finish& finish) : finish_(&finish) {}
-  ~AtReturn() noexcept(false) {
+  explicit ScopeExit(Finish& finish) : finish_(&finish) {}
+  ~ScopeExit() noexcept(false) {
     if (finish_ != nullptr) (*finish_)();
   }
-  AtReturn(const AtReturn&) = delete;
-  AtReturn& operator=(const AtReturn&) = delete;
+  ScopeExit(const ScopeExit&) = delete;
+  ScopeExit& operator=(const ScopeExit&) = delete;
   void dismiss() noexcept { finish_ = nullptr; }
 
  private:
@@ -34,7 +34,7 @@ auto call_then(Call&& call, Finish&& finish) -> std::invoke_result_t<Call&> {
   } else if constexpr (!std::is_reference_v<Result> && !std::is_convertible_v<Result, Result>) {
     // The result can't be moved, or only explicitly. So it must be made where the caller wants it,
     // and can't be kept in a variable here.
-    AtReturn end(finish);
+    ScopeExit end(finish);
     try {
       return call();
     } catch (...) {  // std::uncaught_exceptions() does not count the end of a thread

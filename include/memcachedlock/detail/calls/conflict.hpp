@@ -1,7 +1,7 @@
 // Which exceptions and results of a store mean a conflict.
 //
-// Each template argument of with_zlock() has a Handling, whose watch() calls a function and notices
-// that kind of conflict. watch_for() nests these calls, one for each argument.
+// Each template argument of with_zlock() has a ConflictMatcher, whose watch() calls a function and
+// notices that kind of conflict. detect_conflict() nests these calls, one for each argument.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -18,7 +18,7 @@
 namespace memcachedlock::detail {
 
 template <class Wanted, auto predicate>
-struct HandlingException {
+struct ExceptionMatcher {
   static bool is() {
     try {
       throw;
@@ -45,15 +45,15 @@ struct AnyError {
 
 /// `First` is what the library throws if it must report a conflict itself; void if it can't.
 template <class Wanted>
-struct Handling : HandlingException<Wanted, AnyError{}> {
+struct ConflictMatcher : ExceptionMatcher<Wanted, AnyError{}> {
   using First = Wanted;
 };
 template <class Wanted, auto predicate>
-struct Handling<ConflictIf<Wanted, predicate>> : HandlingException<Wanted, predicate> {
+struct ConflictMatcher<ConflictIf<Wanted, predicate>> : ExceptionMatcher<Wanted, predicate> {
   using First = void;
 };
 template <auto predicate>
-struct Handling<ConflictResult<predicate>> {
+struct ConflictMatcher<ConflictResult<predicate>> {
   static bool is() { return false; }
   template <class Call, class Notice, class Result = std::invoke_result_t<const Call&>>
   static Result watch(const Call& call, const Notice& notice) {
@@ -70,14 +70,16 @@ struct Handling<ConflictResult<predicate>> {
   using First = void;
 };
 template <class Wanted, class... Others>
-struct Handling<AnyOf<Wanted, Others...>> {
-  static bool is() { return Handling<Wanted>::is() || (Handling<Others>::is() || ...); }
+struct ConflictMatcher<AnyOf<Wanted, Others...>> {
+  static bool is() {
+    return ConflictMatcher<Wanted>::is() || (ConflictMatcher<Others>::is() || ...);
+  }
   template <class Call, class Notice>
   static auto watch(const Call& call, const Notice& notice) -> std::invoke_result_t<const Call&> {
-    return Handling<AnyOf<Others...>>::watch(
-        [&]() -> decltype(auto) { return Handling<Wanted>::watch(call, notice); }, notice);
+    return ConflictMatcher<AnyOf<Others...>>::watch(
+        [&]() -> decltype(auto) { return ConflictMatcher<Wanted>::watch(call, notice); }, notice);
   }
-  using First = typename Handling<Wanted>::First;
+  using First = typename ConflictMatcher<Wanted>::First;
 };
 
 template <class Conflict>
@@ -90,24 +92,25 @@ inline constexpr bool has_conflict_result<AnyOf<Conflicts...>> = (has_conflict_r
 
 /// Whether the exception being handled is one of these.
 template <class... Wanted>
-bool handling_any_of() {
-  return !thread_ends() && (Handling<Wanted>::is() || ...);
+bool current_exception_matches() {
+  return !is_thread_exiting() && (ConflictMatcher<Wanted>::is() || ...);
 }
 
 /// Returns `call()`. If that throws or returns one of `Conflicts`, calls `on_conflict()` once. The
 /// exception or the result goes on, unless that throws.
 ///
-/// Use it in place of a `catch (...)` around code of the program: see thread_ends().
+/// Use it in place of a `catch (...)` around code of the program: see is_thread_exiting().
 template <class... Conflicts, class Call, class OnConflict>
-auto watch_for(const Call& call, const OnConflict& on_conflict)
+auto detect_conflict(const Call& call, const OnConflict& on_conflict)
     -> std::invoke_result_t<const Call&> {
   bool is_noticed = false;  // an exception may be of several of the types
-  return Handling<AnyOf<Conflicts...>>::watch(call, [&] {
+  return ConflictMatcher<AnyOf<Conflicts...>>::watch(call, [&] {
     if (!std::exchange(is_noticed, true)) on_conflict();
   });
 }
 
-/// What an `on_conflict` throws to the loop around watch_for(), if another attempt shall follow.
+/// What an `on_conflict` throws to the loop around detect_conflict(), if another attempt shall
+/// follow.
 struct Retry {};
 
 /// Whether throw_conflict() can make this exception. It can't if the type is an interface, or if

@@ -67,7 +67,7 @@ class ZLockRun {
   template <class Result, class Body, class CheckArguments>
   Result run(Body& body, const CheckArguments& check_arguments) {
     using Own = std::invoke_result_t<Body&, const Lease&, bool>;
-    static_assert(!NotDoneYet<Own>,
+    static_assert(!AsyncResult<Own>,
                   "memcachedlock: the body returns a coroutine, an awaitable or a future, whose "
                   "work would run after the lock is released; acquire the lock inside it with "
                   "co_await async_lock() from memcachedlock/asio.hpp");
@@ -108,7 +108,7 @@ class ZLockRun {
 
       try {
         // A ConflictResult judges the function's own result, so the conversion comes after it.
-        return static_cast<Result>(detail::watch_for<ConflictErrors...>(call, on_conflict));
+        return static_cast<Result>(detail::detect_conflict<ConflictErrors...>(call, on_conflict));
       } catch (const Retry&) {  // the next attempt follows
       }
 
@@ -121,7 +121,7 @@ class ZLockRun {
 
   template <class Result, class Body>
   Result run_outside(Body& body) {
-    using First = typename detail::Handling<AnyOf<ConflictErrors...>>::First;
+    using First = typename detail::ConflictMatcher<AnyOf<ConflictErrors...>>::First;
     if constexpr (!Throwable<First>) {
       throw InvalidOption(
           "ZLockOptions::transaction is Transaction::outside, which throws the first listed "
@@ -153,7 +153,7 @@ class ZLockRun {
       lock_.notify(EventKind::conflict);
     };
 
-    return detail::watch_for<ConflictErrors...>(
+    return detail::detect_conflict<ConflictErrors...>(
         [&]() -> decltype(auto) { return detail::call_then(call, release_or_defer); }, on_conflict);
   }
 
@@ -166,7 +166,7 @@ class ZLockRun {
     const auto try_lock = [&] { return limits_.acquires_within(lock_, std::chrono::seconds(0)); };
     if (limits_.acquires_in_time(lock_, try_lock)) return Next::run;
 
-    if (limits_.skips || limits_.is_late()) {
+    if (limits_.skip_if_held || limits_.is_late()) {
       limits_.check_restart_guard(lock_);
       limits_.give_up(LockRef(lock_).key());
     }

@@ -57,7 +57,7 @@ class AsioPending {
   virtual void forsake() noexcept = 0;
   virtual void abandon() noexcept = 0;
   /// Ends the operation in a forked child, which does not have the thread that would do so.
-  virtual void end_copy() = 0;
+  virtual void cancel_in_child() = 0;
 };
 
 /// The operations of an execution context that have not ended. They end with the context. It waits
@@ -148,7 +148,7 @@ class AsioOperations : public boost::asio::execution_context::service {
     state_->mutex.unlock();
     if (event != boost::asio::execution_context::fork_child) return;
     state_->threads.clear();
-    for (const auto& one : pending) one->end_copy();
+    for (const auto& one : pending) one->cancel_in_child();
   }
 
   const std::shared_ptr<State> state_ = std::make_shared<State>();
@@ -227,7 +227,7 @@ class AsioOperation final
     (void)take_caller();
   }
 
-  void end_copy() override {
+  void cancel_in_child() override {
     const Key key({}, {}, lock_.key());
     const Cancelled forked(
         "the operation on \"" + key.text() +
@@ -474,12 +474,12 @@ constexpr bool is_yield() {
 /// Returns `start(token)`, for an operation that completes with a std::exception_ptr. Some versions
 /// of yield_context rethrow that pointer even if it is null, so they get it within a tuple.
 template <class Token, class Start>
-auto start_with(Token&& token, const Start& start) {
+auto start_with_token(Token&& token, const Start& start) {
   return start(std::forward<Token>(token));
 }
 #if BOOST_VERSION >= 108000
 template <class Token, class Start>
-requires(is_yield<std::decay_t<Token>>()) auto start_with(Token&& token, const Start& start) {
+requires(is_yield<std::decay_t<Token>>()) auto start_with_token(Token&& token, const Start& start) {
   auto outcome = start(boost::asio::as_tuple(std::forward<Token>(token)));
   if (std::get<0>(outcome)) std::rethrow_exception(std::get<0>(outcome));
   if constexpr (std::tuple_size_v<decltype(outcome)> == 2) return std::get<1>(std::move(outcome));
@@ -522,7 +522,7 @@ class YieldedError {
 
 template <class Token, class Start>
 requires IsOldYield<std::decay_t<Token>>
-auto start_with(Token&& token, const Start& start) {
+auto start_with_token(Token&& token, const Start& start) {
   return YieldedError(start(std::forward<Token>(token)));
 }
 #endif
@@ -530,7 +530,7 @@ auto start_with(Token&& token, const Start& start) {
 template <class Async, class Executor, class... Results, class Token, class... Arguments>
 auto initiate(AsioInitiation<Async, Executor, Results...> initiation, Token&& token,
               Arguments... arguments) {
-  return detail::start_with(std::forward<Token>(token), [&]<class Own>(Own&& own) {
+  return detail::start_with_token(std::forward<Token>(token), [&]<class Own>(Own&& own) {
     return boost::asio::async_initiate<Own, void(std::exception_ptr, Results...)>(
         std::move(initiation), own, std::move(arguments)...);
   });

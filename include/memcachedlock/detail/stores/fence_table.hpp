@@ -134,7 +134,7 @@ class FenceTable {
   }
 
   static std::string row_of_lock(const std::string& key, const std::string& key_space) {
-    return lock_prefix + database_key(key) + "\\in:" + plain_text(key_space);
+    return lock_prefix + database_key(key) + "\\in:" + escape_to_ascii(key_space);
   }
 
   [[noreturn]] static void refuse(const std::string& key, const FencingToken& token,

@@ -57,7 +57,7 @@ void set_reconnect([[maybe_unused]] Connection& connection, Reconnect reconnect)
 #pragma GCC diagnostic ignored "-Wdeprecated-declarations"
 /// Reconnects if the session has ended: libpqxx 6 does not do so for a statement with parameters.
 template <class Connection>
-void connect_again([[maybe_unused]] Connection& connection) {
+void reconnect_if_closed([[maybe_unused]] Connection& connection) {
   if constexpr (requires { connection.activate(); }) {
     if (!connection.is_open()) connection.activate();
   }
@@ -118,7 +118,7 @@ class MEMCACHEDLOCK_EXPORT LockedConnections {
   /// Reconnects if the session has ended, unless the connection has locks.
   static void prepare(pqxx::connection& connection) {
     const std::lock_guard lock(mutex);
-    if (!keys.contains(&connection)) connect_again(connection);
+    if (!keys.contains(&connection)) reconnect_if_closed(connection);
   }
   /// `for_good`: the connection stays closed.
   static void remove(pqxx::connection& connection, const std::string& key, bool for_good) noexcept {

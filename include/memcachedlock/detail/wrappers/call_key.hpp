@@ -18,43 +18,44 @@
 namespace memcachedlock::detail {
 
 template <class T>
-concept Text = std::convertible_to<T, std::string_view> || std::convertible_to<T, std::string>;
+concept StringLike =
+    std::convertible_to<T, std::string_view> || std::convertible_to<T, std::string>;
 
 template <class T>
 struct IsOptionalText : std::false_type {};
-template <Text T>
+template <StringLike T>
 struct IsOptionalText<std::optional<T>> : std::true_type {};
 
 // From C++26 on an std::optional is a range too.
 template <class T>
-concept Texts = !Text<T> && !IsOptionalText<std::remove_cvref_t<T>>::value &&
-                std::ranges::input_range<T> && Text<std::ranges::range_reference_t<T>>;
+concept StringRange = !StringLike<T> && !IsOptionalText<std::remove_cvref_t<T>>::value &&
+                      std::ranges::input_range<T> && StringLike<std::ranges::range_reference_t<T>>;
 
 template <class T>
 struct IsOptionalTexts : std::false_type {};
-template <Texts T>
+template <StringRange T>
 struct IsOptionalTexts<std::optional<T>> : std::true_type {};
 
 template <class KeyFn, class... Args>
 concept OneKeyFunction = std::invocable<const KeyFn&, Args&...> &&
-    (Text<std::invoke_result_t<const KeyFn&, Args&...>> ||
+    (StringLike<std::invoke_result_t<const KeyFn&, Args&...>> ||
      IsOptionalText<std::remove_cvref_t<std::invoke_result_t<const KeyFn&, Args&...>>>::value);
 
 template <class KeyFn, class... Args>
 concept ManyKeysFunction = std::invocable<const KeyFn&, Args&...> &&
-    (Texts<std::invoke_result_t<const KeyFn&, Args&...>> ||
+    (StringRange<std::invoke_result_t<const KeyFn&, Args&...>> ||
      IsOptionalTexts<std::remove_cvref_t<std::invoke_result_t<const KeyFn&, Args&...>>>::value);
 
 template <class KeyFn, class... Args>
 concept KeyFunction = OneKeyFunction<KeyFn, Args...> || ManyKeysFunction<KeyFn, Args...>;
 
 template <class F>
-concept CallableThing =
+concept MaybeCallable =
     std::is_class_v<std::remove_cvref_t<F>> || std::is_function_v<std::remove_reference_t<F>> ||
     std::is_function_v<std::remove_pointer_t<std::remove_cvref_t<F>>> ||
     std::is_member_pointer_v<std::remove_cvref_t<F>>;
 
-template <Text T>
+template <StringLike T>
 std::string to_key(T&& text) {
   if constexpr (std::is_pointer_v<std::remove_cvref_t<T>>) {
     return text == nullptr ? std::string() : std::string(text);  // empty: InvalidKey
@@ -65,7 +66,7 @@ std::string to_key(T&& text) {
   }
 }
 
-template <Texts T>
+template <StringRange T>
 std::vector<std::string> to_key(T&& texts) {
   std::vector<std::string> keys;
   for (auto&& text : texts) keys.push_back(detail::to_key(std::forward<decltype(text)>(text)));
@@ -86,11 +87,11 @@ concept LacksCallOperator =
 /// A key, or a range of keys, in place of a key function.
 template <class T>
 concept FixedKey = !std::is_null_pointer_v<std::remove_cvref_t<T>> &&
-                   (Text<T> || Texts<T>)&&LacksCallOperator<std::remove_cvref_t<T>>;
+                   (StringLike<T> || StringRange<T>)&&LacksCallOperator<std::remove_cvref_t<T>>;
 
 /// The key function for a FixedKey.
 template <class Keys>
-struct Always {
+struct ConstantKey {
   Keys keys;
   const Keys& operator()(const auto&... /*args*/) const { return keys; }
 };
@@ -129,7 +130,7 @@ auto key_of(const KeyFn& key_fn, Args&... args) {
   using Keys =
       std::conditional_t<OneKeyFunction<KeyFn, Args...>, std::string, std::vector<std::string>>;
   const auto copy = []<class Result>(Result&& text) -> std::optional<Keys> {
-    if constexpr (Text<Result> || Texts<Result>) {
+    if constexpr (StringLike<Result> || StringRange<Result>) {
       return detail::to_key(std::forward<Result>(text));
     } else {
       if (!text) return std::nullopt;

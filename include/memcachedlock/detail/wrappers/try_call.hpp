@@ -14,17 +14,18 @@ namespace memcachedlock::detail {
 
 /// What try_call() returns for a function with this result.
 template <class Result>
-struct Tried : std::type_identity<std::optional<std::remove_cvref_t<Result>>> {};
+struct TryCallResult : std::type_identity<std::optional<std::remove_cvref_t<Result>>> {};
 template <class Result>
-struct Tried<Result&> : std::type_identity<std::optional<std::reference_wrapper<Result>>> {};
+struct TryCallResult<Result&> : std::type_identity<std::optional<std::reference_wrapper<Result>>> {
+};
 template <>
-struct Tried<void> : std::type_identity<bool> {};
+struct TryCallResult<void> : std::type_identity<bool> {};
 
 /// Returns the result of `call(limits)`, with limits that skip it if the lock is held.
 template <class Result, class Call>
-typename Tried<Result>::type try_call(CallLimits limits, const Call& call) {
-  using Outcome = typename Tried<Result>::type;
-  limits.skips = true;
+typename TryCallResult<Result>::type try_call(CallLimits limits, const Call& call) {
+  using Outcome = typename TryCallResult<Result>::type;
+  limits.skip_if_held = true;
   try {
     if constexpr (std::is_void_v<Result>) {
       call(limits);

@@ -1,8 +1,8 @@
 // One call of a function that with_lock() or with_rlock() has wrapped.
 //
-// Locked::run() has asked the key function for the key. RunHeld makes a lock object for this call
-// alone, and acquires it. run_held() then calls the function, and releases the lock. Behind Lock
-// and RLock stands one class, LockCore (impl/lock/lock_core.ipp).
+// Locked::run() has asked the key function for the key. LockedCallRunner makes a lock object for
+// this call alone, and acquires it. run_and_release() then calls the function, and releases the
+// lock. Behind Lock and RLock stands one class, LockCore (impl/lock/lock_core.ipp).
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -28,7 +28,7 @@ namespace memcachedlock::detail {
 
 /// Whether a lock has a lease. One of with_lockable() may have none.
 template <class AnyLock>
-concept Leased = requires(AnyLock& lock) {
+concept HasLease = requires(AnyLock& lock) {
   { lock.release() } -> std::same_as<Release>;
   { lock.lease() } -> std::same_as<Lease>;
 };
@@ -37,7 +37,7 @@ concept Leased = requires(AnyLock& lock) {
 /// A release that is only not answered is no error, because the lease has lasted.
 template <class AnyLock>
 void release_or_raise(AnyLock& lock, const std::string& key, [[maybe_unused]] const Lease& lease) {
-  if constexpr (Leased<AnyLock>) {
+  if constexpr (HasLease<AnyLock>) {
     if (lock.release() == Release::lost) detail::raise_lost(lock, key, lease);
   } else {
     lock.unlock();
@@ -47,13 +47,13 @@ void release_or_raise(AnyLock& lock, const std::string& key, [[maybe_unused]] co
 /// Runs one call under a lock that is already held, and releases it. The result becomes a `Result`
 /// before the release, because that may read the data to which it refers.
 template <class Result, class AnyLock, class F, class... Args>
-Result run_held(AnyLock& lock, const std::string& key, F& callable, Args&&... args) {
+Result run_and_release(AnyLock& lock, const std::string& key, F& callable, Args&&... args) {
   // If the function throws, this guard unlocks, and the caller gets that exception.
   std::unique_lock<AnyLock> held(lock, std::adopt_lock);
   detail::warn_if_unfinished<typename ResultOf<F&, Args...>::type>(lock);
 
   Lease lease;
-  if constexpr (Leased<AnyLock>) lease = lock.lease();
+  if constexpr (HasLease<AnyLock>) lease = lock.lease();
 
   // call_then() returns the function's result, but releases the lock first. `held.release()` only
   // disarms the guard.
@@ -66,7 +66,7 @@ Result run_held(AnyLock& lock, const std::string& key, F& callable, Args&&... ar
 
 /// How with_lock() and with_rlock() run one call. `AnyLock` is Lock or RLock.
 template <class AnyLock>
-struct RunHeld {
+struct LockedCallRunner {
   ClientSource client;
   LockOptions options;
 
@@ -75,7 +75,7 @@ struct RunHeld {
   Result run(const std::string& key, const CallLimits& limits, F& callable, Args&&... args) const {
     AnyLock lock(client.current(), key, options);
     limits.acquire(lock, options.max_wait);
-    return detail::run_held<Result>(lock, key, callable, std::forward<Args>(args)...);
+    return detail::run_and_release<Result>(lock, key, callable, std::forward<Args>(args)...);
   }
 
   /// For several keys.
@@ -85,8 +85,8 @@ struct RunHeld {
     constexpr LockType type = std::same_as<AnyLock, RLock> ? LockType::rlock : LockType::lock;
     LockSet locks(client.current(), std::move(keys), options, type);
     limits.acquire(locks, options.max_wait);
-    return detail::run_held<Result>(locks, name_of(locks.keys()), callable,
-                                    std::forward<Args>(args)...);
+    return detail::run_and_release<Result>(locks, name_of(locks.keys()), callable,
+                                           std::forward<Args>(args)...);
   }
 };
 

@@ -12,7 +12,7 @@
 namespace memcachedlock::detail {
 
 template <class Options>
-Options with_times(std::chrono::milliseconds timeout, std::chrono::milliseconds interval) {
+Options make_options(std::chrono::milliseconds timeout, std::chrono::milliseconds interval) {
   Options options;
   options.timeout = timeout;
   options.interval = interval;

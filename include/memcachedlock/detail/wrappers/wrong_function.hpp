@@ -21,13 +21,13 @@ class wrong_options_or_an_overloaded_function_that_needs_a_lambda {};
 
 namespace detail {
 
-struct Anything {
+struct AnyArgument {
   template <class T>
-  explicit(false) Anything(const T& /*argument*/) {}
+  explicit(false) AnyArgument(const T& /*argument*/) {}
 };
 
 template <class T>
-concept IsPlainText = Text<T> && LacksCallOperator<std::remove_cvref_t<T>>;
+concept IsPlainText = StringLike<T> && LacksCallOperator<std::remove_cvref_t<T>>;
 
 template <class Member, class Class>
 Class& object_of(Member Class::*member);

@@ -21,7 +21,7 @@ concept PlainNumber = std::is_arithmetic_v<std::remove_cvref_t<T>>;
 
 /// Such as `1.5s` and `500us`, which milliseconds may not hold exactly.
 template <class T>
-concept FineDuration = requires(T value) {
+concept SubMillisecondDuration = requires(T value) {
   std::chrono::duration_cast<std::chrono::milliseconds>(value);
 }
 &&!std::convertible_to<T, std::chrono::milliseconds>;
@@ -34,7 +34,7 @@ template <class T, class Options>
 concept OtherOptions = AnyOptions<std::remove_cvref_t<T>> && !std::convertible_to<T, Options>;
 
 template <class Options, class... Args>
-concept HasWrongSetting = (PlainNumber<Args> || ...) || (FineDuration<Args> || ...) ||
+concept HasWrongSetting = (PlainNumber<Args> || ...) || (SubMillisecondDuration<Args> || ...) ||
                           (OtherOptions<Args, Options> || ...);
 
 /// Does not compile. It can be called like a wrapped function, so that no second error follows.
@@ -43,7 +43,7 @@ struct WrongSetting {
   static_assert(!(PlainNumber<Args> || ...),
                 "memcachedlock: timeout and interval are durations, not numbers: write 30s, or "
                 "std::chrono::seconds(30)");
-  static_assert(!(FineDuration<Args> || ...),
+  static_assert(!(SubMillisecondDuration<Args> || ...),
                 "memcachedlock: timeout and interval are whole milliseconds: write 1500ms, or use "
                 "std::chrono::ceil");
   static_assert(!(OtherOptions<Args, Options> || ...),

@@ -1,7 +1,7 @@
 // How with_zlock() makes the lock of one call, and passes the arguments to each attempt.
 //
-// Locked::run() has asked the key function for the key. RunZLocked makes a lock object for this
-// call alone, and leaves the attempts to ZLockRun (detail/calls/zlock_run.hpp).
+// Locked::run() has asked the key function for the key. ZLockedCallRunner makes a lock object for
+// this call alone, and leaves the attempts to ZLockRun (detail/calls/zlock_run.hpp).
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -43,7 +43,7 @@ class ZLockSet : public LockSet {
 
 /// How with_zlock runs one call.
 template <class... ConflictErrors>
-struct RunZLocked {
+struct ZLockedCallRunner {
   ClientSource client;
   ZLockOptions options;
 
@@ -77,7 +77,7 @@ struct RunZLocked {
 
 /// Explains a missing template argument in the words of with_zlock(), and not in those of ZLock.
 template <>
-struct RunZLocked<> {
+struct ZLockedCallRunner<> {
   ClientSource client;
   ZLockOptions options;
 

@@ -156,7 +156,7 @@ Failure failure_of(memcached_return_t code, int system, const ClientOptions& opt
     case MEMCACHED_AUTH_CONTINUE:
       return refused_login(options);
     default:
-      return {Kind::refused, what + check_address};
+      return {Kind::bad_response, what + check_address};
   }
 }
 
@@ -282,7 +282,7 @@ void Connection::fetch(const Store& store) {
                                 memcached_result_key_length(found));
     const std::string_view value(memcached_result_value(found), memcached_result_length(found));
     if (!store(name, value, Cas{memcached_result_cas(found), number_, sent_at_})) {
-      throw Failure(Failure::Kind::refused,
+      throw Failure(Failure::Kind::bad_response,
                     fmt::format("the server responded with a different key{}", check_address));
     }
   }
@@ -563,7 +563,7 @@ ClockReading Connection::read_clock() {
     const auto found = all.find(name);
     const auto result = found != all.end() ? number_in<std::int64_t>(found->second) : std::nullopt;
     if (!result) {
-      throw Failure(Failure::Kind::refused,
+      throw Failure(Failure::Kind::bad_response,
                     fmt::format("`stats` does not report time, uptime and pid{}", check_address));
     }
     return *result;
@@ -571,7 +571,7 @@ ClockReading Connection::read_clock() {
   const auto version = all.find("version");
   if (all.contains("proxy_conn_requests") ||
       (version != all.end() && version->second.find("mcrouter") != std::string::npos)) {
-    throw Failure(Failure::Kind::refused,
+    throw Failure(Failure::Kind::bad_response,
                   "it is a proxy; use the addresses of the memcached servers behind it");
   }
 
@@ -580,7 +580,7 @@ ClockReading Connection::read_clock() {
   reading.pid = number("pid");
   if (all.contains("cmd_flush")) reading.flushes = static_cast<std::uint64_t>(number("cmd_flush"));
   if (reading.time - reading.uptime <= in_the_past) {
-    throw Failure(Failure::Kind::refused,
+    throw Failure(Failure::Kind::bad_response,
                   "it was started with its clock in January 1970, so released locks would not be "
                   "freed; set the clock and restart it");
   }
@@ -593,7 +593,7 @@ Statistics Connection::read_settings() try {
 } catch (const Failure& failure) {
   open_since_ = Clock::time_point::max();  // libmemcached may have closed its socket
   const auto code = memcached_last_error(handle_.get());
-  const bool is_refused = failure.kind == Failure::Kind::refused || code == MEMCACHED_ERROR ||
+  const bool is_refused = failure.kind == Failure::Kind::bad_response || code == MEMCACHED_ERROR ||
                           code == MEMCACHED_SERVER_ERROR || code == MEMCACHED_UNKNOWN_READ_FAILURE;
   if (!is_refused) throw;
   return {};

@@ -310,7 +310,7 @@ bool JointEntries::renew_at(RenewedEntry& one, milliseconds length, RenewalKind 
     std::unique_lock guard(one.own.mutex);
     if (kind == RenewalKind::lease) length = lease_.next_lease_length();
     Renewal renewal{&one, LeaseRenewal(one.own, length, kind)};
-    renew_together({&renewal}, Server::longest, max_tries);
+    renew_together({&renewal}, Server::no_limit, max_tries);
     guard.unlock();
 
     if (!one.own.is_needed.load()) return true;

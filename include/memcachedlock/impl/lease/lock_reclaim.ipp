@@ -229,7 +229,7 @@ Release release_over_restart(HeldEntry& own) {
 
   LockReclaim entry(own);
   try {
-    LockReclaim::run({&entry, 1}, Server::longest);
+    LockReclaim::run({&entry, 1}, Server::no_limit);
   } catch (const Error&) {
     if (own.is_reclaiming.load()) throw;
   }

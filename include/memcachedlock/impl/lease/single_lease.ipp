@@ -444,7 +444,7 @@ void SingleLease::renew_in_one_request(std::span<RenewalCall> calls, RenewalKind
     }
   }
 
-  renew_together(std::move(open), Server::longest, max_tries);
+  renew_together(std::move(open), Server::no_limit, max_tries);
   for (std::size_t at = 0; at < calls.size(); ++at) {
     calls[at].is_renewed = renewals[at].outcome == Renewed::done;
   }

@@ -246,7 +246,7 @@ class LockedWorker::State {
       why = fmt::format("the worker function threw: {}", error.what());
       has_obeyed = leadership.stop.stop_requested() && detail::is_a<Cancelled>(error);
     } catch (...) {
-      if (detail::thread_ends()) throw;
+      if (detail::is_thread_exiting()) throw;
       why = "the worker function threw an exception of unknown type";
     }
     exit_if_forked();

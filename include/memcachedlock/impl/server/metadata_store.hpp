@@ -16,7 +16,7 @@ namespace memcachedlock::detail {
 
 /// Reads the server's item. `key` is for errors.
 Snapshot read_metadata(Server& server, std::string_view key,
-                       std::chrono::milliseconds limit = Server::longest);
+                       std::chrono::milliseconds limit = Server::no_limit);
 /// Returns the item to write, or nothing to leave it as it is. `created_at` is the latest time that
 /// the server's clock may show.
 using MetadataFactory = std::function<std::optional<ServerMetadata>(const ClockReading& reading,

@@ -24,7 +24,7 @@ std::optional<ServiceProblem> RequestErrors::find_cause(const Failure& failure,
     const bool may_ask = failure.is_first_request && !is_known && !FailFastScope::is_open();
     return may_ask ? explain_outage(address_, options_) : std::nullopt;
   }
-  if (failure.kind == Kind::refused || !is_known)
+  if (failure.kind == Kind::bad_response || !is_known)
     return identify_service(address_, options_, options_.operation_timeout);
   return failure.kind == Kind::turned_away ? explain_outage(address_, options_) : std::nullopt;
 }
@@ -40,7 +40,7 @@ void RequestErrors::raise(const Failure& failure, const std::optional<ServicePro
     if (cause->is_transient) throw unavailable(cause->text, key);
     throw server_error(cause->text);
   }
-  if (failure.kind == Failure::Kind::refused)
+  if (failure.kind == Failure::Kind::bad_response)
     throw server_error(fmt::format("does not respond like memcached: {}", failure.what()));
   throw unavailable(failure.what(), key);
 }

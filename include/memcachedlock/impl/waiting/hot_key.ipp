@@ -48,7 +48,7 @@ void send_hot_key_writes(Server& server, HotKey& hot_key, std::span<HotKeyWrite*
   const std::optional<Item>& item = found.back().lock;
   const bool is_parsed = item && item->parsed && item->parsed->record;
   hot_key.entries = is_parsed ? item->parsed->record->entries.size() : 0;
-  if (needs_shortening(item) && shorten_log(server, *all.back().key, *item, Server::longest)) {
+  if (needs_shortening(item) && shorten_log(server, *all.back().key, *item, Server::no_limit)) {
     Record& record = *item->parsed->record;
     record.op_count = record.entries.size();  // so that the other writers don't try it too
   }
