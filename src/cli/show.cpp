@@ -102,7 +102,7 @@ std::string format_bytes(std::uint64_t bytes) {
 
 std::string printable(std::string text) {
   std::replace(text.begin(), text.end(), '\n', ' ');
-  return detail::visible(text);
+  return detail::escape_invisible(text);
 }
 
 std::string error_message(const std::exception& error) { return error_message(error.what()); }

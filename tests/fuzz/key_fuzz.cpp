@@ -24,8 +24,8 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
         std::all_of(item.begin(), item.end(), [](char c) { return c > ' ' && c <= '~'; });
     if (!plain || item.size() > 250 || item == Key::server_item("prefix:")) std::abort();
     const std::string place = "-@host:1:2" + detail::name_suffix(scope, key);
-    const std::string name = detail::name_in(place, "prefix:", item);
-    const auto meant = detail::keys_meant("prefix:", {}, name.empty() ? item.substr(7) : name);
+    const std::string name = detail::parse_key_name(place, "prefix:", item);
+    const auto meant = detail::candidate_keys("prefix:", {}, name.empty() ? item.substr(7) : name);
     const auto is_it = [&](const Key& one) { return one.item() == item; };
     if (std::none_of(meant.begin(), meant.end(), is_it)) std::abort();
     if (Key("prefix:", scope, std::string(text) + "x").item() == item) std::abort();

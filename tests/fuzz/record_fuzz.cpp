@@ -5,7 +5,7 @@
 #include <cstdlib>
 #include <string_view>
 
-#include "wire/memo.hpp"
+#include "wire/marker.hpp"
 #include "wire/record.hpp"
 #include "wire/server_metadata.hpp"
 
@@ -50,7 +50,8 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
       std::abort();
     }
   }
-  if (const auto memo = Memo::parse(text); memo && Memo::parse(memo->encode()) != memo)
+  if (const auto memo = MarkerValue::parse(text);
+      memo && MarkerValue::parse(memo->encode()) != memo)
     std::abort();
   if (const auto mark = WaitEdge::parse(text); mark && WaitEdge::parse(mark->encode()) != mark)
     std::abort();

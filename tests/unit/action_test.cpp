@@ -7,10 +7,10 @@ namespace memcachedlock::detail {
 namespace {
 
 /// An acquire that may wait, at a lock that is held.
-constexpr Situation waiting{.may_queue = true, .has_time = true};
+constexpr AcquireState waiting{.may_queue = true, .has_time = true};
 
 TEST(NextWrites, JoinTheQueueOnce) {
-  Situation at = waiting;
+  AcquireState at = waiting;
   EXPECT_EQ(next_action(at), Action::enqueue);
   at.position = 3;
   EXPECT_EQ(next_action(at), Action::nothing);
@@ -19,7 +19,7 @@ TEST(NextWrites, JoinTheQueueOnce) {
 }
 
 TEST(NextWrites, LeaveNothingOfOneThatDoesNotWait) {
-  Situation at;
+  AcquireState at;
   EXPECT_EQ(next_action(at), Action::nothing);
   at.position = 0;
   EXPECT_EQ(next_action(at), Action::dequeue);
@@ -28,7 +28,7 @@ TEST(NextWrites, LeaveNothingOfOneThatDoesNotWait) {
 }
 
 TEST(NextWrites, KeepAFullQueueFull) {
-  Situation at = waiting;
+  AcquireState at = waiting;
   at.is_full = true;
   EXPECT_EQ(next_action(at), Action::nothing);
   at.position = 200;
@@ -39,7 +39,7 @@ TEST(NextWrites, KeepAFullQueueFull) {
 
 TEST(NextWrites, RemoveExpiredEntriesFirst) {
   for (const bool is_queued : {false, true}) {
-    Situation at = waiting;
+    AcquireState at = waiting;
     at.has_expired = at.may_share = at.is_full = at.is_new = true;
     if (is_queued) at.position = 0;
     EXPECT_EQ(next_action(at), Action::remove_expired);
@@ -53,7 +53,7 @@ TEST(NextWrites, TakeWhatIsFreeAndShareWhatHasRoom) {
 }
 
 TEST(NextWrites, AreNoneWhereAnotherWakesUs) {
-  Situation at = waiting;
+  AcquireState at = waiting;
   at.is_held_here = true;
   EXPECT_EQ(next_action(at), Action::nothing);
   at = waiting;

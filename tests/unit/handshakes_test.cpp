@@ -1,62 +1,61 @@
 // Handshakes lets a client open one expensive connection at a time.
-#include "net/handshakes.hpp"
-
 #include <gtest/gtest.h>
 
 #include <set>
 #include <thread>
 
 #include "connection/connection_pool.hpp"
+#include "net/handshake_throttle.hpp"
 
 namespace memcachedlock::detail::handshakes_test {
 namespace {
 
 using namespace std::chrono_literals;
-using Need = Handshakes::Need;
+using Priority = HandshakeThrottle::Priority;
 
 TEST(Handshakes, RunOneAtATimeUnlessOneIsUrgent) {
-  Handshakes all;
-  Handshakes::Permit first = all.try_begin(Need::usual, {});
+  HandshakeThrottle all;
+  HandshakeThrottle::Permit first = all.try_begin(Priority::normal, {});
   EXPECT_TRUE(first);
-  EXPECT_FALSE(all.try_begin(Need::usual, {}));
-  Handshakes::Permit urgent = all.try_begin(Need::urgent, {});
+  EXPECT_FALSE(all.try_begin(Priority::normal, {}));
+  HandshakeThrottle::Permit urgent = all.try_begin(Priority::urgent, {});
   first.reset();
-  EXPECT_FALSE(all.try_begin(Need::usual, {}));
+  EXPECT_FALSE(all.try_begin(Priority::normal, {}));
   urgent.reset();
-  EXPECT_TRUE(all.try_begin(Need::usual, {}));
+  EXPECT_TRUE(all.try_begin(Priority::normal, {}));
 }
 
 TEST(Handshakes, PauseForARandomAndGrowingTime) {
-  Handshakes all;
+  HandshakeThrottle all;
   const auto next_pause = [&] {
     all.note_timeout({});
-    EXPECT_TRUE(all.try_begin(Need::urgent, {}));
+    EXPECT_TRUE(all.try_begin(Priority::urgent, {}));
     auto pause = 0ms;
-    while (!all.try_begin(Need::usual, Clock::time_point(pause))) pause += 10ms;
+    while (!all.try_begin(Priority::normal, Clock::time_point(pause))) pause += 10ms;
     return pause;
   };
   std::set<std::chrono::milliseconds> pauses;
   for (int count = 0; count < 100; ++count) pauses.insert(next_pause());
   EXPECT_GT(pauses.size(), 10U);
-  EXPECT_GT(*pauses.rbegin(), Handshakes::longest_pause / 2);
-  EXPECT_LE(*pauses.rbegin(), Handshakes::longest_pause);
+  EXPECT_GT(*pauses.rbegin(), HandshakeThrottle::longest_pause / 2);
+  EXPECT_LE(*pauses.rbegin(), HandshakeThrottle::longest_pause);
   all.note_success({}, {});
-  EXPECT_TRUE(all.try_begin(Need::usual, {}));
-  EXPECT_LE(next_pause(), Handshakes::first_pause);
+  EXPECT_TRUE(all.try_begin(Priority::normal, {}));
+  EXPECT_LE(next_pause(), HandshakeThrottle::first_pause);
 }
 
 TEST(Handshakes, ThatAreOptionalLeaveTimeToOtherClients) {
-  Handshakes all;
+  HandshakeThrottle all;
   all.note_success({}, Clock::time_point(100ms));
-  EXPECT_TRUE(all.try_begin(Need::usual, Clock::time_point(100ms)));
-  EXPECT_FALSE(all.try_begin(Need::optional, Clock::time_point(899ms)));
-  EXPECT_TRUE(all.try_begin(Need::optional, Clock::time_point(900ms)));
+  EXPECT_TRUE(all.try_begin(Priority::normal, Clock::time_point(100ms)));
+  EXPECT_FALSE(all.try_begin(Priority::optional, Clock::time_point(899ms)));
+  EXPECT_TRUE(all.try_begin(Priority::optional, Clock::time_point(900ms)));
 }
 
 TEST(Handshakes, AreSharedByThePoolsOfAServer) {
   const ServerAddress address{"/nonexistent", 0};
   const ClientOptions options;
-  Handshakes all;
+  HandshakeThrottle all;
   ConnectionPool one(address, options, 8, &all);
   ConnectionPool other(address, options, 8, &all);
   auto first = one.borrow({Clock::now(), 0ms});

@@ -17,7 +17,7 @@ using namespace std::chrono_literals;
 std::string shared_with(const ServerHealth& health, Clock::time_point wanted) {
   const FailFastScope since(wanted);
   try {
-    health.throw_if_shared("other");
+    health.throw_if_shared_failure("other");
     return "";
   } catch (const Unavailable& error) {
     EXPECT_EQ(error.server(), "server");
@@ -31,24 +31,24 @@ TEST(Silences, FailRequestsMadeBeforeTheServerAnsweredAgain) {
   EXPECT_EQ(shared_with(health, before), "");
   {
     const FailFastScope since(before);
-    health.share(Unavailable("no answer (key \"one\")", "one", "server"));
+    health.share_failure(Unavailable("no answer (key \"one\")", "one", "server"));
   }
   EXPECT_EQ(shared_with(health, Clock::now() + 1ms), "");
-  EXPECT_NO_THROW(health.throw_if_shared("other"));
+  EXPECT_NO_THROW(health.throw_if_shared_failure("other"));
   EXPECT_TRUE(shared_with(health, before).ends_with("no answer (key \"other\")"));
-  health.end_sharing();
+  health.clear_shared_failure();
   EXPECT_EQ(shared_with(health, before), "");
 }
 
 TEST(Silences, AreSharedAsTheInnermostWantedSinceSays) {
   ServerHealth health;
   const FailFastScope outer(Clock::now() - 1ms);
-  health.share(Unavailable("no answer", "key", "server"));
+  health.share_failure(Unavailable("no answer", "key", "server"));
   {
     const FailFastScope inner(Clock::now() + 1ms);
-    EXPECT_NO_THROW(health.throw_if_shared("key"));
+    EXPECT_NO_THROW(health.throw_if_shared_failure("key"));
   }
-  EXPECT_THROW(health.throw_if_shared("key"), Unavailable);
+  EXPECT_THROW(health.throw_if_shared_failure("key"), Unavailable);
 }
 
 }  // namespace

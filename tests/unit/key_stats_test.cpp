@@ -25,12 +25,12 @@ TEST(KeyStatistics, AverageHowLongItWasHeld) {
   stats.note_hold(200us);
   EXPECT_EQ(stats.hold(), (HoldStatistics{125us, 100us}));  // (3 * 100 + 200 + 3) / 4
   stats.note_hold(126us);
-  EXPECT_EQ(stats.hold().usual, 126us);  // rounded up, or small rises would be lost
+  EXPECT_EQ(stats.hold().typical, 126us);  // rounded up, or small rises would be lost
   EXPECT_LT(stats.hold().deviation, 100us);
   stats.note_hold(0us);
-  EXPECT_GT(stats.hold().usual, 0us);
+  EXPECT_GT(stats.hold().typical, 0us);
   for (int i = 0; i < 100; ++i) stats.note_hold(std::chrono::hours(100));
-  EXPECT_LE(stats.hold().usual, HoldStatistics::longest);
+  EXPECT_LE(stats.hold().typical, HoldStatistics::longest);
 }
 
 TEST(KeyStatistics, LearnFromRecords) {

@@ -67,21 +67,21 @@ TEST(Keys, AreMeantAsTheyAreShown) {
     for (const std::string scope : {"", "night", "at night"}) {
       const mcl::Key key("p:", scope, text);
       const std::string place = "n:a/b@host:1:2" + mcl::detail::name_suffix(scope, key);
-      const std::string name = mcl::detail::name_in(place, "p:", key.item());
+      const std::string name = mcl::detail::parse_key_name(place, "p:", key.item());
       // In these cases the record has the name only because of the scope.
       const bool is_by_scope =
           (text == "job" && scope == "at night") || (text == "a^b" && !scope.empty());
       const std::string& whole = is_by_scope ? text : noted;
       EXPECT_EQ(name, whole.empty() || scope.empty() ? whole : scope + "^" + whole);
-      EXPECT_EQ(mcl::detail::name_in(place, "p:", "p:other"), "");
+      EXPECT_EQ(mcl::detail::parse_key_name(place, "p:", "p:other"), "");
       const std::string shown = name.empty() ? key.item().substr(2) : name;
-      const auto meant = mcl::detail::keys_meant("p:", "", shown);
+      const auto meant = mcl::detail::candidate_keys("p:", "", shown);
       EXPECT_TRUE(std::any_of(meant.begin(), meant.end(), [&](const mcl::Key& one) {
         return one.item() == key.item();
       })) << shown;
     }
   }
-  EXPECT_EQ(mcl::detail::keys_meant("p:", "night", "job").size(), 1U);
+  EXPECT_EQ(mcl::detail::candidate_keys("p:", "night", "job").size(), 1U);
 }
 
 TEST(Keys, InvisibleBytesAreShownInMessages) {

@@ -124,7 +124,7 @@ TEST_F(LocalQueues, HandTheLockToTheFirstThatSleeps) {
   EXPECT_TRUE(claim->is_queued());
   Handoff handoff;
   handoff.acquisition_id = "new";
-  EXPECT_TRUE(claim->serve(std::move(handoff)));
+  EXPECT_TRUE(claim->deliver(std::move(handoff)));
   EXPECT_FALSE(first.sleep_until_woken());
   ASSERT_TRUE(first.woken);
   EXPECT_EQ(first.woken->acquisition_id, "new");
@@ -138,7 +138,7 @@ TEST_F(LocalQueues, ReturnAHandOverThatNobodyTook) {
   Handoff handoff;
   handoff.server = &RoutedLock(spec).server();
   handoff.acquisition_id = "new";
-  EXPECT_TRUE(LocalQueue::claim(*spec)->serve(std::move(handoff)));
+  EXPECT_TRUE(LocalQueue::claim(*spec)->deliver(std::move(handoff)));
   const auto left = first->waiter.dequeue(std::nullopt, Outcome::gave_up);
   ASSERT_TRUE(left.unused);
   EXPECT_EQ(left.unused->acquisition_id, "new");
@@ -156,7 +156,7 @@ TEST_F(LocalQueues, AHolderLearnsThatItsClaimedWaiterLeft) {
   ASSERT_TRUE(claim);
   first.reset();
   EXPECT_EQ(claim->lock_request().lock.spec(), spec);
-  EXPECT_FALSE(claim->serve({}));
+  EXPECT_FALSE(claim->deliver({}));
   claim.reset();
   EXPECT_FALSE(LocalQueue::has(*spec));
 }

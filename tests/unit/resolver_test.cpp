@@ -16,7 +16,7 @@
 #include "support/child.hpp"
 #include "support/on_all_stacks.hpp"
 
-using memcachedlock::detail::NoFork;
+using memcachedlock::detail::ForkBlocker;
 using memcachedlock::detail::resolve;
 using namespace std::chrono_literals;
 
@@ -48,13 +48,13 @@ TEST(ResolverForks, LeaveTheChildAbleToResolve) {
 // Fault: a process is copied without fork() while another thread forks, so the copy has the mutexes
 // of the library's fork handler locked. Promise: the copy can fork.
 TEST(ResolverForks, WorkInACopyOfAProcessThatWasForking) {
-  NoFork::pause_all();
+  ForkBlocker::pause_all();
   const long copy = syscall(SYS_clone, SIGCHLD, 0, 0, 0, 0);
   if (copy == 0) {
     alarm(60);
     _exit(ended_well(in_child([] { return true; })) ? 0 : 1);
   }
-  NoFork::resume_all();
+  ForkBlocker::resume_all();
   EXPECT_TRUE(ended_well(static_cast<pid_t>(copy)));
 }
 

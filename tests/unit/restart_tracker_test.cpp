@@ -60,9 +60,9 @@ class RestartTrackers : public testing::Test {
 };
 
 TEST_F(RestartTrackers, OnlyStrictAcquiresWaitAtFirstContact) {
-  EXPECT_FALSE(tracker.knows_any());
+  EXPECT_FALSE(tracker.has_seen_metadata());
   EXPECT_EQ(observe({1, first_start, 1s}, 0ms), std::nullopt);
-  EXPECT_TRUE(tracker.knows_any());
+  EXPECT_TRUE(tracker.has_seen_metadata());
   EXPECT_TRUE(is_open(RestartGuard::known, 0ms));
   EXPECT_TRUE(is_open(RestartGuard::off, 0ms));
   EXPECT_FALSE(is_open(RestartGuard::strict, 0ms));
@@ -227,11 +227,11 @@ TEST_F(RestartTrackers, AnItemMadeAnewHasAHigherNumberThanAnyThatIsKnown) {
 TEST_F(RestartTrackers, AnItemThatComesBackIsAnotherServers) {
   observe({1, first_start, 1s}, 0ms);
   observe({2, first_start, 1s}, 10ms, 2);
-  EXPECT_FALSE(tracker.has_come_back({2, first_start, 1s}, at(20ms)));
-  EXPECT_FALSE(tracker.has_come_back({3, first_start, 1s}, at(20ms)));
+  EXPECT_FALSE(tracker.has_reappeared({2, first_start, 1s}, at(20ms)));
+  EXPECT_FALSE(tracker.has_reappeared({3, first_start, 1s}, at(20ms)));
   EXPECT_FALSE(
-      tracker.has_come_back({1, first_start, 1s}, at(5ms)));  // read before it was replaced
-  EXPECT_TRUE(tracker.has_come_back({1, first_start, 1s}, at(20ms)));
+      tracker.has_reappeared({1, first_start, 1s}, at(5ms)));  // read before it was replaced
+  EXPECT_TRUE(tracker.has_reappeared({1, first_start, 1s}, at(20ms)));
 }
 
 // An item with the known ID and a higher CAS id was never lost. So what it says now has come from
@@ -281,7 +281,7 @@ TEST_F(RestartTrackers, IgnoreAnEpochThatAStalledThreadReadBeforeAFlush) {
   const ServerMetadata current{2, first_start, 1s};
   observe(current, 0ms, /*cas=*/9);
   EXPECT_EQ(observe(flushed, 1s, /*cas=*/5), std::nullopt);
-  EXPECT_FALSE(tracker.has_come_back(current, at(2s)));
+  EXPECT_FALSE(tracker.has_reappeared(current, at(2s)));
 }
 
 }  // namespace

@@ -33,10 +33,10 @@ TEST(ServerClocks, AReadingInBetweenDoesNotPutOffTheNextOne) {
 TEST(ServerClocks, AnExpiryIsNoEarlierThanTheLease) {
   ServerClock clock;
   const auto now = Clock::now();
-  EXPECT_TRUE(clock.wants_reading(now));
+  EXPECT_TRUE(clock.needs_reading(now));
   clock.add(reading(long_ago, now));
-  EXPECT_FALSE(clock.wants_reading(now));
-  EXPECT_TRUE(clock.wants_reading(now + 1s));
+  EXPECT_FALSE(clock.needs_reading(now));
+  EXPECT_TRUE(clock.needs_reading(now + 1s));
   EXPECT_GE(clock.expiry(10s), long_ago + 12);
   EXPECT_LE(clock.expiry(10s), long_ago + 14);
   EXPECT_GE(clock.expiry(1'000'000s), long_ago + 1'001'000);  // the server's clock may run faster
@@ -71,11 +71,11 @@ TEST(ServerClocks, AfterTheEndOfTheTextProtocolsTimesItIsATtl) {
 
 TEST(ServerClocks, ATimeBeforeTheLastReadingIsPast) {
   ServerClock clock;
-  EXPECT_FALSE(clock.seems_past(0));
+  EXPECT_FALSE(clock.seems_expired(0));
   clock.add(reading(long_ago, Clock::now() - 10s));
-  EXPECT_TRUE(clock.seems_past(long_ago + 10));
-  EXPECT_FALSE(clock.seems_past(long_ago + 15));
-  EXPECT_FALSE(clock.seems_past(std::int64_t{1} << 40U));  // a record may contain any number
+  EXPECT_TRUE(clock.seems_expired(long_ago + 10));
+  EXPECT_FALSE(clock.seems_expired(long_ago + 15));
+  EXPECT_FALSE(clock.seems_expired(std::int64_t{1} << 40U));  // a record may contain any number
 }
 
 TEST(ServerClocks, TheTimeIsNoLaterThanItsBound) {

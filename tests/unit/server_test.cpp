@@ -3,7 +3,7 @@
 
 #include <gtest/gtest.h>
 
-#include "server/memos.hpp"
+#include "server/markers.hpp"
 #include "server/metadata_store.hpp"
 #include "support/local_server.hpp"
 #include "support/patient_client.hpp"
@@ -43,9 +43,9 @@ TEST(Memos, AreWrittenAfterAClosedConnection) {
   memcached.stop();
   memcached.start();
   Server other(address, options);
-  EXPECT_TRUE(write_granted_memo(
+  EXPECT_TRUE(write_granted_marker(
       writer, "key",
-      {.cache_generation = {read_metadata(other, "key").incarnation, 7}, .needs_memo = true}));
+      {.cache_generation = {read_metadata(other, "key").incarnation, 7}, .needs_marker = true}));
   EXPECT_EQ(memcached.get("memcachedlock:^granted"), " 0000000000000007");
 }
 

@@ -71,7 +71,7 @@ inline void append_hex_escaped(std::string& text, std::string_view bytes) {
 }
 
 /// The text, with `\xHH` for each byte that can't be seen, or that is not valid UTF-8.
-inline std::string visible(std::string_view text) {
+inline std::string escape_invisible(std::string_view text) {
   std::string result(text.begin(), std::find_if(text.begin(), text.end(),
                                                 [](char c) { return c < ' ' || c > '~'; }));
   text.remove_prefix(result.size());

@@ -30,11 +30,11 @@ void Server::start() {
   process_ = &make_process(host_, Role::server);
   // CAS ids begin again. But other programs may write, so that those of a moment ago come back.
   const std::uint64_t former_cas = store_ != nullptr && chance(0.5) ? store_->last_cas() : 0;
-  store_ = std::make_shared<memcachedlock::model::Store>(
-      memcachedlock::model::Startup{.pid = options_.is_in_container ? 1 : 1'000 + ++starts_,
-                                    .time = host_.clock.since_1970() / 1s,
-                                    .last_cas = former_cas - std::min(former_cas, 5 + below(10)),
-                                    .age = store_ == nullptr && !options_.is_new ? 60 : 0});
+  store_ = std::make_shared<memcachedlock::model::Store>(memcachedlock::model::StartupConfig{
+      .pid = options_.is_in_container ? 1 : 1'000 + ++starts_,
+      .time = host_.clock.since_1970() / 1s,
+      .last_cas = former_cas - std::min(former_cas, 5 + below(10)),
+      .age = store_ == nullptr && !options_.is_new ? 60 : 0});
   const auto listener = std::make_shared<TcpSocket>(host_);
   const Endpoint local{ntohl(inet_addr(ip().c_str())), static_cast<std::uint16_t>(port())};
   if (listener->bind(local) != 0) fail("{} is in use", address());

@@ -14,7 +14,7 @@ namespace {
 std::shared_ptr<Scheduler> pool_for(const BackgroundOperation& operation, Server& server) {
   static constinit PerProcessForever<ServerThreads> of_no_server;
   return operation.skips(server) ? of_no_server.get().acquiring
-                                 : server.acquiring().shared_from_this();
+                                 : server.acquire_scheduler().shared_from_this();
 }
 
 /// Lets a pool receive the notifications for its waiters.
@@ -120,7 +120,7 @@ std::optional<Scheduler::Times> AsyncDriver::plan(const NextStep& next) {
   const bool waits = next.due > Clock::now();
   if (waits || next.is_in_local_queue || next.server != first_.server) ticket_.reset();
   if (next.socket != nullptr) {
-    next.server->acquiring().set_idle_handler(
+    next.server->acquire_scheduler().set_idle_handler(
         [&] { return std::make_shared<ReceiveGrants>(*next.socket); });
   }
   // An operation that goes on at once may hold keys, so it must not wait behind new ones again.

@@ -10,7 +10,7 @@
 #include "../base/parallel.hpp"
 #include "../entry/lock_item.hpp"
 #include "../platform/thread_guards.hpp"
-#include "../wire/memo.hpp"
+#include "../wire/marker.hpp"
 #include "self_wait.hpp"
 
 namespace memcachedlock::detail {
@@ -82,10 +82,10 @@ void DeadlockWatch::send(EdgeChange change) {
   if (by_home.empty()) return;
 
   const NoCancellation meanwhile;
-  const auto skips = wanted_->skip_scope();
+  const auto skips = wanted_->breaker_scope();
   for (auto& group : by_home) {
-    for_each_part(group.second, Server::max_locks,
-                  [&](std::span<Held*> part) { send(change, *group.first, part); });
+    for_each_chunk(group.second, Server::max_locks,
+                   [&](std::span<Held*> part) { send(change, *group.first, part); });
   }
 }
 
@@ -134,7 +134,7 @@ std::vector<DeadlockWatch::Link> DeadlockWatch::find_cycle() const {
 }
 
 std::vector<std::string> DeadlockWatch::holders_of(const Key& lock) const {
-  const auto record = record_in(home_of(lock).read_lock(lock).lock);
+  const auto record = parse_record(home_of(lock).read_lock(lock).lock);
   if (!record) return {};
   std::vector<std::string> holders;
   for (const Entry& entry : std::span(record->entries).first(record->holders()))

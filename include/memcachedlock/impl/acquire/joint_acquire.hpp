@@ -53,8 +53,8 @@ class JointAcquire {
   /// An event loop must retry at once, in the background thread of server(). So an unresponsive
   /// server delays only its own thread.
   struct RetryNow {};
-  using Result = std::variant<Acquired, Contender::Contended, Contender::Guarded,
-                              Contender::PauseFirst, Busy, RetryNow>;
+  using Result = std::variant<Acquired, Contender::Contended, Contender::BlockedByGuard,
+                              Contender::CompactionDelay, Busy, RetryNow>;
   /// See Contender::try_acquire(), and Contender::receive() for a lock that is `given`.
   Result try_acquire(Contender::Queueing queueing, HandedOverLock* given);
 
@@ -93,7 +93,7 @@ class JointAcquire {
  private:
   Result try_home_servers(Contender::Queueing queueing, HandedOverLock* given);
   /// Acts on an answer of the first server. Returns nothing if another request must follow at once.
-  std::optional<Result> act_on(Contender::Attempt attempt);
+  std::optional<Result> handle_result(Contender::Attempt attempt);
   std::optional<Result> try_second_home();
   std::optional<Result> act_on_second(Contender::Attempt attempt);
   std::optional<Result> try_first_home(Contender::Queueing queueing, HandedOverLock* given);

@@ -88,17 +88,18 @@ std::optional<JointAcquire::Result> JointAcquire::try_first_home(Contender::Queu
   if (!is_bound && !lock_.is_current()) switch_to(nullptr);
   Contender& first = contender();  // may throw, so before take()
   if (lock_->options.renew && !first.has_failed()) prepare_renewal(lock_);
-  return act_on(given != nullptr ? first.receive(given->take()) : first.try_acquire(queueing));
+  return handle_result(given != nullptr ? first.receive(given->take())
+                                        : first.try_acquire(queueing));
 }
 
-std::optional<JointAcquire::Result> JointAcquire::act_on(Contender::Attempt attempt) {
+std::optional<JointAcquire::Result> JointAcquire::handle_result(Contender::Attempt attempt) {
   if (auto* const granted = std::get_if<Granted>(&attempt))
     return Acquired{std::move(*granted), {}};
   if (auto* const contended = std::get_if<Contender::Contended>(&attempt)) {
     return std::move(*contended);
   }
-  if (const auto* const guarded = std::get_if<Contender::Guarded>(&attempt)) return *guarded;
-  if (const auto* const later = std::get_if<Contender::PauseFirst>(&attempt)) return *later;
+  if (const auto* const guarded = std::get_if<Contender::BlockedByGuard>(&attempt)) return *guarded;
+  if (const auto* const later = std::get_if<Contender::CompactionDelay>(&attempt)) return *later;
   if (auto* const first_home = std::get_if<Contender::HeldAtOneHome>(&attempt)) {
     first_home_ = std::move(*first_home);
   } else if (const auto* const elsewhere = std::get_if<Contender::OtherHomeFirst>(&attempt)) {
@@ -134,7 +135,7 @@ std::optional<JointAcquire::Result> JointAcquire::act_on_second(Contender::Attem
   // Both leases must run at the same time, or another client may have held the key in between.
   auto* const granted = std::get_if<Granted>(&attempt);
   if (granted != nullptr || std::holds_alternative<Contender::SameServer>(attempt)) {
-    if (first_home_->first.is_spent()) {
+    if (first_home_->first.is_nearly_expired()) {
       if (granted != nullptr) granted->remove_async();
       return Busy{{}};  // the next attempt starts over
     }
@@ -153,7 +154,7 @@ std::optional<JointAcquire::Result> JointAcquire::act_on_second(Contender::Attem
 
   Server& other = *first_home_->other;
   give_up_first_home();
-  if (const auto* const guarded = std::get_if<Contender::Guarded>(&attempt)) return *guarded;
+  if (const auto* const guarded = std::get_if<Contender::BlockedByGuard>(&attempt)) return *guarded;
   if (!is_held) {  // the server list has changed again
     switch_to(nullptr);
     return std::nullopt;
@@ -176,7 +177,7 @@ std::optional<QueueEntry> JointAcquire::detach_queue_entry() noexcept {
 
 /// An entry in the queue can be taken over only for the same server and mode.
 void JointAcquire::adopt_queue_entry(QueueEntry queue_entry) {
-  if (queue_entry.fits(lock_)) {
+  if (queue_entry.is_usable_for(lock_)) {
     contender().adopt_queue_entry(std::move(queue_entry.acquisition_id));
   } else {
     schedule_removal(queue_entry.lock, queue_entry.acquisition_id, WasStored::yes);

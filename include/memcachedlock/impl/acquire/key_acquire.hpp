@@ -46,7 +46,7 @@ class KeyAcquire : public Operation {
   /// Abandons the acquire, and reports its end if its wait was reported.
   void give_up(GiveUp reason) noexcept;
   /// Ends the wait of a soft lock without the key. `cycle` says which threads wait for which keys.
-  void pass_deadlock(std::string_view cycle);
+  void proceed_after_deadlock(std::string_view cycle);
   /// Before the first step: continues an earlier wait, so that the events cover both.
   void resume(Clock::time_point started, bool is_contended) noexcept {
     started_ = std::min(started_, started);
@@ -64,7 +64,7 @@ class KeyAcquire : public Operation {
   /// Returns the server that the next step asks.
   [[nodiscard]] virtual Server& server() const = 0;
   /// Returns the lock that was not free, for the error of a timeout.
-  [[nodiscard]] virtual RoutedLock busy() const { return routed_lock(); }
+  [[nodiscard]] virtual RoutedLock blocking_lock() const { return routed_lock(); }
 
  protected:
   /// Keeps references to `owner` and `wait`.
@@ -73,12 +73,12 @@ class KeyAcquire : public Operation {
   /// Does the work of step(). Observers are called only after it, because they may fork.
   virtual std::optional<NextStep> advance(bool cancelled) = 0;
   /// In a forked child: forgets all entries without removing them, because they are the parent's.
-  virtual void forget_parent() noexcept = 0;
+  virtual void reset_after_fork() noexcept = 0;
   /// Returns the lock at the server that events name.
   [[nodiscard]] virtual const RoutedLock& routed_lock() const noexcept = 0;
 
   /// Returns true in a new forked child, where the acquire begins anew.
-  bool notice_fork() noexcept;
+  bool detect_fork() noexcept;
   enum class Reentry {
     none,     ///< the owner does not hold the key, or no longer
     busy,     ///< another thread of the owner resumes its reservation

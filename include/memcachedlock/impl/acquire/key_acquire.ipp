@@ -9,10 +9,10 @@
 
 #include "../base/event_buffer.hpp"
 #include "../entry/cleanup_queue.hpp"
-#include "../lease/releasing.hpp"
+#include "../lease/release_operation.hpp"
 #include "../lease/single_lease.hpp"
 #include "../platform/thread_guards.hpp"
-#include "../waiting/sightings.hpp"
+#include "../waiting/entry_observations.hpp"
 #include "limits.hpp"
 #include "outer_leases.hpp"
 #include "provisional_leases.hpp"
@@ -33,7 +33,7 @@ bool may_replace(const KeyLease& lost, const WaitContext& wait) {
 }  // namespace
 
 KeyAcquire::KeyAcquire(const OwnerId& owner, WaitContext& wait) : owner_(owner), wait_(wait) {
-  set_memory_aside();
+  reserve_cleanup_memory();
 }
 
 KeyAcquire::~KeyAcquire() {
@@ -42,28 +42,28 @@ KeyAcquire::~KeyAcquire() {
 
 std::optional<NextStep> KeyAcquire::step(bool cancelled) {
   const NoCancellation meanwhile;  // pthread_cancel() takes effect while the thread sleeps
-  (void)notice_fork();
+  (void)detect_fork();
   assert(result_.kind == KeyHold::Kind::none);
   std::optional<NextStep> next;
   {
     const EventBuffer buffer;
     const bool is_thread = wait_.mode == WaitMode::thread;
-    if (is_thread && is_contended_) blame_wait(spec(), Clock::now() - started_);
+    if (is_thread && is_contended_) attribute_loss_to_wait(spec(), Clock::now() - started_);
     next = advance(cancelled);
     if (is_thread && is_contended_ && next) {
       warn_of_self_wait();
       warn_of_nested_wait(next->due);
     }
   }
-  return notice_fork() ? NextStep::now_at(server()) : next;
+  return detect_fork() ? NextStep::now_at(server()) : next;
 }
 
 /// An observer may fork, and return in the child. Entries and leases of the acquire belong to the
 /// parent, and so do the threads that would wake this one.
-bool KeyAcquire::notice_fork() noexcept {
+bool KeyAcquire::detect_fork() noexcept {
   if (generation_ == process_generation()) return false;
   generation_ = process_generation();
-  forget_parent();
+  reset_after_fork();
   result_ = {};
   return true;
 }
@@ -74,7 +74,7 @@ void KeyAcquire::give_up(GiveUp reason) noexcept {
 }
 
 KeyAcquire::Reentry KeyAcquire::reenter() {
-  if (!spec().reenters()) return Reentry::none;
+  if (!spec().is_reentrant()) return Reentry::none;
   auto [lease, is_reserved, is_busy, is_lost] = ReentryTable::instance().enter(spec(), owner_);
   if (is_busy) return Reentry::busy;
 
@@ -113,7 +113,7 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
 KeyAcquire::Reentry KeyAcquire::join(const std::shared_ptr<KeyLease>& held) {
   // The other levels may have left meanwhile, so that this one must free the key.
   const auto leave = [&] {
-    if (ReentryTable::instance().leave(owner_, held, Leaving::to_release))
+    if (ReentryTable::instance().leave(owner_, held, ReleaseMode::to_release))
       (void)release({&held, 1}, {.await = Await::never});
   };
 
@@ -129,7 +129,7 @@ KeyAcquire::Reentry KeyAcquire::join(const std::shared_ptr<KeyLease>& held) {
     return reentry;
   }
 
-  held->renew_if_asked(spec().options);
+  held->renew_if_requested(spec().options);
   result_ = {KeyHold::Kind::reentered, held};
   return Reentry::entered;
 }
@@ -145,7 +145,7 @@ KeyAcquire::Reentry KeyAcquire::prepare_to_join(const std::shared_ptr<KeyLease>&
   // level that waits for the whole guard relies on the guard instead, and keeps the entry. The next
   // writer could otherwise take the key and block on a row or mutex that the outer function holds.
   const bool is_in_the_way = is_closed && admission->is_restart_pause && admission->is_after_loss &&
-                             can_give_way(owner_, *held);
+                             can_yield_lease(owner_, *held);
   if (is_closed && !is_in_the_way) {
     set_guarded_until(admission->retry_at);
     return admission->is_restart_pause ? Reentry::paused : Reentry::guarded;
@@ -153,7 +153,7 @@ KeyAcquire::Reentry KeyAcquire::prepare_to_join(const std::shared_ptr<KeyLease>&
 
   // The lease is lost, or in the way. If no code has seen it, the level acquires the key anew.
   if (!admission || is_closed) {
-    if (held->renewal_policy().is_unexposed()) give_way(owner_);
+    if (held->renewal_policy().is_unexposed()) yield_outer_leases(owner_);
     return Reentry::none;
   }
 
@@ -189,7 +189,7 @@ void KeyAcquire::succeed(const std::shared_ptr<KeyLease>& lease) {
 }
 
 std::shared_ptr<KeyLease> KeyAcquire::register_lease(const std::shared_ptr<KeyLease>& lease) {
-  return spec().reenters() ? ReentryTable::instance().put(owner_, lease) : lease;
+  return spec().is_reentrant() ? ReentryTable::instance().put(owner_, lease) : lease;
 }
 
 void KeyAcquire::proceed_unlocked(std::string_view why, std::shared_ptr<KeyLease> lost) {
@@ -197,7 +197,7 @@ void KeyAcquire::proceed_unlocked(std::string_view why, std::shared_ptr<KeyLease
   notify_end(EventKind::proceeded_unlocked, why);
 }
 
-void KeyAcquire::pass_deadlock(std::string_view cycle) {
+void KeyAcquire::proceed_after_deadlock(std::string_view cycle) {
   routed_lock().warn(
       WarningKind::deadlock,
       "running without the ZLock \"{}\" to break a deadlock: {}; always lock keys in "
@@ -220,7 +220,7 @@ void KeyAcquire::notify_contended() {
 
 void KeyAcquire::warn_of_self_wait() {
   if (own_lease_) return;
-  const auto own = own_lease_that_blocks(spec());
+  const auto own = find_blocking_own_lease(spec());
   if (!own) return;
   // A short wait of a reader may be only for the request of another reader.
   const bool are_readers = spec().capacity == unlimited && own->spec().capacity == unlimited;
@@ -234,11 +234,11 @@ void KeyAcquire::warn_of_self_wait() {
 
 void KeyAcquire::warn_of_nested_wait(Clock::time_point& due) {
   constexpr std::chrono::seconds warn_after{3};
-  const auto own = may_be_nested_ && !own_lease_ ? own_lease_beside(spec()) : nullptr;
+  const auto own = may_be_nested_ && !own_lease_ ? latest_other_own_lease(spec()) : nullptr;
   may_be_nested_ = own && Clock::now() < started_ + warn_after;
   if (may_be_nested_) due = std::min(due, started_ + warn_after);
   if (may_be_nested_ || !own) return;
-  const std::string holder = last_seen_holder(busy());
+  const std::string holder = last_seen_holder(blocking_lock());
   routed_lock().warn(
       WarningKind::nested_wait,
       "this thread holds \"{}\" and has waited {} s for \"{}\", which is held by {}; if this is a "

@@ -26,14 +26,14 @@ bool has_usable_quorum(const LockSpec& spec) {
 
 }  // namespace
 
-std::optional<std::chrono::nanoseconds> longest_wait(const LockSpec& spec) {
+std::optional<std::chrono::nanoseconds> max_wait_of(const LockSpec& spec) {
   return spec.options.max_wait.count() > 0 ? wait_limit(spec.options.max_wait) : std::nullopt;
 }
 
 std::chrono::milliseconds restart_guard_left(const RoutedLock& lock) {
   const auto left_at = [now = Clock::now()](const RoutedLock& one) -> std::chrono::milliseconds {
     RestartTracker& tracker = one.server().restart_tracker();
-    if (!tracker.knows_any()) return {};
+    if (!tracker.has_seen_metadata()) return {};
     const Admission admission =
         tracker.decide(one->options.restart_guard, one->options.timeout, now);
     if (admission.is_admitted || admission.is_restart_pause) return {};
@@ -46,7 +46,7 @@ std::chrono::milliseconds restart_guard_left(const RoutedLock& lock) {
   return longest;
 }
 
-void refuse_to_wait(const RoutedLock& lock) {
+void raise_would_deadlock(const RoutedLock& lock) {
   throw WouldDeadlock(
       fmt::format("\"{}\" at {} is held by another owner, and a callback cannot wait for it, "
                   "because that would block a shared thread; use try_lock()",
@@ -68,7 +68,7 @@ void raise_if_guarded(const RoutedLock& lock) {
 void raise_timed_out(const RoutedLock& lock) {
   raise_if_guarded(lock);
   std::string why = "; increase max_wait, or find the holder with `memcachedlock inspect`";
-  if (const auto own = own_lease_that_blocks(*lock))
+  if (const auto own = find_blocking_own_lease(*lock))
     why = fmt::format(": {}", self_wait_advice(*own, *lock));
   throw TimedOut(fmt::format("timed out waiting for \"{}\" at {} after {} ms{}", lock->key.text(),
                              lock.server().name(), lock->options.max_wait.count(), why),

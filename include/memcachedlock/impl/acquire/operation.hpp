@@ -42,7 +42,7 @@ struct WaitContext {
   /// Puts the deadline off by the pause at a server that has just started. A callback in a
   /// background thread does not wait, because holders may need that thread to come back.
   /// Returns whether the acquire waits for the pause.
-  [[nodiscard]] bool sit_out(Clock::time_point end) {
+  [[nodiscard]] bool wait_for_restart_pause(Clock::time_point end) {
     if (mode == WaitMode::no_wait && Scheduler::is_background()) return false;
     const auto from = std::max(Clock::now(), paused_until);
     if (!deadline || end <= from) return true;

@@ -13,14 +13,14 @@ void give_up_if_unexposed(KeyLease& lease);
 
 /// Returns whether the owner can give the lease up and wait for its key again, without breaking its
 /// order of locks.
-[[nodiscard]] bool can_give_way(const OwnerId& owner, const KeyLease& lease);
+[[nodiscard]] bool can_yield_lease(const OwnerId& owner, const KeyLease& lease);
 
-/// After memcached has lost its memory: gives up each lease of the owner that can_give_way(), or
+/// After memcached has lost its memory: gives up each lease of the owner that can_yield_lease(), or
 /// that was lost unseen.
-void give_way(const OwnerId& owner);
+void yield_outer_leases(const OwnerId& owner);
 
-/// Extends the owner's ZLocks while an inner level waits for its restart guard. Calls give_way() if
-/// an unseen one is lost. Returns when to call this again.
-[[nodiscard]] Clock::time_point tend_outer_leases(const OwnerId& owner);
+/// Extends the owner's ZLocks while an inner level waits for its restart guard. Calls
+/// yield_outer_leases() if an unseen one is lost. Returns when to call this again.
+[[nodiscard]] Clock::time_point maintain_outer_leases(const OwnerId& owner);
 
 }  // namespace memcachedlock::detail

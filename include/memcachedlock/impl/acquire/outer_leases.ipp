@@ -18,7 +18,8 @@ namespace {
 Clock::time_point last_visible_acquire(const OwnerId& owner) {
   auto last = Clock::time_point::min();
   // A Lock is not in the table.
-  for (const auto& leases : {ReentryTable::instance().leases_of(owner), leases_acquired_here()}) {
+  for (const auto& leases :
+       {ReentryTable::instance().leases_of(owner), leases_acquired_by_thread()}) {
     for (const auto& lease : leases) {
       const RenewalPolicy& policy = lease->renewal_policy();
       if (lease->is_held() && !policy.is_unexposed()) last = std::max(last, policy.since());
@@ -32,7 +33,7 @@ bool was_lost_unexposed(const std::shared_ptr<KeyLease>& lease) {
 }
 
 /// Extends all ZLocks of the owner to their whole length. Returns when the next extension is due.
-Clock::time_point prolong_zlocks_of(const OwnerId& owner) {
+Clock::time_point extend_zlocks_of(const OwnerId& owner) {
   // A renewed lease is left alone, so that its LockOptions::max_hold still ends it.
   auto leases = ReentryTable::instance().leases_of(owner);
   std::erase_if(leases, [](const auto& lease) {
@@ -59,13 +60,13 @@ void give_up_if_unexposed(KeyLease& lease) {
   if (lease.renewal_policy().is_unexposed()) lease.remove_async();
 }
 
-bool can_give_way(const OwnerId& owner, const KeyLease& lease) {
+bool can_yield_lease(const OwnerId& owner, const KeyLease& lease) {
   return lease.renewal_policy().is_unexposed() &&
          lease.renewal_policy().since() > last_visible_acquire(owner);
 }
 
 /// The leases go together. If the owner kept one, a rival could take another and wait for that one.
-void give_way(const OwnerId& owner) {
+void yield_outer_leases(const OwnerId& owner) {
   const Clock::time_point last_visible = last_visible_acquire(owner);
   for (const auto& lease : ReentryTable::instance().leases_of(owner)) {
     const bool must_stay = lease->is_held() && lease->renewal_policy().since() <= last_visible;
@@ -77,10 +78,10 @@ void give_way(const OwnerId& owner) {
   }
 }
 
-Clock::time_point tend_outer_leases(const OwnerId& owner) {
-  const Clock::time_point next_extension = prolong_zlocks_of(owner);
+Clock::time_point maintain_outer_leases(const OwnerId& owner) {
+  const Clock::time_point next_extension = extend_zlocks_of(owner);
   if (std::ranges::any_of(ReentryTable::instance().leases_of(owner), was_lost_unexposed))
-    give_way(owner);
+    yield_outer_leases(owner);
   return next_extension;
 }
 

@@ -21,7 +21,7 @@
 namespace memcachedlock::detail {
 
 /// What becomes of a lease after the owner's last level. A reservation stays in the table.
-enum class Leaving { to_release, to_reserve };
+enum class ReleaseMode { to_release, to_reserve };
 
 /// Which owner holds which key. Thread safe. The table has several shards, so that threads rarely
 /// wait for the mutex of another key.
@@ -56,7 +56,7 @@ class ReentryTable {
   std::shared_ptr<KeyLease> put(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease);
   /// Leaves one level. Returns true if it was the last one, so that the caller must release or
   /// reserve the lease.
-  bool leave(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease, Leaving intent);
+  bool leave(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease, ReleaseMode intent);
   void forget(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease);
   /// Frees the key by a request, if it is reserved for the owner.
   void drop_reservation(const LockSpec& spec, const OwnerId& owner);
@@ -111,7 +111,7 @@ class ReentryTable {
 /// instead.
 std::shared_ptr<KeyLease> resume_reservation(const LockSpec& wanted, const OwnerId& owner,
                                              const std::shared_ptr<KeyLease>& reserved);
-/// Reserves a lease for its owner, which has left it with Leaving::to_reserve. Frees the key if
+/// Reserves a lease for its owner, which has left it with ReleaseMode::to_reserve. Frees the key if
 /// that fails.
 void reserve_for(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease,
                  std::chrono::milliseconds time);

@@ -162,14 +162,14 @@ std::shared_ptr<KeyLease> ReentryTable::put(const OwnerId& owner,
 }
 
 bool ReentryTable::leave(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease,
-                         Leaving intent) {
+                         ReleaseMode intent) {
   const NameView name(lease->spec(), owner);
   Shard& part = shard(name);
   const MutexLock lock(part.mutex);
   assert(lease->reentry.hold_count > 0);
   if (--lease->reentry.hold_count > 0) return false;
   const auto found = part.leases.find(name);
-  if (intent == Leaving::to_release && found != part.leases.end() && found->second == lease)
+  if (intent == ReleaseMode::to_release && found != part.leases.end() && found->second == lease)
     part.leases.erase(found);
   return true;
 }
@@ -187,7 +187,7 @@ void ReentryTable::forget(const OwnerId& owner, const std::shared_ptr<KeyLease>&
 void ReentryTable::drop_reservation(const LockSpec& spec, const OwnerId& owner) {
   const NameView name(spec, owner);
   Shard& part = shard(name);
-  const auto skips = spec.skip_scope();
+  const auto skips = spec.breaker_scope();
   Displaced displaced;
   const MutexLock lock(part.mutex);
   const auto found = part.leases.find(name);

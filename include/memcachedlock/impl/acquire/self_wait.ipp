@@ -39,7 +39,7 @@ void note_own_lease(const std::shared_ptr<KeyLease>& lease) noexcept try {
 } catch (const std::bad_alloc&) {  // no mutual exclusion depends on the list
 }
 
-std::shared_ptr<KeyLease> own_lease_that_blocks(const LockSpec& wanted) noexcept {
+std::shared_ptr<KeyLease> find_blocking_own_lease(const LockSpec& wanted) noexcept {
   const ThreadObjects* const leases = objects_of_this_thread(ThreadObjectKind::lease);
   if (leases == nullptr) return nullptr;
   for (const auto& one : *leases) {
@@ -53,7 +53,7 @@ std::shared_ptr<KeyLease> own_lease_that_blocks(const LockSpec& wanted) noexcept
   return nullptr;
 }
 
-std::shared_ptr<KeyLease> own_lease_beside(const LockSpec& wanted) noexcept {
+std::shared_ptr<KeyLease> latest_other_own_lease(const LockSpec& wanted) noexcept {
   std::shared_ptr<KeyLease> last;
   for_own_leases_beside(wanted, [&](const auto& lease) {
     if (lease->is_held()) last = lease;
@@ -61,7 +61,7 @@ std::shared_ptr<KeyLease> own_lease_beside(const LockSpec& wanted) noexcept {
   return last;
 }
 
-std::vector<std::shared_ptr<KeyLease>> leases_acquired_here() {
+std::vector<std::shared_ptr<KeyLease>> leases_acquired_by_thread() {
   const ThreadObjects* const leases = objects_of_this_thread(ThreadObjectKind::lease);
   if (leases == nullptr) return {};
   std::vector<std::shared_ptr<KeyLease>> held;
@@ -73,7 +73,7 @@ std::vector<std::shared_ptr<KeyLease>> leases_acquired_here() {
 }
 
 std::vector<std::shared_ptr<KeyLease>> own_leases() {
-  auto leases = leases_acquired_here();
+  auto leases = leases_acquired_by_thread();
   std::erase_if(leases, [](const auto& one) { return !one->self_wait.is_possible; });
   return leases;
 }
@@ -87,7 +87,7 @@ std::vector<std::shared_ptr<KeyLease>> own_provisional_leases() {
   return leases;
 }
 
-void blame_wait(const LockSpec& wanted, Clock::duration waited) noexcept {
+void attribute_loss_to_wait(const LockSpec& wanted, Clock::duration waited) noexcept {
   for_own_leases_beside(wanted, [&](const auto& lease) {
     if (lease->renewal_policy().is_renewed() || waited < lease->renewal_policy().length() / 2)
       return;

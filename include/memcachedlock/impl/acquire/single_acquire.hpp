@@ -44,7 +44,7 @@ class SingleAcquire final : public KeyAcquire {
   };
 
   std::optional<NextStep> advance(bool cancelled) override;
-  void forget_parent() noexcept override;
+  void reset_after_fork() noexcept override;
   [[nodiscard]] const RoutedLock& routed_lock() const noexcept override {
     return joint_acquire_.lock();
   }
@@ -57,7 +57,7 @@ class SingleAcquire final : public KeyAcquire {
   /// Makes one attempt, with the lock that another thread has handed over, if any.
   Step attempt(HandedOverLock* given);
   Step try_acquire(HandedOverLock* given);
-  Step act_on(JointAcquire::Result&& result);
+  Step handle_result(JointAcquire::Result&& result);
 
   /// Returns whether the acquire may wait in the local queue. It may not if other threads or
   /// processes share its owner, because it may then re-enter a lock that waiters ahead of it can't
@@ -68,7 +68,7 @@ class SingleAcquire final : public KeyAcquire {
   [[nodiscard]] Contender::Queueing queueing() const;
   Step back_off(const Contention& contention);
   Step pause_for(Clock::duration time);
-  Step wait_for_guard(const Contender::Guarded& guarded);
+  Step wait_for_guard(const Contender::BlockedByGuard& guarded);
   [[nodiscard]] bool is_too_late_for_loop() const;
 
   /// Acts on the error by LockOptions::on_unavailable, or throws it again. Must be called while the

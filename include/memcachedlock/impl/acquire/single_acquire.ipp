@@ -2,8 +2,8 @@
 // Contender (entry/contender.hpp).
 //
 // The driver calls advance() again and again, and sleeps until the time that it returns. A free key
-// takes one such step: run_step(), attempt() and try_acquire() lead to act_on(), which makes the
-// lease.
+// takes one such step: run_step(), attempt() and try_acquire() lead to handle_result(), which makes
+// the lease.
 //
 // If the key is held, the thread joins the local queue of its process. The first thread there
 // leads: it joins the record's queue, and polls. A thread behind it asks memcached only once, after
@@ -187,12 +187,12 @@ SingleAcquire::Step SingleAcquire::try_acquire(HandedOverLock* given) {
         joint_acquire_.try_acquire(given != nullptr ? Contender::Queueing{} : usual, given);
     if (!waiter_) stats.end_request();  // after an error, the note expires in 1 s
 
-    const Step step = act_on(std::move(result));
+    const Step step = handle_result(std::move(result));
     if (step != Step::retry_now) return step;
   }
 }
 
-SingleAcquire::Step SingleAcquire::act_on(JointAcquire::Result&& result) {
+SingleAcquire::Step SingleAcquire::handle_result(JointAcquire::Result&& result) {
   if (auto* const acquired = std::get_if<JointAcquire::Acquired>(&result)) {
     succeed(make_lease(std::move(acquired->first), std::move(acquired->second)));
     report_recovery(routed_lock());
@@ -201,9 +201,9 @@ SingleAcquire::Step SingleAcquire::act_on(JointAcquire::Result&& result) {
   if (const auto* const contended = std::get_if<Contender::Contended>(&result))
     return back_off(contended->contention);
 
-  if (const auto* const guarded = std::get_if<Contender::Guarded>(&result))
+  if (const auto* const guarded = std::get_if<Contender::BlockedByGuard>(&result))
     return wait_for_guard(*guarded);
-  if (const auto* const later = std::get_if<Contender::PauseFirst>(&result)) {
+  if (const auto* const later = std::get_if<Contender::CompactionDelay>(&result)) {
     const bool has_time = later->until < wait().deadline.value_or(Clock::time_point::max());
     return has_time ? pause_for(later->until - Clock::now()) : Step::retry_now;
   }
@@ -221,7 +221,7 @@ SingleAcquire::Step SingleAcquire::act_on(JointAcquire::Result&& result) {
 // Waiting
 
 bool SingleAcquire::uses_local_queue() const {
-  return wait().mode != WaitMode::no_wait && !spec().has_common_owner() &&
+  return wait().mode != WaitMode::no_wait && !spec().has_shared_owner() &&
          entry_ == QueueEntryIs::for_the_process;
 }
 
@@ -238,7 +238,7 @@ bool SingleAcquire::queues_behind_other_threads() {
 /// A process has one entry in the record's queue, which belongs to the first thread of its local
 /// queue. So a thread that may use the local queue joins that first.
 Contender::Queueing SingleAcquire::queueing() const {
-  const bool speaks_for_itself = waiter_ ? waiter_->leads() : !uses_local_queue();
+  const bool speaks_for_itself = waiter_ ? waiter_->is_at_front() : !uses_local_queue();
   const bool may_queue = wait().mode != WaitMode::no_wait && speaks_for_itself;
   return {.until = may_queue ? wait().deadline.value_or(Clock::time_point::max())
                              : Contender::do_not_queue,
@@ -258,29 +258,29 @@ SingleAcquire::Step SingleAcquire::back_off(const Contention& contention) {
 SingleAcquire::Step SingleAcquire::pause_for(Clock::duration time) {
   poll_at_ = Clock::now() + time;
   if (waiter_) waiter_->poll_after(time);
-  if (waiter_ && !waiter_->leads())
+  if (waiter_ && !waiter_->is_at_front())
     joint_acquire_.give_up_first_home();  // it sleeps until its turn
   return Step::wait;
 }
 
-SingleAcquire::Step SingleAcquire::wait_for_guard(const Contender::Guarded& guarded) {
+SingleAcquire::Step SingleAcquire::wait_for_guard(const Contender::BlockedByGuard& guarded) {
   // The threads behind this one may have another restart guard, so it must not hold them back.
   if (const auto queue_entry = leave_local_queue()) remove_queue_entry(*queue_entry);
 
   // Without an extension, the outer leases of an inner level could end before its wait does. A
   // lease that has given way is still in the table.
-  const bool is_inner = spec().reenters() && ReentryTable::instance().has(spec(), owner_);
+  const bool is_inner = spec().is_reentrant() && ReentryTable::instance().has(spec(), owner_);
   const bool will_wait =
-      guarded.is_restart_pause || !wait().is_over();  // see WaitContext::sit_out()
+      guarded.is_restart_pause || !wait().is_over();  // see WaitContext::wait_for_restart_pause()
   poll_at_ = guarded.until;
-  if (is_inner && will_wait) poll_at_ = std::min(poll_at_, tend_outer_leases(owner_));
+  if (is_inner && will_wait) poll_at_ = std::min(poll_at_, maintain_outer_leases(owner_));
   if (is_inner) wait().has_waited_for_server = true;
   set_guarded_until(poll_at_);
 
   // The short pause after a start does not count as a wait, so even a try_lock() asks again.
   if (guarded.is_restart_pause) {
     has_asked_ = false;
-    return wait().sit_out(guarded.until) ? Step::paused : Step::wait;
+    return wait().wait_for_restart_pause(guarded.until) ? Step::paused : Step::wait;
   }
   if (!spec().is_replica) {  // a majority polls all of its servers
     poll_restarted_server(spec().cluster, server(), guarded.until);
@@ -306,13 +306,14 @@ bool SingleAcquire::is_too_late_for_loop() const {
 
 SingleAcquire::Step SingleAcquire::handle(const Error& error) {
   joint_acquire_.give_up_first_home();
-  if (is_a<SlotsDiffer>(error) || is_a<WouldDeadlock>(error))
+  if (is_instance_of<SlotsDiffer>(error) || is_instance_of<WouldDeadlock>(error))
     notify_given_up(GiveUp::refused, error.what());
-  const bool is_of_server = is_a<Unavailable>(error) || is_a<ServerError>(error);
+  const bool is_of_server =
+      is_instance_of<Unavailable>(error) || is_instance_of<ServerError>(error);
   if (!is_of_server) throw;
 
   // An acquire that waits through an outage reports only the first of its errors.
-  const bool lists_differ = spec().is_wrong_list(error);
+  const bool lists_differ = spec().is_list_mismatch(error);
   Event event;
   event.kind = lists_differ ? EventKind::servers_differ : EventKind::unavailable;
   event.detail = error.what();
@@ -368,14 +369,14 @@ void SingleAcquire::end_as_timed_out() {
 }
 
 SingleAcquire::~SingleAcquire() {
-  (void)notice_fork();
+  (void)detect_fork();
   if (outage_) SingleAcquire::abandon();
   joint_acquire_.give_up_first_home();
   if (const auto queue_entry = leave_local_queue()) remove_queue_entry(*queue_entry);
 }
 
 void SingleAcquire::abandon() noexcept {
-  (void)notice_fork();
+  (void)detect_fork();
   joint_acquire_.give_up_first_home();
   if (const auto queue_entry = leave_local_queue()) {
     schedule_removal(queue_entry->lock, queue_entry->acquisition_id, WasStored::yes);
@@ -383,7 +384,7 @@ void SingleAcquire::abandon() noexcept {
   joint_acquire_.dequeue_async();
 }
 
-void SingleAcquire::forget_parent() noexcept {
+void SingleAcquire::reset_after_fork() noexcept {
   joint_acquire_.forget();
   waiter_.reset();
   is_redirected_ = false;
@@ -405,7 +406,7 @@ std::optional<QueueEntry> SingleAcquire::leave_local_queue() noexcept {
 // The keys of a set, which share their first round trip
 
 Contender* SingleAcquire::contender_to_prefetch() {
-  if (spec().reenters() && ReentryTable::instance().has(spec(), owner_)) return nullptr;
+  if (spec().is_reentrant() && ReentryTable::instance().has(spec(), owner_)) return nullptr;
   // Others share the lock, so the first step joins them by a word. An `add` in advance would fail.
   if (spec().stats.had_room_for(routed_lock().item_hash(), spec().capacity)) return nullptr;
   if (uses_local_queue() && should_join_local_queue(spec(), wait())) return nullptr;
@@ -413,7 +414,7 @@ Contender* SingleAcquire::contender_to_prefetch() {
 }
 
 Contender* SingleAcquire::prefetched_contender() noexcept {
-  (void)notice_fork();
+  (void)detect_fork();
   return joint_acquire_.has_prefetched_response() ? &joint_acquire_.contender() : nullptr;
 }
 

@@ -38,7 +38,7 @@ struct ServerView {
 };
 
 /// Reads the items of all that are not gone, in parallel, so that their timeouts don't add up.
-void read_at_once(std::span<ServerView> servers);
+void read_in_parallel(std::span<ServerView> servers);
 /// Whether both items have the same id, so that the two addresses lead to one server.
 bool is_same_server(const ServerView& one, const ServerView& other);
 /// Whether the list has this server, by this address.

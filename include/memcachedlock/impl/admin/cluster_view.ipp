@@ -25,11 +25,11 @@ void ServerView::read() {
     }
   } catch (const std::exception& failure) {
     error = failure.what();
-    is_unresponsive = is_a<Unavailable>(failure);
+    is_unresponsive = is_instance_of<Unavailable>(failure);
   }
 }
 
-void read_at_once(std::span<ServerView> servers) {
+void read_in_parallel(std::span<ServerView> servers) {
   in_parallel(servers, [](ServerView& one) {
     if (!one.gone) one.read();
   });
@@ -78,7 +78,7 @@ void ClusterView::add(const Routing& list, const std::vector<ServerAddress>& gon
     one.server = server;
     one.gone = std::find(gone.begin(), gone.end(), server->address()) != gone.end();
   }
-  read_at_once(std::span(all_).subspan(known));
+  read_in_parallel(std::span(all_).subspan(known));
 }
 
 StoredServerList ClusterView::with_self(const Routing& list, const ServerView& at) const {

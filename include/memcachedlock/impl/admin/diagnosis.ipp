@@ -26,7 +26,7 @@ using std::chrono::seconds;
 std::uint64_t number(const detail::Statistics& statistics, const char* name) {
   const auto found = statistics.find(name);
   if (found == statistics.end()) return 0;
-  return detail::number_in<std::uint64_t>(found->second).value_or(0);
+  return detail::parse_number<std::uint64_t>(found->second).value_or(0);
 }
 
 std::string text(const detail::Statistics& statistics, const char* name) {
@@ -69,7 +69,7 @@ bool receives_own_datagram(detail::Server& server, const Key& key) {
   constexpr seconds max_wait{1};
   detail::Entry entry;
   entry.acquisition_id = detail::next_acquisition_id();
-  entry.notify_address = server.ask(key.text(), [&](detail::Connection& connection) {
+  entry.notify_address = server.execute(key.text(), [&](detail::Connection& connection) {
     return server.notifier().socket().address(connection.peer());
   });
   detail::ThreadWaker waker;
@@ -136,14 +136,14 @@ Diagnosis diagnose(const MemcachedClient& client, const ServerAddress& address, 
       detail::Cluster& cluster = detail::Cluster::of(client);
       cluster.check(server, metadata, unused);
       detail::check_addresses(cluster.membership_tracker(), server, unused);
-      detail::check_one_server(cluster.membership_tracker(), server, unused);
+      detail::check_not_load_balanced(cluster.membership_tracker(), server, unused);
     } catch (const ServerError& error) {
       result.differs = error.what();
     }
     if (server.notifier().is_on()) result.notified = receives_own_datagram(server, unused);
-    if (const auto tls = detail::tls_for(address, client.options())) {
+    if (const auto tls = detail::tls_options_for(address, client.options())) {
       const auto ends =
-          detail::RawSocket(address, tls, client.options().connect_timeout).certificate_ends();
+          detail::RawSocket(address, tls, client.options().connect_timeout).certificate_expiry();
       result.certificate_end = ends.server;
       result.client_certificate_end = ends.client;
       result.authority_ends = ends.authorities;

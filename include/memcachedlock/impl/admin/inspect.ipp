@@ -34,7 +34,7 @@ using std::chrono::milliseconds;
 int last_number(std::string_view& text) {
   const auto colon = text.rfind(':');
   if (colon == std::string_view::npos) return 0;
-  const int number = detail::number_in<int>(text.substr(colon + 1)).value_or(0);
+  const int number = detail::parse_number<int>(text.substr(colon + 1)).value_or(0);
   text = text.substr(0, colon);
   return number;
 }
@@ -45,8 +45,8 @@ Participant participant(const detail::Entry& entry) {
   std::string_view label = entry.label();
   result.thread = last_number(label);
   result.pid = last_number(label);
-  result.host = detail::visible(label);  // any client can write an entry
-  result.note = detail::note_in(entry.who);
+  result.host = detail::escape_invisible(label);  // any client can write an entry
+  result.note = detail::parse_note(entry.who);
   return result;
 }
 
@@ -54,7 +54,7 @@ Participant participant(const detail::Entry& entry) {
 /// may have the name.
 std::string name_of(const Key& key, std::string_view prefix, const detail::Record& record) {
   for (const detail::Entry& entry : record.entries) {
-    std::string name = detail::name_in(entry.who, prefix, key.item());
+    std::string name = detail::parse_key_name(entry.who, prefix, key.item());
     if (!name.empty()) return name;
   }
   return key.text();
@@ -97,10 +97,10 @@ FencingToken token_of_holder(const detail::Record& record, const detail::Snapsho
 /// Returns nothing if there is no record, or if the lock is free.
 std::optional<LockStatus> status_of(detail::Server& server, const Key& key, std::string_view prefix,
                                     const detail::Snapshot& snapshot) {
-  auto record = detail::record_in(snapshot.lock);
+  auto record = detail::parse_record(snapshot.lock);
   if (!record) return std::nullopt;
   std::erase_if(record->entries, [&](const detail::Entry& entry) {
-    return entry.end != 0 && server.clock().seems_past(entry.end);
+    return entry.end != 0 && server.clock().seems_expired(entry.end);
   });
   if (record->entries.empty()) return std::nullopt;  // released, or expired
 
@@ -110,7 +110,7 @@ std::optional<LockStatus> status_of(detail::Server& server, const Key& key, std:
   status.server = server.name();
   const detail::Entry& first = record->entries.front();
   status.reserved = first.reserved;
-  status.owner = detail::visible(detail::owner_name(first.owner()));
+  status.owner = detail::escape_invisible(detail::owner_name(first.owner()));
   const std::size_t holders = record->holders();
   for (std::size_t at = 0; at < record->entries.size(); ++at) {
     auto& all = at < holders ? status.holders : status.waiters;
@@ -124,7 +124,7 @@ std::optional<LockStatus> status_of(detail::Server& server, const Key& key, std:
   }
 
   status.timeout = first.lease;
-  status.usual_hold = record->hold.usual;
+  status.usual_hold = record->hold.typical;
   status.releases = record->hold.releases;
   if (first.confirmed) {
     const Times times = times_of(first, server);
@@ -168,7 +168,7 @@ std::vector<std::string> remove_holders(detail::Server& server, const Key& key,
                                         const F& is_selected) {
   std::vector<std::string> labels;
   for (int tries = 0; tries < detail::max_tries; ++tries) {
-    const auto record = detail::record_in(server.read_lock(key).lock);
+    const auto record = detail::parse_record(server.read_lock(key).lock);
     if (!record) break;
     const auto found = std::ranges::find_if(record->entries, [&](const detail::Entry& entry) {
       return record->holds(entry.acquisition_id) && is_selected(entry);
@@ -197,8 +197,8 @@ std::optional<Shown> inspect_key(const MemcachedClient& client, const Key& key) 
     cluster.check(server, snapshot.metadata, key);
     if (&server != &cluster.server_of(key) && tries < max_changes) continue;
     auto status = status_of(server, key, client.options().prefix, snapshot);
-    const auto record = detail::record_in(snapshot.lock);
-    if (snapshot.lock && !record) detail::reject_item(key, server, snapshot.lock->value);
+    const auto record = detail::parse_record(snapshot.lock);
+    if (snapshot.lock && !record) detail::raise_unreadable_item(key, server, snapshot.lock->value);
     if (!status) return std::nullopt;
     status->moves_to = second_server_name(cluster, server, key);
     return Shown{*std::move(status), record->entries.front().needs_majority()};
@@ -264,7 +264,7 @@ std::string own_token_prefix() { return std::string(detail::process_random_id())
 
 std::optional<LockStatus> inspect(const MemcachedClient& client, std::string_view text,
                                   std::string_view scope) {
-  const auto keys = detail::keys_meant(client.options().prefix, scope, text);
+  const auto keys = detail::candidate_keys(client.options().prefix, scope, text);
   for (const Key& key : keys) {
     auto status = inspect_replicas(client, key);
     if (!status) continue;
@@ -290,7 +290,7 @@ std::vector<LockStatus> list_locks(const MemcachedClient& client, const ServerAd
     if (key && cluster.server_of(*key).address() == address) keys.push_back(*std::move(key));
   }
   std::vector<LockStatus> locks;
-  detail::for_each_part(keys, detail::Server::max_locks, [&](std::span<const Key> part) {
+  detail::for_each_chunk(keys, detail::Server::max_locks, [&](std::span<const Key> part) {
     detail::Server& server = cluster.server_at(address);
     const auto snapshots = server.read_all(part);
     for (std::size_t at = 0; at < part.size(); ++at) {

@@ -31,7 +31,7 @@ using std::chrono::milliseconds;
             "authentication";
   throw ServerError(
       fmt::format("{} cannot list its keys: \"{}\"; {}. You can still inspect individual keys",
-                  server, visible(response.substr(0, 80)), advice),
+                  server, escape_invisible(response.substr(0, 80)), advice),
       {}, server);
 }
 
@@ -57,17 +57,17 @@ bool receive(RawSocket& socket, std::string& bytes, Clock::time_point deadline) 
 KeyDump dump(std::string_view which, const ServerAddress& server, const ClientOptions& options,
              std::string_view prefix, Clock::time_point end) {
   const auto deadline = [&] { return std::min(Clock::now() + options.operation_timeout, end); };
-  RawSocket socket(server, tls_for(server, options), options.connect_timeout);
+  RawSocket socket(server, tls_options_for(server, options), options.connect_timeout);
   socket.send(fmt::format("lru_crawler metadump {}\r\n", which), deadline());
   KeyDump response(prefix);
   for (bool responded = false; response.state() == KeyDump::State::reading; responded = true) {
     std::string bytes;
     if (receive(socket, bytes, deadline())) {
-      if (!responded && bytes.starts_with(at_connection_limit))
-        throw Failure(Failure::Kind::disconnected, connection_limit_text);
+      if (!responded && bytes.starts_with(connection_limit_response))
+        throw Failure(Failure::Kind::disconnected, connection_limit_message);
       response.read(bytes);
     } else if (responded) {
-      throw Failure(Failure::Kind::disconnected, closed_text);
+      throw Failure(Failure::Kind::disconnected, connection_closed_message);
     } else {
       refuse(server.to_string(), "(the connection was closed)");
     }

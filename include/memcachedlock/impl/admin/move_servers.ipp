@@ -53,7 +53,7 @@ class Move {
     detail::ClusterView cluster_view(membership_tracker_, {&membership_tracker_.configured(), &to_},
                                      options_.gone);
     const MoveState state =
-        detail::examine_move(membership_tracker_, cluster_view, to_, options_.gone);
+        detail::inspect_move(membership_tracker_, cluster_view, to_, options_.gone);
     detail::MoveSteps steps(cluster_view, state, to_, options_.stop);
     const milliseconds restart_window = membership_tracker_.options().restart_window;
     from_ = state.from;
@@ -67,9 +67,9 @@ class Move {
           return {};
         }
         report(MoveProgress::Step::begin);
-        give_first_list(cluster_view, to_, membership_tracker_.options());
+        write_initial_list(cluster_view, to_, membership_tracker_.options());
         return Moved::moved;
-      case MoveState::Next::go_back:
+      case MoveState::Next::revert:
         // The server that has lost its memory may have been the only one where the other list was
         // in force alone. Then locks may be held by that list alone.
         if (state.has_lost_memory && !std::exchange(has_waited_to_go_back_, true)) {
@@ -77,7 +77,7 @@ class Move {
           return {};
         }
         report(MoveProgress::Step::begin);
-        if (!steps.go_back()) return {};
+        if (!steps.revert()) return {};
         return Moved::moved;
       case MoveState::Next::begin:
         report(MoveProgress::Step::begin);

@@ -19,7 +19,7 @@ struct MoveState {
     first_list,  ///< no server has a confirmed list, so the new one becomes the first
     begin,       ///< the old list, or both, are in force somewhere
     finish,      ///< the new list alone is in force somewhere, and the old one nowhere
-    go_back,     ///< a move from the new list to another has begun, and has ended nowhere
+    revert,      ///< a move from the new list to another has begun, and has ended nowhere
     nothing      ///< the new list is in force everywhere
   };
   Next next = Next::nothing;
@@ -33,7 +33,7 @@ struct MoveState {
 /// Returns the state of the move to `to`. Changes no server item. Throws ServerError with all
 /// problems of the servers at once. If the only problem is that some do not answer, throws
 /// Unavailable.
-MoveState examine_move(MembershipTracker& membership_tracker, const ClusterView& cluster_view,
+MoveState inspect_move(MembershipTracker& membership_tracker, const ClusterView& cluster_view,
                        const Routing& to, const std::vector<ServerAddress>& gone);
 
 }  // namespace memcachedlock::detail

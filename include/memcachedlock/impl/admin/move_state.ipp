@@ -8,10 +8,10 @@
 //   OLD>NEW and NEW      after that write                   finish
 //   NEW, but one is lost at the end                         finish
 //   NEW                  at the end                         nothing
-//   NEW>OTHER            in a move away from NEW            go_back
+//   NEW>OTHER            in a move away from NEW            revert
 //
 // check_all() first refuses servers that can't take part. take_census() sorts the items into these
-// kinds. examine_move() and next_step() choose the row, and move_servers.ipp runs its step.
+// kinds. inspect_move() and next_step() choose the row, and move_servers.ipp runs its step.
 #include "move_state.hpp"
 
 #include <fmt/format.h>
@@ -48,7 +48,7 @@ bool lacks_cas(const ServerView& one) {
   if (one.versioned) return one.versioned->cas.id == 0;
 
   Server& server = *one.server;
-  const Statistics settings = server.ask({}, &Connection::read_settings);
+  const Statistics settings = server.execute({}, &Connection::read_settings);
   if (const auto cas = settings.find("cas_enabled"); cas != settings.end()) {
     return cas->second == "no";
   }
@@ -74,7 +74,7 @@ void check(MembershipTracker& membership_tracker, const ClusterView& cluster_vie
     if (lacks_cas(one)) {
       problems.push_back(fmt::format("{} runs without compare-and-swap (-C)", one.server->name()));
     }
-    check_addresses(membership_tracker, *one.server, no_key());
+    check_addresses(membership_tracker, *one.server, placeholder_key());
   } catch (const Error& error) {
     problems.emplace_back(error.what());
   }
@@ -255,7 +255,7 @@ MoveState::Next next_step(const Census& census, const Routing& to) {
 
 }  // namespace
 
-MoveState examine_move(MembershipTracker& membership_tracker, const ClusterView& cluster_view,
+MoveState inspect_move(MembershipTracker& membership_tracker, const ClusterView& cluster_view,
                        const Routing& to, const std::vector<ServerAddress>& gone) {
   check_all(membership_tracker, cluster_view, to);
 
@@ -266,7 +266,7 @@ MoveState examine_move(MembershipTracker& membership_tracker, const ClusterView&
 
   if (census.any_to_go_back) {
     check_way_back(cluster_view, census);
-    state.next = MoveState::Next::go_back;
+    state.next = MoveState::Next::revert;
     return state;
   }
 

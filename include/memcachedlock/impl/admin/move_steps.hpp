@@ -35,7 +35,7 @@ class MoveSteps {
   bool finish();
   /// Undoes a move that leads from the new list to another one, before any lock is held by the
   /// other list alone.
-  bool go_back();
+  bool revert();
   /// The longest lease that a server of the lists knows of.
   [[nodiscard]] std::chrono::milliseconds longest_lease() const noexcept { return longest_lease_; }
 
@@ -63,6 +63,6 @@ class MoveSteps {
 
 /// Makes the new list the first one, if no server has a confirmed list. Throws Unavailable if
 /// another client writes meanwhile.
-void give_first_list(ClusterView& cluster_view, const Routing& to, const ClientOptions& options);
+void write_initial_list(ClusterView& cluster_view, const Routing& to, const ClientOptions& options);
 
 }  // namespace memcachedlock::detail

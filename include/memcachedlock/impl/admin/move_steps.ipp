@@ -93,7 +93,7 @@ bool MoveSteps::begin() {
 /// lease that still runs. So even an item with both lists must have kept its id.
 bool MoveSteps::is_begun() {
   assert(!begun_.empty());
-  read_at_once(cluster_view_.all());
+  read_in_parallel(cluster_view_.all());
   for (const ServerView& one : cluster_view_.all()) {
     const auto known = begun_.find(one.server);
     if (known == begun_.end()) continue;
@@ -121,7 +121,7 @@ bool MoveSteps::finish() {
   return true;
 }
 
-bool MoveSteps::go_back() {
+bool MoveSteps::revert() {
   const std::vector<ServerView*> all = in_order(&to_);
   for (ServerView* one : all) {
     throw_if_stopped(stop_);
@@ -187,7 +187,7 @@ std::uint64_t MoveSteps::floor_above(const std::vector<ServerView*>& all) const 
       return one->server->clock_reader().read(connection);
     };
     const auto time =
-        one->server->ask({}, read).time + (is_lost ? this_second : clocks_apart).count();
+        one->server->execute({}, read).time + (is_lost ? this_second : clocks_apart).count();
     highest = std::max(highest, ClockReading{.time = time}.incarnation());
   }
   return std::min(highest, ServerMetadata::max_fencing_epoch - 1) + 1;
@@ -297,7 +297,8 @@ ServerMetadata MoveSteps::metadata_of(const ServerView& one, const ClockReading&
   return one.server->restart_tracker().make_metadata(longest_lease_, reading, created_at, floor_);
 }
 
-void give_first_list(ClusterView& cluster_view, const Routing& to, const ClientOptions& options) {
+void write_initial_list(ClusterView& cluster_view, const Routing& to,
+                        const ClientOptions& options) {
   // Servers of other lists get it too, because a client may be about to confirm its first list
   // there.
   for (ServerView& one : cluster_view.all()) {
@@ -320,7 +321,8 @@ void give_first_list(ClusterView& cluster_view, const Routing& to, const ClientO
   // The rest is what a first client does. That returns quietly if another client interferes, so the
   // items are checked.
   MembershipTracker fresh(to.text(), options);
-  bootstrap_metadata(fresh, *fresh.configured().servers().front(), no_key(), milliseconds(1));
+  bootstrap_metadata(fresh, *fresh.configured().servers().front(), placeholder_key(),
+                     milliseconds(1));
   in_parallel_or_throw(fresh.configured().servers(), [&](Server* server) {
     const auto versioned = read_metadata(*server, {}).metadata;
     if (!is_confirmed(versioned) || versioned->parsed->list.text != to.text()) {

@@ -45,11 +45,11 @@ class Callbacks {
 
 /// Ends the process if this is a background thread of the library, and what it called has forked:
 /// the child has this thread alone. `generation` is process_generation() before the call.
-void exit_if_forked_copy(unsigned generation) noexcept;
+void exit_if_forked_child(unsigned generation) noexcept;
 
 /// Calls `callback`, or forwards it if this thread forwards such functions.
 template <class F>
-void call_back(const F& callback) {
+void invoke_callback(const F& callback) {
   if (Callbacks* const there = Callbacks::of_this_thread()) {
     try {
       return there->add(callback);
@@ -58,7 +58,7 @@ void call_back(const F& callback) {
   }
   const unsigned generation = process_generation();
   callback();
-  exit_if_forked_copy(generation);
+  exit_if_forked_child(generation);
 }
 
 }  // namespace memcachedlock::detail

@@ -12,7 +12,7 @@ thread_local Callbacks* forwarded_to = nullptr;
 
 }  // namespace
 
-void exit_if_forked_copy(unsigned generation) noexcept {
+void exit_if_forked_child(unsigned generation) noexcept {
   if (Scheduler::is_background()) Scheduler::exit_if_forked(generation);
 }
 

@@ -70,7 +70,7 @@ class WarningRates {
 std::optional<std::string> line_for(WarningKind kind, std::string_view text, WarningRates& rates) {
   const auto left_out = rates.admit(kind, text);
   if (!left_out) return std::nullopt;
-  std::string line = Error(visible(text)).what();  // has the library's name once, in front
+  std::string line = Error(escape_invisible(text)).what();  // has the library's name once, in front
   if (*left_out > 0)
     line += fmt::format(" ({} similar warning{} suppressed)", *left_out, *left_out == 1 ? "" : "s");
   return line;
@@ -83,7 +83,7 @@ void report_warning(WarningKind kind, std::string_view text) {
   const auto line = line_for(kind, text, rates.get());
   if (!line) return;
 
-  const KeepErrno unchanged;
+  const ErrnoSaver unchanged;
   const NoCancellation meanwhile;
   log_to_standard_error(*line + '\n', std::chrono::milliseconds(0));
 }

@@ -32,7 +32,7 @@ void call(Observer& observer, const Deliver& deliver) noexcept {
     deliver(observer);
   } catch (...) {  // an observer can't make a lock fail
   }
-  exit_if_forked_copy(generation);
+  exit_if_forked_child(generation);
 }
 
 void forward(BufferedEvent notice) {

@@ -25,10 +25,10 @@ Key::Key(std::string_view prefix, std::string_view scope, std::string_view text)
   if (text_ != text) given_ = text;
   item_ = prefix;
   if (!scope.empty()) {
-    item_ += detail::to_word(scope, max_scope);
+    item_ += detail::to_safe_token(scope, max_scope);
     item_ += separator;
   }
-  item_ += detail::to_word(text, max_item - item_.size());
+  item_ += detail::to_safe_token(text, max_item - item_.size());
 }
 
 Key Key::copy(std::string_view prefix, int number) const {
@@ -39,7 +39,7 @@ Key Key::copy(std::string_view prefix, int number) const {
   copy.item_ = fmt::format("{}{}{}{}", prefix, separator, number, separator);
   const std::string_view name = std::string_view(item_).substr(prefix.size());
   const bool has_room = copy.item_.size() + name.size() <= max_item;
-  copy.item_ += has_room ? std::string(name) : detail::to_word(name, 0);
+  copy.item_ += has_room ? std::string(name) : detail::to_safe_token(name, 0);
   return copy;
 }
 

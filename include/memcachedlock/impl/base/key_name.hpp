@@ -17,12 +17,12 @@ namespace memcachedlock::detail {
 
 /// Returns the name in the suffix of `who`, which is Entry::who. Empty if there is none, if the
 /// name does not belong to `item`, or if it has characters that people can't see or type.
-[[nodiscard]] std::string name_in(std::string_view who, std::string_view prefix,
-                                  std::string_view item);
+[[nodiscard]] std::string parse_key_name(std::string_view who, std::string_view prefix,
+                                         std::string_view item);
 
 /// The locks that `text` may mean, the likeliest first. `text` is a key, or a name as list_locks()
 /// shows it: `scope^key`, or with a digest in place of either. Throws InvalidKey.
-[[nodiscard]] std::vector<Key> keys_meant(std::string_view prefix, std::string_view scope,
-                                          std::string_view text);
+[[nodiscard]] std::vector<Key> candidate_keys(std::string_view prefix, std::string_view scope,
+                                              std::string_view text);
 
 }  // namespace memcachedlock::detail

@@ -41,17 +41,17 @@ std::string name_suffix(std::string_view scope, const Key& key) {
   return suffix.size() <= longest ? suffix : std::string();
 }
 
-std::string name_in(std::string_view who, std::string_view prefix, std::string_view item) {
+std::string parse_key_name(std::string_view who, std::string_view prefix, std::string_view item) {
   const std::string_view suffix = without_note(who).substr(suffix_position(who));
   if (suffix.empty()) return {};
   std::string name = percent_decoded(suffix.substr(1));
-  if (name.empty() || visible(name) != name) return {};
+  if (name.empty() || escape_invisible(name) != name) return {};
   const auto key = key_named(prefix, name);
   return key && key->item() == item ? std::move(name) : std::string();
 }
 
-std::vector<Key> keys_meant(std::string_view prefix, std::string_view scope,
-                            std::string_view text) {
+std::vector<Key> candidate_keys(std::string_view prefix, std::string_view scope,
+                                std::string_view text) {
   std::vector<Key> all{Key(prefix, scope, text)};
   const auto add = [&](std::optional<Key> key) {
     if (key && key->item() != all.front().item()) all.push_back(*std::move(key));

@@ -17,12 +17,12 @@ namespace {
 
 /// The text as the value of a field: in quotation marks, with `\"`, `\\` and `\xHH` as escapes.
 std::string in_quotes(std::string_view raw) {
-  const std::string text = detail::visible(raw);
+  const std::string text = detail::escape_invisible(raw);
   std::string value = "\"";
   for (std::string_view rest = text; !rest.empty(); rest.remove_prefix(1)) {
     // Keys and the texts of errors come with their `\xHH`.
     const bool is_byte = rest.starts_with("\\x") && rest.size() >= 4 &&
-                         detail::number_in<unsigned char, 16>(rest.substr(2, 2));
+                         detail::parse_number<unsigned char, 16>(rest.substr(2, 2));
     if (rest.front() == '"' || (rest.front() == '\\' && !is_byte)) value += '\\';
     value += rest.front();
   }
@@ -37,7 +37,8 @@ std::string word_or_in_quotes(std::string_view text) {
 
 /// The name of `value`. `names` are in the order of the enumerators.
 template <class Enum, std::size_t count>
-std::string_view name_in(const std::array<std::string_view, count>& names, Enum value) noexcept {
+std::string_view parse_key_name(const std::array<std::string_view, count>& names,
+                                Enum value) noexcept {
   const auto at = static_cast<std::size_t>(value);
   return at < count ? names[at] : "unknown";
 }
@@ -49,19 +50,19 @@ std::string_view to_string(EventKind kind) noexcept {
       {"acquired", "contended", "given_up", "released", "extended", "lost", "reserved", "conflict",
        "retried", "unavailable", "misused", "proceeded_unlocked", "restart_seen", "servers_differ",
        "servers_moved", "leading", "stepped_down", "warning"});
-  return name_in(names, kind);
+  return parse_key_name(names, kind);
 }
 
 std::string_view to_string(GiveUp reason) noexcept {
   constexpr auto names =
       std::to_array<std::string_view>({"none", "timed_out", "cancelled", "unavailable", "lost",
                                        "entered", "refused", "overloaded"});
-  return name_in(names, reason);
+  return parse_key_name(names, reason);
 }
 
 std::string_view to_string(GrantKind kind) noexcept {
   constexpr auto names = std::to_array<std::string_view>({"told", "found", "late"});
-  return name_in(names, kind);
+  return parse_key_name(names, kind);
 }
 
 std::string_view to_string(WarningKind kind) noexcept {
@@ -70,12 +71,12 @@ std::string_view to_string(WarningKind kind) noexcept {
        "restart_guard", "ignored_option", "nested_wait", "long_lease", "wrong_result", "early_end",
        "deadlock", "slow_holder", "conflict_under_lock", "no_retry", "overloaded", "long_queue",
        "locks_back"});
-  return name_in(names, kind);
+  return parse_key_name(names, kind);
 }
 
 std::string_view to_string(LockType type) noexcept {
   constexpr auto names = std::to_array<std::string_view>({"lock", "rlock", "zlock"});
-  return name_in(names, type);
+  return parse_key_name(names, type);
 }
 
 Observer::~Observer() = default;
@@ -109,7 +110,7 @@ void WarningObserver::on_warning(WarningKind kind, std::string_view text) {
 LogObserver::LogObserver() = default;
 LogObserver::LogObserver(std::function<void(std::string_view)> sink) : sink_(std::move(sink)) {}
 LogObserver::~LogObserver() {
-  if (!sink_) detail::report_unwritten();
+  if (!sink_) detail::report_dropped_lines();
 }
 
 void LogObserver::on_event(const Event& event) {

@@ -43,6 +43,6 @@ std::string_view to_string(Mode mode) noexcept {
   return mode == Mode::shared ? "shared" : "exclusive";
 }
 
-std::string OwnerId::word() const { return detail::owner_word(name_); }
+std::string OwnerId::word() const { return detail::encode_owner(name_); }
 
 }  // namespace memcachedlock

@@ -12,11 +12,11 @@ namespace memcachedlock::detail {
 
 /// The word by which a record names an owner: `-`, or `n:` and the name.
 /// In an entry, the first `@` ends the owner. So each `@` of a name is written as `^`, which no
-/// result of to_word() has.
-inline std::string owner_word(std::string_view name) {
+/// result of to_safe_token() has.
+inline std::string encode_owner(std::string_view name) {
   constexpr std::size_t longest = 64;
   if (name.empty()) return "-";
-  std::string word = "n:" + to_word(name, longest);
+  std::string word = "n:" + to_safe_token(name, longest);
   std::ranges::replace(word, '@', '^');
   return word;
 }
@@ -45,7 +45,7 @@ inline void append_note(std::string& who, std::string_view note) {
   who += percent_encoded(note);
 }
 
-inline std::string note_in(std::string_view who) {
+inline std::string parse_note(std::string_view who) {
   return percent_decoded(who.substr(std::min(without_note(who).size() + 1, who.size())));
 }
 

@@ -78,7 +78,7 @@ void in_parallel_or_throw(Parts& parts, const F& what) {
 /// The calling thread does one part after the other. Those that it has not begun after a
 /// millisecond go to the Scheduler `pool_of(part)`.
 template <class Parts, class PoolOf, class F>
-void with_helpers(const Parts& parts, const PoolOf& pool_of, const F& what) {
+void in_parallel_on_pools(const Parts& parts, const PoolOf& pool_of, const F& what) {
   struct Helper final : Scheduler::Task {
     std::optional<Scheduler::Times> run(std::chrono::milliseconds /*limit*/) override {
       if (!is_begun.exchange(true)) work();
@@ -118,7 +118,7 @@ void with_helpers(const Parts& parts, const PoolOf& pool_of, const F& what) {
 
 /// Calls `f` with a span of the next `most` elements of `all`, until none is left.
 template <class Elements, class F>
-void for_each_part(Elements& all, std::size_t most, const F& f) {
+void for_each_chunk(Elements& all, std::size_t most, const F& f) {
   assert(most > 0);
   for (std::span left(all); !left.empty();) {
     const auto part = left.first(std::min(most, left.size()));

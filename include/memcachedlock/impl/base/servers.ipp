@@ -33,13 +33,13 @@ std::string shown_entry(std::string_view entry) {
   const auto host = behind_scheme(entry);
   const auto bracket = entry.substr(host).starts_with('[') ? entry.find(']') : entry.npos;
   const auto end = entry.find_first_of(":=?#", bracket != entry.npos ? bracket : host);
-  if (end == entry.npos) return detail::shown_setting(entry);
+  if (end == entry.npos) return detail::redacted_setting(entry);
   const std::string_view rest = entry.substr(end + 1);
   const auto is_no_digit = [](char c) { return c < '0' || c > '9'; };
   if (entry[end] == ':' && rest.size() <= longest_port &&
       std::ranges::count_if(rest, is_no_digit) <= 1)
-    return detail::shown_setting(entry);
-  return detail::shown_setting(entry.substr(0, end + 1)) + "...";
+    return detail::redacted_setting(entry);
+  return detail::redacted_setting(entry.substr(0, end + 1)) + "...";
 }
 
 [[noreturn]] void reject(std::string_view entry, std::string_view why) {
@@ -53,7 +53,7 @@ std::vector<std::string_view> split(std::string_view text, std::string_view sepa
   std::vector<std::string_view> parts;
   for (;;) {
     const auto end = text.find_first_of(separators);
-    parts.push_back(detail::bare(text.substr(0, end)));
+    parts.push_back(detail::strip_setting(text.substr(0, end)));
     if (end == std::string_view::npos) return parts;
     text.remove_prefix(end + 1);
   }
@@ -115,7 +115,7 @@ bool is_array(std::string_view list) {
 }
 
 std::uint16_t parse_port(std::string_view entry, std::string_view text) {
-  const auto port = detail::number_in<std::uint16_t>(text.substr(0, text.find_first_of(":=?/")));
+  const auto port = detail::parse_number<std::uint16_t>(text.substr(0, text.find_first_of(":=?/")));
   if (!port || *port == 0) reject(entry, "the port is not a number from 1 to 65535");
   if (text.find_first_not_of("0123456789") != std::string_view::npos) {
     reject(entry, "a weight or an option follows the port, but neither is supported");
@@ -215,7 +215,7 @@ ServerAddress parse_entry(std::string_view entry) {
     reject(entry, "an IPv6 address needs brackets");
   }
   // Other numbers are IPv4 addresses to the resolver, such as 0 and 2130706433.
-  if (detail::number_in<std::uint16_t>(text).value_or(0) != 0) {
+  if (detail::parse_number<std::uint16_t>(text).value_or(0) != 0) {
     reject(entry, "a port or a weight without a host");
   }
   const auto colon = text.find(':');
@@ -237,7 +237,7 @@ std::vector<ServerAddress> parse_servers(std::string_view list) {
     throw InvalidServers(fmt::format("the server list is too long: {} bytes, but the limit is {}",
                                      list.size(), longest_list));
   }
-  list = detail::bare(list);
+  list = detail::strip_setting(list);
   if (is_array(list)) {
     throw InvalidServers("the server list is a JSON or YAML array; remove the brackets");
   }
@@ -262,7 +262,7 @@ std::string detail::list_text(const std::vector<ServerAddress>& servers) {
 std::string servers_from_environment() {
   const char* variable = std::getenv("MEMCACHEDLOCK_SERVERS");
   if (variable == nullptr) return "127.0.0.1:11211";
-  if (detail::bare(variable).empty()) {
+  if (detail::strip_setting(variable).empty()) {
     throw InvalidServers(
         "MEMCACHEDLOCK_SERVERS is set but empty: list the servers, or unset it to use "
         "127.0.0.1:11211");

@@ -13,6 +13,6 @@ void log_to_standard_error(std::string line,
                            std::chrono::milliseconds timeout = std::chrono::milliseconds(100));
 
 /// Reports how many lines were left out. False if that line can't be written either.
-bool report_unwritten() noexcept;
+bool report_dropped_lines() noexcept;
 
 }  // namespace memcachedlock::detail

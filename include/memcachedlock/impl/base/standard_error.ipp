@@ -41,7 +41,7 @@ bool write_line(std::string_view line, std::chrono::milliseconds timeout) noexce
 
 }  // namespace
 
-bool report_unwritten() noexcept {
+bool report_dropped_lines() noexcept {
   std::atomic<unsigned>* const lines = unwritten.find();
   const unsigned count = lines != nullptr ? lines->exchange(0) : 0;
   if (count == 0) return true;
@@ -56,7 +56,7 @@ bool report_unwritten() noexcept {
 void log_to_standard_error(std::string line, std::chrono::milliseconds timeout) {
   constexpr std::string_view cut = "...\n";
   if (line.size() > PIPE_BUF) line.replace(PIPE_BUF - cut.size(), std::string::npos, cut);
-  if (!report_unwritten() || !write_line(line, timeout)) ++unwritten.get();
+  if (!report_dropped_lines() || !write_line(line, timeout)) ++unwritten.get();
 }
 
 }  // namespace memcachedlock::detail

@@ -17,11 +17,11 @@ std::string_view without_bom_and_newlines(std::string_view text);
 
 /// The text without what editors and configuration files put around a value: a byte order mark,
 /// white space, and one pair of quotation marks.
-std::string_view bare(std::string_view text);
+std::string_view strip_setting(std::string_view text);
 
 /// Returns a clause for the error about a setting that has failed, if its value has a comment, or
 /// blanks or quotation marks around it. Otherwise returns "". The clause does not show the value.
-std::string stray_text_in(std::string_view name, std::string_view value);
+std::string stray_text_hint(std::string_view name, std::string_view value);
 
 /// The text with ASCII letters in lower case, whatever the program's locale is.
 std::string lower_case(std::string_view text);
@@ -33,11 +33,11 @@ std::string excerpt(std::string_view text);
 /// PIN.
 bool may_be_private_key(std::string_view text);
 /// The excerpt() of a setting, or "..." if it may_be_private_key().
-std::string shown_setting(std::string_view text);
+std::string redacted_setting(std::string_view text);
 
 /// The text itself if it is printable ASCII without spaces and '^', no longer than `most`, and not
 /// 64 digits 0-9a-f. Otherwise its SHA-256 in hex. Different texts give different words.
-std::string to_word(std::string_view text, std::size_t most);
+std::string to_safe_token(std::string_view text, std::size_t most);
 
 /// Whether the text looks like a SHA-256 in hex.
 bool is_digest(std::string_view text);
@@ -49,7 +49,7 @@ std::string percent_decoded(std::string_view text);
 
 /// The number that the whole text is. Nothing if it is no number, or out of the type's range.
 template <class Number, int base = 10>
-std::optional<Number> number_in(std::string_view text) {
+std::optional<Number> parse_number(std::string_view text) {
   Number number{};
   const char* const end = text.data() + text.size();
   const auto [rest, error] = std::from_chars(text.data(), end, number, base);
@@ -60,7 +60,7 @@ std::optional<Number> number_in(std::string_view text) {
 /// Returns the text that `make` returns, or "out of memory" if it throws. That text needs no
 /// allocation. So the caller can always go on to unlock a mutex or to end a release.
 template <class F>
-std::string text_of(const F& make) noexcept {
+std::string text_or_oom(const F& make) noexcept {
   try {
     return std::string(make());
   } catch (const std::exception&) {

@@ -51,18 +51,18 @@ std::string_view without_bom_and_newlines(std::string_view text) {
   return text.substr(0, text.find_last_not_of("\r\n") + 1);
 }
 
-std::string_view bare(std::string_view text) {
+std::string_view strip_setting(std::string_view text) {
   text = trimmed(without_bom_and_newlines(text));
   const bool is_quoted = (text.starts_with('"') || text.starts_with('\'')) &&
                          text.find(text.front(), 1) == text.size() - 1;
   return is_quoted ? trimmed(text.substr(1, text.size() - 2)) : text;
 }
 
-std::string stray_text_in(std::string_view name, std::string_view value) {
+std::string stray_text_hint(std::string_view name, std::string_view value) {
   value = without_bom_and_newlines(value);
   const bool has_comment = value.find(" #") != value.npos || value.find("\t#") != value.npos;
   const bool has_blanks = trimmed(value) != value;
-  if (!has_comment && bare(value) == value) return {};
+  if (!has_comment && strip_setting(value) == value) return {};
 
   const char* const what = has_comment  ? "a trailing comment (#)"
                            : has_blanks ? "leading or trailing whitespace"
@@ -86,7 +86,7 @@ std::string excerpt(std::string_view text) {
     return (static_cast<unsigned char>(text[end]) & 0xc0U) == 0x80;
   };
   while (end < text.size() && is_continuation() && most - end < longest_character) --end;
-  std::string result = visible(text.substr(0, end));
+  std::string result = escape_invisible(text.substr(0, end));
   if (end < text.size()) result += "...";
   return result;
 }
@@ -108,11 +108,11 @@ bool may_be_private_key(std::string_view text) {
   return text.find("-----BEGIN") != std::string_view::npos || text.starts_with("pkcs11:");
 }
 
-std::string shown_setting(std::string_view text) {
+std::string redacted_setting(std::string_view text) {
   return may_be_private_key(text) ? "..." : excerpt(text);
 }
 
-std::string to_word(std::string_view text, std::size_t most) {
+std::string to_safe_token(std::string_view text, std::size_t most) {
   const auto plain = [](char c) { return c > ' ' && c <= '~' && c != '^'; };
   if (text.size() <= most && !is_digest(text) && std::all_of(text.begin(), text.end(), plain)) {
     return std::string(text);
@@ -145,7 +145,7 @@ std::string percent_decoded(std::string_view text) {
   for (std::size_t at = 0; at < text.size(); ++at) {
     const bool may_stand_for = text[at] == '%' && at + 2 < text.size();
     const auto byte =
-        may_stand_for ? number_in<unsigned char, 16>(text.substr(at + 1, 2)) : std::nullopt;
+        may_stand_for ? parse_number<unsigned char, 16>(text.substr(at + 1, 2)) : std::nullopt;
     if (byte) {
       result += static_cast<char>(*byte);
       at += 2;

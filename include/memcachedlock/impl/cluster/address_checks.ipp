@@ -14,7 +14,7 @@
 #include "../base/failure.hpp"
 #include "../net/probe.hpp"
 #include "../net/resolver.hpp"
-#include "../server/memos.hpp"
+#include "../server/markers.hpp"
 #include "../server/metadata_store.hpp"
 #include "memcachedlock/error.hpp"
 #include "name_watch.hpp"
@@ -22,11 +22,11 @@
 
 namespace memcachedlock::detail {
 
-void check_name(MembershipTracker& membership_tracker, Server& server, const Key& key) {
-  if (!has_name_moved(server)) return;
+void check_hostname(MembershipTracker& membership_tracker, Server& server, const Key& key) {
+  if (!has_hostname_moved(server)) return;
   const std::string before = server.incarnations()->last().address;
   server.disconnect();
-  membership_tracker.raise_differing(
+  membership_tracker.raise_servers_differ(
       server, {},
       fmt::format(
           "{} now points to a different server, which other clients already use; this client has "
@@ -83,7 +83,7 @@ void compare_metadata(const std::vector<std::string>& addresses,
         now.begin(), now.end(), [&](const auto& one) { return one.second != now.front().second; });
     if (other == now.end()) return;
     if (now == before) {
-      membership_tracker.raise_differing(
+      membership_tracker.raise_servers_differ(
           server, {},
           fmt::format("{} points to two servers: {} and {}; use a name that "
                       "points to one server, or an IP address",
@@ -109,8 +109,8 @@ bool are_only_swapped(const std::vector<PeerResponse>& all, const Routing& list)
 /// Makes the item unconfirmed. Returns whether it has been so for longer than any lease.
 bool has_lapsed(Server& server, VersionedMetadata versioned, const Key& key) {
   const std::int64_t time = server.time(key);
-  const std::optional<Memo> memo = last_unconfirmed(server, key.text());
-  const std::chrono::seconds age(memo ? time - static_cast<std::int64_t>(memo->number) : time);
+  const std::optional<MarkerValue> marker = last_unconfirmed(server, key.text());
+  const std::chrono::seconds age(marker ? time - static_cast<std::int64_t>(marker->number) : time);
   if (versioned.parsed->confirmed) {
     // The clients that agree must confirm the item again, so this is not done too often.
     if (age.count() < 0) return false;
@@ -119,9 +119,9 @@ bool has_lapsed(Server& server, VersionedMetadata versioned, const Key& key) {
     const auto written = replace_metadata(server, key.text(), metadata, versioned.cas).metadata;
     if (!written || !written->parsed || *written->parsed != metadata) return false;
     versioned = *written;
-  } else if (memo && memo->subject == versioned.cas.id) {
+  } else if (marker && marker->subject == versioned.cas.id) {
     constexpr std::chrono::milliseconds first_lease{2'000};  // of a waiter that is notified
-    return age >= by_any_clock(std::max(versioned.parsed->max_lease, first_lease));
+    return age >= with_clock_drift(std::max(versioned.parsed->max_lease, first_lease));
   }
   note_unconfirmed(server, key.text(), versioned.cas.id, server.clock().latest_time());
   return false;
@@ -133,9 +133,8 @@ void check_addresses(MembershipTracker& membership_tracker, Server& server, cons
   if (server.address().is_unix_socket()) return;
   std::vector<std::string> addresses;
   try {
-    addresses =
-        resolve_or_recall(server.address().host, membership_tracker.options().connect_timeout)
-            .addresses;
+    addresses = resolve_cached(server.address().host, membership_tracker.options().connect_timeout)
+                    .addresses;
   } catch (const Failure&) {  // it has never been resolved, so the next request says why
   }
   compare_metadata(addresses, membership_tracker, server, key, SharedFailure::Kind::servers_differ);
@@ -155,7 +154,7 @@ void raise_earlier_generation(MembershipTracker& membership_tracker, Server& ser
   using Kind = SharedFailure::Kind;
   const bool has_moved = server.incarnations()->running().size() > 1;
   if (has_moved) server.disconnect(server.incarnations()->last().id);
-  membership_tracker.raise_differing(
+  membership_tracker.raise_servers_differ(
       server, metadata.lists(),
       fmt::format("{} points to two servers alternately: an earlier server has reappeared with its "
                   "old epoch; a name must point to one server",
@@ -163,9 +162,10 @@ void raise_earlier_generation(MembershipTracker& membership_tracker, Server& ser
       key, has_moved ? Kind::replaced : Kind::servers_differ);
 }
 
-void check_one_server(MembershipTracker& membership_tracker, Server& server, const Key& key) {
+void check_not_load_balanced(MembershipTracker& membership_tracker, Server& server,
+                             const Key& key) {
   if (const auto nodes = nodes_of_cluster(server.address(), membership_tracker.options())) {
-    membership_tracker.raise_differing(
+    membership_tracker.raise_servers_differ(
         server, *nodes,
         fmt::format("{} is the configuration endpoint of a managed cluster, which rotates among "
                     "the nodes: give all clients the list of nodes, {}",
@@ -191,12 +191,12 @@ void check_one_server(MembershipTracker& membership_tracker, Server& server, con
     try {
       snapshot = read_metadata(one, key.text());
     } catch (const Error&) {
-      if (server.took_long(Clock::now() - began)) throw;  // so that the limits don't add up
-      continue;                                           // clients can't lock there either
+      if (server.is_slow_failure(Clock::now() - began)) throw;  // so that the limits don't add up
+      continue;                                                 // clients can't lock there either
     }
     if (incarnations.comes_back(snapshot.incarnation) ||
         items.comes_back(id_of(snapshot.metadata))) {
-      membership_tracker.raise_differing(
+      membership_tracker.raise_servers_differ(
           server, {},
           fmt::format("several memcached servers respond at {}, as they would behind a load "
                       "balancer: give all clients the list of individual server addresses",
@@ -206,12 +206,12 @@ void check_one_server(MembershipTracker& membership_tracker, Server& server, con
   }
 }
 
-bool settle_names(MembershipTracker& membership_tracker, const ServersDiffer& error,
-                  const Key& key) {
+bool repair_swapped_names(MembershipTracker& membership_tracker, const ServersDiffer& error,
+                          const Key& key) {
   const Membership& now = membership_tracker.membership();
   if (now.next != nullptr || error.theirs() != error.ours()) return false;
   const std::vector<Server*>& servers = now.list->servers();
-  if (std::ranges::none_of(servers, &Server::has_name)) return false;
+  if (std::ranges::none_of(servers, &Server::uses_hostname)) return false;
   for (Server* const server : servers) server->disconnect();  // our own DNS may have been stale
   std::vector<PeerResponse> all = send_to_all(servers, key);
   if (!are_only_swapped(all, *now.list)) return false;
@@ -231,7 +231,7 @@ bool settle_names(MembershipTracker& membership_tracker, const ServersDiffer& er
     metadata.fencing_epoch = std::min(highest + 2, ServerMetadata::max_fencing_epoch);
     (void)replace_metadata(*one.from, key.text(), metadata, one.metadata->cas);
   }
-  membership_tracker.disagreement().clear();
+  membership_tracker.mismatch_cache().clear();
   return true;
 }
 

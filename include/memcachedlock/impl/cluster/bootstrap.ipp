@@ -24,7 +24,7 @@
 #include <vector>
 
 #include "../base/parallel.hpp"
-#include "../server/memos.hpp"
+#include "../server/markers.hpp"
 #include "../server/metadata_store.hpp"
 #include "address_checks.hpp"
 #include "memcachedlock/error.hpp"
@@ -108,7 +108,7 @@ Survey query_others(MembershipTracker& membership_tracker, Membership asked, con
     // Its list counts only once it is confirmed, because it may be from before a move.
     if (!metadata.confirmed) continue;
     survey.confirmed.push_back(response);
-    learn_with_others(membership_tracker, *response.from, *response.metadata, key);
+    learn_with_peers(membership_tracker, *response.from, *response.metadata, key);
     if (!survey.best || is_further(metadata, *survey.best)) survey.best = response.metadata->parsed;
   }
   return survey;
@@ -183,7 +183,7 @@ Snapshot add_metadata(Server& server, const Key& key, milliseconds lease, millis
   // memo, they wait for any lease in the item. A server without compare-and-swap is left as it was.
   const bool is_ours = id != 0 && id_of(snapshot.metadata) == id;
   if (is_ours && snapshot.metadata->cas.id != 0)
-    note_earlier_lease(server, key.text(), id, earlier, WriteAs::maker);
+    note_earlier_lease(server, key.text(), id, earlier, WriteAs::creator);
   return snapshot;
 }
 
@@ -232,9 +232,10 @@ void begin_list(MembershipTracker& membership_tracker, const Key& key, milliseco
   // Two servers behind one address would each grant the same key.
   const unsigned generation = process_generation();
   constexpr std::size_t most = 8;  // each check opens several connections
-  for_each_part(all, most, [&](const auto part) {
-    in_parallel_or_throw(
-        part, [&](const Read& one) { check_one_server(membership_tracker, *one.server, key); });
+  for_each_chunk(all, most, [&](const auto part) {
+    in_parallel_or_throw(part, [&](const Read& one) {
+      check_not_load_balanced(membership_tracker, *one.server, key);
+    });
   });
   if (generation != process_generation()) return;  // an observer has forked during the checks
 
@@ -286,7 +287,7 @@ void confirm_metadata(MembershipTracker& membership_tracker, Server& here,
                       milliseconds lease) {
   assert(versioned.parsed && !versioned.parsed->confirmed);
   ServerMetadata metadata = *versioned.parsed;
-  check_one_server(membership_tracker, here, key);
+  check_not_load_balanced(membership_tracker, here, key);
 
   // The other servers use a shared number at once, and may restart. So it is stored here first. If
   // their number equals this item's, another client is sharing it, and raising it would undo that
@@ -328,7 +329,7 @@ void bootstrap_metadata(MembershipTracker& membership_tracker, Server& here, con
     return;
   }
 
-  membership_tracker.announce(here);
+  membership_tracker.report_list_change(here);
   if (!snapshot.metadata)
     snapshot = restore_metadata(here, first, snapshot.incarnation, key, lease);
   if (!snapshot.metadata) return;  // the server has restarted again, or is full

@@ -36,7 +36,7 @@ void check_login(const ClientOptions& options) {
       options.sasl_password.find('\0') != std::string::npos) {
     throw InvalidOption("ClientOptions::sasl_user and sasl_password must not contain a NUL byte");
   }
-  if (!options.sasl_user.empty() && !detail::Connection::can_log_in()) {
+  if (!options.sasl_user.empty() && !detail::Connection::supports_sasl()) {
     throw InvalidOption(
         "ClientOptions::sasl_user is set, but libmemcached was built without SASL; use a build "
         "with SASL, such as libmemcached-awesome with -DENABLE_SASL=ON");
@@ -72,10 +72,10 @@ ClientOptions checked(ClientOptions options) {
   check_login(options);
 
   if (options.tls) {
-    options.tls = detail::checked_tls(*std::move(options.tls));
+    options.tls = detail::validated_tls_options(*std::move(options.tls));
     // A datagram has the secret by which its receiver's grants can be forged.
     options.notify =
-        options.notify && (options.tls->notify || detail::notifications_are_asked_for());
+        options.notify && (options.tls->notify || detail::notifications_explicitly_enabled());
   }
   return options;
 }

@@ -84,7 +84,7 @@ class Cluster {
                               const Membership& membership) const {
     return membership_tracker_.precedes(list, at, membership);
   }
-  void announce(const Server& at) { membership_tracker_.announce(at); }
+  void report_list_change(const Server& at) { membership_tracker_.report_list_change(at); }
 
   /// How many MemcachedClients refer to this object. Locks and background work keep it alive too.
   std::atomic<int> client_objects{0};

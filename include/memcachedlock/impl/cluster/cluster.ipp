@@ -16,7 +16,7 @@
 
 #include "../base/event_buffer.hpp"
 #include "../base/text.hpp"
-#include "../server/memos.hpp"
+#include "../server/markers.hpp"
 #include "../server/metadata_store.hpp"
 #include "address_checks.hpp"
 #include "bootstrap.hpp"
@@ -41,7 +41,7 @@ struct Agreement {
 Cluster::Cluster(std::string_view servers, ClientOptions options)
     : options_(std::move(options)),
       membership_tracker_(servers, options_),
-      name_(to_word(membership_tracker_.configured().text(), longest_name)) {}
+      name_(to_safe_token(membership_tracker_.configured().text(), longest_name)) {}
 
 Server& Cluster::server_at(const ServerAddress& address) {
   Server* const found = membership_tracker_.known().find_server(address);
@@ -53,14 +53,15 @@ Server& Cluster::server_at(const ServerAddress& address) {
 }
 
 Admission Cluster::prepare(Server& server, const Key& key, milliseconds lease, RestartGuard guard) {
-  membership_tracker_.disagreement().raise_if_recent(server, key.text());
-  const bool differed = membership_tracker_.disagreement().is_open(server);
-  if (server.restart_tracker().knows_any() && !differed) return decide(server, key, lease, guard);
+  membership_tracker_.mismatch_cache().raise_if_recent(server, key.text());
+  const bool differed = membership_tracker_.mismatch_cache().has_mismatch(server);
+  if (server.restart_tracker().has_seen_metadata() && !differed)
+    return decide(server, key, lease, guard);
 
   // The server is new to this client, or has disagreed. An entry there could disturb its real
   // users, so the item is read first.
   Admission admission = admit(server, key, server.read(key), lease, guard);
-  if (differed) membership_tracker_.disagreement().clear();
+  if (differed) membership_tracker_.mismatch_cache().clear();
   return admission;
 }
 
@@ -74,7 +75,7 @@ Admission Cluster::admit(Server& server, const Key& key, const Snapshot& snapsho
     if (!metadata) metadata = agree_on_metadata(server, key, snapshot, lease);
   } catch (const ServersDiffer& error) {
     // Stale DNS may only have swapped the names of two servers, which a client can mend.
-    if (!settle_names(membership_tracker_, error, key)) throw;
+    if (!repair_swapped_names(membership_tracker_, error, key)) throw;
     metadata = agree_on_metadata(server, key, {}, lease);
   }
 
@@ -111,14 +112,14 @@ std::shared_ptr<const ServerMetadata> Cluster::agree_on_metadata(Server& server,
     // No restart brings an id back. So this address leads to two servers, which would each grant
     // the key (PROTOCOL.md, "One server list").
     auto metadata = latest.metadata->parsed;
-    if (tracker.has_come_back(*metadata, latest.metadata->cas.sent_at))
+    if (tracker.has_reappeared(*metadata, latest.metadata->cas.sent_at))
       raise_earlier_generation(membership_tracker_, server, *metadata, key);
 
     // The client follows a move that the item shows. Any other difference throws, because a key
     // would have two homes (PROTOCOL.md, "Rules of the server list").
     const Membership* const before = &membership();
-    learn_with_others(membership_tracker_, server, *latest.metadata, key);
-    announce(server);
+    learn_with_peers(membership_tracker_, server, *latest.metadata, key);
+    report_list_change(server);
 
     // A move waits only for the leases that the items know, so all servers must record a longer
     // one (PROTOCOL.md, "Rules of a move").
@@ -163,7 +164,7 @@ std::optional<milliseconds> Cluster::observe(Server& server, const Key& key, con
   std::optional<milliseconds> restart;
   const auto update_tracker = [&] {
     const std::int64_t last_flush = tracker.needs_last_flush(metadata)
-                                        ? server.ask(key.text(), &Connection::read_last_flush)
+                                        ? server.execute(key.text(), &Connection::read_last_flush)
                                         : 0;
     restart = tracker.observe(metadata, latest.metadata->cas.id, lease, latest.incarnation,
                               Clock::now(), last_flush);
@@ -198,7 +199,7 @@ void Cluster::report_restart(Server& server, const Key& key, milliseconds guard)
 }
 
 Admission Cluster::decide(Server& server, const Key& key, milliseconds lease, RestartGuard guard) {
-  check_name(membership_tracker_, server, key);
+  check_hostname(membership_tracker_, server, key);
   RestartTracker& tracker = server.restart_tracker();
   Admission admission = tracker.decide(guard, lease, Clock::now());
   if (admission.is_admitted || admission.is_restart_pause) return admission;
@@ -229,11 +230,11 @@ bool Cluster::allows_renewal(Server& server, const std::optional<VersionedMetada
   // A move would not wait for a lease that the item lacks. And an id that has come back shows a
   // second server behind the address, which may have granted the key.
   if (!is_confirmed(versioned) || versioned->parsed->max_lease < lease) return false;
-  if (server.restart_tracker().has_come_back(*versioned->parsed, versioned->cas.sent_at))
+  if (server.restart_tracker().has_reappeared(*versioned->parsed, versioned->cas.sent_at))
     return false;
 
   // A process that only renews must follow a name or a move too.
-  check_name(membership_tracker_, server, key);
+  check_hostname(membership_tracker_, server, key);
   server.restart_tracker().note_seen(*versioned->parsed);
   membership_tracker_.learn(server, *versioned, key);
   return true;
@@ -243,12 +244,12 @@ void Cluster::check(Server& server, const std::optional<VersionedMetadata>& vers
                     const Key& key) {
   if (!versioned) return;
   if (!versioned->parsed) reject_metadata(server, versioned->text, key);
-  if (versioned->parsed->confirmed) learn_with_others(membership_tracker_, server, *versioned, key);
-  announce(server);
+  if (versioned->parsed->confirmed) learn_with_peers(membership_tracker_, server, *versioned, key);
+  report_list_change(server);
 }
 
 bool Cluster::refresh_membership(const Server& unresponsive, const Key& key) {
-  membership_tracker_.disagreement().raise_if_recent(unresponsive, key.text());
+  membership_tracker_.mismatch_cache().raise_if_recent(unresponsive, key.text());
 
   // In an outage each acquire comes here, and only one a second may ask the other servers.
   constexpr std::chrono::seconds between_checks{1};
@@ -256,7 +257,7 @@ bool Cluster::refresh_membership(const Server& unresponsive, const Key& key) {
   auto last = refreshed_at_.load();
   if (last != Clock::time_point::min() && now < last + between_checks) return false;
   if (!refreshed_at_.compare_exchange_strong(last, now)) return false;
-  return find_move(membership_tracker_, unresponsive, key);
+  return detect_list_change(membership_tracker_, unresponsive, key);
 }
 
 }  // namespace memcachedlock::detail

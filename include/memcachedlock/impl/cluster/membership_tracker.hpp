@@ -36,14 +36,14 @@ struct Membership {
 /// The last error about differing server lists, for all keys of a client.
 /// For a second after a ServersDiffer, every key of the client gets the same error without a
 /// request. After a ServerReplaced, only the keys of that server do. Thread safe.
-class Disagreement {
+class ListMismatchCache {
  public:
   /// Keeps the failure, and throws it for this key.
   [[noreturn]] void raise(const SharedFailure& failure, const std::string& key);
   /// Throws the last failure for this key too, if it is less than a second old.
   void raise_if_recent(const Server& at, const std::string& key) const;
   /// Whether there was a failure since the last clear().
-  [[nodiscard]] bool is_open(const Server& at) const;
+  [[nodiscard]] bool has_mismatch(const Server& at) const;
   void clear();
 
  private:
@@ -63,9 +63,9 @@ class MembershipTracker {
   MembershipTracker(std::string_view servers, const ClientOptions& options);
 
   [[nodiscard]] const ClientOptions& options() const noexcept { return options_; }
-  [[nodiscard]] KnownLists& known() noexcept { return known_; }
-  [[nodiscard]] const KnownLists& known() const noexcept { return known_; }
-  [[nodiscard]] Disagreement& disagreement() noexcept { return disagreement_; }
+  [[nodiscard]] RoutingCache& known() noexcept { return known_; }
+  [[nodiscard]] const RoutingCache& known() const noexcept { return known_; }
+  [[nodiscard]] ListMismatchCache& mismatch_cache() noexcept { return mismatch_cache_; }
   /// The list that the client was given; of `OLD>NEW`, the old one.
   [[nodiscard]] const Routing& configured() const noexcept { return *configured_; }
   [[nodiscard]] const Membership& membership() const noexcept {
@@ -84,12 +84,12 @@ class MembershipTracker {
   [[nodiscard]] bool precedes(const StoredServerList& list, const Server& at,
                               const Membership& membership) const;
   /// Reports a move to the observer once it has ended. The caller must not hold a mutex.
-  void announce(const Server& at);
-  /// Throws ServersDiffer now, and for all keys of the client for a second: see Disagreement.
+  void report_list_change(const Server& at);
+  /// Throws ServersDiffer now, and for all keys of the client for a second: see ListMismatchCache.
   /// `theirs` are the server's lists, if they are the reason.
-  [[noreturn]] void raise_differing(const Server& at, const std::string& theirs,
-                                    const std::string& why, const Key& key,
-                                    SharedFailure::Kind kind = SharedFailure::Kind::servers_differ);
+  [[noreturn]] void raise_servers_differ(
+      const Server& at, const std::string& theirs, const std::string& why, const Key& key,
+      SharedFailure::Kind kind = SharedFailure::Kind::servers_differ);
 
  private:
   /// Returns the list that an item means, or null. Searches the lists of the membership, and those
@@ -106,8 +106,8 @@ class MembershipTracker {
   void use(const Membership& next);
 
   const ClientOptions& options_;
-  KnownLists known_;
-  Disagreement disagreement_;
+  RoutingCache known_;
+  ListMismatchCache mismatch_cache_;
   const Routing* configured_ = nullptr;
   const Routing* configured_next_ = nullptr;
   GrowOnlyList<Membership> memberships_;

@@ -29,7 +29,7 @@ bool matches_list(const Routing* ours, const StoredServerList& list, const Serve
 
 MembershipTracker::MembershipTracker(std::string_view servers, const ClientOptions& options)
     : options_(options), known_(options) {
-  servers = bare(servers);  // quotation marks may enclose both lists
+  servers = strip_setting(servers);  // quotation marks may enclose both lists
   const auto arrow = servers.find('>');
   try {
     configured_ = &known_.routing(servers.substr(0, arrow));
@@ -78,7 +78,7 @@ bool MembershipTracker::precedes(const StoredServerList& list, const Server& at,
   return move != nullptr && move->next == membership.list && matches_list(move->list, list, at);
 }
 
-void MembershipTracker::announce(const Server& at) {
+void MembershipTracker::report_list_change(const Server& at) {
   const Membership now = membership();
   if (now.next != nullptr || announced_.load() == now.list) return;
   const Routing* const before = announced_.exchange(now.list);
@@ -88,9 +88,9 @@ void MembershipTracker::announce(const Server& at) {
                   {.kind = EventKind::servers_moved, .server = at.name(), .detail = lists});
 }
 
-void MembershipTracker::raise_differing(const Server& at, const std::string& theirs,
-                                        const std::string& why, const Key& key,
-                                        SharedFailure::Kind kind) {
+void MembershipTracker::raise_servers_differ(const Server& at, const std::string& theirs,
+                                             const std::string& why, const Key& key,
+                                             SharedFailure::Kind kind) {
   const Membership& now = membership();
   SharedFailure failure;
   failure.kind = kind;
@@ -99,7 +99,7 @@ void MembershipTracker::raise_differing(const Server& at, const std::string& the
   failure.ours =
       now.next != nullptr ? now.list->text() + " > " + now.next->text() : now.list->text();
   failure.theirs = theirs;
-  disagreement_.raise(failure, key.text());
+  mismatch_cache_.raise(failure, key.text());
 }
 
 const Routing* MembershipTracker::find_matching(const StoredServerList& list,
@@ -120,11 +120,12 @@ void MembershipTracker::check_self_entry(const Server& at, const StoredServerLis
           ? fmt::format("{} points to a server that is not in the list \"{}\"", at.name(),
                         list.text)
           : fmt::format("{} points to the server that other clients call {}", at.name(), list.self);
-  raise_differing(at, list.text,
-                  why +
-                      ": a name must point to the same server for all clients; correct the server "
-                      "list or the DNS entry",
-                  key);
+  raise_servers_differ(
+      at, list.text,
+      why +
+          ": a name must point to the same server for all clients; correct the server "
+          "list or the DNS entry",
+      key);
 }
 
 void MembershipTracker::check_self_entries(const Server& at, const ServerMetadata& metadata,
@@ -149,7 +150,7 @@ Membership MembershipTracker::membership_after(Server& at, const VersionedMetada
   if (was_never_lost) return {&routing_of(metadata.list, at, key), nullptr};
   if (matches_list(configured_next_, metadata.list, at)) return {configured_next_, nullptr};
   if (is_moved_marker(metadata)) {
-    raise_differing(
+    raise_servers_differ(
         at, metadata.list.text,
         fmt::format("{} points to a new server, which grants no locks while running clients still "
                     "lock at {}, and for 10 s afterward: if the old server has stopped, wait; "
@@ -157,7 +158,7 @@ Membership MembershipTracker::membership_after(Server& at, const VersionedMetada
                     at.name(), metadata.list.text),
         key, SharedFailure::Kind::replaced);
   }
-  raise_differing(
+  raise_servers_differ(
       at, metadata.list.text,
       fmt::format("this client uses the server list \"{0}\", but {1} is used with \"{2}\", so two "
                   "clients could hold the same lock: configure this client with \"{2}\", for "
@@ -174,7 +175,7 @@ Membership MembershipTracker::membership_in_move(const Server& at, const ServerM
   const Routing* list = find_matching(metadata.list, at);
   const Routing* const next = find_matching(*metadata.next, at);
   if (list == nullptr && next == nullptr && !was_never_lost) {
-    raise_differing(
+    raise_servers_differ(
         at, metadata.lists(),
         fmt::format("this client uses the server list \"{}\", but {} is moving from \"{}\" to "
                     "\"{}\": configure the client with one of these two lists",
@@ -193,7 +194,7 @@ void MembershipTracker::check_login(const Membership& next, const Server& at, co
   if (options_.sasl_user.empty()) return;
   for (const Routing* list : {next.list, next.next}) {
     if (list == nullptr || list == configured_ || list == configured_next_) continue;
-    raise_differing(
+    raise_servers_differ(
         at, list->text(),
         fmt::format("{} is now used with \"{}\", but a client with credentials connects only to "
                     "its configured servers: configure it with the list \"{}>{}\"",
@@ -202,7 +203,7 @@ void MembershipTracker::check_login(const Membership& next, const Server& at, co
   }
 }
 
-void Disagreement::raise(const SharedFailure& failure, const std::string& key) {
+void ListMismatchCache::raise(const SharedFailure& failure, const std::string& key) {
   {
     auto shared = std::make_shared<const SharedFailure>(failure);
     const MutexLock lock(atfork_mutex);
@@ -212,7 +213,7 @@ void Disagreement::raise(const SharedFailure& failure, const std::string& key) {
   failure.raise(key);
 }
 
-void Disagreement::raise_if_recent(const Server& at, const std::string& key) const {
+void ListMismatchCache::raise_if_recent(const Server& at, const std::string& key) const {
   std::shared_ptr<const SharedFailure> recent;
   {
     const MutexLock lock(atfork_mutex);
@@ -222,17 +223,17 @@ void Disagreement::raise_if_recent(const Server& at, const std::string& key) con
   recent->raise(key);
 }
 
-bool Disagreement::is_open(const Server& at) const {
+bool ListMismatchCache::has_mismatch(const Server& at) const {
   const MutexLock lock(atfork_mutex);
   return concerns(at);
 }
 
-bool Disagreement::concerns(const Server& at) const {
+bool ListMismatchCache::concerns(const Server& at) const {
   if (failure_ == nullptr) return false;
   return failure_->kind != SharedFailure::Kind::replaced || failure_->server == at.name();
 }
 
-void Disagreement::clear() {
+void ListMismatchCache::clear() {
   std::shared_ptr<const SharedFailure> none;
   const MutexLock lock(atfork_mutex);
   failure_.swap(none);

@@ -13,7 +13,7 @@ namespace memcachedlock::detail {
 /// connections to the old one, and new clients go to the other. So a client that runs looks the
 /// name up in the background, once a second at most. If the other server is unused, the client
 /// leaves a marker there for 10 s, which keeps new clients from locking.
-bool has_name_moved(Server& server);
+bool has_hostname_moved(Server& server);
 
 /// Returns the options for a Server that stands for one address of `server`.
 ClientOptions options_for_addresses(const Server& server);
@@ -22,7 +22,8 @@ ClientOptions options_for_addresses(const Server& server);
 /// to a new server while the old one still grants locks to other clients.
 void check_incarnations_async(Server& server) noexcept;
 
-/// Whether an item is the marker of has_name_moved(). Its list is the address of the old server.
+/// Whether an item is the marker of has_hostname_moved(). Its list is the address of the old
+/// server.
 bool is_moved_marker(const ServerMetadata& metadata);
 
 }  // namespace memcachedlock::detail

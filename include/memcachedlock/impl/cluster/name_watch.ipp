@@ -56,7 +56,7 @@ class NameCheck final : public Scheduler::Task {
 
  private:
   void check(milliseconds limit) {
-    const std::vector<std::string> addresses = resolve_or_recall(server_.host, limit).addresses;
+    const std::vector<std::string> addresses = resolve_cached(server_.host, limit).addresses;
     if (std::find(addresses.begin(), addresses.end(), in_use_.host) != addresses.end()) return;
     Server other({addresses.front(), server_.port}, options_);
     const auto there = read_metadata(other, {}, limit).metadata;
@@ -97,7 +97,7 @@ class IncarnationCheck final : public Scheduler::Task {
   /// The latest start comes first, because its address may soon stop answering at all.
   std::optional<Scheduler::Times> run(milliseconds /*limit*/) override {
     const SeenIncarnations::Incarnations all = incarnations_->running();
-    for (auto incarnation = all.rbegin(); incarnation != all.rend() && !Scheduler::is_ending();
+    for (auto incarnation = all.rbegin(); incarnation != all.rend() && !Scheduler::is_stopping();
          ++incarnation) {
       if (has_ended(*incarnation)) incarnations_->note_end(*incarnation);
     }
@@ -111,7 +111,7 @@ class IncarnationCheck final : public Scheduler::Task {
     Server server(address, options_);
     return read_metadata(server, {}).incarnation != incarnation.id;
   } catch (const Failure& failure) {
-    return failure.kind == Failure::Kind::absent;
+    return failure.kind == Failure::Kind::not_listening;
   } catch (const Error&) {
     return false;
   }
@@ -126,7 +126,7 @@ class IncarnationCheck final : public Scheduler::Task {
 ClientOptions options_for_addresses(const Server& server) {
   ClientOptions options = server.options();
   options.observer = nullptr;
-  options.tls = tls_for(server.address(), options);
+  options.tls = tls_options_for(server.address(), options);
   return options;
 }
 
@@ -137,7 +137,7 @@ void check_incarnations_async(Server& server) noexcept try {
   auto& slot = server.state<PerProcess<std::shared_ptr<IncarnationCheck>>>();
   const auto* task = slot.find();
   if (task == nullptr) task = &slot.get(std::make_shared<IncarnationCheck>(server));
-  (void)server.checking().schedule(*task, Scheduler::Times::unhurried(now));
+  (void)server.check_scheduler().schedule(*task, Scheduler::Times::low_priority(now));
 } catch (const std::exception&) {  // no thread or no memory: the next call tries again
 }
 
@@ -145,8 +145,8 @@ bool is_moved_marker(const ServerMetadata& metadata) {
   return metadata.fencing_epoch == marker_fencing_epoch && metadata.list.self.empty();
 }
 
-bool has_name_moved(Server& server) {
-  if (!server.has_name()) return false;
+bool has_hostname_moved(Server& server) {
+  if (!server.uses_hostname()) return false;
   NameState& state = *server.state<NameOfServer>().state;
   if (state.leads_to_used_server.exchange(false)) return true;
   const auto now = Clock::now();
@@ -155,10 +155,10 @@ bool has_name_moved(Server& server) {
   const bool is_first = last == Clock::time_point::min();
   if (!is_first && now < last + between_checks) return false;
   if (!state.looked_up.compare_exchange_strong(last, now) || is_first) return false;
-  if (!server.restart_tracker().knows_any()) return false;
+  if (!server.restart_tracker().has_seen_metadata()) return false;
   try {
-    (void)server.checking().schedule(std::make_shared<NameCheck>(server),
-                                     {now, now + between_checks});
+    (void)server.check_scheduler().schedule(std::make_shared<NameCheck>(server),
+                                            {now, now + between_checks});
   } catch (const std::exception&) {  // no thread or no memory: the next call tries again
   }
   return false;

@@ -28,11 +28,12 @@ std::vector<PeerResponse> send_to_all(const std::vector<Server*>& servers, const
 
 /// Calls MembershipTracker::learn(). If the lists differ, first checks at the servers that the
 /// client has used whether a move explains the item.
-void learn_with_others(MembershipTracker& membership_tracker, Server& at,
-                       const VersionedMetadata& versioned, const Key& key);
+void learn_with_peers(MembershipTracker& membership_tracker, Server& at,
+                      const VersionedMetadata& versioned, const Key& key);
 /// Asks the other servers whether the lists have changed, because the server `unresponsive` did not
 /// answer. Returns whether they have. Throws ServersDiffer.
-bool find_move(MembershipTracker& membership_tracker, const Server& unresponsive, const Key& key);
+bool detect_list_change(MembershipTracker& membership_tracker, const Server& unresponsive,
+                        const Key& key);
 
 /// Raises ServerMetadata::max_lease to `lease` at all servers of the lists. Any of them may be its
 /// source later, when another server's item is made anew or the list is moved. The server `here`

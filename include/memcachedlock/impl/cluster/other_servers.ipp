@@ -25,7 +25,7 @@ void read_peer_metadata(PeerResponse& response, const Key& key) {
     response.error = error.what();
     // Only a slow failure makes callers avoid the server. A server that refuses at once costs no
     // time, and may soon be back.
-    if (server.took_long(Clock::now() - began)) {
+    if (server.is_slow_failure(Clock::now() - began)) {
       server.breaker().open(CircuitBreaker::State::silent, error, Clock::now(), avoided_for);
     }
   } catch (const std::exception& error) {
@@ -75,8 +75,8 @@ std::vector<PeerResponse> send_to_all(const std::vector<Server*>& servers, const
   return all;
 }
 
-void learn_with_others(MembershipTracker& membership_tracker, Server& at,
-                       const VersionedMetadata& versioned, const Key& key) {
+void learn_with_peers(MembershipTracker& membership_tracker, Server& at,
+                      const VersionedMetadata& versioned, const Key& key) {
   try {
     membership_tracker.learn(at, versioned, key);
     return;
@@ -84,7 +84,7 @@ void learn_with_others(MembershipTracker& membership_tracker, Server& at,
     const Membership before = membership_tracker.membership();
     std::vector<Server*> others = other_servers(before, &at);
     std::erase_if(others, [](Server* other) {
-      return !other->restart_tracker().knows_any() || other->breaker().is_silent();
+      return !other->restart_tracker().has_seen_metadata() || other->breaker().is_silent();
     });
     for (const PeerResponse& response : send_to_all(others, key)) {
       if (!is_confirmed(response.metadata)) continue;
@@ -98,15 +98,16 @@ void learn_with_others(MembershipTracker& membership_tracker, Server& at,
   membership_tracker.learn(at, versioned, key);
 }
 
-bool find_move(MembershipTracker& membership_tracker, const Server& unresponsive, const Key& key) {
+bool detect_list_change(MembershipTracker& membership_tracker, const Server& unresponsive,
+                        const Key& key) {
   const Membership before = membership_tracker.membership();
   std::vector<Server*> others = other_servers(before, &unresponsive);
   std::erase_if(others, [](Server* other) { return other->breaker().is_silent(); });
   for (const PeerResponse& response : send_to_all(others, key)) {
     if (!is_confirmed(response.metadata)) continue;
     try {
-      learn_with_others(membership_tracker, *response.from, *response.metadata, key);
-      membership_tracker.announce(*response.from);
+      learn_with_peers(membership_tracker, *response.from, *response.metadata, key);
+      membership_tracker.report_list_change(*response.from);
       if (membership_tracker.membership() != before) return true;
     } catch (const ServersDiffer&) {
       throw;

@@ -39,10 +39,10 @@ class Routing {
 
 /// Each address has one Server and each list one Routing, which stay until this object is
 /// destroyed. Thread safe. Makes no requests.
-class KnownLists {
+class RoutingCache {
  public:
   /// `options` must outlive this object.
-  explicit KnownLists(const ClientOptions& options) : options_(options) {}
+  explicit RoutingCache(const ClientOptions& options) : options_(options) {}
 
   /// Null if no list that the client has met names the server.
   [[nodiscard]] Server* find_server(const ServerAddress& address) const;

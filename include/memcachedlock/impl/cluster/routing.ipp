@@ -45,11 +45,11 @@ auto has_address(const ServerAddress& address) {
 
 }  // namespace
 
-Server* KnownLists::find_server(const ServerAddress& address) const {
+Server* RoutingCache::find_server(const ServerAddress& address) const {
   return servers_.find(has_address(address));
 }
 
-const Routing& KnownLists::routing(std::string_view list) {
+const Routing& RoutingCache::routing(std::string_view list) {
   std::vector<ServerAddress> addresses = parse_servers(list);
   const std::string text = list_text(addresses);
   if (addresses.size() > ServerMetadata::max_servers) {

@@ -23,7 +23,7 @@ milliseconds poll_interval(const Cluster& cluster, milliseconds lease) {
 }
 
 Scheduler::Times poll_after(milliseconds pause) {
-  return Scheduler::Times::unhurried(Clock::now() + pause);
+  return Scheduler::Times::low_priority(Clock::now() + pause);
 }
 
 Scheduler::Times probe_time(Server& server) {
@@ -41,10 +41,10 @@ void poll_now(Cluster& cluster, Server& server, milliseconds lease, milliseconds
     const auto began = Clock::now();
     const Snapshot snapshot = read_metadata(server, {}, limit);
     server.breaker().note_probe(began, Clock::now());
-    (void)cluster.admit(server, no_key(), snapshot, lease, RestartGuard::off);
+    (void)cluster.admit(server, placeholder_key(), snapshot, lease, RestartGuard::off);
   } catch (const Error& error) {
     const auto kind =
-        is_a<ServersDiffer>(error) ? EventKind::servers_differ : EventKind::unavailable;
+        is_instance_of<ServersDiffer>(error) ? EventKind::servers_differ : EventKind::unavailable;
     notify_observer(cluster.options(),
                     {.kind = kind, .server = server.name(), .detail = error.what()});
   }
@@ -112,9 +112,9 @@ class RecoveryProbe final : public Scheduler::Task {
 
     // Without a client object only callers prolong it, or two probes would keep the cluster alive.
     // An idle client does not repeat a failed handshake or login either.
-    const bool is_costly = breaker.state(Clock::now()) == CircuitBreaker::State::refusing;
+    const bool is_costly_to_retry = breaker.state(Clock::now()) == CircuitBreaker::State::refusing;
     const bool is_in_use = cluster->client_objects > 0 && is_listed(*cluster, server_);
-    const bool goes_on = (is_in_use && !is_costly) || Clock::now() < wanted_until_.load();
+    const bool goes_on = (is_in_use && !is_costly_to_retry) || Clock::now() < wanted_until_.load();
     return goes_on ? std::optional(probe_time(server_)) : std::nullopt;
   }
 
@@ -139,9 +139,9 @@ void schedule_poll(const std::shared_ptr<Cluster>& cluster, Server& server,
   try {
     auto& slot = server.state<Pollers>().regular;
     const auto* poll = slot.find();
-    const bool is_new = poll == nullptr && !server.restart_tracker().knows_any();
+    const bool is_new = poll == nullptr && !server.restart_tracker().has_seen_metadata();
     if (poll == nullptr) poll = &slot.get(std::make_shared<ServerPoll>(cluster, server, lease));
-    server.acquiring().schedule(
+    server.acquire_scheduler().schedule(
         *poll, poll_after(is_new ? milliseconds(0) : poll_interval(*cluster, lease)));
   } catch (const std::exception&) {  // no thread or memory: the next acquire tries again
   }
@@ -165,7 +165,7 @@ void poll_restarted_server(const std::shared_ptr<Cluster>& cluster, Server& serv
     poll->repeat_until(until);
     // The first client makes the item, with several connections. The others need not try that too.
     const milliseconds pause = random_time_below(shortest_poll_interval);
-    server.acquiring().schedule(poll, poll_after(pause));
+    server.acquire_scheduler().schedule(poll, poll_after(pause));
   } catch (const std::exception&) {  // no thread or memory: the next request makes the item
   }
 }
@@ -177,7 +177,7 @@ void ProbingScope::start_probe(Server& server) const noexcept try {
   const auto& probe =
       server.state<Pollers>().while_skipped.get(std::make_shared<RecoveryProbe>(cluster_, server));
   probe->note_caller();
-  server.acquiring().schedule(probe, probe_time(server));
+  server.acquire_scheduler().schedule(probe, probe_time(server));
 } catch (const std::exception&) {  // no thread or memory: callers must ask the server themselves
   server.breaker().close();
 }

@@ -20,7 +20,7 @@
 namespace memcachedlock::detail {
 
 /// Whether a job should be sent as soon as possible, or with the least work.
-enum class Favour { latency, throughput };
+enum class OptimizeFor { latency, throughput };
 
 /// Up to `lanes` threads send at a time. Further threads queue, and the first of them then sends as
 /// many jobs as fit: the sum of their size() is at most `most`. Jobs that favour throughput use a
@@ -33,15 +33,15 @@ class Combiner {
   explicit Combiner(std::size_t lanes) : lanes_(lanes) {}
 
   /// Whether a job would have to queue.
-  [[nodiscard]] bool is_busy(Favour favour) const noexcept {
-    return senders_.load() >= lanes_for(favour);
+  [[nodiscard]] bool is_busy(OptimizeFor optimize_for) const noexcept {
+    return senders_.load() >= lanes_for(optimize_for);
   }
 
   /// Returns true once this or another thread has called its `send` with `job` among a span of
   /// jobs, and throws what that call has thrown. Returns false if no call has begun within `limit`.
   template <class Send>
-  bool run(Job& job, Favour favour, const WaitLimit& limit, const Send& send) {
-    Waiter self(job, favour);
+  bool run(Job& job, OptimizeFor optimize_for, const WaitLimit& limit, const Send& send) {
+    Waiter self(job, optimize_for);
     if (!enter(self) && !wait(self, limit)) return false;
     if (!self.is_sent) lead(self, send);
     if (self.error) std::rethrow_exception(self.error);
@@ -50,20 +50,20 @@ class Combiner {
 
  private:
   struct Waiter {
-    Waiter(Job& its_job, Favour its_favour) : job(its_job), favour(its_favour) {}
+    Waiter(Job& its_job, OptimizeFor its_favour) : job(its_job), optimize_for(its_favour) {}
     Job& job;
-    const Favour favour;
+    const OptimizeFor optimize_for;
     Semaphore woken;
     bool is_sent = false;  // a thread that is woken without this has got a lane
     std::exception_ptr error;
   };
 
-  [[nodiscard]] std::size_t lanes_for(Favour favour) const noexcept {
-    return favour == Favour::latency ? lanes_ : 1 + (lanes_ - 1) / 4;
+  [[nodiscard]] std::size_t lanes_for(OptimizeFor optimize_for) const noexcept {
+    return optimize_for == OptimizeFor::latency ? lanes_ : 1 + (lanes_ - 1) / 4;
   }
 
   [[nodiscard]] bool has_lane_for(const Waiter& waiter) const MCL_REQUIRES(mutex_) {
-    return !is_busy(queue_.size() >= most ? Favour::latency : waiter.favour);
+    return !is_busy(queue_.size() >= most ? OptimizeFor::latency : waiter.optimize_for);
   }
 
   /// Takes a lane, or else joins the queue and returns false.

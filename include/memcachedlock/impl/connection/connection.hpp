@@ -43,7 +43,7 @@ class Connection {
   Connection(const ServerAddress& server, const ClientOptions& options);
 
   /// Returns whether libmemcached was built with SASL.
-  [[nodiscard]] static bool can_log_in() noexcept;
+  [[nodiscard]] static bool supports_sasl() noexcept;
   /// Must be called before the first request if the client has a login.
   void set_password(const std::string& password);
   /// Must be called before each request. `limit` is for each wait for the server. The first call
@@ -54,14 +54,14 @@ class Connection {
   /// send, so a connection that is not open may later lead to another start of the server.
   [[nodiscard]] bool is_open() const noexcept { return open_since_ != Clock::time_point::max(); }
   /// Whether `cas` is valid here: the server can't have restarted since the id was learned.
-  [[nodiscard]] bool may_use(const Cas& cas) const noexcept;
+  [[nodiscard]] bool is_cas_valid(const Cas& cas) const noexcept;
   /// The server's numeric address, or the path of its socket; known after begin().
   [[nodiscard]] const std::string& peer() const noexcept { return peer_; }
   /// Returns libmemcached's TCP socket; -1 if that is not known.
   int descriptor();
   /// Makes the current request fail instead of waiting again. A response that has already arrived
   /// is still read. May be called by any thread.
-  void cut() noexcept;
+  void abort_request() noexcept;
 
   Statistics statistics(const char* which);
   /// Returns the answer to `stats settings`. It is empty if the server refuses that command, as
@@ -130,10 +130,10 @@ class Connection {
   VersionedMetadata parse_metadata(std::string_view text, const Cas& cas);
   void write(const Write& one);
   [[noreturn]] void fail(int code);
-  /// Throws if cut() was called. libmemcached checks its limit only when it waits, and it never
-  /// waits while a server keeps sending. Call this before a round trip, and during a response only
-  /// if it is longer than any valid one, because a valid response may have arrived in time while
-  /// this thread was not running.
+  /// Throws if abort_request() was called. libmemcached checks its limit only when it waits, and it
+  /// never waits while a server keeps sending. Call this before a round trip, and during a response
+  /// only if it is longer than any valid one, because a valid response may have arrived in time
+  /// while this thread was not running.
   void check_time() const;
   void record_response() noexcept;
 
@@ -145,7 +145,7 @@ class Connection {
   Clock::time_point sent_at_{};
   Clock::time_point open_since_ = Clock::time_point::max();  // when the first request was answered
   std::chrono::milliseconds limit_;
-  std::atomic<bool> is_cut_{false};
+  std::atomic<bool> is_aborted_{false};
   bool has_server_ = false;
   std::string peer_;
   std::optional<int> descriptor_;

@@ -94,8 +94,8 @@ std::span<const std::string_view> keys_to_read(
 /// The record that an `add` has just written is not copied, because its writer still has it.
 void store_response(const Connection::Write& write, std::string_view value, const Cas& cas,
                     Snapshot& found) {
-  found.as_sent = !write.value.empty() && value == write.value;
-  const bool is_known = found.as_sent && write.command != Connection::Command::cas;
+  found.matches_sent_value = !write.value.empty() && value == write.value;
+  const bool is_known = found.matches_sent_value && write.command != Connection::Command::cas;
   found.lock = Item{is_known ? std::string() : std::string(value), cas};
 }
 
@@ -105,15 +105,15 @@ std::uint64_t next_number() {
 }
 
 Failure refused_login(const ClientOptions& options) {
-  if (options.sasl_user.empty()) return {Failure::Kind::setting, login_text};
+  if (options.sasl_user.empty()) return {Failure::Kind::misconfigured, auth_required_message};
   if (options.sasl_password.empty())
-    return {Failure::Kind::password,
+    return {Failure::Kind::auth_failed,
             "rejected the credentials: ClientOptions::sasl_password is empty"};
   return {
-      Failure::Kind::password,
+      Failure::Kind::auth_failed,
       "rejected the credentials: check ClientOptions::sasl_user and ClientOptions::sasl_password" +
-          stray_text_in("the user", options.sasl_user) +
-          stray_text_in("the password", options.sasl_password)};
+          stray_text_hint("the user", options.sasl_user) +
+          stray_text_hint("the password", options.sasl_password)};
 }
 
 /// Explains an error of libmemcached, other than a timeout. `system` is its errno.
@@ -121,7 +121,7 @@ Failure failure_of(memcached_return_t code, int system, const ClientOptions& opt
   using Kind = Failure::Kind;
   constexpr const char* no_connection =
       "cannot connect; check the network, and that memcached is running at that address";
-  const Kind broken = is_new ? Kind::turned_away : Kind::disconnected;
+  const Kind broken = is_new ? Kind::connection_rejected : Kind::disconnected;
   if (system == EINPROGRESS) return {Kind::disconnected, no_connection};  // connect() failed later
   if (system != 0)
     return {system == ECONNRESET || system == EPIPE ? broken : Kind::disconnected,
@@ -147,9 +147,9 @@ Failure failure_of(memcached_return_t code, int system, const ClientOptions& opt
     case MEMCACHED_ERRNO:
     case MEMCACHED_WRITE_FAILURE:
     case MEMCACHED_PARTIAL_READ:
-      return {broken, is_new ? no_connection : closed_text};
+      return {broken, is_new ? no_connection : connection_closed_message};
     case MEMCACHED_AUTH_PROBLEM:
-      return {Kind::setting,
+      return {Kind::misconfigured,
               "offers no SASL mechanism that this host can use: install the Cyrus SASL modules "
               "(libsasl2-modules) on this host, or change the server's mech_list"};
     case MEMCACHED_AUTH_FAILURE:
@@ -190,7 +190,7 @@ void Connection::write_and_read(std::span<const Write> all, std::string_view met
 
   for (Snapshot& one : found) {  // it may have a part of an answer that broke off
     one.lock.reset();
-    one.as_sent = false;
+    one.matches_sent_value = false;
   }
 
   std::optional<VersionedMetadata> item;
@@ -323,7 +323,7 @@ CasResult Connection::compare_and_delete(std::string_view key, const Cas& cas) {
 
 /// A restart closes all connections. So if this one was answered before the id was read, and still
 /// works, both are from the same start of the server.
-bool Connection::may_use(const Cas& cas) const noexcept {
+bool Connection::is_cas_valid(const Cas& cas) const noexcept {
   return cas.connection == number_ || open_since_ < cas.sent_at;
 }
 
@@ -390,7 +390,7 @@ void Connection::send_by_tls(std::span<const Write> all, std::span<const std::st
 template <class F>
 void Connection::send(std::size_t size, TlsRelay::Until until, const F& write) {
   if (relay_ && is_open() && size <= TlsRelay::record_size)
-    return relay_->pass_on(std::cref(write), until, limit_);
+    return relay_->forward_request(std::cref(write), until, limit_);
   write();
   if (relay_ && until == TlsRelay::Until::sent) relay_->flush(limit_);
 }
@@ -422,7 +422,7 @@ Connection::Connection(const ServerAddress& server, const ClientOptions& options
   set(handle, MEMCACHED_BEHAVIOR_POLL_TIMEOUT, static_cast<std::uint64_t>(limit_.count()));
 }
 
-bool Connection::can_log_in() noexcept {
+bool Connection::supports_sasl() noexcept {
   // A build with SASL refuses these arguments as invalid.
   return memcached_set_sasl_auth_data(nullptr, nullptr, nullptr) != MEMCACHED_NOT_SUPPORTED;
 }
@@ -439,7 +439,7 @@ void Connection::begin(std::chrono::milliseconds limit) {
   set_limit(limit);
   if (!log_in_) return;
 
-  const KeepSasl meanwhile;
+  const SaslExitGuard meanwhile;
   // The login has a request of its own, because a later one would hide that it was refused.
   if (memcached_failed(memcached_version(handle_.get()))) {
     fail(memcached_last_error(handle_.get()));
@@ -453,7 +453,7 @@ void Connection::find_server() {
               ? server_.host
               : reachable_address(server_.host, server_.port, options_.connect_timeout);
   memcached_st* const handle = handle_.get();
-  if (const auto tls = tls_for(server_, options_)) {
+  if (const auto tls = tls_options_for(server_, options_)) {
     relay_ = std::make_unique<TlsRelay>(ServerAddress{peer_, server_.port}, *tls, options_,
                                         [handle] { return port_of(handle); });
   }
@@ -478,8 +478,8 @@ void Connection::record_response() noexcept {
   if (!is_open()) open_since_ = Clock::now();
 }
 
-void Connection::cut() noexcept {
-  is_cut_.store(true, std::memory_order_relaxed);
+void Connection::abort_request() noexcept {
+  is_aborted_.store(true, std::memory_order_relaxed);
   // libmemcached reads this limit again before each wait, and 0 means that it has passed.
   // libmemcached has no function that stops another thread's request. Shutting its socket down is
   // no way either, because socket_of() may not find it, and the other thread may close it at any
@@ -494,14 +494,15 @@ void Connection::set_limit(std::chrono::milliseconds limit) {
 }
 
 void Connection::check_time() const {
-  if (is_cut_.load(std::memory_order_relaxed)) raise_no_response(limit_);
+  if (is_aborted_.load(std::memory_order_relaxed)) raise_no_response(limit_);
 }
 
 void Connection::fail(int code) {
   if (const Failure* const cause = relay_ ? relay_->failure() : nullptr) throw Failure(*cause);
   const int system = memcached_last_error_errno(handle_.get());
   const bool is_timeout = code == MEMCACHED_TIMEOUT;
-  if (relay_ && !relay_->is_reached() && !lacks_descriptors(system) && system != EADDRNOTAVAIL) {
+  if (relay_ && !relay_->has_accepted() && !is_out_of_descriptors(system) &&
+      system != EADDRNOTAVAIL) {
     throw Failure(is_timeout ? Failure::Kind::timeout : Failure::Kind::disconnected,
                   "this process cannot connect to itself, which TLS support requires; allow TCP "
                   "connections to all ports of 127.0.0.1 in this host's firewall");
@@ -561,7 +562,8 @@ ClockReading Connection::read_clock() {
 
   const auto number = [&](const char* name) {
     const auto found = all.find(name);
-    const auto result = found != all.end() ? number_in<std::int64_t>(found->second) : std::nullopt;
+    const auto result =
+        found != all.end() ? parse_number<std::int64_t>(found->second) : std::nullopt;
     if (!result) {
       throw Failure(Failure::Kind::bad_response,
                     fmt::format("`stats` does not report time, uptime and pid{}", check_address));
@@ -602,7 +604,7 @@ Statistics Connection::read_settings() try {
 std::int64_t Connection::read_last_flush() try {
   // `oldest` is the second before the flush, by a clock that is a minute ahead of the uptime.
   constexpr std::int64_t ahead = 59;
-  const auto oldest = number_in<std::int64_t>(read_settings()["oldest"]);
+  const auto oldest = parse_number<std::int64_t>(read_settings()["oldest"]);
   return std::max(oldest.value_or(0), ahead) - ahead;
 } catch (const Failure&) {
   return std::numeric_limits<std::int32_t>::max();  // a flush may be recent

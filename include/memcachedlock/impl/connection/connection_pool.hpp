@@ -12,7 +12,7 @@
 #include <optional>
 #include <vector>
 
-#include "../net/handshakes.hpp"
+#include "../net/handshake_throttle.hpp"
 #include "../platform/mutex.hpp"
 #include "connection.hpp"
 #include "memcachedlock/client_options.hpp"
@@ -29,7 +29,7 @@ class ConnectionPool {
   /// `most` is the limit of connections that are open at once. `handshakes` is null if a new
   /// connection needs none.
   ConnectionPool(const ServerAddress& address, const ClientOptions& options, std::size_t most,
-                 Handshakes* handshakes);
+                 HandshakeThrottle* handshakes);
 
   /// Returns nothing if no connection became idle, or could be opened, within `limit`. Makes no
   /// request.
@@ -53,7 +53,7 @@ class ConnectionPool {
   /// An idle connection, or else the right to open one.
   struct Loan {
     std::unique_ptr<Connection> connection = {};
-    Handshakes::Permit handshake = {};
+    HandshakeThrottle::Permit handshake = {};
   };
   /// A thread that waits for a connection.
   struct Waiter {
@@ -73,7 +73,7 @@ class ConnectionPool {
   const ServerAddress& address_;
   const ClientOptions& options_;
   const std::size_t max_connections_;
-  Handshakes* const handshakes_;
+  HandshakeThrottle* const handshakes_;
   Mutex mutex_;
   std::list<Waiter*> waiters_ MCL_GUARDED_BY(mutex_);
   std::vector<std::unique_ptr<Connection>> idle_ MCL_GUARDED_BY(mutex_);
@@ -108,7 +108,7 @@ class ConnectionPool::PooledConnection {
 
   ConnectionPool* pool_;
   std::unique_ptr<Connection> connection_;
-  Handshakes::Permit handshake_;
+  HandshakeThrottle::Permit handshake_;
   bool used_before_;
   bool keep_ = false;
 };

@@ -10,7 +10,7 @@
 namespace memcachedlock::detail {
 
 ConnectionPool::ConnectionPool(const ServerAddress& address, const ClientOptions& options,
-                               std::size_t most, Handshakes* handshakes)
+                               std::size_t most, HandshakeThrottle* handshakes)
     : address_(address), options_(options), max_connections_(most), handshakes_(handshakes) {}
 
 std::size_t ConnectionPool::size() {
@@ -48,10 +48,10 @@ std::optional<ConnectionPool::Loan> ConnectionPool::try_to_open() {
   if (!may_grow()) return std::nullopt;
   Loan loan;
   if (handshakes_ != nullptr) {
-    using Need = Handshakes::Need;
-    const Need need = connection_count_ > 0 ? Need::optional : Need::usual;
+    using Priority = HandshakeThrottle::Priority;
+    const Priority priority = connection_count_ > 0 ? Priority::optional : Priority::normal;
     loan.handshake = handshakes_->try_begin(
-        Scheduler::is_in(Scheduler::Role::renewing) ? Need::urgent : need, Clock::now());
+        Scheduler::has_role(Scheduler::Role::renewing) ? Priority::urgent : priority, Clock::now());
     if (!loan.handshake) return std::nullopt;
   }
   ++connection_count_;
@@ -133,7 +133,7 @@ ConnectionPool::PooledConnection::PooledConnection(ConnectionPool& pool, Loan lo
       used_before_(used_before) {}
 
 void ConnectionPool::PooledConnection::begin(std::chrono::milliseconds limit) {
-  const Handshakes::Permit handshake = std::move(handshake_);
+  const HandshakeThrottle::Permit handshake = std::move(handshake_);
   const auto began = handshake ? Clock::now() : Clock::time_point{};
   try {
     connection_->begin(limit);

@@ -16,9 +16,9 @@ class Password {
   explicit Password(const std::string& given)
       : given_(given), trimmed_(without_bom_and_newlines(given)) {}
 
-  [[nodiscard]] const std::string* likely_form() const noexcept { return likely_.load(); }
+  [[nodiscard]] const std::string* preferred_form() const noexcept { return likely_.load(); }
   /// Returns the other form, which is the likely one from now on. Null if there is none.
-  const std::string* after_refusal(const std::string* refused) noexcept {
+  const std::string* switch_after_rejection(const std::string* refused) noexcept {
     if (given_ == trimmed_) return nullptr;
     return likely_ = refused == &given_ ? &trimmed_ : &given_;
   }

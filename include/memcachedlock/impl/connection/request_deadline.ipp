@@ -66,7 +66,7 @@ class RequestDeadline::Watch final : public Scheduler::Task,
       if (request.deadline <= now) request.deadline = now + std::exchange(request.second_half, {});
       if (request.deadline <= now) {
         request.cut = true;
-        request.connection->cut();
+        request.connection->abort_request();
       } else {
         next_check_ = std::min(next_check_, request.deadline);
       }

@@ -51,7 +51,7 @@ class ServerClock {
  public:
   /// Whether another reading is due. Besides, each new connection needs one before it stores
   /// anything, because the server may have restarted.
-  [[nodiscard]] bool wants_reading(Clock::time_point now) const {
+  [[nodiscard]] bool needs_reading(Clock::time_point now) const {
     return now >= next_reading_.load(std::memory_order_acquire);
   }
   /// Adds a reading. Returns whether it was due, or the first of this start of the server.
@@ -67,7 +67,7 @@ class ServerClock {
   [[nodiscard]] std::chrono::seconds time_left(std::int64_t end) const;
 
   /// Whether an expiry time has passed, as far as is known without a request.
-  [[nodiscard]] bool seems_past(std::int64_t expiry) const;
+  [[nodiscard]] bool seems_expired(std::int64_t expiry) const;
 
   /// Returns the latest time that the server's clock may show now, in seconds.
   [[nodiscard]] std::int64_t latest_time() const;
@@ -76,7 +76,7 @@ class ServerClock {
   /// the server's time, which is accurate to a few seconds.
   [[nodiscard]] std::chrono::milliseconds wall_clock_now() const;
 
-  /// The longest time that an item outlives its lease, besides what by_any_clock() adds.
+  /// The longest time that an item outlives its lease, besides what with_clock_drift() adds.
   static constexpr std::chrono::seconds max_rounding{15};
 
  private:

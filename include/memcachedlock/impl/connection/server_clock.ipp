@@ -78,7 +78,7 @@ bool ServerClock::add(const ClockReading& reading) {
     latest_ = offset;
     latest_since_ = reading.sent_at;
   }
-  const bool was_due = first || wants_reading(reading.sent_at);
+  const bool was_due = first || needs_reading(reading.sent_at);
   offset_.store(std::max(before_, latest_), std::memory_order_relaxed);
   if (!was_due) return false;
   next_reading_.store(reading.sent_at + (first ? until_second_reading : between_readings),
@@ -89,7 +89,7 @@ bool ServerClock::add(const ClockReading& reading) {
 std::time_t ServerClock::expiry(milliseconds lease) const {
   const nanoseconds now =
       Clock::now().time_since_epoch() + offset_.load(std::memory_order_relaxed) + reading_age;
-  const auto time = std::chrono::ceil<seconds>(now + by_any_clock(lease)).count();
+  const auto time = std::chrono::ceil<seconds>(now + with_clock_drift(lease)).count();
   if (time <= last_time) return static_cast<std::time_t>(time);
   // From 2038 on the expiry must be a TTL, which a stop of the server can shorten.
   return static_cast<std::time_t>(std::chrono::ceil<seconds>(lease).count() + 1);
@@ -123,7 +123,7 @@ std::chrono::seconds ServerClock::time_left(std::int64_t end) const {
   return std::chrono::seconds(std::max<std::int64_t>(end - latest_time(), 0));
 }
 
-bool ServerClock::seems_past(std::int64_t expiry) const {
+bool ServerClock::seems_expired(std::int64_t expiry) const {
   const MutexLock lock(atfork_mutex);
   if (sent_at_ == Clock::time_point::min()) return false;
   const auto since = std::chrono::floor<seconds>(Clock::now() - last_.received_at);

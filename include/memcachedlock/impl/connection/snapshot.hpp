@@ -36,13 +36,14 @@ struct VersionedMetadata {
 
 /// The item of one lock and the server's item, both read in one request.
 struct Snapshot {
-  std::optional<Item> lock;  ///< its `value` is empty if `as_sent`, unless `cas` wrote it
+  std::optional<Item>
+      lock;  ///< its `value` is empty if `matches_sent_value`, unless `cas` wrote it
   std::optional<VersionedMetadata> metadata;
-  std::uint64_t incarnation = 0;   ///< ClockReading::incarnation() of the server
-  bool includes_metadata = false;  ///< the request has read the server's item too
-  bool as_sent = false;            ///< `lock` has the value that this request sent
-  bool sent_again = false;         ///< the request was sent twice, because the first got no answer
-  std::int64_t end = 0;            ///< END in the words that were sent
+  std::uint64_t incarnation = 0;    ///< ClockReading::incarnation() of the server
+  bool includes_metadata = false;   ///< the request has read the server's item too
+  bool matches_sent_value = false;  ///< `lock` has the value that this request sent
+  bool was_resent = false;          ///< the request was sent twice, because the first got no answer
+  std::int64_t end = 0;             ///< END in the words that were sent
 };
 
 /// Returns the server's item; null if there is none, or if this version can't read it.
@@ -66,7 +67,7 @@ struct CacheGeneration {
     return metadata_id != 0 && metadata_id == of(snapshot).metadata_id;
   }
   /// The same, but without an item to compare, the same start suffices.
-  [[nodiscard]] bool is_kept_in(const Snapshot& snapshot) const {
+  [[nodiscard]] bool continues_in(const Snapshot& snapshot) const {
     return is_proven_by(snapshot) || (metadata_id == 0 && incarnation == snapshot.incarnation);
   }
 };

@@ -7,7 +7,7 @@
 namespace memcachedlock::detail {
 
 /// What the record has shown, and what the acquire may do.
-struct Situation {
+struct AcquireState {
   std::optional<std::size_t> position = {};  ///< our position in the queue, if any
   bool has_expired = false;                  ///< we are to remove expired entries before ours
   bool is_free = false;                      ///< the record has no entry
@@ -25,7 +25,7 @@ struct Situation {
 enum class Action { remove_expired, enqueue, replace_empty_record, dequeue, refresh_wait, nothing };
 
 /// An acquire that does not wait leaves no entry in the record.
-constexpr Action next_action(const Situation& at) {
+constexpr Action next_action(const AcquireState& at) {
   if (at.has_expired) return Action::remove_expired;
   if (at.position) {
     if (!at.may_queue || (at.is_full && at.is_new)) return Action::dequeue;

@@ -33,7 +33,7 @@ void schedule_removal(const RoutedLock& lock, const std::string& acquisition_id,
 /// Sets memory aside for as many removals as a LockSet has keys, because locks are also given up
 /// when no memory is left. Each acquire calls this first, and only the first call allocates. Throws
 /// std::bad_alloc.
-void set_memory_aside();
+void reserve_cleanup_memory();
 /// Whether schedule_removal() would succeed: there is room for one more removal, and a thread.
 bool can_schedule_removal(Server& server) noexcept;
 /// Whether unlock() may leave the checks of `count` more removals to the background thread. It may

@@ -35,12 +35,12 @@ class Contender {
     Contention contention;
   };
   /// The server was restarted, and the restart guard grants no locks before `until`.
-  struct Guarded {
+  struct BlockedByGuard {
     Clock::time_point until;
     bool is_restart_pause = false;  ///< see Admission
   };
   /// The record has become long. The caller must pause, so that other clients can rewrite it.
-  struct PauseFirst {
+  struct CompactionDelay {
     Clock::time_point until;
   };
   /// The lock is held at this server, but must be acquired at `other` too.
@@ -57,7 +57,7 @@ class Contender {
   };
   /// This server is the first home server by another name, so the owner already holds the key.
   struct SameServer {};
-  using Attempt = std::variant<Granted, Contended, Guarded, PauseFirst, HeldAtOneHome,
+  using Attempt = std::variant<Granted, Contended, BlockedByGuard, CompactionDelay, HeldAtOneHome,
                                OtherHomeFirst, SameServer>;
 
   /// `wake` is called in any thread when the lock was granted, and must not block.
@@ -130,9 +130,9 @@ class Contender {
   Response first_request();
   /// Whether the acquire has no entry, and no read has told it to stay out of the queue.
   [[nodiscard]] bool is_about_to_join() const noexcept;
-  std::optional<PauseFirst> pause_before_first_request();
+  std::optional<CompactionDelay> pause_before_first_request();
   /// Acts on the record that came back. Sends more requests until there is a result.
-  Attempt act_on(Response response);
+  Attempt handle_result(Response response);
   /// Throws ServerError if the item is not the record of a lock.
   [[nodiscard]] Record read(Response& response);
   void recover_from(const std::exception& error);
@@ -150,25 +150,25 @@ class Contender {
                       std::chrono::milliseconds lease, Confirmation confirmation);
 
   /// Describes a record in which we don't hold the lock, for next_action().
-  [[nodiscard]] Situation situation(const Record& found, const Response& response);
-  void note_waiting(const Record& found, const Response& response, const Situation& at);
+  [[nodiscard]] AcquireState acquire_state(const Record& found, const Response& response);
+  void note_waiting(const Record& found, const Response& response, const AcquireState& at);
   /// Leaves the queue, and throws SlotsDiffer or WouldDeadlock, if the holders' mode rules out
   /// ours.
   void check_modes(const Record& found);
   [[nodiscard]] bool may_hold_beside_others(const Record& found) const;
   /// Adds to `at` whether the acquire can wait in the queue, and whether it must renew its entry.
-  void assess_wait(const Record& found, Situation& at);
-  Response carry_out(Action action, const Record& found, Cas cas);
+  void evaluate_wait(const Record& found, AcquireState& at);
+  Response perform_action(Action action, const Record& found, Cas cas);
   Response leave_queue();
-  Contended report_contention(Record found, const Situation& at, const Response& response);
+  Contended report_contention(Record found, const AcquireState& at, const Response& response);
   /// Acts on a notification that the lock was granted.
   Attempt accept(const GrantNotice& grant);
   /// Whether a notified waiter must confirm its grant by a request, before it works.
   [[nodiscard]] bool must_confirm_first() const;
 
-  /// Returns Guarded if `response` shows that the server has lost its memory, and its guard is
-  /// closed. May replace `response` by a later one.
-  std::optional<Guarded> find_guard(Response& response);
+  /// Returns BlockedByGuard if `response` shows that the server has lost its memory, and its guard
+  /// is closed. May replace `response` by a later one.
+  std::optional<BlockedByGuard> find_guard(Response& response);
   /// Whether `snapshot` shows another epoch than the one whose guard was found open.
   [[nodiscard]] bool may_be_guarded(const Snapshot& snapshot) const;
   /// Removes the entry if `response` shows it.
@@ -176,7 +176,7 @@ class Contender {
 
   /// Returns true, and removes our entry, if this server is the first home by another name. The
   /// holder in the record is then this very acquire.
-  bool leaves_to_first_home(const Record& found, const Snapshot& snapshot);
+  bool withdraw_if_same_server(const Record& found, const Snapshot& snapshot);
   Attempt check_other_home(Granted&& granted, const Admission& now, const Placement& placement);
 
   /// These send the further writes that a member of a named owner needs, if any.
@@ -222,6 +222,7 @@ void remove_queue_entry(const QueueEntry& queue_entry) noexcept;
 /// restart guard, because the lease at `first` keeps other holders out. Throws Unavailable,
 /// ServerError.
 std::optional<Granted> acquire_at_second_home(RoutedLock lock, std::string label, HomeServer first,
-                                              KeptFence fence, std::chrono::milliseconds lease);
+                                              InheritedToken fence,
+                                              std::chrono::milliseconds lease);
 
 }  // namespace memcachedlock::detail

@@ -1,13 +1,13 @@
 // How an acquire talks to memcached: it writes its entry, reads the record in the same round trip,
 // and acts on what it has read (PROTOCOL.md, "Acquire").
 //
-// A free key takes one request. try_acquire() sends an `add`, act_on() finds our entry as the
-// holder, and check_grant() returns it as Granted.
+// A free key takes one request. try_acquire() sends an `add`, handle_result() finds our entry as
+// the holder, and check_grant() returns it as Granted.
 //
-// If the key is held, act_on() describes the record as a Situation, carries out what next_action()
-// makes of that (entry/action.hpp), and returns Contended. A thread's first attempt usually may not
-// queue. Its second one appends our entry, by first_request() or by that action. A later attempt
-// learns of the grant by a datagram, in accept(), or by reading the record.
+// If the key is held, handle_result() describes the record as a AcquireState, carries out what
+// next_action() makes of that (entry/action.hpp), and returns Contended. A thread's first attempt
+// usually may not queue. Its second one appends our entry, by first_request() or by that action. A
+// later attempt learns of the grant by a datagram, in accept(), or by reading the record.
 //
 // Each attempt also removes the entries ahead of ours that have expired. That is when the server's
 // clock has passed an entry's END, or when our clock shows that a holder has not renewed its lease
@@ -26,7 +26,7 @@
 
 #include "../base/parallel.hpp"
 #include "../platform/process.hpp"
-#include "../server/memos.hpp"
+#include "../server/markers.hpp"
 #include "../server/metadata_store.hpp"
 #include "../waiting/local_queue.hpp"
 #include "../waiting/wait_warnings.hpp"
@@ -74,9 +74,9 @@ bool is_out_of_retries(const RoutedLock& lock, int retries) {
 
 /// Whether a waiter should rewrite the record, because it is long or would expire during the wait.
 bool needs_renewal(const Record& found, const RoutedLock& lock) {
-  const milliseconds needed = min_lifetime(*lock, lock->first_lease.length) + grace;
+  const milliseconds needed = min_lifetime(*lock, lock->first_lease.length) + confirmation_grace;
   const bool ends_soon = found.expiry != 0 && found.expiry < lock.server().clock().end_of(needed);
-  return ends_soon || found.is_long();
+  return ends_soon || found.needs_compaction();
 }
 
 /// Remembers for the next acquires of this process how long the record is, and whether there is
@@ -100,19 +100,20 @@ void note_state(const Record& found, const RoutedLock& lock, const std::string& 
 /// queue and leaving it again would delay others.
 bool may_be_granted_in_time(const LockSpec& spec, Clock::time_point until, std::size_t waiters) {
   const auto left = until - Clock::now();
-  return left >= short_wait || static_cast<std::int64_t>(waiters) * spec.stats.hold().usual < left;
+  return left >= short_wait ||
+         static_cast<std::int64_t>(waiters) * spec.stats.hold().typical < left;
 }
 
 /// Whether this holder is a thread of this process that will wake the local queue. It won't if it
 /// is in another local queue, or has not noticed its grant. A lock that is not exclusive may have
 /// other holders as well.
 bool wakes_local_queue(const Entry& holder, const LockSpec& spec) {
-  if (!is_of_this_process(holder.acquisition_id) || !spec.stats.was_held_by(spec.list_hash))
+  if (!belongs_to_this_process(holder.acquisition_id) || !spec.stats.was_held_by(spec.list_hash))
     return false;
   return holder.confirmed && !holder.reserved && holder.capacity == exclusive;
 }
 
-Contention contention_of(const Record& found, const Situation& at, Clock::duration round_trip,
+Contention contention_of(const Record& found, const AcquireState& at, Clock::duration round_trip,
                          bool is_notifiable) {
   assert(!found.entries.empty());
   const Entry& holder = found.entries.front();
@@ -159,7 +160,7 @@ Contender::Attempt Contender::try_acquire(Queueing queueing) {
         spec().cluster->prepare(routed_lock().server(), spec().key, spec().options.timeout, guard_);
     if (!before.is_admitted) {
       dequeue_async();
-      return Guarded{before.retry_at, before.is_restart_pause};
+      return BlockedByGuard{before.retry_at, before.is_restart_pause};
     }
     writer_.set_admitted_generation(before.cache_generation);
 
@@ -170,11 +171,11 @@ Contender::Attempt Contender::try_acquire(Queueing queueing) {
 
   try {
     // A prefetch or a datagram may have brought the answer already.
-    if (prefetched_) return act_on(take_prefetched_response());
+    if (prefetched_) return handle_result(take_prefetched_response());
     if (const auto grant = wait_.take_grant()) return accept(*grant);
 
     if (const auto pause = pause_before_first_request()) return *pause;
-    return act_on(first_request());
+    return handle_result(first_request());
   } catch (const std::exception& error) {
     recover_from(error);
     throw;
@@ -209,16 +210,16 @@ bool Contender::is_about_to_join() const noexcept {
 }
 
 /// A long record is shortened by a `cas`, which fails as long as newcomers keep appending.
-std::optional<Contender::PauseFirst> Contender::pause_before_first_request() {
+std::optional<Contender::CompactionDelay> Contender::pause_before_first_request() {
   if (!is_about_to_join() || !may_pause_) return std::nullopt;
   may_pause_ = false;
-  const auto pause = spec().stats.take_pause();
+  const auto pause = spec().stats.take_compaction_delay();
   if (pause.count() <= 0) return std::nullopt;
-  return PauseFirst{Clock::now() + pause};
+  return CompactionDelay{Clock::now() + pause};
 }
 
 /// Each round looks at one answer, and either has a result or sends one more request.
-Contender::Attempt Contender::act_on(Response response) {
+Contender::Attempt Contender::handle_result(Response response) {
   Server& server = routed_lock().server();
   int adds = 0;
   int refreshes = 0;
@@ -230,7 +231,7 @@ Contender::Attempt Contender::act_on(Response response) {
     // nothing.
     if (!response.snapshot.lock) {
       new_acquisition_id();
-      if (is_out_of_retries(routed_lock(), adds++)) raise_full(server, spec().key);
+      if (is_out_of_retries(routed_lock(), adds++)) raise_out_of_memory(server, spec().key);
       response = writer_.add();
       continue;
     }
@@ -254,14 +255,14 @@ Contender::Attempt Contender::act_on(Response response) {
       continue;
     }
 
-    if (leaves_to_first_home(found, response.snapshot)) return SameServer{};
+    if (withdraw_if_same_server(found, response.snapshot)) return SameServer{};
 
     // We don't hold the lock, usually because another client does.
-    const Situation now = situation(found, response);
+    const AcquireState now = acquire_state(found, response);
     last = next_action(now);
     if (last == Action::refresh_wait && refreshes++ == max_refreshes) last = Action::nothing;
     if (last == Action::nothing) return report_contention(std::move(found), now, response);
-    response = carry_out(last, found, response.snapshot.lock->cas);
+    response = perform_action(last, found, response.snapshot.lock->cas);
   }
   throw ServerError(fmt::format("the lock \"{}\" at {} was modified concurrently during every "
                                 "attempt: reduce the number of clients that wait for it",
@@ -275,11 +276,11 @@ Record Contender::read(Response& response) {
   if (!found) {
     forget();
     spec().stats.forget_record();
-    reject_item(spec().key, routed_lock().server(), snapshot.lock->value);
+    raise_unreadable_item(spec().key, routed_lock().server(), snapshot.lock->value);
   }
 
   // A record that we have just made tells nothing about other clients.
-  if (!snapshot.as_sent) {
+  if (!snapshot.matches_sent_value) {
     spec().stats.learn(found->hold);
     spec().stats.note_record(routed_lock().item_hash());
   }
@@ -312,7 +313,7 @@ void Contender::new_acquisition_id() {
 void Contender::note_holding(const Record& found) {
   const bool was_granted = is_in_record_ && !found.find(writer_.acquisition_id())->confirmed;
   is_in_record_ = true;
-  if (was_granted && wait_.learn_of_grant())
+  if (was_granted && wait_.note_grant_known())
     routed_lock().server().notifier().note_grant(GrantKind::polled);
 }
 
@@ -321,7 +322,7 @@ void Contender::note_holding(const Record& found) {
 std::optional<Response> Contender::secure_lease(const Record& found, const Snapshot& snapshot) {
   assert(found.holds(writer_.acquisition_id()));
   const Entry& own = *found.find(writer_.acquisition_id());
-  const EntryWriter::Written& written = writer_.written();
+  const EntryWriter::LastWrite& written = writer_.written();
   const milliseconds lease = writer_.lease();
   const bool item_lasts = found.outlasts(own, written.with_expiry);
   const bool shows_our_write =
@@ -380,7 +381,7 @@ Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found
   // such a restart, too.
   bool is_gone = now.cache_generation.incarnation != snapshot.incarnation;
   if (!is_gone && now.is_admitted)
-    is_gone = !write_granted_memo(routed_lock().server(), spec().key.text(), now);
+    is_gone = !write_granted_marker(routed_lock().server(), spec().key.text(), now);
 
   // From here on, `granted` answers for the entry.
   const Placement placement = home_servers_.placement(*now.metadata);
@@ -396,26 +397,26 @@ Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found
                   .lease = lease,
                   .confirmed = confirmed,
                   .cohort = cohort_,
-                  .suffices = placement.is_only_this_server(),
+                  .is_sufficient = placement.is_only_this_server(),
                   .unacked_writes = writer_.unacked_writes()};
   forget();
 
   // A lease is spent if its answer came so late that the caller would lose it at once.
-  if (is_gone || !now.is_admitted || granted.is_spent()) {
+  if (is_gone || !now.is_admitted || granted.is_nearly_expired()) {
     granted.remove_now();
-    if (!now.is_admitted) return Guarded{now.retry_at, now.is_restart_pause};
+    if (!now.is_admitted) return BlockedByGuard{now.retry_at, now.is_restart_pause};
     return Contended{};
   }
 
   // The usual case: no move is under way, so the key needs no other server.
-  if (granted.suffices && !home_servers_.first()) return granted;
+  if (granted.is_sufficient && !home_servers_.first()) return granted;
   return check_other_home(std::move(granted), now, placement);
 }
 
 // When another client holds the lock
 
-Situation Contender::situation(const Record& found, const Response& response) {
-  Situation at;
+AcquireState Contender::acquire_state(const Record& found, const Response& response) {
+  AcquireState at;
   at.position = found.queue_position(writer_.acquisition_id());
   if (at.position) {
     at.is_new = !wait_.has_polled();
@@ -430,7 +431,7 @@ Situation Contender::situation(const Record& found, const Response& response) {
   const bool staggers_removal = at.position || last_read_ == LastRead::full;
   expired_.find(found, writer_.acquisition_id(), staggers_removal);
   at.has_expired = expired_.any();
-  if (!at.has_expired && !expired_.are_seen()) check_modes(found);
+  if (!at.has_expired && !expired_.has_seen_expired()) check_modes(found);
   at.is_free = found.entries.empty();
   if (at.has_expired || at.is_free) return at;
 
@@ -438,11 +439,12 @@ Situation Contender::situation(const Record& found, const Response& response) {
   // If our last append has left the CAS id as it was, memcached has refused it: the item is full.
   at.append_can_succeed = entered_from_ != response.snapshot.lock->cas.id;
   const bool joins_the_holders = !at.position && at.may_share && at.append_can_succeed;
-  if (!joins_the_holders) assess_wait(found, at);
+  if (!joins_the_holders) evaluate_wait(found, at);
   return at;
 }
 
-void Contender::note_waiting(const Record& found, const Response& response, const Situation& at) {
+void Contender::note_waiting(const Record& found, const Response& response,
+                             const AcquireState& at) {
   is_in_record_ = true;
   wait_.note(found, *found.find(writer_.acquisition_id()), response, writer_.written());
 
@@ -454,10 +456,10 @@ void Contender::note_waiting(const Record& found, const Response& response, cons
 }
 
 void Contender::check_modes(const Record& found) {
-  if (fits(found, lock_request())) return;
+  if (is_mode_compatible(found, lock_request())) return;
   if (is_in_record_) remove_queue_entry({routed_lock(), writer_.take_acquisition_id()});
   forget();
-  refuse_wait(found, lock_request());
+  raise_mode_conflict(found, lock_request());
 }
 
 bool Contender::may_hold_beside_others(const Record& found) const {
@@ -466,7 +468,7 @@ bool Contender::may_hold_beside_others(const Record& found) const {
   return found.entries.size() < max_record_entries && found.has_room_for(spec().capacity);
 }
 
-void Contender::assess_wait(const Record& found, Situation& at) {
+void Contender::evaluate_wait(const Record& found, AcquireState& at) {
   const bool is_record_full = !at.position && found.entries.size() >= max_record_entries;
   at.is_full = is_record_full || at.position.value_or(found.waiters()) >= max_queued_waiters;
   at.is_held_here = queueing_.in_local_queue && wakes_local_queue(found.entries.front(), spec());
@@ -475,7 +477,7 @@ void Contender::assess_wait(const Record& found, Situation& at) {
 
   // Other waiters remove an entry that is silent for too long, so it writes after half that time.
   if (at.position) {
-    const milliseconds refresh_period = std::min(wait_.length(), expired_.allowed_silence());
+    const milliseconds refresh_period = std::min(wait_.length(), expired_.idle_timeout());
     at.must_write = needs_renewal(found, routed_lock()) ||
                     Clock::now() >= writer_.written().started + refresh_period / 2;
   }
@@ -488,11 +490,11 @@ void Contender::assess_wait(const Record& found, Situation& at) {
   last_read_ = at.is_held_here ? LastRead::held_here : LastRead::contended;
 }
 
-Response Contender::carry_out(Action action, const Record& found, Cas cas) {
+Response Contender::perform_action(Action action, const Record& found, Cas cas) {
   switch (action) {
     case Action::enqueue: {
       Response response = writer_.enqueue(wait_.begin(writer_.acquisition_id(), Clock::now()));
-      entered_from_ = response.snapshot.sent_again ? 0 : cas.id;  // it may not have arrived
+      entered_from_ = response.snapshot.was_resent ? 0 : cas.id;  // it may not have arrived
       return response;
     }
     case Action::refresh_wait:
@@ -500,7 +502,7 @@ Response Contender::carry_out(Action action, const Record& found, Cas cas) {
       return writer_.extend(*found.find(writer_.acquisition_id()), wait_.prolong());
     case Action::remove_expired:
       expired_.warn_of_long_lease(found);
-      if (auto rest = expired_.rest_of(found, cas.id))
+      if (auto rest = expired_.without_expired(found, cas.id))
         return writer_.replace(*std::move(rest), cas);
       return writer_.append(expired_.removals());
     case Action::replace_empty_record:
@@ -522,7 +524,7 @@ Response Contender::leave_queue() {
   return response;
 }
 
-Contender::Contended Contender::report_contention(Record found, const Situation& at,
+Contender::Contended Contender::report_contention(Record found, const AcquireState& at,
                                                   const Response& response) {
   if (may_queue()) warn_of_slow_holder(routed_lock(), found.entries.front());
 
@@ -537,21 +539,21 @@ Contender::Contended Contender::report_contention(Record found, const Situation&
 ///
 /// Only the waiter for a soft lock may work at once, without a request. It then has only a short
 /// lease, until a background thread confirms the grant. That is safe, because others leave a
-/// granted waiter time to confirm: its lease, up to the `grace` of 2 s. The short lease is no
-/// longer than that, and counts from our last read, which came before the grant (PROTOCOL.md,
-/// "Rules of notifications").
+/// granted waiter time to confirm: its lease, up to the `confirmation_grace` of 2 s. The short
+/// lease is no longer than that, and counts from our last read, which came before the grant
+/// (PROTOCOL.md, "Rules of notifications").
 Contender::Attempt Contender::accept(const GrantNotice& grant) {
   auto found = Record::parse(grant.record);
   const Entry* const own = found ? found->find(writer_.acquisition_id()) : nullptr;
-  if (own == nullptr) return act_on(writer_.read());
+  if (own == nullptr) return handle_result(writer_.read());
 
   is_in_record_ = true;
-  (void)wait_.learn_of_grant();
+  (void)wait_.note_grant_known();
   spec().stats.learn(found->hold);
   routed_lock().server().notifier().note_grant(GrantKind::notified, grant.by_datagram);
 
   const auto lease = wait_.lease_of(grant, *own, writer_.lease());
-  if (!lease || must_confirm_first()) return act_on(writer_.extend(*own, writer_.lease()));
+  if (!lease || must_confirm_first()) return handle_result(writer_.extend(*own, writer_.lease()));
 
   // The datagram shows only our entry. A stand-in for the others keeps the release from deleting
   // the whole record. It is never written, because this grant has no usable CAS id.
@@ -577,12 +579,12 @@ bool Contender::must_confirm_first() const {
 }
 
 Contender::Attempt Contender::receive(Handoff handoff) {
-  handoff.snapshot.as_sent = false;  // another thread has sent it
+  handoff.snapshot.matches_sent_value = false;  // another thread has sent it
   dequeue_async();
 
   // A reused entry was checked at its grant. But this thread may have stalled since the hand-over.
   if (handoff.reused) {
-    if (!handoff.reused->is_spent()) return std::move(*handoff.reused);
+    if (!handoff.reused->is_nearly_expired()) return std::move(*handoff.reused);
     handoff.reused->remove_now();
     return Contended{};
   }
@@ -597,7 +599,7 @@ Contender::Attempt Contender::receive(Handoff handoff) {
   cohort_ = handoff.cohort;
 
   try {
-    return act_on({std::move(handoff.snapshot), handoff.started, std::move(handoff.record)});
+    return handle_result({std::move(handoff.snapshot), handoff.started, std::move(handoff.record)});
   } catch (const std::exception& error) {
     recover_from(error);
     throw;
@@ -624,9 +626,9 @@ void Contender::dequeue_async() noexcept {
   bool may_be_there = is_in_record_ || writer_.may_have_stored();
 
   // A prefetch whose `add` has failed has usually left nothing.
-  if (has_response && !prefetched_->response.snapshot.as_sent) {
+  if (has_response && !prefetched_->response.snapshot.matches_sent_value) {
     try {
-      const auto record = record_in(prefetched_->response.snapshot.lock);
+      const auto record = parse_record(prefetched_->response.snapshot.lock);
       may_be_there = record && record->includes(writer_.acquisition_id());
     } catch (const std::exception&) {  // no memory: removing a missing entry does no harm
     }
@@ -672,7 +674,7 @@ void Contender::adopt_queue_entry(std::string acquisition_id) {
 /// so its removal comes before all other requests, even if the guard then proves to be open.
 ///
 /// A server that shows a new epoch in each round keeps no item at all, because its memory is full.
-std::optional<Contender::Guarded> Contender::find_guard(Response& response) {
+std::optional<Contender::BlockedByGuard> Contender::find_guard(Response& response) {
   for (int tries = 0; tries < max_tries; ++tries) {
     const bool has_queue_gone = is_in_record_ && !response.snapshot.lock;  // which may mean a flush
     if (has_queue_gone && !response.snapshot.includes_metadata)
@@ -689,14 +691,14 @@ std::optional<Contender::Guarded> Contender::find_guard(Response& response) {
     if (!now.is_admitted) {
       if (!snapshot.lock) forget();
       dequeue_async();  // the server may have kept its memory
-      return Guarded{now.retry_at, now.is_restart_pause};
+      return BlockedByGuard{now.retry_at, now.is_restart_pause};
     }
 
     writer_.set_admitted_generation(now.cache_generation);
     if (!is_new_generation) return std::nullopt;
     response = writer_.read_with_metadata();
   }
-  raise_full(routed_lock().server(), spec().key);
+  raise_out_of_memory(routed_lock().server(), spec().key);
 }
 
 bool Contender::may_be_guarded(const Snapshot& snapshot) const {
@@ -715,7 +717,7 @@ void Contender::withdraw(Response& response) {
 
 // While the server list changes (PROTOCOL.md, "Rules of a move")
 
-bool Contender::leaves_to_first_home(const Record& found, const Snapshot& snapshot) {
+bool Contender::withdraw_if_same_server(const Record& found, const Snapshot& snapshot) {
   // A waiter learns of a move here, because it has no grant to check.
   Server& server = routed_lock().server();
   const bool has_metadata_changed =
@@ -797,7 +799,7 @@ std::optional<Response> Contender::propose_fencing_token(const Snapshot& snapsho
   std::string log_op;
   append_fence_op(
       log_op, writer_.acquisition_id(),
-      home_servers_.fence_or({home_servers_.fencing_epoch(now), snapshot.lock->cas.id}));
+      home_servers_.inherited_token_or({home_servers_.fencing_epoch(now), snapshot.lock->cas.id}));
   return writer_.append(std::move(log_op));
 }
 
@@ -805,7 +807,7 @@ std::optional<Response> Contender::propose_fencing_token(const Snapshot& snapsho
 
 bool Contender::prefetch(Server& server, std::span<Contender* const> all) noexcept {
   bool has_response = true;
-  for_each_part(all, Server::max_locks, [&](std::span<Contender* const> part) {
+  for_each_chunk(all, Server::max_locks, [&](std::span<Contender* const> part) {
     try {
       prefetch_in_one_request(server, part);
     } catch (...) {
@@ -856,7 +858,7 @@ void Contender::replace_released(Server& server, std::span<Contender* const> all
   std::vector<Server::Write> requests;
   for (Contender* one : all) {
     const Snapshot& snapshot = one->prefetched_->response.snapshot;
-    const auto record = snapshot.as_sent ? std::nullopt : record_in(snapshot.lock);
+    const auto record = snapshot.matches_sent_value ? std::nullopt : parse_record(snapshot.lock);
     const bool has_one_entry = record && record->entries.size() == 1;
     if (!has_one_entry || !was_released(record->entries.front().acquisition_id)) continue;
 
@@ -884,7 +886,7 @@ void Contender::release_prefetched(Server& server, std::span<Contender* const> a
     std::vector<Contender*> alone;
     std::vector<Server::Write> requests;
     for (Contender* one : all) {
-      if (!one->prefetched_ || !one->prefetched_->response.snapshot.as_sent) continue;
+      if (!one->prefetched_ || !one->prefetched_->response.snapshot.matches_sent_value) continue;
       alone.push_back(one);
       requests.push_back({.key = &one->spec().key,
                           .command = Server::Command::remove,
@@ -893,7 +895,7 @@ void Contender::release_prefetched(Server& server, std::span<Contender* const> a
     std::vector<Snapshot> found;
     if (!requests.empty()) found = server.write_and_read_all(requests);
     for (std::size_t at = 0; at < alone.size(); ++at) {
-      const auto record = record_in(found[at].lock);
+      const auto record = parse_record(found[at].lock);
       if (record && record->includes(alone[at]->writer_.acquisition_id())) continue;
       alone[at]->forget();
       LocalQueue::wake(alone[at]->spec());
@@ -914,7 +916,7 @@ void remove_queue_entry(const QueueEntry& queue_entry) noexcept {
 }
 
 std::optional<Granted> acquire_at_second_home(RoutedLock lock, std::string label, HomeServer first,
-                                              KeptFence fence, milliseconds lease) {
+                                              InheritedToken fence, milliseconds lease) {
   OwnerId owner = lock->options.owner;
   Contender second(
       {std::move(lock), std::move(owner), std::move(label), lease}, [] {}, WaitMode::no_wait);

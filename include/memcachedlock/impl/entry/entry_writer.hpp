@@ -49,18 +49,18 @@ class EntryWriter {
   /// Whether a request was sent that may have stored the entry.
   [[nodiscard]] bool may_have_stored() const noexcept { return stored_; }
 
-  struct Written {
+  struct LastWrite {
     Clock::time_point started{};
     std::int64_t end = 0;
     std::uint64_t count = 0;
     bool with_expiry = false;  ///< the item's expiry was written with it
     bool is_bounded = true;    ///< if not, the entry that comes back must not be bounded either
   };
-  [[nodiscard]] const Written& written() const noexcept { return written_; }
+  [[nodiscard]] const LastWrite& written() const noexcept { return written_; }
   /// How many writes that raise the entry's COUNT were never answered.
   [[nodiscard]] unsigned unacked_writes() const noexcept { return unacked_writes_; }
   /// Goes on with an entry that another thread has written.
-  void take_over(std::string acquisition_id, const Written& written) noexcept;
+  void take_over(std::string acquisition_id, const LastWrite& written) noexcept;
 
   /// The epoch for which the restart guard was found open. At any other start of the server, the
   /// requests that would add an entry only read.
@@ -106,7 +106,7 @@ class EntryWriter {
   CacheGeneration admitted_generation_;
   bool stored_ = false;
   unsigned unacked_writes_ = 0;
-  Written written_;
+  LastWrite written_;
   std::optional<Record> sent_;  // the last whole record that was written
 };
 

@@ -21,7 +21,7 @@ Entry entry_of(const LockRequest& lock_request, const std::string& acquisition_i
   entry.who = lock_request.owner.word();
   entry.who += '@';
   entry.who += lock_request.thread_label;
-  if (lock_request.lock->options.majority) entry.who += of_majority;
+  if (lock_request.lock->options.majority) entry.who += majority_flag;
   entry.who += name_suffix(lock_request.lock->options.scope, lock_request.lock->key);
   append_note(entry.who, lock_request.lock->options.note);
   return entry;
@@ -55,7 +55,7 @@ void EntryWriter::retire_acquisition_id() noexcept {
   stored_ = false;
 }
 
-void EntryWriter::take_over(std::string acquisition_id, const Written& written) noexcept {
+void EntryWriter::take_over(std::string acquisition_id, const LastWrite& written) noexcept {
   acquisition_id_ = std::move(acquisition_id);
   stored_ = true;
   written_ = written;
@@ -80,7 +80,7 @@ Response EntryWriter::send(const Server::Write& write) {
 Response EntryWriter::send_counted(const Server::Write& write) {
   ++unacked_writes_;
   Response response = send(write);
-  if (!response.snapshot.sent_again) --unacked_writes_;
+  if (!response.snapshot.was_resent) --unacked_writes_;
   return response;
 }
 
@@ -106,8 +106,9 @@ Response EntryWriter::add() {
 
 Server::Write EntryWriter::enqueue_request(milliseconds length) const {
   Entry entry = entry_of(lock_request_, acquisition_id_);
-  entry.end = end_when_sent;
-  entry.notify_address = std::string(address_when_sent);  // g++ 12 warns falsely about assign()
+  entry.end = end_filled_at_send;
+  entry.notify_address =
+      std::string(address_filled_at_send);  // g++ 12 warns falsely about assign()
   Server::Write write{.key = &lock_->key, .command = Server::Command::append, .wait = length};
   append_entry_op(write.log_ops, entry);
   return write;
@@ -130,7 +131,8 @@ Response EntryWriter::enqueue_or_add(milliseconds length) {
   write.wait = length;
   write.is_sent_once = true;
   Response response = send(write);
-  if (response.snapshot.as_sent) return accept_add(std::move(response.snapshot), response.sent_at);
+  if (response.snapshot.matches_sent_value)
+    return accept_add(std::move(response.snapshot), response.sent_at);
   written_ = {.started = response.sent_at, .end = response.snapshot.end};
   return response;
 }
@@ -140,7 +142,7 @@ Response EntryWriter::extend(const Entry& own, milliseconds length) {
       .key = &lock_->key, .command = Server::Command::append, .wait = length, .stored = &stored_};
   // An entry that was taken over from another thread has the lease of that thread.
   const bool is_bounded = unacked_writes_ == 0 && lease() <= own.lease;
-  append_lease_op(write.log_ops, acquisition_id_, end_when_sent, is_bounded);
+  append_lease_op(write.log_ops, acquisition_id_, end_filled_at_send, is_bounded);
   Response response = send_counted(write);
   written_ = {.started = response.sent_at,
               .end = response.snapshot.end,
@@ -160,7 +162,7 @@ Response EntryWriter::replace(Record record, const Cas& cas) {
   sent_ = std::move(record);
   sent_->op_count = sent_->entries.size();
   const milliseconds needed = min_lifetime(*lock_, lease());
-  Lifetime lifetime{{}, lease(), std::max(max_lifetime(needed), same_lifetime(*sent_).item)};
+  Lifetime lifetime{{}, lease(), std::max(max_lifetime(needed), unchanged_lifetime(*sent_).item)};
   const Entry* const own = sent_->find(acquisition_id_);
   const bool holds = own != nullptr && sent_->holds(acquisition_id_);
   if (holds) {
@@ -186,8 +188,8 @@ Response EntryWriter::replace(Record record, const Cas& cas) {
 std::optional<Record> EntryWriter::take_record(Response& response) {
   if (response.record) return std::exchange(response.record, std::nullopt);
   // Nearly always, this is the record that was just sent.
-  if (response.snapshot.as_sent) return std::exchange(sent_, std::nullopt);
-  return record_in(response.snapshot.lock);
+  if (response.snapshot.matches_sent_value) return std::exchange(sent_, std::nullopt);
+  return parse_record(response.snapshot.lock);
 }
 
 }  // namespace memcachedlock::detail

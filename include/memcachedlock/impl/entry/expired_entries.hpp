@@ -27,12 +27,10 @@ class ExpiredEntries {
   /// Whether it is our turn to remove some.
   [[nodiscard]] bool any() const noexcept { return !expired_.empty(); }
   /// Whether expired entries were seen that others may be about to remove.
-  [[nodiscard]] bool are_seen() const noexcept { return seen_since_.has_value(); }
+  [[nodiscard]] bool has_seen_expired() const noexcept { return seen_since_.has_value(); }
   /// How long a waiter may write nothing. That is short while a holder is late to confirm its
   /// grant, because silent waiters are removed together with it.
-  [[nodiscard]] std::chrono::milliseconds allowed_silence() const noexcept {
-    return allowed_silence_;
-  }
+  [[nodiscard]] std::chrono::milliseconds idle_timeout() const noexcept { return idle_timeout_; }
   /// When the record must be read again, so that an expiry is noticed at once.
   [[nodiscard]] Clock::time_point next_check() const noexcept { return next_check_; }
   /// Calls warn_of_dead_holder() if the first expired entry is a holder. REQUIRES: any().
@@ -42,14 +40,14 @@ class ExpiredEntries {
   /// append removals(), which succeeds whatever others write. A `cas` is better if there is much to
   /// remove or the item is full, but fails if others write first. So it is used at most every other
   /// time. `cas_id` is that of the record.
-  [[nodiscard]] std::optional<Record> rest_of(const Record& found, std::uint64_t cas_id);
+  [[nodiscard]] std::optional<Record> without_expired(const Record& found, std::uint64_t cas_id);
   [[nodiscard]] std::string removals() const;
 
   explicit ExpiredEntries(const RoutedLock& lock) : lock_(lock) {}
 
  private:
-  [[nodiscard]] bool has_outstayed(const Entry& holder, Clock::time_point since,
-                                   Clock::time_point now);
+  [[nodiscard]] bool has_exceeded_lease(const Entry& holder, Clock::time_point since,
+                                        Clock::time_point now);
   void find_by_our_clock(const Record& found, const std::string& acquisition_id);
   void find_by_end(const Record& found, const std::string& acquisition_id, bool staggers_removal);
 
@@ -59,9 +57,9 @@ class ExpiredEntries {
   /// expired, too.
   std::vector<std::string> inactive_waiters_;
   std::optional<Clock::time_point> seen_since_;
-  std::chrono::milliseconds allowed_silence_ = std::chrono::milliseconds::max();
+  std::chrono::milliseconds idle_timeout_ = std::chrono::milliseconds::max();
   Clock::time_point next_check_ = Clock::time_point::max();
-  std::vector<Clock::time_point> unchanged_since_;  // for each entry: see watch_entries()
+  std::vector<Clock::time_point> unchanged_since_;  // for each entry: see observe_entries()
   bool replaced_last_ = false;
   std::uint64_t appended_to_ = 0;  // the CAS id of the record that got our last removals
 };

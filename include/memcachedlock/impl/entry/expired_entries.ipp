@@ -5,7 +5,7 @@
 
 #include "../spec/lifetimes.hpp"
 #include "../waiting/backoff.hpp"
-#include "../waiting/sightings.hpp"
+#include "../waiting/entry_observations.hpp"
 #include "../waiting/wait_warnings.hpp"
 #include "released_ids.hpp"
 
@@ -29,7 +29,7 @@ Clock::duration drift_of(Clock::duration lease) { return lease / 100 + milliseco
 /// How often waiters poll behind an entry that may fail to confirm. They see its grant in the first
 /// third of its time, wait for the second, and write in the last.
 milliseconds watch_period(const Entry& entry) {
-  return std::min(time_to_confirm(entry) / 3, Backoff::max_pause_of_next);
+  return std::min(confirmation_timeout(entry) / 3, Backoff::max_pause_of_next);
 }
 
 std::span<const Entry> entries_before(const Record& found, const std::string& acquisition_id) {
@@ -43,7 +43,7 @@ void ExpiredEntries::find(const Record& found, const std::string& acquisition_id
                           bool staggers_removal) {
   expired_.clear();
   inactive_waiters_.clear();
-  allowed_silence_ = milliseconds::max();
+  idle_timeout_ = milliseconds::max();
   next_check_ = Clock::time_point::max();
   unchanged_since_.clear();
   // This process has released the first entry, but its removal has failed or not arrived yet.
@@ -57,12 +57,12 @@ void ExpiredEntries::find(const Record& found, const std::string& acquisition_id
 }
 
 /// The holder's lease began before this process first saw its COUNT, which was at `since`.
-bool ExpiredEntries::has_outstayed(const Entry& holder, Clock::time_point since,
-                                   Clock::time_point now) {
-  const milliseconds time = holder.confirmed ? holder.lease : time_to_confirm(holder);
+bool ExpiredEntries::has_exceeded_lease(const Entry& holder, Clock::time_point since,
+                                        Clock::time_point now) {
+  const milliseconds time = holder.confirmed ? holder.lease : confirmation_timeout(holder);
   if (const auto late = since + watch_period(holder); !holder.confirmed) {
-    if (now >= late) allowed_silence_ = std::min(allowed_silence_, time);
-    if (now < late && is_short(holder.lease)) next_check_ = std::min(next_check_, late);
+    if (now >= late) idle_timeout_ = std::min(idle_timeout_, time);
+    if (now < late && is_short_lease(holder.lease)) next_check_ = std::min(next_check_, late);
   }
   const auto end = since + time + drift_of(time);
   next_check_ = std::min(next_check_, now < end ? end : now + Backoff::max_pause_in_queue);
@@ -72,13 +72,13 @@ bool ExpiredEntries::has_outstayed(const Entry& holder, Clock::time_point since,
 /// Waiters need not take turns here, because each has begun to count at another time.
 void ExpiredEntries::find_by_our_clock(const Record& found, const std::string& acquisition_id) {
   const auto now = Clock::now();
-  unchanged_since_ = watch_entries(lock_, found, now);
+  unchanged_since_ = observe_entries(lock_, found, now);
   const std::vector<Clock::time_point>& since = unchanged_since_;
   const std::size_t holders = found.holders();
   auto unconfirmed_since = Clock::time_point::min();
   for (std::size_t at = 0; at < holders; ++at) {
     const Entry& holder = found.entries[at];
-    if (!has_outstayed(holder, since[at], now)) continue;
+    if (!has_exceeded_lease(holder, since[at], now)) continue;
     expired_.emplace_back(holder.acquisition_id, holder.count);
     if (!holder.confirmed) unconfirmed_since = std::max(unconfirmed_since, since[at]);
   }
@@ -89,7 +89,7 @@ void ExpiredEntries::find_by_our_clock(const Record& found, const std::string& a
       inactive_waiters_.push_back(waiter);
   }
   for (const Entry& entry : entries_before(found, acquisition_id)) {
-    if (!entry.confirmed && is_short(entry.lease))
+    if (!entry.confirmed && is_short_lease(entry.lease))
       next_check_ = std::min(next_check_, now + watch_period(entry));
   }
 }
@@ -104,10 +104,11 @@ void ExpiredEntries::find_by_end(const Record& found, const std::string& acquisi
   std::size_t waiters_ahead = 0;  // waiters ahead that may remove entries first
   bool may_be_over = false;
   for (std::size_t at = 0; at < ahead.size(); ++at) {
-    const bool seems_over = ahead[at].end != 0 && lock_.server().clock().seems_past(ahead[at].end);
+    const bool seems_over =
+        ahead[at].end != 0 && lock_.server().clock().seems_expired(ahead[at].end);
     // Our reading of the server's clock may be a second behind. A try_lock() has no later poll.
     const bool is_close = !staggers_removal && ahead[at].end != 0 &&
-                          lock_.server().clock().seems_past(ahead[at].end - 1);
+                          lock_.server().clock().seems_expired(ahead[at].end - 1);
     may_be_over = may_be_over || seems_over || is_close;
     if (staggers_removal && at >= holders && !seems_over) ++waiters_ahead;
   }
@@ -136,13 +137,13 @@ void ExpiredEntries::warn_of_long_lease(const Record& found) const noexcept {
       expired.confirmed && !expired.reserved && at < unchanged_since_.size();
   if (!was_watched_holder) return;
 
-  const auto waits_since = std::max(unchanged_since_[at], wanted_since(lock_));
+  const auto waits_since = std::max(unchanged_since_[at], contended_since(lock_));
   warn_of_dead_holder(lock_, expired, Clock::now() - waits_since);
 }
 
-std::optional<Record> ExpiredEntries::rest_of(const Record& found, std::uint64_t cas_id) {
+std::optional<Record> ExpiredEntries::without_expired(const Record& found, std::uint64_t cas_id) {
   const bool is_much =
-      expired_.size() > most_removals || !inactive_waiters_.empty() || found.is_long();
+      expired_.size() > most_removals || !inactive_waiters_.empty() || found.needs_compaction();
   const bool replaces = (is_much || appended_to_ == cas_id) && !replaced_last_;
   replaced_last_ = replaces;
   if (!replaces) {
@@ -167,14 +168,14 @@ std::string ExpiredEntries::removals() const {
 /// The short lease of such a holder began before `record` was read, so it ends before the new END.
 /// A confirmation that comes first makes the `cas` fail, and a later one sets its own END.
 void shorten_unconfirmed(Server& server, const Key& key, Record record, const Cas& cas) {
-  const std::int64_t end = server.clock().end_of(grace);
+  const std::int64_t end = server.clock().end_of(confirmation_grace);
   bool is_shortened = false;
   for (Entry& holder : std::span(record.entries).first(record.holders())) {
     if (holder.confirmed || end == 0 || holder.end <= end) continue;
     holder.end = end;
     is_shortened = true;
   }
-  if (is_shortened) (void)server.compare_and_swap(key, &record, same_lifetime(record), cas);
+  if (is_shortened) (void)server.compare_and_swap(key, &record, unchanged_lifetime(record), cas);
 }
 
 }  // namespace memcachedlock::detail

@@ -37,17 +37,17 @@ struct Granted {
   std::uint64_t incarnation = 0;    ///< ClockReading::incarnation() of the server
   std::uint64_t fencing_epoch = 0;  ///< the first part of the fencing token
   Clock::time_point started{};  ///< when the lease began: for a notified waiter, at its last poll
-  std::chrono::milliseconds lease{0};  ///< `grace` at most, until it is `confirmed`
+  std::chrono::milliseconds lease{0};  ///< `confirmation_grace` at most, until it is `confirmed`
   bool confirmed = true;
   Cohort cohort = {};
-  bool suffices = true;         ///< the lock need not be held at another server
+  bool is_sufficient = true;    ///< the lock need not be held at another server
   unsigned unacked_writes = 0;  ///< as in HeldEntry
 
   /// Returns the fencing token that all members of a named owner use; {0, 0} if they have none yet.
   [[nodiscard]] FencingToken agreed_token() const;
   [[nodiscard]] Clock::time_point end() const noexcept { return started + lease; }
   /// Whether so little is left of the lease that a holder would give it up at once.
-  [[nodiscard]] bool is_spent() const;
+  [[nodiscard]] bool is_nearly_expired() const;
   /// Releases a lock that is not used after all. If the server does not answer, a background thread
   /// does it.
   void remove_now() noexcept;

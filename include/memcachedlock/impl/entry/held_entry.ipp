@@ -6,7 +6,7 @@
 //
 // Either may arrive after the lease has ended and another client has acquired the key. That
 // client's record has no entry with this ID, and has another CAS id. CAS ids do repeat after a
-// restart, but Connection::may_use() keeps an id from reaching a restarted server. So a late
+// restart, but Connection::is_cas_valid() keeps an id from reaching a restarted server. So a late
 // release can't free another's lock.
 //
 // release() waits for the answer, and leaves the requests to remove_entry() (entry/removal.ipp).
@@ -30,7 +30,7 @@ namespace {
 
 /// Takes the entry's record from `snapshot`. Returns false if the entry is not in it.
 bool refresh(HeldEntry& entry, const Snapshot& snapshot) MCL_REQUIRES(entry.mutex) {
-  auto record = record_in(snapshot.lock);
+  auto record = parse_record(snapshot.lock);
   if (!record || !record->includes(entry.acquisition_id)) return false;
   entry.record = *std::move(record);
   entry.cas = snapshot.lock->cas;
@@ -213,7 +213,7 @@ FencingToken Granted::agreed_token() const {
   return entry != nullptr ? entry->fence : FencingToken{};
 }
 
-bool Granted::is_spent() const { return Clock::now() >= end() - loss_margin(lease); }
+bool Granted::is_nearly_expired() const { return Clock::now() >= end() - loss_margin(lease); }
 
 void Granted::remove_now() noexcept {
   const EventBuffer late;

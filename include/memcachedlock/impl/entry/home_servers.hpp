@@ -34,7 +34,7 @@ class HomeServer {
 };
 
 /// The fencing token that a named owner has at one home server, and keeps at the other one.
-struct KeptFence {
+struct InheritedToken {
   FencingToken token{};
   Clock::time_point until{};  ///< when the lease at the first server ends
 };
@@ -47,7 +47,7 @@ class HomeServers {
 
   /// The owner already holds the key at `first`, and now acquires it at this server. `floor` is the
   /// lowest NUMBER of a fencing token from here. If `fence` has no token, the owner gets one here.
-  void set_first(HomeServer first, std::uint64_t floor, KeptFence fence);
+  void set_first(HomeServer first, std::uint64_t floor, InheritedToken fence);
   [[nodiscard]] const std::optional<HomeServer>& first() const noexcept { return first_; }
   /// Whether `versioned`, the item of this server, shows that it is the first one by another name.
   [[nodiscard]] bool is_first(const std::optional<VersionedMetadata>& versioned) const;
@@ -62,7 +62,7 @@ class HomeServers {
   [[nodiscard]] std::uint64_t fencing_epoch(const Admission& now) const;
   /// Returns the fencing token for an entry that holds the lock here. That of the first server is
   /// kept only while its lease runs, because other clients may hold the lock afterwards.
-  [[nodiscard]] FencingToken fence_or(FencingToken own) const {
+  [[nodiscard]] FencingToken inherited_token_or(FencingToken own) const {
     return fence_.token && Clock::now() < fence_.until ? fence_.token : own;
   }
 
@@ -70,7 +70,7 @@ class HomeServers {
   const RoutedLock& lock_;
   std::optional<HomeServer> first_;
   std::uint64_t floor_ = 0;
-  KeptFence fence_;
+  InheritedToken fence_;
 };
 
 }  // namespace memcachedlock::detail

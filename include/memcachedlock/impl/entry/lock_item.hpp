@@ -13,7 +13,8 @@ namespace memcachedlock::detail {
 
 /// Returns the record in the item, or nothing if there is no item or it is not a lock's. See
 /// Record::parse() for `removed_id`.
-std::optional<Record> record_in(const std::optional<Item>& item, std::string_view removed_id = {});
+std::optional<Record> parse_record(const std::optional<Item>& item,
+                                   std::string_view removed_id = {});
 
 /// The item of a lock is not a record that this version reads.
 class UnreadableItem final : public ServerError {
@@ -22,6 +23,7 @@ class UnreadableItem final : public ServerError {
 };
 
 /// Throws UnreadableItem, which says what the item seems to be.
-[[noreturn]] void reject_item(const Key& key, const Server& server, std::string_view value);
+[[noreturn]] void raise_unreadable_item(const Key& key, const Server& server,
+                                        std::string_view value);
 
 }  // namespace memcachedlock::detail

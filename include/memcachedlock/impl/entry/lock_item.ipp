@@ -4,13 +4,13 @@
 
 namespace memcachedlock::detail {
 
-std::optional<Record> record_in(const std::optional<Item>& item, std::string_view removed_id) {
+std::optional<Record> parse_record(const std::optional<Item>& item, std::string_view removed_id) {
   if (!item) return std::nullopt;
   return item->parsed ? item->parsed->record_for(removed_id)
                       : Record::parse(item->value, removed_id);
 }
 
-void reject_item(const Key& key, const Server& server, std::string_view value) {
+void raise_unreadable_item(const Key& key, const Server& server, std::string_view value) {
   if (Record::is_of_another_version(value)) {
     throw UnreadableItem(
         fmt::format(

@@ -21,7 +21,7 @@ inline bool would_wait_for_itself(const Record& found, const LockRequest& lock_r
 /// - both sides allow several holders, but not in the same mode and number;
 /// - only one side uses a MajorityLock;
 /// - its owner already holds the lock in another mode, and would wait for itself.
-[[nodiscard]] inline bool fits(const Record& found, const LockRequest& lock_request) {
+[[nodiscard]] inline bool is_mode_compatible(const Record& found, const LockRequest& lock_request) {
   if (found.entries.empty() || !found.entries.front().confirmed) return true;
   if (found.entries.front().needs_majority() != lock_request.lock->options.majority) return false;
   const Capacity theirs = found.entries.front().capacity;
@@ -31,8 +31,8 @@ inline bool would_wait_for_itself(const Record& found, const LockRequest& lock_r
 }
 
 /// Throws the error of an acquire that may not wait: WouldDeadlock or SlotsDiffer.
-[[noreturn]] inline void refuse_wait(const Record& found, const LockRequest& lock_request) {
-  assert(!fits(found, lock_request));
+[[noreturn]] inline void raise_mode_conflict(const Record& found, const LockRequest& lock_request) {
+  assert(!is_mode_compatible(found, lock_request));
   const Capacity theirs = found.entries.front().capacity;
   const Capacity ours = lock_request.lock->capacity;
   const std::string& key = lock_request.lock->key.text();

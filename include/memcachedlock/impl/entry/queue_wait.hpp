@@ -38,7 +38,7 @@ class QueueWait {
 
   /// Takes note of a poll that has shown our entry `own` waiting in `found`.
   void note(const Record& found, const Entry& own, const Response& response,
-            const EntryWriter::Written& written);
+            const EntryWriter::LastWrite& written);
   [[nodiscard]] bool has_polled() const noexcept { return polled_ != Clock::time_point{}; }
   /// Whether this waiter can be notified, and notifications usually arrive.
   [[nodiscard]] bool is_notifiable() const;
@@ -46,7 +46,7 @@ class QueueWait {
   [[nodiscard]] bool has_grant() const { return pending_grant_ && pending_grant_->is_granted(); }
   [[nodiscard]] std::optional<GrantNotice> take_grant();
   /// Notes that the acquire knows of its grant. True the first time.
-  [[nodiscard]] bool learn_of_grant() noexcept { return !std::exchange(knows_of_grant_, true); }
+  [[nodiscard]] bool note_grant_known() noexcept { return !std::exchange(knows_of_grant_, true); }
   /// The lease of a notified waiter, which needs no request. It counts from the waiter's last poll,
   /// because the lock was granted after that.
   struct Lease {

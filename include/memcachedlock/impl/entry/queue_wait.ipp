@@ -38,9 +38,10 @@ milliseconds QueueWait::prolong() {
 }
 
 void QueueWait::note(const Record& found, const Entry& own, const Response& response,
-                     const EntryWriter::Written& written) {
+                     const EntryWriter::LastWrite& written) {
   polled_ = response.sent_at;
-  item_lasts_ = found.expiry != 0 && found.expiry >= lock_.server().clock().end_of(grace);
+  item_lasts_ =
+      found.expiry != 0 && found.expiry >= lock_.server().clock().end_of(confirmation_grace);
   is_reachable_ = own.notify_address != "-";
   if (own.end == 0) {
     until_ = Clock::time_point::max();
@@ -62,7 +63,7 @@ std::optional<GrantNotice> QueueWait::take_grant() {
 
 std::optional<QueueWait::Lease> QueueWait::lease_of(const GrantNotice& grant, const Entry& own,
                                                     milliseconds wanted) const {
-  const milliseconds longest = std::min(grace, wanted);
+  const milliseconds longest = std::min(confirmation_grace, wanted);
   // An entry that was taken over from another thread has the lease of that thread.
   if (own.lease < longest) return std::nullopt;
   const auto end = std::min(polled_ + longest, until_);

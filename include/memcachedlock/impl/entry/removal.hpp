@@ -44,6 +44,6 @@ std::optional<Release> remove_entry(Server& server, const Key& key,
 
 /// Tidies up after an entry has left: deletes an item without entries, and rewrites a long record.
 /// Others may do so first.
-void tidy_record(Server& server, const Key& key, const Record& found, const Cas& cas);
+void clean_up_record(Server& server, const Key& key, const Record& found, const Cas& cas);
 
 }  // namespace memcachedlock::detail

@@ -65,7 +65,7 @@ class Remover {
 
     // The item may be another program's by now, so it is read before a word is appended.
     const Snapshot snapshot = may_be_done_ ? server_.read(key_) : server_.read_lock(key_);
-    auto found = record_in(snapshot.lock);
+    auto found = parse_record(snapshot.lock);
     if (!found || !found->includes(id_)) return outcome_if_gone(snapshot);
     record_ = *std::move(found);
     cas_ = snapshot.lock->cas;
@@ -74,7 +74,7 @@ class Remover {
 
   std::optional<Release> leave_by_append() {
     const Snapshot snapshot = append(server_, key_, leave_ops());
-    auto found = record_in(snapshot.lock, id_);
+    auto found = parse_record(snapshot.lock, id_);
 
     // If there is no item, other clients may have acquired the lock after our word, and deleted the
     // item at their release. If the item is another program's, the lock was lost before.
@@ -92,12 +92,12 @@ class Remover {
     // The next waiter holds the lock now, and learns that by a datagram.
     KeyStats::of(key_).note_length(*found);
     server_.notifier().notify_holders(*found, snapshot);
-    tidy_record(server_, key_, *found, cas_);
+    clean_up_record(server_, key_, *found, cas_);
 
     // Our word is gone if another client has rewritten the record, or after a flush.
     const bool shows_our_op = found->was_present.has_value();
     if (shows_our_op && *found->was_present) return Release::released;
-    if (snapshot.sent_again || !shows_our_op) may_be_done_ = true;
+    if (snapshot.was_resent || !shows_our_op) may_be_done_ = true;
     return outcome_if_gone(snapshot);
   }
 
@@ -106,26 +106,26 @@ class Remover {
     const HoldStatistics hold = KeyStats::of(key_).after_release(record_.hold);
     std::string log_ops;
     append_leave_op(log_ops, id_);
-    if (record_.holds(id_) && hold.usual.count() != 0) append_hold_stats_op(log_ops, hold);
+    if (record_.holds(id_) && hold.typical.count() != 0) append_hold_stats_op(log_ops, hold);
     return log_ops;
   }
 
   std::optional<Release> rewrite_without_entry() {
     Record next = record_;
     next.remove(id_);
-    if (server_.compare_and_swap(key_, &next, same_lifetime(next), cas_) != CasResult::done)
+    if (server_.compare_and_swap(key_, &next, unchanged_lifetime(next), cas_) != CasResult::done)
       return std::nullopt;
 
     const Snapshot after = server_.read(key_);
-    if (const auto left = record_in(after.lock)) server_.notifier().notify_holders(*left, after);
+    if (const auto left = parse_record(after.lock)) server_.notifier().notify_holders(*left, after);
     return Release::released;
   }
 
   /// No waiter removes a holder within its lease. So if the server has kept its memory, an earlier
   /// request of ours has most likely removed the entry. An eviction would look the same.
   [[nodiscard]] Release outcome_if_gone(const Snapshot& snapshot) const {
-    return may_be_done_ && cache_generation_.is_kept_in(snapshot) ? Release::released
-                                                                  : Release::lost;
+    return may_be_done_ && cache_generation_.continues_in(snapshot) ? Release::released
+                                                                    : Release::lost;
   }
 
   Server& server_;
@@ -139,14 +139,14 @@ class Remover {
 
 }  // namespace
 
-void tidy_record(Server& server, const Key& key, const Record& found, const Cas& cas) {
+void clean_up_record(Server& server, const Key& key, const Record& found, const Cas& cas) {
   const bool is_empty = found.entries.empty();
-  if (!is_empty && !found.is_long()) return;
+  if (!is_empty && !found.needs_compaction()) return;
   Record shorter = found;
   const Server::Write write{.key = &key,
                             .command = is_empty ? Server::Command::remove : Server::Command::cas,
                             .record = is_empty ? nullptr : &shorter,
-                            .lifetime = same_lifetime(shorter),
+                            .lifetime = unchanged_lifetime(shorter),
                             .cas = cas};
   // A `cas` with a reply costs less, but needs a connection to itself.
   if (server.is_busy()) return (void)server.write_and_read(write);
@@ -164,16 +164,16 @@ bool remove_foreign_entry(Server& server, const Key& key, const std::string& acq
   std::string log_op;
   append_removal_op(log_op, acquisition_id, count);
   const Snapshot snapshot = append(server, key, std::move(log_op));
-  const auto found = record_in(snapshot.lock);
+  const auto found = parse_record(snapshot.lock);
   if (!found || found->includes(acquisition_id)) return false;
   server.notifier().notify_holders(*found, snapshot);
-  tidy_record(server, key, *found, snapshot.lock->cas);
+  clean_up_record(server, key, *found, snapshot.lock->cas);
   return true;
 }
 
 std::optional<Release> remove_entry(Server& server, const Key& key,
                                     const std::string& acquisition_id, const Snapshot& snapshot) {
-  auto record = record_in(snapshot.lock);
+  auto record = parse_record(snapshot.lock);
   if (!record || !record->includes(acquisition_id)) return std::nullopt;
   return remove_entry(server, key, acquisition_id, *record, snapshot.lock->cas,
                       RemoveBy::deletion_first, CacheGeneration::of(snapshot));

@@ -17,7 +17,7 @@ void raise_no_thread(const RoutedLock& lock, const std::system_error& error) {
 void prepare_renewal(const RoutedLock& lock) {
   try {
     lock.server().prepare_renewal(lock->key.text());
-    Scheduler::notifying().prepare();
+    Scheduler::for_callbacks().prepare();
   } catch (const std::system_error& error) {
     raise_no_thread(lock, error);
   }

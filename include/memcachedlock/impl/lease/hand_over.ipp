@@ -105,18 +105,18 @@ Handoff write_handoff(const HeldEntry& own, const LockRequest& lock_request,
     handoff.with_expiry = true;
     handoff.snapshot = server.write_and_read(write);
     handoff.end = record.entries.front().end;
-    if (handoff.snapshot.as_sent) handoff.record = std::move(record);
+    if (handoff.snapshot.matches_sent_value) handoff.record = std::move(record);
   } else {
     Entry entry = entry_of(lock_request, acquisition_id);
-    entry.end = end_when_sent;
+    entry.end = end_filled_at_send;
     write.command = Server::Command::append;
     write.wait = entry.lease;
     append_handoff_op(write.log_ops, own.acquisition_id, entry);
-    if (hold.usual.count() != 0) append_hold_stats_op(write.log_ops, hold);
+    if (hold.typical.count() != 0) append_hold_stats_op(write.log_ops, hold);
     handoff.snapshot = server.write_and_read(write);
     handoff.end = handoff.snapshot.end;
   }
-  if (!handoff.record) handoff.record = record_in(handoff.snapshot.lock);
+  if (!handoff.record) handoff.record = parse_record(handoff.snapshot.lock);
   return handoff;
 }
 
@@ -134,7 +134,7 @@ bool hand_over(HeldEntry& own, const RenewalPolicy& policy, const Cohort& cohort
     Handoff handoff = handoff_of_same_entry(own, lock_request.lock, cohort);
     // From here on, nothing that is left of our lease renews the entry or removes it.
     if (!own.is_needed.exchange(false)) return false;
-    if (!next->serve(std::move(handoff)))
+    if (!next->deliver(std::move(handoff)))
       schedule_removal(own.lock, own.acquisition_id, WasStored::yes);
     return true;
   }
@@ -154,7 +154,7 @@ bool hand_over(HeldEntry& own, const RenewalPolicy& policy, const Cohort& cohort
         if (!begins_cohort) handoff.cohort = {cohort.passes + 1, cohort.since};
 
         // If the waiter has left the local queue meanwhile, the removal wakes the next one.
-        if (!next->serve(std::move(handoff)))
+        if (!next->deliver(std::move(handoff)))
           schedule_removal(lock_request.lock, acquisition_id, WasStored::yes);
         return true;
       }

@@ -70,7 +70,7 @@ bool JointEntries::is_held_at(const Server& server) {
 }
 
 RenewedEntry& JointEntries::add(Granted&& granted) {
-  const bool suffices = granted.suffices;
+  const bool is_sufficient = granted.is_sufficient;
   auto fresh =
       std::make_unique<RenewedEntry>(lease_, static_cast<Siblings&>(*this), std::move(granted));
   RenewedEntry& added = *fresh;
@@ -81,7 +81,7 @@ RenewedEntry& JointEntries::add(Granted&& granted) {
     last->append(std::move(fresh));
     if (first_.own.may_reclaim.load()) added.own.may_reclaim.store(true);
   }
-  if (suffices) keep_only(added);
+  if (is_sufficient) keep_only(added);
   return added;
 }
 
@@ -163,7 +163,7 @@ bool JointEntries::reconcile_placement(Renewal& renewal,
     return true;
   } catch (const Error& error) {
     renewal.error = error.what();
-    renewal.lists_differ = lock->is_wrong_list(error);
+    renewal.lists_differ = lock->is_list_mismatch(error);
     return false;
   }
 }
@@ -207,7 +207,7 @@ void JointEntries::acquire_at(Server& other, RenewedEntry& beside) {
 
   // After a lapse, the old entry shows at its next renewal whether another client has had the key.
   // But if the move has ended, others have not needed that server.
-  const bool may_have_been_passed = taken->suffices && beside.own.has_lapsed();
+  const bool may_have_been_passed = taken->is_sufficient && beside.own.has_lapsed();
   if (!has_lasted() || may_have_been_passed) return taken->remove_async();
 
   RenewedEntry& added = add(*std::move(taken));
@@ -258,7 +258,7 @@ std::string JointEntries::repair_placement_async(const Renewal& renewal) {
       Server& server = renewal.missing_home != nullptr ? *renewal.missing_home
                                                        : renewal.entry->own.lock.server();
       const auto owner = lease_.shared_from_this();
-      is_scheduled = server.acquiring().schedule(
+      is_scheduled = server.acquire_scheduler().schedule(
           std::make_shared<RepairTask>(owner, *this, renewal), {now, now});
     } catch (const std::exception&) {  // no thread or memory: the next renewal tries again
     }
@@ -316,7 +316,8 @@ bool JointEntries::renew_at(RenewedEntry& one, milliseconds length, RenewalKind 
     if (!one.own.is_needed.load()) return true;
     if (!renewal.outcome)
       throw ServerError(renewal.conflict_message(), lock->key.text(), lock.server().name());
-    if (*renewal.outcome != Renewed::misplaced) return renewal.outcome == Renewed::done;
+    if (*renewal.outcome != RenewalOutcome::misplaced)
+      return renewal.outcome == RenewalOutcome::done;
     if (!renewal.error.empty()) {
       failure = renewal.error;
       break;
@@ -332,7 +333,7 @@ bool JointEntries::renew_at(RenewedEntry& one, milliseconds length, RenewalKind 
 Release JointEntries::release(bool was_held) {
   const auto release_one = [&](HeldEntry& own) {
     const MutexLock lock(own.mutex);
-    return was_held ? release_over_restart(own) : own.release();
+    return was_held ? release_after_reclaim(own) : own.release();
   };
 
   Release there = Release::released;

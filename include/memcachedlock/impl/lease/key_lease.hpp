@@ -70,14 +70,14 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   [[nodiscard]] Clock::time_point held_until() const;
   /// Returns when the lease is given up as lost. That is before its end, so that the holder can
   /// stop before another client holds the lock.
-  [[nodiscard]] Clock::time_point give_up_time() const {
+  [[nodiscard]] Clock::time_point loss_deadline() const {
     return held_until() - loss_margin(last_lease_length());
   }
 
   /// Whether that time has come.
-  [[nodiscard]] bool is_spent() const {
+  [[nodiscard]] bool is_nearly_expired() const {
     const auto now = Clock::now();  // first, because a renewal may come between the two
-    return now >= give_up_time();
+    return now >= loss_deadline();
   }
   /// Also requests `source` to stop when the lease is lost.
   void on_loss(const std::stop_source& source);
@@ -94,7 +94,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   /// a watchdog, which would slow every acquire down. Throws as start_watchdog() does.
   void watch_overrun();
   /// Returns whether the lease was lost, also after its release.
-  [[nodiscard]] bool was_lost() const { return state() == State::lost || loss_.is_given(); }
+  [[nodiscard]] bool was_lost() const { return state() == State::lost || loss_.has_fired(); }
 
   [[nodiscard]] RenewalPolicy& renewal_policy() noexcept { return renewal_policy_; }
   [[nodiscard]] const RenewalPolicy& renewal_policy() const noexcept { return renewal_policy_; }
@@ -117,14 +117,14 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   /// Renews the lease until `limit`, whatever its options say.
   void renew_until(Clock::time_point limit) noexcept;
   /// Starts the renewal if an inner level asks for it.
-  void renew_if_asked(const LockOptions& options) noexcept;
+  void renew_if_requested(const LockOptions& options) noexcept;
   /// Counts RenewalPolicy::limit() from now.
   void restart_max_hold() noexcept;
 
   /// Returns when LockOptions::at_least ends.
-  [[nodiscard]] Clock::time_point kept_until() const noexcept { return kept_until_.load(); }
-  void keep_until(Clock::time_point end) noexcept { kept_until_.store(end); }
-  void waive_at_least() noexcept final { keep_until({}); }
+  [[nodiscard]] Clock::time_point at_least_end() const noexcept { return at_least_end_.load(); }
+  void set_at_least_end(Clock::time_point end) noexcept { at_least_end_.store(end); }
+  void waive_at_least() noexcept final { set_at_least_end({}); }
 
   /// Returns the replicas that an extension must renew.
   [[nodiscard]] virtual Replicas begin_extension(ExtendReason reason) = 0;
@@ -166,7 +166,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   void start_watchdog();
   void stop_watchdog() noexcept;
   /// Returns when the watchdog is to check the lease first.
-  [[nodiscard]] virtual Clock::time_point first_check() const { return give_up_time(); }
+  [[nodiscard]] virtual Clock::time_point first_check() const { return loss_deadline(); }
   /// Starts the watchdog again after a reservation, for the tokens that lost() has returned before.
   void resume_watchdog();
   void notify_released(Release outcome) const noexcept;
@@ -191,7 +191,7 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   const RoutedLock lock_;
   const unsigned generation_ = process_generation();
   RenewalPolicy renewal_policy_;
-  std::atomic<Clock::time_point> kept_until_;
+  std::atomic<Clock::time_point> at_least_end_;
   LossSignal loss_;
   std::atomic<bool> is_loss_reported_{false};
   enum class Watched { no, for_overrun, closely };

@@ -32,7 +32,7 @@ constexpr const char* fail_open_overrun_text =
 KeyLease::KeyLease(RoutedLock lock)
     : lock_(std::move(lock)),
       renewal_policy_(*lock_),
-      kept_until_(renewal_policy_.since() + lock_->options.at_least) {}
+      at_least_end_(renewal_policy_.since() + lock_->options.at_least) {}
 
 Clock::time_point KeyLease::held_until() const {
   // In this order, because another thread of the owner may extend the lease and then reveal it.
@@ -61,7 +61,7 @@ FencingToken KeyLease::token_of(std::string_view key) const {
 
 std::stop_token KeyLease::lost() {
   if (is_inherited()) return stopped_token();
-  if (const auto now = Clock::now(); now >= give_up_time()) mark_lost();
+  if (const auto now = Clock::now(); now >= loss_deadline()) mark_lost();
   if (state() == State::lost) {
     note_reported_loss();
     announce_loss();
@@ -87,7 +87,7 @@ void KeyLease::mark_lost() const noexcept {
 void KeyLease::announce_loss() {
   assert(state() != State::held);
   LocalQueue::wake(spec());
-  if (!loss_.give()) return;
+  if (!loss_.fire()) return;
   const auto now = Clock::now();
   Event event{.kind = EventKind::lost, .duration = now - renewal_policy_.since()};
   if (has_reached_max_hold(now)) event.detail = max_hold_text;
@@ -145,7 +145,7 @@ void KeyLease::renew_until(Clock::time_point limit) noexcept {
   try_to_start_renewal();
 }
 
-void KeyLease::renew_if_asked(const LockOptions& options) noexcept {
+void KeyLease::renew_if_requested(const LockOptions& options) noexcept {
   if (!options.renew) return;
   renewal_policy_.renew_for(options.max_hold);
   try_to_start_renewal();
@@ -184,8 +184,8 @@ void KeyLease::start_watchdog() {
   if (watched_.exchange(Watched::closely) == Watched::closely) return;
 
   try {
-    Scheduler::notifying().schedule({shared_from_this(), &watchdog_},
-                                    Scheduler::Times::at(first_check()));
+    Scheduler::for_callbacks().schedule({shared_from_this(), &watchdog_},
+                                        Scheduler::Times::at(first_check()));
   } catch (const std::exception&) {
     watched_.store(Watched::no);
     throw;
@@ -195,13 +195,13 @@ void KeyLease::start_watchdog() {
 void KeyLease::watch_overrun() {
   constexpr std::chrono::seconds grace_period{10};
   if (auto no = Watched::no; !watched_.compare_exchange_strong(no, Watched::for_overrun)) return;
-  Scheduler::notifying().schedule({shared_from_this(), &watchdog_},
-                                  Scheduler::Times::at(valid_until() + grace_period));
+  Scheduler::for_callbacks().schedule({shared_from_this(), &watchdog_},
+                                      Scheduler::Times::at(valid_until() + grace_period));
 }
 
 void KeyLease::stop_watchdog() noexcept {
   if (is_inherited() || watched_.exchange(Watched::no) == Watched::no) return;
-  Scheduler::notifying().cancel({shared_from_this(), &watchdog_});
+  Scheduler::for_callbacks().cancel({shared_from_this(), &watchdog_});
 }
 
 void KeyLease::resume_watchdog() {
@@ -209,11 +209,11 @@ void KeyLease::resume_watchdog() {
 }
 
 std::optional<Clock::time_point> KeyLease::watch() {
-  return state() == State::held ? std::optional(give_up_time()) : std::nullopt;
+  return state() == State::held ? std::optional(loss_deadline()) : std::nullopt;
 }
 
 std::optional<Scheduler::Times> KeyLease::Watchdog::run(milliseconds /*limit*/) {
-  if (const auto now = Clock::now(); now >= lease_.give_up_time()) lease_.mark_lost();
+  if (const auto now = Clock::now(); now >= lease_.loss_deadline()) lease_.mark_lost();
   const auto next = lease_.watch();
   lease_.announce_if_lost();
   return next ? std::optional(Scheduler::Times::at(*next)) : std::nullopt;

@@ -18,7 +18,7 @@ enum class RenewalKind { lease, reservation };
 /// sends the requests, so that many renewals can share a round trip.
 ///
 /// The caller holds the entry's mutex while it uses this object. The object must not move between
-/// next() and judge(), because the request refers to a record in it.
+/// next() and evaluate(), because the request refers to a record in it.
 class LeaseRenewal {
  public:
   LeaseRenewal(HeldEntry& entry, std::chrono::milliseconds lease, RenewalKind kind)
@@ -27,13 +27,13 @@ class LeaseRenewal {
   [[nodiscard]] Server::Write next();
   enum class Verdict {
     again,    ///< send next(): others wrote too, or the item expires too early
-    landed,   ///< memcached has the new lease
+    applied,  ///< memcached has the new lease
     missing,  ///< the server has lost its memory: send next() after an LockReclaim
     lost      ///< the lock is not ours any more
   };
-  Verdict judge(Clock::time_point sent_at, const Snapshot& found);
+  Verdict evaluate(Clock::time_point sent_at, const Snapshot& found);
 
-  /// Starts the new lease after judge() has returned `landed`. Returns false if the answer came
+  /// Starts the new lease after evaluate() has returned `applied`. Returns false if the answer came
   /// too late.
   bool begin(const RenewalPolicy& policy);
   /// Returns until when the lease is valid if its entry was written, but the item expires earlier.
@@ -48,9 +48,9 @@ class LeaseRenewal {
   enum class Way { any, log_op, record };
 
   /// `end` is the END that was written.
-  [[nodiscard]] Verdict judge_write(std::int64_t end);
+  [[nodiscard]] Verdict evaluate_write(std::int64_t end);
   /// Whether the entry should get a higher LEASE_MS, which only a record can write.
-  [[nodiscard]] bool outgrows(const Entry& entry) const;
+  [[nodiscard]] bool exceeds_recorded_lease(const Entry& entry) const;
   [[nodiscard]] Way way_after_failure(const Entry& entry);
   [[nodiscard]] Server::Write append_request(const Entry& entry) const;
   [[nodiscard]] Server::Write whole_record();

@@ -1,6 +1,6 @@
 // What one renewal writes, and when the holder may rely on it (PROTOCOL.md, "Rules of leases").
-// next() chooses a write, and judge() looks for it in the answer, until it has landed. Only begin()
-// then moves the holder's end of the lease.
+// next() chooses a write, and evaluate() looks for it in the answer, until it has landed. Only
+// begin() then moves the holder's end of the lease.
 #include "lease_renewal.hpp"
 
 #include <algorithm>
@@ -26,7 +26,7 @@ Server::Write LeaseRenewal::next() {
   const Entry& entry = *own.record.find(own.acquisition_id);
 
   const bool wants_record =
-      own.record.is_long() || !entry.is_bounded() || outgrows(entry) ||
+      own.record.needs_compaction() || !entry.is_bounded() || exceeds_recorded_lease(entry) ||
       own.record.expiry < own.lock.server().clock().end_of(max_lifetime(lease_) / 2);
   // In a crowd, others have surely written since our last read.
   const bool may_cas =
@@ -38,7 +38,7 @@ Server::Write LeaseRenewal::next() {
   return is_record_ ? whole_record() : append_request(entry);
 }
 
-bool LeaseRenewal::outgrows(const Entry& entry) const {
+bool LeaseRenewal::exceeds_recorded_lease(const Entry& entry) const {
   return own_->lock->grows() && !reserves_ && lease_ > entry.lease;
 }
 
@@ -47,7 +47,7 @@ LeaseRenewal::Way LeaseRenewal::way_after_failure(const Entry& entry) {
   if (way_ == Way::record || !is_record_) return Way::record;
   // A first record fails whenever a waiter has joined since our last read. After a word, waiters
   // could not time a dead holder (PROTOCOL.md, "Rules of growing leases").
-  return outgrows(entry) && ++failed_records_ < 2 ? Way::any : Way::log_op;
+  return exceeds_recorded_lease(entry) && ++failed_records_ < 2 ? Way::any : Way::log_op;
 }
 
 Server::Write LeaseRenewal::append_request(const Entry& entry) const {
@@ -55,11 +55,11 @@ Server::Write LeaseRenewal::append_request(const Entry& entry) const {
       .key = &own_->lock->key, .command = Server::Command::append, .wait = lease_};
   const bool has_bounded_flag = lease_ <= entry.lease;
   if (reserves_) {
-    append_reserve_op(request.log_ops, entry.acquisition_id, entry.count, end_when_sent,
+    append_reserve_op(request.log_ops, entry.acquisition_id, entry.count, end_filled_at_send,
                       has_bounded_flag);
     return request;
   }
-  append_lease_op(request.log_ops, entry.acquisition_id, end_when_sent, has_bounded_flag);
+  append_lease_op(request.log_ops, entry.acquisition_id, end_filled_at_send, has_bounded_flag);
   if (!entry.fence && entry.owner() == "-")
     append_fence_op(request.log_ops, entry.acquisition_id, own_->fence);  // for inspect()
   return request;
@@ -75,7 +75,7 @@ Server::Write LeaseRenewal::whole_record() {
   // The item of a shared lock lives longer, because others may join at any time and rely on its
   // expiry.
   if (own.is_alone() && own.lock->capacity == exclusive) request.lifetime.item = needed;
-  request.lifetime.item = std::max(request.lifetime.item, same_lifetime(own.record).item);
+  request.lifetime.item = std::max(request.lifetime.item, unchanged_lifetime(own.record).item);
 
   sent_ = own.record;
   Entry& next = *sent_.find(own.acquisition_id);
@@ -91,15 +91,15 @@ Server::Write LeaseRenewal::whole_record() {
   return request;
 }
 
-LeaseRenewal::Verdict LeaseRenewal::judge(Clock::time_point sent_at, const Snapshot& found) {
+LeaseRenewal::Verdict LeaseRenewal::evaluate(Clock::time_point sent_at, const Snapshot& found) {
   HeldEntry& own = *own_;
   own.mutex.assert_held();
   const bool has_written = count_ != 0;
   assert(!has_written || own.unacked_writes > 0);
-  if (has_written && !found.sent_again) --own.unacked_writes;
+  if (has_written && !found.was_resent) --own.unacked_writes;
   if (!began_) began_ = sent_at;
 
-  auto record = record_in(found.lock);
+  auto record = parse_record(found.lock);
   if (!record || !record->holds(own.acquisition_id))
     return own.cache_generation.is_proven_by(found) ? Verdict::lost : Verdict::missing;
   if (own.is_reclaiming.load()) return Verdict::missing;
@@ -109,11 +109,11 @@ LeaseRenewal::Verdict LeaseRenewal::judge(Clock::time_point sent_at, const Snaps
   own.cas = found.lock->cas;
   own.record = *std::move(record);
   own.lock->stats.note_length(own.record);
-  return has_written ? judge_write(end) : Verdict::again;
+  return has_written ? evaluate_write(end) : Verdict::again;
 }
 
 /// Applies the read-back rule (PROTOCOL.md, "Rules of leases") to a renewal.
-LeaseRenewal::Verdict LeaseRenewal::judge_write(std::int64_t end) {
+LeaseRenewal::Verdict LeaseRenewal::evaluate_write(std::int64_t end) {
   HeldEntry& own = *own_;
   own.mutex.assert_held();
   const Entry& entry = *own.record.find(own.acquisition_id);
@@ -128,7 +128,7 @@ LeaseRenewal::Verdict LeaseRenewal::judge_write(std::int64_t end) {
   // So two answers in a row must show the write ("Rules of watched leases").
   const bool is_in_doubt = own.unacked_writes > 0 && entry.lease < lease_;
   if (is_first_sight && is_in_doubt) return Verdict::again;
-  if (has_landed && item_lasts) return Verdict::landed;
+  if (has_landed && item_lasts) return Verdict::applied;
 
   way_ = way_after_failure(entry);
   partial_end_ = {};

@@ -59,6 +59,6 @@ class LockReclaim {
 /// HeldEntry::release() for a lease that still runs. A holder that has not come back after a
 /// loss of memory yet does so first, because only that shows whether the lock was its own until
 /// now.
-Release release_over_restart(HeldEntry& own) MCL_REQUIRES(own.mutex);
+Release release_after_reclaim(HeldEntry& own) MCL_REQUIRES(own.mutex);
 
 }  // namespace memcachedlock::detail

@@ -10,7 +10,7 @@
 #include "../entry/cleanup_queue.hpp"
 #include "../entry/lock_item.hpp"
 #include "../entry/removal.hpp"
-#include "../server/memos.hpp"
+#include "../server/markers.hpp"
 #include "memcachedlock/error.hpp"
 
 namespace memcachedlock::detail {
@@ -50,7 +50,7 @@ bool are_outdated(const Record& record, const HeldEntry& own) {
 void LockReclaim::run(std::span<LockReclaim> all, milliseconds limit) {
   assert(!all.empty() && all.size() <= most);
   const RoutedLock& first = all.front().own_->lock;
-  const Key memo = granted_key(first->cluster->options().prefix);
+  const Key marker = granted_key(first->cluster->options().prefix);
   constexpr int rounds = 12;
   for (int round = 0; round < rounds; ++round) {
     std::vector<LockReclaim*> open;
@@ -63,7 +63,7 @@ void LockReclaim::run(std::span<LockReclaim> all, milliseconds limit) {
     if (open.empty()) return;
     std::this_thread::sleep_for(std::ranges::min(open, {}, &LockReclaim::pause_)->pause_);
     // The memo is read after the entries, and a newcomer writes it before it holds a lock.
-    requests.push_back({.key = &memo});
+    requests.push_back({.key = &marker});
     const std::vector<Snapshot> found = first.server().write_and_read_all(requests, limit);
     const bool is_late = has_granted(found.back());
     for (std::size_t at = 0; at < open.size(); ++at) open[at]->handle_response(found[at], is_late);
@@ -134,7 +134,7 @@ void LockReclaim::handle_response(const Snapshot& found, bool is_late) {
   HeldEntry& own = *own_;
   own.mutex.assert_held();
   // A record that our `add` has written comes back without its value.
-  auto record = found.as_sent ? std::optional(sent_) : record_in(found.lock);
+  auto record = found.matches_sent_value ? std::optional(sent_) : parse_record(found.lock);
   cache_generation_ = CacheGeneration::of(found);
   if (record && record->includes(own.acquisition_id))
     return found_own(*std::move(record), found, is_late);
@@ -221,7 +221,7 @@ void LockReclaim::settle() {
   }
 }
 
-Release release_over_restart(HeldEntry& own) {
+Release release_after_reclaim(HeldEntry& own) {
   if (!own.is_reclaiming.load()) {
     const Release outcome = own.release();
     if (outcome != Release::lost || !own.may_reclaim.load()) return outcome;

@@ -6,7 +6,7 @@
 #include <vector>
 
 #include "../platform/mutex.hpp"
-#include "../platform/process_stop.hpp"
+#include "../platform/process_stop_source.hpp"
 
 namespace memcachedlock::detail {
 
@@ -16,22 +16,22 @@ namespace memcachedlock::detail {
 /// Thread safe.
 class LossSignal {
  public:
-  /// Returns a token that give() stops. It is already stopped if the first call says `is_lost`.
+  /// Returns a token that fire() stops. It is already stopped if the first call says `is_lost`.
   [[nodiscard]] std::stop_token token(bool is_lost);
   [[nodiscard]] bool has_token() const;
-  [[nodiscard]] bool is_given() const;
-  /// Makes give() stop `source` too. Stops it at once if the loss was already reported.
+  [[nodiscard]] bool has_fired() const;
+  /// Makes fire() stop `source` too. Stops it at once if the loss was already reported.
   void add(const std::stop_source& source);
   /// Reports the loss, with no mutex locked during callbacks. False if it was already reported.
-  bool give();
-  /// Whether the calling thread runs a callback of give().
+  bool fire();
+  /// Whether the calling thread runs a callback of fire().
   [[nodiscard]] bool is_reporting() const noexcept;
 
  private:
   mutable Mutex mutex_;
-  std::optional<ProcessStop> stop_ MCL_GUARDED_BY(mutex_);
+  std::optional<ProcessStopSource> stop_ MCL_GUARDED_BY(mutex_);
   std::vector<std::stop_source> others_ MCL_GUARDED_BY(mutex_);
-  bool is_given_ MCL_GUARDED_BY(mutex_) = false;
+  bool has_fired_ MCL_GUARDED_BY(mutex_) = false;
 };
 
 }  // namespace memcachedlock::detail

@@ -16,7 +16,7 @@ std::stop_token LossSignal::token(bool is_lost) {
   const MutexLock lock(mutex_);
   if (!stop_) {
     stop_.emplace();
-    if (is_given_ || is_lost) std::stop_source(stop_->source()).request_stop();
+    if (has_fired_ || is_lost) std::stop_source(stop_->source()).request_stop();
   }
   return stop_->source().get_token();
 }
@@ -26,15 +26,15 @@ bool LossSignal::has_token() const {
   return stop_.has_value();
 }
 
-bool LossSignal::is_given() const {
+bool LossSignal::has_fired() const {
   const MutexLock lock(mutex_);
-  return is_given_;
+  return has_fired_;
 }
 
 void LossSignal::add(const std::stop_source& source) {
   {
     const MutexLock lock(mutex_);
-    if (!is_given_ && !(stop_ && stop_->source().stop_requested())) {
+    if (!has_fired_ && !(stop_ && stop_->source().stop_requested())) {
       others_.push_back(source);
       return;
     }
@@ -43,16 +43,16 @@ void LossSignal::add(const std::stop_source& source) {
 }
 
 /// Works without free memory, because a loss must be reported in any case.
-bool LossSignal::give() {
+bool LossSignal::fire() {
   std::optional<std::stop_source> stop;
   std::vector<std::stop_source> others;
   {
     const MutexLock lock(mutex_);
-    if (std::exchange(is_given_, true)) return false;
+    if (std::exchange(has_fired_, true)) return false;
     if (stop_) stop = stop_->source();
     others.swap(others_);
   }
-  call_back([this, stop = std::move(stop), others = std::move(others)] {
+  invoke_callback([this, stop = std::move(stop), others = std::move(others)] {
     const LossSignal* const before = std::exchange(being_given, this);
     if (stop) std::stop_source(*stop).request_stop();
     for (const std::stop_source& one : others) std::stop_source(one).request_stop();

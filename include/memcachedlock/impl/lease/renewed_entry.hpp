@@ -19,7 +19,7 @@ namespace memcachedlock::detail {
 
 class RenewedEntry;
 
-enum class Renewed {
+enum class RenewalOutcome {
   done,
   lost,
   misplaced  ///< the old lease runs on, because the key must be held at another server too
@@ -29,11 +29,11 @@ enum class Renewed {
 struct Renewal {
   RenewedEntry* entry;
   LeaseRenewal requests;
-  std::optional<Renewed> outcome = {};  ///< nothing if other clients wrote first each time
-  Server* missing_home = nullptr;       ///< misplaced: where the key must be held, too
-  std::string error = {};               ///< misplaced: why the lease can't be renewed
-  bool lists_differ = false;            ///< `error` is that of a ServersDiffer
-  Clock::time_point partial_end = {};   ///< no outcome: until when the lease is valid anyway
+  std::optional<RenewalOutcome> outcome = {};  ///< nothing if other clients wrote first each time
+  Server* missing_home = nullptr;              ///< misplaced: where the key must be held, too
+  std::string error = {};                      ///< misplaced: why the lease can't be renewed
+  bool lists_differ = false;                   ///< `error` is that of a ServersDiffer
+  Clock::time_point partial_end = {};          ///< no outcome: until when the lease is valid anyway
 
   /// Returns the error text for a renewal without an outcome.
   [[nodiscard]] std::string conflict_message() const;

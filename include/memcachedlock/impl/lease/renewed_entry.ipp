@@ -34,8 +34,8 @@ constexpr milliseconds confirm_after{50};
 void shorten_one_log(Server& server, std::span<const Server::Write> requests,
                      std::span<const Snapshot> found, milliseconds limit) {
   for (std::size_t at = 0; at < found.size(); ++at) {
-    if (needs_shortening(found[at].lock))
-      return (void)shorten_log(server, *requests[at].key, *found[at].lock, limit);
+    if (should_compact(found[at].lock))
+      return (void)compact_log(server, *requests[at].key, *found[at].lock, limit);
   }
 }
 
@@ -44,10 +44,11 @@ void reclaim(const std::vector<Renewal*>& missing, milliseconds limit) {
   std::vector<LockReclaim> reclaims;
   reclaims.reserve(missing.size());
   for (Renewal* one : missing) reclaims.emplace_back(one->entry->own);
-  missing.front()->entry->watched.hurry();
-  for_each_part(reclaims, LockReclaim::most, [&](auto part) { LockReclaim::run(part, limit); });
+  missing.front()->entry->watched.check_now();
+  for_each_chunk(reclaims, LockReclaim::most, [&](auto part) { LockReclaim::run(part, limit); });
   for (std::size_t at = 0; at < missing.size(); ++at) {
-    if (reclaims[at].outcome() == LockReclaim::Outcome::lost) missing[at]->outcome = Renewed::lost;
+    if (reclaims[at].outcome() == LockReclaim::Outcome::lost)
+      missing[at]->outcome = RenewalOutcome::lost;
   }
 }
 
@@ -74,9 +75,9 @@ void renew_together(std::vector<Renewal*> open, milliseconds limit, int rounds) 
     std::vector<Renewal*> missing;
     for (std::size_t at = 0; at < open.size(); ++at) {
       Renewal& one = *open[at];
-      const auto verdict = one.requests.judge(sent_at, found[at]);
+      const auto verdict = one.requests.evaluate(sent_at, found[at]);
       if (verdict == LeaseRenewal::Verdict::lost) {
-        one.outcome = Renewed::lost;
+        one.outcome = RenewalOutcome::lost;
         continue;
       }
       if (verdict == LeaseRenewal::Verdict::missing) {
@@ -85,15 +86,15 @@ void renew_together(std::vector<Renewal*> open, milliseconds limit, int rounds) 
       }
 
       // A write counts only if the key is held at each server that the server list now requires.
-      const bool has_landed = verdict == LeaseRenewal::Verdict::landed;
+      const bool has_landed = verdict == LeaseRenewal::Verdict::applied;
       const bool is_partial = one.requests.partial_end() != Clock::time_point{};
       const bool is_placed = (has_landed || is_partial) &&
                              one.entry->siblings().reconcile_placement(one, found[at].metadata);
       one.partial_end = is_placed ? one.requests.partial_end() : Clock::time_point{};
       if (!has_landed) continue;
-      one.outcome = !is_placed                                        ? Renewed::misplaced
-                    : one.requests.begin(one.entry->renewal_policy()) ? Renewed::done
-                                                                      : Renewed::lost;
+      one.outcome = !is_placed                                        ? RenewalOutcome::misplaced
+                    : one.requests.begin(one.entry->renewal_policy()) ? RenewalOutcome::done
+                                                                      : RenewalOutcome::lost;
     }
 
     if (!missing.empty()) reclaim(missing, limit);
@@ -131,13 +132,13 @@ void RenewedEntry::start() {
     times = next_times();
   }
   was_scheduled_.store(true);
-  own.lock.server().renewing().schedule(task(), times);
+  own.lock.server().renewal_scheduler().schedule(task(), times);
 }
 
 void RenewedEntry::stop() noexcept {
   renewing_.store(false);
   if (lease_.is_inherited()) return;
-  if (was_scheduled_.load()) own.lock.server().renewing().cancel(task());
+  if (was_scheduled_.load()) own.lock.server().renewal_scheduler().cancel(task());
 }
 
 /// start() may have returned without the mutex after the limit had moved, so the limit is read once
@@ -153,7 +154,7 @@ bool RenewedEntry::stop_at_limit() {
 }
 
 Scheduler::Times RenewedEntry::next_times() const {
-  const auto latest = lease_.give_up_time();
+  const auto latest = lease_.loss_deadline();
   return {std::min(next_renewal_, latest), latest};
 }
 
@@ -168,7 +169,7 @@ double RenewedEntry::batch_share() const noexcept {
 /// If there are more renewals than fit, the most overdue ones come too late. They must not go
 /// first, or they would make all others too late as well.
 bool RenewedEntry::can_wait() const noexcept {
-  return Clock::now() + 2 * own.lock.server().round_trips().typical() >= lease_.give_up_time();
+  return Clock::now() + 2 * own.lock.server().round_trips().typical() >= lease_.loss_deadline();
 }
 
 void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds limit,
@@ -189,7 +190,7 @@ void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds limit,
   milliseconds of_use{0};
   for (InBackground& one : renewals) {
     const auto left =
-        std::chrono::ceil<milliseconds>(one.renewal.entry->lease_.give_up_time() - started);
+        std::chrono::ceil<milliseconds>(one.renewal.entry->lease_.loss_deadline() - started);
     of_use = std::max(of_use, std::min(left, one.renewal.requests.lease()));
     open.push_back(&one.renewal);
   }
@@ -203,13 +204,13 @@ void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds limit,
     if (!open.empty()) own.lock.server().prefer_open_connection();
     renew_together(std::move(open), std::max(std::min(limit, of_use), shortest), rounds);
   } catch (const std::exception& error) {  // also if there is no memory, as the mutexes are locked
-    failure = text_of([&] { return error.what(); });
+    failure = text_or_oom([&] { return error.what(); });
   }
   for (InBackground& one : renewals) {
     if (!one.renewal.outcome) {
       one.responded = failure.empty();
       one.error =
-          text_of([&] { return failure.empty() ? one.renewal.conflict_message() : failure; });
+          text_or_oom([&] { return failure.empty() ? one.renewal.conflict_message() : failure; });
     }
     one.renewal.entry->end(one, started);
   }
@@ -220,14 +221,14 @@ void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds limit,
 std::optional<Scheduler::Times> RenewedEntry::begin(Clock::time_point now, std::size_t index,
                                                     std::vector<InBackground>& renewals) {
   if (lease_.is_inherited() || !own.is_needed.load()) return std::nullopt;
-  if (now >= lease_.give_up_time()) {  // the watchdog gives it up, unless it is extended before
+  if (now >= lease_.loss_deadline()) {  // the watchdog gives it up, unless it is extended before
     renewing_.store(false);
     // extend() may have moved that time before `renewing_` changed.
-    if (now >= lease_.give_up_time() || renewing_.exchange(true)) return std::nullopt;
+    if (now >= lease_.loss_deadline() || renewing_.exchange(true)) return std::nullopt;
   }
 
   // This thread has locked other entries, in no order. So it must not wait for this one.
-  if (!own.mutex.try_lock()) return Scheduler::Times{now + milliseconds(5), lease_.give_up_time()};
+  if (!own.mutex.try_lock()) return Scheduler::Times{now + milliseconds(5), lease_.loss_deadline()};
   if (own.confirmed) (void)stop_at_limit();  // an extension may have done the work meanwhile
   const auto limit = renewal_policy().limit();
   const bool renews = renewal_policy().needs_renewals();
@@ -255,14 +256,14 @@ void RenewedEntry::end(InBackground& one, Clock::time_point started) {
   own.mutex.assert_held();
   const Renewal& renewal = one.renewal;
   const milliseconds lease = own.lease.load();
-  if (renewal.outcome == Renewed::lost && own.is_needed.load()) lease_.mark_lost();
+  if (renewal.outcome == RenewalOutcome::lost && own.is_needed.load()) lease_.mark_lost();
 
-  if (renewal.outcome == Renewed::misplaced) {
-    one.error = text_of([&] {
+  if (renewal.outcome == RenewalOutcome::misplaced) {
+    one.error = text_or_oom([&] {
       return renewal.error.empty() ? siblings_.repair_placement_async(renewal) : renewal.error;
     });
     one.should_report = last_error_ != one.error;
-    last_error_ = text_of([&] { return one.error; });
+    last_error_ = text_or_oom([&] { return one.error; });
     constexpr milliseconds shortest{20};
     next_renewal_ = Clock::now() + std::clamp(lease / 50, shortest, milliseconds(500));
     one.is_extension = false;
@@ -290,14 +291,14 @@ void RenewedEntry::end(InBackground& one, Clock::time_point started) {
   }
 
   one.again = next_times();
-  const bool must_retry = !one.error.empty() || renewal.outcome == Renewed::misplaced;
+  const bool must_retry = !one.error.empty() || renewal.outcome == RenewalOutcome::misplaced;
   if (!must_retry && stop_at_limit()) one.again.reset();
   own.mutex.unlock();
 }
 
 /// Only the first needed entry reports an extension, because all are extended together.
 std::optional<Scheduler::Times> RenewedEntry::report(const InBackground& one) {
-  own.lock->cluster->announce(own.lock.server());
+  own.lock->cluster->report_list_change(own.lock.server());
   Event event;
   if (!one.error.empty() && one.should_report) {
     event.kind = one.renewal.lists_differ ? EventKind::servers_differ : EventKind::unavailable;

@@ -45,7 +45,8 @@ class ServerBatches {
       try {
         std::vector batches{first};
         while (!unsent_.empty() && unsent_.front().rank == rank) batches.push_back(take_batch());
-        with_helpers(batches, pool_of, [this](std::span<Call> batch) { send_batch(batch); });
+        in_parallel_on_pools(batches, pool_of,
+                             [this](std::span<Call> batch) { send_batch(batch); });
       } catch (const std::bad_alloc&) {
         unsent_ = others;
         send_batch(first);
@@ -89,16 +90,16 @@ class ServerBatches {
 
   [[nodiscard]] std::span<Call> calls() noexcept { return used_; }
 
-  /// After the last batch: calls `judge` with each lease and the calls of its replicas.
+  /// After the last batch: calls `evaluate` with each lease and the calls of its replicas.
   template <class F>
-  void for_each_key(const F& judge) {
+  void for_each_key(const F& evaluate) {
     assert(unsent_.empty());
     std::ranges::sort(used_, {}, &Call::key);
     auto next = used_.begin();
     for (std::size_t key = 0; key < leases_.size(); ++key) {
       const auto first = next;
       while (next != used_.end() && next->key == key) ++next;
-      if (leases_[key]) judge(*leases_[key], std::span<const Call>(first, next));
+      if (leases_[key]) evaluate(*leases_[key], std::span<const Call>(first, next));
     }
   }
 
@@ -109,7 +110,9 @@ class ServerBatches {
   }
   static Server& server_of(const Call& call) { return call.replica->routed_lock().server(); }
 
-  static Scheduler& pool_of(std::span<Call> batch) { return server_of(batch.front()).acquiring(); }
+  static Scheduler& pool_of(std::span<Call> batch) {
+    return server_of(batch.front()).acquire_scheduler();
+  }
 
   std::span<Call> take_batch() noexcept {
     const Call& first = unsent_.front();
@@ -126,7 +129,7 @@ class ServerBatches {
     // If one request is not answered, the others of the batch fail without a request.
     std::optional<FailFastScope> scope;
     if (batch.size() > 1) scope.emplace(Clock::now());
-    const auto skips = batch.front().replica->spec().skip_scope();
+    const auto skips = batch.front().replica->spec().breaker_scope();
     send(batch);
   }
 

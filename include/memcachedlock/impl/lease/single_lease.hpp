@@ -25,7 +25,7 @@ enum class Await {
 
 struct ReleaseOptions {
   Await await = Await::always;
-  bool honour_at_least = true;
+  bool honor_at_least = true;
   bool warn_of_loss = false;  ///< because the program does not get the outcome
 };
 
@@ -72,7 +72,7 @@ class SingleLease final : public KeyLease {
   /// Begins new leases, which are never shorter than before, for replicas at one server. Use
   /// Extension (extension.hpp), which also judges the outcome for each key.
   static void extend(std::span<RenewalCall> calls) noexcept;
-  /// Releases replicas at one server. Use Releasing (releasing.hpp), as above.
+  /// Releases replicas at one server. Use ReleaseOperation (release_operation.hpp), as above.
   static void release(std::span<ReleaseCall> calls, ReleaseOptions options) noexcept;
   /// Calls release() in a background thread of the server. Returns false if there is no such
   /// thread.

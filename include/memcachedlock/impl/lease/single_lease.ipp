@@ -18,7 +18,7 @@
 #include "../base/text.hpp"
 #include "../entry/cleanup_queue.hpp"
 #include "../entry/removal.hpp"
-#include "../server/memos.hpp"
+#include "../server/markers.hpp"
 #include "../server/metadata_store.hpp"
 #include "../waiting/local_queue.hpp"
 #include "../waiting/start_order.hpp"
@@ -53,7 +53,8 @@ void SingleLease::start_renewal() {
 void SingleLease::stop_background_work() noexcept {
   entries_.stop_renewal();
   stop_watchdog();
-  if (has_timer_.exchange(false)) routed_lock().server().renewing().cancel({shared(), &timer_});
+  if (has_timer_.exchange(false))
+    routed_lock().server().renewal_scheduler().cancel({shared(), &timer_});
 }
 
 // Release
@@ -86,8 +87,8 @@ void SingleLease::release(std::span<ReleaseCall> calls, ReleaseOptions options) 
 void SingleLease::stop_holding(ReleaseCall& call, ReleaseOptions options) {
   const MutexLock lock(mutex_);
   const bool is_in_time = is_held();
-  const bool has_at_least = options.honour_at_least && spec().options.at_least.count() > 0;
-  const bool keeps = has_at_least && Clock::now() < kept_until();
+  const bool has_at_least = options.honor_at_least && spec().options.at_least.count() > 0;
+  const bool keeps = has_at_least && Clock::now() < at_least_end();
 
   // The thread that reports losses may change the state at the same time, and a loss is final.
   State held = State::held;
@@ -126,7 +127,7 @@ void SingleLease::remove_or_hand_over(ReleaseCall& call, Await await) noexcept t
   call.outcome = entries_.release(call.was_held);
 } catch (const std::exception& error) {  // also if there is no memory
   call.outcome = Release::unavailable;
-  call.error = text_of([&] { return error.what(); });
+  call.error = text_or_oom([&] { return error.what(); });
 }
 
 void SingleLease::conclude_release(ReleaseCall& call) {
@@ -135,9 +136,10 @@ void SingleLease::conclude_release(ReleaseCall& call) {
 
   // The timer frees a kept key when `at_least` ends. A reservation that was not answered may have
   // arrived, so it gets the timer too.
-  const bool may_be_reserved = call.outcome == Release::unavailable && Clock::now() < kept_until();
+  const bool may_be_reserved =
+      call.outcome == Release::unavailable && Clock::now() < at_least_end();
   if (call.should_keep && (call.outcome == Release::released || may_be_reserved)) {
-    start_reservation_timer(kept_until());
+    start_reservation_timer(at_least_end());
   } else {
     is_kept_for_at_least_.store(false);
     state_.store(State::ended);
@@ -190,7 +192,7 @@ bool SingleLease::release_async(ReleaseOptions options) noexcept {
     const Clock::time_point due_ = Clock::now();
   };
   try {
-    return routed_lock().server().acquiring().schedule(
+    return routed_lock().server().acquire_scheduler().schedule(
         std::make_shared<ReleaseTask>(shared(), options), Scheduler::Times::high_priority());
   } catch (const std::exception&) {
     return false;
@@ -238,7 +240,7 @@ void SingleLease::remove_in_shared_requests(std::span<ReleaseCall> calls, Await 
   } catch (const std::bad_alloc&) {
     return;
   }
-  for_each_part(sharing, Server::max_locks, [](std::span<ReleaseCall*> part) {
+  for_each_chunk(sharing, Server::max_locks, [](std::span<ReleaseCall*> part) {
     std::array<HeldEntry*, Server::max_locks> entries{};
     std::array<std::optional<Release>, Server::max_locks> outcomes;
     for (std::size_t at = 0; at < part.size(); ++at)
@@ -249,7 +251,7 @@ void SingleLease::remove_in_shared_requests(std::span<ReleaseCall> calls, Await 
       for (std::size_t at = 0; at < part.size(); ++at) {
         if (!outcomes[at]) outcomes[at] = Release::unavailable;
         part[at]->error =
-            text_of([&] { return text_for(part[at]->replica->spec().key.text(), error); });
+            text_or_oom([&] { return message_for(part[at]->replica->spec().key.text(), error); });
       }
     }
     for (std::size_t at = 0; at < part.size(); ++at) part[at]->outcome = outcomes[at];
@@ -279,7 +281,7 @@ std::optional<Admission> SingleLease::admit(const LockSpec& inner) {
 
     admission =
         spec().cluster->prepare(server, key, inner.options.timeout, inner.options.restart_guard);
-    if (admission.is_admitted && !write_granted_memo(server, key.text(), admission)) mark_lost();
+    if (admission.is_admitted && !write_granted_marker(server, key.text(), admission)) mark_lost();
   });
   return was_lost() ? std::nullopt : std::optional(admission);
 }
@@ -297,13 +299,13 @@ void SingleLease::adopt_guard() noexcept {
 void SingleLease::keep_for_at_least(std::span<ReleaseCall> calls) noexcept {
   const auto fail = [](ReleaseCall& call, const std::exception& error) {
     call.outcome = Release::unavailable;
-    call.error = text_of([&] { return error.what(); });
+    call.error = text_or_oom([&] { return error.what(); });
   };
   std::vector<RenewalCall> renewals;
   for (std::size_t at = 0; at < calls.size(); ++at) {
     if (!calls[at].should_keep) continue;
     const SingleLease& lease = *calls[at].replica;
-    const auto left = std::max(std::chrono::ceil<milliseconds>(lease.kept_until() - Clock::now()),
+    const auto left = std::max(std::chrono::ceil<milliseconds>(lease.at_least_end() - Clock::now()),
                                milliseconds(0));
     try {
       RenewalCall& renewal = renewals.emplace_back();
@@ -335,7 +337,8 @@ void SingleLease::keep_for_at_least(std::span<ReleaseCall> calls) noexcept {
 
 /// Whether the key is kept for LockOptions::at_least by a lease that ends too early.
 bool SingleLease::needs_reservation() const {
-  return is_kept_for_at_least_.load() && state() == State::reserved && valid_until() < kept_until();
+  return is_kept_for_at_least_.load() && state() == State::reserved &&
+         valid_until() < at_least_end();
 }
 
 /// Repeats the reservations that were not answered, in the background, while their leases run.
@@ -364,7 +367,7 @@ void SingleLease::retry_at_least(std::span<const ReleaseCall> calls) noexcept {
           });
           return open.empty();
         });
-    task->start_in(server.acquiring());
+    task->start_in(server.acquire_scheduler());
   } catch (const std::exception&) {  // no thread, or no memory
     for (const ReleaseCall& call : calls) {
       if (has_failed(call)) call.replica->warn_of_early_end();
@@ -401,7 +404,7 @@ bool SingleLease::may_renew(RenewalKind kind) const {
 /// wait for a second server.
 void SingleLease::renew(std::span<RenewalCall> calls, RenewalKind kind) noexcept {
   if (calls.size() > 1) {
-    for_each_part(calls, Server::max_locks, [&](std::span<RenewalCall> part) {
+    for_each_chunk(calls, Server::max_locks, [&](std::span<RenewalCall> part) {
       try {
         renew_in_one_request(part, kind);
       } catch (const std::exception&) {
@@ -446,7 +449,7 @@ void SingleLease::renew_in_one_request(std::span<RenewalCall> calls, RenewalKind
 
   renew_together(std::move(open), Server::no_limit, max_tries);
   for (std::size_t at = 0; at < calls.size(); ++at) {
-    calls[at].is_renewed = renewals[at].outcome == Renewed::done;
+    calls[at].is_renewed = renewals[at].outcome == RenewalOutcome::done;
   }
 }
 
@@ -462,7 +465,7 @@ bool SingleLease::reserve(milliseconds time, std::function<void()> on_expiry) {
     const bool was_held = is_held() && state_.compare_exchange_strong(held, State::reserved);
     entries_.stop_renewal();
     try {
-      const auto skips = spec().skip_scope();
+      const auto skips = spec().breaker_scope();
       routed_lock().throw_if_skipped();
       renewal_policy().lengthen(
           time);  // the owner relies on this reservation, so the servers must record it
@@ -512,7 +515,8 @@ bool SingleLease::resume(milliseconds length) {
 void SingleLease::start_reservation_timer(Clock::time_point end) noexcept {
   try {
     has_timer_.store(true);
-    routed_lock().server().renewing().schedule({shared(), &timer_}, Scheduler::Times::at(end));
+    routed_lock().server().renewal_scheduler().schedule({shared(), &timer_},
+                                                        Scheduler::Times::at(end));
   } catch (const std::exception&) {  // without a thread, memcached ends the reservation
   }
 }
@@ -524,7 +528,7 @@ std::optional<Scheduler::Times> SingleLease::ReservationTimer::run(milliseconds 
   {
     const MutexLock lock(lease_.mutex_);
     const auto end =
-        lease_.is_kept_for_at_least_.load() ? lease_.kept_until() : lease_.valid_until();
+        lease_.is_kept_for_at_least_.load() ? lease_.at_least_end() : lease_.valid_until();
     State reserved = State::reserved;
     if (lease_.state() == reserved && Clock::now() < end) return Scheduler::Times::at(end);
     if (!lease_.state_.compare_exchange_strong(reserved, State::ended)) return std::nullopt;

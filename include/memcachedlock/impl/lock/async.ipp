@@ -6,7 +6,7 @@
 #include "../acquire/async_driver.hpp"
 #include "../acquire/limits.hpp"
 #include "../lease/extension.hpp"
-#include "../lease/releasing.hpp"
+#include "../lease/release_operation.hpp"
 #include "../platform/thread_identity.hpp"
 #include "lock_core.hpp"
 #include "memcachedlock/detail/event_loop/async_acquire.hpp"
@@ -25,7 +25,7 @@ class LoopAcquire final : public BackgroundOperation {
   LoopAcquire(LockCore& lock, LockCore::Limit limit, AsyncDriver& driver, AsyncAcquire::Done done)
       : keys_(lock.keys()),
         must_succeed_(!limit),
-        wait_(driver.wait(limit ? limit : longest_wait(keys_->first()))),
+        wait_(driver.wait(limit ? limit : max_wait_of(keys_->first()))),
         done_(std::move(done)),
         next_(lock.holds(), *keys_, wait_.mode),
         full_(join_pending_calls(*keys_, next_.hold(), wait_)),
@@ -52,7 +52,7 @@ class LoopAcquire final : public BackgroundOperation {
     if (acquire_.has_succeeded()) {
       next_.commit();
     } else if (must_succeed_) {
-      raise_timed_out(acquire_.busy());
+      raise_timed_out(acquire_.blocking_lock());
     }
     return std::nullopt;
   }
@@ -80,7 +80,7 @@ class LoopAcquire final : public BackgroundOperation {
   SetAcquire acquire_;
 };
 
-/// Sends the batches of a Releasing or an Extension, one in each step. The steps have high
+/// Sends the batches of a ReleaseOperation or an Extension, one in each step. The steps have high
 /// priority.
 template <class Batches, class Result>
 class LoopBatches : public BackgroundOperation {
@@ -130,7 +130,7 @@ class LoopBatches : public BackgroundOperation {
   Result result_;
 };
 
-class LoopRelease final : public LoopBatches<Releasing, Release> {
+class LoopRelease final : public LoopBatches<ReleaseOperation, Release> {
  public:
   using LoopBatches::LoopBatches;
   void abandon() noexcept override {
@@ -144,7 +144,7 @@ class LoopRelease final : public LoopBatches<Releasing, Release> {
 
  private:
   void begin() override {
-    const Departure left = lock_.leave(thread_, Leaving::to_release);
+    const DetachedHold left = lock_.leave(thread_, ReleaseMode::to_release);
     outcome_ = left.outcome;
     try {
       batches_.emplace(left.leases, ReleaseOptions{});

@@ -112,7 +112,7 @@ std::optional<OuterAttempt::Failed> acquire_and_reserve(const OuterAttempt::Defe
   for (const auto& [place, spec] : wait.keys) {
     // A reservation would hold a later key during the wait for an earlier one.
     ReentryTable::instance().drop_reservation(*spec, spec->options.owner.resolved());
-    if (const auto own = longest_wait(*spec)) limit = std::min(*own, limit.value_or(*own));
+    if (const auto own = max_wait_of(*spec)) limit = std::min(*own, limit.value_or(*own));
     reservation = std::min(reservation, spec->options.timeout);
   }
 
@@ -127,7 +127,7 @@ std::optional<OuterAttempt::Failed> acquire_and_reserve(const OuterAttempt::Defe
 
 /// Whether a wait before this attempt has already used up the `max_wait` of a call.
 bool has_used_up(const OuterAttempt::Failed& wait, const LockKeys& wanted) {
-  const LockCore::Limit max_wait = longest_wait(wanted.first());
+  const LockCore::Limit max_wait = max_wait_of(wanted.first());
   return max_wait && wait.timed_out_after && *max_wait <= *wait.timed_out_after;
 }
 
@@ -189,7 +189,7 @@ OuterWait defer_wait(LockRef busy, std::chrono::milliseconds reservation, const 
   // A body may catch TimedOut or Cancelled, and skip the key. If each such key cost an attempt, or
   // if no attempt follows, it would never commit.
   const bool has_limit =
-      longest_wait(wanted.first()) || limits.deadline || limits.stop.stop_possible();
+      max_wait_of(wanted.first()) || limits.deadline || limits.stop.stop_possible();
   const bool may_skip_keys = state->limited_waits == OuterAttempt::LimitedWaits::in_the_call;
   if (has_limit && (may_skip_keys || is_last_attempt)) return OuterWait::now;
 
@@ -242,7 +242,7 @@ void DeferredWaits::wait() {
   } catch (const Error& error) {
     // The next attempt meets the error again in the wrapped call, where its caller may expect it.
     if (ended.deferred->is_last) throw;
-    if (detail::is_a<Cancelled>(error))
+    if (detail::is_instance_of<Cancelled>(error))
       attempt_->state.lock()->limited_waits = LimitedWaits::in_the_call;
   }
 }

@@ -25,7 +25,7 @@ enum class HoldFilter {
 
 /// A level that its thread has left. What follows does not use the lock object, because the next
 /// holder may destroy that.
-struct Departure {
+struct DetachedHold {
   SmallArray<std::shared_ptr<KeyLease>> leases;  ///< to be released or reserved; some may be null
   Release outcome = Release::released;           ///< of the keys that have no lease there
   OwnerId owner;
@@ -52,8 +52,8 @@ class HoldTable {
   void open_to_all_threads() noexcept;
 
   /// Leaves the latest level that the thread may release. Returns nothing if there is none.
-  [[nodiscard]] std::optional<Departure> leave(const LockKeys& keys, const ThreadToken& thread,
-                                               Leaving intent) noexcept;
+  [[nodiscard]] std::optional<DetachedHold> leave(const LockKeys& keys, const ThreadToken& thread,
+                                                  ReleaseMode intent) noexcept;
 
   /// Calls `f` under the mutex with the latest level that the thread may use, or with null. The
   /// second argument says whether the object has levels of this process at all.
@@ -116,10 +116,10 @@ class HoldTable::NewHold {
 
   /// Adds the level to the table, after its acquire has succeeded.
   void commit() noexcept;
-  enum class Entrance { admitted, acquire_again, timed_out };
+  enum class AdmitResult { admitted, acquire_again, timed_out };
   /// The same for a thread. With OnUnavailable::proceed, memcached may not keep the threads of the
   /// object apart, so this waits until no level of another thread conflicts. Throws Cancelled.
-  [[nodiscard]] Entrance admit(ThreadDriver& driver);
+  [[nodiscard]] AdmitResult admit(ThreadDriver& driver);
 
  private:
   friend class ObjectWait;

@@ -8,7 +8,7 @@
 
 #include "../acquire/limits.hpp"
 #include "../acquire/self_wait.hpp"
-#include "../lease/releasing.hpp"
+#include "../lease/release_operation.hpp"
 #include "../platform/thread_identity.hpp"
 
 namespace memcachedlock::detail {
@@ -71,8 +71,8 @@ void HoldTable::take_own(HoldTable& other) noexcept {
 
 void HoldTable::open_to_all_threads() noexcept { holds_.lock()->open_to_all_threads(); }
 
-std::optional<Departure> HoldTable::leave(const LockKeys& keys, const ThreadToken& thread,
-                                          Leaving intent) noexcept {
+std::optional<DetachedHold> HoldTable::leave(const LockKeys& keys, const ThreadToken& thread,
+                                             ReleaseMode intent) noexcept {
   const auto holds = holds_.lock();
   const auto hold = holds->find(holds->held, thread, HoldFilter::own_or_handed_over);
   if (hold == holds->held.end() || hold->is_inherited()) return std::nullopt;
@@ -85,7 +85,7 @@ std::optional<Departure> HoldTable::leave(const LockKeys& keys, const ThreadToke
   }
   holds->spare.splice(holds->spare.begin(), holds->held, hold);
   holds->wake_next();
-  return Departure{std::move(hold->leaving), outcome, std::move(hold->owner), hold->is_on_loop};
+  return DetachedHold{std::move(hold->leaving), outcome, std::move(hold->owner), hold->is_on_loop};
 }
 
 const std::vector<std::string>& HoldTable::lost_keys(const LockKeys& keys,
@@ -115,7 +115,7 @@ std::shared_ptr<const LockKeys> HoldTable::as_shared(const LockKeys& keys) {
 HoldTable::NewHold::NewHold(HoldTable& table, const LockKeys& keys, WaitMode wait_mode)
     : table_(table),
       keys_(keys),
-      is_of_thread_(wait_mode != WaitMode::event_loop && !keys.first().has_common_owner()) {
+      is_of_thread_(wait_mode != WaitMode::event_loop && !keys.first().has_shared_owner()) {
   const LockSpec& spec = keys.first();
   const ThreadToken thread = is_of_thread_ ? this_thread_token() : existing_thread_token();
   const auto holds = table.holds_.lock();
@@ -126,7 +126,7 @@ HoldTable::NewHold::NewHold(HoldTable& table, const LockKeys& keys, WaitMode wai
     if (is_inner_ && is_of_thread_ && !hold.is_on_loop && hold.thread.expired())
       hold.thread = thread;
   }
-  if (is_inner_ && !spec.reenters()) {
+  if (is_inner_ && !spec.is_reentrant()) {
     throw std::system_error(std::make_error_code(std::errc::resource_deadlock_would_occur),
                             fmt::format("memcachedlock: \"{}\" is already held by this object; use "
                                         "an RLock for reentrant locking",
@@ -144,7 +144,7 @@ HoldTable::NewHold::NewHold(HoldTable& table, const LockKeys& keys, WaitMode wai
     for (std::size_t at = 0; at < keys.specs.size(); ++at) {
       if (!outer->keys[at].is_locked()) next->keys[at] = outer->keys[at];
     }
-  } else if (next->is_on_loop && !spec.has_common_owner()) {
+  } else if (next->is_on_loop && !spec.has_shared_owner()) {
     if (!holds->loop_owner) holds->loop_owner = std::make_unique<OwnerId>(OwnerId::unique());
     next->owner = *holds->loop_owner;
   } else {
@@ -178,7 +178,7 @@ void HoldTable::NewHold::commit(Holds& holds) noexcept {
     if (is_of_thread_ && key.kind == KeyHold::Kind::acquired) note_own_lease(key.lease);
   }
   for (const auto& call : hold().pending_calls) {
-    if (call && keys_.first().reenters()) call->allow_reentry();
+    if (call && keys_.first().is_reentrant()) call->allow_reentry();
   }
   holds.held.splice(holds.held.begin(), hold_);
 }
@@ -211,7 +211,7 @@ class HoldTable::ObjectWait final : public Operation {
     if (const auto holds = next_.table_.holds_.lock();
         place_ == holds->waiters.begin() && !next_.conflicts(*holds, is_locked_)) {
       if (!is_locked_) next_.commit(*holds);
-      result = is_locked_ ? NewHold::Entrance::acquire_again : NewHold::Entrance::admitted;
+      result = is_locked_ ? NewHold::AdmitResult::acquire_again : NewHold::AdmitResult::admitted;
       return std::nullopt;
     }
     const RoutedLock lock(next_.keys_.specs[0]);
@@ -221,7 +221,7 @@ class HoldTable::ObjectWait final : public Operation {
   }
   void abandon() noexcept override {}
 
-  NewHold::Entrance result = NewHold::Entrance::timed_out;
+  NewHold::AdmitResult result = NewHold::AdmitResult::timed_out;
 
  private:
   NewHold& next_;
@@ -232,7 +232,7 @@ class HoldTable::ObjectWait final : public Operation {
 
 /// Keys that memcached has granted are given back before a wait, so that they keep no other process
 /// out.
-HoldTable::NewHold::Entrance HoldTable::NewHold::admit(ThreadDriver& driver) {
+HoldTable::NewHold::AdmitResult HoldTable::NewHold::admit(ThreadDriver& driver) {
   const bool is_locked = std::ranges::any_of(hold().keys, &KeyHold::is_locked);
   {
     const auto holds = table_.holds_.lock();
@@ -240,13 +240,13 @@ HoldTable::NewHold::Entrance HoldTable::NewHold::admit(ThreadDriver& driver) {
                               keys_.first().options.on_unavailable == OnUnavailable::proceed;
     if (!may_conflict || (!conflicts(*holds, is_locked) && (is_locked || holds->waiters.empty()))) {
       commit(*holds);
-      return Entrance::admitted;
+      return AdmitResult::admitted;
     }
   }
   if (is_locked) {
-    (void)hold().leave(Leaving::to_release);
+    (void)hold().leave(ReleaseMode::to_release);
     (void)release(std::exchange(hold().leaving, {}),
-                  {.await = Await::if_contended, .honour_at_least = false});
+                  {.await = Await::if_contended, .honor_at_least = false});
     hold().prepare(keys_.specs.size());
     is_object_shared_ = true;
   }

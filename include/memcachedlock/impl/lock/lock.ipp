@@ -89,7 +89,7 @@ void BasicLock::notify(EventKind kind, int attempt, std::string_view detail) con
 void detail::warn_of_result(const LockRef* lock, const char* text) noexcept try {
   if (lock == nullptr) return report_warning(WarningKind::wrong_result, text);
   const RoutedLock at = lock->core().routed_lock();
-  at.warn(WarningKind::wrong_result, "{}{}", text, naming(at->key.text()));
+  at.warn(WarningKind::wrong_result, "{}{}", text, key_context(at->key.text()));
 } catch (const std::exception&) {  // no memory: the warning is lost
 }
 

@@ -7,7 +7,7 @@
 #include <stop_token>
 #include <string_view>
 
-#include "../lease/releasing.hpp"
+#include "../lease/release_operation.hpp"
 #include "hold_table.hpp"
 #include "lock_hold.hpp"
 
@@ -48,7 +48,7 @@ class LockCore {
   [[nodiscard]] bool extend();
 
   /// Leaves the latest level that `thread` may release. Throws std::system_error if there is none.
-  [[nodiscard]] Departure leave(const ThreadToken& thread, Leaving intent);
+  [[nodiscard]] DetachedHold leave(const ThreadToken& thread, ReleaseMode intent);
   /// Returns the leases of that level, with null for keys that run without the lock. Throws as
   /// above.
   [[nodiscard]] SmallArray<std::shared_ptr<KeyLease>> leases(const ThreadToken& thread) const;

@@ -23,7 +23,7 @@
 #include "../lease/extension.hpp"
 #include "../platform/thread_guards.hpp"
 #include "../platform/thread_identity.hpp"
-#include "checked.hpp"
+#include "check_options.hpp"
 #include "memcachedlock/detail/calls/call_limits.hpp"
 #include "pending.hpp"
 #include "set_acquire.hpp"
@@ -43,11 +43,11 @@ namespace {
 // Acquire
 
 void LockCore::lock(Access access, const std::stop_token& stop) {
-  const auto busy = acquire(access, longest_wait(keys_->first()), stop, OnRefusal::raise);
+  const auto busy = acquire(access, max_wait_of(keys_->first()), stop, OnRefusal::raise);
   if (!busy) return;
 
   // A thread of the library never waits, because it may be the one that renews the holder's lease.
-  if (Scheduler::is_background()) refuse_to_wait(*busy);
+  if (Scheduler::is_background()) raise_would_deadlock(*busy);
   raise_timed_out(*busy);
 }
 
@@ -69,8 +69,8 @@ void raise_if_any_guarded(LockRef lock) {
 
 std::optional<RoutedLock> LockCore::acquire(Access access, Limit limit, const std::stop_token& stop,
                                             OnRefusal on_refusal) {
-  using Entrance = HoldTable::NewHold::Entrance;
-  const KeepErrno unchanged;
+  using AdmitResult = HoldTable::NewHold::AdmitResult;
+  const ErrnoSaver unchanged;
   const auto keys = keys_for(access);
   ThreadDriver driver(limit, stop);
   HoldTable::NewHold next(holds_, *keys, driver.wait().mode);
@@ -84,7 +84,7 @@ std::optional<RoutedLock> LockCore::acquire(Access access, Limit limit, const st
   if (!is_fail_open) extend_provisional_leases(keys->specs, driver.wait());
 
   const auto give_up = [&](RoutedLock busy) {
-    if (!limit) refuse_to_wait(busy);  // only a thread of the library ends such a wait
+    if (!limit) raise_would_deadlock(busy);  // only a thread of the library ends such a wait
     return busy;
   };
   std::optional<Turns> turns;
@@ -101,7 +101,7 @@ std::optional<RoutedLock> LockCore::acquire(Access access, Limit limit, const st
     if (is_fail_open && may_deadlock) acquire.break_deadlocks();
 
     driver.run(acquire);
-    if (!acquire.has_succeeded()) return give_up(acquire.busy());
+    if (!acquire.has_succeeded()) return give_up(acquire.blocking_lock());
 
     if (turns && !turns->take()) {
       next.hold().prepare(keys->specs.size());
@@ -110,34 +110,34 @@ std::optional<RoutedLock> LockCore::acquire(Access access, Limit limit, const st
 
     // Threads that share this object must exclude each other even if one runs without memcached. So
     // the level may still have to wait here, and then acquire its keys again.
-    const Entrance entrance = next.admit(driver);
-    if (entrance == Entrance::admitted) return std::nullopt;
-    if (entrance == Entrance::timed_out) return give_up(acquire.busy());
+    const AdmitResult entrance = next.admit(driver);
+    if (entrance == AdmitResult::admitted) return std::nullopt;
+    if (entrance == AdmitResult::timed_out) return give_up(acquire.blocking_lock());
   }
 }
 
 std::shared_ptr<const LockKeys> LockCore::keys_for(Access access) const {
   if (access == Access::as_configured) return keys_;
   const LockOptions& options = keys_->first().options;
-  if (options.slots > 1) refuse_shared(options.slots);
+  if (options.slots > 1) raise_shared_with_slots(options.slots);
   return options.mode == Mode::shared ? keys_ : holds_.as_shared(*keys_);
 }
 
 // Release
 
 Release LockCore::release() {
-  const KeepErrno unchanged;
+  const ErrnoSaver unchanged;
   const NoCancellation meanwhile;
-  const Departure left = leave(existing_thread_token(), Leaving::to_release);
+  const DetachedHold left = leave(existing_thread_token(), ReleaseMode::to_release);
   return worst(left.outcome, detail::release(left.leases, {.await = Await::always}));
 }
 
 /// Unlike release(), this has no result. So it need not wait for memcached, and warns of a loss.
 void LockCore::unlock() noexcept {
-  const KeepErrno unchanged;
+  const ErrnoSaver unchanged;
   const NoCancellation meanwhile;
   try {
-    (void)detail::release(leave(existing_thread_token(), Leaving::to_release).leases,
+    (void)detail::release(leave(existing_thread_token(), ReleaseMode::to_release).leases,
                           {.await = Await::if_contended, .warn_of_loss = true});
   } catch (const std::exception& not_held) {
     routed_lock().warn(WarningKind::not_held, "unlock() has no effect: \"{}\" is not held",
@@ -146,7 +146,7 @@ void LockCore::unlock() noexcept {
   }
 }
 
-Departure LockCore::leave(const ThreadToken& thread, Leaving intent) {
+DetachedHold LockCore::leave(const ThreadToken& thread, ReleaseMode intent) {
   auto departure = holds_.leave(*keys_, thread, intent);
   if (!departure) raise_not_held(keys_->first());
   return *std::move(departure);
@@ -155,8 +155,8 @@ Departure LockCore::leave(const ThreadToken& thread, Leaving intent) {
 /// If several objects end at once and their server hangs, only the first one waits for it.
 void LockCore::release_all() noexcept {
   holds_.open_to_all_threads();
-  while (const auto left = holds_.leave(*keys_, nullptr, Leaving::to_release)) {
-    const KeepErrno unchanged;
+  while (const auto left = holds_.leave(*keys_, nullptr, ReleaseMode::to_release)) {
+    const ErrnoSaver unchanged;
     const NoCancellation meanwhile;
     const FailFastScope scope(Clock::now() - std::chrono::seconds(1));
     (void)detail::release(
@@ -173,10 +173,10 @@ void LockCore::take_all(LockCore& other) noexcept {
 
 /// If a server hangs, only the first of its keys waits for it.
 void LockCore::reserve(std::chrono::milliseconds time) {
-  const KeepErrno unchanged;
+  const ErrnoSaver unchanged;
   if (keys_->first().is_majority())
     throw InvalidOption("a lock with LockOptions::majority cannot be reserved");
-  const Departure left = leave(existing_thread_token(), Leaving::to_reserve);
+  const DetachedHold left = leave(existing_thread_token(), ReleaseMode::to_reserve);
   std::optional<FailFastScope> scope;
   if (left.leases.size() > 1) scope.emplace(Clock::now());
   for (const auto& lease : left.leases) {
@@ -210,7 +210,7 @@ SmallArray<std::shared_ptr<KeyLease>> LockCore::leases(const ThreadToken& thread
 }
 
 bool LockCore::extend() {
-  const KeepErrno unchanged;
+  const ErrnoSaver unchanged;
   Extension extension(leases(existing_thread_token()), keys_->first().options.timeout,
                       ExtendReason::by_caller);
   extension.run();

@@ -31,7 +31,7 @@ struct LockHold {
   void prepare(std::size_t count);
   /// Takes the level out of the ReentryTable. Puts the leases whose last level this was into
   /// `leaving`, for the caller to release or reserve. Returns the worst outcome of all other keys.
-  [[nodiscard]] Release leave(Leaving intent) noexcept;
+  [[nodiscard]] Release leave(ReleaseMode intent) noexcept;
   /// Makes room for other calls of its keys, and ends its turns.
   void leave_pending_calls() noexcept;
 

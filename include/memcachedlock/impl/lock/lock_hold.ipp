@@ -14,7 +14,7 @@ void LockHold::prepare(std::size_t count) {
   std::ranges::fill(keys, KeyHold{});
 }
 
-Release LockHold::leave(Leaving intent) noexcept {
+Release LockHold::leave(ReleaseMode intent) noexcept {
   set_lease.reset();
   Release outcome = Release::released;
   for (std::size_t at = 0; at < keys.size(); ++at) {
@@ -22,10 +22,10 @@ Release LockHold::leave(Leaving intent) noexcept {
     leaving[at] = nullptr;
     if (key.kind == KeyHold::Kind::unprotected) outcome = worst(outcome, Release::unavailable);
     if (!key.is_locked() || key.lease->is_inherited()) continue;
-    const bool reenters = key.lease->spec().reenters();
+    const bool is_reentrant = key.lease->spec().is_reentrant();
     // Once this level has left, another thread of the owner may end the lease.
-    const bool is_lost = reenters && !key.lease->is_held();
-    if (!reenters || ReentryTable::instance().leave(owner, key.lease, intent)) {
+    const bool is_lost = is_reentrant && !key.lease->is_held();
+    if (!is_reentrant || ReentryTable::instance().leave(owner, key.lease, intent)) {
       leaving[at] = key.lease;
     } else if (is_lost) {
       outcome = Release::lost;

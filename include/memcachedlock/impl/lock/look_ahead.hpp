@@ -8,7 +8,7 @@
 #include "../base/parallel.hpp"
 #include "../entry/lock_item.hpp"
 #include "../spec/lock_spec.hpp"
-#include "../waiting/sightings.hpp"
+#include "../waiting/entry_observations.hpp"
 
 namespace memcachedlock::detail {
 
@@ -23,8 +23,8 @@ class ReadAhead final : public Scheduler::Task {
       for (const RoutedLock& lock : locks_) keys.push_back(lock->key);
       const std::vector<Snapshot> found = locks_.front().server().read_all(keys);
       for (std::size_t at = 0; at < found.size(); ++at) {
-        if (const auto record = record_in(found[at].lock))
-          (void)watch_entries(locks_[at], *record, Clock::now());
+        if (const auto record = parse_record(found[at].lock))
+          (void)observe_entries(locks_[at], *record, Clock::now());
       }
     } catch (const std::exception&) {  // the acquire reports it, if it needs this server
     }
@@ -36,8 +36,8 @@ class ReadAhead final : public Scheduler::Task {
 };
 
 /// Reads the records behind the one that an acquire waits for, once and in the background. A dead
-/// holder of them all then costs one lease, and not one for each (waiting/sightings.hpp). `keys`
-/// begin with the key of the wait. Only the next Server::max_locks records are read.
+/// holder of them all then costs one lease, and not one for each (waiting/entry_observations.hpp).
+/// `keys` begin with the key of the wait. Only the next Server::max_locks records are read.
 inline void look_ahead(std::span<const SharedSpec> keys) noexcept try {
   const std::size_t replicas = keys.front()->is_majority() ? max_replicas : 1;
   GroupedBy<Server, RoutedLock> by_server;
@@ -48,8 +48,8 @@ inline void look_ahead(std::span<const SharedSpec> keys) noexcept try {
   }
   const auto now = Clock::now();
   for (auto& [server, locks] : by_server) {
-    server->acquiring().schedule(std::make_shared<ReadAhead>(std::move(locks)),
-                                 Scheduler::Times::unhurried(now));
+    server->acquire_scheduler().schedule(std::make_shared<ReadAhead>(std::move(locks)),
+                                         Scheduler::Times::low_priority(now));
   }
 } catch (const std::exception&) {  // no thread or memory: each holder is watched in its turn
 }

@@ -6,7 +6,7 @@
 #include <map>
 #include <utility>
 
-#include "checked.hpp"
+#include "check_options.hpp"
 #include "memcachedlock/lock_set.hpp"
 
 namespace memcachedlock::detail {

@@ -13,7 +13,7 @@ namespace {
 
 /// An outer transaction that comes back for a key was admitted before. So was a reservation.
 PendingCall::Limit limit_for(const LockSpec& spec, const OwnerId& owner) {
-  if (spec.options.max_pending == 0 || !spec.reenters()) return PendingCall::Limit::applies;
+  if (spec.options.max_pending == 0 || !spec.is_reentrant()) return PendingCall::Limit::applies;
   const bool is_back = repeats_outer_call(spec) || ReentryTable::instance().has(spec, owner);
   return is_back ? PendingCall::Limit::waived : PendingCall::Limit::applies;
 }
@@ -22,11 +22,11 @@ PendingCall::Limit limit_for(const LockSpec& spec, const OwnerId& owner) {
 /// makes the queue of the key long (PROTOCOL.md, "Skipped servers").
 void skip_server_if_it_is_to_blame(const RoutedLock& busy, double share) {
   Server& server = busy.server();
-  const Clock::duration round_trip = server.round_trips().steady();
+  const Clock::duration round_trip = server.round_trips().smoothed();
   const bool is_slow = round_trip >= share * server.options().operation_timeout;
   if (!busy->is_fail_open() || !is_slow || !busy.is_slowed_by_server()) return;
 
-  const auto skips = busy->skip_scope();
+  const auto skips = busy->breaker_scope();
   server.open_breaker(
       CircuitBreaker::State::slow,
       Unavailable(
@@ -47,7 +47,7 @@ std::optional<RoutedLock> join_pending_calls(const LockKeys& keys, LockHold& hol
     const std::optional<PendingCall>& call = hold.pending_calls[at];
     if (!call) {
       hold.leave_pending_calls();
-      report_refusal(RoutedLock(spec));
+      report_overload(RoutedLock(spec));
       return RoutedLock(spec);
     }
 

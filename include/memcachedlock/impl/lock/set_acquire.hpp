@@ -11,7 +11,7 @@
 #include "../base/parallel.hpp"
 #include "../base/small_array.hpp"
 #include "../lease/extension.hpp"
-#include "../lease/releasing.hpp"
+#include "../lease/release_operation.hpp"
 #include "../majority/majority_acquire.hpp"
 #include "lock_hold.hpp"
 #include "turns.hpp"
@@ -45,10 +45,12 @@ class SetAcquire final : public Operation {
   /// Returns the server that the next step asks.
   [[nodiscard]] Server& server() const noexcept { return *server_; }
   /// After a timeout: returns the lock that was not free.
-  [[nodiscard]] RoutedLock busy() const { return busy_.value_or(RoutedLock(keys_.specs[0])); }
+  [[nodiscard]] RoutedLock blocking_lock() const {
+    return blocking_lock_.value_or(RoutedLock(keys_.specs[0]));
+  }
 
  private:
-  enum class Phase { prefetch, acquire, extend, pause, give_back, succeeded };
+  enum class Phase { prefetch, acquire, extend, pause, roll_back, succeeded };
 
   /// With std::monostate in its place, g++ would fill each Member with zeros, which is 2 KB.
   struct NoAcquire {
@@ -69,7 +71,7 @@ class SetAcquire final : public Operation {
   std::optional<NextStep> step_extension();
   std::optional<NextStep> finish();
   std::optional<NextStep> begin_again(Clock::time_point time);
-  std::optional<NextStep> step_give_back();
+  std::optional<NextStep> step_roll_back();
 
   /// Returns what is still pending: nothing if the wait for the key has ended in a deadlock.
   std::optional<NextStep> watch_for_deadlock(NextStep next_step);
@@ -82,7 +84,7 @@ class SetAcquire final : public Operation {
   void end_from(std::size_t key) noexcept;
   Server* release_prefetched(std::size_t key, Server& here) noexcept;
   void leave() noexcept;
-  void give_back() noexcept;
+  void roll_back() noexcept;
 
   const LockKeys& keys_;
   LockHold& hold_;
@@ -92,7 +94,7 @@ class SetAcquire final : public Operation {
   std::size_t next_ = 0;  // the first key that is not held yet
   Server* server_ = nullptr;
   Turns* turns_ = nullptr;
-  std::optional<RoutedLock> busy_;
+  std::optional<RoutedLock> blocking_lock_;
 
   GroupedBy<Server, Contender*> to_prefetch_;
   Clock::time_point asked_at_{};  // when the acquires from `next_` on were begun
@@ -101,7 +103,7 @@ class SetAcquire final : public Operation {
   Clock::time_point looked_ahead_at_{};
   Clock::time_point extend_at_ = Clock::time_point::max();
   std::optional<Extension> extension_;
-  std::optional<Releasing> releasing_;
+  std::optional<ReleaseOperation> releasing_;
   Clock::time_point paused_until_{};
   bool is_last_round_ = false;
   bool breaks_deadlocks_ = false;

@@ -20,7 +20,7 @@ bool has_aged(const KeyHold& key) {
   const std::chrono::milliseconds length = key.lease->last_lease_length();
   const Clock::duration requests = 4 * key.lease->routed_lock().server().round_trips().last();
   return length - key.lease->remaining() >
-         std::min<Clock::duration>(tolerance_of(length) + requests, length / 2);
+         std::min<Clock::duration>(lease_tolerance(length) + requests, length / 2);
 }
 
 }  // namespace
@@ -31,22 +31,22 @@ SetAcquire::SetAcquire(const LockKeys& keys, LockHold& hold, WaitContext& wait)
     members_[key].is_skipped = hold_.keys[key].kind == KeyHold::Kind::unprotected;
   }
   const auto first = begin_next_key();
-  server_ = first ? first->server : &busy().server();
+  server_ = first ? first->server : &blocking_lock().server();
 }
 
 SetAcquire::~SetAcquire() {
-  if (!has_succeeded()) give_back();
+  if (!has_succeeded()) roll_back();
 }
 
 void SetAcquire::abandon() noexcept {
   if (has_succeeded()) return;
   if (next_ < members_.size() && members_[next_].acquire != nullptr)
     members_[next_].acquire->give_up(GiveUp::cancelled);
-  give_back();
+  roll_back();
 }
 
 std::optional<NextStep> SetAcquire::step(bool cancelled) {
-  const auto skips = keys_.first().skip_scope();
+  const auto skips = keys_.first().breaker_scope();
   std::optional<NextStep> next_step;
   switch (phase_) {
     case Phase::prefetch:
@@ -63,8 +63,8 @@ std::optional<NextStep> SetAcquire::step(bool cancelled) {
         return NextStep{wait_.next_check(paused_until_), server_};
       next_step = begin_next_key();
       break;
-    case Phase::give_back:
-      next_step = step_give_back();
+    case Phase::roll_back:
+      next_step = step_roll_back();
       break;
     case Phase::succeeded:
       break;
@@ -150,9 +150,9 @@ std::optional<NextStep> SetAcquire::step_key(bool cancelled) {
 
   deadlock_watch_.reset();
   if (acquire.result().kind == KeyHold::Kind::none) {
-    busy_ = acquire.busy();
-    phase_ = Phase::give_back;
-    return step_give_back();
+    blocking_lock_ = acquire.blocking_lock();
+    phase_ = Phase::roll_back;
+    return step_roll_back();
   }
   hold_.keys[next_] = acquire.result();
   end(next_);
@@ -171,7 +171,7 @@ std::optional<NextStep> SetAcquire::keep_waiting(NextStep next_step) {
   // The wait for one restarted or absent server must not block the keys at the others.
   if (guarded) return begin_again(*guarded);
 
-  if (acquire.is_contended()) note_wait_of_set(acquire.busy());
+  if (acquire.is_contended()) note_wait_of_set(acquire.blocking_lock());
   next_step.due =
       std::min<Clock::time_point>({next_step.due, extend_at_, Clock::now() + max_sleep});
   return next_step;
@@ -183,7 +183,7 @@ std::optional<NextStep> SetAcquire::watch_for_deadlock(NextStep next_step) {
   if (!deadlock_watch_) deadlock_watch_.emplace(keys_.specs[next_], hold_.keys);
 
   if (const auto cycle = deadlock_watch_->check()) {
-    acquire.pass_deadlock(*cycle);
+    acquire.proceed_after_deadlock(*cycle);
     return std::nullopt;
   }
   next_step.due = std::min(next_step.due, deadlock_watch_->next_check());
@@ -244,8 +244,9 @@ std::optional<NextStep> SetAcquire::step_extension() {
 
 bool SetAcquire::holds_all_so_far() const {
   return std::ranges::all_of(hold_.keys, [](const KeyHold& key) {
-    const bool is_spent = key.kind == KeyHold::Kind::acquired && key.lease->is_spent();
-    return !key.is_locked() || (key.lease->is_held() && !is_spent);
+    const bool is_nearly_expired =
+        key.kind == KeyHold::Kind::acquired && key.lease->is_nearly_expired();
+    return !key.is_locked() || (key.lease->is_held() && !is_nearly_expired);
   });
 }
 
@@ -255,7 +256,7 @@ std::optional<NextStep> SetAcquire::finish() {
     if (!holds_all_so_far()) return begin_again({});
     for (const KeyHold& key : hold_.keys) {
       if (key.kind != KeyHold::Kind::acquired) continue;
-      key.lease->keep_until(Clock::now() + keys_.first().options.at_least);
+      key.lease->set_at_least_end(Clock::now() + keys_.first().options.at_least);
       key.lease->restart_max_hold();
     }
   }
@@ -266,7 +267,7 @@ std::optional<NextStep> SetAcquire::finish() {
 /// When the time is over, one more round finds out which key is busy, and reports it.
 std::optional<NextStep> SetAcquire::begin_again(Clock::time_point time) {
   if (next_ < members_.size()) members_[next_].acquire->give_up(GiveUp::lost);
-  give_back();
+  roll_back();
   if (std::exchange(is_last_round_, wait_.is_over())) return std::nullopt;
   phase_ = Phase::pause;
   paused_until_ = time;
@@ -305,8 +306,8 @@ Server* SetAcquire::release_prefetched(std::size_t key, Server& here) noexcept t
     }
   }
   const NoCancellation meanwhile;
-  for_each_part(granted, Server::max_locks,
-                [&](const auto part) { Contender::release_prefetched(here, part); });
+  for_each_chunk(granted, Server::max_locks,
+                 [&](const auto part) { Contender::release_prefetched(here, part); });
   return next;
 } catch (const std::bad_alloc&) {  // the destructors remove the entries in the background
   return nullptr;
@@ -314,32 +315,33 @@ Server* SetAcquire::release_prefetched(std::size_t key, Server& here) noexcept t
 
 /// After a timeout, the other keys are free before the acquire ends. An event loop needs a step at
 /// each of their servers for that.
-std::optional<NextStep> SetAcquire::step_give_back() {
+std::optional<NextStep> SetAcquire::step_roll_back() {
   if (wait_.mode == WaitMode::event_loop && members_.size() > 1) {
     if (!releasing_) {
       if (Server* const next = release_prefetched(next_, *server_)) return NextStep::now_at(*next);
       end_from(next_);
       leave();
-      releasing_.emplace(hold_.leaving, ReleaseOptions{.honour_at_least = false});
+      releasing_.emplace(hold_.leaving, ReleaseOptions{.honor_at_least = false});
       std::ranges::fill(hold_.leaving, nullptr);
     }
     if (Server* const next = releasing_->step(*server_)) return NextStep::now_at(*next);
   }
-  give_back();
+  roll_back();
   return std::nullopt;
 }
 
 /// Moves the keys that were acquired from the level into its `leaving`.
 void SetAcquire::leave() noexcept {
-  if (std::ranges::any_of(hold_.keys, &KeyHold::is_locked)) (void)hold_.leave(Leaving::to_release);
+  if (std::ranges::any_of(hold_.keys, &KeyHold::is_locked))
+    (void)hold_.leave(ReleaseMode::to_release);
   for (std::size_t key = 0; key < members_.size(); ++key) {
     if (!members_[key].is_skipped) hold_.keys[key] = {};
   }
 }
 
-void SetAcquire::give_back() noexcept {
+void SetAcquire::roll_back() noexcept {
   const NoCancellation meanwhile;
-  const auto skips = keys_.first().skip_scope();
+  const auto skips = keys_.first().breaker_scope();
   deadlock_watch_.reset();
   to_prefetch_.clear();
   extension_.reset();
@@ -348,7 +350,7 @@ void SetAcquire::give_back() noexcept {
   end_from(0);
   leave();
   const Await await = wait_.mode == WaitMode::event_loop ? Await::never : Await::always;
-  (void)release(hold_.leaving, {.await = await, .honour_at_least = false});
+  (void)release(hold_.leaving, {.await = await, .honor_at_least = false});
   std::ranges::fill(hold_.leaving, nullptr);
   next_ = 0;
   has_waited_ = false;

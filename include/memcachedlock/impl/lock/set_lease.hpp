@@ -10,7 +10,7 @@
 #include "../lease/lease_view.hpp"
 #include "../platform/mutex.hpp"
 #include "../platform/process.hpp"
-#include "../platform/process_stop.hpp"
+#include "../platform/process_stop_source.hpp"
 
 namespace memcachedlock::detail {
 
@@ -42,7 +42,7 @@ class SetLease final : public LeaseView {
   const FencingToken missing_;
   const unsigned generation_ = process_generation();
   Mutex mutex_;
-  std::optional<ProcessStop> stop_ MCL_GUARDED_BY(mutex_);
+  std::optional<ProcessStopSource> stop_ MCL_GUARDED_BY(mutex_);
 };
 
 /// Throws InvalidKey for a key that a lease or a set does not have.

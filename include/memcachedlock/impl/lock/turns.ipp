@@ -125,7 +125,7 @@ bool Turns::take_after_outage() {
 
 /// One turn serves all levels of a call, so a slow call delays its key only once.
 bool Turns::needs_turn(std::size_t at) const {
-  const bool may_be_inner = hold_.is_nested() || keys_.first().has_common_owner();
+  const bool may_be_inner = hold_.is_nested() || keys_.first().has_shared_owner();
   return !hold_.keys[at].is_locked() && !(may_be_inner && hold_.pending_calls[at]->shares_place());
 }
 

@@ -18,7 +18,7 @@
 #include "../platform/clock.hpp"
 #include "../platform/process.hpp"
 #include "../waiting/wait_warnings.hpp"
-#include "checked.hpp"
+#include "check_options.hpp"
 #include "lock_core.hpp"
 #include "memcachedlock/detail/event_loop/async_acquire.hpp"
 #include "memcachedlock/detail/thread_end.hpp"
@@ -93,22 +93,22 @@ class LockedWorker::State {
   /// Never destroys the state. To be called in a forked child, where its members can't be
   /// destroyed.
   void never_end(std::shared_ptr<State> self) noexcept { itself_ = std::move(self); }
-  [[nodiscard]] bool is_of_this_process() const {
+  [[nodiscard]] bool belongs_to_this_process() const {
     return generation_ == detail::process_generation();
   }
 
   [[nodiscard]] Lease lease() const {
-    if (!is_of_this_process()) return {};
+    if (!belongs_to_this_process()) return {};
     const std::lock_guard guard(mutex_);
     return lease_;
   }
   [[nodiscard]] std::optional<std::chrono::system_clock::time_point> since() const {
-    if (!is_of_this_process()) return std::nullopt;
+    if (!belongs_to_this_process()) return std::nullopt;
     const std::lock_guard guard(mutex_);
     return since_;
   }
   [[nodiscard]] WorkerStatus status() const {
-    if (!is_of_this_process()) return {WorkerState::failing, "a forked child has no worker"};
+    if (!belongs_to_this_process()) return {WorkerState::failing, "a forked child has no worker"};
     const bool leads = lease().owns_lock();  // may notice a loss, whose callback locks the mutex
     const milliseconds guard_left =
         leads ? milliseconds(0) : detail::restart_guard_left(detail::RoutedLock(spec_));
@@ -117,7 +117,7 @@ class LockedWorker::State {
     return {is_failing_ ? WorkerState::failing : usual, last_error_, failures_, guard_left};
   }
   void step_down() {
-    if (!is_of_this_process()) return;
+    if (!belongs_to_this_process()) return;
     std::optional<Leadership> leadership;
     {
       const std::lock_guard guard(mutex_);
@@ -164,11 +164,11 @@ class LockedWorker::State {
   /// Ends a child that the function or an observer has forked and that has returned here. The child
   /// has no other threads, so what they had locked stays locked.
   void exit_if_forked() const {
-    if (!is_of_this_process()) _exit(EXIT_SUCCESS);
+    if (!belongs_to_this_process()) _exit(EXIT_SUCCESS);
   }
 
   void fail(std::string_view error) noexcept {
-    if (!is_of_this_process()) return;
+    if (!belongs_to_this_process()) return;
     detail::RoutedLock(spec_).warn(WarningKind::failing_worker, "the worker for \"{}\" failed: {}",
                                    spec_->key.text(), error);
     note_failure(error);
@@ -176,7 +176,7 @@ class LockedWorker::State {
   void note_failure(std::string_view error) noexcept {
     const std::lock_guard guard(mutex_);
     if (!std::exchange(is_failing_, true)) ++failures_;
-    last_error_ = detail::text_of([&] { return error; });
+    last_error_ = detail::text_or_oom([&] { return error; });
   }
 
   /// Waits for the lock. A failing worker first asks without waiting, because only an answer shows
@@ -184,12 +184,12 @@ class LockedWorker::State {
   void acquire(const std::stop_token& end) {
     const bool is_held =
         status().state == WorkerState::failing && lock_.try_lock_for(milliseconds(0), end);
-    if (is_of_this_process()) {
+    if (belongs_to_this_process()) {
       const std::lock_guard guard(mutex_);
       is_failing_ = false;
     }
 
-    const detail::Standby standby;
+    const detail::StandbyScope standby;
     if (!is_held) lock_.lock(end);
   }
 
@@ -198,7 +198,7 @@ class LockedWorker::State {
       try {
         acquire(end);
         const std::unique_lock held(lock_, std::adopt_lock);
-        if (!is_of_this_process()) lock_.unlock();  // a child that was forked during the wait
+        if (!belongs_to_this_process()) lock_.unlock();  // a child that was forked during the wait
         exit_if_forked();
         try_to_lead(end);
       } catch (const Cancelled&) {
@@ -244,7 +244,7 @@ class LockedWorker::State {
       function_(lease, leadership.stop.get_token());
     } catch (const std::exception& error) {
       why = fmt::format("the worker function threw: {}", error.what());
-      has_obeyed = leadership.stop.stop_requested() && detail::is_a<Cancelled>(error);
+      has_obeyed = leadership.stop.stop_requested() && detail::is_instance_of<Cancelled>(error);
     } catch (...) {
       if (detail::is_thread_exiting()) throw;
       why = "the worker function threw an exception of unknown type";
@@ -333,7 +333,7 @@ LockedWorker::LockedWorker(const MemcachedClient& client, std::string_view key,
 }
 
 LockedWorker::~LockedWorker() {
-  if (state_->is_of_this_process()) {
+  if (state_->belongs_to_this_process()) {
     state_->end();
   } else {  // the parent's thread may have locked anything
     state_->never_end(state_);

@@ -25,7 +25,7 @@ class MajorityAcquire final : public KeyAcquire {
 
   void abandon() noexcept override;
   [[nodiscard]] Server& server() const override { return *server_; }
-  [[nodiscard]] RoutedLock busy() const override { return busy_; }
+  [[nodiscard]] RoutedLock blocking_lock() const override { return blocking_lock_; }
 
  private:
   using Ranks = std::bitset<max_replicas>;
@@ -41,7 +41,7 @@ class MajorityAcquire final : public KeyAcquire {
   };
 
   std::optional<NextStep> advance(bool cancelled) override;
-  void forget_parent() noexcept override;
+  void reset_after_fork() noexcept override;
   [[nodiscard]] const RoutedLock& routed_lock() const noexcept override { return lock_; }
 
   std::optional<NextStep> continue_round();
@@ -52,11 +52,11 @@ class MajorityAcquire final : public KeyAcquire {
   std::optional<NextStep> end_round();
   std::optional<NextStep> time_out();
   void end_replica() noexcept;
-  void give_back() noexcept;
+  void roll_back() noexcept;
 
   const RoutedLock lock_;
   const OwnerId& owner_;
-  RoutedLock busy_;
+  RoutedLock blocking_lock_;
   Server* server_;
   std::optional<Round> round_;
   Clock::time_point next_round_{};

@@ -23,25 +23,30 @@ constexpr std::chrono::milliseconds yield_replicas_after{500};
 /// Returns whether the other servers may stand in for one with this error. An item that can't be
 /// read may be the lock of an earlier version, whose holder knows of no other replicas.
 bool is_outage(const Error& error) {
-  if (is_a<ServersDiffer>(error) || is_a<UnreadableItem>(error)) return false;
-  return is_a<Unavailable>(error) || is_a<ServerError>(error);
+  if (is_instance_of<ServersDiffer>(error) || is_instance_of<UnreadableItem>(error)) return false;
+  return is_instance_of<Unavailable>(error) || is_instance_of<ServerError>(error);
 }
 
 GiveUp reason_of(const Error& error) {
-  if (is_a<Cancelled>(error)) return GiveUp::cancelled;
-  return is_a<SlotsDiffer>(error) || is_a<WouldDeadlock>(error) ? GiveUp::refused
-                                                                : GiveUp::unavailable;
+  if (is_instance_of<Cancelled>(error)) return GiveUp::cancelled;
+  return is_instance_of<SlotsDiffer>(error) || is_instance_of<WouldDeadlock>(error)
+             ? GiveUp::refused
+             : GiveUp::unavailable;
 }
 
 }  // namespace
 
 MajorityAcquire::MajorityAcquire(const SharedSpec& spec, const OwnerId& owner, WaitContext& wait)
-    : KeyAcquire(owner, wait), lock_(spec), owner_(owner), busy_(lock_), server_(&lock_.server()) {}
+    : KeyAcquire(owner, wait),
+      lock_(spec),
+      owner_(owner),
+      blocking_lock_(lock_),
+      server_(&lock_.server()) {}
 
 MajorityAcquire::~MajorityAcquire() {
-  (void)notice_fork();
+  (void)detect_fork();
   end_replica();
-  give_back();
+  roll_back();
   if (result().kind != KeyHold::Kind::reentered)
     poll_servers(lock_->cluster, lock_->options.timeout);
 }
@@ -53,26 +58,27 @@ void MajorityAcquire::abandon() noexcept {
   }
 }
 
-void MajorityAcquire::forget_parent() noexcept {
+void MajorityAcquire::reset_after_fork() noexcept {
   replica_.reset();
   held_ = {};
   round_.reset();
 }
 
 std::optional<NextStep> MajorityAcquire::advance(bool cancelled) try {
-  if (cancelled) raise_cancelled(busy_);
+  if (cancelled) raise_cancelled(blocking_lock_);
   if (reenter() == Reentry::entered) return std::nullopt;
   auto next_step = continue_round();
   if (!next_step) return std::nullopt;
   server_ = next_step->server;
   // No queue wakes this acquire if another thread of its owner gets the key.
-  if (spec().has_common_owner()) {
+  if (spec().has_shared_owner()) {
     next_step->due =
         std::min<Clock::time_point>(next_step->due, Clock::now() + spec().options.interval);
   }
   return next_step;
 } catch (const Error& error) {
-  if (!is_a<LeaseLost>(error)) notify_given_up(reason_of(error));  // reenter() has reported that
+  if (!is_instance_of<LeaseLost>(error))
+    notify_given_up(reason_of(error));  // reenter() has reported that
   throw;
 }
 
@@ -103,12 +109,12 @@ std::optional<NextStep> MajorityAcquire::continue_round() {
 
 std::optional<NextStep> MajorityAcquire::step_replica() {
   if (std::exchange(is_first_step_, false)) replica_began_ = Clock::now();
-  replica_->busy().throw_if_skipped();
+  replica_->blocking_lock().throw_if_skipped();
   const auto next_step = replica_->step(/*cancelled=*/false);
   const auto guarded = replica_->guarded_until();
   if (next_step && !guarded) return keep_waiting(*next_step);
   held_[rank_] = std::static_pointer_cast<SingleLease>(replica_->result().lease);
-  if (!held_[rank_]) busy_ = replica_->busy();
+  if (!held_[rank_]) blocking_lock_ = replica_->blocking_lock();
   end_replica();
   if (guarded) round_->guarded_until = std::min(round_->guarded_until, *guarded);
   // try_lock() stops at a replica that another client holds. Otherwise two clients might get one
@@ -125,7 +131,7 @@ std::optional<NextStep> MajorityAcquire::step_replica() {
 NextStep MajorityAcquire::keep_waiting(NextStep next_step) {
   if (replica_->is_contended()) {
     notify_contended();
-    busy_ = replica_->busy();
+    blocking_lock_ = replica_->blocking_lock();
     round_->has_waited = true;
   }
   if (held_ == Replicas{} || round_->is_reacquiring) return next_step;
@@ -137,7 +143,7 @@ NextStep MajorityAcquire::keep_waiting(NextStep next_step) {
   for (std::size_t rank = 0; rank < max_replicas; ++rank) {
     if (held_[rank]) round_->yielded.set(rank);
   }
-  give_back();
+  roll_back();
   return next_step;
 }
 
@@ -165,10 +171,10 @@ std::optional<NextStep> MajorityAcquire::begin_next_replica() {
 std::optional<NextStep> MajorityAcquire::finish() {
   const std::shared_ptr<KeyLease> lease = std::make_shared<MajorityLease>(lock_, held_);
   // The process may have been paused.
-  if (!lease->is_held() || lease->is_spent()) return end_round();
+  if (!lease->is_held() || lease->is_nearly_expired()) return end_round();
   held_ = {};
   try {
-    lease->keep_until(Clock::now() + spec().options.at_least);
+    lease->set_at_least_end(Clock::now() + spec().options.at_least);
     if (lease->renewal_policy().is_renewed()) lease->start_renewal();
   } catch (const std::exception& error) {
     lease->remove_async();
@@ -187,7 +193,7 @@ std::optional<NextStep> MajorityAcquire::end_round() {
   const bool is_guarded = round.guarded_until != Clock::time_point::max();
   if (is_guarded && round.yielded.none()) warn_of_guard();
   if (wait().is_over()) return time_out();
-  give_back();
+  roll_back();
   next_round_ = Clock::now();
   if (round.yielded.none()) {
     next_round_ = std::min(round.guarded_until, next_round_ + pause_between_rounds);
@@ -197,7 +203,7 @@ std::optional<NextStep> MajorityAcquire::end_round() {
 }
 
 std::optional<NextStep> MajorityAcquire::time_out() {
-  give_back();
+  roll_back();
   notify_given_up(GiveUp::timed_out);
   return std::nullopt;
 }
@@ -208,7 +214,7 @@ void MajorityAcquire::end_replica() noexcept {
 }
 
 /// The first replica comes last, so that a waiter who gets it finds the others free.
-void MajorityAcquire::give_back() noexcept {
+void MajorityAcquire::roll_back() noexcept {
   for (std::size_t rank = max_replicas; rank-- > 0;) {
     const auto replica = std::exchange(held_[rank], nullptr);
     if (!replica) continue;

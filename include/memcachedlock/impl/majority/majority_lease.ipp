@@ -147,7 +147,7 @@ void MajorityLease::start_renewal() {
 /// A replica may be lost at any renewal, so the quorum is checked regularly.
 Clock::time_point MajorityLease::first_check() const {
   const auto now = Clock::now();
-  return std::min(now + std::min(last_lease_length() / 12, check_interval), give_up_time());
+  return std::min(now + std::min(last_lease_length() / 12, check_interval), loss_deadline());
 }
 
 std::optional<Clock::time_point> MajorityLease::watch() {
@@ -240,7 +240,7 @@ Replicas MajorityLease::begin_release() noexcept {
   Replicas all = end();
   for (auto& replica : all) {
     if (was_held_at_release_ && is_running(replica)) {
-      replica->keep_until(kept_until());
+      replica->set_at_least_end(at_least_end());
     } else if (replica) {
       std::exchange(replica, nullptr)->remove_async();  // its server may be down
     }

@@ -38,7 +38,7 @@ class Descriptor {
 
 /// Returns what the `errno` of a connection means, and what to do.
 std::string explain_errno(int error);
-bool lacks_descriptors(int error);
+bool is_out_of_descriptors(int error);
 /// Throws the Failure for an `errno`.
 [[noreturn]] void raise_errno(int error);
 

@@ -59,10 +59,10 @@ std::string explain_errno(int error) {
   return std::generic_category().message(error) + advice_for(error);
 }
 
-bool lacks_descriptors(int error) { return error == EMFILE || error == ENFILE; }
+bool is_out_of_descriptors(int error) { return error == EMFILE || error == ENFILE; }
 
 void raise_errno(int error) {
-  throw Failure(means_absent(error) ? Failure::Kind::absent : Failure::Kind::disconnected,
+  throw Failure(means_absent(error) ? Failure::Kind::not_listening : Failure::Kind::disconnected,
                 explain_errno(error));
 }
 

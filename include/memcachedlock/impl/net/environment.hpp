@@ -5,8 +5,8 @@ namespace memcachedlock::detail {
 
 /// Whether the environment switches notifications off. An unknown value does so too, because the
 /// switch is a defence against forged grants. The first such call writes a warning.
-bool notifications_are_off();
+bool notifications_disabled();
 /// Whether the environment switches them on explicitly.
-bool notifications_are_asked_for();
+bool notifications_explicitly_enabled();
 
 }  // namespace memcachedlock::detail

@@ -30,7 +30,7 @@ std::string variable(const char* name) {
 }
 
 Switch switch_in(const std::string& setting) {
-  const std::string value = detail::lower_case(detail::bare(setting));
+  const std::string value = detail::lower_case(detail::strip_setting(setting));
   const auto is_one_of = [&](std::initializer_list<std::string_view> words) {
     return std::find(words.begin(), words.end(), value) != words.end();
   };
@@ -48,8 +48,8 @@ std::optional<TlsOptions> tls_from_environment() {
   const Switch wish = switch_in(setting);
   if (wish == Switch::unknown) {
     throw InvalidOption(fmt::format("MEMCACHEDLOCK_TLS is \"{}\"; it must be on or off{}",
-                                    detail::shown_setting(setting),
-                                    detail::stray_text_in("it", setting)));
+                                    detail::redacted_setting(setting),
+                                    detail::stray_text_hint("it", setting)));
   }
   if (wish == Switch::off && tls == TlsOptions{}) return std::nullopt;
   if (wish == Switch::unset && tls == TlsOptions{}) {
@@ -83,11 +83,11 @@ ClientOptions options_from_environment() {
 
 namespace memcachedlock::detail {
 
-bool notifications_are_asked_for() {
+bool notifications_explicitly_enabled() {
   return switch_in(variable("MEMCACHEDLOCK_NOTIFY")) == Switch::on;
 }
 
-bool notifications_are_off() {
+bool notifications_disabled() {
   const std::string setting = variable("MEMCACHEDLOCK_NOTIFY");
   const Switch wish = switch_in(setting);
   if (wish == Switch::unset || wish == Switch::on) return false;
@@ -97,7 +97,7 @@ bool notifications_are_off() {
     log_to_standard_error(
         fmt::format("memcachedlock: MEMCACHEDLOCK_NOTIFY is \"{}\", neither on nor off; "
                     "notifications are off{}\n",
-                    shown_setting(setting), stray_text_in("it", setting)));
+                    redacted_setting(setting), stray_text_hint("it", setting)));
   }
   return true;
 }

@@ -6,12 +6,12 @@ namespace memcachedlock::detail {
 
 /// Must live during each call that may reach OpenSSL. The first object starts OpenSSL without its
 /// exit handler. If the program has started OpenSSL before, its clean-up waits for all objects.
-class KeepOpenSsl {
+class OpenSslExitGuard {
  public:
-  KeepOpenSsl() noexcept;
-  ~KeepOpenSsl();
-  KeepOpenSsl(const KeepOpenSsl&) = delete;
-  KeepOpenSsl& operator=(const KeepOpenSsl&) = delete;
+  OpenSslExitGuard() noexcept;
+  ~OpenSslExitGuard();
+  OpenSslExitGuard(const OpenSslExitGuard&) = delete;
+  OpenSslExitGuard& operator=(const OpenSslExitGuard&) = delete;
 
   /// False once the clean-up has begun. No call is allowed then.
   [[nodiscard]] bool is_usable() const noexcept { return is_usable_; }
@@ -27,16 +27,16 @@ class KeepOpenSsl {
 
 /// Must live during each login, and keeps SASL usable until the process has ended. SCRAM crashes
 /// once OpenSSL has begun its clean-up, so exit() waits for all objects before that.
-class KeepSasl {
+class SaslExitGuard {
  public:
   /// Throws Failure if another thread is in exit(), or if OpenSSL has been shut down.
-  KeepSasl();
-  ~KeepSasl();
-  KeepSasl(const KeepSasl&) = delete;
-  KeepSasl& operator=(const KeepSasl&) = delete;
+  SaslExitGuard();
+  ~SaslExitGuard();
+  SaslExitGuard(const SaslExitGuard&) = delete;
+  SaslExitGuard& operator=(const SaslExitGuard&) = delete;
 
  private:
-  const KeepOpenSsl openssl_;
+  const OpenSslExitGuard openssl_;
 };
 
 }  // namespace memcachedlock::detail

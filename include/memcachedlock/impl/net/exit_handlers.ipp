@@ -56,7 +56,7 @@ void add_sasl_user() {
 
 }  // namespace
 
-KeepOpenSsl::KeepOpenSsl() noexcept {
+OpenSslExitGuard::OpenSslExitGuard() noexcept {
   static std::atomic<bool> is_registered{false};
   ++openssl_users;
   is_usable_ = OPENSSL_init_ssl(OPENSSL_INIT_NO_ATEXIT, nullptr) == 1;
@@ -68,20 +68,20 @@ KeepOpenSsl::KeepOpenSsl() noexcept {
 #endif
 }
 
-KeepOpenSsl::~KeepOpenSsl() { --openssl_users; }
+OpenSslExitGuard::~OpenSslExitGuard() { --openssl_users; }
 
-void KeepOpenSsl::require() const {
+void OpenSslExitGuard::require() const {
   if (!is_usable_)
     throw Failure(Failure::Kind::disconnected,
                   "OpenSSL has been shut down; stop the thread earlier");
 }
 
-void KeepOpenSsl::forget_this_thread() const noexcept {
-  const NoFork meanwhile;
+void OpenSslExitGuard::forget_this_thread() const noexcept {
+  const ForkBlocker meanwhile;
   if (is_usable_) OPENSSL_thread_stop();
 }
 
-KeepSasl::KeepSasl() {
+SaslExitGuard::SaslExitGuard() {
   if (!openssl_.is_usable()) refuse_login();
   // Without descriptors SASL would find no mechanism, and it never looks for them again.
   if (static std::atomic<bool> has_had_room{false}; !has_had_room) {
@@ -96,11 +96,11 @@ KeepSasl::KeepSasl() {
   });
   ++logins;
   // OpenSSL is asked again, because its clean-up may have begun before our handler was registered.
-  if ((!process_exits || this_thread_exits) && KeepOpenSsl().is_usable()) return;
+  if ((!process_exits || this_thread_exits) && OpenSslExitGuard().is_usable()) return;
   --logins;
   refuse_login();
 }
 
-KeepSasl::~KeepSasl() { --logins; }
+SaslExitGuard::~SaslExitGuard() { --logins; }
 
 }  // namespace memcachedlock::detail

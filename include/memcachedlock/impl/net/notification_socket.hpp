@@ -90,9 +90,9 @@ class NotificationSocket : public std::enable_shared_from_this<NotificationSocke
   /// Notes that a notification has arrived.
   void note_notified();
   /// Notes that a waiter found by polling that it holds the lock.
-  void note_found();
+  void note_missed_notification();
   /// Returns how many notifications came too late for their waiters since the last call.
-  [[nodiscard]] unsigned take_late() { return late_.exchange(0); }
+  [[nodiscard]] unsigned take_late_count() { return late_.exchange(0); }
 
   /// A thread that waits for a notification. One of these threads reads for all.
   class Reader {
@@ -129,7 +129,7 @@ class NotificationSocket : public std::enable_shared_from_this<NotificationSocke
   void deliver(int socket, Until until);
   void note_queued(std::string_view holder);
 
-  const bool is_off_ = notifications_are_off();
+  const bool is_off_ = notifications_disabled();
   std::atomic<bool> opened_{false};  // whether there is a channel
   std::atomic<int> missed_{0};
   std::atomic<unsigned> late_{0};

@@ -151,12 +151,12 @@ std::optional<SocketAddress> decode(std::string_view text) {
   const auto point = text.find('.');
   if (point == std::string_view::npos) return std::nullopt;
   const std::string_view hex = text.substr(0, point);
-  const auto port = number_in<std::uint16_t>(text.substr(point + 1));
+  const auto port = parse_number<std::uint16_t>(text.substr(point + 1));
   if (!port || *port == 0) return std::nullopt;
   std::array<unsigned char, 16> bytes{};
   if (hex.size() != 8 && hex.size() != 32) return std::nullopt;
   for (std::size_t at = 0; at < hex.size() / 2; ++at) {
-    const auto byte = number_in<unsigned char, 16>(hex.substr(2 * at, 2));
+    const auto byte = parse_number<unsigned char, 16>(hex.substr(2 * at, 2));
     if (!byte) return std::nullopt;
     bytes.at(at) = *byte;
   }
@@ -295,7 +295,7 @@ int NotificationSocket::sender(int family) {
 }
 
 void NotificationSocket::notify_waiter(const Entry& waiter, const GrantNotice& grant, bool others) {
-  if (is_of_this_process(waiter.acquisition_id)) {
+  if (belongs_to_this_process(waiter.acquisition_id)) {
     (void)PendingGrant::deliver(waiter.acquisition_id, grant);
   } else if (others && !is_off_) {
     send(waiter, grant);
@@ -303,7 +303,7 @@ void NotificationSocket::notify_waiter(const Entry& waiter, const GrantNotice& g
 }
 
 void NotificationSocket::notify_of_waiter(const Entry& holder) {
-  if (is_of_this_process(holder.acquisition_id)) {
+  if (belongs_to_this_process(holder.acquisition_id)) {
     note_queued(holder.acquisition_id);
   } else if (!is_off_) {
     send(holder.notify_address, QueueMessage::encode(holder.acquisition_id));
@@ -344,7 +344,7 @@ void NotificationSocket::send(std::string_view notify_address, const std::string
                endpoint->size);
 }
 
-void NotificationSocket::note_found() {
+void NotificationSocket::note_missed_notification() {
   if (missed_.load() < most_missed) missed_.fetch_add(2);
 }
 

@@ -10,14 +10,14 @@
 
 namespace memcachedlock::detail {
 
-inline constexpr const char* login_text =
+inline constexpr const char* auth_required_message =
     "requires authentication (SASL): set ClientOptions::sasl_user, with Protocol::binary";
 
 struct ServiceProblem {
   /// The cause and advice. It follows the server's name, and "is unavailable:" if it is transient.
   std::string text;
-  bool is_transient = false;  ///< the problem may end by itself
-  bool is_absent = false;     ///< nothing listens at the address
+  bool is_transient = false;      ///< the problem may end by itself
+  bool is_not_listening = false;  ///< nothing listens at the address
 };
 
 /// Queries the server over connections of its own, because libmemcached does not report what

@@ -21,7 +21,9 @@ using namespace std::string_view_literals;
 struct Target {
   Target(const ServerAddress& its_address, const ClientOptions& options,
          std::chrono::milliseconds limit)
-      : address(its_address), tls(tls_for(address, options)), deadline(Clock::now() + limit) {}
+      : address(its_address),
+        tls(tls_options_for(address, options)),
+        deadline(Clock::now() + limit) {}
   const ServerAddress& address;
   const std::optional<TlsOptions> tls;
   const Clock::time_point deadline;
@@ -41,7 +43,8 @@ std::optional<std::string> query_unless_reset(const Target& target, std::string_
            !response.ends_with("END\r\n")) {  // a long list of nodes comes in several parts
     }
   } catch (const Failure& failure) {
-    if (failure.kind == Failure::Kind::timeout || failure.kind == Failure::Kind::setting) throw;
+    if (failure.kind == Failure::Kind::timeout || failure.kind == Failure::Kind::misconfigured)
+      throw;
     if (response.empty()) return std::nullopt;
   }
   return response;
@@ -128,7 +131,7 @@ std::optional<ServiceProblem> check_binary(const Target& target, const ClientOpt
   const auto login = wants_login(target);
   if (!login || target.address.is_unix_socket()) return std::nullopt;
   const bool has_user = !options.sasl_user.empty();
-  if (*login && !has_user) return ServiceProblem{login_text};
+  if (*login && !has_user) return ServiceProblem{auth_required_message};
   if (!*login && has_user) return transient(no_login_text);
   return std::nullopt;
 } catch (const Failure& failure) {
@@ -141,7 +144,7 @@ std::optional<ServiceProblem> check_binary(const Target& target, const ClientOpt
 /// Identifies a server that has closed the connection instead of answering `version`.
 ServiceProblem identify_after_close(const Target& target, bool was_reset) {
   if (const auto login = wants_login(target))
-    return transient(*login ? fmt::format("it {}", login_text) : only_binary_text);
+    return transient(*login ? fmt::format("it {}", auth_required_message) : only_binary_text);
   if (speaks_tls(target)) return {tls_text};
   if (!query(target, "get memcachedlock\r\n").empty())
     return transient(was_reset ? reset_text : closing_text);
@@ -183,7 +186,7 @@ std::optional<ServiceProblem> identify_service(const ServerAddress& server,
   try {
     const auto first = query_unless_reset(target, padded_version);
     const std::string response = first.value_or("");
-    if (response.starts_with(at_connection_limit)) return transient(connection_limit_text);
+    if (response.starts_with(connection_limit_response)) return transient(connection_limit_message);
     if (const char* const what = wrong_service(response)) return ServiceProblem{what};
     if (options.protocol == Protocol::binary) {
       if (auto problem = check_binary(target, options, response.starts_with('V'))) return problem;
@@ -191,9 +194,9 @@ std::optional<ServiceProblem> identify_service(const ServerAddress& server,
     if (response.empty()) return identify_silent_service(target, options, /*was_reset=*/!first);
     return response.starts_with('V') ? check_statistics(target, response) : std::nullopt;
   } catch (const Failure& failure) {  // the error that is thrown in any case will do
-    if (failure.kind == Failure::Kind::setting) return ServiceProblem{failure.what()};
-    if (failure.kind == Failure::Kind::absent)
-      return ServiceProblem{.text = failure.what(), .is_transient = true, .is_absent = true};
+    if (failure.kind == Failure::Kind::misconfigured) return ServiceProblem{failure.what()};
+    if (failure.kind == Failure::Kind::not_listening)
+      return ServiceProblem{.text = failure.what(), .is_transient = true, .is_not_listening = true};
     if (failure.kind != Failure::Kind::timeout) return transient(failure.what());
   }
   return std::nullopt;
@@ -211,7 +214,7 @@ bool refuses_connections(const ServerAddress& server, std::chrono::milliseconds 
     (void)RawSocket(server, std::nullopt, limit);  // sends nothing
     return false;
   } catch (const Failure& failure) {
-    return failure.kind == Failure::Kind::absent;
+    return failure.kind == Failure::Kind::not_listening;
   } catch (const std::exception&) {  // no memory
     return false;
   }
@@ -224,8 +227,7 @@ std::optional<std::string> nodes_of_cluster(const ServerAddress& server,
   if (server.is_unix_socket() || options.protocol == Protocol::binary) return std::nullopt;
   std::string response;
   try {
-    const std::string alias =
-        resolve_or_recall(server.host, options.connect_timeout).canonical_name;
+    const std::string alias = resolve_cached(server.host, options.connect_timeout).canonical_name;
     if ((server.host + ' ' + alias).find(".cfg.") == std::string::npos) return std::nullopt;
     response = query(Target(server, options, options.operation_timeout), "config get cluster\r\n");
   } catch (const Failure&) {  // the next request reports it

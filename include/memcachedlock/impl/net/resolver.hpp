@@ -22,9 +22,9 @@ Resolved resolve(const std::string& host, std::chrono::milliseconds limit);
 /// resolve() for a name that has never been resolved in this process, or in its parent. Otherwise
 /// returns the last answer, unless DNS gives a new one within a few milliseconds. A later answer
 /// counts for the next call.
-Resolved resolve_or_recall(const std::string& host, std::chrono::milliseconds limit);
+Resolved resolve_cached(const std::string& host, std::chrono::milliseconds limit);
 
 /// Whether the host is a name that may lead to another server later.
-bool is_name(const std::string& host);
+bool is_hostname(const std::string& host);
 
 }  // namespace memcachedlock::detail

@@ -64,7 +64,7 @@ class LastResponse {
 /// Without descriptors, the resolver says that the name is unknown. Only `error`, its errno, shows
 /// the cause.
 std::string explain_lookup(int code, int error) {
-  if (lacks_descriptors(error)) return explain_errno(error);
+  if (is_out_of_descriptors(error)) return explain_errno(error);
   if (code == EAI_NONAME || code == EAI_NODATA)
     return fmt::format("{}; correct it in the server list, DNS or /etc/hosts", gai_strerror(code));
   return fmt::format(
@@ -173,7 +173,7 @@ struct Lookups {
 
 }  // namespace
 
-bool is_name(const std::string& host) {
+bool is_hostname(const std::string& host) {
   in_addr address{};
   return inet_pton(AF_INET, host.c_str(), &address) != 1 && host.find(':') == std::string::npos &&
          host != "localhost";
@@ -204,7 +204,7 @@ Resolved resolve(const std::string& host, std::chrono::milliseconds limit) {
   }
 }
 
-Resolved resolve_or_recall(const std::string& host, std::chrono::milliseconds limit) {
+Resolved resolve_cached(const std::string& host, std::chrono::milliseconds limit) {
   constexpr std::chrono::milliseconds usual_lookup{20};
   const auto last = LastResponse::of(host);
   if (!last) return resolve(host, limit);

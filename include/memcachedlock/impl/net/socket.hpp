@@ -15,16 +15,16 @@
 namespace memcachedlock::detail {
 
 /// What memcached writes at its limit of connections, before any request and without TLS.
-inline constexpr std::string_view at_connection_limit = "ERROR Too many open connections";
-inline constexpr const char* connection_limit_text =
+inline constexpr std::string_view connection_limit_response = "ERROR Too many open connections";
+inline constexpr const char* connection_limit_message =
     "it has reached its connection limit; raise memcached's limit (-c), or lower "
     "ClientOptions::connections";
 
 /// A stream of bytes, with or without TLS. Used by one thread at a time. All members throw Failure.
 class RawSocket {
  public:
-  /// Connects to the first address of the host that accepts. `tls` is from tls_for(). `limit` is
-  /// for the look-up, all tries and the handshake together.
+  /// Connects to the first address of the host that accepts. `tls` is from tls_options_for().
+  /// `limit` is for the look-up, all tries and the handshake together.
   RawSocket(const ServerAddress& server, const std::optional<TlsOptions>& tls,
             std::chrono::milliseconds limit);
 
@@ -37,12 +37,12 @@ class RawSocket {
   [[nodiscard]] bool is_quiet() noexcept;
 
   [[nodiscard]] int descriptor() const noexcept { return descriptor_.get(); }
-  [[nodiscard]] CertificateEnds certificate_ends() const {
-    return tls_ ? tls_->certificate_ends() : CertificateEnds{};
+  [[nodiscard]] CertificateExpiry certificate_expiry() const {
+    return tls_ ? tls_->certificate_expiry() : CertificateExpiry{};
   }
 
  private:
-  void shake_hands(Clock::time_point deadline);
+  void perform_handshake(Clock::time_point deadline);
 
   Descriptor descriptor_;
   std::optional<TlsSession> tls_;

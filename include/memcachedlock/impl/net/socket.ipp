@@ -75,10 +75,11 @@ std::string first_reachable(const Resolved& found, std::uint16_t port, Clock::ti
 /// Throws Failure if the first bytes of a handshake are text, for which OpenSSL has only one error.
 void check_first_response(std::string_view bytes) {
   if (bytes.empty() || bytes.front() < ' ') return;
-  if (bytes.starts_with(at_connection_limit))
-    throw Failure(Failure::Kind::disconnected, connection_limit_text);
+  if (bytes.starts_with(connection_limit_response))
+    throw Failure(Failure::Kind::disconnected, connection_limit_message);
   if (!bytes.starts_with("ERROR") && !bytes.starts_with("CLIENT_ERROR"))
-    throw Failure(Failure::Kind::setting, "does not respond like memcached: check the address");
+    throw Failure(Failure::Kind::misconfigured,
+                  "does not respond like memcached: check the address");
 }
 
 }  // namespace
@@ -94,14 +95,14 @@ RawSocket::RawSocket(const ServerAddress& server, const std::optional<TlsOptions
   }
   if (tls) tls_.emplace(*tls);
   const auto deadline = Clock::now() + limit;
-  const Resolved found = resolve_or_recall(server.host, limit);
+  const Resolved found = resolve_cached(server.host, limit);
   descriptor_ = connect_to_first(found.addresses, server.port, deadline).second;
   const int on = 1;
   setsockopt(descriptor(), IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
-  if (tls_) shake_hands(deadline);
+  if (tls_) perform_handshake(deadline);
 }
 
-void RawSocket::shake_hands(Clock::time_point deadline) try {
+void RawSocket::perform_handshake(Clock::time_point deadline) try {
   std::string none;
   bool is_open = tls_->decrypt({}, none);
   for (bool is_first = true;; is_first = false) {
@@ -161,7 +162,7 @@ bool RawSocket::is_quiet() noexcept try {
 
 std::string reachable_address(const std::string& host, std::uint16_t port, milliseconds limit) {
   const auto deadline = Clock::now() + limit;
-  const Resolved found = resolve_or_recall(host, limit);
+  const Resolved found = resolve_cached(host, limit);
   try {
     return first_reachable(found, port, deadline);
   } catch (const Failure&) {

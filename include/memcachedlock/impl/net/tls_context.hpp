@@ -13,13 +13,13 @@ struct ssl_ctx_st;
 namespace memcachedlock::detail {
 
 /// Must live during each call of OpenSSL.
-class InOpenSsl : private NoFork, public KeepOpenSsl {
+class OpenSslScope : private ForkBlocker, public OpenSslExitGuard {
  public:
-  InOpenSsl() noexcept;
+  OpenSslScope() noexcept;
   /// Leaves no error behind, because the program may use OpenSSL in this thread too.
-  ~InOpenSsl();
-  InOpenSsl(const InOpenSsl&) = delete;
-  InOpenSsl& operator=(const InOpenSsl&) = delete;
+  ~OpenSslScope();
+  OpenSslScope(const OpenSslScope&) = delete;
+  OpenSslScope& operator=(const OpenSslScope&) = delete;
 
   /// Returns the reason of the first error in this thread.
   [[nodiscard]] static std::string reason();
@@ -27,10 +27,10 @@ class InOpenSsl : private NoFork, public KeepOpenSsl {
 
 /// Returns the context for new connections. While changed files can't be used, for example between
 /// the renewals of a certificate and its key, returns the former one. Throws Failure.
-std::shared_ptr<ssl_ctx_st> tls_context(const TlsOptions& tls, const InOpenSsl& in_openssl);
+std::shared_ptr<ssl_ctx_st> tls_context(const TlsOptions& tls, const OpenSslScope& in_openssl);
 
 /// Returns the options with absolute paths, because the process may change its directory. Throws
 /// InvalidOption if the options or their files can't be used.
-TlsOptions checked_tls(TlsOptions tls);
+TlsOptions validated_tls_options(TlsOptions tls);
 
 }  // namespace memcachedlock::detail

@@ -83,16 +83,16 @@ void check_file(int result, const std::string& file, std::string_view content) {
   const auto code = ERR_peek_error();
   std::string advice = fmt::format("provide a file that contains {} in PEM format", content);
   if (ERR_GET_LIB(code) == ERR_LIB_SYS) {
-    advice = lacks_descriptors(ERR_GET_REASON(code))
+    advice = is_out_of_descriptors(ERR_GET_REASON(code))
                  ? "raise the open file limit"
                  : "specify the path of a file that this user can read";
   } else if (ERR_GET_LIB(code) == ERR_LIB_X509 &&
              ERR_GET_REASON(code) == X509_R_KEY_VALUES_MISMATCH) {
     advice = "it belongs to another certificate; provide the private key of the client certificate";
   }
-  throw Failure(Failure::Kind::setting,
-                fmt::format("the file \"{}\" cannot be used for TLS ({}): {}", visible(file),
-                            InOpenSsl::reason(), advice));
+  throw Failure(Failure::Kind::misconfigured,
+                fmt::format("the file \"{}\" cannot be used for TLS ({}): {}",
+                            escape_invisible(file), OpenSslScope::reason(), advice));
 }
 
 std::shared_ptr<SSL_CTX> read_context(const TlsOptions& tls) {
@@ -163,15 +163,15 @@ void check_path(std::string& file, std::string_view option) {
 
 }  // namespace
 
-InOpenSsl::InOpenSsl() noexcept {
+OpenSslScope::OpenSslScope() noexcept {
   if (is_usable() && ERR_peek_error() != 0) ERR_clear_error();
 }
 
-InOpenSsl::~InOpenSsl() {
+OpenSslScope::~OpenSslScope() {
   if (is_usable() && ERR_peek_error() != 0) ERR_clear_error();
 }
 
-std::string InOpenSsl::reason() {
+std::string OpenSslScope::reason() {
   const auto code = ERR_peek_error();
   if (ERR_GET_LIB(code) == ERR_LIB_SYS)
     return std::generic_category().message(ERR_GET_REASON(code));
@@ -179,14 +179,14 @@ std::string InOpenSsl::reason() {
   return text != nullptr ? text : "unknown reason";
 }
 
-std::shared_ptr<SSL_CTX> tls_context(const TlsOptions& tls, const InOpenSsl& /*in_openssl*/) {
+std::shared_ptr<SSL_CTX> tls_context(const TlsOptions& tls, const OpenSslScope& /*in_openssl*/) {
   return context_of(tls, IfUnusable::keep_former);
 }
 
-TlsOptions checked_tls(TlsOptions tls) {
-  const std::string stray = stray_text_in("TlsOptions::ca_file", tls.ca_file) +
-                            stray_text_in("TlsOptions::certificate_file", tls.certificate_file) +
-                            stray_text_in("TlsOptions::key_file", tls.key_file);
+TlsOptions validated_tls_options(TlsOptions tls) {
+  const std::string stray = stray_text_hint("TlsOptions::ca_file", tls.ca_file) +
+                            stray_text_hint("TlsOptions::certificate_file", tls.certificate_file) +
+                            stray_text_hint("TlsOptions::key_file", tls.key_file);
   check_path(tls.ca_file, "TlsOptions::ca_file");
   check_path(tls.certificate_file, "TlsOptions::certificate_file");
   check_path(tls.key_file, "TlsOptions::key_file");
@@ -202,10 +202,11 @@ TlsOptions checked_tls(TlsOptions tls) {
   if (tls.server_name.size() > longest_host || tls.server_name.starts_with('.')) {
     throw InvalidOption(
         fmt::format("TlsOptions::server_name is \"{}\"; it must be a host name or an address",
-                    shown_setting(tls.server_name)));
+                    redacted_setting(tls.server_name)));
   }
   try {
-    if (const InOpenSsl in_openssl; in_openssl.is_usable()) (void)context_of(tls, IfUnusable::fail);
+    if (const OpenSslScope in_openssl; in_openssl.is_usable())
+      (void)context_of(tls, IfUnusable::fail);
   } catch (const Failure& failure) {
     throw InvalidOption(failure.what() + stray);
   }

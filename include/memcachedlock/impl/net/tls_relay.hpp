@@ -40,11 +40,11 @@ class TlsRelay {
   }
 
   /// Whether libmemcached's connection has arrived.
-  [[nodiscard]] bool is_reached() const noexcept { return is_reached_.load(); }
+  [[nodiscard]] bool has_accepted() const noexcept { return is_reached_.load(); }
 
   enum class Until { sent, responded };
-  /// The bytes of a TLS record. pass_on() takes up to twice as many, which fit into the buffers of
-  /// a socket.
+  /// The bytes of a TLS record. forward_request() takes up to twice as many, which fit into the
+  /// buffers of a socket.
   static constexpr std::size_t record_size = 16'384;
   /// Sends what libmemcached has written and the thread has not read yet. Throws Failure.
   void flush(std::chrono::milliseconds limit);
@@ -52,7 +52,8 @@ class TlsRelay {
   /// without waiting. Passes that on in the calling thread, and then the beginning of the answer.
   /// This saves waking the relay's thread twice, and the request is sent even if the process ends
   /// right away. Throws Failure after `limit`.
-  void pass_on(const std::function<void()>& write, Until until, std::chrono::milliseconds limit);
+  void forward_request(const std::function<void()>& write, Until until,
+                       std::chrono::milliseconds limit);
 
  private:
   void run() noexcept;

@@ -79,7 +79,8 @@ void TlsRelay::end() noexcept {
 
 void TlsRelay::begin() {
   const MutexLock lock(mutex_);
-  if (has_ended_.load()) throw failure_.value_or(Failure(Failure::Kind::disconnected, closed_text));
+  if (has_ended_.load())
+    throw failure_.value_or(Failure(Failure::Kind::disconnected, connection_closed_message));
   needed_until_ = Clock::now() + 2 * limit_ + relay_idle_time;
   if (is_running_) return;
   if (thread_.joinable()) thread_.join();
@@ -92,7 +93,7 @@ void TlsRelay::begin() {
         fmt::format("cannot create a thread for TLS ({}); raise the thread limit", error.what()));
   }
   is_running_ = true;
-  Scheduler::count_other_thread(true);
+  Scheduler::count_external_thread(true);
 }
 
 void TlsRelay::run() noexcept {
@@ -102,7 +103,7 @@ void TlsRelay::run() noexcept {
         epoll_wait(epoll_.get(), &event, 1, static_cast<int>(relay_idle_time.count()));
     const MutexLock lock(mutex_);
     const auto now = Clock::now();
-    const KeepOpenSsl openssl;
+    const OpenSslExitGuard openssl;
     try {
       if (ready > 0 && !has_ended_.load()) {
         if (event.data.fd == listener_.get()) accept_one();
@@ -118,7 +119,7 @@ void TlsRelay::run() noexcept {
     openssl.forget_this_thread();  // a clean-up ends the connection, and so this thread
     if (has_ended_.load() || now >= needed_until_) {
       is_running_ = false;
-      return Scheduler::count_other_thread(false);
+      return Scheduler::count_external_thread(false);
     }
   }
 }
@@ -171,9 +172,10 @@ void TlsRelay::flush(milliseconds limit) {
   }
 }
 
-void TlsRelay::pass_on(const std::function<void()>& write, Until until, milliseconds limit) {
+void TlsRelay::forward_request(const std::function<void()>& write, Until until,
+                               milliseconds limit) {
   const MutexLock lock(mutex_);
-  if (has_ended_.load()) throw Failure(Failure::Kind::disconnected, closed_text);
+  if (has_ended_.load()) throw Failure(Failure::Kind::disconnected, connection_closed_message);
   assert(local_.get() >= 0);
   listen_for(0, EPOLL_CTL_MOD);
   // After an exception the connection is not used again.

@@ -16,7 +16,7 @@ struct ssl_st;
 namespace memcachedlock::detail {
 
 /// When the certificates of a connection end.
-struct CertificateEnds {
+struct CertificateExpiry {
   std::optional<std::chrono::sys_seconds> server;
   std::optional<std::chrono::sys_seconds> client;
   std::map<std::string, std::chrono::sys_seconds> authorities;  ///< of both, by subject
@@ -25,7 +25,7 @@ struct CertificateEnds {
 /// Used by one thread at a time. All members throw Failure.
 class TlsSession {
  public:
-  /// `tls` must have a `server_name`: see tls_for().
+  /// `tls` must have a `server_name`: see tls_options_for().
   explicit TlsSession(const TlsOptions& tls);
   TlsSession(const TlsSession&) = delete;
   TlsSession& operator=(const TlsSession&) = delete;
@@ -39,7 +39,7 @@ class TlsSession {
   [[nodiscard]] std::string take_output();
 
   [[nodiscard]] bool is_established() const noexcept { return is_established_; }
-  [[nodiscard]] CertificateEnds certificate_ends() const;
+  [[nodiscard]] CertificateExpiry certificate_expiry() const;
 
  private:
   struct Free {
@@ -55,6 +55,7 @@ class TlsSession {
 
 /// Returns the settings for connections to this server, at whichever of its addresses. Nothing if
 /// they are plain.
-std::optional<TlsOptions> tls_for(const ServerAddress& server, const ClientOptions& options);
+std::optional<TlsOptions> tls_options_for(const ServerAddress& server,
+                                          const ClientOptions& options);
 
 }  // namespace memcachedlock::detail

@@ -19,8 +19,8 @@ namespace memcachedlock::detail {
 
 namespace {
 
-/// An InOpenSsl that throws if OpenSSL can't be used.
-struct UsingOpenSsl : InOpenSsl {
+/// An OpenSslScope that throws if OpenSSL can't be used.
+struct UsingOpenSsl : OpenSslScope {
   UsingOpenSsl() { require(); }
 };
 
@@ -31,7 +31,7 @@ std::string certificate_advice(long verdict, const std::string& name) {
       return fmt::format(
           "it is not valid for the name \"{}\"; list the server under a name in its certificate, "
           "or set TlsOptions::server_name to such a name{}",
-          shown_setting(name), stray_text_in("that name", name));
+          redacted_setting(name), stray_text_hint("that name", name));
     case X509_V_ERR_CERT_HAS_EXPIRED:
       return "renew it, or correct the clock of this host";
     case X509_V_ERR_CERT_NOT_YET_VALID:
@@ -93,7 +93,7 @@ std::optional<std::chrono::sys_seconds> end_of_certificate(const X509* certifica
 std::string subject_of(const X509* certificate) {
   std::array<char, 200> text{};
   X509_NAME_oneline(X509_get_subject_name(certificate), text.data(), text.size());
-  return visible(text.data());
+  return escape_invisible(text.data());
 }
 
 /// A callback that changes no verdict. OpenSSL does not keep which certificate of a chain it has
@@ -104,13 +104,13 @@ int note_refused_authority(int is_valid, X509_STORE_CTX* check) {
     const auto* const ssl =
         static_cast<SSL*>(X509_STORE_CTX_get_ex_data(check, SSL_get_ex_data_X509_STORE_CTX_idx()));
     *static_cast<std::string*>(SSL_get_ex_data(ssl, 0)) =
-        text_of([&] { return subject_of(certificate); });
+        text_or_oom([&] { return subject_of(certificate); });
   }
   return is_valid;
 }
 
 /// Adds the certificates of a chain from the index `first` on.
-void add_authorities(const STACK_OF(X509) * chain, int first, CertificateEnds& ends) {
+void add_authorities(const STACK_OF(X509) * chain, int first, CertificateExpiry& ends) {
   for (int at = first; at < sk_X509_num(chain); ++at) {
     const X509* const one = sk_X509_value(chain, at);
     const auto end = end_of_certificate(one);
@@ -123,7 +123,7 @@ void add_authorities(const STACK_OF(X509) * chain, int first, CertificateEnds& e
 }  // namespace
 
 void TlsSession::Free::operator()(SSL* ssl) const noexcept {
-  if (const InOpenSsl in_openssl; in_openssl.is_usable()) SSL_free(ssl);
+  if (const OpenSslScope in_openssl; in_openssl.is_usable()) SSL_free(ssl);
 }
 
 TlsSession::TlsSession(const TlsOptions& tls) : name_(tls.server_name) {
@@ -145,25 +145,26 @@ TlsSession::TlsSession(const TlsOptions& tls) : name_(tls.server_name) {
       X509_VERIFY_PARAM_set1_host(SSL_get0_param(ssl), name.c_str(), 0) != 1 ||
       SSL_ctrl(ssl, SSL_CTRL_SET_TLSEXT_HOSTNAME, TLSEXT_NAMETYPE_host_name, name.data()) != 1) {
     throw Failure(
-        Failure::Kind::setting,
+        Failure::Kind::misconfigured,
         fmt::format(
             "cannot be verified under the name \"{}\": set TlsOptions::server_name to another name",
-            shown_setting(name_)));
+            redacted_setting(name_)));
   }
 }
 
 void TlsSession::fail() const {
   if (const long verdict = SSL_get_verify_result(ssl_.get()); verdict != X509_V_OK) {
     throw Failure(
-        Failure::Kind::setting,
+        Failure::Kind::misconfigured,
         fmt::format("has a TLS certificate {} was rejected ({}): {}",
                     refused_authority_.empty() ? "that" : "whose CA " + refused_authority_,
                     X509_verify_cert_error_string(verdict), certificate_advice(verdict, name_)));
   }
   if (const char* const meaning = meaning_of(ERR_GET_REASON(ERR_peek_error())))
-    throw Failure(Failure::Kind::setting, fmt::format(fmt::runtime(meaning), InOpenSsl::reason()));
+    throw Failure(Failure::Kind::misconfigured,
+                  fmt::format(fmt::runtime(meaning), OpenSslScope::reason()));
   throw Failure(Failure::Kind::disconnected,
-                fmt::format("TLS failed ({}); see memcached's log", InOpenSsl::reason()));
+                fmt::format("TLS failed ({}); see memcached's log", OpenSslScope::reason()));
 }
 
 bool TlsSession::decrypt(std::string_view bytes, std::string& text) {
@@ -181,7 +182,7 @@ bool TlsSession::decrypt(std::string_view bytes, std::string& text) {
     // OpenSSL verifies nothing if the host's configuration allows a cipher without certificates.
     if (SSL_get0_verified_chain(ssl) == nullptr) {
       throw Failure(
-          Failure::Kind::setting,
+          Failure::Kind::misconfigured,
           "presented no TLS certificate: remove the anonymous ciphers from its ssl_ciphers");
     }
     is_established_ = true;
@@ -203,12 +204,12 @@ std::string TlsSession::take_output() {
   return bytes;
 }
 
-CertificateEnds TlsSession::certificate_ends() const {
+CertificateExpiry TlsSession::certificate_expiry() const {
   const UsingOpenSsl in_openssl;
   const auto* const chain = SSL_get0_verified_chain(ssl_.get());
-  CertificateEnds ends{end_of_certificate(sk_X509_value(chain, 0)),
-                       end_of_certificate(SSL_get_certificate(ssl_.get())),
-                       {}};
+  CertificateExpiry ends{end_of_certificate(sk_X509_value(chain, 0)),
+                         end_of_certificate(SSL_get_certificate(ssl_.get())),
+                         {}};
   add_authorities(chain, 1, ends);
   // The client's chain may go on in the file of the authorities.
   SSL_build_cert_chain(ssl_.get(),
@@ -219,7 +220,8 @@ CertificateEnds TlsSession::certificate_ends() const {
   return ends;
 }
 
-std::optional<TlsOptions> tls_for(const ServerAddress& server, const ClientOptions& options) {
+std::optional<TlsOptions> tls_options_for(const ServerAddress& server,
+                                          const ClientOptions& options) {
   std::optional<TlsOptions> tls = server.is_unix_socket() ? std::nullopt : options.tls;
   if (tls && tls->server_name.empty()) tls->server_name = server.host;
   return tls;

@@ -31,7 +31,7 @@ using Clock = BootClock;
 /// The longest time that can pass by our clock while `time` passes by another host's. Time servers
 /// slow down or speed up each of the two clocks by 500 ppm at most.
 template <class Duration>
-constexpr Duration by_any_clock(Duration time) {
+constexpr Duration with_clock_drift(Duration time) {
   return time + time / 1'000;
 }
 

@@ -19,8 +19,8 @@ namespace memcachedlock::detail {
 class DetachedThreads {
  public:
   /// Detaches the calling thread, which is about to end.
-  void detach_own(std::thread& thread) {
-    latest_.at(count_++ % latest_.size()).store(thread_number());
+  void detach_current(std::thread& thread) {
+    latest_.at(count_++ % latest_.size()).store(current_thread_id());
     thread.detach();
   }
 

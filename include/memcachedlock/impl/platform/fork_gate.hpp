@@ -6,12 +6,12 @@ namespace memcachedlock::detail {
 /// A fork waits while such an object lives, because the child would inherit those locks locked.
 /// It waits for 300 ms at most after the latest one was made. By then the thread most likely waits
 /// for the network, and holds no lock. The objects must not be nested.
-class NoFork {
+class ForkBlocker {
  public:
-  NoFork() noexcept;
-  ~NoFork();
-  NoFork(const NoFork&) = delete;
-  NoFork& operator=(const NoFork&) = delete;
+  ForkBlocker() noexcept;
+  ~ForkBlocker();
+  ForkBlocker(const ForkBlocker&) = delete;
+  ForkBlocker& operator=(const ForkBlocker&) = delete;
 
   /// To be called before a fork. Lets no object be made, and waits for the others.
   static void pause_all() noexcept;

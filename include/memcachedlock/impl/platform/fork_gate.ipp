@@ -18,16 +18,16 @@ std::atomic<Clock::rep> last_began{0};
 
 }  // namespace
 
-NoFork::NoFork() noexcept {
+ForkBlocker::ForkBlocker() noexcept {
   const MutexLock lock(none_during_a_fork);
   last_began = Clock::now().time_since_epoch().count();
   ++running;
 }
 
-NoFork::~NoFork() { --running; }
+ForkBlocker::~ForkBlocker() { --running; }
 
 // The mutex stays locked between these two. The fork handlers call them as a pair, in one thread.
-void NoFork::pause_all() noexcept MCL_NO_ANALYSIS {
+void ForkBlocker::pause_all() noexcept MCL_NO_ANALYSIS {
   none_during_a_fork.lock();
   using std::chrono::milliseconds;
   constexpr Clock::duration longest = milliseconds(300);
@@ -37,9 +37,9 @@ void NoFork::pause_all() noexcept MCL_NO_ANALYSIS {
   }
 }
 
-void NoFork::resume_all() noexcept MCL_NO_ANALYSIS { none_during_a_fork.unlock(); }
+void ForkBlocker::resume_all() noexcept MCL_NO_ANALYSIS { none_during_a_fork.unlock(); }
 
-void NoFork::forget_all() noexcept {
+void ForkBlocker::forget_all() noexcept {
   new (&none_during_a_fork) Mutex;
   running = 0;
 }

@@ -50,7 +50,7 @@ inline bool run_on_new_stack(const std::function<void()>& work) noexcept {
 /// Calls `look_up` in a new thread, and waits until that has ended. If no thread can be made, calls
 /// it in this one, whose stack glibc may reuse. `look_up` must not throw.
 inline void run_name_lookup(const std::function<void()>& look_up) noexcept {
-  const NoFork meanwhile;
+  const ForkBlocker meanwhile;
   if (!run_on_new_stack(look_up)) look_up();
 }
 

@@ -71,7 +71,7 @@ std::string next_acquisition_id();
 std::string_view process_random_id();
 
 /// Whether this process has made the acquisition id.
-bool is_of_this_process(std::string_view acquisition_id);
+bool belongs_to_this_process(std::string_view acquisition_id);
 
 /// 64 random bits; never 0.
 std::uint64_t random_bits();
@@ -84,7 +84,7 @@ Duration random_time_below(Duration limit) {
 }
 
 /// The system's id of the calling thread.
-int thread_number() noexcept;
+int current_thread_id() noexcept;
 
 /// "host:pid:thread" of the calling thread as one word, for people who read a record.
 std::string thread_label();

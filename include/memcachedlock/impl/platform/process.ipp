@@ -50,13 +50,13 @@ ForkFlag* const fork_flag = make_fork_flag();
 
 void before_fork() MCL_ATTRIBUTE(acquire_capability(atfork_mutex)) {
   (void)process_generation();  // a copy by clone(2) may have inherited the mutexes below locked
-  NoFork::pause_all();         // first, because nobody may wait for atfork_mutex
+  ForkBlocker::pause_all();    // first, because nobody may wait for atfork_mutex
   atfork_mutex.lock();
 }
 void after_fork() {
   atfork_mutex.assert_held();
   atfork_mutex.unlock();
-  NoFork::resume_all();
+  ForkBlocker::resume_all();
 }
 
 /// Runs before all static objects are made. So atfork_mutex is free while the program's own fork
@@ -64,7 +64,7 @@ void after_fork() {
 [[gnu::constructor(101)]] void register_handlers() {
   pthread_atfork(before_fork, after_fork, [] {
     after_fork();
-    NoFork::forget_all();
+    ForkBlocker::forget_all();
     begin_generation();
     if (fork_flag != nullptr) fork_flag->store(1, std::memory_order_relaxed);
   });
@@ -104,7 +104,7 @@ unsigned process_generation() noexcept {
   if (fork_flag != nullptr && fork_flag->load(std::memory_order_relaxed) == 0 &&
       fork_flag->exchange(1, std::memory_order_relaxed) == 0) {
     new (&atfork_mutex) Mutex;  // a thread of the parent may have locked it
-    NoFork::forget_all();
+    ForkBlocker::forget_all();
     begin_generation();
   }
   return this_generation.load(std::memory_order_relaxed);
@@ -126,7 +126,7 @@ std::string next_acquisition_id() {
 
 std::string_view process_random_id() { return identity().random; }
 
-bool is_of_this_process(std::string_view acquisition_id) {
+bool belongs_to_this_process(std::string_view acquisition_id) {
   return acquisition_id.starts_with(process_random_id());
 }
 
@@ -140,7 +140,7 @@ std::uint64_t random_bits() {
   return bits;
 }
 
-int thread_number() noexcept { return gettid(); }
+int current_thread_id() noexcept { return gettid(); }
 
 std::string thread_label() {
   // Label has no destructor, because static objects may still use locks after the thread's objects

@@ -36,7 +36,7 @@ std::size_t limit_around(const std::string& mount, std::string group) {
 }  // namespace
 
 std::size_t task_limit(const std::string& root) {
-  const KeepErrno unchanged;
+  const ErrnoSaver unchanged;
   const NoCancellation meanwhile;
   std::size_t least = std::numeric_limits<std::size_t>::max();
   if (rlimit limit{}; getrlimit(RLIMIT_NPROC, &limit) == 0 && limit.rlim_cur < least)

@@ -10,12 +10,12 @@ namespace memcachedlock::detail {
 
 /// Restores errno when it ends. A function that works under a lock may report an error by errno,
 /// and its caller reads that only after the release.
-class KeepErrno {
+class ErrnoSaver {
  public:
-  KeepErrno() noexcept = default;
-  ~KeepErrno() { errno = kept_; }
-  KeepErrno(const KeepErrno&) = delete;
-  KeepErrno& operator=(const KeepErrno&) = delete;
+  ErrnoSaver() noexcept = default;
+  ~ErrnoSaver() { errno = kept_; }
+  ErrnoSaver(const ErrnoSaver&) = delete;
+  ErrnoSaver& operator=(const ErrnoSaver&) = delete;
 
  private:
   const int kept_ = errno;

@@ -24,7 +24,7 @@ class ClockReader {
   /// The same, after a reading if one is due.
   [[nodiscard]] const ServerClock& fresh_clock(Connection& connection);
 
-  /// Takes a reading. If one was due, also calls look_for_flush().
+  /// Takes a reading. If one was due, also calls detect_flush().
   ClockReading read(Connection& connection);
   /// Takes the first reading of a connection. Each answer must say which start of the server it is
   /// from, and only a reading shows that.

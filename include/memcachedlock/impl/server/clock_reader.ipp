@@ -5,7 +5,7 @@
 namespace memcachedlock::detail {
 
 const ServerClock& ClockReader::fresh_clock(Connection& connection) {
-  if (!connection.has_read_clock() || clock_.wants_reading(Clock::now())) read(connection);
+  if (!connection.has_read_clock() || clock_.needs_reading(Clock::now())) read(connection);
   return clock_;
 }
 
@@ -16,7 +16,7 @@ ClockReading ClockReader::read(Connection& connection) {
   tracker_.note_reading(reading);
 
   const bool was_due = clock_.add(reading);
-  if (was_due) look_for_flush(connection, reading, prefix_, tracker_);
+  if (was_due) detect_flush(connection, reading, prefix_, tracker_);
   return reading;
 }
 

@@ -16,8 +16,8 @@ inline std::optional<LegacyEpochItem> legacy_epoch_in(const std::optional<Item>&
 }
 
 /// Tells the tracker of flushes, of the first grant, and of the leases of earlier versions.
-void look_for_flush(Connection& connection, const ClockReading& reading, const std::string& prefix,
-                    RestartTracker& tracker);
+void detect_flush(Connection& connection, const ClockReading& reading, const std::string& prefix,
+                  RestartTracker& tracker);
 
 /// Pauses before the next try. In the second in which `flush_all N` takes effect, memcached drops
 /// everything that it is given.

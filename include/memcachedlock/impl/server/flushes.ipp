@@ -3,29 +3,29 @@
 #include <array>
 #include <thread>
 
-#include "../wire/memo.hpp"
+#include "../wire/marker.hpp"
 #include "../wire/words.hpp"
 #include "memcachedlock/key.hpp"
 
 namespace memcachedlock::detail {
 
-void look_for_flush(Connection& connection, const ClockReading& reading, const std::string& prefix,
-                    RestartTracker& tracker) {
+void detect_flush(Connection& connection, const ClockReading& reading, const std::string& prefix,
+                  RestartTracker& tracker) {
   const std::string former_key = Key::epoch_item(prefix);
   const std::string metadata_key = Key::server_item(prefix);
 
   // The memo is read after the server's item, so it can't be from before that item was made.
-  const std::string memo_key = prefix + std::string(granted_memo);
+  const std::string marker_key = prefix + std::string(granted_marker_name);
   const std::array<Connection::Write, 3> reads{
-      {{.key = former_key}, {.key = metadata_key}, {.key = memo_key}}};
+      {{.key = former_key}, {.key = metadata_key}, {.key = marker_key}}};
   std::array<Snapshot, 3> all;
   connection.write_and_read(reads, metadata_key, all);
 
   const Snapshot& found = all.front();
   const auto former = legacy_epoch_in(found.lock);
   const ServerMetadata* const metadata = metadata_in(found);
-  const std::optional<Item>& memo = all.back().lock;
-  if (metadata != nullptr && memo && shows_grant(memo->value, metadata->id))
+  const std::optional<Item>& marker = all.back().lock;
+  if (metadata != nullptr && marker && shows_grant(marker->value, metadata->id))
     tracker.note_grant(metadata->id);
 
   // memcached also counts a flush that it refuses or puts off. One that it has carried out has

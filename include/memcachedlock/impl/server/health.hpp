@@ -15,15 +15,15 @@ namespace memcachedlock::detail {
 class ServerHealth {
  public:
   /// Keeps a slow failure for other queued requests, if this thread is in a FailFastScope.
-  void share(const Error& error);
+  void share_failure(const Error& error);
   /// Throws that failure if the calling thread's request was queued before the failure ended.
-  void throw_if_shared(std::string_view key) const;
+  void throw_if_shared_failure(std::string_view key) const;
   /// Whether a queued request has timed out, and the server has not responded since.
   [[nodiscard]] bool has_shared_failure() const noexcept {
     return ended_at_.load() != Clock::time_point{};
   }
   /// To be called when the server has answered.
-  void end_sharing() noexcept {
+  void clear_shared_failure() noexcept {
     if (has_shared_failure()) ended_at_.store({});
   }
 

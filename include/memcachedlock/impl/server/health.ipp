@@ -6,15 +6,15 @@
 
 namespace memcachedlock::detail {
 
-void ServerHealth::share(const Error& error) {
-  if (!FailFastScope::is_open()) return;
+void ServerHealth::share_failure(const Error& error) {
+  if (!FailFastScope::is_active()) return;
   auto failure = std::make_shared<const SharedFailure>(SharedFailure::of(error));
   const MutexLock lock(atfork_mutex);
   failure_.swap(failure);
   ended_at_.store(Clock::now());
 }
 
-void ServerHealth::throw_if_shared(std::string_view key) const {
+void ServerHealth::throw_if_shared_failure(std::string_view key) const {
   const FailFastScope* const scope = FailFastScope::current();
   if (scope == nullptr) return;
   if (ended_at_.load() <= scope->time()) return;

@@ -50,14 +50,14 @@ void update_metadata(Server& server, const Key& key, std::optional<VersionedMeta
 bool names_server(std::string_view list, std::string_view server);
 
 /// Errors show at most this many bytes of an item that this version can't read.
-constexpr std::size_t longest_shown = 120;
+constexpr std::size_t max_excerpt_size = 120;
 /// Returns the first bytes of such an item in printable form.
 std::string printable_prefix(std::string_view text);
 /// Throws the ServerError for an item that this version can't read.
 [[noreturn]] void reject_metadata(const Server& server, std::string_view text, const Key& key);
 /// Throws ServerError, because the server does not have what was just stored. Its memory is divided
 /// by the size of items, so other keys may still fit.
-[[noreturn]] void raise_full(const Server& server, const Key& key);
+[[noreturn]] void raise_out_of_memory(const Server& server, const Key& key);
 /// Throws that error for the server's own item, without which no key can be locked.
 [[noreturn]] void raise_metadata_not_stored(Server& server, const Key& key);
 /// Throws the ServerError of a server that runs without compare-and-swap.

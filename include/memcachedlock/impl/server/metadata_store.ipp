@@ -46,7 +46,7 @@ Snapshot read_metadata(Server& server, std::string_view key, milliseconds limit)
     server.clock_reader().read_if_new(connection);
     return connection.write_and_read({.key = metadata_key}, metadata_key);
   };
-  return server.ask(key, read, limit);
+  return server.execute(key, read, limit);
 }
 
 Snapshot write_metadata(Server& server, std::string_view key, const MetadataFactory& make,
@@ -56,7 +56,7 @@ Snapshot write_metadata(Server& server, std::string_view key, const MetadataFact
   const std::string former_key = Key::epoch_item(server.options().prefix);
   const std::string flushes_key = flushes_item(server.options().prefix);
   bool was_written = false;
-  Snapshot result = server.ask(key, [&](Connection& connection) {
+  Snapshot result = server.execute(key, [&](Connection& connection) {
     ClockReading reading = server.clock_reader().read(connection);
 
     // The item of earlier versions comes first, because ours takes its number.
@@ -70,7 +70,7 @@ Snapshot write_metadata(Server& server, std::string_view key, const MetadataFact
     std::array<Snapshot, 2> found;
     connection.write_and_read(requests, {}, found);
     std::optional<Item> former = found.front().lock;
-    if (found.front().as_sent) former->value = epoch;
+    if (found.front().matches_sent_value) former->value = epoch;
     if (former && former->cas.id == 0) {  // no compare-and-swap: such a server is left as it was
       connection.remove(former_key);
       connection.remove(flushes_key);
@@ -80,7 +80,7 @@ Snapshot write_metadata(Server& server, std::string_view key, const MetadataFact
       reading.legacy_fencing_epoch = known->fencing_epoch;
 
     const auto metadata = make(reading, server.clock().latest_time());
-    was_written = metadata && (!replaced || connection.may_use(*replaced));
+    was_written = metadata && (!replaced || connection.is_cas_valid(*replaced));
     Connection::Write request{.key = metadata_key};
     if (was_written) {
       request.command = replaced ? Command::cas : Command::add;
@@ -100,13 +100,13 @@ Snapshot write_metadata(Server& server, std::string_view key, const MetadataFact
 }
 
 void remove_metadata(Server& server, std::string_view key) {
-  server.ask(key, [&](Connection& connection) {
+  server.execute(key, [&](Connection& connection) {
     connection.remove(Key::server_item(server.options().prefix));
     return 0;
   });
 }
 
-void raise_full(const Server& server, const Key& key) {
+void raise_out_of_memory(const Server& server, const Key& key) {
   throw ServerError(fmt::format("{} does not retain stored items: its memory may be full (-M), or "
                                 "items may be evicted immediately; give it more memory (-m)",
                                 server.name()),
@@ -114,7 +114,7 @@ void raise_full(const Server& server, const Key& key) {
 }
 
 void raise_metadata_not_stored(Server& server, const Key& key) try {
-  raise_full(server, key);
+  raise_out_of_memory(server, key);
 } catch (const ServerError& error) {
   server.open_breaker(CircuitBreaker::State::refusing, error);  // each call would set it up anew
   throw;
@@ -160,7 +160,7 @@ bool names_server(std::string_view list, std::string_view server) {
 }
 
 std::string printable_prefix(std::string_view text) {
-  return visible(text.substr(0, longest_shown));
+  return escape_invisible(text.substr(0, max_excerpt_size));
 }
 
 void reject_metadata(const Server& server, std::string_view text, const Key& key) {
@@ -169,7 +169,7 @@ void reject_metadata(const Server& server, std::string_view text, const Key& key
                   "recognize, so it was left unchanged: \"{}{}\"; use the same version for all "
                   "clients of a server, or delete the item if no lock is held",
                   Key::server_item(server.options().prefix), server.name(), printable_prefix(text),
-                  text.size() > longest_shown ? "..." : ""),
+                  text.size() > max_excerpt_size ? "..." : ""),
       key.text(), server.name());
 }
 

@@ -32,8 +32,8 @@ void Notifier::notify_holders(const Record& record, const Snapshot& snapshot,
 
 void Notifier::note_grant(GrantKind kind, bool by_datagram) const {
   if (by_datagram) socket_.note_notified();
-  if (kind == GrantKind::found) socket_.note_found();
-  notify_grant(options_, server_, kind, socket_.take_late());
+  if (kind == GrantKind::found) socket_.note_missed_notification();
+  notify_grant(options_, server_, kind, socket_.take_late_count());
 }
 
 }  // namespace memcachedlock::detail

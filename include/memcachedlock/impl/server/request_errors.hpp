@@ -18,13 +18,12 @@ class RequestErrors {
       : address_(address), name_(name), options_(options) {}
 
   /// May ask the server, over a connection of its own. `is_known`: it has answered as memcached.
-  [[nodiscard]] std::optional<ServiceProblem> find_cause(const Failure& failure,
-                                                         bool is_known) const;
+  [[nodiscard]] std::optional<ServiceProblem> diagnose(const Failure& failure, bool is_known) const;
   /// Whether each further call would look the name up, shake hands, log in, or ask for the cause
   /// again. A stopped server with a numeric address costs none of that, and may be back at any
   /// moment.
-  [[nodiscard]] bool is_costly(const Failure& failure,
-                               const std::optional<ServiceProblem>& cause) const;
+  [[nodiscard]] bool is_costly_to_retry(const Failure& failure,
+                                        const std::optional<ServiceProblem>& cause) const;
 
   [[nodiscard]] Unavailable unavailable(std::string_view cause, std::string_view key) const;
   /// Throws Unavailable or ServerError.

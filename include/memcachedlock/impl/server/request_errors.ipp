@@ -9,11 +9,10 @@
 
 namespace memcachedlock::detail {
 
-std::optional<ServiceProblem> RequestErrors::find_cause(const Failure& failure,
-                                                        bool is_known) const {
+std::optional<ServiceProblem> RequestErrors::diagnose(const Failure& failure, bool is_known) const {
   using Kind = Failure::Kind;
-  const bool is_clear = failure.kind == Kind::absent || failure.kind == Kind::setting ||
-                        failure.kind == Kind::password;
+  const bool is_clear = failure.kind == Kind::not_listening ||
+                        failure.kind == Kind::misconfigured || failure.kind == Kind::auth_failed;
   const bool is_recovery_probe =
       CallerScope::current() == CallerKind::probe && failure.kind != Kind::timeout;
   if (is_clear || (Scheduler::is_background() && !is_recovery_probe)) return std::nullopt;
@@ -21,20 +20,22 @@ std::optional<ServiceProblem> RequestErrors::find_cause(const Failure& failure,
   if (failure.kind == Kind::timeout) {
     // A server that speaks another protocol waits for the rest of the request. In a scope, other
     // requests wait behind this one.
-    const bool may_ask = failure.is_first_request && !is_known && !FailFastScope::is_open();
+    const bool may_ask = failure.is_first_request && !is_known && !FailFastScope::is_active();
     return may_ask ? explain_outage(address_, options_) : std::nullopt;
   }
   if (failure.kind == Kind::bad_response || !is_known)
     return identify_service(address_, options_, options_.operation_timeout);
-  return failure.kind == Kind::turned_away ? explain_outage(address_, options_) : std::nullopt;
+  return failure.kind == Kind::connection_rejected ? explain_outage(address_, options_)
+                                                   : std::nullopt;
 }
 
 void RequestErrors::raise(const Failure& failure, const std::optional<ServiceProblem>& cause,
                           std::string_view key) const {
   const auto server_error = [&](std::string_view text) {
-    return ServerError(fmt::format("{} {}{}", name_, text, naming(key)), std::string(key), name_);
+    return ServerError(fmt::format("{} {}{}", name_, text, key_context(key)), std::string(key),
+                       name_);
   };
-  if (failure.kind == Failure::Kind::setting || failure.kind == Failure::Kind::password)
+  if (failure.kind == Failure::Kind::misconfigured || failure.kind == Failure::Kind::auth_failed)
     throw server_error(failure.what());
   if (cause) {
     if (cause->is_transient) throw unavailable(cause->text, key);
@@ -49,10 +50,11 @@ Unavailable RequestErrors::unavailable(std::string_view cause, std::string_view 
   // The path of a socket may have any character, so the server list has accepted it.
   const std::string stray = address_.is_unix_socket() && address_.host.ends_with(":0")
                                 ? "; a Unix socket has no port, so remove \":0\""
-                                : stray_text_in("its path", address_.host);
+                                : stray_text_hint("its path", address_.host);
   // The constructor is explicit. NOLINTNEXTLINE(modernize-return-braced-init-list)
-  return Unavailable(fmt::format("{} is unavailable: {}{}{}", name_, cause, stray, naming(key)),
-                     std::string(key), name_);
+  return Unavailable(
+      fmt::format("{} is unavailable: {}{}{}", name_, cause, stray, key_context(key)),
+      std::string(key), name_);
 }
 
 void RequestErrors::raise_no_connection(std::string_view key, std::chrono::milliseconds waited,
@@ -67,17 +69,17 @@ void RequestErrors::raise_no_connection(std::string_view key, std::chrono::milli
   throw Unavailable(
       fmt::format("{}: all {} connections were in use for {} ms; find out why the server is "
                   "slow, or raise ClientOptions::connections{}",
-                  name_, options_.connections, waited.count(), naming(key)),
+                  name_, options_.connections, waited.count(), key_context(key)),
       std::string(key), name_);
 }
 
-bool RequestErrors::is_costly(const Failure& failure,
-                              const std::optional<ServiceProblem>& cause) const {
+bool RequestErrors::is_costly_to_retry(const Failure& failure,
+                                       const std::optional<ServiceProblem>& cause) const {
   using Kind = Failure::Kind;
-  if (!address_.is_unix_socket() && is_name(address_.host)) return true;
-  if (failure.kind == Kind::absent || (cause && cause->is_absent)) return false;
+  if (!address_.is_unix_socket() && is_hostname(address_.host)) return true;
+  if (failure.kind == Kind::not_listening || (cause && cause->is_not_listening)) return false;
   const bool is_only_closed =
-      failure.kind == Kind::disconnected || failure.kind == Kind::turned_away;
+      failure.kind == Kind::disconnected || failure.kind == Kind::connection_rejected;
   return !is_only_closed || cause || options_.tls;
 }
 

@@ -18,7 +18,7 @@ class FailFastScope {
   FailFastScope& operator=(const FailFastScope&) = delete;
 
   /// Whether the calling thread is in a scope.
-  [[nodiscard]] static bool is_open() noexcept;
+  [[nodiscard]] static bool is_active() noexcept;
   /// Returns the innermost scope of the calling thread, or null if there is none.
   [[nodiscard]] static const FailFastScope* current() noexcept;
   [[nodiscard]] Clock::time_point time() const noexcept { return time_; }

@@ -16,7 +16,7 @@ FailFastScope::FailFastScope(Clock::time_point time) noexcept
 
 FailFastScope::~FailFastScope() { innermost = before_; }
 
-bool FailFastScope::is_open() noexcept { return innermost != nullptr; }
+bool FailFastScope::is_active() noexcept { return innermost != nullptr; }
 
 const FailFastScope* FailFastScope::current() noexcept { return innermost; }
 

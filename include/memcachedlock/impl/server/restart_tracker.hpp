@@ -25,9 +25,9 @@ struct Admission {
   Clock::time_point retry_at{};           ///< if not `is_admitted`: when the guard opens
   bool is_restart_pause = false;  ///< if not `is_admitted`: only the pause blocks this acquire
   bool is_after_loss = false;     ///< the server has surely lost its memory, and is not just new
-  /// A grant needs write_granted_memo(). That is left out if a client does not keep to the whole
+  /// A grant needs write_granted_marker(). That is left out if a client does not keep to the whole
   /// pause, because it would come before all holders.
-  bool needs_memo = false;
+  bool needs_marker = false;
   std::shared_ptr<const ServerMetadata> metadata = {};  ///< the server's item, if it was read
 };
 
@@ -87,21 +87,22 @@ class RestartTracker {
   [[nodiscard]] bool needs_last_flush(const ServerMetadata& found) const;
   /// Whether the item of an earlier epoch has come back. `sent_at` is when it was requested. No
   /// restart brings an item back, so two servers must have answered.
-  [[nodiscard]] bool has_come_back(const ServerMetadata& found, Clock::time_point sent_at) const;
+  [[nodiscard]] bool has_reappeared(const ServerMetadata& found, Clock::time_point sent_at) const;
   /// Whether the item was written since it was last seen, but never lost. Its server list has then
   /// changed only by moves.
   [[nodiscard]] bool was_never_lost(std::uint64_t id, std::uint64_t cas) const;
   /// Decides whether an acquire must wait. The last holder of its key may have had the same
-  /// `lease`. For `earlier_lease` see memos.hpp; without it, any lease in the item may be earlier.
+  /// `lease`. For `earlier_lease` see markers.hpp; without it, any lease in the item may be
+  /// earlier.
   [[nodiscard]] Admission decide(RestartGuard guard, std::chrono::milliseconds lease,
                                  Clock::time_point now,
                                  std::optional<std::chrono::milliseconds> earlier_lease = {});
-  /// Notes that the server with this item has the memo of write_granted_memo() (memos.hpp).
+  /// Notes that the server with this item has the memo of write_granted_marker() (markers.hpp).
   void note_grant(std::uint64_t id);
   /// Notes that the server has shown this item just now.
   void note_seen(const ServerMetadata& metadata);
 
-  [[nodiscard]] bool knows_any() const { return id() != 0; }
+  [[nodiscard]] bool has_seen_metadata() const { return id() != 0; }
   /// The number of the epoch that was seen last, for fencing tokens.
   [[nodiscard]] std::uint64_t fencing_epoch() const { return known().fencing_epoch; }
   /// The id of that epoch's item; 0 if none was seen.
@@ -126,7 +127,7 @@ class RestartTracker {
     std::chrono::milliseconds max_lease{0};  // the longest one seen or used so far
     bool follows_another = false;            // an earlier epoch was known
     bool expects_holders = false;            // holders from before this epoch may return
-    bool has_granted = false;                // the server has the memo of write_granted_memo()
+    bool has_granted = false;                // the server has the memo of write_granted_marker()
     // Once the guard has opened for an acquire: the longest lease that may be from before.
     std::optional<std::chrono::milliseconds> longest_guarded;
     std::uint64_t flushes = 0;              // how many flushes the server has carried out

@@ -187,7 +187,7 @@ void RestartTracker::begin_cache_generation(std::uint64_t id, Clock::time_point 
   if (known_.id != 0) {
     // A client that has seen the server only during its pause knows no more than a new one.
     if (last_seen_ >= end_of_pause(least_window_)) known_.follows_another = true;
-    known_.former.at(known_.replaced++ % known_.former.size()) = known_.id;  // for has_come_back()
+    known_.former.at(known_.replaced++ % known_.former.size()) = known_.id;  // for has_reappeared()
   }
 
   known_.id = id;
@@ -231,7 +231,7 @@ Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::
   if (guard == RestartGuard::off) return admission;
 
   // Writing `^granted` within the pause would stop holders from restoring their entries.
-  admission.needs_memo = !known_.has_granted && now >= end_of_pause(pause);
+  admission.needs_marker = !known_.has_granted && now >= end_of_pause(pause);
   admission.is_after_loss = known_.follows_another || follows_flush(known_.id);
 
   // With `known`, a new client only pauses, because it can't tell a restart from a first start.
@@ -248,7 +248,7 @@ Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::
 
     // The last holder of the key may have had the same lease, and may be suspended.
     const milliseconds guarded = std::min(lease, longest.value_or(lease));
-    admission.retry_at = known_.began + by_any_clock(std::max(least_window_, guarded));
+    admission.retry_at = known_.began + with_clock_drift(std::max(least_window_, guarded));
     if (!longest && now >= admission.retry_at) longest = known_.max_lease;
   }
   admission.is_admitted = now >= admission.retry_at;
@@ -260,7 +260,7 @@ std::uint64_t RestartTracker::id() const {
   return known_.id;
 }
 
-bool RestartTracker::has_come_back(const ServerMetadata& found, Clock::time_point sent_at) const {
+bool RestartTracker::has_reappeared(const ServerMetadata& found, Clock::time_point sent_at) const {
   const MutexLock lock(atfork_mutex);
   const Known& now = known_;
   return found.id != now.id && sent_at > now.first_seen &&

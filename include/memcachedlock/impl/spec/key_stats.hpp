@@ -55,7 +55,7 @@ class KeyStats {
   [[nodiscard]] bool has_many_holders() const;
   /// How long an acquire should pause before its first request, so that others can shorten a log
   /// that is far too long; else 0. Each note leads to one pause at most.
-  [[nodiscard]] std::chrono::microseconds take_pause();
+  [[nodiscard]] std::chrono::microseconds take_compaction_delay();
   /// The server list by which this process last held the lock (LockSpec::list_hash).
   void note_holder(std::size_t list_hash);
   [[nodiscard]] bool was_held_by(std::size_t list_hash) const;

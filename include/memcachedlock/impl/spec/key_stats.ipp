@@ -44,20 +44,20 @@ KeyStats& KeyStats::of_hash(std::size_t key_hash) {
 void KeyStats::note_hold(microseconds hold) {
   const HoldStatistics before = this->hold();
   const microseconds now = std::clamp(hold, microseconds(1), HoldStatistics::longest);
-  if (before.usual.count() == 0) {
+  if (before.typical.count() == 0) {
     learn({now, {}, 0});
     return;
   }
-  const microseconds off = std::max(std::chrono::abs(now - before.usual), microseconds(1));
+  const microseconds off = std::max(std::chrono::abs(now - before.typical), microseconds(1));
   const auto mean = [](microseconds old, microseconds added) {
     return old.count() == 0 ? added : (3 * old + added + microseconds(3)) / 4;
   };
-  learn({mean(before.usual, now), mean(before.deviation, off), 0});
+  learn({mean(before.typical, now), mean(before.deviation, off), 0});
 }
 
 void KeyStats::learn(const HoldStatistics& hold) {
-  if (hold.usual.count() == 0) return;
-  hold_us_.store(hold.usual.count(), std::memory_order_relaxed);
+  if (hold.typical.count() == 0) return;
+  hold_us_.store(hold.typical.count(), std::memory_order_relaxed);
   deviation_us_.store(hold.deviation.count(), std::memory_order_relaxed);
 }
 
@@ -121,7 +121,7 @@ bool KeyStats::has_many_holders() const { return was_lately(many_holders_at_ns_)
 
 void KeyStats::note_near_expiry() { excess_.fetch_add(10, std::memory_order_relaxed); }
 
-microseconds KeyStats::take_pause() {
+microseconds KeyStats::take_compaction_delay() {
   constexpr std::size_t most_steps = 9;
   const std::size_t excess = excess_.exchange(0, std::memory_order_relaxed);
   if (excess < 2) return microseconds(0);

@@ -9,10 +9,12 @@
 namespace memcachedlock::detail {
 
 /// How long a waiter that was granted the lock may take to confirm it.
-constexpr std::chrono::milliseconds grace{2'000};
+constexpr std::chrono::milliseconds confirmation_grace{2'000};
 
 /// Whether the usual pauses of waiters, of up to a second, would add much to a lease.
-constexpr bool is_short(std::chrono::milliseconds lease) { return lease < std::chrono::seconds(3); }
+constexpr bool is_short_lease(std::chrono::milliseconds lease) {
+  return lease < std::chrono::seconds(3);
+}
 
 /// Returns how long an item lives whose holder is alone. The item of a hidden lease outlasts a
 /// stall, so that its holder can resume the lease (PROTOCOL.md, "Rules of growing leases").
@@ -22,7 +24,7 @@ std::chrono::milliseconds min_lifetime(const LockSpec& spec, std::chrono::millis
 std::chrono::milliseconds max_lifetime(std::chrono::milliseconds lease);
 
 /// Returns the lifetime of a record that is rewritten without a new lease. The item's expiry stays.
-Lifetime same_lifetime(const Record& record);
+Lifetime unchanged_lifetime(const Record& record);
 /// Returns max_lifetime() for the longest lease in the record.
 Lifetime longest_lifetime(const Record& record);
 

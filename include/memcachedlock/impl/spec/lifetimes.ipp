@@ -14,10 +14,10 @@ milliseconds max_lifetime(milliseconds lease) {
   // The item lives longer than needed, because only a `cas` extends its expiry, and that fails
   // while others write all the time.
   constexpr milliseconds ahead = std::chrono::minutes(10);
-  return lease + std::max(lease + grace, ahead);
+  return lease + std::max(lease + confirmation_grace, ahead);
 }
 
-Lifetime same_lifetime(const Record& record) {
+Lifetime unchanged_lifetime(const Record& record) {
   return record.expiry != 0 ? Lifetime{} : longest_lifetime(record);  // 0: it is not known
 }
 

@@ -96,27 +96,28 @@ struct LockSpec {
   }
   /// Whether the calls of several threads may hold the key by one entry, one after the other.
   [[nodiscard]] bool may_reuse_entry() const {
-    return options.max_pending > 0 && !relies_on_lease && !has_common_owner();
+    return options.max_pending > 0 && !relies_on_lease && !has_shared_owner();
   }
   /// Whether its owner may acquire it again while holding it.
-  [[nodiscard]] bool reenters() const noexcept { return type != LockType::lock; }
+  [[nodiscard]] bool is_reentrant() const noexcept { return type != LockType::lock; }
 
   /// Whether other threads or processes may enter the lock as the same owner.
-  [[nodiscard]] bool has_common_owner() const { return options.owner != OwnerId::this_thread(); }
+  [[nodiscard]] bool has_shared_owner() const { return options.owner != OwnerId::this_thread(); }
   /// Whether an acquire goes on after this error, if it has time left.
   [[nodiscard]] bool retries(const std::exception& error) const noexcept {
-    return options.on_unavailable == OnUnavailable::retry && is_a<Unavailable>(error);
+    return options.on_unavailable == OnUnavailable::retry && is_instance_of<Unavailable>(error);
   }
   /// Whether the error means a wrong configuration. To a soft lock, a replaced server is an outage.
-  [[nodiscard]] bool is_wrong_list(const std::exception& error) const noexcept {
-    return is_a<ServersDiffer>(error) && !(is_fail_open() && is_a<ServerReplaced>(error));
+  [[nodiscard]] bool is_list_mismatch(const std::exception& error) const noexcept {
+    return is_instance_of<ServersDiffer>(error) &&
+           !(is_fail_open() && is_instance_of<ServerReplaced>(error));
   }
   [[nodiscard]] CallerKind caller() const noexcept {
     if (options.majority) return CallerKind::quorum;
     return is_fail_open() ? CallerKind::fail_open : CallerKind::fail_closed;
   }
   /// Returns the scope for the requests that a caller of this lock waits for.
-  [[nodiscard]] ProbingScope skip_scope() const noexcept { return {cluster, caller()}; }
+  [[nodiscard]] ProbingScope breaker_scope() const noexcept { return {cluster, caller()}; }
   /// Whether a holder in this mode may also enter in the mode of `other`, without a request.
   [[nodiscard]] bool covers(const LockSpec& other) const noexcept {
     return capacity == exclusive || capacity == other.capacity;
@@ -171,8 +172,9 @@ class RoutedLock {
   /// Returns whether requests take a good part of each hold, so that they make its queue long.
   [[nodiscard]] bool is_slowed_by_server() const {
     constexpr std::chrono::milliseconds noticeable{5};
-    const Clock::duration round_trip = server_->round_trips().steady();
-    return round_trip >= noticeable && 4 * round_trip >= spec_->stats.hold().usual && !is_skipped();
+    const Clock::duration round_trip = server_->round_trips().smoothed();
+    return round_trip >= noticeable && 4 * round_trip >= spec_->stats.hold().typical &&
+           !is_skipped();
   }
 
   /// For KeyStats.
@@ -184,7 +186,7 @@ class RoutedLock {
   }
   /// Returns whether this lock skips the server, because that has failed lately.
   [[nodiscard]] bool is_skipped() const { return server_->breaker().skips(spec_->caller()); }
-  /// Throws as a request in LockSpec::skip_scope() would. Call it before locking an entry, whose
+  /// Throws as a request in LockSpec::breaker_scope() would. Call it before locking an entry, whose
   /// mutex a renewal keeps while it waits for the server.
   void throw_if_skipped() const { server_->throw_if_skipped(spec_->key.text()); }
   /// Notifies the observer, after filling in what all events of this lock have in common.
@@ -251,7 +253,7 @@ struct LockRequest {
 struct QueueEntry {
   RoutedLock lock;
   std::string acquisition_id;
-  [[nodiscard]] bool fits(const RoutedLock& other) const noexcept {
+  [[nodiscard]] bool is_usable_for(const RoutedLock& other) const noexcept {
     return lock->capacity == other->capacity && &lock.server() == &other.server() &&
            lock->options.note == other->options.note;
   }

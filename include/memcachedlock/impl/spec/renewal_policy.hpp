@@ -12,7 +12,7 @@ namespace memcachedlock::detail {
 
 /// Returns how much of its lease a strict lock may lack when it begins. Less is not worth a
 /// request.
-constexpr std::chrono::milliseconds tolerance_of(std::chrono::milliseconds lease) {
+constexpr std::chrono::milliseconds lease_tolerance(std::chrono::milliseconds lease) {
   return lease / 100;
 }
 

@@ -66,7 +66,7 @@ bool RenewalPolicy::is_too_short_for(const LockSpec& inner, milliseconds left) c
   // Strict levels share the lease of the outermost one. But a lease that is soft or grows was
   // chosen to pass a slow writer, and not to protect its work.
   const bool protects_work = !spec_.is_fail_open() && !spec_.grows();
-  return !protects_work && left < inner.options.timeout - tolerance_of(inner.options.timeout);
+  return !protects_work && left < inner.options.timeout - lease_tolerance(inner.options.timeout);
 }
 
 void RenewalPolicy::use_full_length() noexcept { flags_.fetch_and(~growing); }

@@ -20,7 +20,7 @@ class Exchange {
   Exchange(Store& store, Packet request, std::string& output)
       : store_(store), request_(std::move(request)), output_(output) {}
 
-  Done carry_out() {
+  ExecutedCommand carry_out() {
     switch (request_.opcode) {
       case Opcode::set:
       case Opcode::set_quiet:
@@ -76,7 +76,7 @@ class Exchange {
 
   void refuse(Refusal refusal) { respond({.status = refusal.status, .value = refusal.text}); }
 
-  Done get() {
+  ExecutedCommand get() {
     if (const Item* const item = store_.get(request_.key)) {
       respond({.cas = item->cas,
                .extras = to_big_endian(item->flags, 4),
@@ -89,16 +89,17 @@ class Exchange {
   }
 
   /// A request with a CAS id is a `cas`, whatever its opcode.
-  Done write(Verb verb, const char* name, Refusal if_not_stored) {
+  ExecutedCommand write(Verb verb, const char* name, Refusal if_not_stored) {
     const bool is_cas = request_.cas != 0;
     const std::uint64_t extras = from_big_endian(request_.extras);  // flags, and expiry
-    const Stored result = store_.write({is_cas ? Verb::cas : verb, request_.key, request_.value,
-                                        static_cast<std::uint32_t>(extras >> 32U),
-                                        static_cast<std::uint32_t>(extras), request_.cas});
-    if (result == Stored::stored && !is_quiet()) respond({.cas = store_.last_cas()});
-    if (result == Stored::not_stored) refuse(if_not_stored);
-    if (result == Stored::exists) refuse(exists);
-    if (result == Stored::not_found) refuse(not_found);
+    const StoreResult result =
+        store_.write({is_cas ? Verb::cas : verb, request_.key, request_.value,
+                      static_cast<std::uint32_t>(extras >> 32U), static_cast<std::uint32_t>(extras),
+                      request_.cas});
+    if (result == StoreResult::stored && !is_quiet()) respond({.cas = store_.last_cas()});
+    if (result == StoreResult::not_stored) refuse(if_not_stored);
+    if (result == StoreResult::exists) refuse(exists);
+    if (result == StoreResult::not_found) refuse(not_found);
     return {is_cas ? "cas" : name, request_.key, to_string(result)};
   }
 
@@ -109,7 +110,8 @@ class Exchange {
 
 }  // namespace
 
-std::optional<Done> advance_binary(Store& store, std::string& input, std::string& output) {
+std::optional<ExecutedCommand> advance_binary(Store& store, std::string& input,
+                                              std::string& output) {
   std::optional<Packet> request = Packet::take(input);
   if (!request) return std::nullopt;
   return Exchange(store, *std::move(request), output).carry_out();

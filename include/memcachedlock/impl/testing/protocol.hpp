@@ -10,20 +10,20 @@
 namespace memcachedlock::model {
 
 /// A command that was carried out. `result` is empty unless the command writes.
-struct Done {
+struct ExecutedCommand {
   std::string command;
   std::string key = {};
   std::string_view result = {};
 };
 
 /// Returns the answer of the text protocol.
-inline std::string_view to_string(Stored result) {
+inline std::string_view to_string(StoreResult result) {
   switch (result) {
-    case Stored::stored:
+    case StoreResult::stored:
       return "STORED";
-    case Stored::not_stored:
+    case StoreResult::not_stored:
       return "NOT_STORED";
-    case Stored::exists:
+    case StoreResult::exists:
       return "EXISTS";
     default:
       return "NOT_FOUND";
@@ -33,7 +33,8 @@ inline std::string_view to_string(Stored result) {
 /// Each of these carries out the first command of `input`, removes it, and appends its answer to
 /// `output`. Of a `get` it reads one key, because only that much is atomic in memcached. It returns
 /// nothing if the command is not complete yet. Commands have the names of the text protocol.
-std::optional<Done> advance_text(Store& store, std::string& input, std::string& output);
-std::optional<Done> advance_binary(Store& store, std::string& input, std::string& output);
+std::optional<ExecutedCommand> advance_text(Store& store, std::string& input, std::string& output);
+std::optional<ExecutedCommand> advance_binary(Store& store, std::string& input,
+                                              std::string& output);
 
 }  // namespace memcachedlock::model

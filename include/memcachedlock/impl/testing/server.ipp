@@ -40,7 +40,7 @@ std::string make_private_directory() {
 
 /// Dates a server item back to 1970, so that every restart guard has ended. That is safe at the
 /// first start, because no lock was granted before it.
-void backdate_metadata(model::Store& store, const model::Done& done) {
+void backdate_metadata(model::Store& store, const model::ExecutedCommand& done) {
   model::Item* const stored = done.result.empty() ? nullptr : store.peek(done.key);
   auto item = stored != nullptr ? detail::ServerMetadata::parse(stored->value) : std::nullopt;
   if (!item) return;
@@ -87,10 +87,11 @@ class Server::State {
     running.reset();
     constexpr std::chrono::seconds second{1};
     const auto now = std::chrono::system_clock::now().time_since_epoch();
-    model::Startup startup{.pid = 1 + static_cast<int>(now % second / std::chrono::microseconds(1)),
-                           .time = now / second};
+    model::StartupConfig startup{
+        .pid = 1 + static_cast<int>(now % second / std::chrono::microseconds(1)),
+        .time = now / second};
     if (std::exchange(has_started, true)) {
-      running.emplace(address, startup, [](model::Store&, const model::Done&) {});
+      running.emplace(address, startup, [](model::Store&, const model::ExecutedCommand&) {});
     } else {
       constexpr int beyond_the_pause = 60;
       startup.age = beyond_the_pause;

@@ -17,9 +17,9 @@ class Session {
   }
 
   /// Takes one atomic step. Returns nothing if more input is needed.
-  std::optional<Done> advance() {
+  std::optional<ExecutedCommand> advance() {
     if (has_quit_) return std::nullopt;
-    std::optional<Done> done = advance_(store_, input_, output_);
+    std::optional<ExecutedCommand> done = advance_(store_, input_, output_);
     has_quit_ = done && done->command == "quit";
     return done;
   }

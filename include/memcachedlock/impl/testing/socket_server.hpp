@@ -17,10 +17,10 @@ namespace memcachedlock::model {
 class SocketServer {
  public:
   /// Called in the server's thread after each command, before its answer is sent.
-  using Hook = std::function<void(Store&, const Done&)>;
+  using Hook = std::function<void(Store&, const ExecutedCommand&)>;
 
   /// Listens at `path`, and is paused.
-  SocketServer(std::string path, Startup startup, Hook after_command);
+  SocketServer(std::string path, StartupConfig startup, Hook after_command);
   ~SocketServer();
   SocketServer(const SocketServer&) = delete;
   SocketServer& operator=(const SocketServer&) = delete;

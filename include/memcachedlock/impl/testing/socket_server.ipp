@@ -27,7 +27,7 @@ constexpr int socket_flags = SOCK_NONBLOCK | SOCK_CLOEXEC;
 
 }  // namespace
 
-SocketServer::SocketServer(std::string path, Startup startup, Hook after_command)
+SocketServer::SocketServer(std::string path, StartupConfig startup, Hook after_command)
     : path_(std::move(path)),
       after_command_(std::move(after_command)),
       store_(startup),

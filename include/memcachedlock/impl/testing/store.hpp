@@ -17,7 +17,7 @@ struct Item {
   std::uint64_t cas = 0;
 };
 
-struct Startup {
+struct StartupConfig {
   int pid = 1;
   std::int64_t time = 0;  ///< Seconds since 1970.
   std::uint64_t last_cas = 0;
@@ -25,7 +25,7 @@ struct Startup {
 };
 
 enum class Verb { set, add, replace, append, cas };
-enum class Stored { stored, not_stored, exists, not_found };
+enum class StoreResult { stored, not_stored, exists, not_found };
 
 /// A request to store. `expiry` is as the protocols give it: a time, or a length of up to 30 days.
 struct Write {
@@ -41,11 +41,11 @@ class Store {
  public:
   static constexpr std::string_view version = "1.6.18";
 
-  explicit Store(Startup startup);
+  explicit Store(StartupConfig startup);
   /// Sets the clock, in whole seconds since the start. It stands still between two calls.
   void set_clock(std::int64_t seconds) { time_ = startup_.time + seconds; }
 
-  Stored write(Write request);
+  StoreResult write(Write request);
   [[nodiscard]] const Item* get(const std::string& key);
   /// The same as get(), but not counted.
   [[nodiscard]] Item* peek(const std::string& key);
@@ -62,7 +62,7 @@ class Store {
  private:
   [[nodiscard]] std::int64_t uptime() const;
 
-  const Startup startup_;
+  const StartupConfig startup_;
   std::int64_t time_;
   std::uint64_t last_cas_;
   std::int64_t oldest_ = 0;  // the second before the last flush, from a minute before the start

@@ -2,7 +2,7 @@
 
 namespace memcachedlock::model {
 
-Store::Store(Startup startup)
+Store::Store(StartupConfig startup)
     : startup_(startup), time_(startup.time), last_cas_(startup.last_cas) {
   for (const char* const figure : {"cas_badval", "cmd_flush", "cmd_get", "cmd_set", "delete_hits",
                                    "delete_misses", "evictions", "total_connections"}) {
@@ -18,34 +18,34 @@ Item* Store::peek(const std::string& key) {
   return nullptr;
 }
 
-Stored Store::write(Write request) {
+StoreResult Store::write(Write request) {
   count("cmd_set");
   Item* const item = peek(request.key);
   switch (request.verb) {
     case Verb::set:
       break;
     case Verb::add:
-      if (item != nullptr) return Stored::not_stored;
+      if (item != nullptr) return StoreResult::not_stored;
       break;
     case Verb::replace:
-      if (item == nullptr) return Stored::not_stored;
+      if (item == nullptr) return StoreResult::not_stored;
       break;
     case Verb::append:
-      if (item == nullptr) return Stored::not_stored;
+      if (item == nullptr) return StoreResult::not_stored;
       item->value += request.value;
       item->cas = ++last_cas_;
-      return Stored::stored;
+      return StoreResult::stored;
     case Verb::cas:
-      if (item == nullptr) return Stored::not_found;
+      if (item == nullptr) return StoreResult::not_found;
       if (item->cas == request.cas) break;
       count("cas_badval");
-      return Stored::exists;
+      return StoreResult::exists;
   }
   constexpr std::int64_t thirty_days = 2'592'000;
   const bool is_length = request.expiry > 0 && request.expiry <= thirty_days;
   items_[request.key] = {std::move(request.value), request.flags,
                          request.expiry + (is_length ? time_ : 0), ++last_cas_};
-  return Stored::stored;
+  return StoreResult::stored;
 }
 
 const Item* Store::get(const std::string& key) {

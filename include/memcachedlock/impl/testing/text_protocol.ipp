@@ -22,7 +22,7 @@ Words words_of(std::string_view line) {
 }
 
 template <class Number>
-Number number_in(std::string_view word) {
+Number parse_number(std::string_view word) {
   Number number = 0;
   std::from_chars(word.data(), word.data() + word.size(), number);
   return number;
@@ -78,12 +78,12 @@ std::string respond_to(Store& store, const Words& words) {
 
 }  // namespace
 
-std::optional<Done> advance_text(Store& store, std::string& input, std::string& output) {
+std::optional<ExecutedCommand> advance_text(Store& store, std::string& input, std::string& output) {
   const std::size_t line = input.find("\r\n");
   if (line == std::string::npos) return std::nullopt;
   Words words = words_of({input.data(), line});
-  Done done{std::string(words.empty() ? "" : words[0]),
-            std::string(words.size() < 2 ? "" : words[1])};
+  ExecutedCommand done{std::string(words.empty() ? "" : words[0]),
+                       std::string(words.size() < 2 ? "" : words[1])};
   std::size_t used = line + 2;
 
   if ((done.command == "get" || done.command == "gets") && words.size() >= 2) {
@@ -101,14 +101,14 @@ std::optional<Done> advance_text(Store& store, std::string& input, std::string& 
   if (is_quiet) words.pop_back();
   std::string response;
   if (const auto verb = verb_of(words)) {
-    const auto size = number_in<std::size_t>(words[4]);
+    const auto size = parse_number<std::size_t>(words[4]);
     if (input.size() < used + size + 2) return std::nullopt;
-    done.result =
-        input.compare(used + size, 2, "\r\n") != 0
-            ? "CLIENT_ERROR bad data chunk"
-            : to_string(store.write(
-                  {*verb, done.key, input.substr(used, size), number_in<std::uint32_t>(words[2]),
-                   number_in<std::int64_t>(words[3]), number_in<std::uint64_t>(words.back())}));
+    done.result = input.compare(used + size, 2, "\r\n") != 0
+                      ? "CLIENT_ERROR bad data chunk"
+                      : to_string(store.write({*verb, done.key, input.substr(used, size),
+                                               parse_number<std::uint32_t>(words[2]),
+                                               parse_number<std::int64_t>(words[3]),
+                                               parse_number<std::uint64_t>(words.back())}));
     response = std::string(done.result) + "\r\n";
     used += size + 2;
   } else {

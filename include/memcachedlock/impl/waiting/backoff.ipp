@@ -38,7 +38,7 @@ Clock::duration Backoff::while_notifiable(const Contention& contention) {
   constexpr std::chrono::milliseconds shortest_pause{5};
   const std::size_t position = *contention.queue_position;
   const Clock::duration time_per_holder =
-      std::max<Clock::duration>(contention.hold.usual, shortest_hold) + 2 * contention.round_trip;
+      std::max<Clock::duration>(contention.hold.typical, shortest_hold) + 2 * contention.round_trip;
   const Clock::duration most = position == 0 ? max_pause_of_next : max_pause_in_queue;
   const bool same = contention.holder == last_holder_ && last_position_ == position;
   last_holder_ = contention.holder;
@@ -53,7 +53,7 @@ Clock::duration Backoff::while_notifiable(const Contention& contention) {
 Clock::duration Backoff::while_queued(const Contention& contention, Time now) {
   assert(contention.queue_position);
   last_holder_ = contention.holder;
-  const Clock::duration hold = std::max(contention.hold.usual, shortest_hold);
+  const Clock::duration hold = std::max(contention.hold.typical, shortest_hold);
   const auto position = static_cast<std::int64_t>(*contention.queue_position);
   const Clock::duration most =
       position == 0 ? std::min<Clock::duration>(longest_, max_pause_of_next) : max_pause_in_queue;
@@ -63,7 +63,7 @@ Clock::duration Backoff::while_queued(const Contention& contention, Time now) {
 /// Outside the queue, as when that is full, a waiter polls less and less often. Its pauses are
 /// random, so that not all such waiters poll at once.
 Clock::duration Backoff::outside(const Contention& contention) {
-  const Clock::duration hold = std::max(contention.hold.usual, shortest_hold);
+  const Clock::duration hold = std::max(contention.hold.typical, shortest_hold);
   const Clock::duration most = std::min<Clock::duration>(longest_, max_pause_in_queue);
   step_ = std::min(step_.count() == 0 ? hold : step_ * 3 / 2, most);
   return std::min(step_ / 2 + random_time_below(step_), most);

@@ -24,10 +24,10 @@ Snapshot write_record(Server& server, const Server::Write& write, bool expects_m
 void parse_hot_key_logs(std::span<const Server::Write> all, std::span<Snapshot> found);
 
 /// Whether the item has been parsed for a crowd, and its log is long.
-[[nodiscard]] bool needs_shortening(const std::optional<Item>& item);
+[[nodiscard]] bool should_compact(const std::optional<Item>& item);
 
 /// Rewrites such a log, and puts its expiry off. Returns whether the log is short now. Throws no
 /// Error, because the writes before were answered.
-bool shorten_log(Server& server, const Key& key, const Item& item, std::chrono::milliseconds limit);
+bool compact_log(Server& server, const Key& key, const Item& item, std::chrono::milliseconds limit);
 
 }  // namespace memcachedlock::detail

@@ -48,7 +48,7 @@ void send_hot_key_writes(Server& server, HotKey& hot_key, std::span<HotKeyWrite*
   const std::optional<Item>& item = found.back().lock;
   const bool is_parsed = item && item->parsed && item->parsed->record;
   hot_key.entries = is_parsed ? item->parsed->record->entries.size() : 0;
-  if (needs_shortening(item) && shorten_log(server, *all.back().key, *item, Server::no_limit)) {
+  if (should_compact(item) && compact_log(server, *all.back().key, *item, Server::no_limit)) {
     Record& record = *item->parsed->record;
     record.op_count = record.entries.size();  // so that the other writers don't try it too
   }
@@ -56,27 +56,27 @@ void send_hot_key_writes(Server& server, HotKey& hot_key, std::span<HotKeyWrite*
 }
 
 bool is_long_log(const std::optional<Record>& record) {
-  return record && !record->entries.empty() && record->is_long();
+  return record && !record->entries.empty() && record->needs_compaction();
 }
 
 }  // namespace
 
 Snapshot write_record(Server& server, const Server::Write& write, bool expects_many_holders) {
-  if (write.log_ops.empty() || !expects_many_holders || !Server::is_caller())
+  if (write.log_ops.empty() || !expects_many_holders || !Server::is_foreground_thread())
     return server.write_and_read(write);
   const NoCancellation meanwhile;
   const EventBuffer buffer;  // an observer may write to the same key
   const auto hot_key =
       shared_by_name<HotKey>(fmt::format("{} {}", fmt::ptr(&server), write.key->item()));
   std::optional<FailFastScope> scope;
-  if (!FailFastScope::is_open()) scope.emplace(Clock::now());
+  if (!FailFastScope::is_active()) scope.emplace(Clock::now());
   const auto send = [&](std::span<HotKeyWrite* const> jobs) {
     send_hot_key_writes(server, *hot_key, jobs);
   };
   HotKeyWrite own{write};
   const WaitLimit limit{Clock::now(), server.options().operation_timeout,
                         &hot_key->last_response_at};
-  if (hot_key->writers.run(own, Favour::latency, limit, send)) return std::move(own.found);
+  if (hot_key->writers.run(own, OptimizeFor::latency, limit, send)) return std::move(own.found);
   return server.write_and_read(write);
 }
 
@@ -84,7 +84,8 @@ void parse_hot_key_logs(std::span<const Server::Write> all, std::span<Snapshot> 
   for (std::size_t first = 0; first < all.size(); ++first) {
     const Key& key = *all[first].key;
     const std::optional<Item>& item = found[first].lock;
-    if (!item || item->parsed || found[first].as_sent || !KeyStats::of(key).has_many_holders())
+    if (!item || item->parsed || found[first].matches_sent_value ||
+        !KeyStats::of(key).has_many_holders())
       continue;
     const auto parsed = std::make_shared<ParsedLog>(item->value);
     for (std::size_t at = first; at < all.size(); ++at) {
@@ -93,12 +94,12 @@ void parse_hot_key_logs(std::span<const Server::Write> all, std::span<Snapshot> 
   }
 }
 
-bool needs_shortening(const std::optional<Item>& item) {
+bool should_compact(const std::optional<Item>& item) {
   return item && item->parsed && is_long_log(item->parsed->record);
 }
 
 /// All clients that find the log long stop appending while they try this, so one soon succeeds.
-bool shorten_log(Server& server, const Key& key, const Item& item, milliseconds limit) try {
+bool compact_log(Server& server, const Key& key, const Item& item, milliseconds limit) try {
   constexpr int most_tries = 4;
   const auto end = Clock::now() + std::min(limit, server.options().operation_timeout);
   std::optional<Record> record = item.parsed->record;
@@ -111,7 +112,7 @@ bool shorten_log(Server& server, const Key& key, const Item& item, milliseconds 
                                 .cas = cas};
     const Snapshot after =
         server.write_and_read(rewrite, std::chrono::ceil<milliseconds>(end - Clock::now()));
-    if (after.as_sent || !after.lock) return true;
+    if (after.matches_sent_value || !after.lock) return true;
     record = Record::parse(after.lock->value);
     if (!is_long_log(record)) return true;
     cas = after.lock->cas;

@@ -46,7 +46,7 @@ class LocalQueue {
   void wake_overdue(Clock::time_point now) MCL_REQUIRES(mutex_);
   /// Lets the readers ahead of the first writer ask at once. One after the other, they would need a
   /// round trip each, and the queue might never drain.
-  void let_readers_follow() MCL_REQUIRES(mutex_);
+  void wake_leading_readers() MCL_REQUIRES(mutex_);
 
   Mutex mutex_{Mutex::list};
   std::list<std::shared_ptr<Node>> nodes_ MCL_GUARDED_BY(mutex_);
@@ -76,7 +76,7 @@ class LocalQueue::Waiter {
   /// Whether this waiter may send a request now.
   [[nodiscard]] bool may_poll();
   /// False if may_poll() has found it behind others. It must not stay in the record's queue then.
-  [[nodiscard]] bool leads() const noexcept { return leads_; }
+  [[nodiscard]] bool is_at_front() const noexcept { return is_at_front_; }
   /// The entry in the record's queue that another waiter has left to the first one.
   [[nodiscard]] std::optional<QueueEntry> take_queue_entry();
   /// Sets the pause before the next request, after one that did not acquire the lock.
@@ -110,11 +110,11 @@ class LocalQueue::Waiter {
   const std::shared_ptr<Node> node_;  // shared with the holder that has claimed it
   std::list<std::shared_ptr<Node>>::iterator position_;  // guarded by the queue's mutex
   unsigned wakes_seen_ = 0;
-  bool leads_ = true;
+  bool is_at_front_ = true;
   bool is_dequeued_ = false;
 };
 
-/// A claim on a sleeping waiter. Unless serve() is called, its end lets the waiter sleep on.
+/// A claim on a sleeping waiter. Unless deliver() is called, its end lets the waiter sleep on.
 class LocalQueue::Claim {
  public:
   Claim(std::shared_ptr<LocalQueue> queue, std::shared_ptr<Node> node) noexcept;
@@ -125,7 +125,7 @@ class LocalQueue::Claim {
   /// Whether the waiter has an entry in the record's queue.
   [[nodiscard]] bool is_queued() const noexcept;
   /// Hands the lock over. False if the waiter has left meanwhile, so that nobody uses the lock.
-  [[nodiscard]] bool serve(Handoff handoff);
+  [[nodiscard]] bool deliver(Handoff handoff);
 
  private:
   std::shared_ptr<LocalQueue> queue_;

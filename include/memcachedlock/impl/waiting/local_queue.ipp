@@ -116,7 +116,7 @@ void LocalQueue::wake_overdue(Clock::time_point now) {
   }
 }
 
-void LocalQueue::let_readers_follow() {
+void LocalQueue::wake_leading_readers() {
   for (const std::shared_ptr<Node>& node : nodes_) {
     if (node->lock_request.lock->capacity != unlimited) return;
     if (!std::exchange(node->follows, true)) node->notify();
@@ -154,7 +154,7 @@ LocalQueue::Waiter::Leftovers LocalQueue::Waiter::dequeue(std::optional<QueueEnt
   const MutexLock lock(shard.mutex);
   const MutexLock queue_lock(queue_->mutex_);
 
-  // A holder that has claimed this waiter learns from serve() that it has left.
+  // A holder that has claimed this waiter learns from deliver() that it has left.
   if (node_->state == Node::State::served) {
     Handoff& handoff = node_->handoff;
     left.unused = {RoutedLock(node_->lock_request.lock.spec(), *handoff.server),
@@ -176,7 +176,7 @@ LocalQueue::Waiter::Leftovers LocalQueue::Waiter::dequeue(std::optional<QueueEnt
     queue_->timekeeper_->notify();
   }
   Node& next = *queue_->nodes_.front();
-  if (left.queue_entry && left.queue_entry->fits(next.lock_request.lock)) {
+  if (left.queue_entry && left.queue_entry->is_usable_for(next.lock_request.lock)) {
     queue_->queue_entry_ = std::exchange(left.queue_entry, std::nullopt);
   }
 
@@ -196,12 +196,12 @@ void LocalQueue::Waiter::prepare_for_hold(Node& next) {
   // The next waiter need not expect a hand-over if it can re-enter, or share the lock.
   const OwnerId& owner = node_->lock_request.owner;
   const Capacity capacity = node_->lock_request.lock->capacity;
-  if (capacity == unlimited && leads_) queue_->let_readers_follow();
+  if (capacity == unlimited && is_at_front_) queue_->wake_leading_readers();
   const bool may_share = capacity != exclusive && next.lock_request.lock->capacity == capacity;
   if (may_share || (next.lock_request.owner == owner && owner != OwnerId::this_thread())) {
     queue_->poll_at_ = Clock::now();
     next.notify();
-  } else if (is_short(node_->lock_request.lock->first_lease.length)) {
+  } else if (is_short_lease(node_->lock_request.lock->first_lease.length)) {
     next.notify();  // it must begin to watch the lease before the timekeeper would wake it
   }
 }
@@ -212,20 +212,20 @@ bool LocalQueue::Waiter::may_poll() {
   assert(!is_dequeued_);
   const MutexLock lock(queue_->mutex_);
   const bool follows = std::exchange(node_->follows, false);
-  leads_ = is_first();
-  if (!follows && (!leads_ || Clock::now() < queue_->poll_at_)) return false;
+  is_at_front_ = is_first();
+  if (!follows && (!is_at_front_ || Clock::now() < queue_->poll_at_)) return false;
   wakes_seen_ = queue_->wakes_;
   return true;
 }
 
 std::optional<QueueEntry> LocalQueue::Waiter::take_queue_entry() {
   const MutexLock lock(queue_->mutex_);
-  return leads_ ? std::exchange(queue_->queue_entry_, std::nullopt) : std::nullopt;
+  return is_at_front_ ? std::exchange(queue_->queue_entry_, std::nullopt) : std::nullopt;
 }
 
 void LocalQueue::Waiter::poll_after(Clock::duration pause) {
   const MutexLock lock(queue_->mutex_);
-  if (!is_first() || !leads_) return;
+  if (!is_first() || !is_at_front_) return;
   const bool woken = queue_->wakes_ != wakes_seen_;  // woken during its request
   queue_->poll_at_ = Clock::now() + (woken ? Clock::duration(0) : pause);
 }
@@ -283,7 +283,7 @@ const LockRequest& LocalQueue::Claim::lock_request() const noexcept { return nod
 
 bool LocalQueue::Claim::is_queued() const noexcept { return node_->queued; }
 
-bool LocalQueue::Claim::serve(Handoff handoff) {
+bool LocalQueue::Claim::deliver(Handoff handoff) {
   const MutexLock lock(queue_->mutex_);
   if (node_->state != Node::State::claimed) return false;
   node_->handoff = std::move(handoff);

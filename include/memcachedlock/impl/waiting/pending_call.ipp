@@ -65,7 +65,7 @@ std::optional<PendingCall> PendingCall::join(const SharedSpec& spec, const Owner
     at.place = std::find_if(first, last, [&](const auto& one) {
       return one.second.allows_reentry.load() && one.second.owner == owner;
     });
-    at.shares_place = at.place != last && spec->reenters();
+    at.shares_place = at.place != last && spec->is_reentrant();
 
     if (!at.shares_place) {
       const bool is_full = most > 0 && queue.places.size() >= most;

@@ -8,7 +8,7 @@
 namespace memcachedlock::detail {
 
 /// Warns if a ZLock has waited some seconds for `holder`: once in this process for each hold. Other
-/// locks don't, because they may guard long jobs. Call it after watch_entries().
+/// locks don't, because they may guard long jobs. Call it after observe_entries().
 void warn_of_slow_holder(const RoutedLock& lock, const Entry& holder);
 
 /// Warns if this process has `waited` long for a holder whose lease has now run out.
@@ -19,7 +19,7 @@ void warn_of_dead_holder(const RoutedLock& lock, const Entry& holder,
 void warn_of_long_queue(const RoutedLock& lock, std::chrono::seconds time) noexcept;
 
 /// Reports by an event and a warning that LockOptions::max_pending has refused an acquire.
-void report_refusal(const RoutedLock& lock) noexcept;
+void report_overload(const RoutedLock& lock) noexcept;
 
 /// Warns that a call runs without its lock because of `error`.
 void warn_of_unlocked_run(const RoutedLock& lock, const Error& error) noexcept;
@@ -28,12 +28,12 @@ void report_recovery(const RoutedLock& lock) noexcept;
 
 /// While this object lives, its thread waits to replace a holder that dies, and does not warn of
 /// one.
-class Standby {
+class StandbyScope {
  public:
-  Standby() noexcept;
-  ~Standby();
-  Standby(const Standby&) = delete;
-  Standby& operator=(const Standby&) = delete;
+  StandbyScope() noexcept;
+  ~StandbyScope();
+  StandbyScope(const StandbyScope&) = delete;
+  StandbyScope& operator=(const StandbyScope&) = delete;
 };
 
 }  // namespace memcachedlock::detail

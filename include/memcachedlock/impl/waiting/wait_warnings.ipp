@@ -3,7 +3,7 @@
 #include <chrono>
 
 #include "../base/text.hpp"
-#include "sightings.hpp"
+#include "entry_observations.hpp"
 
 namespace memcachedlock::detail {
 
@@ -25,9 +25,9 @@ const char* advice_on_dead_holder(const LockSpec& spec, const Entry& holder) {
 /// Returns the end of a warning about a queue, if the server is its cause.
 std::string slow_server_text(const RoutedLock& lock) noexcept {
   if (!lock.is_slowed_by_server()) return {};
-  return text_of([&] {
+  return text_or_oom([&] {
     return fmt::format("; memcached is slow: a round trip to {} takes {} ms", lock.server().name(),
-                       lock.server().round_trips().steady() / std::chrono::milliseconds(1));
+                       lock.server().round_trips().smoothed() / std::chrono::milliseconds(1));
   });
 }
 
@@ -35,7 +35,7 @@ std::string slow_server_text(const RoutedLock& lock) noexcept {
 
 void warn_of_slow_holder(const RoutedLock& lock, const Entry& holder) {
   constexpr std::chrono::seconds warn_after{3};
-  if (lock->type != LockType::zlock || !has_just_held_for(lock, warn_after)) return;
+  if (lock->type != LockType::zlock || !take_long_hold_notice(lock, warn_after)) return;
 
   const char* const advice =
       lock->options.timeout > warn_after
@@ -66,7 +66,7 @@ void warn_of_long_queue(const RoutedLock& lock, std::chrono::seconds time) noexc
             lock->key.text(), time.count(), slow_server_text(lock));
 }
 
-void report_refusal(const RoutedLock& lock) noexcept {
+void report_overload(const RoutedLock& lock) noexcept {
   constexpr GiveUp reason = GiveUp::overloaded;
   lock.notify({.kind = EventKind::given_up, .detail = to_string(reason), .give_up = reason});
   lock.warn(
@@ -77,8 +77,8 @@ void report_refusal(const RoutedLock& lock) noexcept {
 
 void warn_of_unlocked_run(const RoutedLock& lock, const Error& error) noexcept {
   // Other errors may concern only this key, and the grant of another would not end them.
-  const bool is_outage =
-      is_a<Unavailable>(error) || is_a<ServerReplaced>(error) || lock.is_skipped();
+  const bool is_outage = is_instance_of<Unavailable>(error) ||
+                         is_instance_of<ServerReplaced>(error) || lock.is_skipped();
   if (is_outage) ++lock.server().health().unlocked_runs;
   lock.warn(WarningKind::unlocked_run, "a writer is running without its {}: {}",
             lock->type == LockType::zlock ? "ZLock" : "lock", error.what());
@@ -94,7 +94,7 @@ void report_recovery(const RoutedLock& lock) noexcept {
   }
 }
 
-Standby::Standby() noexcept { is_standby = true; }
-Standby::~Standby() { is_standby = false; }
+StandbyScope::StandbyScope() noexcept { is_standby = true; }
+StandbyScope::~StandbyScope() { is_standby = false; }
 
 }  // namespace memcachedlock::detail

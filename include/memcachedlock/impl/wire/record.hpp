@@ -35,8 +35,8 @@ namespace memcachedlock::detail {
 
 /// How long holders have lately kept a lock, and how many have released it.
 struct HoldStatistics {
-  std::chrono::microseconds usual{0};      ///< 0: not known
-  std::chrono::microseconds deviation{0};  ///< mean distance from `usual`; 0: not known
+  std::chrono::microseconds typical{0};    ///< 0: not known
+  std::chrono::microseconds deviation{0};  ///< mean distance from `typical`; 0: not known
   std::uint64_t releases = 0;              ///< since the item was made
   static constexpr std::chrono::microseconds longest = std::chrono::hours(1);
 
@@ -60,7 +60,7 @@ constexpr std::size_t max_record_entries = 1'000;
 }
 
 /// Marks an entry of a MajorityLock, behind HOST:PID:THREAD.
-constexpr char of_majority = '!';
+constexpr char majority_flag = '!';
 
 /// A holder or a waiter:
 /// `ID:MODE:LEASE_MS:END:COUNT:SINCE_MS:NOTIFY_ADDRESS:OWNER@HOST:PID:THREAD`. ID is its
@@ -103,11 +103,11 @@ struct BasicEntry {
     if (at == Text::npos) return {};
     const auto rest = std::string_view(who).substr(at + 1);
     // The key's name may follow, see name_suffix().
-    return rest.substr(0, std::min(rest.find(of_majority), rest.find('/')));
+    return rest.substr(0, std::min(rest.find(majority_flag), rest.find('/')));
   }
   [[nodiscard]] bool needs_majority() const {
     const auto from = who.find('@') + 1;
-    return who.find(of_majority, from) < who.find('/', from);
+    return who.find(majority_flag, from) < who.find('/', from);
   }
   [[nodiscard]] bool has_ended(std::int64_t time) const { return end != 0 && end <= time; }
   /// Compares both ends first, where the ids of two processes and of one process differ. Neither
@@ -204,7 +204,7 @@ struct Record {
     return std::max(max_obsolete_ops, entries.size() / 2);
   }
   /// Whether the next client that reads the log and may write should replace it by a shorter one.
-  [[nodiscard]] bool is_long() const { return obsolete_ops() > obsolete_ops_allowed(); }
+  [[nodiscard]] bool needs_compaction() const { return obsolete_ops() > obsolete_ops_allowed(); }
   void remove(std::string_view acquisition_id);
 };
 
@@ -220,10 +220,10 @@ struct ParsedLog {
 
 /// Placeholders for END and NOTIFY_ADDRESS, in words that are made before it is known when they are
 /// sent.
-constexpr std::int64_t end_when_sent = -1;
-constexpr std::string_view address_when_sent = "\x02";
+constexpr std::int64_t end_filled_at_send = -1;
+constexpr std::string_view address_filled_at_send = "\x02";
 /// Replaces the placeholders.
-void fill_in(std::string& log_ops, std::int64_t end, std::string_view notify_address);
+void fill_placeholders(std::string& log_ops, std::int64_t end, std::string_view notify_address);
 
 /// Appends the words that describe an entry in a rewritten log.
 void append_whole_entry(std::string& text, const Entry& entry);

@@ -38,7 +38,7 @@ constexpr char end_placeholder = '\x01';
 
 void append_end(std::string& text, std::int64_t end, bool has_bounded_flag) {
   text += has_bounded_flag ? ":0" : ":";
-  if (end == end_when_sent) {
+  if (end == end_filled_at_send) {
     text += end_placeholder;
   } else {
     append_number(text, static_cast<std::uint64_t>(end));
@@ -59,7 +59,7 @@ bool take_number(std::string_view& text, std::uint64_t most, std::uint64_t& numb
 /// Takes the next part as an END; false if it is none.
 bool take_end(std::string_view& text, std::uint64_t& end, bool& has_bounded_flag) {
   has_bounded_flag = text.size() > 1 && text[0] == '0' && text[1] != ':';
-  return take_number(text, latest_second, end);
+  return take_number(text, max_unix_seconds, end);
 }
 
 void append_mode(std::string& text, Capacity capacity) {
@@ -126,14 +126,14 @@ bool parse_entry(std::string_view text, EntryView& entry) {
 
 bool parse_hold(std::string_view text, HoldStatistics& hold) {
   constexpr auto longest = static_cast<std::uint64_t>(HoldStatistics::longest.count());
-  std::uint64_t usual = 0;
+  std::uint64_t typical = 0;
   std::uint64_t deviation = 0;
   std::uint64_t releases = 0;
-  if (!take_number(text, longest, usual) || !take_number(text, longest, deviation) ||
-      !take_number(text, max_number, releases) || usual == 0 || !text.empty()) {
+  if (!take_number(text, longest, typical) || !take_number(text, longest, deviation) ||
+      !take_number(text, max_number, releases) || typical == 0 || !text.empty()) {
     return false;
   }
-  hold = {std::chrono::microseconds(usual), std::chrono::microseconds(deviation), releases};
+  hold = {std::chrono::microseconds(typical), std::chrono::microseconds(deviation), releases};
   return true;
 }
 
@@ -384,7 +384,7 @@ template <class OnLeave>
 std::optional<Record> parse_with(std::string_view text, const OnLeave& on_leave) {
   if (next_word(text) != record_version) return {};
   const auto expiry = next_number(text);
-  if (!expiry || *expiry > latest_second) return {};
+  if (!expiry || *expiry > max_unix_seconds) return {};
 
   Replay replay;
   replay.entries.reserve(std::min(text.size() / usual_entry_size + 1, max_entries));
@@ -424,7 +424,7 @@ void Record::encode_into(std::string& text) const {
   text += record_version;
   append_number_after(text, ' ', static_cast<std::uint64_t>(expiry));
   for (const Entry& entry : entries) append_whole_entry(text, entry);
-  if (hold.usual.count() > 0) append_hold_stats_op(text, hold);
+  if (hold.typical.count() > 0) append_hold_stats_op(text, hold);
 }
 
 std::optional<Record> Record::parse(std::string_view text, std::string_view removed_id) {
@@ -513,12 +513,12 @@ void Record::remove(std::string_view acquisition_id) {
   }
 }
 
-void fill_in(std::string& log_ops, std::int64_t end, std::string_view notify_address) {
+void fill_placeholders(std::string& log_ops, std::int64_t end, std::string_view notify_address) {
   if (const auto at = log_ops.find(end_placeholder); at != std::string::npos) {
     log_ops.replace(at, 1, std::to_string(end));
   }
-  if (const auto at = log_ops.find(address_when_sent); at != std::string::npos) {
-    log_ops.replace(at, address_when_sent.size(), notify_address);
+  if (const auto at = log_ops.find(address_filled_at_send); at != std::string::npos) {
+    log_ops.replace(at, address_filled_at_send.size(), notify_address);
   }
 }
 
@@ -580,7 +580,7 @@ void append_fence_op(std::string& text, std::string_view acquisition_id,
 }
 
 void append_hold_stats_op(std::string& text, const HoldStatistics& hold) {
-  append_number_after(text += ' ', '~', static_cast<std::uint64_t>(hold.usual.count()));
+  append_number_after(text += ' ', '~', static_cast<std::uint64_t>(hold.typical.count()));
   append_number_after(text, ':', static_cast<std::uint64_t>(hold.deviation.count()));
   append_number_after(text, ':', hold.releases);
 }

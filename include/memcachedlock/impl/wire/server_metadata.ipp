@@ -42,7 +42,7 @@ std::optional<std::string> unescaped(std::string_view text) {
       text.remove_prefix(1);
       continue;
     }
-    const auto code = number_in<unsigned char, 16>(text.substr(1, 2));
+    const auto code = parse_number<unsigned char, 16>(text.substr(1, 2));
     if (text.size() < 3 || !code) return std::nullopt;
     const char c = static_cast<char>(*code);
     if (c == ',' || is_plain(c)) return std::nullopt;
@@ -125,14 +125,14 @@ std::string ServerMetadata::encode() const {
 std::optional<ServerMetadata> ServerMetadata::parse(std::string_view text) {
   if (next_word(text) != metadata_version) return {};
   ServerMetadata metadata;
-  metadata.id = number_in<std::uint64_t, 16>(next_word(text)).value_or(0);
+  metadata.id = parse_number<std::uint64_t, 16>(next_word(text)).value_or(0);
   if (metadata.id == 0) return {};
 
   const auto fencing_epoch = next_number(text);
   const auto lease = next_lease(text);
   const auto created_at = next_number(text);
   if (!is_valid_fencing_epoch(fencing_epoch) || !lease || !created_at ||
-      *created_at > latest_second)
+      *created_at > max_unix_seconds)
     return {};
   metadata.fencing_epoch = *fencing_epoch;
   metadata.max_lease = *lease;

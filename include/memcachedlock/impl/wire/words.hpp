@@ -12,7 +12,7 @@
 namespace memcachedlock::detail {
 
 /// Seconds from 1970; beyond the year 30000.
-constexpr std::uint64_t latest_second = 1ULL << 40U;
+constexpr std::uint64_t max_unix_seconds = 1ULL << 40U;
 
 /// Takes the text up to the next separator, and that separator, from `text`.
 inline std::string_view take_until(char separator, std::string_view& text) {
@@ -24,7 +24,7 @@ inline std::string_view take_until(char separator, std::string_view& text) {
 inline std::string_view next_word(std::string_view& text) { return take_until(' ', text); }
 
 inline std::optional<std::uint64_t> next_number(std::string_view& text) {
-  return number_in<std::uint64_t>(next_word(text));
+  return parse_number<std::uint64_t>(next_word(text));
 }
 
 /// Refuses leases that this library never writes, because any program may have stored the item.

@@ -1,4 +1,4 @@
-#include "process_stop.hpp"
+#include "process_stop_source.hpp"
 
 #include <pthread.h>
 #include <sys/stat.h>
@@ -33,7 +33,7 @@ struct ProcessStops {
   }
 
   static void before_fork() {
-    const KeepErrno unchanged;
+    const ErrnoSaver unchanged;
     ProcessStops& stops = instance();
     stops.parent = getpid();
     stops.notifies_child = stops.any() && !Scheduler::is_background() && is_alone();
@@ -42,8 +42,8 @@ struct ProcessStops {
     if (!instance().notifies_child) return;
     try {
       constexpr std::chrono::milliseconds time_for_exec{200};
-      Scheduler::notifying().schedule(std::make_shared<NotifyChild>(instance().parent),
-                                      NotifyChild::after(time_for_exec));
+      Scheduler::for_callbacks().schedule(std::make_shared<NotifyChild>(instance().parent),
+                                          NotifyChild::after(time_for_exec));
     } catch (const std::exception&) {  // no thread, no memory
     }
   }
@@ -83,12 +83,12 @@ struct ProcessStops {
     return !all.empty();
   }
 
-  std::list<ProcessStop::Registration> all MCL_GUARDED_BY(atfork_mutex);
+  std::list<ProcessStopSource::Registration> all MCL_GUARDED_BY(atfork_mutex);
   pid_t parent = 0;             // of the last fork
   bool notifies_child = false;  // of that fork
 };
 
-ProcessStop::ProcessStop(const std::stop_source& source)
+ProcessStopSource::ProcessStopSource(const std::stop_source& source)
     : registration_([&] {
         ProcessStops& stops = ProcessStops::instance();
         std::list<Registration> fresh{{source, process_generation()}};
@@ -98,7 +98,7 @@ ProcessStop::ProcessStop(const std::stop_source& source)
         return registration;
       }()) {}
 
-ProcessStop::~ProcessStop() {
+ProcessStopSource::~ProcessStopSource() {
   ProcessStops& stops = ProcessStops::instance();
   std::list<Registration> gone;
   const MutexLock lock(atfork_mutex);

@@ -10,6 +10,6 @@ namespace memcachedlock::detail {
 void check_options(const LockOptions& options, LockType type);
 
 /// Throws the InvalidOption for a lock that is to have several slots and be shared.
-[[noreturn]] void refuse_shared(int slots);
+[[noreturn]] void raise_shared_with_slots(int slots);
 
 }  // namespace memcachedlock::detail

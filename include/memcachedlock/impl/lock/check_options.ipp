@@ -1,4 +1,4 @@
-#include "checked.hpp"
+#include "check_options.hpp"
 
 #include <fmt/format.h>
 
@@ -63,7 +63,7 @@ void check_majority(const LockOptions& options, LockType type) {
 
 }  // namespace
 
-void refuse_shared(int slots) {
+void raise_shared_with_slots(int slots) {
   throw InvalidOption(
       fmt::format("a lock with LockOptions::slots = {} cannot be acquired in shared mode; use "
                   "either slots or shared mode",
@@ -78,7 +78,7 @@ void check_options(const LockOptions& options, LockType type) {
     throw InvalidOption(
         fmt::format("LockOptions::slots is {}; it must be from 1 to {}", options.slots, most));
   }
-  if (options.slots > 1 && options.mode == Mode::shared) refuse_shared(options.slots);
+  if (options.slots > 1 && options.mode == Mode::shared) raise_shared_with_slots(options.slots);
   if (options.at_least.count() < 0 || options.at_least > max_lease) {
     throw InvalidOption(fmt::format(
         "LockOptions::at_least is {} ms; it must be from 0 to {} ms (30 days minus 2 s)",

@@ -7,10 +7,10 @@
 namespace memcachedlock::detail {
 
 /// Releases leases. Call run() or step() until all is sent, and then finish().
-class Releasing final : public ServerBatches<ReleaseCall> {
+class ReleaseOperation final : public ServerBatches<ReleaseCall> {
  public:
   /// Throws std::bad_alloc, but not for one key. Nothing is released then.
-  Releasing(KeyLeases leases, ReleaseOptions options);
+  ReleaseOperation(KeyLeases leases, ReleaseOptions options);
 
   /// Returns the worst outcome of all keys.
   [[nodiscard]] Release finish() noexcept;

@@ -13,12 +13,12 @@ namespace memcachedlock::detail {
 /// The copy is not stopped if the parent had threads of its own besides the one that forked. Their
 /// callbacks are on stacks that the child gives to its next threads, and may wait for what they had
 /// locked.
-class ProcessStop {
+class ProcessStopSource {
  public:
-  explicit ProcessStop(const std::stop_source& source = {});
-  ~ProcessStop();
-  ProcessStop(const ProcessStop&) = delete;
-  ProcessStop& operator=(const ProcessStop&) = delete;
+  explicit ProcessStopSource(const std::stop_source& source = {});
+  ~ProcessStopSource();
+  ProcessStopSource(const ProcessStopSource&) = delete;
+  ProcessStopSource& operator=(const ProcessStopSource&) = delete;
   [[nodiscard]] const std::stop_source& source() const noexcept { return registration_->source; }
 
  private:

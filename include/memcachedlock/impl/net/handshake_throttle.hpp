@@ -16,26 +16,26 @@ namespace memcachedlock::detail {
 /// first after a restart.
 ///
 /// Thread safe.
-class Handshakes {
+class HandshakeThrottle {
   struct End {
-    void operator()(Handshakes* all) const noexcept;
+    void operator()(HandshakeThrottle* all) const noexcept;
   };
 
  public:
   /// The right to shake hands, until it is destroyed.
-  using Permit = std::unique_ptr<Handshakes, End>;
+  using Permit = std::unique_ptr<HandshakeThrottle, End>;
 
   static constexpr std::chrono::milliseconds first_pause{500};
   static constexpr std::chrono::milliseconds longest_pause{2'000};
 
-  enum class Need {
+  enum class Priority {
     urgent,   ///< waits for nothing
-    usual,    ///< waits for other handshakes, and for the pause after a timeout
+    normal,   ///< waits for other handshakes, and for the pause after a timeout
     optional  ///< an open connection can serve too, so it also leaves time to other clients
   };
 
   /// Returns null if the handshake must wait.
-  [[nodiscard]] Permit try_begin(Need need, Clock::time_point now);
+  [[nodiscard]] Permit try_begin(Priority priority, Clock::time_point now);
   void note_timeout(Clock::time_point now);
   void note_success(Clock::time_point began, Clock::time_point now);
 

@@ -1,4 +1,4 @@
-#include "sightings.hpp"
+#include "entry_observations.hpp"
 
 #include <algorithm>
 #include <optional>
@@ -24,20 +24,21 @@ struct RecordSighting {
   std::vector<Sighting> entries;  ///< in the order of the record
   std::string holder;
   std::optional<Clock::time_point> holder_since;  ///< nothing once a long hold was reported
-  Clock::time_point wanted_since{};
+  Clock::time_point contended_since{};
   Clock::time_point at{};
 };
 
-struct Sightings {
-  static Sightings& instance() {
-    static constinit PerProcessForever<Sightings> all;
+struct EntryObservations {
+  static EntryObservations& instance() {
+    static constinit PerProcessForever<EntryObservations> all;
     return all.get();
   }
 
   /// Forgets the keys that nobody waits for, once there are many.
   RecordSighting& of(const RoutedLock& lock, Clock::time_point now) MCL_REQUIRES(mutex) {
     if (by_item.size() >= most) {
-      std::erase_if(by_item, [&](const auto& one) { return one.second.at + 4 * grace < now; });
+      std::erase_if(by_item,
+                    [&](const auto& one) { return one.second.at + 4 * confirmation_grace < now; });
       most = std::max(most, 2 * by_item.size());
     }
     return by_item[lock.item_hash()];
@@ -51,12 +52,12 @@ struct Sightings {
 
 }  // namespace
 
-std::chrono::milliseconds time_to_confirm(const Entry& entry) {
-  return std::clamp(entry.lease, grace / 10, grace);
+std::chrono::milliseconds confirmation_timeout(const Entry& entry) {
+  return std::clamp(entry.lease, confirmation_grace / 10, confirmation_grace);
 }
 
-std::vector<Clock::time_point> watch_entries(const RoutedLock& lock, const Record& found,
-                                             Clock::time_point now) {
+std::vector<Clock::time_point> observe_entries(const RoutedLock& lock, const Record& found,
+                                               Clock::time_point now) {
   std::vector since(found.entries.size(), now);
   if (found.entries.empty()) return since;
   const auto holders = std::span(found.entries).first(found.holders());
@@ -64,15 +65,15 @@ std::vector<Clock::time_point> watch_entries(const RoutedLock& lock, const Recor
   const bool watches_waiters = granted != holders.end();
   const std::size_t watched = watches_waiters ? found.entries.size() : holders.size();
 
-  Sightings& all = Sightings::instance();
+  EntryObservations& all = EntryObservations::instance();
   const MutexLock guard(all.mutex);
   RecordSighting& last = all.of(lock, now);
   // If this process or the server stood still, waiters may have had no time to write.
-  if (watches_waiters && now - last.at > time_to_confirm(*granted) / 2)
+  if (watches_waiters && now - last.at > confirmation_timeout(*granted) / 2)
     std::erase_if(last.entries, [](const Sighting& one) { return !one.holds; });
 
   constexpr std::chrono::seconds long_break{2};  // a waiter polls more often
-  if (now - last.at >= long_break) last.wanted_since = now;
+  if (now - last.at >= long_break) last.contended_since = now;
 
   const bool has_same_holder =
       !last.entries.empty() && holders.front().has_id(last.entries.front().acquisition_id);
@@ -103,8 +104,8 @@ std::vector<Clock::time_point> watch_entries(const RoutedLock& lock, const Recor
   return since;
 }
 
-bool has_just_held_for(const RoutedLock& lock, Clock::duration time) {
-  Sightings& all = Sightings::instance();
+bool take_long_hold_notice(const RoutedLock& lock, Clock::duration time) {
+  EntryObservations& all = EntryObservations::instance();
   const MutexLock guard(all.mutex);
   RecordSighting& last = all.of(lock, Clock::now());
   if (!last.holder_since || last.at - *last.holder_since < time) return false;
@@ -112,15 +113,15 @@ bool has_just_held_for(const RoutedLock& lock, Clock::duration time) {
   return true;
 }
 
-Clock::time_point wanted_since(const RoutedLock& lock) noexcept {
-  Sightings& all = Sightings::instance();
+Clock::time_point contended_since(const RoutedLock& lock) noexcept {
+  EntryObservations& all = EntryObservations::instance();
   const MutexLock guard(all.mutex);
   const auto found = all.by_item.find(lock.item_hash());
-  return found != all.by_item.end() ? found->second.wanted_since : Clock::now();
+  return found != all.by_item.end() ? found->second.contended_since : Clock::now();
 }
 
 std::string last_seen_holder(const RoutedLock& lock) {
-  Sightings& all = Sightings::instance();
+  EntryObservations& all = EntryObservations::instance();
   const MutexLock guard(all.mutex);
   return all.of(lock, Clock::now()).holder;
 }

@@ -1,15 +1,15 @@
-#include "releasing.hpp"
+#include "release_operation.hpp"
 
 #include <cassert>
 #include <new>
 
 namespace memcachedlock::detail {
 
-Releasing::Releasing(KeyLeases leases, ReleaseOptions options)
+ReleaseOperation::ReleaseOperation(KeyLeases leases, ReleaseOptions options)
     : ServerBatches(leases, [](KeyLease& lease) { return lease.begin_release(); }),
       options_(options) {}
 
-void Releasing::send(std::span<ReleaseCall> batch) noexcept {
+void ReleaseOperation::send(std::span<ReleaseCall> batch) noexcept {
   const RoutedLock& lock = batch.front().replica->routed_lock();
   const bool is_skipped = lock.is_skipped();
   ReleaseOptions options = options_;
@@ -28,7 +28,7 @@ void Releasing::send(std::span<ReleaseCall> batch) noexcept {
   SingleLease::release(batch, options);
 }
 
-Release Releasing::finish() noexcept {
+Release ReleaseOperation::finish() noexcept {
   Release outcome = Release::released;
   for_each_key([&](KeyLease& lease, std::span<const ReleaseCall> replicas) {
     ReplicaOutcomes outcomes;
@@ -48,7 +48,7 @@ Release Releasing::finish() noexcept {
   return outcome;
 }
 
-void Releasing::abandon() noexcept {
+void ReleaseOperation::abandon() noexcept {
   options_.await = Await::never;
   run();
   (void)finish();
@@ -56,7 +56,7 @@ void Releasing::abandon() noexcept {
 
 Release release(KeyLeases leases, ReleaseOptions options) noexcept {
   try {
-    Releasing releasing(leases, options);
+    ReleaseOperation releasing(leases, options);
     releasing.run();
     return releasing.finish();
   } catch (const std::bad_alloc&) {

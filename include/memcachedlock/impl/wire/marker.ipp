@@ -1,4 +1,4 @@
-#include "memo.hpp"
+#include "marker.hpp"
 
 #include <fmt/format.h>
 
@@ -9,30 +9,32 @@ namespace memcachedlock::detail {
 
 namespace {
 
-constexpr std::string_view memo_version = "mcl-note1";
+constexpr std::string_view marker_version = "mcl-note1";
 constexpr std::string_view wait_edge_version = "mcl-wait1";
 
 }  // namespace
 
-std::string granted_memo_entry(std::uint64_t id) { return fmt::format(" {:016x}", id); }
+std::string granted_marker_entry(std::uint64_t id) { return fmt::format(" {:016x}", id); }
 
 bool shows_grant(std::string_view value, std::uint64_t id) {
-  return !value.starts_with(' ') || value.find(granted_memo_entry(id)) != std::string_view::npos;
+  return !value.starts_with(' ') || value.find(granted_marker_entry(id)) != std::string_view::npos;
 }
 
-std::string Memo::encode() const { return fmt::format("{} {} {}", memo_version, subject, number); }
+std::string MarkerValue::encode() const {
+  return fmt::format("{} {} {}", marker_version, subject, number);
+}
 
-std::optional<Memo> Memo::parse(std::string_view text) {
-  if (next_word(text) != memo_version) return {};
+std::optional<MarkerValue> MarkerValue::parse(std::string_view text) {
+  if (next_word(text) != marker_version) return {};
   const auto subject = next_number(text);
   const auto number = next_number(text);
-  if (!subject || !number || *number > latest_second || !text.empty()) return {};
-  return Memo{*subject, *number};
+  if (!subject || !number || *number > max_unix_seconds || !text.empty()) return {};
+  return MarkerValue{*subject, *number};
 }
 
 /// The digest keeps the id secret from those who can only list the names of items.
 std::string wait_edge_name(std::string_view prefix, std::string_view acquisition_id) {
-  return fmt::format("{}^waits^{}", prefix, to_word(acquisition_id, 0));
+  return fmt::format("{}^waits^{}", prefix, to_safe_token(acquisition_id, 0));
 }
 
 std::string WaitEdge::encode() const { return fmt::format("{} {}", wait_edge_version, item); }

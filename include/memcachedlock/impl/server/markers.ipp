@@ -1,0 +1,98 @@
+#include "markers.hpp"
+
+namespace memcachedlock::detail {
+
+namespace {
+
+using std::chrono::milliseconds;
+
+std::optional<MarkerValue> parse_marker(const Snapshot& found) {
+  return found.lock ? MarkerValue::parse(found.lock->value) : std::nullopt;
+}
+
+/// Writes and reads a memo, whose name is given without the prefix. Only reads unless the server
+/// has the ClockReading::incarnation() `incarnation`.
+Snapshot exchange_marker(Server& server, Connection::Write write, std::string_view key,
+                         std::uint64_t incarnation = 0) {
+  const std::string item = server.options().prefix + std::string(write.key);
+  write.key = item;
+  return server.execute(key, [&](Connection& connection) {
+    server.clock_reader().read_if_new(connection);
+    return connection.write_and_read(
+        incarnation == connection.incarnation() ? write : Connection::Write{.key = item});
+  });
+}
+
+/// Writes what `change` makes of the memo, until it returns nothing.
+template <class Change>
+void update_marker(Server& server, std::string_view key, std::string_view name,
+                   const Change& change) {
+  constexpr int max_tries = 16;  // each failed try means that another client has written the memo
+  Snapshot found = exchange_marker(server, {.key = name}, key);
+  for (int tries = 0; tries < max_tries; ++tries) {
+    const std::optional<MarkerValue> next = change(parse_marker(found));
+    if (!next) return;
+    found = exchange_marker(server,
+                            {.key = name,
+                             .command = found.lock ? Server::Command::cas : Server::Command::add,
+                             .value = next->encode(),
+                             .cas = found.lock ? found.lock->cas : Cas{}},
+                            key, found.incarnation);
+    if (found.matches_sent_value || !found.lock) return;  // a full server keeps no memo
+  }
+}
+
+}  // namespace
+
+bool write_granted_marker(Server& server, std::string_view key, const Admission& admission) {
+  if (!admission.needs_marker) return true;
+
+  const CacheGeneration& cache_generation = admission.cache_generation;
+  const std::string marker_entry = granted_marker_entry(cache_generation.metadata_id);
+  const Connection::Write write{.key = granted_marker_name,
+                                .command = Server::Command::append_or_add,
+                                .log_ops = marker_entry,
+                                .value = marker_entry};
+  if (exchange_marker(server, write, key, cache_generation.incarnation).incarnation !=
+      cache_generation.incarnation)
+    return false;
+  server.restart_tracker().note_grant(cache_generation.metadata_id);
+  return true;
+}
+
+bool has_granted(const Snapshot& marker) {
+  return marker.lock && shows_grant(marker.lock->value, CacheGeneration::of(marker).metadata_id);
+}
+
+Key granted_key(const std::string& prefix) {
+  return Key::from_item(prefix, prefix + std::string(granted_marker_name)).value();
+}
+
+void note_earlier_lease(Server& server, std::string_view key, std::uint64_t id, milliseconds lease,
+                        WriteAs role) {
+  const MarkerValue ours{id, static_cast<std::uint64_t>(lease.count())};
+  update_marker(server, key, earlier_marker_name, [&](const std::optional<MarkerValue>& found) {
+    const bool is_needed =
+        found && found->subject == id ? found->number < ours.number : role == WriteAs::creator;
+    return is_needed ? std::optional(ours) : std::nullopt;
+  });
+}
+
+std::optional<milliseconds> earlier_lease(Server& server, std::string_view key, std::uint64_t id) {
+  const auto marker = parse_marker(exchange_marker(server, {.key = earlier_marker_name}, key));
+  if (!marker || marker->subject != id) return std::nullopt;
+  return milliseconds(marker->number);
+}
+
+void note_unconfirmed(Server& server, std::string_view key, std::uint64_t cas, std::int64_t time) {
+  const MarkerValue ours{cas, static_cast<std::uint64_t>(time)};
+  update_marker(server, key, unconfirmed_marker_name, [&](const std::optional<MarkerValue>& found) {
+    return found && found->subject == cas ? std::nullopt : std::optional(ours);
+  });
+}
+
+std::optional<MarkerValue> last_unconfirmed(Server& server, std::string_view key) {
+  return parse_marker(exchange_marker(server, {.key = unconfirmed_marker_name}, key));
+}
+
+}  // namespace memcachedlock::detail
