@@ -258,7 +258,7 @@ TEST_F(Warnings, NameALeadersErrorOnceAMinute) {
       said(),
       "memcachedlock: the worker for \"audit\" failed: the worker function threw: no\\x0atable\n");
   sim::sleep(10s);
-  EXPECT_TRUE(contains(said(), "(5 similar warnings suppressed)"));
+  EXPECT_TRUE(contains(said(), "(59 similar warnings suppressed)"));
 }
 
 TEST_F(Warnings, NameAnOutageThatIsWaitedOut) {
