@@ -1,4 +1,4 @@
-# The program.
+# The command-line tool.
 add_executable(memcachedlock_cli
   main.cpp doctor.cpp duration.cpp inspect.cpp options.cpp report_errors.cpp servers.cpp show.cpp
   signals.cpp streams.cpp top.cpp

@@ -1,4 +1,4 @@
-// The commands. Each one returns the exit status of the program.
+// The subcommands of the command-line tool. Each function returns the tool's exit status.
 #pragma once
 
 #include <string>
@@ -9,41 +9,43 @@
 
 namespace memcachedlock::cli {
 
-/// Executes a command while a lock is held.
-/// Returns the exit status. If a signal has ended the command, or the wait for the lock, this
-/// process ends by the same signal instead.
+/// Runs a command while holding a lock, and returns the exit status. If a signal terminated the
+/// command or interrupted the wait for the lock, this process terminates with the same signal
+/// instead.
 int run(const CommonOptions& common, const RunOptions& options);
 
 int inspect_lock(const CommonOptions& common, const std::string& key);
 
 struct ListOptions {
-  bool names = false;           ///< print only the keys, one a line, as other commands take them
-  milliseconds within{60'000};  ///< limit for all servers together
+  /// Print only the keys, one per line, in the form that the other subcommands accept.
+  bool names = false;
+  milliseconds within{60'000};  ///< total time limit for listing all servers
 };
 /// Prints all locks. If a server can't be listed, reports that and prints the locks of the other
 /// servers.
 int list(const CommonOptions& common, const ListOptions& options);
 
-/// Frees a lock. Asks on the terminal first, unless `yes` is set.
+/// Forcibly releases a lock. Prompts for confirmation on the terminal unless `yes` is set.
 int break_lock(const CommonOptions& common, const std::string& key, bool yes);
 
-/// With `fails_on_expiry`, a certificate that ends soon changes the exit status as other warnings
-/// do.
+/// Checks the health and configuration of the servers. A certificate that expires soon always
+/// causes a warning, but affects the exit status only if `fails_on_expiry` is set.
 int doctor(const CommonOptions& common, bool fails_on_expiry);
 
 int show_servers(const CommonOptions& common);
 
 struct MoveServersOptions {
-  std::string to;  ///< the new list
+  std::string to;  ///< the new server list
   MoveOptions move;
   bool yes = false;
 };
-/// Makes all clients use another server list. Asks on the terminal first, unless `yes` is set.
+/// Switches all clients to a new server list. Prompts for confirmation on the terminal unless
+/// `options.yes` is set.
 int move_servers(const CommonOptions& common, const MoveServersOptions& options);
 
 struct TopOptions {
   milliseconds interval{1'000};
-  int count = 0;  ///< number of updates; 0: until the user or a signal ends it
+  int count = 0;  ///< number of updates, or 0 to run until interrupted
 };
 int top(const CommonOptions& common, const TopOptions& options);
 

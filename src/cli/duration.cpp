@@ -14,7 +14,7 @@ struct Unit {
   std::array<std::string_view, 5> names;
 };
 
-// Capitals are refused, because "1M" is a month for systemd.
+// Uppercase units are rejected because they are ambiguous: systemd reads "1M" as one month.
 constexpr std::array<Unit, 6> duration_units{{
     {1, {"ms", "msec", "msecs", "millisecond", "milliseconds"}},
     {1'000, {"s", "sec", "secs", "second", "seconds"}},
@@ -24,8 +24,8 @@ constexpr std::array<Unit, 6> duration_units{{
     {604'800'000, {"w", "week", "weeks"}},
 }};
 
-/// Removes the leading characters of `text` that are among `wanted`, and the blanks after them.
-/// Returns those characters.
+/// Consumes and returns the longest prefix of `text` that consists of characters in `wanted`. Also
+/// skips any whitespace after that prefix.
 std::string_view take(std::string_view& text, std::string_view wanted) {
   const std::string_view taken = text.substr(0, text.find_first_not_of(wanted));
   text.remove_prefix(std::min(text.find_first_not_of(" \t\r\n", taken.size()), text.size()));
@@ -41,7 +41,7 @@ std::optional<double> take_number(std::string_view& text) {
   return number;
 }
 
-/// Returns the milliseconds of the unit.
+/// Consumes the name of a unit and returns the unit's length in milliseconds.
 std::optional<double> take_unit(std::string_view& text) {
   const std::string_view name = take(text, "abcdefghijklmnopqrstuvwxyz");
   if (name.empty()) return std::nullopt;
@@ -65,7 +65,7 @@ std::optional<std::chrono::milliseconds> parse_duration(std::string_view text) {
   }
   constexpr double longest = 1e12;  // ms
   if (sum > longest) return std::nullopt;
-  // A short time is not rounded to 0, which means "no limit" for some options.
+  // Round a tiny positive duration up to 1 ms, because 0 means "no limit" for some options.
   return std::chrono::milliseconds(std::max(std::llround(sum), sum > 0 ? 1LL : 0LL));
 }
 

@@ -1,4 +1,4 @@
-// Durations as people write them on a command line.
+// Parsing of the durations in command-line options.
 #pragma once
 
 #include <chrono>
@@ -7,8 +7,9 @@
 
 namespace memcachedlock::cli {
 
-/// Parses a duration: numbers with units, such as "1.5s", "5 min" or "1h30m", or one number of
-/// seconds. Returns nothing for other text, and for more than about 31 years.
+/// Parses a duration, which is either a sequence of numbers with units ("1.5s", "5 min", "1h30m")
+/// or a single number of seconds. Returns nullopt if the text is invalid or the duration exceeds
+/// about 31 years.
 std::optional<std::chrono::milliseconds> parse_duration(std::string_view text);
 
 }  // namespace memcachedlock::cli

@@ -1,4 +1,4 @@
-// Queries all servers of a client, so that one that hangs does not use up the time of the others.
+// Queries all servers of a client without letting an unresponsive server use up the time limit.
 #pragma once
 
 #include <algorithm>
@@ -12,10 +12,11 @@
 
 namespace memcachedlock::cli {
 
-/// Returns the results of `query(server)`, in the order of MemcachedClient::servers(). The calls
-/// run in turn, which needs few threads and descriptors. But a call that lasts goes on beside the
-/// next ones, so that all begin in the first half of `limit`. If no thread can be made, a call runs
-/// when its result is read.
+/// Returns a future for each `query(server)`, in the order of MemcachedClient::servers().
+///
+/// The queries normally run one after another, which needs few threads and file descriptors. If a
+/// query is slow, the next one starts concurrently, so that all of them start within the first half
+/// of `limit`. If no thread can be created, a query is deferred until its result is read.
 template <class Query>
 auto query_each_server(const MemcachedClient& client, std::chrono::milliseconds limit,
                        const Query& query) {

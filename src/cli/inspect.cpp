@@ -1,4 +1,4 @@
-// memcachedlock inspect, list, break.
+// The `inspect`, `list` and `break` subcommands.
 #include "memcachedlock/inspect.hpp"
 
 #include <fmt/format.h>
@@ -25,7 +25,8 @@ namespace memcachedlock::cli {
 
 int inspect_lock(const CommonOptions& common, const std::string& key) {
   CommonOptions options = common;
-  options.notify = false;  // or diagnose() would wait for a datagram
+  // With notifications enabled, diagnose() would wait for a test datagram.
+  options.notify = false;
   const MemcachedClient client = options.connect();
   const auto lock = inspect(client, key, common.scope);
   if (common.json) {
@@ -44,8 +45,9 @@ int inspect_lock(const CommonOptions& common, const std::string& key) {
 
 namespace {
 
-/// Adds the locks of one server to `locks`. If they can't be listed, reports the error and returns
-/// its status, because the locks of other servers are still worth showing.
+/// Appends the locks of one server to `locks`. If the query failed, reports the error and returns
+/// its exit status instead of throwing, because the locks of the other servers are still worth
+/// showing.
 int add_locks(std::future<std::vector<LockStatus>>& response, std::vector<LockStatus>& locks) {
   return report_errors([&] {
     auto found = response.get();
@@ -100,7 +102,7 @@ int list(const CommonOptions& common, const ListOptions& options) {
 
 namespace {
 
-/// Shows the holder, and asks whether to free the lock.
+/// Shows the holder and prompts the user to confirm breaking the lock.
 bool is_confirmed(const CommonOptions& common, const LockStatus& lock) {
   if (isatty(STDIN_FILENO) == 0) {
     throw UsageError(

@@ -1,5 +1,6 @@
-// The program memcachedlock: distributed locks for shell scripts and cron jobs, and tools for
-// operators. This file defines the command line and starts the chosen command.
+// The memcachedlock command-line tool, which provides distributed locks for shell scripts and cron
+// jobs, and diagnostics for operators. This file defines the command line and dispatches to the
+// subcommands.
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 #include <unistd.h>
@@ -80,15 +81,16 @@ void add_duration(CLI::App& app, const std::string& name, const std::string& tex
   app.add_option_function<std::string>(name, read, text)->type_name("DURATION");
 }
 
-/// Adds an option that may be repeated, and passes each value to `add`. CLI11 would take "{}" for
-/// an empty list if the option filled a vector.
+/// Adds a repeatable option and passes each value to `add`. The option is not bound to a vector,
+/// because CLI11 would then interpret the value "{}" as an empty list.
 CLI::Option* add_repeated(CLI::App& app, const std::string& name, const std::string& text,
                           const std::function<void(std::string)>& add) {
   return app.add_option(name)->description(text)->take_all()->each(add);
 }
 
-/// Hides a word from the syntax of CLI11, which reads "[a,b]" as a list, "[[xx]]" as "[x]", and
-/// "++" as the end of a subcommand. The mark is a null byte, because no argument contains one.
+/// Protects an argument from CLI11's special syntax, which reads "[a,b]" as a list, "[[xx]]" as
+/// "[x]", and "++" as the end of a subcommand. The escape is a trailing NUL byte, which no real
+/// argument can contain.
 void escape_argument(std::string& word) {
   if (word.ends_with(']') || word == "++") word += '\0';
 }
@@ -98,13 +100,15 @@ std::string unescaped(std::string text) {
   return text;
 }
 
-/// Makes all options of `app` and its subcommands remove the mark of escape_argument().
+/// Makes all options of `app` and its subcommands strip the NUL byte that escape_argument()
+/// appends.
 void unescape_values(CLI::App& app) {
   for (CLI::Option* const option : app.get_options()) option->transform(unescaped);
   for (CLI::App* const command : app.get_subcommands({})) unescape_values(*command);
 }
 
-/// Adds an option whose value is a decimal number. CLI11 would take 010 for 8.
+/// Adds an option whose value is a decimal number. Leading zeros are stripped, because CLI11 would
+/// parse 010 as octal.
 CLI::Option* add_number(CLI::App& app, const std::string& name, int& number,
                         const std::string& text) {
   const auto without_leading_zeros = [](std::string value) {
@@ -191,7 +195,8 @@ void CommandLine::add_tls() {
                "Connect with TLS (implied by the TLS options below and by MEMCACHEDLOCK_TLS=on)");
   const auto add = [this](const char* name, std::string& value, const char* text,
                           const char* type) {
-    // An empty value, as from a variable that is not set, must not leave TLS off.
+    // Each of these options enables TLS even if its value is empty, so that an unset shell variable
+    // cannot silently disable encryption.
     app.add_option(name, value, text)
         ->each([this](const std::string&) { common.uses_tls = true; })
         ->type_name(type);
@@ -292,7 +297,8 @@ void CommandLine::add_mode(CLI::App& command) {
       ->excludes(slots);
 }
 
-/// Adds the options for the length of the lease, for how long the lock is held, and for its note.
+/// Adds the options for the lease duration, the minimum and maximum hold times, and the holder's
+/// note.
 void CommandLine::add_lease(CLI::App& command) {
   add_duration(command, "--lease,--timeout",
                "Set the lease duration (TTL), which is how long others wait if this host crashes "
@@ -397,8 +403,8 @@ void CommandLine::parse(std::vector<std::string> arguments) {
     run.command.assign(end + 1, arguments.end());
     arguments.erase(end, arguments.end());
   }
-  // CLI11 takes the next argument as the value of `--option=`. So pass the empty value as an
-  // argument of its own.
+  // CLI11 would consume the next argument as the value of `--option=`, so split it into `--option`
+  // and an empty argument.
   for (std::size_t at = 0; at < arguments.size() && arguments[at] != "--"; ++at) {
     std::string& word = arguments[at];
     if (!word.starts_with("--") || word.find('=') != word.size() - 1) continue;
@@ -406,7 +412,7 @@ void CommandLine::parse(std::vector<std::string> arguments) {
     arguments.emplace(arguments.begin() + static_cast<std::ptrdiff_t>(at) + 1);
   }
   std::for_each(arguments.begin(), arguments.end(), escape_argument);
-  std::reverse(arguments.begin(), arguments.end());  // CLI11 expects the last one first
+  std::reverse(arguments.begin(), arguments.end());  // CLI11 expects reverse order
   app.parse(arguments);
   common.color = color == "always" || (color == "auto" && isatty(STDOUT_FILENO) != 0 &&
                                        std::getenv("NO_COLOR") == nullptr);
@@ -422,8 +428,9 @@ void CommandLine::parse(std::vector<std::string> arguments) {
   }
 }
 
-/// Returns the words up to the first option, without its value. The rest may be a secret, as in
-/// `--password x`, `-px`, or the text of a key that the shell has split.
+/// Joins the arguments up to and including the name of the first option, for use in an error
+/// message. The rest is omitted because it may be a secret, as in `--password x`, `-px`, or a
+/// private key that the shell has split into words.
 std::string up_to_first_option(const std::vector<std::string>& words) {
   std::vector<std::string> shown;
   for (const std::string& word : words) {

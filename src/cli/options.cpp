@@ -19,7 +19,8 @@ std::string read_password(const std::string& file) {
   const std::string cause = in ? "the file is empty" : std::generic_category().message(errno);
   std::string line;
   if (!std::getline(in, line)) {
-    // A password may have been given in place of its file.
+    // The user may have passed the password itself by mistake, so the message quotes the argument
+    // only if it is clearly a path.
     const bool is_path = in.is_open() || (file.starts_with('/') && file.rfind('/') > 0);
     throw UsageError(fmt::format("cannot read the password from {}: {}",
                                  is_path ? '"' + file + '"' : "--password-file", cause));
@@ -30,7 +31,8 @@ std::string read_password(const std::string& file) {
   return line;
 }
 
-// In these two, each option replaces its variable of the environment.
+// In the next two functions, a command-line option overrides the corresponding environment
+// variable.
 
 void add_tls(const CommonOptions& common, ClientOptions& options) {
   if (!common.uses_tls) return;

@@ -1,4 +1,4 @@
-// Options that all commands of the program share.
+// The options that all subcommands share.
 #pragma once
 
 #include <chrono>
@@ -24,12 +24,12 @@ struct CommonOptions {
   std::string password_file;
   std::optional<milliseconds> request_timeout;
   bool uses_tls = false;
-  TlsOptions tls;  ///< what the options give; the environment has the rest
+  TlsOptions tls;  ///< from the command line; empty fields fall back to the environment
   bool notify = true;
   bool json = false;
   bool color = false;
 
-  /// Makes a client with these options. Throws InvalidServers, InvalidOption and UsageError.
+  /// Creates a client with these options. Throws InvalidServers, InvalidOption or UsageError.
   [[nodiscard]] MemcachedClient connect(std::shared_ptr<Observer> observer = nullptr) const;
 };
 

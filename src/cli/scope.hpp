@@ -1,4 +1,4 @@
-// What --scope means for the commands that show many locks.
+// Filtering by --scope for the subcommands that show many locks (`list` and `top`).
 #pragma once
 
 #include <optional>
@@ -11,20 +11,21 @@
 
 namespace memcachedlock::cli {
 
-/// The locks that --scope selects. Their keys are shown as other commands take them with the same
-/// --scope.
+/// Selects the locks in the scope given by --scope, and formats their keys so that they can be
+/// passed to other subcommands with the same --scope.
 class Scope {
  public:
   Scope(const MemcachedClient& client, std::string scope) : scope_(std::move(scope)) {
     begin_ = client.options().prefix;
     if (scope_.empty()) return;
-    // The server has a digest in place of a scope that is long or not printable.
+    // A long or unprintable scope is stored as a digest, so let Key build the item name for a
+    // one-character dummy key, and then drop that character.
     begin_ = Key(begin_, scope_, "x").item();
     begin_.pop_back();
   }
   [[nodiscard]] bool has(const LockStatus& lock) const { return lock.item.starts_with(begin_); }
-  /// Returns the key for --names. Returns nothing for a lock of another scope, and for a key that
-  /// looks like an option.
+  /// Returns the key to print for --names, without its scope. Returns nullopt if the lock has a
+  /// scope although none was selected, or if the key would be mistaken for an option.
   [[nodiscard]] std::optional<std::string> name_of(const LockStatus& lock) const {
     const auto separator = lock.key.find('^');
     if (scope_.empty() && separator != std::string::npos) return std::nullopt;
@@ -35,7 +36,7 @@ class Scope {
 
  private:
   std::string scope_;
-  std::string begin_;  // of the names of the items
+  std::string begin_;  // common prefix of the item names in this scope
 };
 
 }  // namespace memcachedlock::cli

@@ -1,4 +1,4 @@
-// memcachedlock servers show, move.
+// The `servers show` and `servers move` subcommands.
 #include <fmt/format.h>
 #include <unistd.h>
 
@@ -74,7 +74,8 @@ nlohmann::json json_of(const ServerState& one) {
   return result;
 }
 
-/// Reports the progress of a move. On a terminal, the time that is left is updated in place.
+/// Reports the progress of a server list change. On a terminal, the remaining time is updated in
+/// place.
 class Reporter {
  public:
   explicit Reporter(const MoveOptions& options) : may_advise_(!options.wait) {}

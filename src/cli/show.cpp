@@ -15,7 +15,8 @@ namespace {
 
 constexpr std::string_view unknown = "-";
 
-/// Options that errors of the library name, and the corresponding options of the program.
+/// Maps the library options that appear in error messages to the corresponding command-line
+/// options. An empty replacement removes advice that applies only to the library.
 constexpr std::array<std::pair<std::string_view, std::string_view>, 18> options_of_the_library{
     {{"LockOptions::timeout", "--lease"},
      {"LockOptions::at_least", "--at-least"},
@@ -57,7 +58,8 @@ std::string shown_if_known(const std::optional<milliseconds>& time) {
   return time ? format_duration(*time) : std::string(unknown);
 }
 
-/// Returns the note as the end of a text about its participant.
+/// Returns the participant's note in quotes with a leading space, or an empty string if there is no
+/// note.
 std::string shown_note(const Participant& one) {
   return one.note.empty() ? "" : fmt::format(" \"{}\"", printable(one.note));
 }
@@ -136,7 +138,8 @@ std::string format_holder(const LockStatus& lock) {
 }
 
 std::string format_table(const std::vector<std::vector<std::string>>& rows, bool color) {
-  constexpr std::size_t widest = 40;  // a longer cell shifts only the cells behind it
+  // A longer cell does not widen its column. It only shifts the rest of its own row.
+  constexpr std::size_t widest = 40;
   std::vector<std::size_t> widths;
   for (const auto& row : rows) {
     widths.resize(std::max(widths.size(), row.size()));
@@ -240,7 +243,8 @@ std::string format_restart_guard(const Diagnosis& found) {
   } else {
     return {};
   }
-  // A flush is dated by the first use that followed it.
+  // The time of a flush is known only from the first use of the server after it, so the age is a
+  // lower bound.
   const std::string flush_time = age && age->count() > 0
                                      ? fmt::format("at least {} ago", format_duration(*age))
                                      : "since then";

@@ -15,7 +15,8 @@ namespace memcachedlock::cli {
 
 enum class Color { none, bold, red, yellow, green };
 
-/// Adds the terminal codes of a colour. Returns the text unchanged if `use` is false.
+/// Wraps the text in the ANSI escape codes for `color`. Returns the text unchanged if `use` is
+/// false.
 std::string colorize(std::string text, Color color, bool use);
 
 /// Formats a duration with two units at most: "1.5 s", "3 m 20 s".
@@ -23,12 +24,12 @@ std::string format_duration(std::chrono::nanoseconds duration);
 /// Formats a size: "12.3 MiB".
 std::string format_bytes(std::uint64_t bytes);
 
-/// Returns the text in one line, with control characters as `\xHH`. A server may send any bytes,
-/// and a terminal would obey these.
+/// Returns the text as a single line, with control characters escaped as `\xHH`. A server can send
+/// arbitrary bytes, which a terminal would otherwise interpret as escape sequences.
 std::string printable(std::string text);
 
-/// Returns the message of an error in one line, without "memcachedlock: " in front. Options of the
-/// library appear as those of the program.
+/// Returns an error's message as a single line, without the "memcachedlock: " prefix. The names of
+/// library options are replaced with the corresponding command-line options.
 std::string error_message(const std::exception& error);
 std::string error_message(std::string_view what);
 
@@ -45,21 +46,22 @@ std::string format_table(const std::vector<std::vector<std::string>>& rows, bool
 std::string format_details(const LockStatus& lock, bool color);
 std::vector<std::string> lock_table_header();
 std::vector<std::string> lock_table_row(const LockStatus& lock);
-/// Adds the server to which the lock's key moves while the server list changes. Call it when the
-/// last row has all its other cells.
+/// During a server list change, appends the lock's new home server to the last row, and adds the
+/// column heading if it is missing. Call this after all other cells of the row have been added.
 void add_move_column(std::vector<std::vector<std::string>>& rows, const LockStatus& lock);
-/// Returns the first waiters of the queue, and the number of others.
+/// Returns "host:pid" for the first few waiters in the queue, followed by the number of remaining
+/// ones.
 std::string format_waiters(const LockStatus& lock);
 
-/// Says when the server lost its locks, and which clients wait because of that. Returns an empty
-/// string if none do. Assumes that clients have the default ClientOptions::restart_window.
+/// Describes when the server was restarted or flushed, and which clients the restart guard may
+/// still block. Returns an empty string if it blocks none. Assumes that clients use the default
+/// ClientOptions::restart_window.
 std::string format_restart_guard(const Diagnosis& found);
 
 nlohmann::json to_json(const LockStatus& lock);
 enum class JsonLayout { indented, one_line };
 
-/// Formats JSON. Replaces bytes that are not UTF-8, which a key may
-/// contain.
+/// Serializes JSON. Invalid UTF-8, which a key may contain, is replaced with U+FFFD.
 std::string format_json(const nlohmann::json& json, JsonLayout layout = JsonLayout::indented);
 
 }  // namespace memcachedlock::cli

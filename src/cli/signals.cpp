@@ -17,12 +17,13 @@ namespace memcachedlock::cli {
 
 namespace {
 
-// SIGABRT is caught, because systemd's watchdog sends it. abort() works although it is blocked.
+// The signals that are never blocked. SIGABRT is deliberately missing, because systemd's watchdog
+// sends it and it must be forwarded. abort() works even while SIGABRT is blocked.
 constexpr std::array not_ours{SIGKILL, SIGSTOP, SIGSEGV, SIGBUS,  SIGFPE, SIGILL,
                               SIGTRAP, SIGSYS,  SIGPIPE, SIGTTIN, SIGTTOU};
 
-/// Returns whether a signal is read from the descriptor. Signals 32 and 33 are not, because they
-/// belong to the C library, whose sigaction() fails for them.
+/// Returns whether `signal` should be blocked and read from the signalfd. This excludes signals 32
+/// and 33, which the C library reserves and for which sigaction() fails.
 bool is_caught(int signal) {
   struct sigaction action {};
   if (std::find(not_ours.begin(), not_ours.end(), signal) != not_ours.end()) return false;
@@ -55,9 +56,10 @@ int catch_signals() {
 }
 
 int catch_signals_for_command() {
-  // The reader of our messages may be gone. The command gets the previous action back.
+  // Ignore SIGPIPE so that a closed stderr pipe cannot kill the lock holder. restore_signals()
+  // restores the previous action for the command.
   pipe_before = std::signal(SIGPIPE, SIG_IGN);
-  // If SIGCHLD were ignored, the end of the command would not be reported.
+  // If SIGCHLD were ignored, the kernel would not notify this process when the command exits.
   std::signal(SIGCHLD, SIG_DFL);
   return catch_signals();
 }
@@ -82,16 +84,16 @@ ReceivedSignal read_signal(int descriptor) {
   signalfd_siginfo info{};
   if (read(descriptor, &info, sizeof info) != sizeof info) return {};
   const int number = static_cast<int>(info.ssi_signo);
-  // The terminal sends the signals of its keys and of its size to the whole foreground group.
-  // Others, such as a hangup, go to the first process of the session only.
+  // The terminal sends keyboard signals and SIGWINCH to the whole foreground process group. Other
+  // signals, such as SIGHUP on a hangup, go only to the session leader.
   const bool of_keys =
       number == SIGINT || number == SIGQUIT || number == SIGTSTP || number == SIGWINCH;
   return {number, of_keys && info.ssi_code == SI_KERNEL, static_cast<pid_t>(info.ssi_pid)};
 }
 
 bool suspend_self() noexcept {
-  // Don't use SIGSTOP, which always stops. The system ignores SIGTSTP in a process group without a
-  // shell above it, which could never continue the process.
+  // Use SIGTSTP rather than SIGSTOP, which stops a process unconditionally. The kernel discards
+  // SIGTSTP in an orphaned process group, where no shell could ever continue the process.
   std::raise(SIGTSTP);
   const sigset_t one = set_of({SIGTSTP});
   pthread_sigmask(SIG_UNBLOCK, &one, nullptr);  // the process stops here
@@ -121,7 +123,8 @@ void allow_quick_exit(int descriptor, int exit_status, int final_signal) try {
     if (final_signal != 0) exit_by_signal(final_signal);
     std::_Exit(exit_status);
   }).detach();
-} catch (const std::system_error&) {  // no thread: the handlers have time limits
+} catch (const std::system_error&) {
+  // The thread could not be created. That is acceptable, because the exit handlers have timeouts.
 }
 
 }  // namespace memcachedlock::cli

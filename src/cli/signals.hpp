@@ -1,5 +1,5 @@
-// All that the program does with its own signals. They are read from a descriptor, and interrupt
-// nothing.
+// Signal handling for the command-line tool. Signals are blocked and read from a signalfd, so they
+// never interrupt a system call.
 #pragma once
 
 #include <sys/types.h>
@@ -9,36 +9,39 @@
 namespace memcachedlock::cli {
 
 struct ReceivedSignal {
-  int number = 0;            ///< 0: no signal
-  bool by_terminal = false;  ///< the terminal has sent it to its whole foreground group
-  pid_t sender = 0;          ///< a process id; 0: the system
+  int number = 0;            ///< 0 if no signal was pending
+  bool by_terminal = false;  ///< sent by the terminal to its whole foreground process group
+  pid_t sender = 0;          ///< PID of the sender, or 0 for the kernel
 };
 
-/// Blocks signals, and returns a descriptor from which they are read. They stay blocked. Call this
-/// before any thread is started. Throws std::system_error.
+/// Blocks signals permanently and returns a signalfd from which to read them. Call this before
+/// starting any thread, so that all threads inherit the signal mask. Throws std::system_error.
 ///
-/// These signals are left alone: SIGKILL and SIGSTOP; those that a process causes itself by an
-/// error, such as SIGSEGV and SIGPIPE; SIGTTIN and SIGTTOU; and those that are ignored.
+/// The following signals are not affected: SIGKILL and SIGSTOP, synchronous signals such as SIGSEGV
+/// and SIGPIPE, SIGTTIN and SIGTTOU, and any signal that is currently ignored.
 int catch_signals();
-/// catch_signals() for a process that passes the signals on to a command. It always gets SIGCHLD,
-/// and ignores SIGPIPE.
+/// Like catch_signals(), for a process that forwards signals to a command. Also ignores SIGPIPE,
+/// and receives SIGCHLD even if that signal was ignored before.
 int catch_signals_for_command();
-/// Returns whether `signal` ends a process that does not handle it.
+/// Returns whether the default action of `signal`, as returned by read_signal(), is to terminate
+/// the process.
 bool is_fatal_signal(int signal);
 /// Undoes catch_signals_for_command(), in a child that is about to run the command.
 void restore_signals();
 void block_all_signals();
-/// Reads the next pending signal. Does not wait.
+/// Reads the next pending signal, if any, without blocking.
 ReceivedSignal read_signal(int descriptor);
 
-/// Stops this process, as ^Z does, until it is continued. If no shell could continue it, does not
-/// stop and returns false. SIGTSTP and SIGCONT must be blocked, and have their default actions.
+/// Suspends this process, as Ctrl-Z does, and returns true after it has been continued. Returns
+/// false immediately if the process group is orphaned, because no shell could continue it. SIGTSTP
+/// and SIGCONT must be blocked and have their default actions.
 bool suspend_self() noexcept;
-/// Ends this process by `signal`, so that its parent sees what has ended the command or the wait.
-/// Writes no core dump of its own.
+/// Terminates this process with `signal`, so that its parent sees which signal terminated the
+/// command or interrupted the wait. Does not dump core.
 [[noreturn]] void exit_by_signal(int signal);
-/// Lets a signal from `descriptor` cut the exit handlers short. The process still ends as planned:
-/// by `final_signal`, or with `exit_status` if that is 0.
+/// Starts a thread that exits the process without finishing the exit handlers if a fatal signal
+/// arrives on `descriptor`. The parent still sees the intended result: termination by
+/// `final_signal`, or `exit_status` if `final_signal` is 0.
 void allow_quick_exit(int descriptor, int exit_status, int final_signal = 0);
 
 }  // namespace memcachedlock::cli

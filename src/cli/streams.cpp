@@ -57,18 +57,20 @@ bool read_confirmation() {
 void warn(std::string_view line) noexcept {
   try {
     const std::string text = fmt::format("memcachedlock: {}\n", line);
-    // A reader that does not read must not delay the end of a command.
+    // Drop the message if stderr stays full, because a stalled reader must not delay the
+    // termination of the command.
     constexpr int timeout_ms = 100;
     for (std::string_view left = text; !left.empty();) {
       pollfd ready{STDERR_FILENO, POLLOUT, 0};
       if (poll(&ready, 1, timeout_ms) <= 0) return;
-      // A pipe that is ready for writing takes this many bytes without blocking.
+      // A pipe that polls as writable accepts PIPE_BUF bytes without blocking.
       const ssize_t written =
           write(STDERR_FILENO, left.data(), std::min<std::size_t>(left.size(), PIPE_BUF));
       if (written <= 0) return;
       left.remove_prefix(static_cast<std::size_t>(written));
     }
-  } catch (...) {  // no memory for the text
+  } catch (...) {
+    // Formatting ran out of memory, so the message is dropped.
   }
 }
 

@@ -11,17 +11,17 @@ struct OutputError : std::runtime_error {
   using std::runtime_error::runtime_error;
 };
 
-/// Opens a standard stream that is closed, in such a way that reading or writing it fails.
-/// Otherwise a connection would get its number, and messages would be written into that connection.
-/// The command does not inherit the stream.
+/// Reopens each closed standard stream on /dev/null in the opposite direction, so that using it
+/// still fails. Otherwise a socket could get its descriptor number, and messages would be written
+/// to that socket. The replacements are close-on-exec, so the command does not inherit them.
 void open_standard_streams() noexcept;
 
-/// Writes to standard output, which may keep the text in its buffer. Throws OutputError.
+/// Writes to standard output without flushing. Throws OutputError.
 void print(std::string_view text);
 /// Writes to standard output and flushes its buffer. Throws OutputError.
 void print_and_flush(std::string_view text);
 
-/// Writes a text to standard error, unchanged.
+/// Writes `text` to standard error without adding a prefix or a newline.
 void prompt(std::string_view text) noexcept;
 
 /// Returns whether the next line of standard input is "y" or "yes".

@@ -1,4 +1,4 @@
-// memcachedlock top: the locks on the servers, live.
+// The `top` subcommand, which shows a live view of the locks on all servers.
 #include <fmt/format.h>
 #include <poll.h>
 #include <sys/ioctl.h>
@@ -32,8 +32,9 @@ namespace {
 
 using Clock = std::chrono::steady_clock;
 
-/// A full-screen view on the terminal, where keys work without Enter. The destructor restores the
-/// terminal. In the background nothing is shown, because the terminal would stop this process.
+/// A full-screen view that puts the terminal in noncanonical mode, so that key presses arrive
+/// without Enter. The destructor restores the terminal. A background process draws nothing, because
+/// changing the terminal settings would stop it with SIGTTOU.
 class Screen {
  public:
   Screen() = default;
@@ -41,14 +42,15 @@ class Screen {
   Screen(const Screen&) = delete;
   Screen& operator=(const Screen&) = delete;
 
-  /// Stops this process, as ^Z does. The terminal is restored for the shell meanwhile.
+  /// Restores the terminal for the shell and suspends this process, as Ctrl-Z does.
   void stop() {
     leave();
     suspend_self();
   }
 
-  /// Returns whether this process may use the terminal. That is also assumed if it is not the
-  /// controlling terminal, or is gone. If it is gone, the next output fails.
+  /// Returns whether this process is in the foreground and may use the terminal. Also returns true
+  /// if standard input is not the controlling terminal or has been hung up. After a hangup, the
+  /// next write fails.
   static bool is_ours() {
     const pid_t front = tcgetpgrp(STDIN_FILENO);
     return front < 0 || front == getpgrp();
@@ -88,12 +90,13 @@ class Screen {
     before_.reset();
     try {
       print_and_flush("\x1b[?25h\x1b[?1049l");
-    } catch (const OutputError&) {  // the terminal is gone
+    } catch (const OutputError&) {
+      // The terminal has been hung up, so there is nothing to restore.
     }
   }
 
-  /// Returns the first `columns` characters of a line. Colour codes take no room, and the bytes of
-  /// a UTF-8 character count as one.
+  /// Truncates a line to `columns` characters. Color escape codes have no width, and a multibyte
+  /// UTF-8 character counts as one column.
   static std::string cut(const std::string& line, std::size_t columns) {
     std::string result;
     std::size_t width = 0;
@@ -112,11 +115,11 @@ class Screen {
     return result;
   }
 
-  std::optional<termios> before_;  // settings to restore; empty if nothing is shown
+  std::optional<termios> before_;  // terminal settings to restore; empty while nothing is shown
 };
 
-// The longest time for the list of one server. Keys and signals are read only after all servers
-// have been queried.
+// The timeout for listing the locks of one server. It is short because key presses and signals are
+// handled only after all servers have been queried.
 constexpr milliseconds max_listing{2'000};
 
 struct ServerSample {
@@ -124,7 +127,7 @@ struct ServerSample {
   std::string error;
   std::vector<LockStatus> locks;
   std::optional<Traffic> traffic;
-  std::map<std::string, double> rates;  // per second; empty at first
+  std::map<std::string, double> rates;  // per second; empty until there are two samples
 };
 
 ServerSample sample_of(const MemcachedClient& client, const ServerAddress& server) {
@@ -161,7 +164,7 @@ class Observation {
     ++updates_;
   }
 
-  /// Returns the exit status: `unavailable` if no server has answered.
+  /// Returns the exit status, which is `unavailable` if the last query failed on every server.
   [[nodiscard]] int status() const {
     const bool all_down = std::ranges::all_of(
         samples_, [](const auto& sample) { return !sample.second.error.empty(); });
@@ -181,7 +184,7 @@ class Observation {
       result += fmt::format("  {} lock{}, {} with a queue", sample.locks.size(),
                             sample.locks.size() == 1 ? "" : "s", waited);
       for (const auto& [what, rate] : sample.rates) {
-        // "swaps" would read like memory that is swapped out.
+        // Display "swaps" as "cas", because readers would think of memory swapping.
         result += fmt::format("  {} {:.0f}/s", what == "swaps" ? "cas" : what, rate);
       }
       result += '\n';
@@ -224,7 +227,7 @@ class Observation {
   }
 
  private:
-  /// Returns whether the counters of a server began anew.
+  /// Returns whether the server's counters were reset, for example by a restart.
   static bool has_restarted(const Traffic& before, const Traffic& now) {
     return now.uptime < before.uptime || now.reads < before.reads || now.writes < before.writes ||
            now.swaps < before.swaps || now.refused_swaps < before.refused_swaps ||
@@ -250,7 +253,8 @@ class Observation {
       Seen& seen = found->second;
       if (fresh) seen.since = updates_;
       ++seen.held;
-      // If nobody waited, the item may have been deleted in between, and its count of releases too.
+      // Release counts are comparable only while the lock has waiters. Without waiters, the record
+      // may have been deleted between two updates, which resets its release count.
       const bool goes_on = seen.last_update == updates_ - 1 && seen.waiting &&
                            !lock.waiters.empty() && lock.releases >= seen.releases;
       if (!goes_on) {
@@ -264,25 +268,27 @@ class Observation {
     }
   }
 
-  /// Returns in what share of the updates the lock was held, since the first one that found it.
+  /// Returns the fraction of updates in which the lock was held, counting from the update that
+  /// first saw it.
   [[nodiscard]] double busy(const LockStatus& lock) const {
     const Seen& seen = seen_.at(lock.item);
     return static_cast<double>(seen.held) / static_cast<double>(updates_ - seen.since);
   }
 
-  /// Returns how often per second the lock is acquired. If releases are not counted, estimates that
-  /// from the usual hold and the share of time in which the lock is held.
+  /// Returns the number of acquisitions per second. If no releases have been counted, estimates the
+  /// rate from the typical hold time and the fraction of time that the lock is held.
   [[nodiscard]] std::optional<double> taken(const LockStatus& lock) const {
     const Seen& seen = seen_.at(lock.item);
     if (seen.counted_releases() > 0) return 1 / release_interval(seen).count();
-    // While clients wait, the lock is free between two holders for an unknown time.
+    // The estimate is unreliable under contention, because each handover takes an unknown time.
     if (lock.usual_hold.count() == 0 || seen.was_waited_for) return std::nullopt;
     return busy(lock) / std::chrono::duration<double>(lock.usual_hold).count();
   }
 
-  /// How long the lock is free between two holders while clients wait. That is the time between two
-  /// releases less the usual hold, because the clocks of the hosts may differ. If `is_bound` is
-  /// true, `time` is an upper limit.
+  /// The handover latency, which is how long a contended lock stays free between two holders. It is
+  /// computed as the mean interval between releases minus the typical hold time, because timestamps
+  /// from different hosts are subject to clock skew. If `is_bound` is true, `time` is only an upper
+  /// bound.
   struct HandOver {
     std::chrono::microseconds time;
     bool is_bound;
@@ -310,7 +316,7 @@ class Observation {
     return result;
   }
 
-  /// What the updates have shown of one lock.
+  /// The history of one lock across updates.
   struct Seen {
     int since = 0;
     int held = 0;
@@ -318,7 +324,8 @@ class Observation {
     bool waiting = false;
     bool was_waited_for = false;
     std::uint64_t releases = 0;
-    /// Releases are counted from here on. Clients have waited at each update since.
+    /// The time and the release count at the start of the current measurement. The lock has had
+    /// waiters at every update since then.
     Clock::time_point counted_since;
     std::uint64_t counted_from = 0;
     [[nodiscard]] std::int64_t counted_releases() const {
@@ -337,9 +344,9 @@ class Observation {
   int updates_ = 0;
 };
 
-/// Waits until the next update is due, and then returns nothing. Returns earlier with a signal that
-/// ends or stops the program, or with 0 for the key q. Checks for both at least once, even if
-/// `interval` is 0.
+/// Waits until the next update is due and returns nullopt. Returns early with the signal number if
+/// a signal should terminate or suspend the tool, or with 0 if the user presses q or the terminal
+/// hangs up. Checks for signals and key presses at least once, even if `interval` is 0.
 std::optional<int> pause(int signals, milliseconds interval, bool keys) {
   const auto end = Clock::now() + interval;
   for (;;) {
@@ -360,7 +367,7 @@ std::optional<int> pause(int signals, milliseconds interval, bool keys) {
 }  // namespace
 
 int top(const CommonOptions& common, const TopOptions& options) {
-  // Signals that end the program are read too, so that the terminal can be restored first.
+  // Catch fatal signals too, so that the terminal can be restored before the tool exits.
   const int signals = catch_signals();
   Observation observation(common);
   const bool live = !common.json && isatty(STDIN_FILENO) != 0 && isatty(STDOUT_FILENO) != 0;

@@ -1,7 +1,7 @@
 # Completion of memcachedlock for bash.
 
-# Sets `where` to the options of the line that say which servers and keys to ask, without their
-# quotes. Names of locks and words of the line are never evaluated.
+# Sets `where` to the options on the command line that select the servers and keys to query, with
+# their quotes removed. Lock names and command-line words are never evaluated.
 _memcachedlock_where() {
   local at word
   where=()
@@ -19,8 +19,8 @@ _memcachedlock_where() {
   done
 }
 
-# Completes the keys of current locks. The time is limited, because the server may be unavailable or
-# have many other items.
+# Completes the keys of existing locks. The query has a time limit, because the server may be
+# unreachable or hold many unrelated items.
 _memcachedlock_keys() {
   local name quoted where
   _memcachedlock_where

@@ -1,7 +1,8 @@
 # Completion of memcachedlock for fish.
 
 function __memcachedlock_keys
-    # The options of the line that say which servers and keys to ask. They are never evaluated.
+    # Collect the options on the command line that select the servers and keys to query. They are
+    # never evaluated.
     set -l words (commandline -opc)
     set -l where
     for at in (seq 2 (count $words))
@@ -12,7 +13,7 @@ function __memcachedlock_keys
                 set -q words[(math $at + 1)]; and set -a where $words[$at]=$words[(math $at + 1)]
         end
     end
-    # The time is limited, because the server may be unavailable or have many other items.
+    # Limit the time, because the server may be unreachable or hold many unrelated items.
     command memcachedlock $where --request-timeout 200ms list --names --within 200ms 2>/dev/null
 end
 

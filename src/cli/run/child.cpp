@@ -30,7 +30,7 @@ std::span<char> own_arguments;
 
 constexpr std::string_view hidden_name = "lock-guard";
 
-// What the guard reads from its pipe.
+// The one-byte messages that the guard process reads from its pipe.
 constexpr char command_has_ended = 'e';
 constexpr char guard_may_end = 'x';
 
@@ -45,8 +45,9 @@ bool has_terminal() {
   return true;
 }
 
-/// All processes stop together in each mode, because the lease is not renewed while the command is
-/// stopped.
+/// Returns whether a signal goes to the command's whole process group. SIGTSTP and SIGCONT do so in
+/// every mode, because the lease is not renewed while the job is suspended, so no process may keep
+/// running.
 bool is_for_group(int signal, KillMode mode) {
   return mode == KillMode::control_group || signal == SIGTSTP || signal == SIGCONT;
 }
@@ -67,8 +68,8 @@ bool has_children() {
   return waitid(P_ALL, 0, &info, WEXITED | WNOHANG | WNOWAIT) == 0;
 }
 
-/// Leaves out the guards and keepers of inner runs. They free their locks, and then end by
-/// themselves.
+/// Filters out the guard and keeper processes of nested runs. They must survive to release their
+/// locks, and then exit by themselves.
 std::vector<Process> without_helpers(std::vector<Process> processes) {
   std::erase_if(processes, [](const Process& one) { return one.name == hidden_name; });
   return processes;
@@ -85,7 +86,7 @@ void kill_all(const std::function<std::vector<Process>()>& find) {
   }
 }
 
-/// Waits up to 10 s until `is_over` returns true, and returns whether it has.
+/// Polls `is_over` for up to 10 s, and returns whether it became true.
 bool happens_soon(const std::function<bool()>& is_over) {
   constexpr int most_checks = 200;
   constexpr int between_checks_ms = 50;
@@ -101,7 +102,8 @@ bool happens_soon(const std::function<bool()>& is_over) {
 [[noreturn]] void exec_child(char* const* arguments, bool own_group, const Pipe& go, int failure) {
   if (own_group) setpgid(0, 0);
   prctl(PR_SET_PDEATHSIG, SIGKILL);
-  // Wait for the guard, which ends the command if the parent is killed.
+  // Wait until the parent has started the guard process, so that the command never runs without
+  // one.
   close(go.write);
   char byte = 0;
   if (read(go.read, &byte, 1) != 1) _exit(1);
@@ -146,11 +148,13 @@ Child::Child(std::vector<std::string> command, int signals, const std::function<
   }
   close(failure.write);
   close(go.read);
-  if (own_group_) setpgid(pid_, pid_);  // the child does the same, perhaps later
+  // The child also calls setpgid(), but the group must exist before this process signals it.
+  if (own_group_) setpgid(pid_, pid_);
   exec_failure_ = failure.read;
   start_guard(after_kill);
-  // A child does not inherit pending signals, so send them. The terminal may have sent the same
-  // signal to the child, but the child still blocks it, and a blocked signal arrives only once.
+  // A child does not inherit pending signals, so forward them. The terminal may already have sent
+  // the same signal to the child, but the child still blocks it, so the two are merged into one
+  // delivery.
   for (int next = read_signal(signals).number; next != 0; next = read_signal(signals).number) {
     if (next != SIGCHLD) kill(pid_, next);
   }
@@ -168,9 +172,12 @@ Child::~Child() {
 
 void Child::start_guard(const std::function<void()>& after_kill) {
   const Pipe alive;
-  const std::string holder = holder_name();  // a forked child has another one
+  // Read the name before forking, because holder_name() returns a different value in a child.
+  const std::string holder = holder_name();
   guard_ = fork();
-  if (guard_ < 0) fail("fork");  // the child has not begun the command, and ends with this process
+  // If the fork failed, the first child has not executed the command yet, and dies with this
+  // process.
+  if (guard_ < 0) fail("fork");
   if (guard_ == 0) {
     close(alive.write);
     guard(alive.read, holder, after_kill);
@@ -184,28 +191,32 @@ void Child::guard(int alive, const std::string& holder, const std::function<void
   change_process_name();
   const pid_t first_group = own_group_ ? pid_ : getpgrp();
   setsid();
-  // Release the standard streams, so that a reader of the command's output does not wait for the
-  // end of the guard.
+  // Detach from the standard streams, so that a reader of the command's output sees EOF without
+  // waiting for the guard process to exit.
   const int null = open("/dev/null", O_RDWR | O_CLOEXEC);
   for (const int stream : {STDIN_FILENO, STDOUT_FILENO, STDERR_FILENO}) dup2(null, stream);
-  for (char byte = 0; read(alive, &byte, 1) == 1;) {  // no signal interrupts it
+  // All signals are blocked, so read() cannot fail with EINTR.
+  for (char byte = 0; read(alive, &byte, 1) == 1;) {
     if (byte == guard_may_end) _exit(0);
     has_ended_ = true;
   }
-  // The pipe was closed, so the parent was killed, and its children have another parent now.
+  // EOF on the pipe means that the parent was killed. Its children have been reparented, so the
+  // command's processes are identified by their process group and their environment.
   if (!has_ended_) kill(pid_, SIGKILL);
-  if (!has_ended_ || group() != 0) kill(-pid_, SIGKILL);  // if the command leads a group
+  // Kill the command's process group too, in case it leads one.
+  if (!has_ended_ || group() != 0) kill(-pid_, SIGKILL);
   try {
     const auto find = [&] {
       return without_helpers(
           process_trees([&](const Process& one) { return runs_under(one.id, holder); }));
     };
     kill_all(find);
-    // The wait has a limit, because on a terminal the group may have processes that are not the
-    // command's.
+    // The wait has a timeout, because with a terminal the process group may also contain unrelated
+    // processes that keep running.
     const auto is_over = [&] { return !has_living_members(first_group) && find().empty(); };
     if (after_kill && happens_soon(is_over)) after_kill();
-  } catch (const std::exception&) {  // memcached is unavailable: the lease ends by itself
+  } catch (const std::exception&) {
+    // If memcached is unavailable, the lock becomes free when its lease expires.
   }
   _exit(0);
 }
@@ -219,7 +230,8 @@ void Child::note_end() {
 
 pid_t Child::group() const {
   if (!has_ended_) return own_group_ || getpgid(pid_) == pid_ ? pid_ : 0;
-  // The system gives the id to another process only when the group is empty.
+  // The kernel reuses a PID only after the process group with that ID is empty. So if a process
+  // with the command's PID exists now, it is unrelated and the command's group is gone.
   return getpgid(pid_) < 0 ? pid_ : 0;
 }
 
@@ -232,14 +244,15 @@ std::vector<Process> Child::processes() const {
   return without_helpers(process_trees([&](const Process& one) {
     if (one.parent != self || one.id == guard_) return false;
     if (spares_daemons_ && one.session != getsid(0) && one.session != pid_) return false;
-    // The orphans of earlier children are adopted too, so then a process must show whose it is.
+    // If this process had children before the command, it adopts their orphans too. In that case, a
+    // process counts only if its PID, process group or environment links it to the command.
     return !had_children_ || (one.id == pid_ && !has_ended_) || (led != 0 && one.group == led) ||
            runs_under(one.id, holder);
   }));
 }
 
 void Child::send_to_all(int signal, pid_t spared) const {
-  // The group and the command are reached without /proc too.
+  // Signal the command or its process group directly, so that this works even without /proc.
   const pid_t led = group();
   const std::vector<Process> all = processes();
   if (led != 0 && led != spared) kill(-led, signal);
@@ -259,20 +272,22 @@ void Child::forward(ReceivedSignal signal, KillMode mode) {
 
   if (is_fatal_signal(signal.number)) passed_ = passed;
   if (signal.number == SIGTERM || signal.number == SIGINT) has_end_request_ = true;
-  // SIGQUIT is the graceful stop of many daemons.
+  // Many daemons use SIGQUIT to request a graceful shutdown.
   if (signal.number == SIGQUIT && mode == KillMode::mixed) has_end_request_ = true;
-  if (adds_daemons) (void)terminate_remaining();  // they may ignore ^C
+  // The daemons that were spared until now may ignore Ctrl-C, in which case they need SIGTERM.
+  if (adds_daemons) (void)terminate_remaining();
 }
 
 Child::Passed Child::pass_to_command(ReceivedSignal signal, KillMode mode) const {
   Passed passed{.signal = signal.number};
-  if (signal.by_terminal && getpgid(pid_) == getpgrp()) {  // the terminal has sent it there too
+  // If the command is in this process's group, it has already received the terminal's signal.
+  if (signal.by_terminal && getpgid(pid_) == getpgrp()) {
     passed.group = getpgrp();
     return passed;
   }
 
-  // The command may have left our process group, as timeout(1) does. A signal of the terminal is
-  // then meant for the whole group that the command leads.
+  // The command may have left this process's group, as timeout(1) does. A signal from the terminal
+  // is then meant for the whole group that the command leads.
   if (signal.by_terminal || (own_group_ && is_for_group(signal.number, mode)))
     passed.group = group();
   kill(passed.group != 0 ? -passed.group : pid_, signal.number);
@@ -299,15 +314,17 @@ void Child::send(int signal) {
 }
 
 bool Child::terminate_remaining() {
-  // A command may handle a signal and exit. Signals such as SIGHUP often mean "reload", so success
-  // after one of them is a normal exit.
+  // A command may catch a signal and then exit, which also counts as termination by that signal.
+  // However, signals such as SIGHUP often mean "reload", so a successful exit after one of those is
+  // a normal exit.
   const bool has_obeyed = has_end_request_ || (passed_.signal != 0 && status_ != 0);
   if (!has_obeyed && !WIFSIGNALED(status_)) return false;
   spares_daemons_ = !has_obeyed;
   const bool has_crashed = WIFSIGNALED(status_) && WTERMSIG(status_) != passed_.signal;
   const pid_t spared = has_crashed && !has_end_request_ ? 0 : passed_.group;
   if (!passed_.to_all) send_to_all(SIGTERM, spared);
-  // A shell makes its background jobs ignore these two signals, so no key could end the wait.
+  // A shell starts background jobs with SIGINT and SIGQUIT ignored. Send SIGTERM to such processes,
+  // because otherwise no key press could interrupt the wait for them.
   if (passed_.signal == SIGINT || passed_.signal == SIGQUIT) {
     for (const Process& one : processes()) {
       const bool is_spared = passed_.to_all || (spared != 0 && one.group == spared);
@@ -325,7 +342,7 @@ pid_t Child::find_survivor() {
   return group() != 0 && has_living_members(pid_) ? -pid_ : 0;
 }
 
-/// Reaps the adopted processes that have ended.
+/// Reaps all exited children except the command itself, which has_ended() reaps.
 void Child::reap_others() {
   for (;;) {
     siginfo_t info{};
@@ -348,7 +365,8 @@ bool Child::has_ended() {
     const int why = WSTOPSIG(status_);
     if (why == SIGTSTP || why == SIGTTIN || why == SIGTTOU) {
       const bool was_continued = suspend_self();
-      // A command that still has no terminal would stop again at once.
+      // If this process could not suspend itself, a command that is waiting for the terminal still
+      // does not have it, and would stop again immediately if it were continued.
       wants_terminal_ = !was_continued && why != SIGTSTP;
       if (!wants_terminal_) kill(reached(), SIGCONT);
     }

@@ -15,53 +15,58 @@ namespace memcachedlock::cli {
 
 /// A child process that is killed if this process is killed.
 ///
-/// With a controlling terminal, the child stays in the process group of this process. The keys of
-/// the terminal and job control then work as with flock(1). Without a terminal (cron, systemd), the
-/// child leads a process group of its own, so that signals reach all processes that it has started.
+/// If there is a controlling terminal, the child stays in this process's group, so that Ctrl-C and
+/// job control work as they do with flock(1). Without a terminal (cron, systemd), the child leads
+/// its own process group, so that signals reach all processes that it starts.
 ///
-/// This process adopts the orphans among the command's processes. So they all stay its descendants,
-/// and can be found whatever group or session they are in.
+/// This process becomes a subreaper and adopts the command's orphans. All of the command's
+/// processes therefore remain its descendants, and can be found in any process group or session.
 ///
-/// A second process, the guard, kills the command's processes if this process is killed. The
-/// system's own way, PR_SET_PDEATHSIG, is not enough: the kernel clears it for setuid programs such
-/// as sudo.
+/// A second child, the guard process, kills the command's processes if this process is killed.
+/// PR_SET_PDEATHSIG alone is not enough, because the kernel clears it for setuid programs such as
+/// sudo.
 class Child {
  public:
-  /// Stores the arguments of main(), because change_process_name() overwrites them.
+  /// Records where main()'s arguments are in memory, so that change_process_name() can overwrite
+  /// them.
   static void note_arguments(int count, char** arguments);
-  /// Gives the calling process another name and command line. A tool that ends all processes with
-  /// the name or the command line of `run`, such as pkill(1), then does not find it.
+  /// Changes the name and the command line of the calling helper process, so that it survives when
+  /// a tool such as pkill(1) kills `run` by name or by command line.
   static void change_process_name();
 
-  /// Starts the command. `signals` is the descriptor of catch_signals(); signals that are pending
-  /// there are sent to the command. If this process is killed, the guard calls `after_kill` when no
-  /// process of the command is left. Throws std::system_error.
+  /// Starts the command. `signals` is the descriptor from catch_signals(), and any signals pending
+  /// on it are forwarded to the command. If this process is killed, the guard process calls
+  /// `after_kill` once all of the command's processes have exited. Throws std::system_error.
   Child(std::vector<std::string> command, int signals, const std::function<void()>& after_kill);
   ~Child();
   Child(const Child&) = delete;
   Child& operator=(const Child&) = delete;
 
-  /// After the end: the errno of a failed exec(), or 0.
+  /// Returns the errno of a failed exec(), or 0. Valid only after the command has exited.
   [[nodiscard]] int exec_error() const noexcept { return exec_error_; }
-  /// Passes a signal on. A signal that the terminal has sent to both processes is not sent again.
-  /// After the end, the signal goes to all processes that are left.
+  /// Forwards a signal to the command, unless the terminal has already delivered it there. After
+  /// the command has exited, the signal goes to all of its remaining processes.
   void forward(ReceivedSignal signal, KillMode mode);
-  /// Sends a signal to all processes of the command. Continues them if they are stopped.
+  /// Sends a signal to all of the command's processes, and continues any that are stopped.
   void send(int signal);
-  /// After the end: returns whether a signal has ended the command. If so, sends SIGTERM to the
-  /// processes that the signal has not reached, or that ignore ^C. If this process was not
-  /// signalled, daemons do not count as processes of the command until it is, or until send().
+  /// Call this after the command has exited. Returns whether a signal caused the exit. If so, sends
+  /// SIGTERM to the remaining processes that did not receive that signal or that ignore Ctrl-C.
+  ///
+  /// If the signal did not come through this process (for example, the command crashed), daemons
+  /// that the command started are left alone until this process receives a fatal signal or send()
+  /// is called.
   [[nodiscard]] bool terminate_remaining();
-  /// After the end: returns a process of the command that still runs, as a target for kill(), or 0.
+  /// Call this after the command has exited. Returns one of its remaining processes as an argument
+  /// for kill(), which is negative for a process group, or 0 if none remains.
   [[nodiscard]] pid_t survivor();
-  /// Returns whether the command has ended. Call it after SIGCHLD. If job control has stopped the
-  /// command, this process stops too, and continues the command when it is continued itself.
+  /// Returns whether the command has exited. Call this after SIGCHLD. If job control has stopped
+  /// the command, this process suspends itself too, and continues the command when it resumes.
   bool has_ended();
   /// The status that waitpid() has reported.
   [[nodiscard]] int status() const noexcept { return status_; }
 
  private:
-  /// The last signal that was passed on and may end a process.
+  /// Describes a forwarded signal and which processes received it.
   struct Passed {
     int signal = 0;
     pid_t group = 0;      // the process group that has received it, if any
@@ -69,11 +74,13 @@ class Child {
   };
 
   [[nodiscard]] Passed pass_to_command(ReceivedSignal signal, KillMode mode) const;
-  /// For the processes that are left after the command has ended.
+  /// Forwards a signal to the processes that remain after the command has exited.
   [[nodiscard]] Passed pass_to_rest(ReceivedSignal signal) const;
-  /// Returns the process group that the command leads or has led, as timeout(1) does, or 0.
+  /// Returns the ID of the process group that the command leads or led, or 0 if there is none. Some
+  /// commands, such as timeout(1), create their own group.
   [[nodiscard]] pid_t group() const;
-  /// The target for kill() before the end: that group, or else the process.
+  /// Returns the argument for kill() while the command is running: its process group if it leads
+  /// one, and otherwise its PID.
   [[nodiscard]] pid_t reached() const;
   /// Returns the command and its descendants.
   [[nodiscard]] std::vector<Process> processes() const;
@@ -88,16 +95,21 @@ class Child {
   pid_t pid_ = -1;
   bool own_group_ = false;
   bool has_ended_ = false;
-  bool wants_terminal_ = false;  // stopped until it gets the terminal; we can't stop
-  int exec_failure_ = -1;        // pipe for the errno of exec()
+  // The command is stopped waiting for the terminal, and this process could not suspend itself.
+  bool wants_terminal_ = false;
+  int exec_failure_ = -1;  // read end of the pipe that reports the errno of exec()
   int exec_error_ = 0;
   int status_ = 0;
   pid_t guard_ = -1;
   int guard_pipe_ = -1;
-  bool had_children_ = false;  // before the command, such as a shell's >(tee)
+  // This process already had children before it started the command, for example from a shell's
+  // process substitution such as >(tee).
+  bool had_children_ = false;
   Passed passed_;
-  bool has_end_request_ = false;  // by a signal such as SIGTERM
-  bool spares_daemons_ = false;   // which are orphans in sessions of their own
+  // This process has received a termination request, such as SIGTERM.
+  bool has_end_request_ = false;
+  // Daemons (orphans in their own sessions) currently do not count as the command's processes.
+  bool spares_daemons_ = false;
 };
 
 }  // namespace memcachedlock::cli

@@ -37,7 +37,7 @@ void export_lock(const std::string& tokens, const std::string& holder, bool is_m
   if (first != std::string::npos) {
     setenv("MEMCACHEDLOCK_TOKENS", tokens.c_str(), 1);
   } else {
-    unsetenv("MEMCACHEDLOCK_TOKENS");  // an outer run may have set it
+    unsetenv("MEMCACHEDLOCK_TOKENS");  // an enclosing run may have set it
   }
   const std::string outer = variable(holders_variable);
   setenv(holders_variable, fmt::format("{}{}{}", outer, outer.empty() ? "" : " ", holder).c_str(),
@@ -60,7 +60,8 @@ pid_t find_blocking_outer_run(const LockStatus& lock) {
   };
   const auto found = std::find_if(lock.holders.begin(), lock.holders.end(), is_outer);
   if (found == lock.holders.end()) return 0;
-  // A holder that is no outer run may leave its slot.
+  // In a semaphore, a holder that is not an enclosing run can release its slot, so waiting does not
+  // deadlock.
   const bool others_may_leave = lock.slots > 1 && !std::ranges::all_of(lock.holders, is_outer);
   return others_may_leave ? 0 : found->pid;
 }

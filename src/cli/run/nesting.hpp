@@ -1,5 +1,5 @@
-// Environment variables that describe the lock to the command. By them, a nested run knows if it
-// would wait for itself.
+// The environment variables that describe the lock to the command. A nested `run` uses them to
+// detect that it would deadlock with an enclosing `run`.
 #pragma once
 
 #include <sys/types.h>
@@ -10,22 +10,23 @@
 
 namespace memcachedlock::cli {
 
-/// Returns a name for this process: the first digits of its acquisition ids. The other digits stay
-/// secret. Host and process id would not do, because two containers may have the same ones.
+/// Returns an identifier for this process, which is the leading digits of its acquisition IDs. The
+/// remaining digits are not disclosed. The host name and PID would not be unique, because two
+/// containers can share both.
 std::string holder_name();
 
-/// Sets the environment variables of the command. `tokens` are the fencing tokens, separated by
-/// spaces. `holder` is the holder_name() of the process that holds the lock, and is added to those
-/// of outer runs. MEMCACHEDLOCK_TOKEN is not set for a majority lock, because its tokens can only
-/// be compared together.
+/// Sets the environment variables for the command. `tokens` contains the fencing tokens, separated
+/// by spaces. `holder` is the holder_name() of the process that holds the lock, and is appended to
+/// the names of the enclosing runs. MEMCACHEDLOCK_TOKEN is not set for a majority lock, whose
+/// tokens are meaningful only as a set.
 void export_lock(const std::string& tokens, const std::string& holder, bool is_majority);
 
-/// Returns whether this process runs under a lock.
+/// Returns whether this process was started under an enclosing `run`.
 bool is_nested();
 
-/// Returns the process id of an outer run that holds `lock` and waits for this process. A wait for
-/// the lock would then have no end. Returns 0 if there is no such run, or if another holder may
-/// leave its slot.
+/// Returns the PID of an enclosing `run` that holds `lock`. That run waits for this process to
+/// exit, so waiting for the lock would deadlock. Returns 0 if there is no such run, or if the lock
+/// is a semaphore and an unrelated holder could release a slot.
 pid_t find_blocking_outer_run(const LockStatus& lock);
 
 /// Returns whether the environment of a process shows that it was started under the lock of

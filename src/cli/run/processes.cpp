@@ -16,7 +16,8 @@ namespace memcachedlock::cli {
 
 namespace {
 
-/// Returns whether the ids in /proc are those that kill() takes.
+/// Returns whether /proc belongs to this process's PID namespace, so that its PIDs are valid for
+/// kill().
 bool is_proc_ours() {
   std::error_code missing;
   return std::filesystem::read_symlink("/proc/self", missing) == std::to_string(getpid());
@@ -43,7 +44,9 @@ void skip(std::istream& fields, int count) {
 std::optional<Process> find_process(pid_t id) {
   std::ifstream file(fmt::format("/proc/{}/stat", id));
   std::string text;
-  std::getline(file, text, '\0');  // the name may contain line ends and parentheses
+  // The process name may contain newlines and parentheses, so read the whole file and search for
+  // the last ')'.
+  std::getline(file, text, '\0');
   const auto name_end = text.rfind(')');
   if (name_end == std::string::npos) return std::nullopt;
   const auto name_begin = text.find('(') + 1;
@@ -57,11 +60,11 @@ std::optional<Process> find_process(pid_t id) {
   fields >> threads;
   constexpr int before_ignored = 12;
   skip(fields, before_ignored);
-  unsigned long ignored = 0;  // a bit for each signal
+  unsigned long ignored = 0;  // bit mask of the ignored signals
   fields >> ignored;
   process.ignores_interrupt = (ignored & (1UL << (SIGINT - 1))) != 0;
   process.is_stopped = state == 'T';
-  // Other threads may run on after the main thread.
+  // A process also shows as a zombie if its main thread has exited while other threads still run.
   process.has_ended = (state == 'Z' || state == 'X') && threads <= 1;
   return process;
 }
@@ -80,7 +83,8 @@ std::vector<Process> process_trees(const std::function<bool(const Process&)>& is
 
 bool has_living_members(pid_t group) {
   if (kill(-group, 0) != 0 && errno == ESRCH) return false;
-  if (!is_proc_ours() || !find_process(1)) return true;  // other users' processes may be hidden
+  // If PID 1 is not visible, /proc hides other users' processes, and the group may contain some.
+  if (!is_proc_ours() || !find_process(1)) return true;
   return std::ranges::any_of(all_processes(), [&](const Process& process) {
     return process.group == group && !process.has_ended;
   });

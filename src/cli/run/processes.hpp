@@ -17,25 +17,26 @@ struct Process {
   pid_t group = 0;
   pid_t session = 0;
   std::string name;
-  bool ignores_interrupt = false;  ///< SIGINT, as the background jobs of a script do
-  bool is_stopped = false;         ///< by ^Z or by SIGSTOP
-  /// An ended process is listed until its parent reaps it, which the first process of a container
-  /// may never do.
+  bool ignores_interrupt = false;  ///< ignores SIGINT, as a script's background jobs do
+  bool is_stopped = false;         ///< stopped by Ctrl-Z or SIGSTOP
+  /// The process is a zombie. It stays in /proc until its parent reaps it, which PID 1 of a
+  /// container may never do.
   bool has_ended = false;
 };
 
-/// Returns nothing if there is no such process, or /proc does not show it.
+/// Returns nullopt if the process does not exist or is not visible in /proc.
 std::optional<Process> find_process(pid_t id);
 
-/// Returns the processes that `is_root` selects and all their descendants, except those that have
-/// ended. Returns none if /proc is missing, or belongs to another namespace.
+/// Returns the processes that `is_root` selects and all their descendants, excluding zombies. The
+/// result is empty if /proc is not mounted or belongs to another PID namespace.
 std::vector<Process> process_trees(const std::function<bool(const Process&)>& is_root);
 
-/// Returns whether the group has a process that has not ended. In doubt, returns true.
+/// Returns whether the process group has a member that is not a zombie. Returns true if that cannot
+/// be determined.
 bool has_living_members(pid_t group);
 
-/// Returns the value of an environment variable with which a process was started. Returns an empty
-/// text if there is none, or it can't be read.
+/// Returns the value that an environment variable had when the process started, or an empty string
+/// if the variable was not set or cannot be read.
 std::string read_environment_variable(pid_t id, std::string_view name);
 
 }  // namespace memcachedlock::cli

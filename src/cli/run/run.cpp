@@ -19,7 +19,7 @@ namespace memcachedlock::cli {
 
 namespace {
 
-/// How the command has ended.
+/// The outcome of running the command.
 struct Ending {
   bool begun = false;
   int exec_error = 0;  ///< errno of a failed exec()
@@ -27,8 +27,9 @@ struct Ending {
   bool lost = false;
 };
 
-/// The signal that has ended the command. It ends this process after the library's exit handler,
-/// which may still have to record the minimum lock time.
+/// The signal that terminated the command, or 0. This process raises it on itself only after the
+/// library's exit handler has run, because that handler may still have to store the minimum lock
+/// time.
 int final_signal = 0;
 
 void end_by_final_signal() {
@@ -42,7 +43,8 @@ bool keeps_key(const RunOptions& options) {
 
 Ending run_under(RunLock& lock, int signals) {
   const RunOptions& options = lock.options;
-  if (!lock.set.owns_lock()) {  // this process may have been stopped for a while
+  // The lease may already have expired if this process was suspended after acquiring the lock.
+  if (!lock.set.owns_lock()) {
     warn(lock.name() + " was lost before the command started");
     lock.set.unlock();
     return {.lost = true};
@@ -54,7 +56,8 @@ Ending run_under(RunLock& lock, int signals) {
   try {
     begun.emplace(options.command, signals, free_lock);
   } catch (const std::exception&) {
-    lock.set.waive_at_least();  // no job has run, so others may try at once
+    // The command never ran, so --at-least must not block other processes.
+    lock.set.waive_at_least();
     throw;
   }
   Child& child = *begun;
@@ -67,8 +70,8 @@ Ending run_under(RunLock& lock, int signals) {
   ending.lost = supervise(command, lock, {.signals = signals});
   ending.exec_error = child.exec_error();
   ending.status = child.status();
-  // End the guard now, because it knows the command by its process id only. The system may soon
-  // give that id to another process.
+  // Stop the guard process now, because it identifies the command by its PID, which the kernel may
+  // soon reuse for an unrelated process.
   begun.reset();
   const bool failed = ending.status != 0 && !keeps_key(options);
   if (ending.exec_error != 0 || failed) lock.waive_at_least();

@@ -33,7 +33,7 @@ namespace memcachedlock::cli {
 namespace {
 
 /// The connection between the process that becomes the command and the keeper, which holds the lock
-/// for it. Each message arrives whole:
+/// for it. The socket preserves message boundaries, and the messages are:
 ///   held NAME TOKENS  from the keeper: it holds the lock
 ///   exit STATUS       from the keeper: it does not hold the lock, and the process is to exit
 ///   not begun         to the keeper: the command could not be executed
@@ -55,7 +55,7 @@ void send_message(int end, const std::string& text) {
   (void)!::send(end, text.data(), text.size(), MSG_NOSIGNAL);
 }
 
-/// Waits for a message. Returns an empty text if the other end is closed.
+/// Blocks until a message arrives. Returns an empty string if the peer has closed the socket.
 std::string receive_message(int end) {
   std::string text(std::size_t{128} * 1'024, '\0');  // room for the tokens of 1000 keys
   ssize_t size = 0;
@@ -71,8 +71,8 @@ constexpr std::string_view exits_with = "exit ";
 
 bool is_stopped(pid_t process) { return find_process(process).value_or(Process{}).is_stopped; }
 
-/// Acquires the lock for `process`. If that process is stopped, releases the lock again, so that
-/// others get it, and begins anew when the process is continued.
+/// Acquires the lock on behalf of `process`. If that process turns out to be stopped, releases the
+/// lock so that it does not block others, and retries once the process has been continued.
 LockOutcome acquire_for(pid_t process, RunLock& lock, const EventSources& from) {
   int signal = 0;
   for (;;) {
@@ -85,8 +85,8 @@ LockOutcome acquire_for(pid_t process, RunLock& lock, const EventSources& from) 
   }
 }
 
-/// Holds the lock for `process` until the command that it executes has ended. If the lock is not
-/// acquired, returns the status with which `process` is to exit.
+/// Holds the lock on behalf of `process` until its command has exited. If the lock is not acquired,
+/// returns the status with which `process` should exit.
 int keep_for(pid_t process, const EventSources& from, int channel, const CommonOptions& common,
              const RunOptions& options) {
   RunLock lock(common, options);
@@ -110,11 +110,12 @@ int keep_for(pid_t process, const EventSources& from, int channel, const CommonO
   return status::success;
 }
 
-/// Returns a number above all open descriptors.
+/// Returns an exclusive upper bound for the open file descriptors.
 int descriptor_limit() {
   std::error_code missing;
   const std::filesystem::directory_iterator open_ones("/proc/self/fd", missing);
-  if (missing) return static_cast<int>(sysconf(_SC_OPEN_MAX));  // may be a billion
+  // The sysconf() limit is only a fallback, because it can be as high as a billion.
+  if (missing) return static_cast<int>(sysconf(_SC_OPEN_MAX));
   int limit = 0;
   for (const auto& entry : open_ones) {
     limit = std::max(limit, std::stoi(entry.path().filename().string()) + 1);
@@ -131,14 +132,16 @@ void close_all_but(std::array<int, 2> kept) {
   }
 }
 
-/// Starts the process that keeps the lock for this one.
+/// Starts the keeper process with a double fork, so that it does not become a child of the command.
 void start_keeper(const Channel& channel, const CommonOptions& common, const RunOptions& options) {
   const pid_t process = getpid();
   const int self = open_own_pidfd();
   const pid_t between = fork();
   if (between < 0) throw std::system_error(errno, std::generic_category(), "fork");
   if (between == 0) {
-    setsid();  // keys of the terminal are for the command only
+    // Start a new session, because Ctrl-C and other terminal signals are meant only for the
+    // command.
+    setsid();
     if (fork() != 0) _exit(0);
     const int null = open("/dev/null", O_RDWR | O_CLOEXEC);
     dup2(null, STDIN_FILENO);
@@ -150,7 +153,7 @@ void start_keeper(const Channel& channel, const CommonOptions& common, const Run
                       options);
     });
     send_message(channel.keeper, fmt::format("{}{}", exits_with, result));
-    // exit() lets background threads finish removing entries from memcached, _exit() would not.
+    // Unlike _exit(), exit() lets background threads finish removing entries from memcached.
     std::exit(0);
   }
   close(channel.keeper);

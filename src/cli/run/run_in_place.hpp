@@ -5,8 +5,9 @@
 
 namespace memcachedlock::cli {
 
-/// Executes the command in this process, while a second process keeps the lock. The second process
-/// is no child of this one. Returns only if the command was not started, with the exit status.
+/// Executes the command in this process, while a helper process (the keeper) holds the lock. The
+/// keeper is not a child of this process. Returns an exit status only if the command was not
+/// started.
 int run_in_place(const CommonOptions& common, const RunOptions& options);
 
 }  // namespace memcachedlock::cli

@@ -10,18 +10,18 @@
 
 namespace memcachedlock::cli {
 
-/// What happens to the command if the lock is lost: SIGTERM and then SIGKILL after the grace time,
-/// SIGKILL at once, or nothing.
+/// What happens to the command if the lock is lost: SIGTERM followed by SIGKILL after the grace
+/// period, an immediate SIGKILL, or nothing.
 enum class OnLost { terminate, kill, ignore };
 
-/// Whether signals are passed on to the command's process group, or to the command alone.
+/// Whether signals are forwarded to the command's process group or only to the command itself.
 enum class KillMode { control_group, mixed };
 
 struct RunOptions {
   std::vector<std::string> keys;
   std::vector<std::string> command;
-  std::optional<milliseconds> wait;   ///< limit of the wait; not set: none; 0: no wait
-  std::optional<milliseconds> lease;  ///< not set: see lease_length()
+  std::optional<milliseconds> wait;   ///< wait timeout; unset waits forever, 0 does not wait
+  std::optional<milliseconds> lease;  ///< if unset, lease_length() chooses a default
   milliseconds max_hold{0};           ///< LockOptions::max_hold
   bool shared = false;
   int slots = 1;
@@ -37,8 +37,8 @@ struct RunOptions {
   int conflict_status = 1;
   std::string note;  ///< LockOptions::note
 
-  /// Returns the length of the lease. By default that is 30 s, or `at_least` if that is longer, but
-  /// not more than `max_hold`.
+  /// Returns the lease duration. The default is the longer of 30 s and `at_least`, capped at
+  /// `max_hold`.
   [[nodiscard]] milliseconds lease_length() const {
     if (lease) return *lease;
     const milliseconds usual = std::max(milliseconds(30'000), at_least);

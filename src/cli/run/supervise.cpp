@@ -23,7 +23,9 @@ using Clock = std::chrono::steady_clock;
 
 void warn_of_loss(const RunLock& lock, Clock::duration held_for) {
   const RunOptions& options = lock.options;
-  constexpr std::chrono::seconds margin{1};  // a loss is reported before the lease ends
+  // The library reports a loss shortly before the lease expires, so allow a margin when deciding
+  // whether --max-hold was the cause.
+  constexpr std::chrono::seconds margin{1};
   const bool is_limit = options.max_hold.count() > 0 && held_for + margin >= options.max_hold;
   warn(fmt::format(
       "{} {}, and another process may hold it now; {}", lock.name(),
@@ -38,7 +40,7 @@ void forward_signals(const Command& command, const EventSources& from) {
   }
 }
 
-/// Watches a lock, and ends the command if the lock is lost.
+/// Watches the lock and terminates the command if the lock is lost.
 class LossHandler {
  public:
   LossHandler(const Command& command, const RunLock& lock)
@@ -51,12 +53,14 @@ class LossHandler {
   }
   [[nodiscard]] bool has_killed() const { return is_ending() && !kill_at_; }
 
-  /// Waits for an event of `from`, for the loss, or until `until`.
+  /// Blocks until an event arrives from `from`, the lock is lost, SIGKILL is due, or `until`
+  /// passes.
   void wait(const EventSources& from, Clock::time_point until) const {
     wait_for(from, wake_fd_, std::min(until, kill_at_.value_or(until)));
   }
 
-  /// Sends the signals that are due.
+  /// Signals the command if the lock has just been lost, and sends SIGKILL once the grace period
+  /// has expired.
   void react() {
     const RunOptions& options = lock_.options;
     if (wake_fd_.take_notification()) {
@@ -81,11 +85,12 @@ class LossHandler {
   std::optional<Clock::time_point> kill_at_;
 };
 
-/// Waits until the processes that an ended command has left have ended too. Does not wait after
-/// SIGKILL, because a process that survives it belongs to another user.
+/// Waits for the processes that remain after the command has exited. Stops waiting once SIGKILL has
+/// been sent, because any process that survives it belongs to another user.
 void wait_for_rest(const Command& command, const RunLock& lock, const EventSources& from,
                    LossHandler& loss) {
-  constexpr std::chrono::seconds between_checks{1};  // SIGCHLD usually reports the last end
+  // Polling is only a fallback, because SIGCHLD usually reports the exit of the last process.
+  constexpr std::chrono::seconds between_checks{1};
   constexpr std::chrono::seconds warn_after{3};
   auto warn_at = Clock::now() + warn_after;
   while (!loss.has_killed()) {
@@ -114,7 +119,9 @@ bool supervise(const Command& command, const RunLock& lock, const EventSources& 
     loss.wait(from, Clock::time_point::max());
     forward_signals(command, from);
   }
-  forward_signals(command, from);  // a key of the terminal may have reached the command first
+  // Drain the signals once more. Ctrl-C may have terminated the command before this process read
+  // its own copy of the signal, and terminate_remaining() needs to know about it.
+  forward_signals(command, from);
   if (loss.is_ending() || command.terminate_remaining()) wait_for_rest(command, lock, from, loss);
   return loss.is_lost();
 }

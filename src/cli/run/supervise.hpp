@@ -1,4 +1,4 @@
-// Keeping a lock while its command runs.
+// Supervision of the command while the lock is held.
 #pragma once
 
 #include <functional>
@@ -8,7 +8,8 @@
 
 namespace memcachedlock::cli {
 
-/// The command: how to send it signals, and whether it has ended.
+/// The operations that supervise() needs on the command, which is a child process or, with
+/// --no-fork, a process identified by a pidfd.
 struct Command {
   std::function<void(int signal)> send;
   std::function<void(ReceivedSignal signal)> forward;
@@ -17,9 +18,9 @@ struct Command {
   std::function<pid_t()> find_survivor;       ///< see Child::find_survivor()
 };
 
-/// Keeps the lock until the command has ended. If a signal has ended the command, keeps the lock
-/// until its other processes have ended too. If the lock is lost, ends all of them as
-/// RunOptions::on_lost says. Returns whether the lock was lost.
+/// Holds the lock until the command has exited. If a signal terminated the command, also waits for
+/// its remaining processes to exit. If the lock is lost, handles all of these processes according
+/// to RunOptions::on_lost. Returns whether the lock was lost.
 bool supervise(const Command& command, const RunLock& lock, const EventSources& from);
 
 /// Reports that the command could not be executed, and returns the exit status. `exec_error` is the

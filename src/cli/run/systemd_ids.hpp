@@ -12,19 +12,21 @@
 
 namespace memcachedlock::cli {
 
-/// The variables by which systemd names the process for which its watchdog and its sockets are. A
-/// daemon ignores both unless it finds its own process id there.
+/// Rewrites WATCHDOG_PID and LISTEN_PID, with which systemd identifies the process that owns the
+/// watchdog and the activated sockets. A daemon ignores the watchdog and the sockets unless these
+/// variables contain its own PID.
 class SystemdIds {
  public:
-  /// Makes room for any process id in the variables that name this process. Call it before fork().
+  /// Pads the variables that contain this process's PID, so that any other PID fits in place.
+  /// Construct the object before fork().
   SystemdIds();
 
-  /// Writes the id of the calling process into them. Allocates no memory, so a forked child may
-  /// call it.
+  /// Writes the caller's PID into the variables. Does not allocate memory, so it is safe in a
+  /// forked child.
   void claim() const noexcept;
 
  private:
-  std::vector<char*> values_;  // in the environment
+  std::vector<char*> values_;  // pointers to the values inside the environment
 };
 
 constexpr std::size_t digits_of_any_pid = std::numeric_limits<pid_t>::digits10 + 1;
@@ -35,7 +37,8 @@ inline bool names_this_process(const char* variable) {
 }
 
 inline SystemdIds::SystemdIds() {
-  // A daemon finds no sockets if this optional second id is that of another process.
+  // LISTEN_PIDFDID is an optional second identifier of this process. Remove it, because a daemon
+  // ignores the sockets if it identifies a different process.
   if (names_this_process("LISTEN_PID")) unsetenv("LISTEN_PIDFDID");
 
   const std::string room(digits_of_any_pid, '0');

@@ -10,7 +10,7 @@
 #include <cerrno>
 #include <system_error>
 
-// The headers of Linux before 5.3 lack these numbers.
+// Kernel headers older than Linux 5.3 may lack these system call numbers.
 #ifndef SYS_pidfd_send_signal
 #define SYS_pidfd_send_signal 424
 #endif

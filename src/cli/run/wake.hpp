@@ -1,5 +1,5 @@
-// Waiting for several events at once: a signal, another thread, the end of a process, or a
-// deadline.
+// Waiting for several kinds of event at once: a signal, a notification from another thread, the
+// exit of a process, or a deadline.
 #pragma once
 
 #include <chrono>
@@ -9,7 +9,7 @@
 
 namespace memcachedlock::cli {
 
-/// Lets one thread wake another that waits for descriptors.
+/// An eventfd with which one thread wakes another that is blocked in wait_for().
 class WakeFd {
  public:
   /// Throws std::system_error.
@@ -29,20 +29,22 @@ class WakeFd {
 /// The descriptors that wait_for() watches besides the WakeFd.
 struct EventSources {
   int signals = -1;  ///< from catch_signals()
-  int process = -1;  ///< pidfd of the command if that is no child
+  int process = -1;  ///< pidfd of the command with --no-fork, otherwise -1
 };
 
-/// Returns a pidfd of this process. Throws std::system_error, as it does before Linux 5.3.
+/// Returns a pidfd for this process. Throws std::system_error on failure, including on Linux before
+/// 5.3, which has no pidfd_open().
 int open_own_pidfd();
-/// Returns whether the process of a pidfd has ended; false for -1.
+/// Returns whether the process behind a pidfd has exited. Returns false if `process` is -1.
 bool has_ended(int process);
-/// Sends a signal to the process of a pidfd, unless that process has ended.
+/// Sends a signal through a pidfd. Does nothing if the process has exited.
 void send(int process, int signal);
-/// Passes a received signal on to the process of a pidfd. Signals from our parent are not passed
-/// on. The parent is a service manager, which has sent them to that process too.
+/// Forwards a received signal through a pidfd, unless the parent of this process sent it. The
+/// keeper's parent is the service manager that adopted it, which signals the command directly as
+/// well.
 void forward_signal(ReceivedSignal signal, int process);
 
-/// Waits until a signal arrives, the process ends, `wake_fd` is notified, or `until` has passed.
+/// Blocks until a signal arrives, the process exits, `wake_fd` is notified, or `until` has passed.
 void wait_for(const EventSources& from, const WakeFd& wake_fd,
               std::optional<std::chrono::steady_clock::time_point> until);
 

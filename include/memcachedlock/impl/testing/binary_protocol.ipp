@@ -14,7 +14,7 @@ constexpr Refusal exists{0x02, "Data exists for key."};
 constexpr Refusal not_stored{0x05, "Not stored."};
 constexpr Refusal unknown_command{0x81, "Unknown command"};
 
-/// One request, and its answers.
+/// Executes one binary protocol request and appends its responses to the output.
 class Exchange {
  public:
   Exchange(Store& store, Packet request, std::string& output)
@@ -62,7 +62,7 @@ class Exchange {
   }
 
  private:
-  /// A quiet write is answered only if it fails, and a quiet read only if it finds the item.
+  /// A quiet write gets a response only if it fails, and a quiet read only if it finds the item.
   [[nodiscard]] bool is_quiet() const {
     return request_.opcode == Opcode::get_key_quiet || request_.opcode >= Opcode::set_quiet;
   }
@@ -88,10 +88,12 @@ class Exchange {
     return {"gets", request_.key};
   }
 
-  /// A request with a CAS id is a `cas`, whatever its opcode.
+  /// Executes a storage command. A request with a nonzero CAS ID is treated as `cas`, regardless of
+  /// its opcode.
   ExecutedCommand write(Verb verb, const char* name, Refusal if_not_stored) {
     const bool is_cas = request_.cas != 0;
-    const std::uint64_t extras = from_big_endian(request_.extras);  // flags, and expiry
+    // The extras contain the flags in the upper 32 bits and the expiry in the lower 32 bits.
+    const std::uint64_t extras = from_big_endian(request_.extras);
     const StoreResult result =
         store_.write({is_cas ? Verb::cas : verb, request_.key, request_.value,
                       static_cast<std::uint32_t>(extras >> 32U), static_cast<std::uint32_t>(extras),

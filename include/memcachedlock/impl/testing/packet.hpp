@@ -1,4 +1,4 @@
-// A request or an answer of memcached's binary protocol.
+// A request or response packet of memcached's binary protocol.
 #pragma once
 
 #include <cstdint>
@@ -59,7 +59,7 @@ struct Packet {
            to_big_endian(cas, 8) + extras + key + value;
   }
 
-  /// Removes the first packet from `input`, if it is complete.
+  /// Removes the first packet from `input` and returns it, or returns nullopt if it is incomplete.
   static std::optional<Packet> take(std::string& input) {
     constexpr std::size_t header = 24;
     if (input.size() < header) return std::nullopt;

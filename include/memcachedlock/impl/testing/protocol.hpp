@@ -1,4 +1,4 @@
-// What the two protocols of the model have in common.
+// Declarations shared by the text and binary protocols of the memcached model.
 #pragma once
 
 #include <optional>
@@ -9,14 +9,14 @@
 
 namespace memcachedlock::model {
 
-/// A command that was carried out. `result` is empty unless the command writes.
+/// Describes an executed command. `result` is empty unless it was a storage command.
 struct ExecutedCommand {
   std::string command;
   std::string key = {};
   std::string_view result = {};
 };
 
-/// Returns the answer of the text protocol.
+/// Returns the text protocol's response for `result`.
 inline std::string_view to_string(StoreResult result) {
   switch (result) {
     case StoreResult::stored:
@@ -30,9 +30,10 @@ inline std::string_view to_string(StoreResult result) {
   }
 }
 
-/// Each of these carries out the first command of `input`, removes it, and appends its answer to
-/// `output`. Of a `get` it reads one key, because only that much is atomic in memcached. It returns
-/// nothing if the command is not complete yet. Commands have the names of the text protocol.
+/// These functions execute the first command in `input`, remove it, and append its response to
+/// `output`. They return nullopt if the command is still incomplete. A multi-key `get` advances by
+/// one key per call, because memcached reads only a single key atomically. Both functions report
+/// commands by their names in the text protocol.
 std::optional<ExecutedCommand> advance_text(Store& store, std::string& input, std::string& output);
 std::optional<ExecutedCommand> advance_binary(Store& store, std::string& input,
                                               std::string& output);

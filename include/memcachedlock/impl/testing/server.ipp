@@ -22,8 +22,9 @@ namespace memcachedlock::testing {
 
 namespace {
 
-/// Makes a directory that only this user can enter. It lies in `TMPDIR` if that can be written,
-/// leaves room for the name of a socket, and has no character that divides a server list.
+/// Creates a directory that only the current user can access. Uses `TMPDIR` if it is writable, is
+/// short enough for a Unix socket path, and contains no character that is special in a server list.
+/// Otherwise uses /tmp.
 std::string make_private_directory() {
   const char* const given = secure_getenv("TMPDIR");
   std::string path = given != nullptr ? given : "";
@@ -38,8 +39,9 @@ std::string make_private_directory() {
   return path;
 }
 
-/// Dates a server item back to 1970, so that every restart guard has ended. That is safe at the
-/// first start, because no lock was granted before it.
+/// If the command stored server metadata, backdates its creation time to 1970, so that every
+/// restart guard has already expired. This is safe only in the first incarnation, because no
+/// earlier lease can exist.
 void backdate_metadata(model::Store& store, const model::ExecutedCommand& done) {
   model::Item* const stored = done.result.empty() ? nullptr : store.peek(done.key);
   auto item = stored != nullptr ? detail::ServerMetadata::parse(stored->value) : std::nullopt;
@@ -48,7 +50,8 @@ void backdate_metadata(model::Store& store, const model::ExecutedCommand& done) 
   stored->value = item->encode();
 }
 
-/// Returns whether the record had holders.
+/// Appends a removal op for each holder in the key's record. Returns whether there were any
+/// holders.
 bool remove_all_holders(model::Store& store, const Key& key) {
   const model::Item* const item = store.peek(key.item());
   const auto record = item != nullptr ? detail::Record::parse(item->value) : std::nullopt;
@@ -81,8 +84,9 @@ class Server::State {
                             "memcachedlock: a forked child cannot control a testing::Server");
   }
 
-  /// Within a second, fencing tokens rise with the process id of memcached. The microsecond serves
-  /// as that id, so that they rise from test to test, also from one process to the next.
+  /// Starts a new incarnation. Among servers that start within the same second, fencing tokens are
+  /// ordered by memcached's PID. Using the current microsecond as the PID therefore keeps the
+  /// tokens increasing from one test to the next, even across processes.
   void start() {
     running.reset();
     constexpr std::chrono::seconds second{1};
@@ -99,7 +103,8 @@ class Server::State {
     }
     resume();
   }
-  /// The test's next call must find the server, although no probe has been answered yet.
+  /// Resumes the server and closes its circuit breakers, so that the test's next call reaches the
+  /// server without waiting for a successful probe.
   void resume() {
     running->resume();
     detail::CircuitBreaker(address).close_all();
@@ -109,14 +114,14 @@ class Server::State {
   const std::string address = directory + "/socket";
   const unsigned generation = detail::process_generation();
   std::mutex mutex;
-  bool has_started = false;  // guarded by the mutex, as is the next
+  bool has_started = false;  // `mutex` guards this member and `running`
   std::optional<model::SocketServer> running;
 };
 
 Server::Server() : state_(std::make_unique<State>()) { state_->start(); }
 
 Server::~Server() {
-  // The thread and the socket belong to the parent.
+  // In a forked child, leak the state, because the thread and the socket belong to the parent.
   if (state_->is_inherited()) std::ignore = state_.release();
 }
 

@@ -16,7 +16,8 @@ class Session {
     input_ += bytes;
   }
 
-  /// Takes one atomic step. Returns nothing if more input is needed.
+  /// Executes the next command, or one key of a multi-key `get`. Returns nullopt if more input is
+  /// needed or the client has quit.
   std::optional<ExecutedCommand> advance() {
     if (has_quit_) return std::nullopt;
     std::optional<ExecutedCommand> done = advance_(store_, input_, output_);
@@ -27,7 +28,7 @@ class Session {
   [[nodiscard]] std::string take_output() { return std::exchange(output_, {}); }
   [[nodiscard]] bool has_quit() const { return has_quit_; }
 
-  /// Carries out all commands at once, and returns their answers.
+  /// Executes all of `commands` and returns their responses.
   std::string respond(std::string_view commands) {
     receive(commands);
     while (advance()) {
@@ -37,7 +38,8 @@ class Session {
 
  private:
   Store& store_;
-  decltype(&advance_text) advance_ = nullptr;  // the first byte decides
+  // The protocol handler, text or binary, which is selected by the first byte received.
+  decltype(&advance_text) advance_ = nullptr;
   std::string input_;
   std::string output_;
   bool has_quit_ = false;

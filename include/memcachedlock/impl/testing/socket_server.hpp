@@ -1,4 +1,4 @@
-// SocketServer: serves the model of memcached on a Unix socket, from one start to its end.
+// SocketServer: serves one incarnation of the memcached model on a Unix socket.
 #pragma once
 
 #include <chrono>
@@ -13,13 +13,13 @@
 
 namespace memcachedlock::model {
 
-/// Not thread safe. Throws std::system_error if the system refuses a resource.
+/// Not thread-safe. Throws std::system_error if a socket or thread cannot be created.
 class SocketServer {
  public:
-  /// Called in the server's thread after each command, before its answer is sent.
+  /// Called in the server's thread after each command, before the response is sent.
   using Hook = std::function<void(Store&, const ExecutedCommand&)>;
 
-  /// Listens at `path`, and is paused.
+  /// Listens on `path`. The server starts paused, and serves no requests until resume() is called.
   SocketServer(std::string path, StartupConfig startup, Hook after_command);
   ~SocketServer();
   SocketServer(const SocketServer&) = delete;
@@ -28,7 +28,8 @@ class SocketServer {
   void pause() { thread_ = {}; }
   void resume();
   [[nodiscard]] bool is_paused() const { return !thread_.joinable(); }
-  /// Returns the items, with their clock set. Other threads may use them only during a pause.
+  /// Updates the store's clock and returns the store. Threads other than the server's may call this
+  /// only while the server is paused.
   [[nodiscard]] Store& store();
 
  private:
@@ -44,7 +45,8 @@ class SocketServer {
   };
 
   void serve(const std::stop_token& stop);
-  /// Answers what has come. Returns false if the connection has ended.
+  /// Executes the commands that have arrived and sends their responses. Returns false if the
+  /// connection should be closed.
   bool serve(Connection& connection);
 
   const std::string path_;

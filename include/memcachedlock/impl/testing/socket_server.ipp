@@ -42,12 +42,15 @@ SocketServer::SocketServer(std::string path, StartupConfig startup, Hook after_c
 
 SocketServer::~SocketServer() { unlink(path_.c_str()); }
 
-// A forked child may have a copy of the descriptor, so closing it would not end the connection.
+// A forked child may hold a copy of the descriptor, so close() alone would not terminate the
+// connection.
 SocketServer::Connection::~Connection() { shutdown(socket.get(), SHUT_RDWR); }
 
 void SocketServer::resume() {
   if (!is_paused()) return;
-  const detail::SignalMask inherited;  // the program's signals are not for this thread
+  // The new thread inherits a mask that blocks signals, so that it does not receive those meant for
+  // the application.
+  const detail::SignalMask inherited;
   thread_ = std::jthread([this](const std::stop_token& stop) { serve(stop); });
 }
 
@@ -93,7 +96,8 @@ bool SocketServer::serve(Connection& connection) {
     while (const auto done = connection.session.advance()) after_command_(items, *done);
     connection.unsent += connection.session.take_output();
   }
-  // If the client has gone, the next round still reads the rest of what it has sent.
+  // A failed send() is ignored, so that the next iteration still reads the remaining commands of a
+  // client that has disconnected.
   const ssize_t sent = send(connection.socket.get(), connection.unsent.data(),
                             connection.unsent.size(), MSG_NOSIGNAL);
   if (sent > 0) connection.unsent.erase(0, static_cast<std::size_t>(sent));

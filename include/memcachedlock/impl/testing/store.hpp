@@ -1,6 +1,6 @@
-// The items, the clock and the counters of a model of memcached 1.6. It knows no network and no
-// real time. The simulator and testing::Server run it, and tests/simulation/model_test.cpp compares
-// it with a real server.
+// The items, clock and statistics of a model of memcached 1.6, independent of the network and of
+// real time. The simulator and testing::Server both use it, and tests/simulation/model_test.cpp
+// compares it with a real server.
 #pragma once
 
 #include <cstdint>
@@ -13,7 +13,7 @@ namespace memcachedlock::model {
 struct Item {
   std::string value;
   std::uint32_t flags = 0;
-  std::int64_t expiry = 0;  ///< By the server's clock. 0: never.
+  std::int64_t expiry = 0;  ///< Unix time on the server's clock, or 0 for no expiry.
   std::uint64_t cas = 0;
 };
 
@@ -21,13 +21,14 @@ struct StartupConfig {
   int pid = 1;
   std::int64_t time = 0;  ///< Seconds since 1970.
   std::uint64_t last_cas = 0;
-  std::int64_t age = 0;  ///< For how many seconds it has run already.
+  std::int64_t age = 0;  ///< Initial uptime, in seconds.
 };
 
 enum class Verb { set, add, replace, append, cas };
 enum class StoreResult { stored, not_stored, exists, not_found };
 
-/// A request to store. `expiry` is as the protocols give it: a time, or a length of up to 30 days.
+/// A storage command. As in memcached's protocols, `expiry` is a TTL in seconds if it is at most 30
+/// days, and otherwise a Unix time.
 struct Write {
   Verb verb = Verb::set;
   std::string key;
@@ -42,12 +43,12 @@ class Store {
   static constexpr std::string_view version = "1.6.18";
 
   explicit Store(StartupConfig startup);
-  /// Sets the clock, in whole seconds since the start. It stands still between two calls.
+  /// Sets the clock, in whole seconds since startup. The clock does not advance between calls.
   void set_clock(std::int64_t seconds) { time_ = startup_.time + seconds; }
 
   StoreResult write(Write request);
   [[nodiscard]] const Item* get(const std::string& key);
-  /// The same as get(), but not counted.
+  /// Like get(), but does not update the statistics.
   [[nodiscard]] Item* peek(const std::string& key);
   bool remove(const std::string& key);
   void flush();
@@ -55,7 +56,7 @@ class Store {
   void count(const std::string& figure) { ++figures_.at(figure); }
   void reset_statistics();
   void hide_settings() { shows_settings_ = false; }
-  /// Returns the answer to `stats WHICH`, which is empty if the command is refused.
+  /// Returns the response to `stats WHICH`. An empty result means that the command is rejected.
   [[nodiscard]] std::map<std::string, std::string> statistics(std::string_view which = {}) const;
   [[nodiscard]] std::uint64_t last_cas() const { return last_cas_; }
 
@@ -65,7 +66,9 @@ class Store {
   const StartupConfig startup_;
   std::int64_t time_;
   std::uint64_t last_cas_;
-  std::int64_t oldest_ = 0;  // the second before the last flush, from a minute before the start
+  // The `oldest` field of `stats settings`: the second before the last flush, on memcached's
+  // internal clock, which starts 60 s ahead of the uptime. It is 0 if there has been no flush.
+  std::int64_t oldest_ = 0;
   bool shows_settings_ = true;
   std::map<std::string, Item> items_;
   std::map<std::string, std::uint64_t> figures_;

@@ -28,7 +28,8 @@ Number parse_number(std::string_view word) {
   return number;
 }
 
-/// The words are COMMAND KEY FLAGS EXPIRY SIZE, and for `cas` the id.
+/// Returns the verb if `words` is a storage command, which has the form COMMAND KEY FLAGS EXPIRY
+/// SIZE, followed by the CAS ID for `cas`.
 std::optional<Verb> verb_of(const Words& words) {
   if (words.size() == 6 && words[0] == "cas") return Verb::cas;
   if (words.size() != 5) return std::nullopt;
@@ -59,7 +60,7 @@ std::string respond_to_stats(Store& store, std::string_view which) {
   return lines.empty() ? "ERROR\r\n" : lines + "END\r\n";
 }
 
-/// Answers a command without a value.
+/// Executes a command that has no data block, and returns its response.
 std::string respond_to(Store& store, const Words& words) {
   if (words.size() == 2 && words[0] == "delete") {
     return store.remove(std::string(words[1])) ? "DELETED\r\n" : "NOT_FOUND\r\n";
@@ -91,7 +92,8 @@ std::optional<ExecutedCommand> advance_text(Store& store, std::string& input, st
     if (words.size() == 2) {
       output += "END\r\n";
       input.erase(0, used);
-    } else {  // the command stays, for its other keys
+    } else {
+      // Remove only this key, so that the next call reads the remaining keys.
       input.erase(static_cast<std::size_t>(words[1].data() - input.data()), done.key.size() + 1);
     }
     return done;
