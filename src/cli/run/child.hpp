@@ -58,7 +58,7 @@ class Child {
   [[nodiscard]] bool terminate_remaining();
   /// Call this after the command has exited. Returns one of its remaining processes as an argument
   /// for kill(), which is negative for a process group, or 0 if none remains.
-  [[nodiscard]] pid_t survivor();
+  [[nodiscard]] pid_t find_survivor();
   /// Returns whether the command has exited. Call this after SIGCHLD. If job control has stopped
   /// the command, this process suspends itself too, and continues the command when it resumes.
   bool has_ended();
