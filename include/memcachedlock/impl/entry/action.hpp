@@ -6,25 +6,30 @@
 
 namespace memcachedlock::detail {
 
-/// What the record has shown, and what the acquire may do.
+/// The inputs of next_action(): what the last read of the record showed, and what the acquire is
+/// allowed to do.
 struct AcquireState {
   std::optional<std::size_t> position = {};  ///< our position in the queue, if any
-  bool has_expired = false;                  ///< we are to remove expired entries before ours
-  bool is_free = false;                      ///< the record has no entry
-  bool may_share = false;                    ///< there is room beside the holders
-  bool is_full = false;                      ///< the queue takes no more waiters
-  bool is_held_here = false;       ///< a thread of this process holds the lock, and will wake us
-  bool append_can_succeed = true;  ///< false if our last append has left the record unchanged
-  bool may_queue = false;          ///< the acquire may wait in the queue
-  bool has_time = false;           ///< the lock may be granted in time
-  bool is_new = false;             ///< this read is the first that shows us in the queue
-  bool must_write = false;         ///< we must write soon, or our entry or the item expires
+  /// This acquire should now remove expired entries ahead of its own.
+  bool has_expired = false;
+  bool is_free = false;    ///< the record has no entry
+  bool may_share = false;  ///< the acquire can hold the lock along with the current holders
+  bool is_full = false;    ///< the queue accepts no more waiters
+  /// A thread of this process holds the lock and will wake this waiter when it releases.
+  bool is_held_here = false;
+  /// False if our last append left the record unchanged, which means that the item is full.
+  bool append_can_succeed = true;
+  bool may_queue = false;   ///< the acquire may wait in the queue
+  bool has_time = false;    ///< the lock could be granted before the wait times out
+  bool is_new = false;      ///< this read is the first that shows us in the queue
+  bool must_write = false;  ///< our entry or the record is due for a refresh
 };
 
-/// `refresh_wait` renews our entry, so that other waiters don't remove it as expired.
+/// The next write of an acquire. `refresh_wait` renews our queue entry or the record, so that
+/// neither expires while we wait.
 enum class Action { remove_expired, enqueue, replace_empty_record, dequeue, refresh_wait, nothing };
 
-/// An acquire that does not wait leaves no entry in the record.
+/// Chooses the next write. An acquire that may not wait leaves the queue if it finds itself there.
 constexpr Action next_action(const AcquireState& at) {
   if (at.has_expired) return Action::remove_expired;
   if (at.position) {

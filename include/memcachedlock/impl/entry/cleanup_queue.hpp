@@ -1,9 +1,10 @@
-// Removes entries in the background: after a request without an answer, and after unlock().
+// Removes entries in the background, after a request that got no response and after unlock().
 //
-// The check of an unlock() comes 1 to 9 ms later, but after renewals that are due. If it fails
-// twice, the observer gets `unavailable`. exit() waits for the checks that are left, within
-// `operation_timeout`. An entry is left to expire if its server refuses connections after the
-// program has destroyed both lock and client.
+// unlock() usually sends its removal without waiting for the response, so a background thread
+// checks 1 to 9 ms later that the entry is gone. Renewals that are due go first. If the check fails
+// twice, the observer gets an `unavailable` event. exit() waits up to `operation_timeout` for the
+// pending checks. An entry is left to expire if its server refuses connections after the
+// application has destroyed both the lock and the client.
 #pragma once
 
 #include <cstddef>
@@ -15,36 +16,41 @@
 
 namespace memcachedlock::detail {
 
-/// Whether the entry was in the record. If it was and is not found, it is gone. An entry of an
-/// unanswered acquire may still arrive, and would keep others out for a whole lease.
+/// Whether the entry is known to have reached the record. If so, a read that does not show the
+/// entry proves that it is gone. Otherwise the write may still be in flight, and would block other
+/// clients for a whole lease, so the cleanup must keep checking.
 enum class WasStored {
   yes,
   maybe,
-  removal_sent  ///< its removal was sent, but may be lost, and has notified no waiter
+  /// The entry was stored and its removal was sent, but the removal may have been lost, and no
+  /// waiter has been notified.
+  removal_sent
 };
 
-/// remove_entry() in the background, by the thread that renews leases at that server. It tries
-/// until the lease of the entry is certainly over. Removals at one server share their requests.
+/// Runs remove_entry() in the background, on the renewal thread of the lock's server, and retries
+/// until the entry is removed or its lease has certainly expired. Removals at one server are
+/// batched.
 ///
-/// At most 10 000 removals are pending at a time. Other entries expire by themselves, and so do all
-/// if no thread can be made.
+/// At most 10,000 removals can be pending. An entry is left to expire if that limit is reached or
+/// no thread can be started.
 void schedule_removal(const RoutedLock& lock, const std::string& acquisition_id,
                       WasStored arrival = WasStored::maybe) noexcept;
-/// Sets memory aside for as many removals as a LockSet has keys, because locks are also given up
-/// when no memory is left. Each acquire calls this first, and only the first call allocates. Throws
-/// std::bad_alloc.
+/// Preallocates enough removals for the largest LockSet, because locks must be releasable when the
+/// process is out of memory. Every acquire calls this first, but only the first call allocates.
+/// Throws std::bad_alloc.
 void reserve_cleanup_memory();
-/// Whether schedule_removal() would succeed: there is room for one more removal, and a thread.
+/// Whether schedule_removal() would succeed, which needs room for one more pending removal and a
+/// running background thread. Starts that thread if necessary.
 bool can_schedule_removal(Server& server) noexcept;
-/// Whether unlock() may leave the checks of `count` more removals to the background thread. It may
-/// not in these cases:
-/// - This client has released nothing there yet, in this process. It may have been made for one
-///   lock, or the process for one job, and end before the check.
-/// - So many removals are pending that renewals would have to wait for them.
-/// - A background thread calls, for an observer. The check would call the observer again.
+/// Whether unlock() may defer the checks of `count` more removals to the background thread. Returns
+/// false in these cases:
+/// - This is the client's first release at `server` in this process. The client or the process may
+///   exist for a single lock, and be gone before the check runs.
+/// - So many removals are pending that they would delay renewals.
+/// - The caller is an observer on a background thread, and the check could call it again.
 bool may_defer_check(const Server& server, std::size_t count) noexcept;
-/// remove_entry() while the process ends, and the threads of the library are stopped. Tries once;
-/// all calls together take 300 ms at most.
+/// Runs remove_entry() in the calling thread during process exit, when the library's threads have
+/// stopped. Does not retry, and all calls share a time budget of 300 ms.
 void remove_entry_at_exit(const RoutedLock& lock, std::string_view acquisition_id) noexcept;
 
 }  // namespace memcachedlock::detail

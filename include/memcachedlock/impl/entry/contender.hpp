@@ -1,4 +1,4 @@
-// One acquire at one server: the requests until it holds the lock or gives up.
+// Drives one acquire at one server, from its first request until it holds the lock or gives up.
 #pragma once
 
 #include <chrono>
@@ -23,14 +23,14 @@
 
 namespace memcachedlock::detail {
 
-/// Acquires a lock at one server. Between two calls, whatever it has written is its entry in the
-/// queue, or is being removed.
+/// Acquires a lock at one server. Invariant: between calls, any entry that the contender has
+/// written is either tracked as its queue entry or is being removed.
 ///
 /// Used by one thread at a time. After a fork, the child must call forget().
 class Contender {
  public:
-  /// Another client holds the lock. The contention is empty if the lock was granted, but was lost
-  /// by the time of the answer.
+  /// Another client holds the lock. `contention` is empty if the lock was granted to us but was
+  /// already lost when the response arrived.
   struct Contended {
     Contention contention;
   };
@@ -39,7 +39,7 @@ class Contender {
     Clock::time_point until;
     bool is_restart_pause = false;  ///< see Admission
   };
-  /// The record has become long. The caller must pause, so that other clients can rewrite it.
+  /// The record's log is long. The caller must pause, so that other clients can compact it.
   struct CompactionDelay {
     Clock::time_point until;
   };
@@ -47,20 +47,21 @@ class Contender {
   struct HeldAtOneHome {
     Granted first;
     Server* other = nullptr;
-    std::uint64_t floor = 0;    ///< of fencing tokens, while the server list changes
-    bool is_left_over = false;  ///< the new list is in force, so only `other` is needed
+    std::uint64_t floor = 0;    ///< the minimum fencing epoch during the server list change
+    bool is_left_over = false;  ///< the new list is in effect, so only `other` is needed
   };
-  /// The key must be locked at `where` first; null: at the server that the client's server list
-  /// names now.
+  /// The key must be locked at `where` first. If `where` is null, the caller must look up the home
+  /// server again in the client's current server list.
   struct OtherHomeFirst {
     Server* where = nullptr;
   };
-  /// This server is the first home server by another name, so the owner already holds the key.
+  /// This server is an alias of the first home server, so the owner already holds the key here.
   struct SameServer {};
   using Attempt = std::variant<Granted, Contended, BlockedByGuard, CompactionDelay, HeldAtOneHome,
                                OtherHomeFirst, SameServer>;
 
-  /// `wake` is called in any thread when the lock was granted, and must not block.
+  /// `wake` is called when a grant notification arrives. It may run on any thread and must not
+  /// block.
   Contender(LockRequest&& lock_request, std::function<void()> wake, WaitMode wait_mode);
   /// Leaves the queue.
   ~Contender();
@@ -71,8 +72,9 @@ class Contender {
   /// Forgets the entry without removing it. Use it if the entry is gone, or belongs to another
   /// thread or the parent process.
   void forget() noexcept;
-  /// Makes the unconfirmed grants of the last read expire after their grace. An acquire that gives
-  /// up calls this, because later acquires may not watch them for that long either.
+  /// Moves the END of each unconfirmed holder in the last read up to the end of the confirmation
+  /// grace period. An acquire calls this when it gives up, because a series of short waits would
+  /// never watch a dead waiter long enough to remove it.
   void shorten_unconfirmed_grants() noexcept;
   [[nodiscard]] HomeServers& home_servers() noexcept { return home_servers_; }
   void skip_restart_guard() noexcept { guard_ = RestartGuard::off; }
@@ -86,18 +88,18 @@ class Contender {
     /// that thread will wake the waiter.
     bool in_local_queue = false;
   };
-  /// Tries to acquire the lock: usually by one request, and by none after a notification. Throws
-  /// Unavailable, ServerError, SlotsDiffer, WouldDeadlock.
+  /// Makes one attempt to acquire the lock. This usually takes one round trip, and may take none
+  /// after a grant notification. Throws Unavailable, ServerError, SlotsDiffer, WouldDeadlock.
   Attempt try_acquire(Queueing queueing);
   /// Takes over the lock that a holder in this process has handed over.
   Attempt receive(Handoff handoff);
-  /// Requests several locks of one server, in as few round trips as possible. The next
-  /// try_acquire() of each contender acts on the answer, or throws the error. Returns false if
-  /// there was an error.
+  /// Sends the first requests for several locks at one server, in as few round trips as possible.
+  /// Each contender's next try_acquire() processes its response or throws its error. Returns false
+  /// if any request failed.
   static bool prefetch(Server& server, std::span<Contender* const> all) noexcept;
   [[nodiscard]] bool has_prefetched_response() const noexcept { return prefetched_.has_value(); }
-  /// Whether that answer is an error, so that no other request to the server should come before
-  /// try_acquire().
+  /// Whether prefetch() failed for this contender. If so, the caller should send the server no
+  /// other request before try_acquire() has thrown the error.
   [[nodiscard]] bool has_failed() const noexcept { return prefetched_ && prefetched_->error; }
   /// Releases the locks that prefetch() has acquired for these contenders.
   static void release_prefetched(Server& server, std::span<Contender* const> all) noexcept;
@@ -105,19 +107,19 @@ class Contender {
   [[nodiscard]] const LockRequest& lock_request() const noexcept { return writer_.lock_request(); }
   /// Whether the acquire has an entry in the queue.
   [[nodiscard]] bool is_queued() const noexcept { return is_in_record_; }
-  /// Whether a notification has come that the lock was granted. The next try_acquire() acts on it.
+  /// Whether a grant notification has arrived. The next try_acquire() processes it.
   [[nodiscard]] bool is_notified() const { return wait_.has_grant(); }
   /// Detaches the entry in the queue, so that another thread can adopt it.
   [[nodiscard]] std::optional<QueueEntry> detach_queue_entry() noexcept;
   void adopt_queue_entry(std::string acquisition_id);
 
  private:
-  /// What the last read of the record has shown of the holders and the queue.
+  /// What the last read of the record showed about the holders and the queue.
   enum class LastRead {
     none,       ///< there was no read yet
     contended,  ///< another client holds the lock
     held_here,  ///< a thread of this process holds it
-    full        ///< the queue takes no more waiters
+    full        ///< the queue accepts no more waiters
   };
   enum class Confirmation { done, pending };
   struct Prefetched {
@@ -128,99 +130,113 @@ class Contender {
   [[nodiscard]] bool may_queue() const noexcept { return queueing_.until != do_not_queue; }
   /// Sends the request with which an attempt begins.
   Response first_request();
-  /// Whether the acquire has no entry, and no read has told it to stay out of the queue.
+  /// Whether the acquire has no entry yet and no reason to stay out of the queue, such as a full
+  /// queue or a holder in this process.
   [[nodiscard]] bool is_about_to_join() const noexcept;
   std::optional<CompactionDelay> pause_before_first_request();
-  /// Acts on the record that came back. Sends more requests until there is a result.
+  /// Processes a response, and sends further requests until the attempt has a result.
   Attempt handle_result(Response response);
-  /// Throws ServerError if the item is not the record of a lock.
+  /// Parses the record in `response` and updates the key's statistics. Throws ServerError if the
+  /// item is not a lock record.
   [[nodiscard]] Record read(Response& response);
   void recover_from(const std::exception& error);
-  /// Takes a new acquisition id whenever our entry is not in the record. The entry may have been
-  /// there, even if no read has shown it.
+  /// Switches to a new acquisition id. This is required whenever a read does not show our entry,
+  /// because the entry may have been added and removed unnoticed, and a late grant notification for
+  /// it must not apply to the next entry.
   void new_acquisition_id();
 
   void note_holding(const Record& found);
-  /// Sends the next write that our lease needs to be valid. Returns nothing if it needs none.
+  /// Sends the next write that is needed before we can rely on our lease, and returns its response.
+  /// Returns nothing if the lease is already valid.
   std::optional<Response> secure_lease(const Record& found, const Snapshot& snapshot);
-  /// Replaces the record by one in which our lease begins anew.
+  /// Rewrites the record with our entry confirmed and its lease restarted.
   Response rewrite_with_lease(Record record, const Snapshot& snapshot);
-  /// Turns our entry into a Granted, unless the server's own item or the time forbids that.
+  /// Turns our entry into a Granted, unless the server metadata rules out the grant or the lease
+  /// has nearly expired.
   Attempt check_grant(const Snapshot& snapshot, Record found, Clock::time_point started,
                       std::chrono::milliseconds lease, Confirmation confirmation);
 
   /// Describes a record in which we don't hold the lock, for next_action().
   [[nodiscard]] AcquireState acquire_state(const Record& found, const Response& response);
   void note_waiting(const Record& found, const Response& response, const AcquireState& at);
-  /// Leaves the queue, and throws SlotsDiffer or WouldDeadlock, if the holders' mode rules out
-  /// ours.
+  /// Leaves the queue and throws SlotsDiffer or WouldDeadlock if the holders' lock mode conflicts
+  /// with ours.
   void check_modes(const Record& found);
   [[nodiscard]] bool may_hold_beside_others(const Record& found) const;
-  /// Adds to `at` whether the acquire can wait in the queue, and whether it must renew its entry.
+  /// Fills in the fields of `state` that say whether the acquire can wait in the queue and whether
+  /// it must refresh its entry.
   void evaluate_wait(const Record& found, AcquireState& at);
   Response perform_action(Action action, const Record& found, Cas cas);
   Response leave_queue();
   Contended report_contention(Record found, const AcquireState& at, const Response& response);
   /// Acts on a notification that the lock was granted.
   Attempt accept(const GrantNotice& grant);
-  /// Whether a notified waiter must confirm its grant by a request, before it works.
+  /// Whether a notified waiter must confirm its grant with a request before it may use the lock.
   [[nodiscard]] bool must_confirm_first() const;
 
-  /// Returns BlockedByGuard if `response` shows that the server has lost its memory, and its guard
-  /// is closed. May replace `response` by a later one.
+  /// Returns BlockedByGuard if `response` shows that the server was restarted or flushed and the
+  /// restart guard is still closed. May replace `response` with a newer one.
   std::optional<BlockedByGuard> find_guard(Response& response);
-  /// Whether `snapshot` shows another epoch than the one whose guard was found open.
+  /// Whether the restart guard must be checked again, because the server metadata in `snapshot`
+  /// does not match the cache generation for which the guard was found open.
   [[nodiscard]] bool may_be_guarded(const Snapshot& snapshot) const;
-  /// Removes the entry if `response` shows it.
+  /// Removes our entry if `response` shows it, and switches to a new acquisition id.
   void withdraw(Response& response);
 
-  /// Returns true, and removes our entry, if this server is the first home by another name. The
-  /// holder in the record is then this very acquire.
+  /// Removes our entry and returns true if this server is an alias of the first home server. The
+  /// holder in the record is then this same acquire, which would otherwise wait for itself.
   bool withdraw_if_same_server(const Record& found, const Snapshot& snapshot);
   Attempt check_other_home(Granted&& granted, const Admission& now, const Placement& placement);
 
-  /// These send the further writes that a member of a named owner needs, if any.
+  /// These two functions send the next extra request that a member of a named owner needs before it
+  /// can use the lock. They return nothing if no request is needed.
   std::optional<Response> join_named_owner(const Record& found, const Snapshot& snapshot);
   std::optional<Response> propose_fencing_token(const Snapshot& snapshot);
 
   static void prefetch_in_one_request(Server& server, std::span<Contender* const> all);
-  /// Sends one request of prefetch() for each of `senders`, in one round trip.
+  /// Sends `requests[i]` on behalf of `senders[i]`, all in one round trip, and stores each response
+  /// as the sender's prefetched response.
   static void send_first_requests(Server& server, std::span<Contender* const> senders,
                                   std::span<const Server::Write> requests);
-  /// Replaces the records whose only entry is one that this process has released.
+  /// Takes over each record whose only entry has already been released by this process.
   static void replace_released(Server& server, std::span<Contender* const> all);
-  /// Throws the error of prefetch(), if there was one.
+  /// Returns and clears the response that prefetch() stored, or throws the error that it stored.
   Response take_prefetched_response();
 
   [[nodiscard]] const RoutedLock& routed_lock() const noexcept { return lock_request().lock; }
   [[nodiscard]] const LockSpec& spec() const noexcept { return *routed_lock(); }
 
   EntryWriter writer_;
-  HomeServers home_servers_;  // matters only in a move
-  QueueWait wait_;            // receives the datagram of a grant
-  ExpiredEntries expired_;    // ahead of ours
-  Cohort cohort_;             // counts how often threads of this process have handed the lock on
+  HomeServers home_servers_;  // matters only during a server list change
+  QueueWait wait_;            // receives the grant notification
+  ExpiredEntries expired_;    // the expired entries ahead of ours
+  Cohort cohort_;             // counts hand-overs between threads of this process
 
-  // Of the present entry, so forget() resets them.
-  std::optional<Prefetched> prefetched_;        // which prefetch() has brought
-  std::optional<std::pair<Record, Cas>> busy_;  // the last read, if others held the lock
-  bool is_in_record_ = false;                   // our entry was in the record when it was last read
+  // State of the current entry, which forget() resets.
+  std::optional<Prefetched> prefetched_;  // the unprocessed result of prefetch()
+  // The record as last read, if other clients held the lock.
+  std::optional<std::pair<Record, Cas>> busy_;
+  bool is_in_record_ = false;  // our entry was in the record when it was last read
 
-  // Of the whole acquire, so they outlast an entry.
-  bool has_unacked_request_ = false;        // it could set back the END of an unconfirmed grant
-  bool has_shown_unbounded_write_ = false;  // of the last answer: see secure_lease()
+  // State of the whole acquire, which persists when the entry is replaced.
+  // A request failed and may still be in flight. Arriving late, it could move the END of our
+  // unconfirmed grant backward.
+  bool has_unacked_request_ = false;
+  // The previous response showed our write, and that write was not bounded (see secure_lease()).
+  bool has_shown_unbounded_write_ = false;
   LastRead last_read_ = LastRead::none;
   std::uint64_t entered_from_ = 0;  // the CAS id of the record to which we last appended our entry
   Queueing queueing_;
   RestartGuard guard_;
-  bool may_pause_;  // before the first request
+  bool may_pause_;  // the acquire may still pause once to let others compact the log
 };
 
-/// Removes an entry from the queue that no other thread takes over.
+/// Removes a queue entry that no other thread will adopt. If that fails, the entry is removed in
+/// the background.
 void remove_queue_entry(const QueueEntry& queue_entry) noexcept;
-/// Locks a held key at one more server. Returns nothing if it is not free there. It needs no
-/// restart guard, because the lease at `first` keeps other holders out. Throws Unavailable,
-/// ServerError.
+/// Acquires a key that is already held at `first` at its second home server too, without waiting.
+/// Returns nothing if the key is not available there. The restart guard is skipped, because the
+/// lease at `first` already excludes other holders. Throws Unavailable, ServerError.
 std::optional<Granted> acquire_at_second_home(RoutedLock lock, std::string label, HomeServer first,
                                               InheritedToken fence,
                                               std::chrono::milliseconds lease);

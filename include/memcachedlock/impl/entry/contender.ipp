@@ -1,17 +1,18 @@
 // How an acquire talks to memcached: it writes its entry, reads the record in the same round trip,
 // and acts on what it has read (PROTOCOL.md, "Acquire").
 //
-// A free key takes one request. try_acquire() sends an `add`, handle_result() finds our entry as
-// the holder, and check_grant() returns it as Granted.
+// An uncontended key takes one round trip. try_acquire() sends an `add`, handle_result() finds that
+// our entry is the holder, and check_grant() returns it as Granted.
 //
-// If the key is held, handle_result() describes the record as a AcquireState, carries out what
-// next_action() makes of that (entry/action.hpp), and returns Contended. A thread's first attempt
-// usually may not queue. Its second one appends our entry, by first_request() or by that action. A
-// later attempt learns of the grant by a datagram, in accept(), or by reading the record.
+// If the key is held, handle_result() summarizes the record as an AcquireState, performs the write
+// that next_action() chooses (entry/action.hpp), and returns Contended. A thread's first attempt is
+// usually not allowed to queue. Its second attempt appends our entry, either in first_request() or
+// as that write. A later attempt learns of the grant from a notification, in accept(), or by
+// polling the record.
 //
-// Each attempt also removes the entries ahead of ours that have expired. That is when the server's
-// clock has passed an entry's END, or when our clock shows that a holder has not renewed its lease
-// (PROTOCOL.md, "Expired entries").
+// Each attempt also removes the expired entries ahead of ours. An entry has expired when the
+// server's clock has passed its END, or when our own clock shows that a holder has not renewed its
+// lease in time (PROTOCOL.md, "Expired entries").
 #include "contender.hpp"
 
 #include <fmt/format.h>
@@ -45,12 +46,12 @@ namespace {
 
 using std::chrono::milliseconds;
 
-// The limit of waiters in a record, which must stay short because every poll reads it.
-// A client that finds the queue full polls.
+// The maximum number of waiters in a record, which must stay short because every poll reads it. A
+// client that finds the queue full polls without joining.
 constexpr std::size_t max_queued_waiters = 200;
 
-// With more time left than this, a waiter joins the queue even if that is long, because holders may
-// be quicker than usual.
+// A waiter with at least this much time left joins the queue however long it is, because the
+// holders may release sooner than usual.
 constexpr milliseconds short_wait{5};
 
 // How often one call of try_acquire() may renew the entry of a waiter.
@@ -61,9 +62,9 @@ struct FullServer {
   std::atomic<Clock::time_point> until;
 };
 
-/// Whether to give up after `retries` repeated writes have left no item. Contention can cause that
-/// too, so only a long series shows that the server is full. For the next second, fail-open locks
-/// then retry only once.
+/// Whether to give up after `retries` retried writes have left no item at the server. Contention
+/// can cause that too, so only a long series indicates that the server is out of memory. For one
+/// second after such a series, fail-open locks retry only once.
 bool is_out_of_retries(const RoutedLock& lock, int retries) {
   auto& full_until = lock.server().state<FullServer>().until;
   if (retries < max_tries)
@@ -79,12 +80,12 @@ bool needs_renewal(const Record& found, const RoutedLock& lock) {
   return ends_soon || found.needs_compaction();
 }
 
-/// Remembers for the next acquires of this process how long the record is, and whether there is
-/// room beside the holders.
+/// Records the length of the log, and whether there is room for another holder, as hints for this
+/// process's next acquires of the key.
 void note_state(const Record& found, const RoutedLock& lock, const std::string& acquisition_id) {
   const bool is_shared = lock->capacity != exclusive;
-  // EXPIRY can only be put off by a `cas`. If it is near, new clients pause as for a long
-  // record.
+  // Only a `cas` can extend EXPIRY, and it fails while other clients keep appending. So when EXPIRY
+  // is near, new acquires pause just as they do for log compaction.
   const bool ends_soon = is_shared && found.entries.size() > 1 && found.expiry != 0 &&
                          found.expiry <= lock.server().clock().end_of(lock->options.timeout);
   lock->stats.note_length(found);
@@ -104,9 +105,10 @@ bool may_be_granted_in_time(const LockSpec& spec, Clock::time_point until, std::
          static_cast<std::int64_t>(waiters) * spec.stats.hold().typical < left;
 }
 
-/// Whether this holder is a thread of this process that will wake the local queue. It won't if it
-/// is in another local queue, or has not noticed its grant. A lock that is not exclusive may have
-/// other holders as well.
+/// Whether `holder` is a thread of this process that will wake our local queue when it releases. A
+/// holder does not if it uses a different local queue, has not noticed its grant, or is only a
+/// reservation. A non-exclusive holder does not count either, because other processes may hold the
+/// lock too.
 bool wakes_local_queue(const Entry& holder, const LockSpec& spec) {
   if (!belongs_to_this_process(holder.acquisition_id) || !spec.stats.was_held_by(spec.list_hash))
     return false;
@@ -125,7 +127,8 @@ Contention contention_of(const Record& found, const AcquireState& at, Clock::dur
           .notifiable = is_notifiable};
 }
 
-/// Returns the exception that is being handled. An error of a server names `key` then.
+/// Returns the exception that is being handled. A library Error is recreated to name `key`, because
+/// the request that failed was shared by several keys.
 std::exception_ptr current_error_for(const Key& key) noexcept try {
   try {
     throw;
@@ -152,9 +155,9 @@ Contender::Attempt Contender::try_acquire(Queueing queueing) {
   if (writer_.acquisition_id().empty()) writer_.new_acquisition_id();
   queueing_ = queueing;
 
-  // Nothing is written while the restart guard is known to be closed. A restart that we don't know
-  // of yet shows in the answer: see find_guard(). After a prefetch has failed, the server is not
-  // asked again.
+  // Write nothing while the restart guard is known to be closed. find_guard() detects a restart
+  // that we do not know about yet from the response. Skip this step after a failed prefetch,
+  // because it could contact the failing server again.
   if (!has_failed()) {
     const Admission before =
         spec().cluster->prepare(routed_lock().server(), spec().key, spec().options.timeout, guard_);
@@ -170,7 +173,7 @@ Contender::Attempt Contender::try_acquire(Queueing queueing) {
   }
 
   try {
-    // A prefetch or a datagram may have brought the answer already.
+    // A prefetched response or a grant notification makes the first request unnecessary.
     if (prefetched_) return handle_result(take_prefetched_response());
     if (const auto grant = wait_.take_grant()) return accept(*grant);
 
@@ -182,8 +185,9 @@ Contender::Attempt Contender::try_acquire(Queueing queueing) {
   }
 }
 
-/// Usually sends the `add` at the end. If this process has lately seen others in the record, that
-/// would fail, so it saves a round trip by appending its entry at once.
+/// The common case is the `add` at the end of this function. An `add` would fail if the record
+/// exists, so if this process has recently seen other entries there, the acquire saves a round trip
+/// by appending its entry right away.
 Response Contender::first_request() {
   if (!is_about_to_join()) return writer_.read();
   const KeyStats& stats = spec().stats;
@@ -194,8 +198,8 @@ Response Contender::first_request() {
       stats.had_room_for(routed_lock().item_hash(), spec().capacity);
   if (expects_room_beside_others) return writer_.enqueue_or_add(begin_wait());
 
-  // A word is appended unread only to an item that was lately seen to be a record. Otherwise it
-  // could spoil the item of another program (PROTOCOL.md, "Rules of the record").
+  // Append without reading first only if the item was recently seen to be a lock record. Otherwise
+  // the append could corrupt another application's item (PROTOCOL.md, "Rules of the record").
   const bool expects_queue =
       may_queue() && stats.contended() && stats.is_known_record(routed_lock().item_hash());
   if (expects_queue && may_be_granted_in_time(spec(), queueing_.until, stats.waiters()))
@@ -209,7 +213,8 @@ bool Contender::is_about_to_join() const noexcept {
   return !is_in_record_ && (last_read_ == LastRead::none || last_read_ == LastRead::contended);
 }
 
-/// A long record is shortened by a `cas`, which fails as long as newcomers keep appending.
+/// Log compaction needs a `cas`, which fails as long as new clients keep appending. An acquire
+/// therefore pauses once before it joins a long record.
 std::optional<Contender::CompactionDelay> Contender::pause_before_first_request() {
   if (!is_about_to_join() || !may_pause_) return std::nullopt;
   may_pause_ = false;
@@ -218,7 +223,7 @@ std::optional<Contender::CompactionDelay> Contender::pause_before_first_request(
   return CompactionDelay{Clock::now() + pause};
 }
 
-/// Each round looks at one answer, and either has a result or sends one more request.
+/// Each iteration examines one response, and either returns a result or sends one more request.
 Contender::Attempt Contender::handle_result(Response response) {
   Server& server = routed_lock().server();
   int adds = 0;
@@ -227,8 +232,8 @@ Contender::Attempt Contender::handle_result(Response response) {
   for (int tries = 0; tries < max_contended_attempts; ++tries) {
     if (const auto guarded = find_guard(response)) return *guarded;
 
-    // The holder has deleted the record between our write and our read, or the server keeps
-    // nothing.
+    // There is no record. Either the holder deleted it between our write and our read, or the
+    // server is out of memory and stores nothing.
     if (!response.snapshot.lock) {
       new_acquisition_id();
       if (is_out_of_retries(routed_lock(), adds++)) raise_out_of_memory(server, spec().key);
@@ -236,14 +241,14 @@ Contender::Attempt Contender::handle_result(Response response) {
       continue;
     }
 
-    // If our last request has removed an entry, waiters behind that may hold the lock now.
+    // If our last request removed an entry, the waiters behind that entry may now hold the lock.
     Record found = read(response);
     if (last == Action::remove_expired || last == Action::dequeue)
       server.notifier().notify_holders(found, response.snapshot, writer_.acquisition_id());
     last = Action::nothing;
 
-    // The usual case: we hold the lock. The lease counts from before our write, because the answer
-    // may be late (PROTOCOL.md, "Rules of leases").
+    // Fast path: we hold the lock. The lease counts from before our write was sent, because the
+    // response may have been delayed (PROTOCOL.md, "Rules of leases").
     if (found.holds(writer_.acquisition_id())) {
       note_holding(found);
       auto next = secure_lease(found, response.snapshot);
@@ -279,7 +284,7 @@ Record Contender::read(Response& response) {
     raise_unreadable_item(spec().key, routed_lock().server(), snapshot.lock->value);
   }
 
-  // A record that we have just made tells nothing about other clients.
+  // A record that we have just written ourselves says nothing about other clients.
   if (!snapshot.matches_sent_value) {
     spec().stats.learn(found->hold);
     spec().stats.note_record(routed_lock().item_hash());
@@ -288,8 +293,10 @@ Record Contender::read(Response& response) {
   return *std::move(found);
 }
 
-/// An entry that nobody releases would keep all others out for a lease (PROTOCOL.md, "Rules of
-/// releases"). So whatever an unanswered request may have stored is removed in the background.
+/// Cleans up after a failed attempt. A waiter that will retry keeps its place in the queue.
+/// Otherwise, any entry that the failed request may have stored is removed in the background,
+/// because an orphaned entry would block all other clients for a whole lease (PROTOCOL.md, "Rules
+/// of releases").
 void Contender::recover_from(const std::exception& error) {
   const bool keeps_its_place = is_in_record_ && spec().retries(error);
   if (keeps_its_place) {
@@ -317,8 +324,9 @@ void Contender::note_holding(const Record& found) {
     routed_lock().server().notifier().note_grant(GrantKind::polled);
 }
 
-/// Applies the read-back rule (PROTOCOL.md, "Rules of leases") to an acquire, and repairs the first
-/// condition that fails. After the `add` of a free key, only the last case can apply.
+/// Applies the read-back rule (PROTOCOL.md, "Rules of leases"): a lease is valid only if the record
+/// that was read back shows it. Repairs the first condition that fails. After the `add` of an
+/// uncontended key, only the named-owner case at the end can apply.
 std::optional<Response> Contender::secure_lease(const Record& found, const Snapshot& snapshot) {
   assert(found.holds(writer_.acquisition_id()));
   const Entry& own = *found.find(writer_.acquisition_id());
@@ -330,23 +338,25 @@ std::optional<Response> Contender::secure_lease(const Record& found, const Snaps
   const bool was_shown_before = has_shown_unbounded_write_;
   has_shown_unbounded_write_ = shows_our_write && !written.is_bounded;
 
-  // Our write has failed. If it was a `cas`, and the one that came first has made the item last, a
-  // word is enough. A word can't fail in that way.
+  // Our write did not take effect. If it was a `cas` that lost to another rewrite, and that rewrite
+  // has extended EXPIRY far enough, it suffices to append a lease op, which cannot lose such a
+  // race.
   if (!shows_our_write) {
     const bool was_overtaken = written.with_expiry && found.expiry != 0 && item_lasts;
     return was_overtaken ? writer_.extend(own, lease) : rewrite_with_lease(found, snapshot);
   }
 
-  // The entry is still that of a waiter, or ends before the lease that we would count on.
+  // The entry is still an unconfirmed waiter's, or its END is earlier than the one that we wrote.
   if (!own.confirmed || own.end < written.end) return writer_.extend(own, lease);
 
-  // A write that was never answered may have raised COUNT in place of ours. Waiters would then time
-  // the lease from an earlier moment than we do. So from then on our writes are not bounded, and
-  // two answers in a row must show one of them ("Rules of watched leases").
+  // An earlier write that got no response may have raised COUNT instead of our latest one. Waiters
+  // would then time the lease from an earlier moment than we do, and remove us too soon. So after
+  // such a write, our writes are not bounded, which makes waiters go by END, and two consecutive
+  // responses must show one of them (PROTOCOL.md, "Rules of watched leases").
   if (writer_.unacked_writes() > 0 && !was_shown_before) return writer_.extend(own, lease);
 
-  // The item would expire during the lease, or waiters would remove the entry after a shorter one.
-  // Only a rewrite raises EXPIRY and LEASE_MS.
+  // Either the item would expire during the lease, or LEASE_MS is too short, so that waiters would
+  // remove the entry early. Only a rewrite can raise EXPIRY and LEASE_MS.
   if (!item_lasts || !own.allows(lease)) return rewrite_with_lease(found, snapshot);
 
   if (lock_request().owner.is_named()) return join_named_owner(found, snapshot);
@@ -369,12 +379,15 @@ Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found
   const bool confirmed = confirmation == Confirmation::done;
   wait_.end();
 
-  // A slow answer must not use up the time in which the next threads need no request.
+  // Start the cohort's time limit for hand-overs. If the entry may be reused, the limit excludes
+  // this request, so that a slow response does not use up the time in which the next threads can
+  // take the lock without a round trip.
   const bool counts_request = confirmed && !spec().may_reuse_entry();
   if (cohort_.passes == 0) cohort_.since = counts_request ? started : Clock::now();
 
-  // The server's own item came with the record. It shows whether all clients have our server list,
-  // and whether the server has kept its memory (PROTOCOL.md, "Rules of the server list").
+  // The server metadata was read together with the record. It shows whether all clients use our
+  // server list, and whether the server was restarted or flushed (PROTOCOL.md, "Rules of the server
+  // list").
   const Admission now = routed_lock().admit(snapshot, guard_);
 
   // If the server has restarted since that read, the record is gone. Writing `^granted` may show
@@ -383,7 +396,7 @@ Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found
   if (!is_gone && now.is_admitted)
     is_gone = !write_granted_marker(routed_lock().server(), spec().key.text(), now);
 
-  // From here on, `granted` answers for the entry.
+  // From here on, `granted` owns the entry and is responsible for removing it.
   const Placement placement = home_servers_.placement(*now.metadata);
   const std::uint64_t fencing_epoch = home_servers_.fencing_epoch(now);
   Granted granted{.lock = routed_lock(),
@@ -401,14 +414,15 @@ Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found
                   .unacked_writes = writer_.unacked_writes()};
   forget();
 
-  // A lease is spent if its answer came so late that the caller would lose it at once.
+  // Give the lock back if the server has restarted, the restart guard is closed, or the response
+  // came so late that the caller would lose the lease immediately.
   if (is_gone || !now.is_admitted || granted.is_nearly_expired()) {
     granted.remove_now();
     if (!now.is_admitted) return BlockedByGuard{now.retry_at, now.is_restart_pause};
     return Contended{};
   }
 
-  // The usual case: no move is under way, so the key needs no other server.
+  // Fast path: no server list change is in progress, so the key needs no other server.
   if (granted.is_sufficient && !home_servers_.first()) return granted;
   return check_other_home(std::move(granted), now, placement);
 }
@@ -422,12 +436,13 @@ AcquireState Contender::acquire_state(const Record& found, const Response& respo
     at.is_new = !wait_.has_polled();
     note_waiting(found, response, at);
   } else {
-    // Our entry may have been granted and removed unseen. A late datagram for its id must not count
-    // for the next entry (PROTOCOL.md, "Rules of the queue").
+    // Our entry may have been granted the lock and removed without our noticing. A late
+    // notification for its id must not apply to the next entry (PROTOCOL.md, "Rules of the queue").
     new_acquisition_id();
   }
 
-  // Expired entries are removed first, so their modes and their places don't count.
+  // Expired entries are about to be removed, so they must not cause a mode conflict or count toward
+  // the length of the queue.
   const bool staggers_removal = at.position || last_read_ == LastRead::full;
   expired_.find(found, writer_.acquisition_id(), staggers_removal);
   at.has_expired = expired_.any();
@@ -436,7 +451,7 @@ AcquireState Contender::acquire_state(const Record& found, const Response& respo
   if (at.has_expired || at.is_free) return at;
 
   at.may_share = may_hold_beside_others(found);
-  // If our last append has left the CAS id as it was, memcached has refused it: the item is full.
+  // If our last append left the CAS id unchanged, memcached rejected it because the item is full.
   at.append_can_succeed = entered_from_ != response.snapshot.lock->cas.id;
   const bool joins_the_holders = !at.position && at.may_share && at.append_can_succeed;
   if (!joins_the_holders) evaluate_wait(found, at);
@@ -448,7 +463,8 @@ void Contender::note_waiting(const Record& found, const Response& response,
   is_in_record_ = true;
   wait_.note(found, *found.find(writer_.acquisition_id()), response, writer_.written());
 
-  // A holder that knows of a waiter releases by a word at once, and notifies that waiter.
+  // The first waiter announces itself to the holder. The holder then releases with an append right
+  // away, instead of trying to delete the item, and notifies the waiter.
   Server& server = routed_lock().server();
   const bool has_become_first = at.is_new && at.position == 0U;
   if (has_become_first && server.notifier().is_on())
@@ -475,7 +491,8 @@ void Contender::evaluate_wait(const Record& found, AcquireState& at) {
   at.may_queue = may_queue();
   at.has_time = at.may_queue && may_be_granted_in_time(spec(), queueing_.until, found.waiters());
 
-  // Other waiters remove an entry that is silent for too long, so it writes after half that time.
+  // Other waiters remove an entry that has not been written for too long, so refresh ours after
+  // half of that time.
   if (at.position) {
     const milliseconds refresh_period = std::min(wait_.length(), expired_.idle_timeout());
     at.must_write = needs_renewal(found, routed_lock()) ||
@@ -494,7 +511,9 @@ Response Contender::perform_action(Action action, const Record& found, Cas cas) 
   switch (action) {
     case Action::enqueue: {
       Response response = writer_.enqueue(wait_.begin(writer_.acquisition_id(), Clock::now()));
-      entered_from_ = response.snapshot.was_resent ? 0 : cas.id;  // it may not have arrived
+      // If the request was resent, the append may never have arrived, so an unchanged CAS id would
+      // not prove that the item is full.
+      entered_from_ = response.snapshot.was_resent ? 0 : cas.id;
       return response;
     }
     case Action::refresh_wait:
@@ -518,7 +537,7 @@ Response Contender::perform_action(Action action, const Record& found, Cas cas) 
 Response Contender::leave_queue() {
   std::string log_op;
   append_leave_op(log_op, writer_.acquisition_id());
-  is_in_record_ = false;  // after an error, the entry must not be kept
+  is_in_record_ = false;  // so that recover_from() does not keep the entry after an error
   Response response = writer_.append(std::move(log_op));
   new_acquisition_id();
   return response;
@@ -535,13 +554,13 @@ Contender::Contended Contender::report_contention(Record found, const AcquireSta
   return result;
 }
 
-/// A notified waiter confirms its grant by a request, which begins its whole lease.
+/// A notified waiter normally confirms its grant with a request, which starts its full lease.
 ///
-/// Only the waiter for a soft lock may work at once, without a request. It then has only a short
-/// lease, until a background thread confirms the grant. That is safe, because others leave a
-/// granted waiter time to confirm: its lease, up to the `confirmation_grace` of 2 s. The short
-/// lease is no longer than that, and counts from our last read, which came before the grant
-/// (PROTOCOL.md, "Rules of notifications").
+/// Only the waiter for a fail-open lock may use the lock immediately, without a request. It then
+/// has a short lease until a background thread confirms the grant. This is safe because other
+/// clients give a granted waiter time to confirm: its lease duration, up to the
+/// `confirmation_grace` of 2 s. The short lease is no longer than that, and counts from our last
+/// poll, which preceded the grant (PROTOCOL.md, "Rules of notifications").
 Contender::Attempt Contender::accept(const GrantNotice& grant) {
   auto found = Record::parse(grant.record);
   const Entry* const own = found ? found->find(writer_.acquisition_id()) : nullptr;
@@ -555,8 +574,9 @@ Contender::Attempt Contender::accept(const GrantNotice& grant) {
   const auto lease = wait_.lease_of(grant, *own, writer_.lease());
   if (!lease || must_confirm_first()) return handle_result(writer_.extend(*own, writer_.lease()));
 
-  // The datagram shows only our entry. A stand-in for the others keeps the release from deleting
-  // the whole record. It is never written, because this grant has no usable CAS id.
+  // The notification contains only our entry. Add a placeholder for the other entries, so that the
+  // release does not delete the whole record. The placeholder is never written to the server,
+  // because this grant has no usable CAS id.
   if (!grant.alone) {
     found->entries.push_back(entry_of(lock_request(), "others"));
     found->entries.back().capacity = exclusive;
@@ -566,12 +586,14 @@ Contender::Attempt Contender::accept(const GrantNotice& grant) {
 }
 
 bool Contender::must_confirm_first() const {
-  // A strict holder, and one that renews, counts on its whole lease. A pause before a background
-  // thread has confirmed the grant would let a second holder begin after the grace.
+  // A fail-closed or renewing holder relies on its full lease. If the process stalled before a
+  // background thread confirmed the grant, another client could take the lock after the grace
+  // period.
   if (!spec().is_fail_open() || spec().options.renew) return true;
-  // A late request of ours could set the END of the unconfirmed entry back.
+  // A request of ours that is still in flight could move the unconfirmed entry's END backward.
   if (has_unacked_request_) return true;
-  // In a move, and for a named owner, the fencing token needs more than the datagram says.
+  // During a server list change, and for a named owner, the notification does not carry enough
+  // information to determine the fencing token.
   const bool is_moving =
       home_servers_.first() || home_servers_.needs_other_server(*wait_.metadata());
   if (is_moving || lock_request().owner.is_named()) return true;
@@ -579,17 +601,19 @@ bool Contender::must_confirm_first() const {
 }
 
 Contender::Attempt Contender::receive(Handoff handoff) {
-  handoff.snapshot.matches_sent_value = false;  // another thread has sent it
+  handoff.snapshot.matches_sent_value = false;  // the value was sent by another thread's writer
   dequeue_async();
 
-  // A reused entry was checked at its grant. But this thread may have stalled since the hand-over.
+  // A reused entry was validated when it was granted, but its lease may have run out if this thread
+  // has stalled since the hand-over.
   if (handoff.reused) {
     if (!handoff.reused->is_nearly_expired()) return std::move(*handoff.reused);
     handoff.reused->remove_now();
     return Contended{};
   }
 
-  // Nothing may throw until the writer knows the entry, because only then can it be removed.
+  // Nothing may throw before the writer has taken over the entry, because until then an error would
+  // leave the entry in the record.
   writer_.take_over(
       std::move(handoff.acquisition_id),
       {.started = handoff.started, .end = handoff.end, .with_expiry = handoff.with_expiry});
@@ -625,12 +649,13 @@ void Contender::dequeue_async() noexcept {
   const bool has_response = prefetched_ && !prefetched_->error;
   bool may_be_there = is_in_record_ || writer_.may_have_stored();
 
-  // A prefetch whose `add` has failed has usually left nothing.
+  // If the prefetched record is not the one that we sent, our `add` has usually failed and there is
+  // nothing to remove.
   if (has_response && !prefetched_->response.snapshot.matches_sent_value) {
     try {
       const auto record = parse_record(prefetched_->response.snapshot.lock);
       may_be_there = record && record->includes(writer_.acquisition_id());
-    } catch (const std::exception&) {  // no memory: removing a missing entry does no harm
+    } catch (const std::exception&) {  // out of memory; removing an absent entry is harmless
     }
   }
 
@@ -646,13 +671,15 @@ void Contender::shorten_unconfirmed_grants() noexcept {
   try {
     auto [record, cas] = *std::exchange(busy_, std::nullopt);
     shorten_unconfirmed(routed_lock().server(), spec().key, std::move(record), cas);
-  } catch (const std::exception&) {  // no answer, so the acquire must not wait for another one
+  } catch (const std::exception&) {
+    // The server is failing, so leave the queue in the background instead of blocking on another
+    // request.
     dequeue_async();
   }
 }
 
 std::optional<QueueEntry> Contender::detach_queue_entry() noexcept {
-  // The next thread would not know of the writes that may still arrive.
+  // The adopting thread would not know about our writes that may still be in flight.
   if (!is_in_record_ || writer_.unacked_writes() > 0) return std::nullopt;
   QueueEntry queue_entry{routed_lock(), writer_.take_acquisition_id()};
   forget();
@@ -661,7 +688,8 @@ std::optional<QueueEntry> Contender::detach_queue_entry() noexcept {
 
 void Contender::adopt_queue_entry(std::string acquisition_id) {
   forget();
-  // No entry has this END, so a grant is always confirmed by a write of this acquire.
+  // No entry can have this END, so secure_lease() always confirms a grant with a write of our own
+  // instead of relying on an earlier write.
   writer_.take_over(std::move(acquisition_id), {.end = std::numeric_limits<std::int64_t>::max()});
   is_in_record_ = true;
   (void)wait_.begin(writer_.acquisition_id());
@@ -669,18 +697,21 @@ void Contender::adopt_queue_entry(std::string acquisition_id) {
 
 // After a restart of memcached (PROTOCOL.md, "Rules of restarts")
 
-/// The acquire must have no entry during the restart guard or the pause. A holder from before would
-/// take it for a new holder, and give its lock up. A flush shows only after the entry was written,
-/// so its removal comes before all other requests, even if the guard then proves to be open.
+/// An acquire must have no entry during the restart guard or the restart pause, because an earlier
+/// holder that is reclaiming its lock would mistake the entry for a new holder and give up. A flush
+/// is detected only after the entry was written, so the entry is removed before any other request,
+/// even if the guard then turns out to be open.
 ///
-/// A server that shows a new epoch in each round keeps no item at all, because its memory is full.
+/// If every iteration shows a new cache generation, the server is out of memory and cannot keep any
+/// item.
 std::optional<Contender::BlockedByGuard> Contender::find_guard(Response& response) {
   for (int tries = 0; tries < max_tries; ++tries) {
-    const bool has_queue_gone = is_in_record_ && !response.snapshot.lock;  // which may mean a flush
+    // If the record disappeared while we were queued, read the metadata to check for a flush.
+    const bool has_queue_gone = is_in_record_ && !response.snapshot.lock;
     if (has_queue_gone && !response.snapshot.includes_metadata)
       response = writer_.read_with_metadata();
 
-    // The usual case: the server still has the memory for which the guard was found open.
+    // Fast path: the server has not been restarted or flushed since the guard was found open.
     const Snapshot& snapshot = response.snapshot;
     const bool is_new_generation = may_be_guarded(snapshot);
     if (!is_new_generation && snapshot.incarnation == writer_.admitted_generation().incarnation)
@@ -690,7 +721,7 @@ std::optional<Contender::BlockedByGuard> Contender::find_guard(Response& respons
     const Admission now = routed_lock().admit(snapshot, guard_);
     if (!now.is_admitted) {
       if (!snapshot.lock) forget();
-      dequeue_async();  // the server may have kept its memory
+      dequeue_async();  // our entry may still exist, as after a warm restart
       return BlockedByGuard{now.retry_at, now.is_restart_pause};
     }
 
@@ -707,7 +738,7 @@ bool Contender::may_be_guarded(const Snapshot& snapshot) const {
 }
 
 void Contender::withdraw(Response& response) {
-  is_in_record_ = false;  // after an error, the entry must not be kept
+  is_in_record_ = false;  // so that recover_from() does not keep the entry after an error
   if (const std::optional<Item>& item = response.snapshot.lock) {
     if (Record found = read(response); found.includes(writer_.acquisition_id()))
       remove_entry(routed_lock().server(), spec().key, writer_.acquisition_id(), found, item->cas);
@@ -715,10 +746,10 @@ void Contender::withdraw(Response& response) {
   new_acquisition_id();
 }
 
-// While the server list changes (PROTOCOL.md, "Rules of a move")
+// During a server list change (PROTOCOL.md, "Rules of server list changes")
 
 bool Contender::withdraw_if_same_server(const Record& found, const Snapshot& snapshot) {
-  // A waiter learns of a move here, because it has no grant to check.
+  // A waiter does not reach check_grant(), so this is where it learns of a server list change.
   Server& server = routed_lock().server();
   const bool has_metadata_changed =
       snapshot.includes_metadata &&
@@ -731,10 +762,11 @@ bool Contender::withdraw_if_same_server(const Record& found, const Snapshot& sna
   return true;
 }
 
-/// Clients of both lists must meet in one record, so a key needs its old and its new home server.
+/// Clients that use the old and the new server list must compete in at least one common record, so
+/// during a change a key is locked at both its old and its new home server.
 Contender::Attempt Contender::check_other_home(Granted&& granted, const Admission& now,
                                                const Placement& placement) {
-  // This is the second home, and the key is held at the first.
+  // This server is the second home server, and the key is already held at the first.
   if (const auto& first = home_servers_.first()) {
     const bool is_same = first->metadata().id == now.metadata->id;
     if (!is_same && !home_servers_.is_second_outdated({now.metadata, {}}))
@@ -763,13 +795,13 @@ Contender::Attempt Contender::check_other_home(Granted&& granted, const Admissio
       .first = std::move(granted), .other = placement.current_home, .is_left_over = true};
 }
 
-// An owner that several processes share (OwnerId::named())
+// Named owners, which several processes share (OwnerId::named())
 
 std::optional<Response> Contender::join_named_owner(const Record& found, const Snapshot& snapshot) {
   const Entry& own = *found.find(writer_.acquisition_id());
   if (!own.fence) return propose_fencing_token(snapshot);
 
-  // The owner holds the lock now, so other reservations for it are removed.
+  // The owner holds the lock now, so remove the reservations that were kept for it.
   std::string log_ops;
   for (const Entry& one : std::span(found.entries).first(found.holders())) {
     const bool is_its_own = one.owner() == own.owner() && one.capacity == own.capacity;
@@ -779,8 +811,8 @@ std::optional<Response> Contender::join_named_owner(const Record& found, const S
   return writer_.append(std::move(log_ops));
 }
 
-/// All members use the first token that one of them writes (PROTOCOL.md, "Rules of fencing
-/// tokens").
+/// Proposes a fencing token for the named owner. All of its members use the first token that any of
+/// them writes (PROTOCOL.md, "Rules of fencing tokens").
 std::optional<Response> Contender::propose_fencing_token(const Snapshot& snapshot) {
   if (!snapshot.includes_metadata) return writer_.read_with_metadata();
   const Admission now = routed_lock().admit(snapshot, RestartGuard::off);
@@ -803,7 +835,7 @@ std::optional<Response> Contender::propose_fencing_token(const Snapshot& snapsho
   return writer_.append(std::move(log_op));
 }
 
-// The keys of a set, which share their first round trip
+// Prefetching, which lets the keys of a LockSet share their first round trip
 
 bool Contender::prefetch(Server& server, std::span<Contender* const> all) noexcept {
   bool has_response = true;
@@ -837,8 +869,9 @@ void Contender::prefetch_in_one_request(Server& server, std::span<Contender* con
   send_first_requests(server, senders, requests);
   replace_released(server, senders);
 
-  // After a restart, entries must leave at once: see find_guard(). Most keys would reach that only
-  // after the first key has set the server up again.
+  // After a restart or flush, our entries must be removed immediately, or they would stop earlier
+  // holders from reclaiming their locks. Leaving that to find_guard() would delay most keys until
+  // the first key has reinitialized the server.
   std::erase_if(senders, [](const Contender* one) {
     return !one->may_be_guarded(one->prefetched_->response.snapshot);
   });
@@ -851,8 +884,8 @@ Response Contender::take_prefetched_response() {
   return std::move(prefetched.response);
 }
 
-/// After a stall, the background may not have removed those entries yet. Each acquire would remove
-/// one by itself, in two round trips.
+/// After a stall, the background thread may not have removed the released entries yet. Replacing
+/// them in one batch saves each acquire the two round trips of removing one itself.
 void Contender::replace_released(Server& server, std::span<Contender* const> all) {
   std::vector<Contender*> senders;
   std::vector<Server::Write> requests;
@@ -900,7 +933,7 @@ void Contender::release_prefetched(Server& server, std::span<Contender* const> a
       alone[at]->forget();
       LocalQueue::wake(alone[at]->spec());
     }
-  } catch (const std::exception&) {  // dequeue_async() removes them
+  } catch (const std::exception&) {  // dequeue_async() below removes the remaining entries
   }
   for (Contender* one : all) one->dequeue_async();
 }
@@ -910,7 +943,7 @@ void remove_queue_entry(const QueueEntry& queue_entry) noexcept {
   const Key& key = queue_entry.lock->key;
   try {
     remove_entry(server, key, queue_entry.acquisition_id, server.read_lock(key));
-  } catch (const std::exception&) {  // also if there is no memory
+  } catch (const std::exception&) {  // includes std::bad_alloc
     schedule_removal(queue_entry.lock, queue_entry.acquisition_id);
   }
 }

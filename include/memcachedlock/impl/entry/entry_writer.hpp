@@ -1,4 +1,4 @@
-// Makes the entry of an acquire, and the requests that write it into a lock's record.
+// Builds the entry of an acquire, and sends the requests that write it to the lock's record.
 #pragma once
 
 #include <chrono>
@@ -20,15 +20,16 @@ namespace memcachedlock::detail {
 /// Returns a record in which `lock_request` holds the lock alone.
 [[nodiscard]] Record record_of(const LockRequest& lock_request, const std::string& acquisition_id);
 
-/// The Snapshot that a request has found, and when the request was sent.
+/// The Snapshot that a request returned, and the time at which the request was sent.
 struct Response {
   Snapshot snapshot;
   Clock::time_point sent_at{};
-  std::optional<Record> record = {};  ///< in `snapshot`, if another thread has read it already
+  /// The record in `snapshot`, if another thread has already parsed it.
+  std::optional<Record> record = {};
 };
 
-/// Writes one entry, under an acquisition id that is used once. If the entry that comes back has
-/// the END and COUNT of written(), or higher ones, its lease or wait counts from written().started.
+/// Writes one entry, under an acquisition id that is never reused. If the entry that is read back
+/// has at least the END and COUNT of written(), its lease or wait counts from written().started.
 ///
 /// Used by one thread at a time.
 class EntryWriter {
@@ -37,12 +38,13 @@ class EntryWriter {
 
   [[nodiscard]] const LockRequest& lock_request() const noexcept { return lock_request_; }
   [[nodiscard]] std::chrono::milliseconds lease() const noexcept { return lock_request_.lease; }
-  /// Only for a new entry, because the holder counts on the lease that was written.
+  /// Call this only before the entry is written, because a holder relies on the lease duration that
+  /// is in the record.
   void set_lease(std::chrono::milliseconds lease) noexcept { lock_request_.lease = lease; }
   /// The acquisition id; empty after retire_acquisition_id().
   [[nodiscard]] const std::string& acquisition_id() const noexcept { return acquisition_id_; }
-  /// Takes a new acquisition id. Needed once the entry has left the record, because a removal or
-  /// a notification for the old id may still be under way.
+  /// Switches to a new acquisition id. This is required once the entry has left the record, because
+  /// a removal or a notification for the old id may still be in flight.
   void new_acquisition_id();
   void retire_acquisition_id() noexcept;
   [[nodiscard]] std::string&& take_acquisition_id() noexcept { return std::move(acquisition_id_); }
@@ -53,17 +55,18 @@ class EntryWriter {
     Clock::time_point started{};
     std::int64_t end = 0;
     std::uint64_t count = 0;
-    bool with_expiry = false;  ///< the item's expiry was written with it
-    bool is_bounded = true;    ///< if not, the entry that comes back must not be bounded either
+    bool with_expiry = false;  ///< the write also set the item's expiry
+    bool is_bounded = true;    ///< if false, the entry read back must not be bounded either
   };
   [[nodiscard]] const LastWrite& written() const noexcept { return written_; }
-  /// How many writes that raise the entry's COUNT were never answered.
+  /// The number of writes that raise the entry's COUNT and got no response, and so may still take
+  /// effect.
   [[nodiscard]] unsigned unacked_writes() const noexcept { return unacked_writes_; }
-  /// Goes on with an entry that another thread has written.
+  /// Takes over an entry that another thread has written.
   void take_over(std::string acquisition_id, const LastWrite& written) noexcept;
 
-  /// The epoch for which the restart guard was found open. At any other start of the server, the
-  /// requests that would add an entry only read.
+  /// The cache generation for which the restart guard was found open. If the server's incarnation
+  /// is a different one, requests that would add an entry only read the record.
   [[nodiscard]] const CacheGeneration& admitted_generation() const noexcept {
     return admitted_generation_;
   }
@@ -71,33 +74,36 @@ class EntryWriter {
     admitted_generation_ = cache_generation;
   }
 
-  /// Only reads the record, which costs least.
+  /// Reads the record without writing, which is the cheapest request.
   Response read();
   Response read_with_metadata();
-  /// Makes a record in which we hold the lock alone, if there is no record yet.
+  /// Creates a record with us as its only holder, unless a record already exists.
   Response add();
-  /// add() in two parts, for several that are sent together.
+  /// The two halves of add(), for callers that send several adds in one round trip.
   [[nodiscard]] Server::Write prepare_add();
   [[nodiscard]] Response accept_add(Snapshot&& found, Clock::time_point sent_at);
-  /// Joins the queue for `length`. The entry holds the lock at once if its mode is compatible with
-  /// all entries before it.
+  /// Appends our entry as a waiter that expires after `length`. The entry holds the lock
+  /// immediately if its mode is compatible with all entries ahead of it.
   Response enqueue(std::chrono::milliseconds length);
   /// enqueue(), or add() if there is no record.
   Response enqueue_or_add(std::chrono::milliseconds length);
-  /// Begins the lease or the wait of the entry anew. `own` is the entry as it was found.
+  /// Restarts the entry's lease or wait, so that it lasts for `length`. The entry passed in is ours
+  /// as it was last read.
   Response extend(const Entry& own, std::chrono::milliseconds length);
   Response append(std::string log_ops);
-  /// Replaces the record. If we hold the lock in it, our lease begins.
+  /// Rewrites the record with a `cas`. If we are a holder in `record`, this write starts our lease.
   Response replace(Record record, const Cas& cas);
 
-  /// Returns the record that came back, once. Returns nothing if this version can't read it.
+  /// Returns the record in `response`, or nothing if this version cannot parse it. Call this only
+  /// once per response, because it may move the record out.
   [[nodiscard]] std::optional<Record> take_record(Response& response);
 
  private:
-  /// The request that appends the entry, which may wait for `length`.
+  /// Builds the request that appends our entry as a waiter that expires after `length`.
   [[nodiscard]] Server::Write enqueue_request(std::chrono::milliseconds length) const;
   Response send(const Server::Write& write);
-  /// send() for a write that may raise COUNT.
+  /// Sends a write that may raise COUNT, and counts it in unacked_writes() if it gets no response
+  /// or has to be resent.
   Response send_counted(const Server::Write& write);
 
   LockRequest lock_request_;
@@ -107,7 +113,7 @@ class EntryWriter {
   bool stored_ = false;
   unsigned unacked_writes_ = 0;
   LastWrite written_;
-  std::optional<Record> sent_;  // the last whole record that was written
+  std::optional<Record> sent_;  // the record of the last `add` or `cas`
 };
 
 }  // namespace memcachedlock::detail

@@ -44,7 +44,7 @@ EntryWriter::EntryWriter(LockRequest&& lock_request)
     : lock_request_(std::move(lock_request)), acquisition_id_(next_acquisition_id()) {}
 
 void EntryWriter::new_acquisition_id() {
-  std::string next = next_acquisition_id();  // may throw, so before a change
+  std::string next = next_acquisition_id();  // may throw, so call it before changing any state
   retire_acquisition_id();
   acquisition_id_ = std::move(next);
   unacked_writes_ = 0;
@@ -108,7 +108,7 @@ Server::Write EntryWriter::enqueue_request(milliseconds length) const {
   Entry entry = entry_of(lock_request_, acquisition_id_);
   entry.end = end_filled_at_send;
   entry.notify_address =
-      std::string(address_filled_at_send);  // g++ 12 warns falsely about assign()
+      std::string(address_filled_at_send);  // the temporary avoids a false g++ 12 warning
   Server::Write write{.key = &lock_->key, .command = Server::Command::append, .wait = length};
   append_entry_op(write.log_ops, entry);
   return write;
@@ -140,7 +140,8 @@ Response EntryWriter::enqueue_or_add(milliseconds length) {
 Response EntryWriter::extend(const Entry& own, milliseconds length) {
   Server::Write write{
       .key = &lock_->key, .command = Server::Command::append, .wait = length, .stored = &stored_};
-  // An entry that was taken over from another thread has the lease of that thread.
+  // An entry adopted from another thread has that thread's LEASE_MS. If our lease is longer, the
+  // write must not be bounded, or waiters would remove us too early.
   const bool is_bounded = unacked_writes_ == 0 && lease() <= own.lease;
   append_lease_op(write.log_ops, acquisition_id_, end_filled_at_send, is_bounded);
   Response response = send_counted(write);
@@ -187,7 +188,7 @@ Response EntryWriter::replace(Record record, const Cas& cas) {
 
 std::optional<Record> EntryWriter::take_record(Response& response) {
   if (response.record) return std::exchange(response.record, std::nullopt);
-  // Nearly always, this is the record that was just sent.
+  // Fast path: the server returned exactly the record that we sent, so skip parsing.
   if (response.snapshot.matches_sent_value) return std::exchange(sent_, std::nullopt);
   return parse_record(response.snapshot.lock);
 }

@@ -13,33 +13,35 @@
 
 namespace memcachedlock::detail {
 
-/// The expired entries of a record (PROTOCOL.md, "Expired entries"). A holder whose lease may still
-/// run is never among them. A live waiter may be, if it was silent, and then joins the queue again.
+/// Finds the expired entries of a record (PROTOCOL.md, "Expired entries"). A holder whose lease may
+/// still be valid is never among them. A live waiter may be, if it has written nothing for too
+/// long, in which case it rejoins the queue.
 ///
 /// Used by one thread at a time.
 class ExpiredEntries {
  public:
-  /// Finds the expired entries of a record. With `staggers_removal`, the waiters before us get time
-  /// to remove those first whose END has passed. May read the server's clock. Throws Unavailable,
-  /// ServerError.
+  /// Finds the expired entries in `found`. If `staggers_removal` is set, the waiters ahead of us
+  /// get the first chance to remove entries whose END has passed, so that not all waiters write at
+  /// once. May read the server's clock. Throws Unavailable, ServerError.
   void find(const Record& found, const std::string& acquisition_id, bool staggers_removal);
 
-  /// Whether it is our turn to remove some.
+  /// Whether the last find() found entries that this acquire should remove now.
   [[nodiscard]] bool any() const noexcept { return !expired_.empty(); }
   /// Whether expired entries were seen that others may be about to remove.
   [[nodiscard]] bool has_seen_expired() const noexcept { return seen_since_.has_value(); }
-  /// How long a waiter may write nothing. That is short while a holder is late to confirm its
-  /// grant, because silent waiters are removed together with it.
+  /// How long a waiter may go without writing to its entry. The limit applies only while a holder
+  /// is late in confirming its grant, because inactive waiters are removed together with that
+  /// holder.
   [[nodiscard]] std::chrono::milliseconds idle_timeout() const noexcept { return idle_timeout_; }
   /// When the record must be read again, so that an expiry is noticed at once.
   [[nodiscard]] Clock::time_point next_check() const noexcept { return next_check_; }
   /// Calls warn_of_dead_holder() if the first expired entry is a holder. REQUIRES: any().
   void warn_of_long_lease(const Record& found) const noexcept;
 
-  /// Returns the record without the expired entries, if it should be replaced by `cas`. Otherwise
-  /// append removals(), which succeeds whatever others write. A `cas` is better if there is much to
-  /// remove or the item is full, but fails if others write first. So it is used at most every other
-  /// time. `cas_id` is that of the record.
+  /// Returns the record without the expired entries if the caller should rewrite it with a `cas`.
+  /// Returns nothing if the caller should append removals() instead. A rewrite is better when there
+  /// is much to remove or the item is full, but unlike an append it fails on a concurrent write, so
+  /// it is never chosen twice in a row. `cas_id` is the CAS id of `found`.
   [[nodiscard]] std::optional<Record> without_expired(const Record& found, std::uint64_t cas_id);
   [[nodiscard]] std::string removals() const;
 
@@ -53,19 +55,21 @@ class ExpiredEntries {
 
   const RoutedLock& lock_;
   std::vector<std::pair<std::string, std::uint64_t>> expired_;  // acquisition id and COUNT
-  /// Acquisition ids of waiters that wrote nothing while a holder did not confirm. They count as
-  /// expired, too.
+  /// The acquisition ids of the waiters that wrote nothing while a holder failed to confirm its
+  /// grant. These waiters are presumed dead and are removed with that holder.
   std::vector<std::string> inactive_waiters_;
   std::optional<Clock::time_point> seen_since_;
   std::chrono::milliseconds idle_timeout_ = std::chrono::milliseconds::max();
   Clock::time_point next_check_ = Clock::time_point::max();
-  std::vector<Clock::time_point> unchanged_since_;  // for each entry: see observe_entries()
+  // For each entry of the record, when this process first saw it in its current state.
+  std::vector<Clock::time_point> unchanged_since_;
   bool replaced_last_ = false;
-  std::uint64_t appended_to_ = 0;  // the CAS id of the record that got our last removals
+  std::uint64_t appended_to_ = 0;  // the record's CAS id before we last appended removals
 };
 
-/// Rewrites `record` so that holders which have not confirmed reach their END after the grace.
-/// Makes no request if there is none. Others may write first. Throws Unavailable, ServerError.
+/// Rewrites `record` so that each unconfirmed holder expires one confirmation grace period from now
+/// at the latest. Sends no request if no END would change. This is best effort, because a
+/// concurrent write makes the `cas` fail. Throws Unavailable, ServerError.
 void shorten_unconfirmed(Server& server, const Key& key, Record record, const Cas& cas);
 
 }  // namespace memcachedlock::detail

@@ -15,19 +15,21 @@ namespace {
 
 using std::chrono::milliseconds;
 
-// A waiter leaves the removal of an expired entry to the waiters ahead of it, for this long per
-// waiter.
+// Before a waiter removes an expired entry, it waits this long for each waiter ahead of it, so that
+// usually only the first waiter sends the removal.
 constexpr milliseconds stagger_per_waiter{250};
 constexpr std::size_t max_stagger_steps = 8;
 
-// The most entries that one `append` removes.
+// The maximum number of entries that one `append` removes.
 constexpr std::size_t most_removals = 16;
 
-/// How long a lease may still run by its holder's clock when it is over by ours.
+/// The allowance for clock drift: how long a lease may still be valid by its holder's clock after
+/// it has expired by ours.
 Clock::duration drift_of(Clock::duration lease) { return lease / 100 + milliseconds(10); }
 
-/// How often waiters poll behind an entry that may fail to confirm. They see its grant in the first
-/// third of its time, wait for the second, and write in the last.
+/// The polling interval of waiters behind an entry that may fail to confirm its grant. The interval
+/// is at most a third of the confirmation timeout: waiters notice the grant in the first third,
+/// wait during the second, and write in the last to show that they are alive.
 milliseconds watch_period(const Entry& entry) {
   return std::min(confirmation_timeout(entry) / 3, Backoff::max_pause_of_next);
 }
@@ -56,7 +58,9 @@ void ExpiredEntries::find(const Record& found, const std::string& acquisition_id
   if (expired_.empty()) replaced_last_ = false;
 }
 
-/// The holder's lease began before this process first saw its COUNT, which was at `since`.
+/// Whether our own clock shows that `holder` has outlived its lease or confirmation timeout. This
+/// process first saw the holder's current COUNT at `since`, so the lease began no later than that.
+/// Also lowers `idle_timeout_` and `next_check_` as this holder requires.
 bool ExpiredEntries::has_exceeded_lease(const Entry& holder, Clock::time_point since,
                                         Clock::time_point now) {
   const milliseconds time = holder.confirmed ? holder.lease : confirmation_timeout(holder);
@@ -69,7 +73,8 @@ bool ExpiredEntries::has_exceeded_lease(const Entry& holder, Clock::time_point s
   return now >= end && (!holder.confirmed || holder.is_bounded() || holder.end == 0);
 }
 
-/// Waiters need not take turns here, because each has begun to count at another time.
+/// These removals need no staggering, because each waiter started timing the holder at a different
+/// moment.
 void ExpiredEntries::find_by_our_clock(const Record& found, const std::string& acquisition_id) {
   const auto now = Clock::now();
   unchanged_since_ = observe_entries(lock_, found, now);
@@ -82,7 +87,8 @@ void ExpiredEntries::find_by_our_clock(const Record& found, const std::string& a
     expired_.emplace_back(holder.acquisition_id, holder.count);
     if (!holder.confirmed) unconfirmed_since = std::max(unconfirmed_since, since[at]);
   }
-  // While a holder does not confirm, all living waiters behind it write something.
+  // Every live waiter writes to its entry while a holder is late in confirming, so a waiter whose
+  // entry has not changed in that time is presumed dead.
   for (std::size_t at = holders; at < found.entries.size(); ++at) {
     const std::string& waiter = found.entries[at].acquisition_id;
     if (since[at] <= unconfirmed_since && waiter != acquisition_id)
@@ -94,8 +100,9 @@ void ExpiredEntries::find_by_our_clock(const Record& found, const std::string& a
   }
 }
 
-/// An entry has expired once the server's clock shows its END. The holder's own lease is over by
-/// then, because it began earlier, and END allows for a server's clock that runs faster.
+/// An entry has expired once the server's clock reaches its END. The holder has stopped relying on
+/// its lease by then, because it counts from an earlier moment, and END includes an allowance for a
+/// fast server clock.
 void ExpiredEntries::find_by_end(const Record& found, const std::string& acquisition_id,
                                  bool staggers_removal) {
   const auto now = Clock::now();
@@ -106,7 +113,8 @@ void ExpiredEntries::find_by_end(const Record& found, const std::string& acquisi
   for (std::size_t at = 0; at < ahead.size(); ++at) {
     const bool seems_over =
         ahead[at].end != 0 && lock_.server().clock().seems_expired(ahead[at].end);
-    // Our reading of the server's clock may be a second behind. A try_lock() has no later poll.
+    // Our estimate of the server's clock may be a second behind. A caller that is not queued, such
+    // as try_lock(), may not poll again, so it reads the clock if END is that close.
     const bool is_close = !staggers_removal && ahead[at].end != 0 &&
                           lock_.server().clock().seems_expired(ahead[at].end - 1);
     may_be_over = may_be_over || seems_over || is_close;
@@ -124,8 +132,8 @@ void ExpiredEntries::find_by_end(const Record& found, const std::string& acquisi
     if (!seen_since_) seen_since_ = now;
     if (!is_stagger_over()) expired_.clear();
   } else if (std::ranges::all_of(std::span(found.entries).first(holders), &Entry::confirmed)) {
-    // The time is kept while any holder is doubtful, because waiters that left one expired holder
-    // to us will leave us the next.
+    // Reset the stagger timer only when all holders have confirmed. An unconfirmed holder may
+    // expire next, and waiters that failed to remove the previous one would fail again.
     seen_since_.reset();
   }
 }
@@ -152,7 +160,7 @@ std::optional<Record> ExpiredEntries::without_expired(const Record& found, std::
   }
   Record rest = found;
   for (const auto& [acquisition_id, count] : expired_) rest.remove(acquisition_id);
-  // If one of these writes something now, the `cas` fails.
+  // If one of these waiters turns out to be alive and writes first, our `cas` fails.
   for (const std::string& acquisition_id : inactive_waiters_) rest.remove(acquisition_id);
   return rest;
 }
@@ -165,8 +173,9 @@ std::string ExpiredEntries::removals() const {
   return log_ops;
 }
 
-/// The short lease of such a holder began before `record` was read, so it ends before the new END.
-/// A confirmation that comes first makes the `cas` fail, and a later one sets its own END.
+/// This is safe because an unconfirmed holder's short lease began before `record` was read, so it
+/// expires before the new END. A confirmation that arrives first makes the `cas` fail, and one that
+/// arrives later sets its own END.
 void shorten_unconfirmed(Server& server, const Key& key, Record record, const Cas& cas) {
   const std::int64_t end = server.clock().end_of(confirmation_grace);
   bool is_shortened = false;

@@ -20,8 +20,8 @@
 
 namespace memcachedlock::detail {
 
-/// Returns how long before its end a lease is given up as lost. In this time the holder can stop
-/// its work before another may get the lock.
+/// Returns how long before its expiry a lease is reported as lost. The margin gives the holder time
+/// to stop its work before another client can acquire the lock.
 [[nodiscard]] constexpr std::chrono::milliseconds loss_margin(std::chrono::milliseconds lease) {
   return std::min(lease / 8, std::chrono::milliseconds(500));
 }
@@ -36,32 +36,35 @@ struct Granted {
   HomeServer home;
   std::uint64_t incarnation = 0;    ///< ClockReading::incarnation() of the server
   std::uint64_t fencing_epoch = 0;  ///< the first part of the fencing token
-  Clock::time_point started{};  ///< when the lease began: for a notified waiter, at its last poll
-  std::chrono::milliseconds lease{0};  ///< `confirmation_grace` at most, until it is `confirmed`
+  /// When the lease began. For a notified waiter, this is the time of its last poll.
+  Clock::time_point started{};
+  std::chrono::milliseconds lease{0};  ///< at most `confirmation_grace` unless `confirmed`
   bool confirmed = true;
   Cohort cohort = {};
   bool is_sufficient = true;    ///< the lock need not be held at another server
-  unsigned unacked_writes = 0;  ///< as in HeldEntry
+  unsigned unacked_writes = 0;  ///< see HeldEntry::unacked_writes
 
   /// Returns the fencing token that all members of a named owner use; {0, 0} if they have none yet.
   [[nodiscard]] FencingToken agreed_token() const;
   [[nodiscard]] Clock::time_point end() const noexcept { return started + lease; }
-  /// Whether so little is left of the lease that a holder would give it up at once.
+  /// Whether the lease is within loss_margin() of its expiry, so that a holder would immediately
+  /// report it as lost.
   [[nodiscard]] bool is_nearly_expired() const;
-  /// Releases a lock that is not used after all. If the server does not answer, a background thread
-  /// does it.
+  /// Releases a grant that will not be used. If the server does not respond, the entry is removed
+  /// in the background.
   void remove_now() noexcept;
   void remove_async() const noexcept;
 };
 
-/// No waiter removes the entry before `until`.
+/// A holder's entry at one server. Invariant: no waiter removes the entry before `until`.
 ///
-/// Any thread may use the constants and the atomics. What `mutex` guards is used by one request at
-/// a time.
+/// Any thread may read the constant members and use the atomics. `mutex` guards the rest and
+/// serializes the requests for this entry.
 struct HeldEntry {
   explicit HeldEntry(Granted&& granted);
 
-  /// Whether a lease that began hidden has outlasted `until` (spec/renewal_policy.hpp).
+  /// Whether the lease began as a provisional lease and has run past `until` without a renewal. A
+  /// waiter may have removed the entry since then (spec/renewal_policy.hpp).
   [[nodiscard]] bool has_lapsed() const {
     return lock->first_lease.is_provisional && Clock::now() >= until.load();
   }
@@ -74,32 +77,34 @@ struct HeldEntry {
   Release release() MCL_REQUIRES(mutex);
   /// Whether the entry is alone as far as we know, so that send_release() may remove it.
   [[nodiscard]] bool may_send_release() MCL_REQUIRES(mutex);
-  /// release() without waiting for the answer. Returns false if others may want the lock, or if the
-  /// removal can't be sent. The background thread soon checks whether the entry is gone. While all
-  /// connections are in use, it waits for one shared round trip, and may throw as release() does.
+  /// Like release(), but does not wait for the response. A background thread checks shortly
+  /// afterward that the entry is gone. Returns false if other clients may be waiting or the removal
+  /// cannot be sent. If all connections are in use, this function does wait for one shared round
+  /// trip, and may throw like release().
   ///
-  /// unlock() also waits for its answer over the binary protocol, in a move, and with `at_least`.
-  /// It does so after a hold of 5 ms too, if waiters can't notify this process or the lock has
-  /// several holders.
+  /// unlock() also waits for the response with the binary protocol, during a server list change,
+  /// and with `at_least`. It waits after a hold of 5 ms or more as well, if waiters cannot notify
+  /// this process or the lock is not exclusive.
   [[nodiscard]] bool send_release() MCL_REQUIRES(mutex);
-  /// Removes the entry; in the background if the server does not answer.
+  /// Removes the entry, or schedules a background removal if the server does not respond.
   void remove_now() noexcept;
   /// Removes the entry in the background, because it is not needed any more. A second call does
   /// nothing.
   void remove_async() noexcept;
-  /// Records the length of this hold in KeyStats, by which waiters estimate the next one.
+  /// Records how long the lock was held in KeyStats, which waiters use to estimate their wait.
   void note_hold() const;
 
-  FencingToken fence;  ///< constant once other threads know the entry
+  FencingToken fence;  ///< must not change once the entry is shared with other threads
   const RoutedLock lock;
   const std::string acquisition_id;
   const HomeServer home;
   const Clock::time_point since = Clock::now();
   const Clock::time_point began;  ///< when the acquiring request was sent, if there was one
   std::atomic<bool> is_needed{true};
-  /// Whether the entry is written again after a restart. An inner level may switch that on.
+  /// Whether the lock is reclaimed after a restart or flush. A reentrant acquire may enable this.
   std::atomic<bool> may_reclaim;
-  /// The entry was sent to a server that had lost it, and does not count there yet.
+  /// Whether a reclaim is in progress: the entry was sent again to a server that had lost it, but
+  /// is not yet known to be valid there.
   std::atomic<bool> is_reclaiming{false};
   std::atomic<std::chrono::milliseconds> lease;
   std::atomic<Clock::time_point> until;
@@ -107,13 +112,17 @@ struct HeldEntry {
   mutable Mutex mutex{Mutex::entry};
   Record record MCL_GUARDED_BY(mutex);
   Cas cas MCL_GUARDED_BY(mutex);
-  /// How many writes of this entry were never answered. They may raise its COUNT at any time.
+  /// The number of writes to this entry that got no response. Any of them may still arrive and
+  /// raise COUNT.
   unsigned unacked_writes MCL_GUARDED_BY(mutex);
   bool confirmed MCL_GUARDED_BY(mutex);
-  CacheGeneration cache_generation MCL_GUARDED_BY(mutex);  ///< in which the entry was last seen
-  /// The start of the server from which the entry has come back, until its next renewal; else 0.
+  /// The cache generation in which the entry was last seen.
+  CacheGeneration cache_generation MCL_GUARDED_BY(mutex);
+  /// The server incarnation that stored the entry before it was reclaimed. It is 0 unless the entry
+  /// has been reclaimed and not yet renewed.
   std::uint64_t previous_incarnation MCL_GUARDED_BY(mutex) = 0;
-  bool was_sent_again MCL_GUARDED_BY(mutex) = false;  ///< after a loss of the server's memory
+  /// Whether the entry was written again after a restart or flush.
+  bool was_sent_again MCL_GUARDED_BY(mutex) = false;
   bool expects_waiter MCL_GUARDED_BY(mutex) = false;  ///< a waiter has notified us
 
  private:
@@ -122,9 +131,9 @@ struct HeldEntry {
   [[nodiscard]] bool can_detect_waiters() const MCL_REQUIRES(mutex);
 };
 
-/// Locks the mutexes of several entries, for a request that they share. All threads pass the
-/// entries in the order of their keys, so they can't deadlock. The analysis can't name the mutexes
-/// of a list. The destructor unlocks the same list, and users call Mutex::assert_held().
+/// Locks the mutexes of several entries for a batched request. All callers pass the entries in key
+/// order, so they cannot deadlock. Thread-safety analysis cannot track a list of mutexes, so it is
+/// disabled here, and callers use Mutex::assert_held() instead.
 class LockedEntries {
  public:
   explicit LockedEntries(std::span<HeldEntry* const> entries) MCL_NO_ANALYSIS : entries_(entries) {
@@ -141,8 +150,8 @@ class LockedEntries {
 };
 
 /// Removes up to Server::max_locks entries at one server in two round trips, and sets their
-/// outcomes. An entry gets no outcome if other clients have joined its record, or if the server has
-/// lost its memory. It still needs release() then. Throws Unavailable, ServerError.
+/// outcomes. An entry gets no outcome if its record has other entries or the server was restarted
+/// or flushed, and the caller must then call release() for it. Throws Unavailable, ServerError.
 void release_together(std::span<HeldEntry* const> entries,
                       std::span<std::optional<Release>> outcomes);
 

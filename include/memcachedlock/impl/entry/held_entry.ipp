@@ -1,17 +1,17 @@
 // How a holder's entry leaves its record (PROTOCOL.md, "Rules of releases").
 //
-// There are two ways. A holder that expects to be alone deletes the item, on condition that the
-// item still has the CAS id that the holder has seen. If that fails, or if the holder expects a
-// waiter, it appends the word `-ID`, which names its own entry.
+// There are two ways. A holder that expects to be alone deletes the item, provided that its CAS id
+// is still the one that the holder last saw. If that fails, or if the holder expects a waiter, it
+// appends the log operation `-ID`, which removes only its own entry.
 //
-// Either may arrive after the lease has ended and another client has acquired the key. That
-// client's record has no entry with this ID, and has another CAS id. CAS ids do repeat after a
-// restart, but Connection::is_cas_valid() keeps an id from reaching a restarted server. So a late
-// release can't free another's lock.
+// Either request may arrive after the lease has expired and another client has acquired the key.
+// That client's record has a different CAS id and no entry with this ID, so a late release cannot
+// release another client's lock. CAS ids do repeat after a restart, but Connection::is_cas_valid()
+// keeps an old id from being sent to a restarted server.
 //
-// release() waits for the answer, and leaves the requests to remove_entry() (entry/removal.ipp).
-// send_release() sends both ways at once, and does not wait. If all connections are in use, it
-// sends only the deletion, and waits.
+// release() calls remove_entry() (entry/removal.ipp) and waits for the response. send_release()
+// sends both the deletion and the append without waiting. If all connections are in use, it sends
+// only the deletion and waits for the response.
 #include "held_entry.hpp"
 
 #include <cassert>
@@ -28,7 +28,8 @@ namespace memcachedlock::detail {
 
 namespace {
 
-/// Takes the entry's record from `snapshot`. Returns false if the entry is not in it.
+/// Updates the entry's cached record and CAS id from `snapshot`. Returns false, and changes
+/// nothing, if the entry is no longer in the record.
 bool refresh(HeldEntry& entry, const Snapshot& snapshot) MCL_REQUIRES(entry.mutex) {
   auto record = parse_record(snapshot.lock);
   if (!record || !record->includes(entry.acquisition_id)) return false;
@@ -37,8 +38,9 @@ bool refresh(HeldEntry& entry, const Snapshot& snapshot) MCL_REQUIRES(entry.mute
   return true;
 }
 
-/// The records are read first, because after the removal a missing record does not show whether the
-/// lock was still held.
+/// Implements release_together() for entries whose mutexes are held. The records are read before
+/// the removal, because afterward a missing record would not show whether the lock was released or
+/// had already been lost.
 void remove_together(std::span<HeldEntry* const> entries,
                      std::span<std::optional<Release>> outcomes) {
   assert(!entries.empty() && outcomes.size() >= entries.size());
@@ -64,7 +66,8 @@ void remove_together(std::span<HeldEntry* const> entries,
   }
   if (removals.empty()) return;
 
-  // An entry that is still there has got a waiter meanwhile, and is left to the caller.
+  // If an entry survives its deletion, a waiter has joined the record in the meantime, and the
+  // caller must release that entry individually.
   const std::vector<Snapshot> after = server.write_and_read_all(removals);
   for (std::size_t at = 0; at < removed.size(); ++at) {
     HeldEntry& entry = *entries[removed[at]];
@@ -76,9 +79,9 @@ void remove_together(std::span<HeldEntry* const> entries,
 
 }  // namespace
 
-/// The fencing token is the server item's NUMBER and the record's CAS id. CAS ids begin again after
-/// a restart, but NUMBER is higher then, so the pair rises (PROTOCOL.md, "Rules of fencing
-/// tokens").
+/// The fencing token is the pair of the server's fencing epoch and the record's CAS id. CAS ids
+/// start over after a restart, but the fencing epoch is then higher, so tokens stay monotonic
+/// (PROTOCOL.md, "Rules of fencing tokens").
 HeldEntry::HeldEntry(Granted&& granted)
     : fence(granted.agreed_token() ? granted.agreed_token()
                                    : FencingToken{granted.fencing_epoch, granted.cas.id}),
@@ -86,7 +89,8 @@ HeldEntry::HeldEntry(Granted&& granted)
       acquisition_id(std::move(granted.acquisition_id)),
       home(std::move(granted.home)),
       began(granted.confirmed ? granted.started : since),
-      // Newcomers to a majority keep to the guard, even if this replica was acquired without it.
+      // A majority replica may be reclaimed even if it was acquired without the restart guard,
+      // because new acquires of a majority lock always observe the guard.
       may_reclaim(lock->options.restart_guard != RestartGuard::off || lock->options.majority),
       lease(granted.lease),
       until(granted.end()),
@@ -99,11 +103,13 @@ HeldEntry::HeldEntry(Granted&& granted)
 }
 
 Release HeldEntry::release() {
-  if (is_reclaiming.load()) schedule_removal(lock, acquisition_id);  // it may still arrive
+  // The write that reclaims the entry may still be in flight and arrive after this release.
+  if (is_reclaiming.load()) schedule_removal(lock, acquisition_id);
 
-  // If others have joined the record, its deletion would fail, and cost a round trip. So the word
-  // is sent at once. After its lease, a holder that has seen no other entry tries the deletion all
-  // the same, because the item may be another program's by now, which a word would spoil.
+  // If a waiter has joined the record, deleting the item would fail and waste a round trip, so
+  // append `-ID` right away. Once the lease has expired, a holder that has seen no other entry
+  // tries the deletion anyway, because the item may belong to another application by now, and an
+  // append would corrupt it.
   const bool expects_others = has_waiter() && Clock::now() < until.load();
 
   // A `cas` with a reply needs a connection to itself, so it is avoided while all are in use.
@@ -114,8 +120,9 @@ Release HeldEntry::release() {
     if (outcome) return *outcome;
   }
 
-  // If the server has kept its memory, an entry that is gone may count as removed by us. That does
-  // not hold after a lapse, in which a waiter may have removed it.
+  // If the server was not restarted or flushed, a missing entry may be attributed to our own
+  // removal. After a lapse, a waiter may have removed it instead, so pass an empty cache generation
+  // to have it reported as lost.
   return remove_entry(lock.server(), lock->key, acquisition_id, record, cas,
                       expects_others ? RemoveBy::append : RemoveBy::deletion_first,
                       has_lapsed() ? CacheGeneration{} : cache_generation);
@@ -124,8 +131,9 @@ Release HeldEntry::release() {
 bool HeldEntry::send_release() {
   if (!may_send_release()) return false;
 
-  // While all connections are in use, the removal shares a request whose answer is read anyway.
-  // If the entry is gone, it counts as released, so this way does not detect a broken lock.
+  // While all connections are in use, the deletion joins a shared request whose response is read
+  // anyway. A missing entry counts as released, so this path does not detect that an operator broke
+  // the lock.
   Server& server = lock.server();
   if (server.is_busy()) {
     const Snapshot found =
@@ -133,8 +141,8 @@ bool HeldEntry::send_release() {
     return !refresh(*this, found);
   }
 
-  // The removal may be lost, and the key would then stay locked for its lease. So it is sent only
-  // if a background thread can check it.
+  // The removal may be lost in transit, which would leave the key locked until the lease expires.
+  // So send it without waiting only if a background thread can verify it.
   if (!can_schedule_removal(server)) return false;
   if (!server.send_removal(lock->key, cas, acquisition_id)) return false;
   schedule_removal(lock, acquisition_id, WasStored::removal_sent);
@@ -142,15 +150,15 @@ bool HeldEntry::send_release() {
 }
 
 bool HeldEntry::may_send_release() {
-  // The binary protocol answers a failed command, and that answer would stay unread.
+  // The binary protocol responds to a failed command, and nobody would read that response.
   if (lock->cluster->options().protocol != Protocol::text) return false;
   const bool knows_record = !is_reclaiming.load() && is_alone() && cas.id != 0;
   if (!knows_record) return false;
 
-  // Only the answer shows whether another client has taken the key during a lapse.
+  // Only the response shows whether another client took the key while our lease had lapsed.
   if (has_lapsed()) return false;
 
-  // Only the answer to a release shows which waiter must be notified.
+  // If there may be a waiter, we need the response to know which waiter to notify.
   return !has_waiter() && can_detect_waiters() && !LocalQueue::has(*lock);
 }
 
@@ -168,8 +176,9 @@ bool HeldEntry::has_waiter() {
   return expects_waiter;
 }
 
-/// Returns whether has_waiter() can be relied on. If no waiter can notify us, only a short hold is
-/// trusted. Clients that share the lock come and go without notifying us.
+/// Returns whether has_waiter() can be relied on. A short hold is always assumed to have no unknown
+/// waiters. A longer one must be exclusive and reachable by notifications, because clients that
+/// share a lock join the record without notifying us.
 bool HeldEntry::can_detect_waiters() const {
   if (is_short_hold()) return true;
   if (lock->capacity != exclusive) return false;
@@ -184,7 +193,7 @@ void HeldEntry::remove_now() noexcept {
   if (is_reclaiming.load()) return schedule_removal(lock, acquisition_id);
   try {
     remove_entry(lock.server(), lock->key, acquisition_id, record, cas);
-  } catch (const std::exception&) {  // no answer, or no memory
+  } catch (const std::exception&) {  // no response, or out of memory
     schedule_removal(lock, acquisition_id);
   }
 }
@@ -195,7 +204,8 @@ void HeldEntry::remove_async() noexcept {
 }
 
 void HeldEntry::note_hold() const {
-  // Waiters see the lock held longer, by one request on either side.
+  // To waiters, the lock also appears held during the acquire and release requests. The first term
+  // includes the acquire, and the second estimates the release as equally long.
   const auto hold = (Clock::now() - began) + (since - began);
   lock->stats.note_hold(std::chrono::duration_cast<std::chrono::microseconds>(hold));
 }
@@ -219,7 +229,7 @@ void Granted::remove_now() noexcept {
   const EventBuffer late;
   try {
     remove_entry(lock.server(), lock->key, acquisition_id, record, cas);
-  } catch (const std::exception&) {  // no answer, or no memory
+  } catch (const std::exception&) {  // no response, or out of memory
     schedule_removal(lock, acquisition_id);
   }
   LocalQueue::wake(*lock);

@@ -16,12 +16,12 @@ namespace memcachedlock::detail {
 /// A home server at which a lock is held.
 class HomeServer {
  public:
-  /// `metadata` is the server's own item (`^server`) as it was when the lock was acquired.
+  /// `metadata` is the server metadata (`^server`) as it was when the lock was acquired.
   HomeServer(const Server& server, std::shared_ptr<const ServerMetadata> metadata)
       : server_(&server), metadata_(std::move(metadata)) {}
 
   [[nodiscard]] const ServerMetadata& metadata() const noexcept { return *metadata_; }
-  /// Whether `server` is this one, by a name that the client or one of the server lists uses.
+  /// Whether `server` is this server, under its name in the client or in either server list.
   [[nodiscard]] bool is(const Server& server) const {
     return &server == server_ || server.name() == server_->name() ||
            server.name() == metadata_->list.self ||
@@ -39,17 +39,19 @@ struct InheritedToken {
   Clock::time_point until{};  ///< when the lease at the first server ends
 };
 
-/// The home servers of a key. An acquire learns them from the item (`^server`) of each server that
-/// it contacts. So clients with different server lists can't hold a lock at once.
+/// The home servers of a key. An acquire learns them from the metadata (`^server`) of each server
+/// that it contacts, so clients with different server lists cannot hold a lock at the same time.
 class HomeServers {
  public:
   explicit HomeServers(const RoutedLock& lock) : lock_(lock) {}
 
-  /// The owner already holds the key at `first`, and now acquires it at this server. `floor` is the
-  /// lowest NUMBER of a fencing token from here. If `fence` has no token, the owner gets one here.
+  /// Declares that the owner already holds the key at `first` and is now acquiring it at this
+  /// server. `floor` is the minimum fencing epoch for a token issued here. If `fence` has no token,
+  /// the owner gets a new one here.
   void set_first(HomeServer first, std::uint64_t floor, InheritedToken fence);
   [[nodiscard]] const std::optional<HomeServer>& first() const noexcept { return first_; }
-  /// Whether `versioned`, the item of this server, shows that it is the first one by another name.
+  /// Whether this server's metadata, `versioned`, shows that it is an alias of the first home
+  /// server.
   [[nodiscard]] bool is_first(const std::optional<VersionedMetadata>& versioned) const;
 
   /// Whether the key must be locked at another server, in addition to this one or instead.
@@ -57,11 +59,12 @@ class HomeServers {
   /// Whether a lock at this second server is invalid, because the server list has changed again.
   [[nodiscard]] bool is_second_outdated(const VersionedMetadata& versioned) const;
   [[nodiscard]] Placement placement(const ServerMetadata& metadata) const;
-  /// The NUMBER for a fencing token. Tokens from servers of the new list are higher than all from
-  /// servers of the old one.
+  /// Returns the fencing epoch for a token issued here. During a server list change, it is raised
+  /// so that tokens from the new home server are higher than all tokens from the old one.
   [[nodiscard]] std::uint64_t fencing_epoch(const Admission& now) const;
-  /// Returns the fencing token for an entry that holds the lock here. That of the first server is
-  /// kept only while its lease runs, because other clients may hold the lock afterwards.
+  /// Returns the token inherited from the first home server, if there is one and the lease there is
+  /// still valid, or else the token passed in. Once that lease has expired, another client may have
+  /// held the lock with a higher token.
   [[nodiscard]] FencingToken inherited_token_or(FencingToken own) const {
     return fence_.token && Clock::now() < fence_.until ? fence_.token : own;
   }

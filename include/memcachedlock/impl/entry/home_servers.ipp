@@ -26,7 +26,8 @@ bool HomeServers::needs_other_server(const VersionedMetadata& versioned) const {
 bool HomeServers::is_second_outdated(const VersionedMetadata& versioned) const {
   if (!first_ || !versioned.parsed || !versioned.parsed->confirmed) return false;
   const Placement placement = this->placement(*versioned.parsed);
-  // A later move leads from this server to the first one, which then gives the fencing tokens.
+  // This is the key's old home server in a later server list change, so fencing tokens must now
+  // come from the new home server instead of this one.
   if (placement.includes_this_server && placement.next_home != nullptr) return true;
   const auto is_missing = [&](const Server* server) {
     return server != nullptr && !first_->is(*server);

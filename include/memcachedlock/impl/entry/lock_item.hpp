@@ -1,4 +1,4 @@
-// Reads the item of a lock.
+// Parses the memcached item that stores a lock's record.
 #pragma once
 
 #include <optional>
@@ -11,12 +11,12 @@
 
 namespace memcachedlock::detail {
 
-/// Returns the record in the item, or nothing if there is no item or it is not a lock's. See
+/// Returns the record in `item`, or nothing if the item is missing or is not a lock record. See
 /// Record::parse() for `removed_id`.
 std::optional<Record> parse_record(const std::optional<Item>& item,
                                    std::string_view removed_id = {});
 
-/// The item of a lock is not a record that this version reads.
+/// Thrown when a lock's item is not a record that this version can parse.
 class UnreadableItem final : public ServerError {
  public:
   using ServerError::ServerError;

@@ -17,10 +17,10 @@ inline bool would_wait_for_itself(const Record& found, const LockRequest& lock_r
          found.is_held_in_other_mode(lock_request.owner.word(), lock_request.lock->capacity);
 }
 
-/// Whether an acquire may wait for the holders of a record. It may not if
-/// - both sides allow several holders, but not in the same mode and number;
-/// - only one side uses a MajorityLock;
-/// - its owner already holds the lock in another mode, and would wait for itself.
+/// Whether an acquire may wait for the holders of a record. It may not if:
+/// - both allow several holders, but differ in mode or in the number of slots;
+/// - only one of them uses a MajorityLock; or
+/// - the acquire's owner already holds the lock in another mode and would wait for itself.
 [[nodiscard]] inline bool is_mode_compatible(const Record& found, const LockRequest& lock_request) {
   if (found.entries.empty() || !found.entries.front().confirmed) return true;
   if (found.entries.front().needs_majority() != lock_request.lock->options.majority) return false;

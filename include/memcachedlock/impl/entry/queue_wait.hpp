@@ -1,4 +1,4 @@
-// The wait of one acquire in the queue of a lock's record, and the notification that ends it.
+// Tracks one acquire's wait in the queue of a lock's record, and receives its grant notification.
 #pragma once
 
 #include <chrono>
@@ -16,27 +16,30 @@
 
 namespace memcachedlock::detail {
 
-/// Knows until when a notified waiter may rely on the lock: others do not remove its entry before.
+/// Tracks how long a waiter's entry is safe from removal by other clients, which limits how long
+/// the waiter may rely on a grant notification without confirming it.
 ///
 /// Used by one thread at a time.
 class QueueWait {
  public:
-  /// `wake` is called in any thread when a notification has come, and must not block.
+  /// `wake` is called when a grant notification arrives. It may run on any thread and must not
+  /// block.
   QueueWait(const RoutedLock& lock, std::function<void()> wake);
 
-  /// Begins a wait, and returns how long the entry is to wait. To be called before the entry is
-  /// written, because the notification may come before the answer. `entered` is the present time,
-  /// or nothing if another thread has written the entry.
+  /// Starts a wait and returns how long the queue entry should stay valid. Call this before writing
+  /// the entry, because the notification may arrive before the response. `entered` is the current
+  /// time, and is omitted if the entry was adopted.
   std::chrono::milliseconds begin(const std::string& acquisition_id,
                                   Clock::time_point entered = {});
   /// Ignores later notifications.
   void end() noexcept { pending_grant_.reset(); }
-  /// Returns how long the entry waits, as it was last written.
+  /// Returns how long the queue entry stays valid after its last write.
   [[nodiscard]] std::chrono::milliseconds length() const noexcept { return length_; }
-  /// To be called before the wait is renewed. Returns its new length.
+  /// Call this before refreshing the queue entry. Returns how long the refreshed entry should stay
+  /// valid.
   [[nodiscard]] std::chrono::milliseconds prolong();
 
-  /// Takes note of a poll that has shown our entry `own` waiting in `found`.
+  /// Records a poll in which `found` showed our entry still waiting.
   void note(const Record& found, const Entry& own, const Response& response,
             const EntryWriter::LastWrite& written);
   [[nodiscard]] bool has_polled() const noexcept { return polled_ != Clock::time_point{}; }
@@ -45,19 +48,22 @@ class QueueWait {
 
   [[nodiscard]] bool has_grant() const { return pending_grant_ && pending_grant_->is_granted(); }
   [[nodiscard]] std::optional<GrantNotice> take_grant();
-  /// Notes that the acquire knows of its grant. True the first time.
+  /// Records that the acquire has learned of its grant. Returns true only on the first call of a
+  /// wait.
   [[nodiscard]] bool note_grant_known() noexcept { return !std::exchange(knows_of_grant_, true); }
-  /// The lease of a notified waiter, which needs no request. It counts from the waiter's last poll,
-  /// because the lock was granted after that.
+  /// The short lease that a notified waiter has without sending a request. It counts from the
+  /// waiter's last poll, because the lock was granted after that poll.
   struct Lease {
     Clock::time_point started{};
     std::chrono::milliseconds length{0};
-    Snapshot snapshot;  ///< as a poll would have found it
+    Snapshot snapshot;  ///< synthesized from the notification, in place of a poll's result
   };
-  /// Returns nothing if little is left of the lease, or if the server's item may have changed.
+  /// Returns the short lease that `grant` provides. Returns nothing if the waiter must confirm
+  /// first, for example because less than half of that lease remains or the server metadata may
+  /// have changed.
   [[nodiscard]] std::optional<Lease> lease_of(const GrantNotice& grant, const Entry& own,
                                               std::chrono::milliseconds wanted) const;
-  /// Returns the server's own item as it was when the entry was written.
+  /// Returns the server metadata as it was first read during this wait.
   [[nodiscard]] const std::optional<VersionedMetadata>& metadata() const noexcept {
     return metadata_;
   }
@@ -66,13 +72,13 @@ class QueueWait {
   const RoutedLock& lock_;
   const std::function<void()> wake_;
   std::optional<PendingGrant> pending_grant_;
-  Clock::time_point entered_{};  // before the entry was written
-  Clock::time_point polled_{};   // before the last poll that showed us waiting
-  Clock::time_point until_{};    // others do not remove the entry before
+  Clock::time_point entered_{};  // a time just before the entry was written
+  Clock::time_point polled_{};   // when the last poll that showed us waiting was sent
+  Clock::time_point until_{};    // other clients do not remove the entry before this time
   std::optional<VersionedMetadata> metadata_;
   std::uint64_t incarnation_ = 0;
   bool is_reachable_ = false;
-  bool item_lasts_ = false;  // the item lives for a grace after the last poll
+  bool item_lasts_ = false;  // the item outlives the last poll by `confirmation_grace` or more
   bool knows_of_grant_ = false;
   std::chrono::milliseconds length_{0};
 };

@@ -11,8 +11,8 @@ namespace {
 
 using std::chrono::milliseconds;
 
-// The minimum time until others may remove a waiter's entry as expired. Later periods are longer,
-// because each renewal costs a request.
+// The minimum lifetime of a waiter's entry when it joins the queue, and after each refresh. The
+// second is longer because each refresh costs a request.
 constexpr milliseconds min_wait{2'000};
 constexpr milliseconds min_further_wait{10'000};
 
@@ -64,17 +64,19 @@ std::optional<GrantNotice> QueueWait::take_grant() {
 std::optional<QueueWait::Lease> QueueWait::lease_of(const GrantNotice& grant, const Entry& own,
                                                     milliseconds wanted) const {
   const milliseconds longest = std::min(confirmation_grace, wanted);
-  // An entry that was taken over from another thread has the lease of that thread.
+  // An entry adopted from another thread has that thread's LEASE_MS. If that is shorter than our
+  // short lease, other waiters could remove the entry while we still rely on it.
   if (own.lease < longest) return std::nullopt;
   const auto end = std::min(polled_ + longest, until_);
-  // If the server's item has changed, so may have the server list or the NUMBER of fencing tokens.
+  // If the server metadata has changed, the server list or the fencing epoch may have changed too.
   const bool is_same_metadata = metadata_ && metadata_->parsed &&
                                 metadata_->parsed->id == grant.metadata_id &&
                                 metadata_->cas.id == grant.metadata_cas;
   if (end - Clock::now() < longest / 2 || !item_lasts_ || !is_same_metadata) return std::nullopt;
   Lease lease{polled_, std::chrono::floor<milliseconds>(end - polled_), {}};
-  // The CAS id is good on connections that are older than our entry, because the server has not
-  // restarted since. It is not used if others are in the record.
+  // The notification's CAS id is valid on connections older than our entry, because such a
+  // connection proves that the server has not restarted since. If the record has other entries, the
+  // minimum time point makes the id unusable on every connection.
   const auto sent_at = grant.alone ? entered_ : Clock::time_point::min();
   lease.snapshot.lock = Item{{}, {grant.cas, 0, sent_at}};
   lease.snapshot.metadata = metadata_;

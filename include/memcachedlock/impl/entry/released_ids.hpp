@@ -1,19 +1,20 @@
-// The acquisition ids of entries that this process is removing in the background. An acquire may
-// remove these entries from the record at once, because they hold nothing.
+// Remembers the acquisition ids of entries that this process is removing in the background. An
+// acquire that finds such an entry may remove it immediately, because its owner has given it up.
 #pragma once
 
 #include <string_view>
 
 namespace memcachedlock::detail {
 
-/// Allocates the memory for the ids, once. No id is remembered before. Throws std::bad_alloc.
+/// Allocates the ring buffer on the first call. Until then, note_released() does nothing. Throws
+/// std::bad_alloc.
 void prepare_released_ids();
 
-/// Remembers an id of next_acquisition_id(), until 2,048 more have followed. The background thread
-/// removes the entry all the same. Allocates no memory.
+/// Remembers an id from next_acquisition_id() until 2,048 newer ids have displaced it. Forgetting
+/// an id is harmless, because the background thread still removes the entry. Does not allocate.
 void note_released(std::string_view acquisition_id) noexcept;
 
-/// Whether exactly this id is remembered. A forked child remembers those of its parent.
+/// Whether this exact id is remembered. A forked child inherits its parent's ids.
 [[nodiscard]] bool was_released(std::string_view acquisition_id) noexcept;
 
 }  // namespace memcachedlock::detail

@@ -11,14 +11,15 @@ namespace memcachedlock::detail {
 
 namespace {
 
-/// The ring keeps the whole id, not only its hash, because a mistake would remove the entry of
-/// another holder.
+/// The ring stores the full id as well as its hash, because a hash collision would otherwise remove
+/// another holder's entry.
 struct ReleasedId {
-  std::array<char, 56> text;  // has room for any id of next_acquisition_id()
+  std::array<char, 56> text;  // fits any id from next_acquisition_id()
   std::size_t size;
 };
 
-/// The latest ids. Their hashes have an array of their own, which is quick to search.
+/// A ring buffer of the most recently released ids. The hashes are in a separate array, which is
+/// fast to scan.
 struct Ring {
   static constexpr std::size_t size = 2'048;
   std::size_t noted MCL_GUARDED_BY(atfork_mutex) = 0;

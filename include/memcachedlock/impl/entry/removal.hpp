@@ -11,30 +11,31 @@
 
 namespace memcachedlock::detail {
 
-/// How often an operation is tried again because others change the record at the same time.
+/// The maximum number of attempts for an operation that conflicts with concurrent changes to the
+/// record.
 constexpr int max_tries = 64;
-/// The limit for acquires and releases. It is higher, because other clients may be faster for a
-/// while.
+/// The maximum number of attempts for an acquire or a release. It is higher than `max_tries`
+/// because a client can lose many races in a row on a hot key.
 constexpr int max_contended_attempts = 1'000;
 
-/// How a removal begins.
+/// Which request a removal tries first.
 enum class RemoveBy {
   deletion_first,  ///< deletes the item if the caller's record has no other entry
   append           ///< appends `-ID` at once, because the caller's CAS id is probably stale
 };
 
-/// Removes the entry `acquisition_id` from the lock's record. If no other entry is left, deletes
-/// the item. Otherwise the next in the queue holds the lock. `record` and `cas` are what the caller
-/// has last seen; others may have written since.
+/// Removes the entry `acquisition_id` from the lock's record. If no other entry is left, the item
+/// is deleted. Otherwise the lock may pass to the next waiter. `record` and `cas` are the caller's
+/// last view of the item, and may be stale.
 ///
-/// The item may be gone after an unanswered request that may have deleted it. The outcome is then
-/// `released` if the server is still in `cache_generation`.
+/// If the entry is missing after a request whose effect is unknown, the outcome is `released` as
+/// long as the server is still in `cache_generation`, and `lost` otherwise.
 Release remove_entry(Server& server, const Key& key, const std::string& acquisition_id,
                      Record& record, Cas cas, RemoveBy way = RemoveBy::deletion_first,
                      const CacheGeneration& cache_generation = {});
 
-/// Removes the entry of another process, if it still has this COUNT. True if the record exists and
-/// does not have the entry any more.
+/// Removes another process's entry if its COUNT still equals `count`. Returns true if the record
+/// exists and no longer contains the entry.
 bool remove_foreign_entry(Server& server, const Key& key, const std::string& acquisition_id,
                           std::uint64_t count);
 
@@ -42,8 +43,8 @@ bool remove_foreign_entry(Server& server, const Key& key, const std::string& acq
 std::optional<Release> remove_entry(Server& server, const Key& key,
                                     const std::string& acquisition_id, const Snapshot& snapshot);
 
-/// Tidies up after an entry has left: deletes an item without entries, and rewrites a long record.
-/// Others may do so first.
+/// Cleans up after an entry was removed: deletes the item if it has no entries, or compacts the log
+/// if it is long. Has no effect if another client writes first.
 void clean_up_record(Server& server, const Key& key, const Record& found, const Cas& cas);
 
 }  // namespace memcachedlock::detail

@@ -19,8 +19,8 @@ Snapshot append(Server& server, const Key& key, std::string log_ops) {
       KeyStats::of(key).has_many_holders());
 }
 
-/// One call of remove_entry(). Each step returns the outcome, or nothing if the entry is still
-/// there.
+/// The state of one remove_entry() call. Each step returns the outcome, or nothing if the entry is
+/// still in the record.
 class Remover {
  public:
   Remover(Server& server, const Key& key, const std::string& acquisition_id, Record& record,
@@ -34,19 +34,20 @@ class Remover {
 
   Release run(RemoveBy way) {
     for (int tries = 0; tries < max_contended_attempts; ++tries, way = RemoveBy::deletion_first) {
-      // The usual case: the holder is alone, and deletes the item.
+      // Fast path: the holder is alone in the record and deletes the item.
       if (way == RemoveBy::deletion_first && is_alone()) {
         const std::uint64_t tried_id = cas_.id;
         if (const auto outcome = delete_item()) return *outcome;
 
-        // A connection that is newer than the request that read a CAS id can't use that id. If
-        // there is no older one, the entry is removed by a word, which needs no CAS id.
+        // A CAS id cannot be used on a connection that was opened after the id was read. If the
+        // deletion keeps failing with the same id, no older connection is available, so fall back
+        // to an append, which needs no CAS id.
         const bool is_stuck = cas_.id == tried_id && tries > 1;
         if (is_alone() && !is_stuck) continue;
       }
 
       if (const auto outcome = leave_by_append()) return *outcome;
-      // The item is too large for another word.
+      // The append had no effect because the item is full, so rewrite the record instead.
       if (const auto outcome = rewrite_without_entry()) return *outcome;
     }
     return Release::unavailable;
@@ -63,7 +64,7 @@ class Remover {
     if (result == CasResult::absent && !may_be_done_) return Release::lost;
     if (result == CasResult::unknown) may_be_done_ = true;
 
-    // The item may be another program's by now, so it is read before a word is appended.
+    // The item may belong to another application by now, so read it before appending anything.
     const Snapshot snapshot = may_be_done_ ? server_.read(key_) : server_.read_lock(key_);
     auto found = parse_record(snapshot.lock);
     if (!found || !found->includes(id_)) return outcome_if_gone(snapshot);
@@ -76,8 +77,9 @@ class Remover {
     const Snapshot snapshot = append(server_, key_, leave_ops());
     auto found = parse_record(snapshot.lock, id_);
 
-    // If there is no item, other clients may have acquired the lock after our word, and deleted the
-    // item at their release. If the item is another program's, the lock was lost before.
+    // If there is no item, other clients may have acquired the lock after our append and deleted
+    // the item when they released it. If the item belongs to another application, the lock was
+    // already lost.
     if (!found) {
       if (!snapshot.lock) may_be_done_ = true;
       return outcome_if_gone(snapshot);
@@ -89,19 +91,21 @@ class Remover {
       return std::nullopt;
     }
 
-    // The next waiter holds the lock now, and learns that by a datagram.
+    // The next waiter may hold the lock now, so notify it.
     KeyStats::of(key_).note_length(*found);
     server_.notifier().notify_holders(*found, snapshot);
     clean_up_record(server_, key_, *found, cas_);
 
-    // Our word is gone if another client has rewritten the record, or after a flush.
+    // Our `-ID` op is missing from the log if another client has rewritten the record since, or
+    // after a flush. The log then cannot tell whether that op removed the entry.
     const bool shows_our_op = found->was_present.has_value();
     if (shows_our_op && *found->was_present) return Release::released;
     if (snapshot.was_resent || !shows_our_op) may_be_done_ = true;
     return outcome_if_gone(snapshot);
   }
 
-  /// A holder also says how long it has held the lock, by which waiters choose their pauses.
+  /// Returns the log operations that remove the entry. A holder also publishes the lock's typical
+  /// hold time, from which waiters derive their polling intervals.
   [[nodiscard]] std::string leave_ops() const {
     const HoldStatistics hold = KeyStats::of(key_).after_release(record_.hold);
     std::string log_ops;
@@ -121,8 +125,9 @@ class Remover {
     return Release::released;
   }
 
-  /// No waiter removes a holder within its lease. So if the server has kept its memory, an earlier
-  /// request of ours has most likely removed the entry. An eviction would look the same.
+  /// Returns the outcome for an entry that is no longer in the record. No waiter removes a holder
+  /// during its lease, so unless the server was restarted or flushed, an earlier request of ours
+  /// has most likely removed the entry. An eviction is indistinguishable from that.
   [[nodiscard]] Release outcome_if_gone(const Snapshot& snapshot) const {
     return may_be_done_ && cache_generation_.continues_in(snapshot) ? Release::released
                                                                     : Release::lost;
@@ -131,10 +136,10 @@ class Remover {
   Server& server_;
   const Key& key_;
   const std::string& id_;
-  Record& record_;  // as it was last seen, with `cas_`
+  Record& record_;  // the record as last read; `cas_` is its CAS id
   Cas cas_;
   const CacheGeneration& cache_generation_;
-  bool may_be_done_ = false;  // by a request whose effect we have not seen
+  bool may_be_done_ = false;  // a request with an unknown result may have removed the entry
 };
 
 }  // namespace

@@ -1,5 +1,5 @@
-// Starts the threads that renew a lease. This is done before the lock is acquired, because it may
-// fail.
+// Starts the threads that renew a lease. Starting a thread can fail, so this happens before the
+// lock is acquired.
 #pragma once
 
 #include <system_error>
@@ -11,7 +11,7 @@ namespace memcachedlock::detail {
 /// Starts the threads, and opens the connection, that a renewal needs. Throws Unavailable,
 /// ServerError.
 void prepare_renewal(const RoutedLock& lock);
-/// Does the same, and returns false if that fails.
+/// Like prepare_renewal(), but returns false instead of throwing.
 [[nodiscard]] bool can_renew(const RoutedLock& lock);
 /// Throws Unavailable for a thread that can't be started.
 [[noreturn]] void raise_no_thread(const RoutedLock& lock, const std::system_error& error);

@@ -27,7 +27,7 @@ bool can_renew(const RoutedLock& lock) {
   try {
     prepare_renewal(lock);
     return true;
-  } catch (const std::exception&) {  // no thread, no answer, or no memory
+  } catch (const std::exception&) {  // no thread, no response, or out of memory
     return false;
   }
 }
