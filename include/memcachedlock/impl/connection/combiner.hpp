@@ -1,8 +1,9 @@
-// Lets threads share a request while all connections are in use.
+// Batches the requests of several threads while all connections are in use (flat combining).
 //
-// A shared request has the writes of its callers, and one `gets`. Each caller acts on its own part
-// of the answer, or gets the error with its own key. A `cas` with a reply can't be shared, so
-// release() then reads first, and removes by a second shared request.
+// A combined request carries the writes of all its callers and a single `gets`. Each caller
+// receives its own part of the response, or the error with its own key. A `cas` that expects a
+// reply cannot be combined, so under load release() first reads the record and then removes its
+// entry in a second combined request.
 #pragma once
 
 #include <array>
@@ -19,14 +20,15 @@
 
 namespace memcachedlock::detail {
 
-/// Whether a job should be sent as soon as possible, or with the least work.
+/// Whether a job should be sent as soon as possible, or in as few batches as possible.
 enum class OptimizeFor { latency, throughput };
 
-/// Up to `lanes` threads send at a time. Further threads queue, and the first of them then sends as
-/// many jobs as fit: the sum of their size() is at most `most`. Jobs that favour throughput use a
-/// quarter of the lanes, and the others only for full batches. There is no thread or timer.
+/// A lane is the right to send, so at most `lanes` threads send concurrently. Further threads queue
+/// in FIFO order. When the first of them gets a lane, it sends its own job together with the queued
+/// jobs, up to a total Job::size() of `most`. Jobs that optimize for throughput use only a quarter
+/// of the lanes unless a full batch is queued. The combiner has no thread or timer of its own.
 ///
-/// Thread safe. The threads must not be cancelled.
+/// Thread-safe. A thread must not be canceled while it is in run().
 template <class Job, std::size_t most>
 class Combiner {
  public:
@@ -37,8 +39,9 @@ class Combiner {
     return senders_.load() >= lanes_for(optimize_for);
   }
 
-  /// Returns true once this or another thread has called its `send` with `job` among a span of
-  /// jobs, and throws what that call has thrown. Returns false if no call has begun within `limit`.
+  /// Returns true once this or another thread has passed `job` to its `send` as part of a batch,
+  /// and rethrows any exception from that call. Returns false if the job is still queued when
+  /// `limit` expires.
   template <class Send>
   bool run(Job& job, OptimizeFor optimize_for, const WaitLimit& limit, const Send& send) {
     Waiter self(job, optimize_for);
@@ -54,7 +57,8 @@ class Combiner {
     Job& job;
     const OptimizeFor optimize_for;
     Semaphore woken;
-    bool is_sent = false;  // a thread that is woken without this has got a lane
+    // False after a wakeup means that this thread was given a lane and must send the job itself.
+    bool is_sent = false;
     std::exception_ptr error;
   };
 
@@ -66,7 +70,7 @@ class Combiner {
     return !is_busy(queue_.size() >= most ? OptimizeFor::latency : waiter.optimize_for);
   }
 
-  /// Takes a lane, or else joins the queue and returns false.
+  /// Takes a lane and returns true, or joins the queue and returns false.
   bool enter(Waiter& self) {
     const MutexLock lock(mutex_);
     if (!has_lane_for(self)) {
@@ -82,7 +86,9 @@ class Combiner {
       if (self.woken.wait_for(limit.end() - now)) return true;
     }
     if (const MutexLock lock(mutex_); queue_.remove(&self) != 0) return false;
-    self.woken.wait();  // the job is being sent, within the limit of that request
+    // Another thread has dequeued this waiter and will wake it, at the latest when that thread's
+    // request times out.
+    self.woken.wait();
     return true;
   }
 
@@ -112,7 +118,7 @@ class Combiner {
     }
   }
 
-  /// Returns the waiter that gets the caller's lane; null if the lane is free now.
+  /// Gives up the caller's lane. Returns the waiter that takes it over, or null if there is none.
   Waiter* pass_lane() {
     const MutexLock lock(mutex_);
     --senders_;
@@ -126,7 +132,8 @@ class Combiner {
   const std::size_t lanes_;
   Mutex mutex_;
   std::list<Waiter*> queue_ MCL_GUARDED_BY(mutex_);
-  std::atomic<std::size_t> senders_{0};  // changed under the mutex
+  // The number of lanes in use. Written only under `mutex_`, but read without it.
+  std::atomic<std::size_t> senders_{0};
 };
 
 }  // namespace memcachedlock::detail

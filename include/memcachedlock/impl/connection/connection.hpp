@@ -29,73 +29,79 @@ struct memcached_st;
 
 namespace memcachedlock::detail {
 
-/// The answer to `stats`, by name.
+/// The response to `stats`, as a map from name to value.
 using Statistics = std::map<std::string, std::string, std::less<>>;
 
-/// The result of a compare-and-swap. `unknown`: it was sent twice, because the first got no answer,
-/// and the first may have been done.
+/// The result of a compare-and-swap. `unknown` means that the command was retried because the first
+/// attempt got no response, and the first attempt may have succeeded.
 enum class CasResult { done, changed, absent, unknown };
 
-/// Used by one thread at a time.
+/// Not thread-safe, except for abort_request().
 class Connection {
  public:
-  /// Makes no request. Both arguments must outlive the connection.
+  /// Does not contact the server. Both arguments must outlive the connection.
   Connection(const ServerAddress& server, const ClientOptions& options);
 
   /// Returns whether libmemcached was built with SASL.
   [[nodiscard]] static bool supports_sasl() noexcept;
-  /// Must be called before the first request if the client has a login.
+  /// Must be called before the first request if the client uses SASL authentication.
   void set_password(const std::string& password);
-  /// Must be called before each request. `limit` is for each wait for the server. The first call
-  /// also looks up the host name, shakes hands for TLS and, with SASL, logs in.
-  /// ClientOptions::connect_timeout limits the look-up, and the connecting with the handshake.
+  /// Must be called before each request. `limit` is the timeout for each wait on the socket. The
+  /// first call also resolves the host name, performs the TLS handshake and authenticates with
+  /// SASL, where these apply. ClientOptions::connect_timeout bounds the name lookup, and separately
+  /// the connect together with the handshake.
   void begin(std::chrono::milliseconds limit);
-  /// Whether the server has answered here. libmemcached connects only when it has something to
-  /// send, so a connection that is not open may later lead to another start of the server.
+  /// Whether the server has responded on this connection. libmemcached connects lazily, so a
+  /// connection that is not open yet may later reach another incarnation of the server.
   [[nodiscard]] bool is_open() const noexcept { return open_since_ != Clock::time_point::max(); }
-  /// Whether `cas` is valid here: the server can't have restarted since the id was learned.
+  /// Whether `cas` may be used on this connection, which requires that the server cannot have
+  /// restarted since the CAS id was read.
   [[nodiscard]] bool is_cas_valid(const Cas& cas) const noexcept;
   /// The server's numeric address, or the path of its socket; known after begin().
   [[nodiscard]] const std::string& peer() const noexcept { return peer_; }
-  /// Returns libmemcached's TCP socket; -1 if that is not known.
+  /// Returns libmemcached's TCP socket, or -1 if the socket is not known.
   int descriptor();
   /// Makes the current request fail instead of waiting again. A response that has already arrived
   /// is still read. May be called by any thread.
   void abort_request() noexcept;
 
   Statistics statistics(const char* which);
-  /// Returns the answer to `stats settings`. It is empty if the server refuses that command, as
-  /// some managed services do.
+  /// Returns the response to `stats settings`. The result is empty if the server rejects that
+  /// command, as some managed services do.
   Statistics read_settings();
-  /// Reads the server's clock, by `stats`.
+  /// Reads the server's clock with the `stats` command.
   ClockReading read_clock();
-  /// Returns the server's uptime at its last flush; 0 if there was none, or the server refuses to
-  /// say. Without an answer, returns a time in the future.
+  /// Returns the server's uptime in seconds at its last flush, or 0 if there was no flush or the
+  /// server does not report it. If the request fails, returns a time in the future, so that the
+  /// caller assumes a recent flush.
   std::int64_t read_last_flush();
   [[nodiscard]] bool has_read_clock() const noexcept { return incarnation_ != 0; }
   /// ClockReading::incarnation() of the server; 0 if its clock was not read over this connection.
   [[nodiscard]] std::uint64_t incarnation() const noexcept { return incarnation_; }
 
-  /// How an item is written: always by commands without a reply. `remove` deletes by CAS id. Those
-  /// with `or` send both commands, so that the second does the job if the first fails.
+  /// The command that writes an item, always sent with `noreply`. `remove` deletes the item only if
+  /// its CAS id matches. The `x_or_y` values send both commands, so that the second takes effect if
+  /// the first fails.
   enum class Command { read, append, add, append_or_add, cas, remove, remove_or_append };
   struct Write {
     std::string_view key;
     Command command = Command::read;
-    std::string log_ops = {};  ///< for `append`; the item keeps its expiry
-    std::string value = {};    ///< of the whole item, for `add` and `cas`
+    /// The data for `append`, which leaves the item's expiry unchanged.
+    std::string log_ops = {};
+    std::string value = {};  ///< the item's complete value, for `add` and `cas`
     std::time_t expiry = 0;
     Cas cas = {};
   };
-  static constexpr std::size_t max_keys = 257;  ///< including the server's item
+  /// The maximum number of keys in one `gets`, including the key of the server metadata.
+  static constexpr std::size_t max_keys = 257;
   /// The bytes that the binary protocol adds to each key.
   static constexpr std::size_t binary_header = 24;
-  /// Returns memory for a request, which the next request uses again.
+  /// Returns `count` scratch entries for building a request. The next request reuses them.
   [[nodiscard]] std::span<Write> writes(std::size_t count);
-  /// Writes all, then reads their keys by one `gets`, in one round trip. Reads the server's item
-  /// too, unless `metadata_key` is empty. The server runs the commands in this order, so a record
-  /// that comes back names the holder. `found` is in the order of `all`, which has fewer different
-  /// keys than `max_keys`.
+  /// Sends all writes and then reads their keys with one `gets`, in a single round trip. Also reads
+  /// the server metadata unless `metadata_key` is empty. The server executes the commands in order,
+  /// so each returned record reflects the writes and shows who holds the lock. `found[i]` receives
+  /// the result for `all[i]`. `all` must have fewer than `max_keys` distinct keys.
   void write_and_read(std::span<const Write> all, std::string_view metadata_key,
                       std::span<Snapshot> found);
   Snapshot write_and_read(const Write& one, std::string_view metadata_key = {});
@@ -103,9 +109,9 @@ class Connection {
                              const Cas& cas);
   /// Deletes the item if it still has this CAS id.
   CasResult compare_and_delete(std::string_view key, const Cas& cas);
-  /// Writes without waiting for an answer, so the result stays unknown.
+  /// Sends a write without waiting for a response, so the caller does not learn the result.
   void send_only(const Write& one);
-  /// Deletes an item whatever its CAS id. Only for servers without compare-and-swap.
+  /// Deletes an item regardless of its CAS id. Only for servers without compare-and-swap.
   void remove(std::string_view key);
 
  private:
@@ -114,8 +120,8 @@ class Connection {
   };
   void set_limit(std::chrono::milliseconds limit);
   void find_server();
-  /// Calls `write`, which sends up to `size` bytes of stores without waiting, and sees them through
-  /// TLS.
+  /// Calls `write`, which sends up to `size` bytes of storage commands without waiting for a
+  /// response. With TLS, also makes sure that the relay forwards them to the server.
   template <class F>
   void send(std::size_t size, TlsRelay::Until until, const F& write);
   /// Sends the writes, and then one `gets` if there are keys.
@@ -123,8 +129,8 @@ class Connection {
   void send_by_tls(std::span<const Write> all, std::span<const std::string_view> keys);
   /// Sends one `gets` for at most `max_keys`.
   void send_gets(std::span<const std::string_view> keys);
-  /// Reads its answer. Calls `store(name, value, cas)` for each item that was found. `store`
-  /// returns whether the key was requested.
+  /// Reads the response to send_gets(), and calls `store(name, value, cas)` for each item that was
+  /// found. `store` returns whether that key was requested.
   template <class Store>
   void fetch(const Store& store);
   VersionedMetadata parse_metadata(std::string_view text, const Cas& cas);
@@ -140,10 +146,12 @@ class Connection {
   const ServerAddress& server_;
   const ClientOptions& options_;
   std::unique_ptr<memcached_st, Free> handle_;
-  std::unique_ptr<TlsRelay> relay_;  // null without TLS; ends first, because it uses the handle
+  // Null without TLS. Declared after `handle_`, which it uses, so that it is destroyed first.
+  std::unique_ptr<TlsRelay> relay_;
   const std::uint64_t number_;
   Clock::time_point sent_at_{};
-  Clock::time_point open_since_ = Clock::time_point::max();  // when the first request was answered
+  // When the first response arrived, or max() while the connection is not open.
+  Clock::time_point open_since_ = Clock::time_point::max();
   std::chrono::milliseconds limit_;
   std::atomic<bool> is_aborted_{false};
   bool has_server_ = false;
@@ -152,8 +160,8 @@ class Connection {
   bool log_in_;
   std::uint64_t incarnation_ = 0;
   std::vector<Write> writes_;
-  std::array<std::string_view, max_keys> keys_;     // memory for those of one `gets`
-  std::string metadata_text_;                       // the server's item as it was read last
+  std::array<std::string_view, max_keys> keys_;     // scratch space for the keys of one `gets`
+  std::string metadata_text_;                       // the server metadata as last read
   std::shared_ptr<const ServerMetadata> metadata_;  // parsed from `metadata_text_`
 };
 

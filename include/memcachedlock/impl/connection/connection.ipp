@@ -1,14 +1,14 @@
 // The commands that reach memcached, sent by libmemcached.
 //
-// write_and_read() is one round trip. It sends writes without replies, and then one `gets` for
-// their keys. memcached carries out the commands of a connection in order, so the answer shows what
-// the writes have done, and who holds the lock. For a free key, that is:
+// write_and_read() takes one round trip. It pipelines `noreply` writes and one `gets` for their
+// keys. memcached executes the commands of a connection in order, so the response shows the effect
+// of the writes and who holds the lock. Acquiring an uncontended key sends:
 //
-//   add KEY 0 EXPIRY BYTES noreply      with the record as its value
-//   gets KEY ^server
+//     add KEY 0 EXPIRY BYTES noreply      with the record as its value
+//     gets KEY ^server
 //
-// compare_and_delete() is the release of such a key. The rest sets the connection up, and names
-// errors.
+// compare_and_delete() releases such a key. The rest of this file sets up the connection and
+// translates libmemcached's errors.
 #include "connection.hpp"
 
 #include <fmt/format.h>
@@ -36,8 +36,8 @@ namespace {
 
 constexpr const char* check_address = "; check the address and ClientOptions::protocol";
 
-// The lowest number that memcached takes for an absolute time, in January 1970. As the expiry of a
-// `cas` it removes the item.
+// The lowest expiry that memcached interprets as an absolute time (in January 1970) rather than a
+// TTL. A `cas` with this expiry deletes the item.
 constexpr std::time_t in_the_past = 2'592'001;
 
 void set(memcached_st* handle, memcached_behavior_t behavior, std::uint64_t value) {
@@ -60,15 +60,17 @@ class NoReply {
   memcached_st* handle_;
 };
 
-/// Returns the port from which libmemcached has connected.
+/// Returns the local port of libmemcached's socket.
 std::uint16_t port_of(const memcached_st* handle) {
   return memcached_server_srcport(memcached_server_instance_by_position(handle, 0));
 }
 
-/// Returns libmemcached's socket. No function gives it out, so this reads it from the opaque
-/// instance. Returns -1 if a version of libmemcached keeps it elsewhere.
+/// Returns libmemcached's socket. libmemcached has no accessor for it, so this function reads it
+/// from the opaque instance struct and verifies it. Returns -1 if this version of libmemcached has
+/// another layout.
 int socket_of(const memcached_st* handle, const ServerAddress& peer) {
-  constexpr std::size_t offset = 20;  // behind fields of fixed size
+  // The socket's byte offset in the struct. All fields before it have a fixed size.
+  constexpr std::size_t offset = 20;
   const void* const instance = memcached_server_instance_by_position(handle, 0);
   int descriptor = -1;
   std::memcpy(&descriptor, static_cast<const char*>(instance) + offset, sizeof descriptor);
@@ -77,7 +79,7 @@ int socket_of(const memcached_st* handle, const ServerAddress& peer) {
 
 bool is_store(const Connection::Write& one) { return one.command != Connection::Command::read; }
 
-/// Returns the keys of the writes and `metadata_key`, each only once. They are kept in `memory`.
+/// Returns the distinct keys of the writes and `metadata_key`. The result points into `memory`.
 std::span<const std::string_view> keys_to_read(
     std::span<const Connection::Write> all, std::string_view metadata_key,
     std::array<std::string_view, Connection::max_keys>& memory) {
@@ -91,7 +93,8 @@ std::span<const std::string_view> keys_to_read(
   return std::span(memory).first(count);
 }
 
-/// The record that an `add` has just written is not copied, because its writer still has it.
+/// Stores one returned item in `found`. A record that this request's `add` has just written is not
+/// copied, because the caller still has it.
 void store_response(const Connection::Write& write, std::string_view value, const Cas& cas,
                     Snapshot& found) {
   found.matches_sent_value = !write.value.empty() && value == write.value;
@@ -116,13 +119,15 @@ Failure refused_login(const ClientOptions& options) {
           stray_text_hint("the password", options.sasl_password)};
 }
 
-/// Explains an error of libmemcached, other than a timeout. `system` is its errno.
+/// Translates a libmemcached error other than a timeout into a Failure. `system` is the errno that
+/// libmemcached recorded, and `is_new` means that the connection has had no response yet.
 Failure failure_of(memcached_return_t code, int system, const ClientOptions& options, bool is_new) {
   using Kind = Failure::Kind;
   constexpr const char* no_connection =
       "cannot connect; check the network, and that memcached is running at that address";
   const Kind broken = is_new ? Kind::connection_rejected : Kind::disconnected;
-  if (system == EINPROGRESS) return {Kind::disconnected, no_connection};  // connect() failed later
+  // EINPROGRESS remains in errno when a nonblocking connect() fails asynchronously.
+  if (system == EINPROGRESS) return {Kind::disconnected, no_connection};
   if (system != 0)
     return {system == ECONNRESET || system == EPIPE ? broken : Kind::disconnected,
             explain_errno(system)};
@@ -136,14 +141,15 @@ Failure failure_of(memcached_return_t code, int system, const ClientOptions& opt
       return {Kind::disconnected,
               fmt::format("it rejected a command ({}); give it more memory (-m)", what)};
     case MEMCACHED_SERVER_MARKED_DEAD:
-    case MEMCACHED_SERVER_TEMPORARILY_DISABLED:  // by an earlier step of this request
+    case MEMCACHED_SERVER_TEMPORARILY_DISABLED:  // an earlier step of this request failed
     case MEMCACHED_HOST_LOOKUP_FAILURE:
     case MEMCACHED_FAIL_UNIX_SOCKET:
       return {Kind::disconnected, no_connection};
     case MEMCACHED_UNKNOWN_READ_FAILURE:
       return {broken, "its response cannot be parsed; check memcached and the network"};
     case MEMCACHED_CONNECTION_FAILURE:
-    case MEMCACHED_FAILURE:  // from version 1.0.18, if the socket was closed during a wait
+    case MEMCACHED_FAILURE:  // libmemcached 1.0.18 reports this if the socket is closed during a
+                             // wait.
     case MEMCACHED_ERRNO:
     case MEMCACHED_WRITE_FAILURE:
     case MEMCACHED_PARTIAL_READ:
@@ -188,7 +194,8 @@ void Connection::write_and_read(std::span<const Write> all, std::string_view met
   const auto to_read = keys_to_read(all, metadata_key, keys_);
   relay_ ? send_by_tls(all, to_read) : send_all(all, to_read);
 
-  for (Snapshot& one : found) {  // it may have a part of an answer that broke off
+  // Clear any partial results that an earlier, interrupted attempt has left in `found`.
+  for (Snapshot& one : found) {
     one.lock.reset();
     one.matches_sent_value = false;
   }
@@ -197,7 +204,7 @@ void Connection::write_and_read(std::span<const Write> all, std::string_view met
   fetch([&](std::string_view name, std::string_view value, const Cas& cas) {
     bool was_requested = name == metadata_key;
     if (was_requested) item = parse_metadata(value, cas);
-    // Several writes may have one key, if threads share the request. Each gets the answer.
+    // In a combined request, several writes may have the same key, and each needs the result.
     for (std::size_t at = 0; at < all.size(); ++at) {
       if (all[at].key != name) continue;
       was_requested = true;
@@ -228,7 +235,7 @@ void Connection::send_all(std::span<const Write> all, std::span<const std::strin
   if (!keys.empty()) send_gets(keys);
 }
 
-/// Some kinds of write send two commands. The order of these is that of their names.
+/// The `x_or_y` commands send two memcached commands, first x and then y.
 void Connection::write(const Write& one) {
   memcached_st* const handle = handle_.get();
   const NoReply quiet(handle);
@@ -287,7 +294,8 @@ void Connection::fetch(const Store& store) {
     }
   }
 
-  // The binary protocol ends with NOTFOUND even if the answer was cut off.
+  // With the binary protocol, libmemcached reports NOTFOUND even if the response was truncated, so
+  // the last error must be checked too.
   if (code == MEMCACHED_NOTFOUND || code == MEMCACHED_END) {
     if (const auto last = memcached_last_error(handle); memcached_failed(last)) code = last;
   }
@@ -314,22 +322,23 @@ std::span<Connection::Write> Connection::writes(std::size_t count) {
 
 // Releasing
 
-/// `delete` has no condition, so a late one would remove the next holder's record. A `cas` with an
-/// expiry in the past removes only the record that the caller has seen (PROTOCOL.md, "Rules of
-/// releases").
+/// memcached's `delete` is unconditional, so a delayed one would remove the next holder's record. A
+/// `cas` with an expiry in the past removes only the record that the caller has seen (PROTOCOL.md,
+/// "Rules of releases").
 CasResult Connection::compare_and_delete(std::string_view key, const Cas& cas) {
   return compare_and_swap(key, "", in_the_past, cas);
 }
 
-/// A restart closes all connections. So if this one was answered before the id was read, and still
-/// works, both are from the same start of the server.
+/// A restart closes all connections. So if this connection got a response before the CAS id was
+/// read and still works, both belong to the same incarnation of the server.
 bool Connection::is_cas_valid(const Cas& cas) const noexcept {
   return cas.connection == number_ || open_since_ < cas.sent_at;
 }
 
 CasResult Connection::compare_and_swap(std::string_view key, std::string_view value,
                                        std::time_t expiry, const Cas& cas) {
-  if (!value.empty()) check_time();  // a late release is still worth sending
+  // An empty value is a release, which is worth sending even after the deadline.
+  if (!value.empty()) check_time();
   const auto code = memcached_cas(handle_.get(), key.data(), key.size(), value.data(), value.size(),
                                   expiry, 0, cas.id);
   switch (code) {
@@ -353,16 +362,19 @@ void Connection::send_only(const Write& one) {
 
 void Connection::remove(std::string_view key) {
   const auto code = memcached_delete(handle_.get(), key.data(), key.size(), 0);
-  // libmemcached 1.1.0 to 1.1.3 would take the late answer for that of the next request.
+  // Fail on a timeout so that the connection is closed. libmemcached 1.1.0 to 1.1.3 would mistake
+  // the late response for the response to the next request.
   if (code == MEMCACHED_TIMEOUT) fail(code);
 }
 
 // TLS, which a TlsRelay adds between libmemcached and the server
 
-/// memcached before 1.6.39 stalls if a TLS record has the rest of a value and further commands. So
-/// a long request is sent in parts, each of which ends its last record.
+/// memcached before 1.6.39 stalls if one TLS record contains both the rest of a value and further
+/// commands. A long request is therefore sent in parts, each of which ends at a TLS record
+/// boundary.
 void Connection::send_by_tls(std::span<const Write> all, std::span<const std::string_view> keys) {
-  constexpr std::size_t commands = 128;  // the bytes of those for one key, at most
+  // An upper bound on the protocol overhead of one write, in bytes.
+  constexpr std::size_t commands = 128;
   auto first = all.begin();
   std::size_t size = 0;
   const auto send_part = [&](auto end, TlsRelay::Until until) {
@@ -380,7 +392,7 @@ void Connection::send_by_tls(std::span<const Write> all, std::span<const std::st
     size += own;
   }
 
-  // memcached 1.5 also stalls if the reads of the binary protocol cross the end of a record.
+  // memcached 1.5 also stalls if binary protocol reads cross a TLS record boundary.
   std::size_t with_reads = size;
   for (const std::string_view key : keys) with_reads += binary_header + key.size();
   if (size > 0 && with_reads > TlsRelay::record_size) send_part(all.end(), TlsRelay::Until::sent);
@@ -395,7 +407,7 @@ void Connection::send(std::size_t size, TlsRelay::Until until, const F& write) {
   if (relay_ && until == TlsRelay::Until::sent) relay_->flush(limit_);
 }
 
-// Setting up, time limits and errors
+// Setup, timeouts and errors
 
 void Connection::Free::operator()(memcached_st* handle) const noexcept {
   const NoCancellation meanwhile;  // memcached_free() sends `quit`
@@ -414,7 +426,7 @@ Connection::Connection(const ServerAddress& server, const ClientOptions& options
   set(handle, MEMCACHED_BEHAVIOR_BINARY_PROTOCOL, options.protocol == Protocol::binary ? 1 : 0);
   set(handle, MEMCACHED_BEHAVIOR_SUPPORT_CAS, 1);
   set(handle, MEMCACHED_BEHAVIOR_TCP_NODELAY, 1);
-  // Firewalls forget connections that were idle for some minutes.
+  // Use TCP keepalive, because firewalls drop connections that are idle for a few minutes.
   set(handle, MEMCACHED_BEHAVIOR_TCP_KEEPALIVE, 1);
   set(handle, MEMCACHED_BEHAVIOR_TCP_KEEPIDLE, 30);
   set(handle, MEMCACHED_BEHAVIOR_CONNECT_TIMEOUT,
@@ -423,7 +435,7 @@ Connection::Connection(const ServerAddress& server, const ClientOptions& options
 }
 
 bool Connection::supports_sasl() noexcept {
-  // A build with SASL refuses these arguments as invalid.
+  // A build with SASL rejects these arguments as invalid rather than as unsupported.
   return memcached_set_sasl_auth_data(nullptr, nullptr, nullptr) != MEMCACHED_NOT_SUPPORTED;
 }
 
@@ -440,14 +452,15 @@ void Connection::begin(std::chrono::milliseconds limit) {
   if (!log_in_) return;
 
   const SaslExitGuard meanwhile;
-  // The login has a request of its own, because a later one would hide that it was refused.
+  // Trigger authentication with a separate `version` command, because a regular request would hide
+  // that the credentials were rejected.
   if (memcached_failed(memcached_version(handle_.get()))) {
     fail(memcached_last_error(handle_.get()));
   }
   log_in_ = false;
 }
 
-/// Looks the name up, because libmemcached would do so without a limit.
+/// Resolves the host name here, because libmemcached would resolve it without a timeout.
 void Connection::find_server() {
   peer_ = server_.is_unix_socket()
               ? server_.host
@@ -480,10 +493,9 @@ void Connection::record_response() noexcept {
 
 void Connection::abort_request() noexcept {
   is_aborted_.store(true, std::memory_order_relaxed);
-  // libmemcached reads this limit again before each wait, and 0 means that it has passed.
-  // libmemcached has no function that stops another thread's request. Shutting its socket down is
-  // no way either, because socket_of() may not find it, and the other thread may close it at any
-  // time.
+  // libmemcached has no function that aborts another thread's request, but it rereads this timeout
+  // before each wait and treats 0 as expired. Shutting down the socket is not an option, because
+  // socket_of() may not find it and the other thread may close it at any time.
   std::atomic_ref(handle_->poll_timeout).store(0, std::memory_order_relaxed);
 }
 
@@ -527,7 +539,8 @@ void Connection::fail(int code) {
 Statistics Connection::statistics(const char* which) {
   check_time();
   Statistics all;
-  std::exception_ptr error;                  // no exception may pass through libmemcached
+  // Exceptions must not propagate through libmemcached, so the callback stores them here.
+  std::exception_ptr error;
   constexpr std::size_t max_lines = 10'000;  // far more than memcached sends
   std::size_t lines = 0;
   auto add = [&](std::string_view name, std::string_view value) {
@@ -536,7 +549,8 @@ Statistics Connection::statistics(const char* which) {
       all.emplace(name, value);
     } catch (const std::exception&) {
       error = std::current_exception();
-      // libmemcached ignores the callback's result, so only a closed socket ends an endless answer.
+      // libmemcached ignores the callback's result, so closing the socket is the only way to stop
+      // an endless response.
       memcached_quit(handle_.get());
     }
   };
@@ -602,12 +616,13 @@ Statistics Connection::read_settings() try {
 }
 
 std::int64_t Connection::read_last_flush() try {
-  // `oldest` is the second before the flush, by a clock that is a minute ahead of the uptime.
+  // The setting `oldest` is the second before the flush, on a clock that is 60 s ahead of the
+  // uptime.
   constexpr std::int64_t ahead = 59;
   const auto oldest = parse_number<std::int64_t>(read_settings()["oldest"]);
   return std::max(oldest.value_or(0), ahead) - ahead;
 } catch (const Failure&) {
-  return std::numeric_limits<std::int32_t>::max();  // a flush may be recent
+  return std::numeric_limits<std::int32_t>::max();  // assume that a flush was recent
 }
 
 }  // namespace memcachedlock::detail

@@ -1,8 +1,9 @@
 // The connections to one server, each lent to one thread at a time.
 //
-// A Server has one pool for callers and event loops, and one for the other background threads, so
-// that renewals don't wait for callers. The connection for renewals is opened before a lock with
-// `renew` is acquired. If no new connection can be made, the open ones of either pool serve.
+// A Server has one pool for application threads and event loops, and one for the other background
+// threads, so that renewals never queue behind the application. The connection for renewals is
+// opened before a lock with `renew` is acquired. If a new connection fails, the request falls back
+// to an open connection of either pool.
 #pragma once
 
 #include <chrono>
@@ -21,36 +22,38 @@
 
 namespace memcachedlock::detail {
 
-/// Thread safe. Waiting threads are served in the order in which they came.
+/// Thread-safe. Waiting threads get connections in FIFO order.
 class ConnectionPool {
  public:
   class PooledConnection;
 
-  /// `most` is the limit of connections that are open at once. `handshakes` is null if a new
-  /// connection needs none.
+  /// At most `most` connections are open at once. `handshakes` is null if new connections need
+  /// neither a TLS handshake nor authentication.
   ConnectionPool(const ServerAddress& address, const ClientOptions& options, std::size_t most,
                  HandshakeThrottle* handshakes);
 
-  /// Returns nothing if no connection became idle, or could be opened, within `limit`. Makes no
-  /// request.
+  /// Returns an idle or new connection, or nullopt if none became available within `limit`. Does
+  /// not contact the server.
   std::optional<PooledConnection> borrow(const WaitLimit& limit);
   /// The number of connections that are open or being opened.
   [[nodiscard]] std::size_t size();
-  /// Whether any connection has been answered, be it idle or in use.
+  /// Whether any connection, idle or in use, has completed a request.
   [[nodiscard]] bool has_open();
   [[nodiscard]] bool is_full() { return size() == max_connections_; }
 
   /// Whether a request would have to wait for a connection that is in use.
   [[nodiscard]] bool is_exhausted();
-  /// Lets requests wait for the open connections for a second, because a new one has failed.
+  /// Stops opening connections for one second, so that requests wait for the open ones instead.
+  /// Called after a new connection has failed.
   void stop_growing();
-  /// If no connection is idle, lets requests wait this long for an open one before they connect.
+  /// If no connection is idle, makes requests wait up to `time` for an open connection before they
+  /// open a new one.
   void delay_growth(Clock::duration time);
-  /// Closes the idle connections, but for those that lead to this ClockReading::incarnation().
+  /// Closes the idle connections, except those whose incarnation() is `kept_incarnation`.
   void discard_idle(std::optional<std::uint64_t> kept_incarnation = {});
 
  private:
-  /// An idle connection, or else the right to open one.
+  /// An idle connection or, if `connection` is null, permission to open one.
   struct Loan {
     std::unique_ptr<Connection> connection = {};
     HandshakeThrottle::Permit handshake = {};
@@ -58,16 +61,16 @@ class ConnectionPool {
   /// A thread that waits for a connection.
   struct Waiter {
     std::condition_variable_any woken;
-    std::unique_ptr<Connection> connection;  // handed to it, which ends its wait
+    std::unique_ptr<Connection> connection;  // set by check_in() to end the wait
   };
 
-  /// Returns nothing if the limit has passed.
+  /// Returns nullopt if `limit` expires first.
   std::optional<Loan> check_out(const WaitLimit& limit);
   [[nodiscard]] bool may_grow() const MCL_REQUIRES(mutex_);
   std::optional<Loan> try_to_open() MCL_REQUIRES(mutex_);
   void wake_first_waiter() MCL_REQUIRES(mutex_);
-  /// Gives the connection to the thread that has waited longest, or keeps it idle. Null means that
-  /// the connection was closed.
+  /// Hands the connection to the thread that has waited longest, or adds it to the idle list. A
+  /// null `connection` means that the borrower has closed it.
   void check_in(std::unique_ptr<Connection> connection, bool used_before) noexcept;
 
   const ServerAddress& address_;
@@ -78,13 +81,14 @@ class ConnectionPool {
   std::list<Waiter*> waiters_ MCL_GUARDED_BY(mutex_);
   std::vector<std::unique_ptr<Connection>> idle_ MCL_GUARDED_BY(mutex_);
   std::size_t connection_count_ MCL_GUARDED_BY(mutex_) = 0;
-  std::size_t opening_ MCL_GUARDED_BY(mutex_) =
-      0;  // those of `connection_count_` that have their first request
+  // How many of `connection_count_` are still on their first request.
+  std::size_t opening_ MCL_GUARDED_BY(mutex_) = 0;
   Clock::time_point grows_from_ MCL_GUARDED_BY(mutex_){};
 };
 
-/// A connection while one thread uses it for one request. It is closed at the end unless keep() was
-/// called, because a late answer may still come after a failure.
+/// A connection that one thread has borrowed for one request. The destructor closes the connection
+/// unless keep() was called, because after a failure a late response could be mistaken for the next
+/// one.
 class ConnectionPool::PooledConnection {
  public:
   PooledConnection(PooledConnection&& other) noexcept = default;
@@ -94,12 +98,13 @@ class ConnectionPool::PooledConnection {
   Connection& operator*() const { return *connection_; }
   Connection* operator->() const { return connection_.get(); }
   [[nodiscard]] bool used_before() const noexcept { return used_before_; }
-  /// Calls Connection::begin(), and ends the turn for its handshake.
+  /// Calls Connection::begin(), and then releases the handshake permit.
   void begin(std::chrono::milliseconds limit);
-  /// Lets the connection go back to the pool. Must be called only if the request was answered.
+  /// Makes the destructor return the connection to the pool. Call this only after the complete
+  /// response has arrived.
   void keep() noexcept { keep_ = true; }
-  /// Closes the idle connections after this one failed. They are probably broken too, because the
-  /// server has gone or a firewall has forgotten them.
+  /// Closes the pool's idle connections after this one has failed. They are probably broken too,
+  /// because the server is down or a firewall has dropped them.
   void discard_idle() { pool_->discard_idle(); }
 
  private:

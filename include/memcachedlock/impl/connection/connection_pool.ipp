@@ -43,7 +43,8 @@ bool ConnectionPool::is_exhausted() {
   return idle_.empty() && !may_grow();
 }
 
-/// The thread that renews leases waits for no other handshake, because holders must return first.
+/// The renewal thread does not wait for other handshakes, because after a restart holders must
+/// reclaim their locks before anyone else acquires them.
 std::optional<ConnectionPool::Loan> ConnectionPool::try_to_open() {
   if (!may_grow()) return std::nullopt;
   Loan loan;
@@ -72,7 +73,8 @@ std::optional<ConnectionPool::Loan> ConnectionPool::check_out(const WaitLimit& l
   Waiter self;
   const auto own = waiters_.insert(waiters_.end(), &self);
   while (!loan && Clock::now() < limit.end()) {
-    // The first waiter polls, because neither may_grow() nor a turn to shake hands wakes it.
+    // The first waiter polls, because nothing wakes it when `grows_from_` passes or a handshake
+    // permit becomes available.
     constexpr std::chrono::milliseconds poll{2};
     const bool polls = own == waiters_.begin() && connection_count_ < max_connections_;
     self.woken.wait_until(mutex_, polls ? Clock::now() + poll : limit.end());
@@ -97,7 +99,7 @@ void ConnectionPool::check_in(std::unique_ptr<Connection> connection, bool used_
     Waiter& next = *waiters_.front();
     waiters_.pop_front();
     next.connection = std::move(connection);
-    // Under the mutex, because `next` is destroyed soon after.
+    // Notify under the mutex, because the waiter may destroy `next` once the mutex is released.
     next.woken.notify_one();
     return wake_first_waiter();
   }

@@ -8,8 +8,9 @@
 
 namespace memcachedlock::detail {
 
-/// A password from a file often has a line end or a byte order mark. The server's password usually
-/// lacks them, but it may be from the same file. So both forms are tried. Thread safe.
+/// A password that was read from a file often includes a newline or a byte order mark. The server's
+/// password usually lacks them, but it may come from the same file, so both the trimmed and the
+/// original form are tried. Thread-safe.
 class Password {
  public:
   /// Keeps a reference to `given`.
@@ -17,7 +18,8 @@ class Password {
       : given_(given), trimmed_(without_bom_and_newlines(given)) {}
 
   [[nodiscard]] const std::string* preferred_form() const noexcept { return likely_.load(); }
-  /// Returns the other form, which is the likely one from now on. Null if there is none.
+  /// Makes the form other than `refused` the preferred one and returns it. Returns null if both
+  /// forms are identical.
   const std::string* switch_after_rejection(const std::string* refused) noexcept {
     if (given_ == trimmed_) return nullptr;
     return likely_ = refused == &given_ ? &trimmed_ : &given_;

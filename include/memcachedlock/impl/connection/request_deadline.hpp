@@ -8,21 +8,22 @@
 
 namespace memcachedlock::detail {
 
-/// Ends a request over this connection at its limit, whatever the server sends. libmemcached limits
-/// only each wait for more bytes, and loses count of the time if a signal interrupts a wait. So a
-/// background thread cuts off slow requests, and signals are held back meanwhile.
+/// Aborts a request when its total time limit expires, even if the server keeps sending.
+/// libmemcached's timeout applies only to each wait for more bytes, and restarts if a signal
+/// interrupts the wait. So a watchdog thread aborts slow requests, and signals are blocked during
+/// the request.
 ///
-/// Used by the thread that makes the request.
+/// Only the thread that sends the request may use this object.
 class RequestDeadline {
  public:
-  /// Throws std::system_error if the thread that cuts off requests can't be made.
+  /// Throws std::system_error if the watchdog thread cannot be created.
   RequestDeadline(Connection& connection, std::chrono::milliseconds limit);
   ~RequestDeadline();
   RequestDeadline(const RequestDeadline&) = delete;
   RequestDeadline& operator=(const RequestDeadline&) = delete;
 
-  /// Must be called after the request. Returns false if it was cut off, perhaps after its answer
-  /// had come. The connection must not be used again then.
+  /// Must be called after the request. Returns false if the request was aborted, possibly after its
+  /// response had arrived. The connection must not be reused in that case.
   [[nodiscard]] bool end() noexcept;
 
  private:

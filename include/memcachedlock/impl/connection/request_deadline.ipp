@@ -13,9 +13,10 @@
 
 namespace memcachedlock::detail {
 
-/// Cuts off the requests of this process that have outlasted their limits. The second half of a
-/// limit starts when this task sees the first half end, so a pause of the whole process (such as
-/// CPU throttling) cannot use up the limit of a request that has not been sent yet.
+/// The watchdog task that aborts this process's overdue requests. Each time limit is split in two
+/// halves, and the second half starts only when this task sees the first one expire. A pause of the
+/// whole process (such as CPU throttling) therefore cannot use up the limit of a request that has
+/// not been sent yet.
 class RequestDeadline::Watch final : public Scheduler::Task,
                                      public std::enable_shared_from_this<Watch> {
  public:
@@ -40,14 +41,15 @@ class RequestDeadline::Watch final : public Scheduler::Task,
     }
     try {
       Scheduler::watchdog().schedule(shared_from_this(), {deadline, deadline});
-    } catch (...) {  // no thread can be made
+    } catch (...) {  // the watchdog thread could not be created
       on_stop();
       (void)end(&connection);
       throw;
     }
   }
 
-  /// Returns false if the request was cut off, perhaps after its answer had come.
+  /// Stops watching a request. Returns false if it was aborted, possibly after its response
+  /// arrived.
   bool end(const Connection* connection) noexcept {
     const MutexLock lock(mutex_);
     const auto found = std::ranges::find(requests_, connection, &Request::connection);
@@ -71,8 +73,8 @@ class RequestDeadline::Watch final : public Scheduler::Task,
         next_check_ = std::min(next_check_, request.deadline);
       }
     }
-    // After a request, the task runs again in any case, so that the next request need not wake the
-    // thread.
+    // If there was a request since the last check, stay scheduled even if none is in flight, so
+    // that the next request does not have to wake the watchdog thread.
     if (const auto half = std::exchange(latest_half_, {}); half.count() > 0)
       next_check_ = std::min(next_check_, now + half);
     if (next_check_ == Clock::time_point::max()) return std::nullopt;
@@ -88,14 +90,15 @@ class RequestDeadline::Watch final : public Scheduler::Task,
  private:
   struct Request {
     Connection* connection;
-    Clock::time_point deadline;   // of the current half
-    Clock::duration second_half;  // 0 once it has begun
+    Clock::time_point deadline;   // when the current half of the limit expires
+    Clock::duration second_half;  // zero once the second half has begun
     bool cut = false;
   };
   Mutex mutex_;
   std::vector<Request> requests_ MCL_GUARDED_BY(mutex_);
   Clock::time_point next_check_ MCL_GUARDED_BY(mutex_) = Clock::time_point::max();
-  Clock::duration latest_half_ MCL_GUARDED_BY(mutex_){};  // 0: no request since the last check
+  // Half the limit of the latest request, or zero if there was no request since the last check.
+  Clock::duration latest_half_ MCL_GUARDED_BY(mutex_){};
 };
 
 RequestDeadline::RequestDeadline(Connection& connection, std::chrono::milliseconds limit)

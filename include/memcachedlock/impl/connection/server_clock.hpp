@@ -1,4 +1,5 @@
-// ServerClock: expiry times that are not too early, even if the server was stopped for a while.
+// Estimates a server's clock, so that expiry times are never too early even if the server was
+// suspended.
 #pragma once
 
 #include <atomic>
@@ -12,61 +13,67 @@
 
 namespace memcachedlock::detail {
 
-/// What `stats` reports about a server's clock. memcached counts whole seconds from its start and
-/// updates that count once a second, so a reading is up to 2 s old. After a stop (SIGSTOP, a pause
-/// of its machine) it may serve requests by a clock that is behind by the length of the stop.
+/// What `stats` reports about a server's clock. memcached counts whole seconds since its start and
+/// updates that count once per second, so a reading is up to 2 s old. After a suspension (SIGSTOP
+/// or a paused VM), memcached may serve requests with a clock that lags by the length of the
+/// suspension.
 struct ClockReading {
-  std::int64_t time = 0;    ///< seconds; absolute expiry times refer to this clock
-  std::int64_t uptime = 0;  ///< seconds; shows a restart, with `time` and `pid`
+  std::int64_t time = 0;  ///< seconds; absolute expiry times refer to this clock
+  /// Seconds. Together with `time` and `pid`, it reveals a restart.
+  std::int64_t uptime = 0;
   std::int64_t pid = 0;
-  std::uint64_t flushes = 0;               ///< how often `flush_all` was called since its start
+  /// The number of `flush_all` commands since the server started.
+  std::uint64_t flushes = 0;
   std::uint64_t legacy_fencing_epoch = 0;  ///< LegacyEpochItem::fencing_epoch, if it was read too
   Clock::time_point sent_at{};             ///< before the request was sent
-  Clock::time_point received_at{};         ///< after the answer had come
-  std::chrono::system_clock::time_point wall{};  ///< the same time by this host's wall clock
+  Clock::time_point received_at{};         ///< after the response arrived
+  std::chrono::system_clock::time_point wall{};  ///< `received_at` on this host's wall clock
 
-  /// Returns a number for this start of the server, the same for all clients. It rises with each
-  /// start: by the second and, within one second, by the process id. It counts nanoseconds, so that
-  /// it looks like a time.
+  /// Returns the id of this run of memcached, which is the same for all clients. The id is the
+  /// start time in nanoseconds, with the process id in place of the fractional part, so it
+  /// increases with each restart.
   [[nodiscard]] std::uint64_t incarnation() const noexcept;
-  /// Returns such a number for the moment of the reading. No later reading has a lower one, even
-  /// after a restart. In a container memcached is process 1 each time. If it starts twice within a
-  /// second, this host's wall clock tells the two starts apart.
+  /// Returns a fencing epoch derived from the time of this reading, on the same scale as
+  /// incarnation(). No later reading yields a lower value, even after a restart. In a container
+  /// memcached always has process id 1, so this host's wall clock distinguishes two starts within
+  /// the same second.
   [[nodiscard]] std::uint64_t time_based_epoch() const noexcept;
 };
 
-/// How long a record that is written must last.
+/// How long a record and its holder's lease must last after a write.
 struct Lifetime {
   std::string_view holder;             ///< the acquisition id whose lease begins; may be empty
-  std::chrono::milliseconds lease{0};  ///< length of that lease
-  std::chrono::milliseconds item{0};   ///< shortest lifetime of the item
+  std::chrono::milliseconds lease{0};  ///< the duration of the holder's lease
+  std::chrono::milliseconds item{0};   ///< the minimum lifetime of the memcached item
 };
 
-/// A TTL counts from what the server's clock shows, so a stop would shorten it. An absolute expiry
-/// counts from the start of the server instead. It is computed from the highest reading of the last
-/// two minutes, because a clock that stood still only reads too low.
+/// Computes absolute expiry times for one server. A TTL counts from the server's cached clock,
+/// which lags after a suspension, so the item would expire early. An absolute expiry does not
+/// depend on that lag. The estimate uses the highest reading of the last two minutes, because a
+/// stalled clock can only read too low.
 ///
-/// Thread safe.
+/// Thread-safe.
 class ServerClock {
  public:
-  /// Whether another reading is due. Besides, each new connection needs one before it stores
-  /// anything, because the server may have restarted.
+  /// Whether a periodic reading is due. In addition, each new connection needs a reading before it
+  /// stores anything, because the server may have restarted.
   [[nodiscard]] bool needs_reading(Clock::time_point now) const {
     return now >= next_reading_.load(std::memory_order_acquire);
   }
-  /// Adds a reading. Returns whether it was due, or the first of this start of the server.
+  /// Adds a reading. Returns true if a reading was due or this is the first of a new incarnation.
   bool add(const ClockReading& reading);
 
   /// Returns the expiry for an item that is sent now and must live at least as long as `lease`.
   [[nodiscard]] std::time_t expiry(std::chrono::milliseconds lease) const;
-  /// Returns END for a lease that begins now; 0 if the server takes no absolute times any more.
+  /// Returns END for a lease that begins now, or 0 if the time is too late for memcached's absolute
+  /// expiries (from 2038).
   [[nodiscard]] std::int64_t end_of(std::chrono::milliseconds lease) const;
-  /// Puts the end of the lease and the expiry of the item into the record. Returns the expiry.
+  /// Sets the holder's END and the record's EXPIRY. Returns the expiry to send with the item.
   std::time_t set_end_and_expiry(Record& record, const Lifetime& lifetime) const;
-  /// About how long a lease with this END still runs; 0 if it is over.
+  /// Returns the approximate remaining time of a lease with this END, or 0 if it has expired.
   [[nodiscard]] std::chrono::seconds time_left(std::int64_t end) const;
 
-  /// Whether an expiry time has passed, as far as is known without a request.
+  /// Whether `expiry` has passed, judging by the last reading. Does not contact the server.
   [[nodiscard]] bool seems_expired(std::int64_t expiry) const;
 
   /// Returns the latest time that the server's clock may show now, in seconds.
@@ -76,7 +83,7 @@ class ServerClock {
   /// the server's time, which is accurate to a few seconds.
   [[nodiscard]] std::chrono::milliseconds wall_clock_now() const;
 
-  /// The longest time that an item outlives its lease, besides what with_clock_drift() adds.
+  /// The maximum time by which an item outlives its lease, excluding the with_clock_drift() margin.
   static constexpr std::chrono::seconds max_rounding{15};
 
  private:
@@ -87,8 +94,9 @@ class ServerClock {
   Offset before_ MCL_GUARDED_BY(atfork_mutex){0};
   Offset latest_ MCL_GUARDED_BY(atfork_mutex){0};
   Clock::time_point latest_since_ MCL_GUARDED_BY(atfork_mutex){};
-  // These two are written in this order, so that a thread that sees the second also sees the first.
-  // An expiry is computed only for a connection that has read the clock.
+  // `offset_` is written before `next_reading_`, so a thread that sees a new `next_reading_` also
+  // sees the new offset. Expiries are computed only for connections that have read the clock, so
+  // `offset_` is set by then.
   std::atomic<Offset> offset_{};
   std::atomic<Clock::time_point> next_reading_{Clock::time_point::min()};
 };

@@ -11,24 +11,26 @@ using std::chrono::milliseconds;
 using std::chrono::nanoseconds;
 using std::chrono::seconds;
 
-// A reading has whole seconds, and is up to a second old. The tenth allows for a late timer.
+// How far a reading can lag: 1 s for rounding to whole seconds, 1 s because memcached updates its
+// clock once per second, and 0.1 s for a late timer.
 constexpr nanoseconds reading_age = milliseconds(2'100);
 
-// This host's wall clock may show that the server's clock stood still. The clocks of two hosts may
-// be `near_clocks` apart. If ours is `max_help` or more ahead, it is ignored.
+// This host's wall clock can reveal that the server's clock has stalled. We allow for a skew of
+// `near_clocks` between the hosts, and ignore our wall clock if it is ahead by `max_help` or more.
 constexpr nanoseconds near_clocks = milliseconds(500);
 constexpr nanoseconds max_help = seconds(10);
 
-// All readings after a stop may come from a clock that stood still. So the readings of the last two
-// minutes are kept.
+// Every reading taken shortly after a suspension may come from the stalled clock, so the highest
+// offset is kept for both the current and the previous window of `kept_for`.
 constexpr seconds until_second_reading{1};
 constexpr seconds between_readings{20};
 constexpr seconds kept_for{60};
 
-// The latest time of the text protocol, which has 31 bits for it. A record may have a later expiry,
-// because any program can write it.
+// The latest expiry that fits into the text protocol's 31 bits. A record may contain a later one,
+// because any program can write to the item.
 constexpr std::int64_t last_time = std::numeric_limits<std::int32_t>::max();
-constexpr std::time_t latest_ttl = 2'592'000;  // for memcached, a higher number is an absolute time
+constexpr std::time_t latest_ttl =
+    2'592'000;  // memcached treats a higher expiry as an absolute time.
 
 }  // namespace
 
@@ -40,10 +42,11 @@ std::uint64_t ClockReading::incarnation() const noexcept {
 }
 
 std::uint64_t ClockReading::time_based_epoch() const noexcept {
-  // A process id has 22 bits at most, so the id and a step fit into the nanoseconds of a second.
+  // A process id has at most 22 bits, so 238 time steps per process id fit into the 10^9
+  // nanoseconds of one second.
   constexpr std::uint64_t process_ids = 1ULL << 22U;
   constexpr std::int64_t steps = 238;
-  constexpr milliseconds longest_lag(2'000);  // of the time that the server shows
+  constexpr milliseconds longest_lag(2'000);  // how far the server's reported time can lag
   const auto shown = std::chrono::system_clock::time_point(seconds(time));
   const auto lag = std::clamp(std::chrono::floor<milliseconds>(wall - shown), milliseconds(0),
                               longest_lag - milliseconds(1));
@@ -62,8 +65,8 @@ bool ServerClock::add(const ClockReading& reading) {
   last_ = reading;
   sent_at_ = reading.sent_at;
   if (first) {
-    // The first reading may come from a clock that stood still. The server took its start time from
-    // its wall clock, so ours can correct the reading if the two are close.
+    // The first reading may come from a stalled clock. The server took its start time from its own
+    // wall clock, so our wall clock can correct the reading if the two are close.
     const auto now = Clock::now().time_since_epoch();
     const Offset by_wall = std::chrono::system_clock::now().time_since_epoch() - now + seconds(1) +
                            near_clocks - reading_age;
@@ -91,7 +94,7 @@ std::time_t ServerClock::expiry(milliseconds lease) const {
       Clock::now().time_since_epoch() + offset_.load(std::memory_order_relaxed) + reading_age;
   const auto time = std::chrono::ceil<seconds>(now + with_clock_drift(lease)).count();
   if (time <= last_time) return static_cast<std::time_t>(time);
-  // From 2038 on the expiry must be a TTL, which a stop of the server can shorten.
+  // From 2038 on, the expiry must be a TTL, which a suspension of the server can shorten.
   return static_cast<std::time_t>(std::chrono::ceil<seconds>(lease).count() + 1);
 }
 
@@ -107,10 +110,10 @@ std::time_t ServerClock::set_end_and_expiry(Record& record, const Lifetime& life
     entry->end = end = end_of(lifetime.lease);
   }
   if (item > latest_ttl) {
-    // The item must not expire before the lease ends, but the clock may have gone on between the
-    // two calls.
+    // The item must not expire before the lease does, but the clock may have advanced between the
+    // calls to expiry() and end_of().
     item = std::max(item, static_cast<std::time_t>(end));
-    // The expiry never becomes earlier, because other clients count on it.
+    // Never move the expiry earlier, because other holders rely on it.
     item = std::max(item, static_cast<std::time_t>(std::min(record.expiry, last_time)));
     record.expiry = item;
   } else {
@@ -127,7 +130,8 @@ bool ServerClock::seems_expired(std::int64_t expiry) const {
   const MutexLock lock(atfork_mutex);
   if (sent_at_ == Clock::time_point::min()) return false;
   const auto since = std::chrono::floor<seconds>(Clock::now() - last_.received_at);
-  // In seconds, because any program may have written `expiry`, and nanoseconds could overflow.
+  // Compare in seconds, because any program may have written `expiry` and a conversion to
+  // nanoseconds could overflow.
   return last_.time + since.count() >= expiry;
 }
 

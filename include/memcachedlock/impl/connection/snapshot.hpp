@@ -1,4 +1,4 @@
-// What a request has read, and in which epoch of the server.
+// The results of a read, and the cache generation of the server that they came from.
 #pragma once
 
 #include <cstdint>
@@ -12,61 +12,64 @@
 
 namespace memcachedlock::detail {
 
-/// A CAS id, and how it was learned. A restarted server counts from 1 again, so the same id may
-/// then belong to another holder. It is therefore valid only on the connection that learned it, and
-/// on those that were open before.
+/// A CAS id, and where and when it was read. A restarted server counts from 1 again, so the same id
+/// may then belong to another holder's record. An id is therefore valid only on the connection that
+/// read it and on connections that were already open at that time.
 struct Cas {
   std::uint64_t id = 0;
-  std::uint64_t connection = 0;  ///< the number of the connection that learned it
-  Clock::time_point sent_at{};   ///< just before that request was sent
+  std::uint64_t connection = 0;  ///< the serial number of the connection that read `id`
+  Clock::time_point sent_at{};   ///< just before the read was sent
 };
 
 struct Item {
   std::string value;
   Cas cas;
-  std::shared_ptr<ParsedLog> parsed = {};  ///< `value`, if it was parsed for several threads
+  /// The parsed `value`, if it was parsed once on behalf of several threads.
+  std::shared_ptr<ParsedLog> parsed = {};
 };
 
-/// The server's item (wire/server_metadata.hpp) as it was read.
+/// The server metadata (wire/server_metadata.hpp) as it was read, with its CAS id.
 struct VersionedMetadata {
-  std::shared_ptr<const ServerMetadata> parsed;  ///< null if it is not one of ours
+  std::shared_ptr<const ServerMetadata> parsed;  ///< null if this version cannot parse the item
   Cas cas;
-  std::string text = {};  ///< the item's text if `item` is null, for the error
+  std::string text = {};  ///< the raw item if `parsed` is null, for the error message
 };
 
-/// The item of one lock and the server's item, both read in one request.
+/// One lock's item and the server metadata, both read in the same request.
 struct Snapshot {
-  std::optional<Item>
-      lock;  ///< its `value` is empty if `matches_sent_value`, unless `cas` wrote it
+  /// Its `value` is left empty if `matches_sent_value` is set, unless the command was `cas`.
+  std::optional<Item> lock;
   std::optional<VersionedMetadata> metadata;
   std::uint64_t incarnation = 0;    ///< ClockReading::incarnation() of the server
-  bool includes_metadata = false;   ///< the request has read the server's item too
+  bool includes_metadata = false;   ///< the request also asked for the server metadata
   bool matches_sent_value = false;  ///< `lock` has the value that this request sent
-  bool was_resent = false;          ///< the request was sent twice, because the first got no answer
-  std::int64_t end = 0;             ///< END in the words that were sent
+  /// The request was retried, because the first attempt got no response.
+  bool was_resent = false;
+  std::int64_t end = 0;  ///< the END that was filled into the log ops sent
 };
 
-/// Returns the server's item; null if there is none, or if this version can't read it.
+/// Returns the server metadata, or null if there is none or this version cannot parse it.
 inline const ServerMetadata* metadata_in(const Snapshot& snapshot) {
   return snapshot.metadata ? snapshot.metadata->parsed.get() : nullptr;
 }
 
-/// Names the time from one loss of a server's memory to the next. A restart changes both numbers,
-/// and a flush only `metadata_id`.
+/// Identifies the period from one restart or flush of a server to the next. A restart changes both
+/// fields, and a flush changes only `metadata_id`.
 struct CacheGeneration {
   std::uint64_t incarnation = 0;  ///< ClockReading::incarnation()
-  std::uint64_t metadata_id = 0;  ///< ServerMetadata::id; 0: the server had no item yet
+  std::uint64_t metadata_id = 0;  ///< ServerMetadata::id, or 0 if the server had no metadata yet
 
   static CacheGeneration of(const Snapshot& snapshot) {
     const ServerMetadata* const metadata = metadata_in(snapshot);
     return {snapshot.incarnation, metadata != nullptr ? metadata->id : 0};
   }
-  /// Whether the server's item in `snapshot` proves that this epoch goes on. memcached may
-  /// keep its memory over a restart (-e).
+  /// Whether the server metadata in `snapshot` proves that this generation is still current. The
+  /// incarnation is not compared, because memcached can keep its items across a restart (-e).
   [[nodiscard]] bool is_proven_by(const Snapshot& snapshot) const {
     return metadata_id != 0 && metadata_id == of(snapshot).metadata_id;
   }
-  /// The same, but without an item to compare, the same start suffices.
+  /// Like is_proven_by(), but if this generation has no metadata id, an unchanged incarnation is
+  /// enough.
   [[nodiscard]] bool continues_in(const Snapshot& snapshot) const {
     return is_proven_by(snapshot) || (metadata_id == 0 && incarnation == snapshot.incarnation);
   }

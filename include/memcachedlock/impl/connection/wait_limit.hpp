@@ -1,4 +1,4 @@
-// How long a request waits for its turn at a connection.
+// How long a request may wait for a connection.
 #pragma once
 
 #include <algorithm>
@@ -11,7 +11,7 @@ namespace memcachedlock::detail {
 struct WaitLimit {
   Clock::time_point began{};
   Clock::duration length{0};
-  /// If set, the time counts anew from each answer of the server.
+  /// If set, the wait restarts with each response from the server.
   const std::atomic<Clock::time_point>* last_response_at = nullptr;
 
   [[nodiscard]] Clock::time_point end() const noexcept {

@@ -1,4 +1,4 @@
-// Lets higher layers keep their state with a server, without the server knowing its types.
+// Lets higher layers attach their state to a Server, which does not need to know the types.
 #pragma once
 
 #include <atomic>
@@ -6,9 +6,10 @@
 
 namespace memcachedlock::detail {
 
-/// Has at most one object of each type, from its first use until this object ends.
+/// Owns at most one object of each type, which is created on first use and destroyed with this
+/// object.
 ///
-/// Thread safe. It uses no mutex, so it also works in a forked child.
+/// Thread-safe and lock-free, so it also works in a forked child.
 class Attachments {
  public:
   Attachments() = default;
@@ -43,7 +44,7 @@ class Attachments {
   struct NodeOf final : Node {
     NodeOf() : Node(&name) {}
 
-    static inline char name = 0;  // only its address is used
+    static inline char name = 0;  // Only the address is used, as a unique tag for T.
     T value;
   };
 

@@ -1,9 +1,9 @@
-// Decides whether the callers that can do without a server skip it (PROTOCOL.md, "Skipped
-// servers").
+// Decides whether callers that can proceed without a server stop sending requests to it
+// (PROTOCOL.md, "Circuit breaker").
 //
 // Server consults the breaker before each request, and most failures reach it through
 // Server::open_breaker(). The exception is send_to_all() in cluster/other_servers.ipp, which opens
-// it directly, even for a strict caller. While the breaker is not closed, a background probe
+// it directly, even for a fail-closed caller. While the breaker is not closed, a background probe
 // contacts the server in place of the callers that skip it (cluster/server_poller.ipp).
 #pragma once
 
@@ -20,36 +20,36 @@ namespace memcachedlock::detail {
 
 /// How much the caller of a request needs the server.
 enum class CallerKind {
-  fail_closed,  ///< It can't do without it.
-  quorum,       ///< It does without the server only if that is silent, as a majority does.
-  fail_open,    ///< It can run unlocked.
-  probe         ///< It asks for those that skip the server.
+  fail_closed,  ///< Needs the server, and never skips it.
+  quorum,       ///< Skips the server only if it is unresponsive, as majority locks do.
+  fail_open,    ///< Can run unlocked, and skips the server unless the breaker is closed.
+  probe         ///< Checks for recovery on behalf of the callers that skip the server.
 };
 
-/// The circuit breaker of one client for one server. It makes no request. Thread safe.
+/// The circuit breaker of one client for one server. It sends no requests. Thread-safe.
 ///
-///     from              event                                         to
-///     any state         open(silent), open(refusing)                  silent, refusing
-///     closed            open(slow), which other states ignore         slow
-///     silent, refusing  a good probe, if no probation is due          closed
-///     silent, refusing  a good probe, if a probation is due           half_open
-///     slow              a good probe                                  half_open
-///     half_open      a good probe after the probation has elapsed  closed
-///     any state         no failure or probe for `memory`, see open()  closed
-///     any state         close(), close_all()                          closed
+///     from              event                                           to
+///     any state         open(silent), open(refusing)                    silent, refusing
+///     closed            open(slow), which other states ignore           slow
+///     silent, refusing  a good probe, if no half-open period is due     closed
+///     silent, refusing  a good probe, if a half-open period is due      half_open
+///     slow              a good probe                                    half_open
+///     half_open         a good probe after the half-open period         closed
+///     any state         no failure or probe for `memory`, see open()    closed
+///     any state         close(), close_all()                            closed
 ///
-/// A probation is due after a relapse (see next_half_open_period()), and after a failure that
-/// interrupted a probation. A probe is good unless a failure opened the breaker again while it ran.
-/// So a probe that fails quickly and cheaply is good too, because callers lose no time on such a
-/// server.
+/// A half-open period is due if the server fails again soon after a recovery (see
+/// next_half_open_period()), or if a failure interrupted the previous half-open period. A probe is
+/// good unless a failure opened the breaker again while it ran. So a probe that fails quickly and
+/// cheaply is good too, because callers lose no time on such a server.
 class CircuitBreaker {
  public:
   enum class State {
-    closed,    ///< All callers ask the server.
-    silent,    ///< A request has timed out. Soft and patient callers skip the server.
-    refusing,  ///< A request has failed quickly, but is costly to repeat. Soft locks skip it.
-    slow,      ///< Late answers fill a queue, or hold a set up. Soft locks skip it.
-    half_open  ///< Probes are good, but failures were frequent. Soft locks still skip it.
+    closed,    ///< All callers send requests to the server.
+    silent,    ///< A request timed out. Fail-open and quorum callers skip the server.
+    refusing,  ///< A request failed fast, but retries are costly. Fail-open callers skip it.
+    slow,      ///< Slow responses back up a queue or a lock set. Fail-open callers skip it.
+    half_open  ///< Probes are good, but failures were frequent. Fail-open callers still skip it.
   };
 
   explicit CircuitBreaker(const std::string& server);
@@ -58,7 +58,7 @@ class CircuitBreaker {
   [[nodiscard]] bool skips(CallerKind caller) const noexcept;
   [[nodiscard]] bool is_silent() const noexcept { return state(Clock::now()) == State::silent; }
   [[nodiscard]] bool is_open() const noexcept { return state(Clock::now()) != State::closed; }
-  /// Returns the error that has opened the breaker last; null if there was none.
+  /// Returns the error that last opened the breaker, or null if it has never opened.
   [[nodiscard]] std::shared_ptr<const SharedFailure> cause() const noexcept;
   [[nodiscard]] Clock::time_point next_probe() const noexcept;
 
@@ -72,7 +72,8 @@ class CircuitBreaker {
   void count_response() noexcept { responses_.fetch_add(1, std::memory_order_relaxed); }
   void count_failure() noexcept { failures_.fetch_add(1, std::memory_order_relaxed); }
   void close() noexcept { state_.store(State::closed); }
-  /// Closes the breakers of all clients of this process, which knows that the server is back.
+  /// Closes this server's breaker in every client of this process. Call this when the server is
+  /// known to have recovered.
   void close_all() noexcept { ++resets_->count; }
 
  private:
@@ -84,8 +85,10 @@ class CircuitBreaker {
     Clock::duration memory{};
     Clock::duration half_open_period{};
     Clock::time_point half_open_until{};  // unset until the first good probe of this outage
-    Clock::time_point last_ended = Clock::time_point::min();  // the outage before this one
-    unsigned resets = 0;                                      // as counted at its last failure
+    // When the previous outage ended.
+    Clock::time_point last_ended = Clock::time_point::min();
+    // The value of Resets::count at the last failure.
+    unsigned resets = 0;
   };
   struct Resets {
     std::atomic<unsigned> count{0};
@@ -95,9 +98,11 @@ class CircuitBreaker {
   [[nodiscard]] Clock::duration next_half_open_period(const Outage& outage) const noexcept;
 
   const std::shared_ptr<Resets> resets_;
-  mutable std::atomic<State> state_{State::closed};  // a closed breaker needs no mutex
+  // Atomic, so that checking a closed breaker does not take the mutex.
+  mutable std::atomic<State> state_{State::closed};
   mutable ForkGuarded<Outage> outage_;
-  std::atomic<unsigned> responses_{0};  // since the last outage has ended, as is the next
+  // Both counters cover the time since the last outage ended.
+  std::atomic<unsigned> responses_{0};
   std::atomic<unsigned> failures_{0};
 };
 

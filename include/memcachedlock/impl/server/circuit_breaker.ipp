@@ -41,10 +41,11 @@ void CircuitBreaker::open(State why, const Error& cause, Clock::time_point now,
     outage->began = now;
     outage->probed_at = outage->half_open_until = {};
   } else if (why == State::slow) {
-    return;  // worse is known already
+    return;  // the breaker is already open, and `slow` must not weaken its state
   }
 
-  // A probe may not meet the refusal, as at a full server. So it must not follow at once.
+  // Delay the first probe. A probe can succeed while real commands are rejected (for example, when
+  // memory is full), and would close the breaker too early.
   if (why == State::refusing) outage->probed_at = now;
   outage->cause.swap(failure);
   outage->failed_at = now;
@@ -59,7 +60,7 @@ void CircuitBreaker::note_probe(Clock::time_point began, Clock::time_point now) 
   outage->probed_at = began;
   if (before == State::closed || outage->failed_at > began) return;
 
-  // A failure during the probation begins it anew, but does not lengthen it.
+  // A failure during the half-open period restarts the period but does not lengthen it.
   if (outage->half_open_until == Clock::time_point{})
     outage->half_open_period = next_half_open_period(*outage);
   if (before != State::half_open) outage->half_open_until = now + outage->half_open_period;
@@ -71,14 +72,18 @@ void CircuitBreaker::note_probe(Clock::time_point began, Clock::time_point now) 
   state_.store(State::closed);
 }
 
-/// Each return of a sick server costs its callers a timeout, and lets locked and unlocked calls
-/// conflict. Only failures count against it, so a server that is merely distant always returns.
+/// Returns how long the breaker stays half-open, with exponential backoff for a flapping server.
+/// Each time the breaker closes on such a server, callers suffer another timeout, and locked and
+/// unlocked calls can conflict. Only failures count against a server, so one that merely has high
+/// latency is always used again.
 Clock::duration CircuitBreaker::next_half_open_period(const Outage& outage) const noexcept {
   constexpr milliseconds shortest{200};
   constexpr milliseconds longest{1'500};
-  if (state_.load() == State::slow) return longest;  // no probe shows whether the queue would fit
+  // A probe cannot tell whether a slow server would keep up with the queue, so wait the maximum.
+  if (state_.load() == State::slow) return longest;
 
-  // A busy client loses a packet every few seconds even on a good network, so time is not enough.
+  // A busy client loses a packet every few seconds even on a good network, so a relapse requires a
+  // high failure rate as well as a recent outage.
   constexpr std::chrono::seconds soon{3};
   constexpr unsigned responses_per_failure = 50;
   const bool fails_often =
@@ -89,8 +94,8 @@ Clock::duration CircuitBreaker::next_half_open_period(const Outage& outage) cons
   return std::clamp<Clock::duration>(2 * outage.half_open_period, shortest, longest);
 }
 
-/// A probe of a refusing server is costly too. Those of a probation follow each other closely, so
-/// that they meet each stall.
+/// Probes of a refusing server are infrequent, because they are as costly as its other requests.
+/// Probes in the half-open state are frequent, so that they catch every stall.
 Clock::time_point CircuitBreaker::next_probe() const noexcept {
   const auto last = outage_.lock()->probed_at;
   const State present = state_.load();

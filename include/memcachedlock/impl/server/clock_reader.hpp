@@ -1,4 +1,4 @@
-// Reads the clock of one server, by which END and EXPIRY count (PROTOCOL.md, "Expiry").
+// Reads the clock of one server, to which END and EXPIRY refer (PROTOCOL.md, "Expiry").
 #pragma once
 
 #include <string>
@@ -10,8 +10,8 @@
 
 namespace memcachedlock::detail {
 
-/// Takes its readings within the requests of others. A reading also shows restarts and flushes, so
-/// each one is passed on to those who track these. Thread safe.
+/// Takes readings on connections that were borrowed for other requests. A reading also reveals
+/// restarts and flushes, so it is passed on to RestartTracker and SeenIncarnations. Thread-safe.
 class ClockReader {
  public:
   /// Keeps references to its arguments.
@@ -19,15 +19,15 @@ class ClockReader {
               SeenIncarnations& incarnations) noexcept
       : prefix_(prefix), tracker_(tracker), incarnations_(incarnations) {}
 
-  /// Returns what the readings have shown so far.
+  /// Returns the estimate of the server's clock, without taking a reading.
   [[nodiscard]] const ServerClock& clock() const noexcept { return clock_; }
-  /// The same, after a reading if one is due.
+  /// Like clock(), but first takes a reading if one is due or the connection has none yet.
   [[nodiscard]] const ServerClock& fresh_clock(Connection& connection);
 
   /// Takes a reading. If one was due, also calls detect_flush().
   ClockReading read(Connection& connection);
-  /// Takes the first reading of a connection. Each answer must say which start of the server it is
-  /// from, and only a reading shows that.
+  /// Takes a reading unless the connection already has one. Every Snapshot must name the server's
+  /// incarnation, which only a reading reveals.
   void read_if_new(Connection& connection);
 
  private:

@@ -1,4 +1,5 @@
-// Lets one thread of a process check a server that is new, or has lost its memory.
+// Ensures that only one thread per process checks a server that is new, or was restarted or flushed
+// (single flight).
 #pragma once
 
 #include <chrono>
@@ -15,17 +16,18 @@
 
 namespace memcachedlock::detail {
 
-/// The checks of a first contact open connections of their own. If each thread made them, a busy
-/// process would keep the server from answering anybody.
+/// The checks on first contact open their own connections. If every thread ran them, a busy process
+/// could overload the server so that it responds to nobody.
 ///
-/// Thread safe.
+/// Thread-safe.
 class FirstContact {
  public:
   FirstContact(std::string server, const ClientOptions& options);
 
-  /// Calls `contact` and returns true, unless another thread is making a call. Waits for that call
-  /// then, and returns false if it succeeds. If it finds this server unavailable, throws its error
-  /// for `key`.
+  /// Calls `contact` and returns true, unless another thread's call is in flight. In that case,
+  /// waits for that call and returns false if it succeeds, or rethrows its error for `key` if it
+  /// found this server unavailable. If that call fails otherwise or takes too long, a waiting
+  /// thread takes over.
   bool run(const std::string& key, const std::function<void()>& contact);
 
  private:
@@ -35,12 +37,13 @@ class FirstContact {
     std::optional<SharedFailure> outage;
   };
 
-  /// Returns the call that this thread must make; null if that of another thread has succeeded.
+  /// Returns the call that this thread must make, or null if another thread's call has succeeded.
   std::shared_ptr<Call> begin_or_await_call(const std::string& key);
   void end_call(const Call& call) noexcept;
 
   const std::string server_;
-  const std::chrono::milliseconds max_wait_;  // an observer may keep the first thread for any time
+  // Bounds the wait for another thread's call, which an observer can block indefinitely.
+  const std::chrono::milliseconds max_wait_;
   Mutex mutex_;
   std::condition_variable_any ended_;
   std::shared_ptr<Call> running_ MCL_GUARDED_BY(mutex_);

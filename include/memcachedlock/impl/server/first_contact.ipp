@@ -19,7 +19,8 @@ bool FirstContact::run(const std::string& key, const std::function<void()>& cont
   struct CallGuard {
     FirstContact& of;
     const Call& own;
-    unsigned generation = process_generation();  // an observer may fork
+    // An observer may fork during the call, and the child must not touch the parent's mutex.
+    unsigned generation = process_generation();
     ~CallGuard() {
       if (generation == process_generation()) of.end_call(own);
     }
@@ -36,14 +37,16 @@ bool FirstContact::run(const std::string& key, const std::function<void()>& cont
 std::shared_ptr<FirstContact::Call> FirstContact::begin_or_await_call(const std::string& key) {
   const MutexLock lock(mutex_);
   while (const std::shared_ptr<const Call> other = running_) {
-    if (other->thread == std::this_thread::get_id()) return std::make_shared<Call>();  // nested
+    // A nested call from the same thread must not wait for itself.
+    if (other->thread == std::this_thread::get_id()) return std::make_shared<Call>();
     const auto deadline = Clock::now() + max_wait_;
     while (running_ == other && Clock::now() < deadline) ended_.wait_until(mutex_, deadline);
     if (running_ == other) break;
     if (other->has_succeeded) return nullptr;
     if (other->outage) other->outage->raise(key);
   }
-  ended_.notify_all();  // if this call takes over, the others wait for it
+  // If this call takes over from a stalled one, the other threads must now wait for this call.
+  ended_.notify_all();
   return running_ = std::make_shared<Call>();
 }
 

@@ -1,4 +1,4 @@
-// How a client notices a flush that has left the server's item (PROTOCOL.md, "Flushes").
+// Detects a flush that the server metadata has survived (PROTOCOL.md, "Flushes").
 #pragma once
 
 #include <optional>
@@ -15,12 +15,13 @@ inline std::optional<LegacyEpochItem> legacy_epoch_in(const std::optional<Item>&
   return metadata ? LegacyEpochItem::parse(metadata->value) : std::nullopt;
 }
 
-/// Tells the tracker of flushes, of the first grant, and of the leases of earlier versions.
+/// Updates `tracker` with the server's flush count, whether a lock was granted in this cache
+/// generation, and the longest lease of clients that run earlier library versions.
 void detect_flush(Connection& connection, const ClockReading& reading, const std::string& prefix,
                   RestartTracker& tracker);
 
-/// Pauses before the next try. In the second in which `flush_all N` takes effect, memcached drops
-/// everything that it is given.
+/// Sleeps briefly before a retry. During the second in which `flush_all N` takes effect, memcached
+/// drops every item that is stored.
 void wait_for_flush();
 
 }  // namespace memcachedlock::detail

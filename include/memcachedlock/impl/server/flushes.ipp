@@ -14,7 +14,7 @@ void detect_flush(Connection& connection, const ClockReading& reading, const std
   const std::string former_key = Key::epoch_item(prefix);
   const std::string metadata_key = Key::server_item(prefix);
 
-  // The memo is read after the server's item, so it can't be from before that item was made.
+  // The marker is read after the server metadata, so the marker's value is at least as recent.
   const std::string marker_key = prefix + std::string(granted_marker_name);
   const std::array<Connection::Write, 3> reads{
       {{.key = former_key}, {.key = metadata_key}, {.key = marker_key}}};
@@ -28,9 +28,10 @@ void detect_flush(Connection& connection, const ClockReading& reading, const std
   if (metadata != nullptr && marker && shows_grant(marker->value, metadata->id))
     tracker.note_grant(metadata->id);
 
-  // memcached also counts a flush that it refuses or puts off. One that it has carried out has
-  // removed the item `^flushes`, which may have been made anew since. No flush spares that item,
-  // because it is rarely read.
+  // memcached's flush count includes flushes that it rejected or deferred. An executed flush
+  // deletes the item `^flushes`, which is later recreated with the new count, so that item's value
+  // is the count to trust. Unlike the metadata, the item does not survive a flush, because it is
+  // rarely read.
   std::uint64_t flushes = reading.flushes;
   if (metadata != nullptr && RestartTracker::is_before(*metadata, flushes)) {
     const auto kept = connection.write_and_read({.key = flushes_item(prefix)}).lock;
@@ -38,7 +39,8 @@ void detect_flush(Connection& connection, const ClockReading& reading, const std
     flushes = next_number(text).value_or(flushes);
   }
 
-  // Our clients write their leases into the server's item first, so a longer one is not theirs.
+  // Current clients write their lease to the server metadata first, so a longer lease in the legacy
+  // item must come from an earlier library version.
   const bool is_longer = former && (metadata == nullptr || former->max_lease > metadata->max_lease);
   tracker.note_flushes(flushes, is_longer ? former->max_lease : std::chrono::milliseconds(0));
 }

@@ -1,4 +1,4 @@
-// What a client remembers of a server that does not answer, so that fewer requests time out.
+// What a client remembers about an unresponsive server, so that fewer requests time out.
 #pragma once
 
 #include <atomic>
@@ -11,32 +11,35 @@
 
 namespace memcachedlock::detail {
 
-/// Lets queued requests share a failure, and the background thread pause. Thread safe.
+/// Lets queued requests share one failure, and pauses background work for the server. Thread-safe.
 class ServerHealth {
  public:
-  /// Keeps a slow failure for other queued requests, if this thread is in a FailFastScope.
+  /// Records a slow failure so that other queued requests fail with it. Does nothing unless this
+  /// thread is in a FailFastScope.
   void share_failure(const Error& error);
-  /// Throws that failure if the calling thread's request was queued before the failure ended.
+  /// Throws the recorded failure if this thread's FailFastScope began before the failure was
+  /// recorded.
   void throw_if_shared_failure(std::string_view key) const;
   /// Whether a queued request has timed out, and the server has not responded since.
   [[nodiscard]] bool has_shared_failure() const noexcept {
     return ended_at_.load() != Clock::time_point{};
   }
-  /// To be called when the server has answered.
+  /// Must be called when the server has responded.
   void clear_shared_failure() noexcept {
     if (has_shared_failure()) ended_at_.store({});
   }
 
-  /// Keeps the background thread from renewing and removing entries there before `time`.
+  /// Keeps the background thread from renewing or removing entries on this server before `time`.
   void pause_until(Clock::time_point time) noexcept { paused_until_.store(time); }
   [[nodiscard]] Clock::time_point paused_until() const noexcept { return paused_until_.load(); }
 
-  /// How many calls have run without a lock of this server, since the last grant was reported.
+  /// The number of calls that have run unlocked since the last grant on this server was reported.
   std::atomic<std::size_t> unlocked_runs{0};
 
  private:
   std::shared_ptr<const SharedFailure> failure_ MCL_GUARDED_BY(atfork_mutex);
-  std::atomic<Clock::time_point> ended_at_{};  // unset: there is no failure
+  // When `failure_` was recorded, or zero if there is no current failure.
+  std::atomic<Clock::time_point> ended_at_{};
   std::atomic<Clock::time_point> paused_until_{};
 };
 

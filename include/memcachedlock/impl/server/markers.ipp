@@ -10,8 +10,8 @@ std::optional<MarkerValue> parse_marker(const Snapshot& found) {
   return found.lock ? MarkerValue::parse(found.lock->value) : std::nullopt;
 }
 
-/// Writes and reads a memo, whose name is given without the prefix. Only reads unless the server
-/// has the ClockReading::incarnation() `incarnation`.
+/// Writes a marker and reads it back. `write.key` is the marker's name without the prefix. Only
+/// reads unless the server has the given `incarnation`.
 Snapshot exchange_marker(Server& server, Connection::Write write, std::string_view key,
                          std::uint64_t incarnation = 0) {
   const std::string item = server.options().prefix + std::string(write.key);
@@ -23,11 +23,13 @@ Snapshot exchange_marker(Server& server, Connection::Write write, std::string_vi
   });
 }
 
-/// Writes what `change` makes of the memo, until it returns nothing.
+/// Updates a marker in a compare-and-swap loop. `change` maps the current value to the new one, or
+/// to nullopt if no write is needed.
 template <class Change>
 void update_marker(Server& server, std::string_view key, std::string_view name,
                    const Change& change) {
-  constexpr int max_tries = 16;  // each failed try means that another client has written the memo
+  // Each failed attempt means that another client has written the marker.
+  constexpr int max_tries = 16;
   Snapshot found = exchange_marker(server, {.key = name}, key);
   for (int tries = 0; tries < max_tries; ++tries) {
     const std::optional<MarkerValue> next = change(parse_marker(found));
@@ -38,7 +40,8 @@ void update_marker(Server& server, std::string_view key, std::string_view name,
                              .value = next->encode(),
                              .cas = found.lock ? found.lock->cas : Cas{}},
                             key, found.incarnation);
-    if (found.matches_sent_value || !found.lock) return;  // a full server keeps no memo
+    // Stop on success, or if the marker is missing because a full server did not store it.
+    if (found.matches_sent_value || !found.lock) return;
   }
 }
 

@@ -1,4 +1,5 @@
-// Reads and writes the server's item, which each server keeps of itself (wire/server_metadata.hpp).
+// Reads and writes the server metadata, the item that describes each server
+// (wire/server_metadata.hpp).
 #pragma once
 
 #include <cstddef>
@@ -14,51 +15,54 @@
 
 namespace memcachedlock::detail {
 
-/// Reads the server's item. `key` is for errors.
+/// Reads the server metadata. `key` appears only in errors.
 Snapshot read_metadata(Server& server, std::string_view key,
                        std::chrono::milliseconds limit = Server::no_limit);
-/// Returns the item to write, or nothing to leave it as it is. `created_at` is the latest time that
-/// the server's clock may show.
+/// Returns the metadata to write, or nullopt to leave it unchanged. `created_at` is an upper bound
+/// on the server's current time.
 using MetadataFactory = std::function<std::optional<ServerMetadata>(const ClockReading& reading,
                                                                     std::int64_t created_at)>;
-/// Replaces the server's item if it still has the CAS id `replaced`. Without `replaced`, adds an
-/// item if there is none. Returns the item that the server has afterwards. The item stays for
-/// `lifetime`, or for good.
+/// Replaces the server metadata if it still has the CAS id `replaced` or, without `replaced`, adds
+/// it if there is none. Returns the metadata that the server has afterward. The item expires after
+/// `lifetime`, or never if that is unset.
 ///
-/// Clients of earlier versions use an item of their own, which gets the same number and longest
-/// lease. So tokens rise whichever version the holders have, and after a restart all clients wait
-/// for the leases of all versions.
+/// Clients that run earlier library versions use the legacy epoch item instead, so that item is
+/// raised to the same fencing epoch and longest lease. Fencing tokens therefore increase across
+/// versions, and after a restart every client waits for the leases of all versions.
 Snapshot write_metadata(Server& server, std::string_view key, const MetadataFactory& make,
                         const std::optional<Cas>& replaced,
                         std::optional<std::chrono::seconds> lifetime = {});
-/// Removes the server's item. Only for a server without compare-and-swap.
+/// Deletes the server metadata. Only for a server without compare-and-swap.
 void remove_metadata(Server& server, std::string_view key);
 
-/// Whether locks may be granted by this item, because its list was checked with the other servers.
+/// Whether the metadata's server list was checked against the other servers, which is required
+/// before locks are granted.
 bool is_confirmed(const std::optional<VersionedMetadata>& versioned);
-/// The id of an item; 0 if there is none, or if this version can't read it.
+/// Returns the metadata's id, or 0 if there is no metadata or this version cannot parse it.
 std::uint64_t id_of(const std::optional<VersionedMetadata>& versioned);
-/// Replaces the server's item if it still has the CAS id `replaced`. Returns the item that the
-/// server has afterwards. `key` is for errors.
+/// Replaces the server metadata if it still has the CAS id `replaced`. Returns the metadata that
+/// the server has afterward. `key` appears only in errors.
 Snapshot replace_metadata(Server& server, std::string_view key, const ServerMetadata& metadata,
                           const Cas& replaced);
-/// Applies `change` to the server's item, which was read as `versioned`, until that changes
-/// nothing. Does nothing if the server has no item. Throws Unavailable, ServerError.
+/// Applies `change` to the server metadata in a compare-and-swap loop, starting from `versioned`,
+/// until `change` has no further effect. `change` must therefore be idempotent. Does nothing if the
+/// server has no readable metadata. Throws Unavailable or ServerError.
 void update_metadata(Server& server, const Key& key, std::optional<VersionedMetadata> versioned,
                      const std::function<void(ServerMetadata&)>& change);
-/// Whether the text of a server list names this server.
+/// Whether the comma-separated server list `list` contains `server`.
 bool names_server(std::string_view list, std::string_view server);
 
-/// Errors show at most this many bytes of an item that this version can't read.
+/// Errors quote at most this many bytes of an item that this version cannot parse.
 constexpr std::size_t max_excerpt_size = 120;
-/// Returns the first bytes of such an item in printable form.
+/// Returns the first `max_excerpt_size` bytes of `text`, with invisible characters escaped.
 std::string printable_prefix(std::string_view text);
-/// Throws the ServerError for an item that this version can't read.
+/// Throws the ServerError for server metadata that this version cannot parse.
 [[noreturn]] void reject_metadata(const Server& server, std::string_view text, const Key& key);
-/// Throws ServerError, because the server does not have what was just stored. Its memory is divided
-/// by the size of items, so other keys may still fit.
+/// Throws the ServerError for a server that did not keep an item that was just stored. memcached
+/// allocates memory per slab class, so items of other sizes may still fit.
 [[noreturn]] void raise_out_of_memory(const Server& server, const Key& key);
-/// Throws that error for the server's own item, without which no key can be locked.
+/// Like raise_out_of_memory(), but also opens the circuit breaker, because no key can be locked
+/// without the server metadata.
 [[noreturn]] void raise_metadata_not_stored(Server& server, const Key& key);
 /// Throws the ServerError of a server that runs without compare-and-swap.
 [[noreturn]] void raise_no_cas(Server& server, const Key& key);

@@ -16,8 +16,8 @@ using Command = Connection::Command;
 
 constexpr std::time_t forever = 0;
 
-/// Raises number and longest lease in the item of earlier versions, whose clients may write it,
-/// too.
+/// Raises the fencing epoch and the longest lease in the legacy epoch item to those of `metadata`.
+/// Uses compare-and-swap, because clients of earlier library versions write that item too.
 void update_legacy_epoch(Connection& connection, const std::string& former_key,
                          const ServerMetadata& metadata, std::optional<Item> former) {
   constexpr int max_tries = 16;
@@ -59,7 +59,8 @@ Snapshot write_metadata(Server& server, std::string_view key, const MetadataFact
   Snapshot result = server.execute(key, [&](Connection& connection) {
     ClockReading reading = server.clock_reader().read(connection);
 
-    // The item of earlier versions comes first, because ours takes its number.
+    // Create or read the legacy epoch item first, because new metadata takes its fencing epoch from
+    // that item.
     const std::string epoch = LegacyEpochItem{reading.time_based_epoch(), milliseconds(0)}.encode();
     const std::array<Connection::Write, 2> requests{
         {{.key = former_key, .command = Command::add, .value = epoch, .expiry = forever},
@@ -71,7 +72,8 @@ Snapshot write_metadata(Server& server, std::string_view key, const MetadataFact
     connection.write_and_read(requests, {}, found);
     std::optional<Item> former = found.front().lock;
     if (found.front().matches_sent_value) former->value = epoch;
-    if (former && former->cas.id == 0) {  // no compare-and-swap: such a server is left as it was
+    // A CAS id of 0 means that compare-and-swap is disabled. Leave no items on such a server.
+    if (former && former->cas.id == 0) {
       connection.remove(former_key);
       connection.remove(flushes_key);
       former.reset();
@@ -116,7 +118,8 @@ void raise_out_of_memory(const Server& server, const Key& key) {
 void raise_metadata_not_stored(Server& server, const Key& key) try {
   raise_out_of_memory(server, key);
 } catch (const ServerError& error) {
-  server.open_breaker(CircuitBreaker::State::refusing, error);  // each call would set it up anew
+  // Open the breaker, because otherwise every call would repeat the server's setup.
+  server.open_breaker(CircuitBreaker::State::refusing, error);
   throw;
 }
 
@@ -137,7 +140,8 @@ Snapshot replace_metadata(Server& server, std::string_view key, const ServerMeta
 
 void update_metadata(Server& server, const Key& key, std::optional<VersionedMetadata> versioned,
                      const std::function<void(ServerMetadata&)>& change) {
-  constexpr int max_tries = 64;  // each failed try means that another client has changed the item
+  // Each failed attempt means that another client has changed the metadata.
+  constexpr int max_tries = 64;
   const auto until = Clock::now() + 2 * server.options().operation_timeout;
   for (int tries = 0; versioned && versioned->parsed; ++tries) {
     ServerMetadata metadata = *versioned->parsed;
@@ -178,7 +182,8 @@ void raise_no_cas(Server& server, const Key& key) {
                                       "released safely: start memcached without -C (--disable-cas)",
                                       server.name()),
                           key.text(), server.name());
-  server.open_breaker(CircuitBreaker::State::refusing, error);  // each call would set it up anew
+  // Open the breaker, because otherwise every call would repeat the server's setup.
+  server.open_breaker(CircuitBreaker::State::refusing, error);
   throw ServerError(error);
 }
 

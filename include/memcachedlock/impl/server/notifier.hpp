@@ -1,4 +1,4 @@
-// The datagrams about the locks of one server (PROTOCOL.md, "Notifications").
+// Sends the UDP notifications for the locks of one server (PROTOCOL.md, "Notifications").
 #pragma once
 
 #include <string>
@@ -19,11 +19,11 @@ class Notifier {
 
   [[nodiscard]] NotificationSocket& socket() const noexcept { return socket_; }
   [[nodiscard]] bool is_on() const { return options_.notify && !socket_.is_off(); }
-  /// Notifies the holders in `record` that may not know that they hold the lock, except `but`.
-  /// `snapshot` is what the record was read from.
+  /// Notifies each holder in `record` that has not confirmed its grant, except the one with the
+  /// acquisition id `but`. `snapshot` is the read that returned the record.
   void notify_holders(const Record& record, const Snapshot& snapshot,
                       std::string_view but = {}) const;
-  /// Notes, for the observer too, how a waiter has learned that it holds the lock.
+  /// Reports to the socket and the observer how a waiter learned that it holds the lock.
   void note_grant(GrantKind kind, bool by_datagram = false) const;
 
  private:

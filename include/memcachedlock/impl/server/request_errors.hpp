@@ -11,17 +11,18 @@
 
 namespace memcachedlock::detail {
 
-/// The errors of one server. Keeps references to its arguments. Thread safe.
+/// Builds the errors for one server. Keeps references to its arguments. Thread-safe.
 class RequestErrors {
  public:
   RequestErrors(const ServerAddress& address, const std::string& name, const ClientOptions& options)
       : address_(address), name_(name), options_(options) {}
 
-  /// May ask the server, over a connection of its own. `is_known`: it has answered as memcached.
+  /// Tries to find the cause of `failure`, which may involve probing the server over a separate
+  /// connection. `is_known` means that the server has responded as memcached before.
   [[nodiscard]] std::optional<ServiceProblem> diagnose(const Failure& failure, bool is_known) const;
-  /// Whether each further call would look the name up, shake hands, log in, or ask for the cause
-  /// again. A stopped server with a numeric address costs none of that, and may be back at any
-  /// moment.
+  /// Whether every retry would repeat a name lookup, TLS handshake, authentication or diagnosis.
+  /// Retrying a stopped server with a numeric address costs none of these, and that server may
+  /// recover at any moment.
   [[nodiscard]] bool is_costly_to_retry(const Failure& failure,
                                         const std::optional<ServiceProblem>& cause) const;
 

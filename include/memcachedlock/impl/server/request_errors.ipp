@@ -18,8 +18,9 @@ std::optional<ServiceProblem> RequestErrors::diagnose(const Failure& failure, bo
   if (is_clear || (Scheduler::is_background() && !is_recovery_probe)) return std::nullopt;
 
   if (failure.kind == Kind::timeout) {
-    // A server that speaks another protocol waits for the rest of the request. In a scope, other
-    // requests wait behind this one.
+    // A timeout on the first request may mean that the server speaks another protocol and is
+    // waiting for more input. Skip the diagnosis in a FailFastScope, where other requests are
+    // queued behind this one.
     const bool may_ask = failure.is_first_request && !is_known && !FailFastScope::is_active();
     return may_ask ? explain_outage(address_, options_) : std::nullopt;
   }
@@ -47,7 +48,8 @@ void RequestErrors::raise(const Failure& failure, const std::optional<ServicePro
 }
 
 Unavailable RequestErrors::unavailable(std::string_view cause, std::string_view key) const {
-  // The path of a socket may have any character, so the server list has accepted it.
+  // A socket path may contain any character, so parsing the server list could not reject these
+  // mistakes.
   const std::string stray = address_.is_unix_socket() && address_.host.ends_with(":0")
                                 ? "; a Unix socket has no port, so remove \":0\""
                                 : stray_text_hint("its path", address_.host);

@@ -7,9 +7,10 @@
 
 namespace memcachedlock::detail {
 
-/// Requests in this scope were queued at `time`: behind other threads, for a pool, or in one call
-/// for several locks. If a queued request has timed out since then, they fail at once with its
-/// error, so that timeouts don't add up. Requests outside a scope are always sent.
+/// Declares that the requests in this scope have been queued since `time`, whether behind other
+/// threads, for a pool, or within one call for several locks. If another queued request has timed
+/// out since then, they fail immediately with its error, so that timeouts do not add up. Requests
+/// outside any scope never fail this way.
 class FailFastScope {
  public:
   explicit FailFastScope(Clock::time_point time) noexcept;
@@ -30,8 +31,8 @@ class FailFastScope {
 
 class Server;
 
-/// Says for which kind of caller the requests in this scope are made. It decides nothing: see
-/// CircuitBreaker. Only the innermost scope of a thread counts.
+/// Sets the CallerKind of the requests in this scope, from which CircuitBreaker decides whether to
+/// skip a server. Only a thread's innermost scope counts.
 class CallerScope {
  public:
   explicit CallerScope(CallerKind caller) noexcept;
@@ -39,9 +40,9 @@ class CallerScope {
   CallerScope(const CallerScope&) = delete;
   CallerScope& operator=(const CallerScope&) = delete;
 
-  /// Returns the caller of this thread's requests; `strict` outside a scope.
+  /// Returns the CallerKind of this thread's requests, which is `fail_closed` outside any scope.
   [[nodiscard]] static CallerKind current() noexcept;
-  /// Lets the innermost scope probe a server whose breaker is open.
+  /// Asks the innermost scope to start the background probe of a server whose breaker is open.
   static void ensure_probe(Server& server) noexcept;
 
  private:

@@ -1,14 +1,15 @@
-// What one client knows of a server's epochs, and for how long its acquires must wait in a new one
-// (PROTOCOL.md, "Rules of restarts").
+// What one client knows about a server's cache generations, and how long its acquires must wait in
+// a new one (PROTOCOL.md, "Rules of restarts").
 //
-// The id of the server's item names the epoch. is_current() says that nothing has changed, which is
-// the usual case. Otherwise the Cluster writes what make_metadata() or corrected() returns, and
-// passes the item that it then reads to observe(). If the client knew another id, the locks may be
-// gone, while their holders still work.
+// The id of the server metadata identifies the generation. On the fast path, is_current() confirms
+// that nothing has changed. Otherwise Cluster writes the result of make_metadata() or corrected(),
+// and passes the metadata that it reads back to observe(). If the client knew another id, the
+// records may be gone while their holders are still working.
 //
-// decide() has two ways to protect those holders. The short *pause* lets running holders write
-// their entries again. The long *guard* lasts for a lease like the acquire's own, for those that
-// can't. Both count from the beginning of the epoch, which estimate_generation_start() finds.
+// decide() protects those holders in two ways. The short restart pause lets running holders reclaim
+// their locks. The longer restart guard lasts as long as the acquire's own lease, and protects
+// holders that cannot reclaim. Both count from the start of the generation, which
+// estimate_generation_start() determines.
 #include "restart_tracker.hpp"
 
 #include <algorithm>
@@ -23,8 +24,9 @@ using std::chrono::milliseconds;
 
 namespace {
 
-// An id is random, except for a mark and the number of flushes before the item was made. Ids of
-// earlier versions have no mark, and those versions only compare ids.
+// A metadata id is random except for its low 32 bits, which hold a magic number and the server's
+// flush count when the metadata was created. Ids from earlier library versions lack the magic
+// number, and those versions only compare ids for equality.
 constexpr std::uint64_t id_magic = 0x6d63'0000;
 constexpr std::uint64_t id_magic_mask = 0xffff'0000;
 constexpr std::uint64_t flush_bits = 0xffff;
@@ -37,8 +39,9 @@ bool follows_flush(std::uint64_t id) {
   return (id & id_magic_mask) == id_magic && (id & flush_bits) != 0;
 }
 
-/// Whether the server can't have lost any locks lately, because it has run for long without a
-/// flush. The number of flushes is the lesser evidence, because `stats reset` clears it.
+/// Whether the server has run so long without a flush that it cannot have lost any locks recently.
+/// The time of the last flush takes precedence over the flush count, because `stats reset` clears
+/// the count.
 bool is_first_use(const ServerMetadata& metadata, std::uint64_t incarnation,
                   const ClockReading& reading, std::int64_t last_flush) {
   const bool has_undated_flush =
@@ -54,7 +57,8 @@ bool RestartTracker::is_before(const ServerMetadata& metadata, std::uint64_t flu
          (metadata.id & flush_bits) < (flushes & flush_bits);
 }
 
-/// Epochs of one start may have the same number. The CAS ids show their order then.
+/// Whether the known state is newer than `metadata`. Cache generations of one incarnation may share
+/// a fencing epoch, in which case their CAS ids order them.
 bool RestartTracker::Known::is_later_than(const ServerMetadata& metadata, std::uint64_t its_cas,
                                           std::uint64_t its_incarnation) const {
   return metadata.fencing_epoch < fencing_epoch ||
@@ -77,7 +81,8 @@ void RestartTracker::note_flushes(std::uint64_t flushes, milliseconds lease) {
 
 void RestartTracker::note_reading(const ClockReading& reading) {
   const MutexLock lock(atfork_mutex);
-  if (reading.sent_at < reading_.sent_at) return;  // a late answer, perhaps of an earlier start
+  // Ignore a reading that arrives out of order, because it may come from an earlier incarnation.
+  if (reading.sent_at < reading_.sent_at) return;
   reading_ = reading;
   estimate_generation_start();
 }
@@ -99,7 +104,7 @@ bool RestartTracker::is_current(const ServerMetadata& metadata, std::uint64_t ca
   const Known& now = known_;
   if (metadata.id == now.id) last_seen_ = Clock::now();
 
-  // The start is compared too, because a server may keep its memory over a restart (memcached -e).
+  // Compare the incarnation too, because memcached can keep its items across a restart (-e).
   const bool is_unchanged =
       metadata.id == now.id && cas == now.cas && incarnation == now.incarnation;
   const bool covers_our_leases = std::max(lease, now.max_lease) <= metadata.max_lease;
@@ -112,8 +117,8 @@ ServerMetadata RestartTracker::make_metadata(milliseconds longest, const ClockRe
   ServerMetadata metadata;
   metadata.id = id_after(reading.flushes);
 
-  // CAS ids begin again with each start of the server, so the number must be higher than before.
-  // Within one start they go on rising, and the number that earlier versions use is still valid.
+  // CAS ids start over when the server restarts, so the fencing epoch must increase. Within one
+  // incarnation CAS ids keep increasing, so the epoch in the legacy item is still valid.
   const std::uint64_t begun =
       reading.legacy_fencing_epoch != 0 ? reading.legacy_fencing_epoch : reading.time_based_epoch();
   metadata.fencing_epoch = std::max({begun, before.fencing_epoch + 1, seen + 2});
@@ -131,15 +136,16 @@ std::optional<ServerMetadata> RestartTracker::corrected(const ServerMetadata& fo
   ServerMetadata next = found;
   next.max_lease = std::max({before.max_lease, lease, found.max_lease});
 
-  // With its old id, no client would see that the flush has taken the locks.
+  // Metadata that survived a flush needs a new id, or no client would notice that the locks are
+  // gone.
   if (is_before(found, before.flushes)) {
     next.id = id_after(before.flushes);
     return next;
   }
 
-  // The number is too low if the server's clock was set back before a restart. It is also too low
-  // if the item is older than the one that is known. Another epoch must exceed the known number,
-  // because its CAS ids may have begun again (PROTOCOL.md, "Rules of fencing tokens").
+  // The fencing epoch is too low if the server's clock was set back before a restart, or if the
+  // metadata is older than the known one. A different cache generation must exceed the known epoch,
+  // because its CAS ids may have started over (PROTOCOL.md, "Rules of fencing tokens").
   if (before.is_later_than(found, cas, incarnation)) {
     next.fencing_epoch = before.fencing_epoch + (found.id != before.id ? 1 : 0);
     return next;
@@ -160,7 +166,7 @@ std::optional<milliseconds> RestartTracker::observe(const ServerMetadata& found,
                                                     std::int64_t last_flush) {
   const MutexLock lock(atfork_mutex);
   if (known_.is_later_than(found, cas, incarnation))
-    return std::nullopt;  // another thread was faster
+    return std::nullopt;  // another thread has already observed newer metadata
 
   std::optional<milliseconds> restart;
   if (found.id != known_.id) {
@@ -168,12 +174,13 @@ std::optional<milliseconds> RestartTracker::observe(const ServerMetadata& found,
     if (knew_another) restart = std::max({least_window_, known_.max_lease, found.max_lease});
     begin_cache_generation(found.id, now);
 
-    // Without a pause, we could take a key before its holder has restored its entry.
+    // Without the restart pause, we could acquire a key before its holder has reclaimed it.
     known_.expects_holders =
         knew_another || !is_first_use(found, incarnation, reading_, last_flush);
   }
 
-  assert(found.fencing_epoch >= known_.fencing_epoch);  // or fencing tokens would fall
+  // Otherwise fencing tokens would decrease.
+  assert(found.fencing_epoch >= known_.fencing_epoch);
   known_.fencing_epoch = found.fencing_epoch;
   known_.cas = cas;
   known_.incarnation = incarnation;
@@ -185,14 +192,16 @@ std::optional<milliseconds> RestartTracker::observe(const ServerMetadata& found,
 
 void RestartTracker::begin_cache_generation(std::uint64_t id, Clock::time_point now) {
   if (known_.id != 0) {
-    // A client that has seen the server only during its pause knows no more than a new one.
+    // A client that saw the previous generation only during its restart pause is treated like a new
+    // client.
     if (last_seen_ >= end_of_pause(least_window_)) known_.follows_another = true;
     known_.former.at(known_.replaced++ % known_.former.size()) = known_.id;  // for has_reappeared()
   }
 
   known_.id = id;
 
-  // The epoch may be older, but a guard that begins too early would end within an old lease.
+  // The generation may be older, but assume that it starts now, because a guard that starts too
+  // early could end while an old lease is still running.
   known_.began = known_.first_seen = now;
   known_.last_before = std::exchange(last_seen_, now);
 
@@ -201,13 +210,15 @@ void RestartTracker::begin_cache_generation(std::uint64_t id, Clock::time_point 
   known_.earlier = known_.max_lease;
 }
 
-/// If the client knew another epoch, the item's age is used only if this epoch began after the
-/// previous one was last seen. Otherwise the address may now lead to another server, whose age says
-/// nothing.
+/// Moves the start of the generation back to the creation time of the metadata. If the client knew
+/// an earlier generation, this happens only if the metadata was created after that generation was
+/// last seen. Otherwise the address may now lead to another server, and the age of its metadata
+/// proves nothing.
 void RestartTracker::estimate_generation_start() {
   if (reading_.incarnation() != known_.incarnation || reading_.time <= known_.created_at) return;
 
-  constexpr std::chrono::seconds oldest = std::chrono::hours(24 * 365);  // more could overflow
+  // Cap the age, because a larger one could overflow the clock's nanoseconds.
+  constexpr std::chrono::seconds oldest = std::chrono::hours(24 * 365);
   constexpr std::chrono::seconds rounding{2};
   const Clock::time_point created_at =
       reading_.received_at -
@@ -216,7 +227,8 @@ void RestartTracker::estimate_generation_start() {
     known_.began = std::min(known_.began, created_at);
 }
 
-/// No holder returns after the first grant, so that ends the pause for all clients.
+/// No holder may reclaim its lock after the first grant, so that grant ends the restart pause for
+/// all clients.
 Clock::time_point RestartTracker::end_of_pause(milliseconds limit) const {
   if (!known_.expects_holders || known_.has_granted) return {};
   return known_.began + std::min(pause, limit);
@@ -230,18 +242,20 @@ Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::
                       .cache_generation = {known_.incarnation, known_.id}};
   if (guard == RestartGuard::off) return admission;
 
-  // Writing `^granted` within the pause would stop holders from restoring their entries.
+  // Writing `^granted` during the restart pause would stop holders from reclaiming their locks.
   admission.needs_marker = !known_.has_granted && now >= end_of_pause(pause);
   admission.is_after_loss = known_.follows_another || follows_flush(known_.id);
 
-  // With `known`, a new client only pauses, because it can't tell a restart from a first start.
+  // With RestartGuard::known, a new client waits only for the restart pause, because it cannot tell
+  // a restart from the server's first start.
   admission.is_restart_pause =
       guard == RestartGuard::pause || (guard == RestartGuard::known && !known_.follows_another);
   if (admission.is_restart_pause) {
     admission.retry_at = end_of_pause(least_window_);
   } else {
-    // When the guard first opens, the longest lease known then limits all later waits of this
-    // epoch. A longer one was not granted before it, and would otherwise wait for its whole length.
+    // The longest lease known when the guard first admits an acquire caps all later waits in this
+    // generation. No lease from before the generation can be longer, and without the cap an
+    // acquire with a longer lease would wait for its full length.
     std::optional<milliseconds>& longest = known_.longest_guarded;
     if (longest && earlier_lease)
       longest = std::min(*longest, std::max(known_.earlier, *earlier_lease));

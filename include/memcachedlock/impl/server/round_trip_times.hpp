@@ -1,4 +1,4 @@
-// How long one server takes to answer.
+// Tracks the round-trip latency of one server.
 #pragma once
 
 #include <algorithm>
@@ -9,31 +9,33 @@
 
 namespace memcachedlock::detail {
 
-/// Thread safe. Of two answers at the same moment, either may count.
+/// Thread-safe. If two responses are recorded concurrently, one of them may be lost.
 class RoundTripTimes {
  public:
-  /// Returns how long the last request took that was answered.
+  /// Returns the duration of the last successful request.
   [[nodiscard]] Clock::duration last() const noexcept { return last_.load(relaxed); }
-  /// The same for callers, without short stalls: it falls at once, and rises only slowly.
+  /// Returns the latency of foreground requests with short stalls filtered out. The value falls
+  /// immediately but rises only slowly.
   [[nodiscard]] Clock::duration smoothed() const noexcept { return smoothed_.load(relaxed); }
   /// The shorter of the last two requests, which ignores a single one that also had to connect or
   /// read the server's clock.
   [[nodiscard]] Clock::duration typical() const noexcept {
     return std::min(last(), before_last_.load(relaxed));
   }
-  /// When a caller last got an answer.
+  /// When a foreground thread last received a response.
   [[nodiscard]] const std::atomic<Clock::time_point>& last_response_at() const noexcept {
     return last_response_at_;
   }
 
-  /// Notes that a request was answered just now. See Server::is_foreground_thread().
+  /// Records that a request sent at `began` has just completed. See Server::is_foreground_thread().
   void record_response(Clock::time_point began, bool is_foreground_thread) noexcept {
     const auto now = Clock::now();
     before_last_.store(last(), relaxed);
     last_.store(now - began, relaxed);
     if (!is_foreground_thread) return;
 
-    // After a quiet time, one late answer must not be enough.
+    // Cap the increase, so that one slow response after an idle period cannot dominate the
+    // estimate.
     constexpr std::chrono::milliseconds largest_rise{3};
     const auto since_last = now - last_response_at_.exchange(now, relaxed);
     const auto rise = std::min<Clock::duration>(since_last / 10, largest_rise);

@@ -1,4 +1,5 @@
-// Where a client has reached a server, and which of its earlier starts may still run.
+// Tracks the addresses at which a client has reached a server, and which of the server's earlier
+// incarnations may still be running.
 #pragma once
 
 #include <algorithm>
@@ -13,7 +14,7 @@
 
 namespace memcachedlock::detail {
 
-/// One start of a memcached, at one address.
+/// One run of a memcached process, at one address.
 struct ServerIncarnation {
   std::string address;
   std::uint64_t id = 0;  ///< ClockReading::incarnation()
@@ -21,10 +22,11 @@ struct ServerIncarnation {
   friend bool operator==(const ServerIncarnation&, const ServerIncarnation&) = default;
 };
 
-/// Keeps the last 8 starts that are not known to have ended. A start has ended if its address
-/// refuses connections, or has another start. An address that is silent may only be cut off.
+/// Keeps the last 8 incarnations that are not known to have exited. An incarnation has exited if
+/// its address refuses connections or is served by another incarnation. A timeout proves nothing,
+/// because the address may only be partitioned from us.
 ///
-/// Thread safe.
+/// Thread-safe.
 class SeenIncarnations {
  public:
   using Incarnations = std::vector<ServerIncarnation>;
@@ -43,8 +45,8 @@ class SeenIncarnations {
     change([&](Seen& seen) { std::erase(seen.running, incarnation); });
   }
 
-  /// Returns the start that the last new connection has reached. Its address is empty if there was
-  /// none.
+  /// Returns the incarnation that the newest connection reached. Its address is empty if there has
+  /// been no connection.
   [[nodiscard]] ServerIncarnation last() const {
     const auto seen = known();
     return seen ? seen->last : ServerIncarnation();
@@ -53,7 +55,7 @@ class SeenIncarnations {
     const auto seen = known();
     return seen ? seen->running : Incarnations();
   }
-  /// Whether the start with this number may still run, at another address than that of last().
+  /// Whether the incarnation `id` may still be running at an address other than that of last().
   [[nodiscard]] bool may_run_elsewhere(std::uint64_t id) const {
     const auto seen = known();
     return seen && std::ranges::any_of(seen->running, [&](const ServerIncarnation& one) {
@@ -71,7 +73,8 @@ class SeenIncarnations {
     const MutexLock lock(atfork_mutex);
     return seen_;
   }
-  /// Changes a copy, because no memory may be allocated or freed under the mutex.
+  /// Applies the change by copy-on-write, because memory must not be allocated or freed under
+  /// `atfork_mutex`.
   template <class Change>
   void change(const Change& apply) {
     for (;;) {
