@@ -1,4 +1,4 @@
-// The extension of leases: of one key or several, at one server or at a majority.
+// Extends the leases of one or more keys, each held at a single server or at a majority.
 #pragma once
 
 #include <chrono>
@@ -7,24 +7,24 @@
 
 namespace memcachedlock::detail {
 
-/// Begins new leases of at least `length`. Call run() or step() until all is sent, and then
-/// finish().
+/// Renews each lease for at least `length`. Call run(), or call step() until every batch has been
+/// sent, and then call finish().
 class Extension final : public ServerBatches<RenewalCall> {
  public:
   Extension(KeyLeases leases, std::chrono::milliseconds length, ExtendReason reason);
 
-  /// Returns false if a key is lost, or has no lease. Otherwise throws Unavailable or ServerError
-  /// if a key was not extended; its old lease then runs on.
+  /// Returns false if any key is lost or has no lease. Otherwise, throws Unavailable or ServerError
+  /// if a key could not be extended, in which case its previous lease remains valid.
   [[nodiscard]] bool finish();
 
  private:
   void send(std::span<RenewalCall> batch) noexcept override;
 
   const ExtendReason reason_;
-  const bool is_complete_;  // each key has a lease
+  const bool is_complete_;  // False if any of the leases was null.
 };
 
-/// Returns when an acquire extends a lease that it keeps while it waits.
+/// Returns the time at which a waiting acquire should next extend a lease that it already holds.
 [[nodiscard]] Clock::time_point next_extension_of(const KeyLease& lease);
 
 }  // namespace memcachedlock::detail

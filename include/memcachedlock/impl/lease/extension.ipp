@@ -15,7 +15,8 @@ Extension::Extension(KeyLeases leases, std::chrono::milliseconds length, ExtendR
 void Extension::send(std::span<RenewalCall> batch) noexcept {
   const RoutedLock& lock = batch.front().replica->routed_lock();
 
-  // An acquire that extends a soft lease may be that of a strict level, which needs the answer.
+  // A fail-open lease may be extended on behalf of a nested fail-closed acquire, which cannot
+  // proceed without the response. The circuit breaker must not treat that request as fail-open.
   const bool is_needed =
       reason_ == ExtendReason::by_acquire && lock->caller() == CallerKind::fail_open;
   const ProbingScope skips(lock->cluster, is_needed ? CallerKind::quorum : lock->caller());
@@ -41,9 +42,10 @@ bool Extension::finish() {
     const bool is_for_caller = reason_ == ExtendReason::by_caller;
     if (!lease.is_held()) {
       is_lost = true;
-      // ZLock::run() keeps the result to itself.
+      // ZLock::run() does not pass the result on, so the application has not learned of the loss.
       if (is_for_caller && lease.spec().type != LockType::zlock) lease.note_reported_loss();
-      // An acquire gives a lost lease back, which reports the loss.
+      // An acquire need not announce the loss, because it releases a lost lease, and the release
+      // does.
       if (is_for_caller && !lease.is_inherited() && lease.state() == KeyLease::State::lost)
         lease.announce_loss();
     } else if (!has_quorum) {
@@ -57,7 +59,8 @@ bool Extension::finish() {
   return !is_lost && is_complete_;
 }
 
-/// The clock is read in two statements, so that a seed of the simulator replays with any compiler.
+/// The two clock reads are separate statements. Within one expression their order would depend on
+/// the compiler, and a simulator seed would not be reproducible.
 Clock::time_point next_extension_of(const KeyLease& lease) {
   constexpr std::chrono::milliseconds soonest{5};
   const auto pause = std::max(lease.remaining() / 2, soonest);

@@ -1,4 +1,4 @@
-// Hands a lock to the next thread of the process, without freeing it in between.
+// Hands a lock over to the next waiting thread of this process without releasing it in between.
 #pragma once
 
 #include "../entry/held_entry.hpp"
@@ -7,9 +7,9 @@
 
 namespace memcachedlock::detail {
 
-/// Hands the lock to the first thread in the local queue, which reuses our entry or gets its own.
-/// Returns false if there is no thread that can take it, or if other processes have waited for
-/// long. Throws Unavailable, ServerError.
+/// Hands the lock over to the first thread in the local queue, which either reuses the holder's
+/// entry or gets a new one. Returns false if no thread can take the lock, or if it is time to let
+/// the waiters of other processes have it. Throws Unavailable, ServerError.
 bool hand_over(HeldEntry& own, const RenewalPolicy& policy, const Cohort& cohort)
     MCL_REQUIRES(own.mutex);
 

@@ -20,7 +20,8 @@ namespace {
 
 using std::chrono::milliseconds;
 
-// Limits for passing a lock between the threads of one process while other processes wait.
+// These limit how often and for how long the threads of one process may pass a lock among
+// themselves while other processes wait, so that those processes do not starve.
 constexpr unsigned max_passes = 8;
 constexpr milliseconds max_cohort{50};
 
@@ -28,9 +29,12 @@ bool is_used_up(const Cohort& cohort) {
   return cohort.passes >= max_passes || Clock::now() - cohort.since >= max_cohort;
 }
 
-/// Whether `next` may replace our entry. If it has an entry in the queue, it must wait for that. If
-/// the record has other entries, shared locks are not handed over, because waiting writers would be
-/// passed. Nor are those of a named owner, because its other members may hold by our entry.
+/// Returns whether the thread `next` may take the holder's place in the record. A thread that
+/// already has an entry in the record's queue must wait for that entry to be granted.
+///
+/// If the record has other entries, two more cases are excluded. A shared lock is not handed over,
+/// because the new reader would overtake waiting writers. Neither is the lock of a named owner,
+/// because the owner's other members may hold the lock through the holder's entry.
 bool may_hand_over(const HeldEntry& own, const LocalQueue::Claim& next, const Cohort& cohort)
     MCL_REQUIRES(own.mutex) {
   if (is_used_up(cohort) && own.record.waiters() != 0) return false;
@@ -44,16 +48,19 @@ bool may_hand_over(const HeldEntry& own, const LocalQueue::Claim& next, const Co
          !next.lock_request().owner.is_named();
 }
 
-/// Whether `next` may go on with our entry as it is (PROTOCOL.md, "Rules of reused entries").
+/// Returns whether the thread `next` may take over the holder's entry unchanged, which needs no
+/// request (PROTOCOL.md, "Rules of reused entries").
 bool may_reuse(const HeldEntry& own, const LocalQueue::Claim& next, const Cohort& cohort)
     MCL_REQUIRES(own.mutex) {
-  // Only a request shows whether other processes have begun to wait.
+  // Reuse is limited, because only a request can reveal that other processes have started to wait.
   if (is_used_up(cohort) || !may_hand_over(own, next, cohort)) return false;
 
-  // A renewal that was not answered may still arrive, during the next call.
+  // An unacknowledged renewal may still be in flight, and the next holder could mistake it for a
+  // write of its own.
   if (own.unacked_writes > 0) return false;
 
-  // The servers have admitted the entry for our client and our `timeout`.
+  // The entry was admitted for the holder's client and `timeout`, so the next thread must use the
+  // same ones.
   const RoutedLock& theirs = next.lock_request().lock;
   const bool is_alike = theirs->may_reuse_entry() && theirs->cluster == own.lock->cluster &&
                         theirs->options.timeout == own.lock->options.timeout;
@@ -61,8 +68,9 @@ bool may_reuse(const HeldEntry& own, const LocalQueue::Claim& next, const Cohort
   return is_alike && has_time_to_renew && own.lock.is_current();
 }
 
-/// The lease ends when ours would. It counts as unconfirmed, so that the background gives a call
-/// that takes long its whole lease.
+/// Builds the handoff for a reused entry. The next holder's lease expires when the current one
+/// would have. It is marked as unconfirmed, so that an early background renewal gives a
+/// long-running call its full lease.
 Handoff handoff_of_same_entry(const HeldEntry& own, const RoutedLock& theirs, const Cohort& cohort)
     MCL_REQUIRES(own.mutex) {
   Handoff handoff;
@@ -83,8 +91,8 @@ Handoff handoff_of_same_entry(const HeldEntry& own, const RoutedLock& theirs, co
   return handoff;
 }
 
-/// Makes `lock_request` the holder instead of us, under a new acquisition id.
-/// Replaces the record if it has only our entry, and appends a word otherwise.
+/// Transfers the lock to `lock_request` under a new acquisition id. Rewrites the record if the
+/// current holder is its only entry, and appends a log operation otherwise.
 Handoff write_handoff(const HeldEntry& own, const LockRequest& lock_request,
                       const std::string& acquisition_id, bool& stored) MCL_REQUIRES(own.mutex) {
   assert(own.record.holds(own.acquisition_id));
@@ -123,8 +131,10 @@ Handoff write_handoff(const HeldEntry& own, const LockRequest& lock_request,
 }  // namespace
 
 bool hand_over(HeldEntry& own, const RenewalPolicy& policy, const Cohort& cohort) {
-  if (Scheduler::are_stopped()) return false;  // the waiting threads end with the process
-  // After a restart, other holders would take the next thread's entry for a newcomer's.
+  // The process is exiting, so the waiting threads would never use the lock.
+  if (Scheduler::are_stopped()) return false;
+  // A reclaimed entry is not handed over, because other holders that are still reclaiming the lock
+  // would mistake the next thread's entry for that of a new client.
   if (own.was_sent_again) return false;
   auto next = LocalQueue::claim(*own.lock);
   if (!next) return false;
@@ -132,7 +142,7 @@ bool hand_over(HeldEntry& own, const RenewalPolicy& policy, const Cohort& cohort
   const LockRequest& lock_request = next->lock_request();
   if (policy.is_reusable() && may_reuse(own, *next, cohort)) {
     Handoff handoff = handoff_of_same_entry(own, lock_request.lock, cohort);
-    // From here on, nothing that is left of our lease renews the entry or removes it.
+    // Once `is_needed` is cleared, the old lease can no longer renew or remove the entry.
     if (!own.is_needed.exchange(false)) return false;
     if (!next->deliver(std::move(handoff)))
       schedule_removal(own.lock, own.acquisition_id, WasStored::yes);
@@ -141,29 +151,32 @@ bool hand_over(HeldEntry& own, const RenewalPolicy& policy, const Cohort& cohort
 
   for (int tries = 0; tries < max_tries && may_hand_over(own, *next, cohort); ++tries) {
     const bool was_alone = own.record.entries.size() == 1;
-    // The new id is used only here. So if the request is not answered, it can be removed without
-    // harm to what the waiter acquires itself meanwhile.
+    // Only this attempt uses the new id. If the request gets no response, the entry can therefore
+    // be removed without affecting a lock that the waiter acquires by itself in the meantime.
     const std::string acquisition_id = next_acquisition_id();
     bool stored = false;
     try {
       Handoff handoff = write_handoff(own, lock_request, acquisition_id, stored);
       const auto& found = handoff.record;
       if (found && found->holds(acquisition_id)) {
-        // If no other process waits, the threads may again do without requests for a while.
+        // If no other process is waiting, start a new cohort, which resets the limits on entry
+        // reuse.
         const bool begins_cohort = lock_request.lock->may_reuse_entry() && found->waiters() == 0;
         if (!begins_cohort) handoff.cohort = {cohort.passes + 1, cohort.since};
 
-        // If the waiter has left the local queue meanwhile, the removal wakes the next one.
+        // If the waiter has left the local queue in the meantime, removing its new entry wakes the
+        // next waiter.
         if (!next->deliver(std::move(handoff)))
           schedule_removal(lock_request.lock, acquisition_id, WasStored::yes);
         return true;
       }
-      if (!found || !found->holds(own.acquisition_id))
-        return false;       // the lock is not ours any more
-      own.record = *found;  // another client has joined the queue, or holds the lock too
+      if (!found || !found->holds(own.acquisition_id)) return false;  // The lock has been lost.
+      // Another client has joined the queue or also holds the lock, so refresh the cached record.
+      own.record = *found;
       own.cas = handoff.snapshot.lock->cas;
-      if (!was_alone) return false;    // the item is too large for another word
-    } catch (const std::exception&) {  // also if there is no memory
+      // The append did not take effect, because the item has no room for another log operation.
+      if (!was_alone) return false;
+    } catch (const std::exception&) {  // Includes std::bad_alloc.
       if (stored) schedule_removal(lock_request.lock, acquisition_id);
       throw;
     }

@@ -1,4 +1,4 @@
-// The entries of a lease at the home servers of its key, which may change with the server list.
+// The entries of one lease at its key's home servers, which can change with the server list.
 #pragma once
 
 #include <atomic>
@@ -12,8 +12,9 @@
 
 namespace memcachedlock::detail {
 
-/// One entry at each home server of a key. At least one is needed, and the lock is held while the
-/// leases of all needed ones run.
+/// Keeps one entry at each home server of a key. An entry is "needed" (HeldEntry::is_needed) until
+/// it is dropped. The lock is held as long as at least one entry is needed and no needed entry has
+/// expired.
 ///
 /// Thread safe.
 class JointEntries final : private RenewedEntry::Siblings {
@@ -21,7 +22,7 @@ class JointEntries final : private RenewedEntry::Siblings {
   JointEntries(KeyLease& lease, Granted&& granted)
       : lease_(lease), first_(lease, *this, std::move(granted)) {}
 
-  /// Returns the entry by which the lock was acquired. It may not be needed any more.
+  /// Returns the entry with which the lock was acquired. It may have been dropped since.
   [[nodiscard]] RenewedEntry& first() noexcept { return first_; }
   [[nodiscard]] const RenewedEntry& first() const noexcept { return first_; }
   /// Calls `f` with each entry that is needed.
@@ -32,21 +33,22 @@ class JointEntries final : private RenewedEntry::Siblings {
     }
   }
   [[nodiscard]] Clock::time_point valid_until() const noexcept;
-  /// Returns the last lease of an entry that is still renewed, if there is one.
+  /// Returns the duration last granted to the oldest needed entry, or to first() if none is needed.
   [[nodiscard]] std::chrono::milliseconds last_lease_length() const noexcept;
   /// Returns whether only the first entry is needed.
   [[nodiscard]] bool is_single() const noexcept;
 
   RenewedEntry& add(Granted&& granted);
-  /// Begins new leases, no shorter than before, or reservations. Returns false if the lock is lost.
-  /// Throws Unavailable, ServerError.
+  /// Renews the lease of every needed entry without shortening it, or turns the entries into
+  /// reservations, depending on `kind`. Returns false if the lock is lost. Throws Unavailable,
+  /// ServerError.
   [[nodiscard]] bool renew(std::chrono::milliseconds length, RenewalKind kind);
 
-  /// Removes the entries from all records. `was_held`: the lease ran until now. Throws Unavailable,
-  /// ServerError.
+  /// Removes the entries from their records. `was_held` says whether the lease was still valid when
+  /// the release began. Throws Unavailable, ServerError.
   Release release(bool was_held);
   void remove_all_async() noexcept;
-  void remove_others_async() noexcept;  ///< all but the first
+  void remove_others_async() noexcept;  ///< Removes every entry except first().
   void stop_renewal() noexcept;
 
  private:
@@ -66,7 +68,7 @@ class JointEntries final : private RenewedEntry::Siblings {
 
   KeyLease& lease_;
   RenewedEntry first_;
-  Mutex mutex_{Mutex::joint_entries};  // locked when entries are added or dropped
+  Mutex mutex_{Mutex::joint_entries};  // Serializes adding and dropping entries.
   std::string repair_error_ MCL_GUARDED_BY(mutex_);
   std::atomic<bool> is_repairing_{false};
 };

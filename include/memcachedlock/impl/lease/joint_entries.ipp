@@ -1,8 +1,10 @@
-// How a lease follows its key to another server (PROTOCOL.md, "Rules of a move").
+// Migrates a lease to its key's new home server during a server list change (PROTOCOL.md, "Rules of
+// server list changes").
 //
-// A lease usually has one entry, to which renew() and release() pass the call. After each renewal,
-// reconcile_placement() checks the server list. If the key has a second home, the renewal counts
-// only once acquire_at() has added an entry there. After the move, keep_only() drops the old one.
+// A lease usually has a single entry, to which renew() and release() delegate. After each renewal,
+// reconcile_placement() checks the server list. If the key has gained a second home server,
+// renewals count only once acquire_at() has added an entry there. When the change is complete,
+// keep_only() drops the old entry.
 #include "joint_entries.hpp"
 
 #include <fmt/format.h>
@@ -87,7 +89,8 @@ RenewedEntry& JointEntries::add(Granted&& granted) {
 
 void JointEntries::keep_only(RenewedEntry& one) {
   const MutexLock lock(mutex_);
-  if (!one.own.is_needed.load()) return;  // another one was kept
+  // A concurrent call has kept a different entry and dropped this one.
+  if (!one.own.is_needed.load()) return;
   for_each([&](RenewedEntry& other) {
     if (&other != &one) other.own.remove_async();
   });
@@ -109,8 +112,9 @@ void JointEntries::stop_renewal() noexcept {
 
 namespace {
 
-/// A holder that has come back at a new address renews its lease only once the server at the old
-/// one has ended. That server may be cut off, and grant the lock to others when the old lease ends.
+/// Returns false if the entry was reclaimed at a new address and the server at the old address may
+/// still be running. The lease must not be renewed then, because the old server may only be
+/// partitioned from us, and would grant the lock to another client when the old lease expires.
 bool has_left_for_good(HeldEntry& own) MCL_REQUIRES(own.mutex) {
   Server& server = own.lock.server();
   if (own.previous_incarnation != 0 &&
@@ -139,12 +143,13 @@ bool JointEntries::reconcile_placement(Renewal& renewal,
     return false;
   }
   try {
-    // The servers don't record a longer reservation, because each move would wait for it.
+    // A reservation that is longer than the lease is not recorded in the server metadata, because
+    // every server list change would then have to wait that long.
     const milliseconds recorded =
         std::min(renewal.requests.lease(), lease_.renewal_policy().length());
     if (!cluster.allows_renewal(lock.server(), versioned, recorded, lock->key)) return false;
 
-    // Other clients may acquire the key at any home where this lease has no entry.
+    // The lease needs an entry at every home server, or another client could acquire the key there.
     const Placement placement =
         placement_of(cluster.membership_tracker(), *versioned->parsed, lock.server(), lock->key);
     for (Server* other : {placement.current_home, placement.next_home}) {
@@ -168,7 +173,8 @@ bool JointEntries::reconcile_placement(Renewal& renewal,
   }
 }
 
-/// Acquires the key at its missing home, or lets the server of `one` admit a lease of this length.
+/// Acquires the key at `missing_home`. If that is null, makes the entry's own server admit a lease
+/// of `length` instead.
 void JointEntries::repair_placement(RenewedEntry& one, Server* missing_home, milliseconds length) {
   if (missing_home != nullptr) return acquire_at(*missing_home, one);
   const RoutedLock& lock = one.own.lock;
@@ -176,8 +182,8 @@ void JointEntries::repair_placement(RenewedEntry& one, Server* missing_home, mil
                              RestartGuard::off);
 }
 
-/// The lease keeps its fencing token. So the new entry counts only if no other client can have held
-/// the lock in between.
+/// Adds an entry at the second home server `other`. The lease keeps its fencing token, so the new
+/// entry counts only if no other client can have held the lock in the meantime.
 void JointEntries::acquire_at(Server& other, RenewedEntry& beside) {
   if (is_held_at(other)) return;
   const RoutedLock& lock = beside.own.lock;
@@ -189,8 +195,9 @@ void JointEntries::acquire_at(Server& other, RenewedEntry& beside) {
   }
   const FencingToken fence = lock->options.owner.is_named() ? first_.own.fence : FencingToken{};
 
-  // A lease that has grown must not begin anew there, because it ends with its shortest entry.
-  // Nor may it grow beyond its limit, or a holder that hangs would keep the key for longer.
+  // The new entry starts with the duration to which the lease has grown, because a lease expires
+  // with its shortest entry. It must not extend beyond the renewal limit either, or a hung holder
+  // would keep the key for longer than allowed.
   const auto latest_end = std::max(lease_.renewal_policy().limit(), valid_until());
   const milliseconds lease_length =
       std::min({lease_.next_lease_length(), lock->options.timeout,
@@ -205,8 +212,9 @@ void JointEntries::acquire_at(Server& other, RenewedEntry& beside) {
                       lock->key.text(), other.name());
   }
 
-  // After a lapse, the old entry shows at its next renewal whether another client has had the key.
-  // But if the move has ended, others have not needed that server.
+  // If the old entry has lapsed, its next renewal normally shows whether another client has held
+  // the key. That check fails once the server list change is complete, because other clients then
+  // no longer use the old server.
   const bool may_have_been_passed = taken->is_sufficient && beside.own.has_lapsed();
   if (!has_lasted() || may_have_been_passed) return taken->remove_async();
 
@@ -215,10 +223,12 @@ void JointEntries::acquire_at(Server& other, RenewedEntry& beside) {
   if (lease_.renewal_policy().needs_renewals()) {
     try {
       added.start();
-    } catch (const std::system_error&) {  // no thread: the loss is reported when the lease ends
+    } catch (const std::system_error&) {
+      // No thread could be started. The loss is reported when the lease expires.
     }
   }
-  if (!is_live()) added.own.remove_async();  // released meanwhile
+  // The lease may have been released while the entry was being added.
+  if (!is_live()) added.own.remove_async();
 }
 
 class JointEntries::RepairTask final : public Scheduler::Task {
@@ -244,7 +254,7 @@ class JointEntries::RepairTask final : public Scheduler::Task {
   }
 
  private:
-  const std::shared_ptr<KeyLease> lease_;  // keeps the entries alive
+  const std::shared_ptr<KeyLease> lease_;  // Keeps the entries alive.
   JointEntries& entries_;
   RenewedEntry& kept_;
   Server* const missing_;
@@ -260,7 +270,8 @@ std::string JointEntries::repair_placement_async(const Renewal& renewal) {
       const auto owner = lease_.shared_from_this();
       is_scheduled = server.acquire_scheduler().schedule(
           std::make_shared<RepairTask>(owner, *this, renewal), {now, now});
-    } catch (const std::exception&) {  // no thread or memory: the next renewal tries again
+    } catch (const std::exception&) {
+      // Out of threads or memory. The next renewal retries the repair.
     }
     if (!is_scheduled) is_repairing_.store(false);
   }
@@ -268,10 +279,11 @@ std::string JointEntries::repair_placement_async(const Renewal& renewal) {
   return repair_error_;
 }
 
-/// Renews the newest entry first, because the others may not be needed after that. Entries may be
-/// added meanwhile.
+/// Renews the newest entry first, because its renewal may show that the older ones are no longer
+/// needed. The outer loop picks up entries that are added in the meantime.
 bool JointEntries::renew(milliseconds length, RenewalKind kind) {
-  // A move waits only for the longest lease that the servers know.
+  // Register a longer lease with the servers first, because a server list change waits only for the
+  // longest lease that they know of.
   if (kind == RenewalKind::lease && length > lease_.renewal_policy().length()) {
     for_each([&](RenewedEntry& one) { repair_placement(one, nullptr, length); });
     lease_.renewal_policy().lengthen(length);
@@ -291,7 +303,8 @@ bool JointEntries::renew(milliseconds length, RenewalKind kind) {
       if (!one->own.is_needed.load()) continue;
       try {
         if (!renew_at(*one, length, kind) && one->own.is_needed.load()) return false;
-      } catch (const Error&) {  // another entry may suffice by now
+      } catch (const Error&) {
+        // Defer the error. It does not matter if another renewal drops this entry.
         failed = one;
         failure = std::current_exception();
       }
@@ -302,11 +315,12 @@ bool JointEntries::renew(milliseconds length, RenewalKind kind) {
 }
 
 bool JointEntries::renew_at(RenewedEntry& one, milliseconds length, RenewalKind kind) {
-  constexpr int max_changes = 4;  // of the server list during one renewal
+  // The number of server list changes that one renewal tolerates.
+  constexpr int max_changes = 4;
   const RoutedLock& lock = one.own.lock;
   std::string failure = "the server list keeps changing";
   for (int tries = 0; tries < max_changes; ++tries) {
-    // The term is read under the mutex, because a background renewal may have let it grow.
+    // Read the lease duration under the mutex, because a background renewal may have increased it.
     std::unique_lock guard(one.own.mutex);
     if (kind == RenewalKind::lease) length = lease_.next_lease_length();
     Renewal renewal{&one, LeaseRenewal(one.own, length, kind)};
@@ -328,8 +342,8 @@ bool JointEntries::renew_at(RenewedEntry& one, milliseconds length, RenewalKind 
   throw Unavailable(failure, lock->key.text(), lock.server().name());
 }
 
-/// A background thread serves only one server and must not wait for others. So it removes the
-/// entries at other servers later.
+/// A background thread serves a single server and must not block on others, so it removes the
+/// entries at other servers asynchronously.
 Release JointEntries::release(bool was_held) {
   const auto release_one = [&](HeldEntry& own) {
     const MutexLock lock(own.mutex);
@@ -343,7 +357,8 @@ Release JointEntries::release(bool was_held) {
     Release outcome = Release::unavailable;
     try {
       outcome = release_one(one.own);
-    } catch (const std::exception&) {  // also if there is no memory
+    } catch (const std::exception&) {
+      // The outcome stays `unavailable`, even for std::bad_alloc.
     }
     if (outcome == Release::unavailable) one.own.remove_async();
     there = worst(there, outcome);

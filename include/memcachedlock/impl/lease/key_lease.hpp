@@ -1,4 +1,4 @@
-// The lease of one key, whether one server keeps it or a majority of three.
+// The lease of one key, held either at a single server or at a majority of three.
 #pragma once
 
 #include <array>
@@ -23,28 +23,33 @@ namespace memcachedlock::detail {
 
 class SingleLease;
 
-/// The leases at single servers of which a KeyLease consists, by rank; null for those it lacks.
+/// The per-server leases that make up a KeyLease, indexed by rank. Missing replicas are null.
 using Replicas = std::array<std::shared_ptr<SingleLease>, max_replicas>;
-/// The outcome of the release of each replica; nothing for those that were not held.
+/// The release outcome of each replica, or nullopt for a replica that was not held.
 using ReplicaOutcomes = std::array<std::optional<Release>, max_replicas>;
 
-/// Returns `lost` if one outcome is, else `unavailable` if one is.
+/// Returns the worse of two outcomes: `lost` is worse than `unavailable`, which is worse than
+/// `released`.
 [[nodiscard]] constexpr Release worst(Release one, Release other) {
   if (one == Release::lost || other == Release::lost) return Release::lost;
   return one == Release::unavailable ? one : other;
 }
 
 enum class ExtendReason {
-  by_caller,  ///< restarts LockOptions::max_hold, and is reported to the observer
-  by_acquire  ///< keeps what an acquire has got while it waits for the rest
+  /// The application asked for the extension. It restarts LockOptions::max_hold and is reported to
+  /// the observer.
+  by_caller,
+  /// An acquire extends a lease that is already held, for example while it waits for other keys.
+  by_acquire
 };
 
-/// One owner's lease on one key. This class has the state, the loss signal, the watchdog, the time
-/// of `at_least`, and the events. Its RenewalPolicy says how long it should last. Its subclasses
-/// know what memcached keeps.
+/// One owner's lease on one key. This base class manages the state, the loss signal, the watchdog,
+/// the `at_least` deadline and the observer events. Its RenewalPolicy decides how long the lease
+/// should last, and subclasses manage the entries in memcached.
 ///
-/// A loss is final. A forked child holds nothing. All lock objects through which the owner has
-/// entered the key share the lease. Thread safe.
+/// A lost lease never becomes held again, and a forked child does not hold its parent's leases. All
+/// lock objects through which the owner has acquired the key reentrantly share one KeyLease. Thread
+/// safe.
 class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease> {
  public:
   enum class State { held, reserved, lost, ended };
@@ -58,67 +63,76 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   [[nodiscard]] const char* loss_advice() const noexcept final;
   void warn_if_lost() noexcept final;
 
-  /// Returns the lock at the server where it was acquired first.
+  /// Returns the lock, routed to the server where it was first acquired.
   [[nodiscard]] const RoutedLock& routed_lock() const noexcept { return lock_; }
   [[nodiscard]] State state() const noexcept { return state_.load(); }
-  /// Returns whether the lease belongs to the parent of this process. Its mutexes may then stay
-  /// locked for ever.
+  /// Returns whether the lease was inherited through fork(). If so, its mutexes may stay locked
+  /// forever and must not be used.
   [[nodiscard]] bool is_inherited() const noexcept { return generation_ != process_generation(); }
-  /// Returns the end of the lease, as far as the answers so far show it.
+  /// Returns the expiry of the lease according to the responses received so far.
   [[nodiscard]] virtual Clock::time_point valid_until() const = 0;
-  /// Returns until when the key counts as held: valid_until(), or later while it can be resumed.
+  /// Returns the time until which the key counts as held. This is valid_until(), or later for a
+  /// provisional lease, which can be resumed after it has lapsed.
   [[nodiscard]] Clock::time_point held_until() const;
-  /// Returns when the lease is given up as lost. That is before its end, so that the holder can
-  /// stop before another client holds the lock.
+  /// Returns the time at which the lease is declared lost. This is shortly before it expires, so
+  /// that the holder can stop its work before another client acquires the lock.
   [[nodiscard]] Clock::time_point loss_deadline() const {
     return held_until() - loss_margin(last_lease_length());
   }
 
-  /// Whether that time has come.
+  /// Returns whether loss_deadline() has passed.
   [[nodiscard]] bool is_nearly_expired() const {
-    const auto now = Clock::now();  // first, because a renewal may come between the two
+    // Read the clock first. Otherwise a stall between the two reads could compare the current time
+    // with a deadline that a renewal has since moved.
+    const auto now = Clock::now();
     return now >= loss_deadline();
   }
-  /// Also requests `source` to stop when the lease is lost.
+  /// Arranges for `source` to be stopped when the lease is lost.
   void on_loss(const std::stop_source& source);
-  /// Changes the state from held to lost. The watchdog or the release announces that.
+  /// Changes the state from held to lost. The watchdog or the release announces the loss later.
   void mark_lost() const noexcept;
-  /// Stops the tokens of lost(), and notifies the observer. Only the first call does so.
+  /// Stops the tokens returned by lost() and notifies the observer. Idempotent.
   void announce_loss();
-  /// Announces a loss for a background thread. Warns if the holder has not asked for
-  /// lost(), because it may never release the lock.
+  /// Announces the loss if the lease is lost. For background threads. Also warns if the holder has
+  /// never called lost(), because such a holder may never release the lock and find out.
   void announce_if_lost();
-  /// Notes that a result, an exception or a token of lost() has told the program of the loss.
+  /// Records that the application has learned of the loss through a result, an exception or a token
+  /// from lost(), which suppresses the warning.
   void note_reported_loss() noexcept { is_loss_reported_.store(true); }
-  /// Announces the end of the lease in 10 s, unless a release reports it first. For leases without
-  /// a watchdog, which would slow every acquire down. Throws as start_watchdog() does.
+  /// Schedules the loss to be announced 10 s after the lease expires, unless a release reports it
+  /// first. This covers leases without a watchdog, since starting one for every lease would slow
+  /// down each acquire. Throws like start_watchdog().
   void watch_overrun();
-  /// Returns whether the lease was lost, also after its release.
+  /// Returns whether the lease was lost. The result remains valid after the release.
   [[nodiscard]] bool was_lost() const { return state() == State::lost || loss_.has_fired(); }
 
   [[nodiscard]] RenewalPolicy& renewal_policy() noexcept { return renewal_policy_; }
   [[nodiscard]] const RenewalPolicy& renewal_policy() const noexcept { return renewal_policy_; }
-  /// Returns for how long the lease was last granted or renewed. That may be less than its length
-  /// while it grows, before a confirmation, and at the end of `max_hold`.
+  /// Returns the duration for which the lease was last granted or renewed. This can be less than
+  /// the full length while the lease grows, before a grant is confirmed, and near the end of
+  /// `max_hold`.
   [[nodiscard]] virtual std::chrono::milliseconds last_lease_length() const = 0;
-  /// Returns the lease that a renewal asks for now.
+  /// Returns the duration that a renewal would request now.
   [[nodiscard]] std::chrono::milliseconds next_lease_length() const {
     return renewal_policy_.next_length(last_lease_length());
   }
-  /// Returns whether a hidden lease has ended while a whole one would still run. It is also
-  /// true once an inner level has given an unseen lease up, however long that level then waits.
+  /// Returns whether a provisional lease has ended although a full-length lease would still be
+  /// valid. Also returns true once a nested acquire has yielded an unexposed lease, no matter how
+  /// long that acquire then waits.
   [[nodiscard]] bool has_ended_unexposed() const;
 
-  /// Starts to renew the lease in the background, or only to confirm it. Throws std::system_error
-  /// if a thread can't be started, but not soon after prepare_renewal().
+  /// Starts renewing the lease in the background. A lease that needs no renewals is only confirmed.
+  /// Throws std::system_error if a thread can't be started, which cannot happen shortly after
+  /// prepare_renewal().
   virtual void start_renewal() = 0;
-  /// The same, but without a thread the lease ends early, and its loss is reported.
+  /// Like start_renewal(), but if no thread can be started, the lease expires early and is reported
+  /// as lost.
   void try_to_start_renewal() noexcept;
-  /// Renews the lease until `limit`, whatever its options say.
+  /// Keeps renewing the lease until `limit`, regardless of its options.
   void renew_until(Clock::time_point limit) noexcept;
-  /// Starts the renewal if an inner level asks for it.
+  /// Starts background renewal if the `options` of a reentrant acquire ask for it.
   void renew_if_requested(const LockOptions& options) noexcept;
-  /// Counts RenewalPolicy::limit() from now.
+  /// Recomputes RenewalPolicy::limit() from the current time, and restarts renewal if necessary.
   void restart_max_hold() noexcept;
 
   /// Returns when LockOptions::at_least ends.
@@ -132,50 +146,53 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
   [[nodiscard]] virtual Replicas begin_release() noexcept = 0;
   /// Returns the outcome of the release for the whole key.
   [[nodiscard]] virtual Release end_release(const ReplicaOutcomes& outcomes) noexcept = 0;
-  /// Frees a key that no caller has used, without an event. What the servers don't answer is
-  /// removed in the background.
+  /// Frees a key that no caller has used, without notifying the observer. Entries at servers that
+  /// do not respond are removed in the background.
   virtual void remove_now() noexcept { remove_async(); }
-  /// The same without a request of the calling thread.
+  /// Like remove_now(), but leaves all requests to background threads.
   virtual void remove_async() noexcept = 0;
 
-  /// Returns the fencing token for events: {0, 0} if the lease has several.
+  /// Returns the fencing token to report in events, or {0, 0} if the lease has several.
   [[nodiscard]] virtual FencingToken event_token() const noexcept { return {}; }
   /// Notifies the observer of an event at the server of `at`.
   void notify(const RoutedLock& at, Event event) const noexcept;
 
-  /// The owner's use of the lease. The mutex of the ReentryTable guards it.
+  /// Tracks the owner's reentrant holds on the lease. Guarded by the mutex of the ReentryTable.
   struct Reentry {
     unsigned hold_count = 0;
-    bool is_resuming = false;  ///< a thread of the owner is resuming the reservation
+    bool is_resuming = false;  ///< A thread of the owner is resuming the reservation.
   } reentry;
-  /// See acquire/self_wait.hpp.
+  /// State for diagnosing a thread that waits for a lock which it holds itself
+  /// (acquire/self_wait.hpp).
   struct SelfWait {
-    std::atomic<bool> is_possible{true};  ///< no longer once the lock object has moved
-    std::atomic<const char*> advice{
-        nullptr};  ///< while such a wait lasts, or has outlasted the lease
+    /// Cleared when the lock object is moved, because another thread may then release it.
+    std::atomic<bool> is_possible{true};
+    /// The text for loss_advice(). Set during such a wait, and kept if the wait outlasts the lease.
+    std::atomic<const char*> advice{nullptr};
   } self_wait;
 
  protected:
   explicit KeyLease(RoutedLock lock);
 
-  /// Returns when the watchdog must check the lease next; nothing if no more. Subclasses may do
-  /// more work here, but make no request.
+  /// Returns the time of the watchdog's next check, or nullopt to stop watching. Overrides may do
+  /// additional work, but must not send requests.
   virtual std::optional<Clock::time_point> watch();
 
-  /// Throws std::system_error if its thread can't be started.
+  /// Throws std::system_error if the watchdog's thread can't be started.
   void start_watchdog();
   void stop_watchdog() noexcept;
-  /// Returns when the watchdog is to check the lease first.
+  /// Returns the time of the watchdog's first check.
   [[nodiscard]] virtual Clock::time_point first_check() const { return loss_deadline(); }
-  /// Starts the watchdog again after a reservation, for the tokens that lost() has returned before.
+  /// Restarts the watchdog after a reservation, so that tokens returned earlier by lost() still
+  /// work.
   void resume_watchdog();
   void notify_released(Release outcome) const noexcept;
 
   mutable std::atomic<State> state_{State::held};
 
  private:
-  /// Gives the lease up when it can't be renewed in time any more. It runs in a thread that never
-  /// waits for the network, so that a slow server does not delay it.
+  /// Declares the lease lost when it can no longer be renewed in time. The watchdog runs in a
+  /// thread that never blocks on the network, so a slow server cannot delay it.
   class Watchdog final : public Scheduler::Task {
    public:
     explicit Watchdog(KeyLease& lease) : lease_(lease) {}

@@ -1,9 +1,11 @@
-// How a holder learns that its lease is lost. A thread that finds the lease over or its entry gone
-// calls mark_lost(), which only changes the state, and so is safe under any mutex. announce_loss()
-// later calls the program. The watchdog does both for a holder that is busy with its work.
+// Reports the loss of a lease to its holder in two steps. A thread that finds the lease expired or
+// its entry missing calls mark_lost(), which only changes the state and is therefore safe under any
+// mutex. Later, announce_loss() runs the application's callbacks. The watchdog performs both steps
+// for a holder that is busy with its work.
 //
-// The hidden lease of with_zlock() outlasts a stall: held_until() goes by its whole `timeout`. The
-// next renewal or the release shows whether a rival has removed the entry meanwhile.
+// The provisional lease of with_zlock() survives a stall, because held_until() uses its full
+// `timeout`. The next renewal or the release shows whether another client has removed the entry in
+// the meantime.
 #include "key_lease.hpp"
 
 #include <algorithm>
@@ -22,7 +24,8 @@ namespace {
 
 constexpr const char* max_hold_text =
     "it was held for the maximum time that LockOptions::max_hold allows";
-// A short `timeout` is how a service gets past a slow writer, so a longer one is no cure.
+// A service uses a short `timeout` to overtake slow writers, so this text does not advise a longer
+// one.
 constexpr const char* fail_open_overrun_text =
     "a ZLock's timeout lets other writers overtake a slow call, and the store detects any "
     "conflicts; find out why this call was slow";
@@ -35,13 +38,16 @@ KeyLease::KeyLease(RoutedLock lock)
       at_least_end_(renewal_policy_.since() + lock_->options.at_least) {}
 
 Clock::time_point KeyLease::held_until() const {
-  // In this order, because another thread of the owner may extend the lease and then reveal it.
+  // Read resumable_until() first. Another thread of the owner may extend the lease and then expose
+  // it, and the opposite order could combine the old expiry with a lease that is no longer
+  // resumable.
   const auto resumable = renewal_policy_.resumable_until();
   return std::max(resumable, valid_until());
 }
 
-/// The clock is read before the end of the lease, because a thread may stall between the two while
-/// the lease is renewed. A lease that is seen to be over is lost, even if a renewal is under way.
+/// Reads the clock before the expiry. Otherwise a thread that stalls between the two reads could
+/// miss a renewal and report a false loss. Once a lease has been seen to be expired, it is lost,
+/// even if a renewal is in flight.
 Clock::duration KeyLease::time_left() const {
   if (state() != State::held || is_inherited()) return {};
   const auto now = Clock::now();
@@ -68,13 +74,14 @@ std::stop_token KeyLease::lost() {
   }
   try {
     start_watchdog();
-  } catch (const std::exception&) {  // without a thread, the next call reports the loss
+  } catch (const std::exception&) {
+    // Without a watchdog thread, the next call on the lease reports the loss.
   }
   return loss_.token(state() == State::lost);
 }
 
 void KeyLease::on_loss(const std::stop_source& source) {
-  (void)lost();  // starts the watchdog
+  (void)lost();  // Starts the watchdog.
   loss_.add(source);
 }
 
@@ -83,7 +90,8 @@ void KeyLease::mark_lost() const noexcept {
   state_.compare_exchange_strong(held, State::lost);
 }
 
-/// The entries stay until the release, or until they expire, because the holder needs time to stop.
+/// Leaves the entries in memcached until they are released or expire, because the holder needs time
+/// to stop its work.
 void KeyLease::announce_loss() {
   assert(state() != State::held);
   LocalQueue::wake(spec());
@@ -154,14 +162,15 @@ void KeyLease::renew_if_requested(const LockOptions& options) noexcept {
 void KeyLease::try_to_start_renewal() noexcept {
   try {
     start_renewal();
-  } catch (const std::exception&) {  // no thread, or no memory
+  } catch (const std::exception&) {
+    // Out of threads or memory. The lease expires early and is reported as lost.
   }
 }
 
 void KeyLease::restart_max_hold() noexcept {
   renewal_policy_.restart_limit();
-  if (renewal_policy_.needs_renewals())
-    try_to_start_renewal();  // it may have stopped at the former limit
+  // Renewal may have stopped at the previous limit.
+  if (renewal_policy_.needs_renewals()) try_to_start_renewal();
 }
 
 void KeyLease::notify(const RoutedLock& at, Event event) const noexcept {

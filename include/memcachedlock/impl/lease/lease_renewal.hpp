@@ -14,11 +14,11 @@ namespace memcachedlock::detail {
 
 enum class RenewalKind { lease, reservation };
 
-/// One renewal of one entry. What it writes next depends only on the answers so far. The caller
-/// sends the requests, so that many renewals can share a round trip.
+/// The state machine for one renewal of one entry. Its next write depends only on the responses so
+/// far. The caller sends the requests, so that many renewals can share a round trip.
 ///
-/// The caller holds the entry's mutex while it uses this object. The object must not move between
-/// next() and evaluate(), because the request refers to a record in it.
+/// The caller must hold the entry's mutex while using this object. The object must not be moved
+/// between next() and evaluate(), because the request points to a record inside it.
 class LeaseRenewal {
  public:
   LeaseRenewal(HeldEntry& entry, std::chrono::milliseconds lease, RenewalKind kind)
@@ -26,30 +26,36 @@ class LeaseRenewal {
 
   [[nodiscard]] Server::Write next();
   enum class Verdict {
-    again,    ///< send next(): others wrote too, or the item expires too early
-    applied,  ///< memcached has the new lease
-    missing,  ///< the server has lost its memory: send next() after an LockReclaim
-    lost      ///< the lock is not ours any more
+    /// Send next() again, for example because of a write conflict or because the item expires too
+    /// early.
+    again,
+    /// memcached has stored the new lease.
+    applied,
+    /// The server was restarted or flushed. Run a LockReclaim, and then send next() again.
+    missing,
+    /// The lock has been lost.
+    lost
   };
   Verdict evaluate(Clock::time_point sent_at, const Snapshot& found);
 
-  /// Starts the new lease after evaluate() has returned `applied`. Returns false if the answer came
-  /// too late.
+  /// Starts the new lease after evaluate() has returned `applied`. Returns false if the response
+  /// arrived too late to be of use.
   bool begin(const RenewalPolicy& policy);
-  /// Returns until when the lease is valid if its entry was written, but the item expires earlier.
+  /// If the entry was written but its item expires before the new lease does, returns the time
+  /// until which the lease is valid anyway. Otherwise returns a default time point.
   [[nodiscard]] Clock::time_point partial_end() const noexcept { return partial_end_; }
 
   [[nodiscard]] HeldEntry& entry() const noexcept { return *own_; }
   [[nodiscard]] std::chrono::milliseconds lease() const noexcept { return lease_; }
 
  private:
-  /// A word is appended, which never conflicts with other writers. A record replaces the whole item
-  /// by `cas`, and sets the item's expiry.
+  /// How to write the renewal. `log_op` appends a log operation, which never conflicts with other
+  /// writers. `record` rewrites the whole item with `cas`, which also sets the item's expiry.
   enum class Way { any, log_op, record };
 
   /// `end` is the END that was written.
   [[nodiscard]] Verdict evaluate_write(std::int64_t end);
-  /// Whether the entry should get a higher LEASE_MS, which only a record can write.
+  /// Returns whether the entry needs a higher LEASE_MS, which only a rewrite of the record can set.
   [[nodiscard]] bool exceeds_recorded_lease(const Entry& entry) const;
   [[nodiscard]] Way way_after_failure(const Entry& entry);
   [[nodiscard]] Server::Write append_request(const Entry& entry) const;
@@ -60,11 +66,16 @@ class LeaseRenewal {
   bool reserves_;
   Way way_ = Way::any;
   int failed_records_ = 0;
-  bool is_record_ = false;   // whether the last request wrote a record
-  bool has_landed_ = false;  // whether the last answer showed what was written
-  Record sent_;              // that record
-  std::uint64_t count_ = 0;  // COUNT of the entry in the last request; 0 if that only read
-  std::optional<Clock::time_point> began_;  // before the first request; the lease counts from it
+  // Whether the last request rewrote the record.
+  bool is_record_ = false;
+  // Whether the last response showed the write.
+  bool has_landed_ = false;
+  // The record that the last rewrite sent.
+  Record sent_;
+  // The COUNT that the last request wrote to the entry, or 0 if that request was only a read.
+  std::uint64_t count_ = 0;
+  // The time just before the first request was sent. The new lease is measured from here.
+  std::optional<Clock::time_point> began_;
   Clock::time_point partial_end_{};
 };
 

@@ -1,6 +1,7 @@
-// What one renewal writes, and when the holder may rely on it (PROTOCOL.md, "Rules of leases").
-// next() chooses a write, and evaluate() looks for it in the answer, until it has landed. Only
-// begin() then moves the holder's end of the lease.
+// Decides what a renewal writes and when the holder may rely on it (PROTOCOL.md, "Rules of
+// leases"). The caller alternates next(), which chooses a write, and evaluate(), which looks for it
+// in the response, until the write has been applied. Only then does begin() advance the holder's
+// local expiry time.
 #include "lease_renewal.hpp"
 
 #include <algorithm>
@@ -14,13 +15,16 @@ namespace memcachedlock::detail {
 
 using std::chrono::milliseconds;
 
-/// Replaces the record if the holder is alone in it, or if the item's expiry is not known.
-/// Otherwise appends a word. If the record is long, the item expires soon, or the entry would not
-/// be bounded, a record is tried first, and a word if others have written meanwhile.
+/// Rewrites the record if the holder is its only entry or the item's expiry is unknown, and appends
+/// a log operation otherwise. If the log needs compaction, the item expires soon, or an append
+/// would leave the entry unbounded, it tries a rewrite first and falls back to an append on a
+/// conflict.
 Server::Write LeaseRenewal::next() {
   HeldEntry& own = *own_;
   own.mutex.assert_held();
-  // Waiters count the lease from a rise of COUNT, so an earlier rise must not pass for this one.
+  // Waiters time the lease from the moment they see COUNT increase. If an unacknowledged write may
+  // have increased it already, read first, so that the earlier increase is not mistaken for this
+  // one.
   if (own.unacked_writes > 0 && !began_) return {.key = &own.lock->key};
   assert(own.record.includes(own.acquisition_id));
   const Entry& entry = *own.record.find(own.acquisition_id);
@@ -28,7 +32,8 @@ Server::Write LeaseRenewal::next() {
   const bool wants_record =
       own.record.needs_compaction() || !entry.is_bounded() || exceeds_recorded_lease(entry) ||
       own.record.expiry < own.lock.server().clock().end_of(max_lifetime(lease_) / 2);
-  // In a crowd, others have surely written since our last read.
+  // On a key with many holders, the record has almost certainly changed since our last read, so a
+  // `cas` would fail.
   const bool may_cas =
       own.cas.sent_at != Clock::time_point::min() && !own.lock->stats.has_many_holders();
   const bool needs_record = way_ == Way::record || own.is_alone() || own.record.expiry == 0;
@@ -43,10 +48,11 @@ bool LeaseRenewal::exceeds_recorded_lease(const Entry& entry) const {
 }
 
 LeaseRenewal::Way LeaseRenewal::way_after_failure(const Entry& entry) {
-  // If one word was not enough, another would not be either.
+  // If an append was not sufficient, a second append would not be either.
   if (way_ == Way::record || !is_record_) return Way::record;
-  // A first record fails whenever a waiter has joined since our last read. After a word, waiters
-  // could not time a dead holder (PROTOCOL.md, "Rules of growing leases").
+  // The first rewrite fails whenever a waiter has joined since our last read, so a growing lease
+  // tries a second one. An append would leave the entry unbounded, and waiters could then not
+  // remove a crashed holder before its END (PROTOCOL.md, "Rules of growing leases").
   return exceeds_recorded_lease(entry) && ++failed_records_ < 2 ? Way::any : Way::log_op;
 }
 
@@ -60,8 +66,9 @@ Server::Write LeaseRenewal::append_request(const Entry& entry) const {
     return request;
   }
   append_lease_op(request.log_ops, entry.acquisition_id, end_filled_at_send, has_bounded_flag);
+  // Store the fencing token in the entry, so that inspect() can show it.
   if (!entry.fence && entry.owner() == "-")
-    append_fence_op(request.log_ops, entry.acquisition_id, own_->fence);  // for inspect()
+    append_fence_op(request.log_ops, entry.acquisition_id, own_->fence);
   return request;
 }
 
@@ -72,8 +79,8 @@ Server::Write LeaseRenewal::whole_record() {
       .key = &own.lock->key, .command = Server::Command::cas, .record = &sent_, .cas = own.cas};
   const milliseconds needed = reserves_ ? lease_ : min_lifetime(*own.lock, lease_);
   request.lifetime = {own.acquisition_id, lease_, max_lifetime(needed)};
-  // The item of a shared lock lives longer, because others may join at any time and rely on its
-  // expiry.
+  // Only the item of an exclusive lock without waiters gets the minimum lifetime. Other holders may
+  // join a shared lock at any time and rely on the item's expiry.
   if (own.is_alone() && own.lock->capacity == exclusive) request.lifetime.item = needed;
   request.lifetime.item = std::max(request.lifetime.item, unchanged_lifetime(own.record).item);
 
@@ -85,7 +92,8 @@ Server::Write LeaseRenewal::whole_record() {
   next.confirmed = true;
   const auto held_for = std::chrono::ceil<milliseconds>(Clock::now() - own.since);
   const milliseconds since = own.lock.server().clock().wall_clock_now() - held_for;
-  next.since = std::max(since, milliseconds(0));  // the wall clock may be wrong by decades
+  // Clamp at zero, because the wall clock may be wrong by decades.
+  next.since = std::max(since, milliseconds(0));
   next.reserved = reserves_;
   next.fence = own.fence;
   return request;
@@ -124,8 +132,9 @@ LeaseRenewal::Verdict LeaseRenewal::evaluate_write(std::int64_t end) {
   const bool is_first_sight = has_landed && !has_landed_;
   has_landed_ = has_landed;
 
-  // A late word may have raised COUNT in place of ours, and waiters may have seen that as bounded.
-  // So two answers in a row must show the write ("Rules of watched leases").
+  // A delayed log operation may have increased COUNT instead of this write, and waiters may have
+  // seen the entry as bounded by the shorter lease. In that case two consecutive responses must
+  // show the write (PROTOCOL.md, "Rules of watched leases").
   const bool is_in_doubt = own.unacked_writes > 0 && entry.lease < lease_;
   if (is_first_sight && is_in_doubt) return Verdict::again;
   if (has_landed && item_lasts) return Verdict::applied;
@@ -145,8 +154,8 @@ bool LeaseRenewal::begin(const RenewalPolicy& policy) {
   assert(began_ && has_landed_ && own_->record.holds(own_->acquisition_id));
   const auto end = *began_ + lease_;
 
-  // A late answer still shows that no other client has had the key. That is enough for a
-  // reservation, and for a hidden lease, which the next renewal resumes.
+  // Even a late response proves that no other client has held the key. That is sufficient for a
+  // reservation, and for a provisional lease, which the next renewal resumes.
   const bool is_late = Clock::now() >= std::max(end, policy.resumable_until());
   if (is_late && !reserves_) return false;
 

@@ -15,8 +15,8 @@ namespace memcachedlock::detail {
 inline constexpr const char* short_lease_advice =
     "increase the lease duration (timeout), or set renew";
 
-/// What the code under a lock can ask about the lease of one key (KeyLease) or of several
-/// (SetLease). Thread safe; makes no requests.
+/// The queries that code running under a lock can make about the lease of one key (KeyLease) or of
+/// several keys (SetLease). Thread safe. No method sends a request.
 class LeaseView {
  public:
   virtual ~LeaseView() = default;
@@ -27,19 +27,19 @@ class LeaseView {
   [[nodiscard]] virtual const LockSpec& spec() const noexcept = 0;
   [[nodiscard]] virtual bool is_held() const = 0;
   [[nodiscard]] virtual std::chrono::milliseconds remaining() const = 0;
-  /// Returns the only token. Throws InvalidKey if there are several.
+  /// Returns the lease's single fencing token. Throws InvalidKey if there are several.
   [[nodiscard]] virtual FencingToken only_token() const = 0;
-  /// Throws InvalidKey if `key` is not one of the keys, or if it has several tokens.
+  /// Throws InvalidKey if `key` is not covered by the lease, or has several fencing tokens.
   [[nodiscard]] virtual FencingToken token_of(std::string_view key) const = 0;
   [[nodiscard]] virtual std::map<std::string, FencingToken> fencing_tokens() const = 0;
   /// Returns a token that is stopped when the lock is lost. From now on a background thread watches
   /// the lease, so that a loss is reported in time.
   [[nodiscard]] virtual std::stop_token lost() = 0;
-  /// Returns whether the calling thread runs a callback of lost().
+  /// Returns whether the calling thread is inside a stop callback of a token from lost().
   [[nodiscard]] virtual bool is_reporting_loss() const = 0;
-  /// After a loss: returns its cause as far as that is known, and what to do about it.
+  /// Returns the likely cause of a loss and what to do about it. Call only after a loss.
   [[nodiscard]] virtual const char* loss_advice() const noexcept = 0;
-  /// Warns if the lease was lost, unless the program knows that.
+  /// Warns if the lease was lost, unless the application has already been told.
   virtual void warn_if_lost() noexcept = 0;
   /// Lets the release ignore LockOptions::at_least.
   virtual void waive_at_least() noexcept = 0;

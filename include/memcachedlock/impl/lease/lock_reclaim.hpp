@@ -1,4 +1,6 @@
-// Writes the entries of holders again after their server has lost its memory.
+// Restores the entries of lock holders after their server was restarted or flushed. This is
+// grace-period reclaim: new grants are delayed for the restart pause, during which the previous
+// holders reclaim their locks (PROTOCOL.md, "Lock reclaim").
 #pragma once
 
 #include <chrono>
@@ -12,24 +14,26 @@
 
 namespace memcachedlock::detail {
 
-/// The return of one entry, with its fencing token and what remains of its lease. It counts only
-/// if no lock was granted at the server before, and if that is known within the lease.
+/// Reclaims one entry, keeping its fencing token and the remainder of its lease. The reclaim counts
+/// only if the server has granted no lock since the restart or flush, and only if the response that
+/// proves this arrives before the lease expires.
 ///
-/// The caller holds the entry's mutex while it uses this object.
+/// The caller must hold the entry's mutex while using this object.
 class LockReclaim {
  public:
-  /// How many entries share a request, beside the memo of the first grant.
+  /// The maximum number of entries per request. One place is left for reading the `^granted`
+  /// marker.
   static constexpr std::size_t most = Server::max_locks - 1;
 
   explicit LockReclaim(HeldEntry& entry) : own_(&entry) {}
 
-  /// Brings up to `most` entries at one server back, in two round trips as a rule.
-  /// Throws Unavailable, ServerError.
+  /// Reclaims up to `most` entries at one server, usually in two round trips. Throws Unavailable,
+  /// ServerError.
   static void run(std::span<LockReclaim> all, std::chrono::milliseconds limit);
 
   enum class Outcome {
-    unknown,    ///< other clients wrote first each time, or run() has failed
-    reclaimed,  ///< the entry holds the lock
+    unknown,    ///< Every attempt conflicted with another writer, or run() threw.
+    reclaimed,  ///< The entry holds the lock again.
     lost
   };
   [[nodiscard]] Outcome outcome() const noexcept { return outcome_; }
@@ -40,7 +44,7 @@ class LockReclaim {
   [[nodiscard]] Server::Write next();
   void handle_response(const Snapshot& found, bool is_late);
   void found_own(Record record, const Snapshot& found, bool is_late);
-  /// Chooses how the entry is written into what `found` shows.
+  /// Chooses how to write the entry, given the state of the item in `found`.
   void choose_step(const std::optional<Record>& record, const Snapshot& found);
   void wait_for_newcomer();
   void settle();
@@ -49,16 +53,18 @@ class LockReclaim {
 
   HeldEntry* own_;
   Step step_ = Step::read;
-  CacheGeneration cache_generation_;    // of the last answer
-  std::chrono::milliseconds pause_{0};  // before the next request, once a newcomer was in the way
+  // The cache generation seen in the last response.
+  CacheGeneration cache_generation_;
+  // The backoff before the next request. Nonzero once a new client's entry has been in the way.
+  std::chrono::milliseconds pause_{0};
   Cas displaced_;
   Record sent_;
   Outcome outcome_ = Outcome::unknown;
 };
 
-/// HeldEntry::release() for a lease that still runs. A holder that has not come back after a
-/// loss of memory yet does so first, because only that shows whether the lock was its own until
-/// now.
+/// Like HeldEntry::release(), for a lease that is still valid. If the server was restarted or
+/// flushed and the lock has not been reclaimed yet, reclaims it first, because only that shows
+/// whether the holder had the lock until now.
 Release release_after_reclaim(HeldEntry& own) MCL_REQUIRES(own.mutex);
 
 }  // namespace memcachedlock::detail

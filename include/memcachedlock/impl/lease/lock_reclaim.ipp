@@ -19,15 +19,16 @@ namespace {
 
 using std::chrono::milliseconds;
 
-/// Returns the server's item if locks may have been granted by it; else null.
+/// Returns the server metadata if locks may have been granted under it, and null otherwise.
 const ServerMetadata* metadata_in_use(const Snapshot& found) {
   const ServerMetadata* const metadata = metadata_in(found);
   return metadata != nullptr && metadata->confirmed && !is_moved_marker(*metadata) ? metadata
                                                                                    : nullptr;
 }
 
-/// Whether all entries before `end` have come back, as their fencing tokens show. A replica passes
-/// too, because no majority counts a new one until the restart guard is open.
+/// Returns whether all entries before `end` were reclaimed rather than newly acquired, which their
+/// fencing tokens from an earlier epoch show. Replicas always pass, because a new replica does not
+/// count toward a majority until the restart guard opens.
 bool are_reclaimed(const Record& record, const Entry* end, const Snapshot& found) {
   const ServerMetadata* const metadata = metadata_in_use(found);
   return metadata == nullptr || std::all_of(record.entries.data(), end, [&](const Entry& one) {
@@ -35,8 +36,9 @@ bool are_reclaimed(const Record& record, const Entry* end, const Snapshot& found
          });
 }
 
-/// Whether the entries in the way of `own` were granted before it. Their locks had been broken
-/// then, which their holders have not noticed yet. The tokens of slots have no order.
+/// Returns whether all entries that block `own` were granted before it. If so, their locks had
+/// already been broken when `own` was granted, and their holders have not noticed yet. Holders of
+/// the same semaphore never count as outdated, because their fencing tokens are not ordered.
 bool are_outdated(const Record& record, const HeldEntry& own) {
   const Capacity capacity = own.lock->capacity;
   return std::ranges::all_of(record.entries, [&](const Entry& one) {
@@ -62,7 +64,8 @@ void LockReclaim::run(std::span<LockReclaim> all, milliseconds limit) {
     }
     if (open.empty()) return;
     std::this_thread::sleep_for(std::ranges::min(open, {}, &LockReclaim::pause_)->pause_);
-    // The memo is read after the entries, and a newcomer writes it before it holds a lock.
+    // Read the `^granted` marker after writing the entries. A new client writes the marker before
+    // it holds a lock, so no grant that precedes our writes can go unnoticed.
     requests.push_back({.key = &marker});
     const std::vector<Snapshot> found = first.server().write_and_read_all(requests, limit);
     const bool is_late = has_granted(found.back());
@@ -82,9 +85,12 @@ Entry LockReclaim::entry_to_write() const {
   Entry entry = *own.record.find(own.acquisition_id);
   entry.end = own.lock.server().clock().end_of(time_left());
   entry.has_bounded_flag = entry.is_bounded();
-  entry.count += 1 + 2 * own.unacked_writes;  // each may have been sent twice
+  // Raise COUNT above any value that unacknowledged writes may have reached. Each of them may have
+  // been sent twice.
+  entry.count += 1 + 2 * own.unacked_writes;
   entry.confirmed = true;
-  // The entry may come too late, and no member of its owner may take its fencing token then.
+  // A named owner's fencing token is written only after the reclaim has succeeded. Otherwise
+  // another member could adopt the token from an entry that turns out to be too late.
   entry.fence = entry.owner() == "-" ? own.fence : FencingToken{};
   return entry;
 }
@@ -133,14 +139,15 @@ Server::Write LockReclaim::next() {
 void LockReclaim::handle_response(const Snapshot& found, bool is_late) {
   HeldEntry& own = *own_;
   own.mutex.assert_held();
-  // A record that our `add` has written comes back without its value.
+  // If the item matches what we wrote, the response omits its value, so use our own copy.
   auto record = found.matches_sent_value ? std::optional(sent_) : parse_record(found.lock);
   cache_generation_ = CacheGeneration::of(found);
   if (record && record->includes(own.acquisition_id))
     return found_own(*std::move(record), found, is_late);
 
-  // If the server has kept its memory, an operator has broken the lock. After a grant in this
-  // epoch, or after the lease, the key may have had another holder (PROTOCOL.md, "Rules of
+  // If the entry is missing although the server was not restarted or flushed, an operator has
+  // broken the lock. After a grant in this cache generation, or after the lease has expired, the
+  // key may have had another holder. The lock is lost in each case (PROTOCOL.md, "Rules of
   // restarts").
   const bool is_forbidden = !own.may_reclaim.load() || own.cache_generation.is_proven_by(found);
   if (is_forbidden || is_late || time_left().count() == 0) {
@@ -162,20 +169,24 @@ void LockReclaim::choose_step(const std::optional<Record>& record, const Snapsho
   const Entry& entry = *own.record.find(own.acquisition_id);
   const bool is_member = entry.owner() != "-" && record->is_held_by(entry.owner(), entry.capacity);
   if (is_member && !record->entries.front().fence) {
-    step_ = Step::read;  // until the first member has written its token
+    // Poll until the owner's first member has written its fencing token.
+    step_ = Step::read;
     return;
   }
   if (!are_reclaimed(*record, record->entries.data() + record->entries.size(), found))
     return wait_for_newcomer();
 
-  // The others have returned too. Ours joins them, or replaces those whose locks had been broken.
+  // All other entries were reclaimed too. Join them if there is room, and otherwise replace them if
+  // their locks had been broken.
   const bool has_room = is_member || record->has_room_for(entry.capacity);
   step_ = has_room ? Step::join : Step::displace;
   displaced_ = found.lock->cas;
   if (!has_room && !are_outdated(*record, own)) wait_for_newcomer();
 }
 
-/// An acquire learns of a flush only after it has written its entry, which it then removes at once.
+/// Backs off and reads the record again, because the blocking entry is probably temporary: an
+/// acquire learns of a flush only after writing its entry, and then removes it at once. The lock is
+/// lost if the entry stays for about 60 ms.
 void LockReclaim::wait_for_newcomer() {
   constexpr milliseconds longest_pause{32};
   step_ = Step::read;
@@ -189,11 +200,14 @@ void LockReclaim::found_own(Record record, const Snapshot& found, bool is_late) 
   own.record = std::move(record);
   own.cas = found.lock->cas;
   const Entry* const entry = own.record.find(own.acquisition_id);
-  if (!own.is_reclaiming.load()) {  // the server has kept its memory, or has the token by now
+  if (!own.is_reclaiming.load()) {
+    // Either the server never lost the entry, or the reclaim has just written the fencing token.
     own.cache_generation = cache_generation_;
     outcome_ = own.record.holds(own.acquisition_id) ? Outcome::reclaimed : Outcome::lost;
   } else if (is_late || time_left().count() == 0) {
-    outcome_ = Outcome::lost;  // after the lease, the restart guard may have allowed other holders
+    // Another client may have held the lock: the server has already granted one, or the lease has
+    // expired and the restart guard may have opened.
+    outcome_ = Outcome::lost;
   } else if (!own.record.holds(own.acquisition_id) || !are_reclaimed(own.record, entry, found)) {
     wait_for_newcomer();
   } else if (own.record.expiry != 0 && own.record.expiry < entry->end) {
@@ -235,9 +249,10 @@ Release release_after_reclaim(HeldEntry& own) {
   }
 
   if (entry.outcome() == LockReclaim::Outcome::reclaimed) return own.release();
-  if (!own.is_reclaiming.load()) return Release::lost;  // nothing of ours is at the server
+  // No entry was written to the server, so there is nothing to remove.
+  if (!own.is_reclaiming.load()) return Release::lost;
 
-  // The entry was sent again, but does not count.
+  // The entry was sent to the server again, but the reclaim did not succeed.
   if (entry.outcome() == LockReclaim::Outcome::unknown) return Release::unavailable;
   (void)own.release();
   return Release::lost;

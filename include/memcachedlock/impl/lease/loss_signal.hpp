@@ -10,21 +10,23 @@
 
 namespace memcachedlock::detail {
 
-/// Reports one loss by std::stop_token and std::stop_source. A loss is final: a token that is asked
-/// for afterwards is already stopped.
+/// Reports the loss of one lease through std::stop_token and std::stop_source. A loss is final, so
+/// a token that is requested afterward is already stopped.
 ///
 /// Thread safe.
 class LossSignal {
  public:
-  /// Returns a token that fire() stops. It is already stopped if the first call says `is_lost`.
+  /// Returns a token that fire() stops. If `is_lost` is true on the first call, the token is
+  /// already stopped.
   [[nodiscard]] std::stop_token token(bool is_lost);
   [[nodiscard]] bool has_token() const;
   [[nodiscard]] bool has_fired() const;
   /// Makes fire() stop `source` too. Stops it at once if the loss was already reported.
   void add(const std::stop_source& source);
-  /// Reports the loss, with no mutex locked during callbacks. False if it was already reported.
+  /// Reports the loss. No mutex is held while the callbacks run. Returns false if the loss was
+  /// already reported.
   bool fire();
-  /// Whether the calling thread runs a callback of fire().
+  /// Returns whether the calling thread is inside a callback invoked by fire().
   [[nodiscard]] bool is_reporting() const noexcept;
 
  private:

@@ -42,7 +42,7 @@ void LossSignal::add(const std::stop_source& source) {
   std::stop_source(source).request_stop();
 }
 
-/// Works without free memory, because a loss must be reported in any case.
+/// Works even when memory is exhausted, because a loss must always be reported.
 bool LossSignal::fire() {
   std::optional<std::stop_source> stop;
   std::vector<std::stop_source> others;

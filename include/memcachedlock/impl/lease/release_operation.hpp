@@ -1,4 +1,4 @@
-// The release of leases: of one key or several, at one server or at a majority.
+// Releases the leases of one or more keys, each held at a single server or at a majority.
 #pragma once
 
 #include "memcachedlock/release.hpp"
@@ -6,15 +6,15 @@
 
 namespace memcachedlock::detail {
 
-/// Releases leases. Call run() or step() until all is sent, and then finish().
+/// Call run(), or call step() until every batch has been sent, and then call finish().
 class ReleaseOperation final : public ServerBatches<ReleaseCall> {
  public:
-  /// Throws std::bad_alloc, but not for one key. Nothing is released then.
+  /// May throw std::bad_alloc if there are several keys, in which case nothing is released.
   ReleaseOperation(KeyLeases leases, ReleaseOptions options);
 
   /// Returns the worst outcome of all keys.
   [[nodiscard]] Release finish() noexcept;
-  /// Leaves the batches that are not sent yet to background threads, and finishes.
+  /// Passes the unsent batches to background threads, and then calls finish().
   void abandon() noexcept;
 
  private:
@@ -23,7 +23,8 @@ class ReleaseOperation final : public ServerBatches<ReleaseCall> {
   ReleaseOptions options_;
 };
 
-/// Releases the leases in the calling thread, and returns the worst outcome. Works without memory.
+/// Releases the leases in the calling thread and returns the worst outcome. Works even when memory
+/// is exhausted.
 Release release(KeyLeases leases, ReleaseOptions options) noexcept;
 
 }  // namespace memcachedlock::detail

@@ -23,7 +23,8 @@ void ReleaseOperation::send(std::span<ReleaseCall> batch) noexcept {
                                  : Release::unavailable;
     }
     if (batch.empty()) return;
-    options.await = Await::if_contended;  // no background thread can be started
+    // No background thread could be started, so release the remaining keys in this thread.
+    options.await = Await::if_contended;
   }
   SingleLease::release(batch, options);
 }
@@ -36,10 +37,12 @@ Release ReleaseOperation::finish() noexcept {
     const bool has_quorum = options_.await != Await::never &&
                             std::cmp_greater_equal(std::ranges::count(outcomes, Release::released),
                                                    lease.spec().quorum_size());
-    for (const ReleaseCall& call : replicas) {  // a quorum keeps the key without the silent server
+    for (const ReleaseCall& call : replicas) {
+      // A quorum is enough to keep the key for `at_least`, so do not retry at an unresponsive
+      // server.
       if (has_quorum && call.outcome == Release::unavailable) call.replica->waive_at_least();
     }
-    // A child that an observer has forked during the release reports what was done until then.
+    // If an observer forked during the release, the child only reports the outcome so far.
     const bool is_parents = lease.is_inherited();
     outcome = worst(outcome, is_parents ? outcomes.front().value_or(Release::lost)
                                         : lease.end_release(outcomes));

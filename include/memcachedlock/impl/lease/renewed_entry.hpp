@@ -1,4 +1,4 @@
-// Renews a holder's entry at one server: in the background, or for a caller.
+// Renews a holder's entry at one server, either in the background or on behalf of a caller.
 #pragma once
 
 #include <atomic>
@@ -22,45 +22,52 @@ class RenewedEntry;
 enum class RenewalOutcome {
   done,
   lost,
-  misplaced  ///< the old lease runs on, because the key must be held at another server too
+  /// The renewal does not count, typically because the key must also be held at another server. The
+  /// previous lease remains valid.
+  misplaced
 };
 
-/// A renewal under way, and its outcome.
+/// A renewal in progress, and its outcome.
 struct Renewal {
   RenewedEntry* entry;
   LeaseRenewal requests;
-  std::optional<RenewalOutcome> outcome = {};  ///< nothing if other clients wrote first each time
-  Server* missing_home = nullptr;              ///< misplaced: where the key must be held, too
-  std::string error = {};                      ///< misplaced: why the lease can't be renewed
-  bool lists_differ = false;                   ///< `error` is that of a ServersDiffer
-  Clock::time_point partial_end = {};          ///< no outcome: until when the lease is valid anyway
+  /// Empty if every attempt conflicted with another writer.
+  std::optional<RenewalOutcome> outcome = {};
+  /// For `misplaced`: the server at which the key must also be held.
+  Server* missing_home = nullptr;
+  /// For `misplaced`: the reason why the lease can't be renewed.
+  std::string error = {};
+  /// Whether `error` came from a ServersDiffer exception.
+  bool lists_differ = false;
+  /// If there is no outcome: the time until which the new lease is valid anyway.
+  Clock::time_point partial_end = {};
 
   /// Returns the error text for a renewal without an outcome.
   [[nodiscard]] std::string conflict_message() const;
 };
 
-/// Renews entries at one server in one round trip. Another round, up to `rounds`, follows for those
-/// whose records other clients have changed meanwhile. Throws Unavailable, ServerError; renewals
-/// without an outcome may then have succeeded or not.
+/// Renews entries at one server in a single round trip. Renewals that conflict with other writers
+/// are retried, for up to `rounds` round trips in total. Throws Unavailable, ServerError, in which
+/// case the renewals without an outcome may or may not have been applied.
 ///
-/// A renewal must not bring back an entry that was released. So the caller has locked the mutex of
-/// each entry, and has checked the state of its lease under that mutex or the lease's.
+/// REQUIRES: the caller holds the mutex of each entry, and has checked the state of its lease under
+/// that mutex or the lease's. Otherwise a renewal could restore an entry that was released.
 void renew_together(std::vector<Renewal*> open, std::chrono::milliseconds limit, int rounds);
 
 /// One entry of a lease. A background thread of its server renews it from start() to stop().
 class RenewedEntry final : public Scheduler::Task {
  public:
-  /// All entries of the lease. There are two while the server list changes.
+  /// The interface to all entries of the lease. There are two during a server list change.
   class Siblings {
    public:
-    /// Returns true if the key is held at every server that `versioned`, the item of the renewal's
-    /// server, requires. Drops entries at servers that are no longer required.
+    /// Returns true if the key is held at every server required by `versioned`, which is the
+    /// metadata of the renewal's server. Drops the entries at servers that are no longer required.
     virtual bool reconcile_placement(Renewal& renewal,
                                      const std::optional<VersionedMetadata>& versioned) = 0;
-    /// Does in the background what a misplaced renewal needs to succeed the next time. Returns the
-    /// error of the last such attempt, if any.
+    /// Starts a background repair, so that a misplaced renewal can succeed the next time. Returns
+    /// the error of the previous repair, if any.
     virtual std::string repair_placement_async(const Renewal& renewal) = 0;
-    /// Returns the oldest entry that is still needed; null if there is none.
+    /// Returns the oldest entry that is still needed, or null if there is none.
     [[nodiscard]] virtual const RenewedEntry* first_needed() const noexcept = 0;
 
    protected:
@@ -93,14 +100,16 @@ class RenewedEntry final : public Scheduler::Task {
 
  private:
   struct InBackground;
-  /// If a renewal is due, appends it and leaves the mutex locked. Otherwise returns when to be
-  /// called again. The analysis can't follow that, but run_batch() calls end() for each renewal.
+  /// If a renewal is due, appends it to `renewals` and leaves the entry's mutex locked. Otherwise
+  /// returns when to run again, if at all. Thread-safety analysis can't follow the conditional
+  /// locking, but run_batch() calls end() for every appended renewal.
   std::optional<Scheduler::Times> begin(Clock::time_point now, std::size_t index,
                                         std::vector<InBackground>& renewals) MCL_NO_ANALYSIS;
   /// Acts on the outcome, and unlocks the mutex.
   void end(InBackground& renewal, Clock::time_point started);
   std::optional<Scheduler::Times> report(const InBackground& renewal);
-  /// Stops the renewal if the lease is not renewed, or has reached its limit. Returns whether so.
+  /// Stops background renewal if the lease needs none or has reached its limit. Returns whether
+  /// renewal is stopped.
   bool stop_at_limit() MCL_REQUIRES(own.mutex);
   [[nodiscard]] Scheduler::Times next_times() const MCL_REQUIRES(own.mutex);
   [[nodiscard]] std::shared_ptr<Scheduler::Task> task() {
@@ -112,7 +121,8 @@ class RenewedEntry final : public Scheduler::Task {
   std::atomic<bool> renewing_{false};
   std::atomic<bool> was_scheduled_{false};
   Clock::time_point next_renewal_ MCL_GUARDED_BY(own.mutex){};
-  // When others wrote before a renewal: the CAS id, and the pause after that (0: they did not).
+  // The CAS id seen at the last failed write, and the current backoff. The backoff is reset to 0 by
+  // a successful renewal.
   std::uint64_t conflict_cas_ MCL_GUARDED_BY(own.mutex) = 0;
   std::chrono::milliseconds conflict_pause_ MCL_GUARDED_BY(own.mutex){0};
   std::string last_error_ MCL_GUARDED_BY(own.mutex);

@@ -1,9 +1,9 @@
-// When a lease is renewed in the background, and so how the short lease of with_zlock() grows.
+// Schedules background renewals, which also make the short first lease of with_zlock() grow.
 //
-// After a third of the lease, the server's renewing thread calls run_batch(). begin() locks each
-// entry that is due, and takes the new length from RenewalPolicy::next_length(). renew_together()
-// sends the requests. end() sets the next time and unlocks the entry, and report() calls the
-// observer.
+// After a third of the lease has elapsed, the server's renewal thread calls run_batch(). begin()
+// locks each entry that is due and gets the new duration from RenewalPolicy::next_length().
+// renew_together() sends the requests. end() schedules the next renewal and unlocks the entry, and
+// report() notifies the observer.
 #include "renewed_entry.hpp"
 
 #include <fmt/format.h>
@@ -26,11 +26,11 @@ namespace {
 
 using std::chrono::milliseconds;
 
-// A soft holder that was notified of its grant confirms it after this time. One that releases the
-// lock earlier saves the request.
+// A fail-open holder that was notified of its grant confirms it after this delay. A holder that
+// releases the lock sooner saves the request.
 constexpr milliseconds confirm_after{50};
 
-/// Only one, because other renewals wait meanwhile.
+/// Compacts at most one record's log, because other renewals are blocked in the meantime.
 void shorten_one_log(Server& server, std::span<const Server::Write> requests,
                      std::span<const Snapshot> found, milliseconds limit) {
   for (std::size_t at = 0; at < found.size(); ++at) {
@@ -39,7 +39,7 @@ void shorten_one_log(Server& server, std::span<const Server::Write> requests,
   }
 }
 
-/// Writes the entries again that the server has lost.
+/// Reclaims the entries that the server lost in a restart or flush.
 void reclaim(const std::vector<Renewal*>& missing, milliseconds limit) {
   std::vector<LockReclaim> reclaims;
   reclaims.reserve(missing.size());
@@ -105,22 +105,29 @@ void renew_together(std::vector<Renewal*> open, milliseconds limit, int rounds) 
 
 struct RenewedEntry::InBackground {
   Renewal renewal;
-  std::size_t index = 0;      // in the batch
-  bool is_extension = false;  // for the observer; a confirmation or growth is none
-  bool responded = false;     // the server answered, but others wrote first each time
-  bool should_report = true;  // whether to report the error
-  std::string error = {};     // why the lease was not renewed
+  // The entry's position in the scheduler's batch.
+  std::size_t index = 0;
+  // Whether to report an `extended` event. Confirming or growing a lease is not an extension.
+  bool is_extension = false;
+  // The server responded, but none of the writes succeeded.
+  bool responded = false;
+  // Whether to report `error` to the observer.
+  bool should_report = true;
+  // The reason why the lease was not renewed.
+  std::string error = {};
   std::optional<Scheduler::Times> again = {};
 };
 
 void RenewedEntry::append(std::unique_ptr<RenewedEntry> next) noexcept {
-  assert(next && !next_);  // other threads walk the list without a mutex
+  // A link is set only once, because other threads traverse the list without a mutex.
+  assert(next && !next_);
   next_ = std::move(next);
   next_seen_.store(next_.get());
 }
 
 void RenewedEntry::start() {
-  if (renewing_.load()) return;  // a renewal may keep the mutex for as long as its server hangs
+  // Check before locking, because a renewal holds the mutex for as long as its server hangs.
+  if (renewing_.load()) return;
   Scheduler::Times times{};
   {
     const MutexLock lock(own.mutex);
@@ -141,8 +148,9 @@ void RenewedEntry::stop() noexcept {
   if (was_scheduled_.load()) own.lock.server().renewal_scheduler().cancel(task());
 }
 
-/// start() may have returned without the mutex after the limit had moved, so the limit is read once
-/// more after `renewing_` has changed.
+/// Checks the limit again after clearing `renewing_`. Another thread may have moved the limit and
+/// called start(), which returns without locking while `renewing_` is set. That request to keep
+/// renewing would otherwise be missed.
 bool RenewedEntry::stop_at_limit() {
   const auto is_renewable = [this] {
     return renewal_policy().needs_renewals() && own.until.load() < renewal_policy().limit();
@@ -158,16 +166,16 @@ Scheduler::Times RenewedEntry::next_times() const {
   return {std::min(next_renewal_, latest), latest};
 }
 
-/// A batch is one request, and holds the mutexes of all its entries. That keeps RestartWatch from
-/// restoring them in parallel, so a batch has only few entries that may return. ThreadSanitizer
-/// ends the process if a thread holds 64 mutexes.
+/// A batch is sent as one request and holds the mutexes of all its entries, which prevents
+/// RestartWatch from reclaiming them in parallel. Batches of reclaimable entries are therefore kept
+/// small. The same limit applies under ThreadSanitizer, which aborts if a thread holds 64 mutexes.
 double RenewedEntry::batch_share() const noexcept {
   const bool must_be_few = own.may_reclaim.load() || has_thread_sanitizer();
   return must_be_few ? 1.0 / Server::max_locks : Server::request_share(own.lock->key);
 }
 
-/// If there are more renewals than fit, the most overdue ones come too late. They must not go
-/// first, or they would make all others too late as well.
+/// Returns true for a renewal that would probably finish too late anyway. Under overload, such
+/// renewals must not go first, or they would make all the others late as well.
 bool RenewedEntry::can_wait() const noexcept {
   return Clock::now() + 2 * own.lock.server().round_trips().typical() >= lease_.loss_deadline();
 }
@@ -175,7 +183,7 @@ bool RenewedEntry::can_wait() const noexcept {
 void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds limit,
                              std::span<std::optional<Scheduler::Times>> again) {
   const EventBuffer buffer;
-  // Memory is allocated before any mutex is locked.
+  // Allocate before locking any entry, so that std::bad_alloc cannot leave a mutex locked.
   std::vector<InBackground> renewals;
   renewals.reserve(batch.size());
   std::vector<Renewal*> open;
@@ -185,8 +193,9 @@ void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds limit,
     again[index] = static_cast<RenewedEntry&>(*batch[index]).begin(started, index, renewals);
   }
 
-  // An answer is of no use to a lease that is given up, or whose new term would be over. One such
-  // lease must not cut off the request for all others.
+  // A response is useless to a lease once its loss deadline or its new duration has passed. Use the
+  // longest such time in the batch as the timeout, so that one nearly expired lease does not abort
+  // the request for all the others.
   milliseconds of_use{0};
   for (InBackground& one : renewals) {
     const auto left =
@@ -195,15 +204,18 @@ void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds limit,
     open.push_back(&one.renewal);
   }
 
-  // A request that is cut short renews nothing, and the next one needs a new connection.
+  // Allow at least four round trips, because a request that times out renews nothing and forces the
+  // next one to reconnect.
   const auto shortest = std::chrono::ceil<milliseconds>(4 * own.lock.server().round_trips().last());
 
   std::string failure;
   try {
-    constexpr int rounds = 4;  // few, because other renewals wait meanwhile
+    // Retry only a few times, because other renewals are blocked in the meantime.
+    constexpr int rounds = 4;
     if (!open.empty()) own.lock.server().prefer_open_connection();
     renew_together(std::move(open), std::max(std::min(limit, of_use), shortest), rounds);
-  } catch (const std::exception& error) {  // also if there is no memory, as the mutexes are locked
+  } catch (const std::exception& error) {
+    // Catch std::bad_alloc too, because end() must still unlock the entries.
     failure = text_or_oom([&] { return error.what(); });
   }
   for (InBackground& one : renewals) {
@@ -221,15 +233,18 @@ void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds limit,
 std::optional<Scheduler::Times> RenewedEntry::begin(Clock::time_point now, std::size_t index,
                                                     std::vector<InBackground>& renewals) {
   if (lease_.is_inherited() || !own.is_needed.load()) return std::nullopt;
-  if (now >= lease_.loss_deadline()) {  // the watchdog gives it up, unless it is extended before
+  if (now >= lease_.loss_deadline()) {
+    // Stop renewing. The watchdog declares the lease lost unless it is extended first.
     renewing_.store(false);
-    // extend() may have moved that time before `renewing_` changed.
+    // Check again, because extend() may have moved the deadline before `renewing_` was cleared.
     if (now >= lease_.loss_deadline() || renewing_.exchange(true)) return std::nullopt;
   }
 
-  // This thread has locked other entries, in no order. So it must not wait for this one.
+  // This thread already holds other entries' mutexes in arbitrary order, so blocking could
+  // deadlock.
   if (!own.mutex.try_lock()) return Scheduler::Times{now + milliseconds(5), lease_.loss_deadline()};
-  if (own.confirmed) (void)stop_at_limit();  // an extension may have done the work meanwhile
+  // An extension may already have renewed the lease up to its limit.
+  if (own.confirmed) (void)stop_at_limit();
   const auto limit = renewal_policy().limit();
   const bool renews = renewal_policy().needs_renewals();
 
@@ -237,7 +252,8 @@ std::optional<Scheduler::Times> RenewedEntry::begin(Clock::time_point now, std::
   if (lease_.state() == KeyLease::State::held && renewing_.load()) {
     const auto pause_end = own.lock.server().health().paused_until();
     if (now >= next_renewal_ && now >= pause_end) {
-      // The last renewal ends at the limit, or a holder that hangs would keep the key for longer.
+      // Cap the last renewal at the limit, or a hung holder would keep the key for longer than
+      // allowed.
       auto lease = lease_.next_lease_length();
       if (renews) lease = std::min(lease, std::chrono::ceil<milliseconds>(limit - now));
       renewals.push_back({.renewal = {this, LeaseRenewal(own, lease, RenewalKind::lease)},
@@ -271,16 +287,16 @@ void RenewedEntry::end(InBackground& one, Clock::time_point started) {
     next_renewal_ = started + lease / 3;
     conflict_pause_ = {};
   } else {
-    // The old lease still runs, so try again, at shorter intervals than usual.
+    // The previous lease is still valid, so retry at shorter intervals than usual.
     constexpr milliseconds shortest_pause{5};
     const auto longest_pause =
         std::clamp(lease_.next_lease_length() / 20, shortest_pause, milliseconds(1'000));
     if (one.responded) {
-      // The new lease is valid as long as the item lasts.
+      // If the entry was written, the new lease is valid until its item expires.
       if (renewal.partial_end > own.until.load()) own.until.store(renewal.partial_end);
       one.should_report = conflict_pause_.count() == 0;
-      // Try again soon if others wrote first. Otherwise the server accepts no writes, for example
-      // because its memory is full.
+      // If the CAS id has changed, another client wrote first, so retry soon. Otherwise the server
+      // is rejecting writes, for example because its memory is full, so back off exponentially.
       const bool others_came = std::exchange(conflict_cas_, own.cas.id) != own.cas.id;
       conflict_pause_ = others_came ? shortest_pause : std::min(2 * conflict_pause_, longest_pause);
       next_renewal_ = Clock::now() + conflict_pause_;

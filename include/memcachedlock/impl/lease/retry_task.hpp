@@ -1,4 +1,4 @@
-// Repeats a request in the background that must be made before the process ends.
+// Retries a request in the background that should succeed before the process exits.
 #pragma once
 
 #include <functional>
@@ -11,17 +11,17 @@
 
 namespace memcachedlock::detail {
 
-/// Makes attempts until one returns true. At exit, all these tasks together get a minute more. If
-/// nothing listens at the server's address, they get only a second, which covers a restart.
+/// Repeats an attempt until it returns true. At exit, all RetryTasks share one additional minute.
+/// If the server refuses connections, they get only one second, which is enough to cover a restart.
 class RetryTask final : public Scheduler::Task, public std::enable_shared_from_this<RetryTask> {
  public:
-  /// Without `has_time`, the attempt must give up without a request.
+  /// If `has_time` is false, the attempt must give up and return true without sending a request.
   using Attempt = std::function<bool(bool has_time)>;
 
   RetryTask(ServerAddress server, Attempt attempt)
       : server_(std::move(server)), attempt_(std::move(attempt)) {}
 
-  /// Makes the first attempt after a pause. Throws if no thread can be started.
+  /// Schedules the first attempt after a short delay. Throws if no thread can be started.
   void start_in(Scheduler& pool) {
     if (!pool.schedule(shared_from_this(), Scheduler::Times::at(due_))) on_stop();
   }

@@ -16,22 +16,23 @@
 
 namespace memcachedlock::detail {
 
-/// The leases of some keys, in the order of the keys. Null pointers are skipped.
+/// The leases of one or more keys, in key order. Null pointers are skipped.
 using KeyLeases = std::span<const std::shared_ptr<KeyLease>>;
 
-/// An operation with one `Call` for each replica. The calls of one rank at one server form a batch.
-/// Higher ranks come first, so that a waiter who gets the first replica finds the others free.
-/// Within a batch the calls keep the order of their keys, in which all threads lock the mutexes of
-/// entries.
+/// An operation that makes one `Call` per replica. Calls with the same rank and server form a
+/// batch. Higher ranks are sent first, so that a waiter that acquires the first replica finds the
+/// others already free. Within a batch the calls stay in key order, which is the order in which all
+/// threads lock entry mutexes.
 ///
-/// Needs no memory for one key. Used by one thread at a time.
+/// Does not allocate for a single key. Not thread safe.
 template <class Call>
 class ServerBatches {
  public:
   ServerBatches(const ServerBatches&) = delete;
   ServerBatches& operator=(const ServerBatches&) = delete;
 
-  /// Sends all batches that are left. Those of one rank don't wait for each other's servers.
+  /// Sends all remaining batches. Batches of the same rank are sent in parallel, so that a slow
+  /// server does not delay the others.
   void run() noexcept {
     const NoCancellation meanwhile;
     while (!unsent_.empty()) {
@@ -54,16 +55,17 @@ class ServerBatches {
     }
   }
 
-  /// For a background thread, which may only wait for its own server: sends the next batch if that
-  /// is for `here`. Returns the server of the batch that follows; null if all are sent.
+  /// Sends the next batch if it is for the server `here`. This is for background threads, which may
+  /// block only on their own server. Returns the server of the next unsent batch, or null if all
+  /// have been sent.
   [[nodiscard]] Server* step(const Server& here) noexcept {
     if (!unsent_.empty() && &server_of(unsent_.front()) == &here) send_batch(take_batch());
     return unsent_.empty() ? nullptr : &server_of(unsent_.front());
   }
 
  protected:
-  /// Calls `replicas_of` for each lease of this process. Throws std::bad_alloc before the first
-  /// call.
+  /// Calls `replicas_of` for each lease that was not inherited through fork(). If std::bad_alloc is
+  /// thrown, it is thrown before the first such call.
   template <class F>
   ServerBatches(KeyLeases leases, const F& replicas_of)
       : leases_(leases.size()), calls_(leases.size() * (has_majority(leases) ? max_replicas : 1)) {
@@ -85,12 +87,13 @@ class ServerBatches {
   }
   ~ServerBatches() = default;
 
-  /// Carries out one batch. Batches of different servers may run in different threads at once.
+  /// Sends one batch. May be called concurrently for batches of different servers.
   virtual void send(std::span<Call> batch) noexcept = 0;
 
   [[nodiscard]] std::span<Call> calls() noexcept { return used_; }
 
-  /// After the last batch: calls `evaluate` with each lease and the calls of its replicas.
+  /// Calls `evaluate` with each lease and the calls of its replicas. REQUIRES: all batches were
+  /// sent.
   template <class F>
   void for_each_key(const F& evaluate) {
     assert(unsent_.empty());
@@ -125,8 +128,9 @@ class ServerBatches {
   }
 
   void send_batch(std::span<Call> batch) noexcept {
-    if (batch.front().replica->is_inherited()) return;  // an observer has forked
-    // If one request is not answered, the others of the batch fail without a request.
+    // If an observer has forked, the child must not touch its parent's leases.
+    if (batch.front().replica->is_inherited()) return;
+    // If one request times out, the rest of the batch fails fast, so that timeouts do not add up.
     std::optional<FailFastScope> scope;
     if (batch.size() > 1) scope.emplace(Clock::now());
     const auto skips = batch.front().replica->spec().breaker_scope();

@@ -1,4 +1,4 @@
-// The lease of a key at one server: a whole lock, or one replica of a majority.
+// The lease of a key at one server: either an ordinary lock or one replica of a majority lock.
 #pragma once
 
 #include <atomic>
@@ -16,74 +16,83 @@
 
 namespace memcachedlock::detail {
 
-/// Whether a release waits for the answers of the servers.
+/// Whether a release waits for the servers' responses.
 enum class Await {
   always,
-  if_contended,  ///< not if no other client is known to want the lock, as for unlock()
-  never          ///< background threads make the requests
+  /// Waits only if another client is known to want the lock. unlock() uses this.
+  if_contended,
+  /// Background threads send the requests.
+  never
 };
 
 struct ReleaseOptions {
   Await await = Await::always;
   bool honor_at_least = true;
-  bool warn_of_loss = false;  ///< because the program does not get the outcome
+  /// Warn if the lease was lost. Set when the application does not receive the outcome.
+  bool warn_of_loss = false;
 };
 
-/// One key's part in an extension or a release. Only a majority has several replicas of a key.
+/// One replica's part in an extension or a release. Only a majority lock has several replicas per
+/// key.
 struct ReplicaCall {
   std::shared_ptr<SingleLease> replica;
-  std::size_t key = 0;   ///< the index of its KeyLease among those of the operation
-  std::size_t rank = 0;  ///< its index in Replicas
+  std::size_t key = 0;   ///< The index of the replica's KeyLease within the operation.
+  std::size_t rank = 0;  ///< The replica's index in Replicas.
 };
 
 struct RenewalCall : ReplicaCall {
   std::chrono::milliseconds length{0};
   bool is_renewed = false;
-  std::exception_ptr error;  ///< if there is none and the replica is not renewed, it is lost
+  /// If this is null and `is_renewed` is false, the replica is lost.
+  std::exception_ptr error;
 };
 
 struct ReleaseCall : ReplicaCall {
-  bool was_held = false;        ///< the lease ran until the release began
-  bool had_lapsed = false;      ///< it was hidden, and a renewal was overdue
-  bool should_keep = false;     ///< the key stays reserved for LockOptions::at_least
-  bool is_handed_over = false;  ///< the next thread of this process holds the lock
+  bool was_held = false;        ///< The lease was still valid when the release began.
+  bool had_lapsed = false;      ///< The lease was provisional, and its entry had expired.
+  bool should_keep = false;     ///< The key must stay reserved for LockOptions::at_least.
+  bool is_handed_over = false;  ///< The next thread of this process now holds the lock.
   std::optional<Release> outcome;
-  std::string error;  ///< why the outcome is `unavailable`
+  std::string error;  ///< The reason if the outcome is `unavailable`.
 };
 
-/// A KeyLease that is its own only replica. While the server list changes, it has an entry at each
-/// of two home servers.
+/// A KeyLease whose only replica is the lease itself. During a server list change, it has an entry
+/// at each of the key's two home servers.
 class SingleLease final : public KeyLease {
  public:
   explicit SingleLease(Granted&& granted);
-  /// Adds the entry at a second home server, whose fencing token counts. Must be called before
-  /// other threads know the lease.
+  /// Adds the entry at a second home server, and adopts that entry's fencing token. Must be called
+  /// before the lease is visible to other threads.
   void add(Granted&& second);
-  /// Must be called once, after add(): see WatchedEntry.
+  /// Registers the entries to be reclaimed after a restart or flush. Must be called after add(),
+  /// and once a std::shared_ptr owns the lease.
   void watch_for_restarts() noexcept;
-  /// Returns whether `inner` has a restart guard that this lease, which is that of a ZLock, lacks.
+  /// Returns whether this is a ZLock's lease without a restart guard, while the nested lock `inner`
+  /// requires one.
   [[nodiscard]] bool lacks_guard_of(const LockSpec& inner) const noexcept;
-  /// Decides by that guard whether the level may enter, and writes `^granted` if so. Returns
-  /// nothing if a server has lost the lease, which is then lost. Throws Unavailable, ServerError.
+  /// Applies the restart guard of `inner` to decide whether it may reenter this lease, and writes
+  /// the `^granted` marker if so. If a server has lost the entry, marks the lease as lost and
+  /// returns nullopt. Throws Unavailable, ServerError.
   [[nodiscard]] std::optional<Admission> admit(const LockSpec& inner);
-  /// Lets the entries return after a restart from now on.
+  /// Allows the entries to be reclaimed after any later restart or flush.
   void adopt_guard() noexcept;
 
-  /// Begins new leases, which are never shorter than before, for replicas at one server. Use
-  /// Extension (extension.hpp), which also judges the outcome for each key.
+  /// Renews replicas at one server, never shortening a lease. Call this through Extension, which
+  /// also evaluates the outcome for each key.
   static void extend(std::span<RenewalCall> calls) noexcept;
-  /// Releases replicas at one server. Use ReleaseOperation (release_operation.hpp), as above.
+  /// Releases replicas at one server. Call this through ReleaseOperation, which also evaluates the
+  /// outcome for each key.
   static void release(std::span<ReleaseCall> calls, ReleaseOptions options) noexcept;
   /// Calls release() in a background thread of the server. Returns false if there is no such
   /// thread.
   [[nodiscard]] bool release_async(ReleaseOptions options) noexcept;
 
-  /// Keeps the lock reserved for its owner for `time`, though no thread holds it. If the owner has
-  /// not resumed it by then, `on_expiry` is called in the background. Returns false if the lease is
-  /// lost, or may be.
+  /// Keeps the lock reserved for its owner for `time` while no thread holds it. If the owner has
+  /// not resumed the lock by then, `on_expiry` is called in the background. Returns false if the
+  /// lease is or may be lost.
   bool reserve(std::chrono::milliseconds time, std::function<void()> on_expiry);
   /// Turns the reservation into a lease of at least `length`. Returns false if another client holds
-  /// the lock, or may. Throws Unavailable, ServerError.
+  /// or may hold the lock. Throws Unavailable, ServerError.
   bool resume(std::chrono::milliseconds length);
 
   /// Returns the id of the entry at the server where the key was acquired first.
@@ -142,8 +151,10 @@ class SingleLease final : public KeyLease {
 
   const Cohort cohort_;
   JointEntries entries_;
-  Mutex mutex_{Mutex::lease};                      // one operation of the owner at a time
-  std::atomic<bool> is_kept_for_at_least_{false};  // reserved after its release, for no owner
+  // Serializes the owner's operations on the lease.
+  Mutex mutex_{Mutex::lease};
+  // Whether the key was released but stays reserved for `at_least`. No owner can resume it.
+  std::atomic<bool> is_kept_for_at_least_{false};
   std::function<void()> on_expiry_ MCL_GUARDED_BY(mutex_);
   std::atomic<bool> has_timer_{false};
   ReservationTimer timer_{*this};

@@ -1,10 +1,11 @@
-// A held key, from its grant to its release (PROTOCOL.md, "Extend and release").
+// Manages a held key from its grant to its release (PROTOCOL.md, "Extend and release").
 //
-// release() gets the keys of one server, and so usually one. stop_holding() ends the lease in this
-// process. remove_or_hand_over() then passes the lock to a waiting thread, or lets the HeldEntry
+// release() receives the keys at one server, usually just one. stop_holding() ends the lease
+// locally. remove_or_hand_over() then passes the lock to a waiting thread, or has the HeldEntry
 // remove itself from memcached (entry/held_entry.ipp). conclude_release() reports the outcome.
 //
-// The sections after that are for options: a minimum lock time, extensions, and reservations.
+// The later sections implement the less common paths, such as the minimum lock time, extensions and
+// reservations.
 #include "single_lease.hpp"
 
 #include <algorithm>
@@ -63,15 +64,15 @@ void SingleLease::release(std::span<ReleaseCall> calls, ReleaseOptions options) 
   assert(options.await != Await::never);
   const EventBuffer buffer;
 
-  // If unlock() does not wait for the answer, a background thread must check the removal later.
+  // unlock() may skip the response only if a background thread can verify the removal later.
   const Server& server = calls.front().replica->routed_lock().server();
   if (options.await == Await::if_contended && !may_defer_check(server, calls.size()))
     options.await = Await::always;
 
   for (ReleaseCall& call : calls) call.replica->stop_holding(call, options);
 
-  // These two set the outcome of each key that they deal with. One or two keys are released one by
-  // one, which takes no longer and shows how each ended.
+  // The next two calls set the outcome of each key that they handle. Up to two keys are released
+  // individually, which is just as fast and yields an exact outcome for each key.
   keep_for_at_least(calls);
   if (calls.size() > 2) remove_in_shared_requests(calls, options.await);
 
@@ -82,15 +83,16 @@ void SingleLease::release(std::span<ReleaseCall> calls, ReleaseOptions options) 
   retry_at_least(calls);
 }
 
-/// Changes the state before any request, so that no renewal begins any more. A renewal after the
-/// release would report a loss, or restore the entry after a restart.
+/// Changes the state before any request is sent, so that no new renewal can start. A renewal after
+/// the release would report a false loss, or reclaim the entry after a restart.
 void SingleLease::stop_holding(ReleaseCall& call, ReleaseOptions options) {
   const MutexLock lock(mutex_);
   const bool is_in_time = is_held();
   const bool has_at_least = options.honor_at_least && spec().options.at_least.count() > 0;
   const bool keeps = has_at_least && Clock::now() < at_least_end();
 
-  // The thread that reports losses may change the state at the same time, and a loss is final.
+  // Use compare-and-swap, because the watchdog may mark the lease as lost concurrently, and a loss
+  // is final.
   State held = State::held;
   call.was_held =
       is_in_time && state_.compare_exchange_strong(held, keeps ? State::reserved : State::ended);
@@ -108,8 +110,8 @@ void SingleLease::stop_holding(ReleaseCall& call, ReleaseOptions options) {
 void SingleLease::remove_or_hand_over(ReleaseCall& call, Await await) noexcept try {
   const MutexLock lock(mutex_);
 
-  // Two short cuts for a lease that still runs. While the server list changes, there may be two
-  // entries, which take neither.
+  // A valid lease has two fast paths: a hand-over, and a release that does not wait for the
+  // response. Neither applies while a server list change gives the lease two entries.
   if (call.was_held && entries_.is_single()) {
     HeldEntry& own = first_entry();
     const MutexLock own_lock(own.mutex);
@@ -122,10 +124,11 @@ void SingleLease::remove_or_hand_over(ReleaseCall& call, Await await) noexcept t
     }
   }
 
-  // This leads to HeldEntry::release(). The entry is removed even if the lease is over, so that
-  // waiters need not wait longer. That can't harm the next holder, whose entry has another id.
+  // The general path ends in HeldEntry::release(). Even an expired entry is removed, so that
+  // waiters get the lock sooner. This cannot affect the next holder, whose entry has a different
+  // id.
   call.outcome = entries_.release(call.was_held);
-} catch (const std::exception& error) {  // also if there is no memory
+} catch (const std::exception& error) {  // Includes std::bad_alloc.
   call.outcome = Release::unavailable;
   call.error = text_or_oom([&] { return error.what(); });
 }
@@ -134,8 +137,8 @@ void SingleLease::conclude_release(ReleaseCall& call) {
   assert(call.outcome && state() != State::held);
   stop_background_work();
 
-  // The timer frees a kept key when `at_least` ends. A reservation that was not answered may have
-  // arrived, so it gets the timer too.
+  // The timer frees a reserved key when `at_least` ends. A reservation that got no response may
+  // still have been applied, so it needs the timer too.
   const bool may_be_reserved =
       call.outcome == Release::unavailable && Clock::now() < at_least_end();
   if (call.should_keep && (call.outcome == Release::released || may_be_reserved)) {
@@ -146,8 +149,8 @@ void SingleLease::conclude_release(ReleaseCall& call) {
     if (call.outcome == Release::unavailable) entries_.remove_all_async();
   }
 
-  // If the lease had ended, the work was not protected to its end, even if the entry was still
-  // there. After a lapse, only an answer shows that no other client has had the key.
+  // If the lease had expired, the work was not fully protected, even if the entry was still there.
+  // After a provisional lease has lapsed, only a response proves that no other client held the key.
   const bool may_have_been_passed = call.had_lapsed && call.outcome == Release::unavailable;
   if (!call.was_held || may_have_been_passed) call.outcome = Release::lost;
   routed_lock().server().note_release();
@@ -163,7 +166,7 @@ void SingleLease::conclude_release(ReleaseCall& call) {
   notify_released(call.outcome.value_or(Release::unavailable));
 }
 
-// Releases that nobody waits for
+// Asynchronous release
 
 bool SingleLease::release_async(ReleaseOptions options) noexcept {
   class ReleaseTask final : public Scheduler::Task {
@@ -175,7 +178,8 @@ bool SingleLease::release_async(ReleaseOptions options) noexcept {
         ticket_.emplace(std::span(&lock.spec(), 1), lock.server());
       call_.replica = std::move(lease);
     }
-    /// Releases that are due meanwhile share a slow failure.
+    /// If a request has timed out since this task was queued, the release fails fast instead of
+    /// waiting for another timeout.
     std::optional<Scheduler::Times> run(milliseconds /*limit*/) override {
       const FailFastScope scope(due_);
       release({&call_, 1}, options_);
@@ -220,17 +224,19 @@ void SingleLease::remove_async() noexcept {
   LocalQueue::wake(spec());
 }
 
-// The release of many keys
+// Batched release
 
 bool SingleLease::may_share_removal(const ReleaseCall& call, Await await) {
   if (call.outcome || !call.was_held || !entries_.is_single()) return false;
   HeldEntry& own = first_entry();
   const MutexLock lock(own.mutex);
-  if (await == Await::if_contended && own.may_send_release()) return false;  // needs no round trip
+  // A release that need not wait for its response is cheaper than a batched one.
+  if (await == Await::if_contended && own.may_send_release()) return false;
   return own.is_alone() && !LocalQueue::has(spec());
 }
 
-/// Calls that this leaves without an outcome follow one by one.
+/// Removes eligible entries in batches. The caller individually releases each key that is left
+/// without an outcome.
 void SingleLease::remove_in_shared_requests(std::span<ReleaseCall> calls, Await await) noexcept {
   std::vector<ReleaseCall*> sharing;
   try {
@@ -258,7 +264,7 @@ void SingleLease::remove_in_shared_requests(std::span<ReleaseCall> calls, Await 
   });
 }
 
-// The restart guard of an inner level (PROTOCOL.md, "Rules of restarts")
+// The restart guard of a nested lock (PROTOCOL.md, "Rules of restarts")
 
 bool SingleLease::lacks_guard_of(const LockSpec& inner) const noexcept {
   return inner.options.restart_guard != RestartGuard::off && spec().type == LockType::zlock &&
@@ -266,8 +272,9 @@ bool SingleLease::lacks_guard_of(const LockSpec& inner) const noexcept {
 }
 
 std::optional<Admission> SingleLease::admit(const LockSpec& inner) {
-  // Nobody has watched the server so far. The watch will notice only a recent loss within the
-  // pause.
+  // This lease has not been watching for restarts so far. A watch that starts now can reclaim the
+  // entry within the restart pause only if the restart or flush was recent, so an older lease
+  // checks the server's id explicitly.
   constexpr milliseconds recent{300};
   const bool may_have_missed_loss = Clock::now() - renewal_policy().since() > recent;
 
@@ -287,15 +294,18 @@ std::optional<Admission> SingleLease::admit(const LockSpec& inner) {
 }
 
 void SingleLease::adopt_guard() noexcept {
-  first_entry().may_reclaim.store(true);  // later entries inherit it, even if this one is dropped
+  // Set the flag on the first entry even if it was dropped, because later entries copy it from
+  // there.
+  first_entry().may_reclaim.store(true);
   entries_.for_each([](RenewedEntry& one) { one.own.may_reclaim.store(true); });
   watch_for_restarts();
 }
 
 // Minimum lock time
 
-/// Reserves the keys for what is left of LockOptions::at_least. A second is added, because the
-/// answer may take that long. If the process ends meanwhile, the key is free that much later.
+/// Reserves the keys for the remainder of LockOptions::at_least, plus up to one second to allow for
+/// a slow response. If the process exits before its timer removes the entry, the key becomes free
+/// that much later.
 void SingleLease::keep_for_at_least(std::span<ReleaseCall> calls) noexcept {
   const auto fail = [](ReleaseCall& call, const std::exception& error) {
     call.outcome = Release::unavailable;
@@ -325,7 +335,8 @@ void SingleLease::keep_for_at_least(std::span<ReleaseCall> calls) noexcept {
   for (const RenewalCall& renewal : renewals) {
     try {
       if (renewal.error) std::rethrow_exception(renewal.error);
-      // The entry may be missing only because its reservation is over.
+      // After such a slow response, a missing entry does not prove a loss, because the reservation
+      // may simply have expired.
       if (!renewal.is_renewed && Clock::now() - began >= renewal.length)
         throw Unavailable("no response within the minimum lock time");
       calls[renewal.key].outcome = renewal.is_renewed ? Release::released : Release::lost;
@@ -335,13 +346,13 @@ void SingleLease::keep_for_at_least(std::span<ReleaseCall> calls) noexcept {
   }
 }
 
-/// Whether the key is kept for LockOptions::at_least by a lease that ends too early.
+/// Returns whether the key must be kept for LockOptions::at_least, but its entry expires too early.
 bool SingleLease::needs_reservation() const {
   return is_kept_for_at_least_.load() && state() == State::reserved &&
          valid_until() < at_least_end();
 }
 
-/// Repeats the reservations that were not answered, in the background, while their leases run.
+/// Retries the reservations that got no response, in the background, until their leases expire.
 void SingleLease::retry_at_least(std::span<const ReleaseCall> calls) noexcept {
   const auto has_failed = [](const ReleaseCall& call) {
     return call.outcome == Release::unavailable && call.replica->needs_reservation();
@@ -368,7 +379,7 @@ void SingleLease::retry_at_least(std::span<const ReleaseCall> calls) noexcept {
           return open.empty();
         });
     task->start_in(server.acquire_scheduler());
-  } catch (const std::exception&) {  // no thread, or no memory
+  } catch (const std::exception&) {  // Out of threads or memory.
     for (const ReleaseCall& call : calls) {
       if (has_failed(call)) call.replica->warn_of_early_end();
     }
@@ -391,7 +402,8 @@ void SingleLease::extend(std::span<RenewalCall> calls) noexcept {
   for (RenewalCall& call : calls) {
     SingleLease& lease = *call.replica;
     if (!call.is_renewed && !call.error) lease.mark_lost();
-    if (lease.state() != State::held) call.is_renewed = false;  // the watchdog may have come first
+    // The watchdog may have declared the lease lost while the renewal was in flight.
+    if (lease.state() != State::held) call.is_renewed = false;
     if (lease.state() == State::lost) lease.announce_loss();
   }
 }
@@ -400,8 +412,8 @@ bool SingleLease::may_renew(RenewalKind kind) const {
   return kind == RenewalKind::lease ? is_held() : state() == State::reserved;
 }
 
-/// Leases in the usual case share a request. All others follow one by one, because they may have to
-/// wait for a second server.
+/// Leases with a single entry and an unchanged length share a request. The others are renewed
+/// individually, because they may have to wait for a second server.
 void SingleLease::renew(std::span<RenewalCall> calls, RenewalKind kind) noexcept {
   if (calls.size() > 1) {
     for_each_chunk(calls, Server::max_locks, [&](std::span<RenewalCall> part) {
@@ -432,7 +444,8 @@ void SingleLease::renew_in_one_request(std::span<RenewalCall> calls, RenewalKind
   renewals.reserve(calls.size());
   std::vector<Renewal*> open;
 
-  // A release changes the state before it locks the entry. So it either is seen here, or waits.
+  // A release changes the state before it locks the entry, so either may_renew() sees the release
+  // or the release waits for this renewal.
   const LockedEntries locked(entries);
   for (const RenewalCall& call : calls) {
     SingleLease& lease = *call.replica;
@@ -460,20 +473,21 @@ bool SingleLease::reserve(milliseconds time, std::function<void()> on_expiry) {
   bool is_reserved = false;
   {
     const MutexLock lock(mutex_);
-    // The state changes before the request, so that no renewal begins meanwhile.
+    // Change the state before sending the request, so that no renewal starts in the meantime.
     State held = State::held;
     const bool was_held = is_held() && state_.compare_exchange_strong(held, State::reserved);
     entries_.stop_renewal();
     try {
       const auto skips = spec().breaker_scope();
       routed_lock().throw_if_skipped();
-      renewal_policy().lengthen(
-          time);  // the owner relies on this reservation, so the servers must record it
+      // The owner relies on this reservation, so the servers must record its duration.
+      renewal_policy().lengthen(time);
       is_reserved = was_held && entries_.renew(time, RenewalKind::reservation);
-    } catch (const std::exception&) {  // the reservation may not be there, so it does not count
+    } catch (const std::exception&) {
+      // The reservation may not have been stored, so treat it as failed.
     }
     if (is_reserved) {
-      // This is done under the mutex, because another thread of the owner may call resume() at
+      // Set up the timer under the mutex, because another thread of the owner may call resume() at
       // once.
       assert(state() == State::reserved || state() == State::ended);
       on_expiry_ = std::move(on_expiry);
@@ -481,13 +495,15 @@ bool SingleLease::reserve(milliseconds time, std::function<void()> on_expiry) {
       start_reservation_timer(valid_until());
     } else {
       if (was_held) state_.store(State::lost);
-      entries_.remove_all_async();  // frees the key before the lease ends
+      // Free the key now, so that waiters need not wait for the lease to expire.
+      entries_.remove_all_async();
     }
   }
 
   if (is_reserved) {
     notify(routed_lock(), {.kind = EventKind::reserved, .duration = time});
-  } else if (state() == State::lost) {  // not if another thread of the owner has removed it
+  } else if (state() == State::lost) {
+    // The state is `ended` instead if another thread of the owner has removed the entry.
     announce_loss();
   }
   return is_reserved;
@@ -500,10 +516,12 @@ bool SingleLease::resume(milliseconds length) {
     if (state() != State::reserved || is_kept_for_at_least_.load() || is_inherited()) return false;
     const auto now = Clock::now();
     const bool is_resumed = now < valid_until() && entries_.renew(length, RenewalKind::lease);
-    assert(state() != State::lost);  // a loss is final, and only a held lease can be lost
+    // Only a held lease can be marked as lost, so the store below cannot overwrite a loss.
+    assert(state() != State::lost);
     state_.store(is_resumed ? State::held : State::ended);
     if (!is_resumed) {
-      entries_.remove_all_async();  // the timer won't do it any more
+      // The timer ignores a lease that has ended, so remove the entries here.
+      entries_.remove_all_async();
       return false;
     }
   }
@@ -517,7 +535,8 @@ void SingleLease::start_reservation_timer(Clock::time_point end) noexcept {
     has_timer_.store(true);
     routed_lock().server().renewal_scheduler().schedule({shared(), &timer_},
                                                         Scheduler::Times::at(end));
-  } catch (const std::exception&) {  // without a thread, memcached ends the reservation
+  } catch (const std::exception&) {
+    // Without a timer thread, the reservation simply expires in memcached.
   }
 }
 
@@ -537,13 +556,14 @@ std::optional<Scheduler::Times> SingleLease::ReservationTimer::run(milliseconds 
   }
   try {
     if (on_expiry) on_expiry();
-  } catch (const std::exception&) {  // without memory, the owner finds later that it has ended
+  } catch (const std::exception&) {
+    // Out of memory. The owner finds out later that the reservation has ended.
   }
   return std::nullopt;
 }
 
-/// Removes an owner's reservation when the process ends. A key that is kept for `at_least` stays.
-/// The function that called exit() may have locked the mutex, so this does not wait for it.
+/// Removes an owner's reservation at process exit, but leaves a key that is kept for `at_least`.
+/// Uses try_lock(), because the function that called exit() may hold the mutex.
 void SingleLease::ReservationTimer::on_stop() {
   if (lease_.is_kept_for_at_least_.load() || lease_.is_inherited() || !lease_.mutex_.try_lock())
     return;

@@ -13,7 +13,7 @@ namespace {
 using std::chrono::microseconds;
 using std::chrono::nanoseconds;
 
-// For how long contention is expected again after it was seen.
+// How long an observation, such as contention, remains valid.
 constexpr nanoseconds remembered = std::chrono::seconds(1);
 
 std::int64_t now_ns() { return nanoseconds(Clock::now().time_since_epoch()).count(); }
@@ -23,20 +23,22 @@ bool was_lately(const std::atomic<std::int64_t>& time_ns) {
   return at != 0 && now_ns() - at < remembered.count();
 }
 
-/// `number` together with a part of the item's hash, in one word.
+/// Packs 32 bits of the item's hash and `number` into one value that can be stored atomically.
 std::uint64_t of_item(std::size_t item, std::uint32_t number) {
   constexpr unsigned half = 32;
-  const std::uint64_t hash = item * 0x9e3779b97f4a7c15U;  // spreads a small hash over all bits
+  // Multiplicative hashing spreads a small hash over the upper bits.
+  const std::uint64_t hash = item * 0x9e3779b97f4a7c15U;
   return (hash >> half << half) | number;
 }
 
-/// Starts again at 0 after 49 days.
+/// Wraps around after 49 days.
 std::uint32_t now_ms() { return static_cast<std::uint32_t>(now_ns() / 1'000'000); }
 
 }  // namespace
 
 KeyStats& KeyStats::of_hash(std::size_t key_hash) {
-  // Never destroyed: locks of static storage may be released later.
+  // The table is never destroyed, because locks with static storage duration may be released during
+  // exit.
   static auto& all = *new std::array<KeyStats, 1024>;
   return all[key_hash % all.size()];
 }

@@ -1,4 +1,4 @@
-// How long the item of a lock must live.
+// Computes how long the memcached item that stores a lock's record must live.
 #pragma once
 
 #include <chrono>
@@ -11,26 +11,29 @@ namespace memcachedlock::detail {
 /// How long a waiter that was granted the lock may take to confirm it.
 constexpr std::chrono::milliseconds confirmation_grace{2'000};
 
-/// Whether the usual pauses of waiters, of up to a second, would add much to a lease.
+/// Returns whether the lease is so short that a waiter's normal polling interval, up to one second,
+/// would be a significant delay in comparison.
 constexpr bool is_short_lease(std::chrono::milliseconds lease) {
   return lease < std::chrono::seconds(3);
 }
 
-/// Returns how long an item lives whose holder is alone. The item of a hidden lease outlasts a
-/// stall, so that its holder can resume the lease (PROTOCOL.md, "Rules of growing leases").
+/// Returns the lifetime of an item whose only entry is the holder. The item of a provisional lease
+/// lives for the full `timeout`, so that the holder can resume the lease after a stall
+/// (PROTOCOL.md, "Rules of growing leases").
 std::chrono::milliseconds min_lifetime(const LockSpec& spec, std::chrono::milliseconds lease);
-/// Returns how long an item lives that has a queue. It must outlive the lease, so that a waiter can
-/// remove the holder when its lease has run out.
+/// Returns the lifetime of an item that has waiters. The item must outlive the lease, so that a
+/// waiter can remove the holder when the lease expires.
 std::chrono::milliseconds max_lifetime(std::chrono::milliseconds lease);
 
-/// Returns the lifetime of a record that is rewritten without a new lease. The item's expiry stays.
+/// Returns the lifetime for a record that is rewritten without a new lease. This preserves the
+/// item's expiry if it is known.
 Lifetime unchanged_lifetime(const Record& record);
 /// Returns max_lifetime() for the longest lease in the record.
 Lifetime longest_lifetime(const Record& record);
 
-/// Returns the lifetime of a record in which this entry is alone and begins a lease. The item lives
-/// longer if others may share the lock, or have lately wanted it. Then they need not extend its
-/// expiry.
+/// Returns the lifetime for a record whose only entry is starting a lease. The item lives longer if
+/// the lock can have several holders or was recently contended, so that other clients need not
+/// extend its expiry.
 Lifetime lease_lifetime(std::string_view acquisition_id, const LockRequest& request);
 
 }  // namespace memcachedlock::detail

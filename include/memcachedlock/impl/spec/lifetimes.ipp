@@ -11,14 +11,15 @@ milliseconds min_lifetime(const LockSpec& spec, milliseconds lease) {
 }
 
 milliseconds max_lifetime(milliseconds lease) {
-  // The item lives longer than needed, because only a `cas` extends its expiry, and that fails
-  // while others write all the time.
+  // Add a generous margin, because only a `cas` can extend the item's expiry, and a `cas` keeps
+  // failing under heavy contention.
   constexpr milliseconds ahead = std::chrono::minutes(10);
   return lease + std::max(lease + confirmation_grace, ahead);
 }
 
 Lifetime unchanged_lifetime(const Record& record) {
-  return record.expiry != 0 ? Lifetime{} : longest_lifetime(record);  // 0: it is not known
+  // An expiry of 0 means that it is unknown.
+  return record.expiry != 0 ? Lifetime{} : longest_lifetime(record);
 }
 
 Lifetime longest_lifetime(const Record& record) {

@@ -27,7 +27,7 @@ namespace memcachedlock::detail {
 /// The number of servers that keep a key with LockOptions::majority.
 constexpr std::size_t max_replicas = 3;
 
-/// Returns the options with a default in place of each one that such a lock ignores.
+/// Returns the options with each one that does not apply to this lock reset to its default.
 inline LockOptions effective_options(const LockOptions& given, LockType type) {
   LockOptions options = given;
   if (type == LockType::lock) options.owner = OwnerId::this_thread();
@@ -35,10 +35,10 @@ inline LockOptions effective_options(const LockOptions& given, LockType type) {
   return options;
 }
 
-/// What a lock is made with, for one key. Immutable. Shared by the lock object, those that it was
-/// moved to, its acquires, its lease, and the background work for it.
+/// The immutable configuration of a lock on one key. It is shared by the lock object, its acquires,
+/// its lease and its background tasks.
 struct LockSpec {
-  /// Whether this is the lock that the program has asked for, or one replica of a majority.
+  /// Whether this is the lock that the application requested, or one replica of a majority lock.
   enum class Role { whole, replica };
 
   LockSpec(std::shared_ptr<Cluster> the_cluster, Key&& the_key, const LockOptions& the_options,
@@ -55,7 +55,7 @@ struct LockSpec {
         key_hash(std::hash<std::string>{}(key.item())),
         stats(KeyStats::of_hash(key_hash)),
         capacity(options.mode == Mode::shared ? unlimited : static_cast<Capacity>(options.slots)) {}
-  /// The same lock in shared mode.
+  /// Returns the same lock in shared mode.
   [[nodiscard]] std::shared_ptr<const LockSpec> as_shared() const {
     LockOptions shared = options;
     shared.mode = Mode::shared;
@@ -68,8 +68,8 @@ struct LockSpec {
   [[nodiscard]] std::size_t quorum_size() const noexcept {
     return is_majority() ? max_replicas / 2 + 1 : 1;
   }
-  /// Returns the lock of one replica. It is not renewed by itself, so that a client which waits for
-  /// the next replica does not keep others out for long.
+  /// Returns the spec of one replica. A replica is not renewed automatically, so that a client that
+  /// is waiting for the next replica does not block others for long.
   [[nodiscard]] std::shared_ptr<const LockSpec> replica(std::size_t rank,
                                                         RestartGuard guard) const {
     LockOptions own = options;
@@ -81,33 +81,35 @@ struct LockSpec {
         FirstLease{}, Role::replica);
   }
 
-  /// Whether both name the same lock, for the tables of this process.
+  /// Returns whether both specs identify the same lock in this process's lookup tables.
   [[nodiscard]] bool is_same_lock(const LockSpec& other) const {
     return this == &other ||
            (key.item() == other.key.item() && cluster->name() == other.cluster->name());
   }
   [[nodiscard]] std::size_t lock_hash() const { return list_hash + key_hash; }
 
-  /// Whether the lease begins shorter than LockOptions::timeout.
+  /// Returns whether the first lease is shorter than LockOptions::timeout.
   [[nodiscard]] bool grows() const noexcept { return first_lease.length < options.timeout; }
   /// Whether a call may run without the lock, because its store protects the data.
   [[nodiscard]] bool is_fail_open() const noexcept {
     return type == LockType::zlock && options.on_unavailable == OnUnavailable::proceed;
   }
-  /// Whether the calls of several threads may hold the key by one entry, one after the other.
+  /// Returns whether successive calls from different threads may hold the key through the same
+  /// entry.
   [[nodiscard]] bool may_reuse_entry() const {
     return options.max_pending > 0 && !relies_on_lease && !has_shared_owner();
   }
-  /// Whether its owner may acquire it again while holding it.
+  /// Returns whether the owner may acquire the lock again while holding it.
   [[nodiscard]] bool is_reentrant() const noexcept { return type != LockType::lock; }
 
-  /// Whether other threads or processes may enter the lock as the same owner.
+  /// Returns whether other threads or processes may acquire the lock as the same owner.
   [[nodiscard]] bool has_shared_owner() const { return options.owner != OwnerId::this_thread(); }
-  /// Whether an acquire goes on after this error, if it has time left.
+  /// Returns whether an acquire retries after this error, provided that it has time left.
   [[nodiscard]] bool retries(const std::exception& error) const noexcept {
     return options.on_unavailable == OnUnavailable::retry && is_instance_of<Unavailable>(error);
   }
-  /// Whether the error means a wrong configuration. To a soft lock, a replaced server is an outage.
+  /// Returns whether the error indicates a misconfigured server list. A fail-open lock treats a
+  /// replaced server as an outage instead.
   [[nodiscard]] bool is_list_mismatch(const std::exception& error) const noexcept {
     return is_instance_of<ServersDiffer>(error) &&
            !(is_fail_open() && is_instance_of<ServerReplaced>(error));
@@ -116,35 +118,35 @@ struct LockSpec {
     if (options.majority) return CallerKind::quorum;
     return is_fail_open() ? CallerKind::fail_open : CallerKind::fail_closed;
   }
-  /// Returns the scope for the requests that a caller of this lock waits for.
+  /// Returns the circuit breaker scope for requests that a caller of this lock waits for.
   [[nodiscard]] ProbingScope breaker_scope() const noexcept { return {cluster, caller()}; }
-  /// Whether a holder in this mode may also enter in the mode of `other`, without a request.
+  /// Returns whether a holder of this lock may reenter it in the mode of `other` without a request.
   [[nodiscard]] bool covers(const LockSpec& other) const noexcept {
     return capacity == exclusive || capacity == other.capacity;
   }
 
   const std::shared_ptr<Cluster> cluster;
   const Key key;
-  const LockOptions options;  ///< see effective_options()
+  const LockOptions options;  ///< Normalized by effective_options().
   const LockType type;
-  const FirstLease first_lease;  ///< no longer than `options.timeout`
-  /// False under a plain with_zlock(), which a lost lease costs no more than a conflict.
+  const FirstLease first_lease;  ///< Never longer than `options.timeout`.
+  /// False for a plain with_zlock(), where a lost lease causes at worst a conflict in the store.
   const bool relies_on_lease;
-  const bool is_replica;  ///< the lock at one server of a key with LockOptions::majority
-  /// Hash of the server list as the client was given it. Clients that write the same list
-  /// differently have different local queues.
+  const bool is_replica;  ///< Whether this is one replica of a majority lock.
+  /// The hash of the server list as it was passed to the client. Clients that spell the same list
+  /// differently therefore use different local queues.
   const std::size_t list_hash;
-  const std::size_t key_hash;  ///< of the item's name
+  const std::size_t key_hash;  ///< The hash of the memcached item's name.
   KeyStats& stats;
   const Capacity capacity;
 };
 
 using SharedSpec = std::shared_ptr<const LockSpec>;
 
-/// A lock, and the server where its record is or may be.
+/// A lock together with the server that stores, or may store, its record.
 class RoutedLock {
  public:
-  /// At the server that the client's current server list gives.
+  /// Routes the lock to its home server according to the client's current server list.
   explicit RoutedLock(SharedSpec spec)
       : spec_(std::move(spec)),
         membership_(&spec_->cluster->membership()),
@@ -156,20 +158,22 @@ class RoutedLock {
   const LockSpec& operator*() const noexcept { return *spec_; }
   const LockSpec* operator->() const noexcept { return spec_.get(); }
   [[nodiscard]] Server& server() const noexcept { return *server_; }
-  /// The server lists by which the server was chosen.
+  /// Returns the server lists that were used to choose the server.
   [[nodiscard]] const Membership& membership() const noexcept { return *membership_; }
-  /// Whether the client still uses these lists.
+  /// Returns whether the client still uses membership().
   [[nodiscard]] bool is_current() const { return membership_ == &spec_->cluster->membership(); }
 
-  /// Returns the lease that an acquire should write now. A short one must leave time for the
-  /// answer, and for the first renewal, which takes five round trips if it has to connect.
+  /// Returns the lease duration that an acquire should write now. A short first lease must leave
+  /// time for the response and for the first renewal, which takes five round trips if it has to
+  /// connect.
   [[nodiscard]] std::chrono::milliseconds first_lease() const noexcept {
     if (!spec_->grows()) return spec_->options.timeout;
     const auto needed = std::chrono::ceil<std::chrono::milliseconds>(16 * longest_round_trip());
     return std::clamp(needed, spec_->first_lease.length, spec_->options.timeout);
   }
 
-  /// Returns whether requests take a good part of each hold, so that they make its queue long.
+  /// Returns whether the server's latency is a significant part of the typical hold time, and thus
+  /// a likely cause of a long queue.
   [[nodiscard]] bool is_slowed_by_server() const {
     constexpr std::chrono::milliseconds noticeable{5};
     const Clock::duration round_trip = server_->round_trips().smoothed();
@@ -177,23 +181,24 @@ class RoutedLock {
            !is_skipped();
   }
 
-  /// For KeyStats.
+  /// Returns the hash that identifies this key at this server in KeyStats.
   [[nodiscard]] std::size_t item_hash() const {
     return 31 * server_->name_hash() + spec_->key_hash;
   }
   Admission admit(const Snapshot& snapshot, RestartGuard guard) const {
     return spec_->cluster->admit(*server_, spec_->key, snapshot, spec_->options.timeout, guard);
   }
-  /// Returns whether this lock skips the server, because that has failed lately.
+  /// Returns whether the server's circuit breaker is open for this kind of lock.
   [[nodiscard]] bool is_skipped() const { return server_->breaker().skips(spec_->caller()); }
-  /// Throws as a request in LockSpec::breaker_scope() would. Call it before locking an entry, whose
-  /// mutex a renewal keeps while it waits for the server.
+  /// Throws if the circuit breaker is open, as a request in LockSpec::breaker_scope() would. Call
+  /// this before locking an entry, because a renewal holds the entry's mutex while it waits for the
+  /// server.
   void throw_if_skipped() const { server_->throw_if_skipped(spec_->key.text()); }
   /// Notifies the observer, after filling in what all events of this lock have in common.
   void notify(Event event) const noexcept {
     if (!spec_->cluster->options().observer) return;
-    // A majority notifies the observer itself. Its replicas only report the errors of their
-    // servers.
+    // A majority lock notifies the observer itself, so its replicas report only errors and
+    // warnings.
     const bool is_error = event.kind == EventKind::warning ||
                           event.kind == EventKind::unavailable ||
                           event.kind == EventKind::servers_differ;
@@ -206,11 +211,12 @@ class RoutedLock {
     event.slots = spec_->options.slots;
     notify_observer(spec_->cluster->options(), event);
   }
-  /// Gives a warning to the observer, or to the default one.
+  /// Sends a warning to the client's observer, or to the default observer if none is set.
   template <class... Args>
   void warn(WarningKind kind, fmt::format_string<Args...> format, Args&&... args) const noexcept
       try {
-    // A majority warns for its replicas, except of what only they can see.
+    // A majority lock warns on behalf of its replicas, except for conditions that only a replica
+    // can detect.
     const bool is_of_one_record = kind == WarningKind::early_end || kind == WarningKind::long_lease;
     if (spec_->is_replica && !is_of_one_record) return;
 
@@ -221,11 +227,13 @@ class RoutedLock {
     notify_warning(options, kind, text);
     if (!is_warning_event(kind)) return;
     notify({.kind = EventKind::warning, .detail = text});
-  } catch (const std::exception&) {  // no memory: the warning is lost
+  } catch (const std::exception&) {
+    // Out of memory, so the warning is dropped.
   }
 
  private:
-  /// In a move, the entry at each home must also last while the other home answers.
+  /// During a server list change, returns the round trip time of the slower home server, because
+  /// the entry at one home must stay valid while the client waits for the other.
   [[nodiscard]] Clock::duration longest_round_trip() const {
     const Membership& now = spec_->cluster->membership();
     if (now.next == nullptr) return server_->round_trips().last();
@@ -238,18 +246,19 @@ class RoutedLock {
   Server* server_;
 };
 
-/// What waits for an acquire.
+/// How the caller of an acquire waits: not at all, by blocking its thread, or on an event loop.
 enum class WaitMode { no_wait, thread, event_loop };
 
-/// What a holder must know of a waiter to write the record in that waiter's name.
+/// What a holder needs to know about a waiter to write the record on that waiter's behalf.
 struct LockRequest {
   RoutedLock lock;
   OwnerId owner;
-  std::string thread_label;  ///< names the thread that will hold the lock, for operators
+  /// Identifies the thread that will hold the lock, for display to operators.
+  std::string thread_label;
   std::chrono::milliseconds lease = lock.first_lease();
 };
 
-/// An entry in the record's queue. Its waiter may leave it to another waiter of the process.
+/// An entry in the record's queue. Its waiter may pass it on to another waiter in this process.
 struct QueueEntry {
   RoutedLock lock;
   std::string acquisition_id;

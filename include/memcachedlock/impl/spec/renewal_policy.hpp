@@ -1,4 +1,4 @@
-// The term of a lease: how long each renewal lasts, and when renewals end (PROTOCOL.md, "Rules of
+// Decides how long each renewal of a lease lasts, and when renewals stop (PROTOCOL.md, "Rules of
 // growing leases").
 #pragma once
 
@@ -10,54 +10,58 @@
 
 namespace memcachedlock::detail {
 
-/// Returns how much of its lease a strict lock may lack when it begins. Less is not worth a
-/// request.
+/// Returns how much of its lease a fail-closed lock may already have used up when the acquire
+/// returns. A smaller shortfall is not worth an extra request.
 constexpr std::chrono::milliseconds lease_tolerance(std::chrono::milliseconds lease) {
   return lease / 100;
 }
 
-/// Decides how long a lease should last. It makes no request, and does not know what memcached has
-/// granted. Its length() never decreases, and its three flags are only ever cleared:
+/// Decides how long a lease should last. This class sends no requests and does not know what
+/// memcached has granted. Its length() never decreases, and its three flags are only ever cleared:
 /// use_full_length() clears is_growing(), and expose() clears is_unexposed() and is_provisional().
 ///
 ///     lease                                    initial flags
-///     with_zlock() by default                  growing, unseen, hidden
-///     with_zlock() with a short `timeout`      unseen
+///     with_zlock() by default                  growing, unexposed, provisional
+///     with_zlock() with a short `timeout`      unexposed
 ///     ZLockOptions::first_lease has been set   growing
 ///     any other                                none
 ///
-/// Thread safe. A hidden lease is soft, and is not is_renewed(). All other combinations are legal.
+/// Thread safe. A provisional lease is always fail-open and never is_renewed(). All other
+/// combinations are legal.
 class RenewalPolicy {
  public:
   /// Keeps a reference to `spec`.
   explicit RenewalPolicy(const LockSpec& spec);
 
-  /// Returns whether renewals still ask for less than the whole length().
+  /// Returns whether renewals still request less than the full length().
   [[nodiscard]] bool is_growing() const noexcept { return (flags_.load() & growing) != 0; }
-  /// Returns whether no code has seen the lease or its token.
+  /// Returns whether no application code has seen the lease or its fencing token.
   [[nodiscard]] bool is_unexposed() const noexcept { return (flags_.load() & unexposed) != 0; }
-  /// Returns whether the lease is unseen and began shorter than its length().
+  /// Returns whether the lease is unexposed and started out shorter than length().
   [[nodiscard]] bool is_provisional() const noexcept { return (flags_.load() & provisional) != 0; }
   [[nodiscard]] bool is_provisional_and_growing() const noexcept {
     return flags_.load() == all_flags;
   }
-  /// Returns whether the next call may go on with this lease's entry, and so with its token.
+  /// Returns whether the next holder may reuse this lease's entry, and with it the fencing token.
   [[nodiscard]] bool is_reusable() const;
-  /// Returns until when the lease goes on although its entry has lapsed: limit() while it is
-  /// hidden, else a time in the past. No code relies on a hidden lease, and an entry that is still
-  /// in the record shows that no other client has had the key.
+  /// Returns the time until which the lease can be resumed after its entry has expired: limit() for
+  /// a provisional lease, and a time in the past otherwise. Resuming is safe because no code relies
+  /// on a provisional lease, and an entry that is still in the record proves that no other client
+  /// has held the key.
   [[nodiscard]] Clock::time_point resumable_until() const noexcept {
-    const Clock::time_point end = limit();  // first, because renew_for() may follow expose()
+    // Read the limit before the flag. Otherwise another thread could call expose() and renew_for()
+    // in between, and the new limit would be applied to a lease that is no longer provisional.
+    const Clock::time_point end = limit();
     return is_provisional() ? end : Clock::time_point{};
   }
-  /// Returns whether the lease must be extended before `inner` enters it. `left` is what is left of
-  /// it.
+  /// Returns whether the lease must be extended before the nested lock `inner` reenters it. `left`
+  /// is the remaining lease time.
   [[nodiscard]] bool is_too_short_for(const LockSpec& inner,
                                       std::chrono::milliseconds left) const noexcept;
-  /// Lets all later renewals ask for the whole length().
+  /// Makes all later renewals request the full length().
   void use_full_length() noexcept;
-  /// Lets code rely on the lease. REQUIRES: if it is hidden, an extension has succeeded since
-  /// use_full_length().
+  /// Allows application code to rely on the lease. REQUIRES: if the lease is provisional, an
+  /// extension has succeeded since use_full_length().
   void expose() noexcept;
 
   /// Returns when the lease was acquired.
@@ -66,22 +70,23 @@ class RenewalPolicy {
   /// resumed the lease.
   [[nodiscard]] std::chrono::milliseconds length() const noexcept { return length_.load(); }
   void lengthen(std::chrono::milliseconds length) noexcept;
-  /// Returns the lease that a renewal asks for now. `last` is the one that was last granted.
+  /// Returns the duration that a renewal should request now, given the `last` duration granted.
   [[nodiscard]] std::chrono::milliseconds next_length(std::chrono::milliseconds last) const;
 
-  /// Returns whether the program has asked for LockOptions::renew.
+  /// Returns whether the application has requested LockOptions::renew.
   [[nodiscard]] bool is_renewed() const noexcept { return is_renewed_.load(); }
-  /// Returns whether the background renews the lease, if only to let it reach its length().
+  /// Returns whether the lease needs background renewals, if only to grow to its length().
   [[nodiscard]] bool needs_renewals() const noexcept { return is_renewed() || spec_.grows(); }
-  /// Returns the time beyond which the lease is not renewed. That is the end of
-  /// LockOptions::max_hold, or the end of the length() of a lease that only grows.
+  /// Returns the time beyond which the lease is not renewed. This is the end of
+  /// LockOptions::max_hold or, for a lease that is renewed only in order to grow, the end of its
+  /// length().
   [[nodiscard]] Clock::time_point limit() const noexcept { return limit_.load(); }
-  /// Counts limit() from now.
+  /// Recomputes limit() from the current time.
   void restart_limit() noexcept { limit_.store(limit_from_now()); }
-  /// Switches the renewal on for an inner level. The `max_hold` of the first such level counts.
-  /// REQUIRES: the lease is not hidden.
+  /// Enables renewal for a reentrant acquire. Has no effect if renewal is already enabled, so the
+  /// first `max_hold` wins. REQUIRES: the lease is not provisional.
   void renew_for(std::chrono::milliseconds max_hold) noexcept;
-  /// Switches the renewal on for a replica, whose majority has the limit.
+  /// Enables renewal for a replica, up to the `limit` of its majority lease.
   void renew_until(Clock::time_point limit) noexcept;
 
  private:
@@ -99,7 +104,7 @@ class RenewalPolicy {
   // be sequentially consistent, because give_up_if_unexposed() relies on their order.
   std::atomic<unsigned> flags_;
   std::atomic<std::chrono::milliseconds> length_;
-  std::atomic<bool> is_renewed_;                     // never becomes false
+  std::atomic<bool> is_renewed_;                     // Never reset to false.
   std::atomic<std::chrono::milliseconds> max_hold_;  // 0 unless `is_renewed_`
   std::atomic<Clock::time_point> limit_;
 };

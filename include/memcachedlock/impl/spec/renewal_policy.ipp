@@ -1,10 +1,11 @@
-// How a lease begins short and grows, so that a dead writer does not stop the others for long.
+// Implements growing leases, which start short so that a crashed writer does not block others for
+// long.
 //
-// first_lease_of() chooses the lease that an acquire writes, which RoutedLock::first_lease() raises
-// for a distant server. RenewedEntry then renews it to next_length(), after each third of it, until
-// limit(). If a renewal comes too late, the entry has *lapsed*, and a waiter may remove it. A
-// hidden lease is lost only if one does. Before other code relies on a short lease,
-// acquire/provisional_leases.hpp extends it.
+// first_lease_of() chooses the duration that an acquire writes, and RoutedLock::first_lease()
+// increases it for a high-latency server. RenewedEntry then renews the lease to next_length()
+// whenever a third of it has elapsed, until limit(). If a renewal is too late, the entry has
+// *lapsed*, and a waiter may remove it. A provisional lease is lost only if a waiter does so.
+// acquire/provisional_leases.hpp extends a short lease before other code relies on it.
 #include "renewal_policy.hpp"
 
 #include <algorithm>
@@ -20,14 +21,15 @@ using std::chrono::milliseconds;
 FirstLease first_lease_of(const ZLockOptions& options, LeaseIs lease) noexcept {
   if (options.first_lease.count() > 0) return {options.first_lease};
 
-  // A stall may end a short lease. That must cost no more than a conflict, as an outage does.
+  // A short lease can expire during a stall. Use one by default only if the call may run unlocked
+  // anyway, as it does in an outage, so that the worst result is a conflict in the store.
   const bool may_run_unlocked = options.on_unavailable == OnUnavailable::proceed &&
                                 options.restart_guard == RestartGuard::off;
   const bool relies_on_lease =
       lease == LeaseIs::visible || options.renew || options.until_transaction_ends != nullptr;
   if (!may_run_unlocked || relies_on_lease) return {};
 
-  // The first renewal is due after a third of this time, so a usual write needs none.
+  // The first renewal is due after a third of this time, so a typical write finishes without one.
   constexpr milliseconds usual{400};
   const bool is_short_already = options.timeout <= std::chrono::seconds(1);
   return {.length = is_short_already ? options.timeout : usual, .is_provisional = true};
@@ -50,7 +52,7 @@ unsigned RenewalPolicy::initial_flags(const LockSpec& spec) {
   return spec.first_lease.is_provisional ? all_flags : growing;
 }
 
-/// A hidden lease is no longer reusable once it has been widened.
+/// A provisional lease is no longer reusable after use_full_length().
 bool RenewalPolicy::is_reusable() const {
   const unsigned flags = flags_.load();
   return spec_.may_reuse_entry() && (flags == all_flags || flags == unexposed);
@@ -60,11 +62,13 @@ bool RenewalPolicy::is_too_short_for(const LockSpec& inner, milliseconds left) c
   if (!inner.relies_on_lease) return false;
   if (is_provisional() || is_reusable()) return true;
 
-  // A soft level takes a visible lease as it is, and so does one that has asked for a short one.
+  // A nested lock accepts an exposed lease unchanged if it is fail-open or has asked for a short
+  // first lease itself.
   if (inner.is_fail_open() || inner.grows()) return false;
 
-  // Strict levels share the lease of the outermost one. But a lease that is soft or grows was
-  // chosen to pass a slow writer, and not to protect its work.
+  // Nested fail-closed locks normally share the outermost lock's lease. However, a fail-open or
+  // growing lease was sized to let others overtake a slow writer, not to protect the work, so it is
+  // extended if too little remains.
   const bool protects_work = !spec_.is_fail_open() && !spec_.grows();
   return !protects_work && left < inner.options.timeout - lease_tolerance(inner.options.timeout);
 }
@@ -84,11 +88,12 @@ void RenewalPolicy::lengthen(milliseconds length) noexcept {
   }
 }
 
-/// Twice the age lets a long hold outlast long stalls. The result never falls, because a renewal
-/// must not shorten the lease.
+/// A growing lease is renewed to twice its age, so that a long hold survives proportionally long
+/// stalls. The result never decreases, because a renewal must not shorten the lease.
 milliseconds RenewalPolicy::next_length(milliseconds last) const {
   if (!is_growing()) return length();
-  constexpr int growth_factor = 2;  // as in the manual, and in tests/model/growth.pml
+  // The manual and tests/model/growth.pml assume this factor.
+  constexpr int growth_factor = 2;
   const auto age = std::chrono::ceil<milliseconds>(Clock::now() - since_);
   return std::min(length(), std::max({growth_factor * age, spec_.first_lease.length, last}));
 }
