@@ -21,7 +21,7 @@ concept HasPromise = requires {
   typename T::promise_type;
 };
 
-/// What co_await takes, itself or by its operator co_await.
+/// A type that co_await accepts, either directly or through an operator co_await.
 template <class T>
 concept AwaitableLike = requires(T& result) {
   result.await_ready();
@@ -40,8 +40,8 @@ concept AwaitableLike = requires(T& result) {
 template <class T>
 concept AsyncResultType = FutureLike<T> || HasPromise<T> || AwaitableLike<T>;
 
-/// Whether a callable that returns a T may still have its work to do. Does not use
-/// std::coroutine_traits, because types that are complete when they are returned may have them too.
+/// Whether a callable that returns a T may not have finished its work when it returns. This does
+/// not test std::coroutine_traits, because synchronous result types may specialize them too.
 template <class T>
 concept AsyncResult = AsyncResultType<std::remove_cvref_t<T>>;
 

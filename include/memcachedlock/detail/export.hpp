@@ -15,10 +15,11 @@
 #endif
 
 #define MEMCACHEDLOCK_EXPORT __attribute__((visibility("default")))
-// For a member of an exported class that only the library itself calls.
+// Marks a member of an exported class that only the library itself calls.
 #define MEMCACHEDLOCK_HIDDEN __attribute__((visibility("hidden")))
 
-// For classes whose objects look like guards, but lock nothing until they are used.
+// Enables unused-variable warnings for classes that look like scope guards but lock nothing on
+// construction.
 #if defined(MEMCACHEDLOCK_NO_UNUSED_WARNINGS)
 #define MEMCACHEDLOCK_WARN_UNUSED
 #else

@@ -14,7 +14,7 @@ inline std::array<std::string, 3> token_names(const std::string& key) {
   return {key, "^1^" + key, "^2^" + key};
 }
 
-/// The key to which one of token_names() belongs, for people.
+/// Returns the key that a name from token_names() belongs to, for use in messages.
 inline std::string key_of_token(const std::string& name) {
   constexpr std::size_t prefix_size = 3;
   const bool has_prefix = name.size() > prefix_size && name[0] == '^' && name[2] == '^';

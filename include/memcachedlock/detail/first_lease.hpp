@@ -1,4 +1,4 @@
-// FirstLease: how a ZLock tells the library that its lease begins short.
+// FirstLease, with which a ZLock asks for a lease that starts short and then grows.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -11,8 +11,8 @@ namespace memcachedlock::detail {
 /// background (PROTOCOL.md, "Rules of growing leases").
 struct FirstLease {
   std::chrono::milliseconds length = std::chrono::milliseconds::max();
-  /// No code relies on the lease. The program has not asked for a short one, so it must never get
-  /// to see one.
+  /// Whether the short lease is only an internal optimization. The application did not ask for it
+  /// and no code relies on it, so it must never be exposed to the application.
   bool is_provisional = false;
 };
 

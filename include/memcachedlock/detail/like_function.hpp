@@ -1,4 +1,4 @@
-// A function object that programs can use as they use a function.
+// A function object that applications can use wherever they could use a function.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -8,8 +8,9 @@
 
 namespace memcachedlock::detail {
 
-/// Lets the empty function object `F` convert to function pointers, also behind `&` and `*`. Unlike
-/// a function, it keeps its default arguments and overloads when it is passed as a callable.
+/// Lets the empty function object `F` convert to function pointers, even after `&` or `*` is
+/// applied to it. Unlike a function, it keeps its default arguments and overloads when it is passed
+/// as a callable.
 template <class F>
 struct LikeFunction : F {
   template <class... Args>

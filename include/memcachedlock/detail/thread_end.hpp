@@ -1,4 +1,4 @@
-// The end of a thread, as a catch block sees it.
+// Detects the forced unwinding of an exiting thread inside a catch block.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -7,12 +7,13 @@
 
 namespace memcachedlock::detail {
 
-/// In a `catch (...)`: whether no exception was caught, but the unwinding by which pthread_exit()
-/// and pthread_cancel() end the thread. The block must then end by `throw;`, because the C library
-/// aborts the process otherwise. `try { throw; }` in the block ends it too.
+/// Call this in a `catch (...)` block. Returns true if the block caught the forced unwinding of
+/// pthread_exit() or pthread_cancel() instead of an exception. The block must then rethrow with
+/// `throw;`, or the C library aborts the process. A nested `try { throw; }` that swallows the
+/// unwinding aborts it as well.
 ///
-/// libc++abi aborts even after `throw;`. So code of the program runs under a `catch (...)` only
-/// where no destructor and no catch of a type can do the job.
+/// libc++abi aborts even after `throw;`. Application code therefore runs under a `catch (...)` only
+/// where neither a destructor nor a typed catch clause can do the job.
 inline bool is_thread_exiting() noexcept { return std::current_exception() == nullptr; }
 
 }  // namespace memcachedlock::detail

@@ -1,4 +1,4 @@
-// Keeps two string literals in braces from being taken for one text.
+// Prevents two string literals in braces from being mistaken for one string.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -7,13 +7,13 @@
 
 namespace memcachedlock::detail {
 
-/// What `{"a", "b"}` converts to, besides a string. A string takes the two literals for the ends of
-/// a range, which is undefined behaviour. So each constructor that takes text has a deleted
-/// overload for this type, which makes such a call ambiguous. `{first, last}` and `{data, size}`
-/// with pointers do not convert to it.
+/// A second type that `{"a", "b"}` converts to. A string would treat the two literals as an
+/// iterator range, which is undefined behavior. Each constructor that takes a string therefore has
+/// a deleted overload for this type, which makes such a call ambiguous. `{first, last}` and `{data,
+/// size}` with pointers do not convert to it.
 ///
-/// A function has such an overload only if it has others anyway, because an overloaded name can't
-/// be passed as a callable.
+/// A function gets such an overload only if it is already overloaded, because an overloaded name
+/// cannot be passed as a callable.
 struct TwoLiterals {
   template <std::size_t first, std::size_t second>
   TwoLiterals(const char (&)[first], const char (&)[second]);  // NOLINT: implicit, from arrays

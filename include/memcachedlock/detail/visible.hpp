@@ -1,4 +1,4 @@
-// Any bytes as text that people can read: bytes that they could not see are written as `\xHH`.
+// Formats arbitrary bytes for display, with invisible characters escaped as `\xHH`.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -12,13 +12,13 @@
 
 namespace memcachedlock::detail {
 
-/// The first character of a text.
+/// A decoded UTF-8 character.
 struct Utf8Code {
   unsigned code = 0;
-  std::size_t size = 0;  ///< in bytes; 0: the text does not begin with valid UTF-8
+  std::size_t size = 0;  ///< in bytes, or 0 if the input is not valid UTF-8
 };
 
-/// `text` must not be empty.
+/// Decodes the first character of `text`, which must not be empty.
 inline Utf8Code decode_utf8_char(std::string_view text) {
   const auto byte = [&](std::size_t at) { return static_cast<unsigned char>(text[at]); };
   const unsigned first = byte(0);
@@ -35,8 +35,9 @@ inline Utf8Code decode_utf8_char(std::string_view text) {
   return {code, size};
 }
 
-/// Whether people can see the character, and can't take it for a blank. False for control codes,
-/// which a terminal obeys, for all blanks but the usual one, and for marks without a width.
+/// Returns whether the code point is safe to display. Returns false for control codes, which a
+/// terminal would interpret, for all whitespace except the ASCII space, and for zero-width
+/// characters.
 inline bool is_visible(unsigned code) {
   if (code >= 0x20 && code < 0x7f) return true;
   constexpr std::array<std::pair<unsigned, unsigned>, 15> invisible{{{0x00, 0x1f},
@@ -70,7 +71,7 @@ inline void append_hex_escaped(std::string& text, std::string_view bytes) {
   }
 }
 
-/// The text, with `\xHH` for each byte that can't be seen, or that is not valid UTF-8.
+/// Returns `text` with `\xHH` for each byte of an invisible character or of invalid UTF-8.
 inline std::string escape_invisible(std::string_view text) {
   std::string result(text.begin(), std::find_if(text.begin(), text.end(),
                                                 [](char c) { return c < ' ' || c > '~'; }));

@@ -1,4 +1,4 @@
-// How long a wait may take, from whatever duration or deadline the caller gave.
+// Converts any duration or deadline from the caller into a wait timeout.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -8,11 +8,13 @@
 
 namespace memcachedlock::detail {
 
-/// The limit, at least 0. Nothing if it is above a year, which is no limit. NaN counts as 0.
+/// Returns the timeout in nanoseconds. Negative values and NaN become 0, and more than a year
+/// becomes nullopt, which means no timeout.
 template <class Rep, class Period>
 std::optional<std::chrono::nanoseconds> wait_limit(
     const std::chrono::duration<Rep, Period>& limit) {
-  // Other durations overflow if they are compared or converted at the ends of their range.
+  // Use floating point, because integer durations near the ends of their range overflow when they
+  // are compared or converted.
   using Seconds = std::chrono::duration<long double>;
   const Seconds seconds(limit);
   if (!(seconds > Seconds(0))) return std::chrono::nanoseconds(0);
@@ -20,7 +22,7 @@ std::optional<std::chrono::nanoseconds> wait_limit(
   return std::chrono::ceil<std::chrono::nanoseconds>(seconds);
 }
 
-/// The limit of a wait from now until `deadline`.
+/// Returns the timeout for a wait from now until `deadline`.
 template <class Clock, class Duration>
 std::optional<std::chrono::nanoseconds> wait_limit(
     const std::chrono::time_point<Clock, Duration>& deadline) {

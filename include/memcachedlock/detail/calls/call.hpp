@@ -1,4 +1,4 @@
-// Calls a function of the program, with a Lease in front of its arguments if it wants one.
+// Calls an application function, and passes a Lease before the other arguments if it takes one.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"

@@ -1,4 +1,4 @@
-// What ends the wait of one wrapped call, beside the options of its lock.
+// The per-call limits on waiting for a lock, which apply in addition to the lock's options.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -17,7 +17,7 @@
 
 namespace memcachedlock::detail {
 
-/// Leaves a try_call() whose lock is held.
+/// Thrown internally to unwind a try_call() whose lock is held by another owner.
 struct Skipped {};
 
 /// Like try_lock_for(), but throws Overloaded as lock() does.
@@ -33,12 +33,12 @@ struct CallLimits {
 
   std::stop_token stop = {};
   std::optional<Clock::time_point> deadline = {};
-  bool skip_if_held = false;  ///< if the lock is held
+  bool skip_if_held = false;  ///< set by try_call(), which never waits for the lock
 
   [[nodiscard]] CallLimits with(std::stop_token token) const {
     return {std::move(token), deadline, skip_if_held};
   }
-  /// The earlier of two deadlines counts.
+  /// Returns a copy with the deadline `time`, unless the existing deadline is earlier.
   template <class AnyClock, class Duration>
   [[nodiscard]] CallLimits with(const std::chrono::time_point<AnyClock, Duration>& time) const {
     const auto left = detail::wait_limit(time);
@@ -47,19 +47,21 @@ struct CallLimits {
   }
 
   [[nodiscard]] bool is_late() const { return deadline && Clock::now() >= *deadline; }
-  /// Returns how long the call may still wait; nothing if it has no limit of its own.
+  /// Returns how long the call may still wait, or nullopt if it has no limit of its own.
   [[nodiscard]] std::optional<std::chrono::nanoseconds> time_left() const {
     if (skip_if_held) return std::chrono::nanoseconds(0);
     return deadline ? wait_limit(*deadline) : std::nullopt;
   }
-  /// Call this before throwing TimedOut. A call that skips has not waited for the guard.
+  /// Throws RestartGuardTimeout if the restart guard is what blocked the lock. Call this before
+  /// throwing TimedOut. A try_call() is exempt, because it has not waited for the guard.
   template <class AnyLock>
   void check_restart_guard([[maybe_unused]] AnyLock& lock) const {
     if constexpr (std::is_convertible_v<AnyLock&, LockRef>) {
       if (!skip_if_held) detail::raise_if_any_guarded(lock);
     }
   }
-  /// Ends a call that has used up time_left(). `key` is empty if it has none.
+  /// Throws Skipped or TimedOut for a call that has used up time_left(). `key` is empty if the lock
+  /// has no key.
   [[noreturn]] void give_up(const std::string& key) const {
     if (skip_if_held && !is_late()) throw Skipped();
     const std::string name = key.empty() ? key : Key({}, {}, key).text();
@@ -68,8 +70,8 @@ struct CallLimits {
                    name);
   }
 
-  /// Returns whether `acquire()` has got the lock in time. It may return after the deadline,
-  /// because a request is not interrupted.
+  /// Returns whether `acquire()` got the lock before the deadline. It can succeed too late, because
+  /// a request in flight is not interrupted, and the lock is then released again.
   template <class AnyLock, class Acquire>
   [[nodiscard]] bool acquires_in_time(AnyLock& lock, const Acquire& acquire) const {
     if (is_late() || !acquire()) return false;
@@ -79,14 +81,14 @@ struct CallLimits {
     return false;
   }
 
-  /// Acquires a BasicLock or a LockSet within `limit`. Only a call that skips takes a refusal for a
-  /// busy key.
+  /// Acquires a BasicLock or a LockSet within `limit`. If `max_pending` rejects the call, a
+  /// try_call() treats the lock as held, and any other call throws Overloaded.
   template <class AnyLock>
   [[nodiscard]] bool acquires_within(AnyLock& lock, std::chrono::nanoseconds limit) const {
     return skip_if_held ? lock.try_lock_for(limit, stop) : detail::lock_within(lock, limit, stop);
   }
 
-  /// Acquires a BasicLock or a LockSet that has this LockOptions::max_wait.
+  /// Acquires a BasicLock or a LockSet, or throws. `max_wait` is the lock's LockOptions::max_wait.
   template <class AnyLock>
   void acquire(AnyLock& lock, std::chrono::milliseconds max_wait) const {
     if (!skip_if_held && !deadline) return lock.lock(stop);

@@ -1,4 +1,4 @@
-// Calls something between the end of a function and the return of its result.
+// Runs an action after a function has returned, but before its result reaches the caller.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -32,12 +32,14 @@ auto call_then(Call&& call, Finish&& finish) -> std::invoke_result_t<Call&> {
     call();
     finish();
   } else if constexpr (!std::is_reference_v<Result> && !std::is_convertible_v<Result, Result>) {
-    // The result can't be moved, or only explicitly. So it must be made where the caller wants it,
-    // and can't be kept in a variable here.
+    // The result is not implicitly movable, so it cannot be kept in a local variable. It must be
+    // constructed directly in the caller's storage, and a scope guard runs `finish()`.
     ScopeExit end(finish);
     try {
       return call();
-    } catch (...) {  // std::uncaught_exceptions() does not count the end of a thread
+    } catch (...) {
+      // The guard cannot use std::uncaught_exceptions(), which misses the forced unwinding of an
+      // exiting thread.
       end.dismiss();
       throw;
     }

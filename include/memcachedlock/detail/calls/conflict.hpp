@@ -1,7 +1,7 @@
 // Which exceptions and results of a store mean a conflict.
 //
 // Each template argument of with_zlock() has a ConflictMatcher, whose watch() calls a function and
-// notices that kind of conflict. detect_conflict() nests these calls, one for each argument.
+// detects that kind of conflict. detect_conflict() nests these calls, one per argument.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -43,7 +43,8 @@ struct AnyError {
   bool operator()(const auto& /*error*/) const noexcept { return true; }
 };
 
-/// `First` is what the library throws if it must report a conflict itself; void if it can't.
+/// `First` is the exception type that the library throws when it has to report a conflict itself,
+/// or void if the matcher has no such type.
 template <class Wanted>
 struct ConflictMatcher : ExceptionMatcher<Wanted, AnyError{}> {
   using First = Wanted;
@@ -90,31 +91,30 @@ template <class... Conflicts>
 inline constexpr bool has_conflict_result<AnyOf<Conflicts...>> = (has_conflict_result<Conflicts> ||
                                                                   ...);
 
-/// Whether the exception being handled is one of these.
+/// Returns whether the exception being handled matches one of `Wanted`.
 template <class... Wanted>
 bool current_exception_matches() {
   return !is_thread_exiting() && (ConflictMatcher<Wanted>::is() || ...);
 }
 
-/// Returns `call()`. If that throws or returns one of `Conflicts`, calls `on_conflict()` once. The
-/// exception or the result goes on, unless that throws.
+/// Returns `call()`. If the call throws or returns one of `Conflicts`, calls `on_conflict()` once.
+/// The exception or result then propagates to the caller, unless `on_conflict()` throws.
 ///
-/// Use it in place of a `catch (...)` around code of the program: see is_thread_exiting().
+/// Use this instead of a `catch (...)` around application code. is_thread_exiting() explains why.
 template <class... Conflicts, class Call, class OnConflict>
 auto detect_conflict(const Call& call, const OnConflict& on_conflict)
     -> std::invoke_result_t<const Call&> {
-  bool is_noticed = false;  // an exception may be of several of the types
+  bool is_noticed = false;  // an exception may match several of the types
   return ConflictMatcher<AnyOf<Conflicts...>>::watch(call, [&] {
     if (!std::exchange(is_noticed, true)) on_conflict();
   });
 }
 
-/// What an `on_conflict` throws to the loop around detect_conflict(), if another attempt shall
-/// follow.
+/// Thrown by an `on_conflict` callback to make the loop around detect_conflict() try again.
 struct Retry {};
 
-/// Whether throw_conflict() can make this exception. It can't if the type is an interface, or if
-/// only the store's client library can call its constructors.
+/// Whether throw_conflict() can construct this exception. It cannot if the type is abstract, or if
+/// only the store's client library has access to its constructors.
 template <class Conflict>
 concept Throwable = std::is_constructible_v<Conflict, const std::string&> ||
     std::is_constructible_v<Conflict, const char*> ||
@@ -128,7 +128,7 @@ template <Throwable Conflict>
   } else if constexpr (std::is_constructible_v<Conflict, const char*>) {
     throw Conflict(what.c_str());
   } else if constexpr (std::is_constructible_v<Conflict, const std::string&, const std::string&>) {
-    throw Conflict(what, std::string());  // an error of libpqxx 7, with its statement
+    throw Conflict(what, std::string());  // libpqxx 7 errors also take the SQL statement
   } else {
     throw Conflict();
   }

@@ -1,4 +1,4 @@
-// LockRef: lets compiled code take a BasicLock or a LockSet.
+// LockRef, which lets non-template code accept either a BasicLock or a LockSet.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -14,7 +14,7 @@ namespace memcachedlock::detail {
 /// Refers to a lock object of any class.
 class LockRef {
  public:
-  // The constraints leave copies to the copy constructor.
+  // The constraints keep these forwarding constructors from hiding the copy constructor.
   // NOLINTBEGIN(*-forwarding-reference-overload)
   template <class AnyLock>
   requires std::convertible_to<AnyLock, BasicLock&>
@@ -29,11 +29,11 @@ class LockRef {
   decltype(auto) visit(const F& f) const {
     return one_ != nullptr ? f(*one_) : f(*set_);
   }
-  /// Returns the key, or the first one, for errors.
+  /// Returns the key, or the first key of a set, for error messages.
   [[nodiscard]] const std::string& key() const {
     return one_ != nullptr ? one_->key() : set_->keys().front();
   }
-  /// Returns the server of the key; empty for a set.
+  /// Returns the name of the key's server, or an empty string for a set.
   [[nodiscard]] std::string server() const {
     return one_ != nullptr ? one_->server() : std::string();
   }

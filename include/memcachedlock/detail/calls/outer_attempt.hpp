@@ -1,4 +1,4 @@
-// What a ZLock with Transaction::outside tells the DeferredWaits of its thread, and asks of it.
+// The interface between a ZLock with Transaction::outside and the DeferredWaits of its thread.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -17,28 +17,30 @@ namespace detail {
 struct LockSpec;
 struct OuterAttempt;
 
-/// When a call in an outer transaction waits for a lock that is held.
+/// How a call inside an outer transaction waits for a contended lock.
 enum class OuterWait {
-  now,          ///< It waits, reserves the lock, and throws its conflict.
-  later,        ///< It throws its conflict at once, and DeferredWaits::wait() reserves the lock.
-  now_and_run,  ///< It waits and runs, because its caller has caught that conflict already.
+  now,          ///< The call waits, reserves the lock, and throws its conflict exception.
+  later,        ///< The call throws at once, and DeferredWaits::wait() reserves the lock.
+  now_and_run,  ///< The call waits and runs, because its caller already caught the conflict.
 };
 
-/// Says that the transaction will not begin again, so that a conflict leaves no lock reserved.
+/// Records that the transaction will not be retried, so that a conflict leaves no lock reserved.
 MEMCACHEDLOCK_EXPORT void note_last_attempt(DeferredWaits& waits);
-/// Returns whether that was said of the innermost DeferredWaits of this thread.
+/// Returns whether note_last_attempt() was called for this thread's innermost DeferredWaits.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT bool is_last_outer_attempt();
-/// Says that the next attempt belongs to the same transaction.
+/// Records that the next attempt is a retry of the same transaction.
 MEMCACHEDLOCK_EXPORT void note_retry(DeferredWaits& waits);
-/// Counts a lock among those that the attempt of this thread's DeferredWaits has used, if any.
+/// Adds the keys of `held` to those that the current attempt has used. Does nothing unless the
+/// thread has exactly one DeferredWaits.
 MEMCACHEDLOCK_EXPORT void note_outer_lock(LockRef held);
 /// Returns whether an earlier attempt of the transaction has used the key or waited for it, and
 /// this one has not used it yet.
 [[nodiscard]] bool repeats_outer_call(const LockSpec& spec);
-/// Notes that a call has waited and reserved its lock, so that the transaction begins again.
+/// Records that a call has waited and reserved its lock, which means that the transaction will be
+/// retried.
 MEMCACHEDLOCK_EXPORT void note_outer_reservation();
-/// Leaves the wait for `busy` to this thread's DeferredWaits, if that helps. Throws TimedOut if the
-/// wait before this attempt has lasted for the lock's `max_wait`.
+/// Decides whether to defer the wait for `busy` to this thread's DeferredWaits. Throws TimedOut if
+/// the deferred wait before this attempt has already used up the lock's `max_wait`.
 MEMCACHEDLOCK_EXPORT OuterWait defer_wait(LockRef busy, std::chrono::milliseconds reservation,
                                           const CallLimits& limits, bool is_last_attempt);
 

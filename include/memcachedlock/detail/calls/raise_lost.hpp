@@ -1,4 +1,4 @@
-// The error of a wrapped function whose lock was lost.
+// Throws LeaseLost for a wrapped function whose lock was lost.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -15,7 +15,7 @@
 
 namespace memcachedlock::detail {
 
-/// The keys as errors name them.
+/// Returns a short description of the keys for error messages.
 inline std::string name_of(const std::vector<std::string>& keys) {
   return keys.size() == 1 ? keys.front()
                           : keys.front() + " and " + std::to_string(keys.size() - 1) + " more";
@@ -32,7 +32,8 @@ inline std::string name_of(const std::vector<std::string>& keys) {
       name.text(), server);
 }
 
-/// Throws LeaseLost for a lock whose release has found it lost. `lease` is from before the release.
+/// Throws LeaseLost for a lock whose release reported a loss. `lease` must have been obtained
+/// before the release.
 template <class AnyLock>
 [[noreturn]] void raise_lost(AnyLock& lock, const std::string& key, const Lease& lease) {
   if constexpr (std::derived_from<AnyLock, LockSet>) {
@@ -41,7 +42,7 @@ template <class AnyLock>
   } else {
     std::string server;
     if constexpr (requires { lock.server(); }) server = lock.server();
-    const auto tokens = lease.fencing_tokens();  // a majority has three
+    const auto tokens = lease.fencing_tokens();  // a majority lock has three tokens
     raise_lost(key, server, tokens.empty() ? FencingToken{} : tokens.begin()->second, lease);
   }
 }

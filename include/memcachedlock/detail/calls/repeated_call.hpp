@@ -1,8 +1,9 @@
-// How with_zlock() passes the arguments of a call to a run that may be repeated.
+// How with_zlock() passes arguments to a function that may be retried.
 //
-// An attempt must not move from an argument that the next one needs. Lvalues pass as they are. If
-// the function OnlyReads its rvalues, they pass as const references. Otherwise each attempt but the
-// last gets copies. If there can be no whole copy, repetition_of() allows only one attempt.
+// An attempt must not move from an argument that the next attempt needs. Lvalues are passed
+// unchanged. If the function only reads its rvalue arguments (OnlyReads), they are passed as const
+// references. Otherwise, each attempt but the last gets copies. If an argument cannot be copied, or
+// a copy would slice it, repetition_of() allows only one attempt.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -24,8 +25,8 @@ template <class T, class Part>
 concept StoresBy = std::is_same_v<typename T::allocator_type, Part> ||
     std::is_same_v<typename T::container_type, Part>;
 
-/// Whether T is a container, an adapter of one, or a std::optional. A derived class is none,
-/// because it may have a copy constructor of its own.
+/// Whether T is a container, a container adapter or a std::optional. Derived classes do not count,
+/// because they may define their own copy constructor.
 template <class T>
 constexpr bool has_elements = false;
 template <template <class...> class Template, class... Parts>
@@ -34,8 +35,8 @@ inline constexpr bool has_elements<Template<Parts...>> =
       std::is_same_v<Template<Parts...>, std::optional<Parts>>) ||
      ...);
 
-/// Whether the copy of a T compiles. A container claims that even if its elements can't be copied.
-/// `depth` ends the search in types that contain themselves.
+/// Returns whether copying a T compiles. std::is_copy_constructible is not enough, because it is
+/// true for a container of move-only elements. `depth` bounds the recursion for recursive types.
 template <class T, int depth = 4>
 constexpr bool is_copyable();
 
@@ -44,7 +45,8 @@ concept HasKnownMember = requires {
   sizeof(typename std::tuple_element<at, T>::type);
 };
 
-/// The same for the members of a tuple. A type may look like a tuple only in part.
+/// Applies is_copyable() to the members of a tuple-like type. A type that implements only part of
+/// the tuple protocol is assumed to be copyable.
 template <class T, int depth, std::size_t... at>
 constexpr bool has_copyable_members(std::index_sequence<at...> /*members*/) {
   if constexpr ((HasKnownMember<T, at> && ...)) {
@@ -54,7 +56,7 @@ constexpr bool has_copyable_members(std::index_sequence<at...> /*members*/) {
   }
 }
 
-/// A handle may name a `value_type` that is only declared.
+/// Requires a complete `value_type`, because a handle class may name an incomplete one.
 template <class T>
 concept HasKnownElements = has_elements<T> && requires {
   sizeof(typename T::value_type);
@@ -69,7 +71,8 @@ constexpr bool is_copyable() {
   } else if constexpr (HasKnownElements<Plain>) {
     return is_copyable<typename T::value_type, depth - 1>();
   } else if constexpr (requires { std::tuple_size<Plain>::value; }) {
-    // A std::array may have more elements than a compiler folds.
+    // Check only the first elements, because a large std::array would exceed the compiler's limit
+    // for fold expressions.
     constexpr std::size_t size = std::min<std::size_t>(std::tuple_size<Plain>::value, 64);
     return has_copyable_members<Plain, depth - 1>(std::make_index_sequence<size>());
   } else {
@@ -77,7 +80,8 @@ constexpr bool is_copyable() {
   }
 }
 
-/// An argument for a run that may be repeated. What the callable could move from is copied.
+/// Returns an argument for an attempt that may be retried. An lvalue is passed through, and an
+/// rvalue is copied because the callable could move from it.
 template <class Arg>
 decltype(auto) reusable(std::remove_reference_t<Arg>& arg) {
   if constexpr (std::is_lvalue_reference_v<Arg>) {
@@ -87,13 +91,13 @@ decltype(auto) reusable(std::remove_reference_t<Arg>& arg) {
   }
 }
 
-/// The type of such an argument if the callable can't move from it.
+/// The type with which an argument is passed so that the callable cannot move from it.
 template <class Arg>
 using ReadOnly =
     std::conditional_t<std::is_lvalue_reference_v<Arg>, Arg, const std::remove_reference_t<Arg>&>;
 
-/// Whether F is neither a template nor overloaded. Only then can the compiler test what it takes
-/// without an error in its body.
+/// Whether the call operator of F is neither a template nor overloaded. Only then can its
+/// parameters be probed without risking a hard error in its body.
 template <class F>
 concept HasOneSignature = !std::is_class_v<F> || requires {
   &F::operator();
@@ -105,8 +109,8 @@ template <template <class...> class Template, class... Parts>
 inline constexpr bool is_instance<Template, Template<Parts...>> = true;
 using AnyBinder = decltype(std::bind_front(std::declval<void (*)(int)>(), 0));
 
-/// The function that F calls in the end. The call operators of std::ref() and std::bind_front() are
-/// templates, which would hide what that function takes.
+/// The function that F ultimately calls. This unwraps std::ref() and std::bind_front(), whose
+/// templated call operators would hide the function's parameter types.
 template <class F>
 struct Callee : std::type_identity<F> {};
 template <class F>
@@ -116,7 +120,8 @@ requires is_instance<Binder, AnyBinder>
 struct Callee<Binder<F, Bound...>> : Callee<F> {
 };
 #if defined(_GLIBCXX_RELEASE) && _GLIBCXX_RELEASE >= 16
-// This library has one template for std::bind_front() and std::bind_back(), with a flag in front.
+// libstdc++ 16 uses one class template for std::bind_front() and std::bind_back(), with a leading
+// bool parameter.
 template <template <bool, class...> class Template, class T>
 constexpr bool is_front_instance = false;
 template <template <bool, class...> class Template, class... Parts>
@@ -130,7 +135,7 @@ struct Callee<Binder<false, F, Bound...>> : Callee<F> {
 
 template <class... Types>
 struct Parameters {
-  /// Whether all that are taken by value can be copied.
+  /// Whether every by-value parameter that claims to be copyable really is.
   static constexpr bool copies_compile =
       ((std::is_reference_v<Types> || !std::is_copy_constructible_v<Types> ||
         is_copyable<Types>()) &&
@@ -142,7 +147,7 @@ struct Parameters {
                                         (std::is_same_v<std::remove_cvref_t<Types>, Plain> || ...);
 };
 
-// Only the types of these are used.
+// These functions are never defined, because they are used only inside decltype.
 template <class Result, class... Types>
 Parameters<Types...> parameters_of(Result (*function)(Types...));
 template <class Result, class Class, class... Types>
@@ -159,13 +164,14 @@ using ParametersOf =
 template <class F>
 concept NeedsAMove = !ParametersOf<F>::copies_compile;
 
-/// Whether it is known what F does with these arguments.
+/// Whether it is safe to probe how F takes these arguments: F has a single signature, or the
+/// function that it wraps takes them without a conversion.
 template <class F, class... Args>
 concept IsTransparent = HasOneSignature<std::remove_const_t<F>> ||
     (ParametersOf<F>::template take_as_it_is<Args>&&...);
 
-/// Whether each run can get these arguments as they are. Then nothing is copied, and the result may
-/// refer to them.
+/// Whether F accepts its rvalue arguments as const references and returns the same type. Nothing is
+/// then copied for a retry, and the result may refer to the arguments.
 template <class F, class... Args>
 concept OnlyReads =
     IsTransparent<F, Args...> && !NeedsAMove<F> && Wrappable<F&, ReadOnly<Args>...> &&
@@ -176,13 +182,14 @@ template <class Arg>
 concept Reusable = std::is_lvalue_reference_v<Arg> ||
     (std::copy_constructible<std::remove_cvref_t<Arg>>&& is_copyable<std::remove_cvref_t<Arg>>());
 
-/// Whether a run can leave these arguments intact for the next one.
+/// Whether an attempt can leave these arguments intact for the next one.
 template <class F, class... Args>
 concept Repeatable = OnlyReads<F, Args&&...> ||(Reusable<Args>&&...);
 
-/// Whether two objects of one polymorphic class have the same dynamic type. Unlike `typeid`, this
-/// also works for the classes of a library that is built without RTTI. It returns false if it can't
-/// know: without RTTI, a second copy of a virtual table looks like that of a derived class.
+/// Returns whether two objects of one polymorphic class have the same dynamic type. Unlike
+/// `typeid`, this also works for classes from a library that was built without RTTI. It returns
+/// false when in doubt, because without RTTI a duplicate vtable looks like the vtable of a derived
+/// class.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT bool have_same_dynamic_type(const void* one,
                                                                const void* other) noexcept;
 
@@ -190,7 +197,7 @@ template <class Arg>
 concept MayBeDerived =
     !std::is_reference_v<Arg> && std::is_polymorphic_v<Arg> && !std::is_final_v<Arg>;
 
-/// Whether the copy of an argument would lack the parts of a derived class. That takes a copy.
+/// Returns whether copying the argument would slice it. Finding out requires making a copy.
 template <class Arg>
 bool would_be_sliced([[maybe_unused]] std::remove_reference_t<Arg>& arg) {
   if constexpr (MayBeDerived<Arg>) {
@@ -201,7 +208,7 @@ bool would_be_sliced([[maybe_unused]] std::remove_reference_t<Arg>& arg) {
   }
 }
 
-/// Whether a callable may run again with its arguments, and if not, why.
+/// Whether a callable can be retried with the same arguments, and if not, why.
 enum class Repetition { possible, move_only, may_be_sliced };
 
 template <class F, class... Args>
@@ -216,7 +223,8 @@ Repetition repetition_of([[maybe_unused]] std::remove_reference_t<Args>&... args
   }
 }
 
-/// Makes such a run. The name is the advice in the compiler's error, should a copy not compile.
+/// Runs an attempt that leaves the arguments intact for a retry. The long name appears as advice in
+/// the compiler's error if copying an argument does not compile.
 template <class F, class... Args>
 decltype(auto)
 with_zlock_copies_this_argument_unless_a_plain_function_or_lambda_takes_it_by_const_reference(

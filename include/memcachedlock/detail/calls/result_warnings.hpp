@@ -1,4 +1,5 @@
-// Warns of results that show a mistake. They still compile, because released programs have them.
+// Runtime warnings for result types that indicate a mistake. They are not compile errors, because
+// existing applications must keep compiling.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -12,10 +13,10 @@
 
 namespace memcachedlock::detail {
 
-/// Gives the warning to the client of `lock`; without one, to standard error.
+/// Reports the warning through the client of `lock`, or to standard error if `lock` is null.
 MEMCACHEDLOCK_EXPORT void warn_of_result(const LockRef* lock, const char* text) noexcept;
 
-/// A pplx::task, or a sender.
+/// A pplx::task or a std::execution sender.
 template <class T>
 concept TaskLike = requires(T& task) {
   task.wait();
@@ -24,7 +25,8 @@ concept TaskLike = requires(T& task) {
 }
 || requires { typename T::sender_concept; };
 
-/// The operations of asio::deferred have no public member by which they could be recognized.
+/// Recognizes asio::deferred operations by their type name, because they have no public member that
+/// identifies them.
 template <class T>
 constexpr bool is_deferred_operation() {
   const std::string_view name = __PRETTY_FUNCTION__;

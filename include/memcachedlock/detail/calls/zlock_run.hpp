@@ -1,11 +1,13 @@
 // The attempts of one call under a ZLock, for with_zlock() and ZLock::run().
 //
-// run_inside() is the usual case. It acquires the lock once, and calls the function until that
-// meets no conflict. In an outage or a deadlock, the acquire returns without the key, and all else
-// stays the same. A lost lease throws nothing either, because the store protects its data.
+// run_inside() is the common case. It acquires the lock once and retries the function until it
+// completes without a conflict. During an outage or a deadlock, the acquire returns without the
+// lock and the function runs anyway. A lost lease is not an error either, because the store
+// protects its own data.
 //
-// run_outside() is for a transaction that the caller has begun. Only that caller can repeat it, so
-// the function runs once, and a conflict leaves the lock reserved for the caller's next attempt.
+// run_outside() is for a transaction that the caller has begun. Only the caller can retry that
+// transaction, so the function runs once, and a conflict leaves the lock reserved for the caller's
+// next attempt.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -36,34 +38,35 @@ namespace memcachedlock::detail {
 template <class Body>
 concept TakesAtMostALease = !std::is_invocable_v<Body, const Lease&, bool> && Wrappable<Body>;
 
-/// Warns of a call whose last attempt has met a conflict, if `first`, the lease of its first
-/// attempt, is still held.
+/// Warns that the last attempt of a call still conflicted. Does so only if `first`, the lease of
+/// the first attempt, is still held, because the lock should then have prevented the conflicts.
 MEMCACHEDLOCK_EXPORT void warn_of_last_conflict(LockRef lock, const Lease& first,
                                                 int attempts) noexcept;
 
-/// Warns of a call that does not run again after its conflict, because of an argument.
+/// Warns that a call is not retried after a conflict because an argument cannot be reused.
 MEMCACHEDLOCK_EXPORT void warn_of_no_retry(LockRef lock, Repetition why) noexcept;
 
-/// Keeps the place of a call among the pending calls of its keys, while the result lives. So its
-/// next attempt can release and acquire the lock, and is not refused by `max_pending`.
+/// Keeps the call's place among the pending calls of its keys for as long as the result lives. The
+/// call can then release and reacquire the lock without being rejected by `max_pending`.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT std::shared_ptr<const void> stay_pending(LockRef held);
 
-/// Runs a callable under a ZLock, or under a class that has its members and befriends this one.
+/// Runs a callable under a ZLock, or under a class that has the same members and befriends
+/// ZLockRun.
 template <class AnyLock, class... ConflictErrors>
 class ZLockRun {
  public:
   ZLockRun(AnyLock& lock, const CallLimits& limits)
       : lock_(lock), options_(options_of(lock)), limits_(limits) {}
 
-  // For async_with_zlock(), which is no friend of the lock.
+  // These accessors are for async_with_zlock(), which is not a friend of the lock class.
   static const ZLockOptions& options_of(const AnyLock& lock) { return *lock.options_; }
   static void notify(const AnyLock& lock, EventKind kind, int attempt) {
     lock.notify(kind, attempt);
   }
 
-  /// Calls `body(lease, is_last)` for each attempt. `check_arguments()` says whether its arguments
-  /// allow a second one. That call, and the conversion to `Result`, may read the program's data, so
-  /// both happen under the lock.
+  /// Calls `body(lease, is_last)` for each attempt. `check_arguments()` returns whether the
+  /// arguments allow a retry. Both that check and the conversion to `Result` may read application
+  /// data, so they run under the lock.
   template <class Result, class Body, class CheckArguments>
   Result run(Body& body, const CheckArguments& check_arguments) {
     using Own = std::invoke_result_t<Body&, const Lease&, bool>;
@@ -107,12 +110,13 @@ class ZLockRun {
       };
 
       try {
-        // A ConflictResult judges the function's own result, so the conversion comes after it.
+        // Convert to `Result` last, because a ConflictResult predicate must see the function's
+        // original result.
         return static_cast<Result>(detail::detect_conflict<ConflictErrors...>(call, on_conflict));
-      } catch (const Retry&) {  // the next attempt follows
+      } catch (const Retry&) {  // retry below
       }
 
-      // The lock stays held between two attempts, so that no other writer comes first.
+      // The lock stays held between attempts, so that no other writer can get ahead of the retry.
       std::this_thread::sleep_for(detail::retry_pause(attempt));
       renew_or_lock_again(held);
       lock_.notify(EventKind::retried, attempt + 1);
@@ -136,7 +140,8 @@ class ZLockRun {
     std::unique_lock<AnyLock> held(lock_, std::adopt_lock);
     detail::note_outer_lock(lock_);
 
-    // The commit comes after the function, so the transaction may take the lock over.
+    // The caller commits after the function has returned, so `until_transaction_ends` can hand the
+    // lock over to the transaction. Otherwise, `held` releases it on return.
     const auto release_or_defer = [&] {
       if (!options_.until_transaction_ends) return;
       const auto keep = options_.until_transaction_ends;
@@ -147,7 +152,7 @@ class ZLockRun {
       return static_cast<Result>(body(lock_.lease(), /*last=*/true));
     };
     const auto on_conflict = [&] {
-      if (!held.owns_lock()) return;  // the transaction has it already
+      if (!held.owns_lock()) return;  // the lock was handed over to the transaction
       held.release();
       is_last_outer_attempt() ? lock_.unlock() : lock_.reserve();
       lock_.notify(EventKind::conflict);
@@ -159,9 +164,10 @@ class ZLockRun {
 
   enum class Next { run, begin_again };
 
-  /// Acquires the lock in a caller's transaction. After a wait that transaction is out of date, so
-  /// the lock is only reserved. That also holds in a last attempt, because a caller's own retry
-  /// would otherwise have to wait again.
+  /// Acquires the lock inside the caller's transaction. If the call has to wait, the transaction's
+  /// snapshot becomes stale, so the lock is only reserved and the transaction must be retried. This
+  /// applies even to the last attempt, because a retry by the caller would otherwise have to wait
+  /// again.
   Next acquire_outside() {
     const auto try_lock = [&] { return limits_.acquires_within(lock_, std::chrono::seconds(0)); };
     if (limits_.acquires_in_time(lock_, try_lock)) return Next::run;
@@ -177,26 +183,27 @@ class ZLockRun {
     limits_.acquire(lock_, options_.max_wait);
     if (wait == OuterWait::now_and_run) return Next::run;
 
-    // If the wait has ended without the lock, the next attempt would meet the same deadlock or
-    // outage.
+    // If the wait ended without the lock, run the function anyway, because a retry would run into
+    // the same deadlock or outage.
     if (!lock_.owns_lock()) return Next::run;
     lock_.reserve();
     note_outer_reservation();
     return Next::begin_again;
   }
 
-  /// Gives the next attempt a whole `timeout`. A call that has lost its key, or has run without it,
-  /// waits for it again.
+  /// Gives the next attempt a full lease. If the lock was lost or never acquired, waits for it
+  /// again.
   void renew_or_lock_again(std::unique_lock<AnyLock>& held) {
     try {
       if (lock_.extend()) return;
     } catch (const Error&) {
-      return;  // the lease runs on; the store protects its data in any case
+      return;  // Continue with the old lease, since the store protects its data in any case.
     }
 
     const auto place = detail::stay_pending(lock_);
     held.unlock();
-    lock_.lock(limits_.stop);  // the function has begun, so it is neither skipped nor late
+    // The function has already started, so the call's deadline and `skip_if_held` no longer apply.
+    lock_.lock(limits_.stop);
     held = std::unique_lock(lock_, std::adopt_lock);
   }
 

@@ -1,4 +1,4 @@
-// Makes an asynchronous operation of Asio from one that a background thread runs.
+// Adapts an operation that runs on a background thread to Asio's asynchronous model.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -49,20 +49,23 @@
 
 namespace memcachedlock::detail {
 
-/// An operation that has not ended yet.
+/// The type-erased interface of an operation that has not completed yet.
 class AsioPending {
  public:
   virtual ~AsioPending() = default;
-  /// Called when the execution context ends: first forsake() for all operations, then abandon().
+  /// When the execution context shuts down, it calls forsake() on all its operations, and then
+  /// abandon() on each.
   virtual void forsake() noexcept = 0;
   virtual void abandon() noexcept = 0;
-  /// Ends the operation in a forked child, which does not have the thread that would do so.
+  /// Completes the operation with Cancelled in a forked child, which lacks the background thread
+  /// that would complete it.
   virtual void cancel_in_child() = 0;
 };
 
-/// The operations of an execution context that have not ended. They end with the context. It waits
-/// for background threads that are posting a completion, because a completion may destroy it at
-/// once. It also waits for the threads of handlers, unless one of them destroys it.
+/// An Asio service that tracks the pending operations of an execution context and abandons them at
+/// shutdown. Shutdown waits for background threads that are still posting a completion, because the
+/// completion may destroy the context immediately. It also waits for the threads that run handlers,
+/// unless one of those threads is destroying the context.
 class AsioOperations : public boost::asio::execution_context::service {
  public:
   using key_type = AsioOperations;
@@ -80,12 +83,13 @@ class AsioOperations : public boost::asio::execution_context::service {
   struct State {
     std::mutex mutex;
     std::condition_variable left;
+    // The number of background threads that are posting a completion to this context.
     int inside = 0;
     bool closed = false;
     std::set<std::shared_ptr<AsioPending>> pending;
     std::list<HandlerThread> threads;
 
-    /// Returns false if the context has ended.
+    /// Returns false if the context has shut down.
     bool add(std::shared_ptr<AsioPending> operation) {
       const std::lock_guard lock(mutex);
       if (!closed) pending.insert(std::move(operation));
@@ -99,7 +103,8 @@ class AsioOperations : public boost::asio::execution_context::service {
 
   explicit AsioOperations(boost::asio::execution_context& context) : service(context) {}
 
-  /// False for the executor of an any_completion_handler.
+  /// Whether the executor exposes an execution context. The executor of an any_completion_handler
+  /// does not.
   template <class Executor>
   static constexpr bool has_context =
       !boost::asio::execution::is_executor<Executor>::value ||
@@ -154,14 +159,15 @@ class AsioOperations : public boost::asio::execution_context::service {
   const std::shared_ptr<State> state_ = std::make_shared<State>();
 };
 
-/// Whether a handler with this executor is run by the thread that dispatches it.
+/// Whether a handler with this executor runs inline, in whichever thread dispatches it.
 template <class Executor>
 inline constexpr bool runs_anywhere = std::same_as<Executor, boost::asio::system_executor>;
 template <class T, class Allocator>
 inline constexpr bool runs_anywhere<boost::asio::detail::promise_executor<T, Allocator>> = true;
 
-/// Whether this is a handler of use_future or is bound to the system_executor, also inside other
-/// binders. A step of a composed operation only inherits its executor, and may use the loop's data.
+/// Whether the handler comes from use_future or is bound to the system_executor, possibly inside
+/// other binders. The executor alone does not tell, because a step of a composed operation merely
+/// inherits its executor and may still use data that belongs to the event loop.
 template <class Handler>
 inline constexpr bool needs_no_loop = requires(Handler& handler) {
   handler.get_future();
@@ -173,18 +179,19 @@ template <class T>
 inline constexpr bool needs_no_loop<boost::asio::executor_binder<T, boost::asio::system_executor>> =
     true;
 
-/// Brings the end of an operation from the background thread to its handler, as Asio's own
-/// operations do. The completion is posted to the loop, which is the executor that the caller
-/// passed, and dispatched from there to the handler's executor. Both have work until then. If the
-/// handler has a context of its own, the completion is posted there, so the loop need not run.
-/// For the same reason, a handler that needs no loop gets a thread, unless the loop itself has
-/// begun the operation.
+/// Delivers the result of an operation from the background thread to its handler, as Asio's own
+/// operations do. The completion is posted to the loop (the executor that the caller passed) and
+/// dispatched from there to the handler's executor. Work guards keep both running until then.
+///
+/// Two cases bypass the loop, so that they complete even if it is not running. If the handler has
+/// its own execution context, the completion is posted there. A handler that needs no loop runs in
+/// a new thread, unless the operation was started from the loop.
 template <class Handler, class Executor, class... Results>
 class AsioOperation final
     : public AsioPending,
       public std::enable_shared_from_this<AsioOperation<Handler, Executor, Results...>> {
  public:
-  /// `failed` are the results that the handler gets besides an error.
+  /// `failed` are the results that the handler receives along with an error.
   AsioOperation(Handler handler, const Executor& executor, LockRef lock, Results... failed)
       : lock_(lock),
         failed_(failed...),
@@ -193,7 +200,8 @@ class AsioOperation final
         handler_context_(own_context_of(caller_->handler_work.get_executor())),
         thread_mask_(mask_of_thread(executor)) {}
 
-  /// Starts `Async(lock, arguments..., done)`. The handler gets its exceptions, too.
+  /// Starts `Async(lock, arguments..., done)`. If starting throws, the handler receives the
+  /// exception.
   template <class Async, class... Arguments>
   void begin(const Arguments&... arguments) {
     const auto self = this->shared_from_this();
@@ -212,7 +220,8 @@ class AsioOperation final
       }
       operation_->start();
     } catch (...) {
-      if (operation_) operation_->abandon();  // both keep each other
+      // Break the reference cycle between this object and the operation's `done` callback.
+      if (operation_) operation_->abandon();
       operation_.reset();
       fail(std::current_exception());
     }
@@ -240,21 +249,21 @@ class AsioOperation final
   using HandlerExecutor = boost::asio::associated_executor_t<Handler, Executor>;
   using LoopWork = boost::asio::executor_work_guard<Executor>;
 
-  /// All that belongs to the caller's contexts. It must not stay with this object, which the
-  /// background thread may keep for longer than they last.
+  /// Everything that belongs to the caller's execution contexts. It is detached on completion,
+  /// because the background thread may keep the AsioOperation alive longer than those contexts.
   struct Caller {
     Caller(Handler&& own, const Executor& executor)
         : handler(std::move(own)),
           loop_work(std::make_shared<LoopWork>(executor)),
           handler_work(boost::asio::get_associated_executor(handler, executor)) {}
 
-    Handler handler;                      // is destroyed last, because it may keep a context alive
+    Handler handler;                      // destroyed last, as it may keep a context alive
     std::shared_ptr<LoopWork> loop_work;  // null if the completion bypasses the loop
     boost::asio::executor_work_guard<HandlerExecutor> handler_work;
   };
 
-  /// The handler of a plain use_future runs no code of the caller, so the background thread calls
-  /// it. Then a thread may wait for the future while no other one runs the loop.
+  /// The handler of a plain use_future runs no application code, so the background thread calls it
+  /// directly. A thread can then wait for the future even if no other thread runs the loop.
   static constexpr bool only_sets_a_future =
       std::same_as<Handler, typename boost::asio::async_result<
                                 boost::asio::use_future_t<>,
@@ -263,8 +272,9 @@ class AsioOperation final
   static constexpr bool may_get_a_thread =
       needs_no_loop<Handler> && runs_anywhere<HandlerExecutor> && !runs_anywhere<Executor>;
 
-  /// Returns the caller's signal mask if the handler gets a thread. That thread, and the processes
-  /// that it starts, must not inherit the mask of the background thread, which blocks all signals.
+  /// Returns the caller's signal mask if the handler will run in a new thread, and nullopt
+  /// otherwise. That thread, and any process that it starts, must not inherit the mask of the
+  /// background thread, which blocks all signals.
   static std::optional<sigset_t> mask_of_thread([[maybe_unused]] const Executor& executor) {
     if (!may_get_a_thread) return std::nullopt;
     if constexpr (requires { executor.running_in_this_thread(); }) {
@@ -278,13 +288,14 @@ class AsioOperation final
   static constexpr bool may_have_own_context =
       AsioOperations::has_context<HandlerExecutor> && !runs_anywhere<HandlerExecutor>;
 
-  /// Returns null unless the executor has another context than the loop.
+  /// Returns the state of the executor's context, or null if it has none or shares the loop's.
   std::shared_ptr<AsioOperations::State> own_context_of(const HandlerExecutor& executor) const {
     const auto context = may_have_own_context ? AsioOperations::of(executor) : nullptr;
     return context != loop_ ? context : nullptr;
   }
 
-  /// Calls `change` while it has the mutexes of both contexts, with a list of them.
+  /// Locks the mutexes of the loop's context and of the handler's, if it has its own, and calls
+  /// `change` with the list of those contexts.
   template <class Change>
   auto with_contexts(const Change& change) {
     using Contexts = std::initializer_list<AsioOperations::State*>;
@@ -300,8 +311,9 @@ class AsioOperation final
     std::apply([&](Results... results) { this->complete(error, results...); }, failed_);
   }
 
-  /// Posts the completion. Throws what the executor throws if it refuses the completion, for
-  /// example because there is no memory. Nothing is lost then, and this function is called again.
+  /// Posts the completion. If the executor rejects it, for example because memory is exhausted, the
+  /// exception propagates. The error is saved in `error_`, so the background thread can call this
+  /// function again.
   void complete(std::exception_ptr error, Results... results) {
     if (!enter()) return;
     if (error) error_ = std::move(error);
@@ -328,13 +340,16 @@ class AsioOperation final
     boost::asio::post(caller_->loop_work->get_executor(), std::move(completion));
   }
 
-  /// Starts a thread, because a forked child does not have those of the system_executor. The loop
-  /// has work until the handler returns. It owns that work, because the handler may destroy it.
+  /// Runs the completion in a new thread. The system_executor's thread pool is not used, because a
+  /// forked child does not have it. A work guard keeps the loop running until the handler returns.
+  /// The loop's state owns that guard, because the handler may destroy the loop.
   template <class Completion>
   void run_in_thread(Completion completion, const sigset_t& mask) {
     using HandlerThread = AsioOperations::HandlerThread;
-    std::list<HandlerThread> entry(1);         // nothing may throw once the thread runs
-    const std::lock_guard lock(loop_->mutex);  // the thread waits for it in take_caller()
+    // Allocate the list node first, because nothing may throw once the thread is running.
+    std::list<HandlerThread> entry(1);
+    // The new thread blocks on this mutex in take_caller() until it has been registered below.
+    const std::lock_guard lock(loop_->mutex);
     std::thread thread([loop = loop_, run = std::move(completion), mask] {
       pthread_sigmask(SIG_SETMASK, &mask, nullptr);
       run();
@@ -347,7 +362,8 @@ class AsioOperation final
     thread.detach();
   }
 
-  /// The loop may end before the handler runs, so its work ends here.
+  /// Posts the completion directly to the handler's context. The loop's work guard is released
+  /// here, because the loop may be destroyed before the handler runs.
   template <class Completion>
   void post_to_handler(Completion completion) {
     auto loop_work = std::move(caller_->loop_work);
@@ -360,7 +376,8 @@ class AsioOperation final
     loop_->remove(this->shared_from_this());
   }
 
-  /// Keeps the contexts from ending until leave(). Returns false if there is nothing to post.
+  /// Keeps the contexts from shutting down until leave(). Returns false if the completion was
+  /// already posted, the operation was abandoned, or a context has shut down.
   bool enter() {
     return with_contexts([this](auto contexts) {
       const auto is_closed = [](const auto* context) { return context->closed; };
@@ -409,27 +426,29 @@ class AsioOperation final
     boost::asio::dispatch(caller->handler_work.get_executor(), std::move(completion));
   }
 
-  const LockRef lock_;  // its object lives until the end of the operation
+  const LockRef lock_;  // the lock object must outlive the operation
   const std::tuple<Results...> failed_;
   std::unique_ptr<Caller> caller_;
-  std::atomic<bool> is_taken_ = false;  // whether `caller_` is gone
-  // The operation ends with either context.
+  std::atomic<bool> is_taken_ = false;  // whether take_caller() has moved `caller_` out
+  // The operation is abandoned when either of these contexts shuts down.
   const std::shared_ptr<AsioOperations::State> loop_;
   const std::shared_ptr<AsioOperations::State> handler_context_;  // see own_context_of()
   const std::optional<sigset_t> thread_mask_;                     // see mask_of_thread()
-  bool posted_ = false;  // guarded by the loop's mutex; also true in a child forked after the post
+  // Whether the completion was posted, which keeps a child that is forked afterward from posting it
+  // again. Guarded by the loop's mutex.
+  bool posted_ = false;
   std::exception_ptr error_;
   std::shared_ptr<AsyncOperation> operation_;
 };
 
-/// The initiation of an `Async` operation, whose handler takes an error and `Results`. Tokens such
-/// as cancel_after() ask it for its executor.
+/// The initiation function object of an `Async` operation, whose handler takes an error and
+/// `Results`. It exposes its executor because completion tokens such as cancel_after() need it.
 template <class Async, class Executor, class... Results>
 class AsioInitiation {
  public:
   using executor_type = Executor;
 
-  /// `failed` are the results that the handler gets besides an error.
+  /// `failed` are the results that the handler receives along with an error.
   AsioInitiation(Executor executor, LockRef lock, Results... failed)
       : executor_(std::move(executor)), lock_(lock), failed_(failed...) {}
 
@@ -461,7 +480,7 @@ concept AContext = std::derived_from<T, boost::asio::execution_context>;
 template <class Executor>
 using DefaultToken = typename boost::asio::default_completion_token<Executor>::type;
 
-/// Whether the token is a yield_context of Boost 1.80 or later, or binds something to one.
+/// Whether the token is a yield_context of Boost 1.80 or later, or a binder that wraps one.
 template <class Token>
 constexpr bool is_yield() {
   if constexpr (requires { typename Token::target_type; }) {
@@ -485,14 +504,15 @@ requires(is_yield<std::decay_t<Token>>()) auto start_with_token(Token&& token, c
   if constexpr (std::tuple_size_v<decltype(outcome)> == 2) return std::get<1>(std::move(outcome));
 }
 #else
-/// Whether the token is a yield_context, which here returns the error in place of throwing it.
+/// Whether the token is a yield_context from before Boost 1.80, which returns the error instead of
+/// throwing it.
 template <class Token>
 concept IsOldYield = requires(const Token& token) {
   token.coro_;
 };
 
-/// Stands for the std::exception_ptr that such a token returns. A caller that ignored it would go
-/// on without its lock, so it throws its error unless the caller has looked at it.
+/// Wraps the std::exception_ptr that an old yield_context returns. A caller that ignored the error
+/// would continue without its lock, so the destructor throws it unless the caller has examined it.
 class YieldedError {
  public:
   explicit YieldedError(std::exception_ptr error) noexcept : error_(std::move(error)) {}

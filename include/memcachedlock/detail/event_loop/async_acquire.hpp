@@ -1,4 +1,4 @@
-// Operations on locks that block no thread, for event loops.
+// Non-blocking lock operations for event loops.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -14,23 +14,25 @@
 
 namespace memcachedlock::detail {
 
-/// An operation that the background threads of the lock's servers carry out. A lock object can be
-/// used by one operation at a time, and must stay where it is until the end. This object itself is
-/// not needed after start().
+/// An operation that runs on the background threads of the lock's servers. A lock object supports
+/// one operation at a time, and must not be moved or destroyed until that operation completes. The
+/// AsyncOperation itself may be destroyed after start().
 class MEMCACHEDLOCK_EXPORT AsyncOperation {
  public:
   AsyncOperation(const AsyncOperation&) = delete;
   AsyncOperation& operator=(const AsyncOperation&) = delete;
 
-  /// Throws std::system_error if the thread can't be started; then nothing has begun.
+  /// Throws std::system_error if the background thread cannot be started, in which case the
+  /// operation has not begun.
   void start();
-  /// Ends an acquire with Cancelled, unless it has ended already. Releases and extensions go on.
-  /// May be called from any thread.
+  /// Completes a pending acquire with Cancelled. Has no effect on releases and extensions. May be
+  /// called from any thread.
   void cancel() noexcept;
-  /// Begins no further request; abandon() must follow. May be called from any thread.
+  /// Stops the operation from sending further requests, without blocking. abandon() must follow.
+  /// May be called from any thread.
   void forsake() noexcept;
-  /// Gives the operation up. Waits for a request that is under way. Afterwards, the lock object is
-  /// not used any more, and the completion is not called. May be called from any thread but the
+  /// Abandons the operation, and waits for any request in flight. Afterward, the lock object is no
+  /// longer used and the completion is not called. May be called from any thread except the
   /// background thread.
   void abandon() noexcept;
 
@@ -45,8 +47,8 @@ class MEMCACHEDLOCK_EXPORT AsyncOperation {
 /// Acquires a lock. Waits in the same queues as the threads of the process.
 class MEMCACHEDLOCK_EXPORT AsyncAcquire : public AsyncOperation {
  public:
-  /// Called in the background thread with an error, or with whether the lock is held. If it throws,
-  /// it is called again, without the error.
+  /// Called in the background thread with an error, or with whether the lock is held. If the
+  /// callback throws, it is called again without the error, which it must have saved.
   using Done = std::function<void(std::exception_ptr, bool)>;
 
   /// Without `limit`, waits as long as lock() would. If LockOptions::owner is

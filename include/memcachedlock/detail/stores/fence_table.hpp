@@ -1,17 +1,19 @@
-// The table of fence(), for all databases.
+// The table in which fence() stores fencing tokens, for all supported databases.
 //
-// Tokens can only be compared within one lock, and one key may name a lock in each scope and under
-// each prefix. A writer that gives its lease names its lock. A writer that gives only a token does
-// not, and neither do earlier versions of the library. So the table has two kinds of rows:
+// Tokens are comparable only within one lock, and the same key names a different lock in each scope
+// and under each prefix. A writer that passes its lease identifies its lock. A writer that passes
+// only a token does not, and neither do earlier versions of the library. The table therefore has
+// two kinds of rows:
 //
-// - The row of a key has the highest token of all its locks. Writers without a lease compare theirs
-//   with it, so each later holder refuses them.
-// - The row of a lock has the highest token that came with a lease of that lock.
+// - A key row has the highest token of all locks with that key. Writers without a lease compare
+//   their token with it, so they are rejected once any later holder has written.
+// - A lock row has the highest token that was passed with a lease of that lock.
 //
-// A writer with a lease is late if the row of its lock has a higher token. It may also be late if a
-// higher token came without a lease. So it leaves the row of the key as `BELOW+FLOOR`. FLOOR is the
-// highest token that came without a lease, if any. BELOW is the highest token less one, so that the
-// text sorts just before that token, and compares as the token itself would.
+// A writer with a lease is stale if its lock row has a higher token. It may also be stale if a
+// higher token was passed without a lease. To keep track of that, such a writer stores the key row
+// as `BELOW+FLOOR`. FLOOR is the highest token that was passed without a lease, if any. BELOW is
+// the highest token minus one, so the string sorts just before that token, and writers without a
+// lease get the same result as if they compared with the token itself.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -32,7 +34,7 @@
 
 namespace memcachedlock::detail {
 
-/// The name of the table, as SQL.
+/// Returns the name of the table as an SQL identifier, with the schema quoted.
 inline std::string fence_table_name(const FenceOptions& options) {
   if (options.schema.empty()) return "memcachedlock_fence";
   std::string quoted = "\"";
@@ -43,20 +45,20 @@ inline std::string fence_table_name(const FenceOptions& options) {
   return quoted + "\".memcachedlock_fence";
 }
 
-/// Checks and stores tokens by upserts alone. A search would take a predicate lock in a
-/// SERIALIZABLE transaction, and conflict with the holders of other keys.
+/// Checks and stores tokens with upserts only. A SELECT would take a predicate lock in a
+/// SERIALIZABLE transaction, and so conflict with the holders of other keys.
 ///
-/// `Database` has:
+/// `Database` must provide:
 /// - `change(sql, row, texts...)`, which runs a statement, and returns whether it changed a row;
-/// - `row_parameter`, the SQL for the argument `row`; the `texts` are `$2` and following;
-/// - `can_name_row(key)`, whether the table can have a row whose name is this UTF-8 text.
+/// - `row_parameter`, the SQL placeholder for `row` (the `texts` are `$2`, `$3` and so on);
+/// - `can_name_row(key)`, which returns whether this UTF-8 string can be used as a row name.
 template <class Database>
 class FenceTable {
  public:
   FenceTable(Database database, const FenceOptions& options)
       : database_(database), table_(fence_table_name(options)) {}
 
-  /// `lease` is null if the writer has given only the token.
+  /// `lease` is null if the writer passed only a token.
   void fence(const std::string& key, const FencingToken& token,
              const Lease* lease = nullptr) const {
     if (!token) return;
@@ -75,7 +77,8 @@ class FenceTable {
 
   template <class Keys>
   void fence_some(const Keys& keys, const Lease& lease) const {
-    std::set<std::string> sorted;  // transactions that write rows in one order can't deadlock
+    // Write the rows in sorted order, so that concurrent transactions cannot deadlock.
+    std::set<std::string> sorted;
     for (const auto& key : keys) sorted.emplace(std::string_view(key));
     for (const std::string& key : sorted) fence(key, lease.fencing_token(key), &lease);
   }
@@ -92,19 +95,20 @@ class FenceTable {
   }
 
  private:
-  static constexpr const char* lock_prefix = "\\lock:";  // in no database_key()
+  // No result of database_key() starts with this prefix, so lock rows never collide with key rows.
+  static constexpr const char* lock_prefix = "\\lock:";
   static constexpr const char* if_another_lock =
       ". If the key is also locked in another scope or under another prefix, use fence(work, "
       "lease) in all applications, and then call reset_fence() once";
 
-  /// Stores the token, unless the row has a higher one.
+  /// Stores the token and returns true, unless the row has a higher one.
   [[nodiscard]] bool raise(const std::string& row, const FencingToken& token) const {
     return database_.change(upsert("excluded.token WHERE kept.token <= excluded.token"), row,
                             token.to_string());
   }
 
-  /// Raises BELOW in the row of a key, unless its FLOOR is higher than the token. A plain token in
-  /// the row, which has 33 characters, becomes the FLOOR.
+  /// Raises BELOW in a key row and returns true, unless the row's FLOOR is higher than the token.
+  /// If the row holds a plain token (33 characters), that token becomes the FLOOR.
   [[nodiscard]] bool raise_above_floor(const std::string& row, const FencingToken& token) const {
     const std::string floor =
         "substr(kept.token, CASE WHEN length(kept.token) > 33 THEN 35 ELSE 1 END)";
@@ -120,8 +124,9 @@ class FenceTable {
            ", $2) ON CONFLICT (key) DO UPDATE SET token = " + update;
   }
 
-  /// The row of a key is named by database_key(). The first versions name it by the key itself, so
-  /// that row is checked too, unless another key or a lock may have that name today.
+  /// Returns the names of the key rows to check. The current name is database_key(). Early versions
+  /// of the library use the unescaped key, so that row is checked too, unless its name could
+  /// collide with the current row name of another key or lock.
   [[nodiscard]] std::vector<std::string> rows_of_key(const std::string& key) const {
     std::vector<std::string> rows{database_key(key)};
     if (rows.front() == key || !is_utf8(key) || key.find('\0') != std::string::npos) return rows;

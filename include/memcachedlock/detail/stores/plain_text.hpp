@@ -1,4 +1,4 @@
-// Any bytes as text that every database takes.
+// Encodes arbitrary bytes as text that every database accepts.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -12,9 +12,9 @@
 
 namespace memcachedlock::detail {
 
-/// The key, with `\xHH` for each backslash and each byte that is not printable ASCII. Databases
-/// refuse bytes that are not of their encoding, or end a text at a NUL. Different keys give
-/// different texts.
+/// Returns the key with `\xHH` for each backslash and each byte that is not printable ASCII,
+/// because databases reject bytes that are invalid in their encoding, or truncate at a NUL.
+/// Distinct keys yield distinct strings.
 inline std::string escape_to_ascii(std::string_view key) {
   std::string text;
   text.reserve(key.size());
@@ -28,13 +28,14 @@ inline std::string escape_to_ascii(std::string_view key) {
   return text;
 }
 
-/// escape_to_ascii(), or a digest if that is over 500 bytes, because databases limit what they
-/// index.
+/// Returns escape_to_ascii(), or a digest if the result exceeds 500 bytes, because databases limit
+/// the size of index entries.
 inline std::string database_key(std::string_view key) {
   constexpr std::size_t longest = 500;
   std::string text = escape_to_ascii(key);
   if (text.size() <= longest) return text;
-  // A digest, except for a key of many backslashes that is short enough for memcached.
+  // Key::item() is a digest here, unless the key consists largely of backslashes and is short
+  // enough for memcached to take unhashed.
   return "sha256:" + Key({}, {}, key).item();
 }
 
@@ -48,7 +49,7 @@ inline bool is_utf8(std::string_view text) {
   return true;
 }
 
-/// The text itself if it is UTF-8, else escape_to_ascii().
+/// Returns `text` unchanged if it is valid UTF-8, and escape_to_ascii() of it otherwise.
 inline std::string utf8_or_escaped(const std::string& text) {
   return is_utf8(text) ? text : escape_to_ascii(text);
 }

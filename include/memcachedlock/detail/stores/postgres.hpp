@@ -1,4 +1,4 @@
-// What differs between the versions of libpqxx, and which locks each connection has.
+// Hides the differences between libpqxx versions, and tracks the advisory locks of each connection.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -28,7 +28,7 @@ pqxx::result exec_params(pqxx::transaction_base& work, const std::string& statem
 #endif
 }
 
-/// Ends the session, and with it all its locks.
+/// Closes the session, which releases all its advisory locks.
 template <class Connection>
 void close_session(Connection& connection) noexcept {
   if constexpr (requires { connection.disconnect(); }) {
@@ -42,8 +42,8 @@ void close_session(Connection& connection) noexcept {
 #pragma GCC diagnostic ignored "-Wdeprecated-declarations"
 enum class Reconnect { allowed, forbidden };
 
-/// Sets whether libpqxx 6 reconnects by itself when the session has ended. It must not while the
-/// session has locks, because it would go on without them.
+/// Sets whether libpqxx 6 reconnects automatically after the session has ended. It must not while
+/// the session holds locks, because the application would continue without them.
 template <class Connection>
 void set_reconnect([[maybe_unused]] Connection& connection, Reconnect reconnect) {
   [[maybe_unused]] const bool inhibit = reconnect == Reconnect::forbidden;
@@ -64,21 +64,23 @@ void reconnect_if_closed([[maybe_unused]] Connection& connection) {
 }
 #pragma GCC diagnostic pop
 
-/// The process ids of a session. They differ behind a pooler, which makes up the one for its
-/// client.
+/// The process IDs of a session. They differ behind a connection pooler, which announces a made-up
+/// ID to its client.
 struct PostgresSession {
-  int announced = 0;  ///< as the connection has learned it at its start
-  int backend = 0;    ///< as a statement sees it
+  int announced = 0;  ///< the ID that the server announced when the connection was opened
+  int backend = 0;    ///< the ID that an SQL statement sees
 
   [[nodiscard]] bool is_pooled() const { return announced != backend; }
 };
 
-/// The keys that are locked on each connection of the process. While a connection has any, it does
-/// not reconnect. After the last one it can be used again, even if its session has ended meanwhile.
-/// Thread safe. Exported, so that shared objects with hidden visibility have one table too.
+/// The keys that are locked on each connection of the process. A connection does not reconnect
+/// while it has locks. Once the last one is released, the connection is usable again even if its
+/// session has ended meanwhile. Thread-safe. The class is exported so that shared objects built
+/// with hidden visibility all use the same table.
 class MEMCACHEDLOCK_EXPORT LockedConnections {
  public:
-  /// Returns a serial number of the calling thread, because a later thread may get the same id.
+  /// Returns a unique serial number for the calling thread. std::thread::id is unsuitable because a
+  /// later thread may reuse it.
   [[nodiscard]] static std::uint64_t this_thread() {
     static std::atomic<std::uint64_t> last{0};
     thread_local const std::uint64_t serial = ++last;
@@ -120,7 +122,8 @@ class MEMCACHEDLOCK_EXPORT LockedConnections {
     const std::lock_guard lock(mutex);
     if (!keys.contains(&connection)) reconnect_if_closed(connection);
   }
-  /// `for_good`: the connection stays closed.
+  /// Removes one hold on `key`. When the last key is removed, reconnecting is allowed again unless
+  /// `for_good` is set.
   static void remove(pqxx::connection& connection, const std::string& key, bool for_good) noexcept {
     const std::lock_guard lock(mutex);
     const auto found = keys.find(&connection);
@@ -132,7 +135,7 @@ class MEMCACHEDLOCK_EXPORT LockedConnections {
     if (for_good) return;
     try {
       set_reconnect(connection, Reconnect::allowed);
-    } catch (const std::exception&) {  // its next statement reports what is wrong
+    } catch (const std::exception&) {  // The connection's next statement reports the problem.
     }
   }
 
@@ -141,9 +144,9 @@ class MEMCACHEDLOCK_EXPORT LockedConnections {
   static inline std::map<pqxx::connection*, std::map<std::string, Hold>> keys;
 };
 
-/// Cancels the statement that runs on a connection while this object lives, once `stop` is
-/// requested. PostgreSQL ignores a cancellation that comes before the statement, so a thread
-/// repeats it.
+/// While this object lives, a stop request on `stop` cancels the statement that is running on the
+/// connection. PostgreSQL ignores a cancellation that arrives before the statement, so a helper
+/// thread keeps repeating it.
 class CancelOnStop {
  public:
   CancelOnStop(pqxx::connection& connection, const std::stop_token& stop) {
@@ -160,7 +163,7 @@ class CancelOnStop {
       while (!ended.stop_requested()) {
         try {
           connection.cancel_query();
-        } catch (const std::exception&) {  // the next round tries again
+        } catch (const std::exception&) {  // retried in the next iteration
         }
         sleep.wait_for(lock, ended, std::chrono::milliseconds(50), never);
       }

@@ -26,7 +26,7 @@ struct IsOptionalText : std::false_type {};
 template <StringLike T>
 struct IsOptionalText<std::optional<T>> : std::true_type {};
 
-// From C++26 on an std::optional is a range too.
+// Optional strings are excluded explicitly, because std::optional is a range from C++26 on.
 template <class T>
 concept StringRange = !StringLike<T> && !IsOptionalText<std::remove_cvref_t<T>>::value &&
                       std::ranges::input_range<T> && StringLike<std::ranges::range_reference_t<T>>;
@@ -58,7 +58,8 @@ concept MaybeCallable =
 template <StringLike T>
 std::string to_key(T&& text) {
   if constexpr (std::is_pointer_v<std::remove_cvref_t<T>>) {
-    return text == nullptr ? std::string() : std::string(text);  // empty: InvalidKey
+    // A null pointer becomes an empty key, which the lock rejects with InvalidKey.
+    return text == nullptr ? std::string() : std::string(text);
   } else if constexpr (std::convertible_to<T, std::string_view>) {
     return std::string(std::string_view(std::forward<T>(text)));
   } else {
@@ -79,7 +80,8 @@ struct CallOperator {
 template <class T>
 struct WithCallOperator : T, CallOperator {};
 
-/// Any call operator of T, also a template, makes that name ambiguous.
+/// Detects call operators, including templates: if T has one, `operator()` is ambiguous in
+/// WithCallOperator<T>.
 template <class T>
 concept LacksCallOperator =
     !std::is_class_v<T> || (!std::is_final_v<T> && requires { &WithCallOperator<T>::operator(); });
@@ -108,8 +110,9 @@ auto use_key_of_member(const Use& use, Member Class::*member, Object& object, Ar
   }
 }
 
-/// Returns `use(key_fn(args...))`. std::invoke() won't do: the result may be a view of an argument
-/// that was converted for the call, and that lives only until the end of the calling expression.
+/// Returns `use(key_fn(args...))`. This avoids std::invoke(), because the key may be a view into a
+/// temporary created by an argument conversion, which would be destroyed when std::invoke()
+/// returns.
 template <class Use, class KeyFn, class... Args>
 auto use_key(const Use& use, KeyFn& key_fn, Args&... args) {
   using Plain = std::remove_const_t<KeyFn>;
@@ -124,7 +127,7 @@ auto use_key(const Use& use, KeyFn& key_fn, Args&... args) {
   }
 }
 
-/// The key of a call, or its keys; nothing if it is to run without a lock.
+/// Returns the key or keys of a call, or nullopt if the call should run without a lock.
 template <class KeyFn, class... Args>
 auto key_of(const KeyFn& key_fn, Args&... args) {
   using Keys =

@@ -12,13 +12,14 @@
 
 namespace memcachedlock::detail {
 
-/// Does nothing. Its name is the advice among the linker's errors for a program that links nothing.
+/// Does nothing. Its name appears as advice in the linker's errors if the application does not link
+/// the library.
 MEMCACHEDLOCK_EXPORT void
 link_memcachedlock_or_include_implementation_hpp_in_one_source_file() noexcept;
 
-/// The client of a wrapped callable and of its copies. If none is given, it is that of
-/// set_default_client(). Without that too, it is made from the environment at the first call.
-/// Thread safe.
+/// Supplies the client for a wrapped callable and its copies. In order of preference, that is the
+/// client passed to the constructor, the one from set_default_client(), or one that is created from
+/// the environment on first use. Thread-safe.
 class ClientSource {
  public:
   explicit ClientSource(std::optional<MemcachedClient> client)
@@ -26,7 +27,7 @@ class ClientSource {
     link_memcachedlock_or_include_implementation_hpp_in_one_source_file();
     source_->given = std::move(client);
   }
-  // Copied even by a move, so that a moved-from callable can still be called.
+  // There are deliberately no move operations, so that a moved-from wrapper can still be called.
   ClientSource(const ClientSource&) = default;
   ClientSource& operator=(const ClientSource&) = default;
   ~ClientSource() = default;

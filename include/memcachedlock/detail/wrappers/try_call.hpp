@@ -21,7 +21,7 @@ struct TryCallResult<Result&> : std::type_identity<std::optional<std::reference_
 template <>
 struct TryCallResult<void> : std::type_identity<bool> {};
 
-/// Returns the result of `call(limits)`, with limits that skip it if the lock is held.
+/// Runs `call(limits)` with `skip_if_held` set. Returns an empty result if the lock was held.
 template <class Result, class Call>
 typename TryCallResult<Result>::type try_call(CallLimits limits, const Call& call) {
   using Outcome = typename TryCallResult<Result>::type;

@@ -1,8 +1,8 @@
 // One call of a function that with_lock() or with_rlock() has wrapped.
 //
-// Locked::run() has asked the key function for the key. LockedCallRunner makes a lock object for
-// this call alone, and acquires it. run_and_release() then calls the function, and releases the
-// lock. Behind Lock and RLock stands one class, LockCore (impl/lock/lock_core.ipp).
+// Locked::run() has already obtained the key from the key function. LockedCallRunner creates a lock
+// object for this call alone and acquires it. run_and_release() then calls the function and
+// releases the lock. Lock and RLock are both implemented by LockCore (impl/lock/lock_core.ipp).
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -26,15 +26,16 @@
 
 namespace memcachedlock::detail {
 
-/// Whether a lock has a lease. One of with_lockable() may have none.
+/// Whether the lock type has a lease. A type that is passed to with_lockable() may not.
 template <class AnyLock>
 concept HasLease = requires(AnyLock& lock) {
   { lock.release() } -> std::same_as<Release>;
   { lock.lease() } -> std::same_as<Lease>;
 };
 
-/// The caller must learn of a lost lease, because another holder may have worked at the same time.
-/// A release that is only not answered is no error, because the lease has lasted.
+/// Releases the lock, and throws LeaseLost if the lease was lost, because another holder may have
+/// run concurrently. A release that merely gets no response is not an error, because the lease
+/// covered the whole call.
 template <class AnyLock>
 void release_or_raise(AnyLock& lock, const std::string& key, [[maybe_unused]] const Lease& lease) {
   if constexpr (HasLease<AnyLock>) {
@@ -44,8 +45,8 @@ void release_or_raise(AnyLock& lock, const std::string& key, [[maybe_unused]] co
   }
 }
 
-/// Runs one call under a lock that is already held, and releases it. The result becomes a `Result`
-/// before the release, because that may read the data to which it refers.
+/// Runs one call under a lock that is already held, and releases the lock. The result is converted
+/// to `Result` before the release, because the conversion may read data that the lock protects.
 template <class Result, class AnyLock, class F, class... Args>
 Result run_and_release(AnyLock& lock, const std::string& key, F& callable, Args&&... args) {
   // If the function throws, this guard unlocks, and the caller gets that exception.
@@ -70,7 +71,7 @@ struct LockedCallRunner {
   ClientSource client;
   LockOptions options;
 
-  /// For one key. The acquire is `lock.lock()`, unless the call has a deadline or is a try_call().
+  /// Runs a call that locks one key.
   template <class Result, class F, class... Args>
   Result run(const std::string& key, const CallLimits& limits, F& callable, Args&&... args) const {
     AnyLock lock(client.current(), key, options);
@@ -78,7 +79,7 @@ struct LockedCallRunner {
     return detail::run_and_release<Result>(lock, key, callable, std::forward<Args>(args)...);
   }
 
-  /// For several keys.
+  /// Runs a call that locks several keys.
   template <class Result, class F, class... Args>
   Result run(std::vector<std::string> keys, const CallLimits& limits, F& callable,
              Args&&... args) const {

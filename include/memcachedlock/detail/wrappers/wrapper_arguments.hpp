@@ -1,4 +1,4 @@
-// The defaults and forms of the arguments of with_lock() and its siblings.
+// Default values and helpers for the arguments of with_lock() and the related wrappers.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"

@@ -1,4 +1,5 @@
-// Explains mistakes in the functions that with_lock() and its siblings get, each in one line.
+// Turns mistakes in the functions passed to with_lock() and the related wrappers into one-line
+// compiler errors.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -37,7 +38,8 @@ template <class F, class... Args>
 concept LacksObject = std::is_member_pointer_v<std::remove_cvref_t<F>> &&
     Wrappable<F, decltype(detail::object_of(std::declval<F>())), Args...>;
 
-/// Does not compile, and says why KeyFn is no key function for a call of F with these arguments.
+/// Instantiating this fails with a message that explains why KeyFn is not a valid key function for
+/// a call of F with these arguments.
 template <class KeyFn, class F, class... Args>
 struct WrongKeyFunction {
   static constexpr bool takes_arguments = std::invocable<const KeyFn&, Args&...>;
@@ -66,8 +68,8 @@ struct WrongKeyFunction {
       "(std::string, std::string_view), a range of strings, or a std::optional of either");
 };
 
-/// Whether a call with this result can return a `Result`. A reference must not be one to a
-/// temporary.
+/// Whether a function result of type `Given` can be returned as a `Result`. A conversion that would
+/// return a reference to a temporary is rejected.
 template <class Given, class Result>
 concept Yields = std::is_void_v<Result> || std::same_as<Given, Result> ||
     (std::convertible_to<Given, Result> &&
@@ -75,7 +77,7 @@ concept Yields = std::is_void_v<Result> || std::same_as<Given, Result> ||
       (std::is_reference_v<Given> &&
        std::convertible_to<std::remove_reference_t<Given>*, std::remove_reference_t<Result>*>)));
 
-/// Does not compile unless a wrapper of F fits a LockedFunction<Result(Args...)>.
+/// Fails to compile unless a wrapper of F can be stored in a LockedFunction<Result(Args...)>.
 template <class F, class Result, class... Args>
 struct CheckedSignature {
   static constexpr bool names_lease = (std::same_as<std::remove_cvref_t<Args>, Lease> || ...);

@@ -1,4 +1,5 @@
-// Recognizes arguments of with_lock() and its siblings that are no durations and not their options.
+// Detects arguments of with_lock() and the related wrappers that are neither valid durations nor
+// the right options type.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -19,7 +20,7 @@ namespace memcachedlock::detail {
 template <class T>
 concept PlainNumber = std::is_arithmetic_v<std::remove_cvref_t<T>>;
 
-/// Such as `1.5s` and `500us`, which milliseconds may not hold exactly.
+/// A duration such as `1.5s` or `500us`, which does not convert to milliseconds without loss.
 template <class T>
 concept SubMillisecondDuration = requires(T value) {
   std::chrono::duration_cast<std::chrono::milliseconds>(value);
@@ -37,7 +38,8 @@ template <class Options, class... Args>
 concept HasWrongSetting = (PlainNumber<Args> || ...) || (SubMillisecondDuration<Args> || ...) ||
                           (OtherOptions<Args, Options> || ...);
 
-/// Does not compile. It can be called like a wrapped function, so that no second error follows.
+/// Instantiating this fails with an explanation. It is callable like a wrapped function, so that
+/// the compiler reports no follow-up errors.
 template <class Options, class... Args>
 struct WrongSetting {
   static_assert(!(PlainNumber<Args> || ...),

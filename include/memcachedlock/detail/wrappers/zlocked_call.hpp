@@ -1,7 +1,8 @@
 // How with_zlock() makes the lock of one call, and passes the arguments to each attempt.
 //
-// Locked::run() has asked the key function for the key. ZLockedCallRunner makes a lock object for
-// this call alone, and leaves the attempts to ZLockRun (detail/calls/zlock_run.hpp).
+// Locked::run() has already obtained the key from the key function. ZLockedCallRunner creates a
+// lock object for this call alone, and leaves the attempts to ZLockRun
+// (detail/calls/zlock_run.hpp).
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -47,13 +48,14 @@ struct ZLockedCallRunner {
   ClientSource client;
   ZLockOptions options;
 
-  /// `Keys`: a std::string, or several.
+  /// `Keys` is a std::string or a vector of them.
   template <class Result, class Keys, class F, class... Args>
   Result run(const Keys& keys, const CallLimits& limits, F& callable, Args&&... args) const {
     using AnyLock = std::conditional_t<std::same_as<Keys, std::string>, ZLock<ConflictErrors...>,
                                        ZLockSet<ConflictErrors...>>;
 
-    // Only a lease that the function can't see may begin short: see first_lease_of().
+    // A provisional lease is allowed only if the function takes no Lease and so cannot observe it.
+    // See first_lease_of().
     constexpr LeaseIs seen = TakesLease<F&, Args...> ? LeaseIs::visible : LeaseIs::out_of_sight;
     AnyLock lock(client.current(), keys, ZLockOptions(options), seen);
 
@@ -75,7 +77,7 @@ struct ZLockedCallRunner {
   }
 };
 
-/// Explains a missing template argument in the words of with_zlock(), and not in those of ZLock.
+/// Reports a missing template argument in terms of with_zlock() instead of ZLock.
 template <>
 struct ZLockedCallRunner<> {
   ClientSource client;

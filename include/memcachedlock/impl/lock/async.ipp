@@ -1,4 +1,5 @@
-// The operations of event loops on a lock object, which must not move until they end.
+// The asynchronous acquire, release and extension of a lock object, for event loops. The lock
+// object must not be moved until the operation has completed.
 #include <fmt/format.h>
 
 #include <utility>
@@ -18,10 +19,10 @@ namespace memcachedlock::detail {
 
 namespace {
 
-/// Does for an event loop what LockCore::acquire() does in a thread.
+/// The asynchronous counterpart of LockCore::acquire().
 class LoopAcquire final : public BackgroundOperation {
  public:
-  /// Without `limit`, a timeout is an error, as for lock().
+  /// Without `limit`, the acquire behaves like lock() and reports a timeout as an error.
   LoopAcquire(LockCore& lock, LockCore::Limit limit, AsyncDriver& driver, AsyncAcquire::Done done)
       : keys_(lock.keys()),
         must_succeed_(!limit),
@@ -46,7 +47,7 @@ class LoopAcquire final : public BackgroundOperation {
     try {
       if (const auto next_step = acquire_.step(cancelled)) return next_step;
     } catch (...) {
-      abandon();  // leaves the queue before the end is reported
+      abandon();  // Leave the queue before the error is reported to the caller.
       throw;
     }
     if (acquire_.has_succeeded()) {
@@ -59,14 +60,17 @@ class LoopAcquire final : public BackgroundOperation {
   void abandon() noexcept override { acquire_.abandon(); }
 
   void finish_at_exit() override {
-    if (acquire_.has_succeeded()) return next_.commit();  // it runs without the lock
+    // The acquire can already have succeeded if all its keys proceed without the lock.
+    if (acquire_.has_succeeded()) return next_.commit();
     abandon();
     const std::string& key = keys_->first().key.text();
     throw Cancelled(fmt::format("waiting for \"{}\" was cancelled: the process is exiting", key),
                     key, acquire_.server().name());
   }
   void report(std::exception_ptr error) override {
-    if (!acquire_.has_succeeded()) next_.hold().leave_pending_calls();  // the caller may try again
+    // If the acquire has failed, free its pending-call places first, because the handler may retry
+    // at once.
+    if (!acquire_.has_succeeded()) next_.hold().leave_pending_calls();
     done_(std::move(error), acquire_.has_succeeded());
   }
 
@@ -76,7 +80,8 @@ class LoopAcquire final : public BackgroundOperation {
   WaitContext wait_;
   const AsyncAcquire::Done done_;
   HoldTable::NewHold next_;
-  const std::optional<RoutedLock> full_;  // the key whose `max_pending` has refused the acquire
+  // The key, if any, for which the acquire was rejected because of LockOptions::max_pending.
+  const std::optional<RoutedLock> full_;
   SetAcquire acquire_;
 };
 
@@ -87,7 +92,7 @@ class LoopBatches : public BackgroundOperation {
  public:
   using Done = std::function<void(std::exception_ptr, Result)>;
 
-  /// `failed` is what `done` gets in addition to an error.
+  /// `failed` is the result that `done` receives along with an error.
   LoopBatches(LockCore& lock, Done done, Result failed)
       : lock_(lock),
         server_(&lock.routed_lock().server()),
@@ -114,12 +119,13 @@ class LoopBatches : public BackgroundOperation {
   void report(std::exception_ptr error) final { done_(std::move(error), result_); }
 
  protected:
-  /// Makes `batches_`.
+  /// Constructs `batches_`. Called in the first step.
   virtual void begin() = 0;
   virtual Result finish() = 0;
 
   LockCore& lock_;
-  const ThreadToken thread_ = existing_thread_token();  // the thread may end before the operation
+  // The calling thread, which may exit before the operation completes.
+  const ThreadToken thread_ = existing_thread_token();
   std::optional<Batches> batches_;
 
  private:
@@ -136,7 +142,8 @@ class LoopRelease final : public LoopBatches<ReleaseOperation, Release> {
   void abandon() noexcept override {
     if (batches_) batches_->abandon();
   }
-  /// The acquire of a majority must not wait for a release at a server that hangs.
+  /// The release of a majority lock takes no start ticket, because a later acquire would then wait
+  /// for it even if one server is unresponsive.
   void take_ticket(std::optional<StartTicket>& ticket) const override {
     if (!lock_.keys()->first().is_majority())
       ticket.emplace(lock_.keys()->specs, *first_step().server);

@@ -1,4 +1,4 @@
-// Checks the options of a lock.
+// Validation of LockOptions.
 #pragma once
 
 #include "memcachedlock/observer.hpp"
@@ -6,10 +6,10 @@
 
 namespace memcachedlock::detail {
 
-/// Throws InvalidOption if a lock of this type can't have the options.
+/// Throws InvalidOption if the options are not valid for a lock of this type.
 void check_options(const LockOptions& options, LockType type);
 
-/// Throws the InvalidOption for a lock that is to have several slots and be shared.
+/// Throws the InvalidOption that rejects shared mode for a lock with several slots.
 [[noreturn]] void raise_shared_with_slots(int slots);
 
 }  // namespace memcachedlock::detail

@@ -15,9 +15,10 @@ namespace {
 
 using std::chrono::milliseconds;
 
-// memcached takes a TTL of more than 30 days for an absolute time. Rounding may add 2 s.
+// memcached interprets a TTL of more than 30 days as an absolute time, and rounding a lease to a
+// TTL may add 2 s.
 constexpr milliseconds max_lease = std::chrono::hours(24 * 30) - std::chrono::seconds(2);
-// Each entry carries its note, and each waiter reads all entries.
+// Notes are kept short because each entry carries one, and each waiter reads all entries.
 constexpr std::size_t longest_note = 200;
 
 void check_range(std::string_view name, milliseconds value) {
@@ -53,7 +54,8 @@ void check_majority(const LockOptions& options, LockType type) {
   if (options.restart_guard == RestartGuard::off) {
     refuse_majority("RestartGuard::off", "one restart could give a second client a majority");
   }
-  constexpr milliseconds shortest_lease{100};  // usually enough for answers of two servers
+  // A shorter lease could expire before two servers have responded.
+  constexpr milliseconds shortest_lease{100};
   if (options.timeout < shortest_lease) {
     throw InvalidOption(fmt::format(
         "LockOptions::timeout is {} ms; with LockOptions::majority it must be at least {} ms",

@@ -1,17 +1,17 @@
-// When a call in an outer transaction waits for its lock (PROTOCOL.md, "Rules of outer
+// Decides when a call inside an outer transaction waits for its lock (PROTOCOL.md, "Rules of outer
 // transactions").
 //
-// A transaction that waits while it has locks and rows can close a circle of waits. So
-// defer_wait() lets only the first call of an attempt wait. A later call that finds its lock held
-// throws its conflict, and the transaction is aborted. DeferredWaits::wait() then acquires all keys
-// of the attempt as one set, in the usual order, and reserves them for the next attempt.
+// A transaction that waits while it holds locks and database rows can deadlock, so defer_wait()
+// lets only the first call of an attempt wait. A later call that finds its lock held throws its
+// conflict exception, which aborts the transaction. DeferredWaits::wait() then acquires all keys of
+// the attempt as one set, in the global lock order, and reserves them for the next attempt.
 //
-// The wait for one busy key goes through these states:
+// The wait for one contended key goes through these states:
 //
 //   none --defer_wait()--> Deferred --wait()--> none      the keys are reserved
-//                             |        '------> Failed    a limit, a deadlock or an outage ended it
+//                             |        '------> Failed    timeout, deadlock or outage
 //                             |                    |
-//                             '------> none <------'      the next call for the key waits itself
+//                             '------> none <------'      the next call for the key waits inline
 #include "memcachedlock/deferred_waits.hpp"
 
 #include <algorithm>
@@ -32,26 +32,28 @@ namespace memcachedlock {
 
 namespace detail {
 
-/// Keys, each only once, in the order in which they are locked. A name is a view of its spec.
+/// A set of keys in the global lock order. The string views in each map key point into the spec
+/// that it maps to.
 using OrderedKeys = std::map<std::pair<std::string_view, std::string_view>, SharedSpec>;
 
-/// The present attempt of an outer transaction.
+/// The state of the current attempt of an outer transaction.
 struct OuterAttempt {
-  /// A wait that this attempt has left to DeferredWaits::wait().
+  /// A wait that this attempt has deferred to DeferredWaits::wait().
   struct Deferred {
-    OrderedKeys keys;  ///< all that it acquires, which have one owner
-    OrderedKeys busy;  ///< those of the call that has thrown its conflict
+    OrderedKeys keys;  ///< all keys to acquire, which have the same owner
+    OrderedKeys busy;  ///< the keys of the call that threw its conflict exception
     std::chrono::milliseconds reservation;
     CallLimits limits;
-    bool is_last;  ///< no attempt follows that could throw its error
+    bool is_last;  ///< no attempt follows, so wait() must throw any error itself
   };
-  /// A wait before this attempt that has ended without the locks.
+  /// A deferred wait that preceded this attempt and did not get its locks.
   struct Failed {
     OrderedKeys busy;
-    LockCore::Limit timed_out_after;  ///< nothing if a deadlock or an outage has ended it
+    LockCore::Limit timed_out_after;  ///< empty if the cause was a deadlock or an outage
   };
-  /// Where calls with a time limit or a stop token wait. Once a limit has ended a deferred wait,
-  /// the body may be one that skips busy keys.
+  /// Where calls with a timeout or a stop token wait. Once a deferred wait has timed out or been
+  /// canceled, such calls wait inline, because the transaction body may be one that catches the
+  /// error and skips contended keys.
   enum class LimitedWaits { deferred, in_the_call };
 
   /// Each attempt begins with a new state, and inherits only the first three fields.
@@ -61,11 +63,12 @@ struct OuterAttempt {
     OrderedKeys admitted = {};  ///< the keys that earlier attempts have used or waited for
     std::optional<Deferred> deferred = {};
     OrderedKeys used = {};      ///< the keys that this attempt has acquired
-    bool has_reserved = false;  ///< a call has waited itself, so the transaction begins again
-    bool is_last = false;       ///< run_transaction() will not begin again
-    bool is_repeated = false;   ///< run_transaction() begins again after this attempt
+    bool has_reserved = false;  ///< a call waited inline and reserved its lock, so a retry follows
+    bool is_last = false;       ///< run_transaction() will not retry after this attempt
+    bool is_repeated = false;   ///< run_transaction() retries after this attempt
   };
-  ForkGuarded<State> state;  // a fiber may go on in another thread
+  // The state needs a mutex because a fiber may resume in another thread.
+  ForkGuarded<State> state;
 };
 
 namespace {
@@ -78,7 +81,8 @@ std::span<const ThreadObject> attempts_of_this_thread() {
   return *all;
 }
 
-/// Returns null if the thread has several, because a call may then belong to any of them.
+/// Returns the calling thread's attempt, or null if it has none. Also returns null if it has
+/// several, because a call could then belong to any of them.
 std::shared_ptr<OuterAttempt> attempt_of_this_thread() {
   const auto all = attempts_of_this_thread();
   if (all.size() != 1) return nullptr;
@@ -105,12 +109,14 @@ std::shared_ptr<const LockKeys> as_one_set(const OrderedKeys& keys) {
   return set;
 }
 
-/// Waits for the shortest limit of the call and its keys. Returns nothing if it has got them all.
+/// Acquires and reserves the keys of a deferred wait. The timeout is the shortest among those of
+/// the call and of the keys. Returns nullopt if all keys were acquired.
 std::optional<OuterAttempt::Failed> acquire_and_reserve(const OuterAttempt::Deferred& wait) {
   LockCore::Limit limit = wait.limits.time_left();
   std::chrono::milliseconds reservation = wait.reservation;
   for (const auto& [place, spec] : wait.keys) {
-    // A reservation would hold a later key during the wait for an earlier one.
+    // Drop any existing reservation, which would hold a later key while the set waits for an
+    // earlier one and so violate the lock order.
     ReentryTable::instance().drop_reservation(*spec, spec->options.owner.resolved());
     if (const auto own = max_wait_of(*spec)) limit = std::min(*own, limit.value_or(*own));
     reservation = std::min(reservation, spec->options.timeout);
@@ -125,7 +131,7 @@ std::optional<OuterAttempt::Failed> acquire_and_reserve(const OuterAttempt::Defe
   return OuterAttempt::Failed{wait.busy, std::nullopt};
 }
 
-/// Whether a wait before this attempt has already used up the `max_wait` of a call.
+/// Returns whether the failed wait already lasted for the whole `max_wait` of the `wanted` keys.
 bool has_used_up(const OuterAttempt::Failed& wait, const LockKeys& wanted) {
   const LockCore::Limit max_wait = max_wait_of(wanted.first());
   return max_wait && wait.timed_out_after && *max_wait <= *wait.timed_out_after;
@@ -148,7 +154,8 @@ void note_outer_lock(LockRef held) {
   const auto attempt = attempt_of_this_thread();
   if (!attempt) return;
   const auto state = attempt->state.lock();
-  // A wait takes these keys as one set. Each further key may cost an attempt.
+  // A deferred wait acquires these keys as one set, so their number is limited. Each key beyond the
+  // limit may cost the transaction another attempt.
   if (state->used.size() < LockSet::max_keys) add_keys(state->used, *held.core().keys());
 }
 
@@ -171,14 +178,15 @@ OuterWait defer_wait(LockRef busy, std::chrono::milliseconds reservation, const 
   const LockKeys& wanted = *busy.core().keys();
   const auto state = attempt->state.lock();
 
-  // The body has caught the conflict of a deferred wait and goes on, so it may never be aborted.
+  // The transaction body caught the conflict exception of a deferred wait and continued. The
+  // transaction may therefore never abort, and DeferredWaits::wait() may never run, so wait inline.
   if (state->deferred) {
     if (!has_all_keys(state->deferred->busy, wanted)) return OuterWait::now;
     state->deferred.reset();
     return OuterWait::now_and_run;
   }
 
-  // Another wait between two attempts would end in the same way.
+  // The deferred wait for these keys has just failed, and deferring again would fail the same way.
   if (state->failed && has_all_keys(state->failed->busy, wanted)) {
     const auto failed = std::exchange(state->failed, std::nullopt);
     if (!has_used_up(*failed, wanted)) return OuterWait::now;
@@ -186,21 +194,23 @@ OuterWait defer_wait(LockRef busy, std::chrono::milliseconds reservation, const 
     raise_timed_out(busy.core().routed_lock());
   }
 
-  // A body may catch TimedOut or Cancelled, and skip the key. If each such key cost an attempt, or
-  // if no attempt follows, it would never commit.
+  // The transaction body may catch TimedOut or Cancelled and skip the key. It would never commit if
+  // each skipped key cost an attempt, or if no attempt follows, so such a call waits inline.
   const bool has_limit =
       max_wait_of(wanted.first()) || limits.deadline || limits.stop.stop_possible();
   const bool may_skip_keys = state->limited_waits == OuterAttempt::LimitedWaits::in_the_call;
   if (has_limit && (may_skip_keys || is_last_attempt)) return OuterWait::now;
 
-  // One set has one owner. A transaction that has no lock of it yet can't close a circle of waits.
+  // All keys of a set must have the same owner, so keep only the keys of this call's owner. If the
+  // attempt has used none, waiting inline cannot deadlock.
   OrderedKeys keys = state->used;
   std::erase_if(keys, [&](const auto& one) {
     return one.second->options.owner != wanted.first().options.owner;
   });
   if (keys.empty()) return OuterWait::now;
 
-  // After a last attempt, only the busy keys are reserved, for a retry loop of the caller.
+  // After the last attempt, only the contended keys are reserved, for the benefit of a retry loop
+  // in the caller.
   OrderedKeys own;
   add_keys(own, wanted);
   if (is_last_attempt) keys.clear();
@@ -213,7 +223,8 @@ OuterWait defer_wait(LockRef busy, std::chrono::milliseconds reservation, const 
 
 DeferredWaits::DeferredWaits() : attempt_(std::make_shared<detail::OuterAttempt>()) {
   (void)detail::this_thread_token();
-  (void)detail::attempt_of_this_thread();  // forgets those that have ended
+  // Called for its side effect of pruning the thread's expired attempts.
+  (void)detail::attempt_of_this_thread();
   detail::objects_of_this_thread(detail::ThreadObjectKind::outer_attempt)->push_back({0, attempt_});
 }
 
@@ -221,16 +232,17 @@ void DeferredWaits::wait() {
   using LimitedWaits = detail::OuterAttempt::LimitedWaits;
   auto ended = std::exchange(*attempt_->state.lock(), {});
 
-  // One object may serve many transactions, and `max_pending` must be able to refuse a new one. It
-  // does not refuse one that comes back for its keys.
+  // Keys of earlier attempts are exempt from `max_pending`. Carry them over only if the same
+  // transaction is retried, because one DeferredWaits may serve many transactions, and
+  // `max_pending` must be able to reject a new one.
   if (ended.is_repeated || ended.has_reserved || ended.deferred) {
     ended.admitted.merge(ended.used);
     if (ended.deferred) ended.admitted.merge(detail::OrderedKeys(ended.deferred->busy));
     attempt_->state.lock()->admitted = std::move(ended.admitted);
   }
 
-  // Only an attempt that has reserved a lock passes on where limited calls wait, because a
-  // transaction surely goes on after it.
+  // Carry `limited_waits` over only if the attempt has reserved a lock, because the next attempt
+  // then certainly belongs to the same transaction.
   if (ended.has_reserved) attempt_->state.lock()->limited_waits = ended.limited_waits;
   if (!ended.deferred) return;
 
@@ -240,7 +252,8 @@ void DeferredWaits::wait() {
     if (failed && failed->timed_out_after) state->limited_waits = LimitedWaits::in_the_call;
     state->failed = std::move(failed);
   } catch (const Error& error) {
-    // The next attempt meets the error again in the wrapped call, where its caller may expect it.
+    // If another attempt follows, swallow the error. That attempt runs into it again inside the
+    // wrapped call, which is where the application expects it.
     if (ended.deferred->is_last) throw;
     if (detail::is_instance_of<Cancelled>(error))
       attempt_->state.lock()->limited_waits = LimitedWaits::in_the_call;

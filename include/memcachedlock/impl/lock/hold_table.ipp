@@ -15,8 +15,8 @@ namespace memcachedlock::detail {
 
 namespace {
 
-// With g++ 11, a vector can't be constinit. As a local static it would have a guard, which a fork
-// can leave locked.
+// This is a global because g++ 11 does not allow a constinit vector, and a function-local static
+// would have an initialization guard, which a fork can leave locked.
 const std::vector<std::string> no_lost_keys;
 
 }  // namespace
@@ -78,7 +78,7 @@ std::optional<DetachedHold> HoldTable::leave(const LockKeys& keys, const ThreadT
   if (hold == holds->held.end() || hold->is_inherited()) return std::nullopt;
   const Release outcome = hold->leave(intent);
   hold->leave_pending_calls();
-  // A set keeps its leases for this thread, which may ask which of them were lost.
+  // A set keeps its leases in the spare hold, so that this thread can still call lost_keys().
   hold->thread = keys.is_set ? thread : nullptr;
   for (KeyHold& key : hold->keys) {
     if (!keys.is_set || !key.is_locked()) key = {};
@@ -110,8 +110,8 @@ std::shared_ptr<const LockKeys> HoldTable::as_shared(const LockKeys& keys) {
   return holds_.lock()->shared_keys = std::move(created);
 }
 
-/// An event loop's acquire belongs to the lock object itself unless LockOptions::owner is set,
-/// because a coroutine has no thread.
+/// Unless LockOptions::owner is set, the owner of an asynchronous acquire is the lock object
+/// itself, because a coroutine is not tied to a thread.
 HoldTable::NewHold::NewHold(HoldTable& table, const LockKeys& keys, WaitMode wait_mode)
     : table_(table),
       keys_(keys),
@@ -122,7 +122,8 @@ HoldTable::NewHold::NewHold(HoldTable& table, const LockKeys& keys, WaitMode wai
   std::erase_if(holds->held, [](const LockHold& hold) { return hold.is_inherited(); });
   const auto outer = holds->find(holds->held, thread, HoldFilter::own);
   is_inner_ = outer != holds->held.end();
-  for (LockHold& hold : holds->held) {  // the thread takes open levels over
+  // A thread that reenters the object adopts the holds that were open to all threads.
+  for (LockHold& hold : holds->held) {
     if (is_inner_ && is_of_thread_ && !hold.is_on_loop && hold.thread.expired())
       hold.thread = thread;
   }
@@ -183,7 +184,8 @@ void HoldTable::NewHold::commit(Holds& holds) noexcept {
   holds.held.splice(holds.held.begin(), hold_);
 }
 
-/// A level that memcached has granted passes levels that are lost, as another process would.
+/// Returns whether an existing hold excludes the new one. If memcached has granted the new hold
+/// (`is_locked`), holds whose lease was lost are ignored, as they would be by another process.
 bool HoldTable::NewHold::conflicts(const Holds& holds, bool is_locked) {
   return std::ranges::any_of(holds.held, [&](const LockHold& other) {
     return (hold().is_exclusive || other.is_exclusive) && !other.is_inherited() &&
@@ -191,7 +193,7 @@ bool HoldTable::NewHold::conflicts(const Holds& holds, bool is_locked) {
   });
 }
 
-/// Waits in the order of arrival until no level of another thread conflicts with a new one.
+/// Waits in FIFO order until no hold of another thread conflicts with the new hold.
 class HoldTable::ObjectWait final : public Operation {
  public:
   ObjectWait(NewHold& next, const WaitContext& wait, bool is_locked)
@@ -230,8 +232,8 @@ class HoldTable::ObjectWait final : public Operation {
   std::list<Waiter>::iterator place_;
 };
 
-/// Keys that memcached has granted are given back before a wait, so that they keep no other process
-/// out.
+/// Before waiting for other threads, this function releases the keys that memcached has granted, so
+/// that they do not block other processes. The caller must then acquire them again.
 HoldTable::NewHold::AdmitResult HoldTable::NewHold::admit(ThreadDriver& driver) {
   const bool is_locked = std::ranges::any_of(hold().keys, &KeyHold::is_locked);
   {

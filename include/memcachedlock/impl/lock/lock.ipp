@@ -15,7 +15,7 @@ static_assert(sizeof(BasicLock) == 136 && sizeof(Lease) == 32,
               "compiled applications rely on these sizes");
 #endif
 
-// NOLINTNEXTLINE(*-value-param): built programs call it so
+// NOLINTNEXTLINE(*-value-param): the signature is exported
 BasicLock::BasicLock(const MemcachedClient& client, std::string_view key, LockOptions options,
                      LockType type)
     : BasicLock(client, key, options, type, {}) {}
@@ -90,7 +90,7 @@ void detail::warn_of_result(const LockRef* lock, const char* text) noexcept try 
   if (lock == nullptr) return report_warning(WarningKind::wrong_result, text);
   const RoutedLock at = lock->core().routed_lock();
   at.warn(WarningKind::wrong_result, "{}{}", text, key_context(at->key.text()));
-} catch (const std::exception&) {  // no memory: the warning is lost
+} catch (const std::exception&) {  // Out of memory, so the warning is dropped.
 }
 
 }  // namespace memcachedlock

@@ -1,4 +1,4 @@
-// The one lock object behind Lock, RLock, ZLock, LockSet and MajorityLock.
+// The implementation that Lock, RLock, ZLock, LockSet and MajorityLock share.
 #pragma once
 
 #include <chrono>
@@ -13,14 +13,15 @@
 
 namespace memcachedlock::detail {
 
-/// Keys, and the levels that threads and event loops hold of them. BasicLock describes the members.
+/// The keys of a lock object, and the holds that threads and event loops have on them. The public
+/// operations are documented in BasicLock.
 ///
-/// Thread safe, except for moves and the destructor.
+/// Thread-safe, except for moves and the destructor.
 class LockCore {
  public:
-  /// The longest wait; nothing if there is no limit.
+  /// The wait timeout, or nullopt to wait indefinitely.
   using Limit = std::optional<std::chrono::nanoseconds>;
-  /// The mode of an acquire: that of LockOptions::mode, or shared in any case.
+  /// Whether an acquire uses LockOptions::mode or forces shared mode.
   enum class Access { as_configured, shared };
 
   explicit LockCore(std::shared_ptr<const LockKeys> keys) noexcept : keys_(std::move(keys)) {}
@@ -28,7 +29,7 @@ class LockCore {
   LockCore(const LockCore&) = delete;
   LockCore& operator=(const LockCore&) = delete;
 
-  /// Releases all levels, and takes over the keys and levels of `other`.
+  /// Releases all holds, then takes over the keys and holds of `other`.
   void take_all(LockCore& other) noexcept;
 
   [[nodiscard]] const std::shared_ptr<const LockKeys>& keys() const noexcept { return keys_; }
@@ -41,20 +42,22 @@ class LockCore {
 
   [[nodiscard]] Release release();
   void unlock() noexcept;
-  /// Releases what all threads hold.
+  /// Releases the holds of all threads.
   void release_all() noexcept;
   void reserve(std::chrono::milliseconds time);
   void waive_at_least() noexcept;
   [[nodiscard]] bool extend();
 
-  /// Leaves the latest level that `thread` may release. Throws std::system_error if there is none.
+  /// Removes the most recent hold that `thread` may release, and returns its leases. Throws
+  /// std::system_error if there is no such hold.
   [[nodiscard]] DetachedHold leave(const ThreadToken& thread, ReleaseMode intent);
-  /// Returns the leases of that level, with null for keys that run without the lock. Throws as
-  /// above.
+  /// Returns the leases of the most recent hold that `thread` may release, with null for keys that
+  /// proceed without the lock. Throws std::system_error if there is no such hold.
   [[nodiscard]] SmallArray<std::shared_ptr<KeyLease>> leases(const ThreadToken& thread) const;
 
   [[nodiscard]] bool owns_lock() const;
-  /// Returns null if there is no level.
+  /// Returns the lease of the calling thread's hold. Returns null if the object is not held, and a
+  /// lease with the token FencingToken::refused() if only other threads hold it.
   [[nodiscard]] std::shared_ptr<LeaseView> lease() const;
   /// Returns the first key at the server where it is held or, if it is not held, will be acquired.
   [[nodiscard]] RoutedLock routed_lock() const noexcept;
@@ -62,11 +65,12 @@ class LockCore {
 
  private:
   enum class OnRefusal { raise, report_busy };
-  /// Returns the lock that was not free; nothing if all keys are held.
+  /// Returns nullopt on success, and otherwise the lock that could not be acquired.
   [[nodiscard]] std::optional<RoutedLock> acquire(Access access, Limit limit,
                                                   const std::stop_token& stop,
                                                   OnRefusal on_refusal);
-  /// Throws InvalidOption if a lock with slots is to be shared.
+  /// Returns the keys in the requested mode. Throws InvalidOption for shared access to a lock with
+  /// several slots.
   [[nodiscard]] std::shared_ptr<const LockKeys> keys_for(Access access) const;
 
   std::shared_ptr<const LockKeys> keys_;

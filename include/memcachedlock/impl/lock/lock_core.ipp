@@ -1,14 +1,13 @@
-// The lock object. Lock, RLock, ZLock and LockSet all forward to it, and a Lock is a set of one
-// key.
+// The lock object. Lock, RLock, ZLock and LockSet all forward to LockCore, which treats a Lock as a
+// set of one key.
 //
-// Each successful acquire leaves a *level* in the object's HoldTable: the leases of its keys, and
-// the thread that may release them. An RLock that is entered twice has two levels with the same
-// lease.
+// Each successful acquire adds a *hold* to the object's HoldTable. The hold has the leases of the
+// keys, and names the thread that may release them. An RLock that is acquired twice has two holds
+// with the same lease.
 //
 // acquire() runs a SetAcquire, which runs a SingleAcquire for each key
-// (acquire/single_acquire.ipp). release() and unlock() take the level out again, and hand its
-// leases to SingleLease::release() (lease/single_lease.ipp), unless the owner has another level of
-// them.
+// (acquire/single_acquire.ipp). release() and unlock() remove the hold and pass its leases to
+// SingleLease::release() (lease/single_lease.ipp), unless the owner has another hold on them.
 #include "lock_core.hpp"
 
 #include <fmt/format.h>
@@ -46,7 +45,8 @@ void LockCore::lock(Access access, const std::stop_token& stop) {
   const auto busy = acquire(access, max_wait_of(keys_->first()), stop, OnRefusal::raise);
   if (!busy) return;
 
-  // A thread of the library never waits, because it may be the one that renews the holder's lease.
+  // A background thread of the library never waits for a lock, because it may be the thread that
+  // has to renew the holder's lease.
   if (Scheduler::is_background()) raise_would_deadlock(*busy);
   raise_timed_out(*busy);
 }
@@ -84,7 +84,8 @@ std::optional<RoutedLock> LockCore::acquire(Access access, Limit limit, const st
   if (!is_fail_open) extend_provisional_leases(keys->specs, driver.wait());
 
   const auto give_up = [&](RoutedLock busy) {
-    if (!limit) raise_would_deadlock(busy);  // only a thread of the library ends such a wait
+    // Without a timeout, an acquire gives up only in a background thread, which must not wait.
+    if (!limit) raise_would_deadlock(busy);
     return busy;
   };
   std::optional<Turns> turns;
@@ -94,9 +95,9 @@ std::optional<RoutedLock> LockCore::acquire(Access access, Limit limit, const st
     SetAcquire acquire(*keys, next.hold(), driver.wait());
     if (turns) acquire.use(*turns);
 
-    // Only a ZLock that may run unlocked can end a deadlock, by doing so. A wait with a limit ends
-    // by itself. Threads that share an object would still exclude each other, so it would not help
-    // them.
+    // Only a fail-open lock can break a deadlock, which it does by proceeding without the lock.
+    // Detection is unnecessary if the wait has a timeout. It is useless if threads share the lock
+    // object, because admit() would still make them wait for each other.
     const bool may_deadlock = !driver.wait().deadline && !next.is_object_shared();
     if (is_fail_open && may_deadlock) acquire.break_deadlocks();
 
@@ -108,8 +109,9 @@ std::optional<RoutedLock> LockCore::acquire(Access access, Limit limit, const st
       continue;
     }
 
-    // Threads that share this object must exclude each other even if one runs without memcached. So
-    // the level may still have to wait here, and then acquire its keys again.
+    // Threads that share this object must exclude each other even if one of them proceeds without
+    // memcached. The acquire may therefore still have to wait here, and then acquire its keys
+    // again.
     const AdmitResult entrance = next.admit(driver);
     if (entrance == AdmitResult::admitted) return std::nullopt;
     if (entrance == AdmitResult::timed_out) return give_up(acquire.blocking_lock());
@@ -132,7 +134,8 @@ Release LockCore::release() {
   return worst(left.outcome, detail::release(left.leases, {.await = Await::always}));
 }
 
-/// Unlike release(), this has no result. So it need not wait for memcached, and warns of a loss.
+/// Unlike release(), unlock() returns no result, so it need not wait for memcached's response, and
+/// it reports a lost lease with a warning.
 void LockCore::unlock() noexcept {
   const ErrnoSaver unchanged;
   const NoCancellation meanwhile;
@@ -152,7 +155,8 @@ DetachedHold LockCore::leave(const ThreadToken& thread, ReleaseMode intent) {
   return *std::move(departure);
 }
 
-/// If several objects end at once and their server hangs, only the first one waits for it.
+/// If several lock objects are destroyed in a row while their server is unresponsive, the
+/// FailFastScope makes only the first one wait for the network timeout.
 void LockCore::release_all() noexcept {
   holds_.open_to_all_threads();
   while (const auto left = holds_.leave(*keys_, nullptr, ReleaseMode::to_release)) {
@@ -171,7 +175,7 @@ void LockCore::take_all(LockCore& other) noexcept {
   holds_.take_all(other.holds_);
 }
 
-/// If a server hangs, only the first of its keys waits for it.
+/// If a server is unresponsive, only the first key on that server waits for the network timeout.
 void LockCore::reserve(std::chrono::milliseconds time) {
   const ErrnoSaver unchanged;
   if (keys_->first().is_majority())

@@ -15,48 +15,57 @@
 
 namespace memcachedlock::detail {
 
-/// The keys of a lock object. Immutable. They have the same options, except in the wait of an outer
-/// transaction.
+/// The immutable keys of a lock object. All have the same options, except in the set that
+/// DeferredWaits builds from the keys of an outer transaction.
 struct LockKeys {
   SmallArray<SharedSpec> specs;  ///< in the order in which all clients lock them
-  bool is_set = false;           ///< of a LockSet, which may have one key only
+  bool is_set = false;           ///< true for a LockSet, even if it has only one key
 
   [[nodiscard]] const LockSpec& first() const noexcept { return *specs[0]; }
 };
 
-/// What one acquire holds through a lock object. An RLock that was entered twice has two levels,
-/// which share their leases. Used by one thread at a time, or under the mutex of its HoldTable.
+/// The result of one successful acquire of a lock object. An RLock that was acquired twice has two
+/// holds, which share their leases. Used by one thread at a time, or under the mutex of its
+/// HoldTable.
 struct LockHold {
-  /// Makes room for the keys, and for their release, which must not need memory.
+  /// Clears the keys and allocates space for `count` of them, including the space that leave()
+  /// needs, because a release must not allocate.
   void prepare(std::size_t count);
-  /// Takes the level out of the ReentryTable. Puts the leases whose last level this was into
-  /// `leaving`, for the caller to release or reserve. Returns the worst outcome of all other keys.
+  /// Removes this hold from the ReentryTable. Puts the leases that no other hold uses into
+  /// `leaving`, for the caller to release or reserve. Returns the worst outcome of the remaining
+  /// keys.
   [[nodiscard]] Release leave(ReleaseMode intent) noexcept;
-  /// Makes room for other calls of its keys, and ends its turns.
+  /// Gives up this hold's places among the pending calls of its keys, which also ends its turns.
   void leave_pending_calls() noexcept;
 
   [[nodiscard]] bool is_inherited() const noexcept { return generation != process_generation(); }
-  /// Returns whether the acquiring thread has another level, of any lock object. Two users of its
-  /// mark are the thread itself and this level.
+  /// Returns whether the acquiring thread has another hold, on any lock object. The thread itself
+  /// and this hold account for two references to the counter.
   [[nodiscard]] bool is_nested() const noexcept { return thread_hold_counter.use_count() > 2; }
   /// Returns whether all keys are held.
   [[nodiscard]] bool is_held() const;
-  /// Returns whether the level had a key, and has lost it.
+  /// Returns whether the lease of any key has been lost.
   [[nodiscard]] bool is_lost() const;
-  /// Returns what the public Lease shows; null for a Lock that runs without its key.
+  /// Returns the state behind the public Lease, or null for a single-key lock that proceeds without
+  /// its key.
   [[nodiscard]] std::shared_ptr<LeaseView> view(const LockKeys& of);
 
-  SmallArray<KeyHold> keys;  ///< as LockKeys::specs
+  SmallArray<KeyHold> keys;  ///< in the order of LockKeys::specs
   SmallArray<std::shared_ptr<KeyLease>> leaving;
-  SmallArray<std::optional<PendingCall>> pending_calls;  ///< from the start of its acquire on
-  std::shared_ptr<const void> thread_hold_counter;  ///< of the acquiring thread, for the same time
+  /// The call's place among the pending calls of each key, from the start of the acquire until the
+  /// release.
+  SmallArray<std::optional<PendingCall>> pending_calls;
+  /// A reference to the acquiring thread's hold counter, kept as long as `pending_calls`. See
+  /// is_nested().
+  std::shared_ptr<const void> thread_hold_counter;
   OwnerId owner;
-  /// The thread that may use the level (platform/thread_identity.hpp). If it has expired, any may.
+  /// The thread that may use this hold (platform/thread_identity.hpp). If the pointer is empty or
+  /// has expired, any thread may.
   std::weak_ptr<const void> thread;
-  unsigned generation = 0;    ///< the process that has acquired it
+  unsigned generation = 0;    ///< process_generation() at the time of the acquire
   bool is_on_loop = false;    ///< acquired for an event loop, which must not wait for a release
-  bool is_exclusive = false;  ///< keeps other threads of the object out
-  std::shared_ptr<LeaseView> set_lease;  ///< made by view()
+  bool is_exclusive = false;  ///< excludes other threads that use the same lock object
+  std::shared_ptr<LeaseView> set_lease;  ///< created on demand by view()
   std::vector<std::string> lost_keys;    ///< for LockSet::lost_keys(), which returns a reference
 };
 

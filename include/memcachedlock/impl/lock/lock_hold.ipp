@@ -23,7 +23,8 @@ Release LockHold::leave(ReleaseMode intent) noexcept {
     if (key.kind == KeyHold::Kind::unprotected) outcome = worst(outcome, Release::unavailable);
     if (!key.is_locked() || key.lease->is_inherited()) continue;
     const bool is_reentrant = key.lease->spec().is_reentrant();
-    // Once this level has left, another thread of the owner may end the lease.
+    // Check for a loss first, because another thread of the same owner may release the lease as
+    // soon as this hold has left the ReentryTable.
     const bool is_lost = is_reentrant && !key.lease->is_held();
     if (!is_reentrant || ReentryTable::instance().leave(owner, key.lease, intent)) {
       leaving[at] = key.lease;

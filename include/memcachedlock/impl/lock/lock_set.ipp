@@ -32,7 +32,7 @@ LockSet::LockSet(const MemcachedClient& client, std::vector<std::string> keys,
 
 LockSet::LockSet(LockSet&& other) noexcept { *this = std::move(other); }
 
-/// The keys are released while the object is whole, because observers may use it.
+/// Releases the keys before the state is destroyed, because observers may still use the object.
 LockSet::~LockSet() {
   if (state_) core().release_all();
 }

@@ -1,4 +1,4 @@
-// Watches the holders of the keys and replicas that a waiter needs next.
+// Reads ahead the records of the keys and replicas that a waiter will need next.
 #pragma once
 
 #include <span>
@@ -26,18 +26,21 @@ class ReadAhead final : public Scheduler::Task {
         if (const auto record = parse_record(found[at].lock))
           (void)observe_entries(locks_[at], *record, Clock::now());
       }
-    } catch (const std::exception&) {  // the acquire reports it, if it needs this server
+    } catch (const std::exception&) {
+      // The acquire reports the error itself if it needs this server.
     }
     return std::nullopt;
   }
 
  private:
-  const std::vector<RoutedLock> locks_;  // of one server
+  const std::vector<RoutedLock> locks_;  // all on the same server
 };
 
-/// Reads the records behind the one that an acquire waits for, once and in the background. A dead
-/// holder of them all then costs one lease, and not one for each (waiting/entry_observations.hpp).
-/// `keys` begin with the key of the wait. Only the next Server::max_locks records are read.
+/// Reads, once and in the background, the records that follow the one an acquire is waiting for.
+/// This starts the expiry observation of their holders (waiting/entry_observations.hpp), so a
+/// crashed process that held all of them delays the acquire by one lease in total instead of one
+/// lease per record. `keys` starts with the key being waited for. At most Server::max_locks records
+/// are read.
 inline void look_ahead(std::span<const SharedSpec> keys) noexcept try {
   const std::size_t replicas = keys.front()->is_majority() ? max_replicas : 1;
   GroupedBy<Server, RoutedLock> by_server;
@@ -51,7 +54,8 @@ inline void look_ahead(std::span<const SharedSpec> keys) noexcept try {
     server->acquire_scheduler().schedule(std::make_shared<ReadAhead>(std::move(locks)),
                                          Scheduler::Times::low_priority(now));
   }
-} catch (const std::exception&) {  // no thread or memory: each holder is watched in its turn
+} catch (const std::exception&) {
+  // Without a thread or memory, each holder is observed only when the acquire reaches its key.
 }
 
 }  // namespace memcachedlock::detail

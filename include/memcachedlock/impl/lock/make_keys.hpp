@@ -1,4 +1,4 @@
-// Checks the keys and options of a lock object, and makes its LockKeys.
+// Validates the keys and options of a lock object, and creates its LockKeys.
 #pragma once
 
 #include <memory>
@@ -10,13 +10,13 @@
 
 namespace memcachedlock::detail {
 
-/// Makes the keys of a Lock, RLock or ZLock. Throws InvalidKey, InvalidOption.
+/// Creates the LockKeys of a Lock, RLock or ZLock. Throws InvalidKey or InvalidOption.
 [[nodiscard]] std::shared_ptr<const LockKeys> make_key(std::shared_ptr<Cluster> cluster,
                                                        std::string_view key,
                                                        const LockOptions& options, LockType type,
                                                        FirstLease first_lease);
-/// Makes the keys of a LockSet, and removes from `keys` those that are given twice. Throws as
-/// above.
+/// Creates the LockKeys of a LockSet, and removes duplicates from `keys`. Throws InvalidKey or
+/// InvalidOption.
 [[nodiscard]] std::shared_ptr<const LockKeys> make_key_set(const std::shared_ptr<Cluster>& cluster,
                                                            std::vector<std::string>& keys,
                                                            const LockOptions& options,

@@ -13,7 +13,7 @@ namespace memcachedlock::detail {
 
 namespace {
 
-/// `max_hold` is what the program has given.
+/// Warns if the effective options of `spec` ignore the `max_hold` that the application has set.
 void warn_if_ignored(std::chrono::milliseconds max_hold, const SharedSpec& spec) {
   if (max_hold == spec->options.max_hold) return;
   RoutedLock(spec).warn(
@@ -45,7 +45,7 @@ std::shared_ptr<const LockKeys> make_key_set(const std::shared_ptr<Cluster>& clu
   if (keys.empty()) throw InvalidKey("a multi-key lock needs at least one key");
   check_options(options, type);
 
-  // All clients lock the keys of a set in one order, so that sets can't wait in a circle.
+  // All clients lock the keys of a set in the same order, so that sets cannot deadlock.
   std::map<std::string, Key> by_item;
   std::erase_if(keys, [&](const std::string& key) {
     const Key name(cluster->options().prefix, options.scope, key);
@@ -56,7 +56,8 @@ std::shared_ptr<const LockKeys> make_key_set(const std::shared_ptr<Cluster>& clu
                                  keys.size(), LockSet::max_keys));
   }
 
-  // A large set takes several requests, which the lease of its first key must outlast.
+  // Acquiring a large set takes several requests, and the provisional lease of the first key must
+  // outlast all of them.
   const auto requests = static_cast<int>((keys.size() - 1) / Server::max_locks + 1);
   if (first_lease.is_provisional) first_lease.length *= requests;
 

@@ -1,4 +1,4 @@
-// What an acquire does among the pending calls of its keys (waiting/pending_call.hpp).
+// Registers an acquire among the pending calls of its keys (waiting/pending_call.hpp).
 #pragma once
 
 #include <optional>
@@ -8,12 +8,13 @@
 
 namespace memcachedlock::detail {
 
-/// Counts the level among the pending calls of all its keys. If one of them has too many, counts it
-/// nowhere, reports the refusal, and returns that key. Makes no request.
+/// Registers the hold among the pending calls of all its keys. If a key has reached `max_pending`,
+/// undoes the registrations, reports the overload and returns that key. Does not contact memcached.
 [[nodiscard]] std::optional<RoutedLock> join_pending_calls(const LockKeys& keys, LockHold& hold,
                                                            const WaitContext& wait);
 
-/// Notes that a set keeps a key while it waits for `busy`. May let soft locks skip that server.
+/// Called when a set holds some keys while it waits for `busy`. If the server of `busy` is slow,
+/// this may open its circuit breaker for fail-open locks.
 void note_wait_of_set(const RoutedLock& busy);
 
 }  // namespace memcachedlock::detail

@@ -11,15 +11,17 @@ namespace memcachedlock::detail {
 
 namespace {
 
-/// An outer transaction that comes back for a key was admitted before. So was a reservation.
+/// Waives `max_pending` for a call that was already admitted once: an outer transaction that is
+/// retried, or an owner that holds or has reserved the key.
 PendingCall::Limit limit_for(const LockSpec& spec, const OwnerId& owner) {
   if (spec.options.max_pending == 0 || !spec.is_reentrant()) return PendingCall::Limit::applies;
   const bool is_back = repeats_outer_call(spec) || ReentryTable::instance().has(spec, owner);
   return is_back ? PendingCall::Limit::waived : PendingCall::Limit::applies;
 }
 
-/// Lets soft locks skip the server if a round trip takes this `share` of its timeout, and is what
-/// makes the queue of the key long (PROTOCOL.md, "Skipped servers").
+/// Opens the circuit breaker for fail-open locks if a round trip takes at least this fraction of
+/// the network timeout, and this latency is what makes the key's queue long (PROTOCOL.md, "Circuit
+/// breaker").
 void skip_server_if_it_is_to_blame(const RoutedLock& busy, double share) {
   Server& server = busy.server();
   const Clock::duration round_trip = server.round_trips().smoothed();
@@ -51,15 +53,17 @@ std::optional<RoutedLock> join_pending_calls(const LockKeys& keys, LockHold& hol
       return RoutedLock(spec);
     }
 
-    // A server that only just answers in time would cost more calls than a dead one. A faster one
-    // is still better than none, because a busy key would drown in conflicts.
+    // A server that responds just within the timeout would get more calls rejected than one that is
+    // down. The threshold is high because a moderately slow server is still better than none:
+    // without the lock, most calls on a hot key would conflict.
     if (call->has_filled_queue()) skip_server_if_it_is_to_blame(RoutedLock(spec), 2.0 / 3);
   }
   return std::nullopt;
 }
 
-/// A set that has to wait keeps its keys for several round trips. So behind a slow server the waits
-/// spread from key to key, and occupy all threads before any queue is full.
+/// A set that has to wait holds its earlier keys for several round trips. With a slow server, waits
+/// therefore spread from key to key and occupy all threads before any queue is full, so the breaker
+/// opens at a lower latency than in join_pending_calls().
 void note_wait_of_set(const RoutedLock& busy) {
   if (busy->options.max_pending > 0) skip_server_if_it_is_to_blame(busy, 1.0 / 3);
 }

@@ -1,4 +1,4 @@
-// The acquire of all keys of a lock object: of one key, or of several.
+// Acquires all keys of a lock object, whether it has one or several.
 #pragma once
 
 #include <cstddef>
@@ -18,33 +18,33 @@
 
 namespace memcachedlock::detail {
 
-/// Acquires the keys in their order, all or none, with one KeyAcquire for each.
+/// Acquires all keys or none, in the global lock order, with one KeyAcquire per key.
 ///
-/// While it waits for a key, it holds only keys that come before, so sets can't wait in a circle.
-/// It extends these when half of a lease has passed. If one is lost, it gives all back and begins
-/// again.
+/// While it waits for a key, it holds only earlier keys, so sets cannot deadlock. It extends the
+/// leases of those keys when half of a lease has elapsed. If one of them is lost, it releases all
+/// keys and starts over.
 class SetAcquire final : public Operation {
  public:
-  /// Fills in `hold`, and skips the keys that are unprotected there. Keeps references to all
-  /// three. Makes no request.
+  /// The acquire stores its results in `hold`, and skips the keys that `hold` already marks as
+  /// unprotected. Keeps references to all three arguments. Does not contact memcached.
   SetAcquire(const LockKeys& keys, LockHold& hold, WaitContext& wait);
-  /// Gives all keys back unless the acquire has succeeded. On an event loop that is done in the
-  /// background.
+  /// Releases all keys unless the acquire has succeeded. An asynchronous acquire releases them in
+  /// the background.
   ~SetAcquire() override;
 
-  /// Lets the acquire go on without a key whose holder waits for the calling thread. Only for the
-  /// acquire of a thread, before its first step.
+  /// Enables deadlock detection, which lets the acquire proceed without a key whose holder is
+  /// waiting for the calling thread. Call it only for a blocking acquire, before the first step.
   void break_deadlocks() noexcept { breaks_deadlocks_ = true; }
-  /// Tells `turns` about the steps of each key. Only before the first step.
+  /// Reports the steps of each key's acquire to `turns`. Call it only before the first step.
   void use(Turns& turns) noexcept { turns_ = &turns; }
 
   std::optional<NextStep> step(bool cancelled) override;
   void abandon() noexcept override;
 
   [[nodiscard]] bool has_succeeded() const noexcept { return phase_ == Phase::succeeded; }
-  /// Returns the server that the next step asks.
+  /// Returns the server that the next step will contact.
   [[nodiscard]] Server& server() const noexcept { return *server_; }
-  /// After a timeout: returns the lock that was not free.
+  /// Returns the lock that could not be acquired. Meaningful only after a timeout.
   [[nodiscard]] RoutedLock blocking_lock() const {
     return blocking_lock_.value_or(RoutedLock(keys_.specs[0]));
   }
@@ -52,14 +52,14 @@ class SetAcquire final : public Operation {
  private:
   enum class Phase { prefetch, acquire, extend, pause, roll_back, succeeded };
 
-  /// With std::monostate in its place, g++ would fill each Member with zeros, which is 2 KB.
+  /// Replaces std::monostate, with which g++ would zero-fill all 2 KB of each Member.
   struct NoAcquire {
     NoAcquire() noexcept {}  // NOLINT(*-use-equals-default)
   };
   struct Member {
     std::variant<NoAcquire, SingleAcquire, MajorityAcquire> storage;
-    KeyAcquire* acquire = nullptr;  ///< in `storage`, from its beginning to its end
-    bool is_skipped = false;        ///< an outer level runs without this key
+    KeyAcquire* acquire = nullptr;  ///< points into `storage` while it is in progress
+    bool is_skipped = false;        ///< an enclosing hold proceeds without this key
   };
 
   std::optional<NextStep> begin_next_key();
@@ -73,9 +73,10 @@ class SetAcquire final : public Operation {
   std::optional<NextStep> begin_again(Clock::time_point time);
   std::optional<NextStep> step_roll_back();
 
-  /// Returns what is still pending: nothing if the wait for the key has ended in a deadlock.
+  /// Returns the next step of the wait, or nullopt if a deadlock was detected and the acquire
+  /// proceeds without the current key.
   std::optional<NextStep> watch_for_deadlock(NextStep next_step);
-  /// Calls look_ahead() if that is due. Returns when it is due next.
+  /// Calls look_ahead() if it is due, and returns when it is due next.
   Clock::time_point watch_later_records();
   void schedule_extension(const KeyHold& key);
   [[nodiscard]] bool needs_fresh_leases() const;
@@ -97,9 +98,9 @@ class SetAcquire final : public Operation {
   std::optional<RoutedLock> blocking_lock_;
 
   GroupedBy<Server, Contender*> to_prefetch_;
-  Clock::time_point asked_at_{};  // when the acquires from `next_` on were begun
-  bool is_waiting_ = false;       // the key `next_` has needed more than one step
-  bool has_waited_ = false;       // since the keys were last given back
+  Clock::time_point asked_at_{};  // when the acquires of the remaining keys started
+  bool is_waiting_ = false;       // the current key has needed more than one step
+  bool has_waited_ = false;       // some key was contended or guarded since the last rollback
   Clock::time_point looked_ahead_at_{};
   Clock::time_point extend_at_ = Clock::time_point::max();
   std::optional<Extension> extension_;
@@ -107,7 +108,7 @@ class SetAcquire final : public Operation {
   Clock::time_point paused_until_{};
   bool is_last_round_ = false;
   bool breaks_deadlocks_ = false;
-  std::optional<DeadlockWatch> deadlock_watch_;  // of the wait for the key `next_`
+  std::optional<DeadlockWatch> deadlock_watch_;  // watches the wait for the current key
 };
 
 }  // namespace memcachedlock::detail

@@ -13,8 +13,9 @@ namespace memcachedlock::detail {
 
 namespace {
 
-/// Whether the acquire has used up more of a strict key's lease than its own requests explain. It
-/// may have waited for another key, for a second replica, or for the second home in a move.
+/// Returns whether more of a fail-closed key's lease has elapsed than the key's own round trips
+/// explain. That happens if the acquire has waited for another key, for a second replica, or for
+/// the second home server during a server list change.
 bool has_aged(const KeyHold& key) {
   if (key.kind != KeyHold::Kind::acquired || key.lease->spec().is_fail_open()) return false;
   const std::chrono::milliseconds length = key.lease->last_lease_length();
@@ -73,8 +74,8 @@ std::optional<NextStep> SetAcquire::step(bool cancelled) {
   return next_step;
 }
 
-/// Free keys of one server cost one round trip together, so the acquires of all keys that are left
-/// begin at once. Keys with a majority begin one after the other.
+/// Starts the acquires of all remaining keys at once, so that the uncontended keys on one server
+/// share a single round trip. Majority keys are started one at a time.
 std::optional<NextStep> SetAcquire::begin_next_key() {
   while (next_ < members_.size() && members_[next_].is_skipped) ++next_;
   if (next_ == members_.size()) return needs_fresh_leases() ? begin_extension() : finish();
@@ -90,7 +91,8 @@ std::optional<NextStep> SetAcquire::begin_next_key() {
   return NextStep{asked_at_, &member.acquire->server()};
 }
 
-/// A strict lock begins with its whole `timeout` (PROTOCOL.md, "Rules of leases").
+/// Returns whether the leases must be extended before the acquire returns, because the holder of a
+/// fail-closed lock is promised its full `timeout` (PROTOCOL.md, "Rules of leases").
 bool SetAcquire::needs_fresh_leases() const {
   if (has_waited_ && members_.size() > 1) return true;
   const bool may_have_aged = has_waited_ || keys_.first().is_majority();
@@ -108,7 +110,7 @@ void SetAcquire::begin(std::size_t key) {
   }
 }
 
-/// Sends the first requests to one server.
+/// Sends the first requests of all keys on one server as a batch. Each step handles one server.
 std::optional<NextStep> SetAcquire::prefetch() {
   if (to_prefetch_.empty()) {
     for (Member& member : std::span(members_).subspan(next_)) {
@@ -119,7 +121,7 @@ std::optional<NextStep> SetAcquire::prefetch() {
   }
   if (!to_prefetch_.empty() && to_prefetch_.front().first == server_) {
     const NoCancellation meanwhile;
-    // If one request is not answered, the others fail without being sent.
+    // If one request gets no response, the remaining ones fail without being sent.
     const FailFastScope scope(asked_at_);
     const unsigned generation = process_generation();
     const bool has_response = Contender::prefetch(*server_, to_prefetch_.front().second);
@@ -139,7 +141,8 @@ std::optional<NextStep> SetAcquire::step_key(bool cancelled) {
   if (turns_ != nullptr && !is_waiting_) turns_->before_acquire(next_, acquire);
   std::optional<NextStep> next_step;
   {
-    // Keys that were not prefetched ask one by one, and share the wait for a server that hangs.
+    // Keys that were not prefetched send their requests one by one. The scope keeps each of them
+    // from waiting for its own network timeout if the server is unresponsive.
     std::optional<FailFastScope> scope;
     if (!is_waiting_ && members_.size() > 1) scope.emplace(asked_at_);
     next_step = acquire.step(cancelled);
@@ -168,7 +171,8 @@ std::optional<NextStep> SetAcquire::keep_waiting(NextStep next_step) {
   has_waited_ = has_waited_ || acquire.is_contended() || guarded;
   if (next_step.socket != nullptr) next_step.due = std::min(next_step.due, watch_later_records());
   if (std::ranges::none_of(hold_.keys, &KeyHold::is_locked)) return next_step;
-  // The wait for one restarted or absent server must not block the keys at the others.
+  // The current key's server has restarted or is down. Release the keys that are already held, so
+  // that this wait does not block keys on other servers.
   if (guarded) return begin_again(*guarded);
 
   if (acquire.is_contended()) note_wait_of_set(acquire.blocking_lock());
@@ -204,8 +208,8 @@ void SetAcquire::schedule_extension(const KeyHold& key) {
   if (key.is_locked()) extend_at_ = std::min(extend_at_, next_extension_of(*key.lease));
 }
 
-/// A lease that an outer level renews is left alone, so that its LockOptions::max_hold still ends
-/// it.
+/// Starts to extend the leases acquired so far. A lease that an enclosing hold renews is skipped,
+/// so that it still expires at that hold's LockOptions::max_hold.
 std::optional<NextStep> SetAcquire::begin_extension() {
   std::vector<std::shared_ptr<KeyLease>> leases;
   for (const KeyHold& key : hold_.keys) {
@@ -229,7 +233,7 @@ std::optional<NextStep> SetAcquire::step_extension() {
   bool has_old_lease = false;
   try {
     (void)extension_->finish();
-  } catch (const Error&) {  // the leases run on unchanged
+  } catch (const Error&) {  // The leases keep their previous expiry.
     has_old_lease = std::ranges::any_of(hold_.keys, has_aged);
   }
   extension_.reset();
@@ -250,7 +254,8 @@ bool SetAcquire::holds_all_so_far() const {
   });
 }
 
-/// LockOptions::at_least and max_hold count from when all keys are held.
+/// Completes the acquire. LockOptions::at_least and max_hold are measured from the moment when all
+/// keys are held.
 std::optional<NextStep> SetAcquire::finish() {
   if (members_.size() > 1 || phase_ == Phase::extend) {
     if (!holds_all_so_far()) return begin_again({});
@@ -264,7 +269,8 @@ std::optional<NextStep> SetAcquire::finish() {
   return std::nullopt;
 }
 
-/// When the time is over, one more round finds out which key is busy, and reports it.
+/// Releases all keys and starts over, no earlier than `time`. After the wait has timed out, one
+/// more round runs to find out which key is contended and to report it.
 std::optional<NextStep> SetAcquire::begin_again(Clock::time_point time) {
   if (next_ < members_.size()) members_[next_].acquire->give_up(GiveUp::lost);
   roll_back();
@@ -282,7 +288,8 @@ void SetAcquire::end(std::size_t key) noexcept {
   member.storage.emplace<NoAcquire>();
 }
 
-/// Ends unfinished acquires, so that other clients can get their keys at once.
+/// Ends the unfinished acquires from index `key` on, so that other clients can get those keys at
+/// once.
 void SetAcquire::end_from(std::size_t key) noexcept {
   if (wait_.mode != WaitMode::event_loop) {
     for (Server* server = server_; server != nullptr;) server = release_prefetched(key, *server);
@@ -290,8 +297,8 @@ void SetAcquire::end_from(std::size_t key) noexcept {
   for (; key < members_.size(); ++key) end(key);
 }
 
-/// Frees the keys from `key` on that a prefetch has acquired at `here`. Returns another server that
-/// has such keys, if any.
+/// Releases the keys from index `key` on that a prefetch has acquired on the given server. Returns
+/// another server that still has such keys, or null.
 Server* SetAcquire::release_prefetched(std::size_t key, Server& here) noexcept try {
   std::vector<Contender*> granted;
   Server* next = nullptr;
@@ -309,12 +316,13 @@ Server* SetAcquire::release_prefetched(std::size_t key, Server& here) noexcept t
   for_each_chunk(granted, Server::max_locks,
                  [&](const auto part) { Contender::release_prefetched(here, part); });
   return next;
-} catch (const std::bad_alloc&) {  // the destructors remove the entries in the background
+} catch (const std::bad_alloc&) {
+  // The destructors of the acquires remove the entries in the background instead.
   return nullptr;
 }
 
-/// After a timeout, the other keys are free before the acquire ends. An event loop needs a step at
-/// each of their servers for that.
+/// Releases the keys that are already held, so that they are free by the time the timeout is
+/// reported. An asynchronous acquire needs one step per server for this.
 std::optional<NextStep> SetAcquire::step_roll_back() {
   if (wait_.mode == WaitMode::event_loop && members_.size() > 1) {
     if (!releasing_) {
@@ -330,7 +338,7 @@ std::optional<NextStep> SetAcquire::step_roll_back() {
   return std::nullopt;
 }
 
-/// Moves the keys that were acquired from the level into its `leaving`.
+/// Clears the keys of the hold, and moves the leases that need releasing to `hold_.leaving`.
 void SetAcquire::leave() noexcept {
   if (std::ranges::any_of(hold_.keys, &KeyHold::is_locked))
     (void)hold_.leave(ReleaseMode::to_release);

@@ -14,14 +14,14 @@
 
 namespace memcachedlock::detail {
 
-/// A lease that is held while the leases of all its keys are.
+/// The combined lease of several keys, which is held only while all of their leases are held.
 class SetLease final : public LeaseView {
  public:
   struct Part {
     SharedSpec spec;
     std::shared_ptr<KeyLease> lease;  ///< null if the caller does not have this key
   };
-  /// Keys without a lease have the token `missing`.
+  /// `missing` is the fencing token to report for keys without a lease.
   SetLease(std::vector<Part> parts, FencingToken missing)
       : parts_(std::move(parts)), missing_(missing) {}
 
@@ -45,7 +45,7 @@ class SetLease final : public LeaseView {
   std::optional<ProcessStopSource> stop_ MCL_GUARDED_BY(mutex_);
 };
 
-/// Throws InvalidKey for a key that a lease or a set does not have.
+/// Throws InvalidKey for a key that is not part of the lease or set.
 [[noreturn]] void raise_unknown_key(std::string_view key);
 
 }  // namespace memcachedlock::detail

@@ -61,7 +61,8 @@ bool SetLease::is_reporting_loss() const {
       parts_, [](const Part& part) { return part.lease && part.lease->is_reporting_loss(); });
 }
 
-/// All keys expire while a thread waits for one of them, so that cause comes first.
+/// Prefers the advice of a key that its own holder was waiting for (a self-wait), because such a
+/// wait makes all the other keys expire as well.
 const char* SetLease::loss_advice() const noexcept {
   const KeyLease* lost = nullptr;
   for (const Part& part : parts_) {
@@ -90,9 +91,9 @@ std::stop_token SetLease::lost() {
     const MutexLock lock(mutex_);
     if (stop_) return stop_->source().get_token();
   }
-  // No mutex is locked here, because a lease that is already lost calls back at once. The source is
-  // published only afterwards. If on_loss() fails without memory, no token exists that would miss a
-  // loss.
+  // The mutex must not be held here, because a lease that is already lost invokes its callback
+  // immediately. The source is published only after all registrations, so if on_loss() runs out of
+  // memory, no caller has a token that would miss a loss.
   const std::stop_source source;
   for (const Part& part : parts_) {
     if (part.lease) part.lease->on_loss(source);

@@ -1,4 +1,4 @@
-// The in-process fallback of a soft lock during an outage (PROTOCOL.md, "Pending calls").
+// The in-process fallback of a fail-open lock during an outage (PROTOCOL.md, "Pending calls").
 #pragma once
 
 #include <cstddef>
@@ -10,12 +10,13 @@
 
 namespace memcachedlock::detail {
 
-/// Keeps the writers of a soft lock in FIFO order during an outage, and reports the outcome of the
-/// keys that the outage left unlocked. Lives for one call, which has joined the pending calls of
-/// all its keys. The inline checks keep the cost low while there is no outage.
+/// Keeps the writers of a fail-open lock in FIFO order during an outage, and reports the outcome of
+/// the keys that the outage left unlocked. An object serves one call, which must have joined the
+/// pending calls of all its keys. The inline checks keep the fast path (no outage) cheap.
 class Turns {
  public:
-  /// May wait behind the calls that already take turns, because an acquire would overtake them.
+  /// May block behind earlier calls that are still taking turns, because acquiring the lock from
+  /// memcached right away would overtake them.
   Turns(const LockKeys& keys, const LockHold& hold, ThreadDriver& driver)
       : keys_(keys), hold_(hold), driver_(driver) {
     driver.wait().deferred = &deferred_;
@@ -32,11 +33,11 @@ class Turns {
   Turns(const Turns&) = delete;
   Turns& operator=(const Turns&) = delete;
 
-  /// Call before the first step of the acquire of the key with index `at`.
+  /// Call this before the first step of the acquire of the key with the given index.
   void before_acquire(std::size_t at, KeyAcquire& acquire) {
     if (began_) resume(at, acquire);
   }
-  /// Call after each step of that acquire, with the result of the step.
+  /// Call this after each step of a key's acquire. `next` is the result of the step.
   void after_step(std::size_t at, const KeyAcquire& acquire, const std::optional<NextStep>& next) {
     if (acquire.result().kind == KeyHold::Kind::unprotected) {
       take_if_free(at);
@@ -57,7 +58,7 @@ class Turns {
   void pass_on(std::size_t at, const std::optional<NextStep>& next) const;
   [[nodiscard]] bool take_after_outage();
   [[nodiscard]] bool needs_turn(std::size_t at) const;
-  /// Takes the turn of a key if the call needs it, and waits for it no later than `until`.
+  /// Takes the turn for a key if the call needs one, and waits for it until `until` at the latest.
   Waited wait_for_turn(std::size_t at, Clock::time_point until);
   void report(EventKind kind) noexcept;
 

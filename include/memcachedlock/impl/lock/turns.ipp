@@ -12,23 +12,26 @@ namespace memcachedlock::detail {
 
 namespace {
 
-// A slow call that runs unlocked delays its key for this long at most.
+// The maximum length of a turn, which bounds how long a slow call that runs unlocked can delay the
+// other calls for its key.
 constexpr std::chrono::milliseconds longest_turn{400};
 
-/// Returns until when the level may wait for its turns, if it begins `now`.
+/// Returns the deadline for a wait for turns that starts at `now`.
 Clock::time_point wait_deadline(const LockHold& hold, PendingCall::Deadline deadline,
                                 Clock::time_point now) {
-  // A call that has another key would use up that lease, or wait in a circle.
+  // A call that holds another key does not wait, because it would use up that key's lease and could
+  // deadlock.
   if (hold.is_nested() || std::ranges::any_of(hold.keys, &KeyHold::is_locked)) return now;
   if (!deadline) return Clock::time_point::max();
 
-  // The function must keep most of its time, and begin before the deadline even if the thread wakes
-  // late.
+  // Wait for at most a quarter of the remaining time, so that the wrapped function keeps most of
+  // it. The margin lets the function start before the deadline even if the thread wakes late.
   constexpr std::chrono::milliseconds margin{20};
   return now + (*deadline - now) / 4 - margin;
 }
 
-/// The timeout of a fail-closed lock does not open the circuit breaker, but its queue shares it.
+/// Also checks for a shared failure, because a network timeout of a fail-closed lock does not open
+/// the circuit breaker but is shared with the calls queued behind it.
 bool is_known_to_be_down(const RoutedLock& lock) {
   return lock.is_skipped() || lock.server().health().has_shared_failure();
 }
@@ -37,7 +40,7 @@ void end_turns(const LockHold& hold, std::size_t from) {
   for (const auto& call : std::span(hold.pending_calls).subspan(from)) call->end_turn();
 }
 
-/// Ends with the turn, or without it at `until` or by a cancellation.
+/// Waits until the call gets its turn, `until` has passed, or the wait is canceled.
 class TurnWait final : public Operation {
  public:
   TurnWait(const LockSpec& spec, const PendingCall& call, const WaitContext& wait,
@@ -67,8 +70,8 @@ class TurnWait final : public Operation {
 }  // namespace
 
 void Turns::wait_behind_earlier_calls() {
-  // A call with a time limit could fail for this wait: another process may take the lock meanwhile,
-  // or too little time may remain for a network timeout.
+  // A call with a timeout skips this wait, which could make it fail: another process may take the
+  // lock meanwhile, or too little time may remain for a network timeout.
   const auto has_deadline = [](const auto& call) { return call->deadline().has_value(); };
   if (driver_.wait().deadline || std::ranges::any_of(hold_.pending_calls, has_deadline)) return;
   if (hold_.is_nested()) return;
@@ -76,12 +79,13 @@ void Turns::wait_behind_earlier_calls() {
   began_ = Clock::now();
   for (std::size_t at = 0; at < keys_.specs.size(); ++at) {
     if (!hold_.pending_calls[at]->is_behind_turns()) continue;
-    // The acquire reports a cancellation, and throws Cancelled.
+    // After a cancellation, the acquire that follows reports it and throws Cancelled.
     if (wait_for_turn(at, Clock::time_point::max()) == Waited::cancelled) return;
   }
 }
 
-/// Lets the events of the acquire cover the wait for turns, and any earlier acquire of its key.
+/// Backdates the acquire, so that the durations in its events include the wait for turns and any
+/// earlier attempt to acquire the same key.
 void Turns::resume(std::size_t at, KeyAcquire& acquire) {
   const auto is_own = [&](const auto& one) { return one.lock.spec() == keys_.specs[at]; };
   const auto earlier = std::ranges::find_if(deferred_, is_own);
@@ -90,17 +94,19 @@ void Turns::resume(std::size_t at, KeyAcquire& acquire) {
   deferred_.erase(earlier);
 }
 
-/// Runs before the call leaves the local queue, or the next waiter there could take the turn first.
+/// Takes the turn if no waiting is needed. This must run before the call leaves the local queue, or
+/// the next waiter in that queue could take the turn first.
 void Turns::take_if_free(std::size_t at) {
   if (!began_) began_ = Clock::now();
   wait_for_turn(at, *began_);
 }
 
-/// Ends turns once the acquire has ended or has joined the lock's queue, which then keeps the
-/// order.
+/// Ends turns once the acquire has finished or has joined the lock's queue, which preserves the
+/// FIFO order from then on.
 void Turns::pass_on(std::size_t at, const std::optional<NextStep>& next) const {
   if (!next) {
-    if (needs_turn(at)) hold_.pending_calls[at]->end_turn();  // an outer level keeps its turn
+    // If the turn belongs to an enclosing hold, that hold keeps it.
+    if (needs_turn(at)) hold_.pending_calls[at]->end_turn();
   } else if (next->is_in_local_queue || next->socket != nullptr) {
     end_turns(hold_, 0);
   }
@@ -111,19 +117,19 @@ bool Turns::take_after_outage() {
   for (std::size_t at = 0; at < keys_.specs.size(); ++at) {
     const auto until = wait_deadline(hold_, hold_.pending_calls[at]->deadline(), *began_);
     const Waited waited = wait_for_turn(at, until);
-    if (waited == Waited::cancelled)
-      return false;  // the acquire reports that, and throws Cancelled
+    if (waited == Waited::cancelled) return false;  // the repeated acquire throws Cancelled
     may_be_back |= waited == Waited::yes && !is_known_to_be_down(RoutedLock(keys_.specs[at]));
   }
 
-  // A call with a time limit could fail in a further wait. Others retry only once, because the
-  // server may respond and still fail this key.
+  // If the server may have recovered, try to acquire the keys again. A call with a timeout does
+  // not, because another wait could make it fail. Other calls retry only once, because the server
+  // may respond and still fail for this key.
   if (may_be_back && !driver_.wait().deadline && std::exchange(may_retry_, false)) return false;
   report(EventKind::proceeded_unlocked);
   return true;
 }
 
-/// One turn serves all levels of a call, so a slow call delays its key only once.
+/// Nested holds of the same key share one turn, so that a slow call delays its key only once.
 bool Turns::needs_turn(std::size_t at) const {
   const bool may_be_inner = hold_.is_nested() || keys_.first().has_shared_owner();
   return !hold_.keys[at].is_locked() && !(may_be_inner && hold_.pending_calls[at]->shares_place());
@@ -134,10 +140,12 @@ Turns::Waited Turns::wait_for_turn(std::size_t at, Clock::time_point until) {
   try {
     TurnWait turn(*keys_.specs[at], *hold_.pending_calls[at], driver_.wait(), until);
     if (!turn.step(/*cancelled=*/false)) return Waited::no;
-    end_turns(hold_, at + 1);  // sets wait in key order, so that they cannot deadlock
+    // Give up the turns of later keys first. Sets must wait in key order, or they could deadlock.
+    end_turns(hold_, at + 1);
     driver_.run(turn);
     return turn.was_cancelled() ? Waited::cancelled : Waited::yes;
-  } catch (const std::bad_alloc&) {  // mutual exclusion does not depend on turns
+  } catch (const std::bad_alloc&) {
+    // Continuing without the turn is safe, because mutual exclusion does not depend on turns.
     return Waited::no;
   }
 }

@@ -75,7 +75,7 @@ class LockedWorker::State {
         lock_(client, key, lock_options(options)),
         spec_(detail::LockRef(lock_).core().keys()->specs[0]) {}
 
-  /// Starts the thread, which keeps the state alive until it ends.
+  /// Starts the worker thread, which keeps the state alive until it exits.
   static void start(const std::shared_ptr<State>& state) {
     state->thread_ = std::jthread([state](const std::stop_token& end) { state->run(end); });
   }
@@ -83,15 +83,15 @@ class LockedWorker::State {
   void end() {
     thread_.request_stop();
     if (thread_.get_id() == std::this_thread::get_id() || is_asking() || is_reporting_loss()) {
-      // The worker is destroyed by its own function, or by a stop callback. To join the thread
-      // would wait for this very call, so the thread ends by itself.
+      // The worker is being destroyed from its own function or from a stop callback. Joining the
+      // thread would wait for this very call and deadlock, so the thread is left to exit by itself.
       thread_.detach();
     } else {
       thread_.join();
     }
   }
-  /// Never destroys the state. To be called in a forked child, where its members can't be
-  /// destroyed.
+  /// Leaks the state on purpose. Used in a forked child, where the thread and the mutexes cannot be
+  /// destroyed safely.
   void never_end(std::shared_ptr<State> self) noexcept { itself_ = std::move(self); }
   [[nodiscard]] bool belongs_to_this_process() const {
     return generation_ == detail::process_generation();
@@ -109,7 +109,9 @@ class LockedWorker::State {
   }
   [[nodiscard]] WorkerStatus status() const {
     if (!belongs_to_this_process()) return {WorkerState::failing, "a forked child has no worker"};
-    const bool leads = lease().owns_lock();  // may notice a loss, whose callback locks the mutex
+    // Check before locking the mutex, because owns_lock() may detect a loss, and the loss callback
+    // locks the mutex too.
+    const bool leads = lease().owns_lock();
     const milliseconds guard_left =
         leads ? milliseconds(0) : detail::restart_guard_left(detail::RoutedLock(spec_));
     const std::lock_guard guard(mutex_);
@@ -123,12 +125,13 @@ class LockedWorker::State {
       const std::lock_guard guard(mutex_);
       leadership = leadership_;
     }
-    // With the mutex unlocked, because callbacks may use the worker.
+    // The mutex must not be held here, because stop callbacks may call the worker.
     if (leadership) ask(*leadership, "the worker was asked to step down");
   }
 
  private:
-  /// One run of the function as the leader: how it is asked to stop, and the first reason for that.
+  /// One run of the function as the leader, with its stop source and the reason for the first stop
+  /// request.
   struct Leadership {
     std::stop_source stop;
     std::shared_ptr<std::atomic<const char*>> why =
@@ -161,8 +164,9 @@ class LockedWorker::State {
     return now.view_ != nullptr && now.view_->is_reporting_loss();
   }
 
-  /// Ends a child that the function or an observer has forked and that has returned here. The child
-  /// has no other threads, so what they had locked stays locked.
+  /// Exits if this is a child process that the function or an observer forked and that has returned
+  /// into the worker. The child cannot continue, because mutexes that the parent's other threads
+  /// held stay locked forever.
   void exit_if_forked() const {
     if (!belongs_to_this_process()) _exit(EXIT_SUCCESS);
   }
@@ -179,8 +183,9 @@ class LockedWorker::State {
     last_error_ = detail::text_or_oom([&] { return error; });
   }
 
-  /// Waits for the lock. A failing worker first asks without waiting, because only an answer shows
-  /// that it has recovered.
+  /// Waits for the lock. A failing worker first tries without waiting, because it needs a response
+  /// from memcached to clear its failing state, and a blocking acquire may not return for a long
+  /// time.
   void acquire(const std::stop_token& end) {
     const bool is_held =
         status().state == WorkerState::failing && lock_.try_lock_for(milliseconds(0), end);
@@ -198,13 +203,16 @@ class LockedWorker::State {
       try {
         acquire(end);
         const std::unique_lock held(lock_, std::adopt_lock);
-        if (!belongs_to_this_process()) lock_.unlock();  // a child that was forked during the wait
+        // An observer may have forked during the wait. The child drops its inherited hold and
+        // exits.
+        if (!belongs_to_this_process()) lock_.unlock();
         exit_if_forked();
         try_to_lead(end);
       } catch (const Cancelled&) {
         exit_if_forked();
         return;
-      } catch (const std::exception& error) {  // the observer was notified; try again after a pause
+      } catch (const std::exception& error) {
+        // The observer has already been notified. Retry after the pause.
         fail(error.what());
       }
       exit_if_forked();
@@ -216,7 +224,7 @@ class LockedWorker::State {
   void try_to_lead(const std::stop_token& end) {
     try {
       lead(end);
-    } catch (const std::exception& error) {  // no thread, or no memory
+    } catch (const std::exception& error) {  // out of threads or memory
       fail(error.what());
       lock_.notify(EventKind::unavailable, 0, error.what());
     }
@@ -263,7 +271,7 @@ class LockedWorker::State {
     exit_if_forked();
   }
 
-  /// Asks the function to stop when no more than the margin is left of the lease.
+  /// Asks the function to stop once the remaining lease time falls to the margin.
   void watch_over(const Lease& lease, const Leadership& leadership, const std::stop_token& over) {
     const auto began = detail::Clock::now();
     std::mutex mutex;
@@ -272,7 +280,8 @@ class LockedWorker::State {
     while (!over.stop_requested() && !leadership.stop.stop_requested()) {
       const milliseconds left = lease.remaining();
       if (left <= margin_) {
-        // Less than one lease before max_hold, no renewal could have helped for long.
+        // Within one lease duration of max_hold, blame that limit, because a renewal could not have
+        // extended the lease much further.
         const bool is_limit =
             max_hold_.count() > 0 && detail::Clock::now() - began + timeout_ > max_hold_;
         give_up(leadership, is_limit ? "WorkerOptions::max_hold was reached"
@@ -291,8 +300,8 @@ class LockedWorker::State {
     using LockSet::notify;
   };
 
-  /// The workers whose functions this thread is asking to stop. There may be several, because a
-  /// stop callback of one worker may end another.
+  /// A thread-local stack of the workers for which this thread is running stop callbacks. There may
+  /// be several, because a stop callback of one worker may destroy another.
   struct Asking {
     const State* worker;
     const Asking* before;
@@ -307,13 +316,14 @@ class LockedWorker::State {
   const unsigned generation_ = detail::process_generation();
   mutable std::mutex mutex_;
   std::condition_variable_any changed_;
-  Lease lease_;  // guarded by the mutex, as are the next five
+  // `mutex_` guards the members from `lease_` through `failures_`.
+  Lease lease_;
   std::optional<std::chrono::system_clock::time_point> since_;
   std::optional<Leadership> leadership_;
   bool is_failing_ = false;
   std::string last_error_;
   std::uint64_t failures_ = 0;
-  OwnLock lock_;  // used by the worker's thread alone
+  OwnLock lock_;  // used only by the worker thread
   const detail::SharedSpec spec_;
   std::jthread thread_;
   std::shared_ptr<State> itself_;
@@ -335,7 +345,8 @@ LockedWorker::LockedWorker(const MemcachedClient& client, std::string_view key,
 LockedWorker::~LockedWorker() {
   if (state_->belongs_to_this_process()) {
     state_->end();
-  } else {  // the parent's thread may have locked anything
+  } else {
+    // This is a forked child, where the parent's worker thread may have left any mutex locked.
     state_->never_end(state_);
   }
 }

@@ -1,4 +1,4 @@
-// The parts of a ZLock that are no templates: its checks, its warnings, and its pauses.
+// The non-template parts of ZLock: option validation, warnings and retry backoff.
 #include "memcachedlock/zlock.hpp"
 
 #include <fmt/format.h>
@@ -67,7 +67,8 @@ std::shared_ptr<const void> stay_pending(LockRef held) {
   return places;
 }
 
-/// Writers that run unlocked would conflict again if they paused for the same time.
+/// Returns an exponential backoff with jitter. Without the jitter, writers that run unlocked would
+/// retry at the same time and conflict again.
 std::chrono::milliseconds retry_pause(int attempt) {
   const int longest = std::min(1 << std::min(attempt, 6), 50);
   return random_time_below(std::chrono::milliseconds(longest + 1));
