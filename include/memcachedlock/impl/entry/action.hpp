@@ -30,17 +30,18 @@ struct AcquireState {
 enum class Action { remove_expired, enqueue, replace_empty_record, dequeue, refresh_wait, nothing };
 
 /// Chooses the next write. An acquire that may not wait leaves the queue if it finds itself there.
-constexpr Action next_action(const AcquireState& at) {
-  if (at.has_expired) return Action::remove_expired;
-  if (at.position) {
-    if (!at.may_queue || (at.is_full && at.is_new)) return Action::dequeue;
-    return at.must_write ? Action::refresh_wait : Action::nothing;
+constexpr Action next_action(const AcquireState& state) {
+  if (state.has_expired) return Action::remove_expired;
+  if (state.position) {
+    if (!state.may_queue || (state.is_full && state.is_new)) return Action::dequeue;
+    return state.must_write ? Action::refresh_wait : Action::nothing;
   }
-  if (at.is_free) return Action::replace_empty_record;
-  if (!at.append_can_succeed) return Action::nothing;
-  if (at.may_share) return Action::enqueue;
-  const bool queues = at.may_queue && at.has_time && !at.is_full && !at.is_held_here;
-  return queues ? Action::enqueue : Action::nothing;
+  if (state.is_free) return Action::replace_empty_record;
+  if (!state.append_can_succeed) return Action::nothing;
+  if (state.may_share) return Action::enqueue;
+  const bool joins_queue =
+      state.may_queue && state.has_time && !state.is_full && !state.is_held_here;
+  return joins_queue ? Action::enqueue : Action::nothing;
 }
 
 }  // namespace memcachedlock::detail

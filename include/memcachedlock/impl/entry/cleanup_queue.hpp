@@ -34,7 +34,7 @@ enum class WasStored {
 /// At most 10,000 removals can be pending. An entry is left to expire if that limit is reached or
 /// no thread can be started.
 void schedule_removal(const RoutedLock& lock, const std::string& acquisition_id,
-                      WasStored arrival = WasStored::maybe) noexcept;
+                      WasStored was_stored = WasStored::maybe) noexcept;
 /// Preallocates enough removals for the largest LockSet, because locks must be releasable when the
 /// process is out of memory. Every acquire calls this first, but only the first call allocates.
 /// Throws std::bad_alloc.

@@ -96,13 +96,13 @@ class Contender {
   /// Sends the first requests for several locks at one server, in as few round trips as possible.
   /// Each contender's next try_acquire() processes its response or throws its error. Returns false
   /// if any request failed.
-  static bool prefetch(Server& server, std::span<Contender* const> all) noexcept;
+  static bool prefetch(Server& server, std::span<Contender* const> contenders) noexcept;
   [[nodiscard]] bool has_prefetched_response() const noexcept { return prefetched_.has_value(); }
   /// Whether prefetch() failed for this contender. If so, the caller should send the server no
   /// other request before try_acquire() has thrown the error.
   [[nodiscard]] bool has_failed() const noexcept { return prefetched_ && prefetched_->error; }
   /// Releases the locks that prefetch() has acquired for these contenders.
-  static void release_prefetched(Server& server, std::span<Contender* const> all) noexcept;
+  static void release_prefetched(Server& server, std::span<Contender* const> contenders) noexcept;
 
   [[nodiscard]] const LockRequest& lock_request() const noexcept { return writer_.lock_request(); }
   /// Whether the acquire has an entry in the queue.
@@ -158,17 +158,17 @@ class Contender {
 
   /// Describes a record in which we don't hold the lock, for next_action().
   [[nodiscard]] AcquireState acquire_state(const Record& found, const Response& response);
-  void note_waiting(const Record& found, const Response& response, const AcquireState& at);
+  void note_waiting(const Record& found, const Response& response, const AcquireState& state);
   /// Leaves the queue and throws SlotsDiffer or WouldDeadlock if the holders' lock mode conflicts
   /// with ours.
   void check_modes(const Record& found);
   [[nodiscard]] bool may_hold_beside_others(const Record& found) const;
   /// Fills in the fields of `state` that say whether the acquire can wait in the queue and whether
   /// it must refresh its entry.
-  void evaluate_wait(const Record& found, AcquireState& at);
+  void evaluate_wait(const Record& found, AcquireState& state);
   Response perform_action(Action action, const Record& found, Cas cas);
   Response leave_queue();
-  Contended report_contention(Record found, const AcquireState& at, const Response& response);
+  Contended report_contention(Record found, const AcquireState& state, const Response& response);
   /// Acts on a notification that the lock was granted.
   Attempt accept(const GrantNotice& grant);
   /// Whether a notified waiter must confirm its grant with a request before it may use the lock.
@@ -186,20 +186,21 @@ class Contender {
   /// Removes our entry and returns true if this server is an alias of the first home server. The
   /// holder in the record is then this same acquire, which would otherwise wait for itself.
   bool withdraw_if_same_server(const Record& found, const Snapshot& snapshot);
-  Attempt check_other_home(Granted&& granted, const Admission& now, const Placement& placement);
+  Attempt check_other_home(Granted&& granted, const Admission& admission,
+                           const Placement& placement);
 
   /// These two functions send the next extra request that a member of a named owner needs before it
   /// can use the lock. They return nothing if no request is needed.
   std::optional<Response> join_named_owner(const Record& found, const Snapshot& snapshot);
   std::optional<Response> propose_fencing_token(const Snapshot& snapshot);
 
-  static void prefetch_in_one_request(Server& server, std::span<Contender* const> all);
+  static void prefetch_in_one_request(Server& server, std::span<Contender* const> contenders);
   /// Sends `requests[i]` on behalf of `senders[i]`, all in one round trip, and stores each response
   /// as the sender's prefetched response.
   static void send_first_requests(Server& server, std::span<Contender* const> senders,
                                   std::span<const Server::Write> requests);
   /// Takes over each record whose only entry has already been released by this process.
-  static void replace_released(Server& server, std::span<Contender* const> all);
+  static void replace_released(Server& server, std::span<Contender* const> contenders);
   /// Returns and clears the response that prefetch() stored, or throws the error that it stored.
   Response take_prefetched_response();
 
@@ -215,7 +216,7 @@ class Contender {
   // State of the current entry, which forget() resets.
   std::optional<Prefetched> prefetched_;  // the unprocessed result of prefetch()
   // The record as last read, if other clients held the lock.
-  std::optional<std::pair<Record, Cas>> busy_;
+  std::optional<std::pair<Record, Cas>> contended_record_;
   bool is_in_record_ = false;  // our entry was in the record when it was last read
 
   // State of the whole acquire, which persists when the entry is replaced.
@@ -225,7 +226,8 @@ class Contender {
   // The previous response showed our write, and that write was not bounded (see secure_lease()).
   bool has_shown_unbounded_write_ = false;
   LastRead last_read_ = LastRead::none;
-  std::uint64_t entered_from_ = 0;  // the CAS id of the record to which we last appended our entry
+  std::uint64_t enqueued_at_cas_id_ =
+      0;  // the CAS id of the record to which we last appended our entry
   Queueing queueing_;
   RestartGuard guard_;
   bool may_pause_;  // the acquire may still pause once to let others compact the log

@@ -74,22 +74,24 @@ bool is_out_of_retries(const RoutedLock& lock, int retries) {
 }
 
 /// Whether a waiter should rewrite the record, because it is long or would expire during the wait.
-bool needs_renewal(const Record& found, const RoutedLock& lock) {
+bool needs_rewrite(const Record& found, const RoutedLock& lock) {
   const milliseconds needed = min_lifetime(*lock, lock->first_lease.length) + confirmation_grace;
-  const bool ends_soon = found.expiry != 0 && found.expiry < lock.server().clock().end_of(needed);
-  return ends_soon || found.needs_compaction();
+  const bool expires_soon =
+      found.expiry != 0 && found.expiry < lock.server().clock().end_of(needed);
+  return expires_soon || found.needs_compaction();
 }
 
 /// Records the length of the log, and whether there is room for another holder, as hints for this
 /// process's next acquires of the key.
-void note_state(const Record& found, const RoutedLock& lock, const std::string& acquisition_id) {
+void update_key_stats(const Record& found, const RoutedLock& lock,
+                      const std::string& acquisition_id) {
   const bool is_shared = lock->capacity != exclusive;
   // Only a `cas` can extend EXPIRY, and it fails while other clients keep appending. So when EXPIRY
   // is near, new acquires pause just as they do for log compaction.
-  const bool ends_soon = is_shared && found.entries.size() > 1 && found.expiry != 0 &&
-                         found.expiry <= lock.server().clock().end_of(lock->options.timeout);
+  const bool expires_soon = is_shared && found.entries.size() > 1 && found.expiry != 0 &&
+                            found.expiry <= lock.server().clock().end_of(lock->options.timeout);
   lock->stats.note_length(found);
-  if (ends_soon) lock->stats.note_near_expiry();
+  if (expires_soon) lock->stats.note_near_expiry();
   if (!is_shared) return;
   const std::size_t others = found.entries.size() - (found.includes(acquisition_id) ? 1 : 0);
   const bool has_room = others > 0 && found.entries.size() < max_record_entries &&
@@ -100,9 +102,9 @@ void note_state(const Record& found, const RoutedLock& lock, const std::string& 
 /// Whether the lock may be granted before `until`. If not, the acquire polls, because joining the
 /// queue and leaving it again would delay others.
 bool may_be_granted_in_time(const LockSpec& spec, Clock::time_point until, std::size_t waiters) {
-  const auto left = until - Clock::now();
-  return left >= short_wait ||
-         static_cast<std::int64_t>(waiters) * spec.stats.hold().typical < left;
+  const auto remaining = until - Clock::now();
+  return remaining >= short_wait ||
+         static_cast<std::int64_t>(waiters) * spec.stats.hold().typical < remaining;
 }
 
 /// Whether `holder` is a thread of this process that will wake our local queue when it releases. A
@@ -115,15 +117,15 @@ bool wakes_local_queue(const Entry& holder, const LockSpec& spec) {
   return holder.confirmed && !holder.reserved && holder.capacity == exclusive;
 }
 
-Contention contention_of(const Record& found, const AcquireState& at, Clock::duration round_trip,
+Contention contention_of(const Record& found, const AcquireState& state, Clock::duration round_trip,
                          bool is_notifiable) {
   assert(!found.entries.empty());
   const Entry& holder = found.entries.front();
   return {.holder = fmt::format("{}:{}", holder.acquisition_id, holder.count),
           .hold = found.hold,
           .round_trip = round_trip,
-          .queue_position = at.position,
-          .local = at.is_held_here,
+          .queue_position = state.position,
+          .local = state.is_held_here,
           .notifiable = is_notifiable};
 }
 
@@ -159,13 +161,13 @@ Contender::Attempt Contender::try_acquire(Queueing queueing) {
   // that we do not know about yet from the response. Skip this step after a failed prefetch,
   // because it could contact the failing server again.
   if (!has_failed()) {
-    const Admission before =
+    const Admission admission =
         spec().cluster->prepare(routed_lock().server(), spec().key, spec().options.timeout, guard_);
-    if (!before.is_admitted) {
+    if (!admission.is_admitted) {
       dequeue_async();
-      return BlockedByGuard{before.retry_at, before.is_restart_pause};
+      return BlockedByGuard{admission.retry_at, admission.is_restart_pause};
     }
-    writer_.set_admitted_generation(before.cache_generation);
+    writer_.set_admitted_generation(admission.cache_generation);
 
     // The last request may have shown that the server is too slow for a short first lease.
     if (!is_in_record_ && !prefetched_)
@@ -228,7 +230,7 @@ Contender::Attempt Contender::handle_result(Response response) {
   Server& server = routed_lock().server();
   int adds = 0;
   int refreshes = 0;
-  Action last = Action::nothing;
+  Action last_action = Action::nothing;
   for (int tries = 0; tries < max_contended_attempts; ++tries) {
     if (const auto guarded = find_guard(response)) return *guarded;
 
@@ -243,9 +245,9 @@ Contender::Attempt Contender::handle_result(Response response) {
 
     // If our last request removed an entry, the waiters behind that entry may now hold the lock.
     Record found = read(response);
-    if (last == Action::remove_expired || last == Action::dequeue)
+    if (last_action == Action::remove_expired || last_action == Action::dequeue)
       server.notifier().notify_holders(found, response.snapshot, writer_.acquisition_id());
-    last = Action::nothing;
+    last_action = Action::nothing;
 
     // Fast path: we hold the lock. The lease counts from before our write was sent, because the
     // response may have been delayed (PROTOCOL.md, "Rules of leases").
@@ -263,11 +265,12 @@ Contender::Attempt Contender::handle_result(Response response) {
     if (withdraw_if_same_server(found, response.snapshot)) return SameServer{};
 
     // We don't hold the lock, usually because another client does.
-    const AcquireState now = acquire_state(found, response);
-    last = next_action(now);
-    if (last == Action::refresh_wait && refreshes++ == max_refreshes) last = Action::nothing;
-    if (last == Action::nothing) return report_contention(std::move(found), now, response);
-    response = perform_action(last, found, response.snapshot.lock->cas);
+    const AcquireState state = acquire_state(found, response);
+    last_action = next_action(state);
+    if (last_action == Action::refresh_wait && refreshes++ == max_refreshes)
+      last_action = Action::nothing;
+    if (last_action == Action::nothing) return report_contention(std::move(found), state, response);
+    response = perform_action(last_action, found, response.snapshot.lock->cas);
   }
   throw ServerError(fmt::format("the lock \"{}\" at {} was modified concurrently during every "
                                 "attempt: reduce the number of clients that wait for it",
@@ -289,7 +292,7 @@ Record Contender::read(Response& response) {
     spec().stats.learn(found->hold);
     spec().stats.note_record(routed_lock().item_hash());
   }
-  note_state(*found, routed_lock(), writer_.acquisition_id());
+  update_key_stats(*found, routed_lock(), writer_.acquisition_id());
   return *std::move(found);
 }
 
@@ -342,8 +345,8 @@ std::optional<Response> Contender::secure_lease(const Record& found, const Snaps
   // has extended EXPIRY far enough, it suffices to append a lease op, which cannot lose such a
   // race.
   if (!shows_our_write) {
-    const bool was_overtaken = written.with_expiry && found.expiry != 0 && item_lasts;
-    return was_overtaken ? writer_.extend(own, lease) : rewrite_with_lease(found, snapshot);
+    const bool lost_cas_race = written.with_expiry && found.expiry != 0 && item_lasts;
+    return lost_cas_race ? writer_.extend(own, lease) : rewrite_with_lease(found, snapshot);
   }
 
   // The entry is still an unconfirmed waiter's, or its END is earlier than the one that we wrote.
@@ -364,11 +367,11 @@ std::optional<Response> Contender::secure_lease(const Record& found, const Snaps
 }
 
 Response Contender::rewrite_with_lease(Record record, const Snapshot& snapshot) {
-  Entry& own = *record.find(writer_.acquisition_id());
-  ++own.count;
-  own.confirmed = true;
-  own.lease = std::max(own.lease, writer_.lease());
-  own.has_bounded_flag = writer_.unacked_writes() == 0;
+  Entry& our_entry = *record.find(writer_.acquisition_id());
+  ++our_entry.count;
+  our_entry.confirmed = true;
+  our_entry.lease = std::max(our_entry.lease, writer_.lease());
+  our_entry.has_bounded_flag = writer_.unacked_writes() == 0;
   return writer_.replace(std::move(record), snapshot.lock->cas);
 }
 
@@ -382,8 +385,8 @@ Contender::Attempt Contender::check_grant(const Snapshot& snapshot, Record found
   // Start the cohort's time limit for hand-overs. If the entry may be reused, the limit excludes
   // this request, so that a slow response does not use up the time in which the next threads can
   // take the lock without a round trip.
-  const bool counts_request = confirmed && !spec().may_reuse_entry();
-  if (cohort_.passes == 0) cohort_.since = counts_request ? started : Clock::now();
+  const bool includes_request_time = confirmed && !spec().may_reuse_entry();
+  if (cohort_.passes == 0) cohort_.since = includes_request_time ? started : Clock::now();
 
   // The server metadata was read together with the record. It shows whether all clients use our
   // server list, and whether the server was restarted or flushed (PROTOCOL.md, "Rules of the server
@@ -452,21 +455,21 @@ AcquireState Contender::acquire_state(const Record& found, const Response& respo
 
   at.may_share = may_hold_beside_others(found);
   // If our last append left the CAS id unchanged, memcached rejected it because the item is full.
-  at.append_can_succeed = entered_from_ != response.snapshot.lock->cas.id;
+  at.append_can_succeed = enqueued_at_cas_id_ != response.snapshot.lock->cas.id;
   const bool joins_the_holders = !at.position && at.may_share && at.append_can_succeed;
   if (!joins_the_holders) evaluate_wait(found, at);
   return at;
 }
 
 void Contender::note_waiting(const Record& found, const Response& response,
-                             const AcquireState& at) {
+                             const AcquireState& state) {
   is_in_record_ = true;
   wait_.note(found, *found.find(writer_.acquisition_id()), response, writer_.written());
 
   // The first waiter announces itself to the holder. The holder then releases with an append right
   // away, instead of trying to delete the item, and notifies the waiter.
   Server& server = routed_lock().server();
-  const bool has_become_first = at.is_new && at.position == 0U;
+  const bool has_become_first = state.is_new && state.position == 0U;
   if (has_become_first && server.notifier().is_on())
     server.notifier().socket().notify_of_waiter(found.entries.front());
 }
@@ -484,27 +487,28 @@ bool Contender::may_hold_beside_others(const Record& found) const {
   return found.entries.size() < max_record_entries && found.has_room_for(spec().capacity);
 }
 
-void Contender::evaluate_wait(const Record& found, AcquireState& at) {
-  const bool is_record_full = !at.position && found.entries.size() >= max_record_entries;
-  at.is_full = is_record_full || at.position.value_or(found.waiters()) >= max_queued_waiters;
-  at.is_held_here = queueing_.in_local_queue && wakes_local_queue(found.entries.front(), spec());
-  at.may_queue = may_queue();
-  at.has_time = at.may_queue && may_be_granted_in_time(spec(), queueing_.until, found.waiters());
+void Contender::evaluate_wait(const Record& found, AcquireState& state) {
+  const bool is_record_full = !state.position && found.entries.size() >= max_record_entries;
+  state.is_full = is_record_full || state.position.value_or(found.waiters()) >= max_queued_waiters;
+  state.is_held_here = queueing_.in_local_queue && wakes_local_queue(found.entries.front(), spec());
+  state.may_queue = may_queue();
+  state.has_time =
+      state.may_queue && may_be_granted_in_time(spec(), queueing_.until, found.waiters());
 
   // Other waiters remove an entry that has not been written for too long, so refresh ours after
   // half of that time.
-  if (at.position) {
+  if (state.position) {
     const milliseconds refresh_period = std::min(wait_.length(), expired_.idle_timeout());
-    at.must_write = needs_renewal(found, routed_lock()) ||
-                    Clock::now() >= writer_.written().started + refresh_period / 2;
+    state.must_write = needs_rewrite(found, routed_lock()) ||
+                       Clock::now() >= writer_.written().started + refresh_period / 2;
   }
 
-  if (at.is_full) {
+  if (state.is_full) {
     last_read_ = LastRead::full;
     return;
   }
   spec().stats.note_contention(found.waiters());
-  last_read_ = at.is_held_here ? LastRead::held_here : LastRead::contended;
+  last_read_ = state.is_held_here ? LastRead::held_here : LastRead::contended;
 }
 
 Response Contender::perform_action(Action action, const Record& found, Cas cas) {
@@ -513,16 +517,16 @@ Response Contender::perform_action(Action action, const Record& found, Cas cas) 
       Response response = writer_.enqueue(wait_.begin(writer_.acquisition_id(), Clock::now()));
       // If the request was resent, the append may never have arrived, so an unchanged CAS id would
       // not prove that the item is full.
-      entered_from_ = response.snapshot.was_resent ? 0 : cas.id;
+      enqueued_at_cas_id_ = response.snapshot.was_resent ? 0 : cas.id;
       return response;
     }
     case Action::refresh_wait:
-      if (needs_renewal(found, routed_lock())) return writer_.replace(found, cas);
+      if (needs_rewrite(found, routed_lock())) return writer_.replace(found, cas);
       return writer_.extend(*found.find(writer_.acquisition_id()), wait_.prolong());
     case Action::remove_expired:
       expired_.warn_of_long_lease(found);
-      if (auto rest = expired_.without_expired(found, cas.id))
-        return writer_.replace(*std::move(rest), cas);
+      if (auto pruned = expired_.without_expired(found, cas.id))
+        return writer_.replace(*std::move(pruned), cas);
       return writer_.append(expired_.removals());
     case Action::replace_empty_record:
       return writer_.replace(record_of(lock_request(), writer_.acquisition_id()), cas);
@@ -543,14 +547,14 @@ Response Contender::leave_queue() {
   return response;
 }
 
-Contender::Contended Contender::report_contention(Record found, const AcquireState& at,
+Contender::Contended Contender::report_contention(Record found, const AcquireState& state,
                                                   const Response& response) {
   if (may_queue()) warn_of_slow_holder(routed_lock(), found.entries.front());
 
-  const bool is_notifiable = at.position && wait_.is_notifiable();
-  Contended result{contention_of(found, at, Clock::now() - response.sent_at, is_notifiable)};
+  const bool is_notifiable = state.position && wait_.is_notifiable();
+  Contended result{contention_of(found, state, Clock::now() - response.sent_at, is_notifiable)};
   result.contention.poll_by = expired_.next_check();
-  busy_.emplace(std::move(found), response.snapshot.lock->cas);
+  contended_record_.emplace(std::move(found), response.snapshot.lock->cas);
   return result;
 }
 
@@ -563,16 +567,17 @@ Contender::Contended Contender::report_contention(Record found, const AcquireSta
 /// poll, which preceded the grant (PROTOCOL.md, "Rules of notifications").
 Contender::Attempt Contender::accept(const GrantNotice& grant) {
   auto found = Record::parse(grant.record);
-  const Entry* const own = found ? found->find(writer_.acquisition_id()) : nullptr;
-  if (own == nullptr) return handle_result(writer_.read());
+  const Entry* const our_entry = found ? found->find(writer_.acquisition_id()) : nullptr;
+  if (our_entry == nullptr) return handle_result(writer_.read());
 
   is_in_record_ = true;
   (void)wait_.note_grant_known();
   spec().stats.learn(found->hold);
   routed_lock().server().notifier().note_grant(GrantKind::notified, grant.by_datagram);
 
-  const auto lease = wait_.lease_of(grant, *own, writer_.lease());
-  if (!lease || must_confirm_first()) return handle_result(writer_.extend(*own, writer_.lease()));
+  const auto lease = wait_.lease_of(grant, *our_entry, writer_.lease());
+  if (!lease || must_confirm_first())
+    return handle_result(writer_.extend(*our_entry, writer_.lease()));
 
   // The notification contains only our entry. Add a placeholder for the other entries, so that the
   // release does not delete the whole record. The placeholder is never written to the server,
@@ -594,9 +599,9 @@ bool Contender::must_confirm_first() const {
   if (has_unacked_request_) return true;
   // During a server list change, and for a named owner, the notification does not carry enough
   // information to determine the fencing token.
-  const bool is_moving =
+  const bool is_list_changing =
       home_servers_.first() || home_servers_.needs_other_server(*wait_.metadata());
-  if (is_moving || lock_request().owner.is_named()) return true;
+  if (is_list_changing || lock_request().owner.is_named()) return true;
   return !can_renew(routed_lock());
 }
 
@@ -639,7 +644,7 @@ Contender::~Contender() {
 
 void Contender::forget() noexcept {
   prefetched_.reset();
-  busy_.reset();
+  contended_record_.reset();
   wait_.end();
   writer_.retire_acquisition_id();
   is_in_record_ = false;
@@ -647,19 +652,19 @@ void Contender::forget() noexcept {
 
 void Contender::dequeue_async() noexcept {
   const bool has_response = prefetched_ && !prefetched_->error;
-  bool may_be_there = is_in_record_ || writer_.may_have_stored();
+  bool may_be_stored = is_in_record_ || writer_.may_have_stored();
 
   // If the prefetched record is not the one that we sent, our `add` has usually failed and there is
   // nothing to remove.
   if (has_response && !prefetched_->response.snapshot.matches_sent_value) {
     try {
       const auto record = parse_record(prefetched_->response.snapshot.lock);
-      may_be_there = record && record->includes(writer_.acquisition_id());
+      may_be_stored = record && record->includes(writer_.acquisition_id());
     } catch (const std::exception&) {  // out of memory; removing an absent entry is harmless
     }
   }
 
-  if (may_be_there) {
+  if (may_be_stored) {
     schedule_removal(routed_lock(), writer_.acquisition_id(),
                      is_in_record_ || has_response ? WasStored::yes : WasStored::maybe);
   }
@@ -667,9 +672,9 @@ void Contender::dequeue_async() noexcept {
 }
 
 void Contender::shorten_unconfirmed_grants() noexcept {
-  if (!busy_) return;
+  if (!contended_record_) return;
   try {
-    auto [record, cas] = *std::exchange(busy_, std::nullopt);
+    auto [record, cas] = *std::exchange(contended_record_, std::nullopt);
     shorten_unconfirmed(routed_lock().server(), spec().key, std::move(record), cas);
   } catch (const std::exception&) {
     // The server is failing, so leave the queue in the background instead of blocking on another
@@ -718,14 +723,14 @@ std::optional<Contender::BlockedByGuard> Contender::find_guard(Response& respons
       return std::nullopt;
 
     if (is_new_generation) withdraw(response);
-    const Admission now = routed_lock().admit(snapshot, guard_);
-    if (!now.is_admitted) {
+    const Admission admission = routed_lock().admit(snapshot, guard_);
+    if (!admission.is_admitted) {
       if (!snapshot.lock) forget();
       dequeue_async();  // our entry may still exist, as after a warm restart
-      return BlockedByGuard{now.retry_at, now.is_restart_pause};
+      return BlockedByGuard{admission.retry_at, admission.is_restart_pause};
     }
 
-    writer_.set_admitted_generation(now.cache_generation);
+    writer_.set_admitted_generation(admission.cache_generation);
     if (!is_new_generation) return std::nullopt;
     response = writer_.read_with_metadata();
   }
@@ -764,12 +769,12 @@ bool Contender::withdraw_if_same_server(const Record& found, const Snapshot& sna
 
 /// Clients that use the old and the new server list must compete in at least one common record, so
 /// during a change a key is locked at both its old and its new home server.
-Contender::Attempt Contender::check_other_home(Granted&& granted, const Admission& now,
+Contender::Attempt Contender::check_other_home(Granted&& granted, const Admission& admission,
                                                const Placement& placement) {
   // This server is the second home server, and the key is already held at the first.
   if (const auto& first = home_servers_.first()) {
-    const bool is_same = first->metadata().id == now.metadata->id;
-    if (!is_same && !home_servers_.is_second_outdated({now.metadata, {}}))
+    const bool is_same = first->metadata().id == admission.metadata->id;
+    if (!is_same && !home_servers_.is_second_outdated({admission.metadata, {}}))
       return std::move(granted);
     granted.remove_now();
     if (is_same) return SameServer{};
@@ -778,9 +783,10 @@ Contender::Attempt Contender::check_other_home(Granted&& granted, const Admissio
 
   // Clients lock at the old list's server first, because fencing tokens must come from the new
   // list's server. Mutual exclusion does not depend on this order.
-  const bool came_too_early = !placement.includes_this_server &&
-                              spec().cluster->precedes(now.metadata->list, routed_lock().server(),
-                                                       routed_lock().membership());
+  const bool came_too_early =
+      !placement.includes_this_server &&
+      spec().cluster->precedes(admission.metadata->list, routed_lock().server(),
+                               routed_lock().membership());
   const bool is_out_of_order =
       placement.includes_this_server || placement.next_home != nullptr || came_too_early;
   if (placement.current_home != nullptr && is_out_of_order) {
@@ -789,8 +795,9 @@ Contender::Attempt Contender::check_other_home(Granted&& granted, const Admissio
   }
 
   if (placement.includes_this_server)
-    return HeldAtOneHome{
-        .first = std::move(granted), .other = placement.next_home, .floor = now.metadata->floor};
+    return HeldAtOneHome{.first = std::move(granted),
+                         .other = placement.next_home,
+                         .floor = admission.metadata->floor};
   return HeldAtOneHome{
       .first = std::move(granted), .other = placement.current_home, .is_left_over = true};
 }
@@ -798,14 +805,16 @@ Contender::Attempt Contender::check_other_home(Granted&& granted, const Admissio
 // Named owners, which several processes share (OwnerId::named())
 
 std::optional<Response> Contender::join_named_owner(const Record& found, const Snapshot& snapshot) {
-  const Entry& own = *found.find(writer_.acquisition_id());
-  if (!own.fence) return propose_fencing_token(snapshot);
+  const Entry& our_entry = *found.find(writer_.acquisition_id());
+  if (!our_entry.fence) return propose_fencing_token(snapshot);
 
   // The owner holds the lock now, so remove the reservations that were kept for it.
   std::string log_ops;
-  for (const Entry& one : std::span(found.entries).first(found.holders())) {
-    const bool is_its_own = one.owner() == own.owner() && one.capacity == own.capacity;
-    if (one.reserved && is_its_own) append_removal_op(log_ops, one.acquisition_id, one.count);
+  for (const Entry& holder : std::span(found.entries).first(found.holders())) {
+    const bool has_same_owner =
+        holder.owner() == our_entry.owner() && holder.capacity == our_entry.capacity;
+    if (holder.reserved && has_same_owner)
+      append_removal_op(log_ops, holder.acquisition_id, holder.count);
   }
   if (log_ops.empty()) return std::nullopt;
   return writer_.append(std::move(log_ops));
@@ -815,8 +824,8 @@ std::optional<Response> Contender::join_named_owner(const Record& found, const S
 /// them writes (PROTOCOL.md, "Rules of fencing tokens").
 std::optional<Response> Contender::propose_fencing_token(const Snapshot& snapshot) {
   if (!snapshot.includes_metadata) return writer_.read_with_metadata();
-  const Admission now = routed_lock().admit(snapshot, RestartGuard::off);
-  if (now.cache_generation.incarnation != snapshot.incarnation) {
+  const Admission admission = routed_lock().admit(snapshot, RestartGuard::off);
+  if (admission.cache_generation.incarnation != snapshot.incarnation) {
     throw Unavailable(fmt::format("{} was restarted while a command was in flight; try again",
                                   routed_lock().server().name()),
                       spec().key.text(), routed_lock().server().name());
@@ -829,42 +838,42 @@ std::optional<Response> Contender::propose_fencing_token(const Snapshot& snapsho
     return std::nullopt;
 
   std::string log_op;
-  append_fence_op(
-      log_op, writer_.acquisition_id(),
-      home_servers_.inherited_token_or({home_servers_.fencing_epoch(now), snapshot.lock->cas.id}));
+  append_fence_op(log_op, writer_.acquisition_id(),
+                  home_servers_.inherited_token_or(
+                      {home_servers_.fencing_epoch(admission), snapshot.lock->cas.id}));
   return writer_.append(std::move(log_op));
 }
 
 // Prefetching, which lets the keys of a LockSet share their first round trip
 
-bool Contender::prefetch(Server& server, std::span<Contender* const> all) noexcept {
+bool Contender::prefetch(Server& server, std::span<Contender* const> contenders) noexcept {
   bool has_response = true;
-  for_each_chunk(all, Server::max_locks, [&](std::span<Contender* const> part) {
+  for_each_chunk(contenders, Server::max_locks, [&](std::span<Contender* const> chunk) {
     try {
-      prefetch_in_one_request(server, part);
+      prefetch_in_one_request(server, chunk);
     } catch (...) {
       has_response = false;
-      for (Contender* one : part)
-        one->prefetched_ = Prefetched{{}, current_error_for(one->spec().key)};
+      for (Contender* contender : chunk)
+        contender->prefetched_ = Prefetched{{}, current_error_for(contender->spec().key)};
     }
   });
   return has_response;
 }
 
-void Contender::prefetch_in_one_request(Server& server, std::span<Contender* const> all) {
+void Contender::prefetch_in_one_request(Server& server, std::span<Contender* const> contenders) {
   std::vector<Contender*> senders;
   std::vector<Server::Write> requests;
-  for (Contender* one : all) {
-    const LockSpec& spec = one->spec();
-    const Admission before =
-        spec.cluster->prepare(server, spec.key, spec.options.timeout, one->guard_);
-    if (!before.is_admitted || one->is_in_record_) continue;
+  for (Contender* contender : contenders) {
+    const LockSpec& spec = contender->spec();
+    const Admission admission =
+        spec.cluster->prepare(server, spec.key, spec.options.timeout, contender->guard_);
+    if (!admission.is_admitted || contender->is_in_record_) continue;
 
-    one->writer_.set_admitted_generation(before.cache_generation);
-    one->writer_.set_lease(one->routed_lock().first_lease());
-    if (one->writer_.acquisition_id().empty()) one->writer_.new_acquisition_id();
-    requests.push_back(one->writer_.prepare_add());
-    senders.push_back(one);
+    contender->writer_.set_admitted_generation(admission.cache_generation);
+    contender->writer_.set_lease(contender->routed_lock().first_lease());
+    if (contender->writer_.acquisition_id().empty()) contender->writer_.new_acquisition_id();
+    requests.push_back(contender->writer_.prepare_add());
+    senders.push_back(contender);
   }
   send_first_requests(server, senders, requests);
   replace_released(server, senders);
@@ -872,8 +881,8 @@ void Contender::prefetch_in_one_request(Server& server, std::span<Contender* con
   // After a restart or flush, our entries must be removed immediately, or they would stop earlier
   // holders from reclaiming their locks. Leaving that to find_guard() would delay most keys until
   // the first key has reinitialized the server.
-  std::erase_if(senders, [](const Contender* one) {
-    return !one->may_be_guarded(one->prefetched_->response.snapshot);
+  std::erase_if(senders, [](const Contender* contender) {
+    return !contender->may_be_guarded(contender->prefetched_->response.snapshot);
   });
   release_prefetched(server, senders);
 }
@@ -886,19 +895,19 @@ Response Contender::take_prefetched_response() {
 
 /// After a stall, the background thread may not have removed the released entries yet. Replacing
 /// them in one batch saves each acquire the two round trips of removing one itself.
-void Contender::replace_released(Server& server, std::span<Contender* const> all) {
+void Contender::replace_released(Server& server, std::span<Contender* const> contenders) {
   std::vector<Contender*> senders;
   std::vector<Server::Write> requests;
-  for (Contender* one : all) {
-    const Snapshot& snapshot = one->prefetched_->response.snapshot;
+  for (Contender* contender : contenders) {
+    const Snapshot& snapshot = contender->prefetched_->response.snapshot;
     const auto record = snapshot.matches_sent_value ? std::nullopt : parse_record(snapshot.lock);
     const bool has_one_entry = record && record->entries.size() == 1;
     if (!has_one_entry || !was_released(record->entries.front().acquisition_id)) continue;
 
-    Server::Write& request = requests.emplace_back(one->writer_.prepare_add());
+    Server::Write& request = requests.emplace_back(contender->writer_.prepare_add());
     request.command = Server::Command::cas;
     request.cas = snapshot.lock->cas;
-    senders.push_back(one);
+    senders.push_back(contender);
   }
   send_first_requests(server, senders, requests);
 }
@@ -908,34 +917,36 @@ void Contender::send_first_requests(Server& server, std::span<Contender* const> 
   if (requests.empty()) return;
   const auto sent_at = Clock::now();
   std::vector<Snapshot> found = server.write_and_read_all(requests);
-  for (std::size_t at = 0; at < senders.size(); ++at) {
-    senders[at]->prefetched_ =
-        Prefetched{senders[at]->writer_.accept_add(std::move(found[at]), sent_at), nullptr};
+  for (std::size_t i = 0; i < senders.size(); ++i) {
+    senders[i]->prefetched_ =
+        Prefetched{senders[i]->writer_.accept_add(std::move(found[i]), sent_at), nullptr};
   }
 }
 
-void Contender::release_prefetched(Server& server, std::span<Contender* const> all) noexcept {
+void Contender::release_prefetched(Server& server,
+                                   std::span<Contender* const> contenders) noexcept {
   try {
-    std::vector<Contender*> alone;
+    std::vector<Contender*> sole_holders;
     std::vector<Server::Write> requests;
-    for (Contender* one : all) {
-      if (!one->prefetched_ || !one->prefetched_->response.snapshot.matches_sent_value) continue;
-      alone.push_back(one);
-      requests.push_back({.key = &one->spec().key,
+    for (Contender* contender : contenders) {
+      if (!contender->prefetched_ || !contender->prefetched_->response.snapshot.matches_sent_value)
+        continue;
+      sole_holders.push_back(contender);
+      requests.push_back({.key = &contender->spec().key,
                           .command = Server::Command::remove,
-                          .cas = one->prefetched_->response.snapshot.lock->cas});
+                          .cas = contender->prefetched_->response.snapshot.lock->cas});
     }
     std::vector<Snapshot> found;
     if (!requests.empty()) found = server.write_and_read_all(requests);
-    for (std::size_t at = 0; at < alone.size(); ++at) {
-      const auto record = parse_record(found[at].lock);
-      if (record && record->includes(alone[at]->writer_.acquisition_id())) continue;
-      alone[at]->forget();
-      LocalQueue::wake(alone[at]->spec());
+    for (std::size_t i = 0; i < sole_holders.size(); ++i) {
+      const auto record = parse_record(found[i].lock);
+      if (record && record->includes(sole_holders[i]->writer_.acquisition_id())) continue;
+      sole_holders[i]->forget();
+      LocalQueue::wake(sole_holders[i]->spec());
     }
   } catch (const std::exception&) {  // dequeue_async() below removes the remaining entries
   }
-  for (Contender* one : all) one->dequeue_async();
+  for (Contender* contender : contenders) contender->dequeue_async();
 }
 
 void remove_queue_entry(const QueueEntry& queue_entry) noexcept {

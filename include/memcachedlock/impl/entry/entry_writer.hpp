@@ -87,9 +87,9 @@ class EntryWriter {
   Response enqueue(std::chrono::milliseconds length);
   /// enqueue(), or add() if there is no record.
   Response enqueue_or_add(std::chrono::milliseconds length);
-  /// Restarts the entry's lease or wait, so that it lasts for `length`. The entry passed in is ours
+  /// Restarts the entry's lease or wait, so that it lasts for `length`. `our_entry` is the entry
   /// as it was last read.
-  Response extend(const Entry& own, std::chrono::milliseconds length);
+  Response extend(const Entry& our_entry, std::chrono::milliseconds length);
   Response append(std::string log_ops);
   /// Rewrites the record with a `cas`. If we are a holder in `record`, this write starts our lease.
   Response replace(Record record, const Cas& cas);

@@ -137,17 +137,17 @@ Response EntryWriter::enqueue_or_add(milliseconds length) {
   return response;
 }
 
-Response EntryWriter::extend(const Entry& own, milliseconds length) {
+Response EntryWriter::extend(const Entry& our_entry, milliseconds length) {
   Server::Write write{
       .key = &lock_->key, .command = Server::Command::append, .wait = length, .stored = &stored_};
   // An entry adopted from another thread has that thread's LEASE_MS. If our lease is longer, the
   // write must not be bounded, or waiters would remove us too early.
-  const bool is_bounded = unacked_writes_ == 0 && lease() <= own.lease;
+  const bool is_bounded = unacked_writes_ == 0 && lease() <= our_entry.lease;
   append_lease_op(write.log_ops, acquisition_id_, end_filled_at_send, is_bounded);
   Response response = send_counted(write);
   written_ = {.started = response.sent_at,
               .end = response.snapshot.end,
-              .count = own.count + 1,
+              .count = our_entry.count + 1,
               .is_bounded = is_bounded};
   return response;
 }
@@ -164,8 +164,8 @@ Response EntryWriter::replace(Record record, const Cas& cas) {
   sent_->op_count = sent_->entries.size();
   const milliseconds needed = min_lifetime(*lock_, lease());
   Lifetime lifetime{{}, lease(), std::max(max_lifetime(needed), unchanged_lifetime(*sent_).item)};
-  const Entry* const own = sent_->find(acquisition_id_);
-  const bool holds = own != nullptr && sent_->holds(acquisition_id_);
+  const Entry* const our_entry = sent_->find(acquisition_id_);
+  const bool holds = our_entry != nullptr && sent_->holds(acquisition_id_);
   if (holds) {
     lifetime.holder = acquisition_id_;
     if (sent_->entries.size() == 1)
@@ -179,10 +179,10 @@ Response EntryWriter::replace(Record record, const Cas& cas) {
                                     .stored = &stored_});
   if (holds)
     written_ = {.started = response.sent_at,
-                .end = own->end,
-                .count = own->count,
+                .end = our_entry->end,
+                .count = our_entry->count,
                 .with_expiry = true,
-                .is_bounded = own->is_bounded()};
+                .is_bounded = our_entry->is_bounded()};
   return response;
 }
 

@@ -28,7 +28,7 @@ class ExpiredEntries {
   /// Whether the last find() found entries that this acquire should remove now.
   [[nodiscard]] bool any() const noexcept { return !expired_.empty(); }
   /// Whether expired entries were seen that others may be about to remove.
-  [[nodiscard]] bool has_seen_expired() const noexcept { return seen_since_.has_value(); }
+  [[nodiscard]] bool has_seen_expired() const noexcept { return expired_seen_since_.has_value(); }
   /// How long a waiter may go without writing to its entry. The limit applies only while a holder
   /// is late in confirming its grant, because inactive waiters are removed together with that
   /// holder.
@@ -58,13 +58,13 @@ class ExpiredEntries {
   /// The acquisition ids of the waiters that wrote nothing while a holder failed to confirm its
   /// grant. These waiters are presumed dead and are removed with that holder.
   std::vector<std::string> inactive_waiters_;
-  std::optional<Clock::time_point> seen_since_;
+  std::optional<Clock::time_point> expired_seen_since_;
   std::chrono::milliseconds idle_timeout_ = std::chrono::milliseconds::max();
   Clock::time_point next_check_ = Clock::time_point::max();
   // For each entry of the record, when this process first saw it in its current state.
   std::vector<Clock::time_point> unchanged_since_;
-  bool replaced_last_ = false;
-  std::uint64_t appended_to_ = 0;  // the record's CAS id before we last appended removals
+  bool was_last_removal_rewrite_ = false;
+  std::uint64_t appended_at_cas_id_ = 0;  // the record's CAS id before we last appended removals
 };
 
 /// Rewrites `record` so that each unconfirmed holder expires one confirmation grace period from now

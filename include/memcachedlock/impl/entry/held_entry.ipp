@@ -52,16 +52,16 @@ void remove_together(std::span<HeldEntry* const> entries,
 
   std::vector<Server::Write> removals;
   std::vector<std::size_t> removed;  // the index in `entries` of each removal
-  for (std::size_t at = 0; at < entries.size(); ++at) {
-    HeldEntry& entry = *entries[at];
+  for (std::size_t i = 0; i < entries.size(); ++i) {
+    HeldEntry& entry = *entries[i];
     entry.mutex.assert_held();
-    if (entry.is_reclaiming.load() || !entry.cache_generation.is_proven_by(before[at])) continue;
-    if (!refresh(entry, before[at])) {
-      outcomes[at] = Release::lost;
+    if (entry.is_reclaiming.load() || !entry.cache_generation.is_proven_by(before[i])) continue;
+    if (!refresh(entry, before[i])) {
+      outcomes[i] = Release::lost;
     } else if (entry.is_alone()) {
       removals.push_back(
           {.key = &entry.lock->key, .command = Server::Command::remove, .cas = entry.cas});
-      removed.push_back(at);
+      removed.push_back(i);
     }
   }
   if (removals.empty()) return;
@@ -69,11 +69,11 @@ void remove_together(std::span<HeldEntry* const> entries,
   // If an entry survives its deletion, a waiter has joined the record in the meantime, and the
   // caller must release that entry individually.
   const std::vector<Snapshot> after = server.write_and_read_all(removals);
-  for (std::size_t at = 0; at < removed.size(); ++at) {
-    HeldEntry& entry = *entries[removed[at]];
+  for (std::size_t i = 0; i < removed.size(); ++i) {
+    HeldEntry& entry = *entries[removed[i]];
     entry.mutex.assert_held();
-    if (refresh(entry, after[at]) || !entry.cache_generation.is_proven_by(after[at])) continue;
-    outcomes[removed[at]] = Release::released;
+    if (refresh(entry, after[i]) || !entry.cache_generation.is_proven_by(after[i])) continue;
+    outcomes[removed[i]] = Release::released;
   }
 }
 
@@ -182,8 +182,8 @@ bool HeldEntry::has_waiter() {
 bool HeldEntry::can_detect_waiters() const {
   if (is_short_hold()) return true;
   if (lock->capacity != exclusive) return false;
-  const Entry* const own = record.find(acquisition_id);
-  return own != nullptr && own->notify_address != "-" &&
+  const Entry* const our_entry = record.find(acquisition_id);
+  return our_entry != nullptr && our_entry->notify_address != "-" &&
          lock.server().notifier().socket().is_open();
 }
 
@@ -226,7 +226,7 @@ FencingToken Granted::agreed_token() const {
 bool Granted::is_nearly_expired() const { return Clock::now() >= end() - loss_margin(lease); }
 
 void Granted::remove_now() noexcept {
-  const EventBuffer late;
+  const EventBuffer deferred_events;
   try {
     remove_entry(lock.server(), lock->key, acquisition_id, record, cas);
   } catch (const std::exception&) {  // no response, or out of memory

@@ -63,10 +63,10 @@ class HomeServers {
   /// so that tokens from the new home server are higher than all tokens from the old one.
   [[nodiscard]] std::uint64_t fencing_epoch(const Admission& now) const;
   /// Returns the token inherited from the first home server, if there is one and the lease there is
-  /// still valid, or else the token passed in. Once that lease has expired, another client may have
+  /// still valid, or else `local_token`. Once that lease has expired, another client may have
   /// held the lock with a higher token.
-  [[nodiscard]] FencingToken inherited_token_or(FencingToken own) const {
-    return fence_.token && Clock::now() < fence_.until ? fence_.token : own;
+  [[nodiscard]] FencingToken inherited_token_or(FencingToken local_token) const {
+    return fence_.token && Clock::now() < fence_.until ? fence_.token : local_token;
   }
 
  private:

@@ -27,10 +27,10 @@ class QueueWait {
   QueueWait(const RoutedLock& lock, std::function<void()> wake);
 
   /// Starts a wait and returns how long the queue entry should stay valid. Call this before writing
-  /// the entry, because the notification may arrive before the response. `entered` is the current
-  /// time, and is omitted if the entry was adopted.
+  /// the entry, because the notification may arrive before the response. `enqueued_at` is the
+  /// current time, and is omitted if the entry was adopted.
   std::chrono::milliseconds begin(const std::string& acquisition_id,
-                                  Clock::time_point entered = {});
+                                  Clock::time_point enqueued_at = {});
   /// Ignores later notifications.
   void end() noexcept { pending_grant_.reset(); }
   /// Returns how long the queue entry stays valid after its last write.
@@ -40,7 +40,7 @@ class QueueWait {
   [[nodiscard]] std::chrono::milliseconds prolong();
 
   /// Records a poll in which `found` showed our entry still waiting.
-  void note(const Record& found, const Entry& own, const Response& response,
+  void note(const Record& found, const Entry& our_entry, const Response& response,
             const EntryWriter::LastWrite& written);
   [[nodiscard]] bool has_polled() const noexcept { return polled_ != Clock::time_point{}; }
   /// Whether this waiter can be notified, and notifications usually arrive.
@@ -61,8 +61,8 @@ class QueueWait {
   /// Returns the short lease that `grant` provides. Returns nothing if the waiter must confirm
   /// first, for example because less than half of that lease remains or the server metadata may
   /// have changed.
-  [[nodiscard]] std::optional<Lease> lease_of(const GrantNotice& grant, const Entry& own,
-                                              std::chrono::milliseconds wanted) const;
+  [[nodiscard]] std::optional<Lease> lease_of(const GrantNotice& grant, const Entry& our_entry,
+                                              std::chrono::milliseconds requested_lease) const;
   /// Returns the server metadata as it was first read during this wait.
   [[nodiscard]] const std::optional<VersionedMetadata>& metadata() const noexcept {
     return metadata_;
@@ -72,9 +72,9 @@ class QueueWait {
   const RoutedLock& lock_;
   const std::function<void()> wake_;
   std::optional<PendingGrant> pending_grant_;
-  Clock::time_point entered_{};  // a time just before the entry was written
-  Clock::time_point polled_{};   // when the last poll that showed us waiting was sent
-  Clock::time_point until_{};    // other clients do not remove the entry before this time
+  Clock::time_point enqueued_at_{};  // a time just before the entry was written
+  Clock::time_point polled_{};       // when the last poll that showed us waiting was sent
+  Clock::time_point until_{};        // other clients do not remove the entry before this time
   std::optional<VersionedMetadata> metadata_;
   std::uint64_t incarnation_ = 0;
   bool is_reachable_ = false;

@@ -14,15 +14,15 @@ using std::chrono::milliseconds;
 // The minimum lifetime of a waiter's entry when it joins the queue, and after each refresh. The
 // second is longer because each refresh costs a request.
 constexpr milliseconds min_wait{2'000};
-constexpr milliseconds min_further_wait{10'000};
+constexpr milliseconds min_refreshed_wait{10'000};
 
 }  // namespace
 
 QueueWait::QueueWait(const RoutedLock& lock, std::function<void()> wake)
     : lock_(lock), wake_(std::move(wake)) {}
 
-milliseconds QueueWait::begin(const std::string& acquisition_id, Clock::time_point entered) {
-  entered_ = entered;
+milliseconds QueueWait::begin(const std::string& acquisition_id, Clock::time_point enqueued_at) {
+  enqueued_at_ = enqueued_at;
   polled_ = until_ = {};
   metadata_.reset();
   incarnation_ = 0;
@@ -33,19 +33,19 @@ milliseconds QueueWait::begin(const std::string& acquisition_id, Clock::time_poi
 }
 
 milliseconds QueueWait::prolong() {
-  length_ = std::max(lock_->options.timeout, min_further_wait);
+  length_ = std::max(lock_->options.timeout, min_refreshed_wait);
   return length_;
 }
 
-void QueueWait::note(const Record& found, const Entry& own, const Response& response,
+void QueueWait::note(const Record& found, const Entry& our_entry, const Response& response,
                      const EntryWriter::LastWrite& written) {
   polled_ = response.sent_at;
   item_lasts_ =
       found.expiry != 0 && found.expiry >= lock_.server().clock().end_of(confirmation_grace);
-  is_reachable_ = own.notify_address != "-";
-  if (own.end == 0) {
+  is_reachable_ = our_entry.notify_address != "-";
+  if (our_entry.end == 0) {
     until_ = Clock::time_point::max();
-  } else if (own.end >= written.end && own.count >= written.count) {
+  } else if (our_entry.end >= written.end && our_entry.count >= written.count) {
     until_ = written.started + length_;
   }
   if (!response.snapshot.includes_metadata || metadata_) return;
@@ -61,12 +61,13 @@ std::optional<GrantNotice> QueueWait::take_grant() {
   return pending_grant_ ? pending_grant_->take() : std::nullopt;
 }
 
-std::optional<QueueWait::Lease> QueueWait::lease_of(const GrantNotice& grant, const Entry& own,
-                                                    milliseconds wanted) const {
-  const milliseconds longest = std::min(confirmation_grace, wanted);
+std::optional<QueueWait::Lease> QueueWait::lease_of(const GrantNotice& grant,
+                                                    const Entry& our_entry,
+                                                    milliseconds requested_lease) const {
+  const milliseconds longest = std::min(confirmation_grace, requested_lease);
   // An entry adopted from another thread has that thread's LEASE_MS. If that is shorter than our
   // short lease, other waiters could remove the entry while we still rely on it.
-  if (own.lease < longest) return std::nullopt;
+  if (our_entry.lease < longest) return std::nullopt;
   const auto end = std::min(polled_ + longest, until_);
   // If the server metadata has changed, the server list or the fencing epoch may have changed too.
   const bool is_same_metadata = metadata_ && metadata_->parsed &&
@@ -77,7 +78,7 @@ std::optional<QueueWait::Lease> QueueWait::lease_of(const GrantNotice& grant, co
   // The notification's CAS id is valid on connections older than our entry, because such a
   // connection proves that the server has not restarted since. If the record has other entries, the
   // minimum time point makes the id unusable on every connection.
-  const auto sent_at = grant.alone ? entered_ : Clock::time_point::min();
+  const auto sent_at = grant.alone ? enqueued_at_ : Clock::time_point::min();
   lease.snapshot.lock = Item{{}, {grant.cas, 0, sent_at}};
   lease.snapshot.metadata = metadata_;
   lease.snapshot.incarnation = incarnation_;

@@ -36,9 +36,9 @@ void note_released(std::string_view acquisition_id) noexcept {
   Ring* const ring = released_ids.find();
   if (ring == nullptr) return;
   const MutexLock lock(atfork_mutex);
-  const std::size_t at = ring->noted++ % Ring::size;
-  ring->hashes[at] = std::hash<std::string_view>{}(acquisition_id);
-  ReleasedId& released = ring->ids[at];
+  const std::size_t slot = ring->noted++ % Ring::size;
+  ring->hashes[slot] = std::hash<std::string_view>{}(acquisition_id);
+  ReleasedId& released = ring->ids[slot];
   released.size = acquisition_id.copy(released.text.data(), released.text.size());
 }
 
@@ -47,9 +47,9 @@ bool was_released(std::string_view acquisition_id) noexcept {
   if (ring == nullptr) return false;
   const std::size_t hash = std::hash<std::string_view>{}(acquisition_id);
   const MutexLock lock(atfork_mutex);
-  for (std::size_t at = 0; at < std::min(ring->noted, Ring::size); ++at) {
-    if (ring->hashes[at] != hash) continue;
-    const ReleasedId& released = ring->ids[at];
+  for (std::size_t slot = 0; slot < std::min(ring->noted, Ring::size); ++slot) {
+    if (ring->hashes[slot] != hash) continue;
+    const ReleasedId& released = ring->ids[slot];
     if (acquisition_id == std::string_view(released.text.data(), released.size)) return true;
   }
   return false;

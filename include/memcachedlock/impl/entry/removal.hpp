@@ -31,7 +31,7 @@ enum class RemoveBy {
 /// If the entry is missing after a request whose effect is unknown, the outcome is `released` as
 /// long as the server is still in `cache_generation`, and `lost` otherwise.
 Release remove_entry(Server& server, const Key& key, const std::string& acquisition_id,
-                     Record& record, Cas cas, RemoveBy way = RemoveBy::deletion_first,
+                     Record& record, Cas cas, RemoveBy method = RemoveBy::deletion_first,
                      const CacheGeneration& cache_generation = {});
 
 /// Removes another process's entry if its COUNT still equals `count`. Returns true if the record

@@ -32,10 +32,11 @@ class Remover {
         cas_(cas),
         cache_generation_(cache_generation) {}
 
-  Release run(RemoveBy way) {
-    for (int tries = 0; tries < max_contended_attempts; ++tries, way = RemoveBy::deletion_first) {
+  Release run(RemoveBy method) {
+    for (int tries = 0; tries < max_contended_attempts;
+         ++tries, method = RemoveBy::deletion_first) {
       // Fast path: the holder is alone in the record and deletes the item.
-      if (way == RemoveBy::deletion_first && is_alone()) {
+      if (method == RemoveBy::deletion_first && is_alone()) {
         const std::uint64_t tried_id = cas_.id;
         if (const auto outcome = delete_item()) return *outcome;
 
@@ -61,11 +62,11 @@ class Remover {
   std::optional<Release> delete_item() {
     const CasResult result = server_.compare_and_delete(key_, cas_);
     if (result == CasResult::done) return Release::released;
-    if (result == CasResult::absent && !may_be_done_) return Release::lost;
-    if (result == CasResult::unknown) may_be_done_ = true;
+    if (result == CasResult::absent && !may_have_removed_) return Release::lost;
+    if (result == CasResult::unknown) may_have_removed_ = true;
 
     // The item may belong to another application by now, so read it before appending anything.
-    const Snapshot snapshot = may_be_done_ ? server_.read(key_) : server_.read_lock(key_);
+    const Snapshot snapshot = may_have_removed_ ? server_.read(key_) : server_.read_lock(key_);
     auto found = parse_record(snapshot.lock);
     if (!found || !found->includes(id_)) return outcome_if_gone(snapshot);
     record_ = *std::move(found);
@@ -81,7 +82,7 @@ class Remover {
     // the item when they released it. If the item belongs to another application, the lock was
     // already lost.
     if (!found) {
-      if (!snapshot.lock) may_be_done_ = true;
+      if (!snapshot.lock) may_have_removed_ = true;
       return outcome_if_gone(snapshot);
     }
 
@@ -100,7 +101,7 @@ class Remover {
     // after a flush. The log then cannot tell whether that op removed the entry.
     const bool shows_our_op = found->was_present.has_value();
     if (shows_our_op && *found->was_present) return Release::released;
-    if (snapshot.was_resent || !shows_our_op) may_be_done_ = true;
+    if (snapshot.was_resent || !shows_our_op) may_have_removed_ = true;
     return outcome_if_gone(snapshot);
   }
 
@@ -121,7 +122,8 @@ class Remover {
       return std::nullopt;
 
     const Snapshot after = server_.read(key_);
-    if (const auto left = parse_record(after.lock)) server_.notifier().notify_holders(*left, after);
+    if (const auto remaining = parse_record(after.lock))
+      server_.notifier().notify_holders(*remaining, after);
     return Release::released;
   }
 
@@ -129,8 +131,8 @@ class Remover {
   /// during its lease, so unless the server was restarted or flushed, an earlier request of ours
   /// has most likely removed the entry. An eviction is indistinguishable from that.
   [[nodiscard]] Release outcome_if_gone(const Snapshot& snapshot) const {
-    return may_be_done_ && cache_generation_.continues_in(snapshot) ? Release::released
-                                                                    : Release::lost;
+    return may_have_removed_ && cache_generation_.continues_in(snapshot) ? Release::released
+                                                                         : Release::lost;
   }
 
   Server& server_;
@@ -139,7 +141,7 @@ class Remover {
   Record& record_;  // the record as last read; `cas_` is its CAS id
   Cas cas_;
   const CacheGeneration& cache_generation_;
-  bool may_be_done_ = false;  // a request with an unknown result may have removed the entry
+  bool may_have_removed_ = false;  // a request with an unknown result may have removed the entry
 };
 
 }  // namespace
@@ -147,11 +149,11 @@ class Remover {
 void clean_up_record(Server& server, const Key& key, const Record& found, const Cas& cas) {
   const bool is_empty = found.entries.empty();
   if (!is_empty && !found.needs_compaction()) return;
-  Record shorter = found;
+  Record compacted = found;
   const Server::Write write{.key = &key,
                             .command = is_empty ? Server::Command::remove : Server::Command::cas,
-                            .record = is_empty ? nullptr : &shorter,
-                            .lifetime = unchanged_lifetime(shorter),
+                            .record = is_empty ? nullptr : &compacted,
+                            .lifetime = unchanged_lifetime(compacted),
                             .cas = cas};
   // A `cas` with a reply costs less, but needs a connection to itself.
   if (server.is_busy()) return (void)server.write_and_read(write);
@@ -159,9 +161,9 @@ void clean_up_record(Server& server, const Key& key, const Record& found, const 
 }
 
 Release remove_entry(Server& server, const Key& key, const std::string& acquisition_id,
-                     Record& record, Cas cas, RemoveBy way,
+                     Record& record, Cas cas, RemoveBy method,
                      const CacheGeneration& cache_generation) {
-  return Remover(server, key, acquisition_id, record, cas, cache_generation).run(way);
+  return Remover(server, key, acquisition_id, record, cas, cache_generation).run(method);
 }
 
 bool remove_foreign_entry(Server& server, const Key& key, const std::string& acquisition_id,
