@@ -25,11 +25,12 @@ enum class OptimizeFor { latency, throughput };
 
 /// A lane is the right to send, so at most `lanes` threads send concurrently. Further threads queue
 /// in FIFO order. When the first of them gets a lane, it sends its own job together with the queued
-/// jobs, up to a total Job::size() of `most`. Jobs that optimize for throughput use only a quarter
-/// of the lanes unless a full batch is queued. The combiner has no thread or timer of its own.
+/// jobs, up to a total Job::size() of `max_batch_size`. Jobs that optimize for throughput use only
+/// a quarter of the lanes unless a full batch is queued. The combiner has no thread or timer of its
+/// own.
 ///
 /// Thread-safe. A thread must not be canceled while it is in run().
-template <class Job, std::size_t most>
+template <class Job, std::size_t max_batch_size>
 class Combiner {
  public:
   explicit Combiner(std::size_t lanes) : lanes_(lanes) {}
@@ -45,15 +46,16 @@ class Combiner {
   template <class Send>
   bool run(Job& job, OptimizeFor optimize_for, const WaitLimit& limit, const Send& send) {
     Waiter self(job, optimize_for);
-    if (!enter(self) && !wait(self, limit)) return false;
-    if (!self.is_sent) lead(self, send);
+    if (!take_lane_or_enqueue(self) && !wait(self, limit)) return false;
+    if (!self.is_sent) send_batch(self, send);
     if (self.error) std::rethrow_exception(self.error);
     return true;
   }
 
  private:
   struct Waiter {
-    Waiter(Job& its_job, OptimizeFor its_favour) : job(its_job), optimize_for(its_favour) {}
+    Waiter(Job& its_job, OptimizeFor its_optimize_for)
+        : job(its_job), optimize_for(its_optimize_for) {}
     Job& job;
     const OptimizeFor optimize_for;
     Semaphore woken;
@@ -67,11 +69,11 @@ class Combiner {
   }
 
   [[nodiscard]] bool has_lane_for(const Waiter& waiter) const MCL_REQUIRES(mutex_) {
-    return !is_busy(queue_.size() >= most ? OptimizeFor::latency : waiter.optimize_for);
+    return !is_busy(queue_.size() >= max_batch_size ? OptimizeFor::latency : waiter.optimize_for);
   }
 
   /// Takes a lane and returns true, or joins the queue and returns false.
-  bool enter(Waiter& self) {
+  bool take_lane_or_enqueue(Waiter& self) {
     const MutexLock lock(mutex_);
     if (!has_lane_for(self)) {
       queue_.push_back(&self);
@@ -93,18 +95,18 @@ class Combiner {
   }
 
   template <class Send>
-  void lead(Waiter& self, const Send& send) {
-    std::array<Waiter*, most> batch;  // NOLINT(*-member-init): only `count` are used
-    std::array<Job*, most> jobs;      // NOLINT(*-member-init)
+  void send_batch(Waiter& self, const Send& send) {
+    std::array<Waiter*, max_batch_size> batch;  // NOLINT(*-member-init): only `count` are used
+    std::array<Job*, max_batch_size> jobs;      // NOLINT(*-member-init)
     batch[0] = &self;
     std::size_t count = 1;
     std::size_t size = self.job.size();
     for (const MutexLock lock(mutex_); !queue_.empty(); queue_.pop_front()) {
       size += queue_.front()->job.size();
-      if (size > most) break;
+      if (size > max_batch_size) break;
       batch[count++] = queue_.front();
     }
-    for (std::size_t at = 0; at < count; ++at) jobs[at] = &batch[at]->job;
+    for (std::size_t index = 0; index < count; ++index) jobs[index] = &batch[index]->job;
     try {
       send(std::span<Job* const>(jobs.data(), count));
     } catch (const std::exception&) {

@@ -65,7 +65,7 @@ class Connection {
   /// is still read. May be called by any thread.
   void abort_request() noexcept;
 
-  Statistics statistics(const char* which);
+  Statistics statistics(const char* group);
   /// Returns the response to `stats settings`. The result is empty if the server rejects that
   /// command, as some managed services do.
   Statistics read_settings();
@@ -101,16 +101,16 @@ class Connection {
   /// Sends all writes and then reads their keys with one `gets`, in a single round trip. Also reads
   /// the server metadata unless `metadata_key` is empty. The server executes the commands in order,
   /// so each returned record reflects the writes and shows who holds the lock. `found[i]` receives
-  /// the result for `all[i]`. `all` must have fewer than `max_keys` distinct keys.
-  void write_and_read(std::span<const Write> all, std::string_view metadata_key,
+  /// the result for `batch[i]`. `batch` must have fewer than `max_keys` distinct keys.
+  void write_and_read(std::span<const Write> batch, std::string_view metadata_key,
                       std::span<Snapshot> found);
-  Snapshot write_and_read(const Write& one, std::string_view metadata_key = {});
+  Snapshot write_and_read(const Write& request, std::string_view metadata_key = {});
   CasResult compare_and_swap(std::string_view key, std::string_view value, std::time_t expiry,
                              const Cas& cas);
   /// Deletes the item if it still has this CAS id.
   CasResult compare_and_delete(std::string_view key, const Cas& cas);
   /// Sends a write without waiting for a response, so the caller does not learn the result.
-  void send_only(const Write& one);
+  void send_only(const Write& request);
   /// Deletes an item regardless of its CAS id. Only for servers without compare-and-swap.
   void remove(std::string_view key);
 
@@ -125,8 +125,8 @@ class Connection {
   template <class F>
   void send(std::size_t size, TlsRelay::Until until, const F& write);
   /// Sends the writes, and then one `gets` if there are keys.
-  void send_all(std::span<const Write> all, std::span<const std::string_view> keys);
-  void send_by_tls(std::span<const Write> all, std::span<const std::string_view> keys);
+  void send_all(std::span<const Write> batch, std::span<const std::string_view> keys);
+  void send_by_tls(std::span<const Write> batch, std::span<const std::string_view> keys);
   /// Sends one `gets` for at most `max_keys`.
   void send_gets(std::span<const std::string_view> keys);
   /// Reads the response to send_gets(), and calls `store(name, value, cas)` for each item that was
@@ -134,13 +134,13 @@ class Connection {
   template <class Store>
   void fetch(const Store& store);
   VersionedMetadata parse_metadata(std::string_view text, const Cas& cas);
-  void write(const Write& one);
+  void write(const Write& request);
   [[noreturn]] void fail(int code);
   /// Throws if abort_request() was called. libmemcached checks its limit only when it waits, and it
   /// never waits while a server keeps sending. Call this before a round trip, and during a response
   /// only if it is longer than any valid one, because a valid response may have arrived in time
   /// while this thread was not running.
-  void check_time() const;
+  void throw_if_aborted() const;
   void record_response() noexcept;
 
   const ServerAddress& server_;
@@ -157,7 +157,7 @@ class Connection {
   bool has_server_ = false;
   std::string peer_;
   std::optional<int> descriptor_;
-  bool log_in_;
+  bool needs_auth_;
   std::uint64_t incarnation_ = 0;
   std::vector<Write> writes_;
   std::array<std::string_view, max_keys> keys_;     // scratch space for the keys of one `gets`

@@ -77,18 +77,20 @@ int socket_of(const memcached_st* handle, const ServerAddress& peer) {
   return is_connection(descriptor, port_of(handle), peer) ? descriptor : -1;
 }
 
-bool is_store(const Connection::Write& one) { return one.command != Connection::Command::read; }
+bool is_store(const Connection::Write& request) {
+  return request.command != Connection::Command::read;
+}
 
 /// Returns the distinct keys of the writes and `metadata_key`. The result points into `memory`.
 std::span<const std::string_view> keys_to_read(
-    std::span<const Connection::Write> all, std::string_view metadata_key,
+    std::span<const Connection::Write> batch, std::string_view metadata_key,
     std::array<std::string_view, Connection::max_keys>& memory) {
   std::size_t count = 0;
   const auto add_key = [&](std::string_view key) {
     const auto end = memory.begin() + static_cast<std::ptrdiff_t>(count);
     if (std::find(memory.begin(), end, key) == end) memory.at(count++) = key;
   };
-  for (const Connection::Write& one : all) add_key(one.key);
+  for (const Connection::Write& request : batch) add_key(request.key);
   if (!metadata_key.empty()) add_key(metadata_key);
   return std::span(memory).first(count);
 }
@@ -98,16 +100,17 @@ std::span<const std::string_view> keys_to_read(
 void store_response(const Connection::Write& write, std::string_view value, const Cas& cas,
                     Snapshot& found) {
   found.matches_sent_value = !write.value.empty() && value == write.value;
-  const bool is_known = found.matches_sent_value && write.command != Connection::Command::cas;
-  found.lock = Item{is_known ? std::string() : std::string(value), cas};
+  const bool caller_has_value =
+      found.matches_sent_value && write.command != Connection::Command::cas;
+  found.lock = Item{caller_has_value ? std::string() : std::string(value), cas};
 }
 
-std::uint64_t next_number() {
+std::uint64_t next_connection_number() {
   static std::atomic<std::uint64_t> number{0};
   return ++number;
 }
 
-Failure refused_login(const ClientOptions& options) {
+Failure auth_failure(const ClientOptions& options) {
   if (options.sasl_user.empty()) return {Failure::Kind::misconfigured, auth_required_message};
   if (options.sasl_password.empty())
     return {Failure::Kind::auth_failed,
@@ -119,22 +122,23 @@ Failure refused_login(const ClientOptions& options) {
           stray_text_hint("the password", options.sasl_password)};
 }
 
-/// Translates a libmemcached error other than a timeout into a Failure. `system` is the errno that
-/// libmemcached recorded, and `is_new` means that the connection has had no response yet.
-Failure failure_of(memcached_return_t code, int system, const ClientOptions& options, bool is_new) {
+/// Translates a libmemcached error other than a timeout into a Failure. `system_errno` is the errno
+/// that libmemcached recorded, and `is_new` means that the connection has had no response yet.
+Failure failure_of(memcached_return_t code, int system_errno, const ClientOptions& options,
+                   bool is_new) {
   using Kind = Failure::Kind;
   constexpr const char* no_connection =
       "cannot connect; check the network, and that memcached is running at that address";
-  const Kind broken = is_new ? Kind::connection_rejected : Kind::disconnected;
+  const Kind broken_kind = is_new ? Kind::connection_rejected : Kind::disconnected;
   // EINPROGRESS remains in errno when a nonblocking connect() fails asynchronously.
-  if (system == EINPROGRESS) return {Kind::disconnected, no_connection};
-  if (system != 0)
-    return {system == ECONNRESET || system == EPIPE ? broken : Kind::disconnected,
-            explain_errno(system)};
+  if (system_errno == EINPROGRESS) return {Kind::disconnected, no_connection};
+  if (system_errno != 0)
+    return {system_errno == ECONNRESET || system_errno == EPIPE ? broken_kind : Kind::disconnected,
+            explain_errno(system_errno)};
   const std::string what = memcached_strerror(nullptr, code);
   switch (code) {
     case MEMCACHED_ERROR:
-      if (is_new) return {broken, "it rejected a command; check its connection limit (-c)"};
+      if (is_new) return {broken_kind, "it rejected a command; check its connection limit (-c)"};
       [[fallthrough]];
     case MEMCACHED_SERVER_ERROR:
     case MEMCACHED_SERVER_MEMORY_ALLOCATION_FAILURE:
@@ -146,21 +150,21 @@ Failure failure_of(memcached_return_t code, int system, const ClientOptions& opt
     case MEMCACHED_FAIL_UNIX_SOCKET:
       return {Kind::disconnected, no_connection};
     case MEMCACHED_UNKNOWN_READ_FAILURE:
-      return {broken, "its response cannot be parsed; check memcached and the network"};
+      return {broken_kind, "its response cannot be parsed; check memcached and the network"};
     case MEMCACHED_CONNECTION_FAILURE:
     case MEMCACHED_FAILURE:  // libmemcached 1.0.18 reports this if the socket is closed during a
                              // wait.
     case MEMCACHED_ERRNO:
     case MEMCACHED_WRITE_FAILURE:
     case MEMCACHED_PARTIAL_READ:
-      return {broken, is_new ? no_connection : connection_closed_message};
+      return {broken_kind, is_new ? no_connection : connection_closed_message};
     case MEMCACHED_AUTH_PROBLEM:
       return {Kind::misconfigured,
               "offers no SASL mechanism that this host can use: install the Cyrus SASL modules "
               "(libsasl2-modules) on this host, or change the server's mech_list"};
     case MEMCACHED_AUTH_FAILURE:
     case MEMCACHED_AUTH_CONTINUE:
-      return refused_login(options);
+      return auth_failure(options);
     default:
       return {Kind::bad_response, what + check_address};
   }
@@ -187,17 +191,17 @@ class Result {
 
 // Writing and reading
 
-void Connection::write_and_read(std::span<const Write> all, std::string_view metadata_key,
+void Connection::write_and_read(std::span<const Write> batch, std::string_view metadata_key,
                                 std::span<Snapshot> found) {
-  assert(found.size() == all.size());
-  check_time();
-  const auto to_read = keys_to_read(all, metadata_key, keys_);
-  relay_ ? send_by_tls(all, to_read) : send_all(all, to_read);
+  assert(found.size() == batch.size());
+  throw_if_aborted();
+  const auto to_read = keys_to_read(batch, metadata_key, keys_);
+  relay_ ? send_by_tls(batch, to_read) : send_all(batch, to_read);
 
   // Clear any partial results that an earlier, interrupted attempt has left in `found`.
-  for (Snapshot& one : found) {
-    one.lock.reset();
-    one.matches_sent_value = false;
+  for (Snapshot& snapshot : found) {
+    snapshot.lock.reset();
+    snapshot.matches_sent_value = false;
   }
 
   std::optional<VersionedMetadata> item;
@@ -205,73 +209,73 @@ void Connection::write_and_read(std::span<const Write> all, std::string_view met
     bool was_requested = name == metadata_key;
     if (was_requested) item = parse_metadata(value, cas);
     // In a combined request, several writes may have the same key, and each needs the result.
-    for (std::size_t at = 0; at < all.size(); ++at) {
-      if (all[at].key != name) continue;
+    for (std::size_t index = 0; index < batch.size(); ++index) {
+      if (batch[index].key != name) continue;
       was_requested = true;
-      store_response(all[at], value, cas, found[at]);
+      store_response(batch[index], value, cas, found[index]);
     }
     return was_requested;
   });
 
-  for (Snapshot& one : found) {
-    one.metadata = item;
-    one.includes_metadata = !metadata_key.empty();
-    one.incarnation = incarnation_;
+  for (Snapshot& snapshot : found) {
+    snapshot.metadata = item;
+    snapshot.includes_metadata = !metadata_key.empty();
+    snapshot.incarnation = incarnation_;
   }
 }
 
-Snapshot Connection::write_and_read(const Write& one, std::string_view metadata_key) {
+Snapshot Connection::write_and_read(const Write& request, std::string_view metadata_key) {
   Snapshot found;
-  write_and_read(std::span(&one, 1), metadata_key, std::span(&found, 1));
+  write_and_read(std::span(&request, 1), metadata_key, std::span(&found, 1));
   return found;
 }
 
-void Connection::send_all(std::span<const Write> all, std::span<const std::string_view> keys) {
+void Connection::send_all(std::span<const Write> batch, std::span<const std::string_view> keys) {
   // Two system calls cost far less than a second packet, which wakes the server again.
-  const Cork cork(std::ranges::any_of(all, is_store) ? descriptor() : -1);
-  for (const Write& one : all) {
-    if (is_store(one)) write(one);
+  const Cork cork(std::ranges::any_of(batch, is_store) ? descriptor() : -1);
+  for (const Write& request : batch) {
+    if (is_store(request)) write(request);
   }
   if (!keys.empty()) send_gets(keys);
 }
 
 /// The `x_or_y` commands send two memcached commands, first x and then y.
-void Connection::write(const Write& one) {
+void Connection::write(const Write& request) {
   memcached_st* const handle = handle_.get();
   const NoReply quiet(handle);
-  const std::string_view key = one.key;
+  const std::string_view key = request.key;
   const auto check = [this](memcached_return_t code) {
     if (memcached_failed(code)) fail(code);
   };
 
-  if (one.command == Command::remove || one.command == Command::remove_or_append) {
-    check(memcached_cas(handle, key.data(), key.size(), "", 0, in_the_past, 0, one.cas.id));
+  if (request.command == Command::remove || request.command == Command::remove_or_append) {
+    check(memcached_cas(handle, key.data(), key.size(), "", 0, in_the_past, 0, request.cas.id));
   }
-  if (one.command == Command::append || one.command == Command::append_or_add ||
-      one.command == Command::remove_or_append) {
-    check(memcached_append(handle, key.data(), key.size(), one.log_ops.data(), one.log_ops.size(),
-                           0, 0));
+  if (request.command == Command::append || request.command == Command::append_or_add ||
+      request.command == Command::remove_or_append) {
+    check(memcached_append(handle, key.data(), key.size(), request.log_ops.data(),
+                           request.log_ops.size(), 0, 0));
   }
-  if (one.command == Command::add || one.command == Command::append_or_add) {
-    check(memcached_add(handle, key.data(), key.size(), one.value.data(), one.value.size(),
-                        one.expiry, 0));
+  if (request.command == Command::add || request.command == Command::append_or_add) {
+    check(memcached_add(handle, key.data(), key.size(), request.value.data(), request.value.size(),
+                        request.expiry, 0));
   }
-  if (one.command == Command::cas) {
-    check(memcached_cas(handle, key.data(), key.size(), one.value.data(), one.value.size(),
-                        one.expiry, 0, one.cas.id));
+  if (request.command == Command::cas) {
+    check(memcached_cas(handle, key.data(), key.size(), request.value.data(), request.value.size(),
+                        request.expiry, 0, request.cas.id));
   }
 }
 
 void Connection::send_gets(std::span<const std::string_view> keys) {
   assert(keys.size() <= max_keys);
   memcached_st* handle = handle_.get();
-  std::array<const char*, max_keys> texts;    // NOLINT(*-member-init): filled below
-  std::array<std::size_t, max_keys> lengths;  // NOLINT(*-member-init)
-  for (std::size_t at = 0; at < keys.size(); ++at) {
-    texts[at] = keys[at].data();
-    lengths[at] = keys[at].size();
+  std::array<const char*, max_keys> key_data;  // NOLINT(*-member-init): filled below
+  std::array<std::size_t, max_keys> lengths;   // NOLINT(*-member-init)
+  for (std::size_t index = 0; index < keys.size(); ++index) {
+    key_data[index] = keys[index].data();
+    lengths[index] = keys[index].size();
   }
-  const auto code = memcached_mget(handle, texts.data(), lengths.data(), keys.size());
+  const auto code = memcached_mget(handle, key_data.data(), lengths.data(), keys.size());
   if (memcached_failed(code)) fail(code);
 }
 
@@ -284,7 +288,7 @@ void Connection::fetch(const Store& store) {
     const memcached_result_st* found = memcached_fetch_result(handle, result.get(), &code);
     if (found == nullptr) break;
     if (code != MEMCACHED_SUCCESS) fail(code);
-    if (items >= max_keys) check_time();
+    if (items >= max_keys) throw_if_aborted();
     const std::string_view name(memcached_result_key_value(found),
                                 memcached_result_key_length(found));
     const std::string_view value(memcached_result_value(found), memcached_result_length(found));
@@ -338,7 +342,7 @@ bool Connection::is_cas_valid(const Cas& cas) const noexcept {
 CasResult Connection::compare_and_swap(std::string_view key, std::string_view value,
                                        std::time_t expiry, const Cas& cas) {
   // An empty value is a release, which is worth sending even after the deadline.
-  if (!value.empty()) check_time();
+  if (!value.empty()) throw_if_aborted();
   const auto code = memcached_cas(handle_.get(), key.data(), key.size(), value.data(), value.size(),
                                   expiry, 0, cas.id);
   switch (code) {
@@ -353,10 +357,10 @@ CasResult Connection::compare_and_swap(std::string_view key, std::string_view va
   }
 }
 
-void Connection::send_only(const Write& one) {
-  send(2 * one.key.size() + one.log_ops.size(), TlsRelay::Until::sent, [&] {
+void Connection::send_only(const Write& request) {
+  send(2 * request.key.size() + request.log_ops.size(), TlsRelay::Until::sent, [&] {
     const Cork cork(descriptor());
-    write(one);
+    write(request);
   });
 }
 
@@ -372,10 +376,10 @@ void Connection::remove(std::string_view key) {
 /// memcached before 1.6.39 stalls if one TLS record contains both the rest of a value and further
 /// commands. A long request is therefore sent in parts, each of which ends at a TLS record
 /// boundary.
-void Connection::send_by_tls(std::span<const Write> all, std::span<const std::string_view> keys) {
+void Connection::send_by_tls(std::span<const Write> batch, std::span<const std::string_view> keys) {
   // An upper bound on the protocol overhead of one write, in bytes.
-  constexpr std::size_t commands = 128;
-  auto first = all.begin();
+  constexpr std::size_t command_overhead = 128;
+  auto first = batch.begin();
   std::size_t size = 0;
   const auto send_part = [&](auto end, TlsRelay::Until until) {
     const auto gets = until == TlsRelay::Until::responded ? keys : keys.first(0);
@@ -384,19 +388,21 @@ void Connection::send_by_tls(std::span<const Write> all, std::span<const std::st
     size = 0;
   };
 
-  for (auto one = all.begin(); one != all.end(); ++one) {
-    if (!is_store(*one)) continue;
-    const std::size_t own =
-        commands + 2 * one->key.size() + one->log_ops.size() + one->value.size();
-    if (size > 0 && size + own > TlsRelay::record_size) send_part(one, TlsRelay::Until::sent);
-    size += own;
+  for (auto request = batch.begin(); request != batch.end(); ++request) {
+    if (!is_store(*request)) continue;
+    const std::size_t write_size = command_overhead + 2 * request->key.size() +
+                                   request->log_ops.size() + request->value.size();
+    if (size > 0 && size + write_size > TlsRelay::record_size)
+      send_part(request, TlsRelay::Until::sent);
+    size += write_size;
   }
 
   // memcached 1.5 also stalls if binary protocol reads cross a TLS record boundary.
-  std::size_t with_reads = size;
-  for (const std::string_view key : keys) with_reads += binary_header + key.size();
-  if (size > 0 && with_reads > TlsRelay::record_size) send_part(all.end(), TlsRelay::Until::sent);
-  send_part(all.end(), TlsRelay::Until::responded);
+  std::size_t size_with_reads = size;
+  for (const std::string_view key : keys) size_with_reads += binary_header + key.size();
+  if (size > 0 && size_with_reads > TlsRelay::record_size)
+    send_part(batch.end(), TlsRelay::Until::sent);
+  send_part(batch.end(), TlsRelay::Until::responded);
 }
 
 template <class F>
@@ -410,7 +416,7 @@ void Connection::send(std::size_t size, TlsRelay::Until until, const F& write) {
 // Setup, timeouts and errors
 
 void Connection::Free::operator()(memcached_st* handle) const noexcept {
-  const NoCancellation meanwhile;  // memcached_free() sends `quit`
+  const NoCancellation guard;  // memcached_free() sends `quit`
   memcached_free(handle);
 }
 
@@ -418,9 +424,9 @@ Connection::Connection(const ServerAddress& server, const ClientOptions& options
     : server_(server),
       options_(options),
       handle_(memcached_create(nullptr)),
-      number_(next_number()),
+      number_(next_connection_number()),
       limit_(options.operation_timeout),
-      log_in_(!options.sasl_user.empty()) {
+      needs_auth_(!options.sasl_user.empty()) {
   memcached_st* handle = handle_.get();
   if (handle == nullptr) throw std::bad_alloc();
   set(handle, MEMCACHED_BEHAVIOR_BINARY_PROTOCOL, options.protocol == Protocol::binary ? 1 : 0);
@@ -440,7 +446,7 @@ bool Connection::supports_sasl() noexcept {
 }
 
 void Connection::set_password(const std::string& password) {
-  if (log_in_)
+  if (needs_auth_)
     memcached_set_sasl_auth_data(handle_.get(), options_.sasl_user.c_str(), password.c_str());
 }
 
@@ -449,15 +455,15 @@ void Connection::begin(std::chrono::milliseconds limit) {
   if (relay_) relay_->begin();
   sent_at_ = Clock::now();
   set_limit(limit);
-  if (!log_in_) return;
+  if (!needs_auth_) return;
 
-  const SaslExitGuard meanwhile;
+  const SaslExitGuard guard;
   // Trigger authentication with a separate `version` command, because a regular request would hide
   // that the credentials were rejected.
   if (memcached_failed(memcached_version(handle_.get()))) {
     fail(memcached_last_error(handle_.get()));
   }
-  log_in_ = false;
+  needs_auth_ = false;
 }
 
 /// Resolves the host name here, because libmemcached would resolve it without a timeout.
@@ -505,16 +511,16 @@ void Connection::set_limit(std::chrono::milliseconds limit) {
   set(handle_.get(), MEMCACHED_BEHAVIOR_POLL_TIMEOUT, static_cast<std::uint64_t>(limit.count()));
 }
 
-void Connection::check_time() const {
+void Connection::throw_if_aborted() const {
   if (is_aborted_.load(std::memory_order_relaxed)) raise_no_response(limit_);
 }
 
 void Connection::fail(int code) {
   if (const Failure* const cause = relay_ ? relay_->failure() : nullptr) throw Failure(*cause);
-  const int system = memcached_last_error_errno(handle_.get());
+  const int system_errno = memcached_last_error_errno(handle_.get());
   const bool is_timeout = code == MEMCACHED_TIMEOUT;
-  if (relay_ && !relay_->has_accepted() && !is_out_of_descriptors(system) &&
-      system != EADDRNOTAVAIL) {
+  if (relay_ && !relay_->has_accepted() && !is_out_of_descriptors(system_errno) &&
+      system_errno != EADDRNOTAVAIL) {
     throw Failure(is_timeout ? Failure::Kind::timeout : Failure::Kind::disconnected,
                   "this process cannot connect to itself, which TLS support requires; allow TCP "
                   "connections to all ports of 127.0.0.1 in this host's firewall");
@@ -522,31 +528,31 @@ void Connection::fail(int code) {
 
   if (is_timeout && is_open()) raise_no_response(limit_);
   if (is_timeout) {
-    Failure silence(
+    Failure timeout(
         Failure::Kind::timeout,
         fmt::format(
             "no response within {} ms on a new connection; check the host and its firewall, and "
             "whether memcached is hung or expects SASL or another protocol (-B)",
             limit_.count()));
-    silence.is_first_request = true;
-    throw silence;
+    timeout.is_first_request = true;
+    throw timeout;
   }
-  throw failure_of(static_cast<memcached_return_t>(code), system, options_, !is_open());
+  throw failure_of(static_cast<memcached_return_t>(code), system_errno, options_, !is_open());
 }
 
 // The server's clock and statistics
 
-Statistics Connection::statistics(const char* which) {
-  check_time();
-  Statistics all;
+Statistics Connection::statistics(const char* group) {
+  throw_if_aborted();
+  Statistics stats;
   // Exceptions must not propagate through libmemcached, so the callback stores them here.
   std::exception_ptr error;
   constexpr std::size_t max_lines = 10'000;  // far more than memcached sends
   std::size_t lines = 0;
   auto add = [&](std::string_view name, std::string_view value) {
     try {
-      if (++lines > max_lines) check_time();
-      all.emplace(name, value);
+      if (++lines > max_lines) throw_if_aborted();
+      stats.emplace(name, value);
     } catch (const std::exception&) {
       error = std::current_exception();
       // libmemcached ignores the callback's result, so closing the socket is the only way to stop
@@ -554,39 +560,39 @@ Statistics Connection::statistics(const char* which) {
       memcached_quit(handle_.get());
     }
   };
-  const auto one = [](const memcached_instance_st*, const char* name, std::size_t name_length,
-                      const char* value, std::size_t length, void* context) {
+  const auto on_stat = [](const memcached_instance_st*, const char* name, std::size_t name_length,
+                          const char* value, std::size_t length, void* context) {
     (*static_cast<decltype(add)*>(context))({name, name_length}, {value, length});
     return MEMCACHED_SUCCESS;
   };
-  memcached_stat_execute(handle_.get(), which, one, &add);
+  memcached_stat_execute(handle_.get(), group, on_stat, &add);
   if (error) std::rethrow_exception(error);
   // memcached_stat_execute() reports success even if it failed.
   if (const auto code = memcached_last_error(handle_.get()); memcached_failed(code)) fail(code);
   record_response();
-  return all;
+  return stats;
 }
 
 ClockReading Connection::read_clock() {
   ClockReading reading;
   reading.sent_at = Clock::now();
-  const Statistics all = statistics("");
+  const Statistics stats = statistics("");
   reading.received_at = Clock::now();
   reading.wall = std::chrono::system_clock::now();
 
   const auto number = [&](const char* name) {
-    const auto found = all.find(name);
+    const auto found = stats.find(name);
     const auto result =
-        found != all.end() ? parse_number<std::int64_t>(found->second) : std::nullopt;
+        found != stats.end() ? parse_number<std::int64_t>(found->second) : std::nullopt;
     if (!result) {
       throw Failure(Failure::Kind::bad_response,
                     fmt::format("`stats` does not report time, uptime and pid{}", check_address));
     }
     return *result;
   };
-  const auto version = all.find("version");
-  if (all.contains("proxy_conn_requests") ||
-      (version != all.end() && version->second.find("mcrouter") != std::string::npos)) {
+  const auto version = stats.find("version");
+  if (stats.contains("proxy_conn_requests") ||
+      (version != stats.end() && version->second.find("mcrouter") != std::string::npos)) {
     throw Failure(Failure::Kind::bad_response,
                   "it is a proxy; use the addresses of the memcached servers behind it");
   }
@@ -594,7 +600,8 @@ ClockReading Connection::read_clock() {
   reading.time = number("time");
   reading.uptime = number("uptime");
   reading.pid = number("pid");
-  if (all.contains("cmd_flush")) reading.flushes = static_cast<std::uint64_t>(number("cmd_flush"));
+  if (stats.contains("cmd_flush"))
+    reading.flushes = static_cast<std::uint64_t>(number("cmd_flush"));
   if (reading.time - reading.uptime <= in_the_past) {
     throw Failure(Failure::Kind::bad_response,
                   "it was started with its clock in January 1970, so released locks would not be "
@@ -618,9 +625,9 @@ Statistics Connection::read_settings() try {
 std::int64_t Connection::read_last_flush() try {
   // The setting `oldest` is the second before the flush, on a clock that is 60 s ahead of the
   // uptime.
-  constexpr std::int64_t ahead = 59;
+  constexpr std::int64_t uptime_offset = 59;
   const auto oldest = parse_number<std::int64_t>(read_settings()["oldest"]);
-  return std::max(oldest.value_or(0), ahead) - ahead;
+  return std::max(oldest.value_or(0), uptime_offset) - uptime_offset;
 } catch (const Failure&) {
   return std::numeric_limits<std::int32_t>::max();  // assume that a flush was recent
 }

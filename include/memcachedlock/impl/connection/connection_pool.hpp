@@ -27,10 +27,10 @@ class ConnectionPool {
  public:
   class PooledConnection;
 
-  /// At most `most` connections are open at once. `handshakes` is null if new connections need
-  /// neither a TLS handshake nor authentication.
-  ConnectionPool(const ServerAddress& address, const ClientOptions& options, std::size_t most,
-                 HandshakeThrottle* handshakes);
+  /// At most `max_connections` connections are open at once. `handshakes` is null if new
+  /// connections need neither a TLS handshake nor authentication.
+  ConnectionPool(const ServerAddress& address, const ClientOptions& options,
+                 std::size_t max_connections, HandshakeThrottle* handshakes);
 
   /// Returns an idle or new connection, or nullopt if none became available within `limit`. Does
   /// not contact the server.

@@ -10,8 +10,11 @@
 namespace memcachedlock::detail {
 
 ConnectionPool::ConnectionPool(const ServerAddress& address, const ClientOptions& options,
-                               std::size_t most, HandshakeThrottle* handshakes)
-    : address_(address), options_(options), max_connections_(most), handshakes_(handshakes) {}
+                               std::size_t max_connections, HandshakeThrottle* handshakes)
+    : address_(address),
+      options_(options),
+      max_connections_(max_connections),
+      handshakes_(handshakes) {}
 
 std::size_t ConnectionPool::size() {
   const MutexLock lock(mutex_);
@@ -115,16 +118,16 @@ void ConnectionPool::check_in(std::unique_ptr<Connection> connection, bool used_
 }
 
 std::optional<ConnectionPool::PooledConnection> ConnectionPool::borrow(const WaitLimit& limit) {
-  auto taken = check_out(limit);
-  if (!taken) return std::nullopt;
-  const bool used_before = taken->connection != nullptr;
+  auto loan = check_out(limit);
+  if (!loan) return std::nullopt;
+  const bool used_before = loan->connection != nullptr;
   try {
-    if (!used_before) taken->connection = std::make_unique<Connection>(address_, options_);
+    if (!used_before) loan->connection = std::make_unique<Connection>(address_, options_);
   } catch (...) {
     check_in(nullptr, used_before);
     throw;
   }
-  return PooledConnection(*this, *std::move(taken), used_before);
+  return PooledConnection(*this, *std::move(loan), used_before);
 }
 
 ConnectionPool::PooledConnection::PooledConnection(ConnectionPool& pool, Loan loan,
@@ -156,8 +159,8 @@ void ConnectionPool::discard_idle(std::optional<std::uint64_t> kept_incarnation)
   std::vector<std::unique_ptr<Connection>> broken;
   const MutexLock lock(mutex_);
   broken.reserve(idle_.size());
-  for (auto& one : idle_) {
-    if (one->incarnation() != kept_incarnation) broken.push_back(std::move(one));
+  for (auto& connection : idle_) {
+    if (connection->incarnation() != kept_incarnation) broken.push_back(std::move(connection));
   }
   connection_count_ -= std::erase(idle_, nullptr);
 }

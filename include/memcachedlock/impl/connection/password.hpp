@@ -13,22 +13,22 @@ namespace memcachedlock::detail {
 /// original form are tried. Thread-safe.
 class Password {
  public:
-  /// Keeps a reference to `given`.
-  explicit Password(const std::string& given)
-      : given_(given), trimmed_(without_bom_and_newlines(given)) {}
+  /// Keeps a reference to `original`.
+  explicit Password(const std::string& original)
+      : original_(original), trimmed_(without_bom_and_newlines(original)) {}
 
-  [[nodiscard]] const std::string* preferred_form() const noexcept { return likely_.load(); }
+  [[nodiscard]] const std::string* preferred_form() const noexcept { return preferred_.load(); }
   /// Makes the form other than `refused` the preferred one and returns it. Returns null if both
   /// forms are identical.
   const std::string* switch_after_rejection(const std::string* refused) noexcept {
-    if (given_ == trimmed_) return nullptr;
-    return likely_ = refused == &given_ ? &trimmed_ : &given_;
+    if (original_ == trimmed_) return nullptr;
+    return preferred_ = refused == &original_ ? &trimmed_ : &original_;
   }
 
  private:
-  const std::string& given_;
+  const std::string& original_;
   const std::string trimmed_;
-  std::atomic<const std::string*> likely_{&trimmed_};
+  std::atomic<const std::string*> preferred_{&trimmed_};
 };
 
 }  // namespace memcachedlock::detail

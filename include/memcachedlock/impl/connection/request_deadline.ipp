@@ -54,9 +54,9 @@ class RequestDeadline::Watch final : public Scheduler::Task,
     const MutexLock lock(mutex_);
     const auto found = std::ranges::find(requests_, connection, &Request::connection);
     assert(found != requests_.end());
-    const bool cut = found->cut;
+    const bool is_aborted = found->is_aborted;
     requests_.erase(found);
-    return !cut;
+    return !is_aborted;
   }
 
   std::optional<Scheduler::Times> run(std::chrono::milliseconds) override {
@@ -64,10 +64,10 @@ class RequestDeadline::Watch final : public Scheduler::Task,
     const auto now = Clock::now();
     next_check_ = Clock::time_point::max();
     for (Request& request : requests_) {
-      if (request.cut) continue;
+      if (request.is_aborted) continue;
       if (request.deadline <= now) request.deadline = now + std::exchange(request.second_half, {});
       if (request.deadline <= now) {
-        request.cut = true;
+        request.is_aborted = true;
         request.connection->abort_request();
       } else {
         next_check_ = std::min(next_check_, request.deadline);
@@ -92,7 +92,7 @@ class RequestDeadline::Watch final : public Scheduler::Task,
     Connection* connection;
     Clock::time_point deadline;   // when the current half of the limit expires
     Clock::duration second_half;  // zero once the second half has begun
-    bool cut = false;
+    bool is_aborted = false;
   };
   Mutex mutex_;
   std::vector<Request> requests_ MCL_GUARDED_BY(mutex_);

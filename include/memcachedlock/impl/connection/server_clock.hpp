@@ -89,11 +89,11 @@ class ServerClock {
  private:
   using Offset = std::chrono::nanoseconds;  // the server's clock minus ours
 
-  ClockReading last_ MCL_GUARDED_BY(atfork_mutex);
+  ClockReading last_reading_ MCL_GUARDED_BY(atfork_mutex);
   Clock::time_point sent_at_ MCL_GUARDED_BY(atfork_mutex) = Clock::time_point::min();
-  Offset before_ MCL_GUARDED_BY(atfork_mutex){0};
-  Offset latest_ MCL_GUARDED_BY(atfork_mutex){0};
-  Clock::time_point latest_since_ MCL_GUARDED_BY(atfork_mutex){};
+  Offset previous_window_max_ MCL_GUARDED_BY(atfork_mutex){0};
+  Offset current_window_max_ MCL_GUARDED_BY(atfork_mutex){0};
+  Clock::time_point window_start_ MCL_GUARDED_BY(atfork_mutex){};
   // `offset_` is written before `next_reading_`, so a thread that sees a new `next_reading_` also
   // sees the new offset. Expiries are computed only for connections that have read the clock, so
   // `offset_` is set by then.

@@ -16,21 +16,21 @@ using std::chrono::seconds;
 constexpr nanoseconds reading_age = milliseconds(2'100);
 
 // This host's wall clock can reveal that the server's clock has stalled. We allow for a skew of
-// `near_clocks` between the hosts, and ignore our wall clock if it is ahead by `max_help` or more.
-constexpr nanoseconds near_clocks = milliseconds(500);
-constexpr nanoseconds max_help = seconds(10);
+// `max_clock_skew` between the hosts, and ignore our wall clock if it is ahead by
+// `max_wall_correction` or more.
+constexpr nanoseconds max_clock_skew = milliseconds(500);
+constexpr nanoseconds max_wall_correction = seconds(10);
 
 // Every reading taken shortly after a suspension may come from the stalled clock, so the highest
-// offset is kept for both the current and the previous window of `kept_for`.
+// offset is kept for both the current and the previous window of `window_length`.
 constexpr seconds until_second_reading{1};
 constexpr seconds between_readings{20};
-constexpr seconds kept_for{60};
+constexpr seconds window_length{60};
 
 // The latest expiry that fits into the text protocol's 31 bits. A record may contain a later one,
 // because any program can write to the item.
 constexpr std::int64_t last_time = std::numeric_limits<std::int32_t>::max();
-constexpr std::time_t latest_ttl =
-    2'592'000;  // memcached treats a higher expiry as an absolute time.
+constexpr std::time_t max_ttl = 2'592'000;  // memcached treats a higher expiry as an absolute time.
 
 }  // namespace
 
@@ -47,9 +47,9 @@ std::uint64_t ClockReading::time_based_epoch() const noexcept {
   constexpr std::uint64_t process_ids = 1ULL << 22U;
   constexpr std::int64_t steps = 238;
   constexpr milliseconds longest_lag(2'000);  // how far the server's reported time can lag
-  const auto shown = std::chrono::system_clock::time_point(seconds(time));
-  const auto lag = std::clamp(std::chrono::floor<milliseconds>(wall - shown), milliseconds(0),
-                              longest_lag - milliseconds(1));
+  const auto reported_time = std::chrono::system_clock::time_point(seconds(time));
+  const auto lag = std::clamp(std::chrono::floor<milliseconds>(wall - reported_time),
+                              milliseconds(0), longest_lag - milliseconds(1));
   const auto step = static_cast<std::uint64_t>(lag.count() * steps / longest_lag.count());
   return ClockReading{.time = time}.incarnation() +
          static_cast<std::uint64_t>(pid) % process_ids * steps + step;
@@ -60,29 +60,30 @@ bool ServerClock::add(const ClockReading& reading) {
   const std::int64_t started = reading.time - reading.uptime;
   const MutexLock lock(atfork_mutex);
   if (reading.sent_at <= sent_at_) return false;
-  const bool first = sent_at_ == Clock::time_point::min() || started != last_.time - last_.uptime ||
-                     reading.pid != last_.pid;
-  last_ = reading;
+  const bool first = sent_at_ == Clock::time_point::min() ||
+                     started != last_reading_.time - last_reading_.uptime ||
+                     reading.pid != last_reading_.pid;
+  last_reading_ = reading;
   sent_at_ = reading.sent_at;
   if (first) {
     // The first reading may come from a stalled clock. The server took its start time from its own
     // wall clock, so our wall clock can correct the reading if the two are close.
     const auto now = Clock::now().time_since_epoch();
-    const Offset by_wall = std::chrono::system_clock::now().time_since_epoch() - now + seconds(1) +
-                           near_clocks - reading_age;
-    const bool helps = by_wall > offset && by_wall < offset + max_help;
-    before_ = helps ? by_wall : offset;
-    latest_ = offset;
-    latest_since_ = reading.sent_at;
-  } else if (reading.sent_at < latest_since_ + kept_for) {
-    latest_ = std::max(latest_, offset);
+    const Offset wall_offset = std::chrono::system_clock::now().time_since_epoch() - now +
+                               seconds(1) + max_clock_skew - reading_age;
+    const bool use_wall_clock = wall_offset > offset && wall_offset < offset + max_wall_correction;
+    previous_window_max_ = use_wall_clock ? wall_offset : offset;
+    current_window_max_ = offset;
+    window_start_ = reading.sent_at;
+  } else if (reading.sent_at < window_start_ + window_length) {
+    current_window_max_ = std::max(current_window_max_, offset);
   } else {
-    before_ = latest_;
-    latest_ = offset;
-    latest_since_ = reading.sent_at;
+    previous_window_max_ = current_window_max_;
+    current_window_max_ = offset;
+    window_start_ = reading.sent_at;
   }
   const bool was_due = first || needs_reading(reading.sent_at);
-  offset_.store(std::max(before_, latest_), std::memory_order_relaxed);
+  offset_.store(std::max(previous_window_max_, current_window_max_), std::memory_order_relaxed);
   if (!was_due) return false;
   next_reading_.store(reading.sent_at + (first ? until_second_reading : between_readings),
                       std::memory_order_release);
@@ -100,7 +101,7 @@ std::time_t ServerClock::expiry(milliseconds lease) const {
 
 std::int64_t ServerClock::end_of(std::chrono::milliseconds lease) const {
   const std::time_t end = expiry(lease);
-  return end > latest_ttl ? end : 0;
+  return end > max_ttl ? end : 0;
 }
 
 std::time_t ServerClock::set_end_and_expiry(Record& record, const Lifetime& lifetime) const {
@@ -109,7 +110,7 @@ std::time_t ServerClock::set_end_and_expiry(Record& record, const Lifetime& life
   if (Entry* const entry = lifetime.holder.empty() ? nullptr : record.find(lifetime.holder)) {
     entry->end = end = end_of(lifetime.lease);
   }
-  if (item > latest_ttl) {
+  if (item > max_ttl) {
     // The item must not expire before the lease does, but the clock may have advanced between the
     // calls to expiry() and end_of().
     item = std::max(item, static_cast<std::time_t>(end));
@@ -129,10 +130,10 @@ std::chrono::seconds ServerClock::time_left(std::int64_t end) const {
 bool ServerClock::seems_expired(std::int64_t expiry) const {
   const MutexLock lock(atfork_mutex);
   if (sent_at_ == Clock::time_point::min()) return false;
-  const auto since = std::chrono::floor<seconds>(Clock::now() - last_.received_at);
+  const auto elapsed = std::chrono::floor<seconds>(Clock::now() - last_reading_.received_at);
   // Compare in seconds, because any program may have written `expiry` and a conversion to
   // nanoseconds could overflow.
-  return last_.time + since.count() >= expiry;
+  return last_reading_.time + elapsed.count() >= expiry;
 }
 
 std::int64_t ServerClock::latest_time() const {
@@ -142,12 +143,12 @@ std::int64_t ServerClock::latest_time() const {
 }
 
 milliseconds ServerClock::wall_clock_now() const {
-  const auto here =
+  const auto host_time =
       std::chrono::floor<milliseconds>(std::chrono::system_clock::now().time_since_epoch());
-  if (next_reading_.load(std::memory_order_acquire) == Clock::time_point::min()) return here;
-  constexpr milliseconds most_apart = seconds(5);
-  const milliseconds there = seconds(latest_time()) - seconds(2);
-  return std::chrono::abs(here - there) <= most_apart ? here : there;
+  if (next_reading_.load(std::memory_order_acquire) == Clock::time_point::min()) return host_time;
+  constexpr milliseconds max_difference = seconds(5);
+  const milliseconds server_time = seconds(latest_time()) - seconds(2);
+  return std::chrono::abs(host_time - server_time) <= max_difference ? host_time : server_time;
 }
 
 }  // namespace memcachedlock::detail

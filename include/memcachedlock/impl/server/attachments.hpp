@@ -27,7 +27,7 @@ class Attachments {
         auto fresh = std::make_unique<NodeOf<T>>();
         if (link->compare_exchange_strong(node, fresh.get())) return fresh.release()->value;
       }
-      if (node->type == &NodeOf<T>::name) return static_cast<NodeOf<T>*>(node)->value;
+      if (node->type == &NodeOf<T>::type_tag) return static_cast<NodeOf<T>*>(node)->value;
       link = &node->next;
     }
   }
@@ -42,9 +42,9 @@ class Attachments {
   };
   template <class T>
   struct NodeOf final : Node {
-    NodeOf() : Node(&name) {}
+    NodeOf() : Node(&type_tag) {}
 
-    static inline char name = 0;  // Only the address is used, as a unique tag for T.
+    static inline char type_tag = 0;  // Only the address is used, as a unique tag for T.
     T value;
   };
 

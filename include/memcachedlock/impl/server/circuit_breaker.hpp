@@ -62,10 +62,10 @@ class CircuitBreaker {
   [[nodiscard]] std::shared_ptr<const SharedFailure> cause() const noexcept;
   [[nodiscard]] Clock::time_point next_probe() const noexcept;
 
-  /// `why` is `silent`, `refusing` or `slow`, and `slow` is ignored unless the breaker is closed.
-  /// The breaker closes by itself `memory` after the last failure or the start of the last probe,
-  /// so a server is not skipped forever if no probe runs.
-  void open(State why, const Error& cause, Clock::time_point now, Clock::duration memory);
+  /// `new_state` is `silent`, `refusing` or `slow`, and `slow` is ignored unless the breaker is
+  /// closed. The breaker closes by itself `memory` after the last failure or the start of the last
+  /// probe, so a server is not skipped forever if no probe runs.
+  void open(State new_state, const Error& cause, Clock::time_point now, Clock::duration memory);
   /// Records the end of a probe, or of a successful poll. It counts as good, whatever its result,
   /// unless open() has recorded a failure since it `began`.
   void note_probe(Clock::time_point began, Clock::time_point now) noexcept;

@@ -32,26 +32,26 @@ std::shared_ptr<const SharedFailure> CircuitBreaker::cause() const noexcept {
   return outage_.lock()->cause;
 }
 
-void CircuitBreaker::open(State why, const Error& cause, Clock::time_point now,
+void CircuitBreaker::open(State new_state, const Error& cause, Clock::time_point now,
                           Clock::duration memory) {
-  assert(why != State::closed && why != State::half_open);
+  assert(new_state != State::closed && new_state != State::half_open);
   auto failure = std::make_shared<const SharedFailure>(SharedFailure::of(cause));
   const auto outage = outage_.lock();
   if (state_in(*outage, now) == State::closed) {
     outage->began = now;
     outage->probed_at = outage->half_open_until = {};
-  } else if (why == State::slow) {
+  } else if (new_state == State::slow) {
     return;  // the breaker is already open, and `slow` must not weaken its state
   }
 
   // Delay the first probe. A probe can succeed while real commands are rejected (for example, when
   // memory is full), and would close the breaker too early.
-  if (why == State::refusing) outage->probed_at = now;
+  if (new_state == State::refusing) outage->probed_at = now;
   outage->cause.swap(failure);
   outage->failed_at = now;
   outage->memory = memory;
   outage->resets = resets_->count.load();
-  state_.store(why);
+  state_.store(new_state);
 }
 
 void CircuitBreaker::note_probe(Clock::time_point began, Clock::time_point now) noexcept {
@@ -84,11 +84,11 @@ Clock::duration CircuitBreaker::next_half_open_period(const Outage& outage) cons
 
   // A busy client loses a packet every few seconds even on a good network, so a relapse requires a
   // high failure rate as well as a recent outage.
-  constexpr std::chrono::seconds soon{3};
+  constexpr std::chrono::seconds relapse_window{3};
   constexpr unsigned responses_per_failure = 50;
   const bool fails_often =
       responses_.load() / std::max(failures_.load(), 1U) < responses_per_failure;
-  const bool is_relapse = outage.began < outage.last_ended + soon && fails_often;
+  const bool is_relapse = outage.began < outage.last_ended + relapse_window && fails_often;
   if (!is_relapse) return {};
 
   return std::clamp<Clock::duration>(2 * outage.half_open_period, shortest, longest);
@@ -98,9 +98,9 @@ Clock::duration CircuitBreaker::next_half_open_period(const Outage& outage) cons
 /// Probes in the half-open state are frequent, so that they catch every stall.
 Clock::time_point CircuitBreaker::next_probe() const noexcept {
   const auto last = outage_.lock()->probed_at;
-  const State present = state_.load();
-  if (present == State::refusing) return last + milliseconds(250);
-  return last + milliseconds(present == State::half_open ? 20 : 50);
+  const State current_state = state_.load();
+  if (current_state == State::refusing) return last + milliseconds(250);
+  return last + milliseconds(current_state == State::half_open ? 20 : 50);
 }
 
 }  // namespace memcachedlock::detail

@@ -13,16 +13,16 @@ FirstContact::FirstContact(std::string server, const ClientOptions& options)
       max_wait_(2 * (options.connect_timeout + options.operation_timeout)) {}
 
 bool FirstContact::run(const std::string& key, const std::function<void()>& contact) {
-  const NoCancellation meanwhile;
+  const NoCancellation no_cancellation;
   const std::shared_ptr<Call> call = begin_or_await_call(key);
   if (!call) return false;
   struct CallGuard {
-    FirstContact& of;
-    const Call& own;
+    FirstContact& owner;
+    const Call& own_call;
     // An observer may fork during the call, and the child must not touch the parent's mutex.
     unsigned generation = process_generation();
     ~CallGuard() {
-      if (generation == process_generation()) of.end_call(own);
+      if (generation == process_generation()) owner.end_call(own_call);
     }
   } const guard{*this, *call};
   try {

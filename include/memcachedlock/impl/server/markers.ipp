@@ -73,11 +73,11 @@ Key granted_key(const std::string& prefix) {
 
 void note_earlier_lease(Server& server, std::string_view key, std::uint64_t id, milliseconds lease,
                         WriteAs role) {
-  const MarkerValue ours{id, static_cast<std::uint64_t>(lease.count())};
+  const MarkerValue new_value{id, static_cast<std::uint64_t>(lease.count())};
   update_marker(server, key, earlier_marker_name, [&](const std::optional<MarkerValue>& found) {
     const bool is_needed =
-        found && found->subject == id ? found->number < ours.number : role == WriteAs::creator;
-    return is_needed ? std::optional(ours) : std::nullopt;
+        found && found->subject == id ? found->number < new_value.number : role == WriteAs::creator;
+    return is_needed ? std::optional(new_value) : std::nullopt;
   });
 }
 
@@ -88,9 +88,9 @@ std::optional<milliseconds> earlier_lease(Server& server, std::string_view key, 
 }
 
 void note_unconfirmed(Server& server, std::string_view key, std::uint64_t cas, std::int64_t time) {
-  const MarkerValue ours{cas, static_cast<std::uint64_t>(time)};
+  const MarkerValue new_value{cas, static_cast<std::uint64_t>(time)};
   update_marker(server, key, unconfirmed_marker_name, [&](const std::optional<MarkerValue>& found) {
-    return found && found->subject == cas ? std::nullopt : std::optional(ours);
+    return found && found->subject == cas ? std::nullopt : std::optional(new_value);
   });
 }
 

@@ -18,23 +18,23 @@ constexpr std::time_t forever = 0;
 
 /// Raises the fencing epoch and the longest lease in the legacy epoch item to those of `metadata`.
 /// Uses compare-and-swap, because clients of earlier library versions write that item too.
-void update_legacy_epoch(Connection& connection, const std::string& former_key,
-                         const ServerMetadata& metadata, std::optional<Item> former) {
+void update_legacy_epoch(Connection& connection, const std::string& legacy_key,
+                         const ServerMetadata& metadata, std::optional<Item> legacy_item) {
   constexpr int max_tries = 16;
   for (int tries = 0; tries < max_tries; ++tries) {
-    const auto found = legacy_epoch_in(former);
+    const auto found = legacy_epoch_in(legacy_item);
     if (!found ||
         (found->fencing_epoch >= metadata.fencing_epoch && found->max_lease >= metadata.max_lease))
       return;
     const LegacyEpochItem next{std::max(found->fencing_epoch, metadata.fencing_epoch),
                                std::max(found->max_lease, metadata.max_lease)};
-    former = connection
-                 .write_and_read({.key = former_key,
-                                  .command = Command::cas,
-                                  .value = next.encode(),
-                                  .expiry = forever,
-                                  .cas = former->cas})
-                 .lock;
+    legacy_item = connection
+                      .write_and_read({.key = legacy_key,
+                                       .command = Command::cas,
+                                       .value = next.encode(),
+                                       .expiry = forever,
+                                       .cas = legacy_item->cas})
+                      .lock;
   }
 }
 
@@ -53,7 +53,7 @@ Snapshot write_metadata(Server& server, std::string_view key, const MetadataFact
                         const std::optional<Cas>& replaced,
                         std::optional<std::chrono::seconds> lifetime) {
   const std::string metadata_key = Key::server_item(server.options().prefix);
-  const std::string former_key = Key::epoch_item(server.options().prefix);
+  const std::string legacy_key = Key::epoch_item(server.options().prefix);
   const std::string flushes_key = flushes_item(server.options().prefix);
   bool was_written = false;
   Snapshot result = server.execute(key, [&](Connection& connection) {
@@ -63,22 +63,22 @@ Snapshot write_metadata(Server& server, std::string_view key, const MetadataFact
     // that item.
     const std::string epoch = LegacyEpochItem{reading.time_based_epoch(), milliseconds(0)}.encode();
     const std::array<Connection::Write, 2> requests{
-        {{.key = former_key, .command = Command::add, .value = epoch, .expiry = forever},
+        {{.key = legacy_key, .command = Command::add, .value = epoch, .expiry = forever},
          {.key = flushes_key,
           .command = Command::add,
           .value = std::to_string(reading.flushes),
           .expiry = forever}}};
     std::array<Snapshot, 2> found;
     connection.write_and_read(requests, {}, found);
-    std::optional<Item> former = found.front().lock;
-    if (found.front().matches_sent_value) former->value = epoch;
+    std::optional<Item> legacy_item = found.front().lock;
+    if (found.front().matches_sent_value) legacy_item->value = epoch;
     // A CAS id of 0 means that compare-and-swap is disabled. Leave no items on such a server.
-    if (former && former->cas.id == 0) {
-      connection.remove(former_key);
+    if (legacy_item && legacy_item->cas.id == 0) {
+      connection.remove(legacy_key);
       connection.remove(flushes_key);
-      former.reset();
+      legacy_item.reset();
     }
-    if (const auto known = legacy_epoch_in(former))
+    if (const auto known = legacy_epoch_in(legacy_item))
       reading.legacy_fencing_epoch = known->fencing_epoch;
 
     const auto metadata = make(reading, server.clock().latest_time());
@@ -92,9 +92,10 @@ Snapshot write_metadata(Server& server, std::string_view key, const MetadataFact
     }
     Snapshot snapshot = connection.write_and_read(request, metadata_key);
 
-    const bool is_ours = was_written && snapshot.metadata && snapshot.metadata->parsed;
-    if (is_ours)
-      update_legacy_epoch(connection, former_key, *snapshot.metadata->parsed, std::move(former));
+    const bool has_valid_metadata = was_written && snapshot.metadata && snapshot.metadata->parsed;
+    if (has_valid_metadata)
+      update_legacy_epoch(connection, legacy_key, *snapshot.metadata->parsed,
+                          std::move(legacy_item));
     return snapshot;
   });
   if (was_written && !result.metadata) wait_for_flush();
@@ -142,13 +143,13 @@ void update_metadata(Server& server, const Key& key, std::optional<VersionedMeta
                      const std::function<void(ServerMetadata&)>& change) {
   // Each failed attempt means that another client has changed the metadata.
   constexpr int max_tries = 64;
-  const auto until = Clock::now() + 2 * server.options().operation_timeout;
+  const auto deadline = Clock::now() + 2 * server.options().operation_timeout;
   for (int tries = 0; versioned && versioned->parsed; ++tries) {
     ServerMetadata metadata = *versioned->parsed;
     change(metadata);
     if (metadata == *versioned->parsed) return;
     if (tries == max_tries) raise_metadata_not_stored(server, key);
-    if (Clock::now() > until) {
+    if (Clock::now() > deadline) {
       throw Unavailable(fmt::format("{} responds too slowly", server.name()), key.text(),
                         server.name());
     }

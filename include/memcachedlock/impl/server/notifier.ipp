@@ -5,11 +5,11 @@
 namespace memcachedlock::detail {
 
 void Notifier::notify_holders(const Record& record, const Snapshot& snapshot,
-                              std::string_view but) const {
+                              std::string_view excluded_id) const {
   const std::size_t holders = record.holders();
-  for (std::size_t at = 0; at < holders; ++at) {
-    const Entry& holder = record.entries[at];
-    if (holder.confirmed || holder.acquisition_id == but) continue;
+  for (std::size_t index = 0; index < holders; ++index) {
+    const Entry& holder = record.entries[index];
+    if (holder.confirmed || holder.acquisition_id == excluded_id) continue;
 
     GrantNotice grant;
     grant.cas = snapshot.lock->cas.id;
@@ -21,11 +21,11 @@ void Notifier::notify_holders(const Record& record, const Snapshot& snapshot,
 
     // The receiver gets only its own entry, because anyone who reads the id of another waiter
     // on the network could forge a grant to it.
-    Record own;
-    own.expiry = record.expiry;
-    own.entries = {holder};
-    own.hold = record.hold;
-    grant.record = own.encode();
+    Record holder_record;
+    holder_record.expiry = record.expiry;
+    holder_record.entries = {holder};
+    holder_record.hold = record.hold;
+    grant.record = holder_record.encode();
     socket_.notify_waiter(holder, grant, options_.notify);
   }
 }

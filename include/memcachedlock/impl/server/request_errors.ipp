@@ -11,18 +11,19 @@ namespace memcachedlock::detail {
 
 std::optional<ServiceProblem> RequestErrors::diagnose(const Failure& failure, bool is_known) const {
   using Kind = Failure::Kind;
-  const bool is_clear = failure.kind == Kind::not_listening ||
-                        failure.kind == Kind::misconfigured || failure.kind == Kind::auth_failed;
+  const bool is_cause_obvious = failure.kind == Kind::not_listening ||
+                                failure.kind == Kind::misconfigured ||
+                                failure.kind == Kind::auth_failed;
   const bool is_recovery_probe =
       CallerScope::current() == CallerKind::probe && failure.kind != Kind::timeout;
-  if (is_clear || (Scheduler::is_background() && !is_recovery_probe)) return std::nullopt;
+  if (is_cause_obvious || (Scheduler::is_background() && !is_recovery_probe)) return std::nullopt;
 
   if (failure.kind == Kind::timeout) {
     // A timeout on the first request may mean that the server speaks another protocol and is
     // waiting for more input. Skip the diagnosis in a FailFastScope, where other requests are
     // queued behind this one.
-    const bool may_ask = failure.is_first_request && !is_known && !FailFastScope::is_active();
-    return may_ask ? explain_outage(address_, options_) : std::nullopt;
+    const bool may_probe = failure.is_first_request && !is_known && !FailFastScope::is_active();
+    return may_probe ? explain_outage(address_, options_) : std::nullopt;
   }
   if (failure.kind == Kind::bad_response || !is_known)
     return identify_service(address_, options_, options_.operation_timeout);
@@ -50,13 +51,12 @@ void RequestErrors::raise(const Failure& failure, const std::optional<ServicePro
 Unavailable RequestErrors::unavailable(std::string_view cause, std::string_view key) const {
   // A socket path may contain any character, so parsing the server list could not reject these
   // mistakes.
-  const std::string stray = address_.is_unix_socket() && address_.host.ends_with(":0")
-                                ? "; a Unix socket has no port, so remove \":0\""
-                                : stray_text_hint("its path", address_.host);
+  const std::string hint = address_.is_unix_socket() && address_.host.ends_with(":0")
+                               ? "; a Unix socket has no port, so remove \":0\""
+                               : stray_text_hint("its path", address_.host);
   // The constructor is explicit. NOLINTNEXTLINE(modernize-return-braced-init-list)
-  return Unavailable(
-      fmt::format("{} is unavailable: {}{}{}", name_, cause, stray, key_context(key)),
-      std::string(key), name_);
+  return Unavailable(fmt::format("{} is unavailable: {}{}{}", name_, cause, hint, key_context(key)),
+                     std::string(key), name_);
 }
 
 void RequestErrors::raise_no_connection(std::string_view key, std::chrono::milliseconds waited,

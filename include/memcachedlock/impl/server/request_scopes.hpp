@@ -26,7 +26,7 @@ class FailFastScope {
 
  private:
   const Clock::time_point time_;
-  const FailFastScope* const before_;
+  const FailFastScope* const enclosing_;
 };
 
 class Server;
@@ -49,7 +49,7 @@ class CallerScope {
   virtual void start_probe(Server& /*server*/) const noexcept {}
 
   const CallerKind caller_;
-  const CallerScope* const before_;
+  const CallerScope* const enclosing_;
 };
 
 }  // namespace memcachedlock::detail

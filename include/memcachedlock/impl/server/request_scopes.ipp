@@ -6,31 +6,32 @@ namespace memcachedlock::detail {
 
 namespace {
 
-thread_local const FailFastScope* innermost = nullptr;
-thread_local const CallerScope* calling = nullptr;
+thread_local const FailFastScope* innermost_fail_fast_scope = nullptr;
+thread_local const CallerScope* innermost_caller_scope = nullptr;
 
 }  // namespace
 
 FailFastScope::FailFastScope(Clock::time_point time) noexcept
-    : time_(time), before_(std::exchange(innermost, this)) {}
+    : time_(time), enclosing_(std::exchange(innermost_fail_fast_scope, this)) {}
 
-FailFastScope::~FailFastScope() { innermost = before_; }
+FailFastScope::~FailFastScope() { innermost_fail_fast_scope = enclosing_; }
 
-bool FailFastScope::is_active() noexcept { return innermost != nullptr; }
+bool FailFastScope::is_active() noexcept { return innermost_fail_fast_scope != nullptr; }
 
-const FailFastScope* FailFastScope::current() noexcept { return innermost; }
+const FailFastScope* FailFastScope::current() noexcept { return innermost_fail_fast_scope; }
 
 CallerScope::CallerScope(CallerKind caller) noexcept
-    : caller_(caller), before_(std::exchange(calling, this)) {}
+    : caller_(caller), enclosing_(std::exchange(innermost_caller_scope, this)) {}
 
-CallerScope::~CallerScope() { calling = before_; }
+CallerScope::~CallerScope() { innermost_caller_scope = enclosing_; }
 
 CallerKind CallerScope::current() noexcept {
-  return calling != nullptr ? calling->caller_ : CallerKind::fail_closed;
+  return innermost_caller_scope != nullptr ? innermost_caller_scope->caller_
+                                           : CallerKind::fail_closed;
 }
 
 void CallerScope::ensure_probe(Server& server) noexcept {
-  if (current() != CallerKind::fail_closed) calling->start_probe(server);
+  if (current() != CallerKind::fail_closed) innermost_caller_scope->start_probe(server);
 }
 
 }  // namespace memcachedlock::detail

@@ -48,8 +48,9 @@ struct Admission {
 /// Thread-safe, and sends no requests. The fencing epoch never decreases.
 class RestartTracker {
  public:
-  /// `least` is ClientOptions::restart_window.
-  explicit RestartTracker(std::chrono::milliseconds least) : least_window_(least) {}
+  /// `restart_window` is ClientOptions::restart_window.
+  explicit RestartTracker(std::chrono::milliseconds restart_window)
+      : least_window_(restart_window) {}
 
   /// The restart pause. A holder needs up to a second to notice a restart or flush
   /// (lease/restart_watch.hpp), and then a few round trips to reclaim its lock.
@@ -70,12 +71,12 @@ class RestartTracker {
   [[nodiscard]] bool is_current(const ServerMetadata& metadata, std::uint64_t cas,
                                 std::chrono::milliseconds lease, std::uint64_t incarnation);
   /// Returns new metadata, without a server list, for a server that has none. Its fencing epoch is
-  /// at least 2 above `seen`, the highest epoch of the other servers, because a server list change
-  /// may use the value in between. Its longest lease is at least `longest`. `reading` must be
-  /// current, and `created_at` is an upper bound on the server's current time.
+  /// at least 2 above `highest_peer_epoch`, the highest epoch of the other servers, because a
+  /// server list change may use the value in between. Its longest lease is at least `longest`.
+  /// `reading` must be current, and `created_at` is an upper bound on the server's current time.
   [[nodiscard]] ServerMetadata make_metadata(std::chrono::milliseconds longest,
                                              const ClockReading& reading, std::int64_t created_at,
-                                             std::uint64_t seen) const;
+                                             std::uint64_t highest_peer_epoch) const;
   /// Returns `found` with its id, fencing epoch or longest lease corrected, or nullopt if it needs
   /// no correction.
   [[nodiscard]] std::optional<ServerMetadata> corrected(const ServerMetadata& found,
@@ -129,18 +130,19 @@ class RestartTracker {
     std::int64_t created_at = 0;      // when the metadata was created, by the server's clock
     Clock::time_point first_seen{};
     Clock::time_point began{};               // upper bound on the start of this generation
-    Clock::time_point last_before{};         // when the previous generation was last seen
-    std::chrono::milliseconds earlier{0};    // the longest lease known from earlier generations
+    Clock::time_point previous_last_seen{};  // when the previous generation was last seen
+    std::chrono::milliseconds max_earlier_lease{
+        0};                                  // the longest lease known from earlier generations
     std::chrono::milliseconds max_lease{0};  // the longest one seen or used so far
-    bool follows_another = false;            // an earlier generation was seen after its pause
+    bool follows_known_generation = false;   // an earlier generation was seen after its pause
     bool expects_holders = false;            // earlier holders may reclaim their locks
     bool has_granted = false;                // the granted marker exists for this generation
     // The longest lease that may predate this generation. Set when the guard first admits an
     // acquire.
     std::optional<std::chrono::milliseconds> longest_guarded;
-    std::uint64_t flushes = 0;              // how many flushes the server has carried out
-    std::array<std::uint64_t, 8> former{};  // ring buffer of the most recent earlier ids
-    std::size_t replaced = 0;               // how many ids came before this one
+    std::uint64_t flushes = 0;                    // how many flushes the server has carried out
+    std::array<std::uint64_t, 8> previous_ids{};  // ring buffer of the most recent earlier ids
+    std::size_t previous_id_count = 0;            // how many ids came before this one
   };
 
   Known known() const;

@@ -31,7 +31,7 @@ constexpr std::uint64_t id_magic = 0x6d63'0000;
 constexpr std::uint64_t id_magic_mask = 0xffff'0000;
 constexpr std::uint64_t flush_bits = 0xffff;
 
-std::uint64_t id_after(std::uint64_t flushes) {
+std::uint64_t make_metadata_id(std::uint64_t flushes) {
   return (random_bits() & ~(id_magic_mask | flush_bits)) | id_magic | (flushes & flush_bits);
 }
 
@@ -76,7 +76,7 @@ void RestartTracker::note_flushes(std::uint64_t flushes, milliseconds lease) {
   Known& next = known_;
   next.flushes = flushes;
   next.max_lease = std::max(next.max_lease, lease);
-  next.earlier = std::max(next.earlier, lease);
+  next.max_earlier_lease = std::max(next.max_earlier_lease, lease);
 }
 
 void RestartTracker::note_reading(const ClockReading& reading) {
@@ -101,27 +101,28 @@ void RestartTracker::note_grant(std::uint64_t id) {
 bool RestartTracker::is_current(const ServerMetadata& metadata, std::uint64_t cas,
                                 milliseconds lease, std::uint64_t incarnation) {
   const MutexLock lock(atfork_mutex);
-  const Known& now = known_;
-  if (metadata.id == now.id) last_seen_ = Clock::now();
+  const Known& current = known_;
+  if (metadata.id == current.id) last_seen_ = Clock::now();
 
   // Compare the incarnation too, because memcached can keep its items across a restart (-e).
   const bool is_unchanged =
-      metadata.id == now.id && cas == now.cas && incarnation == now.incarnation;
-  const bool covers_our_leases = std::max(lease, now.max_lease) <= metadata.max_lease;
-  return is_unchanged && covers_our_leases && !is_before(metadata, now.flushes);
+      metadata.id == current.id && cas == current.cas && incarnation == current.incarnation;
+  const bool covers_our_leases = std::max(lease, current.max_lease) <= metadata.max_lease;
+  return is_unchanged && covers_our_leases && !is_before(metadata, current.flushes);
 }
 
 ServerMetadata RestartTracker::make_metadata(milliseconds longest, const ClockReading& reading,
-                                             std::int64_t created_at, std::uint64_t seen) const {
+                                             std::int64_t created_at,
+                                             std::uint64_t highest_peer_epoch) const {
   const Known before = known();
   ServerMetadata metadata;
-  metadata.id = id_after(reading.flushes);
+  metadata.id = make_metadata_id(reading.flushes);
 
   // CAS ids start over when the server restarts, so the fencing epoch must increase. Within one
   // incarnation CAS ids keep increasing, so the epoch in the legacy item is still valid.
-  const std::uint64_t begun =
+  const std::uint64_t base_epoch =
       reading.legacy_fencing_epoch != 0 ? reading.legacy_fencing_epoch : reading.time_based_epoch();
-  metadata.fencing_epoch = std::max({begun, before.fencing_epoch + 1, seen + 2});
+  metadata.fencing_epoch = std::max({base_epoch, before.fencing_epoch + 1, highest_peer_epoch + 2});
   metadata.fencing_epoch = std::min(metadata.fencing_epoch, ServerMetadata::max_fencing_epoch);
 
   metadata.max_lease = std::max(before.max_lease, longest);
@@ -139,7 +140,7 @@ std::optional<ServerMetadata> RestartTracker::corrected(const ServerMetadata& fo
   // Metadata that survived a flush needs a new id, or no client would notice that the locks are
   // gone.
   if (is_before(found, before.flushes)) {
-    next.id = id_after(before.flushes);
+    next.id = make_metadata_id(before.flushes);
     return next;
   }
 
@@ -194,8 +195,9 @@ void RestartTracker::begin_cache_generation(std::uint64_t id, Clock::time_point 
   if (known_.id != 0) {
     // A client that saw the previous generation only during its restart pause is treated like a new
     // client.
-    if (last_seen_ >= end_of_pause(least_window_)) known_.follows_another = true;
-    known_.former.at(known_.replaced++ % known_.former.size()) = known_.id;  // for has_reappeared()
+    if (last_seen_ >= end_of_pause(least_window_)) known_.follows_known_generation = true;
+    known_.previous_ids.at(known_.previous_id_count++ % known_.previous_ids.size()) =
+        known_.id;  // for has_reappeared()
   }
 
   known_.id = id;
@@ -203,11 +205,11 @@ void RestartTracker::begin_cache_generation(std::uint64_t id, Clock::time_point 
   // The generation may be older, but assume that it starts now, because a guard that starts too
   // early could end while an old lease is still running.
   known_.began = known_.first_seen = now;
-  known_.last_before = std::exchange(last_seen_, now);
+  known_.previous_last_seen = std::exchange(last_seen_, now);
 
   known_.has_granted = granted_in_ == id;
   known_.longest_guarded.reset();
-  known_.earlier = known_.max_lease;
+  known_.max_earlier_lease = known_.max_lease;
 }
 
 /// Moves the start of the generation back to the creation time of the metadata. If the client knew
@@ -218,12 +220,12 @@ void RestartTracker::estimate_generation_start() {
   if (reading_.incarnation() != known_.incarnation || reading_.time <= known_.created_at) return;
 
   // Cap the age, because a larger one could overflow the clock's nanoseconds.
-  constexpr std::chrono::seconds oldest = std::chrono::hours(24 * 365);
+  constexpr std::chrono::seconds max_age = std::chrono::hours(24 * 365);
   constexpr std::chrono::seconds rounding{2};
   const Clock::time_point created_at =
       reading_.received_at -
-      std::min(std::chrono::seconds(reading_.time - known_.created_at), oldest);
-  if (!known_.follows_another || created_at - rounding > known_.last_before)
+      std::min(std::chrono::seconds(reading_.time - known_.created_at), max_age);
+  if (!known_.follows_known_generation || created_at - rounding > known_.previous_last_seen)
     known_.began = std::min(known_.began, created_at);
 }
 
@@ -244,12 +246,12 @@ Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::
 
   // Writing `^granted` during the restart pause would stop holders from reclaiming their locks.
   admission.needs_marker = !known_.has_granted && now >= end_of_pause(pause);
-  admission.is_after_loss = known_.follows_another || follows_flush(known_.id);
+  admission.is_after_loss = known_.follows_known_generation || follows_flush(known_.id);
 
   // With RestartGuard::known, a new client waits only for the restart pause, because it cannot tell
   // a restart from the server's first start.
-  admission.is_restart_pause =
-      guard == RestartGuard::pause || (guard == RestartGuard::known && !known_.follows_another);
+  admission.is_restart_pause = guard == RestartGuard::pause ||
+                               (guard == RestartGuard::known && !known_.follows_known_generation);
   if (admission.is_restart_pause) {
     admission.retry_at = end_of_pause(least_window_);
   } else {
@@ -258,7 +260,7 @@ Admission RestartTracker::decide(RestartGuard guard, milliseconds lease, Clock::
     // acquire with a longer lease would wait for its full length.
     std::optional<milliseconds>& longest = known_.longest_guarded;
     if (longest && earlier_lease)
-      longest = std::min(*longest, std::max(known_.earlier, *earlier_lease));
+      longest = std::min(*longest, std::max(known_.max_earlier_lease, *earlier_lease));
 
     // The last holder of the key may have had the same lease, and may be suspended.
     const milliseconds guarded = std::min(lease, longest.value_or(lease));
@@ -276,9 +278,10 @@ std::uint64_t RestartTracker::id() const {
 
 bool RestartTracker::has_reappeared(const ServerMetadata& found, Clock::time_point sent_at) const {
   const MutexLock lock(atfork_mutex);
-  const Known& now = known_;
-  return found.id != now.id && sent_at > now.first_seen &&
-         std::find(now.former.begin(), now.former.end(), found.id) != now.former.end();
+  const Known& current = known_;
+  return found.id != current.id && sent_at > current.first_seen &&
+         std::find(current.previous_ids.begin(), current.previous_ids.end(), found.id) !=
+             current.previous_ids.end();
 }
 
 bool RestartTracker::was_never_lost(std::uint64_t id, std::uint64_t cas) const {

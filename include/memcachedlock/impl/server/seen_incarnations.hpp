@@ -32,11 +32,12 @@ class SeenIncarnations {
   using Incarnations = std::vector<ServerIncarnation>;
 
   void note(const ServerIncarnation& incarnation) {
-    constexpr std::size_t most = 8;
+    constexpr std::size_t max_tracked = 8;
     change([&](Seen& seen) {
-      std::erase_if(seen.running,
-                    [&](const auto& one) { return one.address == incarnation.address; });
-      if (seen.running.size() == most) seen.running.erase(seen.running.begin());
+      std::erase_if(seen.running, [&](const auto& candidate) {
+        return candidate.address == incarnation.address;
+      });
+      if (seen.running.size() == max_tracked) seen.running.erase(seen.running.begin());
       seen.running.push_back(incarnation);
       seen.last = incarnation;
     });
@@ -58,8 +59,8 @@ class SeenIncarnations {
   /// Whether the incarnation `id` may still be running at an address other than that of last().
   [[nodiscard]] bool may_run_elsewhere(std::uint64_t id) const {
     const auto seen = known();
-    return seen && std::ranges::any_of(seen->running, [&](const ServerIncarnation& one) {
-             return one.id == id && one != seen->last;
+    return seen && std::ranges::any_of(seen->running, [&](const ServerIncarnation& candidate) {
+             return candidate.id == id && candidate != seen->last;
            });
   }
 
