@@ -152,8 +152,7 @@ Failure failure_of(memcached_return_t code, int system_errno, const ClientOption
     case MEMCACHED_UNKNOWN_READ_FAILURE:
       return {broken_kind, "its response cannot be parsed; check memcached and the network"};
     case MEMCACHED_CONNECTION_FAILURE:
-    case MEMCACHED_FAILURE:  // libmemcached 1.0.18 reports this if the socket is closed during a
-                             // wait.
+    case MEMCACHED_FAILURE:  // libmemcached 1.0.18, if the socket closes during a wait
     case MEMCACHED_ERRNO:
     case MEMCACHED_WRITE_FAILURE:
     case MEMCACHED_PARTIAL_READ:
