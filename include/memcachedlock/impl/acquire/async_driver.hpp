@@ -1,5 +1,5 @@
-// Runs an operation in background threads, so that no caller waits: for event loops, and for the
-// repair of a majority's missing replica.
+// Runs an operation in background threads, so that the caller never blocks. It serves event loops
+// and the repair of a majority lock's missing replica.
 #pragma once
 
 #include <atomic>
@@ -17,33 +17,35 @@
 
 namespace memcachedlock::detail {
 
-/// An Operation that ends without a caller to return to.
+/// An Operation that delivers its result through report(), because no caller is waiting for it.
 class BackgroundOperation : public Operation {
  public:
-  /// Returns when the first step is due, and which server it asks.
+  /// Returns when the first step is due and which server it contacts.
   [[nodiscard]] virtual NextStep first_step() const = 0;
-  /// Returns whether a step for this server makes no request: see RoutedLock::is_skipped().
+  /// Returns whether a step would bypass this server because its circuit breaker is open (see
+  /// RoutedLock::is_skipped()).
   [[nodiscard]] virtual bool skips(Server& /*server*/) const { return false; }
-  /// Makes `ticket`, if the order of the operation among those of its key matters.
+  /// Constructs `ticket` if this operation must start in order with the others on the same key.
   virtual void take_ticket(std::optional<StartTicket>& /*ticket*/) const {}
-  /// Is called in place of all further steps when the process ends. May throw as step() does.
+  /// Replaces all remaining steps when the process exits. May throw the same exceptions as step().
   virtual void finish_at_exit() = 0;
-  /// Reports the end of the operation, with the exception of its last step. If this throws, it is
-  /// called again without the exception.
+  /// Reports that the operation has finished. `error` is the exception from its last step, if any.
+  /// If report() throws, it is called again with a null `error`.
   virtual void report(std::exception_ptr error) = 0;
 };
 
-/// Runs each step of an operation in the thread pool of the server that the step asks. So a server
-/// that hangs delays only operations that need it. The threads of a pool share their round trips as
-/// those of the program do (connection/combiner.hpp). An operation that waits occupies no thread.
+/// Runs each step of an operation in the thread pool of the server that the step contacts, so a
+/// hung server delays only the operations that need it. Pool threads batch their requests into
+/// shared round trips, as application threads do (connection/combiner.hpp). A waiting operation
+/// does not occupy a thread.
 class AsyncDriver : public std::enable_shared_from_this<AsyncDriver> {
  public:
-  /// Returns the Wait for an acquire that this object will drive.
+  /// Returns the WaitContext for an acquire that this driver will run.
   [[nodiscard]] WaitContext wait(std::optional<std::chrono::nanoseconds> limit);
-  /// Takes the operation. Call it once, before all functions below.
+  /// Takes ownership of the operation. Must be called once, before any of the functions below.
   void drive(std::unique_ptr<BackgroundOperation> operation);
 
-  // See AsyncOperation.
+  // These implement the AsyncOperation functions of the same names.
   void start();
   void cancel() noexcept;
   void forsake() noexcept;
@@ -57,7 +59,7 @@ class AsyncDriver : public std::enable_shared_from_this<AsyncDriver> {
   void on_stop();
   std::optional<NextStep> take_step() MCL_REQUIRES(mutex_);
   void report() MCL_REQUIRES(mutex_);
-  /// Returns false if the process ends.
+  /// Schedules the next step in the current pool. Returns false if the process is exiting.
   bool schedule(Scheduler::Times times);
   bool move_to_pool_of(Server& server, Scheduler::Times times) MCL_REQUIRES(mutex_);
   bool is_current(const Relay& relay);
@@ -66,17 +68,21 @@ class AsyncDriver : public std::enable_shared_from_this<AsyncDriver> {
   NextStep first_{};
   std::atomic<bool> cancelled_{false};
   std::atomic<bool> forsaken_{false};
-  std::atomic<std::thread::id> stepping_thread_{};  // the thread that runs a step now
+  // The thread that is currently running a step, if any.
+  std::atomic<std::thread::id> stepping_thread_{};
 
-  Mutex mutex_{Mutex::driver};  // locked during a step or the report, so that abandon() waits
-  std::unique_ptr<BackgroundOperation> operation_ MCL_GUARDED_BY(mutex_);  // null after its report
+  // Held during each step and during the report, so that abandon() waits for them to finish.
+  Mutex mutex_{Mutex::driver};
+  // Null once the operation has been reported or abandoned.
+  std::unique_ptr<BackgroundOperation> operation_ MCL_GUARDED_BY(mutex_);
   std::optional<StartTicket> ticket_ MCL_GUARDED_BY(mutex_);
   bool has_ended_ MCL_GUARDED_BY(mutex_) = false;
   std::exception_ptr error_ MCL_GUARDED_BY(mutex_);
 
   Mutex pool_mutex_{Mutex::pool};
   std::shared_ptr<Scheduler> pool_ MCL_GUARDED_BY(pool_mutex_);
-  std::weak_ptr<Relay> relay_ MCL_GUARDED_BY(pool_mutex_);  // the current one, in `pool_`
+  // The task that represents the operation in `pool_`.
+  std::weak_ptr<Relay> relay_ MCL_GUARDED_BY(pool_mutex_);
 };
 
 }  // namespace memcachedlock::detail

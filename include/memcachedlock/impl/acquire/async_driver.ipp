@@ -9,15 +9,16 @@ namespace memcachedlock::detail {
 
 namespace {
 
-/// The pool of a server that hangs is busy with requests that time out. Steps that skip this server
-/// must not wait behind them, so they share a pool that belongs to no server.
+/// Returns the pool for the next step. The pool of a hung server is busy with requests that are
+/// timing out. Steps that bypass that server (its circuit breaker is open) must not queue behind
+/// those requests, so they run in a shared pool that belongs to no server.
 std::shared_ptr<Scheduler> pool_for(const BackgroundOperation& operation, Server& server) {
   static constinit PerProcessForever<ServerThreads> of_no_server;
   return operation.skips(server) ? of_no_server.get().acquiring
                                  : server.acquire_scheduler().shared_from_this();
 }
 
-/// Lets a pool receive the notifications for its waiters.
+/// Lets an idle pool thread receive the grant notifications for the pool's waiting acquires.
 class ReceiveGrants final : public Scheduler::IdleHandler {
  public:
   explicit ReceiveGrants(NotificationSocket& socket) : socket_(socket.shared_from_this()) {}
@@ -32,7 +33,8 @@ class ReceiveGrants final : public Scheduler::IdleHandler {
 
 }  // namespace
 
-/// Represents the operation in one pool. Only the latest relay runs steps.
+/// The scheduler task that represents the operation in one pool. Moving to another pool creates a
+/// new relay, and only the latest relay runs steps.
 class AsyncDriver::Relay final : public Scheduler::Task {
  public:
   explicit Relay(std::shared_ptr<AsyncDriver> driver) : driver_(std::move(driver)) {}
@@ -78,11 +80,13 @@ void AsyncDriver::start() {
 }
 
 void AsyncDriver::cancel() noexcept {
-  if (generation_ != process_generation()) return;  // belongs to the parent process
+  // In a forked child, the operation belongs to the parent process.
+  if (generation_ != process_generation()) return;
   cancelled_.store(true);
   try {
     (void)schedule(Scheduler::Times::high_priority());
-  } catch (const std::exception&) {  // no thread, so nothing was begun
+  } catch (const std::exception&) {
+    // No thread could be started, so the operation has not begun and there is nothing to cancel.
   }
 }
 
@@ -90,11 +94,12 @@ void AsyncDriver::forsake() noexcept { forsaken_.store(true); }
 
 void AsyncDriver::abandon() noexcept {
   forsake();
-  // Don't lock the mutex in a forked child, because the thread that would unlock it is missing. Nor
-  // in the step itself, if that has called code which ends the process.
+  // Locking the mutex would deadlock in two cases: in a forked child, where the thread that holds
+  // it does not exist, and inside a step that has called code which exits the process.
   if (generation_ != process_generation() || stepping_thread_.load() == std::this_thread::get_id())
     return;
-  std::unique_ptr<BackgroundOperation> operation;  // may own this object, so it ends last
+  // The operation may own this driver, so it is declared first and destroyed after the unlock.
+  std::unique_ptr<BackgroundOperation> operation;
   const EventBuffer buffer;
   const MutexLock lock(mutex_);
   ticket_.reset();
@@ -104,7 +109,8 @@ void AsyncDriver::abandon() noexcept {
 
 std::optional<Scheduler::Times> AsyncDriver::run(const Relay& relay) {
   if (!operation_ || forsaken_.load()) return std::nullopt;
-  if (!is_current(relay)) {  // woken while the operation moved to another pool
+  if (!is_current(relay)) {
+    // This relay was woken while the operation was moving to another pool, so forward the wake-up.
     (void)schedule(Scheduler::Times::at(Clock::now()));
     return std::nullopt;
   }
@@ -115,7 +121,8 @@ std::optional<Scheduler::Times> AsyncDriver::run(const Relay& relay) {
   return std::nullopt;
 }
 
-/// Returns when this pool runs the next step; nothing if another pool does.
+/// Returns when the current pool should run the next step, or nullopt if the operation has moved to
+/// another pool.
 std::optional<Scheduler::Times> AsyncDriver::plan(const NextStep& next) {
   const bool waits = next.due > Clock::now();
   if (waits || next.is_in_local_queue || next.server != first_.server) ticket_.reset();
@@ -123,7 +130,8 @@ std::optional<Scheduler::Times> AsyncDriver::plan(const NextStep& next) {
     next.server->acquire_scheduler().set_idle_handler(
         [&] { return std::make_shared<ReceiveGrants>(*next.socket); });
   }
-  // An operation that goes on at once may hold keys, so it must not wait behind new ones again.
+  // An operation that continues immediately may already hold keys, so it gets high priority instead
+  // of queuing behind new operations again.
   const auto times = waits ? Scheduler::Times::at(next.due) : Scheduler::Times::high_priority();
   return move_to_pool_of(*next.server, times) ? std::nullopt : std::optional(times);
 }
@@ -139,7 +147,8 @@ void AsyncDriver::on_stop() {
   }
   try {
     report();
-  } catch (const std::exception&) {  // no thread is left to report it again
+  } catch (const std::exception&) {
+    // The pool is stopping, so no thread is left to retry the report.
   }
 }
 
@@ -155,7 +164,7 @@ std::optional<NextStep> AsyncDriver::take_step() {
   return next;
 }
 
-/// If the report throws, the background thread tries again later.
+/// If the report throws, `operation_` stays set and the background thread retries later.
 void AsyncDriver::report() {
   has_ended_ = true;
   ticket_.reset();
@@ -170,7 +179,8 @@ bool AsyncDriver::schedule(Scheduler::Times times) {
   return pool_->schedule(relay, times);
 }
 
-/// Returns false if that is this pool, or can't be started.
+/// Moves the operation to the pool for `server`. Returns false if the operation is already in that
+/// pool, or if the pool cannot be started.
 bool AsyncDriver::move_to_pool_of(Server& server, Scheduler::Times times) {
   try {
     const auto other = pool_for(*operation_, server);

@@ -1,5 +1,5 @@
-// Finds out whether a thread waits for a lock whose holder, in the end, waits for that thread.
-// See PROTOCOL.md, "Rules of deadlocks".
+// Deadlock detection: finds out whether a thread is waiting for a lock whose holder is, directly or
+// indirectly, waiting for that thread. See PROTOCOL.md, "Rules of deadlocks".
 #pragma once
 
 #include <memory>
@@ -13,30 +13,33 @@
 
 namespace memcachedlock::detail {
 
-/// Watches one wait of the calling thread. From the first check to the destructor, wait marks tell
-/// other threads that the holder of this thread's locks waits for that key.
+/// Checks one wait of the calling thread for deadlock. From the first check until destruction, it
+/// publishes a wait edge (an edge of the wait-for graph) in memcached for each lock that the thread
+/// holds. The edge tells other threads which key the holder of that lock is waiting for.
 class DeadlockWatch {
  public:
-  /// `earlier` are the keys that the same acquire has got so far. Makes no request.
+  /// `earlier` lists the keys that the same multi-key acquire already holds. Sends no request.
   DeadlockWatch(SharedSpec wanted, std::span<const KeyHold> earlier);
-  /// Removes the marks by a request. Those that it can't remove expire.
+  /// Sends requests to remove the wait edges. Edges that cannot be removed expire on their own.
   ~DeadlockWatch();
   DeadlockWatch(const DeadlockWatch&) = delete;
   DeadlockWatch& operator=(const DeadlockWatch&) = delete;
 
-  /// Returns when check() is due. That is never, if the thread holds no lock.
+  /// Returns when check() is next due, or time_point::max() if the thread holds no lock.
   [[nodiscard]] Clock::time_point next_check() const noexcept { return next_check_; }
-  /// Renews the marks, and follows those of others. If they lead back to this thread, returns a
-  /// text that names the keys on the way.
+  /// Refreshes this thread's wait edges and follows those of other threads. If the edges lead back
+  /// to this thread, returns a description of the cycle that names its keys.
   [[nodiscard]] std::optional<std::string> check();
 
  private:
   /// A lock that this thread holds.
   struct Held {
     std::shared_ptr<SingleLease> lease;
-    std::optional<Cas> edge_cas = {};  ///< nothing if no mark is known to be stored
+    /// The CAS id of the lock's wait edge, or nullopt if no edge is known to be stored.
+    std::optional<Cas> edge_cas = {};
   };
-  /// A lock on the way, and the holder through which the way goes on.
+  /// One step of a path through the wait-for graph: a lock, and the holder at which the path
+  /// continues.
   struct Link {
     Key lock;
     std::string holder;
@@ -48,11 +51,11 @@ class DeadlockWatch {
   void add(const std::shared_ptr<KeyLease>& lease);
   void send(EdgeChange change);
   void send(EdgeChange change, Server& server, std::span<Held* const> locks);
-  /// Returns the way from the wanted lock, through other threads, to a lock of this thread. It is
-  /// empty if there is none.
+  /// Returns the path from the wanted lock, through other threads, to a lock that this thread
+  /// holds. Returns an empty path if there is no such cycle.
   [[nodiscard]] std::vector<Link> find_cycle() const;
   [[nodiscard]] std::vector<std::string> holders_of(const Key& lock) const;
-  /// Returns the first of these holders that has a mark, with the lock that the mark names.
+  /// Returns the first of `holders` that has a wait edge, and the lock that it is waiting for.
   [[nodiscard]] std::optional<std::pair<std::string, Key>> first_waiting(
       const Key& lock, std::span<const std::string> holders) const;
   [[nodiscard]] const Held* own(const std::string& acquisition_id) const;

@@ -17,10 +17,11 @@ namespace memcachedlock::detail {
 
 namespace {
 
-// Most waits end before the first check, and so cost no request.
+// Most waits finish before the first check, so deadlock detection costs them no request.
 constexpr std::chrono::milliseconds first_deadlock_check{100};
 constexpr std::chrono::seconds longest_deadlock_check_pause{1};
-// memcached may round this down by a second, and the mark must outlast a late check.
+// A wait edge must survive until a late check refreshes it, even though memcached may expire it up
+// to a second early.
 constexpr std::time_t wait_edge_ttl_seconds = 4;
 constexpr std::size_t longest_cycle = 64;
 
@@ -36,15 +37,18 @@ DeadlockWatch::DeadlockWatch(SharedSpec wanted, std::span<const KeyHold> earlier
 }
 
 DeadlockWatch::~DeadlockWatch() {
-  if (generation_ != process_generation()) return;  // the marks are those of the parent
+  // In a forked child, the wait edges belong to the parent.
+  if (generation_ != process_generation()) return;
   try {
     send(EdgeChange::remove);
-  } catch (const std::exception&) {  // no answer, or no memory
+  } catch (const std::exception&) {
+    // The request failed or memory ran out. The edges expire on their own.
   }
 }
 
-/// Others follow a mark by their own server list and prefix, so it must not lead to another. No
-/// soft lock waits for a majority.
+/// Other clients resolve a wait edge with their own server list and prefix, so only locks that
+/// share both with the wanted lock get an edge. Majority locks get none, because a fail-open lock
+/// never waits for one.
 void DeadlockWatch::add(const std::shared_ptr<KeyLease>& lease) {
   const Cluster& cluster = *lease->spec().cluster;
   const bool is_beside_wanted =
@@ -57,18 +61,22 @@ std::optional<std::string> DeadlockWatch::check() {
   const auto now = Clock::now();
   if (now < next_check_) return std::nullopt;
   next_check_ = now + std::min<Clock::duration>(now - began_, longest_deadlock_check_pause);
-  if (generation_ != process_generation()) return std::nullopt;  // a forked child holds nothing
+  // A forked child holds no locks, so it cannot be part of a cycle.
+  if (generation_ != process_generation()) return std::nullopt;
 
   const NoCancellation meanwhile;
   const EventBuffer buffer;
   try {
-    // The write comes first, so that at least the last thread of a cycle finds all marks.
+    // Write our edges before reading the others, so that at least the last thread to join a cycle
+    // sees all of its edges.
     send(EdgeChange::write);
-    // The links are read one after the other, so one reading may join waits of different times.
+    // The edges are not read atomically, so a single pass may combine waits that never overlapped.
+    // A cycle therefore counts only if two consecutive passes find it.
     const std::vector<Link> cycle = find_cycle();
     if (cycle.empty() || cycle != find_cycle()) return std::nullopt;
     return describe(cycle);
-  } catch (const Error&) {  // the wait goes on, and meets any trouble of its own server itself
+  } catch (const Error&) {
+    // Keep waiting. If the wanted key's own server is failing, the acquire will notice that itself.
     return std::nullopt;
   }
 }
@@ -89,7 +97,8 @@ void DeadlockWatch::send(EdgeChange change) {
   }
 }
 
-/// A CAS id from before a restart does no harm here, because no other thread writes these items.
+/// Reusing a CAS id from before a server restart is safe here, because no other thread writes these
+/// items.
 void DeadlockWatch::send(EdgeChange change, Server& server, std::span<Held* const> locks) {
   std::vector<std::string> names;
   for (const Held* one : locks)
@@ -119,15 +128,17 @@ std::vector<DeadlockWatch::Link> DeadlockWatch::find_cycle() const {
     const std::vector<std::string> holders = holders_of(lock);
     const auto mine = std::ranges::find_if(holders, [&](const auto& id) { return own(id); });
     if (mine != holders.end()) {
-      if (way.empty()) break;  // a wait for oneself is a mistake that has its own warning
+      // A thread that waits for its own lock is a usage error, which has a separate warning.
+      if (way.empty()) break;
       way.push_back({std::move(lock), *mine});
       return way;
     }
 
     auto waiting = first_waiting(lock, holders);
-    if (!waiting) break;  // the holders work, so the wait will end
+    if (!waiting) break;  // No holder is waiting, so the lock will eventually be released.
     Link link{std::exchange(lock, std::move(waiting->second)), std::move(waiting->first)};
-    if (std::ranges::find(way, link) != way.end()) break;  // its own threads will end that cycle
+    // This cycle does not include the calling thread, so the threads in it must break it.
+    if (std::ranges::find(way, link) != way.end()) break;
     way.push_back(std::move(link));
   }
   return {};
@@ -172,7 +183,8 @@ std::string DeadlockWatch::describe(std::span<const Link> cycle) const {
   std::string text = "this thread waits for ";
   for (const Link& link : cycle.first(cycle.size() - 1))
     text += fmt::format("\"{}\", whose holder waits for ", link.lock.text());
-  // A mark has only the name of the item, which may be a digest of the key.
+  // A wait edge stores only the item name, which may be a digest of the key, so prefer the key from
+  // our own lease.
   const Held* const held = own(cycle.back().holder);
   const Key& last = held != nullptr ? held->lease->spec().key : cycle.back().lock;
   return text + fmt::format("\"{}\", which this thread holds", last.text());

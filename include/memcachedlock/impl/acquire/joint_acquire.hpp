@@ -1,4 +1,5 @@
-// An acquire at all home servers of its key. There are two while the server list changes.
+// Acquires a key at all of its home servers. A key normally has one, but it may have two during a
+// server list change.
 #pragma once
 
 #include <optional>
@@ -12,8 +13,8 @@
 
 namespace memcachedlock::detail {
 
-/// A lock that another thread of this process has handed over. The destructor releases it in the
-/// background, unless take() was called.
+/// A lock that another thread of this process has handed over. Unless take() was called, the
+/// destructor releases the lock in the background.
 class HandedOverLock {
  public:
   HandedOverLock(SharedSpec spec, Handoff handoff)
@@ -29,8 +30,8 @@ class HandedOverLock {
   std::optional<Handoff> handoff_;
 };
 
-/// Acquires a key at its home servers. Follows changes of the client's server list, except while it
-/// is queued at a server or holds the key at its first home server.
+/// Acquires a key at its home servers. The acquire follows changes to the client's server list,
+/// except while it is queued at a server or holds the key at its first home server.
 ///
 /// Used by one thread at a time. After a fork, the child must call forget().
 class JointAcquire {
@@ -50,12 +51,13 @@ class JointAcquire {
   struct Busy {
     Clock::duration pause;
   };
-  /// An event loop must retry at once, in the background thread of server(). So an unresponsive
-  /// server delays only its own thread.
+  /// An asynchronous acquire must retry immediately, but in the thread pool of server(), so that an
+  /// unresponsive server delays only its own pool.
   struct RetryNow {};
   using Result = std::variant<Acquired, Contender::Contended, Contender::BlockedByGuard,
                               Contender::CompactionDelay, Busy, RetryNow>;
-  /// See Contender::try_acquire(), and Contender::receive() for a lock that is `given`.
+  /// Makes one attempt (see Contender::try_acquire()). If another thread has handed the lock over,
+  /// accepts that lock instead (see Contender::receive()).
   Result try_acquire(Contender::Queueing queueing, HandedOverLock* given);
 
   /// The lock at its first home server.
@@ -65,14 +67,15 @@ class JointAcquire {
     return first_home_ ? *first_home_->other : lock_.server();
   }
   [[nodiscard]] LockRequest lock_request() const;
-  /// The contender at the first server. It is made when first needed, because re-entry needs none.
+  /// Returns the contender for the first home server. It is created lazily, because a reentrant
+  /// acquire does not need one.
   Contender& contender();
   [[nodiscard]] bool has_prefetched_response() const {
     return contender_ && contender_->has_prefetched_response();
   }
   /// Whether the key is held at its first home server, but not yet at the second.
   [[nodiscard]] bool has_first_home() const noexcept { return first_home_.has_value(); }
-  /// Whether the acquire is in the queue, where it may be notified.
+  /// Whether the acquire has an entry in the record's queue, and so may receive a notification.
   [[nodiscard]] bool is_queued() const {
     return !first_home_ && contender_ && contender_->is_queued();
   }
@@ -82,7 +85,8 @@ class JointAcquire {
   [[nodiscard]] std::optional<QueueEntry> detach_queue_entry() noexcept;
   void adopt_queue_entry(QueueEntry queue_entry);
 
-  /// Releases the key at the first of two servers. It does nothing unless the server list changes.
+  /// Releases the key in the background if it is held at only the first of two home servers. That
+  /// can happen only during a server list change.
   void give_up_first_home() noexcept;
   void shorten_unconfirmed_grants() noexcept {
     if (contender_) contender_->shorten_unconfirmed_grants();
@@ -92,12 +96,14 @@ class JointAcquire {
 
  private:
   Result try_home_servers(Contender::Queueing queueing, HandedOverLock* given);
-  /// Acts on an answer of the first server. Returns nothing if another request must follow at once.
+  /// Handles the first home server's response. Returns nullopt if another request must follow
+  /// immediately.
   std::optional<Result> handle_result(Contender::Attempt attempt);
   std::optional<Result> try_second_home();
   std::optional<Result> act_on_second(Contender::Attempt attempt);
   std::optional<Result> try_first_home(Contender::Queueing queueing, HandedOverLock* given);
-  /// Continues at `where`; null: at the server that the client's server list names now.
+  /// Restarts the acquire at `where`. If `where` is null, uses the key's home server in the
+  /// client's current server list.
   void switch_to(Server* where);
 
   RoutedLock lock_;

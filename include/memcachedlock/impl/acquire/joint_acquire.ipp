@@ -16,7 +16,7 @@ namespace {
 
 using std::chrono::milliseconds;
 
-// How often one attempt may be sent to another server, as the server list changes.
+// The maximum number of times that server list changes may redirect one attempt.
 constexpr int max_redirects = 8;
 
 // The longest pause between two attempts at the second home server.
@@ -57,8 +57,9 @@ JointAcquire::Result JointAcquire::try_acquire(Contender::Queueing queueing,
   try {
     return try_home_servers(queueing, given);
   } catch (const Unavailable&) {
-    // A move may have taken the key from the server that does not answer. The lists may have
-    // changed before we were sent there, so also check that this server is still a home.
+    // A server list change may have moved the key away from the unreachable server. The list may
+    // also have changed before we were redirected there, so check that the server is still a home
+    // server of the key, too.
     Cluster& cluster = *lock_->cluster;
     const bool have_lists_changed =
         cluster.refresh_membership(server(), lock_->key) || !lock_.is_current();
@@ -79,14 +80,15 @@ JointAcquire::Result JointAcquire::try_home_servers(Contender::Queueing queueing
     if (result) return *std::move(result);
     if (wait_.mode == WaitMode::event_loop) return RetryNow{};
   }
-  return Busy{milliseconds(10)};  // the server list changes all the time
+  return Busy{milliseconds(10)};  // The server list keeps changing, so back off.
 }
 
 std::optional<JointAcquire::Result> JointAcquire::try_first_home(Contender::Queueing queueing,
                                                                  HandedOverLock* given) {
   const bool is_bound = given != nullptr || has_prefetched_response() || is_queued();
   if (!is_bound && !lock_.is_current()) switch_to(nullptr);
-  Contender& first = contender();  // may throw, so before take()
+  // contender() may throw, so call it before take(), which would leave nobody to release the lock.
+  Contender& first = contender();
   if (lock_->options.renew && !first.has_failed()) prepare_renewal(lock_);
   return handle_result(given != nullptr ? first.receive(given->take())
                                         : first.try_acquire(queueing));
@@ -108,8 +110,9 @@ std::optional<JointAcquire::Result> JointAcquire::handle_result(Contender::Attem
   return std::nullopt;
 }
 
-/// If another client holds the key at the second server, tries again after a pause. Starts over
-/// after two thirds of the first lease, because nobody renews it.
+/// Tries to acquire the key at its second home server. If another client holds it there, the caller
+/// retries after a pause. Nobody renews the lease at the first home server meanwhile, so the
+/// acquire starts over once two thirds of that lease have passed.
 std::optional<JointAcquire::Result> JointAcquire::try_second_home() {
   assert(first_home_ && first_home_->other != nullptr);
   Server& other = *first_home_->other;
@@ -123,7 +126,8 @@ std::optional<JointAcquire::Result> JointAcquire::try_second_home() {
   second.lock = RoutedLock(lock_.spec(), other);
   Contender contender(
       std::move(second), [] {}, WaitMode::no_wait);
-  // After the move, a token at the old server may be that of a member whose lease has ended.
+  // Once the server list change is complete, the old server's fencing token may belong to a holder
+  // whose lease has expired, so that token is not carried over.
   const FencingToken kept =
       first_home_->is_left_over ? FencingToken{} : first_home_->first.agreed_token();
   contender.home_servers().set_first(first_home_->first.home, first_home_->floor,
@@ -132,12 +136,12 @@ std::optional<JointAcquire::Result> JointAcquire::try_second_home() {
 }
 
 std::optional<JointAcquire::Result> JointAcquire::act_on_second(Contender::Attempt attempt) {
-  // Both leases must run at the same time, or another client may have held the key in between.
+  // The two leases must overlap. Otherwise another client may have held the key between them.
   auto* const granted = std::get_if<Granted>(&attempt);
   if (granted != nullptr || std::holds_alternative<Contender::SameServer>(attempt)) {
     if (first_home_->first.is_nearly_expired()) {
       if (granted != nullptr) granted->remove_async();
-      return Busy{{}};  // the next attempt starts over
+      return Busy{{}};  // The next attempt starts over at the first home server.
     }
     Acquired held{std::move(first_home_->first), {}};
     if (granted != nullptr) held.second = std::move(*granted);
@@ -155,7 +159,8 @@ std::optional<JointAcquire::Result> JointAcquire::act_on_second(Contender::Attem
   Server& other = *first_home_->other;
   give_up_first_home();
   if (const auto* const guarded = std::get_if<Contender::BlockedByGuard>(&attempt)) return *guarded;
-  if (!is_held) {  // the server list has changed again
+  if (!is_held) {
+    // The server list has changed again, so start over with the current list.
     switch_to(nullptr);
     return std::nullopt;
   }
@@ -175,7 +180,7 @@ std::optional<QueueEntry> JointAcquire::detach_queue_entry() noexcept {
   return contender_ ? contender_->detach_queue_entry() : std::nullopt;
 }
 
-/// An entry in the queue can be taken over only for the same server and mode.
+/// A queue entry can be adopted only for the same server and lock mode. Any other entry is removed.
 void JointAcquire::adopt_queue_entry(QueueEntry queue_entry) {
   if (queue_entry.is_usable_for(lock_)) {
     contender().adopt_queue_entry(std::move(queue_entry.acquisition_id));

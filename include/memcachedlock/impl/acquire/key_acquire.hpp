@@ -1,4 +1,4 @@
-// The acquire of one key, whether one server keeps it or a majority of three.
+// The base class for acquiring one key, either on a single server or on a majority of three.
 #pragma once
 
 #include <algorithm>
@@ -16,13 +16,17 @@
 
 namespace memcachedlock::detail {
 
-/// How an acquire has ended for one key.
+/// The result of an acquire for one key.
 struct KeyHold {
   enum class Kind {
-    none,        ///< the key was not acquired
-    acquired,    ///< `lease` is new
-    reentered,   ///< the owner had `lease` before
-    unprotected  ///< the work runs without the lock; `lease` is null, or was lost at an outer level
+    /// The key was not acquired.
+    none,
+    /// The key was acquired, and `lease` is new.
+    acquired,
+    /// The owner already held `lease` and has acquired it reentrantly.
+    reentered,
+    /// The caller proceeds unlocked. `lease` is null, or is the lost lease of an enclosing hold.
+    unprotected
   };
   Kind kind = Kind::none;
   std::shared_ptr<KeyLease> lease;
@@ -32,68 +36,78 @@ struct KeyHold {
   }
 };
 
-/// Acquires one key, or enters it again. This class has the re-entry, the result and the events.
-/// Its subclasses make the requests. When the acquire has ended, whatever it wrote to memcached is
-/// held, handed to another thread, or being removed.
+/// Acquires one key. This class handles reentrancy, the result and observer events, while its
+/// subclasses send the requests. Once the acquire has finished, every entry that it wrote to
+/// memcached is held, handed to another thread, or being removed.
 ///
-/// The observer hears at most once that the acquire waits, and if so, also how it ended.
+/// The observer receives at most one `contended` event per acquire, and that event is always
+/// followed by one that reports the outcome.
 class KeyAcquire : public Operation {
  public:
   ~KeyAcquire() override;
 
   /// Throws what BasicLock::lock() throws, except TimedOut.
   std::optional<NextStep> step(bool cancelled) final;
-  /// Abandons the acquire, and reports its end if its wait was reported.
+  /// Abandons the acquire. If a `contended` event was sent, also sends the matching `given_up`
+  /// event.
   void give_up(GiveUp reason) noexcept;
-  /// Ends the wait of a soft lock without the key. `cycle` says which threads wait for which keys.
+  /// Breaks a deadlock by letting a fail-open lock proceed unlocked. `cycle` describes which
+  /// threads are waiting for which keys.
   void proceed_after_deadlock(std::string_view cycle);
-  /// Before the first step: continues an earlier wait, so that the events cover both.
+  /// Makes this acquire continue an earlier wait, so that observer events cover both as one wait.
+  /// Must be called before the first step.
   void resume(Clock::time_point started, bool is_contended) noexcept {
     started_ = std::min(started_, started);
     is_contended_ = is_contended;
   }
 
-  /// After the last step: the level, which the caller must leave unless its kind is `none`.
+  /// Returns the resulting hold, which is valid after the last step. The caller must release it
+  /// unless its kind is `none`.
   [[nodiscard]] const KeyHold& result() const noexcept { return result_; }
   [[nodiscard]] bool is_contended() const noexcept { return is_contended_; }
   [[nodiscard]] Clock::time_point started() const noexcept { return started_; }
-  /// Returns until when the acquire can't go on, because its server has restarted or is away.
+  /// Returns the time until which a restart guard or an outage blocks the acquire, or nullopt if
+  /// neither does.
   [[nodiscard]] std::optional<Clock::time_point> guarded_until() const {
     return guarded_until_ > Clock::now() ? std::optional(guarded_until_) : std::nullopt;
   }
-  /// Returns the server that the next step asks.
+  /// Returns the server that the next step contacts.
   [[nodiscard]] virtual Server& server() const = 0;
-  /// Returns the lock that was not free, for the error of a timeout.
+  /// Returns the lock that blocked the acquire, for use in the timeout error.
   [[nodiscard]] virtual RoutedLock blocking_lock() const { return routed_lock(); }
 
  protected:
   /// Keeps references to `owner` and `wait`.
   KeyAcquire(const OwnerId& owner, WaitContext& wait);
 
-  /// Does the work of step(). Observers are called only after it, because they may fork.
+  /// Implements step(). Observer events are buffered until it returns, because an observer may
+  /// fork.
   virtual std::optional<NextStep> advance(bool cancelled) = 0;
-  /// In a forked child: forgets all entries without removing them, because they are the parent's.
+  /// Called in a forked child. Forgets all entries without removing them, because they belong to
+  /// the parent.
   virtual void reset_after_fork() noexcept = 0;
-  /// Returns the lock at the server that events name.
+  /// Returns the lock, routed to the server that observer events should name.
   [[nodiscard]] virtual const RoutedLock& routed_lock() const noexcept = 0;
 
-  /// Returns true in a new forked child, where the acquire begins anew.
+  /// Resets the acquire and returns true if the process has forked since the last call, so that the
+  /// child starts over.
   bool detect_fork() noexcept;
   enum class Reentry {
-    none,     ///< the owner does not hold the key, or no longer
-    busy,     ///< another thread of the owner resumes its reservation
-    guarded,  ///< the level must wait for its restart guard, until guarded_until()
-    paused,   ///< the same for the pause after a restart
+    none,     ///< The owner does not hold the key, or no longer holds it.
+    busy,     ///< Another thread of the owner is resuming the owner's reservation.
+    guarded,  ///< The inner hold must wait for its restart guard until guarded_until().
+    paused,   ///< The inner hold must wait for the restart pause until guarded_until().
     entered
   };
-  /// Enters the key if the owner holds it already, or has it reserved. Throws LeaseLost,
-  /// SlotsDiffer, WouldDeadlock, and what a request throws.
+  /// Acquires the key reentrantly if the owner already holds it or has reserved it. Throws
+  /// LeaseLost, SlotsDiffer, WouldDeadlock, or the error of a failed request.
   [[nodiscard]] Reentry reenter();
-  /// Ends the acquire with a new lease.
+  /// Completes the acquire with a newly granted lease.
   void succeed(const std::shared_ptr<KeyLease>& lease);
   void proceed_unlocked(std::string_view why, std::shared_ptr<KeyLease> lost = nullptr);
-  /// Ends the acquire unlocked, and adds the error that is being handled to WaitContext::deferred
-  /// instead of reporting it. Returns false, and does nothing, if the outcome must be reported now.
+  /// Completes the acquire unlocked, and stores the current exception in WaitContext::deferred
+  /// instead of reporting it. Returns false without doing anything if the outcome cannot be
+  /// deferred.
   [[nodiscard]] bool defer_outcome() {
     if (wait_.deferred == nullptr) return false;
     try {
@@ -108,9 +122,9 @@ class KeyAcquire : public Operation {
 
   void notify_contended();
   void notify_given_up(GiveUp reason, std::string_view detail = {});
-  /// Warns once if a restart guard holds the lock back.
+  /// Warns, once per acquire, if a restart guard is delaying the lock.
   void warn_of_guard();
-  /// For OnUnavailable::retry.
+  /// Warns that the acquire is waiting for memcached to recover (OnUnavailable::retry).
   void warn_of_outage(const std::exception& error) const;
 
   [[nodiscard]] const LockSpec& spec() const noexcept { return *routed_lock(); }
@@ -118,19 +132,21 @@ class KeyAcquire : public Operation {
   void set_guarded_until(Clock::time_point time) noexcept { guarded_until_ = time; }
 
  private:
-  /// Ends the acquire as a further level of the owner's lease, which the ReentryTable has counted.
-  /// Returns `none` if that lease has ended, and throws, as expose_to() does.
+  /// Completes the acquire as an additional hold on the owner's lease. The ReentryTable must
+  /// already have counted that hold, and the count is undone on failure. Returns `none` if the
+  /// lease is no longer held, and throws what expose_to() throws.
   [[nodiscard]] Reentry join(const std::shared_ptr<KeyLease>& held);
-  /// Gives the lease the length and the restart guard that this level needs.
+  /// Makes sure that the lease has the length and the restart guard that the new hold requires.
   [[nodiscard]] Reentry prepare_to_join(const std::shared_ptr<KeyLease>& held);
-  /// Offers a new lease to the ReentryTable, and returns the one by which the owner holds the key.
+  /// Registers a new lease in the ReentryTable. Returns the lease through which the owner holds the
+  /// key, which differs from `lease` if another thread of the owner registered one first.
   [[nodiscard]] std::shared_ptr<KeyLease> register_lease(const std::shared_ptr<KeyLease>& lease);
   void notify_end(EventKind kind, std::string_view detail = {}, GiveUp reason = GiveUp::none);
   void warn_of_self_wait();
-  /// Warns once of a long wait while the thread holds another lock. May bring `due` forward for
-  /// that.
+  /// Warns once if the thread waits for a long time while holding another lock. May move `due`
+  /// earlier so that the warning is issued on time.
   void warn_of_nested_wait(Clock::time_point& due);
-  /// For Event::wait.
+  /// Returns the id that links the events of one wait (Event::wait).
   [[nodiscard]] std::uint64_t wait_number() const noexcept;
 
   const OwnerId& owner_;
@@ -140,8 +156,10 @@ class KeyAcquire : public Operation {
   Clock::time_point guarded_until_{};
   bool is_contended_ = false;
   bool has_warned_of_guard_ = false;
-  bool may_be_nested_ = true;            // false once that was warned of, or ruled out
-  std::shared_ptr<KeyLease> own_lease_;  // for which this thread waits
+  // False once the nested-wait warning has been issued or ruled out.
+  bool may_be_nested_ = true;
+  // The thread's own lease that blocks this acquire, if one was found.
+  std::shared_ptr<KeyLease> own_lease_;
   KeyHold result_;
 };
 

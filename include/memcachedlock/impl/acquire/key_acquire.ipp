@@ -1,6 +1,7 @@
-// What the acquire of a key does beside its requests. reenter() comes first, and lets an owner that
-// holds the key join() its lease. Otherwise the subclass asks memcached, and ends by succeed(), or
-// for a soft lock by proceed_unlocked(). The rest are the events and the warnings of a wait.
+// The parts of acquiring a key that do not depend on how it is stored. reenter() runs first and
+// lets an owner that already holds the key join() its lease. Otherwise the subclass sends requests
+// to memcached and finishes with succeed() or, for a fail-open lock, with proceed_unlocked(). The
+// rest of the file emits the events and warnings of a wait.
 #include "key_acquire.hpp"
 
 #include <algorithm>
@@ -23,8 +24,9 @@ namespace memcachedlock::detail {
 
 namespace {
 
-/// Returns whether an inner level may acquire the key of a lost lease anew. An unseen lease may
-/// also have expired while the level was waiting for an outage or a restart guard to end.
+/// Returns whether an inner hold may acquire the key again after the enclosing lease was lost. The
+/// lease must be unexposed. It must also have ended early, unless the inner hold has been waiting
+/// for an outage or a restart guard, during which the lease may simply have expired.
 bool may_replace(const KeyLease& lost, const WaitContext& wait) {
   return wait.has_waited_for_server ? lost.renewal_policy().is_unexposed()
                                     : lost.has_ended_unexposed();
@@ -41,7 +43,7 @@ KeyAcquire::~KeyAcquire() {
 }
 
 std::optional<NextStep> KeyAcquire::step(bool cancelled) {
-  const NoCancellation meanwhile;  // pthread_cancel() takes effect while the thread sleeps
+  const NoCancellation meanwhile;  // Defer pthread_cancel() until the thread sleeps between steps.
   (void)detect_fork();
   assert(result_.kind == KeyHold::Kind::none);
   std::optional<NextStep> next;
@@ -58,8 +60,8 @@ std::optional<NextStep> KeyAcquire::step(bool cancelled) {
   return detect_fork() ? NextStep::now_at(server()) : next;
 }
 
-/// An observer may fork, and return in the child. Entries and leases of the acquire belong to the
-/// parent, and so do the threads that would wake this one.
+/// An observer may call fork() and return in the child. The child must start over, because the
+/// acquire's entries and leases belong to the parent, as do the threads that would wake it.
 bool KeyAcquire::detect_fork() noexcept {
   if (generation_ == process_generation()) return false;
   generation_ = process_generation();
@@ -78,15 +80,16 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
   auto [lease, is_reserved, is_busy, is_lost] = ReentryTable::instance().enter(spec(), owner_);
   if (is_busy) return Reentry::busy;
 
-  // Waiting for the key again breaks the program's lock order, so only a level that relies on its
-  // lease does so (PROTOCOL.md, "Rules of growing leases").
+  // Waiting for the key again violates the application's lock order, so only an inner hold that
+  // relies on its lease does so (PROTOCOL.md, "Rules of growing leases").
   if (is_lost && spec().relies_on_lease && may_replace(*lease, wait_)) {
     give_up_if_unexposed(*lease);
     return Reentry::none;
   }
   if (is_lost) {
     const LeaseLost error = lost_in_outer_hold(routed_lock());
-    // A ZLock may go on unlocked, because the store behind it refuses conflicting writes.
+    // A ZLock may proceed unlocked, because the transactional store that it fronts rejects
+    // conflicting writes.
     if (spec().type == LockType::zlock) {
       proceed_unlocked(error.what(), std::move(lease));
       return Reentry::entered;
@@ -99,7 +102,8 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
   if (is_reserved) lease = resume_reservation(spec(), owner_, lease);
   if (!lease) return Reentry::none;
   const Reentry reentry = join(lease);
-  if (reentry == Reentry::none) return reenter();  // which now finds the lease lost, or gone
+  // The lease has ended, so the second call finds it lost or no longer in the table.
+  if (reentry == Reentry::none) return reenter();
   if (reentry != Reentry::entered) return reentry;
 
   if (is_reserved) {
@@ -111,7 +115,8 @@ KeyAcquire::Reentry KeyAcquire::reenter() {
 }
 
 KeyAcquire::Reentry KeyAcquire::join(const std::shared_ptr<KeyLease>& held) {
-  // The other levels may have left meanwhile, so that this one must free the key.
+  // The owner's other holds may have been released meanwhile. Undoing this hold then has to release
+  // the key.
   const auto leave = [&] {
     if (ReentryTable::instance().leave(owner_, held, ReleaseMode::to_release))
       (void)release({&held, 1}, {.await = Await::never});
@@ -140,10 +145,11 @@ KeyAcquire::Reentry KeyAcquire::prepare_to_join(const std::shared_ptr<KeyLease>&
   const auto admission = brings_guard ? single->admit(spec()) : Admission{.is_admitted = true};
   const bool is_closed = admission && !admission->is_admitted;
 
-  // After a restart or flush, our entry stops an earlier holder from restoring its own. A level
-  // that only pauses would then run concurrently with that holder, so it gives the entry up. A
-  // level that waits for the whole guard relies on the guard instead, and keeps the entry. The next
-  // writer could otherwise take the key and block on a row or mutex that the outer function holds.
+  // After a restart or flush, our entry prevents an earlier holder from reclaiming the lock. An
+  // inner hold that waits only for the restart pause would then run concurrently with that holder,
+  // so it gives up the entry. An inner hold that waits for the full restart guard is protected by
+  // the guard and keeps the entry. Otherwise the next writer could take the key and then block on a
+  // row or mutex that the enclosing function holds.
   const bool is_in_the_way = is_closed && admission->is_restart_pause && admission->is_after_loss &&
                              can_yield_lease(owner_, *held);
   if (is_closed && !is_in_the_way) {
@@ -151,13 +157,15 @@ KeyAcquire::Reentry KeyAcquire::prepare_to_join(const std::shared_ptr<KeyLease>&
     return admission->is_restart_pause ? Reentry::paused : Reentry::guarded;
   }
 
-  // The lease is lost, or in the way. If no code has seen it, the level acquires the key anew.
+  // The lease is lost, or it prevents an earlier holder from reclaiming the lock. If the lease is
+  // unexposed, yield it so that the inner hold can acquire the key from scratch.
   if (!admission || is_closed) {
     if (held->renewal_policy().is_unexposed()) yield_outer_leases(owner_);
     return Reentry::none;
   }
 
-  // The lease may be lost at this point too, or another thread may just give_up_if_unexposed().
+  // The lease may have been lost by now, or another thread may be concurrently ending it in
+  // give_up_if_unexposed().
   if (!expose_to(spec(), held) || !held->is_held()) {
     give_up_if_unexposed(*held);
     return Reentry::none;
@@ -168,18 +176,21 @@ KeyAcquire::Reentry KeyAcquire::prepare_to_join(const std::shared_ptr<KeyLease>&
 }
 
 void KeyAcquire::succeed(const std::shared_ptr<KeyLease>& lease) {
-  // The table returns another lease if another thread of the owner has acquired the key meanwhile.
-  // A lease that can't be joined has ended, so ours takes its place in the next round.
+  // The table returns a different lease if another thread of the owner has acquired the key
+  // meanwhile. If that lease cannot be joined, it has ended, so ours replaces it in the next
+  // iteration.
   try {
     for (auto held = register_lease(lease); held != lease; held = register_lease(lease)) {
       if (const Reentry reentry = join(held); reentry != Reentry::entered) {
-        if (reentry != Reentry::none) held->mark_lost();  // a restart has come since our own grant
+        // A restart guard blocks the join only if the server has restarted since our own grant.
+        if (reentry != Reentry::none) held->mark_lost();
         continue;
       }
       lease->remove_now();
       return notify_given_up(GiveUp::entered);
     }
-  } catch (const std::exception&) {  // no memory, or no answer
+  } catch (const std::exception&) {
+    // Memory ran out or a request failed, so nobody will use the new lease.
     lease->remove_async();
     throw;
   }
@@ -222,7 +233,8 @@ void KeyAcquire::warn_of_self_wait() {
   if (own_lease_) return;
   const auto own = find_blocking_own_lease(spec());
   if (!own) return;
-  // A short wait of a reader may be only for the request of another reader.
+  // A reader may wait briefly just because another reader's request is in flight, which does not
+  // deserve a warning.
   const bool are_readers = spec().capacity == unlimited && own->spec().capacity == unlimited;
   if (are_readers && Clock::now() < started_ + std::chrono::seconds(1)) return;
   own_lease_ = own;

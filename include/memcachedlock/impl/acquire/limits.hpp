@@ -1,4 +1,4 @@
-// How long an acquire may wait, and the errors when it may not wait or has waited too long.
+// Wait timeouts, and the errors for an acquire that is not allowed to wait or has waited too long.
 #pragma once
 
 #include <chrono>
@@ -8,14 +8,16 @@
 
 namespace memcachedlock::detail {
 
-/// The limit of lock(): LockOptions::max_wait, if there is one.
+/// Returns the wait timeout of lock(), which is LockOptions::max_wait, or nullopt if it is
+/// unlimited.
 [[nodiscard]] std::optional<std::chrono::nanoseconds> max_wait_of(const LockSpec& spec);
 
-/// Returns how long the restart guard still refuses this lock, as far as is known without a
-/// request. For a majority, returns the longest time of its servers. The pause does not count.
+/// Returns how much longer the restart guard blocks this lock, based on cached server metadata (no
+/// request is sent). For a majority lock, returns the maximum over its servers. The restart pause
+/// is not included.
 [[nodiscard]] std::chrono::milliseconds restart_guard_left(const RoutedLock& lock);
 
-/// Throws WouldDeadlock, for a callback that asked to wait without a limit.
+/// Throws WouldDeadlock, for a callback that tried to wait without a timeout.
 [[noreturn]] void raise_would_deadlock(const RoutedLock& lock);
 /// Throws RestartGuardTimeout if the restart guard is known to block the lock.
 void raise_if_guarded(const RoutedLock& lock);

@@ -13,7 +13,8 @@ namespace memcachedlock::detail {
 
 namespace {
 
-/// Returns whether enough servers of a majority lock are neither guarded nor known to be silent.
+/// Returns whether a quorum of a majority lock's servers is neither blocked by the restart guard
+/// nor known to be unresponsive.
 bool has_usable_quorum(const LockSpec& spec) {
   std::size_t usable = 0;
   for (std::size_t rank = 0; rank < max_replicas; ++rank) {

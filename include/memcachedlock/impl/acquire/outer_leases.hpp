@@ -1,4 +1,4 @@
-// What becomes of an owner's leases when an inner level can't enter one of them (PROTOCOL.md,
+// Manages an owner's enclosing leases while an inner hold cannot reenter one of them (PROTOCOL.md,
 // "Rules of growing leases" and "Rules of restarts").
 #pragma once
 
@@ -7,20 +7,21 @@
 
 namespace memcachedlock::detail {
 
-/// Ends a lease if no code has seen it, so that an inner level can acquire the key anew. The outer
-/// level goes on as in an outage. It has seen no fencing token, so the inner one may get a new one.
+/// Ends the lease if it is unexposed (no application code has seen it), so that an inner hold can
+/// acquire the key from scratch. The enclosing hold continues unlocked, as it would in an outage.
+/// It never saw a fencing token, so the inner hold may safely get a new one.
 void give_up_if_unexposed(KeyLease& lease);
 
-/// Returns whether the owner can give the lease up and wait for its key again, without breaking its
-/// order of locks.
+/// Returns whether the owner can yield the lease and wait for its key again without violating its
+/// lock order.
 [[nodiscard]] bool can_yield_lease(const OwnerId& owner, const KeyLease& lease);
 
-/// After memcached has lost its memory: gives up each lease of the owner that can_yield_lease(), or
-/// that was lost unseen.
+/// Yields each of the owner's leases that satisfies can_yield_lease() or was lost while unexposed.
+/// Called after memcached was restarted or flushed.
 void yield_outer_leases(const OwnerId& owner);
 
-/// Extends the owner's ZLocks while an inner level waits for its restart guard. Calls
-/// yield_outer_leases() if an unseen one is lost. Returns when to call this again.
+/// Extends the owner's ZLocks while an inner hold waits for its restart guard, and calls
+/// yield_outer_leases() if an unexposed lease has been lost. Returns when the next call is due.
 [[nodiscard]] Clock::time_point maintain_outer_leases(const OwnerId& owner);
 
 }  // namespace memcachedlock::detail

@@ -12,12 +12,12 @@ namespace memcachedlock::detail {
 
 namespace {
 
-/// Returns when the owner has acquired the last lease that it must keep, because code has seen it.
-/// Earlier leases must stay too. Otherwise a rival could take one of their keys and wait for that
-/// last lease, while the owner waits for the rival.
+/// Returns when the owner acquired its most recent exposed lease, which it cannot yield. Leases
+/// acquired before that one must be kept too. Otherwise a competitor could take one of their keys
+/// and wait for the exposed lease while the owner waits for the competitor, which is a deadlock.
 Clock::time_point last_visible_acquire(const OwnerId& owner) {
   auto last = Clock::time_point::min();
-  // A Lock is not in the table.
+  // Non-reentrant locks are not in the ReentryTable, so search the thread's leases as well.
   for (const auto& leases :
        {ReentryTable::instance().leases_of(owner), leases_acquired_by_thread()}) {
     for (const auto& lease : leases) {
@@ -32,9 +32,10 @@ bool was_lost_unexposed(const std::shared_ptr<KeyLease>& lease) {
   return lease->renewal_policy().is_unexposed() && !lease->is_held();
 }
 
-/// Extends all ZLocks of the owner to their whole length. Returns when the next extension is due.
+/// Extends all of the owner's ZLocks to their full length. Returns when the next extension is due.
 Clock::time_point extend_zlocks_of(const OwnerId& owner) {
-  // A renewed lease is left alone, so that its LockOptions::max_hold still ends it.
+  // Skip automatically renewed leases, because extending them would override their
+  // LockOptions::max_hold.
   auto leases = ReentryTable::instance().leases_of(owner);
   std::erase_if(leases, [](const auto& lease) {
     return lease->spec().type != LockType::zlock || lease->renewal_policy().is_renewed() ||
@@ -50,11 +51,13 @@ Clock::time_point extend_zlocks_of(const OwnerId& owner) {
 }  // namespace
 
 void give_up_if_unexposed(KeyLease& lease) {
-  // Each poll of the inner level comes here, and a removal would wake it for the next one at once.
+  // The inner hold calls this on every poll. Removing an ended lease again would wake the inner
+  // hold immediately and cause a busy loop.
   if (!lease.renewal_policy().is_unexposed() || lease.state() == KeyLease::State::ended) return;
 
-  // Another thread of the owner may be entering the lease. It reveals the lease, and then checks
-  // that it is held. We do it the other way round, so at least one of us notices the other.
+  // Another thread of the owner may be reentering the lease concurrently. That thread exposes the
+  // lease and then checks that it is held. We mark the lease lost and then check that it is
+  // unexposed, so at least one of the two threads notices the other.
   lease.mark_lost();
   lease.announce_if_lost();
   if (lease.renewal_policy().is_unexposed()) lease.remove_async();
@@ -65,7 +68,8 @@ bool can_yield_lease(const OwnerId& owner, const KeyLease& lease) {
          lease.renewal_policy().since() > last_visible_acquire(owner);
 }
 
-/// The leases go together. If the owner kept one, a rival could take another and wait for that one.
+/// The leases are yielded together. If the owner kept one, a competitor could take another and then
+/// deadlock with the owner by waiting for the kept one.
 void yield_outer_leases(const OwnerId& owner) {
   const Clock::time_point last_visible = last_visible_acquire(owner);
   for (const auto& lease : ReentryTable::instance().leases_of(owner)) {

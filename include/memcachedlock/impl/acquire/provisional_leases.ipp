@@ -13,8 +13,8 @@ namespace memcachedlock::detail {
 
 namespace {
 
-/// Extends widened leases to their whole length, and at least to `least`. Ends as
-/// Extension::finish().
+/// Extends the leases to their full length, or to the given minimum if that is longer. Requires a
+/// prior use_full_length(). Returns and throws as Extension::finish() does.
 bool extend_to_whole(KeyLeases leases, std::chrono::milliseconds least) {
   Extension extension(leases, least, ExtendReason::by_acquire);
   extension.run();
@@ -24,11 +24,12 @@ bool extend_to_whole(KeyLeases leases, std::chrono::milliseconds least) {
 }  // namespace
 
 void try_to_extend(std::vector<std::shared_ptr<KeyLease>>& leases) {
-  // All threads lock the mutexes of entries in the order of their keys.
+  // Every thread locks entry mutexes in key order, which prevents deadlock.
   std::ranges::sort(leases, {}, [](const auto& lease) { return lease->spec().key.item(); });
   try {
     (void)extend_to_whole(leases, {});
-  } catch (const Error&) {  // the leases run on unchanged
+  } catch (const Error&) {
+    // The leases keep their previous expiry.
   }
 }
 
@@ -39,34 +40,37 @@ bool expose_to(const LockSpec& inner, const std::shared_ptr<KeyLease>& lease) {
     return true;
   }
 
-  // Growth stops first, because the extension would ask for the next short term otherwise.
+  // Stop the lease's growth first. Otherwise the extension would request only the next short term.
   policy.use_full_length();
   try {
     const auto least = inner.is_fail_open() ? policy.length() : inner.options.timeout;
     if (!extend_to_whole({&lease, 1}, least)) return false;
-  } catch (const std::exception&) {  // no answer, or no memory
+  } catch (const std::exception&) {
+    // The request failed or memory ran out.
     if (policy.is_provisional()) return false;
     throw;
   }
 
-  // Only now, because further soft levels enter a visible lease without a request.
+  // Expose the lease only after the extension has succeeded, because later fail-open holds reenter
+  // an exposed lease without sending a request.
   policy.expose();
   return true;
 }
 
-/// Without this, a stall could give a hidden key to a rival that then waits for the strict lock.
-/// If the thread entered that key again, the two would wait for each other, although both lock
-/// their keys in one order.
+/// Without this extension, a stall could let a provisional lease expire, and a competitor could
+/// take its key and then wait for the fail-closed lock. If this thread then reentered that key, the
+/// two would deadlock even though both lock their keys in the same order.
 void extend_provisional_leases(std::span<const SharedSpec> wanted, const WaitContext& wait) {
   std::vector<std::shared_ptr<KeyLease>> leases = own_provisional_leases();
-  std::erase_if(leases, [&](const auto& lease) {  // expose_to() extends these
+  std::erase_if(leases, [&](const auto& lease) {
+    // Leases that are about to be reentered are extended by expose_to() instead.
     return std::ranges::any_of(wanted,
                                [&](const auto& spec) { return spec->is_same_lock(lease->spec()); });
   });
   for (const auto& lease : leases) lease->renewal_policy().use_full_length();
 
-  // An acquire with a time limit must not wait for other servers, so it leaves the request to the
-  // next renewal.
+  // An acquire with a wait timeout must not block on other servers, so it leaves the extension to
+  // the next background renewal.
   if (!leases.empty() && !wait.deadline) try_to_extend(leases);
 }
 

@@ -1,5 +1,5 @@
-// The locks that each owner holds in this process, so that RLock and ZLock re-enter without a
-// request.
+// Tracks the locks that each owner holds in this process, so that RLock and ZLock can be acquired
+// reentrantly without a request.
 #pragma once
 
 #include <array>
@@ -20,16 +20,18 @@
 
 namespace memcachedlock::detail {
 
-/// What becomes of a lease after the owner's last level. A reservation stays in the table.
+/// What happens to a lease when the owner releases its last hold. A reserved lease stays in the
+/// table.
 enum class ReleaseMode { to_release, to_reserve };
 
-/// Which owner holds which key. Thread safe. The table has several shards, so that threads rarely
-/// wait for the mutex of another key.
+/// Maps an owner and a key to the owner's lease. Thread-safe. The table is sharded, so that threads
+/// working on different keys rarely contend for a mutex.
 class ReentryTable {
  public:
   static ReentryTable& instance();
 
-  /// The result of enter(): the owner's lease with one more level, or null if it has none.
+  /// The result of enter(). `lease` is the owner's lease with its hold count incremented, or null
+  /// if the owner has none.
   struct Entered {
     std::shared_ptr<KeyLease> lease = {};
     /// The lease is a reservation. Until the caller calls put() or end_resume(), nobody else may
@@ -37,36 +39,39 @@ class ReentryTable {
     bool is_reserved = false;
     /// Another thread of the owner is resuming the reservation: try again soon.
     bool is_busy = false;
-    /// The lease is lost, so no level was added.
+    /// The lease is lost, so its hold count was not incremented.
     bool is_lost = false;
   };
-  /// Throws SlotsDiffer or WouldDeadlock if the owner holds the lock in a mode that does not cover
-  /// this one.
+  /// Adds a hold to the owner's lease, if there is one. Throws SlotsDiffer or WouldDeadlock if the
+  /// owner holds the lock in a mode that does not cover the mode of `spec`.
   Entered enter(const LockSpec& spec, const OwnerId& owner);
-  /// Ends a failed attempt to resume a reservation, which stays unless it is over.
+  /// Ends a failed attempt to resume a reservation. The reservation stays in the table if it is
+  /// still active.
   void end_resume(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease);
   /// Whether the owner holds the lock, or has a reservation.
   bool has(const LockSpec& spec, const OwnerId& owner);
-  /// Returns the leases in which the owner has a level, lost ones too. Searches the whole table.
+  /// Returns all leases on which the owner has a hold, including lost ones. Scans the whole table.
   std::vector<std::shared_ptr<KeyLease>> leases_of(const OwnerId& owner);
-  /// Whether the owner has left this lease, and would not re-enter it.
+  /// Whether the lease has no holds and is no longer in the table, so the owner can never reenter
+  /// it.
   bool is_abandoned(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease);
-  /// Enters a new or resumed lease. If another thread of the owner has acquired the lock
-  /// meanwhile, enters and returns that lease instead.
+  /// Registers a new or resumed lease with one hold and returns it. If another thread of the owner
+  /// has acquired the lock meanwhile, adds the hold to that thread's lease and returns that one
+  /// instead.
   std::shared_ptr<KeyLease> put(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease);
-  /// Leaves one level. Returns true if it was the last one, so that the caller must release or
-  /// reserve the lease.
+  /// Removes one hold. Returns true if it was the last one, in which case the caller must release
+  /// or reserve the lease.
   bool leave(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease, ReleaseMode intent);
   void forget(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease);
-  /// Frees the key by a request, if it is reserved for the owner.
+  /// Sends a request to release the key if it is reserved for the owner.
   void drop_reservation(const LockSpec& spec, const OwnerId& owner);
 
  private:
   struct Name;
   struct NameView {
     const LockSpec& lock;
-    std::uint64_t number;    // the owner's
-    std::string_view owner;  // its name, if it has one
+    std::uint64_t number;    // The owner's OwnerId::number().
+    std::string_view owner;  // The owner's name, which is empty for an unnamed owner.
 
     NameView(const LockSpec& spec, const OwnerId& who)
         : lock(spec), number(who.number()), owner(who.name()) {}
@@ -103,7 +108,7 @@ class ReentryTable {
   std::array<Shard, 32> shards_;
 };
 
-/// Returns the error for an owner that wants to enter a lock which it has lost.
+/// Returns the error for an owner that tries to reenter a lock whose lease it has lost.
 [[nodiscard]] LeaseLost lost_in_outer_hold(const RoutedLock& lock);
 
 /// Resumes an owner's reservation. Returns null if it has ended, or if its mode does not cover
@@ -111,8 +116,8 @@ class ReentryTable {
 /// instead.
 std::shared_ptr<KeyLease> resume_reservation(const LockSpec& wanted, const OwnerId& owner,
                                              const std::shared_ptr<KeyLease>& reserved);
-/// Reserves a lease for its owner, which has left it with ReleaseMode::to_reserve. Frees the key if
-/// that fails.
+/// Turns a lease into a reservation after its owner has released the last hold with
+/// ReleaseMode::to_reserve. Releases the key if the reservation fails.
 void reserve_for(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease,
                  std::chrono::milliseconds time);
 

@@ -13,8 +13,9 @@ namespace memcachedlock::detail {
 
 namespace {
 
-/// A reservation that its owner will not resume, because the owner has acquired the lock anew. The
-/// destructor releases it by a request. So the object is made before the mutex is locked.
+/// Holds a reservation that was dropped from the table, typically because its owner has acquired
+/// the lock again. The destructor sends a request to release it, so declare this object before
+/// locking the shard's mutex. The request then runs after the unlock.
 class Displaced {
  public:
   Displaced() = default;
@@ -33,14 +34,14 @@ class Displaced {
   std::shared_ptr<KeyLease> lease_;
 };
 
-/// LockCore::reserve() refuses a majority.
+/// The downcast is safe because LockCore::reserve() rejects majority locks.
 SingleLease& reservable(KeyLease& lease) {
   assert(!lease.spec().is_majority());
   return static_cast<SingleLease&>(lease);
 }
 
-/// Throws WouldDeadlock or SlotsDiffer, for an owner that wants a mode which its own does not
-/// cover.
+/// Throws WouldDeadlock or SlotsDiffer, for an owner that requests a lock mode which the mode it
+/// already holds does not cover.
 [[noreturn]] void raise_not_covered(const RoutedLock& held_at, const LockSpec& wanted) {
   const LockSpec& held = *held_at;
   const std::string& key = wanted.key.text();
@@ -150,8 +151,8 @@ std::shared_ptr<KeyLease> ReentryTable::put(const OwnerId& owner,
   }
   std::shared_ptr<KeyLease>& entry = found->second;
   if (std::exchange(lease->reentry.is_resuming, false)) {
-    // enter() has counted this entry already. Other threads of the owner may have entered since the
-    // lease was resumed.
+    // enter() has already counted this hold. The count cannot simply be reset, because other
+    // threads of the owner may have reentered the lease since it was resumed.
     if (entry == lease) return entry;
     --lease->reentry.hold_count;
   }
@@ -230,13 +231,14 @@ void reserve_for(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease,
     forget = [owner, kept = std::weak_ptr(lease)] {
       if (const auto lapsed = kept.lock()) ReentryTable::instance().forget(owner, lapsed);
     };
-  } catch (const std::bad_alloc&) {  // the owner has left, so nobody else releases it
+  } catch (const std::bad_alloc&) {
+    // The owner has released its last hold, so nobody else would release the lease.
     lease->remove_async();
     return ReentryTable::instance().forget(owner, lease);
   }
   if (reservable(*lease).reserve(time, std::move(forget))) {
-    // If another thread of the owner has acquired the lock meanwhile, the owner re-enters that
-    // lease and not this one.
+    // If another thread of the owner has acquired the lock meanwhile, the owner will reenter that
+    // lease, so this reservation would never be resumed.
     if (ReentryTable::instance().is_abandoned(owner, lease)) lease->remove_now();
     return;
   }

@@ -9,10 +9,11 @@ namespace memcachedlock::detail {
 
 namespace {
 
-// Spares each strict acquire a search of the thread's leases, which may be thousands.
+// Lets a fail-closed acquire skip the scan of the thread's leases, of which there may be thousands.
 thread_local bool may_have_provisional_lease = false;
 
-/// Calls `f` with the calling thread's leases of other locks, in the order of their acquires.
+/// Calls `f` for each of the calling thread's leases on locks other than `wanted`, in acquisition
+/// order.
 template <class F>
 void for_own_leases_beside(const LockSpec& wanted, const F& f) {
   const ThreadObjects* const leases = objects_of_this_thread(ThreadObjectKind::lease);
@@ -25,8 +26,8 @@ void for_own_leases_beside(const LockSpec& wanted, const F& f) {
 
 }  // namespace
 
-/// A release does not touch the list, because any thread may make it. So leases that are gone are
-/// removed here, whenever the list is full.
+/// A release cannot update this per-thread list, because it may happen in any thread. Destroyed
+/// leases are therefore pruned here whenever the list reaches its capacity.
 void note_own_lease(const std::shared_ptr<KeyLease>& lease) noexcept try {
   ThreadObjects* const leases = objects_of_this_thread(ThreadObjectKind::lease);
   if (leases == nullptr) return;
@@ -36,7 +37,8 @@ void note_own_lease(const std::shared_ptr<KeyLease>& lease) noexcept try {
   }
   leases->push_back({lease->spec().lock_hash(), lease});
   if (lease->renewal_policy().is_provisional()) may_have_provisional_lease = true;
-} catch (const std::bad_alloc&) {  // no mutual exclusion depends on the list
+} catch (const std::bad_alloc&) {
+  // Dropping the lease from the list is safe, because mutual exclusion does not depend on the list.
 }
 
 std::shared_ptr<KeyLease> find_blocking_own_lease(const LockSpec& wanted) noexcept {

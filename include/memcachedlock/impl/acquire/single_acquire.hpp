@@ -1,4 +1,4 @@
-// The acquire of a key at one server: a whole lock, or one replica of a majority.
+// Acquires a key on one server, either as an ordinary lock or as one replica of a majority lock.
 #pragma once
 
 #include <optional>
@@ -12,35 +12,42 @@
 
 namespace memcachedlock::detail {
 
-/// Waits in the local queue, asks memcached when it is the first there, and pauses between polls.
+/// Waits in the local queue, polls memcached once it reaches the front, and backs off between
+/// polls.
 class SingleAcquire final : public KeyAcquire {
  public:
   SingleAcquire(const SharedSpec& spec, const OwnerId& owner, WaitContext& wait);
-  /// Leaves the queue by a request, unless abandon() was called.
+  /// Sends a request to leave the record's queue, unless abandon() was called.
   ~SingleAcquire() override;
 
   void abandon() noexcept override;
   [[nodiscard]] Server& server() const override { return joint_acquire_.server(); }
 
-  /// Returns the contender, if its first request may be sent before the first step, together with
-  /// those of other keys (Contender::prefetch()). That step then acts on the answer.
+  /// Returns the contender if its first request may be batched with those of other keys before the
+  /// first step (Contender::prefetch()), and null otherwise. The first step then handles the
+  /// response.
   [[nodiscard]] Contender* contender_to_prefetch();
-  /// Returns the contender if it has such an answer, on which no step has acted.
+  /// Returns the contender if it has a prefetched response that no step has handled yet, or null.
   [[nodiscard]] Contender* prefetched_contender() noexcept;
 
  private:
-  /// How an attempt has ended. `paused` is a wait for the restart pause, which never times out.
+  /// The outcome of an attempt. `paused` means waiting for the restart pause, which never times
+  /// out.
   enum class Step { retry_now, wait, paused, done };
   /// How the acquire spends the time until its next step.
   enum class Sleep {
-    until_poll,  ///< by itself, until `poll_at_` or a datagram; so does a new acquire, for no time
-    in_local_queue,  ///< until that queue wakes it
-    none             ///< an event loop goes on at once, in the thread of another server
+    /// Sleeps outside the local queue until `poll_at_` or a notification. A new acquire starts in
+    /// this state with `poll_at_` in the past.
+    until_poll,
+    /// Sleeps until the local queue wakes it.
+    in_local_queue,
+    /// Does not sleep. An asynchronous acquire continues immediately in another server's pool.
+    none
   };
-  /// What becomes of an entry in the record's queue if this acquire leaves the local queue.
+  /// What happens to this acquire's entry in the record's queue when it leaves the local queue.
   enum class QueueEntryIs {
-    for_the_process,  ///< the next thread takes it over
-    kept_over_outage  ///< the acquire keeps it, and stays outside the local queue
+    for_the_process,  ///< The next thread in the local queue adopts the entry.
+    kept_over_outage  ///< The acquire keeps the entry and stays outside the local queue.
   };
 
   std::optional<NextStep> advance(bool cancelled) override;
@@ -50,20 +57,22 @@ class SingleAcquire final : public KeyAcquire {
   }
 
   [[nodiscard]] Sleep sleep() const noexcept;
-  /// Returns when the next step is due; nothing if the acquire has ended.
+  /// Returns when the next step is due, or nullopt if the acquire has finished.
   std::optional<Clock::time_point> run_step(bool cancelled);
-  /// Returns false if this step must not ask memcached.
+  /// Returns false if this step must not send a request to memcached.
   [[nodiscard]] bool prepare_attempt();
-  /// Makes one attempt, with the lock that another thread has handed over, if any.
+  /// Makes one attempt and handles its errors. The argument is a lock that another thread has
+  /// handed over, or null.
   Step attempt(HandedOverLock* given);
   Step try_acquire(HandedOverLock* given);
   Step handle_result(JointAcquire::Result&& result);
 
-  /// Returns whether the acquire may wait in the local queue. It may not if other threads or
-  /// processes share its owner, because it may then re-enter a lock that waiters ahead of it can't
-  /// get.
+  /// Returns whether the acquire may wait in the local queue. An acquire whose owner is shared with
+  /// other threads or processes may not, because it could become able to reenter the lock while the
+  /// waiters ahead of it are still blocked.
   [[nodiscard]] bool uses_local_queue() const;
-  /// Joins the local queue if that is due. Returns whether another thread there comes first.
+  /// Joins the local queue if the key is contended. Returns true if the acquire must now wait there
+  /// instead of sending a request.
   [[nodiscard]] bool queues_behind_other_threads();
   [[nodiscard]] Contender::Queueing queueing() const;
   Step back_off(const Contention& contention);
@@ -71,27 +80,35 @@ class SingleAcquire final : public KeyAcquire {
   Step wait_for_guard(const Contender::BlockedByGuard& guarded);
   [[nodiscard]] bool is_too_late_for_loop() const;
 
-  /// Acts on the error by LockOptions::on_unavailable, or throws it again. Must be called while the
-  /// error is being handled, as must retry_later().
+  /// Handles the error according to LockOptions::on_unavailable, or rethrows it. Both handle() and
+  /// retry_later() must be called from within a catch block.
   Step handle(const Error& error);
   Step retry_later(const Error& error);
 
   [[noreturn]] void end_as_cancelled();
-  /// Throws the error of the last attempt if an outage has lasted until now.
+  /// Reports the timeout. If the last attempt failed because of an outage, rethrows that error.
   void end_as_timed_out();
-  /// Returns the entry in the queue, if no other thread takes it over.
+  /// Leaves the local queue. Returns the entry in the record's queue if no other thread adopts it,
+  /// in which case the caller must remove it.
   std::optional<QueueEntry> leave_local_queue() noexcept;
 
   const OwnerId& owner_;
-  JointAcquire joint_acquire_;  // has the Contender; adds only a second server, during a move
-  std::optional<LocalQueue::Waiter> waiter_;  // the place in the local queue, if any
+  // Owns the Contender, and adds a second home server during a server list change.
+  JointAcquire joint_acquire_;
+  // This acquire's place in the local queue, if it has joined.
+  std::optional<LocalQueue::Waiter> waiter_;
   QueueEntryIs entry_ = QueueEntryIs::for_the_process;
   Backoff backoff_;
-  bool is_redirected_ = false;         // see Sleep::none
-  bool has_asked_ = false;             // see is_too_late_for_loop()
-  std::exception_ptr outage_;          // the error of the last attempt, if another one is to follow
-  Clock::time_point poll_at_{};        // outside the local queue
-  Clock::time_point due_ = started();  // when the next step is due
+  // Whether the current attempt must continue in another server's pool (Sleep::none).
+  bool is_redirected_ = false;
+  // Whether a request has been sent, which rules out a late attempt in is_too_late_for_loop().
+  bool has_asked_ = false;
+  // The error of the last attempt, while the acquire is retrying through an outage.
+  std::exception_ptr outage_;
+  // When to poll next. Used only outside the local queue.
+  Clock::time_point poll_at_{};
+  // When the next step is due.
+  Clock::time_point due_ = started();
 };
 
 }  // namespace memcachedlock::detail

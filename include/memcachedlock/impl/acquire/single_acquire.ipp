@@ -1,14 +1,14 @@
-// When an acquire of one key asks memcached, and how it waits in between. What it asks is up to the
-// Contender (entry/contender.hpp).
+// Decides when a single-key acquire sends requests to memcached and how it waits between them. The
+// Contender (entry/contender.hpp) decides what those requests are.
 //
-// The driver calls advance() again and again, and sleeps until the time that it returns. A free key
-// takes one such step: run_step(), attempt() and try_acquire() lead to handle_result(), which makes
-// the lease.
+// The driver calls advance() repeatedly and sleeps until the time that it returns. An uncontended
+// key takes a single step, in which run_step(), attempt() and try_acquire() lead to
+// handle_result(), which creates the lease.
 //
-// If the key is held, the thread joins the local queue of its process. The first thread there
-// leads: it joins the record's queue, and polls. A thread behind it asks memcached only once, after
-// a reader ahead of it has acquired the lock. A holder of this process may hand the lock to a
-// thread there directly.
+// If the key is held, the thread joins the local queue of its process. Only the thread at the front
+// joins the record's queue and polls. A reader further back may send one request after a reader
+// ahead of it has acquired the lock. A holder in this process may also hand the lock directly to
+// the thread at the front.
 #include "single_acquire.hpp"
 
 #include <algorithm>
@@ -32,18 +32,20 @@ namespace {
 
 using std::chrono::milliseconds;
 
-/// Whether an acquire should join the local queue first, because others hold or want the lock. A
-/// request would fail or jump the queue. Many threads that begin at once would also need a
-/// connection each. An acquire without time left only keeps behind waiters, because it can't wait
-/// for the answer to another request.
+/// Returns whether an acquire should join the local queue before sending a request, because other
+/// threads hold or want the lock. A direct request would either fail or jump the queue, and many
+/// threads that start at once would each need a connection. An acquire whose deadline has passed
+/// joins only if there are already waiters, because it has no time to wait for the response to
+/// another thread's request.
 bool should_join_local_queue(const LockSpec& spec, const WaitContext& wait) {
   if (LocalQueue::has(spec)) return true;
   if (wait.is_over()) return false;
   return spec.stats.contended() || (spec.capacity == exclusive && spec.stats.has_request());
 }
 
-/// Makes the lease of a lock that was granted at one or two servers. Starts its renewal if the
-/// options ask for it, or if the lease is not confirmed yet, or begins shorter than its `timeout`.
+/// Creates the lease for a lock that was granted at one or two servers. Starts background renewal
+/// if the options request it, if the grant is still unconfirmed, or if the lease starts shorter
+/// than its `timeout`.
 std::shared_ptr<SingleLease> make_lease(Granted&& first, std::optional<Granted>&& second) {
   const RoutedLock lock = first.lock;
   const bool must_renew = lock->options.renew || !first.confirmed;
@@ -55,11 +57,13 @@ std::shared_ptr<SingleLease> make_lease(Granted&& first, std::optional<Granted>&
     if (must_renew) {
       lease->start_renewal();
     } else if (lock->grows()) {
-      lease->try_to_start_renewal();  // a short lease serves better than none
+      // If renewal cannot be started, a short lease is still better than failing the acquire.
+      lease->try_to_start_renewal();
     }
     return lease;
-  } catch (const std::exception& error) {  // no memory, or no thread: the key must be freed again
-    // A grant without an id has become part of the lease. NOLINTBEGIN(*-use-after-move)
+  } catch (const std::exception& error) {
+    // Memory ran out or no thread could be started, so the key must be released again.
+    // A grant with an empty id has been moved into the lease. NOLINTBEGIN(*-use-after-move)
     if (!first.acquisition_id.empty()) first.remove_async();
     if (second && !second->acquisition_id.empty()) second->remove_async();
     // NOLINTEND(*-use-after-move)
@@ -81,8 +85,9 @@ SingleAcquire::SingleAcquire(const SharedSpec& spec, const OwnerId& owner, WaitC
 // One step
 
 std::optional<NextStep> SingleAcquire::advance(bool cancelled) {
-  // Steps that wait behind each other, for a pool or in a local queue, share one timeout: once
-  // a request has timed out, the Server throws its error for those that were waiting.
+  // Steps that are queued behind each other, in a pool or a local queue, share one network timeout.
+  // Once a request has timed out, the Server fails the steps that were already waiting with the
+  // same error, instead of letting each time out in turn.
   std::optional<FailFastScope> scope;
   if (wait().mode == WaitMode::event_loop || waiter_) scope.emplace(due_);
 
@@ -99,11 +104,13 @@ SingleAcquire::Sleep SingleAcquire::sleep() const noexcept {
   return waiter_ ? Sleep::in_local_queue : Sleep::until_poll;
 }
 
-/// The first step of a free key passes all conditions here, and ends with its attempt().
+/// On the fast path (the first step for an uncontended key), none of the early returns apply and
+/// attempt() completes the acquire.
 std::optional<Clock::time_point> SingleAcquire::run_step(bool cancelled) {
   const bool is_notified = joint_acquire_.is_notified();
 
-  // The local queue decides whether the sleep goes on. It may end the sleep with the lock itself.
+  // The local queue decides whether to keep sleeping. The sleep may also end because a holder has
+  // handed the lock over.
   if (sleep() == Sleep::in_local_queue) {
     const LocalQueue::Waiter::Sleep sleep_options{
         .limit = wait().deadline,
@@ -120,7 +127,8 @@ std::optional<Clock::time_point> SingleAcquire::run_step(bool cancelled) {
   if (cancelled) end_as_cancelled();
   if (is_notified && waiter_) waiter_->poll_after({});
 
-  // Outside the local queue, no other thread watches the clock for this one.
+  // Outside the local queue, the acquire has to track its own poll time, so go back to sleep if
+  // this step came early.
   const bool is_early = sleep() == Sleep::until_poll && !is_notified && Clock::now() < poll_at_;
   if (is_early && !wait().is_over()) return wait().next_check(poll_at_);
 
@@ -132,13 +140,15 @@ std::optional<Clock::time_point> SingleAcquire::run_step(bool cancelled) {
     return std::nullopt;
   }
 
-  // In the local queue, the next step comes at once, and learns from there how long to sleep.
+  // In the local queue, the next step is due immediately, because that step asks the queue how long
+  // to sleep.
   due_ = sleep() == Sleep::until_poll ? wait().next_check(poll_at_) : Clock::now();
   return due_;
 }
 
 bool SingleAcquire::prepare_attempt() {
-  if (is_redirected_) {  // the last attempt goes on
+  if (is_redirected_) {
+    // This step continues the previous attempt in another server's pool.
     is_redirected_ = false;
     return true;
   }
@@ -146,7 +156,8 @@ bool SingleAcquire::prepare_attempt() {
   if (!waiter_) return true;
   if (!waiter_->may_poll()) return false;
 
-  // A thread that has given up leaves its entry to the next, so the process keeps its place.
+  // A thread that gives up leaves its queue entry to the next thread, so that the process keeps its
+  // position in the record's queue.
   if (!joint_acquire_.has_first_home()) {
     if (auto queue_entry = waiter_->take_queue_entry())
       joint_acquire_.adopt_queue_entry(*std::move(queue_entry));
@@ -165,8 +176,8 @@ SingleAcquire::Step SingleAcquire::attempt(HandedOverLock* given) {
 }
 
 SingleAcquire::Step SingleAcquire::try_acquire(HandedOverLock* given) {
-  // An owner that holds the key needs no request, and neither does a thread behind others of its
-  // process. A prefetch has ruled out both.
+  // No request is needed if the owner already holds the key, or if the thread has to wait behind
+  // others of its process. Both cases were ruled out before a prefetch.
   if (!joint_acquire_.has_prefetched_response()) {
     const Reentry reentry = reenter();
     if (reentry == Reentry::busy) return pause_for(milliseconds(1));
@@ -181,11 +192,13 @@ SingleAcquire::Step SingleAcquire::try_acquire(HandedOverLock* given) {
   const Contender::Queueing usual = queueing();
   KeyStats& stats = spec().stats;
   for (;; given = nullptr) {
-    // Threads that come during this request join the local queue, in place of sending their own.
+    // Mark the request as in flight, so that threads arriving meanwhile join the local queue
+    // instead of sending their own.
     if (!waiter_) stats.begin_request();
     auto result =
         joint_acquire_.try_acquire(given != nullptr ? Contender::Queueing{} : usual, given);
-    if (!waiter_) stats.end_request();  // after an error, the note expires in 1 s
+    // An exception skips this call, and the in-flight flag then expires after 1 s.
+    if (!waiter_) stats.end_request();
 
     const Step step = handle_result(std::move(result));
     if (step != Step::retry_now) return step;
@@ -208,7 +221,7 @@ SingleAcquire::Step SingleAcquire::handle_result(JointAcquire::Result&& result) 
     return has_time ? pause_for(later->until - Clock::now()) : Step::retry_now;
   }
 
-  // The last two results come only while the server list changes.
+  // The remaining two results occur only during a server list change.
   if (const auto* const busy = std::get_if<JointAcquire::Busy>(&result)) {
     notify_contended();
     return pause_for(busy->pause);
@@ -235,8 +248,9 @@ bool SingleAcquire::queues_behind_other_threads() {
   return true;
 }
 
-/// A process has one entry in the record's queue, which belongs to the first thread of its local
-/// queue. So a thread that may use the local queue joins that first.
+/// Decides whether the next request may join the record's queue. A process has one entry there,
+/// which belongs to the thread at the front of its local queue, so a thread that is allowed to use
+/// the local queue must join that first.
 Contender::Queueing SingleAcquire::queueing() const {
   const bool speaks_for_itself = waiter_ ? waiter_->is_at_front() : !uses_local_queue();
   const bool may_queue = wait().mode != WaitMode::no_wait && speaks_for_itself;
@@ -249,8 +263,8 @@ SingleAcquire::Step SingleAcquire::back_off(const Contention& contention) {
   notify_contended();
   if (!uses_local_queue() || waiter_) return pause_for(backoff_.after(contention, Clock::now()));
 
-  // The thread has tried without the local queue. From there it can join the record's queue at
-  // once.
+  // The first attempt bypassed the local queue. Join it now and retry without a pause, because the
+  // thread at its front may join the record's queue.
   waiter_.emplace(joint_acquire_.lock_request(), wait().wake);
   return pause_for({});
 }
@@ -258,40 +272,44 @@ SingleAcquire::Step SingleAcquire::back_off(const Contention& contention) {
 SingleAcquire::Step SingleAcquire::pause_for(Clock::duration time) {
   poll_at_ = Clock::now() + time;
   if (waiter_) waiter_->poll_after(time);
-  if (waiter_ && !waiter_->is_at_front())
-    joint_acquire_.give_up_first_home();  // it sleeps until its turn
+  // A waiter behind others sleeps until it reaches the front, so it must not keep the key at its
+  // first home server meanwhile.
+  if (waiter_ && !waiter_->is_at_front()) joint_acquire_.give_up_first_home();
   return Step::wait;
 }
 
 SingleAcquire::Step SingleAcquire::wait_for_guard(const Contender::BlockedByGuard& guarded) {
-  // The threads behind this one may have another restart guard, so it must not hold them back.
+  // Leave the local queue, because the threads behind this one may use a different restart guard
+  // setting and must not be delayed by ours.
   if (const auto queue_entry = leave_local_queue()) remove_queue_entry(*queue_entry);
 
-  // Without an extension, the outer leases of an inner level could end before its wait does. A
-  // lease that has given way is still in the table.
+  // An inner hold must extend its enclosing leases, or they could expire while it waits. A lease
+  // that has been yielded is still in the table, so the hold still counts as an inner one.
   const bool is_inner = spec().is_reentrant() && ReentryTable::instance().has(spec(), owner_);
-  const bool will_wait =
-      guarded.is_restart_pause || !wait().is_over();  // see WaitContext::wait_for_restart_pause()
+  const bool will_wait = guarded.is_restart_pause || !wait().is_over();
   poll_at_ = guarded.until;
   if (is_inner && will_wait) poll_at_ = std::min(poll_at_, maintain_outer_leases(owner_));
   if (is_inner) wait().has_waited_for_server = true;
   set_guarded_until(poll_at_);
 
-  // The short pause after a start does not count as a wait, so even a try_lock() asks again.
+  // The restart pause does not count against the wait timeout, so even a try_lock() tries again
+  // after it.
   if (guarded.is_restart_pause) {
     has_asked_ = false;
     return wait().wait_for_restart_pause(guarded.until) ? Step::paused : Step::wait;
   }
-  if (!spec().is_replica) {  // a majority polls all of its servers
+  if (!spec().is_replica) {
+    // Replicas are excluded because MajorityAcquire polls all of its servers itself.
     poll_restarted_server(spec().cluster, server(), guarded.until);
     warn_of_guard();
   }
   return Step::wait;
 }
 
-/// A thread may ask once more after its deadline. An acquire for an event loop may not, because the
-/// pool has others to serve. It asks late only if it has not asked yet, and by at most
-/// `operation_timeout`. A try_lock() always asks once.
+/// Returns whether an asynchronous acquire is too far past its deadline to send a request. A
+/// blocking acquire may make one more attempt after its deadline, but a pool thread has other
+/// operations to serve. An asynchronous acquire therefore sends a late request only if it has sent
+/// none yet and is less than `operation_timeout` late. A try_lock() always gets one attempt.
 bool SingleAcquire::is_too_late_for_loop() const {
   const auto deadline = wait().deadline;
   if (!deadline || wait().mode != WaitMode::event_loop || !wait().is_over()) return false;
@@ -320,7 +338,8 @@ SingleAcquire::Step SingleAcquire::handle(const Error& error) {
   if (!outage_ || !spec().retries(error)) routed_lock().notify(event);
   if (spec().retries(error)) return retry_later(error);
 
-  // OnUnavailable::proceed is for outages, not for a wrong configuration.
+  // OnUnavailable::proceed covers outages only. A server list mismatch is a configuration error, so
+  // it is always thrown.
   if (lists_differ || spec().options.on_unavailable != OnUnavailable::proceed) {
     notify_given_up(GiveUp::unavailable);
     throw;
@@ -332,8 +351,9 @@ SingleAcquire::Step SingleAcquire::handle(const Error& error) {
   return Step::done;
 }
 
-/// The acquire leaves the local queue, because the threads behind it may not want to wait for the
-/// server. It joins again after the next answer, unless it has an entry in the record.
+/// Schedules a retry during an outage. The acquire leaves the local queue, because the threads
+/// behind it may not want to wait for the server to recover. It rejoins after the next response,
+/// unless it already has an entry in the record's queue.
 SingleAcquire::Step SingleAcquire::retry_later(const Error& error) {
   if (!wait().is_over()) warn_of_outage(error);
   outage_ = std::current_exception();
@@ -403,11 +423,12 @@ std::optional<QueueEntry> SingleAcquire::leave_local_queue() noexcept {
   return std::move(left.queue_entry);
 }
 
-// The keys of a set, which share their first round trip
+// Prefetching, which lets the keys of a multi-key lock share their first round trip
 
 Contender* SingleAcquire::contender_to_prefetch() {
   if (spec().is_reentrant() && ReentryTable::instance().has(spec(), owner_)) return nullptr;
-  // Others share the lock, so the first step joins them by a word. An `add` in advance would fail.
+  // Other holders recently shared the lock, so a prefetched `add` would fail. The first step joins
+  // them by appending a log operation instead.
   if (spec().stats.had_room_for(routed_lock().item_hash(), spec().capacity)) return nullptr;
   if (uses_local_queue() && should_join_local_queue(spec(), wait())) return nullptr;
   return &joint_acquire_.contender();

@@ -1,4 +1,4 @@
-// Runs an acquire in the thread that has called lock() or one of its relatives.
+// Runs a blocking acquire, such as lock(), in the calling thread.
 #pragma once
 
 #include <chrono>
@@ -11,17 +11,18 @@
 
 namespace memcachedlock::detail {
 
-/// One limit, one stop token and one sleep for all that such a call waits for.
+/// Drives the operations of one blocking call, which all share its deadline, stop token and waker.
 ///
-/// Used by the thread that made it.
+/// Must be used only by the thread that constructed it.
 class ThreadDriver {
  public:
-  /// Without `limit`, the thread waits as long as it takes. A background thread of the library does
-  /// not wait at all, because callbacks run there and would delay other tasks.
+  /// If `limit` is nullopt, the thread waits indefinitely. In one of the library's background
+  /// threads the limit is always zero, because a callback that waited there would delay other
+  /// tasks.
   ThreadDriver(std::optional<std::chrono::nanoseconds> limit, std::stop_token stop);
 
   [[nodiscard]] WaitContext& wait() noexcept { return wait_; }
-  /// Calls step() until the operation has ended, and sleeps between two steps.
+  /// Calls step() until the operation has finished, sleeping between steps.
   void run(Operation& operation);
 
  private:

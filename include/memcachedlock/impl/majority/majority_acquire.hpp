@@ -1,4 +1,4 @@
-// The acquire of a key that three servers keep.
+// Acquires a majority lock, whose key is replicated on three servers.
 #pragma once
 
 #include <bitset>
@@ -12,12 +12,12 @@
 
 namespace memcachedlock::detail {
 
-/// Acquires the replicas of a key by rank until it has a quorum, one SingleAcquire at a time.
-/// Throws Unavailable if no quorum of the servers answers.
+/// Acquires the replicas of a key in rank order, one SingleAcquire at a time, until it has a
+/// quorum. Throws Unavailable if fewer than a quorum of the servers respond.
 ///
-/// While it waits for a replica, it holds only replicas of lower rank, and does not renew them. So
-/// clients can't deadlock. It skips servers that do not answer, or grant no locks yet after a
-/// restart.
+/// While waiting for a replica, the acquire holds only replicas of lower rank and does not renew
+/// them, so clients cannot deadlock. It skips servers that are unreachable or still blocked by
+/// their restart guard.
 class MajorityAcquire final : public KeyAcquire {
  public:
   MajorityAcquire(const SharedSpec& spec, const OwnerId& owner, WaitContext& wait);
@@ -33,8 +33,10 @@ class MajorityAcquire final : public KeyAcquire {
   /// One pass over the replicas. If it ends without a quorum, another one follows.
   struct Round {
     Ranks to_ask = Ranks().set();
-    Ranks yielded = {};           ///< replicas that were given back during the wait for a later one
-    bool is_reacquiring = false;  ///< those are asked for once more, without waiting
+    /// The replicas that were released while waiting for one of higher rank.
+    Ranks yielded = {};
+    /// Whether the round is trying the yielded replicas once more, without waiting.
+    bool is_reacquiring = false;
     bool has_waited = false;
     std::size_t unavailable = 0;
     Clock::time_point guarded_until = Clock::time_point::max();
@@ -62,7 +64,7 @@ class MajorityAcquire final : public KeyAcquire {
   Clock::time_point next_round_{};
   Replicas held_;
 
-  // The acquire of one replica.
+  // The state of the replica acquire that is in progress.
   std::optional<WaitContext> without_waiting_;
   std::optional<SingleAcquire> replica_;
   std::size_t rank_ = 0;

@@ -20,8 +20,9 @@ namespace {
 constexpr std::chrono::milliseconds pause_between_rounds{500};
 constexpr std::chrono::milliseconds yield_replicas_after{500};
 
-/// Returns whether the other servers may stand in for one with this error. An item that can't be
-/// read may be the lock of an earlier version, whose holder knows of no other replicas.
+/// Returns whether the error is an outage, for which the other servers may form the quorum. An
+/// unreadable item is not an outage, because it may be a lock written by an earlier version, whose
+/// holder does not know about the other replicas.
 bool is_outage(const Error& error) {
   if (is_instance_of<ServersDiffer>(error) || is_instance_of<UnreadableItem>(error)) return false;
   return is_instance_of<Unavailable>(error) || is_instance_of<ServerError>(error);
@@ -70,15 +71,16 @@ std::optional<NextStep> MajorityAcquire::advance(bool cancelled) try {
   auto next_step = continue_round();
   if (!next_step) return std::nullopt;
   server_ = next_step->server;
-  // No queue wakes this acquire if another thread of its owner gets the key.
+  // If another thread of the same owner acquires the key, nothing wakes this acquire, so it must
+  // poll to find out that it can reenter.
   if (spec().has_shared_owner()) {
     next_step->due =
         std::min<Clock::time_point>(next_step->due, Clock::now() + spec().options.interval);
   }
   return next_step;
 } catch (const Error& error) {
-  if (!is_instance_of<LeaseLost>(error))
-    notify_given_up(reason_of(error));  // reenter() has reported that
+  // reenter() has already reported a LeaseLost error.
+  if (!is_instance_of<LeaseLost>(error)) notify_given_up(reason_of(error));
   throw;
 }
 
@@ -103,7 +105,8 @@ std::optional<NextStep> MajorityAcquire::continue_round() {
       wait().has_waited_for_server = true;
       warn_of_outage(error);
     }
-    return end_round();  // servers that failed before the wait may answer again
+    // Start a new round, because servers that failed earlier may have recovered by now.
+    return end_round();
   }
 }
 
@@ -126,8 +129,9 @@ std::optional<NextStep> MajorityAcquire::step_replica() {
   return Clock::now() < quorum_end(held_) ? finish() : begin_next_replica();
 }
 
-/// If the wait lasts, the holder of the key lacks the replicas that this waiter has. The waiter
-/// then gives them back, because the holder needs them to survive a failure.
+/// Continues to wait for the current replica. A long wait means that another client holds the lock
+/// without the replicas that this waiter has. The waiter then releases those replicas, because the
+/// holder needs them to survive a server failure.
 NextStep MajorityAcquire::keep_waiting(NextStep next_step) {
   if (replica_->is_contended()) {
     notify_contended();
@@ -147,8 +151,9 @@ NextStep MajorityAcquire::keep_waiting(NextStep next_step) {
   return next_step;
 }
 
-/// A waiter that was granted a replica after it had yielded others keeps the grant, and reclaims
-/// those without waiting. If it began anew, other clients could pass it for ever.
+/// Starts acquiring the next replica. A waiter that is granted a replica after yielding others
+/// keeps the grant and tries to reacquire the yielded ones without waiting. If it started over
+/// instead, other clients could starve it.
 std::optional<NextStep> MajorityAcquire::begin_next_replica() {
   Round& round = *round_;
   if (round.to_ask.none() && !round.is_reacquiring && held_ != Replicas{}) {
@@ -167,10 +172,11 @@ std::optional<NextStep> MajorityAcquire::begin_next_replica() {
   return NextStep::now_at(replica_->server());
 }
 
-/// The first replica may be old by now, so SetAcquire extends the lease if that is needed.
+/// Creates the lease from the quorum. Much of the first replica's lease may have elapsed by now, so
+/// SetAcquire extends the lease if necessary.
 std::optional<NextStep> MajorityAcquire::finish() {
   const std::shared_ptr<KeyLease> lease = std::make_shared<MajorityLease>(lock_, held_);
-  // The process may have been paused.
+  // The replicas may have expired or nearly expired if the process was paused.
   if (!lease->is_held() || lease->is_nearly_expired()) return end_round();
   held_ = {};
   try {
@@ -186,8 +192,9 @@ std::optional<NextStep> MajorityAcquire::finish() {
   return std::nullopt;
 }
 
-/// Without a quorum, some servers are down, or grant no locks yet after a restart. The next round
-/// follows after a pause, unless replicas that this round has yielded may be free now.
+/// Ends a round that did not reach a quorum, typically because servers are down or blocked by their
+/// restart guard. The next round starts after a pause, or immediately if this round yielded
+/// replicas, which may be free now.
 std::optional<NextStep> MajorityAcquire::end_round() {
   const Round round = *std::exchange(round_, std::nullopt);
   const bool is_guarded = round.guarded_until != Clock::time_point::max();
@@ -213,7 +220,8 @@ void MajorityAcquire::end_replica() noexcept {
   replica_.reset();
 }
 
-/// The first replica comes last, so that a waiter who gets it finds the others free.
+/// Releases the held replicas in reverse rank order, so that a waiter that gets the first replica
+/// finds the others free.
 void MajorityAcquire::roll_back() noexcept {
   for (std::size_t rank = max_replicas; rank-- > 0;) {
     const auto replica = std::exchange(held_[rank], nullptr);

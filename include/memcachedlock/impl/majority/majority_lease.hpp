@@ -1,4 +1,5 @@
-// The lease of a key that three servers keep. A client holds it while it holds it at two of them.
+// The lease of a majority lock. Its key is replicated on three servers, and a client holds the lock
+// while it holds at least two replicas.
 #pragma once
 
 #include <array>
@@ -14,23 +15,23 @@
 
 namespace memcachedlock::detail {
 
-/// Returns until when the leases of a quorum of the replicas run.
+/// Returns the time until which a quorum of the replicas' leases remains valid.
 [[nodiscard]] Clock::time_point quorum_end(const Replicas& replicas);
 
-/// A KeyLease of up to three replicas. Only readers have a quorum at the same moment: two quorums
-/// share a replica, and a writer is alone in it.
+/// A KeyLease that consists of up to three replicas. Any two quorums share a replica, and a writer
+/// holds each of its replicas exclusively, so only readers can have a quorum at the same time.
 ///
-/// If the lease is renewed, background threads also acquire the replicas that it lacks.
+/// If the lease is renewed automatically, background threads also acquire any missing replicas.
 class MajorityLease final : public KeyLease {
  public:
-  /// Reads the fencing tokens of the replicas. The caller checks is_held() after that. So the
-  /// holder has the tokens of a quorum, even if the process was stopped in between.
+  /// Captures the fencing tokens of the replicas. The caller must check is_held() afterward, which
+  /// guarantees that the tokens cover a quorum even if the process was paused during construction.
   MajorityLease(RoutedLock lock, Replicas replicas);
 
   /// Always throws InvalidKey, because there is a token for each server.
   [[nodiscard]] FencingToken only_token() const override;
-  /// Returns the tokens of the acquire, each under the name of its replica. Two holders have at
-  /// least one replica in common, and the later holder has the higher token there.
+  /// Returns the fencing tokens captured at acquisition, keyed by replica name. Any two holders
+  /// have at least one replica in common, and the later holder has the higher token for it.
   [[nodiscard]] std::map<std::string, FencingToken> fencing_tokens() const override;
   [[nodiscard]] Clock::time_point valid_until() const override;
   void start_renewal() override;
@@ -58,10 +59,13 @@ class MajorityLease final : public KeyLease {
   [[nodiscard]] bool add(std::size_t rank, const std::shared_ptr<SingleLease>& replica);
 
   std::array<FencingToken, max_replicas> tokens_{};
-  bool was_held_at_release_ = false;  // used by the one release
+  // Passed from begin_release() to end_release(). It needs no mutex, because a lease is released
+  // only once.
+  bool was_held_at_release_ = false;
   mutable Mutex mutex_{Mutex::majority};
   Replicas replicas_ MCL_GUARDED_BY(mutex_);
-  mutable Clock::time_point promised_until_ MCL_GUARDED_BY(mutex_){};  // by valid_until()
+  // The latest time that valid_until() has ever returned.
+  mutable Clock::time_point promised_until_ MCL_GUARDED_BY(mutex_){};
   std::array<std::weak_ptr<AsyncDriver>, max_replicas> repairs_ MCL_GUARDED_BY(mutex_);
   std::array<Clock::time_point, max_replicas> missing_since_ MCL_GUARDED_BY(mutex_){};
 };

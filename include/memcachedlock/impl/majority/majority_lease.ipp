@@ -43,8 +43,9 @@ Clock::time_point quorum_end(const Replicas& replicas) {
 
 /// Acquires a missing replica for the holder of the others.
 ///
-/// After a restart, the replica is acquired at once, before a waiting client can get it. It counts
-/// only once the restart guard is open, because leases from before may run until then.
+/// After a server restart, the replica is acquired immediately, before a waiting client can take
+/// it. It counts toward the quorum only once the restart guard has ended, because leases granted
+/// before the restart may be valid until then.
 class MajorityLease::Repair final : public BackgroundOperation {
  public:
   Repair(std::shared_ptr<MajorityLease> lease, std::size_t rank, WaitContext wait)
@@ -73,7 +74,8 @@ class MajorityLease::Repair final : public BackgroundOperation {
       const Admission now = spec_->cluster->prepare(replica_->routed_lock().server(), spec_->key,
                                                     spec_->options.timeout, RestartGuard::strict);
       if (now.is_admitted) return lease_->add(rank_, replica_) ? std::nullopt : give_up();
-    } catch (const std::exception&) {  // no answer, or no memory
+    } catch (const std::exception&) {
+      // A request failed or memory ran out, so retry after `check_interval`.
       acquire_.reset();
     }
     const RoutedLock lock = is_running(replica_) ? replica_->routed_lock() : RoutedLock(spec_);
@@ -156,8 +158,8 @@ std::optional<Clock::time_point> MajorityLease::watch() {
     return first_check();
   }
   cancel_repairs();
-  // The replicas of a lost lease stay until the end that the holder knows, because it may still
-  // work.
+  // Keep the replicas of a lost lease until the latest expiry that valid_until() has reported,
+  // because the holder may still be working until then.
   Replicas rest;
   {
     const MutexLock lock(mutex_);
@@ -168,8 +170,8 @@ std::optional<Clock::time_point> MajorityLease::watch() {
   return std::nullopt;
 }
 
-/// A lost replica is acquired again only after the others were due for renewal, because an operator
-/// may have freed the whole lock.
+/// A lost replica is reacquired only after the other replicas were due for renewal. An operator may
+/// have force-released the whole lock, and those renewals would detect that.
 bool MajorityLease::needs_repair(std::size_t rank) {
   const MutexLock lock(mutex_);
   if (!repairs_[rank].expired() || is_running(replicas_[rank])) return false;
@@ -179,7 +181,8 @@ bool MajorityLease::needs_repair(std::size_t rank) {
          now >= missing_since_[rank] + renewal_policy().length() / 3 + check_interval;
 }
 
-/// The driver is made without the mutex, because its steps lock that while they hold the driver's.
+/// The driver is set up without holding `mutex_`. Its steps lock `mutex_` while holding the
+/// driver's mutex, so the opposite order could deadlock.
 void MajorityLease::start_repairs() {
   for (std::size_t rank = 0; rank < max_replicas; ++rank) {
     if (!needs_repair(rank)) continue;
@@ -218,7 +221,7 @@ bool MajorityLease::add(std::size_t rank, const std::shared_ptr<SingleLease>& re
 
 Replicas MajorityLease::begin_extension(ExtendReason reason) {
   if (!is_held()) return {};
-  // With the missing replica, the next extension succeeds even if a server has failed.
+  // Acquire any missing replica now, so that the next extension can succeed even if a server fails.
   if (reason == ExtendReason::by_caller) start_repairs();
   return replicas();
 }
@@ -242,13 +245,15 @@ Replicas MajorityLease::begin_release() noexcept {
     if (was_held_at_release_ && is_running(replica)) {
       replica->set_at_least_end(at_least_end());
     } else if (replica) {
-      std::exchange(replica, nullptr)->remove_async();  // its server may be down
+      // Remove this replica in the background, because its server may be down.
+      std::exchange(replica, nullptr)->remove_async();
     }
   }
   return all;
 }
 
-/// One lost replica counts as a restart of its server, whose guard has kept others out.
+/// A single lost replica does not make the lease lost. It is treated as a restart of that server,
+/// whose restart guard has kept other clients out.
 Release MajorityLease::end_release(const ReplicaOutcomes& outcomes) noexcept {
   const auto count = [&](Release outcome) { return std::ranges::count(outcomes, outcome); };
   if (!was_held_at_release_ || count(Release::lost) > count(Release::released)) {

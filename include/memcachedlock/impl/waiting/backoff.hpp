@@ -13,33 +13,36 @@
 namespace memcachedlock::detail {
 
 struct Contention {
-  std::string holder;  ///< unchanged as long as the holder and its lease are
+  std::string holder;  ///< Identifies the holder. Changes when the holder or its lease changes.
   HoldStatistics hold;
-  std::chrono::nanoseconds round_trip{0};  ///< of the request that has read this
-  /// How many waiters precede ours in the record's queue; nothing if we have no entry there.
+  std::chrono::nanoseconds round_trip{0};  ///< Round-trip time of the request that read the record.
+  /// The number of waiters ahead of us in the record's queue, or nullopt if we are not queued.
   std::optional<std::size_t> queue_position;
-  bool local = false;       ///< held by this process, which wakes its waiters
-  bool notifiable = false;  ///< we will be notified when we hold the lock
-  /// When the record must be read again at the latest, because an entry ahead may expire.
+  /// Whether the holder is in this process, in which case its release wakes the waiter.
+  bool local = false;
+  /// Whether the waiter will be notified when it is granted the lock.
+  bool notifiable = false;
+  /// The latest time for the next poll, because an entry ahead of ours may expire then.
   Clock::time_point poll_by = Clock::time_point::max();
 };
 
-/// The pauses of one waiter between two polls. They follow from how long the lock is usually held.
+/// Computes one waiter's backoff between polls from the lock's typical hold time.
 ///
-/// - A waiter that can be notified polls only in case the notification is lost: after four times
-///   its expected wait, and then less and less often.
-/// - Without notifications, the first waiter polls eight times in a usual hold. The others pause
-///   for half a hold for each waiter ahead of them.
-/// - If the holder is overdue, all pauses grow, up to the limits below. Without notifications,
-///   LockOptions::interval also limits those of the first waiter.
+/// - A waiter that can be notified polls only as a fallback for a lost notification. It first polls
+///   after four times its expected wait, and then backs off exponentially.
+/// - Without notifications, the first waiter polls eight times per typical hold. The others pause
+///   for half a hold per waiter ahead of them.
+/// - If the holder takes longer than usual, all pauses grow, up to the limits below. Without
+///   notifications, LockOptions::interval also caps the first waiter's pauses.
 class Backoff {
  public:
   explicit Backoff(const LockOptions& options) : longest_(options.interval) {}
-  /// The pause after a poll that has shown `contention`.
+  /// Returns how long to pause after a poll that observed `contention`.
   Clock::duration after(const Contention& contention, Clock::time_point now);
 
-  /// Longest pauses of the first waiter in the queue, and of those behind it. They must see in time
-  /// that they hold the lock, or that entries before them have expired.
+  /// The maximum pauses for the first waiter in the queue and for those behind it. Waiters must
+  /// poll often enough to notice in time that they were granted the lock, or that entries ahead of
+  /// them have expired.
   static constexpr std::chrono::milliseconds max_pause_of_next{250};
   static constexpr std::chrono::milliseconds max_pause_in_queue{500};
 
@@ -54,7 +57,7 @@ class Backoff {
   std::string last_holder_;
   Clock::duration step_{0};
 
-  Time holder_seen_at_{};  // when `last_holder_` was first seen
+  Time holder_seen_at_{};  // When `last_holder_` was first seen.
   std::optional<std::size_t> last_position_;
 };
 

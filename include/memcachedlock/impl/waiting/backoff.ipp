@@ -11,7 +11,7 @@ namespace {
 
 using std::chrono::microseconds;
 
-// About a round trip on a fast network.
+// The lower bound for the assumed hold time, which is about one round trip on a fast network.
 constexpr microseconds shortest_hold{50};
 
 }  // namespace
@@ -26,12 +26,13 @@ Clock::duration Backoff::usual_pause(const Contention& contention, Time now) {
   if (contention.queue_position && contention.notifiable) return while_notifiable(contention);
   if (contention.queue_position && !contention.local) return while_queued(contention, now);
   last_position_.reset();
-  if (contention.local) return longest_;  // that holder wakes the waiter
+  if (contention.local) return longest_;  // A holder in this process wakes the waiter on release.
   return outside(contention);
 }
 
-/// A waiter that can be notified polls only in case that the notification is lost. So it polls when
-/// its grant is long overdue, and then less and less often while nothing changes.
+/// A waiter that can be notified polls only in case the notification is lost. It polls once its
+/// grant is long overdue, and then doubles the pause for as long as the holder and its own position
+/// stay the same.
 Clock::duration Backoff::while_notifiable(const Contention& contention) {
   assert(contention.queue_position);
   constexpr int overdue_factor = 4;
@@ -60,8 +61,8 @@ Clock::duration Backoff::while_queued(const Contention& contention, Time now) {
   return std::min(std::max({position * hold / 2, hold / 8, (now - holder_seen_at_) / 8}), most);
 }
 
-/// Outside the queue, as when that is full, a waiter polls less and less often. Its pauses are
-/// random, so that not all such waiters poll at once.
+/// A waiter that is not in the record's queue (for example, because the queue is full) uses
+/// exponential backoff. Jitter keeps such waiters from all polling at once.
 Clock::duration Backoff::outside(const Contention& contention) {
   const Clock::duration hold = std::max(contention.hold.typical, shortest_hold);
   const Clock::duration most = std::min<Clock::duration>(longest_, max_pause_in_queue);

@@ -1,7 +1,9 @@
-// Since when this process has seen the entries of a lock's record unchanged.
+// Tracks how long this process has seen each entry of a lock's record unchanged, which is used to
+// detect dead holders and waiters.
 //
-// All acquires share that knowledge, because a try_lock() reads the record only once. A late answer
-// to another thread may make the count begin anew. That delays a removal, and never hastens one.
+// The observations are shared by all acquires in the process, because a try_lock() reads the record
+// only once. A delayed response to another thread may restart an entry's timer. That is safe,
+// because it can only postpone the entry's removal.
 #pragma once
 
 #include <chrono>
@@ -14,25 +16,27 @@
 
 namespace memcachedlock::detail {
 
-/// Returns how long a waiter that is granted the lock may stay unconfirmed. That is never so short
-/// that the waiters behind it could not show in this time that they live.
+/// Returns how long a waiter that was granted the lock may take to confirm the grant. The lower
+/// bound gives the waiters behind it enough time to show that they are alive.
 [[nodiscard]] std::chrono::milliseconds confirmation_timeout(const Entry& entry);
 
-/// Takes note of a record that was read just before `now`. Returns for each entry since when it has
-/// been seen with its COUNT, and as the holder or the waiter that it is now. The silence of waiters
-/// counts only while a holder has not confirmed. Thread safe.
+/// Records the entries of `found`, which was read just before `now`. Returns, for each entry, the
+/// time since which it has been seen with the same COUNT and in the same role (holder or waiter).
+/// Waiters are tracked only while some holder has not confirmed its grant. Thread-safe.
 [[nodiscard]] std::vector<Clock::time_point> observe_entries(const RoutedLock& lock,
                                                              const Record& found,
                                                              Clock::time_point now);
 
-/// Returns true once for each first holder that observe_entries() has seen for `time`, whether or
-/// not it has renewed its lease.
+/// Returns true if observe_entries() has seen the same first holder for at least `time`, regardless
+/// of renewals. Returns true only once per hold.
 [[nodiscard]] bool take_long_hold_notice(const RoutedLock& lock, Clock::duration time);
 
-/// Returns since when acquires of this process have read the record without a long break.
+/// Returns the start of the current period of contention, during which this process has polled the
+/// record without a long gap.
 [[nodiscard]] Clock::time_point contended_since(const RoutedLock& lock) noexcept;
 
-/// Returns HOST:PID:THREAD of the first holder that was last seen; empty if none is known.
+/// Returns HOST:PID:THREAD of the most recently seen first holder, or an empty string if none is
+/// known.
 [[nodiscard]] std::string last_seen_holder(const RoutedLock& lock);
 
 }  // namespace memcachedlock::detail

@@ -21,9 +21,10 @@ struct Sighting {
 };
 
 struct RecordSighting {
-  std::vector<Sighting> entries;  ///< in the order of the record
+  std::vector<Sighting> entries;  ///< In the same order as in the record.
   std::string holder;
-  std::optional<Clock::time_point> holder_since;  ///< nothing once a long hold was reported
+  /// When the first holder was first seen. Reset once its long hold has been reported.
+  std::optional<Clock::time_point> holder_since;
   Clock::time_point contended_since{};
   Clock::time_point at{};
 };
@@ -34,7 +35,8 @@ struct EntryObservations {
     return all.get();
   }
 
-  /// Forgets the keys that nobody waits for, once there are many.
+  /// Returns the observations for `lock`. If the map has grown large, first evicts the keys that
+  /// have not been polled recently.
   RecordSighting& of(const RoutedLock& lock, Clock::time_point now) MCL_REQUIRES(mutex) {
     if (by_item.size() >= most) {
       std::erase_if(by_item,
@@ -46,7 +48,8 @@ struct EntryObservations {
 
   Mutex mutex;
   std::size_t most MCL_GUARDED_BY(mutex) = 1'000;
-  /// Two items with one hash only make each other count anew, because their ids differ.
+  /// A hash collision is harmless. The two items have different acquisition ids, so they only
+  /// restart each other's timers.
   std::unordered_map<std::size_t, RecordSighting> by_item MCL_GUARDED_BY(mutex);
 };
 
@@ -68,11 +71,13 @@ std::vector<Clock::time_point> observe_entries(const RoutedLock& lock, const Rec
   EntryObservations& all = EntryObservations::instance();
   const MutexLock guard(all.mutex);
   RecordSighting& last = all.of(lock, now);
-  // If this process or the server stood still, waiters may have had no time to write.
+  // If this process or the server was stalled, waiters may have had no chance to write, so restart
+  // their timers.
   if (watches_waiters && now - last.at > confirmation_timeout(*granted) / 2)
     std::erase_if(last.entries, [](const Sighting& one) { return !one.holds; });
 
-  constexpr std::chrono::seconds long_break{2};  // a waiter polls more often
+  // An active waiter polls more often than this, so a longer gap means that contention had ended.
+  constexpr std::chrono::seconds long_break{2};
   if (now - last.at >= long_break) last.contended_since = now;
 
   const bool has_same_holder =
@@ -94,7 +99,8 @@ std::vector<Clock::time_point> observe_entries(const RoutedLock& lock, const Rec
   last.entries.resize(watched);
   for (std::size_t at = 0; at < watched; ++at) {
     Sighting& seen = last.entries[at];
-    seen.acquisition_id = found.entries[at].acquisition_id;  // reuses its memory
+    // Assigning in place reuses the string's buffer.
+    seen.acquisition_id = found.entries[at].acquisition_id;
     seen.count = found.entries[at].count;
     seen.holds = at < holders.size();
     seen.since = since[at];

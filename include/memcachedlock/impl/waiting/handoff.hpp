@@ -13,7 +13,8 @@
 
 namespace memcachedlock::detail {
 
-/// How often, and since when, threads of this process have handed a lock over to each other.
+/// Counts the consecutive hand-overs of a lock between threads of this process, and records when
+/// they began.
 struct Cohort {
   unsigned passes = 0;
   Clock::time_point since = Clock::now();
@@ -21,18 +22,26 @@ struct Cohort {
 
 struct Granted;
 
-/// What the receiver needs to hold the lock. The record names the receiver as holder already.
+/// The state that the receiving thread needs to hold the lock. The record already lists the
+/// receiver as a holder.
 struct Handoff {
-  Server* server = nullptr;  ///< where the record is
+  /// The server that stores the record.
+  Server* server = nullptr;
   std::string acquisition_id;
   Snapshot snapshot;
-  std::optional<Record> record;        ///< what `snapshot` shows; nothing if that is no record
-  Clock::time_point started{};         ///< before the record was written
-  std::chrono::milliseconds lease{0};  ///< as it was written
-  std::int64_t end = 0;                ///< END as it was written
-  bool with_expiry = false;            ///< whether the item's expiry was written too
+  /// The parsed form of `snapshot`, or nullopt if it does not contain a valid record.
+  std::optional<Record> record;
+  /// A time just before the record was written, from which the lease is measured.
+  Clock::time_point started{};
+  /// The lease duration that was written.
+  std::chrono::milliseconds lease{0};
+  /// The END field that was written.
+  std::int64_t end = 0;
+  /// Whether the write also set the item's expiry.
+  bool with_expiry = false;
   Cohort cohort;
-  /// The last holder's own entry, if nothing was written. Only the first two fields count then.
+  /// The previous holder's entry, if it is reused without a write. In that case, `server` and
+  /// `acquisition_id` are the only other fields that are valid.
   std::shared_ptr<Granted> reused;
 };
 

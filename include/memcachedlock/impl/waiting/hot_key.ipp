@@ -26,18 +26,20 @@ struct HotKeyWrite {
   [[nodiscard]] static std::size_t size() noexcept { return 1; }
 };
 
-/// The threads of one client that write to one key now.
+/// The state shared by the threads of one client that are currently writing to the same key.
 struct HotKey {
   Combiner<HotKeyWrite, 128> writers{1};
   std::atomic<Clock::time_point> last_response_at{};
-  std::size_t entries = 0;  // of the record; used by the thread that sends
+  // The number of entries in the record. Only the sending thread accesses it.
+  std::size_t entries = 0;
 };
 
 void send_hot_key_writes(Server& server, HotKey& hot_key, std::span<HotKeyWrite* const> jobs) {
   std::vector<Server::Write> all;
   all.reserve(jobs.size());
   for (const HotKeyWrite* const one : jobs) {
-    // The record may have filled up since this thread saw room in it.
+    // The record may have filled up since the writer saw room in it. A write that would add an
+    // entry is then replaced by a read.
     const bool joins = one->write.is_sent_once;
     const bool only_reads = joins && hot_key.entries++ >= max_record_entries;
     all.push_back(only_reads ? Server::Write{.key = one->write.key} : one->write);
@@ -50,7 +52,9 @@ void send_hot_key_writes(Server& server, HotKey& hot_key, std::span<HotKeyWrite*
   hot_key.entries = is_parsed ? item->parsed->record->entries.size() : 0;
   if (should_compact(item) && compact_log(server, *all.back().key, *item, Server::no_limit)) {
     Record& record = *item->parsed->record;
-    record.op_count = record.entries.size();  // so that the other writers don't try it too
+    // Mark the shared parsed record as compacted, so that the other writers do not compact it
+    // again.
+    record.op_count = record.entries.size();
   }
   for (std::size_t at = 0; at < jobs.size(); ++at) jobs[at]->found = std::move(found[at]);
 }
@@ -65,7 +69,7 @@ Snapshot write_record(Server& server, const Server::Write& write, bool expects_m
   if (write.log_ops.empty() || !expects_many_holders || !Server::is_foreground_thread())
     return server.write_and_read(write);
   const NoCancellation meanwhile;
-  const EventBuffer buffer;  // an observer may write to the same key
+  const EventBuffer buffer;  // Defer observer calls, because an observer may write to the same key.
   const auto hot_key =
       shared_by_name<HotKey>(fmt::format("{} {}", fmt::ptr(&server), write.key->item()));
   std::optional<FailFastScope> scope;
@@ -98,7 +102,8 @@ bool should_compact(const std::optional<Item>& item) {
   return item && item->parsed && is_long_log(item->parsed->record);
 }
 
-/// All clients that find the log long stop appending while they try this, so one soon succeeds.
+/// Every client that sees a long log stops appending while it tries to compact, so one of the `cas`
+/// commands soon succeeds.
 bool compact_log(Server& server, const Key& key, const Item& item, milliseconds limit) try {
   constexpr int most_tries = 4;
   const auto end = Clock::now() + std::min(limit, server.options().operation_timeout);

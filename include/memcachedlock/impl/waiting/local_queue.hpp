@@ -1,17 +1,17 @@
-// The local queue of a lock: the threads of this process that wait for it. They are served first
-// come, first served, and only the first sends requests, or the first readers. A holder hands the
-// lock over to the first without releasing it in between. This is lock cohorting: Dice, Marathe,
-// Shavit, "Lock Cohorting: A General Technique for Designing NUMA Locks", PPoPP 2012.
+// The local queue of a lock is the FIFO queue of this process's threads that are waiting for it.
+// Only the first waiter, or a run of readers at the front, sends requests. A holder hands the lock
+// directly to the first waiter without releasing it in between. This is lock cohorting: Dice,
+// Marathe, Shavit, "Lock Cohorting: A General Technique for Designing NUMA Locks", PPoPP 2012.
 //
 // While a thread of this process holds the lock, the first waiter does not join the record's queue.
-// Every release wakes it, and it also polls (backoff.hpp). The others sleep until they are woken,
-// or until their limit. One of them reads the clock once a second for all, in case the machine has
-// slept.
+// Every release wakes the first waiter, which also polls (backoff.hpp). The other waiters sleep
+// until they are woken or their deadline passes. One of them, the timekeeper, checks the clock once
+// per second on behalf of all, in case the machine was suspended.
 //
-// A thread that wants an exclusive lock also joins the local queue while another one still asks for
-// it, so that they don't need a connection each. Acquires that wait for a restart guard don't join.
-// Nor do those whose owner is not the thread, because that owner may enter by another thread or
-// process.
+// A thread that wants an exclusive lock also joins the local queue while another thread's request
+// for that lock is in flight, so that the threads do not need one connection each. Acquires that
+// are waiting for a restart guard do not join. Neither do acquires whose owner is not the thread,
+// because that owner may get the lock through another thread or process.
 #pragma once
 
 #include <functional>
@@ -26,15 +26,18 @@
 
 namespace memcachedlock::detail {
 
-/// Thread safe. If no thread of the process waits, a call reads only one counter.
+/// Thread-safe. If no thread of the process is waiting for any lock, each call costs only one
+/// atomic load.
 class LocalQueue {
  public:
   class Waiter;
   class Claim;
 
-  /// Whether a thread of this process waits for the lock. May miss one that begins just now.
+  /// Whether a thread of this process is waiting for the lock. May miss a thread that is joining
+  /// concurrently.
   static bool has(const LockSpec& spec);
-  /// Claims the first waiter, if it sleeps. No other holder can hand the lock over to it meanwhile.
+  /// Claims the first waiter for a hand-over, if it is asleep. No other holder can hand the lock to
+  /// that waiter while the claim exists.
   static std::optional<Claim> claim(const LockSpec& spec);
   /// Lets the first waiter poll at once, because the lock may be free.
   static void wake(const LockSpec& spec);
@@ -44,30 +47,33 @@ class LocalQueue {
   static std::shared_ptr<LocalQueue> find(const LockSpec& spec);
   /// Wakes the waiters whose sleep should have ended.
   void wake_overdue(Clock::time_point now) MCL_REQUIRES(mutex_);
-  /// Lets the readers ahead of the first writer ask at once. One after the other, they would need a
-  /// round trip each, and the queue might never drain.
+  /// Lets all readers ahead of the first writer send their requests concurrently. If they went one
+  /// at a time, each would take a round trip, and the queue might never drain.
   void wake_leading_readers() MCL_REQUIRES(mutex_);
 
   Mutex mutex_{Mutex::list};
   std::list<std::shared_ptr<Node>> nodes_ MCL_GUARDED_BY(mutex_);
-  Clock::time_point poll_at_ MCL_GUARDED_BY(mutex_){};  // when the first waiter may poll
+  Clock::time_point poll_at_ MCL_GUARDED_BY(mutex_){};  // When the first waiter may poll next.
   unsigned wakes_ MCL_GUARDED_BY(mutex_) = 0;
-  // The only sleeping waiter that checks the clock once a second, for all of them.
+  // The one sleeping waiter that checks the clock once per second on behalf of all waiters.
   const Node* timekeeper_ MCL_GUARDED_BY(mutex_) = nullptr;
   // The entry in the record's queue that a waiter left to the next one when it gave up.
   std::optional<QueueEntry> queue_entry_ MCL_GUARDED_BY(mutex_);
 };
 
-/// One waiter. Used by one thread at a time, except `wake`.
+/// One waiter's place in the local queue. Used by one thread at a time, although any thread may
+/// invoke its `wake` callback.
 class LocalQueue::Waiter {
  public:
-  /// What is left in the record, for the caller to remove.
+  /// Entries that remain in the record after dequeue(), which the caller must remove.
   struct Leftovers {
-    std::optional<QueueEntry> queue_entry;  ///< its entry, if no waiter took it over
-    std::optional<QueueEntry> unused;       ///< a lock that was handed over to it, and not used
+    /// The waiter's queue entry, if no other waiter adopted it.
+    std::optional<QueueEntry> queue_entry;
+    std::optional<QueueEntry> unused;  ///< A lock that was handed to the waiter but never used.
   };
 
-  /// `wake` is called in any thread when the sleep may have to end, under the queue's mutex.
+  /// `wake` is called whenever the sleep may have to end. It can run in any thread, with the
+  /// queue's mutex held.
   Waiter(LockRequest lock_request, std::function<void()> wake);
   ~Waiter();
   Waiter(const Waiter&) = delete;
@@ -75,29 +81,33 @@ class LocalQueue::Waiter {
 
   /// Whether this waiter may send a request now.
   [[nodiscard]] bool may_poll();
-  /// False if may_poll() has found it behind others. It must not stay in the record's queue then.
+  /// False if the last may_poll() found other waiters ahead of this one, in which case this waiter
+  /// must not stay in the record's queue.
   [[nodiscard]] bool is_at_front() const noexcept { return is_at_front_; }
-  /// The entry in the record's queue that another waiter has left to the first one.
+  /// Takes the entry in the record's queue that a departed waiter left behind. Returns nullopt if
+  /// there is none or this waiter is not at the front.
   [[nodiscard]] std::optional<QueueEntry> take_queue_entry();
   /// Sets the pause before the next request, after one that did not acquire the lock.
   void poll_after(Clock::duration pause);
   struct Sleep {
     std::optional<Clock::time_point> limit = {};
-    bool stop = false;    ///< end the sleep now, unless a holder has claimed the waiter
-    bool queued = false;  ///< the waiter has an entry in the record's queue
+    bool stop = false;    ///< End the sleep now, unless a holder has claimed the waiter.
+    bool queued = false;  ///< The waiter has an entry in the record's queue.
   };
-  /// Sleeps, by repeated calls. Returns when to call it again, at the latest; earlier if `wake` is
-  /// called. Call nothing else until it returns nullopt. Then the waiter may poll, `limit` has
-  /// passed, or the lock was handed over and is in `handoff`.
+  /// Puts the waiter to sleep without blocking. Returns the time at which the caller must call this
+  /// function again, or earlier if `wake` is invoked. No other function may be called until the
+  /// result is nullopt. That means that the waiter may poll, `limit` has passed, `stop` was set, or
+  /// the lock was handed over in `handoff`.
   [[nodiscard]] std::optional<Clock::time_point> sleep_until_woken(const Sleep& sleep,
                                                                    std::optional<Handoff>& handoff);
   /// After `acquired`, the next waiter expects a hand-over before it polls.
   enum class Outcome { acquired, gave_up };
-  /// Leaves the queue; later calls do nothing. The next waiter gets `queue_entry` if it can use it.
+  /// Leaves the queue, and passes `queue_entry` to the next waiter if that waiter can use it.
+  /// Idempotent.
   [[nodiscard]] Leftovers dequeue(std::optional<QueueEntry> queue_entry, Outcome outcome);
 
  private:
-  /// Until when the sleep goes on; nullopt if it is over.
+  /// Returns the time until which the waiter should keep sleeping, or nullopt if the sleep is over.
   [[nodiscard]] std::optional<Clock::time_point> sleep_on(const Sleep& sleep) const
       MCL_REQUIRES(queue_->mutex_);
   [[nodiscard]] std::optional<Handoff> end_sleep() MCL_REQUIRES(queue_->mutex_);
@@ -106,15 +116,19 @@ class LocalQueue::Waiter {
   void prepare_for_hold(Node& next) MCL_REQUIRES(queue_->mutex_);
 
   std::shared_ptr<LocalQueue> queue_;
-  const unsigned generation_;         // a forked child has no part in its parent's queue
-  const std::shared_ptr<Node> node_;  // shared with the holder that has claimed it
-  std::list<std::shared_ptr<Node>>::iterator position_;  // guarded by the queue's mutex
+  // Detects a fork, because a child must not touch its parent's queue.
+  const unsigned generation_;
+  // Shared with any holder that has claimed this waiter.
+  const std::shared_ptr<Node> node_;
+  // Guarded by the queue's mutex.
+  std::list<std::shared_ptr<Node>>::iterator position_;
   unsigned wakes_seen_ = 0;
   bool is_at_front_ = true;
   bool is_dequeued_ = false;
 };
 
-/// A claim on a sleeping waiter. Unless deliver() is called, its end lets the waiter sleep on.
+/// A holder's exclusive right to hand the lock to a sleeping waiter. If the claim is destroyed
+/// without deliver(), the waiter resumes its normal sleep.
 class LocalQueue::Claim {
  public:
   Claim(std::shared_ptr<LocalQueue> queue, std::shared_ptr<Node> node) noexcept;
@@ -124,7 +138,8 @@ class LocalQueue::Claim {
   [[nodiscard]] const LockRequest& lock_request() const noexcept;
   /// Whether the waiter has an entry in the record's queue.
   [[nodiscard]] bool is_queued() const noexcept;
-  /// Hands the lock over. False if the waiter has left meanwhile, so that nobody uses the lock.
+  /// Hands the lock over. Returns false if the waiter has left the queue meanwhile, in which case
+  /// nobody has received the lock.
   [[nodiscard]] bool deliver(Handoff handoff);
 
  private:

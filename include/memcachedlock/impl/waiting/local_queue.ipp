@@ -17,11 +17,11 @@ namespace {
 
 using std::chrono::milliseconds;
 
-// For how long the first waiter expects a hand-over from a holder of this process. Then it polls,
-// because that holder may have lost the lock.
+// How long the first waiter waits for a hand-over from a holder in this process. After that it
+// polls, because the holder may have lost the lock.
 constexpr milliseconds hand_over_wait{50};
 
-// The sleep of a waiter that others wake.
+// An effectively unlimited sleep, for a waiter that relies on other threads to wake it.
 constexpr std::chrono::hours long_sleep{24};
 
 /// Hashes and compares specs by the lock that they name.
@@ -61,17 +61,22 @@ struct LocalQueue::Node {
       : lock_request(std::move(its_request)), wake(std::move(its_wake)) {}
   const LockRequest lock_request;
   const std::function<void()> wake;
-  State state = State::busy;  // guarded by the queue's mutex, like the members below
+  State state = State::busy;  // This member and those below are guarded by the queue's mutex.
   Handoff handoff;
-  std::optional<Clock::time_point> limit;  // of its sleep
-  bool queued = false;                     // in the record's queue; unchanged while it sleeps
+  // The deadline of the current sleep.
+  std::optional<Clock::time_point> limit;
+  // Whether the waiter has an entry in the record's queue. Constant while the waiter sleeps.
+  bool queued = false;
 
-  bool follows = false;  // a reader ahead of it has acquired the lock, so it may ask once
+  // Set when a reader ahead has acquired the lock, which allows this reader one request even if it
+  // is not at the front.
+  bool follows = false;
 
   void notify() const noexcept {
     try {
       wake();
-    } catch (const std::exception&) {  // no memory: the waiter that checks the clock wakes it
+    } catch (const std::exception&) {
+      // Memory ran out. The timekeeper will wake this waiter at its next check.
     }
   }
 };
@@ -154,7 +159,8 @@ LocalQueue::Waiter::Leftovers LocalQueue::Waiter::dequeue(std::optional<QueueEnt
   const MutexLock lock(shard.mutex);
   const MutexLock queue_lock(queue_->mutex_);
 
-  // A holder that has claimed this waiter learns from deliver() that it has left.
+  // A lock that was already delivered goes back to the caller for removal. A holder that has only
+  // claimed this waiter learns from deliver() that the waiter has left.
   if (node_->state == Node::State::served) {
     Handoff& handoff = node_->handoff;
     left.unused = {RoutedLock(node_->lock_request.lock.spec(), *handoff.server),
@@ -170,7 +176,7 @@ LocalQueue::Waiter::Leftovers LocalQueue::Waiter::dequeue(std::optional<QueueEnt
     return left;
   }
 
-  // The other waiters take over this one's duties, and its place in the record.
+  // Pass the timekeeper role and the entry in the record's queue on to the remaining waiters.
   if (queue_->timekeeper_ == node_.get()) {
     queue_->timekeeper_ = queue_->nodes_.back().get();
     queue_->timekeeper_->notify();
@@ -193,7 +199,7 @@ LocalQueue::Waiter::Leftovers LocalQueue::Waiter::dequeue(std::optional<QueueEnt
 void LocalQueue::Waiter::prepare_for_hold(Node& next) {
   queue_->poll_at_ = Clock::now() + hand_over_wait;
 
-  // The next waiter need not expect a hand-over if it can re-enter, or share the lock.
+  // The next waiter does not have to wait for a hand-over if it can reenter or share the lock.
   const OwnerId& owner = node_->lock_request.owner;
   const Capacity capacity = node_->lock_request.lock->capacity;
   if (capacity == unlimited && is_at_front_) queue_->wake_leading_readers();
@@ -202,7 +208,9 @@ void LocalQueue::Waiter::prepare_for_hold(Node& next) {
     queue_->poll_at_ = Clock::now();
     next.notify();
   } else if (is_short_lease(node_->lock_request.lock->first_lease.length)) {
-    next.notify();  // it must begin to watch the lease before the timekeeper would wake it
+    // The lease is so short that the next waiter must start watching it before the timekeeper's
+    // next check.
+    next.notify();
   }
 }
 
@@ -226,7 +234,9 @@ std::optional<QueueEntry> LocalQueue::Waiter::take_queue_entry() {
 void LocalQueue::Waiter::poll_after(Clock::duration pause) {
   const MutexLock lock(queue_->mutex_);
   if (!is_first() || !is_at_front_) return;
-  const bool woken = queue_->wakes_ != wakes_seen_;  // woken during its request
+  // If wake() was called while the request was in flight, the lock may already be free, so skip the
+  // pause.
+  const bool woken = queue_->wakes_ != wakes_seen_;
   queue_->poll_at_ = Clock::now() + (woken ? Clock::duration(0) : pause);
 }
 
@@ -254,7 +264,7 @@ std::optional<Clock::time_point> LocalQueue::Waiter::sleep_until_woken(
     node_->queued = sleep.queued;
     node_->limit = sleep.limit;
     node_->state = Node::State::asleep;
-    // The first waiter is a poor timekeeper, because it is about to leave.
+    // Replace a timekeeper that is at the front of the queue, because it is about to leave.
     const bool is_vacant =
         queue_->timekeeper_ == nullptr || queue_->timekeeper_ == queue_->nodes_.front().get();
     if (is_vacant) queue_->timekeeper_ = node_.get();
@@ -262,7 +272,8 @@ std::optional<Clock::time_point> LocalQueue::Waiter::sleep_until_woken(
   const auto until = sleep_on(sleep);
   if (!until) handoff = end_sleep();
   if (!until || queue_->timekeeper_ != node_.get()) return until;
-  // The first waiter may not know yet that it is first, and the machine may have been suspended.
+  // The timekeeper wakes overdue waiters, because a waiter may have reached the front without being
+  // woken, or the machine may have been suspended.
   const auto now = Clock::now();
   if (!begins) queue_->wake_overdue(now);
   return std::min<Clock::time_point>(*until, now + max_sleep);

@@ -1,9 +1,10 @@
-// The calls of this process that wait for a key or work under it (PROTOCOL.md, "Pending calls").
+// Tracks the calls in this process that are waiting for a key or running under it (PROTOCOL.md,
+// "Pending calls").
 //
-// A LocalQueue has only the calls that wait for memcached. This queue has each call from its
-// acquire to its release, and needs no server. It limits their number, so that one busy key can't
-// occupy all threads. It also lets them take turns while they run unlocked. No mutual exclusion
-// depends on it.
+// A LocalQueue contains only the calls that are waiting for memcached, whereas this queue contains
+// every call from acquire to release and works without a server. It limits the number of calls per
+// key, so that one hot key cannot occupy all threads. It also lets calls take turns while they run
+// unlocked during an outage. Mutual exclusion does not depend on it.
 #pragma once
 
 #include <atomic>
@@ -26,19 +27,21 @@ class PendingCall {
   enum class Limit { applies, waived };
   using Deadline = std::optional<Clock::time_point>;
 
-  /// Returns nothing if the key has LockOptions::max_pending calls already. An owner that enters
-  /// its key again shares the place that it has. May warn of a long queue.
+  /// Adds a call to the key's queue. Returns nullopt if the limit applies and the key already has
+  /// LockOptions::max_pending calls. A reentrant acquire shares its owner's existing place. May
+  /// warn of a long queue.
   [[nodiscard]] static std::optional<PendingCall> join(const SharedSpec& spec, const OwnerId& owner,
                                                        Limit limit, Deadline deadline);
   PendingCall(PendingCall&& other) noexcept;
   PendingCall& operator=(PendingCall&& other) noexcept;
   ~PendingCall();
 
-  /// Whether the call shares the place of an outer level, or of an earlier attempt.
+  /// Whether the call shares its place with an enclosing hold or an earlier attempt.
   [[nodiscard]] bool shares_place() const noexcept { return at_.shares_place; }
-  /// Returns the deadline of the call's first acquire, which its later attempts lack.
+  /// Returns the deadline of the call's first acquire, for later attempts that have none of their
+  /// own.
   [[nodiscard]] Deadline deadline() const noexcept { return at_.place->second.deadline; }
-  /// Whether the call has queued behind others, in the last place that `max_pending` allows.
+  /// Whether the call queued behind others and took the last place that `max_pending` allows.
   [[nodiscard]] bool has_filled_queue() const noexcept { return at_.has_filled_queue; }
   /// Lets the owner's further acquires share this place. Call it when the wait has ended.
   void allow_reentry() const noexcept { at_.place->second.allows_reentry.store(true); }
@@ -50,15 +53,17 @@ class PendingCall {
  private:
   struct Place {
     OwnerId owner;
-    Deadline deadline;         // does not change while the place has users
-    std::uint64_t ticket = 0;  // the order of arrival
+    Deadline deadline;         // Constant while the place has users.
+    std::uint64_t ticket = 0;  // A sequence number that gives the order of arrival.
     unsigned users = 0;
     std::atomic<bool> allows_reentry{false};
   };
-  using Places = std::multimap<std::uint64_t, Place>;                        // by OwnerId::number()
-  using TurnRequests = std::multimap<std::uint64_t, std::function<void()>>;  // by ticket
+  // Keyed by OwnerId::number().
+  using Places = std::multimap<std::uint64_t, Place>;
+  // Wake callbacks, keyed by Place::ticket.
+  using TurnRequests = std::multimap<std::uint64_t, std::function<void()>>;
 
-  /// The calls of one key. The mutex of its shard guards it.
+  /// The pending calls of one key. Guarded by the mutex of its shard.
   struct Queue {
     /// Returns true every few seconds while the queue stays long.
     [[nodiscard]] bool has_stayed_long(bool has_waiters);
@@ -67,16 +72,18 @@ class PendingCall {
 
     Places places;
     std::uint64_t last_ticket = 0;
-    std::optional<Clock::time_point> warn_at;  // set while the queue is long
-    const Place* turn = nullptr;               // the call that has begun the latest turn
+    // When the next warning is due. Set only while the queue is long.
+    std::optional<Clock::time_point> warn_at;
+    // The call that began the latest turn, or null if that call has ended its turn.
+    const Place* turn = nullptr;
     Clock::time_point turn_ends;
-    TurnRequests turn_requests;  // each wakes its thread
+    TurnRequests turn_requests;
   };
-  using Queues = std::map<std::size_t, Queue>;  // by LockSpec::lock_hash()
+  using Queues = std::map<std::size_t, Queue>;  // Keyed by LockSpec::lock_hash().
   struct Shard;
 
   struct Position {
-    Shard* shard = nullptr;  // null after a move
+    Shard* shard = nullptr;  // Null in a moved-from PendingCall.
     Queues::iterator queue = {};
     Places::iterator place = {};
     unsigned generation = 0;
@@ -90,8 +97,9 @@ class PendingCall {
   Position at_;
 };
 
-/// A call's request for the turn at its key. Requests are served in the order in which their
-/// calls arrived. A turn lasts until end_turn() or the end of the call, and at most for its length.
+/// A call's request for the turn at its key. Requests are served in the order in which their calls
+/// arrived. A turn ends when end_turn() is called, the call finishes, or the length given to
+/// try_begin() has elapsed.
 class PendingCall::TurnRequest {
  public:
   /// `wake` is called in any thread when the turn may be free, and must not block.
@@ -100,7 +108,8 @@ class PendingCall::TurnRequest {
   TurnRequest(const TurnRequest&) = delete;
   TurnRequest& operator=(const TurnRequest&) = delete;
 
-  /// Begins the turn and returns nothing, or returns when to try again unless `wake` is called.
+  /// Returns nullopt if the call now has the turn. Otherwise returns when to try again, unless
+  /// `wake` is called earlier.
   [[nodiscard]] std::optional<Clock::time_point> try_begin(Clock::duration length);
 
  private:

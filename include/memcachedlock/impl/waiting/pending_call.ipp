@@ -14,11 +14,12 @@ namespace memcachedlock::detail {
 
 namespace {
 
-// A queue is long from this many calls on, until fewer than half of them are left.
+// A queue counts as long once it has this many calls, and until it drops below half that number.
 constexpr std::size_t long_queue = 8;
 constexpr std::chrono::seconds long_queue_threshold{3};
 
-/// Inserts a key. Uses the `spare` node if there is one, so that a usual acquire needs no memory.
+/// Inserts `key`, reusing the `spare` node if there is one, so that the common case does not
+/// allocate.
 template <class Map>
 auto insert_with(typename Map::node_type& spare, Map& map, typename Map::key_type key) {
   if (!spare)
@@ -29,7 +30,7 @@ auto insert_with(typename Map::node_type& spare, Map& map, typename Map::key_typ
 
 }  // namespace
 
-/// A queue exists only while it has calls, so past keys take no memory.
+/// A queue exists only while it has calls, so keys that are no longer in use take no memory.
 struct PendingCall::Shard {
   static Shard& of(const LockSpec& spec) {
     constexpr std::size_t count = 64;
@@ -48,9 +49,11 @@ std::optional<PendingCall> PendingCall::join(const SharedSpec& spec, const Owner
   const auto most = static_cast<std::size_t>(spec->options.max_pending);
   Shard& shard = Shard::of(*spec);
   Position at{.shard = &shard, .generation = process_generation()};
-  // Other lock types may guard long jobs, for which a long queue is normal.
+  // Only ZLocks without `max_pending` warn. Other lock types may protect long-running jobs, for
+  // which a long queue is normal.
   const bool may_warn = most == 0 && spec->type == LockType::zlock;
-  // Readers and the holders of slots run concurrently, so many of them need not form a queue.
+  // Readers and semaphore holders run concurrently, so many pending calls do not by themselves mean
+  // that any are waiting.
   const bool may_wait = may_warn && (spec->capacity == exclusive || LocalQueue::has(*spec));
   bool should_warn = false;
   {
@@ -71,7 +74,8 @@ std::optional<PendingCall> PendingCall::join(const SharedSpec& spec, const Owner
       const bool is_full = most > 0 && queue.places.size() >= most;
       if (is_full && limit == Limit::applies) return std::nullopt;
 
-      OwnerId copy = owner;  // first, because nothing may throw once the place is there
+      // Copy the owner first, because nothing may throw once the place has been inserted.
+      OwnerId copy = owner;
       at.place = insert_with(shard.spare_place, queue.places, owner.number());
       at.place->second.owner = std::move(copy);
       at.place->second.deadline = deadline;
@@ -81,7 +85,7 @@ std::optional<PendingCall> PendingCall::join(const SharedSpec& spec, const Owner
     }
     ++at.place->second.users;
 
-    // Only a new call warns, so a spike that drains stays quiet.
+    // Only arriving calls trigger the warning, so a burst that simply drains causes none.
     should_warn = may_warn && queue.has_stayed_long(may_wait);
   }
 
@@ -153,7 +157,8 @@ PendingCall::TurnRequest::~TurnRequest() {
   const MutexLock lock(call_.at_.shard->mutex);
   Queue& queue = call_.at_.queue->second;
   queue.turn_requests.erase(position_);
-  queue.wake_next();  // only the first request waits for the end of the turn
+  // Only the first request has a timer for the end of the turn, so wake whichever is first now.
+  queue.wake_next();
 }
 
 std::optional<Clock::time_point> PendingCall::TurnRequest::try_begin(Clock::duration length) {
@@ -162,7 +167,8 @@ std::optional<Clock::time_point> PendingCall::TurnRequest::try_begin(Clock::dura
   Queue& queue = call_.at_.queue->second;
   const auto now = Clock::now();
   const bool is_taken = queue.turn != nullptr && now < queue.turn_ends;
-  if (is_taken && queue.turn == &call_.at_.place->second) return std::nullopt;  // a later attempt
+  // A later attempt of the same call continues the turn that the call already has.
+  if (is_taken && queue.turn == &call_.at_.place->second) return std::nullopt;
   if (position_ != queue.turn_requests.begin()) return Clock::time_point::max();
   if (is_taken) return queue.turn_ends;
 

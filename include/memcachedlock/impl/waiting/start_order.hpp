@@ -1,7 +1,8 @@
-// Keeps the order in which event loops have begun their operations on a key.
+// Makes asynchronous operations on a key start in the order in which event loops submitted them.
 //
-// The first steps run in a pool, where they could pass each other. Then waiters would reach the
-// local queue in another order, and an acquire could fail at a lock whose release was begun before.
+// The first steps run in a thread pool, where they could overtake each other. Waiters would then
+// reach the local queue out of order, and an acquire could fail on a lock whose release was
+// submitted earlier.
 #pragma once
 
 #include <atomic>
@@ -16,18 +17,21 @@
 
 namespace memcachedlock::detail {
 
-/// An operation's place in that order, until it has ended, waits, or goes on at another server. As
-/// many acquires may start together as a key has room for holders. Thread safe.
+/// An operation's place in the start order. The operation keeps its ticket until it finishes,
+/// starts to wait, or moves to another server. As many acquires may start concurrently as the key
+/// allows holders. Thread-safe.
 ///
-/// A try is an acquire without time left. It takes no place in a queue, so each would keep the next
-/// waiting for a round trip. Therefore the tries behind a try start together, in any order.
+/// A "try" is an acquire whose deadline has already passed. A try never joins a queue, so each one
+/// would delay the next by a full round trip. Consecutive tries behind a try therefore start
+/// together, in any order.
 class StartTicket {
  public:
-  /// Takes a place at those of `keys` that have their home at `first`. The others are left out, so
-  /// that nobody waits for a server which it does not need.
+  /// Takes a place for each of `keys` whose home server is `first`. The other keys are skipped, so
+  /// that no operation has to wait for a server that it does not need.
   ///
-  /// If an acquire must wait, its `wake` is called later in any thread, and must not block. A
-  /// release has no `wake`, and starts at once. Its place only holds back later acquires.
+  /// If an acquire has to wait, `wake` is called when it may start. `wake` can run in any thread
+  /// and must not block. A release passes no `wake` and starts immediately, so its ticket only
+  /// holds back later acquires.
   StartTicket(std::span<const SharedSpec> keys, const Server& first,
               std::function<void()> wake = {}, std::optional<Clock::time_point> deadline = {});
   ~StartTicket();
@@ -41,7 +45,7 @@ class StartTicket {
   struct Gates;
   struct Place {
     StartTicket* ticket = nullptr;
-    std::size_t hash = 0;  // of the lock
+    std::size_t hash = 0;  // The key's LockSpec::lock_hash().
     std::optional<std::list<Place*>::iterator> in_queue = {};
   };
 

@@ -29,13 +29,15 @@ struct StartTicket::Gate {
       admit(next);
       try {
         if (--next.closed_gates_ == 0 && next.wake_) next.wake_();
-      } catch (const std::exception&) {  // no memory: it looks at its ticket once a second
+      } catch (const std::exception&) {
+        // Memory ran out. The operation still starts, because it checks its ticket once per second.
       }
     }
   }
 
   std::size_t started = 0;
-  Capacity capacity = exclusive;  // of those that have started
+  // The capacity of the started tickets, or `exclusive` if their capacities differ.
+  Capacity capacity = exclusive;
   std::list<Place*> waiting;
 };
 
@@ -46,13 +48,13 @@ struct StartTicket::Gates {
   }
 
   Mutex mutex{Mutex::list};
-  // A pool, because malloc() could block while the mutex is locked.
+  // Allocate from a memory pool, because malloc() could block while the mutex is held.
   std::pmr::unsynchronized_pool_resource memory{std::pmr::new_delete_resource()};
   std::pmr::unordered_map<std::size_t, Gate> by_hash MCL_GUARDED_BY(mutex){&memory};
 };
 
-/// An acquire may need the very slot that is being released, so such a release counts as exclusive.
-/// All places are taken at once, so tickets can't wait in a circle.
+/// The release of a semaphore slot counts as exclusive, because a later acquire may need exactly
+/// that slot. A ticket takes all of its places atomically, so tickets cannot deadlock.
 StartTicket::StartTicket(std::span<const SharedSpec> keys, const Server& first,
                          std::function<void()> wake, std::optional<Clock::time_point> deadline)
     : wake_(std::move(wake)),

@@ -1,4 +1,4 @@
-// The warnings by which a service that stands still names the key and the holder that it waits for.
+// Warnings that tell the operator of a stalled service which key and holder it is waiting for.
 #pragma once
 
 #include "../platform/clock.hpp"
@@ -7,27 +7,29 @@
 
 namespace memcachedlock::detail {
 
-/// Warns if a ZLock has waited some seconds for `holder`: once in this process for each hold. Other
-/// locks don't, because they may guard long jobs. Call it after observe_entries().
+/// Warns if a ZLock has waited several seconds for `holder`, at most once per hold in this process.
+/// Other lock types do not warn, because they may protect long-running jobs. Must be called after
+/// observe_entries().
 void warn_of_slow_holder(const RoutedLock& lock, const Entry& holder);
 
-/// Warns if this process has `waited` long for a holder whose lease has now run out.
+/// Warns if this process has waited a long time for a holder whose lease has now expired.
 void warn_of_dead_holder(const RoutedLock& lock, const Entry& holder,
                          Clock::duration waited) noexcept;
 
 /// Warns that many calls of this process have been pending at the key for `time`.
 void warn_of_long_queue(const RoutedLock& lock, std::chrono::seconds time) noexcept;
 
-/// Reports by an event and a warning that LockOptions::max_pending has refused an acquire.
+/// Emits an event and a warning for an acquire that was rejected by LockOptions::max_pending.
 void report_overload(const RoutedLock& lock) noexcept;
 
 /// Warns that a call runs without its lock because of `error`.
 void warn_of_unlocked_run(const RoutedLock& lock, const Error& error) noexcept;
-/// Must be called after each grant. Reports the first one after an outage with unlocked runs.
+/// Must be called after each grant. Reports recovery on the first grant after an outage during
+/// which calls ran unlocked.
 void report_recovery(const RoutedLock& lock) noexcept;
 
-/// While this object lives, its thread waits to replace a holder that dies, and does not warn of
-/// one.
+/// Suppresses warn_of_dead_holder() in the current thread while in scope. A standby thread is
+/// expected to wait until the holder dies.
 class StandbyScope {
  public:
   StandbyScope() noexcept;

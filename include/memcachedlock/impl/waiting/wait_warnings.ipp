@@ -22,7 +22,8 @@ const char* advice_on_dead_holder(const LockSpec& spec, const Entry& holder) {
                       : "its ZLock a first_lease or a shorter timeout";
 }
 
-/// Returns the end of a warning about a queue, if the server is its cause.
+/// Returns a suffix for a queue warning if a slow server is causing the queue, and otherwise an
+/// empty string.
 std::string slow_server_text(const RoutedLock& lock) noexcept {
   if (!lock.is_slowed_by_server()) return {};
   return text_or_oom([&] {
@@ -76,7 +77,8 @@ void report_overload(const RoutedLock& lock) noexcept {
 }
 
 void warn_of_unlocked_run(const RoutedLock& lock, const Error& error) noexcept {
-  // Other errors may concern only this key, and the grant of another would not end them.
+  // Count only server-wide outages. Other errors may affect only this key, so a grant of another
+  // key would not show that they are over.
   const bool is_outage = is_instance_of<Unavailable>(error) ||
                          is_instance_of<ServerReplaced>(error) || lock.is_skipped();
   if (is_outage) ++lock.server().health().unlocked_runs;

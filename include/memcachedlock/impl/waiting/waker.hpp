@@ -1,4 +1,4 @@
-// The sleep of a thread that waits for a lock.
+// Blocks a thread that is waiting for a lock until it is woken or times out.
 #pragma once
 
 #include <condition_variable>
@@ -11,16 +11,18 @@
 
 namespace memcachedlock::detail {
 
-/// Lets a thread sleep until another thread wakes it. After a wake(), the next wait_until() returns
-/// at once. In a child that is forked meanwhile, the wait returns early, because nobody wakes it.
+/// Lets a thread sleep until another thread wakes it. A wake() that comes first is remembered, so
+/// the next wait_until() returns immediately. In a child forked after construction, waits return
+/// early, because the threads that would call wake() do not exist there.
 class ThreadWaker : private NotificationSocket::Reader {
  public:
   void wake();
-  /// Returns at `until`, or after wake(). Checks the clock once a second, because the system
-  /// times waits on a clock that stands still while the machine is suspended.
+  /// Returns at `until` or after wake(). Rechecks the clock once per second, because the system's
+  /// timed waits use a clock that does not advance while the machine is suspended.
   void wait_until(Clock::time_point until);
-  /// Waits without checking the clock, because callers limit `until` where it matters. Meanwhile
-  /// reads the notification socket, if there is one and no other thread reads it.
+  /// Like the other overload, but without the periodic clock check, because callers cap `until`
+  /// where that matters. While waiting, reads `notification_socket` if it is non-null and no other
+  /// thread is reading it.
   void wait_until(Clock::time_point until, NotificationSocket* notification_socket);
 
  private:
@@ -33,7 +35,7 @@ class ThreadWaker : private NotificationSocket::Reader {
   std::condition_variable changed_;
   bool woken_ = false;
   bool reads_ = false;
-  NotificationSocket* reading_ = nullptr;  // the socket that reader_ reads now
+  NotificationSocket* reading_ = nullptr;  // The socket that `reader_` is currently blocked on.
   std::thread::id reader_;
 };
 

@@ -9,7 +9,9 @@ namespace memcachedlock::detail {
 
 namespace {
 
-/// May return early. The waits of libstdc++ 11 are noexcept, so pthread_cancel() would abort there.
+/// A timed wait that pthread_cancel() can interrupt, and that may return early. libstdc++ 11
+/// declares its waits noexcept, so cancellation would abort the process there, and pthreads is
+/// called directly instead.
 void wait_cancellably(std::condition_variable& changed, std::unique_lock<std::mutex>& lock,
                       Clock::duration pause) {
 #if defined(_GLIBCXX_USE_PTHREAD_COND_CLOCKWAIT) && _GLIBCXX_RELEASE < 12
@@ -32,7 +34,8 @@ void ThreadWaker::wake() {
   if (generation_ != process_generation()) return;
   const std::lock_guard lock(mutex_);
   woken_ = true;
-  // The reading thread needs no interrupt if it is the caller, delivering what it has read.
+  // Interrupt the socket read, unless the caller is the reading thread itself, delivering a
+  // notification that it has just received.
   if (reading_ != nullptr && reader_ != std::this_thread::get_id()) reading_->interrupt();
   changed_.notify_one();
 }
@@ -77,7 +80,8 @@ void ThreadWaker::wait_until(Clock::time_point until, NotificationSocket* notifi
 
 void ThreadWaker::sleep(Clock::time_point until, NotificationSocket* notification_socket,
                         Clock::duration longest_sleep) {
-  if (generation_ != process_generation()) {  // a thread of the parent may have locked the mutex
+  if (generation_ != process_generation()) {
+    // In a forked child, the mutex may have been left locked by one of the parent's threads.
     constexpr std::chrono::milliseconds pause{50};
     std::this_thread::sleep_for(std::min<Clock::duration>(until - Clock::now(), pause));
     return;
