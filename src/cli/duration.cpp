@@ -63,8 +63,8 @@ std::optional<std::chrono::milliseconds> parse_duration(std::string_view text) {
     if (!number || !unit) return std::nullopt;
     sum += *number * *unit;
   }
-  constexpr double longest = 1e12;  // ms
-  if (sum > longest) return std::nullopt;
+  constexpr double max_milliseconds = 1e12;  // ms
+  if (sum > max_milliseconds) return std::nullopt;
   // Round a tiny positive duration up to 1 ms, because 0 means "no limit" for some options.
   return std::chrono::milliseconds(std::max(std::llround(sum), sum > 0 ? 1LL : 0LL));
 }

@@ -20,9 +20,9 @@ namespace memcachedlock::cli {
 template <class Query>
 auto query_each_server(const MemcachedClient& client, std::chrono::milliseconds limit,
                        const Query& query) {
-  constexpr std::chrono::milliseconds usual{100};
+  constexpr std::chrono::milliseconds max_head_start{100};
   const auto head_start =
-      std::min<std::chrono::milliseconds>(usual, limit / 2 / std::ssize(client.servers()));
+      std::min<std::chrono::milliseconds>(max_head_start, limit / 2 / std::ssize(client.servers()));
   std::vector<std::future<std::invoke_result_t<Query, ServerAddress>>> responses;
   for (const ServerAddress& server : client.servers()) {
     responses.push_back(std::async(std::launch::async | std::launch::deferred, query, server));

@@ -71,10 +71,11 @@ std::string table_of(const std::vector<LockStatus>& locks, bool several_servers,
 
 int list(const CommonOptions& common, const ListOptions& options) {
   const MemcachedClient client = common.connect();
-  const auto end = std::chrono::steady_clock::now() + options.within;
+  const auto deadline = std::chrono::steady_clock::now() + options.within;
   auto responses = query_each_server(client, options.within, [&](const ServerAddress& server) {
-    const auto left = std::chrono::ceil<milliseconds>(end - std::chrono::steady_clock::now());
-    return list_locks(client, server, std::max(left, milliseconds(1)));
+    const auto remaining =
+        std::chrono::ceil<milliseconds>(deadline - std::chrono::steady_clock::now());
+    return list_locks(client, server, std::max(remaining, milliseconds(1)));
   });
   std::vector<LockStatus> locks;
   int result = status::success;
@@ -83,15 +84,15 @@ int list(const CommonOptions& common, const ListOptions& options) {
   std::erase_if(locks, [&](const LockStatus& lock) { return !scope.has(lock); });
 
   std::string names;
-  nlohmann::json all = nlohmann::json::array();
+  nlohmann::json json_output = nlohmann::json::array();
   for (const LockStatus& lock : locks) {
     const auto name = scope.name_of(lock);
     if (name) names += *name + '\n';
-    if (!options.names) all.push_back(to_json(lock));
-    if (options.names && name) all.push_back(*name);
+    if (!options.names) json_output.push_back(to_json(lock));
+    if (options.names && name) json_output.push_back(*name);
   }
   if (common.json) {
-    print(format_json(all) + '\n');
+    print(format_json(json_output) + '\n');
   } else if (options.names) {
     print(names);
   } else if (result == status::success || !locks.empty()) {

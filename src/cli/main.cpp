@@ -37,14 +37,14 @@ struct CommandLine {
   CommandLine(const CommandLine&) = delete;
   CommandLine& operator=(const CommandLine&) = delete;
 
-  void add_common();
+  void add_common_options();
   void add_tls();
   void add_run();
-  void add_wait(CLI::App& command);
-  void add_mode(CLI::App& command);
-  void add_lease(CLI::App& command);
-  void add_loss(CLI::App& command);
-  void add_others();
+  void add_wait_options(CLI::App& command);
+  void add_mode_options(CLI::App& command);
+  void add_lease_options(CLI::App& command);
+  void add_loss_options(CLI::App& command);
+  void add_admin_commands();
   void add_servers();
   void add_key(CLI::App& command, const std::string& text);
   /// Parses the command line. For `run`, the words after `--` are the command to execute. Throws
@@ -123,11 +123,11 @@ CLI::Option* add_number(CLI::App& app, const std::string& name, int& number,
 /// common option. Returns an empty string if there is none.
 std::string subcommand(const CLI::App& app, std::vector<std::string>::const_iterator begin,
                        std::vector<std::string>::const_iterator end) {
-  for (auto at = begin; at != end; ++at) {
-    if (!at->starts_with('-')) return *at;
-    const CLI::Option* const option = app.get_option_no_throw(*at);
+  for (auto pos = begin; pos != end; ++pos) {
+    if (!pos->starts_with('-')) return *pos;
+    const CLI::Option* const option = app.get_option_no_throw(*pos);
     const bool has_value = option != nullptr && option->get_items_expected_max() > 0;
-    if (has_value && ++at == end) break;
+    if (has_value && ++pos == end) break;
   }
   return {};
 }
@@ -143,10 +143,10 @@ CommandLine::CommandLine() {
       "Every command accepts the options in memcachedlock --help, such as --servers and --scope.\n"
       "Write durations as 500ms, 30s, 5min, 1h30m or 1d. A number without a unit means seconds.\n"
       "See memcachedlock(1) for details.");
-  add_common();
+  add_common_options();
   add_tls();
   add_run();
-  add_others();
+  add_admin_commands();
   add_servers();
   unescape_values(app);
 }
@@ -160,7 +160,7 @@ void CommandLine::add_key(CLI::App& command, const std::string& text) {
       ->option_text("TEXT");
 }
 
-void CommandLine::add_common() {
+void CommandLine::add_common_options() {
   app.add_option(
          "--servers", common.servers,
          "Use these servers, which must be the same on all hosts: host:port, [::1]:port or "
@@ -223,10 +223,10 @@ void CommandLine::add_run() {
       .add_option("--shell,--command,-c", shell,
                   "Run COMMAND with /bin/sh, instead of a command after --")
       ->type_name("COMMAND");
-  add_wait(command);
-  add_mode(command);
-  add_lease(command);
-  add_loss(command);
+  add_wait_options(command);
+  add_mode_options(command);
+  add_lease_options(command);
+  add_loss_options(command);
   command
       .add_option_function<std::string>(
           "--kill-mode",
@@ -250,7 +250,7 @@ void CommandLine::add_run() {
   });
 }
 
-void CommandLine::add_wait(CLI::App& command) {
+void CommandLine::add_wait_options(CLI::App& command) {
   add_duration(command, "--wait,-w",
                "Give up if the lock is not acquired within this time (default: no limit)",
                [this](milliseconds limit) { run.wait = limit; });
@@ -274,8 +274,8 @@ void CommandLine::add_wait(CLI::App& command) {
 }
 
 /// Adds the options that say which keys to lock, and whether other processes may hold them too.
-void CommandLine::add_mode(CLI::App& command) {
-  CLI::Option* const others =
+void CommandLine::add_mode_options(CLI::App& command) {
+  CLI::Option* const also_option =
       add_repeated(command, "--also", "Lock this key as well (multi-key lock; can be repeated)",
                    [this](const std::string& other) { also.push_back(other); })
           ->type_name("KEY");
@@ -289,7 +289,7 @@ void CommandLine::add_mode(CLI::App& command) {
       .add_flag("--majority", run.majority,
                 "Hold the lock on a quorum (two of three servers), so that one server can fail")
       ->excludes(slots)
-      ->excludes(others);
+      ->excludes(also_option);
   command
       .add_flag_callback(
           "--exclusive,-x,-e", [] {}, "Acquire an exclusive (write) lock (default)")
@@ -299,7 +299,7 @@ void CommandLine::add_mode(CLI::App& command) {
 
 /// Adds the options for the lease duration, the minimum and maximum hold times, and the holder's
 /// note.
-void CommandLine::add_lease(CLI::App& command) {
+void CommandLine::add_lease_options(CLI::App& command) {
   add_duration(command, "--lease,--timeout",
                "Set the lease duration (TTL), which is how long others wait if this host crashes "
                "(default: 30s)",
@@ -318,12 +318,12 @@ void CommandLine::add_lease(CLI::App& command) {
       ->type_name("TEXT");
 }
 
-void CommandLine::add_loss(CLI::App& command) {
-  static const std::map<std::string, OnLost> ways{
+void CommandLine::add_loss_options(CLI::App& command) {
+  static const std::map<std::string, OnLost> actions{
       {"term", OnLost::terminate}, {"kill", OnLost::kill}, {"ignore", OnLost::ignore}};
   command
       .add_option_function<std::string>(
-          "--on-lost", [this](const std::string& way) { run.on_lost = ways.at(way); },
+          "--on-lost", [this](const std::string& choice) { run.on_lost = actions.at(choice); },
           "Terminate the command, kill it or let it continue if the lock is lost (default: term)")
       ->check(CLI::IsMember({"term", "kill", "ignore"}))
       ->type_name("ACTION");
@@ -332,29 +332,30 @@ void CommandLine::add_loss(CLI::App& command) {
                [this](milliseconds grace) { run.grace = grace; });
 }
 
-void CommandLine::add_others() {
-  const auto add = [this](const char* name, const char* text, std::function<int()> what) {
+void CommandLine::add_admin_commands() {
+  const auto add = [this](const char* name, const char* text, std::function<int()> handler) {
     CLI::App* command = app.add_subcommand(name, text);
-    command->callback([this, what = std::move(what)] { action = what; });
+    command->callback([this, handler = std::move(handler)] { action = handler; });
     return command;
   };
-  CLI::App* one = add("inspect", "Show the holder and the waiters of a lock",
-                      [this] { return inspect_lock(common, key); });
-  add_key(*one, "Inspect this key");
+  CLI::App* inspect_command = add("inspect", "Show the holder and the waiters of a lock",
+                                  [this] { return inspect_lock(common, key); });
+  add_key(*inspect_command, "Inspect this key");
   CLI::App* all = add("list", "List all locks", [this] { return cli::list(common, list); });
   all->add_flag("--names", list.names, "Print only the keys, one per line");
   add_duration(*all, "--within", "Limit the total time for listing all servers (default: 1m)",
                [this](milliseconds time) { list.within = time; });
-  CLI::App* live = add("top", "Monitor locks, queues and command rates (press q to quit)",
-                       [this] { return cli::top(common, top); });
-  add_duration(*live, "--interval,-d", "Set the refresh interval (default: 1s)",
+  CLI::App* top_command = add("top", "Monitor locks, queues and command rates (press q to quit)",
+                              [this] { return cli::top(common, top); });
+  add_duration(*top_command, "--interval,-d", "Set the refresh interval (default: 1s)",
                [this](milliseconds time) { top.interval = time; });
-  add_number(*live, "--count,-n", top.count, "Exit after N updates (default: no limit)")
+  add_number(*top_command, "--count,-n", top.count, "Exit after N updates (default: no limit)")
       ->check(CLI::Range(1, std::numeric_limits<int>::max()));
-  CLI::App* breaking = add("break", "Force the release of a lock whose holder has crashed or hangs",
-                           [this] { return cli::break_lock(common, key, yes); });
-  add_key(*breaking, "Release this key");
-  breaking->add_flag("--yes,-y", yes, "Skip the confirmation prompt");
+  CLI::App* break_command =
+      add("break", "Force the release of a lock whose holder has crashed or hangs",
+          [this] { return cli::break_lock(common, key, yes); });
+  add_key(*break_command, "Release this key");
+  break_command->add_flag("--yes,-y", yes, "Skip the confirmation prompt");
   add("doctor", "Check the health and configuration of the servers",
       [this] { return doctor(common, fails_on_expiry); })
       ->add_flag("--fail-on-expiry", fails_on_expiry,
@@ -398,18 +399,19 @@ void CommandLine::add_servers() {
 
 void CommandLine::parse(std::vector<std::string> arguments) {
   const auto end = std::find(arguments.begin(), arguments.end(), "--");
-  const bool runs = end != arguments.end() && subcommand(app, arguments.begin(), end) == "run";
-  if (runs) {
+  const bool is_run_command =
+      end != arguments.end() && subcommand(app, arguments.begin(), end) == "run";
+  if (is_run_command) {
     run.command.assign(end + 1, arguments.end());
     arguments.erase(end, arguments.end());
   }
   // CLI11 would consume the next argument as the value of `--option=`, so split it into `--option`
   // and an empty argument.
-  for (std::size_t at = 0; at < arguments.size() && arguments[at] != "--"; ++at) {
-    std::string& word = arguments[at];
+  for (std::size_t pos = 0; pos < arguments.size() && arguments[pos] != "--"; ++pos) {
+    std::string& word = arguments[pos];
     if (!word.starts_with("--") || word.find('=') != word.size() - 1) continue;
     word.pop_back();
-    arguments.emplace(arguments.begin() + static_cast<std::ptrdiff_t>(at) + 1);
+    arguments.emplace(arguments.begin() + static_cast<std::ptrdiff_t>(pos) + 1);
   }
   std::for_each(arguments.begin(), arguments.end(), escape_argument);
   std::reverse(arguments.begin(), arguments.end());  // CLI11 expects reverse order
@@ -491,12 +493,12 @@ std::string explain(const CommandLine& line, const CLI::ParseError& error,
   return text;
 }
 
-int act(const std::vector<std::string>& arguments) {
+int parse_and_run(const std::vector<std::string>& arguments) {
   CommandLine line;
   try {
     line.parse(arguments);
-  } catch (const CLI::Success& wish) {  // --help, --version
-    const int result = line.app.exit(wish);
+  } catch (const CLI::Success& early_exit) {  // --help, --version
+    const int result = line.app.exit(early_exit);
     if (!std::cout.flush()) throw OutputError("cannot write to standard output");
     return result;
   } catch (const CLI::ParseError& error) {
@@ -513,5 +515,5 @@ int act(const std::vector<std::string>& arguments) {
 int main(int argc, char** argv) {
   open_standard_streams();
   Child::note_arguments(argc, argv);
-  return cli::report_errors([&] { return act({argv + 1, argv + argc}); });
+  return cli::report_errors([&] { return parse_and_run({argv + 1, argv + argc}); });
 }

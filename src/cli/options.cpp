@@ -37,13 +37,13 @@ std::string read_password(const std::string& file) {
 void add_tls(const CommonOptions& common, ClientOptions& options) {
   if (!common.uses_tls) return;
   TlsOptions& tls = options.tls ? *options.tls : options.tls.emplace();
-  for (const auto text : {&TlsOptions::ca_file, &TlsOptions::certificate_file,
-                          &TlsOptions::key_file, &TlsOptions::server_name}) {
-    if (!(common.tls.*text).empty()) tls.*text = common.tls.*text;
+  for (const auto field : {&TlsOptions::ca_file, &TlsOptions::certificate_file,
+                           &TlsOptions::key_file, &TlsOptions::server_name}) {
+    if (!(common.tls.*field).empty()) tls.*field = common.tls.*field;
   }
 }
 
-void add_login(const CommonOptions& common, ClientOptions& options) {
+void add_credentials(const CommonOptions& common, ClientOptions& options) {
   if (!common.sasl_user.empty()) options.sasl_user = common.sasl_user;
   if (options.sasl_user.empty()) {
     if (common.password_file.empty()) return;
@@ -67,7 +67,7 @@ MemcachedClient CommonOptions::connect(std::shared_ptr<Observer> observer) const
   options.notify = notify;
   options.observer = std::move(observer);
   add_tls(*this, options);
-  add_login(*this, options);
+  add_credentials(*this, options);
   return MemcachedClient(servers ? *servers : servers_from_environment(), std::move(options));
 }
 

@@ -16,14 +16,16 @@ namespace memcachedlock::cli {
 class Scope {
  public:
   Scope(const MemcachedClient& client, std::string scope) : scope_(std::move(scope)) {
-    begin_ = client.options().prefix;
+    item_prefix_ = client.options().prefix;
     if (scope_.empty()) return;
     // A long or unprintable scope is stored as a digest, so let Key build the item name for a
     // one-character dummy key, and then drop that character.
-    begin_ = Key(begin_, scope_, "x").item();
-    begin_.pop_back();
+    item_prefix_ = Key(item_prefix_, scope_, "x").item();
+    item_prefix_.pop_back();
   }
-  [[nodiscard]] bool has(const LockStatus& lock) const { return lock.item.starts_with(begin_); }
+  [[nodiscard]] bool has(const LockStatus& lock) const {
+    return lock.item.starts_with(item_prefix_);
+  }
   /// Returns the key to print for --names, without its scope. Returns nullopt if the lock has a
   /// scope although none was selected, or if the key would be mistaken for an option.
   [[nodiscard]] std::optional<std::string> name_of(const LockStatus& lock) const {
@@ -36,7 +38,7 @@ class Scope {
 
  private:
   std::string scope_;
-  std::string begin_;  // common prefix of the item names in this scope
+  std::string item_prefix_;  // common prefix of the item names in this scope
 };
 
 }  // namespace memcachedlock::cli

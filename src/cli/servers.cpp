@@ -18,24 +18,25 @@ namespace memcachedlock::cli {
 
 namespace {
 
-std::string state_of(const ServerState& one) {
-  if (!one.problem().empty()) return "?";
-  if (one.list.empty()) return "not used yet";
-  if (!one.confirmed) return "not confirmed";
-  if (!one.next.empty()) return one.in_use ? "moving" : "moving, left out";
-  return one.in_use ? "in use" : "left out";
+std::string state_of(const ServerState& state) {
+  if (!state.problem().empty()) return "?";
+  if (state.list.empty()) return "not used yet";
+  if (!state.confirmed) return "not confirmed";
+  if (!state.next.empty()) return state.in_use ? "moving" : "moving, left out";
+  return state.in_use ? "in use" : "left out";
 }
 
 /// Describes the state of all servers together.
-std::string summary(const std::vector<ServerState>& all) {
+std::string summary(const std::vector<ServerState>& states) {
   std::vector<std::string> lists;
-  for (const ServerState& one : all) {
-    if (!one.in_use || !one.confirmed) continue;
-    std::string list = one.next.empty() ? one.list : one.list + " > " + one.next;
+  for (const ServerState& state : states) {
+    if (!state.in_use || !state.confirmed) continue;
+    std::string list = state.next.empty() ? state.list : state.list + " > " + state.next;
     if (std::ranges::find(lists, list) == lists.end()) lists.push_back(std::move(list));
   }
-  const bool all_responded = std::all_of(
-      all.begin(), all.end(), [](const ServerState& one) { return one.problem().empty(); });
+  const bool all_responded =
+      std::all_of(states.begin(), states.end(),
+                  [](const ServerState& state) { return state.problem().empty(); });
   if (lists.empty()) {
     return all_responded ? "no server list has been used on these servers yet"
                          : "none of the servers that responded has a server list";
@@ -57,20 +58,20 @@ std::string summary(const std::vector<ServerState>& all) {
   return text;
 }
 
-nlohmann::json json_of(const ServerState& one) {
-  nlohmann::json result{{"server", one.server}, {"state", state_of(one)}};
-  if (!one.problem().empty()) {
-    result["trouble"] = error_message(one.problem());
+nlohmann::json json_of(const ServerState& state) {
+  nlohmann::json result{{"server", state.server}, {"state", state_of(state)}};
+  if (!state.problem().empty()) {
+    result["trouble"] = error_message(state.problem());
     return result;
   }
-  if (one.list.empty()) return result;
-  result.update({{"list", one.list},
-                 {"in_use", one.in_use},
-                 {"confirmed", one.confirmed},
-                 {"id", one.id},
-                 {"epoch", one.epoch},
-                 {"longest_lease_ms", one.longest_lease.count()}});
-  if (!one.next.empty()) result["next"] = one.next;
+  if (state.list.empty()) return result;
+  result.update({{"list", state.list},
+                 {"in_use", state.in_use},
+                 {"confirmed", state.confirmed},
+                 {"id", state.id},
+                 {"epoch", state.epoch},
+                 {"longest_lease_ms", state.longest_lease.count()}});
+  if (!state.next.empty()) result["next"] = state.next;
   return result;
 }
 
@@ -78,9 +79,9 @@ nlohmann::json json_of(const ServerState& one) {
 /// place.
 class Reporter {
  public:
-  explicit Reporter(const MoveOptions& options) : may_advise_(!options.wait) {}
+  explicit Reporter(const MoveOptions& options) : may_suggest_wait_(!options.wait) {}
   ~Reporter() {
-    if (in_line_) prompt("\n");
+    if (has_open_line_) prompt("\n");
   }
   void operator()(const MoveProgress& progress) {
     const auto now = std::chrono::steady_clock::now();
@@ -91,7 +92,7 @@ class Reporter {
         break;
       case MoveProgress::Step::wait: {
         constexpr std::chrono::minutes long_wait{5};
-        if (progress.left > long_wait && std::exchange(may_advise_, false)) {
+        if (progress.left > long_wait && std::exchange(may_suggest_wait_, false)) {
           warn(
               "servers move waits for the longest lease that was used, even if it expired long "
               "ago; to finish sooner, interrupt it and run it again with --wait set to the longest "
@@ -100,18 +101,18 @@ class Reporter {
         const std::string text =
             fmt::format("step 2 of 3: waiting for leases under the old list to expire: {} left",
                         format_duration(std::chrono::ceil<std::chrono::seconds>(progress.left)));
-        constexpr std::chrono::seconds between_lines{10};
+        constexpr std::chrono::seconds report_interval{10};
         if (is_terminal_) {
           prompt(fmt::format("\r{:<79}", text));
-          in_line_ = true;
-        } else if (now >= next_line_) {
+          has_open_line_ = true;
+        } else if (now >= next_report_at_) {
           warn(text);
-          next_line_ = now + between_lines;
+          next_report_at_ = now + report_interval;
         }
         break;
       }
       case MoveProgress::Step::finish:
-        if (std::exchange(in_line_, false)) prompt("\n");
+        if (std::exchange(has_open_line_, false)) prompt("\n");
         warn(fmt::format("step 3 of 3: switching all servers to {}", progress.to));
         break;
     }
@@ -119,36 +120,36 @@ class Reporter {
 
  private:
   const bool is_terminal_ = isatty(STDERR_FILENO) != 0;
-  bool may_advise_;
-  bool in_line_ = false;
-  std::chrono::steady_clock::time_point next_line_{};
+  bool may_suggest_wait_;
+  bool has_open_line_ = false;
+  std::chrono::steady_clock::time_point next_report_at_{};
 };
 
 }  // namespace
 
 int show_servers(const CommonOptions& common) {
-  const auto all = memcachedlock::show_servers(common.connect());
+  const auto states = memcachedlock::show_servers(common.connect());
   int result = status::success;
-  for (const ServerState& one : all) {
-    if (!one.problem().empty()) {
-      warn(error_message(one.problem()));
+  for (const ServerState& state : states) {
+    if (!state.problem().empty()) {
+      warn(error_message(state.problem()));
       result = status::unavailable;
     }
   }
   if (common.json) {
     nlohmann::json servers = nlohmann::json::array();
-    for (const ServerState& one : all) servers.push_back(json_of(one));
+    for (const ServerState& state : states) servers.push_back(json_of(state));
     print(format_json(servers) + '\n');
     return result;
   }
   std::vector<std::vector<std::string>> rows{{"SERVER", "STATE", "LONGEST LEASE", "LIST"}};
-  for (const ServerState& one : all) {
-    rows.push_back({one.server, state_of(one),
-                    one.list.empty() ? "" : format_duration(one.longest_lease),
-                    one.next.empty() ? one.list : one.list + " > " + one.next});
+  for (const ServerState& state : states) {
+    rows.push_back({state.server, state_of(state),
+                    state.list.empty() ? "" : format_duration(state.longest_lease),
+                    state.next.empty() ? state.list : state.list + " > " + state.next});
   }
   print(format_table(rows, common.color));
-  print(summary(all) + '\n');
+  print(summary(states) + '\n');
   return result;
 }
 
@@ -159,8 +160,8 @@ int move_servers(const CommonOptions& common, const MoveServersOptions& options)
       throw UsageError(
           "servers move requires confirmation, but standard input is not a terminal; use --yes");
     }
-    const auto all = memcachedlock::show_servers(client);
-    std::string question = summary(all) + '\n';
+    const auto states = memcachedlock::show_servers(client);
+    std::string question = summary(states) + '\n';
     if (!options.move.gone.empty()) {
       question += "The servers named by --gone must stay shut down or empty permanently.\n";
     }
@@ -174,11 +175,11 @@ int move_servers(const CommonOptions& common, const MoveServersOptions& options)
   MoveOptions move = options.move;
   move.progress = [&](const MoveProgress& progress) { report(progress); };
   const Moved outcome = memcachedlock::move_servers(client, options.to, move);
-  const char* const word = outcome == Moved::moved   ? "moved"
-                           : outcome == Moved::begun ? "begun"
-                                                     : "already";
+  const char* const result_name = outcome == Moved::moved   ? "moved"
+                                  : outcome == Moved::begun ? "begun"
+                                                            : "already";
   if (common.json) {
-    print(format_json(nlohmann::json{{"result", word}, {"to", options.to}}) + '\n');
+    print(format_json(nlohmann::json{{"result", result_name}, {"to", options.to}}) + '\n');
   } else if (outcome == Moved::already) {
     print(fmt::format("{} is already the current server list\n", options.to));
   } else if (outcome == Moved::begun) {

@@ -17,7 +17,7 @@ constexpr std::string_view unknown = "-";
 
 /// Maps the library options that appear in error messages to the corresponding command-line
 /// options. An empty replacement removes advice that applies only to the library.
-constexpr std::array<std::pair<std::string_view, std::string_view>, 18> options_of_the_library{
+constexpr std::array<std::pair<std::string_view, std::string_view>, 18> library_to_cli_options{
     {{"LockOptions::timeout", "--lease"},
      {"LockOptions::at_least", "--at-least"},
      {"LockOptions::max_hold", "--max-hold"},
@@ -37,16 +37,17 @@ constexpr std::array<std::pair<std::string_view, std::string_view>, 18> options_
      {"TlsOptions::key_file", "--tls-key"},
      {"TlsOptions::server_name", "--tls-name"}}};
 
-nlohmann::json json_of(const Participant& one) {
-  return {{"host", one.host},
-          {"pid", one.pid},
-          {"thread", one.thread},
-          {"note", one.note.empty() ? nlohmann::json(nullptr) : nlohmann::json(one.note)}};
+nlohmann::json json_of(const Participant& participant) {
+  return {{"host", participant.host},
+          {"pid", participant.pid},
+          {"thread", participant.thread},
+          {"note",
+           participant.note.empty() ? nlohmann::json(nullptr) : nlohmann::json(participant.note)}};
 }
 
-nlohmann::json json_of(const std::vector<Participant>& all) {
+nlohmann::json json_of(const std::vector<Participant>& participants) {
   nlohmann::json result = nlohmann::json::array();
-  for (const Participant& one : all) result.push_back(json_of(one));
+  for (const Participant& participant : participants) result.push_back(json_of(participant));
   return result;
 }
 
@@ -54,25 +55,25 @@ nlohmann::json json_of(const std::optional<milliseconds>& time) {
   return time ? nlohmann::json(time->count()) : nlohmann::json(nullptr);
 }
 
-std::string shown_if_known(const std::optional<milliseconds>& time) {
+std::string format_if_known(const std::optional<milliseconds>& time) {
   return time ? format_duration(*time) : std::string(unknown);
 }
 
 /// Returns the participant's note in quotes with a leading space, or an empty string if there is no
 /// note.
-std::string shown_note(const Participant& one) {
-  return one.note.empty() ? "" : fmt::format(" \"{}\"", printable(one.note));
+std::string format_note(const Participant& participant) {
+  return participant.note.empty() ? "" : fmt::format(" \"{}\"", printable(participant.note));
 }
 
-std::string shown_participant(const Participant& one) {
-  return fmt::format("process {} on {}, thread {}{}", one.pid, one.host, one.thread,
-                     shown_note(one));
+std::string format_participant(const Participant& participant) {
+  return fmt::format("process {} on {}, thread {}{}", participant.pid, participant.host,
+                     participant.thread, format_note(participant));
 }
 
 }  // namespace
 
-std::string colorize(std::string text, Color color, bool use) {
-  if (!use || color == Color::none) return text;
+std::string colorize(std::string text, Color color, bool use_color) {
+  if (!use_color || color == Color::none) return text;
   constexpr std::array codes{"0", "1", "31", "33", "32"};
   return fmt::format("\x1b[{}m{}\x1b[0m", codes.at(static_cast<std::size_t>(color)), text);
 }
@@ -113,9 +114,9 @@ std::string error_message(std::string_view what) {
   constexpr std::string_view name = "memcachedlock: ";
   std::string line = printable(std::string(what));
   if (line.starts_with(name)) line.erase(0, name.size());
-  for (const auto& [option, ours] : options_of_the_library) {
-    for (auto at = line.find(option); at != std::string::npos; at = line.find(option, at)) {
-      line.replace(at, option.size(), ours);
+  for (const auto& [option, replacement] : library_to_cli_options) {
+    for (auto pos = line.find(option); pos != std::string::npos; pos = line.find(option, pos)) {
+      line.replace(pos, option.size(), replacement);
     }
   }
   return line;
@@ -129,7 +130,7 @@ std::string format_mode(const LockStatus& lock) {
 
 std::string format_holder(const LockStatus& lock) {
   const Participant& first = lock.holders.front();
-  std::string text = fmt::format("{}:{}{}", first.host, first.pid, shown_note(first));
+  std::string text = fmt::format("{}:{}{}", first.host, first.pid, format_note(first));
   if (lock.holders.size() > 1) text += fmt::format(" and {} more", lock.holders.size() - 1);
   if (!lock.owner.empty()) text += fmt::format(" as {}", lock.owner);
   const std::string mode = format_mode(lock);
@@ -139,19 +140,19 @@ std::string format_holder(const LockStatus& lock) {
 
 std::string format_table(const std::vector<std::vector<std::string>>& rows, bool color) {
   // A longer cell does not widen its column. It only shifts the rest of its own row.
-  constexpr std::size_t widest = 40;
+  constexpr std::size_t max_column_width = 40;
   std::vector<std::size_t> widths;
   for (const auto& row : rows) {
     widths.resize(std::max(widths.size(), row.size()));
-    for (std::size_t at = 0; at < row.size(); ++at) {
-      widths[at] = std::max(widths[at], std::min(row[at].size(), widest));
+    for (std::size_t pos = 0; pos < row.size(); ++pos) {
+      widths[pos] = std::max(widths[pos], std::min(row[pos].size(), max_column_width));
     }
   }
   std::string text;
   for (const auto& row : rows) {
     std::string line;
-    for (std::size_t at = 0; at < row.size(); ++at) {
-      line += fmt::format("{:<{}}  ", row[at], widths[at]);
+    for (std::size_t pos = 0; pos < row.size(); ++pos) {
+      line += fmt::format("{:<{}}  ", row[pos], widths[pos]);
     }
     line.erase(line.find_last_not_of(' ') + 1);
     text += colorize(line, &row == rows.data() ? Color::bold : Color::none, color) + '\n';
@@ -171,17 +172,17 @@ std::string format_details(const LockStatus& lock, bool color) {
                 : lock.lease_left ? "held"
                                   : "granted to a waiter that has not confirmed yet");
   if (!lock.owner.empty()) line("owner", lock.owner);
-  for (const Participant& holder : lock.holders) line("holder", shown_participant(holder));
+  for (const Participant& holder : lock.holders) line("holder", format_participant(holder));
   if (!format_mode(lock).empty()) line("mode", format_mode(lock));
   if (!lock.owner.empty()) line("holds", std::to_string(lock.holders.size()));
-  line("held for", shown_if_known(lock.held_for));
+  line("held for", format_if_known(lock.held_for));
   if (lock.lease_left) {
-    const bool over = lock.lease_left == milliseconds(0);
-    const std::string left =
-        colorize(shown_if_known(lock.lease_left), over ? Color::red : Color::none, color);
-    const std::string of =
+    const bool is_expired = lock.lease_left == milliseconds(0);
+    const std::string remaining =
+        colorize(format_if_known(lock.lease_left), is_expired ? Color::red : Color::none, color);
+    const std::string total =
         lock.lease_left > lock.timeout ? "the reservation" : format_duration(lock.timeout);
-    line("lease", fmt::format("{} of {} left", left, of));
+    line("lease", fmt::format("{} of {} left", remaining, total));
   } else {
     line("lease",
          fmt::format("{}, once the new holder has confirmed", format_duration(lock.timeout)));
@@ -189,8 +190,8 @@ std::string format_details(const LockStatus& lock, bool color) {
   line("token", lock.token ? lock.token.to_string() : "not recorded in memcached yet");
   if (lock.usual_hold.count() != 0) line("usual hold", format_duration(lock.usual_hold));
   if (lock.waiters.empty()) line("waiters", "none in the queue");
-  for (std::size_t at = 0; at < lock.waiters.size(); ++at) {
-    line(at == 0 ? "waiters" : "", shown_participant(lock.waiters[at]));
+  for (std::size_t pos = 0; pos < lock.waiters.size(); ++pos) {
+    line(pos == 0 ? "waiters" : "", format_participant(lock.waiters[pos]));
   }
   return text;
 }
@@ -202,8 +203,8 @@ std::vector<std::string> lock_table_header() {
 std::vector<std::string> lock_table_row(const LockStatus& lock) {
   return {lock.key,
           lock.reserved ? "(reserved) " + format_holder(lock) : format_holder(lock),
-          shown_if_known(lock.held_for),
-          shown_if_known(lock.lease_left),
+          format_if_known(lock.held_for),
+          format_if_known(lock.lease_left),
           std::to_string(lock.waiters.size()),
           lock.usual_hold.count() != 0 ? format_duration(lock.usual_hold) : std::string(unknown)};
 }
@@ -216,30 +217,32 @@ void add_move_column(std::vector<std::vector<std::string>>& rows, const LockStat
 }
 
 std::string format_waiters(const LockStatus& lock) {
-  constexpr std::size_t most = 3;
+  constexpr std::size_t max_shown = 3;
   std::string text;
-  for (std::size_t at = 0; at < std::min(most, lock.waiters.size()); ++at) {
-    text += fmt::format("{}{}:{}", at == 0 ? "" : " ", lock.waiters[at].host, lock.waiters[at].pid);
+  for (std::size_t pos = 0; pos < std::min(max_shown, lock.waiters.size()); ++pos) {
+    text +=
+        fmt::format("{}{}:{}", pos == 0 ? "" : " ", lock.waiters[pos].host, lock.waiters[pos].pid);
   }
-  if (lock.waiters.size() > most) text += fmt::format(" +{}", lock.waiters.size() - most);
+  if (lock.waiters.size() > max_shown) text += fmt::format(" +{}", lock.waiters.size() - max_shown);
   return text.empty() ? std::string(unknown) : text;
 }
 
-std::string format_restart_guard(const Diagnosis& found) {
-  if (!found.problem().empty()) return {};
+std::string format_restart_guard(const Diagnosis& diagnosis) {
+  if (!diagnosis.problem().empty()) return {};
   const milliseconds window = ClientOptions().restart_window;
-  const auto& age = found.guard_age;
-  std::string refused;
-  if (!found.has_served_locks()) {
-    refused = fmt::format(
+  const auto& age = diagnosis.guard_age;
+  std::string blocked_period;
+  if (!diagnosis.has_served_locks()) {
+    blocked_period = fmt::format(
         "for {} after the next lock attempt, or for their lease duration if that is longer",
         format_duration(window));
   } else if (age && *age < window) {
-    refused = fmt::format("for about {} more, or longer if their lease exceeds {}",
-                          format_duration(window - *age), format_duration(window));
-  } else if (age && *age < found.longest_lease) {
-    refused = fmt::format("if their lease exceeds {} (for up to {} more)", format_duration(*age),
-                          format_duration(found.longest_lease - *age));
+    blocked_period = fmt::format("for about {} more, or longer if their lease exceeds {}",
+                                 format_duration(window - *age), format_duration(window));
+  } else if (age && *age < diagnosis.longest_lease) {
+    blocked_period =
+        fmt::format("if their lease exceeds {} (for up to {} more)", format_duration(*age),
+                    format_duration(diagnosis.longest_lease - *age));
   } else {
     return {};
   }
@@ -251,8 +254,8 @@ std::string format_restart_guard(const Diagnosis& found) {
   return fmt::format(
       "memcached was started {} ago{}, so any earlier locks are lost; the restart guard may block "
       "clients that used it before, or that use --strict or --majority, from acquiring locks {}",
-      format_duration(found.uptime), found.flushes > 0 ? " and flushed " + flush_time : "",
-      refused);
+      format_duration(diagnosis.uptime), diagnosis.flushes > 0 ? " and flushed " + flush_time : "",
+      blocked_period);
 }
 
 std::string format_json(const nlohmann::json& json, JsonLayout layout) {

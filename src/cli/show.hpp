@@ -15,9 +15,9 @@ namespace memcachedlock::cli {
 
 enum class Color { none, bold, red, yellow, green };
 
-/// Wraps the text in the ANSI escape codes for `color`. Returns the text unchanged if `use` is
-/// false.
-std::string colorize(std::string text, Color color, bool use);
+/// Wraps the text in the ANSI escape codes for `color`. Returns the text unchanged if `use_color`
+/// is false.
+std::string colorize(std::string text, Color color, bool use_color);
 
 /// Formats a duration with two units at most: "1.5 s", "3 m 20 s".
 std::string format_duration(std::chrono::nanoseconds duration);
@@ -56,7 +56,7 @@ std::string format_waiters(const LockStatus& lock);
 /// Describes when the server was restarted or flushed, and which clients the restart guard may
 /// still block. Returns an empty string if it blocks none. Assumes that clients use the default
 /// ClientOptions::restart_window.
-std::string format_restart_guard(const Diagnosis& found);
+std::string format_restart_guard(const Diagnosis& diagnosis);
 
 nlohmann::json to_json(const LockStatus& lock);
 enum class JsonLayout { indented, one_line };

@@ -19,21 +19,22 @@ namespace {
 
 // The signals that are never blocked. SIGABRT is deliberately missing, because systemd's watchdog
 // sends it and it must be forwarded. abort() works even while SIGABRT is blocked.
-constexpr std::array not_ours{SIGKILL, SIGSTOP, SIGSEGV, SIGBUS,  SIGFPE, SIGILL,
-                              SIGTRAP, SIGSYS,  SIGPIPE, SIGTTIN, SIGTTOU};
+constexpr std::array never_blocked{SIGKILL, SIGSTOP, SIGSEGV, SIGBUS,  SIGFPE, SIGILL,
+                                   SIGTRAP, SIGSYS,  SIGPIPE, SIGTTIN, SIGTTOU};
 
 /// Returns whether `signal` should be blocked and read from the signalfd. This excludes signals 32
 /// and 33, which the C library reserves and for which sigaction() fails.
 bool is_caught(int signal) {
   struct sigaction action {};
-  if (std::find(not_ours.begin(), not_ours.end(), signal) != not_ours.end()) return false;
+  if (std::find(never_blocked.begin(), never_blocked.end(), signal) != never_blocked.end())
+    return false;
   if (sigaction(signal, nullptr, &action) != 0) return false;
   // Signals that are ignored here, as by nohup(1), stay ignored in the command.
   return action.sa_handler != SIG_IGN;
 }
 
-sigset_t mask_before;
-void (*pipe_before)(int) = SIG_DFL;
+sigset_t saved_mask;
+void (*saved_sigpipe_handler)(int) = SIG_DFL;
 
 sigset_t set_of(std::initializer_list<int> signals) {
   sigset_t set;
@@ -49,7 +50,7 @@ int catch_signals() {
   for (int signal = 1; signal <= SIGRTMAX; ++signal) {
     if (is_caught(signal)) sigaddset(&set, signal);
   }
-  sigprocmask(SIG_BLOCK, &set, &mask_before);
+  sigprocmask(SIG_BLOCK, &set, &saved_mask);
   const int descriptor = signalfd(-1, &set, SFD_CLOEXEC | SFD_NONBLOCK);
   if (descriptor < 0) throw std::system_error(errno, std::generic_category(), "signalfd");
   return descriptor;
@@ -58,7 +59,7 @@ int catch_signals() {
 int catch_signals_for_command() {
   // Ignore SIGPIPE so that a closed stderr pipe cannot kill the lock holder. restore_signals()
   // restores the previous action for the command.
-  pipe_before = std::signal(SIGPIPE, SIG_IGN);
+  saved_sigpipe_handler = std::signal(SIGPIPE, SIG_IGN);
   // If SIGCHLD were ignored, the kernel would not notify this process when the command exits.
   std::signal(SIGCHLD, SIG_DFL);
   return catch_signals();
@@ -70,8 +71,8 @@ bool is_fatal_signal(int signal) {
 }
 
 void restore_signals() {
-  std::signal(SIGPIPE, pipe_before);
-  sigprocmask(SIG_SETMASK, &mask_before, nullptr);
+  std::signal(SIGPIPE, saved_sigpipe_handler);
+  sigprocmask(SIG_SETMASK, &saved_mask, nullptr);
 }
 
 void block_all_signals() {
@@ -86,18 +87,19 @@ ReceivedSignal read_signal(int descriptor) {
   const int number = static_cast<int>(info.ssi_signo);
   // The terminal sends keyboard signals and SIGWINCH to the whole foreground process group. Other
   // signals, such as SIGHUP on a hangup, go only to the session leader.
-  const bool of_keys =
+  const bool is_terminal_signal =
       number == SIGINT || number == SIGQUIT || number == SIGTSTP || number == SIGWINCH;
-  return {number, of_keys && info.ssi_code == SI_KERNEL, static_cast<pid_t>(info.ssi_pid)};
+  return {number, is_terminal_signal && info.ssi_code == SI_KERNEL,
+          static_cast<pid_t>(info.ssi_pid)};
 }
 
 bool suspend_self() noexcept {
   // Use SIGTSTP rather than SIGSTOP, which stops a process unconditionally. The kernel discards
   // SIGTSTP in an orphaned process group, where no shell could ever continue the process.
   std::raise(SIGTSTP);
-  const sigset_t one = set_of({SIGTSTP});
-  pthread_sigmask(SIG_UNBLOCK, &one, nullptr);  // the process stops here
-  pthread_sigmask(SIG_BLOCK, &one, nullptr);
+  const sigset_t signal_set = set_of({SIGTSTP});
+  pthread_sigmask(SIG_UNBLOCK, &signal_set, nullptr);  // the process stops here
+  pthread_sigmask(SIG_BLOCK, &signal_set, nullptr);
   sigset_t pending;
   sigpending(&pending);
   return sigismember(&pending, SIGCONT) == 1;
@@ -108,8 +110,8 @@ void exit_by_signal(int signal) {
   setrlimit(RLIMIT_CORE, &no_core);
   std::signal(signal, SIG_DFL);
   kill(getpid(), signal);
-  const sigset_t one = set_of({signal});
-  sigprocmask(SIG_UNBLOCK, &one, nullptr);
+  const sigset_t signal_set = set_of({signal});
+  sigprocmask(SIG_UNBLOCK, &signal_set, nullptr);
   std::_Exit(128 + signal);
 }
 

@@ -26,7 +26,7 @@ void open_standard_streams() noexcept {
 
 namespace {
 
-[[noreturn]] void refuse_output() {
+[[noreturn]] void throw_output_error() {
   throw OutputError(
       fmt::format("cannot write to standard output: {}", std::generic_category().message(errno)));
 }
@@ -34,12 +34,12 @@ namespace {
 }  // namespace
 
 void print(std::string_view text) {
-  if (std::fwrite(text.data(), 1, text.size(), stdout) != text.size()) refuse_output();
+  if (std::fwrite(text.data(), 1, text.size(), stdout) != text.size()) throw_output_error();
 }
 
 void print_and_flush(std::string_view text) {
   print(text);
-  if (std::fflush(stdout) != 0) refuse_output();
+  if (std::fflush(stdout) != 0) throw_output_error();
 }
 
 void prompt(std::string_view text) noexcept {
@@ -60,14 +60,14 @@ void warn(std::string_view line) noexcept {
     // Drop the message if stderr stays full, because a stalled reader must not delay the
     // termination of the command.
     constexpr int timeout_ms = 100;
-    for (std::string_view left = text; !left.empty();) {
+    for (std::string_view unwritten = text; !unwritten.empty();) {
       pollfd ready{STDERR_FILENO, POLLOUT, 0};
       if (poll(&ready, 1, timeout_ms) <= 0) return;
       // A pipe that polls as writable accepts PIPE_BUF bytes without blocking.
       const ssize_t written =
-          write(STDERR_FILENO, left.data(), std::min<std::size_t>(left.size(), PIPE_BUF));
+          write(STDERR_FILENO, unwritten.data(), std::min<std::size_t>(unwritten.size(), PIPE_BUF));
       if (written <= 0) return;
-      left.remove_prefix(static_cast<std::size_t>(written));
+      unwritten.remove_prefix(static_cast<std::size_t>(written));
     }
   } catch (...) {
     // Formatting ran out of memory, so the message is dropped.

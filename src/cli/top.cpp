@@ -51,24 +51,24 @@ class Screen {
   /// Returns whether this process is in the foreground and may use the terminal. Also returns true
   /// if standard input is not the controlling terminal or has been hung up. After a hangup, the
   /// next write fails.
-  static bool is_ours() {
-    const pid_t front = tcgetpgrp(STDIN_FILENO);
-    return front < 0 || front == getpgrp();
+  static bool is_foreground() {
+    const pid_t foreground_group = tcgetpgrp(STDIN_FILENO);
+    return foreground_group < 0 || foreground_group == getpgrp();
   }
 
   /// Shows as much of the text as fits on the screen.
   void show(const std::string& text) {
-    if (!is_ours()) return;
-    if (!before_) enter();
+    if (!is_foreground()) return;
+    if (!saved_settings_) enter();
     winsize size{};
-    const bool known = ioctl(STDOUT_FILENO, TIOCGWINSZ, &size) == 0 && size.ws_row > 0;
-    const std::size_t rows = known ? size.ws_row : 24;
-    const std::size_t columns = known && size.ws_col > 0 ? size.ws_col : 80;
+    const bool has_size = ioctl(STDOUT_FILENO, TIOCGWINSZ, &size) == 0 && size.ws_row > 0;
+    const std::size_t rows = has_size ? size.ws_row : 24;
+    const std::size_t columns = has_size && size.ws_col > 0 ? size.ws_col : 80;
     std::string screen = "\x1b[H";
     std::size_t row = 0;
     for (std::size_t start = 0; start < text.size() && row + 1 < rows; ++row) {
       const auto end = text.find('\n', start);
-      screen += cut(text.substr(start, end - start), columns) + "\x1b[K\n";
+      screen += truncate_line(text.substr(start, end - start), columns) + "\x1b[K\n";
       start = end + 1;
     }
     print_and_flush(screen + "\x1b[J");
@@ -78,16 +78,16 @@ class Screen {
   void enter() {
     termios now{};
     tcgetattr(STDIN_FILENO, &now);
-    before_ = now;
+    saved_settings_ = now;
     now.c_lflag &= ~static_cast<tcflag_t>(ICANON | ECHO);
     tcsetattr(STDIN_FILENO, TCSANOW, &now);
     print_and_flush("\x1b[?1049h\x1b[?25l");
   }
 
   void leave() noexcept {
-    if (!before_ || !is_ours()) return;
-    tcsetattr(STDIN_FILENO, TCSANOW, &*before_);
-    before_.reset();
+    if (!saved_settings_ || !is_foreground()) return;
+    tcsetattr(STDIN_FILENO, TCSANOW, &*saved_settings_);
+    saved_settings_.reset();
     try {
       print_and_flush("\x1b[?25h\x1b[?1049l");
     } catch (const OutputError&) {
@@ -97,30 +97,31 @@ class Screen {
 
   /// Truncates a line to `columns` characters. Color escape codes have no width, and a multibyte
   /// UTF-8 character counts as one column.
-  static std::string cut(const std::string& line, std::size_t columns) {
+  static std::string truncate_line(const std::string& line, std::size_t columns) {
     std::string result;
     std::size_t width = 0;
-    for (std::size_t at = 0; at < line.size(); ++at) {
-      if (line[at] == '\x1b') {
-        const auto end = line.find('m', at);
+    for (std::size_t pos = 0; pos < line.size(); ++pos) {
+      if (line[pos] == '\x1b') {
+        const auto end = line.find('m', pos);
         if (end == std::string::npos) break;
-        result += line.substr(at, end - at + 1);
-        at = end;
+        result += line.substr(pos, end - pos + 1);
+        pos = end;
       } else {
-        const bool begins = (static_cast<unsigned char>(line[at]) & 0xc0U) != 0x80;
-        if (begins) ++width;
-        if (width <= columns) result += line[at];
+        const bool starts_character = (static_cast<unsigned char>(line[pos]) & 0xc0U) != 0x80;
+        if (starts_character) ++width;
+        if (width <= columns) result += line[pos];
       }
     }
     return result;
   }
 
-  std::optional<termios> before_;  // terminal settings to restore; empty while nothing is shown
+  std::optional<termios>
+      saved_settings_;  // terminal settings to restore; empty while nothing is shown
 };
 
 // The timeout for listing the locks of one server. It is short because key presses and signals are
 // handled only after all servers have been queried.
-constexpr milliseconds max_listing{2'000};
+constexpr milliseconds listing_timeout{2'000};
 
 struct ServerSample {
   std::string name;
@@ -134,7 +135,7 @@ ServerSample sample_of(const MemcachedClient& client, const ServerAddress& serve
   ServerSample sample;
   sample.name = server.to_string();
   try {
-    sample.locks = list_locks(client, server, max_listing);
+    sample.locks = list_locks(client, server, listing_timeout);
     sample.traffic = traffic(client, server);
   } catch (const Error& error) {
     sample.error = error_message(error);
@@ -158,7 +159,7 @@ class Observation {
         fresh.rates = rates(*sample.traffic, *fresh.traffic, now - updated_at_);
       }
       sample = std::move(fresh);
-      note(sample, now);
+      record_history(sample, now);
     }
     updated_at_ = now;
     ++updates_;
@@ -179,22 +180,23 @@ class Observation {
         result += "  " + colorize(sample.error, Color::red, color) + '\n';
         continue;
       }
-      const auto waited = std::ranges::count_if(
+      const auto contended_count = std::ranges::count_if(
           sample.locks, [](const LockStatus& lock) { return !lock.waiters.empty(); });
       result += fmt::format("  {} lock{}, {} with a queue", sample.locks.size(),
-                            sample.locks.size() == 1 ? "" : "s", waited);
-      for (const auto& [what, rate] : sample.rates) {
+                            sample.locks.size() == 1 ? "" : "s", contended_count);
+      for (const auto& [counter_name, rate] : sample.rates) {
         // Display "swaps" as "cas", because readers would think of memory swapping.
-        result += fmt::format("  {} {:.0f}/s", what == "swaps" ? "cas" : what, rate);
+        result +=
+            fmt::format("  {} {:.0f}/s", counter_name == "swaps" ? "cas" : counter_name, rate);
       }
       result += '\n';
     }
     std::vector<std::vector<std::string>> rows{lock_table_header()};
     rows.front().insert(rows.front().end(), {"BUSY", "TAKEN", "HAND-OVER", "WHO WAITS"});
-    for (const LockStatus* lock : by_queue()) {
+    for (const LockStatus* lock : sorted_by_queue_length()) {
       rows.push_back(lock_table_row(*lock));
-      rows.back().push_back(fmt::format("{:.0f} %", 100 * busy(*lock)));
-      const auto rate = taken(*lock);
+      rows.back().push_back(fmt::format("{:.0f} %", 100 * utilization(*lock)));
+      const auto rate = acquisition_rate(*lock);
       rows.back().push_back(rate ? fmt::format("~{:.1f}/s", *rate) : "-");
       const auto time = hand_over(*lock);
       rows.back().push_back(
@@ -210,13 +212,13 @@ class Observation {
     for (const auto& [name, sample] : samples_) {
       nlohmann::json server{{"server", name}, {"locks", sample.locks.size()}};
       if (!sample.error.empty()) server["trouble"] = sample.error;
-      for (const auto& [what, rate] : sample.rates) server[what + "_per_s"] = rate;
+      for (const auto& [counter_name, rate] : sample.rates) server[counter_name + "_per_s"] = rate;
       result["servers"].push_back(server);
     }
-    for (const LockStatus* lock : by_queue()) {
+    for (const LockStatus* lock : sorted_by_queue_length()) {
       result["locks"].push_back(to_json(*lock));
-      result["locks"].back()["busy"] = busy(*lock);
-      const auto rate = taken(*lock);
+      result["locks"].back()["busy"] = utilization(*lock);
+      const auto rate = acquisition_rate(*lock);
       result["locks"].back()["taken_per_s"] = rate ? nlohmann::json(*rate) : nullptr;
       const auto time = hand_over(*lock);
       const bool is_known = time && !time->is_bound;
@@ -247,42 +249,43 @@ class Observation {
             {"evictions", rate(&Traffic::evictions)}};
   }
 
-  void note(const ServerSample& sample, Clock::time_point now) {
+  void record_history(const ServerSample& sample, Clock::time_point now) {
     for (const LockStatus& lock : sample.locks) {
-      auto [found, fresh] = seen_.try_emplace(lock.item);
-      Seen& seen = found->second;
-      if (fresh) seen.since = updates_;
-      ++seen.held;
+      auto [found, fresh] = histories_.try_emplace(lock.item);
+      LockHistory& history = found->second;
+      if (fresh) history.first_update = updates_;
+      ++history.updates_held;
       // Release counts are comparable only while the lock has waiters. Without waiters, the record
       // may have been deleted between two updates, which resets its release count.
-      const bool goes_on = seen.last_update == updates_ - 1 && seen.waiting &&
-                           !lock.waiters.empty() && lock.releases >= seen.releases;
-      if (!goes_on) {
-        seen.counted_since = now;
-        seen.counted_from = lock.releases;
+      const bool is_continuous = history.last_update == updates_ - 1 && history.has_waiters &&
+                                 !lock.waiters.empty() && lock.releases >= history.releases;
+      if (!is_continuous) {
+        history.counted_since = now;
+        history.baseline_releases = lock.releases;
       }
-      seen.last_update = updates_;
-      seen.waiting = !lock.waiters.empty();
-      seen.was_waited_for = seen.was_waited_for || seen.waiting;
-      seen.releases = lock.releases;
+      history.last_update = updates_;
+      history.has_waiters = !lock.waiters.empty();
+      history.was_contended = history.was_contended || history.has_waiters;
+      history.releases = lock.releases;
     }
   }
 
   /// Returns the fraction of updates in which the lock was held, counting from the update that
   /// first saw it.
-  [[nodiscard]] double busy(const LockStatus& lock) const {
-    const Seen& seen = seen_.at(lock.item);
-    return static_cast<double>(seen.held) / static_cast<double>(updates_ - seen.since);
+  [[nodiscard]] double utilization(const LockStatus& lock) const {
+    const LockHistory& history = histories_.at(lock.item);
+    return static_cast<double>(history.updates_held) /
+           static_cast<double>(updates_ - history.first_update);
   }
 
   /// Returns the number of acquisitions per second. If no releases have been counted, estimates the
   /// rate from the typical hold time and the fraction of time that the lock is held.
-  [[nodiscard]] std::optional<double> taken(const LockStatus& lock) const {
-    const Seen& seen = seen_.at(lock.item);
-    if (seen.counted_releases() > 0) return 1 / release_interval(seen).count();
+  [[nodiscard]] std::optional<double> acquisition_rate(const LockStatus& lock) const {
+    const LockHistory& history = histories_.at(lock.item);
+    if (history.counted_releases() > 0) return 1 / release_interval(history).count();
     // The estimate is unreliable under contention, because each handover takes an unknown time.
-    if (lock.usual_hold.count() == 0 || seen.was_waited_for) return std::nullopt;
-    return busy(lock) / std::chrono::duration<double>(lock.usual_hold).count();
+    if (lock.usual_hold.count() == 0 || history.was_contended) return std::nullopt;
+    return utilization(lock) / std::chrono::duration<double>(lock.usual_hold).count();
   }
 
   /// The handover latency, which is how long a contended lock stays free between two holders. It is
@@ -294,52 +297,53 @@ class Observation {
     bool is_bound;
   };
   [[nodiscard]] std::optional<HandOver> hand_over(const LockStatus& lock) const {
-    const Seen& seen = seen_.at(lock.item);
-    if (seen.counted_releases() == 0 || lock.usual_hold.count() == 0) return std::nullopt;
-    const auto mean = std::chrono::duration_cast<std::chrono::microseconds>(release_interval(seen));
+    const LockHistory& history = histories_.at(lock.item);
+    if (history.counted_releases() == 0 || lock.usual_hold.count() == 0) return std::nullopt;
+    const auto mean =
+        std::chrono::duration_cast<std::chrono::microseconds>(release_interval(history));
     const auto time = mean - lock.usual_hold;
     // An update may come just before a release or just after it, so the count may be off by one.
-    const auto error = mean / seen.counted_releases();
+    const auto error = mean / history.counted_releases();
     if (time < error) return HandOver{.time = 2 * error, .is_bound = true};
     return HandOver{.time = time, .is_bound = false};
   }
 
   /// Returns all locks, those with the longest queue first.
-  [[nodiscard]] std::vector<const LockStatus*> by_queue() const {
+  [[nodiscard]] std::vector<const LockStatus*> sorted_by_queue_length() const {
     std::vector<const LockStatus*> result;
     for (const auto& entry : samples_) {
       for (const LockStatus& lock : entry.second.locks) result.push_back(&lock);
     }
-    std::stable_sort(result.begin(), result.end(), [](const auto* one, const auto* other) {
-      return one->waiters.size() > other->waiters.size();
+    std::stable_sort(result.begin(), result.end(), [](const auto* lhs, const auto* rhs) {
+      return lhs->waiters.size() > rhs->waiters.size();
     });
     return result;
   }
 
   /// The history of one lock across updates.
-  struct Seen {
-    int since = 0;
-    int held = 0;
+  struct LockHistory {
+    int first_update = 0;
+    int updates_held = 0;
     int last_update = 0;
-    bool waiting = false;
-    bool was_waited_for = false;
+    bool has_waiters = false;
+    bool was_contended = false;
     std::uint64_t releases = 0;
     /// The time and the release count at the start of the current measurement. The lock has had
     /// waiters at every update since then.
     Clock::time_point counted_since;
-    std::uint64_t counted_from = 0;
+    std::uint64_t baseline_releases = 0;
     [[nodiscard]] std::int64_t counted_releases() const {
-      return static_cast<std::int64_t>(releases - counted_from);
+      return static_cast<std::int64_t>(releases - baseline_releases);
     }
   };
   /// Returns the mean time from one release to the next.
-  [[nodiscard]] std::chrono::duration<double> release_interval(const Seen& seen) const {
-    return (updated_at_ - seen.counted_since) / static_cast<double>(seen.counted_releases());
+  [[nodiscard]] std::chrono::duration<double> release_interval(const LockHistory& history) const {
+    return (updated_at_ - history.counted_since) / static_cast<double>(history.counted_releases());
   }
   const MemcachedClient client_;
   const Scope scope_;
   std::map<std::string, ServerSample> samples_;
-  std::map<std::string, Seen> seen_;
+  std::map<std::string, LockHistory> histories_;
   Clock::time_point updated_at_{};
   int updates_ = 0;
 };
@@ -347,19 +351,21 @@ class Observation {
 /// Waits until the next update is due and returns nullopt. Returns early with the signal number if
 /// a signal should terminate or suspend the tool, or with 0 if the user presses q or the terminal
 /// hangs up. Checks for signals and key presses at least once, even if `interval` is 0.
-std::optional<int> pause(int signals, milliseconds interval, bool keys) {
+std::optional<int> wait_for_next_update(int signals, milliseconds interval, bool reads_keys) {
   const auto end = Clock::now() + interval;
   for (;;) {
-    const auto left = std::clamp(std::chrono::ceil<milliseconds>(end - Clock::now()),
-                                 milliseconds(0), milliseconds(1'000'000));
-    std::array<pollfd, 2> both{{{signals, POLLIN, 0}, {keys ? STDIN_FILENO : -1, POLLIN, 0}}};
-    poll(both.data(), both.size(), static_cast<int>(left.count()));
+    const auto remaining = std::clamp(std::chrono::ceil<milliseconds>(end - Clock::now()),
+                                      milliseconds(0), milliseconds(1'000'000));
+    std::array<pollfd, 2> poll_fds{
+        {{signals, POLLIN, 0}, {reads_keys ? STDIN_FILENO : -1, POLLIN, 0}}};
+    poll(poll_fds.data(), poll_fds.size(), static_cast<int>(remaining.count()));
     const int signal = read_signal(signals).number;
     if (signal == SIGWINCH || signal == SIGCONT) return std::nullopt;
     if (signal == SIGTSTP || is_fatal_signal(signal)) return signal;
     char key = 0;
-    if ((both[1].revents & POLLIN) != 0 && read(STDIN_FILENO, &key, 1) == 1 && key == 'q') return 0;
-    if ((both[1].revents & POLLHUP) != 0) return 0;
+    if ((poll_fds[1].revents & POLLIN) != 0 && read(STDIN_FILENO, &key, 1) == 1 && key == 'q')
+      return 0;
+    if ((poll_fds[1].revents & POLLHUP) != 0) return 0;
     if (Clock::now() >= end) return std::nullopt;
   }
 }
@@ -373,7 +379,7 @@ int top(const CommonOptions& common, const TopOptions& options) {
   const bool live = !common.json && isatty(STDIN_FILENO) != 0 && isatty(STDOUT_FILENO) != 0;
   std::optional<Screen> screen;
   if (live) screen.emplace();
-  for (int shown = 1;; ++shown) {
+  for (int update_count = 1;; ++update_count) {
     observation.update();
     if (live) {
       screen->show(observation.text(common.color));
@@ -382,8 +388,9 @@ int top(const CommonOptions& common, const TopOptions& options) {
                                    : observation.text(common.color)) +
                       '\n');
     }
-    if (shown == options.count) return observation.status();
-    const auto end = pause(signals, options.interval, live && Screen::is_ours());
+    if (update_count == options.count) return observation.status();
+    const auto end =
+        wait_for_next_update(signals, options.interval, live && Screen::is_foreground());
     if (end == SIGTSTP) {
       if (screen) {
         screen->stop();

@@ -67,37 +67,37 @@ class Child {
 
  private:
   /// Describes a forwarded signal and which processes received it.
-  struct Passed {
+  struct ForwardedSignal {
     int signal = 0;
     pid_t group = 0;      // the process group that has received it, if any
     bool to_all = false;  // all processes of the command have received it
   };
 
-  [[nodiscard]] Passed pass_to_command(ReceivedSignal signal, KillMode mode) const;
+  [[nodiscard]] ForwardedSignal forward_to_command(ReceivedSignal signal, KillMode mode) const;
   /// Forwards a signal to the processes that remain after the command has exited.
-  [[nodiscard]] Passed pass_to_rest(ReceivedSignal signal) const;
+  [[nodiscard]] ForwardedSignal forward_to_remaining(ReceivedSignal signal) const;
   /// Returns the ID of the process group that the command leads or led, or 0 if there is none. Some
   /// commands, such as timeout(1), create their own group.
   [[nodiscard]] pid_t group() const;
   /// Returns the argument for kill() while the command is running: its process group if it leads
   /// one, and otherwise its PID.
-  [[nodiscard]] pid_t reached() const;
+  [[nodiscard]] pid_t kill_target() const;
   /// Returns the command and its descendants.
   [[nodiscard]] std::vector<Process> processes() const;
   /// Sends a signal once to each process of the command, except those of the group `spared`.
   void send_to_all(int signal, pid_t spared = 0) const;
   void start_guard(const std::function<void()>& after_kill);
-  [[noreturn]] void guard(int alive, const std::string& holder,
+  [[noreturn]] void guard(int parent_pipe, const std::string& holder,
                           const std::function<void()>& after_kill);
   void reap_others();
-  void note_end();
+  void record_exit();
 
   pid_t pid_ = -1;
   bool own_group_ = false;
   bool has_ended_ = false;
   // The command is stopped waiting for the terminal, and this process could not suspend itself.
   bool wants_terminal_ = false;
-  int exec_failure_ = -1;  // read end of the pipe that reports the errno of exec()
+  int exec_error_pipe_ = -1;  // read end of the pipe that reports the errno of exec()
   int exec_error_ = 0;
   int status_ = 0;
   pid_t guard_ = -1;
@@ -105,9 +105,9 @@ class Child {
   // This process already had children before it started the command, for example from a shell's
   // process substitution such as >(tee).
   bool had_children_ = false;
-  Passed passed_;
+  ForwardedSignal last_forwarded_;
   // This process has received a termination request, such as SIGTERM.
-  bool has_end_request_ = false;
+  bool has_termination_request_ = false;
   // Daemons (orphans in their own sessions) currently do not count as the command's processes.
   bool spares_daemons_ = false;
 };

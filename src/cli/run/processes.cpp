@@ -18,18 +18,18 @@ namespace {
 
 /// Returns whether /proc belongs to this process's PID namespace, so that its PIDs are valid for
 /// kill().
-bool is_proc_ours() {
-  std::error_code missing;
-  return std::filesystem::read_symlink("/proc/self", missing) == std::to_string(getpid());
+bool proc_matches_pid_namespace() {
+  std::error_code ignored_error;
+  return std::filesystem::read_symlink("/proc/self", ignored_error) == std::to_string(getpid());
 }
 
 std::vector<Process> all_processes() {
   std::vector<Process> all;
-  if (!is_proc_ours()) return all;
+  if (!proc_matches_pid_namespace()) return all;
   std::error_code error;
-  for (std::filesystem::directory_iterator at("/proc", error), end; at != end;
-       at.increment(error)) {
-    const auto id = static_cast<pid_t>(std::strtol(at->path().filename().c_str(), nullptr, 10));
+  for (std::filesystem::directory_iterator entry("/proc", error), end; entry != end;
+       entry.increment(error)) {
+    const auto id = static_cast<pid_t>(std::strtol(entry->path().filename().c_str(), nullptr, 10));
     if (auto process = find_process(id)) all.push_back(*std::move(process));
   }
   return all;
@@ -55,11 +55,11 @@ std::optional<Process> find_process(pid_t id) {
   char state = 0;
   int threads = 0;
   fields >> state >> process.parent >> process.group >> process.session;
-  constexpr int before_threads = 13;
-  skip(fields, before_threads);
+  constexpr int fields_before_threads = 13;
+  skip(fields, fields_before_threads);
   fields >> threads;
-  constexpr int before_ignored = 12;
-  skip(fields, before_ignored);
+  constexpr int fields_before_ignored = 12;
+  skip(fields, fields_before_ignored);
   unsigned long ignored = 0;  // bit mask of the ignored signals
   fields >> ignored;
   process.ignores_interrupt = (ignored & (1UL << (SIGINT - 1))) != 0;
@@ -84,7 +84,7 @@ std::vector<Process> process_trees(const std::function<bool(const Process&)>& is
 bool has_living_members(pid_t group) {
   if (kill(-group, 0) != 0 && errno == ESRCH) return false;
   // If PID 1 is not visible, /proc hides other users' processes, and the group may contain some.
-  if (!is_proc_ours() || !find_process(1)) return true;
+  if (!proc_matches_pid_namespace() || !find_process(1)) return true;
   return std::ranges::any_of(all_processes(), [&](const Process& process) {
     return process.group == group && !process.has_ended;
   });

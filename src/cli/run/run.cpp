@@ -20,7 +20,7 @@ namespace memcachedlock::cli {
 namespace {
 
 /// The outcome of running the command.
-struct Ending {
+struct CommandResult {
   bool begun = false;
   int exec_error = 0;  ///< errno of a failed exec()
   int status = 0;      ///< as waitpid() reports it
@@ -37,11 +37,11 @@ void end_by_final_signal() {
 }
 
 /// Returns whether the minimum lock time also applies if the command fails.
-bool keeps_key(const RunOptions& options) {
+bool keeps_key_on_failure(const RunOptions& options) {
   return options.at_least.count() > 0 && options.even_if_failed;
 }
 
-Ending run_under(RunLock& lock, int signals) {
+CommandResult run_under_lock(RunLock& lock, int signals) {
   const RunOptions& options = lock.options;
   // The lease may already have expired if this process was suspended after acquiring the lock.
   if (!lock.set.owns_lock()) {
@@ -50,7 +50,7 @@ Ending run_under(RunLock& lock, int signals) {
     return {.lost = true};
   }
   std::function<void()> free_lock;
-  if (!keeps_key(options))
+  if (!keeps_key_on_failure(options))
     free_lock = [&lock, self = own_token_prefix()] { lock.release_keys_of_killed(self); };
   std::optional<Child> begun;
   try {
@@ -66,17 +66,17 @@ Ending run_under(RunLock& lock, int signals) {
                         [&] { return child.has_ended(); },
                         [&] { return child.terminate_remaining(); },
                         [&] { return child.find_survivor(); }};
-  Ending ending{.begun = true};
-  ending.lost = supervise(command, lock, {.signals = signals});
-  ending.exec_error = child.exec_error();
-  ending.status = child.status();
+  CommandResult result{.begun = true};
+  result.lost = supervise(command, lock, {.signals = signals});
+  result.exec_error = child.exec_error();
+  result.status = child.status();
   // Stop the guard process now, because it identifies the command by its PID, which the kernel may
   // soon reuse for an unrelated process.
   begun.reset();
-  const bool failed = ending.status != 0 && !keeps_key(options);
-  if (ending.exec_error != 0 || failed) lock.waive_at_least();
-  ending.lost = lock.release(ending.lost);
-  return ending;
+  const bool failed = result.status != 0 && !keeps_key_on_failure(options);
+  if (result.exec_error != 0 || failed) lock.waive_at_least();
+  result.lost = lock.release(result.lost);
+  return result;
 }
 
 }  // namespace
@@ -92,11 +92,11 @@ int run(const CommonOptions& common, const RunOptions& options) {
   if (outcome == LockOutcome::timed_out) return options.conflict_status;
 
   export_lock(lock.tokens(), holder_name(), options.majority);
-  const Ending ending = run_under(lock, signals);
-  if (ending.exec_error != 0) return report_exec_failure(options, ending.exec_error);
-  const bool is_lost = ending.lost && (!ending.begun || options.on_lost != OnLost::ignore);
-  if (!is_lost && WIFSIGNALED(ending.status)) final_signal = WTERMSIG(ending.status);
-  const int exit_status = is_lost ? status::lost : WEXITSTATUS(ending.status);
+  const CommandResult result = run_under_lock(lock, signals);
+  if (result.exec_error != 0) return report_exec_failure(options, result.exec_error);
+  const bool is_lost = result.lost && (!result.begun || options.on_lost != OnLost::ignore);
+  if (!is_lost && WIFSIGNALED(result.status)) final_signal = WTERMSIG(result.status);
+  const int exit_status = is_lost ? status::lost : WEXITSTATUS(result.status);
   if (lock.reserves) allow_quick_exit(signals, exit_status, final_signal);
   return exit_status;
 }

@@ -66,58 +66,58 @@ std::string receive_message(int end) {
   return text;
 }
 
-constexpr std::string_view lock_is_held = "held ";
-constexpr std::string_view exits_with = "exit ";
+constexpr std::string_view held_prefix = "held ";
+constexpr std::string_view exit_prefix = "exit ";
 
 bool is_stopped(pid_t process) { return find_process(process).value_or(Process{}).is_stopped; }
 
 /// Acquires the lock on behalf of `process`. If that process turns out to be stopped, releases the
 /// lock so that it does not block others, and retries once the process has been continued.
-LockOutcome acquire_for(pid_t process, RunLock& lock, const EventSources& from) {
+LockOutcome acquire_for(pid_t process, RunLock& lock, const EventSources& sources) {
   int signal = 0;
   for (;;) {
-    const LockOutcome outcome = acquire(lock, from, signal);
+    const LockOutcome outcome = acquire(lock, sources, signal);
     if (outcome != LockOutcome::acquired || !is_stopped(process)) return outcome;
     lock.set.waive_at_least();
     lock.set.unlock();
-    constexpr std::chrono::milliseconds between_checks{50};
-    while (is_stopped(process)) std::this_thread::sleep_for(between_checks);
+    constexpr std::chrono::milliseconds poll_interval{50};
+    while (is_stopped(process)) std::this_thread::sleep_for(poll_interval);
   }
 }
 
 /// Holds the lock on behalf of `process` until its command has exited. If the lock is not acquired,
 /// returns the status with which `process` should exit.
-int keep_for(pid_t process, const EventSources& from, int channel, const CommonOptions& common,
-             const RunOptions& options) {
+int hold_lock_for(pid_t process, const EventSources& sources, int channel,
+                  const CommonOptions& common, const RunOptions& options) {
   RunLock lock(common, options);
-  const LockOutcome outcome = acquire_for(process, lock, from);
+  const LockOutcome outcome = acquire_for(process, lock, sources);
   if (outcome == LockOutcome::interrupted) return status::success;
   if (outcome == LockOutcome::timed_out) return options.conflict_status;
-  send_message(channel, fmt::format("{}{} {}", lock_is_held, holder_name(), lock.tokens()));
+  send_message(channel, fmt::format("{}{} {}", held_prefix, holder_name(), lock.tokens()));
   const Command command{[&](int number) {
-                          send(from.process, number);
-                          send(from.process, SIGCONT);  // the process may be stopped
+                          send(sources.process, number);
+                          send(sources.process, SIGCONT);  // the process may be stopped
                         },
                         // `inspect` names the keeper as the holder, so a signal that somebody sends
                         // to the keeper is meant for the command.
-                        [&](ReceivedSignal sent) { forward_signal(sent, from.process); },
-                        [&] { return has_ended(from.process); }, [] { return false; },
+                        [&](ReceivedSignal received) { forward_signal(received, sources.process); },
+                        [&] { return has_ended(sources.process); }, [] { return false; },
                         [] { return pid_t{0}; }};
-  const bool lost = supervise(command, lock, from);
+  const bool lost = supervise(command, lock, sources);
   if (!receive_message(channel).empty()) lock.waive_at_least();
   (void)lock.release(lost);
-  if (lock.reserves) allow_quick_exit(from.signals, status::success);
+  if (lock.reserves) allow_quick_exit(sources.signals, status::success);
   return status::success;
 }
 
 /// Returns an exclusive upper bound for the open file descriptors.
 int descriptor_limit() {
-  std::error_code missing;
-  const std::filesystem::directory_iterator open_ones("/proc/self/fd", missing);
+  std::error_code error;
+  const std::filesystem::directory_iterator open_descriptors("/proc/self/fd", error);
   // The sysconf() limit is only a fallback, because it can be as high as a billion.
-  if (missing) return static_cast<int>(sysconf(_SC_OPEN_MAX));
+  if (error) return static_cast<int>(sysconf(_SC_OPEN_MAX));
   int limit = 0;
-  for (const auto& entry : open_ones) {
+  for (const auto& entry : open_descriptors) {
     limit = std::max(limit, std::stoi(entry.path().filename().string()) + 1);
   }
   return limit;
@@ -127,8 +127,8 @@ int descriptor_limit() {
 /// stay open as long as the keeper runs. musl, glibc before 2.34 and Linux before 5.9 have no
 /// close_range().
 void close_all_but(std::array<int, 2> kept) {
-  for (int one = descriptor_limit() - 1; one > STDERR_FILENO; --one) {
-    if (one != kept[0] && one != kept[1]) close(one);
+  for (int descriptor = descriptor_limit() - 1; descriptor > STDERR_FILENO; --descriptor) {
+    if (descriptor != kept[0] && descriptor != kept[1]) close(descriptor);
   }
 }
 
@@ -136,9 +136,9 @@ void close_all_but(std::array<int, 2> kept) {
 void start_keeper(const Channel& channel, const CommonOptions& common, const RunOptions& options) {
   const pid_t process = getpid();
   const int self = open_own_pidfd();
-  const pid_t between = fork();
-  if (between < 0) throw std::system_error(errno, std::generic_category(), "fork");
-  if (between == 0) {
+  const pid_t intermediate = fork();
+  if (intermediate < 0) throw std::system_error(errno, std::generic_category(), "fork");
+  if (intermediate == 0) {
     // Start a new session, because Ctrl-C and other terminal signals are meant only for the
     // command.
     setsid();
@@ -149,24 +149,24 @@ void start_keeper(const Channel& channel, const CommonOptions& common, const Run
     close_all_but({self, channel.keeper});
     Child::change_process_name();
     const int result = report_errors([&] {
-      return keep_for(process, {catch_signals_for_command(), self}, channel.keeper, common,
-                      options);
+      return hold_lock_for(process, {catch_signals_for_command(), self}, channel.keeper, common,
+                           options);
     });
-    send_message(channel.keeper, fmt::format("{}{}", exits_with, result));
+    send_message(channel.keeper, fmt::format("{}{}", exit_prefix, result));
     // Unlike _exit(), exit() lets background threads finish removing entries from memcached.
     std::exit(0);
   }
   close(channel.keeper);
-  while (waitpid(between, nullptr, 0) < 0 && errno == EINTR) {
+  while (waitpid(intermediate, nullptr, 0) < 0 && errno == EINTR) {
   }
 }
 
 }  // namespace
 
 int run_in_place(const CommonOptions& common, const RunOptions& options) {
-  int adopts = 0;
-  prctl(PR_GET_CHILD_SUBREAPER, &adopts);
-  if (getpid() == 1 || adopts != 0) {
+  int is_subreaper = 0;
+  prctl(PR_GET_CHILD_SUBREAPER, &is_subreaper);
+  if (getpid() == 1 || is_subreaper != 0) {
     throw UsageError(
         "--no-fork cannot be used in a process that adopts orphans (PID 1 of a container, or a "
         "subreaper), because the command would become the parent of the helper process that holds "
@@ -175,14 +175,14 @@ int run_in_place(const CommonOptions& common, const RunOptions& options) {
   const Channel channel;
   start_keeper(channel, common, options);
   const std::string message = receive_message(channel.command);
-  if (message.starts_with(exits_with)) return std::stoi(message.substr(exits_with.size()));
-  if (!message.starts_with(lock_is_held)) {
+  if (message.starts_with(exit_prefix)) return std::stoi(message.substr(exit_prefix.size()));
+  if (!message.starts_with(held_prefix)) {
     return report_failure(status::system,
                           "the helper process that holds the lock exited unexpectedly");
   }
-  const auto space = message.find(' ', lock_is_held.size());
+  const auto space = message.find(' ', held_prefix.size());
   export_lock(message.substr(space + 1),
-              message.substr(lock_is_held.size(), space - lock_is_held.size()), options.majority);
+              message.substr(held_prefix.size(), space - held_prefix.size()), options.majority);
   std::vector<char*> arguments;
   std::vector<std::string> words = options.command;
   for (std::string& word : words) arguments.push_back(word.data());

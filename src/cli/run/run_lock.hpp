@@ -14,7 +14,7 @@
 namespace memcachedlock::cli {
 
 struct RunLock {
-  RunLock(const CommonOptions& common, const RunOptions& its_options);
+  RunLock(const CommonOptions& common, const RunOptions& run_options);
 
   /// Returns the status in memcached of each key that is currently locked.
   [[nodiscard]] std::vector<LockStatus> inspect_keys() const;
@@ -30,9 +30,9 @@ struct RunLock {
   /// Releases the lock, and warns if it was lost or cannot be released. Returns true if the release
   /// finds that the lock was lost, or if the caller already knew that (`was_lost`).
   bool release(bool was_lost);
-  /// Releases the keys that a killed process still holds. `killed` is the common prefix of that
+  /// Releases the keys that a killed process still holds. `id_prefix` is the common prefix of that
   /// process's acquisition IDs.
-  void release_keys_of_killed(const std::string& killed) const;
+  void release_keys_of_killed(const std::string& id_prefix) const;
 
   const RunOptions& options;
   const std::string scope;
@@ -48,6 +48,6 @@ enum class LockOutcome { acquired, timed_out, interrupted };
 /// Acquires the lock, waiting as long as the options allow. If a signal interrupts the wait, its
 /// number is stored in `signal`. Propagates the exceptions of LockSet::lock(), and throws
 /// UsageError if a wait without a timeout would deadlock with an enclosing `run`.
-LockOutcome acquire(RunLock& lock, const EventSources& from, int& signal);
+LockOutcome acquire(RunLock& lock, const EventSources& sources, int& signal);
 
 }  // namespace memcachedlock::cli

@@ -41,8 +41,8 @@ struct RunOptions {
   /// `max_hold`.
   [[nodiscard]] milliseconds lease_length() const {
     if (lease) return *lease;
-    const milliseconds usual = std::max(milliseconds(30'000), at_least);
-    return max_hold.count() > 0 ? std::min(usual, max_hold) : usual;
+    const milliseconds default_lease = std::max(milliseconds(30'000), at_least);
+    return max_hold.count() > 0 ? std::min(default_lease, max_hold) : default_lease;
   }
 };
 

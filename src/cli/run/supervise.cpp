@@ -26,17 +26,18 @@ void warn_of_loss(const RunLock& lock, Clock::duration held_for) {
   // The library reports a loss shortly before the lease expires, so allow a margin when deciding
   // whether --max-hold was the cause.
   constexpr std::chrono::seconds margin{1};
-  const bool is_limit = options.max_hold.count() > 0 && held_for + margin >= options.max_hold;
+  const bool reached_max_hold =
+      options.max_hold.count() > 0 && held_for + margin >= options.max_hold;
   warn(fmt::format(
       "{} {}, and another process may hold it now; {}", lock.name(),
-      is_limit ? "reached the --max-hold limit" : "was lost",
+      reached_max_hold ? "reached the --max-hold limit" : "was lost",
       options.on_lost == OnLost::ignore ? "the command keeps running" : "terminating the command"));
 }
 
-void forward_signals(const Command& command, const EventSources& from) {
-  for (ReceivedSignal sent = read_signal(from.signals); sent.number != 0;
-       sent = read_signal(from.signals)) {
-    if (sent.number != SIGCHLD) command.forward(sent);
+void forward_signals(const Command& command, const EventSources& sources) {
+  for (ReceivedSignal received = read_signal(sources.signals); received.number != 0;
+       received = read_signal(sources.signals)) {
+    if (received.number != SIGCHLD) command.forward(received);
   }
 }
 
@@ -48,24 +49,24 @@ class LossHandler {
 
   [[nodiscard]] bool is_lost() const { return is_lost_; }
   /// Returns whether the command's processes have been sent a signal because of the loss.
-  [[nodiscard]] bool is_ending() const {
+  [[nodiscard]] bool is_terminating() const {
     return is_lost_ && lock_.options.on_lost != OnLost::ignore;
   }
-  [[nodiscard]] bool has_killed() const { return is_ending() && !kill_at_; }
+  [[nodiscard]] bool has_killed() const { return is_terminating() && !kill_at_; }
 
-  /// Blocks until an event arrives from `from`, the lock is lost, SIGKILL is due, or `until`
+  /// Blocks until an event arrives from `sources`, the lock is lost, SIGKILL is due, or `until`
   /// passes.
-  void wait(const EventSources& from, Clock::time_point until) const {
-    wait_for(from, wake_fd_, std::min(until, kill_at_.value_or(until)));
+  void wait(const EventSources& sources, Clock::time_point until) const {
+    wait_for(sources, wake_fd_, std::min(until, kill_at_.value_or(until)));
   }
 
   /// Signals the command if the lock has just been lost, and sends SIGKILL once the grace period
   /// has expired.
-  void react() {
+  void send_due_signals() {
     const RunOptions& options = lock_.options;
     if (wake_fd_.take_notification()) {
       is_lost_ = true;
-      if (is_ending()) command_.send(options.on_lost == OnLost::kill ? SIGKILL : SIGTERM);
+      if (is_terminating()) command_.send(options.on_lost == OnLost::kill ? SIGKILL : SIGTERM);
       if (options.on_lost == OnLost::terminate) kill_at_ = Clock::now() + options.grace;
       warn_of_loss(lock_, Clock::now() - began_);
     }
@@ -87,10 +88,10 @@ class LossHandler {
 
 /// Waits for the processes that remain after the command has exited. Stops waiting once SIGKILL has
 /// been sent, because any process that survives it belongs to another user.
-void wait_for_rest(const Command& command, const RunLock& lock, const EventSources& from,
-                   LossHandler& loss) {
+void wait_for_remaining(const Command& command, const RunLock& lock, const EventSources& sources,
+                        LossHandler& loss) {
   // Polling is only a fallback, because SIGCHLD usually reports the exit of the last process.
-  constexpr std::chrono::seconds between_checks{1};
+  constexpr std::chrono::seconds poll_interval{1};
   constexpr std::chrono::seconds warn_after{3};
   auto warn_at = Clock::now() + warn_after;
   while (!loss.has_killed()) {
@@ -104,25 +105,26 @@ void wait_for_rest(const Command& command, const RunLock& lock, const EventSourc
                       lock.name(RunLock::KeySelection::all_keys),
                       survivor < 0 ? "process group" : "process", std::abs(survivor)));
     }
-    loss.wait(from, Clock::now() + between_checks);
-    forward_signals(command, from);
-    loss.react();
+    loss.wait(sources, Clock::now() + poll_interval);
+    forward_signals(command, sources);
+    loss.send_due_signals();
   }
 }
 
 }  // namespace
 
-bool supervise(const Command& command, const RunLock& lock, const EventSources& from) {
+bool supervise(const Command& command, const RunLock& lock, const EventSources& sources) {
   LossHandler loss(command, lock);
   while (!command.has_ended()) {
-    loss.react();
-    loss.wait(from, Clock::time_point::max());
-    forward_signals(command, from);
+    loss.send_due_signals();
+    loss.wait(sources, Clock::time_point::max());
+    forward_signals(command, sources);
   }
   // Drain the signals once more. Ctrl-C may have terminated the command before this process read
   // its own copy of the signal, and terminate_remaining() needs to know about it.
-  forward_signals(command, from);
-  if (loss.is_ending() || command.terminate_remaining()) wait_for_rest(command, lock, from, loss);
+  forward_signals(command, sources);
+  if (loss.is_terminating() || command.terminate_remaining())
+    wait_for_remaining(command, lock, sources, loss);
   return loss.is_lost();
 }
 

@@ -21,7 +21,7 @@ struct Command {
 /// Holds the lock until the command has exited. If a signal terminated the command, also waits for
 /// its remaining processes to exit. If the lock is lost, handles all of these processes according
 /// to RunOptions::on_lost. Returns whether the lock was lost.
-bool supervise(const Command& command, const RunLock& lock, const EventSources& from);
+bool supervise(const Command& command, const RunLock& lock, const EventSources& sources);
 
 /// Reports that the command could not be executed, and returns the exit status. `exec_error` is the
 /// errno of exec().

@@ -29,7 +29,7 @@ class SystemdIds {
   std::vector<char*> values_;  // pointers to the values inside the environment
 };
 
-constexpr std::size_t digits_of_any_pid = std::numeric_limits<pid_t>::digits10 + 1;
+constexpr std::size_t max_pid_digits = std::numeric_limits<pid_t>::digits10 + 1;
 
 inline bool names_this_process(const char* variable) {
   const char* const value = std::getenv(variable);
@@ -41,16 +41,16 @@ inline SystemdIds::SystemdIds() {
   // ignores the sockets if it identifies a different process.
   if (names_this_process("LISTEN_PID")) unsetenv("LISTEN_PIDFDID");
 
-  const std::string room(digits_of_any_pid, '0');
+  const std::string placeholder(max_pid_digits, '0');
   for (const char* const name : {"WATCHDOG_PID", "LISTEN_PID"}) {
-    if (names_this_process(name) && setenv(name, room.c_str(), 1) == 0)
+    if (names_this_process(name) && setenv(name, placeholder.c_str(), 1) == 0)
       values_.push_back(std::getenv(name));
   }
 }
 
 inline void SystemdIds::claim() const noexcept {
   for (char* const value : values_)
-    *std::to_chars(value, value + digits_of_any_pid, getpid()).ptr = '\0';
+    *std::to_chars(value, value + max_pid_digits, getpid()).ptr = '\0';
 }
 
 }  // namespace memcachedlock::cli

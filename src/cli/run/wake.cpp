@@ -42,8 +42,8 @@ int open_own_pidfd() {
 }
 
 bool has_ended(int process) {
-  pollfd one{process, POLLIN, 0};
-  return process >= 0 && poll(&one, 1, 0) > 0;
+  pollfd poll_fd{process, POLLIN, 0};
+  return process >= 0 && poll(&poll_fd, 1, 0) > 0;
 }
 
 void send(int process, int signal) { syscall(SYS_pidfd_send_signal, process, signal, nullptr, 0); }
@@ -52,16 +52,18 @@ void forward_signal(ReceivedSignal signal, int process) {
   if (signal.number != 0 && signal.sender != getppid()) send(process, signal.number);
 }
 
-void wait_for(const EventSources& from, const WakeFd& wake_fd,
+void wait_for(const EventSources& sources, const WakeFd& wake_fd,
               std::optional<std::chrono::steady_clock::time_point> until) {
-  std::array<pollfd, 3> all{
-      {{from.signals, POLLIN, 0}, {wake_fd.descriptor(), POLLIN, 0}, {from.process, POLLIN, 0}}};
-  int limit = -1;
+  std::array<pollfd, 3> poll_fds{{{sources.signals, POLLIN, 0},
+                                  {wake_fd.descriptor(), POLLIN, 0},
+                                  {sources.process, POLLIN, 0}}};
+  int timeout_ms = -1;
   if (until) {
-    const auto left = std::chrono::ceil<milliseconds>(*until - std::chrono::steady_clock::now());
-    limit = static_cast<int>(std::clamp<milliseconds::rep>(left.count(), 0, 1'000'000));
+    const auto remaining =
+        std::chrono::ceil<milliseconds>(*until - std::chrono::steady_clock::now());
+    timeout_ms = static_cast<int>(std::clamp<milliseconds::rep>(remaining.count(), 0, 1'000'000));
   }
-  poll(all.data(), all.size(), limit);
+  poll(poll_fds.data(), poll_fds.size(), timeout_ms);
 }
 
 }  // namespace memcachedlock::cli

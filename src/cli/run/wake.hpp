@@ -45,7 +45,7 @@ void send(int process, int signal);
 void forward_signal(ReceivedSignal signal, int process);
 
 /// Blocks until a signal arrives, the process exits, `wake_fd` is notified, or `until` has passed.
-void wait_for(const EventSources& from, const WakeFd& wake_fd,
+void wait_for(const EventSources& sources, const WakeFd& wake_fd,
               std::optional<std::chrono::steady_clock::time_point> until);
 
 }  // namespace memcachedlock::cli

@@ -5,14 +5,14 @@ namespace memcachedlock::model {
 
 namespace {
 
-struct Refusal {
+struct ErrorStatus {
   std::uint64_t status;
   const char* text;
 };
-constexpr Refusal not_found{0x01, "Not found"};
-constexpr Refusal exists{0x02, "Data exists for key."};
-constexpr Refusal not_stored{0x05, "Not stored."};
-constexpr Refusal unknown_command{0x81, "Unknown command"};
+constexpr ErrorStatus not_found{0x01, "Not found"};
+constexpr ErrorStatus exists{0x02, "Data exists for key."};
+constexpr ErrorStatus not_stored{0x05, "Not stored."};
+constexpr ErrorStatus unknown_command{0x81, "Unknown command"};
 
 /// Executes one binary protocol request and appends its responses to the output.
 class Exchange {
@@ -20,7 +20,7 @@ class Exchange {
   Exchange(Store& store, Packet request, std::string& output)
       : store_(store), request_(std::move(request)), output_(output) {}
 
-  ExecutedCommand carry_out() {
+  ExecutedCommand execute() {
     switch (request_.opcode) {
       case Opcode::set:
       case Opcode::set_quiet:
@@ -38,12 +38,12 @@ class Exchange {
       case Opcode::get_key_quiet:
         return get();
       case Opcode::remove:
-        store_.remove(request_.key) ? respond({}) : refuse(not_found);
+        store_.remove(request_.key) ? respond({}) : respond_with_error(not_found);
         return {"delete", request_.key};
       case Opcode::stat: {
-        const auto all = store_.statistics(request_.key);
-        for (const auto& [name, value] : all) respond({.key = name, .value = value});
-        all.empty() ? refuse(not_found) : respond({});
+        const auto stats = store_.statistics(request_.key);
+        for (const auto& [name, value] : stats) respond({.key = name, .value = value});
+        stats.empty() ? respond_with_error(not_found) : respond({});
         return {"stats", request_.key};
       }
       case Opcode::version:
@@ -57,7 +57,7 @@ class Exchange {
         if (!is_quiet()) respond({});
         return {"quit"};
     }
-    refuse(unknown_command);
+    respond_with_error(unknown_command);
     return {"unknown"};
   }
 
@@ -74,7 +74,9 @@ class Exchange {
     output_ += packet.bytes();
   }
 
-  void refuse(Refusal refusal) { respond({.status = refusal.status, .value = refusal.text}); }
+  void respond_with_error(ErrorStatus error) {
+    respond({.status = error.status, .value = error.text});
+  }
 
   ExecutedCommand get() {
     if (const Item* const item = store_.get(request_.key)) {
@@ -90,7 +92,7 @@ class Exchange {
 
   /// Executes a storage command. A request with a nonzero CAS ID is treated as `cas`, regardless of
   /// its opcode.
-  ExecutedCommand write(Verb verb, const char* name, Refusal if_not_stored) {
+  ExecutedCommand write(Verb verb, const char* name, ErrorStatus if_not_stored) {
     const bool is_cas = request_.cas != 0;
     // The extras contain the flags in the upper 32 bits and the expiry in the lower 32 bits.
     const std::uint64_t extras = from_big_endian(request_.extras);
@@ -99,9 +101,9 @@ class Exchange {
                       static_cast<std::uint32_t>(extras >> 32U), static_cast<std::uint32_t>(extras),
                       request_.cas});
     if (result == StoreResult::stored && !is_quiet()) respond({.cas = store_.last_cas()});
-    if (result == StoreResult::not_stored) refuse(if_not_stored);
-    if (result == StoreResult::exists) refuse(exists);
-    if (result == StoreResult::not_found) refuse(not_found);
+    if (result == StoreResult::not_stored) respond_with_error(if_not_stored);
+    if (result == StoreResult::exists) respond_with_error(exists);
+    if (result == StoreResult::not_found) respond_with_error(not_found);
     return {is_cas ? "cas" : name, request_.key, to_string(result)};
   }
 
@@ -116,7 +118,7 @@ std::optional<ExecutedCommand> advance_binary(Store& store, std::string& input,
                                               std::string& output) {
   std::optional<Packet> request = Packet::take(input);
   if (!request) return std::nullopt;
-  return Exchange(store, *std::move(request), output).carry_out();
+  return Exchange(store, *std::move(request), output).execute();
 }
 
 }  // namespace memcachedlock::model

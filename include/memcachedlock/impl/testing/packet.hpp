@@ -61,23 +61,23 @@ struct Packet {
 
   /// Removes the first packet from `input` and returns it, or returns nullopt if it is incomplete.
   static std::optional<Packet> take(std::string& input) {
-    constexpr std::size_t header = 24;
-    if (input.size() < header) return std::nullopt;
-    const auto field = [&](std::size_t at, std::size_t size) {
-      return from_big_endian(std::string_view(input).substr(at, size));
+    constexpr std::size_t header_size = 24;
+    if (input.size() < header_size) return std::nullopt;
+    const auto field = [&](std::size_t offset, std::size_t size) {
+      return from_big_endian(std::string_view(input).substr(offset, size));
     };
-    const auto key_at = header + static_cast<std::size_t>(field(4, 1));
-    const auto value_at = key_at + static_cast<std::size_t>(field(2, 2));
-    const auto end = header + static_cast<std::size_t>(field(8, 4));
+    const auto key_offset = header_size + static_cast<std::size_t>(field(4, 1));
+    const auto value_offset = key_offset + static_cast<std::size_t>(field(2, 2));
+    const auto end = header_size + static_cast<std::size_t>(field(8, 4));
     if (input.size() < end) return std::nullopt;
     Packet packet{input[0],
                   static_cast<Opcode>(input[1]),
                   field(6, 2),
                   field(12, 4),
                   field(16, 8),
-                  input.substr(header, key_at - header),
-                  input.substr(key_at, value_at - key_at),
-                  input.substr(value_at, end - value_at)};
+                  input.substr(header_size, key_offset - header_size),
+                  input.substr(key_offset, value_offset - key_offset),
+                  input.substr(value_offset, end - value_offset)};
     input.erase(0, end);
     return packet;
   }

@@ -26,10 +26,10 @@ namespace {
 /// short enough for a Unix socket path, and contains no character that is special in a server list.
 /// Otherwise uses /tmp.
 std::string make_private_directory() {
-  const char* const given = secure_getenv("TMPDIR");
-  std::string path = given != nullptr ? given : "";
-  constexpr std::size_t longest = 70;
-  if (!path.starts_with('/') || path.size() > longest || access(path.c_str(), W_OK) != 0 ||
+  const char* const tmpdir = secure_getenv("TMPDIR");
+  std::string path = tmpdir != nullptr ? tmpdir : "";
+  constexpr std::size_t max_path_length = 70;
+  if (!path.starts_with('/') || path.size() > max_path_length || access(path.c_str(), W_OK) != 0 ||
       path.find_first_of(",;>\"' \t\r\n") != std::string::npos) {
     path = "/tmp";
   }
@@ -42,8 +42,8 @@ std::string make_private_directory() {
 /// If the command stored server metadata, backdates its creation time to 1970, so that every
 /// restart guard has already expired. This is safe only in the first incarnation, because no
 /// earlier lease can exist.
-void backdate_metadata(model::Store& store, const model::ExecutedCommand& done) {
-  model::Item* const stored = done.result.empty() ? nullptr : store.peek(done.key);
+void backdate_metadata(model::Store& store, const model::ExecutedCommand& command) {
+  model::Item* const stored = command.result.empty() ? nullptr : store.peek(command.key);
   auto item = stored != nullptr ? detail::ServerMetadata::parse(stored->value) : std::nullopt;
   if (!item) return;
   item->created_at = 0;
@@ -57,8 +57,8 @@ bool remove_all_holders(model::Store& store, const Key& key) {
   const auto record = item != nullptr ? detail::Record::parse(item->value) : std::nullopt;
   if (!record || record->holders() == 0) return false;
   std::string log_ops;
-  for (std::size_t at = 0; at < record->holders(); ++at) {
-    const detail::Entry& holder = record->entries[at];
+  for (std::size_t index = 0; index < record->holders(); ++index) {
+    const detail::Entry& holder = record->entries[index];
     detail::append_removal_op(log_ops, holder.acquisition_id, holder.count);
   }
   store.write({model::Verb::append, key.item(), std::move(log_ops)});
@@ -97,8 +97,8 @@ class Server::State {
     if (std::exchange(has_started, true)) {
       running.emplace(address, startup, [](model::Store&, const model::ExecutedCommand&) {});
     } else {
-      constexpr int beyond_the_pause = 60;
-      startup.age = beyond_the_pause;
+      constexpr int age_past_restart_pause = 60;
+      startup.age = age_past_restart_pause;
       running.emplace(address, startup, backdate_metadata);
     }
     resume();

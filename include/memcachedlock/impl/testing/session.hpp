@@ -20,9 +20,9 @@ class Session {
   /// needed or the client has quit.
   std::optional<ExecutedCommand> advance() {
     if (has_quit_) return std::nullopt;
-    std::optional<ExecutedCommand> done = advance_(store_, input_, output_);
-    has_quit_ = done && done->command == "quit";
-    return done;
+    std::optional<ExecutedCommand> executed = advance_(store_, input_, output_);
+    has_quit_ = executed && executed->command == "quit";
+    return executed;
   }
 
   [[nodiscard]] std::string take_output() { return std::exchange(output_, {}); }

@@ -34,7 +34,7 @@ class SocketServer {
 
  private:
   struct Connection {
-    Connection(int number, Store& store) : socket(number), session(store) {}
+    Connection(int descriptor, Store& store) : socket(descriptor), session(store) {}
     ~Connection();
     Connection(const Connection&) = delete;
     Connection& operator=(const Connection&) = delete;

@@ -50,7 +50,7 @@ void SocketServer::resume() {
   if (!is_paused()) return;
   // The new thread inherits a mask that blocks signals, so that it does not receive those meant for
   // the application.
-  const detail::SignalMask inherited;
+  const detail::SignalMask blocked_signals;
   thread_ = std::jthread([this](const std::stop_token& stop) { serve(stop); });
 }
 
@@ -60,8 +60,8 @@ Store& SocketServer::store() {
 }
 
 void SocketServer::serve(const std::stop_token& stop) {
-  eventfd_t earlier = 0;
-  eventfd_read(wake_up_.get(), &earlier);
+  eventfd_t stale_wakeups = 0;
+  eventfd_read(wake_up_.get(), &stale_wakeups);
   const std::stop_callback wake(stop, [&] { eventfd_write(wake_up_.get(), 1); });
   while (!stop.stop_requested()) {
     std::vector<pollfd> watched;
@@ -74,11 +74,11 @@ void SocketServer::serve(const std::stop_token& stop) {
     if (poll(watched.data(), watched.size(), -1) < 0) continue;
     auto result = watched.begin();
     connections_.remove_if(
-        [&](Connection& one) { return (result++)->revents != 0 && !serve(one); });
+        [&](Connection& connection) { return (result++)->revents != 0 && !serve(connection); });
     if (watched.back().revents == 0) continue;
-    const int number = accept4(listener_.get(), nullptr, nullptr, socket_flags);
-    if (number < 0) continue;
-    connections_.emplace_back(number, store_);
+    const int accepted_fd = accept4(listener_.get(), nullptr, nullptr, socket_flags);
+    if (accepted_fd < 0) continue;
+    connections_.emplace_back(accepted_fd, store_);
     store_.count("total_connections");
   }
 }
@@ -93,7 +93,7 @@ bool SocketServer::serve(Connection& connection) {
   if (!bytes.empty()) {
     Store& items = store();
     connection.session.receive(bytes);
-    while (const auto done = connection.session.advance()) after_command_(items, *done);
+    while (const auto executed = connection.session.advance()) after_command_(items, *executed);
     connection.unsent += connection.session.take_output();
   }
   // A failed send() is ignored, so that the next iteration still reads the remaining commands of a

@@ -53,7 +53,7 @@ class Store {
   bool remove(const std::string& key);
   void flush();
 
-  void count(const std::string& figure) { ++figures_.at(figure); }
+  void count(const std::string& counter) { ++counters_.at(counter); }
   void reset_statistics();
   void hide_settings() { shows_settings_ = false; }
   /// Returns the response to `stats WHICH`. An empty result means that the command is rejected.
@@ -71,7 +71,7 @@ class Store {
   std::int64_t oldest_ = 0;
   bool shows_settings_ = true;
   std::map<std::string, Item> items_;
-  std::map<std::string, std::uint64_t> figures_;
+  std::map<std::string, std::uint64_t> counters_;
 };
 
 }  // namespace memcachedlock::model

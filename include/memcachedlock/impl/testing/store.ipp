@@ -4,9 +4,9 @@ namespace memcachedlock::model {
 
 Store::Store(StartupConfig startup)
     : startup_(startup), time_(startup.time), last_cas_(startup.last_cas) {
-  for (const char* const figure : {"cas_badval", "cmd_flush", "cmd_get", "cmd_set", "delete_hits",
-                                   "delete_misses", "evictions", "total_connections"}) {
-    figures_[figure] = 0;
+  for (const char* const counter : {"cas_badval", "cmd_flush", "cmd_get", "cmd_set", "delete_hits",
+                                    "delete_misses", "evictions", "total_connections"}) {
+    counters_[counter] = 0;
   }
 }
 
@@ -42,9 +42,9 @@ StoreResult Store::write(Write request) {
       return StoreResult::exists;
   }
   constexpr std::int64_t thirty_days = 2'592'000;
-  const bool is_length = request.expiry > 0 && request.expiry <= thirty_days;
+  const bool is_relative = request.expiry > 0 && request.expiry <= thirty_days;
   items_[request.key] = {std::move(request.value), request.flags,
-                         request.expiry + (is_length ? time_ : 0), ++last_cas_};
+                         request.expiry + (is_relative ? time_ : 0), ++last_cas_};
   return StoreResult::stored;
 }
 
@@ -54,10 +54,10 @@ const Item* Store::get(const std::string& key) {
 }
 
 bool Store::remove(const std::string& key) {
-  const bool is_there = peek(key) != nullptr;
-  count(is_there ? "delete_hits" : "delete_misses");
+  const bool existed = peek(key) != nullptr;
+  count(existed ? "delete_hits" : "delete_misses");
   items_.erase(key);
-  return is_there;
+  return existed;
 }
 
 void Store::flush() {
@@ -67,23 +67,23 @@ void Store::flush() {
 }
 
 void Store::reset_statistics() {
-  for (auto& [name, value] : figures_) value = 0;
+  for (auto& [name, value] : counters_) value = 0;
 }
 
 std::int64_t Store::uptime() const {
-  constexpr std::int64_t first = 2;
-  return first + startup_.age + time_ - startup_.time;
+  constexpr std::int64_t initial_uptime = 2;
+  return initial_uptime + startup_.age + time_ - startup_.time;
 }
 
 std::map<std::string, std::string> Store::statistics(std::string_view which) const {
   if (which == "settings" && shows_settings_) return {{"oldest", std::to_string(oldest_)}};
   if (!which.empty()) return {};
-  std::map<std::string, std::string> all{{"pid", std::to_string(startup_.pid)},
-                                         {"time", std::to_string(time_)},
-                                         {"uptime", std::to_string(uptime())},
-                                         {"version", std::string(version)}};
-  for (const auto& [name, value] : figures_) all[name] = std::to_string(value);
-  return all;
+  std::map<std::string, std::string> stats{{"pid", std::to_string(startup_.pid)},
+                                           {"time", std::to_string(time_)},
+                                           {"uptime", std::to_string(uptime())},
+                                           {"version", std::string(version)}};
+  for (const auto& [name, value] : counters_) stats[name] = std::to_string(value);
+  return stats;
 }
 
 }  // namespace memcachedlock::model

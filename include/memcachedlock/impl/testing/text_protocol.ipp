@@ -13,10 +13,10 @@ using Words = std::vector<std::string_view>;
 Words words_of(std::string_view line) {
   Words words;
   words.reserve(8);
-  for (std::size_t at = 0; at < line.size();) {
-    const std::size_t end = std::min(line.find(' ', at), line.size());
-    if (end > at) words.push_back(line.substr(at, end - at));
-    at = end + 1;
+  for (std::size_t pos = 0; pos < line.size();) {
+    const std::size_t end = std::min(line.find(' ', pos), line.size());
+    if (end > pos) words.push_back(line.substr(pos, end - pos));
+    pos = end + 1;
   }
   return words;
 }
@@ -83,20 +83,21 @@ std::optional<ExecutedCommand> advance_text(Store& store, std::string& input, st
   const std::size_t line = input.find("\r\n");
   if (line == std::string::npos) return std::nullopt;
   Words words = words_of({input.data(), line});
-  ExecutedCommand done{std::string(words.empty() ? "" : words[0]),
-                       std::string(words.size() < 2 ? "" : words[1])};
-  std::size_t used = line + 2;
+  ExecutedCommand executed{std::string(words.empty() ? "" : words[0]),
+                           std::string(words.size() < 2 ? "" : words[1])};
+  std::size_t consumed = line + 2;
 
-  if ((done.command == "get" || done.command == "gets") && words.size() >= 2) {
-    output += value_lines(store, done.key, done.command == "gets");
+  if ((executed.command == "get" || executed.command == "gets") && words.size() >= 2) {
+    output += value_lines(store, executed.key, executed.command == "gets");
     if (words.size() == 2) {
       output += "END\r\n";
-      input.erase(0, used);
+      input.erase(0, consumed);
     } else {
       // Remove only this key, so that the next call reads the remaining keys.
-      input.erase(static_cast<std::size_t>(words[1].data() - input.data()), done.key.size() + 1);
+      input.erase(static_cast<std::size_t>(words[1].data() - input.data()),
+                  executed.key.size() + 1);
     }
-    return done;
+    return executed;
   }
 
   const bool is_quiet = words.size() > 1 && words.back() == "noreply";
@@ -104,21 +105,22 @@ std::optional<ExecutedCommand> advance_text(Store& store, std::string& input, st
   std::string response;
   if (const auto verb = verb_of(words)) {
     const auto size = parse_number<std::size_t>(words[4]);
-    if (input.size() < used + size + 2) return std::nullopt;
-    done.result = input.compare(used + size, 2, "\r\n") != 0
-                      ? "CLIENT_ERROR bad data chunk"
-                      : to_string(store.write({*verb, done.key, input.substr(used, size),
-                                               parse_number<std::uint32_t>(words[2]),
-                                               parse_number<std::int64_t>(words[3]),
-                                               parse_number<std::uint64_t>(words.back())}));
-    response = std::string(done.result) + "\r\n";
-    used += size + 2;
+    if (input.size() < consumed + size + 2) return std::nullopt;
+    executed.result =
+        input.compare(consumed + size, 2, "\r\n") != 0
+            ? "CLIENT_ERROR bad data chunk"
+            : to_string(store.write({*verb, executed.key, input.substr(consumed, size),
+                                     parse_number<std::uint32_t>(words[2]),
+                                     parse_number<std::int64_t>(words[3]),
+                                     parse_number<std::uint64_t>(words.back())}));
+    response = std::string(executed.result) + "\r\n";
+    consumed += size + 2;
   } else {
     response = respond_to(store, words);
   }
   if (!is_quiet) output += response;
-  input.erase(0, used);
-  return done;
+  input.erase(0, consumed);
+  return executed;
 }
 
 }  // namespace memcachedlock::model
