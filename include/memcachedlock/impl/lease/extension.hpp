@@ -21,7 +21,7 @@ class Extension final : public ServerBatches<RenewalCall> {
   void send(std::span<RenewalCall> batch) noexcept override;
 
   const ExtendReason reason_;
-  const bool is_complete_;  // False if any of the leases was null.
+  const bool has_all_leases_;  // False if any of the leases was null.
 };
 
 /// Returns the time at which a waiting acquire should next extend a lease that it already holds.

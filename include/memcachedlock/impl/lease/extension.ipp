@@ -8,7 +8,7 @@ namespace memcachedlock::detail {
 Extension::Extension(KeyLeases leases, std::chrono::milliseconds length, ExtendReason reason)
     : ServerBatches(leases, [reason](KeyLease& lease) { return lease.begin_extension(reason); }),
       reason_(reason),
-      is_complete_(std::ranges::find(leases, nullptr) == leases.end()) {
+      has_all_leases_(std::ranges::find(leases, nullptr) == leases.end()) {
   for (RenewalCall& call : calls()) call.length = length;
 }
 
@@ -17,9 +17,10 @@ void Extension::send(std::span<RenewalCall> batch) noexcept {
 
   // A fail-open lease may be extended on behalf of a nested fail-closed acquire, which cannot
   // proceed without the response. The circuit breaker must not treat that request as fail-open.
-  const bool is_needed =
+  const bool needs_response =
       reason_ == ExtendReason::by_acquire && lock->caller() == CallerKind::fail_open;
-  const ProbingScope skips(lock->cluster, is_needed ? CallerKind::quorum : lock->caller());
+  const ProbingScope breaker_scope(lock->cluster,
+                                   needs_response ? CallerKind::quorum : lock->caller());
   try {
     lock.throw_if_skipped();
   } catch (const std::exception&) {
@@ -56,15 +57,15 @@ bool Extension::finish() {
     }
   });
   if (first_error && !is_lost) std::rethrow_exception(first_error);
-  return !is_lost && is_complete_;
+  return !is_lost && has_all_leases_;
 }
 
 /// The two clock reads are separate statements. Within one expression their order would depend on
 /// the compiler, and a simulator seed would not be reproducible.
 Clock::time_point next_extension_of(const KeyLease& lease) {
-  constexpr std::chrono::milliseconds soonest{5};
-  const auto pause = std::max(lease.remaining() / 2, soonest);
-  return Clock::now() + pause;
+  constexpr std::chrono::milliseconds min_delay{5};
+  const auto delay = std::max(lease.remaining() / 2, min_delay);
+  return Clock::now() + delay;
 }
 
 }  // namespace memcachedlock::detail

@@ -23,10 +23,10 @@ using std::chrono::milliseconds;
 // These limit how often and for how long the threads of one process may pass a lock among
 // themselves while other processes wait, so that those processes do not starve.
 constexpr unsigned max_passes = 8;
-constexpr milliseconds max_cohort{50};
+constexpr milliseconds max_cohort_duration{50};
 
-bool is_used_up(const Cohort& cohort) {
-  return cohort.passes >= max_passes || Clock::now() - cohort.since >= max_cohort;
+bool is_cohort_exhausted(const Cohort& cohort) {
+  return cohort.passes >= max_passes || Clock::now() - cohort.since >= max_cohort_duration;
 }
 
 /// Returns whether the thread `next` may take the holder's place in the record. A thread that
@@ -37,7 +37,7 @@ bool is_used_up(const Cohort& cohort) {
 /// because the owner's other members may hold the lock through the holder's entry.
 bool may_hand_over(const HeldEntry& own, const LocalQueue::Claim& next, const Cohort& cohort)
     MCL_REQUIRES(own.mutex) {
-  if (is_used_up(cohort) && own.record.waiters() != 0) return false;
+  if (is_cohort_exhausted(cohort) && own.record.waiters() != 0) return false;
   const RoutedLock& theirs = next.lock_request().lock;
   if (theirs.server().name() != own.lock.server().name()) return false;
   if (next.is_queued() || !own.record.holds(own.acquisition_id)) return false;
@@ -53,7 +53,7 @@ bool may_hand_over(const HeldEntry& own, const LocalQueue::Claim& next, const Co
 bool may_reuse(const HeldEntry& own, const LocalQueue::Claim& next, const Cohort& cohort)
     MCL_REQUIRES(own.mutex) {
   // Reuse is limited, because only a request can reveal that other processes have started to wait.
-  if (is_used_up(cohort) || !may_hand_over(own, next, cohort)) return false;
+  if (is_cohort_exhausted(cohort) || !may_hand_over(own, next, cohort)) return false;
 
   // An unacknowledged renewal may still be in flight, and the next holder could mistake it for a
   // write of its own.

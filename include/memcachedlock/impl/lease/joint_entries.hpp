@@ -28,8 +28,9 @@ class JointEntries final : private RenewedEntry::Siblings {
   /// Calls `f` with each entry that is needed.
   template <class F>
   void for_each(const F& f) {
-    for (RenewedEntry* one = &first_; one != nullptr; one = one->next()) {
-      if (one->own.is_needed.load()) f(*one);
+    for (RenewedEntry* renewed_entry = &first_; renewed_entry != nullptr;
+         renewed_entry = renewed_entry->next()) {
+      if (renewed_entry->own.is_needed.load()) f(*renewed_entry);
     }
   }
   [[nodiscard]] Clock::time_point valid_until() const noexcept;
@@ -58,13 +59,14 @@ class JointEntries final : private RenewedEntry::Siblings {
   std::string repair_placement_async(const Renewal& renewal) override;
   [[nodiscard]] const RenewedEntry* first_needed() const noexcept override;
 
-  bool renew_at(RenewedEntry& one, std::chrono::milliseconds length, RenewalKind kind);
-  void repair_placement(RenewedEntry& one, Server* missing_home, std::chrono::milliseconds length);
-  void acquire_at(Server& other, RenewedEntry& beside);
+  bool renew_at(RenewedEntry& renewed_entry, std::chrono::milliseconds length, RenewalKind kind);
+  void repair_placement(RenewedEntry& renewed_entry, Server* missing_home,
+                        std::chrono::milliseconds length);
+  void acquire_at(Server& other, RenewedEntry& existing);
   [[nodiscard]] bool is_live() const;
-  [[nodiscard]] bool has_lasted() const;
+  [[nodiscard]] bool is_still_valid() const;
   [[nodiscard]] bool is_held_at(const Server& server);
-  void keep_only(RenewedEntry& one);
+  void keep_only(RenewedEntry& renewed_entry);
 
   KeyLease& lease_;
   RenewedEntry first_;

@@ -26,14 +26,15 @@ namespace memcachedlock::detail {
 using std::chrono::milliseconds;
 
 Clock::time_point JointEntries::valid_until() const noexcept {
-  auto least = Clock::time_point::max();
-  bool any = false;
-  for (const RenewedEntry* one = &first_; one != nullptr; one = one->next()) {
-    if (!one->own.is_needed.load()) continue;
-    least = std::min(least, one->own.until.load());
-    any = true;
+  auto earliest = Clock::time_point::max();
+  bool has_needed_entry = false;
+  for (const RenewedEntry* renewed_entry = &first_; renewed_entry != nullptr;
+       renewed_entry = renewed_entry->next()) {
+    if (!renewed_entry->own.is_needed.load()) continue;
+    earliest = std::min(earliest, renewed_entry->own.until.load());
+    has_needed_entry = true;
   }
-  return any ? least : Clock::time_point{};
+  return has_needed_entry ? earliest : Clock::time_point{};
 }
 
 milliseconds JointEntries::last_lease_length() const noexcept {
@@ -43,16 +44,18 @@ milliseconds JointEntries::last_lease_length() const noexcept {
 
 bool JointEntries::is_single() const noexcept {
   if (!first_.own.is_needed.load()) return false;
-  for (const RenewedEntry* one = first_.next(); one != nullptr; one = one->next()) {
-    if (one->own.is_needed.load()) return false;
+  for (const RenewedEntry* renewed_entry = first_.next(); renewed_entry != nullptr;
+       renewed_entry = renewed_entry->next()) {
+    if (renewed_entry->own.is_needed.load()) return false;
   }
   return true;
 }
 
 const RenewedEntry* JointEntries::first_needed() const noexcept {
-  const RenewedEntry* one = &first_;
-  while (one != nullptr && !one->own.is_needed.load()) one = one->next();
-  return one;
+  const RenewedEntry* renewed_entry = &first_;
+  while (renewed_entry != nullptr && !renewed_entry->own.is_needed.load())
+    renewed_entry = renewed_entry->next();
+  return renewed_entry;
 }
 
 bool JointEntries::is_live() const {
@@ -60,15 +63,17 @@ bool JointEntries::is_live() const {
   return state == KeyLease::State::held || state == KeyLease::State::reserved;
 }
 
-bool JointEntries::has_lasted() const {
+bool JointEntries::is_still_valid() const {
   const auto now = Clock::now();
   return is_live() && now < lease_.held_until();
 }
 
 bool JointEntries::is_held_at(const Server& server) {
-  bool is_there = false;
-  for_each([&](const RenewedEntry& one) { is_there = is_there || one.own.home.is(server); });
-  return is_there && is_live();
+  bool has_entry = false;
+  for_each([&](const RenewedEntry& renewed_entry) {
+    has_entry = has_entry || renewed_entry.own.home.is(server);
+  });
+  return has_entry && is_live();
 }
 
 RenewedEntry& JointEntries::add(Granted&& granted) {
@@ -87,27 +92,29 @@ RenewedEntry& JointEntries::add(Granted&& granted) {
   return added;
 }
 
-void JointEntries::keep_only(RenewedEntry& one) {
+void JointEntries::keep_only(RenewedEntry& renewed_entry) {
   const MutexLock lock(mutex_);
   // A concurrent call has kept a different entry and dropped this one.
-  if (!one.own.is_needed.load()) return;
+  if (!renewed_entry.own.is_needed.load()) return;
   for_each([&](RenewedEntry& other) {
-    if (&other != &one) other.own.remove_async();
+    if (&other != &renewed_entry) other.own.remove_async();
   });
 }
 
 void JointEntries::remove_all_async() noexcept {
-  for_each([](RenewedEntry& one) { one.own.remove_async(); });
+  for_each([](RenewedEntry& renewed_entry) { renewed_entry.own.remove_async(); });
 }
 
 void JointEntries::remove_others_async() noexcept {
-  for_each([&](RenewedEntry& one) {
-    if (&one != &first_) one.own.remove_async();
+  for_each([&](RenewedEntry& renewed_entry) {
+    if (&renewed_entry != &first_) renewed_entry.own.remove_async();
   });
 }
 
 void JointEntries::stop_renewal() noexcept {
-  for (RenewedEntry* one = &first_; one != nullptr; one = one->next()) one->stop();
+  for (RenewedEntry* renewed_entry = &first_; renewed_entry != nullptr;
+       renewed_entry = renewed_entry->next())
+    renewed_entry->stop();
 }
 
 namespace {
@@ -115,7 +122,7 @@ namespace {
 /// Returns false if the entry was reclaimed at a new address and the server at the old address may
 /// still be running. The lease must not be renewed then, because the old server may only be
 /// partitioned from us, and would grant the lock to another client when the old lease expires.
-bool has_left_for_good(HeldEntry& own) MCL_REQUIRES(own.mutex) {
+bool has_previous_server_stopped(HeldEntry& own) MCL_REQUIRES(own.mutex) {
   Server& server = own.lock.server();
   if (own.previous_incarnation != 0 &&
       server.incarnations()->may_run_elsewhere(own.previous_incarnation)) {
@@ -135,7 +142,7 @@ bool JointEntries::reconcile_placement(Renewal& renewal,
   Cluster& cluster = *lock->cluster;
   renewal.missing_home = nullptr;
   renewal.error.clear();
-  if (!has_left_for_good(renewal.entry->own)) {
+  if (!has_previous_server_stopped(renewal.entry->own)) {
     renewal.error = fmt::format(
         "the lease on \"{}\" is not being renewed: {} points to a new server, and the old one may "
         "still be running, because its address does not refuse connections",
@@ -175,22 +182,23 @@ bool JointEntries::reconcile_placement(Renewal& renewal,
 
 /// Acquires the key at `missing_home`. If that is null, makes the entry's own server admit a lease
 /// of `length` instead.
-void JointEntries::repair_placement(RenewedEntry& one, Server* missing_home, milliseconds length) {
-  if (missing_home != nullptr) return acquire_at(*missing_home, one);
-  const RoutedLock& lock = one.own.lock;
+void JointEntries::repair_placement(RenewedEntry& renewed_entry, Server* missing_home,
+                                    milliseconds length) {
+  if (missing_home != nullptr) return acquire_at(*missing_home, renewed_entry);
+  const RoutedLock& lock = renewed_entry.own.lock;
   (void)lock->cluster->admit(lock.server(), lock->key, lock.server().read(lock->key), length,
                              RestartGuard::off);
 }
 
 /// Adds an entry at the second home server `other`. The lease keeps its fencing token, so the new
 /// entry counts only if no other client can have held the lock in the meantime.
-void JointEntries::acquire_at(Server& other, RenewedEntry& beside) {
+void JointEntries::acquire_at(Server& other, RenewedEntry& existing) {
   if (is_held_at(other)) return;
-  const RoutedLock& lock = beside.own.lock;
+  const RoutedLock& lock = existing.own.lock;
   std::string label;
   {
-    const MutexLock guard(beside.own.mutex);
-    const Entry* const entry = beside.own.record.find(beside.own.acquisition_id);
+    const MutexLock guard(existing.own.mutex);
+    const Entry* const entry = existing.own.record.find(existing.own.acquisition_id);
     if (entry != nullptr) label = entry->label();
   }
   const FencingToken fence = lock->options.owner.is_named() ? first_.own.fence : FencingToken{};
@@ -202,10 +210,10 @@ void JointEntries::acquire_at(Server& other, RenewedEntry& beside) {
   const milliseconds lease_length =
       std::min({lease_.next_lease_length(), lock->options.timeout,
                 std::chrono::ceil<milliseconds>(latest_end - Clock::now())});
-  auto taken =
-      acquire_at_second_home(RoutedLock(lock.spec(), other), std::move(label), beside.own.home,
-                             {fence, beside.own.until.load()}, lease_length);
-  if (!taken) {
+  auto second_grant =
+      acquire_at_second_home(RoutedLock(lock.spec(), other), std::move(label), existing.own.home,
+                             {fence, existing.own.until.load()}, lease_length);
+  if (!second_grant) {
     throw Unavailable(fmt::format("the server list is changing, and \"{}\" cannot also be acquired "
                                   "at {}, where another owner holds it",
                                   lock->key.text(), other.name()),
@@ -215,10 +223,10 @@ void JointEntries::acquire_at(Server& other, RenewedEntry& beside) {
   // If the old entry has lapsed, its next renewal normally shows whether another client has held
   // the key. That check fails once the server list change is complete, because other clients then
   // no longer use the old server.
-  const bool may_have_been_passed = taken->is_sufficient && beside.own.has_lapsed();
-  if (!has_lasted() || may_have_been_passed) return taken->remove_async();
+  const bool may_have_been_overtaken = second_grant->is_sufficient && existing.own.has_lapsed();
+  if (!is_still_valid() || may_have_been_overtaken) return second_grant->remove_async();
 
-  RenewedEntry& added = add(*std::move(taken));
+  RenewedEntry& added = add(*std::move(second_grant));
   added.watched.begin();
   if (lease_.renewal_policy().needs_renewals()) {
     try {
@@ -236,12 +244,12 @@ class JointEntries::RepairTask final : public Scheduler::Task {
   RepairTask(std::shared_ptr<KeyLease> owner, JointEntries& entries, const Renewal& renewal)
       : lease_(std::move(owner)),
         entries_(entries),
-        kept_(*renewal.entry),
-        missing_(renewal.missing_home) {}
+        entry_(*renewal.entry),
+        missing_home_(renewal.missing_home) {}
   std::optional<Scheduler::Times> run(milliseconds /*limit*/) override {
     std::string failure;
     try {
-      entries_.repair_placement(kept_, missing_, lease_->renewal_policy().length());
+      entries_.repair_placement(entry_, missing_home_, lease_->renewal_policy().length());
     } catch (const std::exception& error) {
       failure = error.what();
     }
@@ -256,8 +264,8 @@ class JointEntries::RepairTask final : public Scheduler::Task {
  private:
   const std::shared_ptr<KeyLease> lease_;  // Keeps the entries alive.
   JointEntries& entries_;
-  RenewedEntry& kept_;
-  Server* const missing_;
+  RenewedEntry& entry_;
+  Server* const missing_home_;
 };
 
 std::string JointEntries::repair_placement_async(const Renewal& renewal) {
@@ -285,27 +293,30 @@ bool JointEntries::renew(milliseconds length, RenewalKind kind) {
   // Register a longer lease with the servers first, because a server list change waits only for the
   // longest lease that they know of.
   if (kind == RenewalKind::lease && length > lease_.renewal_policy().length()) {
-    for_each([&](RenewedEntry& one) { repair_placement(one, nullptr, length); });
+    for_each(
+        [&](RenewedEntry& renewed_entry) { repair_placement(renewed_entry, nullptr, length); });
     lease_.renewal_policy().lengthen(length);
   }
 
   std::vector<const RenewedEntry*> renewed;
   const RenewedEntry* failed = nullptr;
   std::exception_ptr failure;
-  for (std::vector<RenewedEntry*> open{nullptr}; !open.empty();) {
-    open.clear();
-    for_each([&](RenewedEntry& one) {
-      if (std::find(renewed.begin(), renewed.end(), &one) == renewed.end()) open.push_back(&one);
+  for (std::vector<RenewedEntry*> pending{nullptr}; !pending.empty();) {
+    pending.clear();
+    for_each([&](RenewedEntry& renewed_entry) {
+      if (std::find(renewed.begin(), renewed.end(), &renewed_entry) == renewed.end())
+        pending.push_back(&renewed_entry);
     });
-    std::reverse(open.begin(), open.end());
-    for (RenewedEntry* const one : open) {
-      renewed.push_back(one);
-      if (!one->own.is_needed.load()) continue;
+    std::reverse(pending.begin(), pending.end());
+    for (RenewedEntry* const renewed_entry : pending) {
+      renewed.push_back(renewed_entry);
+      if (!renewed_entry->own.is_needed.load()) continue;
       try {
-        if (!renew_at(*one, length, kind) && one->own.is_needed.load()) return false;
+        if (!renew_at(*renewed_entry, length, kind) && renewed_entry->own.is_needed.load())
+          return false;
       } catch (const Error&) {
         // Defer the error. It does not matter if another renewal drops this entry.
-        failed = one;
+        failed = renewed_entry;
         failure = std::current_exception();
       }
     }
@@ -314,20 +325,20 @@ bool JointEntries::renew(milliseconds length, RenewalKind kind) {
   return true;
 }
 
-bool JointEntries::renew_at(RenewedEntry& one, milliseconds length, RenewalKind kind) {
+bool JointEntries::renew_at(RenewedEntry& renewed_entry, milliseconds length, RenewalKind kind) {
   // The number of server list changes that one renewal tolerates.
   constexpr int max_changes = 4;
-  const RoutedLock& lock = one.own.lock;
+  const RoutedLock& lock = renewed_entry.own.lock;
   std::string failure = "the server list keeps changing";
   for (int tries = 0; tries < max_changes; ++tries) {
     // Read the lease duration under the mutex, because a background renewal may have increased it.
-    std::unique_lock guard(one.own.mutex);
+    std::unique_lock guard(renewed_entry.own.mutex);
     if (kind == RenewalKind::lease) length = lease_.next_lease_length();
-    Renewal renewal{&one, LeaseRenewal(one.own, length, kind)};
+    Renewal renewal{&renewed_entry, LeaseRenewal(renewed_entry.own, length, kind)};
     renew_together({&renewal}, Server::no_limit, max_tries);
     guard.unlock();
 
-    if (!one.own.is_needed.load()) return true;
+    if (!renewed_entry.own.is_needed.load()) return true;
     if (!renewal.outcome)
       throw ServerError(renewal.conflict_message(), lock->key.text(), lock.server().name());
     if (*renewal.outcome != RenewalOutcome::misplaced)
@@ -336,8 +347,8 @@ bool JointEntries::renew_at(RenewedEntry& one, milliseconds length, RenewalKind 
       failure = renewal.error;
       break;
     }
-    repair_placement(one, renewal.missing_home, lease_.renewal_policy().length());
-    if (!has_lasted()) return false;
+    repair_placement(renewed_entry, renewal.missing_home, lease_.renewal_policy().length());
+    if (!is_still_valid()) return false;
   }
   throw Unavailable(failure, lock->key.text(), lock.server().name());
 }
@@ -345,26 +356,26 @@ bool JointEntries::renew_at(RenewedEntry& one, milliseconds length, RenewalKind 
 /// A background thread serves a single server and must not block on others, so it removes the
 /// entries at other servers asynchronously.
 Release JointEntries::release(bool was_held) {
-  const auto release_one = [&](HeldEntry& own) {
+  const auto release_entry = [&](HeldEntry& own) {
     const MutexLock lock(own.mutex);
     return was_held ? release_after_reclaim(own) : own.release();
   };
 
-  Release there = Release::released;
-  for_each([&](RenewedEntry& one) {
-    if (&one == &first_) return;
-    if (Scheduler::is_background()) return one.own.remove_async();
+  Release others_outcome = Release::released;
+  for_each([&](RenewedEntry& renewed_entry) {
+    if (&renewed_entry == &first_) return;
+    if (Scheduler::is_background()) return renewed_entry.own.remove_async();
     Release outcome = Release::unavailable;
     try {
-      outcome = release_one(one.own);
+      outcome = release_entry(renewed_entry.own);
     } catch (const std::exception&) {
       // The outcome stays `unavailable`, even for std::bad_alloc.
     }
-    if (outcome == Release::unavailable) one.own.remove_async();
-    there = worst(there, outcome);
+    if (outcome == Release::unavailable) renewed_entry.own.remove_async();
+    others_outcome = worst(others_outcome, outcome);
   });
-  if (!first_.own.is_needed.load()) return there;
-  return worst(there, release_one(first_.own));
+  if (!first_.own.is_needed.load()) return others_outcome;
+  return worst(others_outcome, release_entry(first_.own));
 }
 
 }  // namespace memcachedlock::detail

@@ -154,8 +154,8 @@ class KeyLease : public LeaseView, public std::enable_shared_from_this<KeyLease>
 
   /// Returns the fencing token to report in events, or {0, 0} if the lease has several.
   [[nodiscard]] virtual FencingToken event_token() const noexcept { return {}; }
-  /// Notifies the observer of an event at the server of `at`.
-  void notify(const RoutedLock& at, Event event) const noexcept;
+  /// Notifies the observer of an event at the server of `event_lock`.
+  void notify(const RoutedLock& event_lock, Event event) const noexcept;
 
   /// Tracks the owner's reentrant holds on the lease. Guarded by the mutex of the ReentryTable.
   struct Reentry {

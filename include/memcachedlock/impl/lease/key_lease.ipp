@@ -61,8 +61,8 @@ milliseconds KeyLease::remaining() const { return std::chrono::floor<millisecond
 
 FencingToken KeyLease::token_of(std::string_view key) const {
   if (key == spec().key.given()) return only_token();
-  const Key asked({}, {}, key);
-  throw InvalidKey("\"" + asked.text() + "\" is not the key of this lease", asked.text());
+  const Key requested({}, {}, key);
+  throw InvalidKey("\"" + requested.text() + "\" is not the key of this lease", requested.text());
 }
 
 std::stop_token KeyLease::lost() {
@@ -173,9 +173,9 @@ void KeyLease::restart_max_hold() noexcept {
   if (renewal_policy_.needs_renewals()) try_to_start_renewal();
 }
 
-void KeyLease::notify(const RoutedLock& at, Event event) const noexcept {
+void KeyLease::notify(const RoutedLock& event_lock, Event event) const noexcept {
   event.token = event_token();
-  at.notify(event);
+  event_lock.notify(event);
 }
 
 void KeyLease::notify_released(Release outcome) const noexcept {
@@ -203,7 +203,9 @@ void KeyLease::start_watchdog() {
 
 void KeyLease::watch_overrun() {
   constexpr std::chrono::seconds grace_period{10};
-  if (auto no = Watched::no; !watched_.compare_exchange_strong(no, Watched::for_overrun)) return;
+  if (auto unwatched = Watched::no;
+      !watched_.compare_exchange_strong(unwatched, Watched::for_overrun))
+    return;
   Scheduler::for_callbacks().schedule({shared_from_this(), &watchdog_},
                                       Scheduler::Times::at(valid_until() + grace_period));
 }

@@ -22,7 +22,7 @@ enum class RenewalKind { lease, reservation };
 class LeaseRenewal {
  public:
   LeaseRenewal(HeldEntry& entry, std::chrono::milliseconds lease, RenewalKind kind)
-      : own_(&entry), lease_(lease), reserves_(kind == RenewalKind::reservation) {}
+      : held_(&entry), lease_(lease), is_reservation_(kind == RenewalKind::reservation) {}
 
   [[nodiscard]] Server::Write next();
   enum class Verdict {
@@ -45,29 +45,29 @@ class LeaseRenewal {
   /// until which the lease is valid anyway. Otherwise returns a default time point.
   [[nodiscard]] Clock::time_point partial_end() const noexcept { return partial_end_; }
 
-  [[nodiscard]] HeldEntry& entry() const noexcept { return *own_; }
+  [[nodiscard]] HeldEntry& entry() const noexcept { return *held_; }
   [[nodiscard]] std::chrono::milliseconds lease() const noexcept { return lease_; }
 
  private:
   /// How to write the renewal. `log_op` appends a log operation, which never conflicts with other
   /// writers. `record` rewrites the whole item with `cas`, which also sets the item's expiry.
-  enum class Way { any, log_op, record };
+  enum class WriteMethod { any, log_op, record };
 
   /// `end` is the END that was written.
   [[nodiscard]] Verdict evaluate_write(std::int64_t end);
   /// Returns whether the entry needs a higher LEASE_MS, which only a rewrite of the record can set.
   [[nodiscard]] bool exceeds_recorded_lease(const Entry& entry) const;
-  [[nodiscard]] Way way_after_failure(const Entry& entry);
+  [[nodiscard]] WriteMethod method_after_failure(const Entry& entry);
   [[nodiscard]] Server::Write append_request(const Entry& entry) const;
-  [[nodiscard]] Server::Write whole_record();
+  [[nodiscard]] Server::Write rewrite_request();
 
-  HeldEntry* own_;
+  HeldEntry* held_;
   std::chrono::milliseconds lease_;
-  bool reserves_;
-  Way way_ = Way::any;
-  int failed_records_ = 0;
+  bool is_reservation_;
+  WriteMethod method_ = WriteMethod::any;
+  int failed_rewrites_ = 0;
   // Whether the last request rewrote the record.
-  bool is_record_ = false;
+  bool is_rewrite_ = false;
   // Whether the last response showed the write.
   bool has_landed_ = false;
   // The record that the last rewrite sent.

@@ -23,13 +23,13 @@ class LockReclaim {
  public:
   /// The maximum number of entries per request. One place is left for reading the `^granted`
   /// marker.
-  static constexpr std::size_t most = Server::max_locks - 1;
+  static constexpr std::size_t max_batch_size = Server::max_locks - 1;
 
   explicit LockReclaim(HeldEntry& entry) : own_(&entry) {}
 
-  /// Reclaims up to `most` entries at one server, usually in two round trips. Throws Unavailable,
-  /// ServerError.
-  static void run(std::span<LockReclaim> all, std::chrono::milliseconds limit);
+  /// Reclaims up to `max_batch_size` entries at one server, usually in two round trips. Throws
+  /// Unavailable, ServerError.
+  static void run(std::span<LockReclaim> reclaims, std::chrono::milliseconds limit);
 
   enum class Outcome {
     unknown,    ///< Every attempt conflicted with another writer, or run() threw.
@@ -43,11 +43,11 @@ class LockReclaim {
 
   [[nodiscard]] Server::Write next();
   void handle_response(const Snapshot& found, bool is_late);
-  void found_own(Record record, const Snapshot& found, bool is_late);
+  void handle_own_entry(Record record, const Snapshot& found, bool is_late);
   /// Chooses how to write the entry, given the state of the item in `found`.
   void choose_step(const std::optional<Record>& record, const Snapshot& found);
   void wait_for_newcomer();
-  void settle();
+  void complete_reclaim();
   [[nodiscard]] Entry entry_to_write() const;
   [[nodiscard]] std::chrono::milliseconds time_left() const;
 
@@ -56,8 +56,8 @@ class LockReclaim {
   // The cache generation seen in the last response.
   CacheGeneration cache_generation_;
   // The backoff before the next request. Nonzero once a new client's entry has been in the way.
-  std::chrono::milliseconds pause_{0};
-  Cas displaced_;
+  std::chrono::milliseconds backoff_{0};
+  Cas displaced_cas_;
   Record sent_;
   Outcome outcome_ = Outcome::unknown;
 };

@@ -31,8 +31,9 @@ const ServerMetadata* metadata_in_use(const Snapshot& found) {
 /// count toward a majority until the restart guard opens.
 bool are_reclaimed(const Record& record, const Entry* end, const Snapshot& found) {
   const ServerMetadata* const metadata = metadata_in_use(found);
-  return metadata == nullptr || std::all_of(record.entries.data(), end, [&](const Entry& one) {
-           return one.needs_majority() || (one.fence && one.fence.epoch != metadata->fencing_epoch);
+  return metadata == nullptr || std::all_of(record.entries.data(), end, [&](const Entry& entry) {
+           return entry.needs_majority() ||
+                  (entry.fence && entry.fence.epoch != metadata->fencing_epoch);
          });
 }
 
@@ -41,35 +42,36 @@ bool are_reclaimed(const Record& record, const Entry* end, const Snapshot& found
 /// the same semaphore never count as outdated, because their fencing tokens are not ordered.
 bool are_outdated(const Record& record, const HeldEntry& own) {
   const Capacity capacity = own.lock->capacity;
-  return std::ranges::all_of(record.entries, [&](const Entry& one) {
-    return one.fence && one.fence < own.fence &&
-           (capacity == exclusive || one.capacity != capacity);
+  return std::ranges::all_of(record.entries, [&](const Entry& entry) {
+    return entry.fence && entry.fence < own.fence &&
+           (capacity == exclusive || entry.capacity != capacity);
   });
 }
 
 }  // namespace
 
-void LockReclaim::run(std::span<LockReclaim> all, milliseconds limit) {
-  assert(!all.empty() && all.size() <= most);
-  const RoutedLock& first = all.front().own_->lock;
+void LockReclaim::run(std::span<LockReclaim> reclaims, milliseconds limit) {
+  assert(!reclaims.empty() && reclaims.size() <= max_batch_size);
+  const RoutedLock& first = reclaims.front().own_->lock;
   const Key marker = granted_key(first->cluster->options().prefix);
-  constexpr int rounds = 12;
-  for (int round = 0; round < rounds; ++round) {
-    std::vector<LockReclaim*> open;
+  constexpr int max_rounds = 12;
+  for (int round = 0; round < max_rounds; ++round) {
+    std::vector<LockReclaim*> pending;
     std::vector<Server::Write> requests;
-    for (LockReclaim& one : all) {
-      if (one.outcome_ != Outcome::unknown) continue;
-      open.push_back(&one);
-      requests.push_back(one.next());
+    for (LockReclaim& reclaim : reclaims) {
+      if (reclaim.outcome_ != Outcome::unknown) continue;
+      pending.push_back(&reclaim);
+      requests.push_back(reclaim.next());
     }
-    if (open.empty()) return;
-    std::this_thread::sleep_for(std::ranges::min(open, {}, &LockReclaim::pause_)->pause_);
+    if (pending.empty()) return;
+    std::this_thread::sleep_for(std::ranges::min(pending, {}, &LockReclaim::backoff_)->backoff_);
     // Read the `^granted` marker after writing the entries. A new client writes the marker before
     // it holds a lock, so no grant that precedes our writes can go unnoticed.
     requests.push_back({.key = &marker});
     const std::vector<Snapshot> found = first.server().write_and_read_all(requests, limit);
     const bool is_late = has_granted(found.back());
-    for (std::size_t at = 0; at < open.size(); ++at) open[at]->handle_response(found[at], is_late);
+    for (std::size_t index = 0; index < pending.size(); ++index)
+      pending[index]->handle_response(found[index], is_late);
   }
 }
 
@@ -99,17 +101,17 @@ Server::Write LockReclaim::next() {
   HeldEntry& own = *own_;
   own.mutex.assert_held();
   Server::Write write{.key = &own.lock->key, .incarnation = cache_generation_.incarnation};
-  const milliseconds left = time_left();
+  const milliseconds remaining = time_left();
   switch (step_) {
     case Step::add:
     case Step::displace:
       sent_ = Record();
       sent_.entries = {entry_to_write()};
       write.command = step_ == Step::add ? Server::Command::add : Server::Command::cas;
-      write.cas = displaced_;
+      write.cas = displaced_cas_;
       write.record = &sent_;
-      write.lifetime = {own.acquisition_id, left,
-                        own.lock->capacity == exclusive ? left : max_lifetime(left)};
+      write.lifetime = {own.acquisition_id, remaining,
+                        own.lock->capacity == exclusive ? remaining : max_lifetime(remaining)};
       own.is_reclaiming.store(true);
       own.was_sent_again = true;
       break;
@@ -123,7 +125,7 @@ Server::Write LockReclaim::next() {
       sent_ = own.record;
       write.command = Server::Command::cas;
       write.record = &sent_;
-      write.lifetime.item = max_lifetime(left);
+      write.lifetime.item = max_lifetime(remaining);
       write.cas = own.cas;
       break;
     case Step::write_token:
@@ -143,7 +145,7 @@ void LockReclaim::handle_response(const Snapshot& found, bool is_late) {
   auto record = found.matches_sent_value ? std::optional(sent_) : parse_record(found.lock);
   cache_generation_ = CacheGeneration::of(found);
   if (record && record->includes(own.acquisition_id))
-    return found_own(*std::move(record), found, is_late);
+    return handle_own_entry(*std::move(record), found, is_late);
 
   // If the entry is missing although the server was not restarted or flushed, an operator has
   // broken the lock. After a grant in this cache generation, or after the lease has expired, the
@@ -180,7 +182,7 @@ void LockReclaim::choose_step(const std::optional<Record>& record, const Snapsho
   // their locks had been broken.
   const bool has_room = is_member || record->has_room_for(entry.capacity);
   step_ = has_room ? Step::join : Step::displace;
-  displaced_ = found.lock->cas;
+  displaced_cas_ = found.lock->cas;
   if (!has_room && !are_outdated(*record, own)) wait_for_newcomer();
 }
 
@@ -188,13 +190,13 @@ void LockReclaim::choose_step(const std::optional<Record>& record, const Snapsho
 /// acquire learns of a flush only after writing its entry, and then removes it at once. The lock is
 /// lost if the entry stays for about 60 ms.
 void LockReclaim::wait_for_newcomer() {
-  constexpr milliseconds longest_pause{32};
+  constexpr milliseconds max_backoff{32};
   step_ = Step::read;
-  pause_ = std::max(2 * pause_, milliseconds(1));
-  if (pause_ > longest_pause) outcome_ = Outcome::lost;
+  backoff_ = std::max(2 * backoff_, milliseconds(1));
+  if (backoff_ > max_backoff) outcome_ = Outcome::lost;
 }
 
-void LockReclaim::found_own(Record record, const Snapshot& found, bool is_late) {
+void LockReclaim::handle_own_entry(Record record, const Snapshot& found, bool is_late) {
   HeldEntry& own = *own_;
   own.mutex.assert_held();
   own.record = std::move(record);
@@ -213,14 +215,14 @@ void LockReclaim::found_own(Record record, const Snapshot& found, bool is_late) 
   } else if (own.record.expiry != 0 && own.record.expiry < entry->end) {
     step_ = Step::prolong;
   } else {
-    settle();
+    complete_reclaim();
   }
 
   if (outcome_ == Outcome::lost && !own.record.holds(own.acquisition_id))
     schedule_removal(own.lock, own.acquisition_id, WasStored::yes);
 }
 
-void LockReclaim::settle() {
+void LockReclaim::complete_reclaim() {
   HeldEntry& own = *own_;
   own.mutex.assert_held();
   assert(own.is_reclaiming.load() && own.record.holds(own.acquisition_id));

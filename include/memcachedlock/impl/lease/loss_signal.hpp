@@ -32,7 +32,7 @@ class LossSignal {
  private:
   mutable Mutex mutex_;
   std::optional<ProcessStopSource> stop_ MCL_GUARDED_BY(mutex_);
-  std::vector<std::stop_source> others_ MCL_GUARDED_BY(mutex_);
+  std::vector<std::stop_source> extra_sources_ MCL_GUARDED_BY(mutex_);
   bool has_fired_ MCL_GUARDED_BY(mutex_) = false;
 };
 

@@ -8,7 +8,7 @@ namespace memcachedlock::detail {
 
 namespace {
 
-thread_local const LossSignal* being_given = nullptr;
+thread_local const LossSignal* firing_signal = nullptr;
 
 }  // namespace
 
@@ -35,7 +35,7 @@ void LossSignal::add(const std::stop_source& source) {
   {
     const MutexLock lock(mutex_);
     if (!has_fired_ && !(stop_ && stop_->source().stop_requested())) {
-      others_.push_back(source);
+      extra_sources_.push_back(source);
       return;
     }
   }
@@ -45,22 +45,22 @@ void LossSignal::add(const std::stop_source& source) {
 /// Works even when memory is exhausted, because a loss must always be reported.
 bool LossSignal::fire() {
   std::optional<std::stop_source> stop;
-  std::vector<std::stop_source> others;
+  std::vector<std::stop_source> extra_sources;
   {
     const MutexLock lock(mutex_);
     if (std::exchange(has_fired_, true)) return false;
     if (stop_) stop = stop_->source();
-    others.swap(others_);
+    extra_sources.swap(extra_sources_);
   }
-  invoke_callback([this, stop = std::move(stop), others = std::move(others)] {
-    const LossSignal* const before = std::exchange(being_given, this);
+  invoke_callback([this, stop = std::move(stop), extra_sources = std::move(extra_sources)] {
+    const LossSignal* const outer_signal = std::exchange(firing_signal, this);
     if (stop) std::stop_source(*stop).request_stop();
-    for (const std::stop_source& one : others) std::stop_source(one).request_stop();
-    being_given = before;
+    for (const std::stop_source& source : extra_sources) std::stop_source(source).request_stop();
+    firing_signal = outer_signal;
   });
   return true;
 }
 
-bool LossSignal::is_reporting() const noexcept { return being_given == this; }
+bool LossSignal::is_reporting() const noexcept { return firing_signal == this; }
 
 }  // namespace memcachedlock::detail

@@ -43,9 +43,9 @@ Release ReleaseOperation::finish() noexcept {
       if (has_quorum && call.outcome == Release::unavailable) call.replica->waive_at_least();
     }
     // If an observer forked during the release, the child only reports the outcome so far.
-    const bool is_parents = lease.is_inherited();
-    outcome = worst(outcome, is_parents ? outcomes.front().value_or(Release::lost)
-                                        : lease.end_release(outcomes));
+    const bool is_inherited = lease.is_inherited();
+    outcome = worst(outcome, is_inherited ? outcomes.front().value_or(Release::lost)
+                                          : lease.end_release(outcomes));
     if (options_.warn_of_loss && outcome == Release::lost) lease.warn_if_lost();
   });
   return outcome;

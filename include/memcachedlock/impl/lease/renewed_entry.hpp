@@ -52,7 +52,7 @@ struct Renewal {
 ///
 /// REQUIRES: the caller holds the mutex of each entry, and has checked the state of its lease under
 /// that mutex or the lease's. Otherwise a renewal could restore an entry that was released.
-void renew_together(std::vector<Renewal*> open, std::chrono::milliseconds limit, int rounds);
+void renew_together(std::vector<Renewal*> pending, std::chrono::milliseconds limit, int rounds);
 
 /// One entry of a lease. A background thread of its server renews it from start() to stop().
 class RenewedEntry final : public Scheduler::Task {
@@ -84,7 +84,7 @@ class RenewedEntry final : public Scheduler::Task {
   void stop() noexcept;
 
   /// Returns the next entry of the lease, needed or not.
-  [[nodiscard]] RenewedEntry* next() const noexcept { return next_seen_.load(); }
+  [[nodiscard]] RenewedEntry* next() const noexcept { return published_next_.load(); }
   void append(std::unique_ptr<RenewedEntry> next) noexcept;
   [[nodiscard]] const RenewalPolicy& renewal_policy() const noexcept {
     return lease_.renewal_policy();
@@ -99,15 +99,15 @@ class RenewedEntry final : public Scheduler::Task {
                  std::span<std::optional<Scheduler::Times>> again) override;
 
  private:
-  struct InBackground;
+  struct BackgroundRenewal;
   /// If a renewal is due, appends it to `renewals` and leaves the entry's mutex locked. Otherwise
   /// returns when to run again, if at all. Thread-safety analysis can't follow the conditional
   /// locking, but run_batch() calls end() for every appended renewal.
   std::optional<Scheduler::Times> begin(Clock::time_point now, std::size_t index,
-                                        std::vector<InBackground>& renewals) MCL_NO_ANALYSIS;
+                                        std::vector<BackgroundRenewal>& renewals) MCL_NO_ANALYSIS;
   /// Acts on the outcome, and unlocks the mutex.
-  void end(InBackground& renewal, Clock::time_point started);
-  std::optional<Scheduler::Times> report(const InBackground& renewal);
+  void end(BackgroundRenewal& attempt, Clock::time_point started);
+  std::optional<Scheduler::Times> report(const BackgroundRenewal& attempt);
   /// Stops background renewal if the lease needs none or has reached its limit. Returns whether
   /// renewal is stopped.
   bool stop_at_limit() MCL_REQUIRES(own.mutex);
@@ -124,10 +124,10 @@ class RenewedEntry final : public Scheduler::Task {
   // The CAS id seen at the last failed write, and the current backoff. The backoff is reset to 0 by
   // a successful renewal.
   std::uint64_t conflict_cas_ MCL_GUARDED_BY(own.mutex) = 0;
-  std::chrono::milliseconds conflict_pause_ MCL_GUARDED_BY(own.mutex){0};
+  std::chrono::milliseconds conflict_backoff_ MCL_GUARDED_BY(own.mutex){0};
   std::string last_error_ MCL_GUARDED_BY(own.mutex);
   std::unique_ptr<RenewedEntry> next_;
-  std::atomic<RenewedEntry*> next_seen_{nullptr};
+  std::atomic<RenewedEntry*> published_next_{nullptr};
 };
 
 }  // namespace memcachedlock::detail

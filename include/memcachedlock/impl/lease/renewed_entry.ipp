@@ -31,11 +31,11 @@ using std::chrono::milliseconds;
 constexpr milliseconds confirm_after{50};
 
 /// Compacts at most one record's log, because other renewals are blocked in the meantime.
-void shorten_one_log(Server& server, std::span<const Server::Write> requests,
+void compact_one_log(Server& server, std::span<const Server::Write> requests,
                      std::span<const Snapshot> found, milliseconds limit) {
-  for (std::size_t at = 0; at < found.size(); ++at) {
-    if (should_compact(found[at].lock))
-      return (void)compact_log(server, *requests[at].key, *found[at].lock, limit);
+  for (std::size_t index = 0; index < found.size(); ++index) {
+    if (should_compact(found[index].lock))
+      return (void)compact_log(server, *requests[index].key, *found[index].lock, limit);
   }
 }
 
@@ -43,12 +43,13 @@ void shorten_one_log(Server& server, std::span<const Server::Write> requests,
 void reclaim(const std::vector<Renewal*>& missing, milliseconds limit) {
   std::vector<LockReclaim> reclaims;
   reclaims.reserve(missing.size());
-  for (Renewal* one : missing) reclaims.emplace_back(one->entry->own);
+  for (Renewal* renewal : missing) reclaims.emplace_back(renewal->entry->own);
   missing.front()->entry->watched.check_now();
-  for_each_chunk(reclaims, LockReclaim::most, [&](auto part) { LockReclaim::run(part, limit); });
-  for (std::size_t at = 0; at < missing.size(); ++at) {
-    if (reclaims[at].outcome() == LockReclaim::Outcome::lost)
-      missing[at]->outcome = RenewalOutcome::lost;
+  for_each_chunk(reclaims, LockReclaim::max_batch_size,
+                 [&](auto part) { LockReclaim::run(part, limit); });
+  for (std::size_t index = 0; index < missing.size(); ++index) {
+    if (reclaims[index].outcome() == LockReclaim::Outcome::lost)
+      missing[index]->outcome = RenewalOutcome::lost;
   }
 }
 
@@ -62,48 +63,50 @@ std::string Renewal::conflict_message() const {
   return fmt::format(text, lock->key.text(), lock.server().name());
 }
 
-void renew_together(std::vector<Renewal*> open, milliseconds limit, int rounds) {
-  for (int tries = 0; tries < rounds && !open.empty(); ++tries) {
+void renew_together(std::vector<Renewal*> pending, milliseconds limit, int rounds) {
+  for (int tries = 0; tries < rounds && !pending.empty(); ++tries) {
     const auto sent_at = Clock::now();
     std::vector<Server::Write> requests;
-    requests.reserve(open.size());
-    for (Renewal* one : open) requests.push_back(one->requests.next());
-    Server& server = open.front()->entry->own.lock.server();
+    requests.reserve(pending.size());
+    for (Renewal* renewal : pending) requests.push_back(renewal->requests.next());
+    Server& server = pending.front()->entry->own.lock.server();
     std::vector<Snapshot> found = server.write_and_read_all(requests, limit);
     parse_hot_key_logs(requests, found);
 
     std::vector<Renewal*> missing;
-    for (std::size_t at = 0; at < open.size(); ++at) {
-      Renewal& one = *open[at];
-      const auto verdict = one.requests.evaluate(sent_at, found[at]);
+    for (std::size_t index = 0; index < pending.size(); ++index) {
+      Renewal& renewal = *pending[index];
+      const auto verdict = renewal.requests.evaluate(sent_at, found[index]);
       if (verdict == LeaseRenewal::Verdict::lost) {
-        one.outcome = RenewalOutcome::lost;
+        renewal.outcome = RenewalOutcome::lost;
         continue;
       }
       if (verdict == LeaseRenewal::Verdict::missing) {
-        missing.push_back(&one);
+        missing.push_back(&renewal);
         continue;
       }
 
       // A write counts only if the key is held at each server that the server list now requires.
       const bool has_landed = verdict == LeaseRenewal::Verdict::applied;
-      const bool is_partial = one.requests.partial_end() != Clock::time_point{};
-      const bool is_placed = (has_landed || is_partial) &&
-                             one.entry->siblings().reconcile_placement(one, found[at].metadata);
-      one.partial_end = is_placed ? one.requests.partial_end() : Clock::time_point{};
+      const bool is_partial = renewal.requests.partial_end() != Clock::time_point{};
+      const bool is_placed =
+          (has_landed || is_partial) &&
+          renewal.entry->siblings().reconcile_placement(renewal, found[index].metadata);
+      renewal.partial_end = is_placed ? renewal.requests.partial_end() : Clock::time_point{};
       if (!has_landed) continue;
-      one.outcome = !is_placed                                        ? RenewalOutcome::misplaced
-                    : one.requests.begin(one.entry->renewal_policy()) ? RenewalOutcome::done
-                                                                      : RenewalOutcome::lost;
+      renewal.outcome = !is_placed ? RenewalOutcome::misplaced
+                        : renewal.requests.begin(renewal.entry->renewal_policy())
+                            ? RenewalOutcome::done
+                            : RenewalOutcome::lost;
     }
 
     if (!missing.empty()) reclaim(missing, limit);
-    shorten_one_log(server, requests, found, limit / 2);
-    std::erase_if(open, [](const Renewal* one) { return one->outcome.has_value(); });
+    compact_one_log(server, requests, found, limit / 2);
+    std::erase_if(pending, [](const Renewal* renewal) { return renewal->outcome.has_value(); });
   }
 }
 
-struct RenewedEntry::InBackground {
+struct RenewedEntry::BackgroundRenewal {
   Renewal renewal;
   // The entry's position in the scheduler's batch.
   std::size_t index = 0;
@@ -122,7 +125,7 @@ void RenewedEntry::append(std::unique_ptr<RenewedEntry> next) noexcept {
   // A link is set only once, because other threads traverse the list without a mutex.
   assert(next && !next_);
   next_ = std::move(next);
-  next_seen_.store(next_.get());
+  published_next_.store(next_.get());
 }
 
 void RenewedEntry::start() {
@@ -170,8 +173,8 @@ Scheduler::Times RenewedEntry::next_times() const {
 /// RestartWatch from reclaiming them in parallel. Batches of reclaimable entries are therefore kept
 /// small. The same limit applies under ThreadSanitizer, which aborts if a thread holds 64 mutexes.
 double RenewedEntry::batch_share() const noexcept {
-  const bool must_be_few = own.may_reclaim.load() || has_thread_sanitizer();
-  return must_be_few ? 1.0 / Server::max_locks : Server::request_share(own.lock->key);
+  const bool needs_small_batch = own.may_reclaim.load() || has_thread_sanitizer();
+  return needs_small_batch ? 1.0 / Server::max_locks : Server::request_share(own.lock->key);
 }
 
 /// Returns true for a renewal that would probably finish too late anyway. Under overload, such
@@ -184,10 +187,10 @@ void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds limit,
                              std::span<std::optional<Scheduler::Times>> again) {
   const EventBuffer buffer;
   // Allocate before locking any entry, so that std::bad_alloc cannot leave a mutex locked.
-  std::vector<InBackground> renewals;
+  std::vector<BackgroundRenewal> renewals;
   renewals.reserve(batch.size());
-  std::vector<Renewal*> open;
-  open.reserve(batch.size());
+  std::vector<Renewal*> pending;
+  pending.reserve(batch.size());
   const auto started = Clock::now();
   for (std::size_t index = 0; index < batch.size(); ++index) {
     again[index] = static_cast<RenewedEntry&>(*batch[index]).begin(started, index, renewals);
@@ -196,12 +199,13 @@ void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds limit,
   // A response is useless to a lease once its loss deadline or its new duration has passed. Use the
   // longest such time in the batch as the timeout, so that one nearly expired lease does not abort
   // the request for all the others.
-  milliseconds of_use{0};
-  for (InBackground& one : renewals) {
-    const auto left =
-        std::chrono::ceil<milliseconds>(one.renewal.entry->lease_.loss_deadline() - started);
-    of_use = std::max(of_use, std::min(left, one.renewal.requests.lease()));
-    open.push_back(&one.renewal);
+  milliseconds useful_timeout{0};
+  for (BackgroundRenewal& attempt : renewals) {
+    const auto until_deadline =
+        std::chrono::ceil<milliseconds>(attempt.renewal.entry->lease_.loss_deadline() - started);
+    useful_timeout =
+        std::max(useful_timeout, std::min(until_deadline, attempt.renewal.requests.lease()));
+    pending.push_back(&attempt.renewal);
   }
 
   // Allow at least four round trips, because a request that times out renews nothing and forces the
@@ -212,26 +216,27 @@ void RenewedEntry::run_batch(Scheduler::Batch batch, milliseconds limit,
   try {
     // Retry only a few times, because other renewals are blocked in the meantime.
     constexpr int rounds = 4;
-    if (!open.empty()) own.lock.server().prefer_open_connection();
-    renew_together(std::move(open), std::max(std::min(limit, of_use), shortest), rounds);
+    if (!pending.empty()) own.lock.server().prefer_open_connection();
+    renew_together(std::move(pending), std::max(std::min(limit, useful_timeout), shortest), rounds);
   } catch (const std::exception& error) {
     // Catch std::bad_alloc too, because end() must still unlock the entries.
     failure = text_or_oom([&] { return error.what(); });
   }
-  for (InBackground& one : renewals) {
-    if (!one.renewal.outcome) {
-      one.responded = failure.empty();
-      one.error =
-          text_or_oom([&] { return failure.empty() ? one.renewal.conflict_message() : failure; });
+  for (BackgroundRenewal& attempt : renewals) {
+    if (!attempt.renewal.outcome) {
+      attempt.responded = failure.empty();
+      attempt.error = text_or_oom(
+          [&] { return failure.empty() ? attempt.renewal.conflict_message() : failure; });
     }
-    one.renewal.entry->end(one, started);
+    attempt.renewal.entry->end(attempt, started);
   }
   // Events are reported when all entries are unlocked, because an observer may release one of them.
-  for (const InBackground& one : renewals) again[one.index] = one.renewal.entry->report(one);
+  for (const BackgroundRenewal& attempt : renewals)
+    again[attempt.index] = attempt.renewal.entry->report(attempt);
 }
 
 std::optional<Scheduler::Times> RenewedEntry::begin(Clock::time_point now, std::size_t index,
-                                                    std::vector<InBackground>& renewals) {
+                                                    std::vector<BackgroundRenewal>& renewals) {
   if (lease_.is_inherited() || !own.is_needed.load()) return std::nullopt;
   if (now >= lease_.loss_deadline()) {
     // Stop renewing. The watchdog declares the lease lost unless it is extended first.
@@ -268,66 +273,67 @@ std::optional<Scheduler::Times> RenewedEntry::begin(Clock::time_point now, std::
   return again;
 }
 
-void RenewedEntry::end(InBackground& one, Clock::time_point started) {
+void RenewedEntry::end(BackgroundRenewal& attempt, Clock::time_point started) {
   own.mutex.assert_held();
-  const Renewal& renewal = one.renewal;
+  const Renewal& renewal = attempt.renewal;
   const milliseconds lease = own.lease.load();
   if (renewal.outcome == RenewalOutcome::lost && own.is_needed.load()) lease_.mark_lost();
 
   if (renewal.outcome == RenewalOutcome::misplaced) {
-    one.error = text_or_oom([&] {
+    attempt.error = text_or_oom([&] {
       return renewal.error.empty() ? siblings_.repair_placement_async(renewal) : renewal.error;
     });
-    one.should_report = last_error_ != one.error;
-    last_error_ = text_or_oom([&] { return one.error; });
+    attempt.should_report = last_error_ != attempt.error;
+    last_error_ = text_or_oom([&] { return attempt.error; });
     constexpr milliseconds shortest{20};
     next_renewal_ = Clock::now() + std::clamp(lease / 50, shortest, milliseconds(500));
-    one.is_extension = false;
-  } else if (one.error.empty()) {
+    attempt.is_extension = false;
+  } else if (attempt.error.empty()) {
     next_renewal_ = started + lease / 3;
-    conflict_pause_ = {};
+    conflict_backoff_ = {};
   } else {
     // The previous lease is still valid, so retry at shorter intervals than usual.
-    constexpr milliseconds shortest_pause{5};
-    const auto longest_pause =
-        std::clamp(lease_.next_lease_length() / 20, shortest_pause, milliseconds(1'000));
-    if (one.responded) {
+    constexpr milliseconds min_backoff{5};
+    const auto max_backoff =
+        std::clamp(lease_.next_lease_length() / 20, min_backoff, milliseconds(1'000));
+    if (attempt.responded) {
       // If the entry was written, the new lease is valid until its item expires.
       if (renewal.partial_end > own.until.load()) own.until.store(renewal.partial_end);
-      one.should_report = conflict_pause_.count() == 0;
+      attempt.should_report = conflict_backoff_.count() == 0;
       // If the CAS id has changed, another client wrote first, so retry soon. Otherwise the server
       // is rejecting writes, for example because its memory is full, so back off exponentially.
-      const bool others_came = std::exchange(conflict_cas_, own.cas.id) != own.cas.id;
-      conflict_pause_ = others_came ? shortest_pause : std::min(2 * conflict_pause_, longest_pause);
-      next_renewal_ = Clock::now() + conflict_pause_;
+      const bool has_competing_write = std::exchange(conflict_cas_, own.cas.id) != own.cas.id;
+      conflict_backoff_ =
+          has_competing_write ? min_backoff : std::min(2 * conflict_backoff_, max_backoff);
+      next_renewal_ = Clock::now() + conflict_backoff_;
     } else {
       own.lock.server().health().pause_until(Clock::now() + std::min(retry_backoff, lease / 20));
-      next_renewal_ = started + longest_pause;
+      next_renewal_ = started + max_backoff;
     }
   }
 
-  one.again = next_times();
-  const bool must_retry = !one.error.empty() || renewal.outcome == RenewalOutcome::misplaced;
-  if (!must_retry && stop_at_limit()) one.again.reset();
+  attempt.again = next_times();
+  const bool must_retry = !attempt.error.empty() || renewal.outcome == RenewalOutcome::misplaced;
+  if (!must_retry && stop_at_limit()) attempt.again.reset();
   own.mutex.unlock();
 }
 
 /// Only the first needed entry reports an extension, because all are extended together.
-std::optional<Scheduler::Times> RenewedEntry::report(const InBackground& one) {
+std::optional<Scheduler::Times> RenewedEntry::report(const BackgroundRenewal& attempt) {
   own.lock->cluster->report_list_change(own.lock.server());
   Event event;
-  if (!one.error.empty() && one.should_report) {
-    event.kind = one.renewal.lists_differ ? EventKind::servers_differ : EventKind::unavailable;
-    event.detail = one.error;
+  if (!attempt.error.empty() && attempt.should_report) {
+    event.kind = attempt.renewal.lists_differ ? EventKind::servers_differ : EventKind::unavailable;
+    event.detail = attempt.error;
     lease_.notify(own.lock, event);
   }
   lease_.announce_if_lost();
   if (lease_.state() != KeyLease::State::held) return std::nullopt;
-  if (one.error.empty() && one.is_extension && siblings_.first_needed() == this) {
+  if (attempt.error.empty() && attempt.is_extension && siblings_.first_needed() == this) {
     event.kind = EventKind::extended;
     lease_.notify(lease_.routed_lock(), event);
   }
-  return one.again;
+  return attempt.again;
 }
 
 }  // namespace memcachedlock::detail

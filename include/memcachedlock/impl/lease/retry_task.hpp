@@ -36,24 +36,24 @@ class RetryTask final : public Scheduler::Task, public std::enable_shared_from_t
     const auto has_time = [&] {
       const auto waited = Clock::now() - began;
       if (waited < std::chrono::seconds(1)) return true;
-      return waited < std::chrono::minutes(1) && !refuses_connections(server_, pause);
+      return waited < std::chrono::minutes(1) && !refuses_connections(server_, retry_interval);
     };
-    while (!make_attempt(has_time())) std::this_thread::sleep_for(pause);
+    while (!make_attempt(has_time())) std::this_thread::sleep_for(retry_interval);
   }
 
  private:
-  static constexpr std::chrono::milliseconds pause{250};
+  static constexpr std::chrono::milliseconds retry_interval{250};
 
   bool make_attempt(bool has_time) {
     const FailFastScope scope(due_);
     const bool is_done = attempt_(has_time);
-    due_ = Clock::now() + pause;
+    due_ = Clock::now() + retry_interval;
     return is_done;
   }
 
   const ServerAddress server_;
   const Attempt attempt_;
-  Clock::time_point due_ = Clock::now() + pause;
+  Clock::time_point due_ = Clock::now() + retry_interval;
 };
 
 }  // namespace memcachedlock::detail

@@ -34,7 +34,7 @@ class ServerBatches {
   /// Sends all remaining batches. Batches of the same rank are sent in parallel, so that a slow
   /// server does not delay the others.
   void run() noexcept {
-    const NoCancellation meanwhile;
+    const NoCancellation no_cancellation;
     while (!unsent_.empty()) {
       const std::size_t rank = unsent_.front().rank;
       const auto first = take_batch();
@@ -42,24 +42,25 @@ class ServerBatches {
         send_batch(first);
         continue;
       }
-      const auto others = unsent_;
+      const auto remaining = unsent_;
       try {
         std::vector batches{first};
         while (!unsent_.empty() && unsent_.front().rank == rank) batches.push_back(take_batch());
         in_parallel_on_pools(batches, pool_of,
                              [this](std::span<Call> batch) { send_batch(batch); });
       } catch (const std::bad_alloc&) {
-        unsent_ = others;
+        unsent_ = remaining;
         send_batch(first);
       }
     }
   }
 
-  /// Sends the next batch if it is for the server `here`. This is for background threads, which may
-  /// block only on their own server. Returns the server of the next unsent batch, or null if all
-  /// have been sent.
-  [[nodiscard]] Server* step(const Server& here) noexcept {
-    if (!unsent_.empty() && &server_of(unsent_.front()) == &here) send_batch(take_batch());
+  /// Sends the next batch if it is for the server `current_server`. This is for background threads,
+  /// which may block only on their own server. Returns the server of the next unsent batch, or null
+  /// if all have been sent.
+  [[nodiscard]] Server* step(const Server& current_server) noexcept {
+    if (!unsent_.empty() && &server_of(unsent_.front()) == &current_server)
+      send_batch(take_batch());
     return unsent_.empty() ? nullptr : &server_of(unsent_.front());
   }
 
@@ -79,8 +80,8 @@ class ServerBatches {
           static_cast<ReplicaCall&>(calls_[count++]) = {std::move(replicas[rank]), key, rank};
       }
     }
-    used_ = unsent_ = std::span(calls_).first(count);
-    std::ranges::sort(used_, [](const Call& one, const Call& other) {
+    active_calls_ = unsent_ = std::span(calls_).first(count);
+    std::ranges::sort(active_calls_, [](const Call& one, const Call& other) {
       return std::tie(other.rank, server_of(one).name(), one.key) <
              std::tie(one.rank, server_of(other).name(), other.key);
     });
@@ -90,18 +91,18 @@ class ServerBatches {
   /// Sends one batch. May be called concurrently for batches of different servers.
   virtual void send(std::span<Call> batch) noexcept = 0;
 
-  [[nodiscard]] std::span<Call> calls() noexcept { return used_; }
+  [[nodiscard]] std::span<Call> calls() noexcept { return active_calls_; }
 
   /// Calls `evaluate` with each lease and the calls of its replicas. REQUIRES: all batches were
   /// sent.
   template <class F>
   void for_each_key(const F& evaluate) {
     assert(unsent_.empty());
-    std::ranges::sort(used_, {}, &Call::key);
-    auto next = used_.begin();
+    std::ranges::sort(active_calls_, {}, &Call::key);
+    auto next = active_calls_.begin();
     for (std::size_t key = 0; key < leases_.size(); ++key) {
       const auto first = next;
-      while (next != used_.end() && next->key == key) ++next;
+      while (next != active_calls_.end() && next->key == key) ++next;
       if (leases_[key]) evaluate(*leases_[key], std::span<const Call>(first, next));
     }
   }
@@ -133,13 +134,13 @@ class ServerBatches {
     // If one request times out, the rest of the batch fails fast, so that timeouts do not add up.
     std::optional<FailFastScope> scope;
     if (batch.size() > 1) scope.emplace(Clock::now());
-    const auto skips = batch.front().replica->spec().breaker_scope();
+    const auto breaker_scope = batch.front().replica->spec().breaker_scope();
     send(batch);
   }
 
   SmallArray<std::shared_ptr<KeyLease>> leases_;
   SmallArray<Call, max_replicas> calls_;
-  std::span<Call> used_;
+  std::span<Call> active_calls_;
   std::span<Call> unsent_;
 };
 

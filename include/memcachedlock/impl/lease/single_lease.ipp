@@ -42,12 +42,12 @@ std::map<std::string, FencingToken> SingleLease::fencing_tokens() const {
 }
 
 void SingleLease::watch_for_restarts() noexcept {
-  entries_.for_each([](RenewedEntry& one) { one.watched.begin(); });
+  entries_.for_each([](RenewedEntry& renewed_entry) { renewed_entry.watched.begin(); });
 }
 
 void SingleLease::start_renewal() {
   if (state() != State::held || is_inherited()) return;
-  entries_.for_each([](RenewedEntry& one) { one.start(); });
+  entries_.for_each([](RenewedEntry& renewed_entry) { renewed_entry.start(); });
   if (renewal_policy().is_renewed()) start_watchdog();
 }
 
@@ -89,15 +89,15 @@ void SingleLease::stop_holding(ReleaseCall& call, ReleaseOptions options) {
   const MutexLock lock(mutex_);
   const bool is_in_time = is_held();
   const bool has_at_least = options.honor_at_least && spec().options.at_least.count() > 0;
-  const bool keeps = has_at_least && Clock::now() < at_least_end();
+  const bool must_reserve = has_at_least && Clock::now() < at_least_end();
 
   // Use compare-and-swap, because the watchdog may mark the lease as lost concurrently, and a loss
   // is final.
   State held = State::held;
-  call.was_held =
-      is_in_time && state_.compare_exchange_strong(held, keeps ? State::reserved : State::ended);
+  call.was_held = is_in_time && state_.compare_exchange_strong(
+                                    held, must_reserve ? State::reserved : State::ended);
   call.had_lapsed = renewal_policy().is_provisional() && Clock::now() >= valid_until();
-  call.should_keep = call.was_held && keeps;
+  call.should_keep = call.was_held && must_reserve;
   is_kept_for_at_least_.store(call.should_keep);
 
   if (call.was_held) {
@@ -238,29 +238,30 @@ bool SingleLease::may_share_removal(const ReleaseCall& call, Await await) {
 /// Removes eligible entries in batches. The caller individually releases each key that is left
 /// without an outcome.
 void SingleLease::remove_in_shared_requests(std::span<ReleaseCall> calls, Await await) noexcept {
-  std::vector<ReleaseCall*> sharing;
+  std::vector<ReleaseCall*> batched;
   try {
     for (ReleaseCall& call : calls) {
-      if (call.replica->may_share_removal(call, await)) sharing.push_back(&call);
+      if (call.replica->may_share_removal(call, await)) batched.push_back(&call);
     }
   } catch (const std::bad_alloc&) {
     return;
   }
-  for_each_chunk(sharing, Server::max_locks, [](std::span<ReleaseCall*> part) {
+  for_each_chunk(batched, Server::max_locks, [](std::span<ReleaseCall*> chunk) {
     std::array<HeldEntry*, Server::max_locks> entries{};
     std::array<std::optional<Release>, Server::max_locks> outcomes;
-    for (std::size_t at = 0; at < part.size(); ++at)
-      entries[at] = &part[at]->replica->first_entry();
+    for (std::size_t index = 0; index < chunk.size(); ++index)
+      entries[index] = &chunk[index]->replica->first_entry();
     try {
-      release_together(std::span(entries).first(part.size()), outcomes);
+      release_together(std::span(entries).first(chunk.size()), outcomes);
     } catch (const std::exception& error) {
-      for (std::size_t at = 0; at < part.size(); ++at) {
-        if (!outcomes[at]) outcomes[at] = Release::unavailable;
-        part[at]->error =
-            text_or_oom([&] { return message_for(part[at]->replica->spec().key.text(), error); });
+      for (std::size_t index = 0; index < chunk.size(); ++index) {
+        if (!outcomes[index]) outcomes[index] = Release::unavailable;
+        chunk[index]->error = text_or_oom(
+            [&] { return message_for(chunk[index]->replica->spec().key.text(), error); });
       }
     }
-    for (std::size_t at = 0; at < part.size(); ++at) part[at]->outcome = outcomes[at];
+    for (std::size_t index = 0; index < chunk.size(); ++index)
+      chunk[index]->outcome = outcomes[index];
   });
 }
 
@@ -279,11 +280,12 @@ std::optional<Admission> SingleLease::admit(const LockSpec& inner) {
   const bool may_have_missed_loss = Clock::now() - renewal_policy().since() > recent;
 
   Admission admission{.is_admitted = true};
-  entries_.for_each([&](RenewedEntry& one) {
+  entries_.for_each([&](RenewedEntry& renewed_entry) {
     if (!admission.is_admitted || was_lost()) return;
-    Server& server = one.own.lock.server();
+    Server& server = renewed_entry.own.lock.server();
     const Key& key = spec().key;
-    if (may_have_missed_loss && id_of(server.read(key).metadata) != one.own.home.metadata().id)
+    if (may_have_missed_loss &&
+        id_of(server.read(key).metadata) != renewed_entry.own.home.metadata().id)
       return mark_lost();
 
     admission =
@@ -297,7 +299,7 @@ void SingleLease::adopt_guard() noexcept {
   // Set the flag on the first entry even if it was dropped, because later entries copy it from
   // there.
   first_entry().may_reclaim.store(true);
-  entries_.for_each([](RenewedEntry& one) { one.own.may_reclaim.store(true); });
+  entries_.for_each([](RenewedEntry& renewed_entry) { renewed_entry.own.may_reclaim.store(true); });
   watch_for_restarts();
 }
 
@@ -312,20 +314,20 @@ void SingleLease::keep_for_at_least(std::span<ReleaseCall> calls) noexcept {
     call.error = text_or_oom([&] { return error.what(); });
   };
   std::vector<RenewalCall> renewals;
-  for (std::size_t at = 0; at < calls.size(); ++at) {
-    if (!calls[at].should_keep) continue;
-    const SingleLease& lease = *calls[at].replica;
-    const auto left = std::max(std::chrono::ceil<milliseconds>(lease.at_least_end() - Clock::now()),
-                               milliseconds(0));
+  for (std::size_t index = 0; index < calls.size(); ++index) {
+    if (!calls[index].should_keep) continue;
+    const SingleLease& lease = *calls[index].replica;
+    const auto remaining = std::max(
+        std::chrono::ceil<milliseconds>(lease.at_least_end() - Clock::now()), milliseconds(0));
     try {
       RenewalCall& renewal = renewals.emplace_back();
-      renewal.replica = calls[at].replica;
-      renewal.key = at;
+      renewal.replica = calls[index].replica;
+      renewal.key = index;
       renewal.length = std::min<milliseconds>(
-          left + std::chrono::seconds(1),
+          remaining + std::chrono::seconds(1),
           std::max(lease.renewal_policy().length(), lease.spec().options.at_least));
     } catch (const std::bad_alloc& error) {
-      fail(calls[at], error);
+      fail(calls[index], error);
     }
   }
   if (renewals.empty()) return;
@@ -416,11 +418,11 @@ bool SingleLease::may_renew(RenewalKind kind) const {
 /// individually, because they may have to wait for a second server.
 void SingleLease::renew(std::span<RenewalCall> calls, RenewalKind kind) noexcept {
   if (calls.size() > 1) {
-    for_each_chunk(calls, Server::max_locks, [&](std::span<RenewalCall> part) {
+    for_each_chunk(calls, Server::max_locks, [&](std::span<RenewalCall> chunk) {
       try {
-        renew_in_one_request(part, kind);
+        renew_in_one_request(chunk, kind);
       } catch (const std::exception&) {
-        for (RenewalCall& call : part) call.error = std::current_exception();
+        for (RenewalCall& call : chunk) call.error = std::current_exception();
       }
     });
   }
@@ -461,8 +463,8 @@ void SingleLease::renew_in_one_request(std::span<RenewalCall> calls, RenewalKind
   }
 
   renew_together(std::move(open), Server::no_limit, max_tries);
-  for (std::size_t at = 0; at < calls.size(); ++at) {
-    calls[at].is_renewed = renewals[at].outcome == RenewalOutcome::done;
+  for (std::size_t index = 0; index < calls.size(); ++index) {
+    calls[index].is_renewed = renewals[index].outcome == RenewalOutcome::done;
   }
 }
 
@@ -478,7 +480,7 @@ bool SingleLease::reserve(milliseconds time, std::function<void()> on_expiry) {
     const bool was_held = is_held() && state_.compare_exchange_strong(held, State::reserved);
     entries_.stop_renewal();
     try {
-      const auto skips = spec().breaker_scope();
+      const auto breaker_scope = spec().breaker_scope();
       routed_lock().throw_if_skipped();
       // The owner relies on this reservation, so the servers must record its duration.
       renewal_policy().lengthen(time);
@@ -571,8 +573,9 @@ void SingleLease::ReservationTimer::on_stop() {
   const bool ends = lease_.state_.compare_exchange_strong(reserved, State::ended);
   lease_.mutex_.unlock();
   if (!ends) return;
-  lease_.entries_.for_each(
-      [](RenewedEntry& one) { remove_entry_at_exit(one.own.lock, one.own.acquisition_id); });
+  lease_.entries_.for_each([](RenewedEntry& renewed_entry) {
+    remove_entry_at_exit(renewed_entry.own.lock, renewed_entry.own.acquisition_id);
+  });
 }
 
 }  // namespace memcachedlock::detail

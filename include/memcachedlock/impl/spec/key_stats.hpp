@@ -69,16 +69,16 @@ class KeyStats {
   std::atomic<std::int64_t> hold_us_{0};
   std::atomic<std::int64_t> deviation_us_{0};
   std::atomic<std::int64_t> contended_at_ns_{0};
-  std::atomic<std::size_t> holder_{0};
+  std::atomic<std::size_t> holder_list_hash_{0};
   // The number of obsolete log operations, as a multiple of the number allowed.
-  std::atomic<std::size_t> excess_{0};
+  std::atomic<std::size_t> log_excess_{0};
   std::atomic<std::int64_t> many_holders_at_ns_{0};
   std::atomic<std::uint32_t> waiters_{0};
   std::atomic<std::int64_t> requested_at_ns_{0};
   // These two pack a value together with a hash of the item that it describes, to detect
   // collisions.
   std::atomic<std::uint64_t> room_for_{0};
-  std::atomic<std::uint64_t> known_{0};
+  std::atomic<std::uint64_t> known_record_{0};
 };
 
 }  // namespace memcachedlock::detail

@@ -14,17 +14,17 @@ using std::chrono::microseconds;
 using std::chrono::nanoseconds;
 
 // How long an observation, such as contention, remains valid.
-constexpr nanoseconds remembered = std::chrono::seconds(1);
+constexpr nanoseconds hint_lifetime = std::chrono::seconds(1);
 
 std::int64_t now_ns() { return nanoseconds(Clock::now().time_since_epoch()).count(); }
 
-bool was_lately(const std::atomic<std::int64_t>& time_ns) {
-  const auto at = time_ns.load(std::memory_order_relaxed);
-  return at != 0 && now_ns() - at < remembered.count();
+bool is_recent(const std::atomic<std::int64_t>& time_ns) {
+  const auto noted_at = time_ns.load(std::memory_order_relaxed);
+  return noted_at != 0 && now_ns() - noted_at < hint_lifetime.count();
 }
 
 /// Packs 32 bits of the item's hash and `number` into one value that can be stored atomically.
-std::uint64_t of_item(std::size_t item, std::uint32_t number) {
+std::uint64_t tag_with_item(std::size_t item, std::uint32_t number) {
   constexpr unsigned half = 32;
   // Multiplicative hashing spreads a small hash over the upper bits.
   const std::uint64_t hash = item * 0x9e3779b97f4a7c15U;
@@ -39,8 +39,8 @@ std::uint32_t now_ms() { return static_cast<std::uint32_t>(now_ns() / 1'000'000)
 KeyStats& KeyStats::of_hash(std::size_t key_hash) {
   // The table is never destroyed, because locks with static storage duration may be released during
   // exit.
-  static auto& all = *new std::array<KeyStats, 1024>;
-  return all[key_hash % all.size()];
+  static auto& table = *new std::array<KeyStats, 1024>;
+  return table[key_hash % table.size()];
 }
 
 void KeyStats::note_hold(microseconds hold) {
@@ -50,11 +50,11 @@ void KeyStats::note_hold(microseconds hold) {
     learn({now, {}, 0});
     return;
   }
-  const microseconds off = std::max(std::chrono::abs(now - before.typical), microseconds(1));
+  const microseconds deviation = std::max(std::chrono::abs(now - before.typical), microseconds(1));
   const auto mean = [](microseconds old, microseconds added) {
     return old.count() == 0 ? added : (3 * old + added + microseconds(3)) / 4;
   };
-  learn({mean(before.typical, now), mean(before.deviation, off), 0});
+  learn({mean(before.typical, now), mean(before.deviation, deviation), 0});
 }
 
 void KeyStats::learn(const HoldStatistics& hold) {
@@ -79,62 +79,63 @@ void KeyStats::note_contention(std::size_t waiters) {
   waiters_.store(static_cast<std::uint32_t>(waiters), std::memory_order_relaxed);
 }
 
-bool KeyStats::contended() const { return was_lately(contended_at_ns_); }
+bool KeyStats::contended() const { return is_recent(contended_at_ns_); }
 
 /// If the requests of several threads overlap, the last call wins.
 void KeyStats::begin_request() { requested_at_ns_.store(now_ns(), std::memory_order_relaxed); }
 
 void KeyStats::end_request() { requested_at_ns_.store(0, std::memory_order_relaxed); }
 
-bool KeyStats::has_request() const { return was_lately(requested_at_ns_); }
+bool KeyStats::has_request() const { return is_recent(requested_at_ns_); }
 
 std::size_t KeyStats::waiters() const { return waiters_.load(std::memory_order_relaxed); }
 
 void KeyStats::note_record(std::size_t item) {
-  known_.store(of_item(item, now_ms()), std::memory_order_relaxed);
+  known_record_.store(tag_with_item(item, now_ms()), std::memory_order_relaxed);
 }
 
-void KeyStats::forget_record() { known_.store(0, std::memory_order_relaxed); }
+void KeyStats::forget_record() { known_record_.store(0, std::memory_order_relaxed); }
 
 bool KeyStats::is_known_record(std::size_t item) const {
-  constexpr auto longest = std::chrono::duration_cast<std::chrono::milliseconds>(remembered);
-  const std::uint64_t known = known_.load(std::memory_order_relaxed);
-  const auto at = static_cast<std::uint32_t>(known);
-  return known == of_item(item, at) && now_ms() - at < longest.count();
+  constexpr auto longest = std::chrono::duration_cast<std::chrono::milliseconds>(hint_lifetime);
+  const std::uint64_t known = known_record_.load(std::memory_order_relaxed);
+  const auto noted_at = static_cast<std::uint32_t>(known);
+  return known == tag_with_item(item, noted_at) && now_ms() - noted_at < longest.count();
 }
 
 void KeyStats::note_room(std::size_t item, Capacity capacity) {
-  room_for_.store(capacity == 0 ? 0 : of_item(item, capacity), std::memory_order_relaxed);
+  room_for_.store(capacity == 0 ? 0 : tag_with_item(item, capacity), std::memory_order_relaxed);
 }
 
 bool KeyStats::had_room_for(std::size_t item, Capacity capacity) const {
-  return room_for_.load(std::memory_order_relaxed) == of_item(item, capacity) &&
+  return room_for_.load(std::memory_order_relaxed) == tag_with_item(item, capacity) &&
          is_known_record(item);
 }
 
 void KeyStats::note_length(const Record& found) {
-  constexpr std::size_t hot_key = 8;
-  const std::size_t dead = found.entries.empty() ? 0 : found.obsolete_ops();
-  excess_.store(dead / found.obsolete_ops_allowed(), std::memory_order_relaxed);
-  if (found.holders() >= hot_key) many_holders_at_ns_.store(now_ns(), std::memory_order_relaxed);
+  constexpr std::size_t hot_key_holders = 8;
+  const std::size_t obsolete = found.entries.empty() ? 0 : found.obsolete_ops();
+  log_excess_.store(obsolete / found.obsolete_ops_allowed(), std::memory_order_relaxed);
+  if (found.holders() >= hot_key_holders)
+    many_holders_at_ns_.store(now_ns(), std::memory_order_relaxed);
 }
 
-bool KeyStats::has_many_holders() const { return was_lately(many_holders_at_ns_); }
+bool KeyStats::has_many_holders() const { return is_recent(many_holders_at_ns_); }
 
-void KeyStats::note_near_expiry() { excess_.fetch_add(10, std::memory_order_relaxed); }
+void KeyStats::note_near_expiry() { log_excess_.fetch_add(10, std::memory_order_relaxed); }
 
 microseconds KeyStats::take_compaction_delay() {
-  constexpr std::size_t most_steps = 9;
-  const std::size_t excess = excess_.exchange(0, std::memory_order_relaxed);
+  constexpr std::size_t max_doublings = 9;
+  const std::size_t excess = log_excess_.exchange(0, std::memory_order_relaxed);
   if (excess < 2) return microseconds(0);
-  return random_time_below(microseconds(2'000LL << std::min(excess - 2, most_steps)));
+  return random_time_below(microseconds(2'000LL << std::min(excess - 2, max_doublings)));
 }
 
 void KeyStats::note_holder(std::size_t list_hash) {
-  holder_.store(list_hash, std::memory_order_relaxed);
+  holder_list_hash_.store(list_hash, std::memory_order_relaxed);
 }
 bool KeyStats::was_held_by(std::size_t list_hash) const {
-  return holder_.load(std::memory_order_relaxed) == list_hash;
+  return holder_list_hash_.load(std::memory_order_relaxed) == list_hash;
 }
 
 }  // namespace memcachedlock::detail

@@ -13,8 +13,8 @@ milliseconds min_lifetime(const LockSpec& spec, milliseconds lease) {
 milliseconds max_lifetime(milliseconds lease) {
   // Add a generous margin, because only a `cas` can extend the item's expiry, and a `cas` keeps
   // failing under heavy contention.
-  constexpr milliseconds ahead = std::chrono::minutes(10);
-  return lease + std::max(lease + confirmation_grace, ahead);
+  constexpr milliseconds min_margin = std::chrono::minutes(10);
+  return lease + std::max(lease + confirmation_grace, min_margin);
 }
 
 Lifetime unchanged_lifetime(const Record& record) {
@@ -33,9 +33,9 @@ Lifetime longest_lifetime(const Record& record) {
 Lifetime lease_lifetime(std::string_view acquisition_id, const LockRequest& request) {
   const LockSpec& spec = *request.lock;
   const milliseconds lease = request.lease;
-  const bool is_for_itself = spec.capacity == exclusive && !spec.stats.contended();
+  const bool is_uncontended_exclusive = spec.capacity == exclusive && !spec.stats.contended();
   const milliseconds needed = min_lifetime(spec, lease);
-  return {acquisition_id, lease, is_for_itself ? needed : max_lifetime(needed)};
+  return {acquisition_id, lease, is_uncontended_exclusive ? needed : max_lifetime(needed)};
 }
 
 }  // namespace memcachedlock::detail

@@ -28,8 +28,8 @@ namespace memcachedlock::detail {
 constexpr std::size_t max_replicas = 3;
 
 /// Returns the options with each one that does not apply to this lock reset to its default.
-inline LockOptions effective_options(const LockOptions& given, LockType type) {
-  LockOptions options = given;
+inline LockOptions effective_options(const LockOptions& requested, LockType type) {
+  LockOptions options = requested;
   if (type == LockType::lock) options.owner = OwnerId::this_thread();
   if (!options.renew) options.max_hold = {};
   return options;
@@ -72,13 +72,13 @@ struct LockSpec {
   /// is waiting for the next replica does not block others for long.
   [[nodiscard]] std::shared_ptr<const LockSpec> replica(std::size_t rank,
                                                         RestartGuard guard) const {
-    LockOptions own = options;
-    own.renew = false;
-    own.on_unavailable = OnUnavailable::fail;
-    own.restart_guard = guard;
+    LockOptions replica_options = options;
+    replica_options.renew = false;
+    replica_options.on_unavailable = OnUnavailable::fail;
+    replica_options.restart_guard = guard;
     return std::make_shared<const LockSpec>(
-        cluster, key.copy(cluster->options().prefix, static_cast<int>(rank)), own, LockType::lock,
-        FirstLease{}, Role::replica);
+        cluster, key.copy(cluster->options().prefix, static_cast<int>(rank)), replica_options,
+        LockType::lock, FirstLease{}, Role::replica);
   }
 
   /// Returns whether both specs identify the same lock in this process's lookup tables.
@@ -217,8 +217,9 @@ class RoutedLock {
       try {
     // A majority lock warns on behalf of its replicas, except for conditions that only a replica
     // can detect.
-    const bool is_of_one_record = kind == WarningKind::early_end || kind == WarningKind::long_lease;
-    if (spec_->is_replica && !is_of_one_record) return;
+    const bool is_replica_specific =
+        kind == WarningKind::early_end || kind == WarningKind::long_lease;
+    if (spec_->is_replica && !is_replica_specific) return;
 
     const ClientOptions& options = spec_->cluster->options();
     const std::string text = fmt::format(format, std::forward<Args>(args)...);
@@ -235,10 +236,10 @@ class RoutedLock {
   /// During a server list change, returns the round trip time of the slower home server, because
   /// the entry at one home must stay valid while the client waits for the other.
   [[nodiscard]] Clock::duration longest_round_trip() const {
-    const Membership& now = spec_->cluster->membership();
-    if (now.next == nullptr) return server_->round_trips().last();
-    return std::max(now.list->server_of(spec_->key).round_trips().last(),
-                    now.next->server_of(spec_->key).round_trips().last());
+    const Membership& current = spec_->cluster->membership();
+    if (current.next == nullptr) return server_->round_trips().last();
+    return std::max(current.list->server_of(spec_->key).round_trips().last(),
+                    current.next->server_of(spec_->key).round_trips().last());
   }
 
   SharedSpec spec_;

@@ -54,10 +54,10 @@ class RenewalPolicy {
     const Clock::time_point end = limit();
     return is_provisional() ? end : Clock::time_point{};
   }
-  /// Returns whether the lease must be extended before the nested lock `inner` reenters it. `left`
-  /// is the remaining lease time.
+  /// Returns whether the lease must be extended before the nested lock `inner` reenters it.
+  /// `remaining` is the remaining lease time.
   [[nodiscard]] bool is_too_short_for(const LockSpec& inner,
-                                      std::chrono::milliseconds left) const noexcept;
+                                      std::chrono::milliseconds remaining) const noexcept;
   /// Makes all later renewals request the full length().
   void use_full_length() noexcept;
   /// Allows application code to rely on the lease. REQUIRES: if the lease is provisional, an

@@ -30,9 +30,10 @@ FirstLease first_lease_of(const ZLockOptions& options, LeaseIs lease) noexcept {
   if (!may_run_unlocked || relies_on_lease) return {};
 
   // The first renewal is due after a third of this time, so a typical write finishes without one.
-  constexpr milliseconds usual{400};
+  constexpr milliseconds default_first_lease{400};
   const bool is_short_already = options.timeout <= std::chrono::seconds(1);
-  return {.length = is_short_already ? options.timeout : usual, .is_provisional = true};
+  return {.length = is_short_already ? options.timeout : default_first_lease,
+          .is_provisional = true};
 }
 
 RenewalPolicy::RenewalPolicy(const LockSpec& spec)
@@ -58,7 +59,7 @@ bool RenewalPolicy::is_reusable() const {
   return spec_.may_reuse_entry() && (flags == all_flags || flags == unexposed);
 }
 
-bool RenewalPolicy::is_too_short_for(const LockSpec& inner, milliseconds left) const noexcept {
+bool RenewalPolicy::is_too_short_for(const LockSpec& inner, milliseconds remaining) const noexcept {
   if (!inner.relies_on_lease) return false;
   if (is_provisional() || is_reusable()) return true;
 
@@ -70,7 +71,8 @@ bool RenewalPolicy::is_too_short_for(const LockSpec& inner, milliseconds left) c
   // growing lease was sized to let others overtake a slow writer, not to protect the work, so it is
   // extended if too little remains.
   const bool protects_work = !spec_.is_fail_open() && !spec_.grows();
-  return !protects_work && left < inner.options.timeout - lease_tolerance(inner.options.timeout);
+  return !protects_work &&
+         remaining < inner.options.timeout - lease_tolerance(inner.options.timeout);
 }
 
 void RenewalPolicy::use_full_length() noexcept { flags_.fetch_and(~growing); }
