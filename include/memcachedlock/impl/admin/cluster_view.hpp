@@ -1,4 +1,5 @@
-// The servers of some server lists, each with its server item (wire/server_metadata.hpp).
+// A snapshot of the server metadata (wire/server_metadata.hpp) of all servers in a set of server
+// lists.
 #pragma once
 
 #include <optional>
@@ -15,47 +16,50 @@
 
 namespace memcachedlock::detail {
 
-/// A server under one address, with its item when that was last read or written.
+/// A server at one address, with its metadata as last read or written.
 struct ServerView {
   Server* server = nullptr;
   std::optional<VersionedMetadata> versioned = {};
-  std::string error = {};        ///< why its item can't be used
-  bool is_unresponsive = false;  ///< the error is a missing answer
-  bool gone = false;             ///< the caller says that it is dead for good, so it is not read
+  std::string error = {};        ///< Why the metadata is unusable, if it is.
+  bool is_unresponsive = false;  ///< Whether `error` means that the server did not respond.
+  bool gone = false;             ///< Declared permanently down by the caller, so never read.
 
-  /// Null if the server has no item, or one that is not ours.
+  /// Returns null if the server has no metadata, or if it cannot be parsed.
   [[nodiscard]] const ServerMetadata* metadata() const {
     return versioned ? versioned->parsed.get() : nullptr;
   }
-  /// Whether the item has this list alone, and so no move is under way there.
+  /// Returns whether the metadata contains only `list`, with no server list change in progress.
   [[nodiscard]] bool has_only(const Routing& list) const {
     return metadata() != nullptr && !metadata()->next && metadata()->list.text == list.text();
   }
   void read();
-  /// Replaces the item that was read, or adds one if there was none. If another client has written
-  /// meanwhile, writes nothing and takes over that client's item.
+  /// Replaces the metadata that was read, or adds it if there was none. If another client has
+  /// written in the meantime, writes nothing and updates this view with that client's metadata.
   void write(const MetadataFactory& make);
 };
 
-/// Reads the items of all that are not gone, in parallel, so that their timeouts don't add up.
+/// Reads the metadata of all servers that are not `gone`, in parallel so that timeouts do not add
+/// up.
 void read_in_parallel(std::span<ServerView> servers);
-/// Whether both items have the same id, so that the two addresses lead to one server.
+/// Returns whether both views have the same metadata id, which means that their addresses point to
+/// the same server.
 bool is_same_server(const ServerView& one, const ServerView& other);
-/// Whether the list has this server, by this address.
+/// Returns whether the list contains the server under this exact address.
 bool has_server(const Routing& list, const Server& server);
 
-/// All servers that some lists name, or the lists that these servers have. Each address occurs
-/// once.
+/// All servers that are reachable from a set of server lists, directly or through the lists in
+/// their metadata. Each address occurs once.
 class ClusterView {
  public:
-  /// Reads the items of all servers in the lists `roots`, and in the lists that these items have.
-  /// Servers that are `gone` are not read.
+  /// Reads the metadata of all servers in `roots`, and then of the servers that this metadata
+  /// lists. Servers in `gone` are not read.
   ClusterView(MembershipTracker& membership_tracker, const std::vector<const Routing*>& roots,
               const std::vector<ServerAddress>& gone = {});
 
   [[nodiscard]] std::vector<ServerView>& all() noexcept { return all_; }
   [[nodiscard]] const std::vector<ServerView>& all() const noexcept { return all_; }
-  /// Returns the list for the item of the server `at`, with the mark at the entry that leads there.
+  /// Returns `list` as the given server should store it, with the entry that points to that server
+  /// marked as `self`.
   [[nodiscard]] StoredServerList with_self(const Routing& list, const ServerView& at) const;
 
  private:

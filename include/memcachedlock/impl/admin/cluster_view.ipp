@@ -54,16 +54,17 @@ ClusterView::ClusterView(MembershipTracker& membership_tracker,
                          const std::vector<const Routing*>& roots,
                          const std::vector<ServerAddress>& gone) {
   for (const Routing* list : roots) add(*list, gone);
-  // Also adds the servers of the lists in the items. A server that a move has left out still has
-  // the list that the others use.
-  // NOLINTNEXTLINE(modernize-loop-convert): add() makes it longer
+  // Also add the servers that the metadata lists. This finds the current servers even from a server
+  // that was removed, because it still stores the list that replaced it.
+  // NOLINTNEXTLINE(modernize-loop-convert): add() appends to the vector during the loop
   for (std::size_t at = 0; at < all_.size(); ++at) {
     if (all_[at].metadata() == nullptr) continue;
     const ServerMetadata metadata = *all_[at].metadata();
     try {
       add(membership_tracker.known().routing(metadata.list.text), gone);
       if (metadata.next) add(membership_tracker.known().routing(metadata.next->text), gone);
-    } catch (const InvalidServers& error) {  // any client can write an item
+    } catch (const InvalidServers& error) {
+      // Any client can write the metadata, so the list may be invalid.
       all_[at].error = fmt::format("{} stores an invalid server list: {}", all_[at].server->name(),
                                    error.what());
     }

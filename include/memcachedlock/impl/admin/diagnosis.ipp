@@ -35,7 +35,7 @@ std::string text(const detail::Statistics& statistics, const char* name) {
 }
 
 seconds count(const detail::Statistics& statistics, const char* name) {
-  // Limited, because a higher count would overflow when it is converted to nanoseconds.
+  // Clamp the value, because a larger one would overflow when converted to nanoseconds.
   constexpr std::uint64_t most = 9'000'000'000;  // 285 years
   return seconds(static_cast<std::int64_t>(std::min(number(statistics, name), most)));
 }
@@ -55,7 +55,8 @@ void measure(detail::Server& server, const Key& key, int rounds, Diagnosis& resu
   result.round_trip_p99 = times[times.size() * 99 / 100];
 }
 
-/// Returns nothing if the server refuses, as some managed services do.
+/// Returns the server's settings, or an empty map if it rejects the command, as some managed
+/// services do.
 detail::Statistics settings_of(detail::Server& server) {
   try {
     return server.statistics("settings");
@@ -64,7 +65,7 @@ detail::Statistics settings_of(detail::Server& server) {
   }
 }
 
-/// Whether a datagram arrives that this process sends to its own notify address.
+/// Sends a datagram to this process's own notify address, and returns whether it arrives.
 bool receives_own_datagram(detail::Server& server, const Key& key) {
   constexpr seconds max_wait{1};
   detail::Entry entry;
@@ -116,7 +117,8 @@ Diagnosis diagnose(const MemcachedClient& client, const ServerAddress& address, 
     result.most_connections =
         std::max(number(settings, "maxconns"), number(general, "max_connections"));
 
-    // No lock can have this item, because a scope is never empty, and a key with a '^' is hashed.
+    // No lock can have this item name, because a scope is never empty and a key that contains '^'
+    // is hashed.
     const Key unused = *Key::from_item(prefix, prefix + "^doctor");
     measure(server, unused, rounds, result);
     const auto metadata = server.read(unused).metadata;
@@ -126,7 +128,8 @@ Diagnosis diagnose(const MemcachedClient& client, const ServerAddress& address, 
       result.longest_lease = metadata->parsed->max_lease;
       if (const seconds began{metadata->parsed->created_at}; began > seconds(0))
         result.guard_age = std::max(count(general, "time") - began, seconds(0));
-      // An item's number begins as the time in nanoseconds when locks were first used there.
+      // The fencing epoch starts out as the time, in nanoseconds, at which the server was first
+      // used for locks.
       const auto created_at = std::chrono::nanoseconds(metadata->parsed->fencing_epoch);
       const auto wall = std::chrono::system_clock::now().time_since_epoch();
       result.epoch_age =

@@ -45,13 +45,14 @@ Participant participant(const detail::Entry& entry) {
   std::string_view label = entry.label();
   result.thread = last_number(label);
   result.pid = last_number(label);
-  result.host = detail::escape_invisible(label);  // any client can write an entry
+  // Escape the text, because any client can write an entry.
+  result.host = detail::escape_invisible(label);
   result.note = detail::parse_note(entry.who);
   return result;
 }
 
-/// Returns the lock's name. If the item has only a digest of it, the entries of holders and waiters
-/// may have the name.
+/// Returns the lock's name. If the item name contains only a digest, the full name may be found in
+/// the entries of the holders and waiters.
 std::string name_of(const Key& key, std::string_view prefix, const detail::Record& record) {
   for (const detail::Entry& entry : record.entries) {
     std::string name = detail::parse_key_name(entry.who, prefix, key.item());
@@ -60,7 +61,8 @@ std::string name_of(const Key& key, std::string_view prefix, const detail::Recor
   return key.text();
 }
 
-/// END is a little late on purpose, and in whole seconds. Returns by how much at most.
+/// Returns the most by which END can exceed the real end of the lease. END is deliberately padded,
+/// and rounded to whole seconds.
 milliseconds slack_of_end(const detail::Entry& holder) {
   return std::chrono::seconds(5) + holder.lease / 500;
 }
@@ -70,14 +72,14 @@ struct Times {
   milliseconds lease_left;
 };
 
-/// Returns how long the holder has held the lock, and how long its lease still runs. The entry has
-/// the wall clock of the holder's host, to the millisecond. If that clock is wrong, the server's
-/// clock is used, which is exact to some seconds.
+/// Returns how long the holder has held the lock, and how much of its lease remains. Prefers the
+/// entry's timestamp, which comes from the holder's wall clock and has millisecond precision. If
+/// that clock is wrong, falls back to the server's clock, which is accurate only to a few seconds.
 Times times_of(const detail::Entry& holder, detail::Server& server) {
   const milliseconds age = server.clock().wall_clock_now() - holder.since;
   if (holder.end == 0) return {age, holder.lease - age};
   const milliseconds left = server.clock().time_left(holder.end);
-  if (holder.count != 0) return {age, left};  // renewed since
+  if (holder.count != 0) return {age, left};  // The lease was renewed after it began.
   const bool agree = std::chrono::abs(holder.lease - age - left) <= slack_of_end(holder);
   return agree ? Times{age, holder.lease - age} : Times{holder.lease - left, left};
 }
@@ -87,7 +89,8 @@ FencingToken token_of_holder(const detail::Record& record, const detail::Snapsho
   const detail::Entry& first = record.entries.front();
   if (first.fence) return first.fence;
 
-  // If nothing was written to the item since the acquire, its CAS id is that of the fencing token.
+  // If the record has not been written since the acquire, its CAS id is the sequence number of the
+  // fencing token.
   const detail::ServerMetadata* const item = detail::metadata_in(snapshot);
   const bool is_as_added = first.confirmed && first.count == 0 && record.expiry == first.end;
   if (item == nullptr || !is_as_added || record.encode() != snapshot.lock->value) return {};
@@ -102,7 +105,7 @@ std::optional<LockStatus> status_of(detail::Server& server, const Key& key, std:
   std::erase_if(record->entries, [&](const detail::Entry& entry) {
     return entry.end != 0 && server.clock().seems_expired(entry.end);
   });
-  if (record->entries.empty()) return std::nullopt;  // released, or expired
+  if (record->entries.empty()) return std::nullopt;  // The lock was released or has expired.
 
   LockStatus status;
   status.key = name_of(key, prefix, *record);
@@ -154,8 +157,8 @@ std::string second_server_name(const detail::Cluster& cluster, const detail::Ser
   return second != nullptr ? second->name() : std::string();
 }
 
-/// Returns OWNER@HOST:PID:THREAD of an entry, and OWNER@HOST:PID for a MajorityLock. There, a
-/// background thread may have acquired some of the replicas.
+/// Returns an entry's OWNER@HOST:PID:THREAD. Omits THREAD for a MajorityLock, because a background
+/// thread may have acquired some of its replicas.
 std::string holder_label(const detail::Entry& entry) {
   if (!entry.needs_majority()) return entry.who;
   const std::string_view label = entry.label();
@@ -174,7 +177,8 @@ std::vector<std::string> remove_holders(detail::Server& server, const Key& key,
       return record->holds(entry.acquisition_id) && is_selected(entry);
     });
     if (found == record->entries.end()) break;
-    // If the holder has renewed its lease meanwhile, the record is read again.
+    // The removal fails if the holder has renewed its lease in the meantime, so read the record
+    // again.
     if (!detail::remove_foreign_entry(server, key, found->acquisition_id, found->count)) continue;
     labels.push_back(holder_label(*found));
     tries = 0;
@@ -182,7 +186,7 @@ std::vector<std::string> remove_holders(detail::Server& server, const Key& key,
   return labels;
 }
 
-/// A lock as one server shows it.
+/// The status of a lock according to one server.
 struct Shown {
   LockStatus status;
   bool needs_majority = false;
@@ -190,7 +194,8 @@ struct Shown {
 
 std::optional<Shown> inspect_key(const MemcachedClient& client, const Key& key) {
   detail::Cluster& cluster = detail::Cluster::of(client);
-  constexpr int max_changes = 4;  // of the server list, during this call
+  // The maximum number of server list changes to follow during this call.
+  constexpr int max_changes = 4;
   for (int tries = 0;; ++tries) {
     detail::Server& server = cluster.server_of(key);
     const detail::Snapshot snapshot = server.read(key);
@@ -205,7 +210,8 @@ std::optional<Shown> inspect_key(const MemcachedClient& client, const Key& key) 
   }
 }
 
-/// Returns the keys under which one lock may be kept: its own, and those of a MajorityLock.
+/// Returns all keys under which a lock may be stored: `key` itself, and the replica keys of a
+/// MajorityLock.
 std::vector<Key> replicas_of(const MemcachedClient& client, const Key& key) {
   std::vector<Key> all{key};
   for (int number = 1; number < static_cast<int>(detail::max_replicas); ++number) {
@@ -214,8 +220,8 @@ std::vector<Key> replicas_of(const MemcachedClient& client, const Key& key) {
   return all;
 }
 
-/// Returns the first replica for which `f` returns true. Throws Unavailable if there is none, and
-/// the server of the key itself does not answer.
+/// Returns the first replica that satisfies the predicate. Throws Unavailable if none does and the
+/// home server of `key` itself did not respond.
 template <class F>
 std::optional<Key> find_replica(const MemcachedClient& client, const Key& key, const F& f) {
   const detail::Cluster& cluster = detail::Cluster::of(client);
@@ -232,8 +238,8 @@ std::optional<Key> find_replica(const MemcachedClient& client, const Key& key, c
   return std::nullopt;
 }
 
-/// Returns the first replica that is held. For a MajorityLock, prefers a replica of the process
-/// that holds two, because a waiter may hold one.
+/// Returns the status of the first replica that is held. For a MajorityLock, prefers a process that
+/// holds two replicas, because a single replica may be held by a mere waiter.
 std::optional<LockStatus> inspect_replicas(const MemcachedClient& client, const Key& key) {
   std::vector<LockStatus> held;
   std::size_t best = 0;
@@ -269,7 +275,7 @@ std::optional<LockStatus> inspect(const MemcachedClient& client, std::string_vie
     auto status = inspect_replicas(client, key);
     if (!status) continue;
     status->item = key.item();
-    if (&key == &keys.front()) status->key = text;  // the full text
+    if (&key == &keys.front()) status->key = text;  // Report the name as given, not its digest.
     return status;
   }
   return std::nullopt;
@@ -286,7 +292,8 @@ std::vector<LockStatus> list_locks(const MemcachedClient& client, const ServerAd
   }
   for (const std::string& item : detail::list_items(address, client.options(), prefix, limit)) {
     auto key = Key::from_item(prefix, item);
-    // Items that belong to other servers were left by clients with another server list.
+    // Skip records whose home is another server. Clients with a different server list left them
+    // here.
     if (key && cluster.server_of(*key).address() == address) keys.push_back(*std::move(key));
   }
   std::vector<LockStatus> locks;
@@ -321,8 +328,8 @@ Broken break_lock(const MemcachedClient& client, const LockStatus& status) {
     return !labels.empty();
   });
   if (!shown) return Broken::changed;
-  // At other servers, the same holders have other acquisition ids. There are such servers for a
-  // MajorityLock, and while the server list changes.
+  // The same holders may also have entries on other servers, for a MajorityLock or during a server
+  // list change. Those entries have different acquisition ids, so match them by label.
   const auto is_theirs = [&](const detail::Entry& entry) {
     return std::find(labels.begin(), labels.end(), holder_label(entry)) != labels.end();
   };

@@ -1,5 +1,5 @@
-// Lists the keys on a server. The code speaks the text protocol itself, because libmemcached's
-// command for this misses recent items.
+// Lists the keys on a server. This code implements the text protocol itself, because libmemcached's
+// dump command misses recent items.
 #pragma once
 
 #include <chrono>
@@ -12,31 +12,32 @@
 
 namespace memcachedlock::detail {
 
-/// Returns the names of the items that begin with `prefix`. `options` limit each wait, and `limit`
-/// the whole call. Throws Unavailable, ServerError.
+/// Returns the names of the items that begin with `prefix`. The network timeouts in `options` apply
+/// to each operation, and `limit` applies to the whole call. Throws Unavailable or ServerError.
 std::vector<std::string> list_items(const ServerAddress& server, const ClientOptions& options,
                                     std::string_view prefix, std::chrono::milliseconds limit);
 
-/// What memcached answers to `lru_crawler metadump`, in each of its versions.
-/// Reads the answer in whatever pieces it comes:
+/// An incremental parser for the response to `lru_crawler metadump`, whose lines depend on the
+/// memcached version:
 ///   OK                               from 1.6.43 on
 ///   key=NAME exp=... la=... ...      an item; NAME is percent-encoded
-///   END                              from 1.5.4 on; an older one ends with the answer to `version`
+///   END                              from 1.5.4 on; earlier, the response to `version` marks the
+///   end
 /// In place of any of these lines, an error may end the list.
 class KeyDump {
  public:
   enum class State {
     reading,
     done,
-    busy,       ///< the server makes another list, or an item was locked
-    not_known,  ///< the server does not know this kind of list
-    refused     ///< see refusal()
+    busy,       ///< Another listing is in progress, or an item was locked.
+    not_known,  ///< The server does not support this dump mode.
+    refused     ///< The server sent an unexpected line. See refusal().
   };
 
   /// Keeps the names that begin with `prefix`.
   explicit KeyDump(std::string_view prefix) : prefix_(prefix) {}
 
-  /// Takes the next bytes. Ignores what comes after the end of the answer.
+  /// Parses the next chunk of the response, and ignores anything after its end.
   void read(std::string_view bytes);
   [[nodiscard]] State state() const noexcept { return state_; }
   [[nodiscard]] const std::vector<std::string>& items() const noexcept { return items_; }

@@ -35,15 +35,17 @@ using std::chrono::milliseconds;
       {}, server);
 }
 
-/// Receives more of the answer. If nothing comes for a while, also asks for the version. An old
-/// server does not mark the end of its list, so the version shows it.
+/// Receives more of the response, and returns false if the connection was closed. Sends `version`
+/// whenever the server pauses, because old servers do not terminate the listing, and the response
+/// to `version` then marks its end.
 bool receive(RawSocket& socket, std::string& bytes, Clock::time_point deadline) {
   constexpr milliseconds while_silent{100};
   for (;;) {
     try {
       return socket.receive(bytes, std::min(Clock::now() + while_silent, deadline));
     } catch (const Failure& failure) {
-      // A server that closes the connection before it has read `version` resets it.
+      // If the server closes the connection with `version` still unread, the close arrives as a
+      // reset.
       if (failure.kind == Failure::Kind::disconnected) return false;
       if (failure.kind != Failure::Kind::timeout || Clock::now() >= deadline) throw;
     }
@@ -51,9 +53,9 @@ bool receive(RawSocket& socket, std::string& bytes, Clock::time_point deadline) 
   }
 }
 
-/// Asks for the list `which`. `hash` reads the whole hash table, so it misses no item that moves
-/// between memcached's LRU lists meanwhile. Servers before 1.6.10 know only `all`, which reads
-/// these lists.
+/// Requests a dump in the given mode. `hash` walks the whole hash table, so it does not miss items
+/// that move between memcached's LRU lists during the dump. Servers before 1.6.10 support only
+/// `all`, which walks the LRU lists.
 KeyDump dump(std::string_view which, const ServerAddress& server, const ClientOptions& options,
              std::string_view prefix, Clock::time_point end) {
   const auto deadline = [&] { return std::min(Clock::now() + options.operation_timeout, end); };
@@ -92,7 +94,8 @@ std::vector<std::string> items_of(const ServerAddress& server, const ClientOptio
       }
       if (response.state() != KeyDump::State::busy) refuse(server.to_string(), response.refusal());
       is_busy = true;
-    } catch (const Failure&) {  // the time ran out while the server was busy
+    } catch (const Failure&) {
+      // A failure after the deadline is reported as a busy server below, if the server was busy.
       if (!is_busy || Clock::now() < end) throw;
     }
   }
@@ -101,7 +104,8 @@ std::vector<std::string> items_of(const ServerAddress& server, const ClientOptio
       server.to_string());
 }
 
-/// `passed` is the limit of the whole list if its time is over; otherwise 0.
+/// Converts `failure` to Unavailable. The last argument is the time limit of the whole listing if
+/// it was exceeded, and 0 otherwise.
 [[noreturn]] void raise(const Failure& failure, const std::string& server, milliseconds passed) {
   if (passed.count() > 0) {
     throw Unavailable(
@@ -139,7 +143,7 @@ void KeyDump::read(std::string_view bytes) {
       break;
     }
     bytes.remove_prefix(end + 1);
-    if (line_.ends_with('\r')) line_.pop_back();  // item lines have none
+    if (line_.ends_with('\r')) line_.pop_back();  // Item lines end in a bare '\n'.
     state_ = read_line();
     if (state_ == State::reading) line_.clear();
   }

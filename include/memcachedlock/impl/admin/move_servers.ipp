@@ -1,5 +1,6 @@
-// Runs a move: move_state.ipp chooses each step, move_steps.ipp makes its writes, and this file
-// waits between them. An interrupted move goes on only when an operator starts it again.
+// Coordinates a server list change. move_state.ipp chooses each step, move_steps.ipp performs its
+// writes, and this file waits between the steps. An interrupted change resumes only when an
+// operator runs it again.
 #include "memcachedlock/move_servers.hpp"
 
 #include <fmt/format.h>
@@ -25,8 +26,8 @@ using detail::MoveState;
 using detail::Routing;
 using std::chrono::milliseconds;
 
-/// A move to another server list, in rounds. Each round begins with the items that the servers have
-/// now. So a move continues an earlier one, and repeats what a server has lost with its memory.
+/// A server list change, run in rounds. Each round starts from the servers' current metadata, so it
+/// can resume an interrupted change and redo writes that a server lost in a restart or flush.
 class Move {
  public:
   Move(detail::MembershipTracker& membership_tracker, std::string_view to,
@@ -39,7 +40,8 @@ class Move {
     if (options_.wait && options_.wait->count() < 0) {
       throw InvalidOption("MoveOptions::wait must not be negative");
     }
-    constexpr int max_rounds = 100;  // a server may lose its memory in each
+    // Bound the retries, because a server could be restarted or flushed in every round.
+    constexpr int max_rounds = 100;
     for (int round = 0; round < max_rounds; ++round) {
       if (const auto moved = run_round()) return *moved;
     }
@@ -61,7 +63,8 @@ class Move {
       case MoveState::Next::nothing:
         return Moved::already;
       case MoveState::Next::first_list:
-        // All servers may have lost their memory, while leases from before still run.
+        // All servers may have been restarted or flushed while earlier leases are still running, so
+        // wait for those leases to expire first.
         if (!std::exchange(has_waited_for_first_, true)) {
           wait_for(options_.wait.value_or(restart_window));
           return {};
@@ -70,8 +73,9 @@ class Move {
         write_initial_list(cluster_view, to_, membership_tracker_.options());
         return Moved::moved;
       case MoveState::Next::revert:
-        // The server that has lost its memory may have been the only one where the other list was
-        // in force alone. Then locks may be held by that list alone.
+        // A server that was restarted or flushed may have been the only one that had already
+        // switched to the other list. Locks may then be held under that list only, so wait for
+        // their leases to expire before reverting.
         if (state.has_lost_memory && !std::exchange(has_waited_to_go_back_, true)) {
           wait_for(options_.wait.value_or(std::max(state.longest_lease, restart_window)));
           return {};
@@ -100,8 +104,8 @@ class Move {
     options_.progress({step, left, from_ != nullptr ? from_->text() : std::string(), to_.text()});
   }
 
-  /// Waits for `time`, but at least for 2 s. A waiter that was notified may rely on its lock for
-  /// that long without a request.
+  /// Waits for `time`, but for at least 2 s, because a notified waiter may rely on its lock for
+  /// that long without contacting the server.
   void wait_for(milliseconds time) const {
     constexpr milliseconds least{2'000};
     time = std::max(time, least);

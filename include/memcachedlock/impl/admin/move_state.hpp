@@ -1,4 +1,4 @@
-// How far a move to another server list has come.
+// Determines the progress of a server list change.
 #pragma once
 
 #include <chrono>
@@ -12,27 +12,30 @@
 
 namespace memcachedlock::detail {
 
-/// The state of a move, as the items of all servers show it.
+/// The progress of a server list change, derived from the metadata of all servers.
 struct MoveState {
-  /// The next step of the move.
+  /// The step that the coordinator must run next.
   enum class Next {
-    first_list,  ///< no server has a confirmed list, so the new one becomes the first
-    begin,       ///< the old list, or both, are in force somewhere
-    finish,      ///< the new list alone is in force somewhere, and the old one nowhere
-    revert,      ///< a move from the new list to another has begun, and has ended nowhere
-    nothing      ///< the new list is in force everywhere
+    first_list,  ///< No server has a confirmed list, so the new list is the initial one.
+    begin,       ///< Some server still uses the old list, or both lists.
+    finish,      ///< Some server uses only the new list, and none uses only the old one.
+    revert,      ///< A change away from the new list has begun, but no server has completed it.
+    nothing      ///< All servers use only the new list.
   };
   Next next = Next::nothing;
-  const Routing* from = nullptr;            ///< the list that is moved from, if there is one
-  std::uint64_t highest_fencing_epoch = 0;  ///< the highest epoch of fencing tokens at any server
-  std::chrono::milliseconds longest_lease{1};  ///< the longest that any server knows of
-  /// Whether a server of the new list has lost its memory since a move began.
+  /// The old list, or null if there is none.
+  const Routing* from = nullptr;
+  /// The highest fencing epoch or floor on any server.
+  std::uint64_t highest_fencing_epoch = 0;
+  /// The longest lease that any server has recorded.
+  std::chrono::milliseconds longest_lease{1};
+  /// Whether a server of the new list was restarted or flushed after a change began.
   bool has_lost_memory = false;
 };
 
-/// Returns the state of the move to `to`. Changes no server item. Throws ServerError with all
-/// problems of the servers at once. If the only problem is that some do not answer, throws
-/// Unavailable.
+/// Returns the progress of the change to the list `to`, without modifying any server metadata.
+/// Throws one ServerError that lists all problems found, or Unavailable if the only problem is that
+/// some servers do not respond.
 MoveState inspect_move(MembershipTracker& membership_tracker, const ClusterView& cluster_view,
                        const Routing& to, const std::vector<ServerAddress>& gone);
 

@@ -1,17 +1,18 @@
-// Finds out how far a move has come (PROTOCOL.md, "Changing the server list"). A mover keeps no
-// state of its own, so an interrupted move goes on from what the items show:
+// Determines the progress of a server list change (PROTOCOL.md, "Changing the server list"). The
+// coordinator keeps no state of its own, so an interrupted change resumes from what the server
+// metadata shows:
 //
-//   the items have       the mover has stopped              next step
+//   the metadata has     the coordinator stopped            next step
 //   no confirmed list    -                                  first_list
-//   OLD at any server    before it has reached all servers  begin
+//   OLD at any server    before it reached all servers      begin
 //   OLD>NEW              before its first write of NEW      begin, which waits again in full
 //   OLD>NEW and NEW      after that write                   finish
 //   NEW, but one is lost at the end                         finish
 //   NEW                  at the end                         nothing
-//   NEW>OTHER            in a move away from NEW            revert
+//   NEW>OTHER            in a change away from NEW          revert
 //
-// check_all() first refuses servers that can't take part. take_census() sorts the items into these
-// kinds. inspect_move() and next_step() choose the row, and move_servers.ipp runs its step.
+// check_all() first rejects servers that cannot take part, and take_census() classifies the
+// metadata. inspect_move() and next_step() then choose the row, and move_servers.ipp runs its step.
 #include "move_state.hpp"
 
 #include <fmt/format.h>
@@ -40,11 +41,12 @@ void refuse_if_any(const Problems& problems) {
   if (!problems.empty()) throw ServerError(refusal(problems));
 }
 
-/// Whether the server runs without compare-and-swap. A move must know that before its first write,
-/// or clients would be sent to a server that can't lock.
+/// Returns whether the server has compare-and-swap disabled. The coordinator must know this before
+/// its first write, or it would direct clients to a server that cannot grant locks.
 bool lacks_cas(const ServerView& one) {
-  // Without compare-and-swap, every item has the CAS id 0. Don't ask for the settings here, because
-  // a refusal closes the connection, and the move could then not use the CAS id that it has read.
+  // Without compare-and-swap, every item has the CAS id 0. Avoid querying the settings in this
+  // case, because a rejected query closes the connection, which would invalidate the CAS id that
+  // the coordinator has read.
   if (one.versioned) return one.versioned->cas.id == 0;
 
   Server& server = *one.server;
@@ -53,7 +55,7 @@ bool lacks_cas(const ServerView& one) {
     return cas->second == "no";
   }
 
-  // The server hides its settings, so a short-lived item must show the CAS id.
+  // The server hides its settings, so write a short-lived item and look at its CAS id.
   const std::string name = server.options().prefix + "^cas";
   const Connection::Write probe{
       .key = name, .command = Connection::Command::add, .value = "1", .expiry = 10};
@@ -61,7 +63,7 @@ bool lacks_cas(const ServerView& one) {
   return metadata && metadata->cas.id == 0;
 }
 
-/// Adds to `problems` why a server can't take part in a move.
+/// Appends to `problems` any reason why the server cannot take part in the change.
 void check(MembershipTracker& membership_tracker, const ClusterView& cluster_view,
            const ServerView& one, const Routing& to, Problems& problems) {
   if (one.gone) return;
@@ -79,7 +81,8 @@ void check(MembershipTracker& membership_tracker, const ClusterView& cluster_vie
     problems.emplace_back(error.what());
   }
 
-  // An item marks only one name of its server, so clients would refuse the other.
+  // The metadata marks only one list entry as the server itself, so clients would reject a second
+  // name for it.
   for (const ServerView& other : cluster_view.all()) {
     if (&other == &one) break;
     const bool are_both_listed = has_server(to, *one.server) && has_server(to, *other.server);
@@ -96,14 +99,16 @@ void check_all(MembershipTracker& membership_tracker, const ClusterView& cluster
   for (const ServerView& one : cluster_view.all())
     check(membership_tracker, cluster_view, one, to, problems);
 
-  // A caller may try again after Unavailable, but must change something after a ServerError.
+  // Distinguish an outage from other problems, because the caller can simply retry after
+  // Unavailable, but must fix something after ServerError.
   const auto unresponsive = std::ranges::count_if(cluster_view.all(), &ServerView::is_unresponsive);
   const bool is_only_an_outage = problems.size() == static_cast<std::size_t>(unresponsive);
   if (!problems.empty() && is_only_an_outage) throw Unavailable(refusal(problems));
   refuse_if_any(problems);
 }
 
-/// Adds what one server shows of fencing tokens, the longest lease, and lost memory.
+/// Updates the highest fencing epoch, the longest lease and `has_lost_memory` in `state` from one
+/// server's metadata.
 void add_figures(MoveState& state, const ServerView& one, const Routing& to) {
   const ServerMetadata* const metadata = one.metadata();
   const bool is_of_new = has_server(to, *one.server);
@@ -116,26 +121,30 @@ void add_figures(MoveState& state, const ServerView& one, const Routing& to) {
       std::max({state.highest_fencing_epoch, metadata->fencing_epoch, metadata->floor});
   state.longest_lease = std::max(state.longest_lease, metadata->max_lease);
 
-  // An item that is made anew during the move is unconfirmed at first. Its number is above the
-  // floor, and is then shared, so any server may show the loss.
+  // Metadata that is recreated during the change starts out unconfirmed. Its fencing epoch is above
+  // the floor and is then copied to the other servers, so any server may reveal the loss.
   const bool is_recreated =
       !metadata->confirmed || (metadata->next && metadata->fencing_epoch > metadata->floor);
   state.has_lost_memory = state.has_lost_memory || (is_of_new && is_recreated);
 }
 
-/// Which lists the items of all servers have.
+/// A summary of which lists the servers store.
 struct Census {
-  const Routing* from = nullptr;        ///< the list that is moved from, if there is one
-  std::vector<const Server*> with_new;  ///< servers that have the new list alone
-  std::set<std::string> left_out_of;    ///< the lists that left-out servers have
-  /// All servers of the new list have it alone, and no other list is in use.
+  /// The old list, or null if there is none.
+  const Routing* from = nullptr;
+  /// The servers that store only the new list.
+  std::vector<const Server*> with_new;
+  /// The lists stored on servers that are not themselves in the list.
+  std::set<std::string> left_out_of;
+  /// Whether all servers of the new list store only that list, and no other list is in use.
   bool is_complete = true;
   bool any_confirmed = false;
-  bool any_old = false;         ///< a server has the old list alone
-  bool any_to_go_back = false;  ///< a server is in a move away from the new list
+  bool any_old = false;         ///< Some server stores only the old list.
+  bool any_to_go_back = false;  ///< Some server is changing away from the new list.
 };
 
-/// Throws ServerError if the servers disagree about the list that is moved from.
+/// Classifies the metadata of all servers. Throws ServerError if they disagree about the old list,
+/// or if a change to a third list is in progress.
 Census take_census(MembershipTracker& membership_tracker, const ClusterView& cluster_view,
                    const Routing& to) {
   Census census;
@@ -144,7 +153,8 @@ Census take_census(MembershipTracker& membership_tracker, const ClusterView& clu
     const ServerMetadata* const metadata = one.metadata();
     const bool is_of_new = has_server(to, *one.server);
 
-    // A server without a confirmed item grants nothing, and shows nothing of the move.
+    // A server without confirmed metadata grants no locks, and says nothing about the progress of
+    // the change.
     if (metadata == nullptr) {
       census.is_complete = census.is_complete && !is_of_new;
       continue;
@@ -160,7 +170,8 @@ Census take_census(MembershipTracker& membership_tracker, const ClusterView& clu
       continue;
     }
 
-    if (metadata->list.self.empty() && !metadata->next) {  // left out by a move to another list
+    if (metadata->list.self.empty() && !metadata->next) {
+      // An earlier change to another list removed this server.
       census.left_out_of.insert(metadata->list.text);
       census.is_complete = census.is_complete && !is_of_new;
       continue;
@@ -175,7 +186,8 @@ Census take_census(MembershipTracker& membership_tracker, const ClusterView& clu
       continue;
     }
 
-    // An item has room for two lists, so a third would drop a home at which keys are held.
+    // The metadata holds at most two lists, so adding a third would drop a home server on which
+    // keys are still locked.
     if (metadata->next && metadata->next->text != to.text()) {
       problems.push_back(
           fmt::format("{} is already moving to \"{}\": finish that change first (memcachedlock "
@@ -184,7 +196,7 @@ Census take_census(MembershipTracker& membership_tracker, const ClusterView& clu
       continue;
     }
 
-    // Clients of two old lists would have no record in common.
+    // Clients with two different old lists could lock the same key on different servers.
     const Routing& from = membership_tracker.known().routing(metadata->list.text);
     if (census.from != nullptr && census.from != &from) {
       problems.push_back(fmt::format("{} uses the server list \"{}\", but other servers use \"{}\"",
@@ -196,8 +208,8 @@ Census take_census(MembershipTracker& membership_tracker, const ClusterView& clu
   return census;
 }
 
-/// Refuses to undo a move if the list to which it leads is already in force alone somewhere. A
-/// client may hold a key at its new home alone, and the old list would grant it again.
+/// Refuses to revert a change that some server has already completed. A client may then hold a key
+/// only on its new home server, and the original home server would grant the key a second time.
 void check_way_back(const ClusterView& cluster_view, const Census& census) {
   assert(census.from != nullptr);
   const Routing& from = *census.from;
@@ -213,8 +225,8 @@ void check_way_back(const ClusterView& cluster_view, const Census& census) {
                    from.text(), from.text())});
 }
 
-/// A server that is dead for good must be of the old list, and not of the new one. The move writes
-/// nothing to it, so the keys of such a server in the new list could never be locked.
+/// Checks that each server declared gone is in the old list and not in the new one. The coordinator
+/// writes nothing to such a server, so keys that the new list assigned to it could never be locked.
 void check_gone(const MembershipTracker& membership_tracker, const std::vector<ServerAddress>& gone,
                 const Routing* from, const Routing& to) {
   Problems problems;
@@ -231,8 +243,8 @@ void check_gone(const MembershipTracker& membership_tracker, const std::vector<S
 }
 
 MoveState::Next next_step(const Census& census, const Routing& to) {
-  // A server that is in neither list was left out by an earlier move to the same list. It says
-  // nothing about this move.
+  // Ignore servers that are in neither list. An earlier change to the same list removed them, so
+  // they say nothing about this one.
   const bool has_reached_last_step =
       std::ranges::any_of(census.with_new, [&](const Server* server) {
         return census.from == nullptr || has_server(to, *server) ||
@@ -242,8 +254,8 @@ MoveState::Next next_step(const Census& census, const Routing& to) {
   if (!census.any_confirmed) return MoveState::Next::first_list;
   if (has_reached_last_step && census.is_complete) return MoveState::Next::nothing;
 
-  // A server with the old list alone may have granted leases since the wait, so the move must begin
-  // again then.
+  // A server that stores only the old list may have granted leases since the wait, in which case
+  // the change must start over.
   if (has_reached_last_step && !census.any_old) return MoveState::Next::finish;
   if (census.from == nullptr) {
     refuse_if_any(

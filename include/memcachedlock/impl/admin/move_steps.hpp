@@ -1,4 +1,4 @@
-// The steps of a move that write to servers.
+// The steps of a server list change that write to the servers.
 #pragma once
 
 #include <chrono>
@@ -14,12 +14,13 @@
 
 namespace memcachedlock::detail {
 
-/// Throws Cancelled if the move is to stop. What it leaves is safe, and another move can continue
-/// it.
+/// Throws Cancelled if a stop was requested. The servers are left in a safe state, from which a
+/// later run can resume.
 void throw_if_stopped(const std::stop_token& stop);
 
-/// A server is written to only if it still has the item that was read. Otherwise the step ends with
-/// false, and the caller reads all servers again. PROTOCOL.md describes the steps.
+/// Performs the writes of a server list change. A write succeeds only if the server's metadata is
+/// unchanged since it was read. Otherwise the step returns false, and the caller must read all
+/// servers again. PROTOCOL.md, "Changing the server list", describes the steps.
 class MoveSteps {
  public:
   /// `cluster_view` and `to` must outlive this object.
@@ -28,15 +29,15 @@ class MoveSteps {
 
   /// Writes both lists to all of their servers.
   bool begin();
-  /// Whether all servers still have what begin() wrote, and have kept their memory. Throws
-  /// Unavailable.
+  /// Returns whether all servers still store what begin() wrote, and none was restarted or flushed
+  /// since. Throws Unavailable.
   bool is_begun();
   /// Writes the new list alone to all servers of both lists.
   bool finish();
-  /// Undoes a move that leads from the new list to another one, before any lock is held by the
+  /// Reverts a change from `to` to another list. This is safe only while no lock is held under the
   /// other list alone.
   bool revert();
-  /// The longest lease that a server of the lists knows of.
+  /// Returns the longest lease that any server of the two lists has recorded.
   [[nodiscard]] std::chrono::milliseconds longest_lease() const noexcept { return longest_lease_; }
 
  private:
@@ -56,13 +57,16 @@ class MoveSteps {
   const Routing* const from_;
   const Routing& to_;
   const std::stop_token stop_;
-  std::uint64_t floor_;  // ServerMetadata::floor of this move; before begin(), the highest number
+  // ServerMetadata::floor for this change. Before begin(), the highest fencing epoch or floor on
+  // any server.
+  std::uint64_t floor_;
   std::chrono::milliseconds longest_lease_;
-  std::map<const Server*, std::uint64_t> begun_;  // the ids of the items that begin() left
+  // The metadata id of each server at the end of begin().
+  std::map<const Server*, std::uint64_t> begun_;
 };
 
-/// Makes the new list the first one, if no server has a confirmed list. Throws Unavailable if
-/// another client writes meanwhile.
+/// Writes `to` as the initial list, for the case that no server has a confirmed one. Throws
+/// Unavailable if another client writes concurrently.
 void write_initial_list(ClusterView& cluster_view, const Routing& to, const ClientOptions& options);
 
 }  // namespace memcachedlock::detail

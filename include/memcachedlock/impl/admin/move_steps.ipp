@@ -1,16 +1,18 @@
-// The writes of a move from the list OLD to NEW (PROTOCOL.md, "Rules of a move").
+// The writes that change the server list from OLD to NEW (PROTOCOL.md, "Rules of server list
+// changes").
 //
-// begin() gives all servers `OLD>NEW`. From then on a client holds a key at both of its homes. The
-// mover then waits until no lease by OLD alone is left. is_begun() checks that no server has
-// forgotten the move meanwhile, and finish() gives all servers NEW.
+// begin() writes `OLD>NEW` to all servers. From then on, a client locks a key on both of its home
+// servers. The coordinator waits until all leases granted under OLD alone have expired. is_begun()
+// then checks that no server has lost its metadata in the meantime, and finish() writes NEW to all
+// servers.
 //
-// A key that changes its home gets its fencing tokens from another server. So that they still rise,
-// begin() chooses a *floor* above the numbers of all servers, which tokens of the new home start
-// from.
+// A key that changes its home server gets its fencing tokens from a different server. To keep the
+// tokens increasing, begin() chooses a *floor* above the fencing epochs of all servers, and the new
+// home server's tokens start from there.
 //
-// Each write is a `cas` or an `add`. If an item has changed or is gone, the step returns false, and
-// the mover examines the servers again (move_state.ipp). A failed request throws, which ends the
-// mover. It may stop after any write.
+// Each write is a `cas` or an `add`. If the metadata has changed or disappeared, the step returns
+// false, and the coordinator examines the servers again (move_state.ipp). A failed request throws
+// and ends the run. It is safe to stop after any write.
 #include "move_steps.hpp"
 
 #include <fmt/format.h>
@@ -40,7 +42,7 @@ milliseconds longest_lease_of(const std::vector<ServerView*>& all) {
   return longest;
 }
 
-/// Returns ServerMetadata::floor if a move has begun there, otherwise 0.
+/// Returns ServerMetadata::floor if a change is in progress on the server, and 0 otherwise.
 std::uint64_t floor_of(const ServerView* one) {
   return one->metadata() != nullptr && one->metadata()->next ? one->metadata()->floor : 0;
 }
@@ -68,8 +70,9 @@ bool MoveSteps::begin() {
   longest_lease_ = longest_lease_of(all);
   floor_ = floor_above(all);
 
-  // If an earlier mover has reached all servers, its floor stays. A new one would make that mover
-  // wait again, if it still runs. That is needed only to remove the guard of an added server.
+  // If an earlier coordinator has reached all servers, keep its floor, because a new floor would
+  // restart its wait if it is still running. A new floor is needed only to remove the restart guard
+  // of an added server.
   const std::uint64_t begun = floor_of(all.front());
   const bool has_begun = begun != 0 && std::ranges::all_of(all, [&](const auto* one) {
                            return floor_of(one) == begun;
@@ -77,10 +80,10 @@ bool MoveSteps::begin() {
   if (has_begun && !has_needless_guard(all)) {
     floor_ = begun;
   } else {
-    // The numbers come first. An item that is made anew gets the highest number plus 2, and so is
-    // above the floor even if no server has that yet.
+    // Raise the fencing epochs before writing the lists. Recreated metadata gets the highest epoch
+    // plus 2, which is then above the floor even if no server stores the floor yet.
     if (!raise_fencing_epochs(all, floor_ - 1) || !write_both(all)) return false;
-    if (has_needless_guard(all)) return false;  // the next round removes it
+    if (has_needless_guard(all)) return false;  // The next round removes the guard.
   }
 
   for (const ServerView* one : all) begun_[one->server] = one->metadata()->id;
@@ -89,8 +92,9 @@ bool MoveSteps::begin() {
   return true;
 }
 
-/// A server that has lost its item during the wait may have got the old list again, and granted a
-/// lease that still runs. So even an item with both lists must have kept its id.
+/// A server that lost its metadata during the wait may have been given the old list again, and
+/// granted a lease that is still running. Storing both lists is therefore not enough: the metadata
+/// id must also be unchanged.
 bool MoveSteps::is_begun() {
   assert(!begun_.empty());
   read_in_parallel(cluster_view_.all());
@@ -103,9 +107,9 @@ bool MoveSteps::is_begun() {
   return true;
 }
 
-/// Servers that the move removes also get the new list, so that they refuse clients of the old one.
-/// If this mover has skipped begin(), `floor_` is the highest number or floor of any server, which
-/// covers the floor of the earlier mover.
+/// Removed servers also get the new list, so that they reject clients that still use the old one.
+/// If this coordinator skipped begin(), `floor_` is the highest fencing epoch or floor on any
+/// server, so it is at least the earlier coordinator's floor.
 bool MoveSteps::finish() {
   const auto is_there = [&](const ServerView& one) {
     return one.has_only(to_) && one.metadata()->confirmed;
@@ -128,20 +132,21 @@ bool MoveSteps::revert() {
     const bool is_unused = one->metadata() == nullptr && !has_server(to_, *one->server);
     if (one->has_only(to_) || is_unused) continue;
 
-    // This server has the other list alone, so keys may be held by that list. Another mover has
-    // reached its last step, or a client restores the item. The next round finds out which.
+    // This server stores only the other list, so locks may be held under that list. Either another
+    // coordinator has reached its last step, or a client is restoring the metadata. The next round
+    // determines which.
     if (one->metadata() != nullptr && !one->metadata()->next) return false;
-    write_new(*one, std::min(floor_ + 1,
-                             ServerMetadata::max_fencing_epoch));  // above all tokens of the move
+    // Use a fencing epoch above all tokens that were issued during the change.
+    write_new(*one, std::min(floor_ + 1, ServerMetadata::max_fencing_epoch));
     if (!one->has_only(to_)) return false;
   }
   share_highest_fencing_epoch(all);
   return true;
 }
 
-/// Returns the servers to write to, each once: first those of the list `old`, by name. Because of
-/// this order, one of two concurrent moves is refused before it has written anything, even if one
-/// leads back.
+/// Returns the servers to write to, without duplicates, sorted by name with those of the list `old`
+/// first. This fixed order ensures that one of two concurrent changes is rejected before it writes
+/// anything, even if one of them is a revert.
 std::vector<ServerView*> MoveSteps::in_order(const Routing* old) const {
   const auto is_in = [](const Routing* list, const ServerView& one) {
     return list != nullptr && has_server(*list, *one.server);
@@ -167,7 +172,7 @@ std::vector<ServerView*> MoveSteps::in_order(const Routing* old) const {
   return result;
 }
 
-/// Returns a number above the epochs of all fencing tokens so far.
+/// Returns a fencing epoch higher than that of any token issued so far.
 std::uint64_t MoveSteps::floor_above(const std::vector<ServerView*>& all) const {
   std::uint64_t highest = 0;
   for (const ServerView* one : all) {
@@ -175,8 +180,9 @@ std::uint64_t MoveSteps::floor_above(const std::vector<ServerView*>& all) const 
       highest = std::max({highest, one->metadata()->fencing_epoch, one->metadata()->floor});
   }
 
-  // The number of a server that is gone, or has lost its memory, can't be read. It was no higher
-  // than the time of the server's clock.
+  // The fencing epoch of a server that is gone, or was restarted or flushed, cannot be read. It
+  // cannot have exceeded that server's clock, so use the current time plus a margin as an upper
+  // bound.
   constexpr std::chrono::seconds clocks_apart{10};
   constexpr std::chrono::seconds this_second{1};
   const bool any_gone = std::ranges::any_of(cluster_view_.all(), &ServerView::gone);
@@ -193,8 +199,8 @@ std::uint64_t MoveSteps::floor_above(const std::vector<ServerView*>& all) const 
   return std::min(highest, ServerMetadata::max_fencing_epoch - 1) + 1;
 }
 
-/// Raises the numbers of all servers, because a client that makes a lost item anew derives its
-/// number from the others. False if another client has written meanwhile.
+/// Raises the fencing epoch on all servers, because a client that recreates lost metadata derives
+/// its epoch from the other servers. Returns false if another client wrote concurrently.
 bool MoveSteps::raise_fencing_epochs(const std::vector<ServerView*>& all,
                                      std::uint64_t fencing_epoch) const {
   for (ServerView* one : all) {
@@ -208,15 +214,17 @@ bool MoveSteps::raise_fencing_epochs(const std::vector<ServerView*>& all,
   return true;
 }
 
-/// An item that this mover has made anew has a number above the floor. The other servers must
-/// remember that number, as the item may be lost again.
+/// Copies the highest fencing epoch to all servers if it is above the floor, as it is after this
+/// coordinator has recreated a server's metadata. The other servers must remember that epoch,
+/// because the metadata may be lost again.
 void MoveSteps::share_highest_fencing_epoch(const std::vector<ServerView*>& all) const {
   std::uint64_t highest = 0;
   for (const ServerView* one : all) {
     if (one->metadata() != nullptr) highest = std::max(highest, one->metadata()->fencing_epoch);
   }
 
-  constexpr int max_rounds = 16;  // each failed one means that another client has written
+  // A round fails only if another client wrote concurrently.
+  constexpr int max_rounds = 16;
   for (int round = 0; highest > floor_ && round < max_rounds; ++round) {
     if (raise_fencing_epochs(all, highest)) return;
   }
@@ -232,17 +240,18 @@ bool MoveSteps::write_both(const std::vector<ServerView*>& all) const {
     throw_if_stopped(stop_);
 
     const bool is_added = !has_server(*from_, *one.server);
-    // At a server that is new in use, no earlier lease can run, unless the move has already begun.
+    // A server that has never been used has no earlier leases, unless the change has already begun.
     const bool is_new = is_added && one.metadata() == nullptr && !has_begun;
-    // An added server may have lost leases before its item was made. These are held at old servers
-    // too. They end before the move does, because the new floor makes all movers wait again.
+    // An added server may have lost leases before its metadata was created, but those locks are
+    // also held on the old servers. The leases expire before the change completes, because the new
+    // floor restarts the wait of every coordinator.
     const bool needs_no_guard = is_new || (is_added && one.metadata() != nullptr);
 
     one.write([&](const ClockReading& reading, std::int64_t created_at) {
       ServerMetadata metadata = metadata_of(one, reading, created_at);
       if (is_new) metadata.fencing_epoch = floor_;
-      if (needs_no_guard)
-        metadata.created_at = 0;  // opens it for clients that knew no earlier epoch
+      // Zero opens the restart guard for clients that have seen no earlier cache generation.
+      if (needs_no_guard) metadata.created_at = 0;
       metadata.confirmed = true;
       metadata.list = cluster_view_.with_self(*from_, one);
       metadata.next = cluster_view_.with_self(to_, one);
@@ -251,7 +260,8 @@ bool MoveSteps::write_both(const std::vector<ServerView*>& all) const {
     });
     if (!has_both(one)) return false;
 
-    // Two names of one server show only once it has an item. Its marks must then be written again.
+    // Two names for the same server can be detected only once it has metadata. The `self` marks
+    // must then be rewritten in another round.
     if (std::any_of(all.begin(), at,
                     [&](const ServerView* other) { return is_same_server(*other, one); })) {
       return false;
@@ -260,23 +270,22 @@ bool MoveSteps::write_both(const std::vector<ServerView*>& all) const {
   return true;
 }
 
-/// Whether a server that the move adds has a restart guard. A client may have made its item before
-/// the mover did, as after a restart.
+/// Returns whether an added server has a restart guard. That happens if a client created the
+/// server's metadata before the coordinator did, for example after a restart.
 bool MoveSteps::has_needless_guard(const std::vector<ServerView*>& all) const {
   return std::any_of(all.begin(), all.end(), [&](const ServerView* one) {
     return !has_server(*from_, *one->server) && one->metadata()->created_at != 0;
   });
 }
 
-/// Whether the server has what begin() gives to all.
+/// Returns whether the server stores both lists and the floor of this change.
 bool MoveSteps::has_both(const ServerView& one) const {
   const ServerMetadata* const metadata = one.metadata();
   return metadata != nullptr && metadata->next && metadata->floor == floor_ &&
          metadata->next->text == to_.text() && metadata->list.text == from_->text();
 }
 
-/// Writes the new list alone, with a number for fencing tokens that is not below
-/// `least_fencing_epoch`.
+/// Writes the new list alone, with a fencing epoch of at least `least_fencing_epoch`.
 void MoveSteps::write_new(ServerView& one, std::uint64_t least_fencing_epoch) const {
   one.write([&](const ClockReading& reading, std::int64_t created_at) {
     ServerMetadata metadata = metadata_of(one, reading, created_at);
@@ -290,7 +299,7 @@ void MoveSteps::write_new(ServerView& one, std::uint64_t least_fencing_epoch) co
   });
 }
 
-/// Returns the item that was read, or a new one if the server has none.
+/// Returns the metadata that was read, or new metadata if the server has none.
 ServerMetadata MoveSteps::metadata_of(const ServerView& one, const ClockReading& reading,
                                       std::int64_t created_at) const {
   if (one.metadata() != nullptr) return *one.metadata();
@@ -299,8 +308,8 @@ ServerMetadata MoveSteps::metadata_of(const ServerView& one, const ClockReading&
 
 void write_initial_list(ClusterView& cluster_view, const Routing& to,
                         const ClientOptions& options) {
-  // Servers of other lists get it too, because a client may be about to confirm its first list
-  // there.
+  // Overwrite unconfirmed lists too, even on servers outside `to`, because a client may be about to
+  // confirm a different initial list there.
   for (ServerView& one : cluster_view.all()) {
     const auto is_unconfirmed = [&] {
       return one.metadata() != nullptr && !one.metadata()->confirmed;
@@ -318,8 +327,8 @@ void write_initial_list(ClusterView& cluster_view, const Routing& to,
     }
   }
 
-  // The rest is what a first client does. That returns quietly if another client interferes, so the
-  // items are checked.
+  // The rest is an ordinary bootstrap. It returns silently if another client interferes, so verify
+  // the result.
   MembershipTracker fresh(to.text(), options);
   bootstrap_metadata(fresh, *fresh.configured().servers().front(), placeholder_key(),
                      milliseconds(1));

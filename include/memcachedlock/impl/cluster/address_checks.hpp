@@ -1,4 +1,5 @@
-// Checks that an address leads to one server, and always to the same one. Mends swapped names.
+// Checks that an address always points to one and the same server, and repairs server metadata that
+// was written under swapped host names.
 #pragma once
 
 #include "../server/server.hpp"
@@ -8,29 +9,33 @@
 
 namespace memcachedlock::detail {
 
-/// Throws ServersDiffer once if the host name now leads to another server that other clients use
-/// already. This client then follows the name. The look-up runs in the background: see
-/// name_watch.hpp.
+/// Throws ServersDiffer, once, if the host name now points to a different server that other clients
+/// already use. This client then switches to that server. The DNS lookup runs in the background
+/// (see name_watch.hpp).
 void check_hostname(MembershipTracker& membership_tracker, Server& server, const Key& key);
-/// Throws ServersDiffer if the addresses of the host name lead to several servers. Reads the
-/// server's item at each of them.
+/// Throws ServersDiffer if the host name resolves to several different servers, which it detects by
+/// reading the server metadata at each address.
 void check_addresses(MembershipTracker& membership_tracker, Server& server, const Key& key);
-/// The same for the addresses at which this client has reached the server.
+/// Like check_addresses(), but compares the addresses at which this client has reached the server.
 void check_former_addresses(MembershipTracker& membership_tracker, Server& server, const Key& key);
-/// Throws ServersDiffer if several servers take turns behind the address, as with a load balancer.
-/// Also throws it for the configuration address of a managed cluster. Opens several connections, so
-/// it is called once for each start of a server, before the server's item is confirmed.
+/// Throws ServersDiffer if several servers share the address, as they do behind a load balancer, or
+/// if the address is the configuration endpoint of a managed cluster. The check opens several
+/// connections, so callers run it only once per server incarnation, before they confirm its
+/// metadata.
 void check_not_load_balanced(MembershipTracker& membership_tracker, Server& server, const Key& key);
-/// Throws ServersDiffer, because the server has shown the `metadata` of an earlier epoch again.
+/// Throws ServersDiffer to report that the `metadata` of an earlier cache generation has
+/// reappeared, which means that two servers respond under one name.
 [[noreturn]] void raise_earlier_generation(MembershipTracker& membership_tracker, Server& server,
                                            const ServerMetadata& metadata, const Key& key);
 
-/// Mends the items of servers that a client with stale DNS has called by each other's names.
-/// Takes the next step after `error`, and returns true if the items have this client's names now.
+/// Repairs the server metadata after a client with stale DNS entries has stored the servers' names
+/// the wrong way round. Each call advances the repair by one step in response to `error`, and
+/// returns true once it has written this client's names.
 ///
-/// No client can tell whose DNS is right. So this one makes the items unconfirmed, and they grant
-/// nothing. A client that agrees with them confirms them again by its next request. If none has
-/// done so for the longest lease, no lock is held by the old names, and they are replaced.
+/// No client can tell whose DNS is right, so this client marks the metadata as unconfirmed, which
+/// stops the servers from granting locks. A client that agrees with the stored names confirms the
+/// metadata again on its next request. If no client does so for the longest lease, no lock can
+/// still be held under the old names, and it is safe to replace them.
 [[nodiscard]] bool repair_swapped_names(MembershipTracker& membership_tracker,
                                         const ServersDiffer& error, const Key& key);
 

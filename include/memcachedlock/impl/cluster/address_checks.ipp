@@ -37,7 +37,7 @@ void check_hostname(MembershipTracker& membership_tracker, Server& server, const
 
 namespace {
 
-/// The id of the server's item at each address that answers.
+/// Pairs each responding address with the id of the server metadata found there.
 using Ids = std::vector<std::pair<std::string, std::uint64_t>>;
 Ids ids_at(const std::vector<std::string>& addresses, const Server& server, const Key& key) {
   const ClientOptions options = options_for_addresses(server);
@@ -46,15 +46,16 @@ Ids ids_at(const std::vector<std::string>& addresses, const Server& server, cons
     try {
       Server one({address, server.address().port}, options);
       all.emplace_back(address, id_of(read_metadata(one, key.text()).metadata));
-    } catch (const Error&) {  // clients can't lock there either
+    } catch (const Error&) {
+      // Ignore this address, because clients cannot lock there either.
     }
   }
   return all;
 }
 
-/// The starts, or the ids of the server item, that one address has shown, in their order. A server
-/// that restarts or loses its item shows a new one from then on. So one that comes back belongs to
-/// a second server. Only 0, which stands for a missing item, may come back at one server too.
+/// The sequence of incarnations, or of metadata ids, observed at one address. A server that
+/// restarts or loses its metadata never shows the old id again, so an id that reappears must belong
+/// to a second server. The exception is 0 (no metadata), which a single server can show repeatedly.
 class Succession {
  public:
   bool comes_back(std::uint64_t id) {
@@ -75,8 +76,8 @@ void compare_metadata(const std::vector<std::string>& addresses,
                       SharedFailure::Kind kind) {
   if (addresses.size() < 2) return;
   Ids before;
-  // The ids are trusted only if two rounds agree, because an item may be made or lost between two
-  // answers.
+  // Report a difference only if two consecutive rounds agree, because a single server may create or
+  // lose its metadata between two reads.
   for (int tries = 0; tries < 4; ++tries) {
     const Ids now = ids_at(addresses, server, key);
     const auto other = std::find_if(
@@ -94,8 +95,9 @@ void compare_metadata(const std::vector<std::string>& addresses,
   }
 }
 
-/// Whether the items differ from this client's only in their marks, and no two names lead to one
-/// server. A server without an item is fine.
+/// Returns whether the servers' metadata differs from this client's list only in which entry each
+/// server marks as itself, and no two names point to the same server. Servers without metadata are
+/// ignored.
 bool are_only_swapped(const std::vector<PeerResponse>& all, const Routing& list) {
   std::set<std::uint64_t> ids;
   return std::ranges::all_of(all, [&](const PeerResponse& one) {
@@ -106,13 +108,15 @@ bool are_only_swapped(const std::vector<PeerResponse>& all, const Routing& list)
   });
 }
 
-/// Makes the item unconfirmed. Returns whether it has been so for longer than any lease.
+/// Marks the server metadata as unconfirmed. Returns whether it has stayed unconfirmed for longer
+/// than any lease.
 bool has_lapsed(Server& server, VersionedMetadata versioned, const Key& key) {
   const std::int64_t time = server.time(key);
   const std::optional<MarkerValue> marker = last_unconfirmed(server, key.text());
   const std::chrono::seconds age(marker ? time - static_cast<std::int64_t>(marker->number) : time);
   if (versioned.parsed->confirmed) {
-    // The clients that agree must confirm the item again, so this is not done too often.
+    // Rate-limit this step, because each time the clients that agree with the metadata have to
+    // confirm it again.
     if (age.count() < 0) return false;
     ServerMetadata metadata = *versioned.parsed;
     metadata.confirmed = false;
@@ -120,7 +124,8 @@ bool has_lapsed(Server& server, VersionedMetadata versioned, const Key& key) {
     if (!written || !written->parsed || *written->parsed != metadata) return false;
     versioned = *written;
   } else if (marker && marker->subject == versioned.cas.id) {
-    constexpr std::chrono::milliseconds first_lease{2'000};  // of a waiter that is notified
+    // A notified waiter may rely on a first lease of this length without contacting the server.
+    constexpr std::chrono::milliseconds first_lease{2'000};
     return age >= with_clock_drift(std::max(versioned.parsed->max_lease, first_lease));
   }
   note_unconfirmed(server, key.text(), versioned.cas.id, server.clock().latest_time());
@@ -135,7 +140,8 @@ void check_addresses(MembershipTracker& membership_tracker, Server& server, cons
   try {
     addresses = resolve_cached(server.address().host, membership_tracker.options().connect_timeout)
                     .addresses;
-  } catch (const Failure&) {  // it has never been resolved, so the next request says why
+  } catch (const Failure&) {
+    // The name has never been resolved. The next request reports the reason.
   }
   compare_metadata(addresses, membership_tracker, server, key, SharedFailure::Kind::servers_differ);
 }
@@ -147,8 +153,9 @@ void check_former_addresses(MembershipTracker& membership_tracker, Server& serve
   compare_metadata(addresses, membership_tracker, server, key, SharedFailure::Kind::replaced);
 }
 
-/// If a name has moved, the client has connections to the old address for a while. Two servers
-/// behind one address are a wrong configuration.
+/// If the host name was repointed, the error is transient, because the client only has leftover
+/// connections to the old address. Otherwise two servers share one address, which is a
+/// configuration error.
 void raise_earlier_generation(MembershipTracker& membership_tracker, Server& server,
                               const ServerMetadata& metadata, const Key& key) {
   using Kind = SharedFailure::Kind;
@@ -175,7 +182,8 @@ void check_not_load_balanced(MembershipTracker& membership_tracker, Server& serv
   constexpr std::size_t least = 2;
   constexpr std::size_t most = 8;
   const auto until = Clock::now() + std::chrono::milliseconds(100);
-  // All connections stay open, because a load balancer may go by the number of open ones.
+  // Keep all connections open, because a least-connections load balancer would otherwise pick the
+  // same server every time.
   std::vector<std::unique_ptr<Server>> all;
   Succession incarnations;
   Succession items;
@@ -191,8 +199,9 @@ void check_not_load_balanced(MembershipTracker& membership_tracker, Server& serv
     try {
       snapshot = read_metadata(one, key.text());
     } catch (const Error&) {
-      if (server.is_slow_failure(Clock::now() - began)) throw;  // so that the limits don't add up
-      continue;                                                 // clients can't lock there either
+      // Give up after a slow failure, so that the timeouts of several connections do not add up.
+      if (server.is_slow_failure(Clock::now() - began)) throw;
+      continue;  // Clients cannot lock on a failing server either, so it is harmless.
     }
     if (incarnations.comes_back(snapshot.incarnation) ||
         items.comes_back(id_of(snapshot.metadata))) {
@@ -212,7 +221,8 @@ bool repair_swapped_names(MembershipTracker& membership_tracker, const ServersDi
   if (now.next != nullptr || error.theirs() != error.ours()) return false;
   const std::vector<Server*>& servers = now.list->servers();
   if (std::ranges::none_of(servers, &Server::uses_hostname)) return false;
-  for (Server* const server : servers) server->disconnect();  // our own DNS may have been stale
+  // Reconnect first, in case this client's own DNS entries were the stale ones.
+  for (Server* const server : servers) server->disconnect();
   std::vector<PeerResponse> all = send_to_all(servers, key);
   if (!are_only_swapped(all, *now.list)) return false;
   std::erase_if(all, [](const PeerResponse& one) { return !one.metadata; });
@@ -227,7 +237,8 @@ bool repair_swapped_names(MembershipTracker& membership_tracker, const ServersDi
   for (const PeerResponse& one : all) {
     ServerMetadata metadata = *one.metadata->parsed;
     metadata.list.self = one.from->name();
-    // The keys change their server, so their fencing tokens need a higher number.
+    // The keys move to a different server, so the fencing epoch must rise to keep their tokens
+    // increasing.
     metadata.fencing_epoch = std::min(highest + 2, ServerMetadata::max_fencing_epoch);
     (void)replace_metadata(*one.from, key.text(), metadata, one.metadata->cas);
   }

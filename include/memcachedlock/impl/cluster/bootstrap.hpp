@@ -1,5 +1,5 @@
-// The first contact with a server that has no confirmed item, because it is new or has lost its
-// memory.
+// Initializes a server that has no confirmed metadata, because it is new or was restarted or
+// flushed.
 #pragma once
 
 #include <chrono>
@@ -10,11 +10,13 @@
 
 namespace memcachedlock::detail {
 
-/// Makes or confirms the item of the server `here`, with the lists that the other servers have. If
-/// all of them answer and none has a list, all get the client's current list. Another client may
-/// interfere. So the caller reads the item again, and calls this again if it is not confirmed.
+/// Creates or confirms the metadata of the server `here`, using the server lists that the other
+/// servers store. If all of them respond and none stores a list, all are initialized with the
+/// client's current list. Another client may interfere, so the caller must read the metadata
+/// afterward and retry if it is still unconfirmed.
 ///
-/// Throws Unavailable if a server is needed that does not answer, ServersDiffer, ServerError.
+/// Throws Unavailable if a required server does not respond. May also throw ServersDiffer or
+/// ServerError.
 void bootstrap_metadata(MembershipTracker& membership_tracker, Server& here, const Key& key,
                         std::chrono::milliseconds lease);
 

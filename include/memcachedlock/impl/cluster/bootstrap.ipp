@@ -1,14 +1,16 @@
-// How a server gets its item, at its first use or after it has lost its memory (PROTOCOL.md, "Rules
-// of the server list").
+// Creates a server's metadata on first use, or after the server was restarted or flushed
+// (PROTOCOL.md, "Rules of the server list").
 //
-// bootstrap_metadata() asks the other servers. If one of them has a list, restore_metadata() copies
-// it, and confirm_metadata() lets it grant locks. If none has, as with a list of one server,
-// begin_list() gives the client's own list to all.
+// bootstrap_metadata() surveys the other servers. If one of them stores a server list,
+// restore_metadata() copies it, and confirm_metadata() then allows the server to grant locks. If
+// none does, as is always the case with a single server, begin_list() writes the client's own list
+// to all servers.
 //
-// Many clients may do this at once, and any of them may die. So an item is made by `add`, which
-// only one wins, and is unconfirmed at first. Each client then works on the item that it reads
-// back, whoever has made it, and changes it only by `cas`. A client that loses such a `cas` just
-// returns, and Cluster::agree_on_metadata() reads the item again.
+// Many clients may do this concurrently, and any of them may crash. The metadata is therefore
+// created with `add`, which only one client wins, and starts out unconfirmed. Each client then
+// works on the metadata that it reads back, whoever created it, and changes it only with `cas`. A
+// client whose `cas` fails simply returns, and Cluster::agree_on_metadata() reads the metadata
+// again.
 #include "bootstrap.hpp"
 
 #include <fmt/format.h>
@@ -36,25 +38,32 @@ namespace {
 
 using std::chrono::milliseconds;
 
-/// What the other servers of the lists know.
+/// A summary of the metadata that the other servers store.
 struct Survey {
-  std::shared_ptr<const ServerMetadata> best;  // the confirmed item that is furthest in a move
-  std::vector<PeerResponse> confirmed;         // the answers with a confirmed item
-  std::uint64_t highest = 0;                   // the highest number for fencing tokens
-  milliseconds longest{0};                     // the longest lease
-  std::vector<std::string> own_names;          // other names of the server whose item is made
-  std::string error;                           // why a server did not answer
+  // The confirmed metadata that has advanced furthest in a server list change.
+  std::shared_ptr<const ServerMetadata> best;
+  // The responses that contain confirmed metadata.
+  std::vector<PeerResponse> confirmed;
+  // The highest fencing epoch or floor on any of the servers.
+  std::uint64_t highest = 0;
+  // The longest lease that any of the servers has recorded.
+  milliseconds longest{0};
+  // Other names under which the lists contain the server that is being initialized.
+  std::vector<std::string> own_names;
+  // The error of the last server that could not be read.
+  std::string error;
 };
 
-/// Whether `one` is the later of two states of a move.
+/// Returns whether `one` shows a later stage of a server list change than `other`.
 bool is_further(const ServerMetadata& one, const ServerMetadata& other) {
   if (one.next && other.next) return one.floor > other.floor;
   if (one.next) return one.list.text == other.list.text;
   return other.next && other.next->text == one.list.text;
 }
 
-/// Asks the servers that have been silent lately only if no other has a list. No lock is granted
-/// without them then, and they may be back.
+/// Reads the metadata of `servers`. Recently unresponsive servers are contacted only if no other
+/// server stores a list, because no lock can then be granted without them, and they may have
+/// recovered.
 std::vector<PeerResponse> ask_for_list(std::vector<Server*> servers, const Key& key) {
   std::vector<Server*> avoided;
   std::erase_if(servers, [&](Server* server) {
@@ -74,9 +83,10 @@ std::vector<PeerResponse> ask_for_list(std::vector<Server*> servers, const Key& 
   return responses;
 }
 
-/// Reads the items of the other servers of `asked`, except those in `unresponsive`, and adds those
-/// that do not answer. `id` is that of the item of `here`, which shows by what other names the
-/// lists know it. It is 0 while the server may have no item.
+/// Reads the metadata of all servers in the given membership except `here` and those in
+/// `unresponsive`, and adds any server that fails to `unresponsive`. `id` is the metadata id of
+/// `here`, or 0 if it may have no metadata yet. A response with the same id reveals another name
+/// for `here`.
 Survey query_others(MembershipTracker& membership_tracker, Membership asked, const Server& here,
                     std::uint64_t id, const Key& key, std::vector<const Server*>& unresponsive) {
   Survey survey;
@@ -98,14 +108,16 @@ Survey query_others(MembershipTracker& membership_tracker, Membership asked, con
     }
     if (!response.metadata) continue;
 
-    // Even an unconfirmed item may have a number that others use, or the lease of a holder.
+    // Even unconfirmed metadata may contain a fencing epoch that is in use, or the lease of a
+    // current holder.
     const ServerMetadata& metadata = *response.metadata->parsed;
     if (metadata.id == id) survey.own_names.push_back(response.from->name());
     survey.highest = std::max({survey.highest, metadata.fencing_epoch, metadata.floor});
     survey.longest = std::max(survey.longest, metadata.max_lease);
     membership_tracker.check_self_entries(*response.from, metadata, key);
 
-    // Its list counts only once it is confirmed, because it may be from before a move.
+    // Trust the list only in confirmed metadata, because an unconfirmed one may predate a server
+    // list change.
     if (!metadata.confirmed) continue;
     survey.confirmed.push_back(response);
     learn_with_peers(membership_tracker, *response.from, *response.metadata, key);
@@ -114,7 +126,7 @@ Survey query_others(MembershipTracker& membership_tracker, Membership asked, con
   return survey;
 }
 
-/// Gives an item of the server `here` the lists that the others have, and marks `here` in them.
+/// Copies the surveyed server lists into `metadata`, and marks the entry for `here` in each.
 void copy_lists(ServerMetadata& metadata, const Survey& survey, const Server& here) {
   assert(survey.best && survey.best->confirmed);
   const auto with_self = [&](const StoredServerList& list) -> StoredServerList {
@@ -131,21 +143,22 @@ void copy_lists(ServerMetadata& metadata, const Survey& survey, const Server& he
   metadata.floor = survey.best->floor;
 }
 
-/// Raises the numbers of the other servers to `fencing_epoch`, so that they remember it if this
-/// server loses its item, or is gone.
+/// Raises the fencing epoch of the other servers to `fencing_epoch`, so that the value survives if
+/// this server loses its metadata or fails permanently.
 void share_fencing_epoch(const Survey& survey, std::uint64_t fencing_epoch, const Key& key) {
   in_parallel(survey.confirmed, [&](const PeerResponse& other) {
     try {
       update_metadata(*other.from, key, other.metadata, [&](ServerMetadata& metadata) {
         metadata.fencing_epoch = std::max(metadata.fencing_epoch, fencing_epoch);
       });
-    } catch (const std::exception&) {  // a server that fails must not keep this one from serving
+    } catch (const std::exception&) {
+      // The failure of another server must not keep this one from granting locks.
     }
   });
 }
 
-/// Returns advice for the end of an error text: how the operator can go on if the server `gone`
-/// does not come back.
+/// Returns a suffix for an error message that tells the operator how to proceed if the server
+/// `gone` never recovers.
 std::string advice_without(const Routing& list, const Server& gone) {
   std::vector<ServerAddress> rest = list.addresses();
   std::erase(rest, gone.address());
@@ -154,15 +167,17 @@ std::string advice_without(const Routing& list, const Server& gone) {
       list_text(rest), gone.name());
 }
 
-/// Throws ServerError if the server has no compare-and-swap, and removes the item that was made.
+/// If the server has compare-and-swap disabled, removes the newly created metadata and throws
+/// ServerError.
 void check_cas(Server& server, const VersionedMetadata& created, const Key& key) {
   if (created.cas.id != 0) return;
   remove_metadata(server, key.text());
   raise_no_cas(server, key);
 }
 
-/// Adds an unconfirmed item with the lists of `fill`, unless the server has an item. `earlier` is
-/// the longest lease that other servers know. `fill` may return false to add nothing.
+/// Adds unconfirmed metadata unless the server already has some. `fill` sets the server lists, and
+/// may return false to cancel the write. `earlier` is the longest lease that the other servers have
+/// recorded.
 template <class Fill>
 Snapshot add_metadata(Server& server, const Key& key, milliseconds lease, milliseconds earlier,
                       std::uint64_t highest, const Fill& fill) {
@@ -179,16 +194,17 @@ Snapshot add_metadata(Server& server, const Key& key, milliseconds lease, millis
 
   Snapshot snapshot = write_metadata(server, key.text(), make, std::nullopt);
 
-  // Only the winner of the `add` tells restart guards which leases are from before. Without that
-  // memo, they wait for any lease in the item. A server without compare-and-swap is left as it was.
+  // Only the winner of the `add` writes the marker that tells restart guards how long the leases
+  // before the restart were. Without the marker, guards wait for the longest lease in the metadata.
+  // No marker is left on a server without compare-and-swap, which is about to be rejected.
   const bool is_ours = id != 0 && id_of(snapshot.metadata) == id;
   if (is_ours && snapshot.metadata->cas.id != 0)
     note_earlier_lease(server, key.text(), id, earlier, WriteAs::creator);
   return snapshot;
 }
 
-/// Gives the client's current list to all of its servers, if none of them has a confirmed one.
-/// Stops if another client interferes.
+/// Writes the client's current list to all of its servers, for the case that none has a confirmed
+/// list yet. Returns early if another client interferes.
 void begin_list(MembershipTracker& membership_tracker, const Key& key, milliseconds lease) {
   const Routing& list = *membership_tracker.membership().list;
   const auto check = [&](Server& server, const Snapshot& snapshot) {
@@ -201,9 +217,9 @@ void begin_list(MembershipTracker& membership_tracker, const Key& key, milliseco
     return true;
   };
 
-  // All items are added before any is confirmed. Otherwise two clients with different lists could
-  // each lock at one server, before they meet at the server that they have in common (PROTOCOL.md,
-  // "Rules of the server list").
+  // Add the metadata on all servers before confirming any. Otherwise two clients with different
+  // lists could each acquire a lock on a different server before they detect the conflict on a
+  // server that they share (PROTOCOL.md, "Rules of the server list").
   for (Server* server : list.servers()) {
     const auto fill = [&](ServerMetadata& metadata, const ClockReading& /*reading*/) {
       metadata.list = {list.text(), server->name()};
@@ -212,7 +228,8 @@ void begin_list(MembershipTracker& membership_tracker, const Key& key, milliseco
     if (!check(*server, add_metadata(*server, key, lease, {}, 0, fill))) return;
   }
 
-  // A server may have lost its item since, and got another list.
+  // Read everything again, because a server may have lost its metadata and received a different
+  // list in the meantime.
   struct Read {
     Server* server;
     Snapshot snapshot = {};
@@ -231,23 +248,27 @@ void begin_list(MembershipTracker& membership_tracker, const Key& key, milliseco
 
   // Two servers behind one address would each grant the same key.
   const unsigned generation = process_generation();
-  constexpr std::size_t most = 8;  // each check opens several connections
+  // Limit the parallelism, because each check opens several connections.
+  constexpr std::size_t most = 8;
   for_each_chunk(all, most, [&](const auto part) {
     in_parallel_or_throw(part, [&](const Read& one) {
       check_not_load_balanced(membership_tracker, *one.server, key);
     });
   });
-  if (generation != process_generation()) return;  // an observer has forked during the checks
+  // Stop if an observer callback called fork() during the checks and this is the child.
+  if (generation != process_generation()) return;
 
-  // Each item is confirmed with the highest number, so that it remembers those of the others.
+  // Confirm each server with the highest fencing epoch, so that it also covers the epochs of the
+  // other servers.
   for (const auto& [server, snapshot] : all) {
     ServerMetadata metadata = *snapshot.metadata->parsed;
     metadata.confirmed = true;
     const auto confirm = [&](const ClockReading& reading, std::int64_t /*created_at*/) {
-      // If the item is from before a flush, an epoch with a higher number may have come between.
+      // If the metadata predates a flush, a cache generation with a higher fencing epoch may have
+      // existed in between.
       if (RestartTracker::is_before(metadata, reading.flushes))
         highest = std::max(highest, reading.time_based_epoch());
-      assert(highest >= metadata.fencing_epoch);  // or fencing tokens would fall
+      assert(highest >= metadata.fencing_epoch);  // Fencing tokens must never decrease.
       metadata.fencing_epoch = highest;
       return std::optional(metadata);
     };
@@ -256,7 +277,8 @@ void begin_list(MembershipTracker& membership_tracker, const Key& key, milliseco
   }
 }
 
-/// The `silent` server may be the only one that knows another list, by which locks are held.
+/// Refuses to initialize the list while a server is unresponsive, because that server may be the
+/// only one that stores a different list under which locks are still held.
 [[noreturn]] void refuse_first_list(const Routing& list, const Server& silent,
                                     const std::string& error, const Key& key) {
   throw Unavailable(
@@ -266,22 +288,25 @@ void begin_list(MembershipTracker& membership_tracker, const Key& key, milliseco
       key.text(), silent.name());
 }
 
-/// Adds an unconfirmed item with the list of the `first` survey. The client's own list would not
-/// do, because it may be from before a move. `incarnation` is that of the server before the survey.
+/// Adds unconfirmed metadata with the list from the `first` survey. The client's own list cannot be
+/// used, because it may predate a server list change. `incarnation` is the server's incarnation
+/// before the survey.
 Snapshot restore_metadata(Server& here, const Survey& first, std::uint64_t incarnation,
                           const Key& key, milliseconds lease) {
   const auto fill = [&](ServerMetadata& metadata, const ClockReading& reading) {
     copy_lists(metadata, first, here);
-    metadata.next
-        .reset();  // the format has no unconfirmed move; confirm_metadata() adds the second list
+    // Unconfirmed metadata cannot store two lists, so confirm_metadata() adds the second.
+    metadata.next.reset();
 
-    // Add nothing after one more restart, because the surveyed number may have been used meanwhile.
+    // Add nothing if the server has restarted again, because the incarnation in between may have
+    // used the surveyed fencing epoch.
     return reading.incarnation() == incarnation;
   };
   return add_metadata(here, key, lease, first.longest, first.highest, fill);
 }
 
-/// Confirms the item with the lists of a `second` survey, which has begun after the item was seen.
+/// Confirms the metadata with the lists from the `second` survey, which must have started after the
+/// metadata was read.
 void confirm_metadata(MembershipTracker& membership_tracker, Server& here,
                       VersionedMetadata versioned, const Survey& second, const Key& key,
                       milliseconds lease) {
@@ -289,12 +314,13 @@ void confirm_metadata(MembershipTracker& membership_tracker, Server& here,
   ServerMetadata metadata = *versioned.parsed;
   check_not_load_balanced(membership_tracker, here, key);
 
-  // The other servers use a shared number at once, and may restart. So it is stored here first. If
-  // their number equals this item's, another client is sharing it, and raising it would undo that
-  // work (PROTOCOL.md, "Rules of fencing tokens").
+  // Store the new fencing epoch here before sharing it, because the other servers start using it
+  // immediately and may then restart. If their epoch already equals this server's, another client
+  // is sharing it, and raising it again would undo that work (PROTOCOL.md, "Rules of fencing
+  // tokens").
   if (metadata.fencing_epoch < second.highest) {
-    metadata.fencing_epoch =
-        std::min(second.highest + 2, ServerMetadata::max_fencing_epoch);  // a move may use +1
+    // Add 2, because a concurrent server list change may use the highest epoch plus 1.
+    metadata.fencing_epoch = std::min(second.highest + 2, ServerMetadata::max_fencing_epoch);
     const auto written = replace_metadata(here, key.text(), metadata, versioned.cas).metadata;
     const bool is_stored = written && written->parsed && *written->parsed == metadata;
     if (!is_stored) return;
@@ -313,7 +339,7 @@ void confirm_metadata(MembershipTracker& membership_tracker, Server& here,
 void bootstrap_metadata(MembershipTracker& membership_tracker, Server& here, const Key& key,
                         milliseconds lease) {
   Snapshot snapshot = read_metadata(here, key.text());
-  if (is_confirmed(snapshot.metadata)) return;  // another client was faster
+  if (is_confirmed(snapshot.metadata)) return;  // Another client has finished the bootstrap.
 
   std::vector<const Server*> unresponsive;
   const Survey first = query_others(membership_tracker, membership_tracker.membership(), here,
@@ -322,8 +348,8 @@ void bootstrap_metadata(MembershipTracker& membership_tracker, Server& here, con
     const Routing& list = *membership_tracker.membership().list;
     if (!unresponsive.empty()) refuse_first_list(list, *unresponsive.front(), first.error, key);
 
-    // Threads with keys at different servers would each check all servers, so they meet at the
-    // first.
+    // Serialize on the first server of the list. Otherwise threads whose keys have different home
+    // servers would each check all servers.
     list.servers().front()->first_contact().run(
         key.text(), [&] { begin_list(membership_tracker, key, lease); });
     return;
@@ -332,21 +358,23 @@ void bootstrap_metadata(MembershipTracker& membership_tracker, Server& here, con
   membership_tracker.report_list_change(here);
   if (!snapshot.metadata)
     snapshot = restore_metadata(here, first, snapshot.incarnation, key, lease);
-  if (!snapshot.metadata) return;  // the server has restarted again, or is full
+  if (!snapshot.metadata) return;  // The server has restarted again, or is out of memory.
   check_cas(here, *snapshot.metadata, key);
   const ServerMetadata* const metadata = metadata_in(snapshot);
   if (metadata == nullptr || metadata->confirmed) return;
   membership_tracker.check_self_entries(here, *metadata, key);
 
-  // If a move has reached only some servers, the client may have learned the old list last. This
-  // item gets both lists all the same, so the servers of both need its number.
+  // If a server list change has reached only some servers, the client may have fallen back to the
+  // old list. This server's metadata still gets both lists, so the servers of both must learn its
+  // fencing epoch.
   Membership asked = membership_tracker.membership();
   if (asked.next == nullptr && first.best->next)
     asked.next = &membership_tracker.routing_of(*first.best->next, here, key);
 
-  // A whole move may have passed since the first survey. Now that this item exists, a mover will
-  // read it, or has already written what the second survey finds. If that finds no list, the item
-  // stays unconfirmed, and the caller begins again.
+  // Survey again, because an entire server list change may have completed since the first survey.
+  // Now that the metadata exists, a coordinator either reads it later or has already written what
+  // the second survey finds. If that survey finds no list, the metadata stays unconfirmed and the
+  // caller retries.
   const Survey second =
       query_others(membership_tracker, asked, here, metadata->id, key, unresponsive);
   if (second.best)

@@ -24,8 +24,8 @@ namespace memcachedlock {
 
 namespace {
 
-// The last one is never destroyed, because wrapped functions may be called after static objects
-// are.
+// The client from set_default_client(). It is deliberately leaked at exit, because wrapped
+// functions may be called after static objects are destroyed.
 constinit const MemcachedClient* chosen_client MCL_GUARDED_BY(detail::atfork_mutex) = nullptr;
 
 void check_login(const ClientOptions& options) {
@@ -73,14 +73,16 @@ ClientOptions checked(ClientOptions options) {
 
   if (options.tls) {
     options.tls = detail::validated_tls_options(*std::move(options.tls));
-    // A datagram has the secret by which its receiver's grants can be forged.
+    // Notifications are unencrypted and contain the secret needed to forge grants to their
+    // receiver, so with TLS they require an explicit opt-in.
     options.notify =
         options.notify && (options.tls->notify || detail::notifications_explicitly_enabled());
   }
   return options;
 }
 
-/// An error about a list from the environment names the variable, because that is what to correct.
+/// Creates the Cluster. If an invalid list came from the environment, the error names the variable
+/// so that the user knows what to correct.
 std::shared_ptr<detail::Cluster> make_cluster(std::string_view servers, ClientOptions options) {
   try {
     return std::make_shared<detail::Cluster>(servers, std::move(options));
@@ -111,7 +113,9 @@ void set_thread_limit(std::size_t threads) noexcept { detail::PoolBudget::chosen
 
 void set_default_client(const std::optional<MemcachedClient>& client) {
   auto other = client ? std::make_unique<const MemcachedClient>(*client) : nullptr;
-  const detail::MutexLock lock(detail::atfork_mutex);  // ends before the former client does
+  // The mutex is released before the previous client is destroyed, because the guard is declared
+  // last.
+  const detail::MutexLock lock(detail::atfork_mutex);
   other.reset(std::exchange(chosen_client, other.release()));
 }
 

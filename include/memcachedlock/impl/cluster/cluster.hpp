@@ -1,4 +1,5 @@
-// What copies of a client share: its options, its servers, and which of them keeps which key.
+// The state that all copies of a client share: its options, its servers, and the mapping from keys
+// to servers.
 #pragma once
 
 #include <atomic>
@@ -23,13 +24,14 @@ class MemcachedClient;
 
 namespace memcachedlock::detail {
 
-/// admit() returns only if this client and the server agree on the server lists.
+/// Decides whether a server may grant a lock. Invariant: admit() returns only if this client and
+/// the server agree on the server lists.
 ///
-/// Each server keeps the server list in an item of its own. A client writes its lock at the server
-/// that its own list names, and reads that item in the same request. The lock is acquired only if
-/// it is held at all servers that the item requires. As the write comes first, that lease began
-/// before any later change of the item. PROTOCOL.md, "Rules of the server list", says why that is
-/// enough.
+/// Each server stores the server list in its metadata. A client writes its entry to the home server
+/// according to its own list, and reads the metadata in the same round trip. The lock counts as
+/// acquired only if it is held on every server that the metadata requires. Because the write
+/// precedes the read, the lease began before any later change to the metadata. PROTOCOL.md, "Rules
+/// of the server list", explains why that is sufficient.
 ///
 /// Thread safe. No mutex is held during a request.
 class Cluster {
@@ -42,37 +44,39 @@ class Cluster {
   /// Identifies the server list in tables that all clients of the process share.
   [[nodiscard]] const std::string& name() const noexcept { return name_; }
   [[nodiscard]] std::size_t name_hash() const noexcept { return name_hash_; }
-  /// The home server of a key by the current list. While the list changes, a key may need a second
-  /// one.
+  /// Returns the key's home server according to the current list. During a server list change, the
+  /// key may also have a second home server.
   [[nodiscard]] Server& server_of(const Key& key) const {
     return membership().list->server_of(key);
   }
   /// Throws InvalidServers if no list of this client has the address.
   [[nodiscard]] Server& server_at(const ServerAddress& address);
 
-  /// Checks the server before an entry for `key` is written there. Makes no request if the server's
-  /// item is known and the restart guard is open. Throws as admit() does.
+  /// Checks the server before an entry for `key` is written to it. Sends no request if the server
+  /// metadata is known and the restart guard is open. Throws the same exceptions as admit().
   Admission prepare(Server& server, const Key& key, std::chrono::milliseconds lease,
                     RestartGuard guard);
-  /// Decides whether a lease may be granted, by the server's item that was read with the record of
-  /// `key`. Makes the item if there is none, and raises its longest lease if needed. Throws
-  /// Unavailable, ServerError, ServersDiffer.
+  /// Decides whether a lease may be granted, based on the server metadata that was read together
+  /// with the record of `key`. Creates the metadata if it is missing, and raises its longest lease
+  /// if necessary. Throws Unavailable, ServerError or ServersDiffer.
   Admission admit(Server& server, const Key& key, const Snapshot& snapshot,
                   std::chrono::milliseconds lease, RestartGuard guard);
-  /// Whether admit() needs no request, except perhaps for the restart guard.
+  /// Returns whether admit() can accept this metadata without a request. Checking the restart guard
+  /// may still need one.
   [[nodiscard]] bool is_metadata_current(Server& server,
                                          const std::optional<VersionedMetadata>& versioned,
                                          std::uint64_t incarnation,
                                          std::chrono::milliseconds lease) const;
-  /// Whether the server's item, as read with a renewal, allows a lease of this length. If not, the
-  /// caller must call admit(). Makes no request. Throws ServersDiffer.
+  /// Returns whether the server metadata that was read with a renewal allows a lease of this
+  /// length. If not, the caller must call admit(). Sends no request. Throws ServersDiffer.
   bool allows_renewal(Server& server, const std::optional<VersionedMetadata>& versioned,
                       std::chrono::milliseconds lease, const Key& key);
-  /// Throws ServersDiffer or ServerError if the item contradicts the server lists of this client.
+  /// Throws ServersDiffer or ServerError if the metadata contradicts this client's server lists.
   void check(Server& server, const std::optional<VersionedMetadata>& versioned, const Key& key);
-  /// Asks the other servers, once a second at most, whether the lists have changed, because the
-  /// server `unresponsive` did not answer. Returns whether they have. Throws ServersDiffer, also
-  /// between two such questions, so that a wrong list is not taken for an outage.
+  /// Called when the server `unresponsive` fails to respond. Checks on the other servers, at most
+  /// once per second, whether the server list has changed, and returns true if so. Throws
+  /// ServersDiffer on a mismatch, even between two checks, so that a wrong list is not mistaken for
+  /// an outage.
   bool refresh_membership(const Server& unresponsive, const Key& key);
 
   /// The server lists that this client uses now. The functions below forward to them.
@@ -90,11 +94,13 @@ class Cluster {
   std::atomic<int> client_objects{0};
 
  private:
-  /// Returns the server's item, once it is confirmed, has this client's lists, and allows `lease`.
+  /// Returns the server metadata once it is confirmed, matches this client's lists and allows
+  /// `lease`.
   std::shared_ptr<const ServerMetadata> agree_on_metadata(Server& server, const Key& key,
                                                           const Snapshot& snapshot,
                                                           std::chrono::milliseconds lease);
-  /// RestartTracker::observe() for the confirmed item in `versioned`.
+  /// Passes the confirmed metadata in `latest` to RestartTracker::observe(), and returns its
+  /// result.
   std::optional<std::chrono::milliseconds> observe(Server& server, const Key& key,
                                                    const Snapshot& latest,
                                                    std::chrono::milliseconds lease);

@@ -1,12 +1,13 @@
-// Whether a server may grant a lock: it must have this client's server list, and its restart guard
-// must be open (PROTOCOL.md, "Rules of the server list" and "Rules of restarts").
+// Decides whether a server may grant a lock. The server must store this client's server list, and
+// its restart guard must be open (PROTOCOL.md, "Rules of the server list" and "Rules of restarts").
 //
-// An acquire calls prepare() before it writes its entry, and admit() with the answer, which has the
-// server's item. Usually that is the item of the last time, and neither makes a request.
+// An acquire calls prepare() before it writes its entry, and admit() with the response, which
+// includes the server metadata. On the fast path the metadata is unchanged, and neither function
+// sends a request.
 //
-// If the item is missing or has changed, agree_on_metadata() makes or corrects it.
-// observe() then tells the RestartTracker, which notices a new epoch. decide() asks that tracker
-// whether the acquire must wait.
+// If the metadata is missing or has changed, agree_on_metadata() creates or corrects it. observe()
+// then passes it to the RestartTracker, which detects a new cache generation. Finally, decide()
+// consults the tracker on whether the acquire must wait.
 #include "cluster.hpp"
 
 #include <fmt/format.h>
@@ -31,7 +32,7 @@ using std::chrono::milliseconds;
 
 constexpr std::size_t longest_name = 100;
 
-/// The client's server lists that agreed with a server's item at the last check.
+/// The client's server lists that matched a server's metadata at the last check.
 struct Agreement {
   std::atomic<const Membership*> membership{nullptr};
 };
@@ -58,14 +59,15 @@ Admission Cluster::prepare(Server& server, const Key& key, milliseconds lease, R
   if (server.restart_tracker().has_seen_metadata() && !differed)
     return decide(server, key, lease, guard);
 
-  // The server is new to this client, or has disagreed. An entry there could disturb its real
-  // users, so the item is read first.
+  // The server is new to this client, or stored a different list last time. Read its metadata
+  // before writing, because an entry could disturb the clients that legitimately use the server.
   Admission admission = admit(server, key, server.read(key), lease, guard);
   if (differed) membership_tracker_.mismatch_cache().clear();
   return admission;
 }
 
-/// Other threads may do the same meanwhile, and an observer may acquire a lock.
+/// May run concurrently in several threads, and may be reentered by an observer that acquires a
+/// lock.
 Admission Cluster::admit(Server& server, const Key& key, const Snapshot& snapshot,
                          milliseconds lease, RestartGuard guard) {
   const bool is_current =
@@ -74,7 +76,8 @@ Admission Cluster::admit(Server& server, const Key& key, const Snapshot& snapsho
   try {
     if (!metadata) metadata = agree_on_metadata(server, key, snapshot, lease);
   } catch (const ServersDiffer& error) {
-    // Stale DNS may only have swapped the names of two servers, which a client can mend.
+    // The mismatch may only be due to stale DNS swapping two server names, which a client can
+    // repair.
     if (!repair_swapped_names(membership_tracker_, error, key)) throw;
     metadata = agree_on_metadata(server, key, {}, lease);
   }
@@ -92,8 +95,9 @@ std::shared_ptr<const ServerMetadata> Cluster::agree_on_metadata(Server& server,
   const bool was_requested = snapshot.metadata || snapshot.includes_metadata;
   Snapshot latest = was_requested ? snapshot : read_metadata(server, key.text());
 
-  // Each round accepts the item, or corrects one thing and reads it again. Corrections and lost
-  // races take fewer rounds than this, so at the end the server must be dropping what it is given.
+  // Each iteration either accepts the metadata, or corrects one thing and reads it again.
+  // Corrections and lost races need fewer iterations than this limit, so reaching it means that the
+  // server is dropping writes.
   constexpr int max_tries = 16;
   for (int tries = 0; tries < max_tries; ++tries) {
     if (latest.metadata && latest.metadata->cas.id == 0) raise_no_cas(server, key);
@@ -101,7 +105,7 @@ std::shared_ptr<const ServerMetadata> Cluster::agree_on_metadata(Server& server,
       reject_metadata(server, latest.metadata->text, key);
     }
 
-    // The server is new, or has lost its memory. One thread of the client sets it up.
+    // The server is new, or was restarted or flushed. Only one thread per client initializes it.
     if (!is_confirmed(latest.metadata)) {
       server.first_contact().run(
           key.text(), [&] { bootstrap_metadata(membership_tracker_, server, key, lease); });
@@ -109,20 +113,20 @@ std::shared_ptr<const ServerMetadata> Cluster::agree_on_metadata(Server& server,
       continue;
     }
 
-    // No restart brings an id back. So this address leads to two servers, which would each grant
-    // the key (PROTOCOL.md, "One server list").
+    // A restart never brings back an old metadata id, so this address must point to two servers,
+    // and both could grant the same key (PROTOCOL.md, "One server list").
     auto metadata = latest.metadata->parsed;
     if (tracker.has_reappeared(*metadata, latest.metadata->cas.sent_at))
       raise_earlier_generation(membership_tracker_, server, *metadata, key);
 
-    // The client follows a move that the item shows. Any other difference throws, because a key
-    // would have two homes (PROTOCOL.md, "Rules of the server list").
+    // Follow a server list change if the metadata shows one. Any other mismatch throws, because a
+    // key could otherwise have two home servers (PROTOCOL.md, "Rules of the server list").
     const Membership* const before = &membership();
     learn_with_peers(membership_tracker_, server, *latest.metadata, key);
     report_list_change(server);
 
-    // A move waits only for the leases that the items know, so all servers must record a longer
-    // one (PROTOCOL.md, "Rules of a move").
+    // A server list change waits only for the longest lease in the metadata, so all servers must
+    // record a longer lease before it is used (PROTOCOL.md, "Rules of server list changes").
     const auto corrected =
         tracker.corrected(*metadata, latest.metadata->cas.id, lease, latest.incarnation);
     if (corrected && corrected->max_lease > metadata->max_lease) {
@@ -132,11 +136,11 @@ std::shared_ptr<const ServerMetadata> Cluster::agree_on_metadata(Server& server,
       continue;
     }
 
-    // The item has outlived a flush, or its number would let fencing tokens fall.
+    // The metadata has survived a flush, or its fencing epoch is so low that tokens would decrease.
     if (corrected) {
       const auto make = [&](const ClockReading&, std::int64_t created_at) {
         ServerMetadata next = *corrected;
-        // A new id means that a flush dropped the locks and left this item.
+        // A new id means that a flush dropped the locks but left the metadata.
         if (next.id != metadata->id) next.created_at = created_at;
         return std::optional(next);
       };
@@ -144,7 +148,8 @@ std::shared_ptr<const ServerMetadata> Cluster::agree_on_metadata(Server& server,
       continue;
     }
 
-    // If the lists have changed meanwhile, the next acquire must compare them with the item again.
+    // If the client's lists have changed in the meantime, the next acquire must compare them with
+    // the metadata again.
     const auto restart = observe(server, key, latest, lease);
     server.state<Agreement>().membership.store(&membership() == before ? before : nullptr,
                                                std::memory_order_release);
@@ -154,8 +159,8 @@ std::shared_ptr<const ServerMetadata> Cluster::agree_on_metadata(Server& server,
   raise_metadata_not_stored(server, key);
 }
 
-/// The tracker learns of a new epoch only after its checks. So if one throws, the next call repeats
-/// it.
+/// The tracker is told about a new cache generation only after the checks have passed, so if a
+/// check throws, the next call repeats it.
 std::optional<milliseconds> Cluster::observe(Server& server, const Key& key, const Snapshot& latest,
                                              milliseconds lease) {
   RestartTracker& tracker = server.restart_tracker();
@@ -170,8 +175,9 @@ std::optional<milliseconds> Cluster::observe(Server& server, const Key& key, con
                               Clock::now(), last_flush);
   };
 
-  // A new epoch may be a second server behind the same name. And the maker of its item may not have
-  // known our leases, for which the guards of other clients must wait.
+  // What looks like a new cache generation may be a second server behind the same name. Also, the
+  // client that created the metadata may not have known this client's leases, so record them for
+  // the restart guards of other clients.
   const auto check_new_generation = [&] {
     check_addresses(membership_tracker_, server, key);
     if (const milliseconds earlier = tracker.longest_lease(); earlier.count() > 0)
@@ -179,7 +185,8 @@ std::optional<milliseconds> Cluster::observe(Server& server, const Key& key, con
     update_tracker();
   };
 
-  // One thread does that for all. The others find the epoch known afterwards.
+  // Only one thread runs the check. The others wait for it, and then find the generation already
+  // known.
   while (metadata.id != tracker.id()) {
     if (server.first_contact().run(key.text(), check_new_generation)) return restart;
   }
@@ -204,14 +211,14 @@ Admission Cluster::decide(Server& server, const Key& key, milliseconds lease, Re
   Admission admission = tracker.decide(guard, lease, Clock::now());
   if (admission.is_admitted || admission.is_restart_pause) return admission;
 
-  // The guard counts from our first sight of the epoch, unless the server's clock shows that the
-  // item is older.
+  // The guard counts from when this client first saw the cache generation. Read the server's clock,
+  // which may prove that the metadata is older and so shorten the wait.
   (void)server.time(key);
   admission = tracker.decide(guard, lease, Clock::now());
   if (admission.is_admitted || lease <= options_.restart_window) return admission;
 
-  // Perhaps the guard is closed only because our lease is long. `^earlier` shows whether such
-  // leases were in use before.
+  // The guard may be closed only because the requested lease is long. The `^earlier` marker shows
+  // whether such leases were in use before the restart.
   const std::uint64_t id = admission.cache_generation.metadata_id;
   const auto earlier = earlier_lease(server, key.text(), id);
   return id == tracker.id() ? tracker.decide(guard, lease, Clock::now(), earlier) : admission;
@@ -227,13 +234,15 @@ bool Cluster::is_metadata_current(Server& server, const std::optional<VersionedM
 
 bool Cluster::allows_renewal(Server& server, const std::optional<VersionedMetadata>& versioned,
                              milliseconds lease, const Key& key) {
-  // A move would not wait for a lease that the item lacks. And an id that has come back shows a
-  // second server behind the address, which may have granted the key.
+  // A server list change would not wait for a lease longer than the metadata records. A metadata id
+  // that has reappeared reveals a second server behind the address, which may have granted the key
+  // to another client.
   if (!is_confirmed(versioned) || versioned->parsed->max_lease < lease) return false;
   if (server.restart_tracker().has_reappeared(*versioned->parsed, versioned->cas.sent_at))
     return false;
 
-  // A process that only renews must follow a name or a move too.
+  // A process that only renews leases must also notice a repointed host name or a server list
+  // change.
   check_hostname(membership_tracker_, server, key);
   server.restart_tracker().note_seen(*versioned->parsed);
   membership_tracker_.learn(server, *versioned, key);
@@ -251,7 +260,7 @@ void Cluster::check(Server& server, const std::optional<VersionedMetadata>& vers
 bool Cluster::refresh_membership(const Server& unresponsive, const Key& key) {
   membership_tracker_.mismatch_cache().raise_if_recent(unresponsive, key.text());
 
-  // In an outage each acquire comes here, and only one a second may ask the other servers.
+  // During an outage every acquire gets here, so query the other servers at most once per second.
   constexpr std::chrono::seconds between_checks{1};
   const auto now = Clock::now();
   auto last = refreshed_at_.load();

@@ -1,4 +1,4 @@
-// The server lists that a client uses now, as the items of the servers show them.
+// Tracks which server lists a client currently uses, based on the metadata that the servers store.
 #pragma once
 
 #include <atomic>
@@ -19,7 +19,9 @@
 
 namespace memcachedlock::detail {
 
-/// The server lists that a client uses: one or, while the list changes, the old and the new one.
+/// The server lists that a client uses. There is normally one. During a server list change, both
+/// the old and the new list apply (a joint configuration), and a key must be locked on its home
+/// server in each.
 struct Membership {
   const Routing* list = nullptr;
   const Routing* next = nullptr;
@@ -33,12 +35,12 @@ struct Membership {
   friend bool operator==(const Membership&, const Membership&) = default;
 };
 
-/// The last error about differing server lists, for all keys of a client.
-/// For a second after a ServersDiffer, every key of the client gets the same error without a
-/// request. After a ServerReplaced, only the keys of that server do. Thread safe.
+/// Caches a client's most recent server list mismatch. For one second after a ServersDiffer, every
+/// key fails with the same error without a request. After a ServerReplaced, only the keys on that
+/// server do. Thread safe.
 class ListMismatchCache {
  public:
-  /// Keeps the failure, and throws it for this key.
+  /// Caches the failure and throws it for this key.
   [[noreturn]] void raise(const SharedFailure& failure, const std::string& key);
   /// Throws the last failure for this key too, if it is less than a second old.
   void raise_if_recent(const Server& at, const std::string& key) const;
@@ -53,9 +55,9 @@ class ListMismatchCache {
   Clock::time_point recent_until_ MCL_GUARDED_BY(atfork_mutex){};
 };
 
-/// The membership begins with the list that the client was given, and changes only by moves that
-/// the items of servers show. Membership objects never move, so they can be compared by address.
-/// Thread safe. Makes no requests.
+/// Tracks a client's Membership, which starts as the configured list and changes only when server
+/// metadata shows a server list change. Membership objects have stable addresses, so they can be
+/// compared by pointer. Thread safe. Sends no requests.
 class MembershipTracker {
  public:
   /// `servers` is a server list, or `OLD>NEW` while it changes. Throws InvalidServers. `options`
@@ -66,42 +68,47 @@ class MembershipTracker {
   [[nodiscard]] RoutingCache& known() noexcept { return known_; }
   [[nodiscard]] const RoutingCache& known() const noexcept { return known_; }
   [[nodiscard]] ListMismatchCache& mismatch_cache() noexcept { return mismatch_cache_; }
-  /// The list that the client was given; of `OLD>NEW`, the old one.
+  /// Returns the configured list, or the old list if the client was configured with `OLD>NEW`.
   [[nodiscard]] const Routing& configured() const noexcept { return *configured_; }
   [[nodiscard]] const Membership& membership() const noexcept {
     return *membership_.load(std::memory_order_acquire);
   }
 
-  /// Follows the move that the item of the server `at` shows, if any. Throws ServersDiffer if the
-  /// item has another list and no move explains it, and ServerError if it has no valid list.
+  /// Updates the membership if the server's metadata shows a server list change. Throws
+  /// ServersDiffer if the metadata has a different list that no such change explains, and
+  /// ServerError if its list is invalid.
   void learn(Server& at, const VersionedMetadata& versioned, const Key& key);
-  /// Throws ServersDiffer if the item calls the server `at` by another name of its lists.
+  /// Throws ServersDiffer if a list in the metadata contains the server's name, but does not mark
+  /// that entry as the server itself.
   void check_self_entries(const Server& at, const ServerMetadata& metadata, const Key& key);
-  /// Returns the list in an item of the server `at`. Throws ServerError if the text is no valid
-  /// list.
+  /// Returns the Routing for a list in the server's metadata. Throws ServerError if the list is
+  /// invalid.
   const Routing& routing_of(const StoredServerList& list, const Server& at, const Key& key);
-  /// Whether the last move that this client has seen leads from `list` to the list of `membership`.
+  /// Returns whether the last server list change that this client saw went from `list` to the
+  /// current list of `membership`.
   [[nodiscard]] bool precedes(const StoredServerList& list, const Server& at,
                               const Membership& membership) const;
-  /// Reports a move to the observer once it has ended. The caller must not hold a mutex.
+  /// Reports a completed server list change to the observer, once. The caller must not hold a
+  /// mutex.
   void report_list_change(const Server& at);
-  /// Throws ServersDiffer now, and for all keys of the client for a second: see ListMismatchCache.
-  /// `theirs` are the server's lists, if they are the reason.
+  /// Throws ServersDiffer and stores it in the ListMismatchCache, so that other keys fail too for
+  /// one second. `theirs` holds the server's lists if they caused the mismatch, and is otherwise
+  /// empty.
   [[noreturn]] void raise_servers_differ(
       const Server& at, const std::string& theirs, const std::string& why, const Key& key,
       SharedFailure::Kind kind = SharedFailure::Kind::servers_differ);
 
  private:
-  /// Returns the list that an item means, or null. Searches the lists of the membership, and those
-  /// that the client was given.
+  /// Returns the current or configured list that matches the stored `list`, or null if none does.
   [[nodiscard]] const Routing* find_matching(const StoredServerList& list, const Server& at) const;
   void check_self_entry(const Server& at, const StoredServerList& list, const Key& key);
-  /// Returns the membership that follows the current one, according to an item.
+  /// Returns the membership that the client should use after seeing this metadata.
   [[nodiscard]] Membership membership_after(Server& at, const VersionedMetadata& versioned,
                                             const Key& key);
   [[nodiscard]] Membership membership_in_move(const Server& at, const ServerMetadata& metadata,
                                               bool was_never_lost, const Key& key);
-  /// Throws ServersDiffer if a client that logs in would use servers that it was not given.
+  /// Throws ServersDiffer if a client with credentials would connect to a list that it was not
+  /// configured with.
   void check_login(const Membership& next, const Server& at, const Key& key);
   void use(const Membership& next);
 
@@ -113,25 +120,29 @@ class MembershipTracker {
   GrowOnlyList<Membership> memberships_;
   std::atomic<const Membership*> membership_{nullptr};
   std::atomic<const Membership*> last_move_{nullptr};
-  /// ServerMetadata::floor of that move. A server that has gone back to the old list has a higher
-  /// number.
+  /// ServerMetadata::floor of the last server list change. A server that shows the old list with a
+  /// higher fencing epoch has reverted the change.
   std::atomic<std::uint64_t> floor_{0};
-  std::atomic<const Routing*> announced_{nullptr};  // the new list of the last reported move
+  // The list that was last reported to the observer, or initially the configured list.
+  std::atomic<const Routing*> announced_{nullptr};
 };
 
-/// The servers at which a key must be locked, by the item of one of them. While the server list
-/// changes, there may be two.
+/// The servers on which a key must be locked, according to one server's metadata. During a server
+/// list change there may be two.
 struct Placement {
-  bool includes_this_server = false;  ///< the server that has the item is a home
-  Server* current_home = nullptr;     ///< another server, by the current or the old list
-  Server* next_home = nullptr;        ///< another server, by the new list
+  /// Whether the server that stores the metadata is a home server of the key.
+  bool includes_this_server = false;
+  /// The home server in the current (old) list, or null if that is this server.
+  Server* current_home = nullptr;
+  /// The home server in the new list, or null if that is this server or there is no new list.
+  Server* next_home = nullptr;
   [[nodiscard]] bool is_only_this_server() const {
     return includes_this_server && current_home == nullptr && next_home == nullptr;
   }
 };
 
-/// Returns where a key must be locked by an item of the server `at`. Throws ServerError if the item
-/// has no valid list.
+/// Returns where a key must be locked according to the server's metadata. Throws ServerError if the
+/// metadata has an invalid list.
 [[nodiscard]] Placement placement_of(MembershipTracker& membership_tracker,
                                      const ServerMetadata& metadata, Server& at, const Key& key);
 

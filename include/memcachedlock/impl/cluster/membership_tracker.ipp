@@ -16,8 +16,9 @@ namespace memcachedlock::detail {
 
 namespace {
 
-/// Whether an item of the server `at` means the list `ours`. Two lists of one server each mean the
-/// same, even by different names, because that server is then the home of all keys.
+/// Returns whether the server's stored list is equivalent to `ours`. Two single-server lists are
+/// equivalent even if they name the server differently, because that server is the home server of
+/// every key either way.
 bool matches_list(const Routing* ours, const StoredServerList& list, const Server& at) {
   if (ours == nullptr) return false;
   if (ours->text() == list.text) return true;
@@ -29,12 +30,13 @@ bool matches_list(const Routing* ours, const StoredServerList& list, const Serve
 
 MembershipTracker::MembershipTracker(std::string_view servers, const ClientOptions& options)
     : options_(options), known_(options) {
-  servers = strip_setting(servers);  // quotation marks may enclose both lists
+  servers = strip_setting(servers);  // Quotation marks may enclose both lists.
   const auto arrow = servers.find('>');
   try {
     configured_ = &known_.routing(servers.substr(0, arrow));
   } catch (const InvalidServers&) {
-    // The arrow may be part of a password, which only an error about the whole text hides.
+    // The `>` may be part of a password. Parse the whole text in that case, because only its error
+    // message redacts the password.
     if (servers.find('@', arrow) != std::string_view::npos) (void)parse_servers(servers);
     throw;
   }
@@ -67,7 +69,8 @@ const Routing& MembershipTracker::routing_of(const StoredServerList& list, const
   try {
     const Routing& fresh = known_.routing(list.text);
     if (fresh.text() == list.text) return fresh;
-  } catch (const InvalidServers&) {  // any program may have written the text
+  } catch (const InvalidServers&) {
+    // Any application could have written the text, so reject it below as foreign data.
   }
   reject_metadata(at, list.text, key);
 }
@@ -138,7 +141,7 @@ Membership MembershipTracker::membership_after(Server& at, const VersionedMetada
                                                const Key& key) {
   const ServerMetadata& metadata = *versioned.parsed;
   check_self_entries(at, metadata, key);
-  // An item that was never lost changes its list only by a move.
+  // If the server never lost its metadata, only a server list change can have altered its list.
   const bool was_never_lost = at.restart_tracker().was_never_lost(metadata.id, versioned.cas.id);
   if (metadata.next) return membership_in_move(at, metadata, was_never_lost, key);
   const Membership now = membership();
@@ -168,7 +171,7 @@ Membership MembershipTracker::membership_after(Server& at, const VersionedMetada
       key);
 }
 
-/// membership_after() for an item that has both lists of a move.
+/// Implements membership_after() for metadata that contains both lists of a server list change.
 Membership MembershipTracker::membership_in_move(const Server& at, const ServerMetadata& metadata,
                                                  bool was_never_lost, const Key& key) {
   const Membership now = membership();
@@ -182,14 +185,15 @@ Membership MembershipTracker::membership_in_move(const Server& at, const ServerM
                     now.list->text(), at.name(), metadata.list.text, metadata.next->text),
         key);
   }
-  // An old list of one server may name it differently. The new list shows that it is the same move.
+  // If the old list has a single server, the metadata may name that server differently than this
+  // client does. A matching new list shows that it is the same change.
   const bool is_this_move = next != nullptr && next == now.next && metadata.list.has_one();
   if (list == nullptr && is_this_move && now.list->servers().size() == 1) list = now.list;
   return {list != nullptr ? list : &routing_of(metadata.list, at, key),
           next != nullptr ? next : &routing_of(*metadata.next, at, key)};
 }
 
-/// Without this check, a forged item could have the password sent to any server.
+/// Without this check, forged metadata could make the client send its password to any server.
 void MembershipTracker::check_login(const Membership& next, const Server& at, const Key& key) {
   if (options_.sasl_user.empty()) return;
   for (const Routing* list : {next.list, next.next}) {

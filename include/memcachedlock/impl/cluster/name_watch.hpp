@@ -1,4 +1,4 @@
-// Whether a host name still leads to the server that is in use.
+// Detects when a host name no longer points to the server that the client is using.
 #pragma once
 
 #include "../server/server.hpp"
@@ -6,24 +6,25 @@
 
 namespace memcachedlock::detail {
 
-/// Whether this client must follow a host name, because other clients already use the server to
-/// which it leads now. Returns true only once. Must be called with each use of a server.
+/// Returns true, once, if the host name now points to a different server that other clients already
+/// use, so that this client must switch to it. Must be called on every use of a server.
 ///
-/// A name may be moved to another server while the old one still runs. Clients that run keep their
-/// connections to the old one, and new clients go to the other. So a client that runs looks the
-/// name up in the background, once a second at most. If the other server is unused, the client
-/// leaves a marker there for 10 s, which keeps new clients from locking.
+/// A name may be repointed while the old server is still running. Existing clients then keep their
+/// connections to the old server while new clients connect to the new one, and both could grant the
+/// same lock. Existing clients therefore resolve the name in the background, at most once per
+/// second. If the new server is still unused, they leave a marker on it for 10 s, which stops new
+/// clients from locking there.
 bool has_hostname_moved(Server& server);
 
-/// Returns the options for a Server that stands for one address of `server`.
+/// Returns the options for a temporary Server that connects to one specific IP address of `server`.
 ClientOptions options_for_addresses(const Server& server);
 
-/// Asks in the background whether the starts in Server::incarnations() still run. A name may lead
-/// to a new server while the old one still grants locks to other clients.
+/// Checks in the background which of Server::incarnations() are still running, because a name may
+/// point to a new server while the old one still grants locks to other clients.
 void check_incarnations_async(Server& server) noexcept;
 
-/// Whether an item is the marker of has_hostname_moved(). Its list is the address of the old
-/// server.
+/// Returns whether the metadata is the marker that has_hostname_moved() leaves. The marker's list
+/// holds the address of the old server.
 bool is_moved_marker(const ServerMetadata& metadata);
 
 }  // namespace memcachedlock::detail

@@ -22,13 +22,13 @@ using std::chrono::seconds;
 
 constexpr seconds between_checks{1};
 constexpr seconds marker_lifetime{10};
-// No item in use has this number, because their numbers are times in nanoseconds.
+// Real metadata never has this fencing epoch, because real epochs are timestamps in nanoseconds.
 constexpr std::uint64_t marker_fencing_epoch = 1;
 
-/// What is known of a server's host name.
+/// The result of the background checks of a server's host name.
 struct NameState {
   std::atomic<Clock::time_point> looked_up{Clock::time_point::min()};
-  /// Other clients use the server to which the name leads now.
+  /// Whether the name now points to a different server that other clients use.
   std::atomic<bool> leads_to_used_server{false};
 };
 
@@ -49,7 +49,8 @@ class NameCheck final : public Scheduler::Task {
   std::optional<Scheduler::Times> run(milliseconds /*limit*/) override {
     try {
       check(options_.operation_timeout);
-    } catch (const std::exception&) {  // DNS or memory failed: the next check tries again
+    } catch (const std::exception&) {
+      // The lookup, a request or an allocation failed. The next check retries.
     }
     return std::nullopt;
   }
@@ -60,7 +61,7 @@ class NameCheck final : public Scheduler::Task {
     if (std::find(addresses.begin(), addresses.end(), in_use_.host) != addresses.end()) return;
     Server other({addresses.front(), server_.port}, options_);
     const auto there = read_metadata(other, {}, limit).metadata;
-    if (id_of(there) == known_id_) return;  // the same server at another address
+    if (id_of(there) == known_id_) return;  // It is the same server at another address.
     Server before(in_use_, options_);
     if (id_of(read_metadata(before, {}, limit).metadata) != known_id_) return;
     if (there && !(there->parsed && is_moved_marker(*there->parsed))) {
@@ -86,7 +87,7 @@ class NameCheck final : public Scheduler::Task {
   const ServerAddress in_use_;
 };
 
-/// Finds out which of the starts that a client has seen have ended.
+/// Determines which of the server incarnations that the client has seen have terminated.
 class IncarnationCheck final : public Scheduler::Task {
  public:
   explicit IncarnationCheck(const Server& server)
@@ -94,7 +95,7 @@ class IncarnationCheck final : public Scheduler::Task {
         port_(server.address().port),
         options_(options_for_addresses(server)) {}
 
-  /// The latest start comes first, because its address may soon stop answering at all.
+  /// Checks the latest incarnation first, because its address may soon stop responding altogether.
   std::optional<Scheduler::Times> run(milliseconds /*limit*/) override {
     const SeenIncarnations::Incarnations all = incarnations_->running();
     for (auto incarnation = all.rbegin(); incarnation != all.rend() && !Scheduler::is_stopping();
@@ -107,7 +108,8 @@ class IncarnationCheck final : public Scheduler::Task {
  private:
   [[nodiscard]] bool has_ended(const ServerIncarnation& incarnation) const try {
     const ServerAddress address{incarnation.address, port_};
-    (void)RawSocket(address, std::nullopt, options_.connect_timeout);  // sends nothing
+    // Connect without sending anything, so that a closed port surfaces as a Failure.
+    (void)RawSocket(address, std::nullopt, options_.connect_timeout);
     Server server(address, options_);
     return read_metadata(server, {}).incarnation != incarnation.id;
   } catch (const Failure& failure) {
@@ -131,14 +133,15 @@ ClientOptions options_for_addresses(const Server& server) {
 }
 
 void check_incarnations_async(Server& server) noexcept try {
-  if (server.address().host == server.incarnations()->last().address)
-    return;  // it has no other address
+  // A server that is configured by IP address cannot have any other address.
+  if (server.address().host == server.incarnations()->last().address) return;
   const auto now = Clock::now();
   auto& slot = server.state<PerProcess<std::shared_ptr<IncarnationCheck>>>();
   const auto* task = slot.find();
   if (task == nullptr) task = &slot.get(std::make_shared<IncarnationCheck>(server));
   (void)server.check_scheduler().schedule(*task, Scheduler::Times::low_priority(now));
-} catch (const std::exception&) {  // no thread or no memory: the next call tries again
+} catch (const std::exception&) {
+  // No thread or memory was available. The next call retries.
 }
 
 bool is_moved_marker(const ServerMetadata& metadata) {
@@ -151,7 +154,7 @@ bool has_hostname_moved(Server& server) {
   if (state.leads_to_used_server.exchange(false)) return true;
   const auto now = Clock::now();
   auto last = state.looked_up.load();
-  // The first use starts no look-up, because many programs end soon.
+  // Skip the lookup on first use, because many processes exit soon afterward.
   const bool is_first = last == Clock::time_point::min();
   if (!is_first && now < last + between_checks) return false;
   if (!state.looked_up.compare_exchange_strong(last, now) || is_first) return false;
@@ -159,7 +162,8 @@ bool has_hostname_moved(Server& server) {
   try {
     (void)server.check_scheduler().schedule(std::make_shared<NameCheck>(server),
                                             {now, now + between_checks});
-  } catch (const std::exception&) {  // no thread or no memory: the next call tries again
+  } catch (const std::exception&) {
+    // No thread or memory was available. The next call retries.
   }
   return false;
 }

@@ -1,4 +1,5 @@
-// Reads the server lists that the other servers have, and records the longest lease at all of them.
+// Operations on the other servers of a list: reading their metadata, and recording the longest
+// lease on all of them.
 #pragma once
 
 #include <chrono>
@@ -12,34 +13,36 @@
 
 namespace memcachedlock::detail {
 
-/// Returns the servers of `membership` except `but`. Those that are not avoided come first, and
-/// among them those of the new list.
+/// Returns the servers of `membership`, except the given one. Responsive servers come before those
+/// whose circuit breaker marks them as unresponsive, and within each group the servers of the new
+/// list come first.
 std::vector<Server*> other_servers(const Membership& membership, const Server* but);
 
-/// What a server keeps of itself, or why it could not be read.
+/// A server's metadata, or the reason why it could not be read.
 struct PeerResponse {
   Server* from = nullptr;
   std::optional<VersionedMetadata> metadata = {};
-  std::string error = {};  ///< why there is no answer
+  std::string error = {};  ///< Empty if the read succeeded.
 };
-/// Reads the items of all these servers in parallel. A server that is slow to fail is avoided for 5
-/// s.
+/// Reads the metadata of all `servers` in parallel. If a server fails slowly, opens its circuit
+/// breaker for 5 s.
 std::vector<PeerResponse> send_to_all(const std::vector<Server*>& servers, const Key& key);
 
-/// Calls MembershipTracker::learn(). If the lists differ, first checks at the servers that the
-/// client has used whether a move explains the item.
+/// Calls MembershipTracker::learn(). On a mismatch, consults the other servers that the client has
+/// used and tries again, because they may show a server list change that explains it.
 void learn_with_peers(MembershipTracker& membership_tracker, Server& at,
                       const VersionedMetadata& versioned, const Key& key);
-/// Asks the other servers whether the lists have changed, because the server `unresponsive` did not
-/// answer. Returns whether they have. Throws ServersDiffer.
+/// Called when the server `unresponsive` fails to respond. Returns whether the other servers show
+/// that the server list has changed. Throws ServersDiffer.
 bool detect_list_change(MembershipTracker& membership_tracker, const Server& unresponsive,
                         const Key& key);
 
-/// Raises ServerMetadata::max_lease to `lease` at all servers of the lists. Any of them may be its
-/// source later, when another server's item is made anew or the list is moved. The server `here`
-/// comes last, so its item shows that all servers know the lease.
+/// Raises ServerMetadata::max_lease to `lease` on all servers, because a later bootstrap or server
+/// list change may take the value from any of them. The server `here` is updated last, so its
+/// metadata proves that the others have been updated.
 ///
-/// Throws Unavailable if `here` does not answer and, if `must`, if another one does not.
+/// Throws Unavailable if `here` does not respond. A failure of another server throws only if the
+/// last argument is true.
 void raise_longest_lease(MembershipTracker& membership_tracker, Server& here, const Key& key,
                          std::chrono::milliseconds lease, bool must);
 

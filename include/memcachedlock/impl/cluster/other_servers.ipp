@@ -23,8 +23,8 @@ void read_peer_metadata(PeerResponse& response, const Key& key) {
     response.metadata = read_metadata(server, key.text()).metadata;
   } catch (const Unavailable& error) {
     response.error = error.what();
-    // Only a slow failure makes callers avoid the server. A server that refuses at once costs no
-    // time, and may soon be back.
+    // Open the circuit breaker only after a slow failure. A server that refuses connections
+    // immediately costs callers no time, and may recover soon.
     if (server.is_slow_failure(Clock::now() - began)) {
       server.breaker().open(CircuitBreaker::State::silent, error, Clock::now(), avoided_for);
     }
@@ -62,7 +62,8 @@ std::vector<PeerResponse> send_to_all(const std::vector<Server*>& servers, const
   for (Server* server : servers) {
     all.push_back({server});
     try {
-      server->throw_if_skipped(key.text());  // here, because other threads lack the caller's scope
+      // Check the circuit breaker on this thread, because the worker threads have no CallerScope.
+      server->throw_if_skipped(key.text());
       asked.push_back(&all.back());
     } catch (const Unavailable& error) {
       all.back().error = error.what();
@@ -90,7 +91,8 @@ void learn_with_peers(MembershipTracker& membership_tracker, Server& at,
       if (!is_confirmed(response.metadata)) continue;
       try {
         membership_tracker.learn(*response.from, *response.metadata, key);
-      } catch (const Error&) {  // must not fail a request to another server
+      } catch (const Error&) {
+        // A problem on this peer must not fail a request to a different server.
       }
       if (membership_tracker.membership() != before) break;
     }
@@ -111,7 +113,8 @@ bool detect_list_change(MembershipTracker& membership_tracker, const Server& unr
       if (membership_tracker.membership() != before) return true;
     } catch (const ServersDiffer&) {
       throw;
-    } catch (const ServerError&) {  // must not fail a request to another server
+    } catch (const ServerError&) {
+      // A problem on this peer must not fail a request to a different server.
     }
   }
   return false;
@@ -128,8 +131,8 @@ void raise_longest_lease(MembershipTracker& membership_tracker, Server& here, co
                         key.text(), other.from->name());
     }
   };
-  // All are read before one is written to, because clients assume that all servers know a lease
-  // that one of them knows.
+  // Read all servers before writing to any, because clients assume that a lease recorded on one
+  // server is recorded on all.
   std::vector<PeerResponse> others =
       send_to_all(other_servers(membership_tracker.membership(), &here), key);
   check(others);

@@ -1,4 +1,4 @@
-// The server lists that a client has met, and which server of a list is the home server of a key.
+// Maps keys to their home servers, and caches the server lists that a client has seen.
 #pragma once
 
 #include <string>
@@ -16,8 +16,8 @@ struct memcached_st;
 
 namespace memcachedlock::detail {
 
-/// Immutable and thread safe. `servers` must be in the order of `addresses`, and must outlive this
-/// object.
+/// A server list with its consistent hash ring. Immutable and thread safe. `servers` must be in the
+/// same order as `addresses`, and must outlive this object.
 class Routing {
  public:
   Routing(std::vector<ServerAddress> addresses, std::vector<Server*> servers);
@@ -34,25 +34,26 @@ class Routing {
   const std::vector<ServerAddress> addresses_;
   const std::string text_;
   const std::vector<Server*> servers_;
-  memcached_st* ring_;  // only hashes; never connects
+  memcached_st* ring_;  // Used only for hashing, and never connects.
 };
 
-/// Each address has one Server and each list one Routing, which stay until this object is
-/// destroyed. Thread safe. Makes no requests.
+/// Owns one Server per address and one Routing per list, all of which live as long as this object.
+/// Thread safe. Sends no requests.
 class RoutingCache {
  public:
   /// `options` must outlive this object.
   explicit RoutingCache(const ClientOptions& options) : options_(options) {}
 
-  /// Null if no list that the client has met names the server.
+  /// Returns null if the address is in none of the lists that the client has seen.
   [[nodiscard]] Server* find_server(const ServerAddress& address) const;
-  /// The list that this text describes, in any of the ways to write it. Throws InvalidServers.
+  /// Returns the Routing for `list`. Equivalent spellings of a list share one Routing. Throws
+  /// InvalidServers.
   const Routing& routing(std::string_view list);
 
  private:
   const ClientOptions& options_;
   GrowOnlyList<Server> servers_;
-  GrowOnlyList<Routing> routings_;  // refer to `servers_`
+  GrowOnlyList<Routing> routings_;  // These point into `servers_`.
 };
 
 }  // namespace memcachedlock::detail

@@ -23,7 +23,7 @@ Routing::Routing(std::vector<ServerAddress> addresses, std::vector<Server*> serv
   if (ring_ == nullptr) throw std::bad_alloc();
   memcached_behavior_set(ring_, MEMCACHED_BEHAVIOR_KETAMA, 1);
   for (const ServerAddress& address : addresses_) {
-    // The ring only hashes this text, so the path of a Unix socket will do, too.
+    // The ring only hashes the host string, so the path of a Unix socket works too.
     memcached_server_add(ring_, address.host.c_str(), address.port);
   }
 }

@@ -1,7 +1,9 @@
-// Polls servers in the background: those of majority locks for as long as their client lives.
+// Polls servers in the background. The servers of majority locks are polled for the lifetime of
+// their client.
 //
-// A restart guard begins when the first client finds that the server has restarted. So a server
-// that no lock needs just now must be polled too, or it could not stand in for another.
+// A restart guard starts only when the first client notices the restart. A server that no lock
+// currently needs must therefore be polled too, or its guard would still be closed when it has to
+// take over from a failed server.
 #pragma once
 
 #include <chrono>
@@ -11,18 +13,19 @@
 
 namespace memcachedlock::detail {
 
-/// Polls all servers of the list from now on, six times within the restart guard of this lease.
-/// Those that the client has not used yet are polled at once. Further calls add no polls.
+/// Starts polling all servers of the list, six times per restart guard period for this lease.
+/// Servers that the client has not used yet are polled immediately. Idempotent.
 void poll_servers(const std::shared_ptr<Cluster>& cluster,
                   std::chrono::milliseconds lease) noexcept;
 
-/// Polls a server once, soon. That makes its item, from which all restart guards count.
-/// Repeats that each second before `until`, so that the guards of two restarts don't add up.
+/// Schedules a poll of the server, which creates the metadata from which all restart guards count.
+/// The poll repeats every second until `until`, so that the guards of two restarts do not add up.
 void poll_restarted_server(const std::shared_ptr<Cluster>& cluster, Server& server,
                            Clock::time_point until = {}) noexcept;
 
-/// A CallerScope that probes the servers which its caller skips. One request is always under way to
-/// a silent server, so callers use it again as soon as it answers.
+/// A CallerScope that starts a background probe for each server whose circuit breaker is open. One
+/// request to an unresponsive server is always in flight, so callers can use the server again as
+/// soon as it responds.
 class ProbingScope final : public CallerScope {
  public:
   /// Keeps a reference to `cluster`.

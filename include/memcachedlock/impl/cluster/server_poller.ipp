@@ -67,7 +67,7 @@ class RestartPoll final : public Scheduler::Task {
 
  private:
   const std::weak_ptr<Cluster> cluster_;
-  Server& server_;  // lives as long as the cluster
+  Server& server_;  // Owned by the cluster, so valid only while the cluster is alive.
   std::atomic<Clock::time_point> end_{};
 };
 
@@ -80,13 +80,14 @@ class ServerPoll final : public Scheduler::Task {
     const auto cluster = cluster_.lock();
     if (!cluster) return std::nullopt;
     if (is_listed(*cluster, server_)) poll_now(*cluster, server_, lease_, limit);
-    poll_servers(cluster, lease_);  // schedules the next poll, and those of new servers
+    // Schedule the next poll of this server, and the first poll of any newly listed one.
+    poll_servers(cluster, lease_);
     return std::nullopt;
   }
 
  private:
   const std::weak_ptr<Cluster> cluster_;
-  Server& server_;  // lives as long as the cluster
+  Server& server_;  // Owned by the cluster, so valid only while the cluster is alive.
   const milliseconds lease_;
 };
 
@@ -105,13 +106,15 @@ class RecoveryProbe final : public Scheduler::Task {
       try {
         const CallerScope scope(CallerKind::probe);
         (void)read_metadata(server_, {});
-      } catch (const Error&) {  // the Server has opened the breaker again, unless this was cheap
+      } catch (const Error&) {
+        // The Server has already reopened the circuit breaker, unless the probe failed quickly.
       }
       breaker.note_probe(began, Clock::now());
     }
 
-    // Without a client object only callers prolong it, or two probes would keep the cluster alive.
-    // An idle client does not repeat a failed handshake or login either.
+    // Once no MemcachedClient is left, continue only while callers keep asking for the probe.
+    // Otherwise two overlapping probes could keep the cluster alive forever. A failed handshake or
+    // authentication is expensive, so it is also retried only on behalf of callers.
     const bool is_costly_to_retry = breaker.state(Clock::now()) == CircuitBreaker::State::refusing;
     const bool is_in_use = cluster->client_objects > 0 && is_listed(*cluster, server_);
     const bool goes_on = (is_in_use && !is_costly_to_retry) || Clock::now() < wanted_until_.load();
@@ -123,7 +126,7 @@ class RecoveryProbe final : public Scheduler::Task {
  private:
   std::atomic<Clock::time_point> wanted_until_{};
   const std::weak_ptr<Cluster> cluster_;
-  Server& server_;  // lives as long as the cluster
+  Server& server_;  // Owned by the cluster, so valid only while the cluster is alive.
 };
 
 /// The tasks that poll one server, if any.
@@ -133,7 +136,8 @@ struct Pollers {
   PerProcess<std::shared_ptr<RecoveryProbe>> while_skipped;
 };
 
-/// A server that this client has never reached is polled at once.
+/// Schedules the next regular poll. A server that this client has never reached is polled
+/// immediately.
 void schedule_poll(const std::shared_ptr<Cluster>& cluster, Server& server,
                    milliseconds lease) noexcept {
   try {
@@ -143,7 +147,8 @@ void schedule_poll(const std::shared_ptr<Cluster>& cluster, Server& server,
     if (poll == nullptr) poll = &slot.get(std::make_shared<ServerPoll>(cluster, server, lease));
     server.acquire_scheduler().schedule(
         *poll, poll_after(is_new ? milliseconds(0) : poll_interval(*cluster, lease)));
-  } catch (const std::exception&) {  // no thread or memory: the next acquire tries again
+  } catch (const std::exception&) {
+    // No thread or memory was available. The next acquire retries.
   }
 }
 
@@ -163,22 +168,26 @@ void poll_restarted_server(const std::shared_ptr<Cluster>& cluster, Server& serv
     const auto& poll =
         server.state<Pollers>().after_restart.get(std::make_shared<RestartPoll>(cluster, server));
     poll->repeat_until(until);
-    // The first client makes the item, with several connections. The others need not try that too.
+    // Add jitter. Creating the metadata takes several connections, and only the first client needs
+    // to do it.
     const milliseconds pause = random_time_below(shortest_poll_interval);
     server.acquire_scheduler().schedule(poll, poll_after(pause));
-  } catch (const std::exception&) {  // no thread or memory: the next request makes the item
+  } catch (const std::exception&) {
+    // No thread or memory was available. The next request creates the metadata instead.
   }
 }
 
 void ProbingScope::start_probe(Server& server) const noexcept try {
-  // A server outside the list may be a temporary object, for one address.
+  // An unlisted server may be a temporary object for a single IP address, which a background probe
+  // could outlive.
   if (!is_listed(*cluster_, server)) return server.breaker().close();
 
   const auto& probe =
       server.state<Pollers>().while_skipped.get(std::make_shared<RecoveryProbe>(cluster_, server));
   probe->note_caller();
   server.acquire_scheduler().schedule(probe, probe_time(server));
-} catch (const std::exception&) {  // no thread or memory: callers must ask the server themselves
+} catch (const std::exception&) {
+  // Without a thread or memory for the probe, callers must contact the server themselves.
   server.breaker().close();
 }
 

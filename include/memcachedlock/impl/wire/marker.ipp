@@ -32,7 +32,8 @@ std::optional<MarkerValue> MarkerValue::parse(std::string_view text) {
   return MarkerValue{*subject, *number};
 }
 
-/// The digest keeps the id secret from those who can only list the names of items.
+/// The name contains only a digest, so that listing the server's keys does not reveal the secret
+/// acquisition id.
 std::string wait_edge_name(std::string_view prefix, std::string_view acquisition_id) {
   return fmt::format("{}^waits^{}", prefix, to_safe_token(acquisition_id, 0));
 }

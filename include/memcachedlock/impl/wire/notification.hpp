@@ -1,5 +1,5 @@
-// The datagrams between processes that use one lock. One notifies a waiter that it holds the lock
-// now, and the other notifies a holder that a client waits.
+// The datagrams exchanged by processes that use the same lock. One tells a waiter that it now holds
+// the lock, and the other tells a holder that a client is waiting.
 #pragma once
 
 #include <cstddef>
@@ -10,20 +10,20 @@
 
 namespace memcachedlock::detail {
 
-/// What a process has read after it granted the lock to a waiter. With that, the waiter holds the
-/// lock without a request of its own.
+/// The state that a process read back after granting the lock to a waiter. It lets the waiter take
+/// the lock without a request of its own.
 struct GrantNotice {
-  std::string record;  ///< has only the waiter's own entry
+  std::string record;  ///< An encoded record with only the waiter's own entry.
   std::uint64_t cas = 0;
-  std::uint64_t metadata_id = 0;  ///< ServerMetadata::id; 0: the item was not read
+  std::uint64_t metadata_id = 0;  ///< ServerMetadata::id, or 0 if the metadata was not read.
   std::uint64_t metadata_cas = 0;
-  bool alone = true;         ///< whether the waiter's entry is the only one in the record
-  bool by_datagram = false;  ///< whether another process has sent it
+  bool alone = true;         ///< Whether the stored record has no other entries.
+  bool by_datagram = false;  ///< Whether the notice came from another process.
 };
 
 /// `mcl-grant1 ID SERVER_ID ITEM_CAS CAS alone|others RECORD`
 struct GrantMessage {
-  /// Longest datagram, so that none is fragmented on its way.
+  /// The maximum datagram size in bytes, chosen to avoid IP fragmentation.
   static constexpr std::size_t max_size = 1'200;
 
   std::string_view acquisition_id;
@@ -31,8 +31,8 @@ struct GrantMessage {
 
   [[nodiscard]] static std::string encode(std::string_view acquisition_id,
                                           const GrantNotice& grant);
-  /// Nothing unless the acquisition id begins with `process` (process_random_id()). The prefix is
-  /// compared in constant time, and before the rest is read, because any host may send a datagram.
+  /// Returns nothing unless the acquisition id begins with `process` (process_random_id()). Any
+  /// host can send a datagram, so this prefix is compared first, and in constant time.
   [[nodiscard]] static std::optional<GrantMessage> decode(std::string_view text,
                                                           std::string_view process);
 };
@@ -40,7 +40,7 @@ struct GrantMessage {
 /// `mcl-queue1 ID`: notifies the holder with this acquisition id that a client waits.
 struct QueueMessage {
   [[nodiscard]] static std::string encode(std::string_view acquisition_id);
-  /// The acquisition id, checked as by GrantMessage::decode().
+  /// Returns the acquisition id after the same checks as in GrantMessage::decode().
   [[nodiscard]] static std::optional<std::string_view> decode(std::string_view text,
                                                               std::string_view process);
 };

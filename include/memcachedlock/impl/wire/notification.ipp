@@ -22,7 +22,8 @@ bool equals(std::string_view one, std::string_view other) {
   return differs == 0;
 }
 
-/// The text behind the heading. Empty unless it begins with an acquisition id of `process`.
+/// Returns the text after the heading, or an empty view unless that text begins with an acquisition
+/// id of `process`.
 std::string_view body(std::string_view text, std::string_view heading, std::string_view process) {
   if (text.size() > GrantMessage::max_size || text.size() < heading.size() + process.size())
     return {};

@@ -1,21 +1,21 @@
-// The record of a lock in memcached: a log of short words, in the order in which they were written.
+// The record of a lock in memcached: an append-only log of short operations (ops).
 //
-// Each lock is one item in memcached, and this is its text. The text names the holders and the
-// waiters. A client appends a word, reads the item, and replays the log. So all clients agree on
-// the holders, and no server logic is needed:
+// Each lock is one memcached item, whose value lists the holders and the waiters. A client appends
+// an op, reads the item back, and replays the log. All clients therefore agree on the holders
+// without any server-side logic:
 //
-//   mcl2 EXPIRY +A...             A has found the key free, and holds it
+//   mcl2 EXPIRY +A...             A found the key uncontended, and holds the lock
 //   mcl2 EXPIRY +A... ?B...       B waits
-//   mcl2 EXPIRY +A... ?B... -A    A has left, so B holds the lock
+//   mcl2 EXPIRY +A... ?B... -A    A has released, so B holds the lock
 //
-// A and B stand for acquisition ids. Each acquire takes a new one, which is why a late word of an
-// earlier holder can't touch a later one. Any client may also rewrite the whole log by `cas`, which
-// fails if another client has written since it was read.
+// A and B stand for acquisition ids. Each acquire uses a new id, so a delayed op from an earlier
+// holder cannot affect a later one. Any client may also rewrite the record with `cas`, which fails
+// if another client has written since the record was read.
 //
-// Two times limit a lock, both by the server's clock. Each entry has an END, after which other
-// clients remove it. The item has an EXPIRY, at which memcached drops all entries. A word can put
-// off an END, but only a rewrite can put off EXPIRY. PROTOCOL.md, "The record", has the whole
-// format.
+// Two deadlines limit a lock, both by the server's clock. Each entry has an END, after which other
+// clients remove it. The item has an EXPIRY, at which memcached drops all entries. An op can
+// postpone an END, but only a rewrite can postpone EXPIRY. PROTOCOL.md, "The record", describes the
+// full format.
 #pragma once
 
 #include <algorithm>
@@ -33,11 +33,11 @@
 
 namespace memcachedlock::detail {
 
-/// How long holders have lately kept a lock, and how many have released it.
+/// Statistics on a lock's recent hold times and its number of releases.
 struct HoldStatistics {
-  std::chrono::microseconds typical{0};    ///< 0: not known
-  std::chrono::microseconds deviation{0};  ///< mean distance from `typical`; 0: not known
-  std::uint64_t releases = 0;              ///< since the item was made
+  std::chrono::microseconds typical{0};    ///< The typical hold time, or 0 if unknown.
+  std::chrono::microseconds deviation{0};  ///< The mean deviation from `typical`, or 0 if unknown.
+  std::uint64_t releases = 0;              ///< Counted since the item was created.
   static constexpr std::chrono::microseconds longest = std::chrono::hours(1);
 
   friend bool operator==(const HoldStatistics&, const HoldStatistics&) = default;
@@ -49,48 +49,57 @@ constexpr Capacity exclusive = 1;
 /// The capacity of a shared lock: any number of shared holders.
 constexpr Capacity unlimited = std::numeric_limits<Capacity>::max();
 constexpr Capacity max_slots = 1'000;
-/// A client that finds so many entries in a record does not join it, and polls.
+/// A client that finds this many entries in a record polls instead of joining the queue.
 constexpr std::size_t max_record_entries = 1'000;
 
-/// The mode for people: `exclusively`, `shared`, `with N slots`.
+/// Returns the lock mode for messages: `exclusively`, `shared` or `with N slots`.
 [[nodiscard]] std::string mode_text(Capacity capacity);
-/// The number of slots as SlotsDiffer gives it: 0 for shared.
+/// Returns the number of slots as SlotsDiffer reports it, which is 0 for a shared lock.
 [[nodiscard]] constexpr int slots_of(Capacity capacity) {
   return capacity == unlimited ? 0 : static_cast<int>(capacity);
 }
 
-/// Marks an entry of a MajorityLock, behind HOST:PID:THREAD.
+/// Follows HOST:PID:THREAD in the entries of a MajorityLock.
 constexpr char majority_flag = '!';
 
-/// A holder or a waiter:
-/// `ID:MODE:LEASE_MS:END:COUNT:SINCE_MS:NOTIFY_ADDRESS:OWNER@HOST:PID:THREAD`. ID is its
-/// acquisition id. MODE is `x` for an exclusive lock, `s` for a shared one, or a number of slots,
-/// from 2 on.
+/// A holder or a waiter, encoded as
+/// `ID:MODE:LEASE_MS:END:COUNT:SINCE_MS:NOTIFY_ADDRESS:OWNER@HOST:PID:THREAD`.
+/// ID is the acquisition id. MODE is `x` for an exclusive lock, `s` for a shared lock, or the
+/// number of slots (2 or more).
 template <class Text>
 struct BasicEntry {
   Text acquisition_id;
   Capacity capacity = exclusive;
-  std::chrono::milliseconds lease{0};  ///< LEASE_MS: for how long waiters let it hold unrenewed
-  /// When its lease or its wait ends, in seconds of the server's clock; 0: not known.
+  /// LEASE_MS: how long waiters let a bounded entry hold the lock without a renewal.
+  std::chrono::milliseconds lease{0};
+  /// END: when the lease or the wait expires, in seconds by the server's clock, or 0 if unknown.
   std::int64_t end = 0;
-  std::uint64_t count = 0;             ///< rises with each renewal, confirmation and reservation
-  std::chrono::milliseconds since{0};  ///< since when it waits or holds; from 1970; 0: not known
-  Text notify_address = "-";           ///< see NotificationSocket::address()
-  Text who;                            ///< OWNER@HOST:PID:THREAD; OWNER is `-` or a name's word
+  /// COUNT: incremented by each renewal, confirmation and reservation.
+  std::uint64_t count = 0;
+  /// SINCE_MS: the Unix time at which the entry began to wait or to hold, or 0 if unknown.
+  std::chrono::milliseconds since{0};
+  /// Where to send notifications. See NotificationSocket::address().
+  Text notify_address = "-";
+  /// OWNER@HOST:PID:THREAD, where OWNER is OwnerId::word() for a named owner and `-` otherwise.
+  Text who;
   /// Whether `end` is the end of a lease, not of a wait. True if the entry held the lock at once,
   /// or has confirmed its grant.
   bool confirmed = false;
-  bool reserved = false;  ///< kept for its owner, which does not use it now
-  FencingToken fence{};   ///< of a named owner, for all its members; else {0, 0}, or for inspect()
-  bool has_bounded_flag = false;  ///< END has a leading zero: see is_bounded()
+  /// Whether the lock is reserved for the entry's owner, which is not currently using it.
+  bool reserved = false;
+  /// The fencing token that all members of a named owner share. Other entries have {0, 0}, unless
+  /// their token was recorded for inspect().
+  FencingToken fence{};
+  /// Whether END is encoded with a leading zero. See is_bounded().
+  bool has_bounded_flag = false;
 
-  /// Whether waiters may time this entry by their own clocks, because its present lease or
-  /// reservation is known to be no longer than `lease`. They then need not wait for the coarse
-  /// `end`. For example, A holds with a `lease` of 1 s, and B sees its `count` stay the same for
-  /// 1 s. So B removes A. If A extends its lease to an hour, it writes END without the leading
+  /// Returns whether the entry's current lease or reservation is known to be no longer than
+  /// `lease`. Waiters may then time the entry with their own clocks instead of waiting for the
+  /// coarse `end`. For example, if A holds with a `lease` of 1 s and B sees A's `count` unchanged
+  /// for 1 s, B removes A. If A extends its lease to an hour, it writes END without the leading
   /// zero, and B waits for that END.
   [[nodiscard]] bool is_bounded() const { return count == 0 || has_bounded_flag; }
-  /// Whether waiters that watch the entry leave it a lease of this length.
+  /// Returns whether a lease of this length is safe from removal by waiters that time the entry.
   [[nodiscard]] bool allows(std::chrono::milliseconds length) const {
     return !is_bounded() || length <= lease;
   }
@@ -110,13 +119,14 @@ struct BasicEntry {
     return who.find(majority_flag, from) < who.find('/', from);
   }
   [[nodiscard]] bool has_ended(std::int64_t time) const { return end != 0 && end <= time; }
-  /// Compares both ends first, where the ids of two processes and of one process differ. Neither
-  /// id may be empty.
+  /// Returns whether the entry has this id. As an optimization, first compares the first character,
+  /// which tends to differ between processes, and the last, which tends to differ within one.
+  /// Neither id may be empty.
   [[nodiscard]] bool has_id(std::string_view id) const {
     return acquisition_id.front() == id.front() && acquisition_id.back() == id.back() &&
            acquisition_id == id;
   }
-  /// Copies the entry with another kind of text.
+  /// Converts the entry to a different string type.
   template <class Other>
   explicit(false) operator BasicEntry<Other>() const {
     return {Other(acquisition_id), capacity,   lease,     end,      count, since,
@@ -127,19 +137,19 @@ struct BasicEntry {
 using Entry = BasicEntry<std::string>;
 
 /// The holders and waiters of a lock, as its item in memcached describes them:
-///   mcl2 EXPIRY WORD [WORD ...]
-///   ?ENTRY            new: holds the lock if it is compatible with all before it, else waits
+///   mcl2 EXPIRY OP [OP ...]
+///   ?ENTRY            joins: holds the lock if compatible with all earlier entries, else waits
 ///   +ENTRY            in a new or rewritten log: its END is that of a lease
 ///   *ENTRY            in a rewritten log: waits, or has not confirmed its grant
-///   =ID:END           its lease or its wait begins anew
+///   =ID:END           renews the entry's lease or wait
 ///   >ID:ENTRY         a holder without a named owner is replaced by ENTRY: a hand-over
-///   -ID               leaves
-///   !ID:COUNT         removed by another client, if its COUNT is still this
-///   %ID:COUNT:END     reserved for its owner, if its COUNT is still this
-///   #ID:FENCE         its fencing token, for members of its owner
+///   -ID               releases the lock or leaves the queue
+///   !ID:COUNT         another client removes the entry, if COUNT still matches
+///   %ID:COUNT:END     reserves the lock for the entry's owner, if COUNT still matches
+///   #ID:FENCE         sets the fencing token, which members of the entry's owner share
 ///   ~HOLD_US:DEVIATION_US:RELEASES
 ///
-/// The holders are the first entries, as far as they are compatible:
+/// The holders are the longest compatible prefix of the entries:
 /// - one exclusive entry;
 /// - or the shared entries up to the first that is not shared;
 /// - or the first N entries with N slots.
@@ -147,35 +157,36 @@ using Entry = BasicEntry<std::string>;
 /// Members of one named owner in one mode are adjacent, and count as one entry. A leading zero of
 /// END marks a lease that is no longer than the entry's LEASE_MS.
 ///
-/// A word about an ID that is not there changes nothing. Words are added by memcached's `append`,
-/// so they never conflict, and all clients that read a log agree on its holders. `cas` replaces the
-/// whole log: to shorten it, or to make a change that no word can make.
+/// An op for an unknown ID has no effect. Ops are added with memcached's `append`, so they never
+/// conflict, and all clients that read a log agree on its holders. `cas` rewrites the whole record,
+/// either for log compaction or to make a change that no op can express.
 struct Record {
   static constexpr std::size_t max_obsolete_ops = 40;
 
-  std::int64_t expiry = 0;  ///< of the item, by the server's clock; 0: not known
+  /// EXPIRY: when the item expires, in seconds by the server's clock, or 0 if unknown.
+  std::int64_t expiry = 0;
   /// Holders first, then waiters, in their order. Members of one named owner are adjacent.
   std::vector<Entry> entries;
   HoldStatistics hold;
-  std::size_t op_count = 0;  ///< in the text that was parsed, if there was one
-  /// Whether the entry `removed_id` of parse() was in the record just before any word `-ID`.
-  /// Nothing if the text does not have that word (any more).
+  std::size_t op_count = 0;  ///< The number of ops in the parsed log, or 0 if none was parsed.
+  /// Whether the entry that was passed to parse() as `removed_id` was still in the record when a
+  /// `-ID` op for it was applied. Empty if the log has no such op, for example after compaction.
   std::optional<bool> was_present;
 
-  /// The log of these entries, as short as it can be.
+  /// Returns the compacted log for these entries.
   [[nodiscard]] std::string encode() const;
-  /// encode() into `text`, reusing its memory.
+  /// Like encode(), but writes to `text` and reuses its memory.
   void encode_into(std::string& text) const;
-  /// Nothing if the text is not a record that this version writes. `removed_id` is for
-  /// `was_present`.
+  /// Returns nothing if the text is not a valid record of this version. `removed_id` selects the
+  /// entry that `was_present` reports on.
   [[nodiscard]] static std::optional<Record> parse(std::string_view text,
                                                    std::string_view removed_id = {});
-  /// Whether the text begins like a record of this version. parse() may refuse it all the same.
+  /// Returns whether the text starts with this version's header. parse() may still reject it.
   [[nodiscard]] static bool is_of_this_version(std::string_view text);
   /// Whether the text begins like a record of another version of this library.
   [[nodiscard]] static bool is_of_another_version(std::string_view text);
 
-  /// How many of the entries hold the lock: they are the first.
+  /// Returns the number of holders, which are at the front of `entries`.
   [[nodiscard]] std::size_t holders() const;
   /// The entry with this acquisition id; null if there is none.
   [[nodiscard]] const Entry* find(std::string_view acquisition_id) const;
@@ -195,39 +206,42 @@ struct Record {
   [[nodiscard]] bool is_held_by(std::string_view owner, Capacity capacity) const;
   /// Whether the owner holds the lock in another mode. Reservations are ignored.
   [[nodiscard]] bool is_held_in_other_mode(std::string_view owner, Capacity capacity) const;
-  /// How many waiters precede this one; nothing if it is not a waiter.
+  /// Returns the number of waiters ahead of this entry, or nothing if it is not a waiter.
   [[nodiscard]] std::optional<std::size_t> queue_position(std::string_view acquisition_id) const;
   [[nodiscard]] std::size_t waiters() const { return entries.size() - holders(); }
-  /// How many words the log has beyond those for its entries and their fencing tokens.
+  /// Returns the number of ops beyond those needed for the current entries and their fencing
+  /// tokens.
   [[nodiscard]] std::size_t obsolete_ops() const;
   [[nodiscard]] std::size_t obsolete_ops_allowed() const {
     return std::max(max_obsolete_ops, entries.size() / 2);
   }
-  /// Whether the next client that reads the log and may write should replace it by a shorter one.
+  /// Returns whether the next client that is able to write should compact the log.
   [[nodiscard]] bool needs_compaction() const { return obsolete_ops() > obsolete_ops_allowed(); }
   void remove(std::string_view acquisition_id);
 };
 
-/// A log that is parsed once for many threads, each of which may ask about another removed entry.
+/// A log that is parsed once and shared by many threads, each of which may need `was_present` for a
+/// different entry.
 struct ParsedLog {
   explicit ParsedLog(std::string_view text);
   /// Returns what Record::parse() would.
   [[nodiscard]] std::optional<Record> record_for(std::string_view removed_id) const;
 
-  std::map<std::string, bool, std::less<>> was_present;  ///< by the ID of each word `-ID`
+  /// Record::was_present for the ID of each `-ID` op in the log.
+  std::map<std::string, bool, std::less<>> was_present;
   std::optional<Record> record;
 };
 
-/// Placeholders for END and NOTIFY_ADDRESS, in words that are made before it is known when they are
-/// sent.
+/// Placeholders for END and NOTIFY_ADDRESS in ops that are built in advance. The real values are
+/// known only when the op is sent.
 constexpr std::int64_t end_filled_at_send = -1;
 constexpr std::string_view address_filled_at_send = "\x02";
 /// Replaces the placeholders.
 void fill_placeholders(std::string& log_ops, std::int64_t end, std::string_view notify_address);
 
-/// Appends the words that describe an entry in a rewritten log.
+/// Appends the ops that describe an entry in a rewritten record.
 void append_whole_entry(std::string& text, const Entry& entry);
-/// Each of these appends one word, with a leading space.
+/// Each of these functions appends one op, with a leading space.
 void append_entry_op(std::string& text, const Entry& entry);  ///< ?ENTRY
 void append_handoff_op(std::string& text, std::string_view acquisition_id, const Entry& next);
 void append_lease_op(std::string& text, std::string_view acquisition_id, std::int64_t end,

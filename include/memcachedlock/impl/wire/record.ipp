@@ -14,10 +14,11 @@ namespace memcachedlock::detail {
 namespace {
 
 constexpr std::string_view record_version = "mcl2";
-// Limits the time to find an entry, because any program may have written the item.
+// Bounds the cost of finding an entry, because any application could have written the item.
 constexpr std::size_t max_entries = 2'000;
-// Limits the time to parse, because each word is compared with each entry. The number of words has
-// no limit of its own. A log of few entries may fill its item, and must be read to be shortened.
+// Bounds the cost of parsing, in which each op is compared with each entry. The number of ops is
+// not limited separately, because a log with few entries may fill the whole item and must still be
+// parsed in order to be compacted.
 constexpr std::size_t max_comparisons = max_entries * max_entries;
 constexpr std::size_t usual_entry_size = 160;
 constexpr std::uint64_t latest_ms = 1ULL << 50U;  // beyond the year 30000
@@ -47,7 +48,7 @@ void append_end(std::string& text, std::int64_t end, bool has_bounded_flag) {
 
 std::string_view next_part(std::string_view& text) { return take_until(':', text); }
 
-/// Takes the next part as a number; false if it is none, or more than `most`.
+/// Consumes the next field as a number. Returns false if it is not a number or exceeds the maximum.
 bool take_number(std::string_view& text, std::uint64_t most, std::uint64_t& number) {
   const char* const end = text.data() + text.size();
   auto [rest, error] = std::from_chars(text.data(), end, number);
@@ -56,7 +57,7 @@ bool take_number(std::string_view& text, std::uint64_t most, std::uint64_t& numb
   return true;
 }
 
-/// Takes the next part as an END; false if it is none.
+/// Consumes the next field as an END. Returns false if it is invalid.
 bool take_end(std::string_view& text, std::uint64_t& end, bool& has_bounded_flag) {
   has_bounded_flag = text.size() > 1 && text[0] == '0' && text[1] != ':';
   return take_number(text, max_unix_seconds, end);
@@ -137,7 +138,8 @@ bool parse_hold(std::string_view text, HoldStatistics& hold) {
   return true;
 }
 
-/// Whether both are members of one named owner in one mode, which hold the lock together, as one.
+/// Returns whether both entries belong to the same named owner and have the same mode. Such entries
+/// hold the lock together and count as one holder.
 template <class Text>
 bool have_same_owner_and_mode(const BasicEntry<Text>& one, const BasicEntry<Text>& other) {
   if (one.capacity != other.capacity || one.who.front() == '-') return false;
@@ -145,7 +147,8 @@ bool have_same_owner_and_mode(const BasicEntry<Text>& one, const BasicEntry<Text
   return other.who.compare(0, owner, one.who, 0, owner) == 0;
 }
 
-/// Where a new entry belongs: behind the other members of its owner, else at the end.
+/// Returns the index for a new entry: after the other members of its owner, or at the end if there
+/// are none.
 std::size_t insert_position(const std::vector<EntryView>& entries, const EntryView& entry) {
   if (entry.who.front() == '-') return entries.size();
   std::size_t at = 0;
@@ -180,7 +183,7 @@ Holders count_holders(const std::vector<BasicEntry<Text>>& entries) {
   return all;
 }
 
-/// Returns the number of entries if none has this id.
+/// Returns the index of the entry with this id, or entries.size() if there is none.
 template <class Text>
 std::size_t index_of(const std::vector<BasicEntry<Text>>& entries, std::string_view id) {
   if (id.empty()) return entries.size();
@@ -192,7 +195,7 @@ std::size_t index_of(const std::vector<BasicEntry<Text>>& entries, std::string_v
   return at;
 }
 
-/// The kinds of words in a log, by their first characters. Record describes them.
+/// The log operations, identified by their first character. The comment on Record describes each.
 enum class LogOp : char {
   join = '?',
   whole_holder = '+',
@@ -206,11 +209,11 @@ enum class LogOp : char {
   hold_time = '~',
 };
 
-/// A log while it is read, word by word. Only the entries that are left at its end are copied.
+/// Replays a log one op at a time. Entries point into the log's text, so only those that remain at
+/// the end need to be copied.
 ///
-/// Each function for a word returns false if this library does not write such a word. A word about
-/// an entry that is not there changes nothing, so a late word harms no other acquisition
-/// (PROTOCOL.md, "Invariants").
+/// Each handler returns false if its op is malformed. An op for an unknown entry has no effect, so
+/// a delayed op cannot harm another acquisition (PROTOCOL.md, "Invariants").
 class Replay {
  public:
   [[nodiscard]] bool apply(std::string_view log_op);
@@ -273,7 +276,7 @@ bool Replay::apply(std::string_view log_op) {
 bool Replay::join(LogOp kind, std::string_view text) {
   EntryView entry;
   if (!parse_entry(text, entry) || entries.size() >= max_entries) return false;
-  if (includes(entry.acquisition_id)) return true;  // the word was sent twice
+  if (includes(entry.acquisition_id)) return true;  // Joining is idempotent.
 
   const std::size_t at = insert_position(entries, entry);
   const bool joins_its_owner = at > 0 && have_same_owner_and_mode(entries[at - 1], entry);
@@ -297,15 +300,16 @@ bool Replay::renew(std::string_view text) {
   const auto until = static_cast<std::int64_t>(end);
   const bool keeps_later_end = entry->confirmed && entry->end != 0 && until != 0;
   entry->end = keeps_later_end ? std::max(entry->end, until) : until;
-  // Nor may it make the entry bounded again ("Rules of watched leases").
+  // A late renewal must not make the entry bounded again either (PROTOCOL.md, "Rules of watched
+  // leases").
   entry->has_bounded_flag = has_bounded_flag && entry->is_bounded();
   ++entry->count;
   entry->reserved = false;
 
   if (!entry->confirmed && holds(*entry)) {
     entry->confirmed = true;
-    // The entry has waited until now, so `since` becomes the beginning of its lease. END is some
-    // 2 s later than the lease's end, so this is for people only.
+    // The entry was waiting until now, so move `since` to the start of its lease. This is only an
+    // estimate for display, because END is roughly 2 s later than the real end of the lease.
     const std::chrono::milliseconds began = std::chrono::seconds(until - 2) - entry->lease;
     entry->since = std::max(entry->since, began);
   }
@@ -319,8 +323,9 @@ bool Replay::hand_over(std::string_view text) {
   EntryView* const entry = find(id);
   if (entry == nullptr || !holds(*entry) || includes(next.acquisition_id)) return true;
 
-  // Other members of a named owner hold the lock by its entry, and other holders may share its mode
-  // (PROTOCOL.md, "Rules of releases").
+  // Ignore the hand-over if a named owner is involved, because its other members hold the lock
+  // through this entry. Also ignore it if the mode differs, because other holders may share the
+  // current mode (PROTOCOL.md, "Rules of releases").
   const bool has_named_owner = entry->owner() != "-" || next.owner() != "-";
   if (has_named_owner || entry->capacity != next.capacity) return true;
 
@@ -336,8 +341,8 @@ bool Replay::leave(std::string_view text) {
   return true;
 }
 
-/// A higher COUNT shows that the entry was renewed after the remover had found it expired
-/// (PROTOCOL.md, "Rules of the queue").
+/// Removes the entry only if COUNT matches. A higher COUNT means that the entry was renewed after
+/// the removing client found it expired (PROTOCOL.md, "Rules of the queue").
 bool Replay::remove(std::string_view text) {
   const EntryView* const entry = find(next_part(text));
   std::uint64_t count = 0;
@@ -346,7 +351,8 @@ bool Replay::remove(std::string_view text) {
   return true;
 }
 
-/// A higher COUNT shows that the owner has resumed its work, whose lease must not end early.
+/// Reserves the entry only if COUNT matches. A higher COUNT means that the owner has resumed its
+/// work, and the reservation must not cut that lease short.
 bool Replay::reserve(std::string_view text) {
   EntryView* const entry = find(next_part(text));
   std::uint64_t count = 0;
@@ -365,7 +371,7 @@ bool Replay::reserve(std::string_view text) {
   return true;
 }
 
-/// The first token counts, so that all members of a named owner agree on one.
+/// The first token wins, so that all members of a named owner agree on it.
 bool Replay::set_fence(std::string_view text) {
   EntryView* const entry = find(next_part(text));
   FencingToken fence{};
@@ -379,7 +385,7 @@ bool Replay::set_fence(std::string_view text) {
   return true;
 }
 
-/// Calls `on_leave(replay, id)` before each word `-ID`.
+/// Parses a record, and calls `on_leave(replay, id)` before applying each `-ID` op.
 template <class OnLeave>
 std::optional<Record> parse_with(std::string_view text, const OnLeave& on_leave) {
   if (next_word(text) != record_version) return {};
@@ -486,8 +492,8 @@ const Entry* Record::find(std::string_view acquisition_id) const {
 }
 
 Entry* Record::find(std::string_view acquisition_id) {
-  return const_cast<Entry*>(
-      std::as_const(*this).find(acquisition_id));  // NOLINT: ours, and not const
+  return const_cast<Entry*>(std::as_const(*this).find(
+      acquisition_id));  // NOLINT: *this is not const, so the cast is safe
 }
 
 bool Record::holds(std::string_view acquisition_id) const {
@@ -528,7 +534,7 @@ void append_entry_op(std::string& text, const Entry& entry) {
 }
 
 void append_whole_entry(std::string& text, const Entry& entry) {
-  // The word that reserves the entry raises its COUNT.
+  // Replaying the reserve op increments COUNT, so a reserved entry is written with COUNT - 1.
   const bool reserved = entry.reserved && entry.count > 0;
   text += entry.confirmed ? " +" : " *";
   append_entry(text, entry, entry.count - (reserved ? 1 : 0));

@@ -1,5 +1,5 @@
-// The item about the server itself, which clients keep at each server. It shows whether the server
-// has lost its memory, and by which server list clients lock.
+// Server metadata: the item that clients keep on each server to detect restarts and flushes, and to
+// agree on the server list.
 #pragma once
 
 #include <chrono>
@@ -10,47 +10,55 @@
 
 namespace memcachedlock::detail {
 
-/// A server list, and which of its entries is the server that has the item.
+/// A server list as stored in a server's metadata, with a mark on the entry for that server itself.
 struct StoredServerList {
-  std::string text;  ///< as list_text() writes it
-  std::string self;  ///< the marked entry; empty: this server is none of them
+  std::string text;  ///< In the format of list_text().
+  std::string self;  ///< The marked entry, or empty if the server is not in the list.
 
   friend bool operator==(const StoredServerList&, const StoredServerList&) = default;
   [[nodiscard]] bool has_one() const { return text.find(',') == std::string::npos; }
 };
 
-/// The value of the server's item:
-/// `mcl-server1 ID NUMBER LONGEST_LEASE_MS MADE_S [?]LIST`, or `LIST>LIST@FLOOR` in a move.
+/// The server metadata, stored as `mcl-server1 ID NUMBER LONGEST_LEASE_MS MADE_S [?]LIST`, where
+/// NUMBER is the fencing epoch. During a server list change, the last field is `LIST>LIST@FLOOR`.
 struct ServerMetadata {
-  std::uint64_t id = 0;             ///< changes when the server loses its memory
-  std::uint64_t fencing_epoch = 0;  ///< FencingToken::epoch; never falls
+  /// Identifies the cache generation, so it changes when the server is restarted or flushed.
+  std::uint64_t id = 0;
+  /// The value of FencingToken::epoch for this server's tokens. It never decreases.
+  std::uint64_t fencing_epoch = 0;
   std::chrono::milliseconds max_lease{0};
-  std::int64_t created_at =
-      0;                  ///< when, by the server's clock, rounded up; 0: the server was new in use
-  bool confirmed = true;  ///< false: no lock is granted by this item yet
-  StoredServerList list = {};                 ///< in a move, the old one
-  std::optional<StoredServerList> next = {};  ///< in a move, the new one
-  std::uint64_t floor = 0;  ///< in a move: least `epoch` of tokens for keys that change servers
+  /// The creation time in seconds by the server's clock, rounded up. It is 0 for a server that a
+  /// server list change added, which needs no restart guard.
+  std::int64_t created_at = 0;
+  /// The server grants no locks until its metadata is confirmed.
+  bool confirmed = true;
+  /// The server list. During a server list change, this is the old list.
+  StoredServerList list = {};
+  /// The new list during a server list change.
+  std::optional<StoredServerList> next = {};
+  /// During a server list change, the minimum fencing epoch for keys that change their home server.
+  std::uint64_t floor = 0;
 
   friend bool operator==(const ServerMetadata&, const ServerMetadata&) = default;
 
   [[nodiscard]] std::string encode() const;
   [[nodiscard]] static std::optional<ServerMetadata> parse(std::string_view text);
-  /// The list for people, in a move `OLD > NEW`.
+  /// Returns the list for display, or `OLD > NEW` during a server list change.
   [[nodiscard]] std::string lists() const;
 
-  /// Longest server list in bytes, because each acquire reads the item.
+  /// The maximum size of a server list in bytes. It is limited because every acquire reads the
+  /// metadata.
   static constexpr std::size_t max_list = 8'000;
   /// The most servers that libmemcached can distribute keys to.
   static constexpr std::size_t max_servers = 100;
-  /// Highest `fencing_epoch` and `floor`. New numbers are the server's time in nanoseconds, which
-  /// reaches this in the year 2116.
+  /// The maximum for `fencing_epoch` and `floor`. New epochs are the server's time in nanoseconds,
+  /// which reaches this value in the year 2116.
   static constexpr std::uint64_t max_fencing_epoch = 1ULL << 62U;
 };
 
-/// The item by which clients of earlier versions count fencing tokens, and wait after a restart.
-/// The value of the item `PREFIX^epoch`: `mcl-epoch1 NUMBER LONGEST_LEASE_MS`. Both numbers are
-/// those of the server's item (ServerMetadata).
+/// The item `PREFIX^epoch`, which clients of earlier versions use for fencing tokens and for the
+/// restart guard. Its value is `mcl-epoch1 NUMBER LONGEST_LEASE_MS`, and both fields mirror
+/// ServerMetadata.
 struct LegacyEpochItem {
   std::uint64_t fencing_epoch = 0;
   std::chrono::milliseconds max_lease{0};

@@ -18,7 +18,8 @@ constexpr char unconfirmed = '?';
 constexpr char move_to = '>';
 constexpr char at_floor = '@';
 
-/// Whether `c` needs no escape in a list. A socket's path may have any character.
+/// Returns whether `c` can appear unescaped in a list. Escaping is needed because a socket path may
+/// contain any character.
 bool is_plain(char c) {
   return c > ' ' && c <= '~' && std::string_view("*?>@%,").find(c) == std::string_view::npos;
 }
@@ -88,13 +89,13 @@ std::optional<StoredServerList> parse_list(std::string_view text) {
   return list;
 }
 
-/// Whether this can be the first part of a fencing token.
+/// Returns whether the value is present and in range for FencingToken::epoch.
 bool is_valid_fencing_epoch(const std::optional<std::uint64_t>& fencing_epoch) {
   return fencing_epoch && *fencing_epoch != 0 &&
          *fencing_epoch <= ServerMetadata::max_fencing_epoch;
 }
 
-/// Reads `LIST@FLOOR` into the item. Only a confirmed item can be in a move.
+/// Parses `LIST@FLOOR` into `metadata`. Only confirmed metadata may contain a server list change.
 bool parse_move(std::string_view text, ServerMetadata& metadata) {
   const auto at = text.find(at_floor);
   if (at == std::string_view::npos || !metadata.confirmed) return false;

@@ -1,4 +1,4 @@
-// The words of an item's text, read one after the other.
+// A tokenizer for the space-separated text of an item.
 #pragma once
 
 #include <algorithm>
@@ -11,10 +11,11 @@
 
 namespace memcachedlock::detail {
 
-/// Seconds from 1970; beyond the year 30000.
+/// The largest accepted Unix time in seconds, which lies beyond the year 30000.
 constexpr std::uint64_t max_unix_seconds = 1ULL << 40U;
 
-/// Takes the text up to the next separator, and that separator, from `text`.
+/// Removes the text up to and including the next separator from `text`, and returns it without the
+/// separator.
 inline std::string_view take_until(char separator, std::string_view& text) {
   const std::string_view part(text.data(), std::min(text.find(separator), text.size()));
   text.remove_prefix(std::min(part.size() + 1, text.size()));
@@ -27,7 +28,8 @@ inline std::optional<std::uint64_t> next_number(std::string_view& text) {
   return parse_number<std::uint64_t>(next_word(text));
 }
 
-/// Refuses leases that this library never writes, because any program may have stored the item.
+/// Parses a lease duration. Rejects values that this library never writes, because any application
+/// could have stored the item.
 inline std::optional<std::chrono::milliseconds> next_lease(std::string_view& text) {
   constexpr std::chrono::milliseconds longest = std::chrono::hours(24 * 30);
   const auto number = next_number(text);
