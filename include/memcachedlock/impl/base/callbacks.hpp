@@ -1,4 +1,4 @@
-// Which thread calls functions of the program: observers, and callbacks of lost().
+// Controls which thread runs application callbacks, namely observers and lost() callbacks.
 #pragma once
 
 #include <condition_variable>
@@ -12,12 +12,13 @@
 
 namespace memcachedlock::detail {
 
-/// Functions of the program that a thread calls on behalf of the threads that it waits for. The
-/// helper threads must not call them, because a function may need a lock that the waiting thread
-/// holds.
+/// A queue of application callbacks that a thread runs on behalf of the helper threads it is
+/// waiting for. Running a callback on a helper thread could deadlock, because the callback may need
+/// a lock that the waiting thread holds.
 class Callbacks {
  public:
-  /// While it lives, functions of the program that this thread would call go to `there`.
+  /// While this object exists, the current thread queues its callbacks on `target` instead of
+  /// running them.
   class Forwarding {
    public:
     explicit Forwarding(Callbacks& there) noexcept;
@@ -29,11 +30,11 @@ class Callbacks {
     Callbacks& there_;
   };
 
-  /// Returns where this thread forwards callbacks to, or null if it calls them itself.
+  /// Returns the queue to which this thread forwards callbacks, or null if it runs them itself.
   [[nodiscard]] static Callbacks* of_this_thread() noexcept;
   void add(std::function<void()> callback);
-  /// Calls the functions as they come, until `threads` threads have ended. Returns false in a child
-  /// that one of the functions has forked, because the child does not have these threads.
+  /// Runs callbacks as they arrive, until `threads` helpers have destroyed their Forwarding.
+  /// Returns false if a callback has forked and this is the child, where the helpers do not exist.
   [[nodiscard]] bool run(std::size_t threads) noexcept;
 
  private:
@@ -43,17 +44,17 @@ class Callbacks {
   std::size_t ended_ = 0;
 };
 
-/// Ends the process if this is a background thread of the library, and what it called has forked:
-/// the child has this thread alone. `generation` is process_generation() before the call.
+/// Exits the process if a callback has forked on a background thread and this is the child, which
+/// has no other thread. `generation` is process_generation() from before the callback.
 void exit_if_forked_child(unsigned generation) noexcept;
 
-/// Calls `callback`, or forwards it if this thread forwards such functions.
+/// Runs `callback`, or queues it for the waiting thread if a Forwarding is active.
 template <class F>
 void invoke_callback(const F& callback) {
   if (Callbacks* const there = Callbacks::of_this_thread()) {
     try {
       return there->add(callback);
-    } catch (const std::exception&) {  // no memory: it is called here
+    } catch (const std::exception&) {  // Out of memory, so run the callback on this thread.
     }
   }
   const unsigned generation = process_generation();

@@ -24,7 +24,9 @@ Callbacks::Forwarding::~Forwarding() {
   forwarded_to = nullptr;
   const std::lock_guard guard(there_.mutex_);
   ++there_.ended_;
-  there_.changed_.notify_one();  // locked, because `there_` may end once its owner sees this
+  // Notify under the mutex, because the owner may destroy the queue as soon as it sees the new
+  // count.
+  there_.changed_.notify_one();
 }
 
 Callbacks* Callbacks::of_this_thread() noexcept { return forwarded_to; }

@@ -1,4 +1,4 @@
-// How warnings are reported by a client without an observer, and by a WarningObserver.
+// Rate-limited reporting of warnings, for WarningObserver and for clients without an observer.
 #pragma once
 
 #include <string_view>
@@ -7,17 +7,18 @@
 
 namespace memcachedlock::detail {
 
-/// Returns whether an observer gets the warning as EventKind::warning. It learns of the others by
-/// events of their own.
+/// Returns whether a warning of this kind is also reported as an EventKind::warning event. The
+/// other kinds already have dedicated events.
 constexpr bool is_warning_event(WarningKind kind) {
   return kind >= WarningKind::self_wait && kind != WarningKind::locks_back;
 }
 
-/// Writes the warning as one line, unless there were too many of its kind lately, or standard error
-/// would block. Thread safe. Throws std::bad_alloc.
+/// Writes the warning to standard error as one line. The line is dropped if its kind exceeds the
+/// rate limit or the write would block. Thread-safe. Throws std::bad_alloc.
 void report_warning(WarningKind kind, std::string_view text);
 
-/// Returns a function that does the same with `sink`, and has its own count of the warnings.
+/// Wraps `sink` in the same formatting and rate limiting as report_warning(), with separate
+/// counters.
 [[nodiscard]] WarningObserver::Sink with_limited_rate(WarningObserver::Sink sink);
 
 }  // namespace memcachedlock::detail

@@ -22,11 +22,13 @@ namespace memcachedlock::detail {
 
 namespace {
 
-/// Allows five different lines a minute for each kind, so that a frequent kind hides no other.
-/// An ignored option gets one line in all, because only a change of the program ends it.
+/// Allows five distinct lines per minute for each kind of warning, so that a frequent kind cannot
+/// crowd out the others. WarningKind::ignored_option is logged only once, because it persists until
+/// the application is changed.
 class WarningRates {
  public:
-  /// If the text may be written, returns how many of its kind were left out since the last line.
+  /// Returns nullopt if the warning must be suppressed. Otherwise returns how many warnings of its
+  /// kind were suppressed since the last line.
   std::optional<unsigned> admit(WarningKind kind, std::string_view text) {
     const bool is_said_once = kind == WarningKind::ignored_option;
     const std::size_t most = is_said_once ? 1 : 5;
@@ -38,7 +40,8 @@ class WarningRates {
       minute.written.clear();
     }
 
-    // The log must not end on an outage that is over, because no later line would correct that.
+    // A recovery from a logged outage bypasses the limit. Otherwise the log would suggest that the
+    // outage continues, and no later line would correct that.
     const bool is_new = minute.written.size() < most && minute.written.emplace(text).second;
     const bool ends_outage = kind == WarningKind::locks_back && shows_outage_;
     if (!is_new && !ends_outage) {
@@ -49,7 +52,7 @@ class WarningRates {
     if (kind == WarningKind::unlocked_run) shows_outage_ = true;
     if (kind == WarningKind::locks_back) {
       shows_outage_ = false;
-      // The next outage is news again, unless the locks come and go all the time.
+      // Allow the next outage to be logged again, unless the server is flapping.
       if (is_new) minutes_[WarningKind::unlocked_run].written.clear();
     }
     return std::exchange(minute.left_out, 0);
@@ -63,14 +66,16 @@ class WarningRates {
   };
   Mutex mutex_;
   std::map<WarningKind, Minute> minutes_ MCL_GUARDED_BY(mutex_);
-  bool shows_outage_ MCL_GUARDED_BY(mutex_) = false;  // since the last line of `locks_back`
+  // Whether an outage has been logged since the last `locks_back` line.
+  bool shows_outage_ MCL_GUARDED_BY(mutex_) = false;
 };
 
-/// Returns the line for a warning; nothing if that is left out.
+/// Returns the formatted line for a warning, or nullopt if the rate limit suppresses it.
 std::optional<std::string> line_for(WarningKind kind, std::string_view text, WarningRates& rates) {
   const auto left_out = rates.admit(kind, text);
   if (!left_out) return std::nullopt;
-  std::string line = Error(escape_invisible(text)).what();  // has the library's name once, in front
+  // Error's constructor adds the "memcachedlock: " prefix exactly once.
+  std::string line = Error(escape_invisible(text)).what();
   if (*left_out > 0)
     line += fmt::format(" ({} similar warning{} suppressed)", *left_out, *left_out == 1 ? "" : "s");
   return line;

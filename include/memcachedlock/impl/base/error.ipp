@@ -7,7 +7,8 @@ namespace memcachedlock {
 
 namespace {
 
-/// The text with the library's name in front, but not again where it quotes another error.
+/// Prefixes the message with the library's name, and removes that prefix from any errors that the
+/// message quotes.
 std::string with_name(std::string what) {
   constexpr std::string_view name = "memcachedlock: ";
   for (auto at = what.find(name); at != std::string::npos; at = what.find(name, at + 1)) {
@@ -31,7 +32,8 @@ SlotsDiffer::SlotsDiffer(const std::string& what, int ours, int theirs, std::str
                          std::string server)
     : Error(what, std::move(key), std::move(server)), ours_(ours), theirs_(theirs) {}
 
-// Out of line, so that each type has one vtable and can be caught across libraries.
+// The destructors are defined out of line so that each type has a single vtable and can be caught
+// across shared library boundaries.
 Error::~Error() = default;
 Unavailable::~Unavailable() = default;
 ServerError::~ServerError() = default;

@@ -15,12 +15,13 @@ void notify_round_trip(const ClientOptions& options, const std::string& server,
                        std::chrono::nanoseconds took) noexcept;
 void notify_warning(const ClientOptions& options, WarningKind kind,
                     const std::string& text) noexcept;
-/// `late` is the number of other notifications that came too late. Each is reported too.
+/// `late` is the number of other notifications that arrived too late. Each of them is reported as
+/// GrantKind::late.
 void notify_grant(const ClientOptions& options, const std::string& server, GrantKind kind,
                   unsigned late) noexcept;
 
-/// Delays the observer calls of this thread until this object is destroyed. Needed where a mutex is
-/// held, because an observer may call functions that lock the same one.
+/// Defers this thread's observer calls until the outermost EventBuffer is destroyed. Use it while
+/// holding a mutex, because an observer may call functions that lock the same mutex.
 class EventBuffer {
  public:
   EventBuffer() noexcept;

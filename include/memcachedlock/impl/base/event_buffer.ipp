@@ -30,7 +30,7 @@ void call(Observer& observer, const Deliver& deliver) noexcept {
   const NoCancellation meanwhile;
   try {
     deliver(observer);
-  } catch (...) {  // an observer can't make a lock fail
+  } catch (...) {  // An observer's exception must not make a lock operation fail.
   }
   exit_if_forked_child(generation);
 }
@@ -39,8 +39,8 @@ void forward(BufferedEvent notice) {
   Callbacks::of_this_thread()->add([one = std::move(notice)] { call(*one.observer, one.deliver); });
 }
 
-/// Calls the observer through `deliver`. If the call must be deferred, keeps the result of `own`: a
-/// function like `deliver` that owns its data.
+/// Calls the observer through `deliver`. If the call must be deferred or forwarded, stores the
+/// result of `make_owning` instead, which is an equivalent function that owns its data.
 template <class Deliver, class Own>
 void notify(const ClientOptions& options, const Deliver& deliver, const Own& own) noexcept {
   if (!options.observer) return;
@@ -49,11 +49,12 @@ void notify(const ClientOptions& options, const Deliver& deliver, const Own& own
     if (depth == 0) return forward({options.observer, own()});
     if (buffered_events == nullptr) buffered_events = new std::vector<BufferedEvent>;
     buffered_events->push_back({options.observer, own()});
-  } catch (const std::exception&) {  // no memory: the event is lost
+  } catch (const std::exception&) {  // Out of memory, so the event is dropped.
   }
 }
 
-/// `deliver` must own its data, except for one text, such as the server's name.
+/// Like notify(), for a `deliver` that owns all its data except `text`, such as the server's name.
+/// `text` is copied only if the call is deferred.
 template <class Deliver>
 void notify_of(const ClientOptions& options, const std::string& text,
                const Deliver& deliver) noexcept {
@@ -62,7 +63,7 @@ void notify_of(const ClientOptions& options, const std::string& text,
       [&] { return [deliver, text](Observer& observer) { deliver(observer, text); }; });
 }
 
-/// An event that owns its texts.
+/// An Event that owns its strings, so that it can be delivered later.
 class OwnEvent {
  public:
   explicit OwnEvent(const Event& event)
@@ -125,14 +126,15 @@ EventBuffer::~EventBuffer() {
   const std::unique_ptr<std::vector<BufferedEvent>> late(std::exchange(buffered_events, nullptr));
   const unsigned generation = process_generation();
   for (BufferedEvent& one : *late) {
-    if (generation != process_generation()) return;  // a forked child: the rest is the parent's
+    // If an observer has forked and this is the child, the parent delivers the remaining events.
+    if (generation != process_generation()) return;
     if (Callbacks::of_this_thread() == nullptr) {
       call(*one.observer, one.deliver);
       continue;
     }
     try {
       forward(std::move(one));
-    } catch (const std::exception&) {  // no memory: the event is lost
+    } catch (const std::exception&) {  // Out of memory, so the event is dropped.
     }
   }
 }

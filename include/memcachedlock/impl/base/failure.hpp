@@ -1,4 +1,5 @@
-// Failed requests: one without the names of key and server, and one that several waiters share.
+// Internal error types: Failure, which does not name a key or server yet, and SharedFailure, which
+// several waiters share.
 #pragma once
 
 #include <chrono>
@@ -10,55 +11,58 @@
 
 namespace memcachedlock::detail {
 
-/// A failed request. Its connection must not be used again, because a late reply may still come.
-/// The text has the cause, and the advice that fits it.
+/// A failed request. The connection must not be reused, because a late response may still arrive.
+/// The message contains the cause and advice on how to fix it.
 struct Failure : std::runtime_error {
   enum class Kind {
-    timeout,              // no answer within the limit
-    disconnected,         // no connection, or closed
-    unknown_host,         // the name has no address
-    not_listening,        // no connection, because nothing listens at the address
-    connection_rejected,  // a new connection was closed, or got an answer that can't be read
-    bad_response,         // answered, but not as memcached should
-    misconfigured,        // TLS or the login can't work as they are set up
-    auth_failed           // the server has refused the login
+    timeout,              // No response arrived in time.
+    disconnected,         // The connection failed or was closed.
+    unknown_host,         // The host name does not resolve.
+    not_listening,        // Nothing is listening at the address.
+    connection_rejected,  // A new connection was closed or got an unparsable response.
+    bad_response,         // The response is not what memcached should send.
+    misconfigured,        // TLS or authentication cannot work as configured.
+    auth_failed           // The server rejected the credentials.
   };
   Failure(Kind what_kind, const std::string& what) : std::runtime_error(what), kind(what_kind) {}
   Kind kind;
-  bool is_first_request = false;  ///< of a timeout: the server may not have understood it
+  /// Whether the first request on a connection timed out, which may mean that the server speaks
+  /// another protocol.
+  bool is_first_request = false;
 };
 
 inline constexpr const char* connection_closed_message =
     "the connection was closed; check the network, and whether memcached was restarted";
-/// Throws the timeout of a connection on which the server has answered before.
+/// Throws the timeout Failure for a connection on which the server has responded before.
 [[noreturn]] void raise_no_response(std::chrono::milliseconds limit);
 
-/// A host name leads to a new server, while clients may still lock at the old one. Unlike a wrong
-/// server list, that ends by itself, and concerns only the keys of that server.
+/// A host name now resolves to a new server, while other clients may still be locking on the old
+/// one. Unlike mismatched server lists, this resolves itself and affects only that server's keys.
 class ServerReplaced final : public ServersDiffer {
  public:
   using ServersDiffer::ServersDiffer;
 };
 
-/// Whether the error is of this class, or of one that is derived from it.
+/// Returns whether `error` is a `Kind` or is derived from it.
 template <class Kind>
 [[nodiscard]] bool is_instance_of(const std::exception& error) noexcept {
   return dynamic_cast<const Kind*>(&error) != nullptr;
 }
 
-/// The end of an error's text, which names the key of the request. Empty without a key.
+/// Returns the suffix that names the key in an error message, or "" if `key` is empty.
 std::string key_context(std::string_view key);
 
-/// The failure of one waiter's request, which the waiters behind it would meet too. An error
-/// for each waiter is made from it.
+/// The failure of one waiter's request, which the waiters queued behind it would also hit. Each
+/// waiter builds its own exception from it, with its own key.
 struct SharedFailure {
   enum class Kind { unavailable, misconfigured, servers_differ, replaced };
   Kind kind = Kind::unavailable;
-  bool names_key = false;  ///< whether the text ends with the key; `what` is without it
+  /// Whether the message ends with key_context(), which is stripped from `what`.
+  bool names_key = false;
   std::string what;
   std::string server;
-  std::string ours = {};    ///< of ServersDiffer
-  std::string theirs = {};  ///< likewise
+  std::string ours = {};    ///< ServersDiffer::ours()
+  std::string theirs = {};  ///< ServersDiffer::theirs()
 
   /// `error` is an Unavailable, a ServerError or a ServersDiffer.
   [[nodiscard]] static SharedFailure of(const Error& error);
@@ -67,7 +71,7 @@ struct SharedFailure {
   [[noreturn]] void raise(const std::string& key) const;
 };
 
-/// Returns the text that the error of a shared request has for `key`.
+/// Returns the message of `error`, which came from a shared request, rewritten to name `key`.
 std::string message_for(const std::string& key, const std::exception& error);
 
 }  // namespace memcachedlock::detail

@@ -1,4 +1,4 @@
-// A list whose elements stay where they are.
+// An append-only list whose elements have stable addresses.
 #pragma once
 
 #include <algorithm>
@@ -11,11 +11,11 @@ namespace memcachedlock::detail {
 
 /// Elements are neither moved nor removed until the list is destroyed.
 ///
-/// Thread safe.
+/// Thread-safe.
 template <class T>
 class GrowOnlyList {
  public:
-  /// The element that `matches`, or null.
+  /// Returns the first element that satisfies `matches`, or null.
   template <class Matches>
   [[nodiscard]] T* find(const Matches& matches) const {
     const MutexLock lock(atfork_mutex);
@@ -23,7 +23,8 @@ class GrowOnlyList {
     return found != all_.end() ? &*found : nullptr;
   }
 
-  /// The element that `matches`. If there is none, adds T(arguments...), which must match.
+  /// Returns the first element that satisfies `matches`. If there is none, adds T(arguments...),
+  /// which must satisfy it.
   template <class Matches, class... Arguments>
   T& find_or_add(const Matches& matches, Arguments&&... arguments) {
     if (T* const known = find(matches)) return *known;
@@ -31,7 +32,7 @@ class GrowOnlyList {
     fresh.emplace_back(std::forward<Arguments>(arguments)...);
     const MutexLock lock(atfork_mutex);
     const auto found = std::find_if(all_.begin(), all_.end(), matches);
-    if (found != all_.end()) return *found;  // another thread has added it
+    if (found != all_.end()) return *found;  // Another thread added the element in the meantime.
     all_.splice(all_.end(), fresh);
     return all_.back();
   }

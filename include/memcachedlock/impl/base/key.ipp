@@ -11,8 +11,9 @@ namespace memcachedlock {
 
 namespace {
 
-constexpr std::size_t max_item = 250;  // memcached's limit
-constexpr std::size_t max_scope = 64;  // the length of the digest that replaces a longer one
+constexpr std::size_t max_item = 250;  // memcached's key length limit.
+// A longer scope is replaced by its digest, which has this length.
+constexpr std::size_t max_scope = 64;
 constexpr char separator = '^';
 
 }  // namespace
@@ -57,7 +58,8 @@ std::optional<Key> Key::from_item(std::string_view prefix, std::string_view item
 }
 
 std::string Key::server_item(std::string_view prefix) {
-  // No lock has this name: in the name of a lock, the separator never comes first and only once.
+  // This cannot collide with a lock's item. If a lock's name starts with the separator (as a
+  // replica's does), it contains a second one.
   return fmt::format("{}{}server", prefix, separator);
 }
 

@@ -1,4 +1,4 @@
-// The names of locks whose items in memcached have only a SHA-256 of them.
+// Stores and recovers the readable name of a lock whose memcached key contains only its SHA-256.
 #pragma once
 
 #include <string>
@@ -9,19 +9,19 @@
 
 namespace memcachedlock::detail {
 
-/// The suffix by which a record names its key, behind HOST:PID:THREAD in each entry: `/`, then
-/// `key` or `scope^key`, percent-encoded. Empty if the item's own name shows the key. Also empty
-/// for a name of more than 400 bytes, because the record would get too large. Programs that don't
-/// know the suffix take it for a part of THREAD, whose number ends before it.
+/// Returns the suffix that follows HOST:PID:THREAD in each entry and names the lock: `/`, then
+/// `key` or `scope^key`, percent-encoded. Returns "" if the item name already shows the key, or if
+/// the suffix would exceed 400 bytes and bloat the record. Clients that do not know the suffix
+/// treat it as part of THREAD and parse only the number before it.
 [[nodiscard]] std::string name_suffix(std::string_view scope, const Key& key);
 
-/// Returns the name in the suffix of `who`, which is Entry::who. Empty if there is none, if the
-/// name does not belong to `item`, or if it has characters that people can't see or type.
+/// Extracts the lock's name from the suffix of `who` (an Entry::who). Returns "" if there is no
+/// suffix, if the name does not map to `item`, or if it contains unprintable characters.
 [[nodiscard]] std::string parse_key_name(std::string_view who, std::string_view prefix,
                                          std::string_view item);
 
-/// The locks that `text` may mean, the likeliest first. `text` is a key, or a name as list_locks()
-/// shows it: `scope^key`, or with a digest in place of either. Throws InvalidKey.
+/// Returns the locks that `text` may refer to, most likely first. `text` is either a key or a name
+/// as list_locks() prints it: `scope^key`, where either part may be a digest. Throws InvalidKey.
 [[nodiscard]] std::vector<Key> candidate_keys(std::string_view prefix, std::string_view scope,
                                               std::string_view text);
 

@@ -12,16 +12,16 @@ namespace memcachedlock::detail {
 
 namespace {
 
-constexpr char scope_separator = '^';  // of scope and key, in items and in names
+constexpr char scope_separator = '^';  // Separates scope and key, in item names and in suffixes.
 
-/// Whether the item's name ends with the scope and the text themselves, not with digests.
+/// Returns whether the item name ends with the literal scope and key rather than their digests.
 bool names_key(const std::string& item, std::string_view scope, std::string_view text) {
   if (!item.ends_with(text)) return false;
   const std::string_view before(item.data(), item.size() - text.size());
   return scope.empty() || before.substr(0, before.size() - 1).ends_with(scope);
 }
 
-/// The key with this name, which is `key` or `scope^key`. Nothing if scope or key is empty.
+/// Parses `key` or `scope^key` into a Key. Returns nullopt if either side of the `^` is empty.
 std::optional<Key> key_named(std::string_view prefix, std::string_view name) {
   const auto at = name.find(scope_separator);
   if (at == std::string_view::npos) return Key(prefix, {}, name);
@@ -63,8 +63,8 @@ std::vector<Key> candidate_keys(std::string_view prefix, std::string_view scope,
       add(Key::from_item(prefix, std::string(prefix).append(text)));
     }
   } else if (is_digest(text)) {
-    // The item may have `text` itself as the digest of a key. It then replaces the digest of
-    // `text`.
+    // `text` may already be the digest of a key. Key's constructor has hashed it again, so also try
+    // the item name with `text` in place of that second digest.
     const std::string& item = all.front().item();
     add(Key::from_item(prefix, item.substr(0, item.size() - text.size()).append(text)));
   }

@@ -15,12 +15,12 @@ namespace memcachedlock {
 
 namespace {
 
-/// The text as the value of a field: in quotation marks, with `\"`, `\\` and `\xHH` as escapes.
+/// Quotes a log field's value, using `\"`, `\\` and `\xHH` as escapes.
 std::string in_quotes(std::string_view raw) {
   const std::string text = detail::escape_invisible(raw);
   std::string value = "\"";
   for (std::string_view rest = text; !rest.empty(); rest.remove_prefix(1)) {
-    // Keys and the texts of errors come with their `\xHH`.
+    // Keys and error messages already contain `\xHH` escapes, which must not be escaped again.
     const bool is_byte = rest.starts_with("\\x") && rest.size() >= 4 &&
                          detail::parse_number<unsigned char, 16>(rest.substr(2, 2));
     if (rest.front() == '"' || (rest.front() == '\\' && !is_byte)) value += '\\';
@@ -29,13 +29,14 @@ std::string in_quotes(std::string_view raw) {
   return value + '"';
 }
 
-/// The text itself if it is one plain word, else in_quotes(). A socket's path may have any byte.
+/// Quotes the text unless it is a single plain word. Server names need this because a Unix socket
+/// path may contain any byte.
 std::string word_or_in_quotes(std::string_view text) {
   const auto is_plain = [](char c) { return c > ' ' && c <= '~' && c != '"' && c != '='; };
   return std::all_of(text.begin(), text.end(), is_plain) ? std::string(text) : in_quotes(text);
 }
 
-/// The name of `value`. `names` are in the order of the enumerators.
+/// Returns the name of an enumerator. `names` must be in declaration order.
 template <class Enum, std::size_t count>
 std::string_view parse_key_name(const std::array<std::string_view, count>& names,
                                 Enum value) noexcept {

@@ -11,7 +11,8 @@ namespace memcachedlock {
 namespace {
 
 std::uint64_t next_number() {
-  // Random, because a program may have two copies of the library, whose owners must differ.
+  // The counter starts at a random value because a process may contain two copies of the library,
+  // whose owner ids must not collide.
   static std::atomic<std::uint64_t> number{detail::random_bits() >> 1U};
   return ++number;
 }
@@ -35,7 +36,8 @@ OwnerId OwnerId::named(std::string_view text) {
 
 OwnerId OwnerId::resolved() const {
   if (number_ != 0 || is_named()) return *this;
-  thread_local const OwnerId thread = unique();  // not the thread's id, which another may get later
+  // A thread id would not work here, because the system may reuse it for a later thread.
+  thread_local const OwnerId thread = unique();
   return thread;
 }
 

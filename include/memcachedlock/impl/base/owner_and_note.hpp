@@ -1,5 +1,5 @@
-// The owner and LockOptions::note in an entry: `OWNER@HOST:PID:THREAD[!]/[NAME];NOTE`. The note
-// stands behind the slash, because earlier versions read no further than that to find the holder.
+// Encodes the owner and LockOptions::note in an entry: `OWNER@HOST:PID:THREAD[!]/[NAME];NOTE`. The
+// note follows the slash because older clients stop there when they parse the holder.
 #pragma once
 
 #include <algorithm>
@@ -10,9 +10,9 @@
 
 namespace memcachedlock::detail {
 
-/// The word by which a record names an owner: `-`, or `n:` and the name.
-/// In an entry, the first `@` ends the owner. So each `@` of a name is written as `^`, which no
-/// result of to_safe_token() has.
+/// Returns the OWNER field of an entry: `-` for an unnamed owner, or `n:` followed by the name. The
+/// first `@` of an entry ends this field, so each `@` in the name is written as `^`, which
+/// to_safe_token() never produces.
 inline std::string encode_owner(std::string_view name) {
   constexpr std::size_t longest = 64;
   if (name.empty()) return "-";
@@ -21,19 +21,19 @@ inline std::string encode_owner(std::string_view name) {
   return word;
 }
 
-/// Returns the name in such a word, or its digest. Empty if the owner has no name.
+/// Decodes an OWNER field into the name or its digest. Returns "" for an unnamed owner.
 inline std::string owner_name(std::string_view word) {
   std::string name(word.starts_with("n:") ? word.substr(2) : std::string_view());
   std::ranges::replace(name, '^', '@');
   return name;
 }
 
-/// Returns where `/NAME` begins in `who`, which is Entry::who; else the size of `who`.
+/// Returns the offset of `/NAME` in `who` (an Entry::who), or the size of `who` if there is none.
 inline std::size_t suffix_position(std::string_view who) {
   return std::min(who.find('/', who.find('@')), who.size());
 }
 
-/// Returns `who` up to its note.
+/// Returns `who` without the `;NOTE` part.
 inline std::string_view without_note(std::string_view who) {
   return who.substr(0, who.find(';', suffix_position(who)));
 }

@@ -1,4 +1,5 @@
-// Splits work by server or by size, and runs the parts at once, so that one server delays no other.
+// Splits work by server or by size and runs the parts concurrently, so that a slow server does not
+// delay the others.
 #pragma once
 
 #include <algorithm>
@@ -20,9 +21,9 @@
 
 namespace memcachedlock::detail {
 
-/// Calls `what` with each of `parts`, in threads of their own unless there is only one. `what` must
-/// not throw. Functions of the program that it calls, such as observers, run in the calling thread.
-/// Throws std::bad_alloc, before the first call, if there is no memory.
+/// Calls `action` on each element of `parts`, with one thread per part unless there is only one
+/// part. `action` must not throw. Application callbacks that it triggers, such as observers, run on
+/// the calling thread. May throw std::bad_alloc, but only before the first call.
 template <class Parts, class F>
 void in_parallel(Parts& parts, const F& what) {
   if (parts.empty()) return;
@@ -39,12 +40,13 @@ void in_parallel(Parts& parts, const F& what) {
   left.reserve(parts.size());
   for (Part& part : parts) {
     try {
-      const SignalMask none;  // the new thread inherits the mask, and so gets no signals
+      const SignalMask none;  // The new thread inherits this mask, so it receives no signals.
       threads.emplace_back([&what, &part, &there = others->callbacks] {
         const Callbacks::Forwarding forwarding(there);
         what(part);
       });
-    } catch (const std::exception&) {  // no thread could be made, so it is done below
+    } catch (const std::exception&) {
+      // Thread creation failed, so the calling thread runs this part below.
       left.push_back(&part);
     }
   }
@@ -52,13 +54,15 @@ void in_parallel(Parts& parts, const F& what) {
   for (Part* part : left) what(*part);
   if (generation == process_generation() && others->callbacks.run(threads.size())) {
     for (std::thread& one : threads) one.join();
-  } else {  // a callback has forked, and this child does not have the threads
+  } else {
+    // A callback has forked and this is the child. The threads do not exist here and cannot be
+    // joined, so leak them.
     (void)others.release();
   }
 }
 
-/// in_parallel() for a vector or a span, and a `what` that may throw. When all calls have ended,
-/// throws the error of the first part that has one.
+/// Like in_parallel(), but `action` may throw and `parts` must be a vector or span. After all calls
+/// have finished, rethrows the exception of the first part that failed.
 template <class Parts, class F>
 void in_parallel_or_throw(Parts& parts, const F& what) {
   std::vector<std::exception_ptr> errors(parts.size());
@@ -74,9 +78,9 @@ void in_parallel_or_throw(Parts& parts, const F& what) {
   }
 }
 
-/// in_parallel() for a vector of parts that are usually quick, without new threads for each call.
-/// The calling thread does one part after the other. Those that it has not begun after a
-/// millisecond go to the Scheduler `pool_of(part)`.
+/// Like in_parallel(), but avoids creating threads for parts that usually finish quickly. The
+/// calling thread runs the parts in order. Any part that it has not started within a millisecond is
+/// picked up by the Scheduler that `pool_of(part)` returns.
 template <class Parts, class PoolOf, class F>
 void in_parallel_on_pools(const Parts& parts, const PoolOf& pool_of, const F& what) {
   struct Helper final : Scheduler::Task {
@@ -101,7 +105,8 @@ void in_parallel_on_pools(const Parts& parts, const PoolOf& pool_of, const F& wh
   const auto due = Scheduler::Times::at(Clock::now() + std::chrono::milliseconds(1));
   try {
     for (std::size_t at = 1; at < parts.size(); ++at) helpers[at]->pool->schedule(helpers[at], due);
-  } catch (const std::exception&) {  // no thread could be made, so this one does the rest
+  } catch (const std::exception&) {
+    // Thread creation failed, so the calling thread runs the remaining parts.
   }
   const unsigned generation = process_generation();
   std::size_t helped = parts.size();
@@ -111,12 +116,12 @@ void in_parallel_on_pools(const Parts& parts, const PoolOf& pool_of, const F& wh
     helpers[at]->pool->cancel(helpers[at]);
     what(parts[at]);
   }
-  // A child that a callback has forked does not have the helpers.
+  // If a callback has forked and this is the child, the helpers do not exist, so leak their queue.
   if (generation != process_generation() || !callbacks->run(helped))
     std::ignore = callbacks.release();
 }
 
-/// Calls `f` with a span of the next `most` elements of `all`, until none is left.
+/// Calls `f` on consecutive spans of `all`, each with at most `chunk_size` elements.
 template <class Elements, class F>
 void for_each_chunk(Elements& all, std::size_t most, const F& f) {
   assert(most > 0);
@@ -127,12 +132,12 @@ void for_each_chunk(Elements& all, std::size_t most, const F& f) {
   }
 }
 
-/// Elements that are grouped by an object, such as their server. The groups are in the order of
-/// their first elements. A std::map would order them by address, which differs from run to run.
+/// Elements grouped by an object, such as their server, in order of first appearance. A std::map
+/// would order the groups by address, which is not deterministic.
 template <class Object, class Element>
 using GroupedBy = std::vector<std::pair<Object*, std::vector<Element>>>;
 
-/// Returns the group of `object`, which is added if there is none.
+/// Returns the group of `object`, adding an empty one if necessary.
 template <class Object, class Element>
 std::vector<Element>& group_of(Object& object, GroupedBy<Object, Element>& groups) {
   for (auto& [its, group] : groups) {

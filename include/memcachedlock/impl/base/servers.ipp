@@ -16,18 +16,18 @@ namespace memcachedlock {
 namespace {
 
 constexpr std::uint16_t default_port = 11211;
-constexpr std::size_t longest_list = 65'536;  // far more than the longest list of a client needs
+constexpr std::size_t longest_list = 65'536;  // In bytes. Real server lists are far shorter.
 constexpr const char* comment_text =
     "'#' starts a comment, and a server list cannot contain comments";
 
-/// Where the host of an entry begins.
+/// Returns the offset of the host in an entry, skipping any `scheme://`.
 std::size_t behind_scheme(std::string_view entry) {
   const auto delimiter = entry.find_first_of(":=?");
   return delimiter != entry.npos && entry.substr(delimiter).starts_with("://") ? delimiter + 3 : 0;
 }
 
-/// The entry for an error. What follows the host may be a password, as in `host:1?password=x` and
-/// `user:x`. So it is shown only if it could be a mistyped port.
+/// Returns the entry as an error message may show it. Text after the host may be a password, as in
+/// `host:1?password=x` or `user:x`, so it is redacted unless it looks like a mistyped port.
 std::string shown_entry(std::string_view entry) {
   constexpr std::size_t longest_port = 5;
   const auto host = behind_scheme(entry);
@@ -48,7 +48,7 @@ std::string shown_entry(std::string_view entry) {
                   shown_entry(entry), why));
 }
 
-/// The bare parts of the text between any of the separators.
+/// Splits the text at any of the separators and applies strip_setting() to each part.
 std::vector<std::string_view> split(std::string_view text, std::string_view separators) {
   std::vector<std::string_view> parts;
   for (;;) {
@@ -59,8 +59,8 @@ std::vector<std::string_view> split(std::string_view text, std::string_view sepa
   }
 }
 
-/// Splits a list into its entries. Nothing before a comma gives an empty entry, because a server
-/// may be missing there, as in "$A,$B".
+/// Splits a server list into entries. A comma with nothing before it yields an empty entry, which
+/// is rejected later, because it may stand for a missing server, as in "$A,$B" with A unset.
 std::vector<std::string_view> entries_of(std::string_view list) {
   std::vector<std::string_view> parts = split(list, ",");
   if (parts.size() > 1 && parts.back().empty()) parts.pop_back();
@@ -68,7 +68,7 @@ std::vector<std::string_view> entries_of(std::string_view list) {
   for (const std::string_view part : parts) {
     const std::size_t before = entries.size();
     for (const std::string_view line : split(part, "\r\n")) {
-      // A path may have blanks and semicolons.
+      // A socket path may contain spaces and semicolons, so it is not split further.
       for (const auto entry : line.starts_with('/') ? std::vector{line} : split(line, " \t;")) {
         if (!entry.empty()) entries.push_back(entry);
       }
@@ -78,7 +78,7 @@ std::vector<std::string_view> entries_of(std::string_view list) {
   return entries;
 }
 
-/// The path of the entry, if it is a Unix socket. Else empty.
+/// Returns the path if the entry names a Unix socket, and "" otherwise.
 std::string_view path_of(std::string_view entry) {
   for (const std::string_view scheme : {"", "unix://", "memcached://"}) {
     if (detail::lower_case(entry.substr(0, scheme.size())) != scheme) continue;
@@ -88,8 +88,8 @@ std::string_view path_of(std::string_view entry) {
   return {};
 }
 
-/// Throws if an entry has a login. The error shows only what follows the last '@', because a
-/// password may have separators and '@' too.
+/// Throws if an entry contains credentials. The error shows only what follows the last '@', because
+/// a password may itself contain separators and '@'.
 void reject_login(const std::vector<std::string_view>& entries) {
   const auto has_at = [](std::string_view entry) { return entry.find('@') != entry.npos; };
   const auto has_login = [&](std::string_view entry) {
@@ -98,7 +98,7 @@ void reject_login(const std::vector<std::string_view>& entries) {
   if (std::none_of(entries.begin(), entries.end(), has_login)) return;
   const std::string_view last = *std::find_if(entries.rbegin(), entries.rend(), has_at);
   const std::string_view login = last.substr(0, last.rfind('@'));
-  // In `password=a@b` and `host:1:user:a@b`, the password goes on behind the '@'.
+  // In `password=a@b` and `host:1:user:a@b`, the password continues after the '@'.
   const bool host_follows = login.find('=') == login.npos &&
                             std::ranges::count(login.substr(behind_scheme(login)), ':') <= 1;
   throw InvalidServers(
@@ -107,7 +107,7 @@ void reject_login(const std::vector<std::string_view>& entries) {
                   host_follows ? shown_entry(last.substr(login.size())) : ""));
 }
 
-/// Whether the list begins with a bracket that holds no IPv6 address, but texts or several entries.
+/// Returns whether the list starts with a JSON or YAML array rather than a bracketed IPv6 address.
 bool is_array(std::string_view list) {
   const auto close = list.find(']');
   return list.starts_with('[') && close != std::string_view::npos &&
@@ -128,14 +128,14 @@ std::string parse_host(std::string_view entry, std::string_view text, std::strin
   if (text.size() > 253) reject(entry, "the host is too long");
   std::string host = detail::lower_case(text);
   for (const char c : host) {
-    // Not by <cctype>, because a key's server must not depend on the program's locale.
+    // Avoid <cctype>, because the server that a key maps to must not depend on the locale.
     const bool is_plain = (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9');
     if (!is_plain && allowed.find(c) == std::string_view::npos) reject(entry, "not a host name");
   }
   return host;
 }
 
-/// The host and port of an entry that may be a URL.
+/// Returns the host and port of an entry, removing the URL scheme if there is one.
 std::string_view without_scheme(std::string_view entry) {
   constexpr std::string_view delimiter = "://";
   const auto end = entry.find(delimiter);
@@ -164,7 +164,8 @@ ServerAddress parse_ipv6(std::string_view entry, std::string_view text) {
   return address;
 }
 
-/// Returns the cause if the entry has a character that belongs to a shell, a file or a program.
+/// Returns an explanation if the entry contains leftover shell, config file or source code syntax,
+/// and null otherwise.
 const char* stray_character_in(std::string_view entry) {
   const auto has = [&](char c) { return entry.find(c) != entry.npos; };
   const auto is_no_ascii = [](char c) { return static_cast<unsigned char>(c) > '~'; };
@@ -179,13 +180,15 @@ const char* stray_character_in(std::string_view entry) {
   return nullptr;
 }
 
-/// Throws for an entry that is no path, and is spelled as for a shell, a file or another client.
+/// Throws if the entry uses the syntax of a shell, a config file or another memcached client. Must
+/// not be called for a socket path.
 void reject_foreign_spelling(std::string_view entry) {
   const std::string name = detail::lower_case(entry.substr(0, entry.find_first_of(":=")));
   const std::string_view rest = entry.substr(name.size());
 
   if (name == "--server") reject(entry, "this is libmemcached's syntax; remove --SERVER=");
-  // A secret may follow, as in `--password x` and in the text of a key.
+  // Reject this before the following entries, which may be secrets, as in `--password x` or the
+  // body of a PEM key.
   if (entry.starts_with("--")) reject(entry, "not a host name");
   if (name == "memcachedlock_servers") reject(entry, "the value repeats the name of its variable");
   if (const char* const cause = stray_character_in(entry)) reject(entry, cause);
@@ -214,7 +217,8 @@ ServerAddress parse_entry(std::string_view entry) {
   if (text.find("::") != std::string_view::npos || std::ranges::count(text, ':') >= 7) {
     reject(entry, "an IPv6 address needs brackets");
   }
-  // Other numbers are IPv4 addresses to the resolver, such as 0 and 2130706433.
+  // A bare number up to 65535 is most likely a port. Zero and larger numbers are allowed because
+  // the resolver treats them as IPv4 addresses (for example, 2130706433).
   if (detail::parse_number<std::uint16_t>(text).value_or(0) != 0) {
     reject(entry, "a port or a weight without a host");
   }
@@ -242,7 +246,8 @@ std::vector<ServerAddress> parse_servers(std::string_view list) {
     throw InvalidServers("the server list is a JSON or YAML array; remove the brackets");
   }
   const std::vector<std::string_view> entries = entries_of(list);
-  for (const std::string_view entry : entries) {  // first, because a comment may have any text
+  for (const std::string_view entry : entries) {
+    // Check for comments first, because their text could trigger any of the other errors.
     if (entry.starts_with('#')) reject(entry, comment_text);
   }
   reject_login(entries);

@@ -1,4 +1,4 @@
-// An array whose size is chosen at run time, and that needs no memory if it is short.
+// An array with a run-time size that avoids heap allocation when it is small.
 #pragma once
 
 #include <array>
@@ -9,8 +9,8 @@
 
 namespace memcachedlock::detail {
 
-/// Stores up to `inline_size` elements in itself, because most locks have one key, and their
-/// release must work when no memory is left. The elements begin default-constructed.
+/// Stores up to `inline_size` elements inline, because most locks have a single key and releasing
+/// them must work when the process is out of memory. Elements are default-constructed.
 template <class T, std::size_t inline_size = 1>
 class SmallArray {
  public:

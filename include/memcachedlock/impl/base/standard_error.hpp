@@ -1,4 +1,4 @@
-// Lines on standard error, which never block the library for long.
+// Logging to standard error that never blocks the library for long.
 #pragma once
 
 #include <chrono>
@@ -6,13 +6,13 @@
 
 namespace memcachedlock::detail {
 
-/// Writes a line, which ends in a newline, or counts it as left out if standard error is blocked.
-/// Only the first line that can't be written waits for `timeout`, in case its reader is merely
-/// slow.
+/// Writes `line`, which must end in a newline, or counts it as dropped if standard error is
+/// blocked. Only the first blocked line waits for `timeout`, in case the reader is merely slow.
+/// Later lines are dropped immediately until a write succeeds.
 void log_to_standard_error(std::string line,
                            std::chrono::milliseconds timeout = std::chrono::milliseconds(100));
 
-/// Reports how many lines were left out. False if that line can't be written either.
+/// Logs the number of dropped lines, if any. Returns false if that report cannot be written either.
 bool report_dropped_lines() noexcept;
 
 }  // namespace memcachedlock::detail

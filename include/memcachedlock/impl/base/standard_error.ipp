@@ -18,20 +18,20 @@ namespace memcachedlock::detail {
 
 namespace {
 
-/// The number of lines that could not be written, and that no line has reported yet.
+/// The number of dropped lines that have not been reported yet.
 constinit PerProcessForever<std::atomic<unsigned>> unwritten;
 
-/// If the program has closed standard error, a connection to memcached may have its number. Unlike
-/// ours, an inherited socket is not closed on exec.
+/// Returns whether descriptor 2 appears to be one of our sockets, which can happen if the
+/// application has closed standard error. Our sockets are close-on-exec, unlike an inherited one.
 bool has_become_a_connection() noexcept {
   struct stat found {};
   return fstat(STDERR_FILENO, &found) == 0 && S_ISSOCK(found.st_mode) &&
          (fcntl(STDERR_FILENO, F_GETFD) & FD_CLOEXEC) != 0;
 }
 
-/// Writes a line to standard error. False if that would block for longer than `timeout`. Does not
-/// use stdio, because a thread that is blocked there may hold its lock. A pipe that poll() calls
-/// writable takes PIPE_BUF bytes at once, and does not mix them with others.
+/// Writes a line to standard error, or returns false if that would block for longer than `timeout`.
+/// This bypasses stdio because a blocked thread may be holding the stream's lock. Once poll()
+/// reports a pipe as writable, the pipe accepts up to PIPE_BUF bytes atomically.
 bool write_line(std::string_view line, std::chrono::milliseconds timeout) noexcept {
   if (has_become_a_connection()) return false;
   pollfd error{STDERR_FILENO, POLLOUT, 0};

@@ -1,4 +1,4 @@
-// Reads and writes short texts: settings, words, numbers and messages.
+// String helpers for parsing settings and numbers and for formatting keys and messages.
 #pragma once
 
 #include <charconv>
@@ -12,42 +12,44 @@ namespace memcachedlock::detail {
 
 inline constexpr std::string_view white_space = " \t\r\n";
 
-/// The text without what a file adds to a value: a byte order mark, and line ends behind it.
+/// Removes what reading a value from a file may add: a byte order mark and trailing line breaks.
 std::string_view without_bom_and_newlines(std::string_view text);
 
-/// The text without what editors and configuration files put around a value: a byte order mark,
-/// white space, and one pair of quotation marks.
+/// Removes what editors and configuration files put around a value: a byte order mark, whitespace,
+/// and one pair of quotation marks.
 std::string_view strip_setting(std::string_view text);
 
-/// Returns a clause for the error about a setting that has failed, if its value has a comment, or
-/// blanks or quotation marks around it. Otherwise returns "". The clause does not show the value.
+/// Returns a hint to append to the error about an invalid setting if its value contains a comment
+/// or is surrounded by whitespace or quotes, and "" otherwise. The hint never shows the value.
 std::string stray_text_hint(std::string_view name, std::string_view value);
 
-/// The text with ASCII letters in lower case, whatever the program's locale is.
+/// Converts ASCII letters to lowercase, regardless of the locale.
 std::string lower_case(std::string_view text);
 
-/// The beginning of `text` for messages, up to 80 bytes, without half a character at its end.
+/// Returns the first 80 bytes of `text`, escaped for use in a message. Never cuts a UTF-8 character
+/// in half.
 std::string excerpt(std::string_view text);
 
-/// Whether the text may be a private key, in PEM format or in Base64, or a URI that may have its
-/// PIN.
+/// Returns whether the text may be a private key (PEM or Base64) or a PKCS#11 URI, which can
+/// contain a PIN.
 bool may_be_private_key(std::string_view text);
-/// The excerpt() of a setting, or "..." if it may_be_private_key().
+/// Returns the excerpt() of a setting, or "..." if the setting may be a private key.
 std::string redacted_setting(std::string_view text);
 
-/// The text itself if it is printable ASCII without spaces and '^', no longer than `most`, and not
-/// 64 digits 0-9a-f. Otherwise its SHA-256 in hex. Different texts give different words.
+/// Returns the text unchanged if it is printable ASCII without spaces or '^', is at most
+/// `max_length` bytes long, and does not look like a digest. Otherwise returns its SHA-256 in hex.
+/// Distinct inputs therefore yield distinct tokens.
 std::string to_safe_token(std::string_view text, std::size_t most);
 
 /// Whether the text looks like a SHA-256 in hex.
 bool is_digest(std::string_view text);
 
-/// The text with `%XX` for each byte that is not a letter, a digit or one of `-._~/`.
+/// Replaces each byte other than letters, digits and `-._~/` with `%XX`.
 std::string percent_encoded(std::string_view text);
-/// The text with a byte in place of each `%XX`.
+/// Replaces each `%XX` with the byte that it encodes.
 std::string percent_decoded(std::string_view text);
 
-/// The number that the whole text is. Nothing if it is no number, or out of the type's range.
+/// Parses the whole text as a number. Returns nullopt if it is malformed or out of range.
 template <class Number, int base = 10>
 std::optional<Number> parse_number(std::string_view text) {
   Number number{};
@@ -57,8 +59,9 @@ std::optional<Number> parse_number(std::string_view text) {
   return number;
 }
 
-/// Returns the text that `make` returns, or "out of memory" if it throws. That text needs no
-/// allocation. So the caller can always go on to unlock a mutex or to end a release.
+/// Returns the result of `make`, or "out of memory" if it throws. The fallback fits the small
+/// string buffer and needs no allocation, so the caller can always continue to unlock a mutex or
+/// finish a release.
 template <class F>
 std::string text_or_oom(const F& make) noexcept {
   try {

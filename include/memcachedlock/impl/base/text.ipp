@@ -29,7 +29,8 @@ std::string_view trimmed(std::string_view text) {
 std::array<unsigned char, SHA256_DIGEST_LENGTH> sha256(std::string_view text) {
   std::array<unsigned char, SHA256_DIGEST_LENGTH> digest{};
 #ifdef OPENSSL_NO_DEPRECATED_3_0
-  // Without the check, all long keys would have one digest after OpenSSL's clean-up.
+  // SHA256() fails after OpenSSL's cleanup. Without this check, all long keys would then share one
+  // digest.
   if (SHA256(reinterpret_cast<const unsigned char*>(text.data()), text.size(), digest.data()) ==
       nullptr)
     throw std::runtime_error("OpenSSL has been shut down");
@@ -91,7 +92,8 @@ std::string excerpt(std::string_view text) {
   return result;
 }
 
-/// A path may have only the characters of Base64 too, but not as many capitals.
+/// Looks for a long run of Base64 characters. A file path can also consist of those characters, but
+/// it has fewer uppercase letters.
 bool may_be_private_key(std::string_view text) {
   constexpr int shortest_line = 60;
   constexpr int fewest_capitals = 10;

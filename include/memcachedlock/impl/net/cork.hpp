@@ -1,4 +1,4 @@
-// Joins the small writes of libmemcached, which calls send() for each command, into one packet.
+// Coalesces libmemcached's writes into one packet, because it calls send() once per command.
 #pragma once
 
 #include <arpa/inet.h>
@@ -14,7 +14,8 @@
 
 namespace memcachedlock::detail {
 
-/// Holds back what is written to a TCP socket, until this object ends. Does nothing for -1.
+/// Sets TCP_CORK on a socket, which buffers writes until this object is destroyed. Does nothing if
+/// the descriptor is -1.
 class Cork {
  public:
   explicit Cork(int descriptor) noexcept : descriptor_(descriptor) { set(1); }
@@ -30,10 +31,11 @@ class Cork {
   const int descriptor_;
 };
 
-/// `get` is getsockname() or getpeername(). Returns no port for other sockets than those of IP.
+/// Returns the local or remote address of a socket, depending on whether `get` is getsockname() or
+/// getpeername(). Returns an empty address on failure and for non-IP sockets.
 template <class Get>
 ServerAddress end_by(const Get& get, int descriptor) {
-  sockaddr_in6 six{};  // the port of IPv4 is at the same place
+  sockaddr_in6 six{};  // sockaddr_in stores its port at the same offset.
   socklen_t size = sizeof six;
   auto* const address = reinterpret_cast<sockaddr*>(&six);
   std::array<char, NI_MAXHOST> host{};
@@ -45,7 +47,8 @@ ServerAddress end_by(const Get& get, int descriptor) {
   return {host.data(), ntohs(six.sin6_port)};
 }
 
-/// Whether `descriptor` is the TCP connection from a port to a numeric address.
+/// Returns whether `descriptor` is connected from the local port `own_port` to `peer`, which must
+/// be a numeric address.
 [[nodiscard]] inline bool is_connection(int descriptor, std::uint16_t own_port,
                                         const ServerAddress& peer) {
   return end_by(getsockname, descriptor).port == own_port &&

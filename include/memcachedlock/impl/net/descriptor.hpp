@@ -1,4 +1,4 @@
-// A socket that never blocks, and waits for it that have a deadline.
+// A non-blocking socket whose waits have a deadline.
 #pragma once
 
 #include <string>
@@ -13,9 +13,9 @@ namespace memcachedlock::detail {
 class Descriptor {
  public:
   Descriptor() = default;
-  /// Takes the result of the call that has just made the descriptor, or failed.
+  /// Takes ownership of the result of a call such as socket(). Throws for errno if it is negative.
   explicit Descriptor(int number);
-  /// Returns a descriptor that only keeps its number free for a later use.
+  /// Returns an unused descriptor that reserves a slot in the descriptor table for later use.
   static Descriptor placeholder();
   ~Descriptor();
   Descriptor(Descriptor&& other) noexcept : number_(std::exchange(other.number_, -1)) {}
@@ -23,20 +23,20 @@ class Descriptor {
     std::swap(number_, other.number_);
     return *this;
   }
-  /// -1 if there is none.
+  /// Returns the descriptor, or -1 if there is none.
   [[nodiscard]] int get() const noexcept { return number_; }
 
-  /// Waits for the `events` of poll().
+  /// Waits until poll() reports one of `events`. Throws a timeout Failure at `deadline`.
   void wait(short events, Clock::time_point deadline) const;
   void send(std::string_view bytes, Clock::time_point deadline) const;
-  /// Appends some of the bytes that have come, if any. Returns false at the end of the stream.
+  /// Appends bytes that have already arrived, without blocking. Returns false at end of stream.
   bool receive_now(std::string& bytes) const;
 
  private:
   int number_ = -1;
 };
 
-/// Returns what the `errno` of a connection means, and what to do.
+/// Returns a description of a socket `errno`, with advice on how to fix it.
 std::string explain_errno(int error);
 bool is_out_of_descriptors(int error);
 /// Throws the Failure for an `errno`.

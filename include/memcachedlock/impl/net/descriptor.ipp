@@ -18,7 +18,7 @@ namespace {
 
 bool means_absent(int error) {
   return error == ECONNREFUSED || error == ENOENT ||
-         error == ENOTDIR;  // the last two: no Unix socket
+         error == ENOTDIR;  // ENOENT and ENOTDIR mean a missing Unix socket.
 }
 
 const char* advice_for(int error) {

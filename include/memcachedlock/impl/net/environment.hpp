@@ -1,12 +1,12 @@
-// The environment variables for notifications, TLS and the login.
+// Reads the environment variables for notifications, TLS and authentication.
 #pragma once
 
 namespace memcachedlock::detail {
 
-/// Whether the environment switches notifications off. An unknown value does so too, because the
-/// switch is a defence against forged grants. The first such call writes a warning.
+/// Returns whether MEMCACHEDLOCK_NOTIFY disables notifications. An unrecognized value also disables
+/// them, and logs one warning, because the setting is a defense against forged grants.
 bool notifications_disabled();
-/// Whether the environment switches them on explicitly.
+/// Returns whether MEMCACHEDLOCK_NOTIFY explicitly enables notifications.
 bool notifications_explicitly_enabled();
 
 }  // namespace memcachedlock::detail

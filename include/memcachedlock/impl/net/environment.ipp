@@ -53,7 +53,8 @@ std::optional<TlsOptions> tls_from_environment() {
   }
   if (wish == Switch::off && tls == TlsOptions{}) return std::nullopt;
   if (wish == Switch::unset && tls == TlsOptions{}) {
-    // A script whose own variable is empty must not get plain text.
+    // A variable that is set but empty probably comes from an unset shell variable. Reject it
+    // rather than silently fall back to plaintext.
     for (const char* const name :
          {"MEMCACHEDLOCK_TLS_CA", "MEMCACHEDLOCK_TLS_CERT", "MEMCACHEDLOCK_TLS_KEY"}) {
       if (std::getenv(name) == nullptr) continue;  // NOLINT(concurrency-mt-unsafe)

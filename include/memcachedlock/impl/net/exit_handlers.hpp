@@ -1,11 +1,12 @@
-// Keeps the exit handlers of OpenSSL and Cyrus SASL from freeing what a thread of ours still uses.
-// Background threads run until our own handler, and static objects release their locks even later.
+// Keeps the exit handlers of OpenSSL and Cyrus SASL from freeing state that our threads still use.
+// Background threads run until our own exit handler, and static objects release locks even later.
 #pragma once
 
 namespace memcachedlock::detail {
 
-/// Must live during each call that may reach OpenSSL. The first object starts OpenSSL without its
-/// exit handler. If the program has started OpenSSL before, its clean-up waits for all objects.
+/// An instance must exist during every call that may reach OpenSSL. The first instance initializes
+/// OpenSSL without its exit handler. If the application initialized OpenSSL earlier, OpenSSL's
+/// cleanup waits until all instances are destroyed.
 class OpenSslExitGuard {
  public:
   OpenSslExitGuard() noexcept;
@@ -13,20 +14,20 @@ class OpenSslExitGuard {
   OpenSslExitGuard(const OpenSslExitGuard&) = delete;
   OpenSslExitGuard& operator=(const OpenSslExitGuard&) = delete;
 
-  /// False once the clean-up has begun. No call is allowed then.
+  /// Returns false once OpenSSL's cleanup has begun, after which OpenSSL must not be called.
   [[nodiscard]] bool is_usable() const noexcept { return is_usable_; }
   /// Throws Failure unless is_usable().
   void require() const;
-  /// Frees what OpenSSL keeps for the calling thread. The thread's end would do so otherwise,
-  /// perhaps during the clean-up.
+  /// Frees OpenSSL's state for the calling thread. Otherwise it would be freed at thread exit,
+  /// which could race with OpenSSL's global cleanup.
   void forget_this_thread() const noexcept;
 
  private:
   bool is_usable_;
 };
 
-/// Must live during each login, and keeps SASL usable until the process has ended. SCRAM crashes
-/// once OpenSSL has begun its clean-up, so exit() waits for all objects before that.
+/// An instance must exist during every SASL authentication. It keeps SASL usable until the process
+/// ends. SCRAM crashes once OpenSSL's cleanup has begun, so exit() first waits for all instances.
 class SaslExitGuard {
  public:
   /// Throws Failure if another thread is in exit(), or if OpenSSL has been shut down.

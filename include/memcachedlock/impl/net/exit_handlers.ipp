@@ -28,7 +28,8 @@ void await_zero(const std::atomic<int>& count) {
   while (count > 0) std::this_thread::sleep_for(std::chrono::milliseconds(1));
 }
 
-/// OpenSSL must have been started, so that its exit handler runs after this one.
+/// Registers an exit handler that waits for authentications in progress. OpenSSL must already be
+/// initialized, because exit handlers run in reverse order and OpenSSL's must run after ours.
 void end_logins_at_exit() {
   pthread_atfork(nullptr, nullptr, [] {
     logins = 0;
@@ -40,15 +41,17 @@ void end_logins_at_exit() {
   });
 }
 
-/// SASL counts its users, and the exit handler of libmemcached ends only one of them. The function
-/// is looked up, so that programs need not link SASL.
+/// Takes an extra reference on SASL, whose initialization is reference-counted, so that
+/// libmemcached's exit handler does not shut it down. dlsym() spares applications from linking
+/// SASL.
 void add_sasl_user() {
   using Init = int (*)(const void* callbacks);
   if (const auto init = reinterpret_cast<Init>(dlsym(RTLD_DEFAULT, "sasl_client_init")))
     init(nullptr);
 }
 
-/// Any other kind of failure would delay the exit by a search for its cause at the server.
+/// Throws a timeout, because any other kind of Failure would trigger a diagnostic probe of the
+/// server and delay the exit.
 [[noreturn]] void refuse_login() {
   throw Failure(Failure::Kind::timeout,
                 "cannot authenticate while the process is exiting; stop the thread earlier");
@@ -62,8 +65,8 @@ OpenSslExitGuard::OpenSslExitGuard() noexcept {
   is_usable_ = OPENSSL_init_ssl(OPENSSL_INIT_NO_ATEXIT, nullptr) == 1;
   if (!is_usable_ || is_registered.exchange(true)) return;
   pthread_atfork(nullptr, nullptr, [] { openssl_users = 0; });
-#if OPENSSL_VERSION_NUMBER < 0x40000000L  // later versions have no exit handler
-  // OpenSSL calls this when it refuses new users, and before it frees anything.
+#if OPENSSL_VERSION_NUMBER < 0x40000000L  // OpenSSL 4 has no exit handler.
+  // OpenSSL calls this handler after it starts rejecting new users and before it frees anything.
   OPENSSL_atexit([] { await_zero(openssl_users); });
 #endif
 }
@@ -83,7 +86,8 @@ void OpenSslExitGuard::forget_this_thread() const noexcept {
 
 SaslExitGuard::SaslExitGuard() {
   if (!openssl_.is_usable()) refuse_login();
-  // Without descriptors SASL would find no mechanism, and it never looks for them again.
+  // Check that descriptors are available first. Without them, SASL's initialization finds no
+  // mechanisms, and it never searches again.
   if (static std::atomic<bool> has_had_room{false}; !has_had_room) {
     const std::array room{Descriptor::placeholder(), Descriptor::placeholder(),
                           Descriptor::placeholder()};
@@ -95,7 +99,7 @@ SaslExitGuard::SaslExitGuard() {
     add_sasl_user();
   });
   ++logins;
-  // OpenSSL is asked again, because its clean-up may have begun before our handler was registered.
+  // Check OpenSSL again, because its cleanup may have begun before our exit handler was registered.
   if ((!process_exits || this_thread_exits) && OpenSslExitGuard().is_usable()) return;
   --logins;
   refuse_login();

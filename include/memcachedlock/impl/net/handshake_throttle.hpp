@@ -1,4 +1,4 @@
-// Paces the TLS handshakes and logins of a client at one server.
+// Rate-limits one client's TLS handshakes and SASL authentications with one server.
 #pragma once
 
 #include <chrono>
@@ -9,29 +9,29 @@
 
 namespace memcachedlock::detail {
 
-/// A handshake costs the server much, even if its client has given up. Many at once can all time
-/// out, again and again. So a client makes one at a time, and a random and growing pause follows
-/// each one that times out. A pool that has a connection opens another only after eight times the
-/// length of the last handshake. The renewing thread waits for none of this, so that holders return
-/// first after a restart.
+/// A handshake is expensive for the server even if the client has given up, so a burst of them can
+/// time out over and over. A client therefore runs one handshake at a time and applies exponential
+/// backoff with jitter after a timeout. A pool that already has a connection waits eight times the
+/// duration of the last handshake before it opens another. The renewal thread is exempt, so that
+/// holders reclaim their locks first after a restart.
 ///
-/// Thread safe.
+/// Thread-safe.
 class HandshakeThrottle {
   struct End {
     void operator()(HandshakeThrottle* all) const noexcept;
   };
 
  public:
-  /// The right to shake hands, until it is destroyed.
+  /// Permission to run one handshake. Destroy it when the handshake is over.
   using Permit = std::unique_ptr<HandshakeThrottle, End>;
 
   static constexpr std::chrono::milliseconds first_pause{500};
   static constexpr std::chrono::milliseconds longest_pause{2'000};
 
   enum class Priority {
-    urgent,   ///< waits for nothing
-    normal,   ///< waits for other handshakes, and for the pause after a timeout
-    optional  ///< an open connection can serve too, so it also leaves time to other clients
+    urgent,   ///< Never waits.
+    normal,   ///< Waits for other handshakes and for the backoff after a timeout.
+    optional  ///< Also waits after a success, because an open connection can be used instead.
   };
 
   /// Returns null if the handshake must wait.
@@ -42,7 +42,8 @@ class HandshakeThrottle {
  private:
   Mutex mutex_;
   unsigned running_ MCL_GUARDED_BY(mutex_) = 0;
-  std::chrono::milliseconds pause_ MCL_GUARDED_BY(mutex_) = first_pause;  // the next one, at most
+  // The upper bound of the next random backoff.
+  std::chrono::milliseconds pause_ MCL_GUARDED_BY(mutex_) = first_pause;
   Clock::time_point paused_until_ MCL_GUARDED_BY(mutex_){};
   Clock::time_point next_optional_ MCL_GUARDED_BY(mutex_){};
 };

@@ -1,6 +1,6 @@
-// Notifies waiters, by a datagram, that they hold a lock. The record in memcached decides which
-// client holds it, because a datagram may be lost, late, doubled or forged. A waiter believes only
-// a datagram that has its acquisition id, so these ids must stay secret.
+// Tells waiters by UDP datagram that they have been granted a lock. The record in memcached remains
+// authoritative, because a datagram may be lost, delayed, duplicated or forged. A waiter accepts
+// only datagrams that carry its acquisition id, so these ids must stay secret.
 #pragma once
 
 #include <atomic>
@@ -21,10 +21,10 @@
 
 namespace memcachedlock::detail {
 
-/// Receives the notification for one acquisition id, as long as that acquire waits. Thread safe.
+/// Receives the grant notification for one acquisition id while that acquire waits. Thread-safe.
 class PendingGrant {
  public:
-  /// `wake` is called in any thread once there is a grant, and must not block.
+  /// `wake` is called when a grant arrives. It may run on any thread and must not block.
   PendingGrant(std::string acquisition_id, std::function<void()> wake);
   ~PendingGrant();
   PendingGrant(const PendingGrant&) = delete;
@@ -33,7 +33,8 @@ class PendingGrant {
   [[nodiscard]] bool is_granted() const;
   std::optional<GrantNotice> take();
 
-  /// Gives a grant to the waiter with this acquisition id. Returns false if there is none.
+  /// Delivers a grant to the waiter with this acquisition id. Returns false if no such waiter
+  /// exists.
   static bool deliver(std::string_view acquisition_id, GrantNotice grant);
 
  private:
@@ -45,15 +46,17 @@ class PendingGrant {
   std::optional<GrantNotice> grant_ MCL_GUARDED_BY(mutex_);
 };
 
-/// The UDP socket of a process for the locks of one server. Thread safe.
+/// A process's UDP socket for notifications about the locks on one server. Thread-safe.
 ///
-/// It is opened when the process first appends to a record there, or waits for the answer to a
-/// release. It is bound to the address from which this host reaches that server. For a loopback
-/// address or a Unix socket that is the loopback, so no other host can send to it. Nothing is sent
-/// to a loopback address, unless the sender reaches the server over the loopback too.
+/// The socket is opened when the process first appends to a record on that server or waits for the
+/// response to a release. It is bound to the local address through which this host reaches the
+/// server. If the server is on loopback or a Unix socket, that is the loopback address, which no
+/// other host can reach. A process sends to a loopback address only if it also reaches the server
+/// over loopback.
 ///
-/// The socket has no thread of its own. One of the waiting threads reads it and wakes the others.
-/// For event loops, a thread that runs their steps does so. A holder reads it as it releases.
+/// The socket has no dedicated thread. One of the waiting threads reads it and wakes the others
+/// (the leader/followers pattern). For acquires from event loops, a background thread that runs
+/// their steps reads it. A holder also reads it when it releases.
 class NotificationSocket : public std::enable_shared_from_this<NotificationSocket> {
  public:
   NotificationSocket() = default;
@@ -61,60 +64,62 @@ class NotificationSocket : public std::enable_shared_from_this<NotificationSocke
   NotificationSocket(const NotificationSocket&) = delete;
   NotificationSocket& operator=(const NotificationSocket&) = delete;
 
-  /// Returns the address for notifications, as a record contains it, or `-` if this process can't
-  /// be notified. Opens the socket if needed. `peer` is the server's numeric address, or the path
-  /// of its Unix socket.
+  /// Returns this process's notification address in the format used in records, or `-` if the
+  /// process cannot be notified. Opens the socket if necessary. `peer` is the server's numeric
+  /// address or the path of its Unix socket.
   [[nodiscard]] std::string address(const std::string& peer);
-  /// Returns the same address without opening the socket.
+  /// Like address(), but never opens the socket.
   [[nodiscard]] std::string known_address() const;
-  /// Notifies a waiter that it holds the lock. Waiters of other processes are notified only if
-  /// `others`. Does not block.
+  /// Tells a waiter that it has been granted the lock. A waiter in another process is notified only
+  /// if `notify_remote` is set. Does not block.
   void notify_waiter(const Entry& waiter, const GrantNotice& grant, bool others);
   /// Sends the grant as a datagram, even to a waiter of this process.
   void send(const Entry& waiter, const GrantNotice& grant);
 
-  /// Notifies a holder that a client waits behind it, which saves a request when it releases. Does
-  /// not block.
+  /// Tells a holder that a waiter is queued behind it, which saves the holder a request when it
+  /// releases. Does not block.
   void notify_of_waiter(const Entry& holder);
   /// Whether this holder was notified of a waiter since the last call.
   [[nodiscard]] bool take_waiter_notice(const std::string& holder);
 
   /// Whether the operator has switched notifications off (MEMCACHEDLOCK_NOTIFY=off).
   [[nodiscard]] bool is_off() const { return is_off_; }
-  /// Whether other processes can notify this one. Known once address() was called. If the socket
-  /// fails, or this host's address changes, a later address() opens another one, but not within 5
-  /// s.
+  /// Whether other processes can notify this one. Always false before the first address() call. If
+  /// the socket fails or this host's address changes, a later address() call opens a new socket, at
+  /// most once every 5 s.
   [[nodiscard]] bool is_open() const { return opened_.load(); }
-  /// Whether most notifications have arrived lately, so that waiters need to poll only rarely.
+  /// Whether most recent notifications have arrived, in which case waiters can poll less often.
   [[nodiscard]] bool is_trusted() const { return is_open() && missed_.load() < too_many_missed; }
-  /// Notes that a notification has arrived.
+  /// Records that a notification has arrived.
   void note_notified();
-  /// Notes that a waiter found by polling that it holds the lock.
+  /// Records that a waiter discovered its grant by polling, so the notification was missed.
   void note_missed_notification();
   /// Returns how many notifications came too late for their waiters since the last call.
   [[nodiscard]] unsigned take_late_count() { return late_.exchange(0); }
 
-  /// A thread that waits for a notification. One of these threads reads for all.
+  /// A thread that is waiting for a notification. One Reader reads the socket on behalf of all.
   class Reader {
    public:
     virtual ~Reader() = default;
-    /// Makes this thread read from now on. Must not call the NotificationSocket.
+    /// Tells this thread to start reading the socket. Must not call back into the
+    /// NotificationSocket.
     virtual void take_over() noexcept = 0;
   };
-  /// Adds a waiting thread, and returns whether it must read now.
+  /// Registers a waiting thread. Returns true if it is the only one and must read the socket.
   bool add_reader(Reader& reader);
-  /// Removes a waiting thread. If it was reading, the next one takes over.
+  /// Unregisters a waiting thread. If it was reading the socket, the next one takes over.
   void remove_reader(Reader& reader);
-  /// Delivers messages as they arrive. For the thread that reads, if is_open(). Returns after a
-  /// message, at `until`, or after interrupt(), and sometimes earlier.
+  /// Waits for messages and delivers them. Only the thread that currently reads the socket may call
+  /// this, and only if is_open(). Returns after a message, at `until`, after interrupt(), or
+  /// spuriously.
   void receive(Clock::time_point until);
   void interrupt() noexcept;
-  /// Delivers the messages that have arrived. May be called by any thread.
+  /// Delivers the messages that have already arrived, without blocking. Any thread may call this.
   void receive_now();
 
  private:
-  // A missed notification adds 2 to `missed_`, and one that arrives takes 1 off. So waiters do not
-  // rely on notifications if more than a third are missed.
+  // A missed notification adds 2 to `missed_`, and a received one subtracts 1. Waiters therefore
+  // stop relying on notifications when more than a third are missed.
   static constexpr int too_many_missed = 5;
   static constexpr int most_missed = 8;
   static constexpr std::chrono::seconds retry_pause{5};
@@ -130,16 +135,17 @@ class NotificationSocket : public std::enable_shared_from_this<NotificationSocke
   void note_queued(std::string_view holder);
 
   const bool is_off_ = notifications_disabled();
-  std::atomic<bool> opened_{false};  // whether there is a channel
+  std::atomic<bool> opened_{false};  // Whether channel_ is set. Readable without the mutex.
   std::atomic<int> missed_{0};
   std::atomic<unsigned> late_{0};
-  mutable Mutex channel_mutex_;  // no other mutex is locked under it
+  mutable Mutex channel_mutex_;  // No other mutex may be locked while this one is held.
   std::shared_ptr<Channel> channel_ MCL_GUARDED_BY(channel_mutex_);
-  Clock::time_point next_try_ MCL_GUARDED_BY(channel_mutex_){};  // to open a channel
+  // The earliest time for the next attempt to open a channel.
+  Clock::time_point next_try_ MCL_GUARDED_BY(channel_mutex_){};
   Mutex mutex_;
-  std::list<Reader*> readers_ MCL_GUARDED_BY(mutex_);  // the first one reads
+  std::list<Reader*> readers_ MCL_GUARDED_BY(mutex_);  // The first one reads the socket.
   std::vector<std::string> holders_with_waiters_
-      MCL_GUARDED_BY(mutex_);  // holders with a waiter behind them
+      MCL_GUARDED_BY(mutex_);  // Acquisition ids of holders that were notified of a waiter.
   int ipv4_sender_ MCL_GUARDED_BY(mutex_) = -1;
   int ipv6_sender_ MCL_GUARDED_BY(mutex_) = -1;
 };

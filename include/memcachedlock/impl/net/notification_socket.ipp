@@ -80,7 +80,7 @@ bool PendingGrant::deliver(std::string_view acquisition_id, GrantNotice grant) {
 
 namespace {
 
-/// An internet address with a port.
+/// An IPv4 or IPv6 address with a port.
 struct SocketAddress {
   sockaddr_storage storage{};
   socklen_t size = 0;
@@ -131,8 +131,7 @@ bool SocketAddress::is_local() const {
   return IN6_IS_ADDR_LOOPBACK(&host);
 }
 
-/// Returns the address as a record contains it: the bytes of the host in hex, a point, and the
-/// port.
+/// Formats an address as it appears in a record: the IP address in hex, a dot, and the port.
 std::string encode(const SocketAddress& endpoint) {
   const auto joined = [](const auto& host, in_port_t port) {
     std::array<unsigned char, sizeof host> bytes;  // NOLINT(*-member-init): all are copied into
@@ -176,8 +175,8 @@ std::string host_of(std::string_view address) {
 
 int make_socket(int family) { return socket(family, SOCK_DGRAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0); }
 
-/// Returns the local address from which this host reaches a server, with port 0 for any free port.
-/// Sends nothing.
+/// Returns the local address through which this host reaches `peer`, with port 0 so that bind()
+/// picks a free port. Connecting a UDP socket selects the route without sending a packet.
 std::optional<SocketAddress> local_address(const std::string& peer) {
   if (peer.starts_with('/')) return SocketAddress::of(in_addr{htonl(INADDR_LOOPBACK)}, 0);
   addrinfo hints{};
@@ -196,7 +195,7 @@ std::optional<SocketAddress> local_address(const std::string& peer) {
   if (!known) return std::nullopt;
   if (endpoint.family() == AF_INET) return SocketAddress::of(as<sockaddr_in>(endpoint).sin_addr, 0);
   const auto address = as<sockaddr_in6>(endpoint);
-  // An address with a scope id is of no use to other hosts, which number their interfaces
+  // An address with a scope id is useless to other hosts, which number their interfaces
   // differently.
   if (endpoint.family() != AF_INET6 || address.sin6_scope_id != 0) return std::nullopt;
   return SocketAddress::of(address.sin6_addr, 0);
@@ -204,9 +203,9 @@ std::optional<SocketAddress> local_address(const std::string& peer) {
 
 }  // namespace
 
-/// The socket, and a pipe that ends a wait for it.
+/// The receiving socket, and a self-pipe that interrupts a poll() on it.
 struct NotificationSocket::Channel {
-  /// Leaves `address` empty if the system refuses anything.
+  /// Leaves `address` empty if any system call fails.
   explicit Channel(SocketAddress at) : socket(make_socket(at.family())) {
     if (socket < 0 || pipe2(wake_ends, O_CLOEXEC | O_NONBLOCK) != 0) return;
     if (bind(socket, at.get(), at.size) != 0 || getsockname(socket, at.get(), &at.size) != 0)
@@ -223,15 +222,16 @@ struct NotificationSocket::Channel {
   Channel& operator=(const Channel&) = delete;
   void interrupt() const noexcept {
     const char byte = 0;
-    // A full pipe needs no more, because it ends the wait as well.
+    // Ignore a failed write, because a full pipe already wakes the reader.
     [[maybe_unused]] const ssize_t written = write(wake_ends[1], &byte, 1);
   }
 
   int socket;
-  int wake_ends[2] = {-1, -1};  // the ends of the pipe
-  std::string address;          // empty if the channel could not be opened
-  bool is_local = false;        // a loopback address
-  // The program has closed these descriptors, so their numbers may have been reused.
+  int wake_ends[2] = {-1, -1};  // The read end and the write end of the pipe.
+  std::string address;          // Empty if the channel could not be opened.
+  bool is_local = false;        // Whether the socket is bound to a loopback address.
+  // Set if the application has closed these descriptors. Their numbers may have been reused, so the
+  // destructor must not close them.
   std::atomic<bool> is_disowned{false};
 };
 
@@ -265,7 +265,7 @@ std::string NotificationSocket::known_address() const {
   return own ? own->address : "-";
 }
 
-/// Opens the channel, or replaces it if this host has another address now.
+/// Opens the channel, or replaces it if this host's address has changed.
 void NotificationSocket::renew(const std::string& peer) {
   const auto endpoint = local_address(peer);
   if (!endpoint) return;
@@ -278,7 +278,8 @@ void NotificationSocket::renew(const std::string& peer) {
   if (const auto before = std::exchange(channel_, std::move(created))) before->interrupt();
 }
 
-/// Closes a channel that can't be read, because a wait for it would end at once.
+/// Closes a broken channel. Otherwise every poll() on it would return immediately, and waiters
+/// would spin.
 void NotificationSocket::close_channel(const std::shared_ptr<Channel>& broken) {
   const MutexLock lock(channel_mutex_);
   if (channel_ != broken) return;
@@ -311,7 +312,8 @@ void NotificationSocket::notify_of_waiter(const Entry& holder) {
 }
 
 void NotificationSocket::note_queued(std::string_view holder) {
-  // A holder whose notification is forgotten only needs a request more to release.
+  // Dropping the oldest notice is safe, because it only costs that holder one more request on
+  // release.
   constexpr std::size_t most = 64;
   const MutexLock lock(mutex_);
   if (holders_with_waiters_.size() == most)
@@ -320,7 +322,8 @@ void NotificationSocket::note_queued(std::string_view holder) {
 }
 
 bool NotificationSocket::take_waiter_notice(const std::string& holder) {
-  if (!is_open()) return false;  // no waiter here, and no notifications from others
+  // Without a socket, this process has no waiters and cannot receive notices from other processes.
+  if (!is_open()) return false;
   receive_now();
   const MutexLock lock(mutex_);
   return std::erase(holders_with_waiters_, holder) != 0;
@@ -333,7 +336,8 @@ void NotificationSocket::send(const Entry& waiter, const GrantNotice& grant) {
 void NotificationSocket::send(std::string_view notify_address, const std::string& message) {
   const auto endpoint = decode(notify_address);
   if (!endpoint) return;
-  // A loopback address is ours only if this process reaches the server over loopback, too.
+  // A loopback address in a record refers to the server's host. That is our host only if this
+  // process also reaches the server over loopback.
   if (endpoint->is_local()) {
     const auto own = channel();
     if (!own || !own->is_local) return;
@@ -384,8 +388,8 @@ void NotificationSocket::receive(Clock::time_point until) {
   const auto events = static_cast<short>(ends[0].revents | ends[1].revents);
   if ((ends[1].revents & POLLIN) != 0) {
     std::array<char, 64> bytes;  // NOLINT(*-member-init)
-    // Reads only once. The program may have closed the pipe and use its number for a descriptor of
-    // its own, on which a second read would block.
+    // Read only once. The application may have closed the pipe and reused its number for a blocking
+    // descriptor, on which a second read would hang.
     [[maybe_unused]] const ssize_t count = read(own->wake_ends[0], bytes.data(), bytes.size());
   }
   if ((ends[0].revents & POLLIN) != 0) deliver(own->socket, Until::first_grant);
@@ -408,7 +412,7 @@ void NotificationSocket::deliver(int socket, Until until) {
       if (until == Until::first_grant) return;
       continue;
     }
-    // The waiter has gone, but notifications do arrive.
+    // The waiter no longer exists, but the late message still shows that notifications get through.
     note_notified();
     late_.fetch_add(1);
   }

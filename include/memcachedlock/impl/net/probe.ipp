@@ -17,7 +17,7 @@ namespace {
 
 using namespace std::string_view_literals;
 
-/// Whom to ask, and until when.
+/// The server to probe and the deadline for the whole probe.
 struct Target {
   Target(const ServerAddress& its_address, const ClientOptions& options,
          std::chrono::milliseconds limit)
@@ -29,8 +29,9 @@ struct Target {
   const Clock::time_point deadline;
 };
 
-/// Returns the first bytes of the answer, or all of a list of nodes. The text is empty if the
-/// connection was closed without an answer. Returns nothing if it was reset instead.
+/// Sends `request` on a new connection and returns the first bytes of the response, or the whole
+/// response if it is a node list. Returns "" if the server closed the connection without
+/// responding, and nullopt if it reset the connection.
 std::optional<std::string> query_unless_reset(const Target& target, std::string_view request) {
   const auto deadline = target.deadline;
   const auto left = std::chrono::ceil<std::chrono::milliseconds>(deadline - Clock::now());
@@ -40,7 +41,7 @@ std::optional<std::string> query_unless_reset(const Target& target, std::string_
   try {
     socket.send(request, deadline);
     while (socket.receive(response, deadline) && response.starts_with("CONFIG ") &&
-           !response.ends_with("END\r\n")) {  // a long list of nodes comes in several parts
+           !response.ends_with("END\r\n")) {  // A long node list arrives in several parts.
     }
   } catch (const Failure& failure) {
     if (failure.kind == Failure::Kind::timeout || failure.kind == Failure::Kind::misconfigured)
@@ -50,7 +51,8 @@ std::optional<std::string> query_unless_reset(const Target& target, std::string_
   return response;
 }
 
-/// A server that does not understand the question may reset the connection. That is an answer, too.
+/// Like query_unless_reset(), but treats a reset as an empty response, because a server may reset
+/// the connection when it does not understand the request.
 std::string query(const Target& target, std::string_view request) {
   return query_unless_reset(target, request).value_or("");
 }
@@ -59,7 +61,8 @@ constexpr const char* proxy_text =
     "is a proxy that does not forward every command that locks need, or that routes to several "
     "servers: use the addresses of the memcached servers behind it";
 
-// A connection may also break by chance, so an answer that is missing proves nothing.
+// This message is tentative because a connection can also break by chance, so a missing response
+// does not prove that the server is a proxy.
 constexpr const char* closing_text =
     "it responds to some commands and closes the connection on others; if it is a proxy, use the "
     "addresses of the memcached servers behind it";
@@ -67,7 +70,8 @@ constexpr const char* closing_text =
 constexpr const char* reset_text =
     "some of its connections are reset; check memcached and the network";
 
-// As long as a binary header, so that a memcached which speaks only binary does not wait for more.
+// Padded to at least the size of a binary protocol header, so that a binary-only memcached does not
+// wait for more bytes.
 constexpr std::string_view padded_version = "version                \r\n";
 
 constexpr std::string_view list_sasl_mechanisms =
@@ -80,7 +84,7 @@ constexpr const char* only_binary_text =
     "it responded only in the binary protocol; if this persists, choose Protocol::binary, or start "
     "it with another protocol (-B)";
 
-// A greeting of TLS 1.2. Every TLS server answers it, if only by an alert.
+// A TLS 1.2 ClientHello. Every TLS server responds to it, if only with an alert.
 constexpr std::string_view tls_hello =
     "\x16\x03\x01\0\x2f\x01\0\0\x2b\x03\x03"
     "0123456789abcdef0123456789abcdef"
@@ -99,7 +103,8 @@ bool speaks_tls(const Target& target) {
   return response.starts_with('\x15') || response.starts_with('\x16');
 }
 
-/// Returns whether the server wants a login; nothing if it does not answer in the binary protocol.
+/// Returns whether the server requires SASL authentication, or nullopt if it does not respond in
+/// the binary protocol.
 std::optional<bool> wants_login(const Target& target) {
   constexpr std::size_t status = 7;
   constexpr char unknown_command = '\x81';
@@ -108,7 +113,8 @@ std::optional<bool> wants_login(const Target& target) {
   return response[status] != unknown_command;
 }
 
-/// Returns what a server with this answer to `version` is; null if it may be a memcached for locks.
+/// Describes the service that sent this response to `version`. Returns null if it may be a usable
+/// memcached.
 const char* wrong_service(std::string_view response) {
   if (response.starts_with("CLIENT_ERROR unauthenticated")) {
     return "requires text protocol authentication (-Y), which libmemcached does not support: use "
@@ -120,12 +126,13 @@ const char* wrong_service(std::string_view response) {
     return "is a web server; use the address of a memcached server";
   constexpr std::string_view version = "VERSION";
   const bool is_version =
-      version.starts_with(response.substr(0, version.size()));  // it may come in parts
-  const bool is_error = response.find("ERROR") < 8;             // `ERROR`, or `SERVER_ERROR ...`
+      version.starts_with(response.substr(0, version.size()));  // The response may be partial.
+  const bool is_error = response.find("ERROR") < 8;  // Matches `ERROR` and `SERVER_ERROR ...`.
   return is_version || is_error ? nullptr : "does not respond like memcached: check the address";
 }
 
-/// Returns how the server disagrees with a client of the binary protocol, if it does.
+/// Checks for a protocol or authentication mismatch between the server and a binary protocol
+/// client.
 std::optional<ServiceProblem> check_binary(const Target& target, const ClientOptions& options,
                                            bool speaks_text) try {
   const auto login = wants_login(target);
@@ -141,7 +148,7 @@ std::optional<ServiceProblem> check_binary(const Target& target, const ClientOpt
       "protocol (-B)");
 }
 
-/// Identifies a server that has closed the connection instead of answering `version`.
+/// Tries other protocols to identify a server that closed the connection in response to `version`.
 ServiceProblem identify_after_close(const Target& target, bool was_reset) {
   if (const auto login = wants_login(target))
     return transient(*login ? fmt::format("it {}", auth_required_message) : only_binary_text);
@@ -153,7 +160,7 @@ ServiceProblem identify_after_close(const Target& target, bool was_reset) {
       "memcached and the tunnel's log");
 }
 
-/// For a service that has closed the connection without an answer to `version`.
+/// Diagnoses a service that closed the connection without responding to `version`.
 std::optional<ServiceProblem> identify_silent_service(const Target& target,
                                                       const ClientOptions& options,
                                                       bool was_reset) {
@@ -161,12 +168,12 @@ std::optional<ServiceProblem> identify_silent_service(const Target& target,
     return speaks_tls(target) ? std::optional(ServiceProblem{tls_text}) : std::nullopt;
 
   const ServiceProblem problem = identify_after_close(target, was_reset);
-  // If memcached has come back meanwhile, identify_after_close() has drawn a wrong conclusion.
+  // If memcached has recovered in the meantime, the diagnosis above is wrong, so check again.
   const bool is_back = !query(target, padded_version).empty();
   return is_back ? std::nullopt : std::optional(problem);
 }
 
-/// For a service that has given its `version`, as proxies do too.
+/// Uses `stats` to tell memcached from a proxy, because both respond to `version`.
 std::optional<ServiceProblem> check_statistics(const Target& target, const std::string& version) {
   const auto statistics = query_unless_reset(target, "stats\r\n");
   if (!statistics) return transient(reset_text);
@@ -193,7 +200,8 @@ std::optional<ServiceProblem> identify_service(const ServerAddress& server,
     }
     if (response.empty()) return identify_silent_service(target, options, /*was_reset=*/!first);
     return response.starts_with('V') ? check_statistics(target, response) : std::nullopt;
-  } catch (const Failure& failure) {  // the error that is thrown in any case will do
+  } catch (const Failure& failure) {
+    // After a timeout there is no diagnosis, and the caller throws its original error.
     if (failure.kind == Failure::Kind::misconfigured) return ServiceProblem{failure.what()};
     if (failure.kind == Failure::Kind::not_listening)
       return ServiceProblem{.text = failure.what(), .is_transient = true, .is_not_listening = true};
@@ -211,7 +219,7 @@ std::optional<ServiceProblem> explain_outage(const ServerAddress& server,
 
 bool refuses_connections(const ServerAddress& server, std::chrono::milliseconds limit) noexcept {
   try {
-    (void)RawSocket(server, std::nullopt, limit);  // sends nothing
+    (void)RawSocket(server, std::nullopt, limit);  // Connects without sending anything.
     return false;
   } catch (const Failure& failure) {
     return failure.kind == Failure::Kind::not_listening;
@@ -220,8 +228,9 @@ bool refuses_connections(const ServerAddress& server, std::chrono::milliseconds 
   }
 }
 
-/// The answer is `CONFIG cluster 0 BYTES`, a version, and one line with a `HOST|IP|PORT` for each
-/// node. Each node gives that answer too, so only the name shows a configuration address.
+/// The response is `CONFIG cluster 0 BYTES`, a version, and one line with `HOST|IP|PORT` for each
+/// node. Every node gives the same response, so only the ".cfg." in its host name identifies a
+/// configuration endpoint.
 std::optional<std::string> nodes_of_cluster(const ServerAddress& server,
                                             const ClientOptions& options) {
   if (server.is_unix_socket() || options.protocol == Protocol::binary) return std::nullopt;
@@ -230,7 +239,7 @@ std::optional<std::string> nodes_of_cluster(const ServerAddress& server,
     const std::string alias = resolve_cached(server.host, options.connect_timeout).canonical_name;
     if ((server.host + ' ' + alias).find(".cfg.") == std::string::npos) return std::nullopt;
     response = query(Target(server, options, options.operation_timeout), "config get cluster\r\n");
-  } catch (const Failure&) {  // the next request reports it
+  } catch (const Failure&) {  // The next regular request reports the failure.
   }
   if (!response.starts_with("CONFIG cluster ")) return std::nullopt;
   std::istringstream words(response.substr(response.find('\n') + 1));
@@ -239,7 +248,8 @@ std::optional<std::string> nodes_of_cluster(const ServerAddress& server,
   for (std::string word; words >> word;) {
     const auto first = word.find('|');
     const auto second = word.find('|', first + 1);
-    if (first == std::string::npos || second == std::string::npos) continue;  // the version, END
+    // Skip the words that are not nodes, namely the version and END.
+    if (first == std::string::npos || second == std::string::npos) continue;
     const std::string host = word.substr(0, first);
     const std::string address = word.substr(first + 1, second - first - 1);
     const std::string port = word.substr(second + 1);

@@ -1,4 +1,4 @@
-// Looks host names up within a time limit, and remembers the answers for times when DNS fails.
+// Resolves host names with a timeout, and caches the results for use during DNS outages.
 #pragma once
 
 #include <chrono>
@@ -7,24 +7,28 @@
 
 namespace memcachedlock::detail {
 
-/// Where a host name leads.
+/// The result of resolving a host name.
 struct Resolved {
-  std::vector<std::string> addresses;  ///< numeric, in the same order for all callers; never empty
-  std::string canonical_name = {};     ///< the name at the end of its aliases; may be empty
-  bool is_current = true;              ///< false: this is an earlier answer
+  /// Numeric addresses, sorted so that all callers see the same order. Never empty.
+  std::vector<std::string> addresses;
+  /// The name at the end of the CNAME chain. May be empty.
+  std::string canonical_name = {};
+  /// False if this result comes from the cache.
+  bool is_current = true;
 };
 
-/// Waits for a new answer. The system's resolver has no time limit, so it runs in a thread of its
-/// own, one for all callers that need the same name. A numeric address needs no thread. Throws
-/// Failure.
+/// Resolves `host` without using the cache. getaddrinfo() has no timeout, so it runs on a separate
+/// thread, which concurrent callers for the same name share. A numeric address needs no thread.
+/// Throws Failure.
 Resolved resolve(const std::string& host, std::chrono::milliseconds limit);
 
-/// resolve() for a name that has never been resolved in this process, or in its parent. Otherwise
-/// returns the last answer, unless DNS gives a new one within a few milliseconds. A later answer
-/// counts for the next call.
+/// Like resolve(), but if this process or its parent has resolved the name before, waits at most
+/// 20 ms for DNS and then returns the cached result. A later DNS response updates the cache for the
+/// next call.
 Resolved resolve_cached(const std::string& host, std::chrono::milliseconds limit);
 
-/// Whether the host is a name that may lead to another server later.
+/// Returns whether `host` is a name that may later resolve to a different server, unlike an IP
+/// address or "localhost".
 bool is_hostname(const std::string& host);
 
 }  // namespace memcachedlock::detail

@@ -30,10 +30,10 @@ namespace memcachedlock::detail {
 namespace {
 
 struct DnsResponse : Resolved {
-  std::string error = {};  // why there are no addresses, and what to do
+  std::string error = {};  // If there are no addresses, the cause and advice.
 };
 
-/// The last answer with addresses for one name. A forked child knows those of its parent.
+/// Caches the last successful DNS response for one name. A forked child inherits the cache.
 class LastResponse {
  public:
   explicit LastResponse(std::string host) : host_(std::move(host)) {}
@@ -61,8 +61,8 @@ class LastResponse {
   std::shared_ptr<const Resolved> response_ MCL_GUARDED_BY(atfork_mutex);
 };
 
-/// Without descriptors, the resolver says that the name is unknown. Only `error`, its errno, shows
-/// the cause.
+/// Describes a getaddrinfo() failure. When the process is out of descriptors, the resolver reports
+/// an unknown name, and only its errno (`error`) shows the real cause.
 std::string explain_lookup(int code, int error) {
   if (is_out_of_descriptors(error)) return explain_errno(error);
   if (code == EAI_NONAME || code == EAI_NODATA)
@@ -103,7 +103,7 @@ DnsResponse call_getaddrinfo(const std::string& host, int flags) {
 
 /// One call of the system's resolver. All threads that need this name wait for it.
 struct Lookup {
-  /// Returns nothing if there is no answer by `deadline`.
+  /// Returns nullopt if the lookup has not finished by `deadline`.
   std::optional<DnsResponse> wait_until(Clock::time_point deadline) {
     const MutexLock lock(mutex);
     while (!response && Clock::now() < deadline) responded.wait_until(mutex, deadline);
@@ -125,7 +125,8 @@ struct Lookups {
     return all.get();
   }
 
-  /// `joined` means that another thread began the look-up, perhaps before DNS was corrected.
+  /// Starts a lookup or joins the one in flight. Sets `joined` in the latter case, where the result
+  /// may predate a DNS fix.
   std::shared_ptr<Lookup> begin(const std::string& host, bool& joined) {
     const MutexLock lock(mutex);
     std::shared_ptr<Lookup>& lookup = under_way[host];
@@ -133,10 +134,10 @@ struct Lookups {
     if (joined) return lookup;
     lookup = std::make_shared<Lookup>();
     try {
-      // The new thread inherits the mask, because signals are for the program's own threads.
+      // The new thread inherits this mask, so signals go to the application's threads.
       const SignalMask none;
       std::thread([this, host, mine = lookup] { run(host, *mine); }).detach();
-    } catch (const std::exception& error) {  // no thread, or no memory
+    } catch (const std::exception& error) {  // Out of threads or memory.
       under_way.erase(host);
       throw Failure(
           Failure::Kind::disconnected,
@@ -151,17 +152,17 @@ struct Lookups {
     DnsResponse response;
     const auto look_up = [&] {
       try {
-        // Not AI_ADDRCONFIG, which drops 127.0.0.1 on a host that has only IPv6 addresses besides.
+        // Avoid AI_ADDRCONFIG, which drops 127.0.0.1 on a host whose other addresses are all IPv6.
         response = call_getaddrinfo(host, AI_CANONNAME);
         if (!response.addresses.empty()) LastResponse::keep(host, response);
       } catch (const std::exception&) {
         response.error = "out of memory";
       }
     };
-    run_name_lookup(std::cref(look_up));  // by reference, which needs no memory
+    run_name_lookup(std::cref(look_up));  // std::cref keeps std::function from allocating.
     {
       const MutexLock lock(mutex);
-      under_way.erase(host);  // later callers begin a new look-up
+      under_way.erase(host);  // Later callers start a new lookup.
     }
     {
       const MutexLock lock(lookup.mutex);
@@ -182,7 +183,7 @@ bool is_hostname(const std::string& host) {
 Resolved resolve(const std::string& host, std::chrono::milliseconds limit) {
   in_addr address{};
   if (inet_pton(AF_INET, host.c_str(), &address) == 1) return {{host}};
-  if (host.find(':') != std::string::npos) {  // IPv6, perhaps with a scope
+  if (host.find(':') != std::string::npos) {  // An IPv6 address, possibly with a scope id.
     DnsResponse numeric = call_getaddrinfo(host, AI_NUMERICHOST);
     if (!numeric.addresses.empty()) return {std::move(numeric.addresses)};
   }
@@ -213,7 +214,7 @@ Resolved resolve_cached(const std::string& host, std::chrono::milliseconds limit
     const auto lookup = Lookups::instance().begin(host, joined);
     auto response = lookup->wait_until(lookup->began + std::min(limit, usual_lookup));
     if (response && !response->addresses.empty()) return *std::move(response);
-  } catch (const Failure&) {  // no thread
+  } catch (const Failure&) {  // The lookup thread could not be created, so use the cache.
   }
   return {last->addresses, last->canonical_name, /*is_current=*/false};
 }

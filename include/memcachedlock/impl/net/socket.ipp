@@ -33,7 +33,8 @@ Descriptor connect_to(const sockaddr* address, socklen_t length, milliseconds li
     socklen_t size = sizeof error;
     getsockopt(created.get(), SOL_SOCKET, SO_ERROR, &error, &size);
   }
-  // A connection that was reset has been made, however early the reset came.
+  // ECONNRESET means that the connection was established and then reset, so treat it like a reset
+  // that arrives a moment later.
   if (error != 0 && error != ECONNRESET) raise_errno(error);
   return created;
 }
@@ -49,8 +50,9 @@ Descriptor connect_to(const std::string& numeric, std::uint16_t port, millisecon
   return connect_to(found->ai_addr, found->ai_addrlen, limit);
 }
 
-/// Returns the address and a connection to it. Each address gets an equal part of the time that is
-/// left. The error is that of the first one, because the host may have no route to the others.
+/// Tries the addresses in order, giving each an equal share of the remaining time, and returns the
+/// first that connects, with its socket. If all fail, throws the first address's error, because
+/// this host may simply have no route to the others.
 std::pair<std::string, Descriptor> connect_to_first(const std::vector<std::string>& addresses,
                                                     std::uint16_t port,
                                                     Clock::time_point deadline) {
@@ -72,7 +74,8 @@ std::string first_reachable(const Resolved& found, std::uint16_t port, Clock::ti
   return connect_to_first(found.addresses, port, deadline).first;
 }
 
-/// Throws Failure if the first bytes of a handshake are text, for which OpenSSL has only one error.
+/// Throws a specific Failure for some plaintext responses to a TLS handshake, because OpenSSL
+/// reports the same error for all of them.
 void check_first_response(std::string_view bytes) {
   if (bytes.empty() || bytes.front() < ' ') return;
   if (bytes.starts_with(connection_limit_response))
@@ -132,7 +135,8 @@ void RawSocket::send(std::string_view text, Clock::time_point deadline) {
   try {
     descriptor_.send(tls_->take_output(), deadline);
   } catch (const Failure& failure) {
-    // A server that has refused our certificate has said so before it closed the connection.
+    // A server that rejects our certificate sends an alert before it closes the connection. Reading
+    // that alert throws a more useful Failure.
     if (std::string none; failure.kind != Failure::Kind::timeout) (void)receive_now(none);
     throw;
   }
@@ -166,7 +170,8 @@ std::string reachable_address(const std::string& host, std::uint16_t port, milli
   try {
     return first_reachable(found, port, deadline);
   } catch (const Failure&) {
-    // A background thread does not wait for DNS, because it tries again soon.
+    // The cached addresses failed, so wait for a fresh DNS response below. A background thread does
+    // not wait, because it will retry soon.
     if (found.is_current || Scheduler::is_background()) throw;
   }
   const auto second_deadline = Clock::now() + limit;

@@ -1,4 +1,4 @@
-// OpenSSL's settings for one TlsOptions, which are read again when their files change.
+// Creates and caches the OpenSSL context for a TlsOptions, and reloads it when its files change.
 #pragma once
 
 #include <memory>
@@ -12,25 +12,26 @@ struct ssl_ctx_st;
 
 namespace memcachedlock::detail {
 
-/// Must live during each call of OpenSSL.
+/// An instance must exist during every OpenSSL call. It delays fork() and OpenSSL's cleanup.
 class OpenSslScope : private ForkBlocker, public OpenSslExitGuard {
  public:
   OpenSslScope() noexcept;
-  /// Leaves no error behind, because the program may use OpenSSL in this thread too.
+  /// Clears OpenSSL's error queue, because the application may use OpenSSL on this thread too.
   ~OpenSslScope();
   OpenSslScope(const OpenSslScope&) = delete;
   OpenSslScope& operator=(const OpenSslScope&) = delete;
 
-  /// Returns the reason of the first error in this thread.
+  /// Describes the oldest error in this thread's OpenSSL error queue.
   [[nodiscard]] static std::string reason();
 };
 
-/// Returns the context for new connections. While changed files can't be used, for example between
-/// the renewals of a certificate and its key, returns the former one. Throws Failure.
+/// Returns the context for new connections. Keeps returning the previous context while changed
+/// files are unusable, for example when a certificate has been replaced but its key has not. Throws
+/// Failure.
 std::shared_ptr<ssl_ctx_st> tls_context(const TlsOptions& tls, const OpenSslScope& in_openssl);
 
-/// Returns the options with absolute paths, because the process may change its directory. Throws
-/// InvalidOption if the options or their files can't be used.
+/// Returns the options with absolute paths, because the process may change its working directory.
+/// Throws InvalidOption if the options or their files are unusable.
 TlsOptions validated_tls_options(TlsOptions tls);
 
 }  // namespace memcachedlock::detail

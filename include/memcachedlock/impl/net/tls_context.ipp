@@ -27,7 +27,7 @@ namespace {
 
 using TlsFiles = std::array<std::string, 3>;
 
-/// Returns a text that changes when one of the files is written or replaced.
+/// Returns a fingerprint that changes when any of the files is modified or replaced.
 std::string version_of(const TlsFiles& files) {
   std::string all;
   for (const std::string& file : files) {
@@ -39,8 +39,9 @@ std::string version_of(const TlsFiles& files) {
   return all;
 }
 
-/// Otherwise the first handshake parses them, and publishes them by atomics that the thread
-/// sanitizer can't see. It would report a race to each program whose threads connect together.
+/// Parses the extensions of the CA certificates eagerly. Otherwise the first handshake parses them
+/// and publishes the result through atomics that ThreadSanitizer cannot see, so it would report a
+/// false race in any application whose threads connect concurrently.
 void parse_extensions_of_authorities(SSL_CTX* context) {
 #if OPENSSL_VERSION_NUMBER >= 0x30000000L
   auto* const all = X509_STORE_get1_all_certs(SSL_CTX_get_cert_store(context));
@@ -54,10 +55,10 @@ void parse_extensions_of_authorities(SSL_CTX* context) {
       (void)X509_get_extension_flags(one);
   }
 #endif
-  ERR_clear_error();  // a faulty authority matters only to a handshake that uses it
+  ERR_clear_error();  // A malformed CA matters only to a handshake that uses it.
 }
 
-/// Returns whether the server's chain leads to one of our authorities, but not on to a root.
+/// Returns whether the server's chain reaches a trusted intermediate CA but no trusted root.
 bool ends_at_intermediate(X509_STORE_CTX* check) {
   const std::unique_ptr<X509_STORE_CTX, decltype(&X509_STORE_CTX_free)> trial(X509_STORE_CTX_new(),
                                                                               &X509_STORE_CTX_free);
@@ -69,8 +70,9 @@ bool ends_at_intermediate(X509_STORE_CTX* check) {
          X509_STORE_CTX_get_error(trial.get()) == X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT;
 }
 
-/// Allows a partial chain only where no root was given. With that flag, OpenSSL stops at the first
-/// trusted certificate, and ignores the constraints and the end of a root above it.
+/// Verifies the server's chain, allowing a partial chain only if its root is not configured. With
+/// X509_V_FLAG_PARTIAL_CHAIN always set, OpenSSL would stop at the first trusted certificate and
+/// ignore the constraints and expiration of the root above it.
 int verify_chain(X509_STORE_CTX* check, void* /*unused*/) {
   if (ends_at_intermediate(check)) X509_STORE_CTX_set_flags(check, X509_V_FLAG_PARTIAL_CHAIN);
   ERR_clear_error();
@@ -110,7 +112,8 @@ std::shared_ptr<SSL_CTX> read_context(const TlsOptions& tls) {
              tls.ca_file, "the CA certificates");
   parse_extensions_of_authorities(context);
   if (tls.certificate_file.empty()) return owner;
-  SSL_CTX_set_default_passwd_cb(context, [](char*, int, int, void*) { return 0; });  // no prompt
+  // Never prompt for the passphrase of an encrypted key.
+  SSL_CTX_set_default_passwd_cb(context, [](char*, int, int, void*) { return 0; });
   check_file(SSL_CTX_use_certificate_chain_file(context, tls.certificate_file.c_str()),
              tls.certificate_file, "the client certificate");
   const std::string& key = tls.key_file.empty() ? tls.certificate_file : tls.key_file;
@@ -129,7 +132,8 @@ std::shared_ptr<SSL_CTX> context_of(const TlsOptions& tls, IfUnusable choice) {
     std::string version;
     std::shared_ptr<SSL_CTX> context;
   };
-  // A forked child keeps them, because it may have given up the right to read the files.
+  // A forked child inherits the contexts, because it may have dropped the privileges needed to read
+  // the files.
   static constinit LazyInstance<ForkGuarded<std::map<TlsFiles, Known>>> contexts;
   const NoCancellation meanwhile;
   const TlsFiles files{tls.ca_file, tls.certificate_file, tls.key_file};
@@ -148,7 +152,8 @@ std::shared_ptr<SSL_CTX> context_of(const TlsOptions& tls, IfUnusable choice) {
   return known.context;
 }
 
-/// Makes the path absolute. Throws InvalidOption for a text that later errors must not show.
+/// Makes the path absolute. Throws InvalidOption if the value looks like a private key rather than
+/// a path, because later error messages would print it.
 void check_path(std::string& file, std::string_view option) {
   std::error_code error;
   if (may_be_private_key(file) && !std::filesystem::exists(file, error)) {
@@ -198,7 +203,7 @@ TlsOptions validated_tls_options(TlsOptions tls) {
     throw InvalidOption("the strings in ClientOptions::tls must not contain a NUL byte");
   }
   constexpr std::size_t longest_host = 253;
-  // OpenSSL takes a name that begins with a dot for all names below it.
+  // OpenSSL treats a name with a leading dot as a wildcard for all its subdomains.
   if (tls.server_name.size() > longest_host || tls.server_name.starts_with('.')) {
     throw InvalidOption(
         fmt::format("TlsOptions::server_name is \"{}\"; it must be a host name or an address",

@@ -1,4 +1,5 @@
-// TLS for one connection of libmemcached, which speaks plain text to a port of this process.
+// Adds TLS to one libmemcached connection. libmemcached talks plaintext to a loopback port of this
+// process, and the relay forwards the traffic to the server over TLS.
 #pragma once
 
 #include <atomic>
@@ -16,14 +17,15 @@
 
 namespace memcachedlock::detail {
 
-/// Passes bytes on in both directions, and knows nothing of memcached's protocols. A thread does
-/// that while libmemcached waits. It ends after 10 s without a request.
+/// Forwards bytes in both directions without parsing memcached's protocols. A relay thread does the
+/// forwarding while libmemcached blocks, and exits after it has been idle for 10 s or more.
 ///
-/// Used by one thread at a time.
+/// Not thread-safe.
 class TlsRelay {
  public:
-  /// Connects to the server. `own_port` returns the port from which libmemcached has connected to
-  /// the relay, and may be called by any thread. No other peer is served. Throws Failure.
+  /// Connects to the server. `own_port` must return the source port of libmemcached's connection to
+  /// the relay, and may be called from any thread. The relay rejects all other peers. Throws
+  /// Failure.
   TlsRelay(const ServerAddress& address, const TlsOptions& tls, const ClientOptions& options,
            std::function<std::uint16_t()> own_port);
   ~TlsRelay();
@@ -32,52 +34,57 @@ class TlsRelay {
 
   /// The port at 127.0.0.1 to which libmemcached must connect.
   [[nodiscard]] std::uint16_t port() const noexcept { return port_; }
-  /// Must be called before each request. Throws Failure if no thread can be made.
+  /// Ensures that the relay thread is running. Call it before each request. Throws Failure if the
+  /// relay has stopped or the thread cannot be created.
   void begin();
-  /// Returns why the relay has ended; null if it has not, or if the server has only closed.
+  /// Returns the failure that stopped the relay. Returns null if the relay is still running or the
+  /// server simply closed the connection.
   [[nodiscard]] const Failure* failure() const noexcept {
     return has_ended_.load() && failure_ ? &*failure_ : nullptr;
   }
 
-  /// Whether libmemcached's connection has arrived.
+  /// Whether the relay has accepted libmemcached's connection.
   [[nodiscard]] bool has_accepted() const noexcept { return is_reached_.load(); }
 
   enum class Until { sent, responded };
-  /// The bytes of a TLS record. forward_request() takes up to twice as many, which fit into the
-  /// buffers of a socket.
+  /// The maximum payload of a TLS record, in bytes. forward_request() accepts requests of up to
+  /// twice this size, which still fit into the socket buffers.
   static constexpr std::size_t record_size = 16'384;
   /// Sends what libmemcached has written and the thread has not read yet. Throws Failure.
   void flush(std::chrono::milliseconds limit);
-  /// Must not be used for the first request. Calls `write`, in which libmemcached sends a request
-  /// without waiting. Passes that on in the calling thread, and then the beginning of the answer.
-  /// This saves waking the relay's thread twice, and the request is sent even if the process ends
-  /// right away. Throws Failure after `limit`.
+  /// Forwards a request on the calling thread. Calls `write`, in which libmemcached must send the
+  /// request without waiting for a response. Then forwards the request and, for Until::responded,
+  /// the start of the response. This saves two wakeups of the relay thread and ensures that the
+  /// request is sent even if the process exits immediately. Must not be used for a connection's
+  /// first request. Throws Failure after `limit`.
   void forward_request(const std::function<void()>& write, Until until,
                        std::chrono::milliseconds limit);
 
  private:
   void run() noexcept;
   void accept_one() MCL_REQUIRES(mutex_);
-  /// These two return whether there was anything to pass on.
+  /// These two functions return whether they forwarded any bytes.
   bool pass_request(Clock::time_point deadline) MCL_REQUIRES(mutex_);
   bool forward_response(Clock::time_point deadline) MCL_REQUIRES(mutex_);
-  /// Lets libmemcached find its connection closed.
+  /// Stops the relay and shuts down the local socket, so that libmemcached sees a closed
+  /// connection.
   void end() noexcept MCL_REQUIRES(mutex_);
-  /// Says which `events` of epoll wake the thread for the two connections.
+  /// Sets the epoll `events` on the local and server connections that wake the relay thread.
   void listen_for(std::uint32_t events, int operation) noexcept MCL_REQUIRES(mutex_);
 
   const std::chrono::milliseconds limit_;
   const std::function<std::uint16_t()> own_port_;
   Mutex mutex_;
-  RawSocket server_;  // the mutex guards all but its descriptor
+  RawSocket server_;  // Guarded by mutex_, except for its descriptor().
   const Descriptor listener_;
   const Descriptor epoll_;
-  // If accept() lacked a descriptor, libmemcached would wait for its whole limit.
+  // Reserves a descriptor for accept(). If accept() failed for lack of one, libmemcached would
+  // block for its full timeout.
   Descriptor room_for_local_ MCL_GUARDED_BY(mutex_) = Descriptor::placeholder();
   Descriptor local_ MCL_GUARDED_BY(mutex_);
   std::string bytes_ MCL_GUARDED_BY(mutex_);
   std::uint16_t port_ = 0;
-  std::optional<Failure> failure_;  // constant once `has_ended_`
+  std::optional<Failure> failure_;  // Immutable once has_ended_ is set.
   std::atomic<bool> is_reached_{false};
   std::atomic<bool> has_ended_{false};
   bool is_running_ MCL_GUARDED_BY(mutex_) = false;

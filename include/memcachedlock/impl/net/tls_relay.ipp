@@ -45,7 +45,7 @@ TlsRelay::TlsRelay(const ServerAddress& address, const TlsOptions& tls,
       server_(address, tls, options.connect_timeout),
       listener_(socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0)),
       epoll_(epoll_create1(EPOLL_CLOEXEC)) {
-  // Firewalls forget connections that were idle for some minutes.
+  // Enable TCP keepalive, because firewalls drop connections that are idle for a few minutes.
   set_option(server_.descriptor(), SOL_SOCKET, SO_KEEPALIVE, 1);
   set_option(server_.descriptor(), IPPROTO_TCP, TCP_KEEPIDLE, 30);
   sockaddr_in own{AF_INET, 0, {htonl(INADDR_LOOPBACK)}, {}};
@@ -61,14 +61,16 @@ TlsRelay::TlsRelay(const ServerAddress& address, const TlsOptions& tls,
 
 TlsRelay::~TlsRelay() {
   const NoCancellation meanwhile;
-  // This wakes the thread, and ends the connection even if a forked child has a copy of it.
+  // shutdown() wakes the relay thread, and ends the connection even if a forked child has a copy of
+  // the descriptor.
   shutdown(server_.descriptor(), SHUT_RDWR);
   {
     const MutexLock lock(mutex_);
     end();
   }
-  shutdown(listener_.get(),
-           SHUT_RDWR);  // not before, because another program could get the port then
+  // Give up the port only after end(). Otherwise another process could bind it and receive
+  // libmemcached's connection.
+  shutdown(listener_.get(), SHUT_RDWR);
   if (thread_.joinable()) thread_.join();
 }
 
@@ -85,7 +87,7 @@ void TlsRelay::begin() {
   if (is_running_) return;
   if (thread_.joinable()) thread_.join();
   try {
-    const SignalMask none;  // the new thread inherits the mask, and so gets no signals
+    const SignalMask none;  // The new thread inherits this mask, so it receives no signals.
     thread_ = std::thread([this] { run(); });
   } catch (const std::system_error& error) {
     throw Failure(
@@ -113,10 +115,12 @@ void TlsRelay::run() noexcept {
     } catch (const Failure& failure) {
       failure_ = failure;
       end();
-    } catch (const std::exception&) {  // no memory
+    } catch (const std::exception&) {  // Out of memory.
       end();
     }
-    openssl.forget_this_thread();  // a clean-up ends the connection, and so this thread
+    // Free the thread's OpenSSL state in every iteration, while the guard is held. OpenSSL's
+    // cleanup could otherwise fail the connection and make this thread exit during that cleanup.
+    openssl.forget_this_thread();
     if (has_ended_.load() || now >= needed_until_) {
       is_running_ = false;
       return Scheduler::count_external_thread(false);
@@ -124,7 +128,8 @@ void TlsRelay::run() noexcept {
   }
 }
 
-/// Any user of this host can connect, but only libmemcached may use our certificate.
+/// Accepts only libmemcached's own connection. Any local user can connect to the port, and would
+/// otherwise be able to use our client certificate.
 void TlsRelay::accept_one() {
   sockaddr_in peer{};
   socklen_t size = sizeof peer;
@@ -133,7 +138,8 @@ void TlsRelay::accept_one() {
                              SOCK_CLOEXEC | SOCK_NONBLOCK);
   if (number < 0 && (errno == EAGAIN || errno == ECONNABORTED)) return;
   Descriptor accepted(number);
-  constexpr auto not_connected = std::numeric_limits<std::uint16_t>::max();  // says `own_port_`
+  // own_port_() returns this value while libmemcached is not connected.
+  constexpr auto not_connected = std::numeric_limits<std::uint16_t>::max();
   const std::uint16_t port = ntohs(peer.sin_port);
   if (local_.get() >= 0 || peer.sin_addr.s_addr != htonl(INADDR_LOOPBACK) ||
       port == not_connected || port != own_port_())
@@ -178,11 +184,13 @@ void TlsRelay::forward_request(const std::function<void()>& write, Until until,
   if (has_ended_.load()) throw Failure(Failure::Kind::disconnected, connection_closed_message);
   assert(local_.get() >= 0);
   listen_for(0, EPOLL_CTL_MOD);
-  // After an exception the connection is not used again.
+  // An exception leaves the epoll events disabled, which is safe because the connection is
+  // discarded.
   write();
   const auto deadline = Clock::now() + limit;
   bool is_done = pass_request(deadline) && until == Until::sent;
-  // Polling comes before the first check of the deadline, which may have passed during a pause.
+  // Poll at least once before checking the deadline. If the process was paused, the deadline may
+  // have passed although the response has arrived.
   for (milliseconds left = limit; !is_done && !has_ended_.load();) {
     if (left.count() <= 0) raise_no_response(limit);
     std::array ends{pollfd{local_.get(), POLLIN, 0}, pollfd{server_.descriptor(), POLLIN, 0}};

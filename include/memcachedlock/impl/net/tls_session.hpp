@@ -1,4 +1,4 @@
-// The TLS of one connection. It works on memory, so it never waits and raises no SIGPIPE.
+// The TLS state of one connection. It uses memory buffers, so it never blocks or raises SIGPIPE.
 #pragma once
 
 #include <chrono>
@@ -15,14 +15,15 @@ struct ssl_st;
 
 namespace memcachedlock::detail {
 
-/// When the certificates of a connection end.
+/// The expiration times of a connection's certificates.
 struct CertificateExpiry {
   std::optional<std::chrono::sys_seconds> server;
   std::optional<std::chrono::sys_seconds> client;
-  std::map<std::string, std::chrono::sys_seconds> authorities;  ///< of both, by subject
+  /// The CA certificates of both chains, by subject.
+  std::map<std::string, std::chrono::sys_seconds> authorities;
 };
 
-/// Used by one thread at a time. All members throw Failure.
+/// Not thread-safe. All members throw Failure.
 class TlsSession {
  public:
   /// `tls` must have a `server_name`: see tls_options_for().
@@ -30,8 +31,8 @@ class TlsSession {
   TlsSession(const TlsSession&) = delete;
   TlsSession& operator=(const TlsSession&) = delete;
 
-  /// Takes bytes from the server, which may be none, and appends what they contain to `text`. Also
-  /// carries out the handshake. Returns false if the server has ended the session.
+  /// Processes `bytes` from the server, which may be empty, and appends the plaintext to `text`.
+  /// Also advances the handshake. Returns false if the server has closed the session.
   bool decrypt(std::string_view bytes, std::string& text);
   /// Must not be called before is_established().
   void encrypt(std::string_view text);
@@ -48,13 +49,14 @@ class TlsSession {
   [[noreturn]] void fail() const;
 
   const std::string name_;
-  std::string refused_authority_;  // OpenSSL has its address
+  // The subject of the CA that failed verification. `ssl_` holds a pointer to this member.
+  std::string refused_authority_;
   std::unique_ptr<ssl_st, Free> ssl_;
   bool is_established_ = false;
 };
 
-/// Returns the settings for connections to this server, at whichever of its addresses. Nothing if
-/// they are plain.
+/// Returns the TLS options for this server, with `server_name` defaulting to its host. They apply
+/// to all of its addresses. Returns nullopt if connections to the server are unencrypted.
 std::optional<TlsOptions> tls_options_for(const ServerAddress& server,
                                           const ClientOptions& options);
 

@@ -50,7 +50,7 @@ std::string certificate_advice(long verdict, const std::string& name) {
   }
 }
 
-/// Returns what the error of OpenSSL with this reason means for the user; null if nothing is known.
+/// Returns a format string that explains an OpenSSL reason code, or null for an unknown code.
 const char* meaning_of(int reason) {
   switch (reason) {
     case SSL_R_WRONG_VERSION_NUMBER:
@@ -96,8 +96,8 @@ std::string subject_of(const X509* certificate) {
   return escape_invisible(text.data());
 }
 
-/// A callback that changes no verdict. OpenSSL does not keep which certificate of a chain it has
-/// refused.
+/// A verification callback that records the subject of a rejected CA certificate, because OpenSSL
+/// does not remember which certificate of a chain failed. It never changes the result.
 int note_refused_authority(int is_valid, X509_STORE_CTX* check) {
   const X509* const certificate = X509_STORE_CTX_get_current_cert(check);
   if (is_valid == 0 && certificate != nullptr && X509_STORE_CTX_get_error_depth(check) > 0) {
@@ -109,7 +109,7 @@ int note_refused_authority(int is_valid, X509_STORE_CTX* check) {
   return is_valid;
 }
 
-/// Adds the certificates of a chain from the index `first` on.
+/// Records the expiration times of the certificates in `chain`, starting at index `first`.
 void add_authorities(const STACK_OF(X509) * chain, int first, CertificateExpiry& ends) {
   for (int at = first; at < sk_X509_num(chain); ++at) {
     const X509* const one = sk_X509_value(chain, at);
@@ -137,7 +137,7 @@ TlsSession::TlsSession(const TlsOptions& tls) : name_(tls.server_name) {
   SSL_set_ex_data(ssl, 0, &refused_authority_);
   SSL_set_verify(ssl, SSL_VERIFY_PEER, &note_refused_authority);
   SSL_set_hostflags(ssl, X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS);
-  const std::string address = name_.substr(0, name_.find('%'));  // without the scope of IPv6
+  const std::string address = name_.substr(0, name_.find('%'));  // Strip the IPv6 scope id, if any.
   if (X509_VERIFY_PARAM_set1_ip_asc(SSL_get0_param(ssl), address.c_str()) == 1) return;
   std::string name = name_.ends_with('.') ? name_.substr(0, name_.size() - 1) : name_;
   // With an empty name, or one that begins with a dot, OpenSSL would accept other names too.
@@ -211,7 +211,7 @@ CertificateExpiry TlsSession::certificate_expiry() const {
                          end_of_certificate(SSL_get_certificate(ssl_.get())),
                          {}};
   add_authorities(chain, 1, ends);
-  // The client's chain may go on in the file of the authorities.
+  // The client's chain may continue in the CA file, so build the full chain first.
   SSL_build_cert_chain(ssl_.get(),
                        SSL_BUILD_CHAIN_FLAG_UNTRUSTED | SSL_BUILD_CHAIN_FLAG_IGNORE_ERROR);
   STACK_OF(X509)* own = nullptr;

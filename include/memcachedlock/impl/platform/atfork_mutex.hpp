@@ -1,4 +1,4 @@
-// Memory that a forked child goes on with, and its mutex.
+// The mutex and the storage for state that a forked child inherits and keeps using.
 #pragma once
 
 #include <atomic>
@@ -7,29 +7,29 @@
 
 namespace memcachedlock::detail {
 
-/// Guards all memory that a forked child uses as its parent left it. Each fork locks this mutex
-/// too, so the child never finds that memory half written.
+/// Guards all memory that a forked child keeps using. The fork handlers hold this mutex across
+/// fork(), so the child never sees a partial update.
 ///
-/// Lock it only to read and write memory. Don't call or wait for anything under it. Don't allocate
-/// or free memory either, because a fork may have locked the program's heap before it locks this
-/// mutex.
+/// Hold it only to read and write memory, and never block or call other code under it. Do not
+/// allocate or free memory either: a forking thread may already hold the allocator's lock while it
+/// waits for this mutex, which would deadlock.
 extern Mutex atfork_mutex;
 
-/// A large T of static lifetime, which takes no memory until it is needed. It is never destroyed,
-/// and a forked child uses its parent's. Unlike a local static variable, it has no guard that a
-/// fork could find locked.
+/// A lazily allocated T with static lifetime. The T is never destroyed, and a forked child inherits
+/// it. Unlike a function-local static, it has no initialization guard that a child could inherit in
+/// the locked state.
 template <class T>
 class LazyInstance {
  public:
-  /// Makes the T unless it exists. Members without an initializer are not written, so their pages
-  /// stay unused. Throws std::bad_alloc.
+  /// Creates the T unless it already exists. The T is default-initialized, so members without an
+  /// initializer do not touch their memory pages. Throws std::bad_alloc.
   void make() {
     if (find() != nullptr) return;
     T* const fresh = new T;
     T* none = nullptr;
     if (!instance_.compare_exchange_strong(none, fresh)) delete fresh;
   }
-  /// Returns the T; null before make().
+  /// Returns the T, or null if make() has not been called.
   [[nodiscard]] T* find() const noexcept { return instance_.load(); }
 
  private:

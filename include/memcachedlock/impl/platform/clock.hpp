@@ -1,4 +1,4 @@
-// The clock of leases and waits. It goes on while the machine is suspended, and nobody can set it.
+// The monotonic clock that times leases and waits. It keeps running during a system suspend.
 #pragma once
 
 #include <chrono>
@@ -6,8 +6,8 @@
 
 namespace memcachedlock::detail {
 
-/// std::chrono::steady_clock stands still on Linux while the machine is suspended, and a lease that
-/// is counted on it would outlive the server's. CLOCK_BOOTTIME does not.
+/// A clock based on CLOCK_BOOTTIME. On Linux, std::chrono::steady_clock stops during a system
+/// suspend, so a lease timed with it would still look valid after it had expired on the server.
 struct BootClock {
   using duration = std::chrono::nanoseconds;
   using rep = duration::rep;
@@ -28,15 +28,15 @@ struct BootClock {
 
 using Clock = BootClock;
 
-/// The longest time that can pass by our clock while `time` passes by another host's. Time servers
-/// slow down or speed up each of the two clocks by 500 ppm at most.
+/// Returns the longest interval that our clock can measure while another host's clock measures
+/// `time`. NTP changes the rate of each clock by at most 500 ppm, so they differ by at most 0.1%.
 template <class Duration>
 constexpr Duration with_clock_drift(Duration time) {
   return time + time / 1'000;
 }
 
-/// The longest single sleep of a wait that must end on time. The system times sleeps on a clock
-/// that stands still while the machine is suspended.
+/// The longest single sleep in a wait that has a deadline. The kernel's sleep timers stop during a
+/// system suspend, so long waits must wake up regularly and check Clock.
 constexpr std::chrono::seconds max_sleep{1};
 
 }  // namespace memcachedlock::detail

@@ -1,4 +1,4 @@
-// Threads that end by themselves, with nobody to join them.
+// Tracks detached threads so that process exit can wait for them.
 #pragma once
 
 #include <unistd.h>
@@ -13,18 +13,20 @@
 
 namespace memcachedlock::detail {
 
-/// The threads of a server end with its last client, which is often just before exit() or
-/// dlclose(). They must be gone by then, because they still run our code and OpenSSL's clean-up.
-/// Keeping them joinable until then would be a leak for the thread sanitizer. Thread safe.
+/// A server's threads exit when its last client is destroyed, which is often just before exit() or
+/// dlclose(). Those calls must wait for the threads, which still run our code and OpenSSL's
+/// cleanup. The threads are detached because ThreadSanitizer reports unjoined threads as leaks.
+/// Thread-safe.
 class DetachedThreads {
  public:
-  /// Detaches the calling thread, which is about to end.
+  /// Detaches `thread`, which must be the calling thread and about to exit, and records its id.
   void detach_current(std::thread& thread) {
     latest_.at(count_++ % latest_.size()).store(current_thread_id());
     thread.detach();
   }
 
-  /// Has a limit, because another thread may have got one of the numbers since.
+  /// Waits for the recorded threads to exit. The wait is limited to about 100 ms, because the
+  /// kernel may have reused one of the ids for an unrelated thread.
   void wait_for_all() const {
     int pauses_left = 1'000;
     for (const auto& number : latest_) {

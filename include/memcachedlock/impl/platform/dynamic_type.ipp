@@ -1,4 +1,4 @@
-// Compares the dynamic types of objects by the Itanium C++ ABI, which all compilers for Linux
+// Compares the dynamic types of objects using the Itanium C++ ABI, which all Linux compilers
 // follow.
 #include <cstring>
 #include <typeinfo>
@@ -24,7 +24,8 @@ bool have_same_dynamic_type(const void* one, const void* other) noexcept {
   const VirtualTable other_table = virtual_table_of(other);
   if (its_table == other_table) return true;
 
-  // Each shared library may have its own copy of a table. Without RTTI these entries are null.
+  // Each shared library may have its own copy of a vtable, so compare the type_info that precedes
+  // each vtable too. That pointer is null in code compiled without RTTI.
   const std::type_info* const its_type = its_table[-1];
   const std::type_info* const other_type = other_table[-1];
   return its_type != nullptr && other_type != nullptr && *its_type == *other_type;

@@ -1,11 +1,12 @@
-// Keeps forks out of other libraries that have global locks.
+// Delays fork() while another thread is inside a third-party library that has global locks.
 #pragma once
 
 namespace memcachedlock::detail {
 
-/// A fork waits while such an object lives, because the child would inherit those locks locked.
-/// It waits for 300 ms at most after the latest one was made. By then the thread most likely waits
-/// for the network, and holds no lock. The objects must not be nested.
+/// Blocks fork() while an instance exists, because the child would inherit the other library's
+/// global locks in the locked state. A fork waits until at most 300 ms after the newest instance
+/// was created. A thread that takes longer is most likely waiting for the network and holds no
+/// lock. Instances must not be nested.
 class ForkBlocker {
  public:
   ForkBlocker() noexcept;
@@ -13,11 +14,12 @@ class ForkBlocker {
   ForkBlocker(const ForkBlocker&) = delete;
   ForkBlocker& operator=(const ForkBlocker&) = delete;
 
-  /// To be called before a fork. Lets no object be made, and waits for the others.
+  /// Called before a fork. Blocks the creation of new instances and waits for the existing ones.
   static void pause_all() noexcept;
-  /// To be called after a fork in the parent.
+  /// Called in the parent after a fork. Allows new instances again.
   static void resume_all() noexcept;
-  /// To be called in the child, which has none of the other threads.
+  /// Called in the child after a fork. Resets the state, because the other threads do not exist
+  /// there.
   static void forget_all() noexcept;
 };
 

@@ -26,7 +26,8 @@ ForkBlocker::ForkBlocker() noexcept {
 
 ForkBlocker::~ForkBlocker() { --running; }
 
-// The mutex stays locked between these two. The fork handlers call them as a pair, in one thread.
+// pause_all() leaves the mutex locked, and resume_all() unlocks it. Skipping the analysis is safe
+// because the fork handlers call them as a pair from one thread.
 void ForkBlocker::pause_all() noexcept MCL_NO_ANALYSIS {
   none_during_a_fork.lock();
   using std::chrono::milliseconds;

@@ -1,4 +1,4 @@
-// A value behind a mutex that a forked child can lock, whatever the threads of its parent did.
+// A mutex-protected value that a forked child can lock even if a parent thread held the mutex.
 #pragma once
 
 #include <atomic>
@@ -8,8 +8,8 @@
 
 namespace memcachedlock::detail {
 
-/// A value that can only be used while its mutex is locked. If a thread of the parent may have left
-/// the value half written, a forked child begins with a new one.
+/// A value that is accessible only while its mutex is held. If the mutex was held at the time of a
+/// fork, the value may be inconsistent, so the child replaces it with a default-constructed one.
 template <class Value>
 class ForkGuarded {
  public:
@@ -28,7 +28,7 @@ class ForkGuarded {
    private:
     ForkGuarded& guarded_;
   };
-  /// Locks the value until the returned object ends.
+  /// Locks the value until the returned guard is destroyed.
   [[nodiscard]] Locked lock() noexcept { return Locked(*this); }
 
  private:
@@ -39,13 +39,16 @@ class ForkGuarded {
       if (seen == generation) {
         locked_in_.wait(generation);
       } else if (seen != 0 && locked_in_.compare_exchange_strong(seen, generation)) {
-        new (&value_) Value;  // the parent's value can't be destroyed safely
+        // A thread of the parent held the mutex during the fork. The old value may be inconsistent,
+        // so overwrite it without running its destructor.
+        new (&value_) Value;
         return;
       }
     }
   }
 
-  std::atomic<unsigned> locked_in_{0};  // the process_generation() of the thread that has the mutex
+  // The process_generation() of the thread that holds the mutex, or 0 if it is unlocked.
+  std::atomic<unsigned> locked_in_{0};
   Value value_;
 };
 

@@ -1,4 +1,4 @@
-// A mutex that clang's thread safety analysis knows (-Wthread-safety); plain std::mutex elsewhere.
+// A std::mutex wrapper with annotations for clang's -Wthread-safety and optional lock order checks.
 #pragma once
 
 #include <algorithm>
@@ -13,7 +13,7 @@
 #endif
 
 #define MCL_GUARDED_BY(x) MCL_ATTRIBUTE(guarded_by(x))
-// Each use says why it is safe. Prefer MCL_REQUIRES, or Mutex::assert_held().
+// Every use needs a comment that says why it is safe. Prefer MCL_REQUIRES or Mutex::assert_held().
 #define MCL_NO_ANALYSIS MCL_ATTRIBUTE(no_thread_safety_analysis)
 #define MCL_REQUIRES(...) MCL_ATTRIBUTE(requires_capability(__VA_ARGS__))
 
@@ -25,7 +25,8 @@ namespace memcachedlock::detail {
 
 class MCL_ATTRIBUTE(capability("mutex")) Mutex {
  public:
-  /// A thread must not wait for a mutex while it holds one of a later rank (src/THREADS.md).
+  /// The lock order. A thread must not block on a mutex while it holds one of a later rank, or two
+  /// threads could deadlock (see src/THREADS.md).
   enum Rank {
     unranked,
     driver,
@@ -56,7 +57,8 @@ class MCL_ATTRIBUTE(capability("mutex")) Mutex {
     if (is_locked && is_checked()) ++held_[rank_];
     return is_locked;
   }
-  /// Tells the analysis that a caller has locked this mutex. Only its rank is checked.
+  /// Tells the analysis that the caller holds this mutex. The run-time check only verifies that the
+  /// thread holds some mutex of the same rank.
   void assert_held() const MCL_ATTRIBUTE(assert_capability()) {
     assert(!is_checked() || held_[rank_] > 0);
   }
@@ -67,7 +69,8 @@ class MCL_ATTRIBUTE(capability("mutex")) Mutex {
     return std::any_of(held_.begin() + rank_ + 1, held_.end(), [](int count) { return count > 0; });
   }
 
-  static inline thread_local std::array<int, scheduler + 1> held_{};  // how many of each rank
+  // The number of mutexes of each rank that this thread holds.
+  static inline thread_local std::array<int, scheduler + 1> held_{};
   Rank rank_ = unranked;
   std::mutex mutex_;
 };

@@ -1,4 +1,4 @@
-// Look-ups of host names, and forks that come during one.
+// Runs host name lookups in a way that is safe against a concurrent fork().
 #pragma once
 
 #include <pthread.h>
@@ -18,13 +18,15 @@ inline void* call_work(void* work) {
   return nullptr;
 }
 
-/// Runs `work` in a thread on a new stack, and waits for its end. False if none can be made.
+/// Runs `work` in a new thread on a freshly mapped stack, and joins the thread. Returns false if
+/// the stack or the thread cannot be created.
 inline bool run_on_new_stack(const std::function<void()>& work) noexcept {
   pthread_attr_t attributes;
   pthread_attr_init(&attributes);
   std::size_t size = 0;
-  pthread_attr_getstacksize(&attributes, &size);             // the default
-  constexpr std::size_t least_size = std::size_t{1} << 20U;  // the thread sanitizer needs that much
+  pthread_attr_getstacksize(&attributes, &size);  // Reads the default stack size.
+  // ThreadSanitizer needs a stack of at least 1 MiB.
+  constexpr std::size_t least_size = std::size_t{1} << 20U;
   const auto guard = static_cast<std::size_t>(sysconf(_SC_PAGESIZE));
   size = std::max(size, least_size) + guard;
   void* const stack =
@@ -40,15 +42,15 @@ inline bool run_on_new_stack(const std::function<void()>& work) noexcept {
   return runs;
 }
 
-/// Keeps a forked child from inheriting two things of glibc's getaddrinfo():
-/// - Locks. A look-up takes them at its beginning and at its end, and its thread takes one as it
-///   ends. A child that inherits one can never look up a name, so a fork waits for look-ups.
-/// - The resolver's state, with its socket. glibc keeps that in the thread's stack, and gives the
-///   stack to a later thread without clearing it. That thread would use the socket, and take a
-///   lock as it ends. So each look-up has a stack that glibc does not reuse.
+/// Calls `look_up` in a new thread and joins it. If no thread can be created, `look_up` runs in the
+/// calling thread, whose stack glibc may reuse. `look_up` must not throw.
 ///
-/// Calls `look_up` in a new thread, and waits until that has ended. If no thread can be made, calls
-/// it in this one, whose stack glibc may reuse. `look_up` must not throw.
+/// This keeps a forked child from inheriting two kinds of state from glibc's getaddrinfo():
+/// - Locks. A lookup takes them when it starts and finishes, and its thread takes one on exit. A
+///   child that inherits a held lock can never resolve a name, so fork() waits for lookups.
+/// - The resolver state, including its socket. glibc stores it in the thread's stack and reuses
+///   that stack for a later thread without clearing it. The later thread would use the socket and
+///   take a lock on exit. Each lookup therefore gets a stack that glibc does not manage.
 inline void run_name_lookup(const std::function<void()>& look_up) noexcept {
   const ForkBlocker meanwhile;
   if (!run_on_new_stack(look_up)) look_up();

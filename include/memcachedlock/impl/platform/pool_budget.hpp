@@ -1,4 +1,4 @@
-// How many threads the pools of a process may have beyond their first ones.
+// Limits the extra threads of all thread pools in a process, meaning all but each pool's first.
 #pragma once
 
 #include <algorithm>
@@ -11,15 +11,16 @@
 
 namespace memcachedlock::detail {
 
-/// These extra threads only add speed. So they leave the program half of the system's limit. If the
-/// system still refuses any thread, most of them make room for those that renew leases, and for the
-/// program's. Thread safe.
+/// Extra threads only improve throughput, so the library leaves half of the system's thread limit
+/// to the application. If thread creation fails anyway, three quarters of the extra threads exit
+/// for a minute, to make room for lease renewal threads and for the application. Thread-safe.
 class PoolBudget {
  public:
-  /// See set_thread_limit(). A forked child keeps it.
+  /// The limit from set_thread_limit(), or 0 for none. A forked child inherits it.
   static inline constinit std::atomic<std::size_t> chosen_limit{0};
 
-  /// `all_threads` is Scheduler::count(). Throws std::bad_alloc.
+  /// Returns whether a pool of `pool_size` threads may start another one. `all_threads` is
+  /// Scheduler::count(). Throws std::bad_alloc.
   [[nodiscard]] bool allows_more(std::size_t pool_size, std::size_t all_threads) {
     if (const auto now = Clock::now(); now >= next_reading_.load()) {
       system_share_ = std::max<std::size_t>(task_limit() / 2, 1);
@@ -41,10 +42,10 @@ class PoolBudget {
   }
 
  private:
-  // For each pool, whatever another server's trouble has used up.
+  // Each pool may grow to this size even if a slow server has used up the shared budget.
   static constexpr std::size_t assured = 16;
-  // With a round trip of 1 ms, further threads cost more than they bring. So many stacks would
-  // crowd an address space of 32 bits.
+  // The shared budget of extra threads. At a round-trip time of 1 ms, more threads cost more than
+  // they gain. The 32-bit limit is lower because the stacks would crowd the address space.
   static constexpr std::size_t most = sizeof(void*) > 4 ? 160 : 32;
 
   [[nodiscard]] bool is_over_limit(std::size_t all_threads) const noexcept {
@@ -58,7 +59,7 @@ class PoolBudget {
     return until != Clock::time_point{} && Clock::now() < until;
   }
 
-  std::atomic<std::size_t> system_share_{0};  // 0: not read yet
+  std::atomic<std::size_t> system_share_{0};  // Half of task_limit(), or 0 before the first read.
   std::atomic<Clock::time_point> next_reading_{};
   std::atomic<std::size_t> extra_{0};
   std::atomic<std::size_t> reduced_{0};

@@ -1,4 +1,4 @@
-// How this process differs from its parent and its children, and state that they must not share.
+// Process identity, fork detection, and state that a forked child must not share with its parent.
 #pragma once
 
 #include <atomic>
@@ -8,14 +8,17 @@
 
 namespace memcachedlock::detail {
 
-/// A number that changes in a forked child, and in any other process with a copy of our memory.
+/// Returns a nonzero number that changes in a forked child, and in any other process that gets a
+/// copy of our memory. Comparing two results detects a fork between the calls.
 unsigned process_generation() noexcept;
 
-/// A T that each process makes for itself. A child leaves its parent's T untouched: its mutexes may
-/// be locked by threads that the child does not have, and its sockets are the parent's.
+/// Holds one lazily created T per process. A forked child creates its own T and never touches the
+/// inherited one, whose sockets belong to the parent and whose mutexes may be held by threads that
+/// do not exist in the child.
 ///
-/// This class is for static storage. It is initialized at compile time (`constinit`), so no fork
-/// can find it half made. It is never destroyed, because locks may outlive static storage.
+/// Use this class for static variables. It is initialized at compile time (`constinit`), so a fork
+/// cannot interrupt its construction. The T is never destroyed, because locks may still be in use
+/// during static destruction.
 template <class T>
 class PerProcessForever {
  public:
@@ -32,7 +35,7 @@ class PerProcessForever {
     return node->value;
   }
 
-  /// The T of this process; null if get() has not made it yet.
+  /// Returns this process's T, or null if get() has not created it yet.
   T* find() noexcept {
     Node* node = node_.load(std::memory_order_acquire);
     return node != nullptr && node->generation == process_generation() ? &node->value : nullptr;
@@ -44,13 +47,13 @@ class PerProcessForever {
     Node(unsigned created_in, Node* before, const Args&... args)
         : generation(created_in), parent(before), value(args...) {}
     unsigned generation;
-    Node* parent;  // keeps it reachable for leak checkers
+    Node* parent;  // Keeps the parent's node reachable, so leak checkers do not report it.
     T value;
   };
   std::atomic<Node*> node_{nullptr};
 };
 
-/// A PerProcessForever for objects that end: the destructor destroys the T of this process.
+/// Like PerProcessForever, but the destructor destroys this process's T.
 template <class T>
 class PerProcess : public PerProcessForever<T> {
  public:
@@ -63,33 +66,34 @@ class PerProcess : public PerProcessForever<T> {
   }
 };
 
-/// A new acquisition id, which no other acquire ever has: process_random_id(), a point and a
-/// number.
+/// Returns a globally unique acquisition id: process_random_id(), a dot, and a sequence number.
 std::string next_acquisition_id();
 
-/// 128 random bits of this process, in hex.
+/// Returns 128 random bits that identify this process, in hex.
 std::string_view process_random_id();
 
-/// Whether this process has made the acquisition id.
+/// Returns whether this process generated the acquisition id.
 bool belongs_to_this_process(std::string_view acquisition_id);
 
-/// 64 random bits; never 0.
+/// Returns a random nonzero 64-bit number.
 std::uint64_t random_bits();
 
-/// A random time in whole units of `Duration`; 0 if `limit` is not positive.
+/// Returns a random duration in [0, limit), or zero if `limit` is not positive.
 template <class Duration>
 Duration random_time_below(Duration limit) {
   if (limit <= Duration::zero()) return Duration::zero();
   return Duration(random_bits() % static_cast<std::uint64_t>(limit.count()));
 }
 
-/// The system's id of the calling thread.
+/// Returns the kernel's id of the calling thread.
 int current_thread_id() noexcept;
 
-/// "host:pid:thread" of the calling thread as one word, for people who read a record.
+/// Returns "host:pid:thread" for the calling thread, without spaces. The label identifies a holder
+/// or waiter to people who inspect a record.
 std::string thread_label();
 
-/// Whether the program runs under ThreadSanitizer, even if this library was built without it.
+/// Returns whether the application runs under ThreadSanitizer, even if this library was built
+/// without it.
 bool has_thread_sanitizer() noexcept;
 
 }  // namespace memcachedlock::detail

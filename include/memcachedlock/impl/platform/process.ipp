@@ -31,8 +31,9 @@ std::atomic<unsigned> this_generation{1};
 
 void begin_generation() noexcept { this_generation.fetch_add(1, std::memory_order_relaxed); }
 
-/// A byte that the kernel clears in any copy of our memory, also in one by clone(2), which calls no
-/// fork handler. The new process sets it again when it first reads it.
+/// A byte that the kernel zeroes in every copy of our memory (MADV_WIPEONFORK). It detects children
+/// created by a raw clone(2), which runs no fork handlers. The child's first call of
+/// process_generation() sets the byte again.
 using ForkFlag = std::atomic<unsigned char>;
 
 ForkFlag* make_fork_flag() noexcept {
@@ -49,8 +50,10 @@ ForkFlag* make_fork_flag() noexcept {
 ForkFlag* const fork_flag = make_fork_flag();
 
 void before_fork() MCL_ATTRIBUTE(acquire_capability(atfork_mutex)) {
-  (void)process_generation();  // a copy by clone(2) may have inherited the mutexes below locked
-  ForkBlocker::pause_all();    // first, because nobody may wait for atfork_mutex
+  // If this process was created by clone(2), it may have inherited the mutexes below in the locked
+  // state. process_generation() detects that and resets them.
+  (void)process_generation();
+  ForkBlocker::pause_all();  // This call can block, so it must not run while atfork_mutex is held.
   atfork_mutex.lock();
 }
 void after_fork() {
@@ -59,8 +62,9 @@ void after_fork() {
   ForkBlocker::resume_all();
 }
 
-/// Runs before all static objects are made. So atfork_mutex is free while the program's own fork
-/// handlers run, which may use locks.
+/// Registers the fork handlers before any static constructor runs. Handlers that are registered
+/// first run closest to the fork, so atfork_mutex is unlocked during the application's own fork
+/// handlers, which may use locks.
 [[gnu::constructor(101)]] void register_handlers() {
   pthread_atfork(before_fork, after_fork, [] {
     after_fork();
@@ -103,7 +107,7 @@ constinit Mutex atfork_mutex;
 unsigned process_generation() noexcept {
   if (fork_flag != nullptr && fork_flag->load(std::memory_order_relaxed) == 0 &&
       fork_flag->exchange(1, std::memory_order_relaxed) == 0) {
-    new (&atfork_mutex) Mutex;  // a thread of the parent may have locked it
+    new (&atfork_mutex) Mutex;  // A thread of the parent may have held the mutex.
     ForkBlocker::forget_all();
     begin_generation();
   }
@@ -143,8 +147,8 @@ std::uint64_t random_bits() {
 int current_thread_id() noexcept { return gettid(); }
 
 std::string thread_label() {
-  // Label has no destructor, because static objects may still use locks after the thread's objects
-  // have ended.
+  // Label is trivially destructible because destructors of static objects may still use locks after
+  // the thread's thread_local objects have been destroyed.
   struct Label {
     unsigned generation;
     std::size_t size;
@@ -160,7 +164,7 @@ std::string thread_label() {
   return {label.text.data(), label.size};
 }
 
-// The address of a weak reference is null unless the program defines the function.
+// The address of this weak reference is null unless the ThreadSanitizer runtime is linked in.
 [[gnu::weakref("__tsan_acquire")]] static void sanitizer_function(void*);
 
 bool has_thread_sanitizer() noexcept { return &sanitizer_function != nullptr; }

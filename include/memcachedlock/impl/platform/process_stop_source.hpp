@@ -1,4 +1,4 @@
-// Stop sources for what only this process has, such as a held lock.
+// Stop sources for resources that a forked child does not inherit, such as a held lock.
 #pragma once
 
 #include <list>
@@ -6,13 +6,14 @@
 
 namespace memcachedlock::detail {
 
-/// A std::stop_source for something that only this process has. A forked child does not have it, so
-/// its copy is stopped within a second after the parent has ended, as by daemon(). That is not done
-/// before, because a callback that writes to a pipe would reach the parent, which still has it.
+/// A std::stop_source for a resource that only this process owns. In a forked child, the copy is
+/// stopped within a second after the parent exits, as happens with daemon(). It is not stopped
+/// earlier, because a stop callback that writes to a pipe would reach the parent, which still owns
+/// the resource.
 ///
-/// The copy is not stopped if the parent had threads of its own besides the one that forked. Their
-/// callbacks are on stacks that the child gives to its next threads, and may wait for what they had
-/// locked.
+/// The copy is never stopped if the parent had application threads other than the one that forked.
+/// Their stop callbacks live on stacks that the child reuses for new threads, and may block on
+/// mutexes that those threads held.
 class ProcessStopSource {
  public:
   explicit ProcessStopSource(const std::stop_source& source = {});
@@ -25,12 +26,13 @@ class ProcessStopSource {
   friend struct ProcessStops;
   struct Registration {
     std::stop_source source;
-    unsigned generation;  ///< of the process that owns the source, or has stopped it
+    /// The generation of the process that owns the source or has already stopped it.
+    unsigned generation;
   };
   const std::list<Registration>::iterator registration_;
 };
 
-/// A token that is stopped already, for a forked child that asks about what only its parent has.
+/// Returns an already stopped token, for a forked child that asks about its parent's resource.
 [[nodiscard]] inline std::stop_token stopped_token() {
   std::stop_source gone;
   gone.request_stop();

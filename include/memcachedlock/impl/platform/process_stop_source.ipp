@@ -18,10 +18,10 @@
 
 namespace memcachedlock::detail {
 
-/// All ProcessStops of this process.
+/// The registry of all ProcessStopSource objects in this process.
 struct ProcessStops {
-  /// Never destroyed, because locks may outlive static storage. Made without a mutex, because a
-  /// forked child could find that locked.
+  /// The registry is never destroyed, because locks may still be in use during static destruction.
+  /// It is created without a mutex, because a forked child could inherit one in the locked state.
   static ProcessStops& instance() {
     static constinit std::atomic<ProcessStops*> singleton{nullptr};
     if (ProcessStops* const all = singleton.load()) return *all;
@@ -44,24 +44,25 @@ struct ProcessStops {
       constexpr std::chrono::milliseconds time_for_exec{200};
       Scheduler::for_callbacks().schedule(std::make_shared<NotifyChild>(instance().parent),
                                           NotifyChild::after(time_for_exec));
-    } catch (const std::exception&) {  // no thread, no memory
+    } catch (const std::exception&) {
+      // Without a thread or memory, the child's sources are simply not stopped.
     }
   }
-  /// Whether all other threads are the library's. /proc/self/task has one link for each thread, and
-  /// two more.
+  /// Returns whether all other threads belong to the library. The link count of /proc/self/task is
+  /// the number of threads plus two.
   static bool is_alone() {
     struct stat tasks {};
     return stat("/proc/self/task", &tasks) == 0 && tasks.st_nlink <= 3 + Scheduler::count();
   }
 
-  /// Runs in a child. Once the parent has ended, stops the sources that are from before the fork.
+  /// Runs in a forked child. Polls until the parent has exited, then stops the inherited sources.
   struct NotifyChild final : Scheduler::Task {
     explicit NotifyChild(pid_t its_parent) : parent(its_parent) {}
     static Scheduler::Times after(std::chrono::milliseconds pause) {
       return Scheduler::Times::at(Clock::now() + pause);
     }
     std::optional<Scheduler::Times> run(std::chrono::milliseconds /*limit*/) override {
-      // 0: the parent is in another PID namespace, so its end can't be seen.
+      // getppid() returns 0 if the parent is in another PID namespace, where its exit is invisible.
       if (const pid_t now = getppid(); now == parent || now == 0) return after(max_sleep);
       while (auto source = instance().take_inherited()) source->request_stop();
       return std::nullopt;
@@ -84,8 +85,10 @@ struct ProcessStops {
   }
 
   std::list<ProcessStopSource::Registration> all MCL_GUARDED_BY(atfork_mutex);
-  pid_t parent = 0;             // of the last fork
-  bool notifies_child = false;  // of that fork
+  // The process that performed the most recent fork.
+  pid_t parent = 0;
+  // Whether the child of that fork must run NotifyChild.
+  bool notifies_child = false;
 };
 
 ProcessStopSource::ProcessStopSource(const std::stop_source& source)

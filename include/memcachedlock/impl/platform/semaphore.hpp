@@ -1,4 +1,4 @@
-// A semaphore by which one thread wakes another.
+// A POSIX semaphore that one thread uses to wake another.
 #pragma once
 
 #include <semaphore.h>
@@ -10,8 +10,9 @@
 
 namespace memcachedlock::detail {
 
-/// Unlike a condition variable, it needs no mutex, at which the woken thread would block again.
-/// That thread may destroy it at once. The std::counting_semaphore of libstdc++ can miss a release.
+/// Unlike a condition variable, a semaphore has no mutex on which the woken thread would block
+/// again, and the woken thread may destroy it immediately. We avoid std::counting_semaphore because
+/// libstdc++'s implementation can lose a wakeup.
 class Semaphore {
  public:
   Semaphore() noexcept { sem_init(&semaphore_, 0, 0); }
@@ -27,7 +28,7 @@ class Semaphore {
     while (sem_wait(&semaphore_) != 0) {
     }
   }
-  /// Returns false if `limit` has passed.
+  /// Returns false if the wait times out after `limit`.
   [[nodiscard]] bool wait_for(std::chrono::nanoseconds limit) {
     timespec end{};
     clock_gettime(clock_id, &end);
@@ -51,7 +52,8 @@ class Semaphore {
 #endif
 
   sem_t semaphore_{};
-  std::atomic<bool> is_posted_{false};  // for the thread sanitizer, which lacks sem_clockwait()
+  // Shows the synchronization to ThreadSanitizer, which does not intercept sem_clockwait().
+  std::atomic<bool> is_posted_{false};
 };
 
 }  // namespace memcachedlock::detail

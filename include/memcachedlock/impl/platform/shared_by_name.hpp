@@ -1,4 +1,4 @@
-// Objects that all clients of a process share, for as long as one of them needs them.
+// A process-wide registry of named objects, each of which lives as long as some client uses it.
 #pragma once
 
 #include <map>
@@ -10,7 +10,7 @@
 
 namespace memcachedlock::detail {
 
-/// Returns this process's T for `name`, and makes it if no such object is alive. Thread safe.
+/// Returns this process's T for `name`, creating it if none exists. Thread-safe.
 template <class T>
 std::shared_ptr<T> shared_by_name(const std::string& name) {
   struct Known {

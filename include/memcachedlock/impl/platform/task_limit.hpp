@@ -6,8 +6,9 @@
 
 namespace memcachedlock::detail {
 
-/// Returns the lowest of RLIMIT_NPROC and of `pids.max` in the control groups around this process.
-/// What can't be read is no limit. `root` is put before all paths. Throws std::bad_alloc.
+/// Returns the minimum of RLIMIT_NPROC and the `pids.max` of every cgroup that contains this
+/// process. Limits that cannot be read are ignored. `root` is prepended to all paths. Throws
+/// std::bad_alloc.
 [[nodiscard]] std::size_t task_limit(const std::string& root = {});
 
 }  // namespace memcachedlock::detail

@@ -21,7 +21,8 @@ auto open_to_read(const std::string& path) {
   return std::unique_ptr<std::FILE, CloseFile>(std::fopen(path.c_str(), "re"));
 }
 
-/// A container may see its own group at the mount point, whatever its name is.
+/// Returns the lowest `pids.max` of `group` and its ancestors. The mount point itself is checked
+/// too, because a container may see its own cgroup there, whatever the cgroup's name.
 std::size_t limit_around(const std::string& mount, std::string group) {
   std::size_t least = std::numeric_limits<std::size_t>::max();
   for (group += '/'; group.starts_with('/');) {
@@ -44,7 +45,8 @@ std::size_t task_limit(const std::string& root) {
   const auto groups = open_to_read(root + "/proc/self/cgroup");
   std::array<char, 4'096> line{};
   while (groups && std::fscanf(groups.get(), "%*d:%4095[^\n]", line.data()) == 1) {
-    // Version 2 of control groups names no controller, and has no folder for it.
+    // In cgroup v2, the controller name is empty and the hierarchy is mounted without a
+    // subdirectory.
     for (const std::string controller : {"", "pids"}) {
       if (!std::string_view(line.data()).starts_with(controller + ':')) continue;
       const std::string mount = (root + "/sys/fs/cgroup/").append(controller);

@@ -1,4 +1,4 @@
-// Guards that keep errno, signals and pthread_cancel() of the calling thread from a request.
+// RAII guards that preserve errno, defer pthread_cancel() and block signals in the calling thread.
 #pragma once
 
 #include <pthread.h>
@@ -8,8 +8,8 @@
 
 namespace memcachedlock::detail {
 
-/// Restores errno when it ends. A function that works under a lock may report an error by errno,
-/// and its caller reads that only after the release.
+/// Restores errno on destruction. Application code that runs under a lock may report an error
+/// through errno, and its caller reads errno only after our release has run.
 class ErrnoSaver {
  public:
   ErrnoSaver() noexcept = default;
@@ -21,8 +21,8 @@ class ErrnoSaver {
   const int kept_ = errno;
 };
 
-/// Delays pthread_cancel() of this thread while it lives. For work that can't be left half done,
-/// such as a request to a server, and for functions that are noexcept.
+/// Defers pthread_cancel() of this thread while it exists. Use it around work that must not be
+/// interrupted, such as a request to a server, and in noexcept functions.
 class NoCancellation {
  public:
   NoCancellation() noexcept { pthread_setcancelstate(PTHREAD_CANCEL_DISABLE, &before_); }
@@ -34,8 +34,8 @@ class NoCancellation {
   int before_ = PTHREAD_CANCEL_ENABLE;
 };
 
-/// Blocks all signals in this thread while it lives, except those that the thread causes by an
-/// error: they must reach their handler. Delays pthread_cancel() too.
+/// Blocks signals in this thread while it exists, and also defers pthread_cancel(). Synchronous
+/// signals such as SIGSEGV stay unblocked, because they must reach their handlers.
 class SignalMask {
  public:
   SignalMask() noexcept {

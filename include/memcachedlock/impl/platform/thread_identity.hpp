@@ -1,4 +1,4 @@
-// Finds out whether a thread has ended, and what it holds.
+// Per-thread state that shows whether a thread has exited and which locks it holds.
 #pragma once
 
 #include <memory>
@@ -6,25 +6,27 @@
 
 namespace memcachedlock::detail {
 
-/// An object of the calling thread, which ends with the thread: a std::weak_ptr to it shows that.
-/// It outlives the thread's thread_local objects, because their destructors may still use locks.
-/// Throws std::bad_alloc and std::system_error, but only at the thread's first call.
+/// Returns a token that is destroyed when the calling thread exits, so a std::weak_ptr to it shows
+/// whether the thread is alive. The token outlives the thread's thread_local objects, whose
+/// destructors may still use locks. The first call in a thread can throw std::bad_alloc or
+/// std::system_error.
 std::shared_ptr<const void> this_thread_token();
 /// Like this_thread_token(), but returns null in a thread that has never called
 /// this_thread_token().
 std::shared_ptr<const void> existing_thread_token() noexcept;
-/// An object of the calling thread that others may keep, so that its use_count() counts them, and
-/// the thread itself. Throws as this_thread_token() does.
+/// Returns a per-thread reference counter. Each of the thread's holds keeps a copy, so use_count()
+/// is the number of copies plus one for the thread itself. Throws like this_thread_token().
 std::shared_ptr<const void> this_thread_hold_counter();
 
-/// An object that the thread has made, and that any thread may destroy.
+/// A weak reference to an object that this thread created and that any thread may destroy.
 struct ThreadObject {
-  std::size_t hash;  ///< of the lock, for a lease
+  std::size_t hash;  ///< For a lease, the hash of its lock.
   std::weak_ptr<void> object;
 };
 using ThreadObjects = std::vector<ThreadObject>;
 enum class ThreadObjectKind { lease, outer_attempt };
-/// Returns a list that lives as long as this_thread_token(); null if existing_thread_token() is.
+/// Returns the calling thread's list of that kind, which lives as long as this_thread_token().
+/// Returns null if the thread has no token yet.
 ThreadObjects* objects_of_this_thread(ThreadObjectKind kind) noexcept;
 
 }  // namespace memcachedlock::detail

@@ -15,11 +15,11 @@ using Token = std::shared_ptr<const void>;
 struct ThreadData {
   Token token = std::make_shared<const char>();
   std::shared_ptr<const void> hold_counter = std::make_shared<const char>();
-  std::array<ThreadObjects, 2> objects;  // by ThreadObjectKind
+  std::array<ThreadObjects, 2> objects;  // Indexed by ThreadObjectKind.
 };
 
-// The key plus one; 0 until a thread needs it. Not a static variable of a function, because a child
-// that is forked while another thread initializes that would wait for ever.
+// The pthread key plus one, or 0 until the key is created. A function-local static would not work,
+// because a child forked during its initialization would block on its guard forever.
 constinit std::atomic<unsigned> created_key{0};
 
 void check(int error) {
@@ -30,7 +30,7 @@ pthread_key_t key() {
   unsigned known = created_key.load();
   if (known != 0) return known - 1;
   pthread_key_t fresh{};
-  // POSIX threads call this after the destructors of thread_local objects.
+  // This destructor runs after the destructors of the thread's thread_local objects.
   check(pthread_key_create(&fresh, [](void* data) { delete static_cast<ThreadData*>(data); }));
   if (created_key.compare_exchange_strong(known, fresh + 1)) return fresh;
   pthread_key_delete(fresh);
