@@ -20,18 +20,18 @@ struct Utf8Code {
 
 /// Decodes the first character of `text`, which must not be empty.
 inline Utf8Code decode_utf8_char(std::string_view text) {
-  const auto byte = [&](std::size_t at) { return static_cast<unsigned char>(text[at]); };
+  const auto byte = [&](std::size_t index) { return static_cast<unsigned char>(text[index]); };
   const unsigned first = byte(0);
   if (first < 0x80) return {first, 1};
   const std::size_t size = first >= 0xf0 ? 4 : first >= 0xe0 ? 3 : 2;
   if (first < 0xc2 || first > 0xf4 || text.size() < size) return {};
   unsigned code = first & (0x7fU >> size);
-  for (std::size_t at = 1; at < size; ++at) {
-    if ((byte(at) & 0xc0U) != 0x80) return {};
-    code = code << 6U | (byte(at) & 0x3fU);
+  for (std::size_t index = 1; index < size; ++index) {
+    if ((byte(index) & 0xc0U) != 0x80) return {};
+    code = code << 6U | (byte(index) & 0x3fU);
   }
-  const unsigned least = size == 4 ? 0x10000 : size == 3 ? 0x800 : 0x80;
-  if (code < least || code > 0x10ffff || (code >= 0xd800 && code <= 0xdfff)) return {};
+  const unsigned min_code = size == 4 ? 0x10000 : size == 3 ? 0x800 : 0x80;
+  if (code < min_code || code > 0x10ffff || (code >= 0xd800 && code <= 0xdfff)) return {};
   return {code, size};
 }
 

@@ -41,9 +41,9 @@ struct CallLimits {
   /// Returns a copy with the deadline `time`, unless the existing deadline is earlier.
   template <class AnyClock, class Duration>
   [[nodiscard]] CallLimits with(const std::chrono::time_point<AnyClock, Duration>& time) const {
-    const auto left = detail::wait_limit(time);
-    if (!left || (deadline && *deadline - Clock::now() < *left)) return *this;
-    return {stop, Clock::now() + *left, skip_if_held};
+    const auto remaining = detail::wait_limit(time);
+    if (!remaining || (deadline && *deadline - Clock::now() < *remaining)) return *this;
+    return {stop, Clock::now() + *remaining, skip_if_held};
   }
 
   [[nodiscard]] bool is_late() const { return deadline && Clock::now() >= *deadline; }
@@ -94,11 +94,11 @@ struct CallLimits {
     if (!skip_if_held && !deadline) return lock.lock(stop);
 
     const bool is_acquired = acquires_in_time(lock, [&] {
-      const auto left = time_left();
-      const bool ends_first =
-          left && (max_wait.count() == 0 ||
-                   std::chrono::ceil<std::chrono::milliseconds>(*left) <= max_wait);
-      if (ends_first) return acquires_within(lock, *left);
+      const auto remaining = time_left();
+      const bool deadline_comes_first =
+          remaining && (max_wait.count() == 0 ||
+                        std::chrono::ceil<std::chrono::milliseconds>(*remaining) <= max_wait);
+      if (deadline_comes_first) return acquires_within(lock, *remaining);
       lock.lock(stop);
       return true;
     });

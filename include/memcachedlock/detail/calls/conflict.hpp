@@ -58,8 +58,8 @@ struct ConflictMatcher<ConflictResult<predicate>> {
   static bool is() { return false; }
   template <class Call, class Notice, class Result = std::invoke_result_t<const Call&>>
   static Result watch(const Call& call, const Notice& notice) {
-    using Seen = std::add_lvalue_reference_t<const std::remove_reference_t<Result>>;
-    constexpr bool fits = std::is_invocable_v<decltype(predicate), Seen>;
+    using ConstResultRef = std::add_lvalue_reference_t<const std::remove_reference_t<Result>>;
+    constexpr bool fits = std::is_invocable_v<decltype(predicate), ConstResultRef>;
     static_assert(
         fits, "memcachedlock: the predicate of a ConflictResult must take the function's result");
     if constexpr (fits) {

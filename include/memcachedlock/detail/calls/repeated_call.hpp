@@ -40,17 +40,17 @@ inline constexpr bool has_elements<Template<Parts...>> =
 template <class T, int depth = 4>
 constexpr bool is_copyable();
 
-template <class T, std::size_t at>
+template <class T, std::size_t index>
 concept HasKnownMember = requires {
-  sizeof(typename std::tuple_element<at, T>::type);
+  sizeof(typename std::tuple_element<index, T>::type);
 };
 
 /// Applies is_copyable() to the members of a tuple-like type. A type that implements only part of
 /// the tuple protocol is assumed to be copyable.
-template <class T, int depth, std::size_t... at>
-constexpr bool has_copyable_members(std::index_sequence<at...> /*members*/) {
-  if constexpr ((HasKnownMember<T, at> && ...)) {
-    return (is_copyable<std::tuple_element_t<at, T>, depth>() && ...);
+template <class T, int depth, std::size_t... index>
+constexpr bool has_copyable_members(std::index_sequence<index...> /*members*/) {
+  if constexpr ((HasKnownMember<T, index> && ...)) {
+    return (is_copyable<std::tuple_element_t<index, T>, depth>() && ...);
   } else {
     return true;
   }

@@ -38,9 +38,9 @@ constexpr bool is_deferred_operation() {
 template <class Result, class AnyLock>
 void warn_if_unfinished([[maybe_unused]] AnyLock& lock) {
   if constexpr (TaskLike<Result> || is_deferred_operation<Result>()) {
-    std::optional<LockRef> ours;
-    if constexpr (std::convertible_to<AnyLock&, LockRef>) ours = lock;
-    warn_of_result(ours ? &*ours : nullptr,
+    std::optional<LockRef> lock_ref;
+    if constexpr (std::convertible_to<AnyLock&, LockRef>) lock_ref = lock;
+    warn_of_result(lock_ref ? &*lock_ref : nullptr,
                    "a wrapped function returns a task or a deferred operation, which may run after "
                    "the lock is released; wait for it inside the function, or use async_with_lock");
   }

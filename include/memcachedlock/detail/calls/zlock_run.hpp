@@ -69,14 +69,14 @@ class ZLockRun {
   /// data, so they run under the lock.
   template <class Result, class Body, class CheckArguments>
   Result run(Body& body, const CheckArguments& check_arguments) {
-    using Own = std::invoke_result_t<Body&, const Lease&, bool>;
-    static_assert(!AsyncResult<Own>,
+    using BodyResult = std::invoke_result_t<Body&, const Lease&, bool>;
+    static_assert(!AsyncResult<BodyResult>,
                   "memcachedlock: the body returns a coroutine, an awaitable or a future, whose "
                   "work would run after the lock is released; acquire the lock inside it with "
                   "co_await async_lock() from memcachedlock/asio.hpp");
 
-    detail::warn_if_unfinished<Own>(lock_);
-    detail::warn_if_conflict_is_returned<Own, ConflictErrors...>(lock_);
+    detail::warn_if_unfinished<BodyResult>(lock_);
+    detail::warn_if_conflict_is_returned<BodyResult, ConflictErrors...>(lock_);
 
     if (options_.transaction == Transaction::inside)
       return run_inside<Result>(body, check_arguments);
@@ -144,9 +144,9 @@ class ZLockRun {
     // lock over to the transaction. Otherwise, `held` releases it on return.
     const auto release_or_defer = [&] {
       if (!options_.until_transaction_ends) return;
-      const auto keep = options_.until_transaction_ends;
+      const auto hand_to_transaction = options_.until_transaction_ends;
       held.release();
-      keep(lock_.defer_release());
+      hand_to_transaction(lock_.defer_release());
     };
     const auto call = [&]() -> Result {
       return static_cast<Result>(body(lock_.lease(), /*last=*/true));
@@ -200,7 +200,7 @@ class ZLockRun {
       return;  // Continue with the old lease, since the store protects its data in any case.
     }
 
-    const auto place = detail::stay_pending(lock_);
+    const auto pending_place = detail::stay_pending(lock_);
     held.unlock();
     // The function has already started, so the call's deadline and `skip_if_held` no longer apply.
     lock_.lock(limits_.stop);

@@ -75,16 +75,16 @@ class AsioOperations : public boost::asio::execution_context::service {
     std::thread::id id;
     std::shared_ptr<void> work;  // a work guard of the context
 
-    static bool is_current(const HandlerThread& one) {
-      return one.id == std::this_thread::get_id();
+    static bool is_current(const HandlerThread& item) {
+      return item.id == std::this_thread::get_id();
     }
   };
 
   struct State {
     std::mutex mutex;
-    std::condition_variable left;
+    std::condition_variable thread_finished;
     // The number of background threads that are posting a completion to this context.
-    int inside = 0;
+    int posting_threads = 0;
     bool closed = false;
     std::set<std::shared_ptr<AsioPending>> pending;
     std::list<HandlerThread> threads;
@@ -130,22 +130,22 @@ class AsioOperations : public boost::asio::execution_context::service {
   void shutdown() override {
     std::unique_lock lock(state_->mutex);
     state_->closed = true;
-    for (const auto& one : state_->pending) one->forsake();
+    for (const auto& item : state_->pending) item->forsake();
     while (!state_->pending.empty()) {
       const auto next = state_->pending.extract(state_->pending.begin());
       lock.unlock();
       next.value()->abandon();
       lock.lock();
     }
-    state_->left.wait(lock, [this] { return state_->inside == 0; });
+    state_->thread_finished.wait(lock, [this] { return state_->posting_threads == 0; });
     if (std::ranges::any_of(state_->threads, HandlerThread::is_current)) state_->threads.clear();
-    state_->left.wait(lock, [this] { return state_->threads.empty(); });
+    state_->thread_finished.wait(lock, [this] { return state_->threads.empty(); });
   }
 
   void notify_fork(boost::asio::execution_context::fork_event event) override {
     if (event == boost::asio::execution_context::fork_prepare) {
       std::unique_lock lock(state_->mutex);
-      state_->left.wait(lock, [this] { return state_->inside == 0; });
+      state_->thread_finished.wait(lock, [this] { return state_->posting_threads == 0; });
       lock.release();
       return;
     }
@@ -153,7 +153,7 @@ class AsioOperations : public boost::asio::execution_context::service {
     state_->mutex.unlock();
     if (event != boost::asio::execution_context::fork_child) return;
     state_->threads.clear();
-    for (const auto& one : pending) one->cancel_in_child();
+    for (const auto& item : pending) item->cancel_in_child();
   }
 
   const std::shared_ptr<State> state_ = std::make_shared<State>();
@@ -191,14 +191,15 @@ class AsioOperation final
     : public AsioPending,
       public std::enable_shared_from_this<AsioOperation<Handler, Executor, Results...>> {
  public:
-  /// `failed` are the results that the handler receives along with an error.
-  AsioOperation(Handler handler, const Executor& executor, LockRef lock, Results... failed)
+  /// `results_on_error` are the results that the handler receives along with an error.
+  AsioOperation(Handler handler, const Executor& executor, LockRef lock,
+                Results... results_on_error)
       : lock_(lock),
-        failed_(failed...),
+        results_on_error_(results_on_error...),
         caller_(std::make_unique<Caller>(std::move(handler), executor)),
         loop_(AsioOperations::of(executor)),
         handler_context_(own_context_of(caller_->handler_work.get_executor())),
-        thread_mask_(mask_of_thread(executor)) {}
+        thread_mask_(handler_signal_mask(executor)) {}
 
   /// Starts `Async(lock, arguments..., done)`. If starting throws, the handler receives the
   /// exception.
@@ -252,8 +253,8 @@ class AsioOperation final
   /// Everything that belongs to the caller's execution contexts. It is detached on completion,
   /// because the background thread may keep the AsioOperation alive longer than those contexts.
   struct Caller {
-    Caller(Handler&& own, const Executor& executor)
-        : handler(std::move(own)),
+    Caller(Handler&& user_handler, const Executor& executor)
+        : handler(std::move(user_handler)),
           loop_work(std::make_shared<LoopWork>(executor)),
           handler_work(boost::asio::get_associated_executor(handler, executor)) {}
 
@@ -275,7 +276,7 @@ class AsioOperation final
   /// Returns the caller's signal mask if the handler will run in a new thread, and nullopt
   /// otherwise. That thread, and any process that it starts, must not inherit the mask of the
   /// background thread, which blocks all signals.
-  static std::optional<sigset_t> mask_of_thread([[maybe_unused]] const Executor& executor) {
+  static std::optional<sigset_t> handler_signal_mask([[maybe_unused]] const Executor& executor) {
     if (!may_get_a_thread) return std::nullopt;
     if constexpr (requires { executor.running_in_this_thread(); }) {
       if (executor.running_in_this_thread()) return std::nullopt;
@@ -308,7 +309,7 @@ class AsioOperation final
   }
 
   void fail(const std::exception_ptr& error) {
-    std::apply([&](Results... results) { this->complete(error, results...); }, failed_);
+    std::apply([&](Results... results) { this->complete(error, results...); }, results_on_error_);
   }
 
   /// Posts the completion. If the executor rejects it, for example because memory is exhausted, the
@@ -355,7 +356,7 @@ class AsioOperation final
       run();
       const std::lock_guard ending(loop->mutex);
       loop->threads.remove_if(HandlerThread::is_current);
-      loop->left.notify_all();
+      loop->thread_finished.notify_all();
     });
     entry.front() = {.id = thread.get_id(), .work = std::move(caller_->loop_work)};
     loop_->threads.splice(loop_->threads.end(), entry);
@@ -382,7 +383,7 @@ class AsioOperation final
     return with_contexts([this](auto contexts) {
       const auto is_closed = [](const auto* context) { return context->closed; };
       if (posted_ || is_taken_ || std::ranges::any_of(contexts, is_closed)) return false;
-      for (auto* context : contexts) ++context->inside;
+      for (auto* context : contexts) ++context->posting_threads;
       return true;
     });
   }
@@ -391,8 +392,8 @@ class AsioOperation final
     with_contexts([&](auto contexts) {
       posted_ = posted;
       for (auto* context : contexts) {
-        --context->inside;
-        context->left.notify_all();
+        --context->posting_threads;
+        context->thread_finished.notify_all();
       }
     });
   }
@@ -427,13 +428,13 @@ class AsioOperation final
   }
 
   const LockRef lock_;  // the lock object must outlive the operation
-  const std::tuple<Results...> failed_;
+  const std::tuple<Results...> results_on_error_;
   std::unique_ptr<Caller> caller_;
   std::atomic<bool> is_taken_ = false;  // whether take_caller() has moved `caller_` out
   // The operation is abandoned when either of these contexts shuts down.
   const std::shared_ptr<AsioOperations::State> loop_;
   const std::shared_ptr<AsioOperations::State> handler_context_;  // see own_context_of()
-  const std::optional<sigset_t> thread_mask_;                     // see mask_of_thread()
+  const std::optional<sigset_t> thread_mask_;                     // see handler_signal_mask()
   // Whether the completion was posted, which keeps a child that is forked afterward from posting it
   // again. Guarded by the loop's mutex.
   bool posted_ = false;
@@ -448,25 +449,25 @@ class AsioInitiation {
  public:
   using executor_type = Executor;
 
-  /// `failed` are the results that the handler receives along with an error.
-  AsioInitiation(Executor executor, LockRef lock, Results... failed)
-      : executor_(std::move(executor)), lock_(lock), failed_(failed...) {}
+  /// `results_on_error` are the results that the handler receives along with an error.
+  AsioInitiation(Executor executor, LockRef lock, Results... results_on_error)
+      : executor_(std::move(executor)), lock_(lock), results_on_error_(results_on_error...) {}
 
   [[nodiscard]] executor_type get_executor() const noexcept { return executor_; }
 
   template <class Handler, class... Arguments>
   void operator()(Handler handler, const Arguments&... arguments) const {
-    const auto make = [&](Results... failed) {
+    const auto make = [&](Results... results_on_error) {
       return std::make_shared<AsioOperation<Handler, Executor, Results...>>(
-          std::move(handler), executor_, lock_, failed...);
+          std::move(handler), executor_, lock_, results_on_error...);
     };
-    std::apply(make, failed_)->template begin<Async>(arguments...);
+    std::apply(make, results_on_error_)->template begin<Async>(arguments...);
   }
 
  private:
   Executor executor_;
   LockRef lock_;
-  std::tuple<Results...> failed_;
+  std::tuple<Results...> results_on_error_;
 };
 
 template <class T>
@@ -550,15 +551,16 @@ auto start_with_token(Token&& token, const Start& start) {
 template <class Async, class Executor, class... Results, class Token, class... Arguments>
 auto initiate(AsioInitiation<Async, Executor, Results...> initiation, Token&& token,
               Arguments... arguments) {
-  return detail::start_with_token(std::forward<Token>(token), [&]<class Own>(Own&& own) {
-    return boost::asio::async_initiate<Own, void(std::exception_ptr, Results...)>(
-        std::move(initiation), own, std::move(arguments)...);
-  });
+  return detail::start_with_token(
+      std::forward<Token>(token), [&]<class Forwarded>(Forwarded&& forwarded) {
+        return boost::asio::async_initiate<Forwarded, void(std::exception_ptr, Results...)>(
+            std::move(initiation), forwarded, std::move(arguments)...);
+      });
 }
 
 template <class Async, class Executor, class... Results>
-auto initiation_of(const Executor& executor, LockRef lock, Results... failed) {
-  return AsioInitiation<Async, Executor, Results...>(executor, lock, failed...);
+auto initiation_of(const Executor& executor, LockRef lock, Results... results_on_error) {
+  return AsioInitiation<Async, Executor, Results...>(executor, lock, results_on_error...);
 }
 
 }  // namespace memcachedlock::detail

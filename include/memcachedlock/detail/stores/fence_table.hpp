@@ -65,7 +65,7 @@ class FenceTable {
     if (token == FencingToken::refused()) refuse_other_thread(key);
     for (const std::string& row : rows_of_key(key)) {
       const bool is_raised = lease != nullptr ? raise_above_floor(row, token) : raise(row, token);
-      if (!is_raised) refuse(key, token, if_another_lock);
+      if (!is_raised) refuse(key, token, other_lock_advice);
     }
     if (lease != nullptr && !raise(row_of_lock(key, lease->key_space()), token))
       refuse(key, token, "");
@@ -87,17 +87,17 @@ class FenceTable {
     const std::string remove = "DELETE FROM " + table_ + " WHERE ";
     const std::string row_sql = Database::row_parameter;
     const std::string by_name = remove + "key = " + row_sql;
-    const std::string by_start = remove + "substr(key, 1, length(" + row_sql + ")) = " + row_sql;
+    const std::string by_prefix = remove + "substr(key, 1, length(" + row_sql + ")) = " + row_sql;
     for (const std::string& name : token_names(key)) {
       for (const std::string& row : rows_of_key(name)) database_.change(by_name, row);
-      database_.change(by_start, row_of_lock(name, {}));
+      database_.change(by_prefix, row_of_lock(name, {}));
     }
   }
 
  private:
   // No result of database_key() starts with this prefix, so lock rows never collide with key rows.
   static constexpr const char* lock_prefix = "\\lock:";
-  static constexpr const char* if_another_lock =
+  static constexpr const char* other_lock_advice =
       ". If the key is also locked in another scope or under another prefix, use fence(work, "
       "lease) in all applications, and then call reset_fence() once";
 
@@ -132,9 +132,9 @@ class FenceTable {
     if (rows.front() == key || !is_utf8(key) || key.find('\0') != std::string::npos) return rows;
     const bool is_printable =
         std::all_of(key.begin(), key.end(), [](char c) { return c >= ' ' && c <= '~'; });
-    const bool may_be_anothers =
+    const bool may_collide =
         is_printable && (key.find("\\x") != std::string::npos || key.starts_with(lock_prefix));
-    if (!may_be_anothers && database_.can_name_row(key)) rows.push_back(key);
+    if (!may_collide && database_.can_name_row(key)) rows.push_back(key);
     return rows;
   }
 

@@ -31,9 +31,9 @@ inline std::string escape_to_ascii(std::string_view key) {
 /// Returns escape_to_ascii(), or a digest if the result exceeds 500 bytes, because databases limit
 /// the size of index entries.
 inline std::string database_key(std::string_view key) {
-  constexpr std::size_t longest = 500;
+  constexpr std::size_t max_size = 500;
   std::string text = escape_to_ascii(key);
-  if (text.size() <= longest) return text;
+  if (text.size() <= max_size) return text;
   // Key::item() is a digest here, unless the key consists largely of backslashes and is short
   // enough for memcached to take unhashed.
   return "sha256:" + Key({}, {}, key).item();

@@ -123,8 +123,9 @@ class MEMCACHEDLOCK_EXPORT LockedConnections {
     if (!keys.contains(&connection)) reconnect_if_closed(connection);
   }
   /// Removes one hold on `key`. When the last key is removed, reconnecting is allowed again unless
-  /// `for_good` is set.
-  static void remove(pqxx::connection& connection, const std::string& key, bool for_good) noexcept {
+  /// `stays_closed` is set.
+  static void remove(pqxx::connection& connection, const std::string& key,
+                     bool stays_closed) noexcept {
     const std::lock_guard lock(mutex);
     const auto found = keys.find(&connection);
     if (found == keys.end()) return;
@@ -132,7 +133,7 @@ class MEMCACHEDLOCK_EXPORT LockedConnections {
     if (hold != found->second.end() && --hold->second.depth == 0) found->second.erase(hold);
     if (!found->second.empty()) return;
     keys.erase(found);
-    if (for_good) return;
+    if (stays_closed) return;
     try {
       set_reconnect(connection, Reconnect::allowed);
     } catch (const std::exception&) {  // The connection's next statement reports the problem.
@@ -152,14 +153,14 @@ class CancelOnStop {
   CancelOnStop(pqxx::connection& connection, const std::stop_token& stop) {
     if (!stop.stop_possible()) return;
     thread_ = std::jthread([&connection, stop](const std::stop_token& ended) {
-      std::stop_source either;
-      const std::stop_callback on_stop(stop, [&] { either.request_stop(); });
-      const std::stop_callback on_end(ended, [&] { either.request_stop(); });
+      std::stop_source stop_or_end;
+      const std::stop_callback on_stop(stop, [&] { stop_or_end.request_stop(); });
+      const std::stop_callback on_end(ended, [&] { stop_or_end.request_stop(); });
       std::mutex mutex;
       std::unique_lock lock(mutex);
       std::condition_variable_any sleep;
       const auto never = [] { return false; };
-      sleep.wait(lock, either.get_token(), never);
+      sleep.wait(lock, stop_or_end.get_token(), never);
       while (!ended.stop_requested()) {
         try {
           connection.cancel_query();

@@ -25,16 +25,16 @@ class ClientSource {
   explicit ClientSource(std::optional<MemcachedClient> client)
       : source_(std::make_shared<Source>()) {
     link_memcachedlock_or_include_implementation_hpp_in_one_source_file();
-    source_->given = std::move(client);
+    source_->explicit_client = std::move(client);
   }
   // There are deliberately no move operations, so that a moved-from wrapper can still be called.
   ClientSource(const ClientSource&) = default;
   ClientSource& operator=(const ClientSource&) = default;
   ~ClientSource() = default;
   [[nodiscard]] MemcachedClient current() const {
-    if (source_->given) return *source_->given;
-    const auto chosen = default_client();
-    return chosen ? *chosen : source_->from_environment();
+    if (source_->explicit_client) return *source_->explicit_client;
+    const auto process_default = default_client();
+    return process_default ? *process_default : source_->from_environment();
   }
 
  private:
@@ -42,16 +42,16 @@ class ClientSource {
     Source() = default;
     Source(const Source&) = delete;
     Source& operator=(const Source&) = delete;
-    ~Source() { delete found.load(); }
+    ~Source() { delete environment_client.load(); }
     const MemcachedClient& from_environment() {
-      const MemcachedClient* known = found.load();
-      if (known != nullptr) return *known;
+      const MemcachedClient* cached = environment_client.load();
+      if (cached != nullptr) return *cached;
       auto fresh = std::make_unique<MemcachedClient>(MemcachedClient::from_environment());
-      if (found.compare_exchange_strong(known, fresh.get())) known = fresh.release();
-      return *known;
+      if (environment_client.compare_exchange_strong(cached, fresh.get())) cached = fresh.release();
+      return *cached;
     }
-    std::optional<MemcachedClient> given;
-    std::atomic<const MemcachedClient*> found{nullptr};
+    std::optional<MemcachedClient> explicit_client;
+    std::atomic<const MemcachedClient*> environment_client{nullptr};
   };
   std::shared_ptr<Source> source_;
 };

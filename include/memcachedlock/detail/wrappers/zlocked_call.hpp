@@ -56,8 +56,9 @@ struct ZLockedCallRunner {
 
     // A provisional lease is allowed only if the function takes no Lease and so cannot observe it.
     // See first_lease_of().
-    constexpr LeaseIs seen = TakesLease<F&, Args...> ? LeaseIs::visible : LeaseIs::out_of_sight;
-    AnyLock lock(client.current(), keys, ZLockOptions(options), seen);
+    constexpr LeaseIs visibility =
+        TakesLease<F&, Args...> ? LeaseIs::visible : LeaseIs::out_of_sight;
+    AnyLock lock(client.current(), keys, ZLockOptions(options), visibility);
 
     // Only the last attempt may move from the arguments.
     const auto body = [&](const Lease& lease,

@@ -28,21 +28,22 @@ class LoopAcquire final : public BackgroundOperation {
         must_succeed_(!limit),
         wait_(driver.wait(limit ? limit : max_wait_of(keys_->first()))),
         done_(std::move(done)),
-        next_(lock.holds(), *keys_, wait_.mode),
-        full_(join_pending_calls(*keys_, next_.hold(), wait_)),
-        acquire_(*keys_, next_.hold(), wait_) {}
+        new_hold_(lock.holds(), *keys_, wait_.mode),
+        overloaded_key_(join_pending_calls(*keys_, new_hold_.hold(), wait_)),
+        acquire_(*keys_, new_hold_.hold(), wait_) {}
 
   [[nodiscard]] NextStep first_step() const override { return NextStep::now_at(acquire_.server()); }
   [[nodiscard]] bool skips(Server& server) const override {
-    return full_ || server.breaker().skips(keys_->first().caller());
+    return overloaded_key_ || server.breaker().skips(keys_->first().caller());
   }
   void take_ticket(std::optional<StartTicket>& ticket) const override {
-    if (!full_) ticket.emplace(keys_->specs, acquire_.server(), wait_.wake, wait_.deadline);
+    if (!overloaded_key_)
+      ticket.emplace(keys_->specs, acquire_.server(), wait_.wake, wait_.deadline);
   }
 
   std::optional<NextStep> step(bool cancelled) override {
-    if (full_ && must_succeed_) raise_overloaded(*full_);
-    if (full_) return std::nullopt;
+    if (overloaded_key_ && must_succeed_) raise_overloaded(*overloaded_key_);
+    if (overloaded_key_) return std::nullopt;
 
     try {
       if (const auto next_step = acquire_.step(cancelled)) return next_step;
@@ -51,7 +52,7 @@ class LoopAcquire final : public BackgroundOperation {
       throw;
     }
     if (acquire_.has_succeeded()) {
-      next_.commit();
+      new_hold_.commit();
     } else if (must_succeed_) {
       raise_timed_out(acquire_.blocking_lock());
     }
@@ -61,7 +62,7 @@ class LoopAcquire final : public BackgroundOperation {
 
   void finish_at_exit() override {
     // The acquire can already have succeeded if all its keys proceed without the lock.
-    if (acquire_.has_succeeded()) return next_.commit();
+    if (acquire_.has_succeeded()) return new_hold_.commit();
     abandon();
     const std::string& key = keys_->first().key.text();
     throw Cancelled(fmt::format("waiting for \"{}\" was cancelled: the process is exiting", key),
@@ -70,7 +71,7 @@ class LoopAcquire final : public BackgroundOperation {
   void report(std::exception_ptr error) override {
     // If the acquire has failed, free its pending-call places first, because the handler may retry
     // at once.
-    if (!acquire_.has_succeeded()) next_.hold().leave_pending_calls();
+    if (!acquire_.has_succeeded()) new_hold_.hold().leave_pending_calls();
     done_(std::move(error), acquire_.has_succeeded());
   }
 
@@ -79,9 +80,9 @@ class LoopAcquire final : public BackgroundOperation {
   const bool must_succeed_;
   WaitContext wait_;
   const AsyncAcquire::Done done_;
-  HoldTable::NewHold next_;
+  HoldTable::NewHold new_hold_;
   // The key, if any, for which the acquire was rejected because of LockOptions::max_pending.
-  const std::optional<RoutedLock> full_;
+  const std::optional<RoutedLock> overloaded_key_;
   SetAcquire acquire_;
 };
 
@@ -92,12 +93,12 @@ class LoopBatches : public BackgroundOperation {
  public:
   using Done = std::function<void(std::exception_ptr, Result)>;
 
-  /// `failed` is the result that `done` receives along with an error.
-  LoopBatches(LockCore& lock, Done done, Result failed)
+  /// `result_on_error` is the result that `done` receives along with an error.
+  LoopBatches(LockCore& lock, Done done, Result result_on_error)
       : lock_(lock),
         server_(&lock.routed_lock().server()),
         done_(std::move(done)),
-        result_(failed) {}
+        result_(result_on_error) {}
 
   [[nodiscard]] NextStep first_step() const final {
     return {Scheduler::Times::high_priority().due, server_};
@@ -105,7 +106,7 @@ class LoopBatches : public BackgroundOperation {
   [[nodiscard]] bool skips(Server& server) const final { return server.breaker().skips(caller_); }
 
   std::optional<NextStep> step(bool /*cancelled*/) final {
-    const FailFastScope scope(asked_at_);
+    const FailFastScope scope(requested_at_);
     if (!batches_) begin();
     server_ = batches_->step(*server_);
     if (server_ != nullptr) return first_step();
@@ -130,7 +131,7 @@ class LoopBatches : public BackgroundOperation {
 
  private:
   const CallerKind caller_ = lock_.keys()->first().caller();
-  const Clock::time_point asked_at_ = Clock::now();
+  const Clock::time_point requested_at_ = Clock::now();
   Server* server_;
   const Done done_;
   Result result_;
@@ -151,12 +152,12 @@ class LoopRelease final : public LoopBatches<ReleaseOperation, Release> {
 
  private:
   void begin() override {
-    const DetachedHold left = lock_.leave(thread_, ReleaseMode::to_release);
-    outcome_ = left.outcome;
+    const DetachedHold detached = lock_.leave(thread_, ReleaseMode::to_release);
+    outcome_ = detached.outcome;
     try {
-      batches_.emplace(left.leases, ReleaseOptions{});
+      batches_.emplace(detached.leases, ReleaseOptions{});
     } catch (const std::bad_alloc&) {
-      outcome_ = worst(outcome_, release(left.leases, {}));
+      outcome_ = worst(outcome_, release(detached.leases, {}));
       batches_.emplace(KeyLeases(), ReleaseOptions{});
     }
   }
@@ -208,7 +209,8 @@ AsyncRelease::AsyncRelease(BasicLock& lock, Done done)
 AsyncRelease::~AsyncRelease() = default;
 
 AsyncExtend::AsyncExtend(LockRef lock, Done done) : AsyncOperation(std::make_shared<Task>()) {
-  task_->drive(std::make_unique<LoopExtend>(lock.core(), std::move(done), /*failed=*/false));
+  task_->drive(
+      std::make_unique<LoopExtend>(lock.core(), std::move(done), /*result_on_error=*/false));
 }
 AsyncExtend::AsyncExtend(BasicLock& lock, Done done)
     : AsyncExtend(LockRef(lock), std::move(done)) {}

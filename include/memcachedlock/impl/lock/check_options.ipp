@@ -19,7 +19,7 @@ using std::chrono::milliseconds;
 // TTL may add 2 s.
 constexpr milliseconds max_lease = std::chrono::hours(24 * 30) - std::chrono::seconds(2);
 // Notes are kept short because each entry carries one, and each waiter reads all entries.
-constexpr std::size_t longest_note = 200;
+constexpr std::size_t max_note_size = 200;
 
 void check_range(std::string_view name, milliseconds value) {
   if (value.count() > 0 && value <= max_lease) return;
@@ -32,34 +32,35 @@ bool has_named_owner(const LockOptions& options, LockType type) {
   return effective_options(options, type).owner.is_named();
 }
 
-[[noreturn]] void refuse_majority(std::string_view other, std::string_view reason) {
+[[noreturn]] void reject_majority_with(std::string_view feature, std::string_view reason) {
   throw InvalidOption(
-      fmt::format("LockOptions::majority cannot be combined with {}, because {}", other, reason));
+      fmt::format("LockOptions::majority cannot be combined with {}, because {}", feature, reason));
 }
 
 void check_majority(const LockOptions& options, LockType type) {
   if (type == LockType::zlock)
-    refuse_majority("a ZLock", "its store protects the data when a server fails");
+    reject_majority_with("a ZLock", "its store protects the data when a server fails");
   if (options.slots > 1)
-    refuse_majority("slots",
-                    "more clients than there are slots could each hold two of the three servers");
+    reject_majority_with(
+        "slots", "more clients than there are slots could each hold two of the three servers");
   if (has_named_owner(options, type)) {
-    refuse_majority("OwnerId::named()",
-                    "its processes could not agree on the fencing tokens of three servers");
+    reject_majority_with("OwnerId::named()",
+                         "its processes could not agree on the fencing tokens of three servers");
   }
   if (options.on_unavailable == OnUnavailable::proceed) {
-    refuse_majority("OnUnavailable::proceed",
-                    "clients that reach only one server would run concurrently with the holder");
+    reject_majority_with(
+        "OnUnavailable::proceed",
+        "clients that reach only one server would run concurrently with the holder");
   }
   if (options.restart_guard == RestartGuard::off) {
-    refuse_majority("RestartGuard::off", "one restart could give a second client a majority");
+    reject_majority_with("RestartGuard::off", "one restart could give a second client a majority");
   }
   // A shorter lease could expire before two servers have responded.
-  constexpr milliseconds shortest_lease{100};
-  if (options.timeout < shortest_lease) {
+  constexpr milliseconds min_majority_lease{100};
+  if (options.timeout < min_majority_lease) {
     throw InvalidOption(fmt::format(
         "LockOptions::timeout is {} ms; with LockOptions::majority it must be at least {} ms",
-        options.timeout.count(), shortest_lease.count()));
+        options.timeout.count(), min_majority_lease.count()));
   }
 }
 
@@ -75,10 +76,10 @@ void raise_shared_with_slots(int slots) {
 void check_options(const LockOptions& options, LockType type) {
   check_range("timeout", options.timeout);
   check_range("interval", options.interval);
-  constexpr int most = max_slots;
-  if (options.slots < 1 || options.slots > most) {
-    throw InvalidOption(
-        fmt::format("LockOptions::slots is {}; it must be from 1 to {}", options.slots, most));
+  constexpr int slot_limit = max_slots;
+  if (options.slots < 1 || options.slots > slot_limit) {
+    throw InvalidOption(fmt::format("LockOptions::slots is {}; it must be from 1 to {}",
+                                    options.slots, slot_limit));
   }
   if (options.slots > 1 && options.mode == Mode::shared) raise_shared_with_slots(options.slots);
   if (options.at_least.count() < 0 || options.at_least > max_lease) {
@@ -101,9 +102,9 @@ void check_options(const LockOptions& options, LockType type) {
         "{} ms",
         options.max_hold.count(), options.timeout.count()));
   }
-  if (options.note.size() > longest_note) {
+  if (options.note.size() > max_note_size) {
     throw InvalidOption(fmt::format("LockOptions::note has {} bytes, but the limit is {}",
-                                    options.note.size(), longest_note));
+                                    options.note.size(), max_note_size));
   }
   if (options.majority) check_majority(options, type);
   if (options.at_least.count() > 0 && has_named_owner(options, type)) {

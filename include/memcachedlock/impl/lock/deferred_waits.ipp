@@ -75,18 +75,18 @@ namespace {
 
 /// Returns the attempts of the calling thread, the innermost last.
 std::span<const ThreadObject> attempts_of_this_thread() {
-  ThreadObjects* const all = objects_of_this_thread(ThreadObjectKind::outer_attempt);
-  if (all == nullptr) return {};
-  std::erase_if(*all, [](const ThreadObject& one) { return one.object.expired(); });
-  return *all;
+  ThreadObjects* const attempts = objects_of_this_thread(ThreadObjectKind::outer_attempt);
+  if (attempts == nullptr) return {};
+  std::erase_if(*attempts, [](const ThreadObject& item) { return item.object.expired(); });
+  return *attempts;
 }
 
 /// Returns the calling thread's attempt, or null if it has none. Also returns null if it has
 /// several, because a call could then belong to any of them.
 std::shared_ptr<OuterAttempt> attempt_of_this_thread() {
-  const auto all = attempts_of_this_thread();
-  if (all.size() != 1) return nullptr;
-  return std::static_pointer_cast<OuterAttempt>(all.front().object.lock());
+  const auto attempts = attempts_of_this_thread();
+  if (attempts.size() != 1) return nullptr;
+  return std::static_pointer_cast<OuterAttempt>(attempts.front().object.lock());
 }
 
 OrderedKeys::key_type place_in_order(const LockSpec& spec) {
@@ -97,15 +97,16 @@ void add_keys(OrderedKeys& to, const LockKeys& keys) {
   for (const SharedSpec& spec : keys.specs) to.try_emplace(place_in_order(*spec), spec);
 }
 
-bool has_all_keys(const OrderedKeys& among, const LockKeys& keys) {
-  return std::ranges::all_of(
-      keys.specs, [&](const SharedSpec& spec) { return among.contains(place_in_order(*spec)); });
+bool has_all_keys(const OrderedKeys& known_keys, const LockKeys& keys) {
+  return std::ranges::all_of(keys.specs, [&](const SharedSpec& spec) {
+    return known_keys.contains(place_in_order(*spec));
+  });
 }
 
 std::shared_ptr<const LockKeys> as_one_set(const OrderedKeys& keys) {
   auto set = std::make_shared<LockKeys>();
   *set = {SmallArray<SharedSpec>(keys.size()), true};
-  std::ranges::transform(keys, set->specs.begin(), [](const auto& one) { return one.second; });
+  std::ranges::transform(keys, set->specs.begin(), [](const auto& item) { return item.second; });
   return set;
 }
 
@@ -118,15 +119,16 @@ std::optional<OuterAttempt::Failed> acquire_and_reserve(const OuterAttempt::Defe
     // Drop any existing reservation, which would hold a later key while the set waits for an
     // earlier one and so violate the lock order.
     ReentryTable::instance().drop_reservation(*spec, spec->options.owner.resolved());
-    if (const auto own = max_wait_of(*spec)) limit = std::min(*own, limit.value_or(*own));
+    if (const auto key_max_wait = max_wait_of(*spec))
+      limit = std::min(*key_max_wait, limit.value_or(*key_max_wait));
     reservation = std::min(reservation, spec->options.timeout);
   }
 
-  LockCore all(as_one_set(wait.keys));
-  if (!all.lock_within(limit, wait.limits.stop)) return OuterAttempt::Failed{wait.busy, limit};
+  LockCore key_set(as_one_set(wait.keys));
+  if (!key_set.lock_within(limit, wait.limits.stop)) return OuterAttempt::Failed{wait.busy, limit};
 
-  const bool has_all = all.owns_lock();
-  all.reserve(reservation);
+  const bool has_all = key_set.owns_lock();
+  key_set.reserve(reservation);
   if (has_all) return std::nullopt;
   return OuterAttempt::Failed{wait.busy, std::nullopt};
 }
@@ -144,9 +146,9 @@ void note_last_attempt(DeferredWaits& waits) { waits.attempt_->state.lock()->is_
 void note_retry(DeferredWaits& waits) { waits.attempt_->state.lock()->is_repeated = true; }
 
 bool is_last_outer_attempt() {
-  const auto all = attempts_of_this_thread();
-  if (all.empty()) return false;
-  const auto innermost = std::static_pointer_cast<OuterAttempt>(all.back().object.lock());
+  const auto attempts = attempts_of_this_thread();
+  if (attempts.empty()) return false;
+  const auto innermost = std::static_pointer_cast<OuterAttempt>(attempts.back().object.lock());
   return innermost && innermost->state.lock()->is_last;
 }
 
@@ -204,18 +206,18 @@ OuterWait defer_wait(LockRef busy, std::chrono::milliseconds reservation, const 
   // All keys of a set must have the same owner, so keep only the keys of this call's owner. If the
   // attempt has used none, waiting inline cannot deadlock.
   OrderedKeys keys = state->used;
-  std::erase_if(keys, [&](const auto& one) {
-    return one.second->options.owner != wanted.first().options.owner;
+  std::erase_if(keys, [&](const auto& item) {
+    return item.second->options.owner != wanted.first().options.owner;
   });
   if (keys.empty()) return OuterWait::now;
 
   // After the last attempt, only the contended keys are reserved, for the benefit of a retry loop
   // in the caller.
-  OrderedKeys own;
-  add_keys(own, wanted);
+  OrderedKeys busy_keys;
+  add_keys(busy_keys, wanted);
   if (is_last_attempt) keys.clear();
   add_keys(keys, wanted);
-  state->deferred = {std::move(keys), std::move(own), reservation, limits, is_last_attempt};
+  state->deferred = {std::move(keys), std::move(busy_keys), reservation, limits, is_last_attempt};
   return OuterWait::later;
 }
 
@@ -230,31 +232,31 @@ DeferredWaits::DeferredWaits() : attempt_(std::make_shared<detail::OuterAttempt>
 
 void DeferredWaits::wait() {
   using LimitedWaits = detail::OuterAttempt::LimitedWaits;
-  auto ended = std::exchange(*attempt_->state.lock(), {});
+  auto previous = std::exchange(*attempt_->state.lock(), {});
 
   // Keys of earlier attempts are exempt from `max_pending`. Carry them over only if the same
   // transaction is retried, because one DeferredWaits may serve many transactions, and
   // `max_pending` must be able to reject a new one.
-  if (ended.is_repeated || ended.has_reserved || ended.deferred) {
-    ended.admitted.merge(ended.used);
-    if (ended.deferred) ended.admitted.merge(detail::OrderedKeys(ended.deferred->busy));
-    attempt_->state.lock()->admitted = std::move(ended.admitted);
+  if (previous.is_repeated || previous.has_reserved || previous.deferred) {
+    previous.admitted.merge(previous.used);
+    if (previous.deferred) previous.admitted.merge(detail::OrderedKeys(previous.deferred->busy));
+    attempt_->state.lock()->admitted = std::move(previous.admitted);
   }
 
   // Carry `limited_waits` over only if the attempt has reserved a lock, because the next attempt
   // then certainly belongs to the same transaction.
-  if (ended.has_reserved) attempt_->state.lock()->limited_waits = ended.limited_waits;
-  if (!ended.deferred) return;
+  if (previous.has_reserved) attempt_->state.lock()->limited_waits = previous.limited_waits;
+  if (!previous.deferred) return;
 
   try {
-    auto failed = detail::acquire_and_reserve(*ended.deferred);
+    auto failed = detail::acquire_and_reserve(*previous.deferred);
     const auto state = attempt_->state.lock();
     if (failed && failed->timed_out_after) state->limited_waits = LimitedWaits::in_the_call;
     state->failed = std::move(failed);
   } catch (const Error& error) {
     // If another attempt follows, swallow the error. That attempt runs into it again inside the
     // wrapped call, which is where the application expects it.
-    if (ended.deferred->is_last) throw;
+    if (previous.deferred->is_last) throw;
     if (detail::is_instance_of<Cancelled>(error))
       attempt_->state.lock()->limited_waits = LimitedWaits::in_the_call;
   }

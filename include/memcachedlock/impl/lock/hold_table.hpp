@@ -132,7 +132,7 @@ class HoldTable::NewHold {
   HoldTable& table_;
   const LockKeys& keys_;
   // False for an asynchronous acquire, and if LockOptions::owner is not the calling thread.
-  const bool is_of_thread_;
+  const bool is_thread_owned_;
   bool is_inner_ = false;
   bool is_object_shared_ = false;
   List hold_;  // empty after the commit

@@ -24,8 +24,8 @@ const std::vector<std::string> no_lost_keys;
 HoldTable::List::iterator HoldTable::Holds::find(List& holds, const ThreadToken& thread,
                                                  HoldFilter filter) const noexcept {
   const auto own = std::ranges::find_if(holds, [&](const LockHold& hold) {
-    const auto its = hold.thread.lock();
-    return its == nullptr || its == thread;
+    const auto holder_thread = hold.thread.lock();
+    return holder_thread == nullptr || holder_thread == thread;
   });
   const bool was_handed_over =
       own == holds.end() && filter == HoldFilter::own_or_handed_over && !is_shared;
@@ -94,16 +94,16 @@ const std::vector<std::string>& HoldTable::lost_keys(const LockKeys& keys,
   const auto hold = holds->find(holds->spare, thread, HoldFilter::own_or_handed_over);
   if (hold == holds->spare.end()) return no_lost_keys;
   std::vector<std::string> lost;
-  for (std::size_t at = 0; at < hold->keys.size(); ++at) {
-    const auto& lease = hold->keys[at].lease;
-    if (lease && lease->was_lost()) lost.push_back(keys.specs[at]->key.given());
+  for (std::size_t index = 0; index < hold->keys.size(); ++index) {
+    const auto& lease = hold->keys[index].lease;
+    if (lease && lease->was_lost()) lost.push_back(keys.specs[index]->key.given());
   }
   if (lost != hold->lost_keys) hold->lost_keys = std::move(lost);
   return hold->lost_keys;
 }
 
 std::shared_ptr<const LockKeys> HoldTable::as_shared(const LockKeys& keys) {
-  if (auto known = holds_.lock()->shared_keys) return known;
+  if (auto cached = holds_.lock()->shared_keys) return cached;
   auto created = std::make_shared<LockKeys>();
   *created = {SmallArray<SharedSpec>(keys.specs.size()), keys.is_set};
   std::ranges::transform(keys.specs, created->specs.begin(), &LockSpec::as_shared);
@@ -115,16 +115,16 @@ std::shared_ptr<const LockKeys> HoldTable::as_shared(const LockKeys& keys) {
 HoldTable::NewHold::NewHold(HoldTable& table, const LockKeys& keys, WaitMode wait_mode)
     : table_(table),
       keys_(keys),
-      is_of_thread_(wait_mode != WaitMode::event_loop && !keys.first().has_shared_owner()) {
+      is_thread_owned_(wait_mode != WaitMode::event_loop && !keys.first().has_shared_owner()) {
   const LockSpec& spec = keys.first();
-  const ThreadToken thread = is_of_thread_ ? this_thread_token() : existing_thread_token();
+  const ThreadToken thread = is_thread_owned_ ? this_thread_token() : existing_thread_token();
   const auto holds = table.holds_.lock();
   std::erase_if(holds->held, [](const LockHold& hold) { return hold.is_inherited(); });
   const auto outer = holds->find(holds->held, thread, HoldFilter::own);
   is_inner_ = outer != holds->held.end();
   // A thread that reenters the object adopts the holds that were open to all threads.
   for (LockHold& hold : holds->held) {
-    if (is_inner_ && is_of_thread_ && !hold.is_on_loop && hold.thread.expired())
+    if (is_inner_ && is_thread_owned_ && !hold.is_on_loop && hold.thread.expired())
       hold.thread = thread;
   }
   if (is_inner_ && !spec.is_reentrant()) {
@@ -137,13 +137,13 @@ HoldTable::NewHold::NewHold(HoldTable& table, const LockKeys& keys, WaitMode wai
   auto next = holds->find(holds->spare, thread, HoldFilter::own);
   if (next == holds->spare.end()) next = holds->spare.emplace(next);
   next->prepare(keys.specs.size());
-  next->thread = is_of_thread_ ? thread : nullptr;
+  next->thread = is_thread_owned_ ? thread : nullptr;
   next->is_on_loop = wait_mode == WaitMode::event_loop;
   next->is_exclusive = spec.capacity == exclusive;
   if (is_inner_) {
     next->owner = outer->owner;
-    for (std::size_t at = 0; at < keys.specs.size(); ++at) {
-      if (!outer->keys[at].is_locked()) next->keys[at] = outer->keys[at];
+    for (std::size_t index = 0; index < keys.specs.size(); ++index) {
+      if (!outer->keys[index].is_locked()) next->keys[index] = outer->keys[index];
     }
   } else if (next->is_on_loop && !spec.has_shared_owner()) {
     if (!holds->loop_owner) holds->loop_owner = std::make_unique<OwnerId>(OwnerId::unique());
@@ -155,11 +155,11 @@ HoldTable::NewHold::NewHold(HoldTable& table, const LockKeys& keys, WaitMode wai
   hold_.splice(hold_.begin(), holds->spare, next);
   if (!is_inner_ && (!holds->held.empty() || holds->acquiring > 0)) holds->is_shared = true;
   is_object_shared_ = holds->is_shared;
-  if (is_of_thread_) ++holds->acquiring;
+  if (is_thread_owned_) ++holds->acquiring;
 }
 
 HoldTable::NewHold::~NewHold() {
-  if (hold_.empty() || !is_of_thread_) return;
+  if (hold_.empty() || !is_thread_owned_) return;
   hold().leave_pending_calls();
   std::ranges::fill(hold().keys, KeyHold{});
   hold().thread.reset();
@@ -174,9 +174,9 @@ void HoldTable::NewHold::commit(Holds& holds) noexcept {
   assert(std::ranges::none_of(hold().keys,
                               [](const KeyHold& key) { return key.kind == KeyHold::Kind::none; }));
   hold().generation = process_generation();
-  if (is_of_thread_) --holds.acquiring;
+  if (is_thread_owned_) --holds.acquiring;
   for (const KeyHold& key : hold().keys) {
-    if (is_of_thread_ && key.kind == KeyHold::Kind::acquired) note_own_lease(key.lease);
+    if (is_thread_owned_ && key.kind == KeyHold::Kind::acquired) note_own_lease(key.lease);
   }
   for (const auto& call : hold().pending_calls) {
     if (call && keys_.first().is_reentrant()) call->allow_reentry();
@@ -197,26 +197,27 @@ bool HoldTable::NewHold::conflicts(const Holds& holds, bool is_locked) {
 class HoldTable::ObjectWait final : public Operation {
  public:
   ObjectWait(NewHold& next, const WaitContext& wait, bool is_locked)
-      : next_(next), wait_(wait), is_locked_(is_locked) {
-    const auto holds = next_.table_.holds_.lock();
+      : new_hold_(next), wait_(wait), is_locked_(is_locked) {
+    const auto holds = new_hold_.table_.holds_.lock();
     const unsigned generation = process_generation();
-    std::erase_if(holds->waiters, [&](const Waiter& one) { return one.generation != generation; });
-    place_ = holds->waiters.insert(holds->waiters.end(), {wait.wake, generation});
+    std::erase_if(holds->waiters,
+                  [&](const Waiter& waiter) { return waiter.generation != generation; });
+    position_ = holds->waiters.insert(holds->waiters.end(), {wait.wake, generation});
   }
   ~ObjectWait() override {
-    const auto holds = next_.table_.holds_.lock();
-    holds->waiters.erase(place_);
+    const auto holds = new_hold_.table_.holds_.lock();
+    holds->waiters.erase(position_);
     holds->wake_next();
   }
 
   std::optional<NextStep> step(bool cancelled) override {
-    if (const auto holds = next_.table_.holds_.lock();
-        place_ == holds->waiters.begin() && !next_.conflicts(*holds, is_locked_)) {
-      if (!is_locked_) next_.commit(*holds);
+    if (const auto holds = new_hold_.table_.holds_.lock();
+        position_ == holds->waiters.begin() && !new_hold_.conflicts(*holds, is_locked_)) {
+      if (!is_locked_) new_hold_.commit(*holds);
       result = is_locked_ ? NewHold::AdmitResult::acquire_again : NewHold::AdmitResult::admitted;
       return std::nullopt;
     }
-    const RoutedLock lock(next_.keys_.specs[0]);
+    const RoutedLock lock(new_hold_.keys_.specs[0]);
     if (cancelled) raise_cancelled(lock);
     if (wait_.is_over()) return std::nullopt;
     return NextStep{wait_.next_check(Clock::time_point::max()), &lock.server()};
@@ -226,10 +227,10 @@ class HoldTable::ObjectWait final : public Operation {
   NewHold::AdmitResult result = NewHold::AdmitResult::timed_out;
 
  private:
-  NewHold& next_;
+  NewHold& new_hold_;
   const WaitContext& wait_;
   const bool is_locked_;
-  std::list<Waiter>::iterator place_;
+  std::list<Waiter>::iterator position_;
 };
 
 /// Before waiting for other threads, this function releases the keys that memcached has granted, so
@@ -238,7 +239,7 @@ HoldTable::NewHold::AdmitResult HoldTable::NewHold::admit(ThreadDriver& driver) 
   const bool is_locked = std::ranges::any_of(hold().keys, &KeyHold::is_locked);
   {
     const auto holds = table_.holds_.lock();
-    const bool may_conflict = is_of_thread_ && !is_inner_ &&
+    const bool may_conflict = is_thread_owned_ && !is_inner_ &&
                               keys_.first().options.on_unavailable == OnUnavailable::proceed;
     if (!may_conflict || (!conflicts(*holds, is_locked) && (is_locked || holds->waiters.empty()))) {
       commit(*holds);

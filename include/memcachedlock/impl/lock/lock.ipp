@@ -32,9 +32,9 @@ BasicLock::BasicLock(BasicLock&& other) noexcept {
   core().holds().take_all(other.core().holds());
 }
 
-BasicLock::BasicLock(BasicLock& whole, detail::OwnHolds /*part*/) {
-  new (storage_.data()) LockCore(whole.core().keys());
-  core().holds().take_own(whole.core().holds());
+BasicLock::BasicLock(BasicLock& source, detail::OwnHolds /*part*/) {
+  new (storage_.data()) LockCore(source.core().keys());
+  core().holds().take_own(source.core().holds());
 }
 
 BasicLock::~BasicLock() { core().~LockCore(); }
@@ -88,8 +88,8 @@ void BasicLock::notify(EventKind kind, int attempt, std::string_view detail) con
 
 void detail::warn_of_result(const LockRef* lock, const char* text) noexcept try {
   if (lock == nullptr) return report_warning(WarningKind::wrong_result, text);
-  const RoutedLock at = lock->core().routed_lock();
-  at.warn(WarningKind::wrong_result, "{}{}", text, key_context(at->key.text()));
+  const RoutedLock routed = lock->core().routed_lock();
+  routed.warn(WarningKind::wrong_result, "{}{}", text, key_context(routed->key.text()));
 } catch (const std::exception&) {  // Out of memory, so the warning is dropped.
 }
 

@@ -42,13 +42,13 @@ namespace {
 // Acquire
 
 void LockCore::lock(Access access, const std::stop_token& stop) {
-  const auto busy = acquire(access, max_wait_of(keys_->first()), stop, OnRefusal::raise);
-  if (!busy) return;
+  const auto blocking = acquire(access, max_wait_of(keys_->first()), stop, OnRefusal::raise);
+  if (!blocking) return;
 
   // A background thread of the library never waits for a lock, because it may be the thread that
   // has to renew the holder's lease.
-  if (Scheduler::is_background()) raise_would_deadlock(*busy);
-  raise_timed_out(*busy);
+  if (Scheduler::is_background()) raise_would_deadlock(*blocking);
+  raise_timed_out(*blocking);
 }
 
 bool LockCore::try_lock(Access access, Limit limit, const std::stop_token& stop) {
@@ -70,51 +70,51 @@ void raise_if_any_guarded(LockRef lock) {
 std::optional<RoutedLock> LockCore::acquire(Access access, Limit limit, const std::stop_token& stop,
                                             OnRefusal on_refusal) {
   using AdmitResult = HoldTable::NewHold::AdmitResult;
-  const ErrnoSaver unchanged;
+  const ErrnoSaver errno_saver;
   const auto keys = keys_for(access);
   ThreadDriver driver(limit, stop);
-  HoldTable::NewHold next(holds_, *keys, driver.wait().mode);
+  HoldTable::NewHold new_hold(holds_, *keys, driver.wait().mode);
 
-  if (auto full = join_pending_calls(*keys, next.hold(), driver.wait())) {
-    if (on_refusal == OnRefusal::raise) raise_overloaded(*full);
-    return full;
+  if (auto overloaded_key = join_pending_calls(*keys, new_hold.hold(), driver.wait())) {
+    if (on_refusal == OnRefusal::raise) raise_overloaded(*overloaded_key);
+    return overloaded_key;
   }
 
   const bool is_fail_open = keys->first().is_fail_open();
   if (!is_fail_open) extend_provisional_leases(keys->specs, driver.wait());
 
-  const auto give_up = [&](RoutedLock busy) {
+  const auto give_up = [&](RoutedLock blocking) {
     // Without a timeout, an acquire gives up only in a background thread, which must not wait.
-    if (!limit) raise_would_deadlock(busy);
-    return busy;
+    if (!limit) raise_would_deadlock(blocking);
+    return blocking;
   };
   std::optional<Turns> turns;
-  if (is_fail_open && next.hold().is_exclusive && !next.is_inner())
-    turns.emplace(*keys, next.hold(), driver);
+  if (is_fail_open && new_hold.hold().is_exclusive && !new_hold.is_inner())
+    turns.emplace(*keys, new_hold.hold(), driver);
   for (;;) {
-    SetAcquire acquire(*keys, next.hold(), driver.wait());
+    SetAcquire acquire(*keys, new_hold.hold(), driver.wait());
     if (turns) acquire.use(*turns);
 
     // Only a fail-open lock can break a deadlock, which it does by proceeding without the lock.
     // Detection is unnecessary if the wait has a timeout. It is useless if threads share the lock
     // object, because admit() would still make them wait for each other.
-    const bool may_deadlock = !driver.wait().deadline && !next.is_object_shared();
+    const bool may_deadlock = !driver.wait().deadline && !new_hold.is_object_shared();
     if (is_fail_open && may_deadlock) acquire.break_deadlocks();
 
     driver.run(acquire);
     if (!acquire.has_succeeded()) return give_up(acquire.blocking_lock());
 
     if (turns && !turns->take()) {
-      next.hold().prepare(keys->specs.size());
+      new_hold.hold().prepare(keys->specs.size());
       continue;
     }
 
     // Threads that share this object must exclude each other even if one of them proceeds without
     // memcached. The acquire may therefore still have to wait here, and then acquire its keys
     // again.
-    const AdmitResult entrance = next.admit(driver);
-    if (entrance == AdmitResult::admitted) return std::nullopt;
-    if (entrance == AdmitResult::timed_out) return give_up(acquire.blocking_lock());
+    const AdmitResult admission = new_hold.admit(driver);
+    if (admission == AdmitResult::admitted) return std::nullopt;
+    if (admission == AdmitResult::timed_out) return give_up(acquire.blocking_lock());
   }
 }
 
@@ -128,17 +128,17 @@ std::shared_ptr<const LockKeys> LockCore::keys_for(Access access) const {
 // Release
 
 Release LockCore::release() {
-  const ErrnoSaver unchanged;
-  const NoCancellation meanwhile;
-  const DetachedHold left = leave(existing_thread_token(), ReleaseMode::to_release);
-  return worst(left.outcome, detail::release(left.leases, {.await = Await::always}));
+  const ErrnoSaver errno_saver;
+  const NoCancellation no_cancellation;
+  const DetachedHold detached = leave(existing_thread_token(), ReleaseMode::to_release);
+  return worst(detached.outcome, detail::release(detached.leases, {.await = Await::always}));
 }
 
 /// Unlike release(), unlock() returns no result, so it need not wait for memcached's response, and
 /// it reports a lost lease with a warning.
 void LockCore::unlock() noexcept {
-  const ErrnoSaver unchanged;
-  const NoCancellation meanwhile;
+  const ErrnoSaver errno_saver;
+  const NoCancellation no_cancellation;
   try {
     (void)detail::release(leave(existing_thread_token(), ReleaseMode::to_release).leases,
                           {.await = Await::if_contended, .warn_of_loss = true});
@@ -150,22 +150,22 @@ void LockCore::unlock() noexcept {
 }
 
 DetachedHold LockCore::leave(const ThreadToken& thread, ReleaseMode intent) {
-  auto departure = holds_.leave(*keys_, thread, intent);
-  if (!departure) raise_not_held(keys_->first());
-  return *std::move(departure);
+  auto detached = holds_.leave(*keys_, thread, intent);
+  if (!detached) raise_not_held(keys_->first());
+  return *std::move(detached);
 }
 
 /// If several lock objects are destroyed in a row while their server is unresponsive, the
 /// FailFastScope makes only the first one wait for the network timeout.
 void LockCore::release_all() noexcept {
   holds_.open_to_all_threads();
-  while (const auto left = holds_.leave(*keys_, nullptr, ReleaseMode::to_release)) {
-    const ErrnoSaver unchanged;
-    const NoCancellation meanwhile;
+  while (const auto detached = holds_.leave(*keys_, nullptr, ReleaseMode::to_release)) {
+    const ErrnoSaver errno_saver;
+    const NoCancellation no_cancellation;
     const FailFastScope scope(Clock::now() - std::chrono::seconds(1));
-    (void)detail::release(
-        left->leases,
-        {.await = left->was_on_loop ? Await::never : Await::if_contended, .warn_of_loss = true});
+    (void)detail::release(detached->leases,
+                          {.await = detached->was_on_loop ? Await::never : Await::if_contended,
+                           .warn_of_loss = true});
   }
 }
 
@@ -177,16 +177,16 @@ void LockCore::take_all(LockCore& other) noexcept {
 
 /// If a server is unresponsive, only the first key on that server waits for the network timeout.
 void LockCore::reserve(std::chrono::milliseconds time) {
-  const ErrnoSaver unchanged;
+  const ErrnoSaver errno_saver;
   if (keys_->first().is_majority())
     throw InvalidOption("a lock with LockOptions::majority cannot be reserved");
-  const DetachedHold left = leave(existing_thread_token(), ReleaseMode::to_reserve);
+  const DetachedHold detached = leave(existing_thread_token(), ReleaseMode::to_reserve);
   std::optional<FailFastScope> scope;
-  if (left.leases.size() > 1) scope.emplace(Clock::now());
-  for (const auto& lease : left.leases) {
+  if (detached.leases.size() > 1) scope.emplace(Clock::now());
+  for (const auto& lease : detached.leases) {
     if (!lease) continue;
     if (!lease->is_held()) lease->warn_if_lost();
-    reserve_for(left.owner, lease, time);
+    reserve_for(detached.owner, lease, time);
   }
 }
 
@@ -205,16 +205,16 @@ void LockCore::waive_at_least() noexcept {
 SmallArray<std::shared_ptr<KeyLease>> LockCore::leases(const ThreadToken& thread) const {
   return holds_.visit(thread, HoldFilter::own_or_handed_over, [&](const LockHold* hold, bool) {
     if (hold == nullptr || hold->is_inherited()) raise_not_held(keys_->first());
-    SmallArray<std::shared_ptr<KeyLease>> all(hold->keys.size());
-    std::ranges::transform(hold->keys, all.begin(), [](const KeyHold& key) {
+    SmallArray<std::shared_ptr<KeyLease>> key_leases(hold->keys.size());
+    std::ranges::transform(hold->keys, key_leases.begin(), [](const KeyHold& key) {
       return key.is_locked() ? key.lease : nullptr;
     });
-    return all;
+    return key_leases;
   });
 }
 
 bool LockCore::extend() {
-  const ErrnoSaver unchanged;
+  const ErrnoSaver errno_saver;
   Extension extension(leases(existing_thread_token()), keys_->first().options.timeout,
                       ExtendReason::by_caller);
   extension.run();

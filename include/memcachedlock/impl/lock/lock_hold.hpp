@@ -48,7 +48,7 @@ struct LockHold {
   [[nodiscard]] bool is_lost() const;
   /// Returns the state behind the public Lease, or null for a single-key lock that proceeds without
   /// its key.
-  [[nodiscard]] std::shared_ptr<LeaseView> view(const LockKeys& of);
+  [[nodiscard]] std::shared_ptr<LeaseView> view(const LockKeys& lock_keys);
 
   SmallArray<KeyHold> keys;  ///< in the order of LockKeys::specs
   SmallArray<std::shared_ptr<KeyLease>> leaving;

@@ -17,9 +17,9 @@ void LockHold::prepare(std::size_t count) {
 Release LockHold::leave(ReleaseMode intent) noexcept {
   set_lease.reset();
   Release outcome = Release::released;
-  for (std::size_t at = 0; at < keys.size(); ++at) {
-    const KeyHold& key = keys[at];
-    leaving[at] = nullptr;
+  for (std::size_t index = 0; index < keys.size(); ++index) {
+    const KeyHold& key = keys[index];
+    leaving[index] = nullptr;
     if (key.kind == KeyHold::Kind::unprotected) outcome = worst(outcome, Release::unavailable);
     if (!key.is_locked() || key.lease->is_inherited()) continue;
     const bool is_reentrant = key.lease->spec().is_reentrant();
@@ -27,7 +27,7 @@ Release LockHold::leave(ReleaseMode intent) noexcept {
     // soon as this hold has left the ReentryTable.
     const bool is_lost = is_reentrant && !key.lease->is_held();
     if (!is_reentrant || ReentryTable::instance().leave(owner, key.lease, intent)) {
-      leaving[at] = key.lease;
+      leaving[index] = key.lease;
     } else if (is_lost) {
       outcome = Release::lost;
     }
@@ -50,12 +50,12 @@ bool LockHold::is_lost() const {
                              [](const KeyHold& key) { return key.lease && !key.lease->is_held(); });
 }
 
-std::shared_ptr<LeaseView> LockHold::view(const LockKeys& of) {
-  if (keys.size() == 1 && (keys[0].lease || !of.is_set)) return keys[0].lease;
+std::shared_ptr<LeaseView> LockHold::view(const LockKeys& lock_keys) {
+  if (keys.size() == 1 && (keys[0].lease || !lock_keys.is_set)) return keys[0].lease;
   if (!set_lease) {
     std::vector<SetLease::Part> parts;
-    for (std::size_t at = 0; at < keys.size(); ++at)
-      parts.push_back({of.specs[at], keys[at].lease});
+    for (std::size_t index = 0; index < keys.size(); ++index)
+      parts.push_back({lock_keys.specs[index], keys[index].lease});
     set_lease = std::make_shared<SetLease>(std::move(parts), FencingToken{});
   }
   return set_lease;

@@ -13,8 +13,8 @@ namespace memcachedlock {
 using detail::LockCore;
 
 struct LockSet::State {
-  State(std::shared_ptr<const detail::LockKeys> set, std::vector<std::string> given)
-      : keys(std::move(given)), core(std::move(set)) {}
+  State(std::shared_ptr<const detail::LockKeys> set, std::vector<std::string> key_names)
+      : keys(std::move(key_names)), core(std::move(set)) {}
   const std::vector<std::string> keys;
   LockCore core;
 };

@@ -17,14 +17,14 @@ class ReadAhead final : public Scheduler::Task {
   explicit ReadAhead(std::vector<RoutedLock> locks) : locks_(std::move(locks)) {}
 
   std::optional<Scheduler::Times> run(std::chrono::milliseconds /*limit*/) override {
-    const ProbingScope skips(locks_.front()->cluster, CallerKind::fail_open);
+    const ProbingScope probing_scope(locks_.front()->cluster, CallerKind::fail_open);
     try {
       std::vector<Key> keys;
       for (const RoutedLock& lock : locks_) keys.push_back(lock->key);
-      const std::vector<Snapshot> found = locks_.front().server().read_all(keys);
-      for (std::size_t at = 0; at < found.size(); ++at) {
-        if (const auto record = parse_record(found[at].lock))
-          (void)observe_entries(locks_[at], *record, Clock::now());
+      const std::vector<Snapshot> snapshots = locks_.front().server().read_all(keys);
+      for (std::size_t index = 0; index < snapshots.size(); ++index) {
+        if (const auto record = parse_record(snapshots[index].lock))
+          (void)observe_entries(locks_[index], *record, Clock::now());
       }
     } catch (const std::exception&) {
       // The acquire reports the error itself if it needs this server.
@@ -44,9 +44,10 @@ class ReadAhead final : public Scheduler::Task {
 inline void look_ahead(std::span<const SharedSpec> keys) noexcept try {
   const std::size_t replicas = keys.front()->is_majority() ? max_replicas : 1;
   GroupedBy<Server, RoutedLock> by_server;
-  for (std::size_t at = 1; at < keys.size() * replicas && at <= Server::max_locks; ++at) {
-    const SharedSpec& key = keys[at / replicas];
-    const RoutedLock lock(replicas > 1 ? key->replica(at % replicas, RestartGuard::off) : key);
+  for (std::size_t index = 1; index < keys.size() * replicas && index <= Server::max_locks;
+       ++index) {
+    const SharedSpec& key = keys[index / replicas];
+    const RoutedLock lock(replicas > 1 ? key->replica(index % replicas, RestartGuard::off) : key);
     group_of(lock.server(), by_server).push_back(lock);
   }
   const auto now = Clock::now();

@@ -70,7 +70,7 @@ class SetAcquire final : public Operation {
   std::optional<NextStep> begin_extension();
   std::optional<NextStep> step_extension();
   std::optional<NextStep> finish();
-  std::optional<NextStep> begin_again(Clock::time_point time);
+  std::optional<NextStep> start_over(Clock::time_point time);
   std::optional<NextStep> step_roll_back();
 
   /// Returns the next step of the wait, or nullopt if a deadlock was detected and the acquire
@@ -83,7 +83,7 @@ class SetAcquire final : public Operation {
   [[nodiscard]] bool holds_all_so_far() const;
   void end(std::size_t key) noexcept;
   void end_from(std::size_t key) noexcept;
-  Server* release_prefetched(std::size_t key, Server& here) noexcept;
+  Server* release_prefetched(std::size_t key, Server& target_server) noexcept;
   void leave() noexcept;
   void roll_back() noexcept;
 
@@ -92,15 +92,15 @@ class SetAcquire final : public Operation {
   WaitContext& wait_;
   SmallArray<Member> members_;
   Phase phase_ = Phase::acquire;
-  std::size_t next_ = 0;  // the first key that is not held yet
+  std::size_t current_key_ = 0;  // the first key that is not held yet
   Server* server_ = nullptr;
   Turns* turns_ = nullptr;
   std::optional<RoutedLock> blocking_lock_;
 
   GroupedBy<Server, Contender*> to_prefetch_;
-  Clock::time_point asked_at_{};  // when the acquires of the remaining keys started
-  bool is_waiting_ = false;       // the current key has needed more than one step
-  bool has_waited_ = false;       // some key was contended or guarded since the last rollback
+  Clock::time_point started_at_{};  // when the acquires of the remaining keys started
+  bool is_waiting_ = false;         // the current key has needed more than one step
+  bool has_waited_ = false;         // some key was contended or guarded since the last rollback
   Clock::time_point looked_ahead_at_{};
   Clock::time_point extend_at_ = Clock::time_point::max();
   std::optional<Extension> extension_;

@@ -19,9 +19,10 @@ namespace {
 bool has_aged(const KeyHold& key) {
   if (key.kind != KeyHold::Kind::acquired || key.lease->spec().is_fail_open()) return false;
   const std::chrono::milliseconds length = key.lease->last_lease_length();
-  const Clock::duration requests = 4 * key.lease->routed_lock().server().round_trips().last();
+  const Clock::duration round_trip_allowance =
+      4 * key.lease->routed_lock().server().round_trips().last();
   return length - key.lease->remaining() >
-         std::min<Clock::duration>(lease_tolerance(length) + requests, length / 2);
+         std::min<Clock::duration>(lease_tolerance(length) + round_trip_allowance, length / 2);
 }
 
 }  // namespace
@@ -41,13 +42,13 @@ SetAcquire::~SetAcquire() {
 
 void SetAcquire::abandon() noexcept {
   if (has_succeeded()) return;
-  if (next_ < members_.size() && members_[next_].acquire != nullptr)
-    members_[next_].acquire->give_up(GiveUp::cancelled);
+  if (current_key_ < members_.size() && members_[current_key_].acquire != nullptr)
+    members_[current_key_].acquire->give_up(GiveUp::cancelled);
   roll_back();
 }
 
 std::optional<NextStep> SetAcquire::step(bool cancelled) {
-  const auto skips = keys_.first().breaker_scope();
+  const auto breaker_scope = keys_.first().breaker_scope();
   std::optional<NextStep> next_step;
   switch (phase_) {
     case Phase::prefetch:
@@ -77,18 +78,18 @@ std::optional<NextStep> SetAcquire::step(bool cancelled) {
 /// Starts the acquires of all remaining keys at once, so that the uncontended keys on one server
 /// share a single round trip. Majority keys are started one at a time.
 std::optional<NextStep> SetAcquire::begin_next_key() {
-  while (next_ < members_.size() && members_[next_].is_skipped) ++next_;
-  if (next_ == members_.size()) return needs_fresh_leases() ? begin_extension() : finish();
+  while (current_key_ < members_.size() && members_[current_key_].is_skipped) ++current_key_;
+  if (current_key_ == members_.size()) return needs_fresh_leases() ? begin_extension() : finish();
   phase_ = Phase::acquire;
   is_waiting_ = false;
-  const Member& member = members_[next_];
+  const Member& member = members_[current_key_];
   if (member.acquire != nullptr) return NextStep::now_at(member.acquire->server());
 
-  const std::size_t end = keys_.first().is_majority() ? next_ + 1 : members_.size();
-  for (std::size_t key = next_; key < end; ++key) begin(key);
-  asked_at_ = member.acquire->started();
-  if (end - next_ > 1) phase_ = Phase::prefetch;
-  return NextStep{asked_at_, &member.acquire->server()};
+  const std::size_t end = keys_.first().is_majority() ? current_key_ + 1 : members_.size();
+  for (std::size_t key = current_key_; key < end; ++key) begin(key);
+  started_at_ = member.acquire->started();
+  if (end - current_key_ > 1) phase_ = Phase::prefetch;
+  return NextStep{started_at_, &member.acquire->server()};
 }
 
 /// Returns whether the leases must be extended before the acquire returns, because the holder of a
@@ -113,41 +114,41 @@ void SetAcquire::begin(std::size_t key) {
 /// Sends the first requests of all keys on one server as a batch. Each step handles one server.
 std::optional<NextStep> SetAcquire::prefetch() {
   if (to_prefetch_.empty()) {
-    for (Member& member : std::span(members_).subspan(next_)) {
+    for (Member& member : std::span(members_).subspan(current_key_)) {
       auto* const acquire = std::get_if<SingleAcquire>(&member.storage);
       Contender* const contender = acquire != nullptr ? acquire->contender_to_prefetch() : nullptr;
       if (contender != nullptr) group_of(acquire->server(), to_prefetch_).push_back(contender);
     }
   }
   if (!to_prefetch_.empty() && to_prefetch_.front().first == server_) {
-    const NoCancellation meanwhile;
+    const NoCancellation no_cancellation;
     // If one request gets no response, the remaining ones fail without being sent.
-    const FailFastScope scope(asked_at_);
+    const FailFastScope scope(started_at_);
     const unsigned generation = process_generation();
     const bool has_response = Contender::prefetch(*server_, to_prefetch_.front().second);
     to_prefetch_.erase(to_prefetch_.begin());
-    const bool is_in_vain =
+    const bool is_futile =
         !has_response && keys_.first().options.on_unavailable != OnUnavailable::proceed;
-    if (is_in_vain || generation != process_generation()) to_prefetch_.clear();
+    if (is_futile || generation != process_generation()) to_prefetch_.clear();
   }
   if (!to_prefetch_.empty()) return NextStep::now_at(*to_prefetch_.front().first);
   phase_ = Phase::acquire;
-  return NextStep::now_at(members_[next_].acquire->server());
+  return NextStep::now_at(members_[current_key_].acquire->server());
 }
 
 std::optional<NextStep> SetAcquire::step_key(bool cancelled) {
   if (is_waiting_ && Clock::now() >= extend_at_) return begin_extension();
-  KeyAcquire& acquire = *members_[next_].acquire;
-  if (turns_ != nullptr && !is_waiting_) turns_->before_acquire(next_, acquire);
+  KeyAcquire& acquire = *members_[current_key_].acquire;
+  if (turns_ != nullptr && !is_waiting_) turns_->before_acquire(current_key_, acquire);
   std::optional<NextStep> next_step;
   {
     // Keys that were not prefetched send their requests one by one. The scope keeps each of them
     // from waiting for its own network timeout if the server is unresponsive.
     std::optional<FailFastScope> scope;
-    if (!is_waiting_ && members_.size() > 1) scope.emplace(asked_at_);
+    if (!is_waiting_ && members_.size() > 1) scope.emplace(started_at_);
     next_step = acquire.step(cancelled);
   }
-  if (turns_ != nullptr) turns_->after_step(next_, acquire, next_step);
+  if (turns_ != nullptr) turns_->after_step(current_key_, acquire, next_step);
   if (next_step && breaks_deadlocks_) next_step = watch_for_deadlock(*next_step);
   if (next_step) return keep_waiting(*next_step);
 
@@ -157,23 +158,23 @@ std::optional<NextStep> SetAcquire::step_key(bool cancelled) {
     phase_ = Phase::roll_back;
     return step_roll_back();
   }
-  hold_.keys[next_] = acquire.result();
-  end(next_);
-  if (members_.size() > 1) schedule_extension(hold_.keys[next_]);
-  ++next_;
+  hold_.keys[current_key_] = acquire.result();
+  end(current_key_);
+  if (members_.size() > 1) schedule_extension(hold_.keys[current_key_]);
+  ++current_key_;
   return begin_next_key();
 }
 
 std::optional<NextStep> SetAcquire::keep_waiting(NextStep next_step) {
-  KeyAcquire& acquire = *members_[next_].acquire;
-  if (!std::exchange(is_waiting_, true)) end_from(next_ + 1);
+  KeyAcquire& acquire = *members_[current_key_].acquire;
+  if (!std::exchange(is_waiting_, true)) end_from(current_key_ + 1);
   const auto guarded = acquire.guarded_until();
   has_waited_ = has_waited_ || acquire.is_contended() || guarded;
   if (next_step.socket != nullptr) next_step.due = std::min(next_step.due, watch_later_records());
   if (std::ranges::none_of(hold_.keys, &KeyHold::is_locked)) return next_step;
   // The current key's server has restarted or is down. Release the keys that are already held, so
   // that this wait does not block keys on other servers.
-  if (guarded) return begin_again(*guarded);
+  if (guarded) return start_over(*guarded);
 
   if (acquire.is_contended()) note_wait_of_set(acquire.blocking_lock());
   next_step.due =
@@ -182,9 +183,9 @@ std::optional<NextStep> SetAcquire::keep_waiting(NextStep next_step) {
 }
 
 std::optional<NextStep> SetAcquire::watch_for_deadlock(NextStep next_step) {
-  KeyAcquire& acquire = *members_[next_].acquire;
+  KeyAcquire& acquire = *members_[current_key_].acquire;
   if (!acquire.is_contended()) return next_step;
-  if (!deadlock_watch_) deadlock_watch_.emplace(keys_.specs[next_], hold_.keys);
+  if (!deadlock_watch_) deadlock_watch_.emplace(keys_.specs[current_key_], hold_.keys);
 
   if (const auto cycle = deadlock_watch_->check()) {
     acquire.proceed_after_deadlock(*cycle);
@@ -195,11 +196,12 @@ std::optional<NextStep> SetAcquire::watch_for_deadlock(NextStep next_step) {
 }
 
 Clock::time_point SetAcquire::watch_later_records() {
-  if (next_ + 1 == members_.size() && !keys_.first().is_majority()) return Clock::time_point::max();
+  if (current_key_ + 1 == members_.size() && !keys_.first().is_majority())
+    return Clock::time_point::max();
   constexpr auto period = Backoff::max_pause_of_next;
-  const auto due = std::max(asked_at_ + period / 4, looked_ahead_at_ + period);
+  const auto due = std::max(started_at_ + period / 4, looked_ahead_at_ + period);
   if (Clock::now() < due) return due;
-  look_ahead(std::span(keys_.specs).subspan(next_));
+  look_ahead(std::span(keys_.specs).subspan(current_key_));
   looked_ahead_at_ = Clock::now();
   return looked_ahead_at_ + period;
 }
@@ -237,13 +239,13 @@ std::optional<NextStep> SetAcquire::step_extension() {
     has_old_lease = std::ranges::any_of(hold_.keys, has_aged);
   }
   extension_.reset();
-  if (!holds_all_so_far()) return begin_again({});
-  if (next_ == members_.size()) return has_old_lease ? begin_again({}) : finish();
+  if (!holds_all_so_far()) return start_over({});
+  if (current_key_ == members_.size()) return has_old_lease ? start_over({}) : finish();
 
   extend_at_ = Clock::time_point::max();
   for (const KeyHold& key : hold_.keys) schedule_extension(key);
   phase_ = Phase::acquire;
-  return NextStep::now_at(members_[next_].acquire->server());
+  return NextStep::now_at(members_[current_key_].acquire->server());
 }
 
 bool SetAcquire::holds_all_so_far() const {
@@ -258,7 +260,7 @@ bool SetAcquire::holds_all_so_far() const {
 /// keys are held.
 std::optional<NextStep> SetAcquire::finish() {
   if (members_.size() > 1 || phase_ == Phase::extend) {
-    if (!holds_all_so_far()) return begin_again({});
+    if (!holds_all_so_far()) return start_over({});
     for (const KeyHold& key : hold_.keys) {
       if (key.kind != KeyHold::Kind::acquired) continue;
       key.lease->set_at_least_end(Clock::now() + keys_.first().options.at_least);
@@ -271,8 +273,8 @@ std::optional<NextStep> SetAcquire::finish() {
 
 /// Releases all keys and starts over, no earlier than `time`. After the wait has timed out, one
 /// more round runs to find out which key is contended and to report it.
-std::optional<NextStep> SetAcquire::begin_again(Clock::time_point time) {
-  if (next_ < members_.size()) members_[next_].acquire->give_up(GiveUp::lost);
+std::optional<NextStep> SetAcquire::start_over(Clock::time_point time) {
+  if (current_key_ < members_.size()) members_[current_key_].acquire->give_up(GiveUp::lost);
   roll_back();
   if (std::exchange(is_last_round_, wait_.is_over())) return std::nullopt;
   phase_ = Phase::pause;
@@ -299,22 +301,22 @@ void SetAcquire::end_from(std::size_t key) noexcept {
 
 /// Releases the keys from index `key` on that a prefetch has acquired on the given server. Returns
 /// another server that still has such keys, or null.
-Server* SetAcquire::release_prefetched(std::size_t key, Server& here) noexcept try {
+Server* SetAcquire::release_prefetched(std::size_t key, Server& target_server) noexcept try {
   std::vector<Contender*> granted;
   Server* next = nullptr;
   for (Member& member : std::span(members_).subspan(key)) {
     auto* const acquire = std::get_if<SingleAcquire>(&member.storage);
     Contender* const contender = acquire != nullptr ? acquire->prefetched_contender() : nullptr;
     if (contender == nullptr) continue;
-    if (&acquire->server() == &here) {
+    if (&acquire->server() == &target_server) {
       granted.push_back(contender);
     } else {
       next = &acquire->server();
     }
   }
-  const NoCancellation meanwhile;
+  const NoCancellation no_cancellation;
   for_each_chunk(granted, Server::max_locks,
-                 [&](const auto part) { Contender::release_prefetched(here, part); });
+                 [&](const auto part) { Contender::release_prefetched(target_server, part); });
   return next;
 } catch (const std::bad_alloc&) {
   // The destructors of the acquires remove the entries in the background instead.
@@ -326,8 +328,9 @@ Server* SetAcquire::release_prefetched(std::size_t key, Server& here) noexcept t
 std::optional<NextStep> SetAcquire::step_roll_back() {
   if (wait_.mode == WaitMode::event_loop && members_.size() > 1) {
     if (!releasing_) {
-      if (Server* const next = release_prefetched(next_, *server_)) return NextStep::now_at(*next);
-      end_from(next_);
+      if (Server* const next = release_prefetched(current_key_, *server_))
+        return NextStep::now_at(*next);
+      end_from(current_key_);
       leave();
       releasing_.emplace(hold_.leaving, ReleaseOptions{.honor_at_least = false});
       std::ranges::fill(hold_.leaving, nullptr);
@@ -348,8 +351,8 @@ void SetAcquire::leave() noexcept {
 }
 
 void SetAcquire::roll_back() noexcept {
-  const NoCancellation meanwhile;
-  const auto skips = keys_.first().breaker_scope();
+  const NoCancellation no_cancellation;
+  const auto breaker_scope = keys_.first().breaker_scope();
   deadlock_watch_.reset();
   to_prefetch_.clear();
   extension_.reset();
@@ -360,7 +363,7 @@ void SetAcquire::roll_back() noexcept {
   const Await await = wait_.mode == WaitMode::event_loop ? Await::never : Await::always;
   (void)release(hold_.leaving, {.await = await, .honor_at_least = false});
   std::ranges::fill(hold_.leaving, nullptr);
-  next_ = 0;
+  current_key_ = 0;
   has_waited_ = false;
   extend_at_ = Clock::time_point::max();
 }

@@ -21,9 +21,9 @@ class SetLease final : public LeaseView {
     SharedSpec spec;
     std::shared_ptr<KeyLease> lease;  ///< null if the caller does not have this key
   };
-  /// `missing` is the fencing token to report for keys without a lease.
-  SetLease(std::vector<Part> parts, FencingToken missing)
-      : parts_(std::move(parts)), missing_(missing) {}
+  /// `missing_token` is the fencing token to report for keys without a lease.
+  SetLease(std::vector<Part> parts, FencingToken missing_token)
+      : parts_(std::move(parts)), missing_token_(missing_token) {}
 
   [[nodiscard]] const LockSpec& spec() const noexcept override { return *parts_.front().spec; }
   [[nodiscard]] bool is_held() const override;
@@ -39,7 +39,7 @@ class SetLease final : public LeaseView {
 
  private:
   const std::vector<Part> parts_;
-  const FencingToken missing_;
+  const FencingToken missing_token_;
   const unsigned generation_ = process_generation();
   Mutex mutex_;
   std::optional<ProcessStopSource> stop_ MCL_GUARDED_BY(mutex_);

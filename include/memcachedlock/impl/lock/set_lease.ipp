@@ -12,9 +12,9 @@ namespace memcachedlock::detail {
 using std::chrono::milliseconds;
 
 void raise_unknown_key(std::string_view key) {
-  const Key asked({}, {}, key);
-  throw InvalidKey(fmt::format("\"{}\" is not one of the keys of this lease", asked.text()),
-                   asked.text());
+  const Key unknown({}, {}, key);
+  throw InvalidKey(fmt::format("\"{}\" is not one of the keys of this lease", unknown.text()),
+                   unknown.text());
 }
 
 bool SetLease::is_held() const {
@@ -23,15 +23,15 @@ bool SetLease::is_held() const {
 }
 
 milliseconds SetLease::remaining() const {
-  milliseconds least = milliseconds::max();
+  milliseconds shortest = milliseconds::max();
   for (const Part& part : parts_) {
-    least = std::min(least, part.lease ? part.lease->remaining() : milliseconds(0));
+    shortest = std::min(shortest, part.lease ? part.lease->remaining() : milliseconds(0));
   }
-  return least;
+  return shortest;
 }
 
 FencingToken SetLease::only_token() const {
-  if (parts_.size() == 1 || missing_) return token_of(spec().key.given());
+  if (parts_.size() == 1 || missing_token_) return token_of(spec().key.given());
   throw InvalidKey(
       fmt::format("this lease covers {} keys, each with its own fencing token; specify the key",
                   parts_.size()));
@@ -39,21 +39,22 @@ FencingToken SetLease::only_token() const {
 
 FencingToken SetLease::token_of(std::string_view key) const {
   for (const Part& part : parts_) {
-    if (part.spec->key.given() == key) return part.lease ? part.lease->only_token() : missing_;
+    if (part.spec->key.given() == key)
+      return part.lease ? part.lease->only_token() : missing_token_;
   }
   raise_unknown_key(key);
 }
 
 std::map<std::string, FencingToken> SetLease::fencing_tokens() const {
-  std::map<std::string, FencingToken> all;
+  std::map<std::string, FencingToken> tokens;
   for (const Part& part : parts_) {
     if (part.lease) {
-      all.merge(part.lease->fencing_tokens());
+      tokens.merge(part.lease->fencing_tokens());
     } else {
-      all.emplace(part.spec->key.given(), missing_);
+      tokens.emplace(part.spec->key.given(), missing_token_);
     }
   }
-  return all;
+  return tokens;
 }
 
 bool SetLease::is_reporting_loss() const {

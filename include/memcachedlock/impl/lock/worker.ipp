@@ -32,18 +32,18 @@ namespace {
 using std::chrono::milliseconds;
 
 LockOptions lock_options(const WorkerOptions& options) {
-  LockOptions all;
-  all.timeout = options.timeout;
-  all.interval = options.interval;
-  all.renew = true;
-  all.scope = options.scope;
-  all.slots = options.slots;
-  all.restart_guard = options.restart_guard;
-  all.max_hold = options.max_hold;
-  all.majority = options.majority;
-  all.note = options.note;
-  detail::check_options(all, LockType::lock);
-  return all;
+  LockOptions result;
+  result.timeout = options.timeout;
+  result.interval = options.interval;
+  result.renew = true;
+  result.scope = options.scope;
+  result.slots = options.slots;
+  result.restart_guard = options.restart_guard;
+  result.max_hold = options.max_hold;
+  result.majority = options.majority;
+  result.note = options.note;
+  detail::check_options(result, LockType::lock);
+  return result;
 }
 
 void check(const WorkerOptions& options) {
@@ -53,8 +53,8 @@ void check(const WorkerOptions& options) {
                     "ms",
                     options.margin.count(), options.timeout.count() / 2));
   }
-  constexpr milliseconds longest = std::chrono::hours(24 * 365);
-  if (options.pause.count() <= 0 || options.pause > longest) {
+  constexpr milliseconds max_pause = std::chrono::hours(24 * 365);
+  if (options.pause.count() <= 0 || options.pause > max_pause) {
     throw InvalidOption(
         fmt::format("WorkerOptions::pause is {} ms; it must be more than 0 and at most a year",
                     options.pause.count()));
@@ -82,7 +82,8 @@ class LockedWorker::State {
 
   void end() {
     thread_.request_stop();
-    if (thread_.get_id() == std::this_thread::get_id() || is_asking() || is_reporting_loss()) {
+    if (thread_.get_id() == std::this_thread::get_id() || is_in_stop_callback() ||
+        is_reporting_loss()) {
       // The worker is being destroyed from its own function or from a stop callback. Joining the
       // thread would wait for this very call and deadlock, so the thread is left to exit by itself.
       thread_.detach();
@@ -92,7 +93,7 @@ class LockedWorker::State {
   }
   /// Leaks the state on purpose. Used in a forked child, where the thread and the mutexes cannot be
   /// destroyed safely.
-  void never_end(std::shared_ptr<State> self) noexcept { itself_ = std::move(self); }
+  void leak(std::shared_ptr<State> self) noexcept { leaked_self_ = std::move(self); }
   [[nodiscard]] bool belongs_to_this_process() const {
     return generation_ == detail::process_generation();
   }
@@ -115,8 +116,8 @@ class LockedWorker::State {
     const milliseconds guard_left =
         leads ? milliseconds(0) : detail::restart_guard_left(detail::RoutedLock(spec_));
     const std::lock_guard guard(mutex_);
-    const WorkerState usual = leads ? WorkerState::leading : WorkerState::waiting;
-    return {is_failing_ ? WorkerState::failing : usual, last_error_, failures_, guard_left};
+    const WorkerState healthy_state = leads ? WorkerState::leading : WorkerState::waiting;
+    return {is_failing_ ? WorkerState::failing : healthy_state, last_error_, failures_, guard_left};
   }
   void step_down() {
     if (!belongs_to_this_process()) return;
@@ -126,7 +127,7 @@ class LockedWorker::State {
       leadership = leadership_;
     }
     // The mutex must not be held here, because stop callbacks may call the worker.
-    if (leadership) ask(*leadership, "the worker was asked to step down");
+    if (leadership) request_function_stop(*leadership, "the worker was asked to step down");
   }
 
  private:
@@ -134,34 +135,34 @@ class LockedWorker::State {
   /// request.
   struct Leadership {
     std::stop_source stop;
-    std::shared_ptr<std::atomic<const char*>> why =
+    std::shared_ptr<std::atomic<const char*>> stop_reason =
         std::make_shared<std::atomic<const char*>>(nullptr);
   };
 
   /// Asks the function to stop. Stop callbacks run in this thread, and may destroy the worker or
   /// end the process.
-  void ask(const Leadership& leadership, const char* reason) const {
+  void request_function_stop(const Leadership& leadership, const char* reason) const {
     const char* none = nullptr;
-    leadership.why->compare_exchange_strong(none, reason);
-    const Asking here{this, asking_};
-    asking_ = &here;
+    leadership.stop_reason->compare_exchange_strong(none, reason);
+    const StopFrame frame{this, stop_frames_};
+    stop_frames_ = &frame;
     std::stop_source(leadership.stop).request_stop();
-    asking_ = here.before;
+    stop_frames_ = frame.outer;
   }
   /// Asks the function to stop because of an error.
   void give_up(const Leadership& leadership, const char* error) {
     fail(error);
-    ask(leadership, error);
+    request_function_stop(leadership, error);
   }
-  [[nodiscard]] bool is_asking() const {
-    const Asking* one = asking_;
-    while (one != nullptr && one->worker != this) one = one->before;
-    return one != nullptr;
+  [[nodiscard]] bool is_in_stop_callback() const {
+    const StopFrame* frame = stop_frames_;
+    while (frame != nullptr && frame->worker != this) frame = frame->outer;
+    return frame != nullptr;
   }
 
   [[nodiscard]] bool is_reporting_loss() const {
-    const Lease now = lease();
-    return now.view_ != nullptr && now.view_->is_reporting_loss();
+    const Lease current_lease = lease();
+    return current_lease.view_ != nullptr && current_lease.view_->is_reporting_loss();
   }
 
   /// Exits if this is a child process that the function or an observer forked and that has returned
@@ -233,11 +234,12 @@ class LockedWorker::State {
   void lead(const std::stop_token& end) {
     const Leadership leadership;
     const Lease lease = lock_.lease();
-    const std::stop_callback on_end(end, [&] { ask(leadership, "the worker is stopping"); });
+    const std::stop_callback on_end(
+        end, [&] { request_function_stop(leadership, "the worker is stopping"); });
     const std::stop_callback on_loss(lease.lost(),
                                      [&] { give_up(leadership, "the lease was lost"); });
     const std::jthread watch(
-        [&](const std::stop_token& over) { watch_over(lease, leadership, over); });
+        [&](const std::stop_token& watch_stop) { watch_lease(lease, leadership, watch_stop); });
     {
       const std::lock_guard guard(mutex_);
       lease_ = lease;
@@ -246,67 +248,70 @@ class LockedWorker::State {
     }
     lock_.notify(EventKind::leading);
     exit_if_forked();
-    std::string why;
-    bool has_obeyed = false;
+    std::string stop_reason;
+    bool stopped_on_request = false;
     try {
       function_(lease, leadership.stop.get_token());
     } catch (const std::exception& error) {
-      why = fmt::format("the worker function threw: {}", error.what());
-      has_obeyed = leadership.stop.stop_requested() && detail::is_instance_of<Cancelled>(error);
+      stop_reason = fmt::format("the worker function threw: {}", error.what());
+      stopped_on_request =
+          leadership.stop.stop_requested() && detail::is_instance_of<Cancelled>(error);
     } catch (...) {
       if (detail::is_thread_exiting()) throw;
-      why = "the worker function threw an exception of unknown type";
+      stop_reason = "the worker function threw an exception of unknown type";
     }
     exit_if_forked();
-    if (!why.empty()) has_obeyed ? note_failure(why) : fail(why);
+    if (!stop_reason.empty()) stopped_on_request ? note_failure(stop_reason) : fail(stop_reason);
     {
       const std::lock_guard guard(mutex_);
       lease_ = {};
       since_.reset();
       leadership_.reset();
     }
-    if (const char* const reason = leadership.why->load(); why.empty() && reason != nullptr)
-      why = reason;
-    lock_.notify(EventKind::stepped_down, 0, why);
+    if (const char* const reason = leadership.stop_reason->load();
+        stop_reason.empty() && reason != nullptr)
+      stop_reason = reason;
+    lock_.notify(EventKind::stepped_down, 0, stop_reason);
     exit_if_forked();
   }
 
   /// Asks the function to stop once the remaining lease time falls to the margin.
-  void watch_over(const Lease& lease, const Leadership& leadership, const std::stop_token& over) {
+  void watch_lease(const Lease& lease, const Leadership& leadership,
+                   const std::stop_token& watch_stop) {
     const auto began = detail::Clock::now();
     std::mutex mutex;
-    std::condition_variable_any never;
+    std::condition_variable_any sleeper;
     std::unique_lock guard(mutex);
-    while (!over.stop_requested() && !leadership.stop.stop_requested()) {
-      const milliseconds left = lease.remaining();
-      if (left <= margin_) {
+    while (!watch_stop.stop_requested() && !leadership.stop.stop_requested()) {
+      const milliseconds time_left = lease.remaining();
+      if (time_left <= margin_) {
         // Within one lease duration of max_hold, blame that limit, because a renewal could not have
         // extended the lease much further.
-        const bool is_limit =
+        const bool hit_max_hold =
             max_hold_.count() > 0 && detail::Clock::now() - began + timeout_ > max_hold_;
-        give_up(leadership, is_limit ? "WorkerOptions::max_hold was reached"
-                                     : "the lease was not renewed in time");
+        give_up(leadership, hit_max_hold ? "WorkerOptions::max_hold was reached"
+                                         : "the lease was not renewed in time");
         return;
       }
-      never.wait_for(guard, over, left - margin_, [] { return false; });
+      sleeper.wait_for(guard, watch_stop, time_left - margin_, [] { return false; });
     }
   }
 
   /// A lock that also reports the worker's own events to the observer.
-  class OwnLock : public LockSet {
+  class NotifyingLock : public LockSet {
    public:
-    OwnLock(const MemcachedClient& client, std::string_view key, LockOptions options)
+    NotifyingLock(const MemcachedClient& client, std::string_view key, LockOptions options)
         : LockSet(client, {std::string(key)}, std::move(options), LockType::lock) {}
     using LockSet::notify;
   };
 
   /// A thread-local stack of the workers for which this thread is running stop callbacks. There may
   /// be several, because a stop callback of one worker may destroy another.
-  struct Asking {
+  struct StopFrame {
     const State* worker;
-    const Asking* before;
+    const StopFrame* outer;
   };
-  static thread_local const Asking* asking_;
+  static thread_local const StopFrame* stop_frames_;
 
   const Function function_;
   const milliseconds timeout_;
@@ -323,13 +328,13 @@ class LockedWorker::State {
   bool is_failing_ = false;
   std::string last_error_;
   std::uint64_t failures_ = 0;
-  OwnLock lock_;  // used only by the worker thread
+  NotifyingLock lock_;  // used only by the worker thread
   const detail::SharedSpec spec_;
   std::jthread thread_;
-  std::shared_ptr<State> itself_;
+  std::shared_ptr<State> leaked_self_;
 };
 
-thread_local const LockedWorker::State::Asking* LockedWorker::State::asking_ = nullptr;
+thread_local const LockedWorker::State::StopFrame* LockedWorker::State::stop_frames_ = nullptr;
 
 LockedWorker::LockedWorker(const MemcachedClient& client, std::string_view key,
                            const WorkerOptions& options, Function function)
@@ -347,7 +352,7 @@ LockedWorker::~LockedWorker() {
     state_->end();
   } else {
     // This is a forked child, where the parent's worker thread may have left any mutex locked.
-    state_->never_end(state_);
+    state_->leak(state_);
   }
 }
 

@@ -22,8 +22,9 @@ void check_zlock_options(const ZLockOptions& options) {
     throw InvalidOption(fmt::format("ZLockOptions::max_attempts is {}; it must be at least 1",
                                     options.max_attempts));
   }
-  const bool is_used = options.transaction == Transaction::outside;
-  if (options.reservation.count() <= 0 || (is_used && options.reservation > options.timeout)) {
+  const bool uses_reservation = options.transaction == Transaction::outside;
+  if (options.reservation.count() <= 0 ||
+      (uses_reservation && options.reservation > options.timeout)) {
     throw InvalidOption(
         fmt::format("ZLockOptions::reservation is {} ms; it must be more than 0 and, with "
                     "Transaction::outside, no longer than the timeout, {} ms",
@@ -35,24 +36,25 @@ void warn_of_last_conflict(LockRef lock, const Lease& first, int attempts) noexc
   // A call with one attempt leaves the retry to its caller, such as an outer with_zlock().
   if (attempts == 1 || !first.owns_lock()) return;
 
-  const RoutedLock at = lock.core().routed_lock();
-  at.warn(
+  const RoutedLock routed = lock.core().routed_lock();
+  routed.warn(
       WarningKind::conflict_under_lock,
       "a call conflicted in all {} of its attempts, although it held \"{}\"; check for writers "
       "that do not use this lock or cannot reach memcached, a transaction that began before the "
       "call, or reads of other rows, such as a sequential scan of a small table under SERIALIZABLE",
-      attempts, at->key.text());
+      attempts, routed->key.text());
 }
 
 void warn_of_no_retry(LockRef lock, Repetition why) noexcept {
-  const RoutedLock at = lock.core().routed_lock();
-  at.warn(WarningKind::no_retry,
-          "a call under \"{}\" is not retried after its conflict, because it may have moved from "
-          "an argument that {}; take the argument by const reference, in a function that is not a "
-          "template",
-          at->key.text(),
-          why == Repetition::move_only ? "cannot be copied"
-                                       : "may be of a derived class, which a copy would slice");
+  const RoutedLock routed = lock.core().routed_lock();
+  routed.warn(
+      WarningKind::no_retry,
+      "a call under \"{}\" is not retried after its conflict, because it may have moved from "
+      "an argument that {}; take the argument by const reference, in a function that is not a "
+      "template",
+      routed->key.text(),
+      why == Repetition::move_only ? "cannot be copied"
+                                   : "may be of a derived class, which a copy would slice");
 }
 
 std::shared_ptr<const void> stay_pending(LockRef held) {
@@ -70,8 +72,8 @@ std::shared_ptr<const void> stay_pending(LockRef held) {
 /// Returns an exponential backoff with jitter. Without the jitter, writers that run unlocked would
 /// retry at the same time and conflict again.
 std::chrono::milliseconds retry_pause(int attempt) {
-  const int longest = std::min(1 << std::min(attempt, 6), 50);
-  return random_time_below(std::chrono::milliseconds(longest + 1));
+  const int max_pause_ms = std::min(1 << std::min(attempt, 6), 50);
+  return random_time_below(std::chrono::milliseconds(max_pause_ms + 1));
 }
 
 }  // namespace memcachedlock::detail
