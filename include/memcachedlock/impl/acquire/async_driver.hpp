@@ -55,7 +55,7 @@ class AsyncDriver : public std::enable_shared_from_this<AsyncDriver> {
   class Relay;
 
   std::optional<Scheduler::Times> run(const Relay& relay) MCL_REQUIRES(mutex_);
-  std::optional<Scheduler::Times> plan(const NextStep& next) MCL_REQUIRES(mutex_);
+  std::optional<Scheduler::Times> plan_next_step(const NextStep& next) MCL_REQUIRES(mutex_);
   void on_stop();
   std::optional<NextStep> take_step() MCL_REQUIRES(mutex_);
   void report() MCL_REQUIRES(mutex_);
@@ -65,7 +65,7 @@ class AsyncDriver : public std::enable_shared_from_this<AsyncDriver> {
   bool is_current(const Relay& relay);
 
   const unsigned generation_ = process_generation();
-  NextStep first_{};
+  NextStep first_step_{};
   std::atomic<bool> cancelled_{false};
   std::atomic<bool> forsaken_{false};
   // The thread that is currently running a step, if any.

@@ -13,8 +13,8 @@ namespace {
 /// timing out. Steps that bypass that server (its circuit breaker is open) must not queue behind
 /// those requests, so they run in a shared pool that belongs to no server.
 std::shared_ptr<Scheduler> pool_for(const BackgroundOperation& operation, Server& server) {
-  static constinit PerProcessForever<ServerThreads> of_no_server;
-  return operation.skips(server) ? of_no_server.get().acquiring
+  static constinit PerProcessForever<ServerThreads> fallback_threads;
+  return operation.skips(server) ? fallback_threads.get().acquiring
                                  : server.acquire_scheduler().shared_from_this();
 }
 
@@ -57,15 +57,15 @@ WaitContext AsyncDriver::wait(std::optional<std::chrono::nanoseconds> limit) {
 }
 
 void AsyncDriver::drive(std::unique_ptr<BackgroundOperation> operation) {
-  first_ = operation->first_step();
+  first_step_ = operation->first_step();
   const MutexLock lock(mutex_);
   const MutexLock pool_lock(pool_mutex_);
-  pool_ = pool_for(*operation, *first_.server);
+  pool_ = pool_for(*operation, *first_step_.server);
   operation_ = std::move(operation);
 }
 
 void AsyncDriver::start() {
-  auto due = first_.due;
+  auto due = first_step_.due;
   if (const MutexLock lock(mutex_); operation_) {
     operation_->take_ticket(ticket_);
     if (ticket_ && !ticket_->may_start()) due = Clock::now() + max_sleep;
@@ -116,23 +116,23 @@ std::optional<Scheduler::Times> AsyncDriver::run(const Relay& relay) {
   }
   if (ticket_ && !ticket_->may_start() && !cancelled_.load())
     return Scheduler::Times::at(Clock::now() + max_sleep);
-  if (const auto next = has_ended_ ? std::nullopt : take_step()) return plan(*next);
+  if (const auto next = has_ended_ ? std::nullopt : take_step()) return plan_next_step(*next);
   report();
   return std::nullopt;
 }
 
 /// Returns when the current pool should run the next step, or nullopt if the operation has moved to
 /// another pool.
-std::optional<Scheduler::Times> AsyncDriver::plan(const NextStep& next) {
-  const bool waits = next.due > Clock::now();
-  if (waits || next.is_in_local_queue || next.server != first_.server) ticket_.reset();
+std::optional<Scheduler::Times> AsyncDriver::plan_next_step(const NextStep& next) {
+  const bool must_wait = next.due > Clock::now();
+  if (must_wait || next.is_in_local_queue || next.server != first_step_.server) ticket_.reset();
   if (next.socket != nullptr) {
     next.server->acquire_scheduler().set_idle_handler(
         [&] { return std::make_shared<ReceiveGrants>(*next.socket); });
   }
   // An operation that continues immediately may already hold keys, so it gets high priority instead
   // of queuing behind new operations again.
-  const auto times = waits ? Scheduler::Times::at(next.due) : Scheduler::Times::high_priority();
+  const auto times = must_wait ? Scheduler::Times::at(next.due) : Scheduler::Times::high_priority();
   return move_to_pool_of(*next.server, times) ? std::nullopt : std::optional(times);
 }
 

@@ -18,8 +18,9 @@ namespace memcachedlock::detail {
 /// holds. The edge tells other threads which key the holder of that lock is waiting for.
 class DeadlockWatch {
  public:
-  /// `earlier` lists the keys that the same multi-key acquire already holds. Sends no request.
-  DeadlockWatch(SharedSpec wanted, std::span<const KeyHold> earlier);
+  /// `acquired_keys` lists the keys that the same multi-key acquire already holds. Sends no
+  /// request.
+  DeadlockWatch(SharedSpec wanted, std::span<const KeyHold> acquired_keys);
   /// Sends requests to remove the wait edges. Edges that cannot be removed expire on their own.
   ~DeadlockWatch();
   DeadlockWatch(const DeadlockWatch&) = delete;
@@ -56,9 +57,9 @@ class DeadlockWatch {
   [[nodiscard]] std::vector<Link> find_cycle() const;
   [[nodiscard]] std::vector<std::string> holders_of(const Key& lock) const;
   /// Returns the first of `holders` that has a wait edge, and the lock that it is waiting for.
-  [[nodiscard]] std::optional<std::pair<std::string, Key>> first_waiting(
+  [[nodiscard]] std::optional<std::pair<std::string, Key>> first_waiting_holder(
       const Key& lock, std::span<const std::string> holders) const;
-  [[nodiscard]] const Held* own(const std::string& acquisition_id) const;
+  [[nodiscard]] const Held* find_held(const std::string& acquisition_id) const;
   [[nodiscard]] std::string describe(std::span<const Link> cycle) const;
 
   [[nodiscard]] const std::string& prefix() const { return wanted_->cluster->options().prefix; }
@@ -66,7 +67,7 @@ class DeadlockWatch {
 
   const SharedSpec wanted_;
   const unsigned generation_ = process_generation();
-  const Clock::time_point began_ = Clock::now();
+  const Clock::time_point started_ = Clock::now();
   Clock::time_point next_check_ = Clock::time_point::max();
   std::vector<Held> held_;
 };

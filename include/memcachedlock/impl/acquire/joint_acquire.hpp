@@ -58,7 +58,7 @@ class JointAcquire {
                               Contender::CompactionDelay, Busy, RetryNow>;
   /// Makes one attempt (see Contender::try_acquire()). If another thread has handed the lock over,
   /// accepts that lock instead (see Contender::receive()).
-  Result try_acquire(Contender::Queueing queueing, HandedOverLock* given);
+  Result try_acquire(Contender::Queueing queueing, HandedOverLock* handed_over);
 
   /// The lock at its first home server.
   [[nodiscard]] const RoutedLock& lock() const noexcept { return lock_; }
@@ -95,13 +95,13 @@ class JointAcquire {
   void forget() noexcept;
 
  private:
-  Result try_home_servers(Contender::Queueing queueing, HandedOverLock* given);
+  Result try_home_servers(Contender::Queueing queueing, HandedOverLock* handed_over);
   /// Handles the first home server's response. Returns nullopt if another request must follow
   /// immediately.
   std::optional<Result> handle_result(Contender::Attempt attempt);
   std::optional<Result> try_second_home();
-  std::optional<Result> act_on_second(Contender::Attempt attempt);
-  std::optional<Result> try_first_home(Contender::Queueing queueing, HandedOverLock* given);
+  std::optional<Result> handle_second_result(Contender::Attempt attempt);
+  std::optional<Result> try_first_home(Contender::Queueing queueing, HandedOverLock* handed_over);
   /// Restarts the acquire at `where`. If `where` is null, uses the key's home server in the
   /// client's current server list.
   void switch_to(Server* where);

@@ -20,7 +20,7 @@ using std::chrono::milliseconds;
 constexpr int max_redirects = 8;
 
 // The longest pause between two attempts at the second home server.
-constexpr milliseconds longest_second_pause{100};
+constexpr milliseconds max_second_home_pause{100};
 
 }  // namespace
 
@@ -53,9 +53,9 @@ Contender& JointAcquire::contender() {
 }
 
 JointAcquire::Result JointAcquire::try_acquire(Contender::Queueing queueing,
-                                               HandedOverLock* given) {
+                                               HandedOverLock* handed_over) {
   try {
-    return try_home_servers(queueing, given);
+    return try_home_servers(queueing, handed_over);
   } catch (const Unavailable&) {
     // A server list change may have moved the key away from the unreachable server. The list may
     // also have changed before we were redirected there, so check that the server is still a home
@@ -72,11 +72,12 @@ JointAcquire::Result JointAcquire::try_acquire(Contender::Queueing queueing,
 }
 
 JointAcquire::Result JointAcquire::try_home_servers(Contender::Queueing queueing,
-                                                    HandedOverLock* given) {
-  if (given != nullptr && &given->server() != &lock_.server()) switch_to(&given->server());
+                                                    HandedOverLock* handed_over) {
+  if (handed_over != nullptr && &handed_over->server() != &lock_.server())
+    switch_to(&handed_over->server());
   for (int tries = 0; tries < max_redirects; ++tries) {
-    auto result =
-        first_home_ ? try_second_home() : try_first_home(queueing, std::exchange(given, nullptr));
+    auto result = first_home_ ? try_second_home()
+                              : try_first_home(queueing, std::exchange(handed_over, nullptr));
     if (result) return *std::move(result);
     if (wait_.mode == WaitMode::event_loop) return RetryNow{};
   }
@@ -84,14 +85,15 @@ JointAcquire::Result JointAcquire::try_home_servers(Contender::Queueing queueing
 }
 
 std::optional<JointAcquire::Result> JointAcquire::try_first_home(Contender::Queueing queueing,
-                                                                 HandedOverLock* given) {
-  const bool is_bound = given != nullptr || has_prefetched_response() || is_queued();
-  if (!is_bound && !lock_.is_current()) switch_to(nullptr);
+                                                                 HandedOverLock* handed_over) {
+  const bool is_pinned_to_server =
+      handed_over != nullptr || has_prefetched_response() || is_queued();
+  if (!is_pinned_to_server && !lock_.is_current()) switch_to(nullptr);
   // contender() may throw, so call it before take(), which would leave nobody to release the lock.
   Contender& first = contender();
   if (lock_->options.renew && !first.has_failed()) prepare_renewal(lock_);
-  return handle_result(given != nullptr ? first.receive(given->take())
-                                        : first.try_acquire(queueing));
+  return handle_result(handed_over != nullptr ? first.receive(handed_over->take())
+                                              : first.try_acquire(queueing));
 }
 
 std::optional<JointAcquire::Result> JointAcquire::handle_result(Contender::Attempt attempt) {
@@ -101,11 +103,11 @@ std::optional<JointAcquire::Result> JointAcquire::handle_result(Contender::Attem
     return std::move(*contended);
   }
   if (const auto* const guarded = std::get_if<Contender::BlockedByGuard>(&attempt)) return *guarded;
-  if (const auto* const later = std::get_if<Contender::CompactionDelay>(&attempt)) return *later;
+  if (const auto* const delay = std::get_if<Contender::CompactionDelay>(&attempt)) return *delay;
   if (auto* const first_home = std::get_if<Contender::HeldAtOneHome>(&attempt)) {
     first_home_ = std::move(*first_home);
-  } else if (const auto* const elsewhere = std::get_if<Contender::OtherHomeFirst>(&attempt)) {
-    switch_to(elsewhere->where);
+  } else if (const auto* const redirect = std::get_if<Contender::OtherHomeFirst>(&attempt)) {
+    switch_to(redirect->where);
   }
   return std::nullopt;
 }
@@ -128,14 +130,14 @@ std::optional<JointAcquire::Result> JointAcquire::try_second_home() {
       std::move(second), [] {}, WaitMode::no_wait);
   // Once the server list change is complete, the old server's fencing token may belong to a holder
   // whose lease has expired, so that token is not carried over.
-  const FencingToken kept =
+  const FencingToken carried_token =
       first_home_->is_left_over ? FencingToken{} : first_home_->first.agreed_token();
   contender.home_servers().set_first(first_home_->first.home, first_home_->floor,
-                                     {kept, first_home_->first.end()});
-  return act_on_second(contender.try_acquire({.until = Contender::do_not_queue}));
+                                     {carried_token, first_home_->first.end()});
+  return handle_second_result(contender.try_acquire({.until = Contender::do_not_queue}));
 }
 
-std::optional<JointAcquire::Result> JointAcquire::act_on_second(Contender::Attempt attempt) {
+std::optional<JointAcquire::Result> JointAcquire::handle_second_result(Contender::Attempt attempt) {
   // The two leases must overlap. Otherwise another client may have held the key between them.
   auto* const granted = std::get_if<Granted>(&attempt);
   if (granted != nullptr || std::holds_alternative<Contender::SameServer>(attempt)) {
@@ -150,10 +152,10 @@ std::optional<JointAcquire::Result> JointAcquire::act_on_second(Contender::Attem
   }
 
   const bool is_held = std::holds_alternative<Contender::Contended>(attempt);
-  const bool waits = wait_.mode != WaitMode::no_wait;
-  if (is_held && waits && !first_home_->is_left_over) {
+  const bool may_wait = wait_.mode != WaitMode::no_wait;
+  if (is_held && may_wait && !first_home_->is_left_over) {
     const auto waited = Clock::now() - first_home_->first.started;
-    return Busy{std::clamp<Clock::duration>(waited / 4, milliseconds(1), longest_second_pause)};
+    return Busy{std::clamp<Clock::duration>(waited / 4, milliseconds(1), max_second_home_pause)};
   }
 
   Server& other = *first_home_->other;
@@ -166,7 +168,7 @@ std::optional<JointAcquire::Result> JointAcquire::act_on_second(Contender::Attem
   }
 
   // Only the other server is needed now, so a waiter joins the queue there.
-  if (waits) switch_to(&other);
+  if (may_wait) switch_to(&other);
   return Busy{{}};
 }
 

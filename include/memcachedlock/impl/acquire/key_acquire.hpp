@@ -104,7 +104,7 @@ class KeyAcquire : public Operation {
   [[nodiscard]] Reentry reenter();
   /// Completes the acquire with a newly granted lease.
   void succeed(const std::shared_ptr<KeyLease>& lease);
-  void proceed_unlocked(std::string_view why, std::shared_ptr<KeyLease> lost = nullptr);
+  void proceed_unlocked(std::string_view reason, std::shared_ptr<KeyLease> lost = nullptr);
   /// Completes the acquire unlocked, and stores the current exception in WaitContext::deferred
   /// instead of reporting it. Returns false without doing anything if the outcome cannot be
   /// deferred.
@@ -159,7 +159,7 @@ class KeyAcquire : public Operation {
   // False once the nested-wait warning has been issued or ruled out.
   bool may_be_nested_ = true;
   // The thread's own lease that blocks this acquire, if one was found.
-  std::shared_ptr<KeyLease> own_lease_;
+  std::shared_ptr<KeyLease> blocking_own_lease_;
   KeyHold result_;
 };
 

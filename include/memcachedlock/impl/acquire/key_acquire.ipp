@@ -39,20 +39,22 @@ KeyAcquire::KeyAcquire(const OwnerId& owner, WaitContext& wait) : owner_(owner),
 }
 
 KeyAcquire::~KeyAcquire() {
-  if (own_lease_ && own_lease_->is_held()) own_lease_->self_wait.advice = nullptr;
+  if (blocking_own_lease_ && blocking_own_lease_->is_held())
+    blocking_own_lease_->self_wait.advice = nullptr;
 }
 
 std::optional<NextStep> KeyAcquire::step(bool cancelled) {
-  const NoCancellation meanwhile;  // Defer pthread_cancel() until the thread sleeps between steps.
+  const NoCancellation
+      no_cancellation;  // Defer pthread_cancel() until the thread sleeps between steps.
   (void)detect_fork();
   assert(result_.kind == KeyHold::Kind::none);
   std::optional<NextStep> next;
   {
     const EventBuffer buffer;
-    const bool is_thread = wait_.mode == WaitMode::thread;
-    if (is_thread && is_contended_) attribute_loss_to_wait(spec(), Clock::now() - started_);
+    const bool is_blocking_call = wait_.mode == WaitMode::thread;
+    if (is_blocking_call && is_contended_) attribute_loss_to_wait(spec(), Clock::now() - started_);
     next = advance(cancelled);
-    if (is_thread && is_contended_ && next) {
+    if (is_blocking_call && is_contended_ && next) {
       warn_of_self_wait();
       warn_of_nested_wait(next->due);
     }
@@ -141,25 +143,25 @@ KeyAcquire::Reentry KeyAcquire::join(const std::shared_ptr<KeyLease>& held) {
 
 KeyAcquire::Reentry KeyAcquire::prepare_to_join(const std::shared_ptr<KeyLease>& held) {
   auto* const single = spec().is_majority() ? nullptr : static_cast<SingleLease*>(held.get());
-  const bool brings_guard = single != nullptr && single->lacks_guard_of(spec());
-  const auto admission = brings_guard ? single->admit(spec()) : Admission{.is_admitted = true};
-  const bool is_closed = admission && !admission->is_admitted;
+  const bool adds_guard = single != nullptr && single->lacks_guard_of(spec());
+  const auto admission = adds_guard ? single->admit(spec()) : Admission{.is_admitted = true};
+  const bool is_blocked = admission && !admission->is_admitted;
 
   // After a restart or flush, our entry prevents an earlier holder from reclaiming the lock. An
   // inner hold that waits only for the restart pause would then run concurrently with that holder,
   // so it gives up the entry. An inner hold that waits for the full restart guard is protected by
   // the guard and keeps the entry. Otherwise the next writer could take the key and then block on a
   // row or mutex that the enclosing function holds.
-  const bool is_in_the_way = is_closed && admission->is_restart_pause && admission->is_after_loss &&
-                             can_yield_lease(owner_, *held);
-  if (is_closed && !is_in_the_way) {
+  const bool blocks_reclaim = is_blocked && admission->is_restart_pause &&
+                              admission->is_after_loss && can_yield_lease(owner_, *held);
+  if (is_blocked && !blocks_reclaim) {
     set_guarded_until(admission->retry_at);
     return admission->is_restart_pause ? Reentry::paused : Reentry::guarded;
   }
 
   // The lease is lost, or it prevents an earlier holder from reclaiming the lock. If the lease is
   // unexposed, yield it so that the inner hold can acquire the key from scratch.
-  if (!admission || is_closed) {
+  if (!admission || is_blocked) {
     if (held->renewal_policy().is_unexposed()) yield_outer_leases(owner_);
     return Reentry::none;
   }
@@ -171,7 +173,7 @@ KeyAcquire::Reentry KeyAcquire::prepare_to_join(const std::shared_ptr<KeyLease>&
     return Reentry::none;
   }
 
-  if (brings_guard) single->adopt_guard();
+  if (adds_guard) single->adopt_guard();
   return Reentry::entered;
 }
 
@@ -203,9 +205,9 @@ std::shared_ptr<KeyLease> KeyAcquire::register_lease(const std::shared_ptr<KeyLe
   return spec().is_reentrant() ? ReentryTable::instance().put(owner_, lease) : lease;
 }
 
-void KeyAcquire::proceed_unlocked(std::string_view why, std::shared_ptr<KeyLease> lost) {
+void KeyAcquire::proceed_unlocked(std::string_view reason, std::shared_ptr<KeyLease> lost) {
   result_ = {KeyHold::Kind::unprotected, std::move(lost)};
-  notify_end(EventKind::proceeded_unlocked, why);
+  notify_end(EventKind::proceeded_unlocked, reason);
 }
 
 void KeyAcquire::proceed_after_deadlock(std::string_view cycle) {
@@ -230,44 +232,45 @@ void KeyAcquire::notify_contended() {
 }
 
 void KeyAcquire::warn_of_self_wait() {
-  if (own_lease_) return;
-  const auto own = find_blocking_own_lease(spec());
-  if (!own) return;
+  if (blocking_own_lease_) return;
+  const auto own_lease = find_blocking_own_lease(spec());
+  if (!own_lease) return;
   // A reader may wait briefly just because another reader's request is in flight, which does not
   // deserve a warning.
-  const bool are_readers = spec().capacity == unlimited && own->spec().capacity == unlimited;
+  const bool are_readers = spec().capacity == unlimited && own_lease->spec().capacity == unlimited;
   if (are_readers && Clock::now() < started_ + std::chrono::seconds(1)) return;
-  own_lease_ = own;
-  const char* const advice = self_wait_advice(*own, spec());
-  own->self_wait.advice = advice;
+  blocking_own_lease_ = own_lease;
+  const char* const advice = self_wait_advice(*own_lease, spec());
+  own_lease->self_wait.advice = advice;
   routed_lock().warn(WarningKind::self_wait, "this thread already holds \"{}\": {}",
                      spec().key.text(), advice);
 }
 
 void KeyAcquire::warn_of_nested_wait(Clock::time_point& due) {
   constexpr std::chrono::seconds warn_after{3};
-  const auto own = may_be_nested_ && !own_lease_ ? latest_other_own_lease(spec()) : nullptr;
-  may_be_nested_ = own && Clock::now() < started_ + warn_after;
+  const auto own_lease =
+      may_be_nested_ && !blocking_own_lease_ ? latest_other_own_lease(spec()) : nullptr;
+  may_be_nested_ = own_lease && Clock::now() < started_ + warn_after;
   if (may_be_nested_) due = std::min(due, started_ + warn_after);
-  if (may_be_nested_ || !own) return;
+  if (may_be_nested_ || !own_lease) return;
   const std::string holder = last_seen_holder(blocking_lock());
   routed_lock().warn(
       WarningKind::nested_wait,
       "this thread holds \"{}\" and has waited {} s for \"{}\", which is held by {}; if this is a "
       "deadlock, always lock keys in the same order, or lock them all in one call",
-      own->spec().key.text(), warn_after.count(), spec().key.text(),
+      own_lease->spec().key.text(), warn_after.count(), spec().key.text(),
       holder.empty() ? "another owner" : holder);
 }
 
 void KeyAcquire::warn_of_guard() {
-  const auto left =
+  const auto seconds_left =
       std::chrono::ceil<std::chrono::seconds>(restart_guard_left(routed_lock())).count();
-  if (left == 0 || std::exchange(has_warned_of_guard_, true)) return;
+  if (seconds_left == 0 || std::exchange(has_warned_of_guard_, true)) return;
   routed_lock().warn(
       WarningKind::restart_guard,
       "the restart guard delays \"{}\" for up to {} s: memcached is new or was "
       "restarted or flushed, so no lock is granted until earlier leases have expired",
-      spec().key.text(), left);
+      spec().key.text(), seconds_left);
 }
 
 void KeyAcquire::warn_of_outage(const std::exception& error) const {

@@ -32,18 +32,20 @@ std::optional<std::chrono::nanoseconds> max_wait_of(const LockSpec& spec) {
 }
 
 std::chrono::milliseconds restart_guard_left(const RoutedLock& lock) {
-  const auto left_at = [now = Clock::now()](const RoutedLock& one) -> std::chrono::milliseconds {
-    RestartTracker& tracker = one.server().restart_tracker();
+  const auto remaining_at =
+      [now = Clock::now()](const RoutedLock& routed) -> std::chrono::milliseconds {
+    RestartTracker& tracker = routed.server().restart_tracker();
     if (!tracker.has_seen_metadata()) return {};
     const Admission admission =
-        tracker.decide(one->options.restart_guard, one->options.timeout, now);
+        tracker.decide(routed->options.restart_guard, routed->options.timeout, now);
     if (admission.is_admitted || admission.is_restart_pause) return {};
     return std::chrono::ceil<std::chrono::milliseconds>(admission.retry_at - now);
   };
-  if (!lock->is_majority()) return left_at(lock);
+  if (!lock->is_majority()) return remaining_at(lock);
   std::chrono::milliseconds longest{0};
   for (std::size_t rank = 0; rank < max_replicas; ++rank)
-    longest = std::max(longest, left_at(RoutedLock(lock->replica(rank, RestartGuard::strict))));
+    longest =
+        std::max(longest, remaining_at(RoutedLock(lock->replica(rank, RestartGuard::strict))));
   return longest;
 }
 
@@ -56,23 +58,23 @@ void raise_would_deadlock(const RoutedLock& lock) {
 }
 
 void raise_if_guarded(const RoutedLock& lock) {
-  const auto left = restart_guard_left(lock).count();
-  if (left == 0 || (lock->is_majority() && has_usable_quorum(*lock))) return;
+  const auto remaining_ms = restart_guard_left(lock).count();
+  if (remaining_ms == 0 || (lock->is_majority() && has_usable_quorum(*lock))) return;
   throw RestartGuardTimeout(
       fmt::format(
           "timed out waiting for \"{}\" at {}: memcached is new or was restarted or flushed, so no "
           "lock is granted until earlier leases have expired; the restart guard ends in {} ms",
-          lock->key.text(), lock.server().name(), left),
+          lock->key.text(), lock.server().name(), remaining_ms),
       lock->key.text(), lock.server().name());
 }
 
 void raise_timed_out(const RoutedLock& lock) {
   raise_if_guarded(lock);
-  std::string why = "; increase max_wait, or find the holder with `memcachedlock inspect`";
-  if (const auto own = find_blocking_own_lease(*lock))
-    why = fmt::format(": {}", self_wait_advice(*own, *lock));
+  std::string advice = "; increase max_wait, or find the holder with `memcachedlock inspect`";
+  if (const auto own_lease = find_blocking_own_lease(*lock))
+    advice = fmt::format(": {}", self_wait_advice(*own_lease, *lock));
   throw TimedOut(fmt::format("timed out waiting for \"{}\" at {} after {} ms{}", lock->key.text(),
-                             lock.server().name(), lock->options.max_wait.count(), why),
+                             lock.server().name(), lock->options.max_wait.count(), advice),
                  lock->key.text(), lock.server().name());
 }
 

@@ -15,7 +15,7 @@ namespace {
 /// Returns when the owner acquired its most recent exposed lease, which it cannot yield. Leases
 /// acquired before that one must be kept too. Otherwise a competitor could take one of their keys
 /// and wait for the exposed lease while the owner waits for the competitor, which is a deadlock.
-Clock::time_point last_visible_acquire(const OwnerId& owner) {
+Clock::time_point last_exposed_acquire(const OwnerId& owner) {
   auto last = Clock::time_point::min();
   // Non-reentrant locks are not in the ReentryTable, so search the thread's leases as well.
   for (const auto& leases :
@@ -65,15 +65,15 @@ void give_up_if_unexposed(KeyLease& lease) {
 
 bool can_yield_lease(const OwnerId& owner, const KeyLease& lease) {
   return lease.renewal_policy().is_unexposed() &&
-         lease.renewal_policy().since() > last_visible_acquire(owner);
+         lease.renewal_policy().since() > last_exposed_acquire(owner);
 }
 
 /// The leases are yielded together. If the owner kept one, a competitor could take another and then
 /// deadlock with the owner by waiting for the kept one.
 void yield_outer_leases(const OwnerId& owner) {
-  const Clock::time_point last_visible = last_visible_acquire(owner);
+  const Clock::time_point last_exposed = last_exposed_acquire(owner);
   for (const auto& lease : ReentryTable::instance().leases_of(owner)) {
-    const bool must_stay = lease->is_held() && lease->renewal_policy().since() <= last_visible;
+    const bool must_stay = lease->is_held() && lease->renewal_policy().since() <= last_exposed;
     if (must_stay || !lease->renewal_policy().is_unexposed()) continue;
 
     lease->self_wait.advice =

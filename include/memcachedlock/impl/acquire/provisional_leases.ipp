@@ -15,8 +15,8 @@ namespace {
 
 /// Extends the leases to their full length, or to the given minimum if that is longer. Requires a
 /// prior use_full_length(). Returns and throws as Extension::finish() does.
-bool extend_to_whole(KeyLeases leases, std::chrono::milliseconds least) {
-  Extension extension(leases, least, ExtendReason::by_acquire);
+bool extend_to_full_length(KeyLeases leases, std::chrono::milliseconds min_length) {
+  Extension extension(leases, min_length, ExtendReason::by_acquire);
   extension.run();
   return extension.finish();
 }
@@ -27,7 +27,7 @@ void try_to_extend(std::vector<std::shared_ptr<KeyLease>>& leases) {
   // Every thread locks entry mutexes in key order, which prevents deadlock.
   std::ranges::sort(leases, {}, [](const auto& lease) { return lease->spec().key.item(); });
   try {
-    (void)extend_to_whole(leases, {});
+    (void)extend_to_full_length(leases, {});
   } catch (const Error&) {
     // The leases keep their previous expiry.
   }
@@ -43,8 +43,8 @@ bool expose_to(const LockSpec& inner, const std::shared_ptr<KeyLease>& lease) {
   // Stop the lease's growth first. Otherwise the extension would request only the next short term.
   policy.use_full_length();
   try {
-    const auto least = inner.is_fail_open() ? policy.length() : inner.options.timeout;
-    if (!extend_to_whole({&lease, 1}, least)) return false;
+    const auto min_length = inner.is_fail_open() ? policy.length() : inner.options.timeout;
+    if (!extend_to_full_length({&lease, 1}, min_length)) return false;
   } catch (const std::exception&) {
     // The request failed or memory ran out.
     if (policy.is_provisional()) return false;

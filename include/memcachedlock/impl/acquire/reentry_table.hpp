@@ -73,8 +73,8 @@ class ReentryTable {
     std::uint64_t number;    // The owner's OwnerId::number().
     std::string_view owner;  // The owner's name, which is empty for an unnamed owner.
 
-    NameView(const LockSpec& spec, const OwnerId& who)
-        : lock(spec), number(who.number()), owner(who.name()) {}
+    NameView(const LockSpec& spec, const OwnerId& owner_id)
+        : lock(spec), number(owner_id.number()), owner(owner_id.name()) {}
     NameView(const Name& name) : lock(*name.lock), number(name.number), owner(name.owner) {}
     [[nodiscard]] std::size_t hash() const {
       return lock.lock_hash() ^ std::hash<std::string_view>{}(owner) ^

@@ -16,15 +16,15 @@ namespace {
 /// Holds a reservation that was dropped from the table, typically because its owner has acquired
 /// the lock again. The destructor sends a request to release it, so declare this object before
 /// locking the shard's mutex. The request then runs after the unlock.
-class Displaced {
+class DisplacedReservation {
  public:
-  Displaced() = default;
-  ~Displaced() {
+  DisplacedReservation() = default;
+  ~DisplacedReservation() {
     if (lease_) lease_->remove_now();
   }
-  Displaced(const Displaced&) = delete;
-  Displaced& operator=(const Displaced&) = delete;
-  void by(std::shared_ptr<KeyLease>& entry, const std::shared_ptr<KeyLease>& next) {
+  DisplacedReservation(const DisplacedReservation&) = delete;
+  DisplacedReservation& operator=(const DisplacedReservation&) = delete;
+  void replace(std::shared_ptr<KeyLease>& entry, const std::shared_ptr<KeyLease>& next) {
     if (entry && entry != next && entry->reentry.hold_count == 0) lease_ = entry;
     entry = next;
   }
@@ -75,10 +75,10 @@ ReentryTable& ReentryTable::instance() {
 
 ReentryTable::Entered ReentryTable::enter(const LockSpec& spec, const OwnerId& owner) {
   const NameView name(spec, owner);
-  Shard& part = shard(name);
-  const MutexLock lock(part.mutex);
-  const auto found = part.leases.find(name);
-  if (found == part.leases.end()) return {};
+  Shard& table_shard = shard(name);
+  const MutexLock lock(table_shard.mutex);
+  const auto found = table_shard.leases.find(name);
+  if (found == table_shard.leases.end()) return {};
   const std::shared_ptr<KeyLease>& lease = found->second;
   if (lease->reentry.is_resuming) return {.is_busy = true};
   if (lease->reentry.hold_count == 0) {
@@ -95,33 +95,33 @@ ReentryTable::Entered ReentryTable::enter(const LockSpec& spec, const OwnerId& o
 
 void ReentryTable::end_resume(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease) {
   const NameView name(lease->spec(), owner);
-  Shard& part = shard(name);
-  Displaced displaced;
-  const MutexLock lock(part.mutex);
+  Shard& table_shard = shard(name);
+  DisplacedReservation displaced;
+  const MutexLock lock(table_shard.mutex);
   lease->reentry.is_resuming = false;
   assert(lease->reentry.hold_count > 0);
   if (--lease->reentry.hold_count > 0) return;
-  const auto found = part.leases.find(name);
-  const bool is_there = found != part.leases.end() && found->second == lease;
+  const auto found = table_shard.leases.find(name);
+  const bool is_in_table = found != table_shard.leases.end() && found->second == lease;
   if (lease->state() != KeyLease::State::reserved) {
-    if (is_there) part.leases.erase(found);
-  } else if (!is_there) {
+    if (is_in_table) table_shard.leases.erase(found);
+  } else if (!is_in_table) {
     displaced.add(lease);
   }
 }
 
 bool ReentryTable::has(const LockSpec& spec, const OwnerId& owner) {
   const NameView name(spec, owner);
-  Shard& part = shard(name);
-  const MutexLock lock(part.mutex);
-  return part.leases.contains(name);
+  Shard& table_shard = shard(name);
+  const MutexLock lock(table_shard.mutex);
+  return table_shard.leases.contains(name);
 }
 
 std::vector<std::shared_ptr<KeyLease>> ReentryTable::leases_of(const OwnerId& owner) {
   std::vector<std::shared_ptr<KeyLease>> leases;
-  for (Shard& one : shards_) {
-    const MutexLock lock(one.mutex);
-    for (const auto& [name, lease] : one.leases) {
+  for (Shard& table_shard : shards_) {
+    const MutexLock lock(table_shard.mutex);
+    for (const auto& [name, lease] : table_shard.leases) {
       const bool is_of_owner = name.number == owner.number() && name.owner == owner.name();
       if (is_of_owner && lease->reentry.hold_count > 0) leases.push_back(lease);
     }
@@ -131,23 +131,23 @@ std::vector<std::shared_ptr<KeyLease>> ReentryTable::leases_of(const OwnerId& ow
 
 bool ReentryTable::is_abandoned(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease) {
   const NameView name(lease->spec(), owner);
-  Shard& part = shard(name);
-  const MutexLock lock(part.mutex);
-  const auto found = part.leases.find(name);
-  const bool is_there = found != part.leases.end() && found->second == lease;
-  return !is_there && lease->reentry.hold_count == 0 && !lease->reentry.is_resuming;
+  Shard& table_shard = shard(name);
+  const MutexLock lock(table_shard.mutex);
+  const auto found = table_shard.leases.find(name);
+  const bool is_in_table = found != table_shard.leases.end() && found->second == lease;
+  return !is_in_table && lease->reentry.hold_count == 0 && !lease->reentry.is_resuming;
 }
 
 std::shared_ptr<KeyLease> ReentryTable::put(const OwnerId& owner,
                                             const std::shared_ptr<KeyLease>& lease) {
   const NameView name(lease->spec(), owner);
-  Shard& part = shard(name);
-  Displaced displaced;
-  const MutexLock lock(part.mutex);
-  auto found = part.leases.find(name);
-  if (found == part.leases.end()) {
-    Name own{lease->routed_lock().spec(), name.number, std::string(name.owner)};
-    found = part.leases.emplace(std::move(own), nullptr).first;
+  Shard& table_shard = shard(name);
+  DisplacedReservation displaced;
+  const MutexLock lock(table_shard.mutex);
+  auto found = table_shard.leases.find(name);
+  if (found == table_shard.leases.end()) {
+    Name stored_name{lease->routed_lock().spec(), name.number, std::string(name.owner)};
+    found = table_shard.leases.emplace(std::move(stored_name), nullptr).first;
   }
   std::shared_ptr<KeyLease>& entry = found->second;
   if (std::exchange(lease->reentry.is_resuming, false)) {
@@ -157,7 +157,7 @@ std::shared_ptr<KeyLease> ReentryTable::put(const OwnerId& owner,
     --lease->reentry.hold_count;
   }
   if (entry == nullptr || entry->reentry.hold_count == 0 || !entry->is_held())
-    displaced.by(entry, lease);
+    displaced.replace(entry, lease);
   ++entry->reentry.hold_count;
   return entry;
 }
@@ -165,57 +165,59 @@ std::shared_ptr<KeyLease> ReentryTable::put(const OwnerId& owner,
 bool ReentryTable::leave(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease,
                          ReleaseMode intent) {
   const NameView name(lease->spec(), owner);
-  Shard& part = shard(name);
-  const MutexLock lock(part.mutex);
+  Shard& table_shard = shard(name);
+  const MutexLock lock(table_shard.mutex);
   assert(lease->reentry.hold_count > 0);
   if (--lease->reentry.hold_count > 0) return false;
-  const auto found = part.leases.find(name);
-  if (intent == ReleaseMode::to_release && found != part.leases.end() && found->second == lease)
-    part.leases.erase(found);
+  const auto found = table_shard.leases.find(name);
+  if (intent == ReleaseMode::to_release && found != table_shard.leases.end() &&
+      found->second == lease)
+    table_shard.leases.erase(found);
   return true;
 }
 
 void ReentryTable::forget(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease) {
   const NameView name(lease->spec(), owner);
-  Shard& part = shard(name);
-  const MutexLock lock(part.mutex);
-  const auto found = part.leases.find(name);
-  if (found != part.leases.end() && found->second == lease && lease->reentry.hold_count == 0) {
-    part.leases.erase(found);
+  Shard& table_shard = shard(name);
+  const MutexLock lock(table_shard.mutex);
+  const auto found = table_shard.leases.find(name);
+  if (found != table_shard.leases.end() && found->second == lease &&
+      lease->reentry.hold_count == 0) {
+    table_shard.leases.erase(found);
   }
 }
 
 void ReentryTable::drop_reservation(const LockSpec& spec, const OwnerId& owner) {
   const NameView name(spec, owner);
-  Shard& part = shard(name);
-  const auto skips = spec.breaker_scope();
-  Displaced displaced;
-  const MutexLock lock(part.mutex);
-  const auto found = part.leases.find(name);
-  if (found == part.leases.end() || found->second->reentry.hold_count > 0) return;
+  Shard& table_shard = shard(name);
+  const auto breaker_scope = spec.breaker_scope();
+  DisplacedReservation displaced;
+  const MutexLock lock(table_shard.mutex);
+  const auto found = table_shard.leases.find(name);
+  if (found == table_shard.leases.end() || found->second->reentry.hold_count > 0) return;
   displaced.add(found->second);
-  part.leases.erase(found);
+  table_shard.leases.erase(found);
 }
 
 std::shared_ptr<KeyLease> resume_reservation(const LockSpec& wanted, const OwnerId& owner,
                                              const std::shared_ptr<KeyLease>& reserved) {
   ReentryTable& table = ReentryTable::instance();
-  bool is_back = false;
+  bool is_resumed = false;
   std::shared_ptr<KeyLease> current;
   try {
     if (wanted.options.renew) prepare_renewal(reserved->routed_lock());
     if (reserved->spec().covers(wanted)) {
-      is_back = reservable(*reserved).resume(wanted.options.timeout);
+      is_resumed = reservable(*reserved).resume(wanted.options.timeout);
     } else {
       reserved->remove_now();
     }
-    if (is_back) current = table.put(owner, reserved);
+    if (is_resumed) current = table.put(owner, reserved);
   } catch (...) {
     table.end_resume(owner, reserved);
-    if (is_back) reserved->remove_async();
+    if (is_resumed) reserved->remove_async();
     throw;
   }
-  if (!is_back) {
+  if (!is_resumed) {
     table.end_resume(owner, reserved);
     return nullptr;
   }
@@ -228,8 +230,8 @@ void reserve_for(const OwnerId& owner, const std::shared_ptr<KeyLease>& lease,
                  std::chrono::milliseconds time) {
   std::function<void()> forget;
   try {
-    forget = [owner, kept = std::weak_ptr(lease)] {
-      if (const auto lapsed = kept.lock()) ReentryTable::instance().forget(owner, lapsed);
+    forget = [owner, weak_lease = std::weak_ptr(lease)] {
+      if (const auto lapsed = weak_lease.lock()) ReentryTable::instance().forget(owner, lapsed);
     };
   } catch (const std::bad_alloc&) {
     // The owner has released its last hold, so nobody else would release the lease.

@@ -38,6 +38,7 @@ void note_own_lease(const std::shared_ptr<KeyLease>& lease) noexcept;
 void attribute_loss_to_wait(const LockSpec& wanted, Clock::duration waited) noexcept;
 
 /// Returns a message that explains why the thread is waiting for itself and how to fix that.
-[[nodiscard]] const char* self_wait_advice(const KeyLease& own, const LockSpec& wanted) noexcept;
+[[nodiscard]] const char* self_wait_advice(const KeyLease& own_lease,
+                                           const LockSpec& wanted) noexcept;
 
 }  // namespace memcachedlock::detail

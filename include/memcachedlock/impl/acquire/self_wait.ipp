@@ -15,11 +15,11 @@ thread_local bool may_have_provisional_lease = false;
 /// Calls `f` for each of the calling thread's leases on locks other than `wanted`, in acquisition
 /// order.
 template <class F>
-void for_own_leases_beside(const LockSpec& wanted, const F& f) {
+void for_each_other_own_lease(const LockSpec& wanted, const F& f) {
   const ThreadObjects* const leases = objects_of_this_thread(ThreadObjectKind::lease);
   if (leases == nullptr) return;
-  for (const auto& one : *leases) {
-    const auto lease = std::static_pointer_cast<KeyLease>(one.object.lock());
+  for (const auto& item : *leases) {
+    const auto lease = std::static_pointer_cast<KeyLease>(item.object.lock());
     if (lease && !lease->spec().is_same_lock(wanted)) f(lease);
   }
 }
@@ -32,7 +32,7 @@ void note_own_lease(const std::shared_ptr<KeyLease>& lease) noexcept try {
   ThreadObjects* const leases = objects_of_this_thread(ThreadObjectKind::lease);
   if (leases == nullptr) return;
   if (leases->size() == leases->capacity()) {
-    std::erase_if(*leases, [](const auto& one) { return one.object.expired(); });
+    std::erase_if(*leases, [](const auto& item) { return item.object.expired(); });
     leases->reserve(2 * leases->size());
   }
   leases->push_back({lease->spec().lock_hash(), lease});
@@ -44,9 +44,9 @@ void note_own_lease(const std::shared_ptr<KeyLease>& lease) noexcept try {
 std::shared_ptr<KeyLease> find_blocking_own_lease(const LockSpec& wanted) noexcept {
   const ThreadObjects* const leases = objects_of_this_thread(ThreadObjectKind::lease);
   if (leases == nullptr) return nullptr;
-  for (const auto& one : *leases) {
-    if (one.hash != wanted.lock_hash()) continue;
-    auto lease = std::static_pointer_cast<KeyLease>(one.object.lock());
+  for (const auto& item : *leases) {
+    if (item.hash != wanted.lock_hash()) continue;
+    auto lease = std::static_pointer_cast<KeyLease>(item.object.lock());
     if (!lease || !lease->self_wait.is_possible || !lease->spec().is_same_lock(wanted) ||
         !lease->is_held())
       continue;
@@ -57,7 +57,7 @@ std::shared_ptr<KeyLease> find_blocking_own_lease(const LockSpec& wanted) noexce
 
 std::shared_ptr<KeyLease> latest_other_own_lease(const LockSpec& wanted) noexcept {
   std::shared_ptr<KeyLease> last;
-  for_own_leases_beside(wanted, [&](const auto& lease) {
+  for_each_other_own_lease(wanted, [&](const auto& lease) {
     if (lease->is_held()) last = lease;
   });
   return last;
@@ -67,8 +67,8 @@ std::vector<std::shared_ptr<KeyLease>> leases_acquired_by_thread() {
   const ThreadObjects* const leases = objects_of_this_thread(ThreadObjectKind::lease);
   if (leases == nullptr) return {};
   std::vector<std::shared_ptr<KeyLease>> held;
-  for (const auto& one : *leases) {
-    auto lease = std::static_pointer_cast<KeyLease>(one.object.lock());
+  for (const auto& item : *leases) {
+    auto lease = std::static_pointer_cast<KeyLease>(item.object.lock());
     if (lease && lease->is_held()) held.push_back(std::move(lease));
   }
   return held;
@@ -76,21 +76,22 @@ std::vector<std::shared_ptr<KeyLease>> leases_acquired_by_thread() {
 
 std::vector<std::shared_ptr<KeyLease>> own_leases() {
   auto leases = leases_acquired_by_thread();
-  std::erase_if(leases, [](const auto& one) { return !one->self_wait.is_possible; });
+  std::erase_if(leases, [](const auto& item) { return !item->self_wait.is_possible; });
   return leases;
 }
 
 std::vector<std::shared_ptr<KeyLease>> own_provisional_leases() {
   if (!may_have_provisional_lease) return {};
   auto leases = own_leases();
-  std::erase_if(
-      leases, [](const auto& one) { return !one->renewal_policy().is_provisional_and_growing(); });
+  std::erase_if(leases, [](const auto& item) {
+    return !item->renewal_policy().is_provisional_and_growing();
+  });
   may_have_provisional_lease = !leases.empty();
   return leases;
 }
 
 void attribute_loss_to_wait(const LockSpec& wanted, Clock::duration waited) noexcept {
-  for_own_leases_beside(wanted, [&](const auto& lease) {
+  for_each_other_own_lease(wanted, [&](const auto& lease) {
     if (lease->renewal_policy().is_renewed() || waited < lease->renewal_policy().length() / 2)
       return;
     lease->self_wait.advice =
@@ -99,8 +100,8 @@ void attribute_loss_to_wait(const LockSpec& wanted, Clock::duration waited) noex
   });
 }
 
-const char* self_wait_advice(const KeyLease& own, const LockSpec& wanted) noexcept {
-  if (own.spec().covers(wanted)) {
+const char* self_wait_advice(const KeyLease& own_lease, const LockSpec& wanted) noexcept {
+  if (own_lease.spec().covers(wanted)) {
     return "a nested call makes the thread wait for itself; use with_rlock or an RLock for both "
            "calls, unless they are separate fibers, coroutines or tasks, which would then hold the "
            "lock concurrently";

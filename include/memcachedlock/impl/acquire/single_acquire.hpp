@@ -45,9 +45,9 @@ class SingleAcquire final : public KeyAcquire {
     none
   };
   /// What happens to this acquire's entry in the record's queue when it leaves the local queue.
-  enum class QueueEntryIs {
-    for_the_process,  ///< The next thread in the local queue adopts the entry.
-    kept_over_outage  ///< The acquire keeps the entry and stays outside the local queue.
+  enum class QueueEntryPolicy {
+    pass_to_next_thread,  ///< The next thread in the local queue adopts the entry.
+    keep_during_outage    ///< The acquire keeps the entry and stays outside the local queue.
   };
 
   std::optional<NextStep> advance(bool cancelled) override;
@@ -63,8 +63,8 @@ class SingleAcquire final : public KeyAcquire {
   [[nodiscard]] bool prepare_attempt();
   /// Makes one attempt and handles its errors. The argument is a lock that another thread has
   /// handed over, or null.
-  Step attempt(HandedOverLock* given);
-  Step try_acquire(HandedOverLock* given);
+  Step attempt(HandedOverLock* handed_over);
+  Step try_acquire(HandedOverLock* handed_over);
   Step handle_result(JointAcquire::Result&& result);
 
   /// Returns whether the acquire may wait in the local queue. An acquire whose owner is shared with
@@ -78,11 +78,11 @@ class SingleAcquire final : public KeyAcquire {
   Step back_off(const Contention& contention);
   Step pause_for(Clock::duration time);
   Step wait_for_guard(const Contender::BlockedByGuard& guarded);
-  [[nodiscard]] bool is_too_late_for_loop() const;
+  [[nodiscard]] bool is_too_late_for_async_attempt() const;
 
-  /// Handles the error according to LockOptions::on_unavailable, or rethrows it. Both handle() and
-  /// retry_later() must be called from within a catch block.
-  Step handle(const Error& error);
+  /// Handles the error according to LockOptions::on_unavailable, or rethrows it. Both
+  /// handle_error() and retry_later() must be called from within a catch block.
+  Step handle_error(const Error& error);
   Step retry_later(const Error& error);
 
   [[noreturn]] void end_as_cancelled();
@@ -97,12 +97,13 @@ class SingleAcquire final : public KeyAcquire {
   JointAcquire joint_acquire_;
   // This acquire's place in the local queue, if it has joined.
   std::optional<LocalQueue::Waiter> waiter_;
-  QueueEntryIs entry_ = QueueEntryIs::for_the_process;
+  QueueEntryPolicy entry_policy_ = QueueEntryPolicy::pass_to_next_thread;
   Backoff backoff_;
   // Whether the current attempt must continue in another server's pool (Sleep::none).
   bool is_redirected_ = false;
-  // Whether a request has been sent, which rules out a late attempt in is_too_late_for_loop().
-  bool has_asked_ = false;
+  // Whether a request has been sent, which rules out a late attempt in
+  // is_too_late_for_async_attempt().
+  bool has_sent_request_ = false;
   // The error of the last attempt, while the acquire is retrying through an outage.
   std::exception_ptr outage_;
   // When to poll next. Used only outside the local queue.

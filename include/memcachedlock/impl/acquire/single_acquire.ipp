@@ -119,8 +119,8 @@ std::optional<Clock::time_point> SingleAcquire::run_step(bool cancelled) {
     std::optional<Handoff> handoff;
     if (const auto until = waiter_->sleep_until_woken(sleep_options, handoff)) return until;
     if (handoff) {
-      HandedOverLock given(routed_lock().spec(), *std::move(handoff));
-      if (attempt(&given) == Step::done) return std::nullopt;
+      HandedOverLock handed_over(routed_lock().spec(), *std::move(handoff));
+      if (attempt(&handed_over) == Step::done) return std::nullopt;
     }
   }
 
@@ -152,7 +152,7 @@ bool SingleAcquire::prepare_attempt() {
     is_redirected_ = false;
     return true;
   }
-  if (is_too_late_for_loop()) return false;
+  if (is_too_late_for_async_attempt()) return false;
   if (!waiter_) return true;
   if (!waiter_->may_poll()) return false;
 
@@ -165,17 +165,17 @@ bool SingleAcquire::prepare_attempt() {
   return true;
 }
 
-SingleAcquire::Step SingleAcquire::attempt(HandedOverLock* given) {
+SingleAcquire::Step SingleAcquire::attempt(HandedOverLock* handed_over) {
   try {
-    const Step step = try_acquire(given);
+    const Step step = try_acquire(handed_over);
     outage_ = nullptr;
     return step;
   } catch (const Error& error) {
-    return handle(error);
+    return handle_error(error);
   }
 }
 
-SingleAcquire::Step SingleAcquire::try_acquire(HandedOverLock* given) {
+SingleAcquire::Step SingleAcquire::try_acquire(HandedOverLock* handed_over) {
   // No request is needed if the owner already holds the key, or if the thread has to wait behind
   // others of its process. Both cases were ruled out before a prefetch.
   if (!joint_acquire_.has_prefetched_response()) {
@@ -188,15 +188,15 @@ SingleAcquire::Step SingleAcquire::try_acquire(HandedOverLock* given) {
   }
 
   set_guarded_until({});
-  if (given == nullptr) has_asked_ = true;
-  const Contender::Queueing usual = queueing();
+  if (handed_over == nullptr) has_sent_request_ = true;
+  const Contender::Queueing normal_queueing = queueing();
   KeyStats& stats = spec().stats;
-  for (;; given = nullptr) {
+  for (;; handed_over = nullptr) {
     // Mark the request as in flight, so that threads arriving meanwhile join the local queue
     // instead of sending their own.
     if (!waiter_) stats.begin_request();
-    auto result =
-        joint_acquire_.try_acquire(given != nullptr ? Contender::Queueing{} : usual, given);
+    auto result = joint_acquire_.try_acquire(
+        handed_over != nullptr ? Contender::Queueing{} : normal_queueing, handed_over);
     // An exception skips this call, and the in-flight flag then expires after 1 s.
     if (!waiter_) stats.end_request();
 
@@ -216,9 +216,9 @@ SingleAcquire::Step SingleAcquire::handle_result(JointAcquire::Result&& result) 
 
   if (const auto* const guarded = std::get_if<Contender::BlockedByGuard>(&result))
     return wait_for_guard(*guarded);
-  if (const auto* const later = std::get_if<Contender::CompactionDelay>(&result)) {
-    const bool has_time = later->until < wait().deadline.value_or(Clock::time_point::max());
-    return has_time ? pause_for(later->until - Clock::now()) : Step::retry_now;
+  if (const auto* const delay = std::get_if<Contender::CompactionDelay>(&result)) {
+    const bool has_time = delay->until < wait().deadline.value_or(Clock::time_point::max());
+    return has_time ? pause_for(delay->until - Clock::now()) : Step::retry_now;
   }
 
   // The remaining two results occur only during a server list change.
@@ -235,7 +235,7 @@ SingleAcquire::Step SingleAcquire::handle_result(JointAcquire::Result&& result) 
 
 bool SingleAcquire::uses_local_queue() const {
   return wait().mode != WaitMode::no_wait && !spec().has_shared_owner() &&
-         entry_ == QueueEntryIs::for_the_process;
+         entry_policy_ == QueueEntryPolicy::pass_to_next_thread;
 }
 
 bool SingleAcquire::queues_behind_other_threads() {
@@ -252,8 +252,8 @@ bool SingleAcquire::queues_behind_other_threads() {
 /// which belongs to the thread at the front of its local queue, so a thread that is allowed to use
 /// the local queue must join that first.
 Contender::Queueing SingleAcquire::queueing() const {
-  const bool speaks_for_itself = waiter_ ? waiter_->is_at_front() : !uses_local_queue();
-  const bool may_queue = wait().mode != WaitMode::no_wait && speaks_for_itself;
+  const bool may_own_queue_entry = waiter_ ? waiter_->is_at_front() : !uses_local_queue();
+  const bool may_queue = wait().mode != WaitMode::no_wait && may_own_queue_entry;
   return {.until = may_queue ? wait().deadline.value_or(Clock::time_point::max())
                              : Contender::do_not_queue,
           .in_local_queue = uses_local_queue()};
@@ -295,7 +295,7 @@ SingleAcquire::Step SingleAcquire::wait_for_guard(const Contender::BlockedByGuar
   // The restart pause does not count against the wait timeout, so even a try_lock() tries again
   // after it.
   if (guarded.is_restart_pause) {
-    has_asked_ = false;
+    has_sent_request_ = false;
     return wait().wait_for_restart_pause(guarded.until) ? Step::paused : Step::wait;
   }
   if (!spec().is_replica) {
@@ -310,25 +310,25 @@ SingleAcquire::Step SingleAcquire::wait_for_guard(const Contender::BlockedByGuar
 /// blocking acquire may make one more attempt after its deadline, but a pool thread has other
 /// operations to serve. An asynchronous acquire therefore sends a late request only if it has sent
 /// none yet and is less than `operation_timeout` late. A try_lock() always gets one attempt.
-bool SingleAcquire::is_too_late_for_loop() const {
+bool SingleAcquire::is_too_late_for_async_attempt() const {
   const auto deadline = wait().deadline;
   if (!deadline || wait().mode != WaitMode::event_loop || !wait().is_over()) return false;
 
   const bool is_try_lock = *deadline <= started();
   const auto latest = *deadline + spec().cluster->options().operation_timeout;
   const bool is_overdue = !is_try_lock && Clock::now() >= latest;
-  return is_overdue || has_asked_;
+  return is_overdue || has_sent_request_;
 }
 
 // Errors
 
-SingleAcquire::Step SingleAcquire::handle(const Error& error) {
+SingleAcquire::Step SingleAcquire::handle_error(const Error& error) {
   joint_acquire_.give_up_first_home();
   if (is_instance_of<SlotsDiffer>(error) || is_instance_of<WouldDeadlock>(error))
     notify_given_up(GiveUp::refused, error.what());
-  const bool is_of_server =
+  const bool is_server_failure =
       is_instance_of<Unavailable>(error) || is_instance_of<ServerError>(error);
-  if (!is_of_server) throw;
+  if (!is_server_failure) throw;
 
   // An acquire that waits through an outage reports only the first of its errors.
   const bool lists_differ = spec().is_list_mismatch(error);
@@ -359,8 +359,8 @@ SingleAcquire::Step SingleAcquire::retry_later(const Error& error) {
   outage_ = std::current_exception();
   wait().has_waited_for_server = true;
 
-  entry_ =
-      joint_acquire_.is_queued() ? QueueEntryIs::kept_over_outage : QueueEntryIs::for_the_process;
+  entry_policy_ = joint_acquire_.is_queued() ? QueueEntryPolicy::keep_during_outage
+                                             : QueueEntryPolicy::pass_to_next_thread;
   if (const auto unused = leave_local_queue())
     schedule_removal(unused->lock, unused->acquisition_id, WasStored::yes);
 
@@ -414,13 +414,15 @@ std::optional<QueueEntry> SingleAcquire::leave_local_queue() noexcept {
   if (!waiter_) return std::nullopt;
 
   using Outcome = LocalQueue::Waiter::Outcome;
-  const bool leaves_entry = entry_ == QueueEntryIs::for_the_process;
-  auto left = waiter_->dequeue(leaves_entry ? joint_acquire_.detach_queue_entry() : std::nullopt,
-                               result().is_locked() ? Outcome::acquired : Outcome::gave_up);
+  const bool leaves_entry = entry_policy_ == QueueEntryPolicy::pass_to_next_thread;
+  auto leftovers =
+      waiter_->dequeue(leaves_entry ? joint_acquire_.detach_queue_entry() : std::nullopt,
+                       result().is_locked() ? Outcome::acquired : Outcome::gave_up);
   waiter_.reset();
 
-  if (left.unused) schedule_removal(left.unused->lock, left.unused->acquisition_id, WasStored::yes);
-  return std::move(left.queue_entry);
+  if (leftovers.unused)
+    schedule_removal(leftovers.unused->lock, leftovers.unused->acquisition_id, WasStored::yes);
+  return std::move(leftovers.queue_entry);
 }
 
 // Prefetching, which lets the keys of a multi-key lock share their first round trip

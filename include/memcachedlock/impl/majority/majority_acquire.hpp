@@ -32,7 +32,7 @@ class MajorityAcquire final : public KeyAcquire {
 
   /// One pass over the replicas. If it ends without a quorum, another one follows.
   struct Round {
-    Ranks to_ask = Ranks().set();
+    Ranks untried = Ranks().set();
     /// The replicas that were released while waiting for one of higher rank.
     Ranks yielded = {};
     /// Whether the round is trying the yielded replicas once more, without waiting.
@@ -65,10 +65,10 @@ class MajorityAcquire final : public KeyAcquire {
   Replicas held_;
 
   // The state of the replica acquire that is in progress.
-  std::optional<WaitContext> without_waiting_;
+  std::optional<WaitContext> no_wait_context_;
   std::optional<SingleAcquire> replica_;
   std::size_t rank_ = 0;
-  Clock::time_point replica_began_{};
+  Clock::time_point replica_started_{};
   bool is_first_step_ = false;
 };
 

@@ -111,7 +111,7 @@ std::optional<NextStep> MajorityAcquire::continue_round() {
 }
 
 std::optional<NextStep> MajorityAcquire::step_replica() {
-  if (std::exchange(is_first_step_, false)) replica_began_ = Clock::now();
+  if (std::exchange(is_first_step_, false)) replica_started_ = Clock::now();
   replica_->blocking_lock().throw_if_skipped();
   const auto next_step = replica_->step(/*cancelled=*/false);
   const auto guarded = replica_->guarded_until();
@@ -139,7 +139,7 @@ NextStep MajorityAcquire::keep_waiting(NextStep next_step) {
     round_->has_waited = true;
   }
   if (held_ == Replicas{} || round_->is_reacquiring) return next_step;
-  const auto yield_at = replica_began_ + yield_replicas_after;
+  const auto yield_at = replica_started_ + yield_replicas_after;
   if (Clock::now() < yield_at) {
     next_step.due = std::min(next_step.due, yield_at);
     return next_step;
@@ -156,18 +156,18 @@ NextStep MajorityAcquire::keep_waiting(NextStep next_step) {
 /// instead, other clients could starve it.
 std::optional<NextStep> MajorityAcquire::begin_next_replica() {
   Round& round = *round_;
-  if (round.to_ask.none() && !round.is_reacquiring && held_ != Replicas{}) {
-    round.to_ask = round.yielded;
+  if (round.untried.none() && !round.is_reacquiring && held_ != Replicas{}) {
+    round.untried = round.yielded;
     round.is_reacquiring = true;
-    without_waiting_ = wait();
-    without_waiting_->deadline = Clock::now();
-    if (wait().mode == WaitMode::thread) without_waiting_->mode = WaitMode::no_wait;
+    no_wait_context_ = wait();
+    no_wait_context_->deadline = Clock::now();
+    if (wait().mode == WaitMode::thread) no_wait_context_->mode = WaitMode::no_wait;
   }
-  if (round.to_ask.none()) return end_round();
-  rank_ = static_cast<std::size_t>(std::countr_zero(round.to_ask.to_ulong()));
-  round.to_ask.reset(rank_);
+  if (round.untried.none()) return end_round();
+  rank_ = static_cast<std::size_t>(std::countr_zero(round.untried.to_ulong()));
+  round.untried.reset(rank_);
   replica_.emplace(spec().replica(rank_, RestartGuard::strict), owner_,
-                   round.is_reacquiring ? *without_waiting_ : wait());
+                   round.is_reacquiring ? *no_wait_context_ : wait());
   is_first_step_ = true;
   return NextStep::now_at(replica_->server());
 }

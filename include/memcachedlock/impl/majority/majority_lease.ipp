@@ -20,7 +20,7 @@ namespace {
 
 constexpr milliseconds check_interval{500};
 
-bool is_running(const std::shared_ptr<SingleLease>& replica) {
+bool is_replica_held(const std::shared_ptr<SingleLease>& replica) {
   return replica && replica->is_held();
 }
 
@@ -35,7 +35,7 @@ void remove_all_async(const Replicas& replicas) noexcept {
 Clock::time_point quorum_end(const Replicas& replicas) {
   std::array<Clock::time_point, max_replicas> ends{};
   std::ranges::transform(replicas, ends.begin(), [](const auto& replica) {
-    return is_running(replica) ? replica->valid_until() : Clock::time_point{};
+    return is_replica_held(replica) ? replica->valid_until() : Clock::time_point{};
   });
   std::ranges::sort(ends);
   return ends[max_replicas / 2];
@@ -62,7 +62,7 @@ class MajorityLease::Repair final : public BackgroundOperation {
     const EventBuffer buffer;
     try {
       if (!lease_->is_held()) return give_up();
-      if (!is_running(replica_)) {
+      if (!is_replica_held(replica_)) {
         if (!acquire_) acquire_.emplace(spec_, owner_, wait_);
         if (const auto next_step = acquire_->step(/*cancelled=*/false)) return next_step;
         replica_ = std::static_pointer_cast<SingleLease>(acquire_->result().lease);
@@ -78,7 +78,7 @@ class MajorityLease::Repair final : public BackgroundOperation {
       // A request failed or memory ran out, so retry after `check_interval`.
       acquire_.reset();
     }
-    const RoutedLock lock = is_running(replica_) ? replica_->routed_lock() : RoutedLock(spec_);
+    const RoutedLock lock = is_replica_held(replica_) ? replica_->routed_lock() : RoutedLock(spec_);
     return NextStep{Clock::now() + check_interval, &lock.server()};
   }
 
@@ -107,7 +107,7 @@ class MajorityLease::Repair final : public BackgroundOperation {
 MajorityLease::MajorityLease(RoutedLock lock, Replicas replicas)
     : KeyLease(std::move(lock)), replicas_(std::move(replicas)) {
   for (std::size_t rank = 0; rank < max_replicas; ++rank) {
-    if (is_running(replicas_[rank])) tokens_[rank] = replicas_[rank]->only_token();
+    if (is_replica_held(replicas_[rank])) tokens_[rank] = replicas_[rank]->only_token();
   }
 }
 
@@ -160,13 +160,13 @@ std::optional<Clock::time_point> MajorityLease::watch() {
   cancel_repairs();
   // Keep the replicas of a lost lease until the latest expiry that valid_until() has reported,
   // because the holder may still be working until then.
-  Replicas rest;
+  Replicas remaining_replicas;
   {
     const MutexLock lock(mutex_);
-    if (replicas_ != rest && Clock::now() < promised_until_) return promised_until_;
-    rest.swap(replicas_);
+    if (replicas_ != remaining_replicas && Clock::now() < promised_until_) return promised_until_;
+    remaining_replicas.swap(replicas_);
   }
-  remove_all_async(rest);
+  remove_all_async(remaining_replicas);
   return std::nullopt;
 }
 
@@ -174,7 +174,7 @@ std::optional<Clock::time_point> MajorityLease::watch() {
 /// have force-released the whole lock, and those renewals would detect that.
 bool MajorityLease::needs_repair(std::size_t rank) {
   const MutexLock lock(mutex_);
-  if (!repairs_[rank].expired() || is_running(replicas_[rank])) return false;
+  if (!repairs_[rank].expired() || is_replica_held(replicas_[rank])) return false;
   const auto now = Clock::now();
   if (missing_since_[rank] == Clock::time_point{}) missing_since_[rank] = now;
   return !replicas_[rank] ||
@@ -191,7 +191,7 @@ void MajorityLease::start_repairs() {
                                            rank, driver->wait(std::nullopt)));
     {
       const MutexLock lock(mutex_);
-      if (state() != State::held || !repairs_[rank].expired() || is_running(replicas_[rank]))
+      if (state() != State::held || !repairs_[rank].expired() || is_replica_held(replicas_[rank]))
         continue;
       repairs_[rank] = driver;
     }
@@ -242,7 +242,7 @@ Replicas MajorityLease::begin_release() noexcept {
   was_held_at_release_ = is_held();
   Replicas all = end();
   for (auto& replica : all) {
-    if (was_held_at_release_ && is_running(replica)) {
+    if (was_held_at_release_ && is_replica_held(replica)) {
       replica->set_at_least_end(at_least_end());
     } else if (replica) {
       // Remove this replica in the background, because its server may be down.

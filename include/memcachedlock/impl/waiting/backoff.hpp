@@ -36,7 +36,7 @@ struct Contention {
 ///   notifications, LockOptions::interval also caps the first waiter's pauses.
 class Backoff {
  public:
-  explicit Backoff(const LockOptions& options) : longest_(options.interval) {}
+  explicit Backoff(const LockOptions& options) : max_interval_(options.interval) {}
   /// Returns how long to pause after a poll that observed `contention`.
   Clock::duration after(const Contention& contention, Clock::time_point now);
 
@@ -48,14 +48,14 @@ class Backoff {
 
  private:
   using Time = Clock::time_point;
-  Clock::duration usual_pause(const Contention& contention, Time now);
+  Clock::duration base_pause(const Contention& contention, Time now);
   Clock::duration while_notifiable(const Contention& contention);
   Clock::duration while_queued(const Contention& contention, Time now);
-  Clock::duration outside(const Contention& contention);
+  Clock::duration while_not_queued(const Contention& contention);
 
-  const Clock::duration longest_;
+  const Clock::duration max_interval_;
   std::string last_holder_;
-  Clock::duration step_{0};
+  Clock::duration current_pause_{0};
 
   Time holder_seen_at_{};  // When `last_holder_` was first seen.
   std::optional<std::size_t> last_position_;

@@ -17,17 +17,18 @@ constexpr microseconds shortest_hold{50};
 }  // namespace
 
 Clock::duration Backoff::after(const Contention& contention, Time now) {
-  const Time due = now + usual_pause(contention, now);
+  const Time due = now + base_pause(contention, now);
   return std::clamp(contention.poll_by, now, due) - now;
 }
 
-Clock::duration Backoff::usual_pause(const Contention& contention, Time now) {
+Clock::duration Backoff::base_pause(const Contention& contention, Time now) {
   if (contention.holder != last_holder_) holder_seen_at_ = now;
   if (contention.queue_position && contention.notifiable) return while_notifiable(contention);
   if (contention.queue_position && !contention.local) return while_queued(contention, now);
   last_position_.reset();
-  if (contention.local) return longest_;  // A holder in this process wakes the waiter on release.
-  return outside(contention);
+  if (contention.local)
+    return max_interval_;  // A holder in this process wakes the waiter on release.
+  return while_not_queued(contention);
 }
 
 /// A waiter that can be notified polls only in case the notification is lost. It polls once its
@@ -40,13 +41,14 @@ Clock::duration Backoff::while_notifiable(const Contention& contention) {
   const std::size_t position = *contention.queue_position;
   const Clock::duration time_per_holder =
       std::max<Clock::duration>(contention.hold.typical, shortest_hold) + 2 * contention.round_trip;
-  const Clock::duration most = position == 0 ? max_pause_of_next : max_pause_in_queue;
-  const bool same = contention.holder == last_holder_ && last_position_ == position;
+  const Clock::duration max_pause = position == 0 ? max_pause_of_next : max_pause_in_queue;
+  const bool is_unchanged = contention.holder == last_holder_ && last_position_ == position;
   last_holder_ = contention.holder;
   last_position_ = position;
-  step_ = same ? 2 * step_ : overdue_factor * static_cast<int>(position + 1) * time_per_holder;
-  step_ = std::clamp<Clock::duration>(step_, shortest_pause, most);
-  return step_;
+  current_pause_ = is_unchanged ? 2 * current_pause_
+                                : overdue_factor * static_cast<int>(position + 1) * time_per_holder;
+  current_pause_ = std::clamp<Clock::duration>(current_pause_, shortest_pause, max_pause);
+  return current_pause_;
 }
 
 /// Without notifications, a waiter polls more often the nearer it is to the front, and less often
@@ -56,18 +58,20 @@ Clock::duration Backoff::while_queued(const Contention& contention, Time now) {
   last_holder_ = contention.holder;
   const Clock::duration hold = std::max(contention.hold.typical, shortest_hold);
   const auto position = static_cast<std::int64_t>(*contention.queue_position);
-  const Clock::duration most =
-      position == 0 ? std::min<Clock::duration>(longest_, max_pause_of_next) : max_pause_in_queue;
-  return std::min(std::max({position * hold / 2, hold / 8, (now - holder_seen_at_) / 8}), most);
+  const Clock::duration max_pause =
+      position == 0 ? std::min<Clock::duration>(max_interval_, max_pause_of_next)
+                    : max_pause_in_queue;
+  return std::min(std::max({position * hold / 2, hold / 8, (now - holder_seen_at_) / 8}),
+                  max_pause);
 }
 
 /// A waiter that is not in the record's queue (for example, because the queue is full) uses
 /// exponential backoff. Jitter keeps such waiters from all polling at once.
-Clock::duration Backoff::outside(const Contention& contention) {
+Clock::duration Backoff::while_not_queued(const Contention& contention) {
   const Clock::duration hold = std::max(contention.hold.typical, shortest_hold);
-  const Clock::duration most = std::min<Clock::duration>(longest_, max_pause_in_queue);
-  step_ = std::min(step_.count() == 0 ? hold : step_ * 3 / 2, most);
-  return std::min(step_ / 2 + random_time_below(step_), most);
+  const Clock::duration max_pause = std::min<Clock::duration>(max_interval_, max_pause_in_queue);
+  current_pause_ = std::min(current_pause_.count() == 0 ? hold : current_pause_ * 3 / 2, max_pause);
+  return std::min(current_pause_ / 2 + random_time_below(current_pause_), max_pause);
 }
 
 }  // namespace memcachedlock::detail

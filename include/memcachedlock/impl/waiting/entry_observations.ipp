@@ -13,44 +13,45 @@ namespace memcachedlock::detail {
 
 namespace {
 
-struct Sighting {
+struct EntryObservation {
   std::string acquisition_id = "-";
   std::uint64_t count = 0;
   bool holds = false;
   Clock::time_point since{};
 };
 
-struct RecordSighting {
-  std::vector<Sighting> entries;  ///< In the same order as in the record.
+struct RecordObservation {
+  std::vector<EntryObservation> entries;  ///< In the same order as in the record.
   std::string holder;
   /// When the first holder was first seen. Reset once its long hold has been reported.
   std::optional<Clock::time_point> holder_since;
   Clock::time_point contended_since{};
-  Clock::time_point at{};
+  Clock::time_point observed_at{};
 };
 
 struct EntryObservations {
   static EntryObservations& instance() {
-    static constinit PerProcessForever<EntryObservations> all;
-    return all.get();
+    static constinit PerProcessForever<EntryObservations> observations;
+    return observations.get();
   }
 
   /// Returns the observations for `lock`. If the map has grown large, first evicts the keys that
   /// have not been polled recently.
-  RecordSighting& of(const RoutedLock& lock, Clock::time_point now) MCL_REQUIRES(mutex) {
-    if (by_item.size() >= most) {
-      std::erase_if(by_item,
-                    [&](const auto& one) { return one.second.at + 4 * confirmation_grace < now; });
-      most = std::max(most, 2 * by_item.size());
+  RecordObservation& of(const RoutedLock& lock, Clock::time_point now) MCL_REQUIRES(mutex) {
+    if (by_item.size() >= eviction_threshold) {
+      std::erase_if(by_item, [&](const auto& item) {
+        return item.second.observed_at + 4 * confirmation_grace < now;
+      });
+      eviction_threshold = std::max(eviction_threshold, 2 * by_item.size());
     }
     return by_item[lock.item_hash()];
   }
 
   Mutex mutex;
-  std::size_t most MCL_GUARDED_BY(mutex) = 1'000;
+  std::size_t eviction_threshold MCL_GUARDED_BY(mutex) = 1'000;
   /// A hash collision is harmless. The two items have different acquisition ids, so they only
   /// restart each other's timers.
-  std::unordered_map<std::size_t, RecordSighting> by_item MCL_GUARDED_BY(mutex);
+  std::unordered_map<std::size_t, RecordObservation> by_item MCL_GUARDED_BY(mutex);
 };
 
 }  // namespace
@@ -68,68 +69,71 @@ std::vector<Clock::time_point> observe_entries(const RoutedLock& lock, const Rec
   const bool watches_waiters = granted != holders.end();
   const std::size_t watched = watches_waiters ? found.entries.size() : holders.size();
 
-  EntryObservations& all = EntryObservations::instance();
-  const MutexLock guard(all.mutex);
-  RecordSighting& last = all.of(lock, now);
+  EntryObservations& observations = EntryObservations::instance();
+  const MutexLock guard(observations.mutex);
+  RecordObservation& last = observations.of(lock, now);
   // If this process or the server was stalled, waiters may have had no chance to write, so restart
   // their timers.
-  if (watches_waiters && now - last.at > confirmation_timeout(*granted) / 2)
-    std::erase_if(last.entries, [](const Sighting& one) { return !one.holds; });
+  if (watches_waiters && now - last.observed_at > confirmation_timeout(*granted) / 2)
+    std::erase_if(last.entries,
+                  [](const EntryObservation& seen_before) { return !seen_before.holds; });
 
   // An active waiter polls more often than this, so a longer gap means that contention had ended.
-  constexpr std::chrono::seconds long_break{2};
-  if (now - last.at >= long_break) last.contended_since = now;
+  constexpr std::chrono::seconds contention_gap{2};
+  if (now - last.observed_at >= contention_gap) last.contended_since = now;
 
   const bool has_same_holder =
       !last.entries.empty() && holders.front().has_id(last.entries.front().acquisition_id);
   if (!has_same_holder) last.holder_since = now;
 
   auto unmatched = last.entries.begin();
-  for (std::size_t at = 0; at < watched; ++at) {
-    const Entry& entry = found.entries[at];
-    const bool holds = at < holders.size();
-    const auto before = std::find_if(unmatched, last.entries.end(), [&](const Sighting& one) {
-      return entry.has_id(one.acquisition_id);
-    });
-    if (before != last.entries.end()) {
-      if (before->count == entry.count && before->holds == holds) since[at] = before->since;
-      unmatched = before + 1;
+  for (std::size_t index = 0; index < watched; ++index) {
+    const Entry& entry = found.entries[index];
+    const bool holds = index < holders.size();
+    const auto previous =
+        std::find_if(unmatched, last.entries.end(), [&](const EntryObservation& seen_before) {
+          return entry.has_id(seen_before.acquisition_id);
+        });
+    if (previous != last.entries.end()) {
+      if (previous->count == entry.count && previous->holds == holds)
+        since[index] = previous->since;
+      unmatched = previous + 1;
     }
   }
   last.entries.resize(watched);
-  for (std::size_t at = 0; at < watched; ++at) {
-    Sighting& seen = last.entries[at];
+  for (std::size_t index = 0; index < watched; ++index) {
+    EntryObservation& seen = last.entries[index];
     // Assigning in place reuses the string's buffer.
-    seen.acquisition_id = found.entries[at].acquisition_id;
-    seen.count = found.entries[at].count;
-    seen.holds = at < holders.size();
-    seen.since = since[at];
+    seen.acquisition_id = found.entries[index].acquisition_id;
+    seen.count = found.entries[index].count;
+    seen.holds = index < holders.size();
+    seen.since = since[index];
   }
   last.holder = holders.front().label();
-  last.at = now;
+  last.observed_at = now;
   return since;
 }
 
 bool take_long_hold_notice(const RoutedLock& lock, Clock::duration time) {
-  EntryObservations& all = EntryObservations::instance();
-  const MutexLock guard(all.mutex);
-  RecordSighting& last = all.of(lock, Clock::now());
-  if (!last.holder_since || last.at - *last.holder_since < time) return false;
+  EntryObservations& observations = EntryObservations::instance();
+  const MutexLock guard(observations.mutex);
+  RecordObservation& last = observations.of(lock, Clock::now());
+  if (!last.holder_since || last.observed_at - *last.holder_since < time) return false;
   last.holder_since.reset();
   return true;
 }
 
 Clock::time_point contended_since(const RoutedLock& lock) noexcept {
-  EntryObservations& all = EntryObservations::instance();
-  const MutexLock guard(all.mutex);
-  const auto found = all.by_item.find(lock.item_hash());
-  return found != all.by_item.end() ? found->second.contended_since : Clock::now();
+  EntryObservations& observations = EntryObservations::instance();
+  const MutexLock guard(observations.mutex);
+  const auto found = observations.by_item.find(lock.item_hash());
+  return found != observations.by_item.end() ? found->second.contended_since : Clock::now();
 }
 
 std::string last_seen_holder(const RoutedLock& lock) {
-  EntryObservations& all = EntryObservations::instance();
-  const MutexLock guard(all.mutex);
-  return all.of(lock, Clock::now()).holder;
+  EntryObservations& observations = EntryObservations::instance();
+  const MutexLock guard(observations.mutex);
+  return observations.of(lock, Clock::now()).holder;
 }
 
 }  // namespace memcachedlock::detail

@@ -26,7 +26,7 @@ Snapshot write_record(Server& server, const Server::Write& write, bool expects_m
 
 /// Sets Item::parsed in the responses for hot keys. Each key's log is parsed only once, and its
 /// responses share the result.
-void parse_hot_key_logs(std::span<const Server::Write> all, std::span<Snapshot> found);
+void parse_hot_key_logs(std::span<const Server::Write> writes, std::span<Snapshot> found);
 
 /// Returns whether parse_hot_key_logs() has parsed the item and its log needs compaction.
 [[nodiscard]] bool should_compact(const std::optional<Item>& item);

@@ -35,28 +35,29 @@ struct HotKey {
 };
 
 void send_hot_key_writes(Server& server, HotKey& hot_key, std::span<HotKeyWrite* const> jobs) {
-  std::vector<Server::Write> all;
-  all.reserve(jobs.size());
-  for (const HotKeyWrite* const one : jobs) {
+  std::vector<Server::Write> writes;
+  writes.reserve(jobs.size());
+  for (const HotKeyWrite* const job : jobs) {
     // The record may have filled up since the writer saw room in it. A write that would add an
     // entry is then replaced by a read.
-    const bool joins = one->write.is_sent_once;
-    const bool only_reads = joins && hot_key.entries++ >= max_record_entries;
-    all.push_back(only_reads ? Server::Write{.key = one->write.key} : one->write);
+    const bool adds_entry = job->write.is_sent_once;
+    const bool only_reads = adds_entry && hot_key.entries++ >= max_record_entries;
+    writes.push_back(only_reads ? Server::Write{.key = job->write.key} : job->write);
   }
-  std::vector<Snapshot> found = server.write_and_read_all(all);
+  std::vector<Snapshot> found = server.write_and_read_all(writes);
   hot_key.last_response_at = Clock::now();
-  parse_hot_key_logs(all, found);
+  parse_hot_key_logs(writes, found);
   const std::optional<Item>& item = found.back().lock;
   const bool is_parsed = item && item->parsed && item->parsed->record;
   hot_key.entries = is_parsed ? item->parsed->record->entries.size() : 0;
-  if (should_compact(item) && compact_log(server, *all.back().key, *item, Server::no_limit)) {
+  if (should_compact(item) && compact_log(server, *writes.back().key, *item, Server::no_limit)) {
     Record& record = *item->parsed->record;
     // Mark the shared parsed record as compacted, so that the other writers do not compact it
     // again.
     record.op_count = record.entries.size();
   }
-  for (std::size_t at = 0; at < jobs.size(); ++at) jobs[at]->found = std::move(found[at]);
+  for (std::size_t index = 0; index < jobs.size(); ++index)
+    jobs[index]->found = std::move(found[index]);
 }
 
 bool is_long_log(const std::optional<Record>& record) {
@@ -68,7 +69,7 @@ bool is_long_log(const std::optional<Record>& record) {
 Snapshot write_record(Server& server, const Server::Write& write, bool expects_many_holders) {
   if (write.log_ops.empty() || !expects_many_holders || !Server::is_foreground_thread())
     return server.write_and_read(write);
-  const NoCancellation meanwhile;
+  const NoCancellation no_cancellation;
   const EventBuffer buffer;  // Defer observer calls, because an observer may write to the same key.
   const auto hot_key =
       shared_by_name<HotKey>(fmt::format("{} {}", fmt::ptr(&server), write.key->item()));
@@ -77,23 +78,24 @@ Snapshot write_record(Server& server, const Server::Write& write, bool expects_m
   const auto send = [&](std::span<HotKeyWrite* const> jobs) {
     send_hot_key_writes(server, *hot_key, jobs);
   };
-  HotKeyWrite own{write};
+  HotKeyWrite own_job{write};
   const WaitLimit limit{Clock::now(), server.options().operation_timeout,
                         &hot_key->last_response_at};
-  if (hot_key->writers.run(own, OptimizeFor::latency, limit, send)) return std::move(own.found);
+  if (hot_key->writers.run(own_job, OptimizeFor::latency, limit, send))
+    return std::move(own_job.found);
   return server.write_and_read(write);
 }
 
-void parse_hot_key_logs(std::span<const Server::Write> all, std::span<Snapshot> found) {
-  for (std::size_t first = 0; first < all.size(); ++first) {
-    const Key& key = *all[first].key;
+void parse_hot_key_logs(std::span<const Server::Write> writes, std::span<Snapshot> found) {
+  for (std::size_t first = 0; first < writes.size(); ++first) {
+    const Key& key = *writes[first].key;
     const std::optional<Item>& item = found[first].lock;
     if (!item || item->parsed || found[first].matches_sent_value ||
         !KeyStats::of(key).has_many_holders())
       continue;
     const auto parsed = std::make_shared<ParsedLog>(item->value);
-    for (std::size_t at = first; at < all.size(); ++at) {
-      if (all[at].key->item() == key.item()) found[at].lock->parsed = parsed;
+    for (std::size_t index = first; index < writes.size(); ++index) {
+      if (writes[index].key->item() == key.item()) found[index].lock->parsed = parsed;
     }
   }
 }
@@ -105,22 +107,22 @@ bool should_compact(const std::optional<Item>& item) {
 /// Every client that sees a long log stops appending while it tries to compact, so one of the `cas`
 /// commands soon succeeds.
 bool compact_log(Server& server, const Key& key, const Item& item, milliseconds limit) try {
-  constexpr int most_tries = 4;
+  constexpr int max_attempts = 4;
   const auto end = Clock::now() + std::min(limit, server.options().operation_timeout);
   std::optional<Record> record = item.parsed->record;
   Cas cas = item.cas;
-  for (int tries = 0; tries < most_tries && Clock::now() < end; ++tries) {
+  for (int tries = 0; tries < max_attempts && Clock::now() < end; ++tries) {
     const Server::Write rewrite{.key = &key,
                                 .command = Server::Command::cas,
                                 .record = &*record,
                                 .lifetime = longest_lifetime(*record),
                                 .cas = cas};
-    const Snapshot after =
+    const Snapshot response =
         server.write_and_read(rewrite, std::chrono::ceil<milliseconds>(end - Clock::now()));
-    if (after.matches_sent_value || !after.lock) return true;
-    record = Record::parse(after.lock->value);
+    if (response.matches_sent_value || !response.lock) return true;
+    record = Record::parse(response.lock->value);
     if (!is_long_log(record)) return true;
-    cas = after.lock->cas;
+    cas = response.lock->cas;
   }
   return false;
 } catch (const Error&) {

@@ -54,7 +54,7 @@ class LocalQueue {
   Mutex mutex_{Mutex::list};
   std::list<std::shared_ptr<Node>> nodes_ MCL_GUARDED_BY(mutex_);
   Clock::time_point poll_at_ MCL_GUARDED_BY(mutex_){};  // When the first waiter may poll next.
-  unsigned wakes_ MCL_GUARDED_BY(mutex_) = 0;
+  unsigned wake_count_ MCL_GUARDED_BY(mutex_) = 0;
   // The one sleeping waiter that checks the clock once per second on behalf of all waiters.
   const Node* timekeeper_ MCL_GUARDED_BY(mutex_) = nullptr;
   // The entry in the record's queue that a waiter left to the next one when it gave up.
@@ -108,7 +108,7 @@ class LocalQueue::Waiter {
 
  private:
   /// Returns the time until which the waiter should keep sleeping, or nullopt if the sleep is over.
-  [[nodiscard]] std::optional<Clock::time_point> sleep_on(const Sleep& sleep) const
+  [[nodiscard]] std::optional<Clock::time_point> next_wake_time(const Sleep& sleep) const
       MCL_REQUIRES(queue_->mutex_);
   [[nodiscard]] std::optional<Handoff> end_sleep() MCL_REQUIRES(queue_->mutex_);
   [[nodiscard]] bool is_first() const MCL_REQUIRES(queue_->mutex_);
@@ -122,7 +122,7 @@ class LocalQueue::Waiter {
   const std::shared_ptr<Node> node_;
   // Guarded by the queue's mutex.
   std::list<std::shared_ptr<Node>>::iterator position_;
-  unsigned wakes_seen_ = 0;
+  unsigned seen_wake_count_ = 0;
   bool is_at_front_ = true;
   bool is_dequeued_ = false;
 };

@@ -57,8 +57,8 @@ struct Queues {
 struct LocalQueue::Node {
   enum class State { busy, asleep, claimed, served, dequeued };
 
-  Node(LockRequest its_request, std::function<void()> its_wake)
-      : lock_request(std::move(its_request)), wake(std::move(its_wake)) {}
+  Node(LockRequest request, std::function<void()> wake_callback)
+      : lock_request(std::move(request)), wake(std::move(wake_callback)) {}
   const LockRequest lock_request;
   const std::function<void()> wake;
   State state = State::busy;  // This member and those below are guarded by the queue's mutex.
@@ -70,7 +70,7 @@ struct LocalQueue::Node {
 
   // Set when a reader ahead has acquired the lock, which allows this reader one request even if it
   // is not at the front.
-  bool follows = false;
+  bool may_follow_reader = false;
 
   void notify() const noexcept {
     try {
@@ -108,13 +108,13 @@ void LocalQueue::wake(const LockSpec& spec) {
   if (!queue) return;
   const MutexLock lock(queue->mutex_);
   queue->poll_at_ = std::min(queue->poll_at_, Clock::now());
-  ++queue->wakes_;
+  ++queue->wake_count_;
   if (!queue->nodes_.empty()) queue->nodes_.front()->notify();
 }
 
 void LocalQueue::wake_overdue(Clock::time_point now) {
   for (const std::shared_ptr<Node>& node : nodes_) {
-    const bool may_poll = node->follows || (node == nodes_.front() && now >= poll_at_);
+    const bool may_poll = node->may_follow_reader || (node == nodes_.front() && now >= poll_at_);
     const bool is_over = may_poll || (node->limit && now >= *node->limit);
     if (node->state == Node::State::served || (node->state == Node::State::asleep && is_over))
       node->notify();
@@ -124,7 +124,7 @@ void LocalQueue::wake_overdue(Clock::time_point now) {
 void LocalQueue::wake_leading_readers() {
   for (const std::shared_ptr<Node>& node : nodes_) {
     if (node->lock_request.lock->capacity != unlimited) return;
-    if (!std::exchange(node->follows, true)) node->notify();
+    if (!std::exchange(node->may_follow_reader, true)) node->notify();
   }
 }
 
@@ -140,7 +140,7 @@ LocalQueue::Waiter::Waiter(LockRequest lock_request, std::function<void()> wake)
   queue_ = queue;
   const MutexLock queue_lock(queue_->mutex_);
   position_ = queue_->nodes_.insert(queue_->nodes_.end(), node_);
-  wakes_seen_ = queue_->wakes_;
+  seen_wake_count_ = queue_->wake_count_;
   queues.waiting.fetch_add(1);
 }
 
@@ -152,7 +152,7 @@ LocalQueue::Waiter::Leftovers LocalQueue::Waiter::dequeue(std::optional<QueueEnt
   is_dequeued_ = true;
   if (generation_ != process_generation()) return {};
 
-  Leftovers left{std::move(queue_entry), std::nullopt};
+  Leftovers leftovers{std::move(queue_entry), std::nullopt};
   Queues& queues = Queues::instance();
   const SharedSpec& spec = node_->lock_request.lock.spec();
   Queues::Shard& shard = queues.shard(*spec);
@@ -163,17 +163,18 @@ LocalQueue::Waiter::Leftovers LocalQueue::Waiter::dequeue(std::optional<QueueEnt
   // claimed this waiter learns from deliver() that the waiter has left.
   if (node_->state == Node::State::served) {
     Handoff& handoff = node_->handoff;
-    left.unused = {RoutedLock(node_->lock_request.lock.spec(), *handoff.server),
-                   std::move(handoff.acquisition_id)};
+    leftovers.unused = {RoutedLock(node_->lock_request.lock.spec(), *handoff.server),
+                        std::move(handoff.acquisition_id)};
   }
   node_->state = Node::State::dequeued;
   const bool was_first = is_first();
   queue_->nodes_.erase(position_);
   queues.waiting.fetch_sub(1);
-  if (!left.queue_entry) left.queue_entry = std::exchange(queue_->queue_entry_, std::nullopt);
+  if (!leftovers.queue_entry)
+    leftovers.queue_entry = std::exchange(queue_->queue_entry_, std::nullopt);
   if (queue_->nodes_.empty()) {
     shard.by_lock.erase(spec);
-    return left;
+    return leftovers;
   }
 
   // Pass the timekeeper role and the entry in the record's queue on to the remaining waiters.
@@ -182,8 +183,8 @@ LocalQueue::Waiter::Leftovers LocalQueue::Waiter::dequeue(std::optional<QueueEnt
     queue_->timekeeper_->notify();
   }
   Node& next = *queue_->nodes_.front();
-  if (left.queue_entry && left.queue_entry->is_usable_for(next.lock_request.lock)) {
-    queue_->queue_entry_ = std::exchange(left.queue_entry, std::nullopt);
+  if (leftovers.queue_entry && leftovers.queue_entry->is_usable_for(next.lock_request.lock)) {
+    queue_->queue_entry_ = std::exchange(leftovers.queue_entry, std::nullopt);
   }
 
   if (outcome == Outcome::gave_up) {
@@ -193,7 +194,7 @@ LocalQueue::Waiter::Leftovers LocalQueue::Waiter::dequeue(std::optional<QueueEnt
   } else {
     prepare_for_hold(next);
   }
-  return left;
+  return leftovers;
 }
 
 void LocalQueue::Waiter::prepare_for_hold(Node& next) {
@@ -219,10 +220,10 @@ bool LocalQueue::Waiter::is_first() const { return queue_->nodes_.front() == nod
 bool LocalQueue::Waiter::may_poll() {
   assert(!is_dequeued_);
   const MutexLock lock(queue_->mutex_);
-  const bool follows = std::exchange(node_->follows, false);
+  const bool may_follow_reader = std::exchange(node_->may_follow_reader, false);
   is_at_front_ = is_first();
-  if (!follows && (!is_at_front_ || Clock::now() < queue_->poll_at_)) return false;
-  wakes_seen_ = queue_->wakes_;
+  if (!may_follow_reader && (!is_at_front_ || Clock::now() < queue_->poll_at_)) return false;
+  seen_wake_count_ = queue_->wake_count_;
   return true;
 }
 
@@ -236,16 +237,16 @@ void LocalQueue::Waiter::poll_after(Clock::duration pause) {
   if (!is_first() || !is_at_front_) return;
   // If wake() was called while the request was in flight, the lock may already be free, so skip the
   // pause.
-  const bool woken = queue_->wakes_ != wakes_seen_;
+  const bool woken = queue_->wake_count_ != seen_wake_count_;
   queue_->poll_at_ = Clock::now() + (woken ? Clock::duration(0) : pause);
 }
 
-std::optional<Clock::time_point> LocalQueue::Waiter::sleep_on(const Sleep& sleep) const {
+std::optional<Clock::time_point> LocalQueue::Waiter::next_wake_time(const Sleep& sleep) const {
   if (node_->state == Node::State::served) return std::nullopt;
   const auto now = Clock::now();
   if (node_->state == Node::State::claimed) return now + max_sleep;
   if (sleep.stop || (sleep.limit && now >= *sleep.limit)) return std::nullopt;
-  if (node_->follows || (is_first() && now >= queue_->poll_at_)) return std::nullopt;
+  if (node_->may_follow_reader || (is_first() && now >= queue_->poll_at_)) return std::nullopt;
   Clock::time_point until = now + long_sleep;
   if (is_first()) until = std::min(until, queue_->poll_at_);
   return sleep.limit ? std::min(until, *sleep.limit) : until;
@@ -259,23 +260,23 @@ std::optional<Handoff> LocalQueue::Waiter::end_sleep() {
 std::optional<Clock::time_point> LocalQueue::Waiter::sleep_until_woken(
     const Sleep& sleep, std::optional<Handoff>& handoff) {
   const MutexLock lock(queue_->mutex_);
-  const bool begins = node_->state == Node::State::busy;
-  if (begins) {
+  const bool is_new_sleep = node_->state == Node::State::busy;
+  if (is_new_sleep) {
     node_->queued = sleep.queued;
     node_->limit = sleep.limit;
     node_->state = Node::State::asleep;
     // Replace a timekeeper that is at the front of the queue, because it is about to leave.
-    const bool is_vacant =
+    const bool needs_timekeeper =
         queue_->timekeeper_ == nullptr || queue_->timekeeper_ == queue_->nodes_.front().get();
-    if (is_vacant) queue_->timekeeper_ = node_.get();
+    if (needs_timekeeper) queue_->timekeeper_ = node_.get();
   }
-  const auto until = sleep_on(sleep);
+  const auto until = next_wake_time(sleep);
   if (!until) handoff = end_sleep();
   if (!until || queue_->timekeeper_ != node_.get()) return until;
   // The timekeeper wakes overdue waiters, because a waiter may have reached the front without being
   // woken, or the machine may have been suspended.
   const auto now = Clock::now();
-  if (!begins) queue_->wake_overdue(now);
+  if (!is_new_sleep) queue_->wake_overdue(now);
   return std::min<Clock::time_point>(*until, now + max_sleep);
 }
 

@@ -37,16 +37,16 @@ class PendingCall {
   ~PendingCall();
 
   /// Whether the call shares its place with an enclosing hold or an earlier attempt.
-  [[nodiscard]] bool shares_place() const noexcept { return at_.shares_place; }
+  [[nodiscard]] bool shares_place() const noexcept { return location_.shares_place; }
   /// Returns the deadline of the call's first acquire, for later attempts that have none of their
   /// own.
-  [[nodiscard]] Deadline deadline() const noexcept { return at_.place->second.deadline; }
+  [[nodiscard]] Deadline deadline() const noexcept { return location_.place->second.deadline; }
   /// Whether the call queued behind others and took the last place that `max_pending` allows.
-  [[nodiscard]] bool has_filled_queue() const noexcept { return at_.has_filled_queue; }
+  [[nodiscard]] bool has_filled_queue() const noexcept { return location_.has_filled_queue; }
   /// Lets the owner's further acquires share this place. Call it when the wait has ended.
-  void allow_reentry() const noexcept { at_.place->second.allows_reentry.store(true); }
+  void allow_reentry() const noexcept { location_.place->second.allows_reentry.store(true); }
   /// Whether another call had the turn or was waiting for it when this call arrived.
-  [[nodiscard]] bool is_behind_turns() const noexcept { return at_.is_behind_turns; }
+  [[nodiscard]] bool is_behind_turns() const noexcept { return location_.is_behind_turns; }
   /// Passes the turn to the next call, if this call has it.
   void end_turn() const noexcept;
 
@@ -82,7 +82,7 @@ class PendingCall {
   using Queues = std::map<std::size_t, Queue>;  // Keyed by LockSpec::lock_hash().
   struct Shard;
 
-  struct Position {
+  struct Location {
     Shard* shard = nullptr;  // Null in a moved-from PendingCall.
     Queues::iterator queue = {};
     Places::iterator place = {};
@@ -91,10 +91,10 @@ class PendingCall {
     bool has_filled_queue = false;
     bool is_behind_turns = false;
   };
-  explicit PendingCall(const Position& at) noexcept : at_(at) {}
+  explicit PendingCall(const Location& location) noexcept : location_(location) {}
   [[nodiscard]] bool is_counted() const noexcept;
 
-  Position at_;
+  Location location_;
 };
 
 /// A call's request for the turn at its key. Requests are served in the order in which their calls

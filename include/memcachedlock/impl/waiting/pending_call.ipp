@@ -46,75 +46,76 @@ struct PendingCall::Shard {
 
 std::optional<PendingCall> PendingCall::join(const SharedSpec& spec, const OwnerId& owner,
                                              Limit limit, Deadline deadline) {
-  const auto most = static_cast<std::size_t>(spec->options.max_pending);
+  const auto max_pending = static_cast<std::size_t>(spec->options.max_pending);
   Shard& shard = Shard::of(*spec);
-  Position at{.shard = &shard, .generation = process_generation()};
+  Location location{.shard = &shard, .generation = process_generation()};
   // Only ZLocks without `max_pending` warn. Other lock types may protect long-running jobs, for
   // which a long queue is normal.
-  const bool may_warn = most == 0 && spec->type == LockType::zlock;
+  const bool may_warn = max_pending == 0 && spec->type == LockType::zlock;
   // Readers and semaphore holders run concurrently, so many pending calls do not by themselves mean
   // that any are waiting.
   const bool may_wait = may_warn && (spec->capacity == exclusive || LocalQueue::has(*spec));
   bool should_warn = false;
   {
     const MutexLock lock(shard.mutex);
-    at.queue = shard.queues.find(spec->lock_hash());
-    if (at.queue == shard.queues.end())
-      at.queue = insert_with(shard.spare_queue, shard.queues, spec->lock_hash());
-    Queue& queue = at.queue->second;
-    at.is_behind_turns = queue.turn != nullptr || !queue.turn_requests.empty();
+    location.queue = shard.queues.find(spec->lock_hash());
+    if (location.queue == shard.queues.end())
+      location.queue = insert_with(shard.spare_queue, shard.queues, spec->lock_hash());
+    Queue& queue = location.queue->second;
+    location.is_behind_turns = queue.turn != nullptr || !queue.turn_requests.empty();
 
     const auto [first, last] = queue.places.equal_range(owner.number());
-    at.place = std::find_if(first, last, [&](const auto& one) {
-      return one.second.allows_reentry.load() && one.second.owner == owner;
+    location.place = std::find_if(first, last, [&](const auto& candidate) {
+      return candidate.second.allows_reentry.load() && candidate.second.owner == owner;
     });
-    at.shares_place = at.place != last && spec->is_reentrant();
+    location.shares_place = location.place != last && spec->is_reentrant();
 
-    if (!at.shares_place) {
-      const bool is_full = most > 0 && queue.places.size() >= most;
+    if (!location.shares_place) {
+      const bool is_full = max_pending > 0 && queue.places.size() >= max_pending;
       if (is_full && limit == Limit::applies) return std::nullopt;
 
       // Copy the owner first, because nothing may throw once the place has been inserted.
-      OwnerId copy = owner;
-      at.place = insert_with(shard.spare_place, queue.places, owner.number());
-      at.place->second.owner = std::move(copy);
-      at.place->second.deadline = deadline;
-      at.place->second.ticket = ++queue.last_ticket;
-      at.place->second.allows_reentry.store(false);
-      at.has_filled_queue = most > 1 && queue.places.size() == most;
+      OwnerId owner_copy = owner;
+      location.place = insert_with(shard.spare_place, queue.places, owner.number());
+      location.place->second.owner = std::move(owner_copy);
+      location.place->second.deadline = deadline;
+      location.place->second.ticket = ++queue.last_ticket;
+      location.place->second.allows_reentry.store(false);
+      location.has_filled_queue = max_pending > 1 && queue.places.size() == max_pending;
     }
-    ++at.place->second.users;
+    ++location.place->second.users;
 
     // Only arriving calls trigger the warning, so a burst that simply drains causes none.
     should_warn = may_warn && queue.has_stayed_long(may_wait);
   }
 
   if (should_warn) warn_of_long_queue(RoutedLock(spec), long_queue_threshold);
-  return PendingCall(at);
+  return PendingCall(location);
 }
 
-PendingCall::PendingCall(PendingCall&& other) noexcept : at_(std::exchange(other.at_, {})) {}
+PendingCall::PendingCall(PendingCall&& other) noexcept
+    : location_(std::exchange(other.location_, {})) {}
 
 PendingCall& PendingCall::operator=(PendingCall&& other) noexcept {
-  const PendingCall former(std::exchange(at_, std::exchange(other.at_, {})));
+  const PendingCall former(std::exchange(location_, std::exchange(other.location_, {})));
   return *this;
 }
 
 PendingCall::~PendingCall() {
   if (!is_counted()) return;
-  Shard& shard = *at_.shard;
+  Shard& shard = *location_.shard;
   const MutexLock lock(shard.mutex);
-  if (--at_.place->second.users > 0) return;
+  if (--location_.place->second.users > 0) return;
 
-  Queue& queue = at_.queue->second;
-  queue.end_turn_of(at_.place->second);
-  shard.spare_place = queue.places.extract(at_.place);
+  Queue& queue = location_.queue->second;
+  queue.end_turn_of(location_.place->second);
+  shard.spare_place = queue.places.extract(location_.place);
   if (queue.places.size() < long_queue / 2) queue.warn_at.reset();
-  if (queue.places.empty()) shard.spare_queue = shard.queues.extract(at_.queue);
+  if (queue.places.empty()) shard.spare_queue = shard.queues.extract(location_.queue);
 }
 
 bool PendingCall::is_counted() const noexcept {
-  return at_.shard != nullptr && at_.generation == process_generation();
+  return location_.shard != nullptr && location_.generation == process_generation();
 }
 
 bool PendingCall::Queue::has_stayed_long(bool has_waiters) {
@@ -140,22 +141,22 @@ void PendingCall::Queue::end_turn_of(const Place& place) {
 
 void PendingCall::end_turn() const noexcept {
   if (!is_counted()) return;
-  const MutexLock lock(at_.shard->mutex);
-  at_.queue->second.end_turn_of(at_.place->second);
+  const MutexLock lock(location_.shard->mutex);
+  location_.queue->second.end_turn_of(location_.place->second);
 }
 
 PendingCall::TurnRequest::TurnRequest(const PendingCall& call, std::function<void()> wake)
     : call_(call) {
   if (!call_.is_counted()) return;
-  const MutexLock lock(call_.at_.shard->mutex);
-  auto& requests = call_.at_.queue->second.turn_requests;
-  position_ = requests.emplace(call_.at_.place->second.ticket, std::move(wake));
+  const MutexLock lock(call_.location_.shard->mutex);
+  auto& requests = call_.location_.queue->second.turn_requests;
+  position_ = requests.emplace(call_.location_.place->second.ticket, std::move(wake));
 }
 
 PendingCall::TurnRequest::~TurnRequest() {
   if (!call_.is_counted()) return;
-  const MutexLock lock(call_.at_.shard->mutex);
-  Queue& queue = call_.at_.queue->second;
+  const MutexLock lock(call_.location_.shard->mutex);
+  Queue& queue = call_.location_.queue->second;
   queue.turn_requests.erase(position_);
   // Only the first request has a timer for the end of the turn, so wake whichever is first now.
   queue.wake_next();
@@ -163,16 +164,16 @@ PendingCall::TurnRequest::~TurnRequest() {
 
 std::optional<Clock::time_point> PendingCall::TurnRequest::try_begin(Clock::duration length) {
   if (!call_.is_counted()) return std::nullopt;
-  const MutexLock lock(call_.at_.shard->mutex);
-  Queue& queue = call_.at_.queue->second;
+  const MutexLock lock(call_.location_.shard->mutex);
+  Queue& queue = call_.location_.queue->second;
   const auto now = Clock::now();
   const bool is_taken = queue.turn != nullptr && now < queue.turn_ends;
   // A later attempt of the same call continues the turn that the call already has.
-  if (is_taken && queue.turn == &call_.at_.place->second) return std::nullopt;
+  if (is_taken && queue.turn == &call_.location_.place->second) return std::nullopt;
   if (position_ != queue.turn_requests.begin()) return Clock::time_point::max();
   if (is_taken) return queue.turn_ends;
 
-  queue.turn = &call_.at_.place->second;
+  queue.turn = &call_.location_.place->second;
   queue.turn_ends = now + length;
   return std::nullopt;
 }

@@ -57,7 +57,7 @@ class StartTicket {
   const std::optional<Clock::time_point> deadline_;
   const Capacity capacity_;
   SmallArray<Place> places_;
-  std::size_t taken_ = 0;
+  std::size_t places_taken_ = 0;
   std::atomic<std::size_t> closed_gates_{0};
 };
 

@@ -75,8 +75,8 @@ StartTicket::StartTicket(std::span<const SharedSpec> keys, const Server& first,
   Gates& gates = Gates::instance();
   const MutexLock lock(gates.mutex);
   try {
-    for (; taken_ < count; ++taken_) {
-      Place& place = places_[taken_];
+    for (; places_taken_ < count; ++places_taken_) {
+      Place& place = places_[places_taken_];
       Gate& gate = gates.by_hash[place.hash];
       if (gate.waiting.empty() && gate.has_room_for(*this)) {
         gate.admit(*this);
@@ -100,7 +100,7 @@ StartTicket::~StartTicket() {
 
 void StartTicket::leave_all(Gates& gates) noexcept {
   gates.mutex.assert_held();
-  for (const Place& place : std::span(places_).first(taken_)) {
+  for (const Place& place : std::span(places_).first(places_taken_)) {
     Gate& gate = gates.by_hash[place.hash];
     if (place.in_queue) {
       gate.waiting.erase(*place.in_queue);

@@ -34,8 +34,9 @@ class ThreadWaker : private NotificationSocket::Reader {
   std::mutex mutex_;
   std::condition_variable changed_;
   bool woken_ = false;
-  bool reads_ = false;
-  NotificationSocket* reading_ = nullptr;  // The socket that `reader_` is currently blocked on.
+  bool is_socket_reader_ = false;
+  NotificationSocket* socket_being_read_ =
+      nullptr;  // The socket that `reader_` is currently blocked on.
   std::thread::id reader_;
 };
 

@@ -17,10 +17,10 @@ void wait_cancellably(std::condition_variable& changed, std::unique_lock<std::mu
 #if defined(_GLIBCXX_USE_PTHREAD_COND_CLOCKWAIT) && _GLIBCXX_RELEASE < 12
   const auto end = std::chrono::steady_clock::now().time_since_epoch() +
                    std::min<Clock::duration>(pause, std::chrono::hours(1));
-  const auto whole = std::chrono::floor<std::chrono::seconds>(end);
+  const auto whole_seconds = std::chrono::floor<std::chrono::seconds>(end);
   timespec limit{};
-  limit.tv_sec = static_cast<std::time_t>(whole.count());
-  limit.tv_nsec = static_cast<long>((end - whole).count());
+  limit.tv_sec = static_cast<std::time_t>(whole_seconds.count());
+  limit.tv_nsec = static_cast<long>((end - whole_seconds).count());
   pthread_cond_clockwait(changed.native_handle(), lock.mutex()->native_handle(), CLOCK_MONOTONIC,
                          &limit);
 #else
@@ -36,23 +36,24 @@ void ThreadWaker::wake() {
   woken_ = true;
   // Interrupt the socket read, unless the caller is the reading thread itself, delivering a
   // notification that it has just received.
-  if (reading_ != nullptr && reader_ != std::this_thread::get_id()) reading_->interrupt();
+  if (socket_being_read_ != nullptr && reader_ != std::this_thread::get_id())
+    socket_being_read_->interrupt();
   changed_.notify_one();
 }
 
 void ThreadWaker::take_over() noexcept {
   const std::lock_guard lock(mutex_);
-  reads_ = true;
+  is_socket_reader_ = true;
   changed_.notify_one();
 }
 
 void ThreadWaker::wait_until(Clock::time_point until) { sleep(until, nullptr, max_sleep); }
 
 void ThreadWaker::wait_until(Clock::time_point until, NotificationSocket* notification_socket) {
-  constexpr auto any = Clock::duration::max();
+  constexpr auto unlimited_sleep = Clock::duration::max();
   if (generation_ != process_generation() || notification_socket == nullptr ||
       !notification_socket->is_open()) {
-    sleep(until, nullptr, any);
+    sleep(until, nullptr, unlimited_sleep);
     return;
   }
   /// Registers the thread as a reader. The destructor undoes that, also if the thread is cancelled.
@@ -62,7 +63,7 @@ void ThreadWaker::wait_until(Clock::time_point until, NotificationSocket* notifi
         : socket_(notification_socket), waker_(waker) {
       {
         const std::lock_guard lock(waker.mutex_);
-        waker.reads_ = false;
+        waker.is_socket_reader_ = false;
       }
       if (notification_socket.add_reader(waker)) waker.take_over();
     }
@@ -75,7 +76,7 @@ void ThreadWaker::wait_until(Clock::time_point until, NotificationSocket* notifi
     ThreadWaker& waker_;
   };
   const ReaderScope scope(*notification_socket, *this);
-  sleep(until, notification_socket, any);
+  sleep(until, notification_socket, unlimited_sleep);
 }
 
 void ThreadWaker::sleep(Clock::time_point until, NotificationSocket* notification_socket,
@@ -89,16 +90,16 @@ void ThreadWaker::sleep(Clock::time_point until, NotificationSocket* notificatio
   std::unique_lock lock(mutex_);
   for (auto now = Clock::now(); !woken_ && now < until; now = Clock::now()) {
     const auto pause = std::min(until - now, longest_sleep);
-    if (notification_socket == nullptr || !reads_ || !notification_socket->is_open()) {
+    if (notification_socket == nullptr || !is_socket_reader_ || !notification_socket->is_open()) {
       wait_cancellably(changed_, lock, pause);
       continue;
     }
-    reading_ = notification_socket;
+    socket_being_read_ = notification_socket;
     reader_ = std::this_thread::get_id();
     lock.unlock();
     notification_socket->receive(now + pause);
     lock.lock();
-    reading_ = nullptr;
+    socket_being_read_ = nullptr;
   }
   woken_ = false;
 }
