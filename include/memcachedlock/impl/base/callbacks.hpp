@@ -21,13 +21,13 @@ class Callbacks {
   /// running them.
   class Forwarding {
    public:
-    explicit Forwarding(Callbacks& there) noexcept;
+    explicit Forwarding(Callbacks& target) noexcept;
     ~Forwarding();
     Forwarding(const Forwarding&) = delete;
     Forwarding& operator=(const Forwarding&) = delete;
 
    private:
-    Callbacks& there_;
+    Callbacks& target_;
   };
 
   /// Returns the queue to which this thread forwards callbacks, or null if it runs them itself.
@@ -40,8 +40,8 @@ class Callbacks {
  private:
   std::mutex mutex_;
   std::condition_variable changed_;
-  std::vector<std::function<void()>> open_;
-  std::size_t ended_ = 0;
+  std::vector<std::function<void()>> pending_;
+  std::size_t finished_helpers_ = 0;
 };
 
 /// Exits the process if a callback has forked on a background thread and this is the child, which
@@ -51,9 +51,9 @@ void exit_if_forked_child(unsigned generation) noexcept;
 /// Runs `callback`, or queues it for the waiting thread if a Forwarding is active.
 template <class F>
 void invoke_callback(const F& callback) {
-  if (Callbacks* const there = Callbacks::of_this_thread()) {
+  if (Callbacks* const target = Callbacks::of_this_thread()) {
     try {
-      return there->add(callback);
+      return target->add(callback);
     } catch (const std::exception&) {  // Out of memory, so run the callback on this thread.
     }
   }

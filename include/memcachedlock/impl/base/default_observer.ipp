@@ -30,54 +30,55 @@ class WarningRates {
   /// Returns nullopt if the warning must be suppressed. Otherwise returns how many warnings of its
   /// kind were suppressed since the last line.
   std::optional<unsigned> admit(WarningKind kind, std::string_view text) {
-    const bool is_said_once = kind == WarningKind::ignored_option;
-    const std::size_t most = is_said_once ? 1 : 5;
+    const bool is_logged_once = kind == WarningKind::ignored_option;
+    const std::size_t max_lines = is_logged_once ? 1 : 5;
     const auto now = Clock::now();
     const MutexLock lock(mutex_);
-    Minute& minute = minutes_[kind];
-    if (!is_said_once && now >= minute.end) {
-      minute.end = now + std::chrono::minutes(1);
-      minute.written.clear();
+    Window& window = windows_[kind];
+    if (!is_logged_once && now >= window.end) {
+      window.end = now + std::chrono::minutes(1);
+      window.written.clear();
     }
 
     // A recovery from a logged outage bypasses the limit. Otherwise the log would suggest that the
     // outage continues, and no later line would correct that.
-    const bool is_new = minute.written.size() < most && minute.written.emplace(text).second;
-    const bool ends_outage = kind == WarningKind::locks_back && shows_outage_;
+    const bool is_new = window.written.size() < max_lines && window.written.emplace(text).second;
+    const bool ends_outage = kind == WarningKind::locks_back && is_outage_logged_;
     if (!is_new && !ends_outage) {
-      ++minute.left_out;
+      ++window.suppressed;
       return std::nullopt;
     }
 
-    if (kind == WarningKind::unlocked_run) shows_outage_ = true;
+    if (kind == WarningKind::unlocked_run) is_outage_logged_ = true;
     if (kind == WarningKind::locks_back) {
-      shows_outage_ = false;
+      is_outage_logged_ = false;
       // Allow the next outage to be logged again, unless the server is flapping.
-      if (is_new) minutes_[WarningKind::unlocked_run].written.clear();
+      if (is_new) windows_[WarningKind::unlocked_run].written.clear();
     }
-    return std::exchange(minute.left_out, 0);
+    return std::exchange(window.suppressed, 0);
   }
 
  private:
-  struct Minute {
+  struct Window {
     Clock::time_point end = Clock::time_point::min();
     std::set<std::string> written;
-    unsigned left_out = 0;
+    unsigned suppressed = 0;
   };
   Mutex mutex_;
-  std::map<WarningKind, Minute> minutes_ MCL_GUARDED_BY(mutex_);
+  std::map<WarningKind, Window> windows_ MCL_GUARDED_BY(mutex_);
   // Whether an outage has been logged since the last `locks_back` line.
-  bool shows_outage_ MCL_GUARDED_BY(mutex_) = false;
+  bool is_outage_logged_ MCL_GUARDED_BY(mutex_) = false;
 };
 
 /// Returns the formatted line for a warning, or nullopt if the rate limit suppresses it.
 std::optional<std::string> line_for(WarningKind kind, std::string_view text, WarningRates& rates) {
-  const auto left_out = rates.admit(kind, text);
-  if (!left_out) return std::nullopt;
+  const auto suppressed = rates.admit(kind, text);
+  if (!suppressed) return std::nullopt;
   // Error's constructor adds the "memcachedlock: " prefix exactly once.
   std::string line = Error(escape_invisible(text)).what();
-  if (*left_out > 0)
-    line += fmt::format(" ({} similar warning{} suppressed)", *left_out, *left_out == 1 ? "" : "s");
+  if (*suppressed > 0)
+    line +=
+        fmt::format(" ({} similar warning{} suppressed)", *suppressed, *suppressed == 1 ? "" : "s");
   return line;
 }
 
@@ -88,8 +89,8 @@ void report_warning(WarningKind kind, std::string_view text) {
   const auto line = line_for(kind, text, rates.get());
   if (!line) return;
 
-  const ErrnoSaver unchanged;
-  const NoCancellation meanwhile;
+  const ErrnoSaver errno_saver;
+  const NoCancellation no_cancellation;
   log_to_standard_error(*line + '\n', std::chrono::milliseconds(0));
 }
 

@@ -9,10 +9,11 @@ namespace {
 
 /// Prefixes the message with the library's name, and removes that prefix from any errors that the
 /// message quotes.
-std::string with_name(std::string what) {
+std::string with_library_prefix(std::string what) {
   constexpr std::string_view name = "memcachedlock: ";
-  for (auto at = what.find(name); at != std::string::npos; at = what.find(name, at + 1)) {
-    if (at == 0 || what[at - 1] == ' ') what.erase(at, name.size());
+  for (auto position = what.find(name); position != std::string::npos;
+       position = what.find(name, position + 1)) {
+    if (position == 0 || what[position - 1] == ' ') what.erase(position, name.size());
   }
   return what.insert(0, name);
 }
@@ -20,7 +21,9 @@ std::string with_name(std::string what) {
 }  // namespace
 
 Error::Error(const std::string& what, std::string key, std::string server)
-    : std::runtime_error(with_name(what)), key_(std::move(key)), server_(std::move(server)) {}
+    : std::runtime_error(with_library_prefix(what)),
+      key_(std::move(key)),
+      server_(std::move(server)) {}
 
 ServersDiffer::ServersDiffer(const std::string& what, std::string ours, std::string theirs,
                              std::string key, std::string server)

@@ -19,7 +19,7 @@ struct BufferedEvent {
   std::function<void(Observer&)> deliver;
 };
 
-thread_local int depth = 0;
+thread_local int buffer_depth = 0;
 // Allocated only while in use, because a forked child would leak the vectors of the parent's other
 // threads.
 thread_local std::vector<BufferedEvent>* buffered_events = nullptr;
@@ -27,7 +27,7 @@ thread_local std::vector<BufferedEvent>* buffered_events = nullptr;
 template <class Deliver>
 void call(Observer& observer, const Deliver& deliver) noexcept {
   const unsigned generation = process_generation();
-  const NoCancellation meanwhile;
+  const NoCancellation no_cancellation;
   try {
     deliver(observer);
   } catch (...) {  // An observer's exception must not make a lock operation fail.
@@ -36,19 +36,22 @@ void call(Observer& observer, const Deliver& deliver) noexcept {
 }
 
 void forward(BufferedEvent notice) {
-  Callbacks::of_this_thread()->add([one = std::move(notice)] { call(*one.observer, one.deliver); });
+  Callbacks::of_this_thread()->add(
+      [buffered = std::move(notice)] { call(*buffered.observer, buffered.deliver); });
 }
 
 /// Calls the observer through `deliver`. If the call must be deferred or forwarded, stores the
 /// result of `make_owning` instead, which is an equivalent function that owns its data.
-template <class Deliver, class Own>
-void notify(const ClientOptions& options, const Deliver& deliver, const Own& own) noexcept {
+template <class Deliver, class MakeOwning>
+void notify(const ClientOptions& options, const Deliver& deliver,
+            const MakeOwning& make_owning) noexcept {
   if (!options.observer) return;
-  if (depth == 0 && Callbacks::of_this_thread() == nullptr) return call(*options.observer, deliver);
+  if (buffer_depth == 0 && Callbacks::of_this_thread() == nullptr)
+    return call(*options.observer, deliver);
   try {
-    if (depth == 0) return forward({options.observer, own()});
+    if (buffer_depth == 0) return forward({options.observer, make_owning()});
     if (buffered_events == nullptr) buffered_events = new std::vector<BufferedEvent>;
-    buffered_events->push_back({options.observer, own()});
+    buffered_events->push_back({options.observer, make_owning()});
   } catch (const std::exception&) {  // Out of memory, so the event is dropped.
   }
 }
@@ -56,17 +59,17 @@ void notify(const ClientOptions& options, const Deliver& deliver, const Own& own
 /// Like notify(), for a `deliver` that owns all its data except `text`, such as the server's name.
 /// `text` is copied only if the call is deferred.
 template <class Deliver>
-void notify_of(const ClientOptions& options, const std::string& text,
-               const Deliver& deliver) noexcept {
+void notify_with_text(const ClientOptions& options, const std::string& text,
+                      const Deliver& deliver) noexcept {
   notify(
       options, [&](Observer& observer) { deliver(observer, text); },
       [&] { return [deliver, text](Observer& observer) { deliver(observer, text); }; });
 }
 
 /// An Event that owns its strings, so that it can be delivered later.
-class OwnEvent {
+class OwningEvent {
  public:
-  explicit OwnEvent(const Event& event)
+  explicit OwningEvent(const Event& event)
       : event_(event),
         key_(event.key),
         scope_(event.scope),
@@ -94,46 +97,47 @@ class OwnEvent {
 void notify_observer(const ClientOptions& options, const Event& event) noexcept {
   notify(
       options, [&](Observer& observer) { observer.on_event(event); },
-      [&] { return OwnEvent(event); });
+      [&] { return OwningEvent(event); });
 }
 
 void notify_round_trip(const ClientOptions& options, const std::string& server,
                        std::chrono::nanoseconds took) noexcept {
-  notify_of(options, server, [took](Observer& observer, const std::string& name) {
+  notify_with_text(options, server, [took](Observer& observer, const std::string& name) {
     observer.on_round_trip(name, took);
   });
 }
 
 void notify_warning(const ClientOptions& options, WarningKind kind,
                     const std::string& text) noexcept {
-  notify_of(options, text,
-            [kind](Observer& observer, const std::string& own) { observer.on_warning(kind, own); });
+  notify_with_text(options, text, [kind](Observer& observer, const std::string& message) {
+    observer.on_warning(kind, message);
+  });
 }
 
 void notify_grant(const ClientOptions& options, const std::string& server, GrantKind kind,
                   unsigned late) noexcept {
-  notify_of(options, server, [=](Observer& observer, const std::string& name) {
+  notify_with_text(options, server, [=](Observer& observer, const std::string& name) {
     observer.on_grant(name, kind);
     for (unsigned count = 0; count < late; ++count) observer.on_grant(name, GrantKind::late);
   });
 }
 
-EventBuffer::EventBuffer() noexcept { ++depth; }
+EventBuffer::EventBuffer() noexcept { ++buffer_depth; }
 
 EventBuffer::~EventBuffer() {
-  assert(depth > 0);
-  if (--depth > 0 || buffered_events == nullptr) return;
-  const std::unique_ptr<std::vector<BufferedEvent>> late(std::exchange(buffered_events, nullptr));
+  assert(buffer_depth > 0);
+  if (--buffer_depth > 0 || buffered_events == nullptr) return;
+  const std::unique_ptr<std::vector<BufferedEvent>> events(std::exchange(buffered_events, nullptr));
   const unsigned generation = process_generation();
-  for (BufferedEvent& one : *late) {
+  for (BufferedEvent& buffered : *events) {
     // If an observer has forked and this is the child, the parent delivers the remaining events.
     if (generation != process_generation()) return;
     if (Callbacks::of_this_thread() == nullptr) {
-      call(*one.observer, one.deliver);
+      call(*buffered.observer, buffered.deliver);
       continue;
     }
     try {
-      forward(std::move(one));
+      forward(std::move(buffered));
     } catch (const std::exception&) {  // Out of memory, so the event is dropped.
     }
   }

@@ -19,26 +19,27 @@ class GrowOnlyList {
   template <class Matches>
   [[nodiscard]] T* find(const Matches& matches) const {
     const MutexLock lock(atfork_mutex);
-    const auto found = std::find_if(all_.begin(), all_.end(), matches);
-    return found != all_.end() ? &*found : nullptr;
+    const auto found = std::find_if(elements_.begin(), elements_.end(), matches);
+    return found != elements_.end() ? &*found : nullptr;
   }
 
   /// Returns the first element that satisfies `matches`. If there is none, adds T(arguments...),
   /// which must satisfy it.
   template <class Matches, class... Arguments>
   T& find_or_add(const Matches& matches, Arguments&&... arguments) {
-    if (T* const known = find(matches)) return *known;
+    if (T* const existing = find(matches)) return *existing;
     std::list<T> fresh;
     fresh.emplace_back(std::forward<Arguments>(arguments)...);
     const MutexLock lock(atfork_mutex);
-    const auto found = std::find_if(all_.begin(), all_.end(), matches);
-    if (found != all_.end()) return *found;  // Another thread added the element in the meantime.
-    all_.splice(all_.end(), fresh);
-    return all_.back();
+    const auto found = std::find_if(elements_.begin(), elements_.end(), matches);
+    if (found != elements_.end())
+      return *found;  // Another thread added the element in the meantime.
+    elements_.splice(elements_.end(), fresh);
+    return elements_.back();
   }
 
  private:
-  mutable std::list<T> all_ MCL_GUARDED_BY(atfork_mutex);
+  mutable std::list<T> elements_ MCL_GUARDED_BY(atfork_mutex);
 };
 
 }  // namespace memcachedlock::detail

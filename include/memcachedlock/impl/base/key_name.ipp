@@ -23,22 +23,22 @@ bool names_key(const std::string& item, std::string_view scope, std::string_view
 
 /// Parses `key` or `scope^key` into a Key. Returns nullopt if either side of the `^` is empty.
 std::optional<Key> key_named(std::string_view prefix, std::string_view name) {
-  const auto at = name.find(scope_separator);
-  if (at == std::string_view::npos) return Key(prefix, {}, name);
-  if (at == 0 || at + 1 == name.size()) return std::nullopt;
-  return Key(prefix, name.substr(0, at), name.substr(at + 1));
+  const auto separator_position = name.find(scope_separator);
+  if (separator_position == std::string_view::npos) return Key(prefix, {}, name);
+  if (separator_position == 0 || separator_position + 1 == name.size()) return std::nullopt;
+  return Key(prefix, name.substr(0, separator_position), name.substr(separator_position + 1));
 }
 
 }  // namespace
 
 std::string name_suffix(std::string_view scope, const Key& key) {
-  constexpr std::size_t longest = 400;
+  constexpr std::size_t max_suffix_size = 400;
   const std::string& text = key.given();
-  if (names_key(key.item(), scope, text) || scope.size() + text.size() > longest) return {};
+  if (names_key(key.item(), scope, text) || scope.size() + text.size() > max_suffix_size) return {};
   std::string suffix = "/";
   if (!scope.empty()) suffix += percent_encoded(scope) + scope_separator;
   suffix += percent_encoded(text);
-  return suffix.size() <= longest ? suffix : std::string();
+  return suffix.size() <= max_suffix_size ? suffix : std::string();
 }
 
 std::string parse_key_name(std::string_view who, std::string_view prefix, std::string_view item) {
@@ -52,23 +52,24 @@ std::string parse_key_name(std::string_view who, std::string_view prefix, std::s
 
 std::vector<Key> candidate_keys(std::string_view prefix, std::string_view scope,
                                 std::string_view text) {
-  std::vector<Key> all{Key(prefix, scope, text)};
+  std::vector<Key> candidates{Key(prefix, scope, text)};
   const auto add = [&](std::optional<Key> key) {
-    if (key && key->item() != all.front().item()) all.push_back(*std::move(key));
+    if (key && key->item() != candidates.front().item()) candidates.push_back(*std::move(key));
   };
-  const auto at = text.find(scope_separator);
-  if (at != std::string_view::npos) {
+  const auto separator_position = text.find(scope_separator);
+  if (separator_position != std::string_view::npos) {
     add(key_named(prefix, text));
-    if (is_digest(text.substr(0, at)) || is_digest(text.substr(at + 1))) {
+    if (is_digest(text.substr(0, separator_position)) ||
+        is_digest(text.substr(separator_position + 1))) {
       add(Key::from_item(prefix, std::string(prefix).append(text)));
     }
   } else if (is_digest(text)) {
     // `text` may already be the digest of a key. Key's constructor has hashed it again, so also try
     // the item name with `text` in place of that second digest.
-    const std::string& item = all.front().item();
+    const std::string& item = candidates.front().item();
     add(Key::from_item(prefix, item.substr(0, item.size() - text.size()).append(text)));
   }
-  return all;
+  return candidates;
 }
 
 }  // namespace memcachedlock::detail

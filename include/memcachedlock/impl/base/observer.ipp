@@ -21,9 +21,9 @@ std::string in_quotes(std::string_view raw) {
   std::string value = "\"";
   for (std::string_view rest = text; !rest.empty(); rest.remove_prefix(1)) {
     // Keys and error messages already contain `\xHH` escapes, which must not be escaped again.
-    const bool is_byte = rest.starts_with("\\x") && rest.size() >= 4 &&
-                         detail::parse_number<unsigned char, 16>(rest.substr(2, 2));
-    if (rest.front() == '"' || (rest.front() == '\\' && !is_byte)) value += '\\';
+    const bool is_hex_escape = rest.starts_with("\\x") && rest.size() >= 4 &&
+                               detail::parse_number<unsigned char, 16>(rest.substr(2, 2));
+    if (rest.front() == '"' || (rest.front() == '\\' && !is_hex_escape)) value += '\\';
     value += rest.front();
   }
   return value + '"';
@@ -38,10 +38,10 @@ std::string word_or_in_quotes(std::string_view text) {
 
 /// Returns the name of an enumerator. `names` must be in declaration order.
 template <class Enum, std::size_t count>
-std::string_view parse_key_name(const std::array<std::string_view, count>& names,
-                                Enum value) noexcept {
-  const auto at = static_cast<std::size_t>(value);
-  return at < count ? names[at] : "unknown";
+std::string_view enumerator_name(const std::array<std::string_view, count>& names,
+                                 Enum value) noexcept {
+  const auto index = static_cast<std::size_t>(value);
+  return index < count ? names[index] : "unknown";
 }
 
 }  // namespace
@@ -51,19 +51,19 @@ std::string_view to_string(EventKind kind) noexcept {
       {"acquired", "contended", "given_up", "released", "extended", "lost", "reserved", "conflict",
        "retried", "unavailable", "misused", "proceeded_unlocked", "restart_seen", "servers_differ",
        "servers_moved", "leading", "stepped_down", "warning"});
-  return parse_key_name(names, kind);
+  return enumerator_name(names, kind);
 }
 
 std::string_view to_string(GiveUp reason) noexcept {
   constexpr auto names =
       std::to_array<std::string_view>({"none", "timed_out", "cancelled", "unavailable", "lost",
                                        "entered", "refused", "overloaded"});
-  return parse_key_name(names, reason);
+  return enumerator_name(names, reason);
 }
 
 std::string_view to_string(GrantKind kind) noexcept {
   constexpr auto names = std::to_array<std::string_view>({"told", "found", "late"});
-  return parse_key_name(names, kind);
+  return enumerator_name(names, kind);
 }
 
 std::string_view to_string(WarningKind kind) noexcept {
@@ -72,12 +72,12 @@ std::string_view to_string(WarningKind kind) noexcept {
        "restart_guard", "ignored_option", "nested_wait", "long_lease", "wrong_result", "early_end",
        "deadlock", "slow_holder", "conflict_under_lock", "no_retry", "overloaded", "long_queue",
        "locks_back"});
-  return parse_key_name(names, kind);
+  return enumerator_name(names, kind);
 }
 
 std::string_view to_string(LockType type) noexcept {
   constexpr auto names = std::to_array<std::string_view>({"lock", "rlock", "zlock"});
-  return parse_key_name(names, type);
+  return enumerator_name(names, type);
 }
 
 Observer::~Observer() = default;

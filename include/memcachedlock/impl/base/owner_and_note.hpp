@@ -14,9 +14,9 @@ namespace memcachedlock::detail {
 /// first `@` of an entry ends this field, so each `@` in the name is written as `^`, which
 /// to_safe_token() never produces.
 inline std::string encode_owner(std::string_view name) {
-  constexpr std::size_t longest = 64;
+  constexpr std::size_t max_name_length = 64;
   if (name.empty()) return "-";
-  std::string word = "n:" + to_safe_token(name, longest);
+  std::string word = "n:" + to_safe_token(name, max_name_length);
   std::ranges::replace(word, '@', '^');
   return word;
 }

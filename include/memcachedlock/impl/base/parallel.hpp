@@ -25,50 +25,51 @@ namespace memcachedlock::detail {
 /// part. `action` must not throw. Application callbacks that it triggers, such as observers, run on
 /// the calling thread. May throw std::bad_alloc, but only before the first call.
 template <class Parts, class F>
-void in_parallel(Parts& parts, const F& what) {
+void in_parallel(Parts& parts, const F& action) {
   if (parts.empty()) return;
-  if (parts.size() == 1) return what(*parts.begin());
-  struct Others {
+  if (parts.size() == 1) return action(*parts.begin());
+  struct HelperThreads {
     Callbacks callbacks;
     std::vector<std::thread> threads;
   };
   using Part = std::remove_reference_t<decltype(*parts.begin())>;
-  auto others = std::make_unique<Others>();
-  std::vector<std::thread>& threads = others->threads;
+  auto helper_threads = std::make_unique<HelperThreads>();
+  std::vector<std::thread>& threads = helper_threads->threads;
   threads.reserve(parts.size());
-  std::vector<Part*> left;
-  left.reserve(parts.size());
+  std::vector<Part*> unstarted;
+  unstarted.reserve(parts.size());
   for (Part& part : parts) {
     try {
-      const SignalMask none;  // The new thread inherits this mask, so it receives no signals.
-      threads.emplace_back([&what, &part, &there = others->callbacks] {
-        const Callbacks::Forwarding forwarding(there);
-        what(part);
+      const SignalMask
+          signal_mask;  // The new thread inherits this mask, so it receives no signals.
+      threads.emplace_back([&action, &part, &target = helper_threads->callbacks] {
+        const Callbacks::Forwarding forwarding(target);
+        action(part);
       });
     } catch (const std::exception&) {
       // Thread creation failed, so the calling thread runs this part below.
-      left.push_back(&part);
+      unstarted.push_back(&part);
     }
   }
   const unsigned generation = process_generation();
-  for (Part* part : left) what(*part);
-  if (generation == process_generation() && others->callbacks.run(threads.size())) {
-    for (std::thread& one : threads) one.join();
+  for (Part* part : unstarted) action(*part);
+  if (generation == process_generation() && helper_threads->callbacks.run(threads.size())) {
+    for (std::thread& thread : threads) thread.join();
   } else {
     // A callback has forked and this is the child. The threads do not exist here and cannot be
     // joined, so leak them.
-    (void)others.release();
+    (void)helper_threads.release();
   }
 }
 
 /// Like in_parallel(), but `action` may throw and `parts` must be a vector or span. After all calls
 /// have finished, rethrows the exception of the first part that failed.
 template <class Parts, class F>
-void in_parallel_or_throw(Parts& parts, const F& what) {
+void in_parallel_or_throw(Parts& parts, const F& action) {
   std::vector<std::exception_ptr> errors(parts.size());
   in_parallel(parts, [&](auto& part) {
     try {
-      what(part);
+      action(part);
     } catch (const std::exception&) {
       errors[static_cast<std::size_t>(&part - parts.data())] = std::current_exception();
     }
@@ -82,14 +83,14 @@ void in_parallel_or_throw(Parts& parts, const F& what) {
 /// calling thread runs the parts in order. Any part that it has not started within a millisecond is
 /// picked up by the Scheduler that `pool_of(part)` returns.
 template <class Parts, class PoolOf, class F>
-void in_parallel_on_pools(const Parts& parts, const PoolOf& pool_of, const F& what) {
+void in_parallel_on_pools(const Parts& parts, const PoolOf& pool_of, const F& action) {
   struct Helper final : Scheduler::Task {
     std::optional<Scheduler::Times> run(std::chrono::milliseconds /*limit*/) override {
-      if (!is_begun.exchange(true)) work();
+      if (!is_started.exchange(true)) work();
       return std::nullopt;
     }
     void on_stop() override { (void)run({}); }
-    std::atomic<bool> is_begun{false};
+    std::atomic<bool> is_started{false};
     std::function<void()> work;
     Scheduler* pool = nullptr;
   };
@@ -97,37 +98,38 @@ void in_parallel_on_pools(const Parts& parts, const PoolOf& pool_of, const F& wh
   std::vector<std::shared_ptr<Helper>> helpers;
   for (const auto& part : parts) {
     helpers.emplace_back(std::make_shared<Helper>())->pool = &pool_of(part);
-    helpers.back()->work = [&what, &part, &there = *callbacks] {
-      const Callbacks::Forwarding forwarding(there);
-      what(part);
+    helpers.back()->work = [&action, &part, &target = *callbacks] {
+      const Callbacks::Forwarding forwarding(target);
+      action(part);
     };
   }
   const auto due = Scheduler::Times::at(Clock::now() + std::chrono::milliseconds(1));
   try {
-    for (std::size_t at = 1; at < parts.size(); ++at) helpers[at]->pool->schedule(helpers[at], due);
+    for (std::size_t index = 1; index < parts.size(); ++index)
+      helpers[index]->pool->schedule(helpers[index], due);
   } catch (const std::exception&) {
     // Thread creation failed, so the calling thread runs the remaining parts.
   }
   const unsigned generation = process_generation();
-  std::size_t helped = parts.size();
-  for (std::size_t at = 0; at < parts.size() && generation == process_generation(); ++at) {
-    if (helpers[at]->is_begun.exchange(true)) continue;
-    --helped;
-    helpers[at]->pool->cancel(helpers[at]);
-    what(parts[at]);
+  std::size_t parts_on_pools = parts.size();
+  for (std::size_t index = 0; index < parts.size() && generation == process_generation(); ++index) {
+    if (helpers[index]->is_started.exchange(true)) continue;
+    --parts_on_pools;
+    helpers[index]->pool->cancel(helpers[index]);
+    action(parts[index]);
   }
   // If a callback has forked and this is the child, the helpers do not exist, so leak their queue.
-  if (generation != process_generation() || !callbacks->run(helped))
+  if (generation != process_generation() || !callbacks->run(parts_on_pools))
     std::ignore = callbacks.release();
 }
 
 /// Calls `f` on consecutive spans of `all`, each with at most `chunk_size` elements.
 template <class Elements, class F>
-void for_each_chunk(Elements& all, std::size_t most, const F& f) {
-  assert(most > 0);
-  for (std::span left(all); !left.empty();) {
-    const auto part = left.first(std::min(most, left.size()));
-    left = left.subspan(part.size());
+void for_each_chunk(Elements& all, std::size_t chunk_size, const F& f) {
+  assert(chunk_size > 0);
+  for (std::span remaining(all); !remaining.empty();) {
+    const auto part = remaining.first(std::min(chunk_size, remaining.size()));
+    remaining = remaining.subspan(part.size());
     f(part);
   }
 }
@@ -140,8 +142,8 @@ using GroupedBy = std::vector<std::pair<Object*, std::vector<Element>>>;
 /// Returns the group of `object`, adding an empty one if necessary.
 template <class Object, class Element>
 std::vector<Element>& group_of(Object& object, GroupedBy<Object, Element>& groups) {
-  for (auto& [its, group] : groups) {
-    if (its == &object) return group;
+  for (auto& [group_object, group] : groups) {
+    if (group_object == &object) return group;
   }
   return groups.emplace_back(&object, std::vector<Element>()).second;
 }

@@ -16,36 +16,36 @@ namespace memcachedlock {
 namespace {
 
 constexpr std::uint16_t default_port = 11211;
-constexpr std::size_t longest_list = 65'536;  // In bytes. Real server lists are far shorter.
-constexpr const char* comment_text =
+constexpr std::size_t max_list_size = 65'536;  // In bytes. Real server lists are far shorter.
+constexpr const char* comment_message =
     "'#' starts a comment, and a server list cannot contain comments";
 
 /// Returns the offset of the host in an entry, skipping any `scheme://`.
-std::size_t behind_scheme(std::string_view entry) {
+std::size_t host_offset(std::string_view entry) {
   const auto delimiter = entry.find_first_of(":=?");
   return delimiter != entry.npos && entry.substr(delimiter).starts_with("://") ? delimiter + 3 : 0;
 }
 
 /// Returns the entry as an error message may show it. Text after the host may be a password, as in
 /// `host:1?password=x` or `user:x`, so it is redacted unless it looks like a mistyped port.
-std::string shown_entry(std::string_view entry) {
-  constexpr std::size_t longest_port = 5;
-  const auto host = behind_scheme(entry);
+std::string redacted_entry(std::string_view entry) {
+  constexpr std::size_t max_port_digits = 5;
+  const auto host = host_offset(entry);
   const auto bracket = entry.substr(host).starts_with('[') ? entry.find(']') : entry.npos;
   const auto end = entry.find_first_of(":=?#", bracket != entry.npos ? bracket : host);
   if (end == entry.npos) return detail::redacted_setting(entry);
   const std::string_view rest = entry.substr(end + 1);
-  const auto is_no_digit = [](char c) { return c < '0' || c > '9'; };
-  if (entry[end] == ':' && rest.size() <= longest_port &&
-      std::ranges::count_if(rest, is_no_digit) <= 1)
+  const auto is_non_digit = [](char c) { return c < '0' || c > '9'; };
+  if (entry[end] == ':' && rest.size() <= max_port_digits &&
+      std::ranges::count_if(rest, is_non_digit) <= 1)
     return detail::redacted_setting(entry);
   return detail::redacted_setting(entry.substr(0, end + 1)) + "...";
 }
 
-[[noreturn]] void reject(std::string_view entry, std::string_view why) {
+[[noreturn]] void reject(std::string_view entry, std::string_view reason) {
   throw InvalidServers(
       fmt::format("server entry \"{}\": {}; expected host, host:port, [ipv6]:port or /path/to.sock",
-                  shown_entry(entry), why));
+                  redacted_entry(entry), reason));
 }
 
 /// Splits the text at any of the separators and applies strip_setting() to each part.
@@ -90,21 +90,21 @@ std::string_view path_of(std::string_view entry) {
 
 /// Throws if an entry contains credentials. The error shows only what follows the last '@', because
 /// a password may itself contain separators and '@'.
-void reject_login(const std::vector<std::string_view>& entries) {
+void reject_credentials(const std::vector<std::string_view>& entries) {
   const auto has_at = [](std::string_view entry) { return entry.find('@') != entry.npos; };
-  const auto has_login = [&](std::string_view entry) {
+  const auto has_credentials = [&](std::string_view entry) {
     return has_at(entry) && path_of(entry).empty();
   };
-  if (std::none_of(entries.begin(), entries.end(), has_login)) return;
+  if (std::none_of(entries.begin(), entries.end(), has_credentials)) return;
   const std::string_view last = *std::find_if(entries.rbegin(), entries.rend(), has_at);
   const std::string_view login = last.substr(0, last.rfind('@'));
   // In `password=a@b` and `host:1:user:a@b`, the password continues after the '@'.
   const bool host_follows = login.find('=') == login.npos &&
-                            std::ranges::count(login.substr(behind_scheme(login)), ':') <= 1;
+                            std::ranges::count(login.substr(host_offset(login)), ':') <= 1;
   throw InvalidServers(
       fmt::format("server entry \"...{}\": an address cannot contain credentials; set "
                   "ClientOptions::sasl_user instead",
-                  host_follows ? shown_entry(last.substr(login.size())) : ""));
+                  host_follows ? redacted_entry(last.substr(login.size())) : ""));
 }
 
 /// Returns whether the list starts with a JSON or YAML array rather than a bracketed IPv6 address.
@@ -168,13 +168,13 @@ ServerAddress parse_ipv6(std::string_view entry, std::string_view text) {
 /// and null otherwise.
 const char* stray_character_in(std::string_view entry) {
   const auto has = [&](char c) { return entry.find(c) != entry.npos; };
-  const auto is_no_ascii = [](char c) { return static_cast<unsigned char>(c) > '~'; };
+  const auto is_non_ascii = [](char c) { return static_cast<unsigned char>(c) > '~'; };
 
-  if (has('#')) return comment_text;
+  if (has('#')) return comment_message;
   if (has('$')) return "a variable was not expanded";
   if (has('|')) return "separate servers with commas, not '|'";
   if (entry.starts_with('(')) return "this looks like a tuple of host and port";
-  if (std::ranges::any_of(entry, is_no_ascii))
+  if (std::ranges::any_of(entry, is_non_ascii))
     return "not a host name, because it contains a non-ASCII character, such as a no-break space "
            "or a curly quotation mark";
   return nullptr;
@@ -182,7 +182,7 @@ const char* stray_character_in(std::string_view entry) {
 
 /// Throws if the entry uses the syntax of a shell, a config file or another memcached client. Must
 /// not be called for a socket path.
-void reject_foreign_spelling(std::string_view entry) {
+void reject_foreign_syntax(std::string_view entry) {
   const std::string name = detail::lower_case(entry.substr(0, entry.find_first_of(":=")));
   const std::string_view rest = entry.substr(name.size());
 
@@ -210,7 +210,7 @@ ServerAddress parse_entry(std::string_view entry) {
     if (path.find('\0') != std::string_view::npos) reject(entry, "not a path");
     return {std::string(path), 0};
   }
-  reject_foreign_spelling(entry);
+  reject_foreign_syntax(entry);
   if (entry.find_first_of("\"'") != std::string_view::npos) reject(entry, "a stray quotation mark");
   const std::string_view text = without_scheme(entry);
   if (text.starts_with('[')) return parse_ipv6(entry, text);
@@ -237,9 +237,9 @@ std::string ServerAddress::to_string() const {
 }
 
 std::vector<ServerAddress> parse_servers(std::string_view list) {
-  if (list.size() > longest_list) {
+  if (list.size() > max_list_size) {
     throw InvalidServers(fmt::format("the server list is too long: {} bytes, but the limit is {}",
-                                     list.size(), longest_list));
+                                     list.size(), max_list_size));
   }
   list = detail::strip_setting(list);
   if (is_array(list)) {
@@ -248,9 +248,9 @@ std::vector<ServerAddress> parse_servers(std::string_view list) {
   const std::vector<std::string_view> entries = entries_of(list);
   for (const std::string_view entry : entries) {
     // Check for comments first, because their text could trigger any of the other errors.
-    if (entry.starts_with('#')) reject(entry, comment_text);
+    if (entry.starts_with('#')) reject(entry, comment_message);
   }
-  reject_login(entries);
+  reject_credentials(entries);
   std::set<ServerAddress> addresses;
   for (const std::string_view entry : entries) {
     if (!addresses.insert(parse_entry(entry)).second) reject(entry, "listed twice");

@@ -23,7 +23,7 @@ constinit PerProcessForever<std::atomic<unsigned>> unwritten;
 
 /// Returns whether descriptor 2 appears to be one of our sockets, which can happen if the
 /// application has closed standard error. Our sockets are close-on-exec, unlike an inherited one.
-bool has_become_a_connection() noexcept {
+bool is_stderr_our_socket() noexcept {
   struct stat found {};
   return fstat(STDERR_FILENO, &found) == 0 && S_ISSOCK(found.st_mode) &&
          (fcntl(STDERR_FILENO, F_GETFD) & FD_CLOEXEC) != 0;
@@ -33,7 +33,7 @@ bool has_become_a_connection() noexcept {
 /// This bypasses stdio because a blocked thread may be holding the stream's lock. Once poll()
 /// reports a pipe as writable, the pipe accepts up to PIPE_BUF bytes atomically.
 bool write_line(std::string_view line, std::chrono::milliseconds timeout) noexcept {
-  if (has_become_a_connection()) return false;
+  if (is_stderr_our_socket()) return false;
   pollfd error{STDERR_FILENO, POLLOUT, 0};
   return poll(&error, 1, static_cast<int>(timeout.count())) == 1 && error.revents == POLLOUT &&
          write(STDERR_FILENO, line.data(), line.size()) >= 0;
@@ -54,8 +54,8 @@ bool report_dropped_lines() noexcept {
 }
 
 void log_to_standard_error(std::string line, std::chrono::milliseconds timeout) {
-  constexpr std::string_view cut = "...\n";
-  if (line.size() > PIPE_BUF) line.replace(PIPE_BUF - cut.size(), std::string::npos, cut);
+  constexpr std::string_view ellipsis = "...\n";
+  if (line.size() > PIPE_BUF) line.replace(PIPE_BUF - ellipsis.size(), std::string::npos, ellipsis);
   if (!report_dropped_lines() || !write_line(line, timeout)) ++unwritten.get();
 }
 

@@ -39,7 +39,7 @@ std::string redacted_setting(std::string_view text);
 /// Returns the text unchanged if it is printable ASCII without spaces or '^', is at most
 /// `max_length` bytes long, and does not look like a digest. Otherwise returns its SHA-256 in hex.
 /// Distinct inputs therefore yield distinct tokens.
-std::string to_safe_token(std::string_view text, std::size_t most);
+std::string to_safe_token(std::string_view text, std::size_t max_length);
 
 /// Whether the text looks like a SHA-256 in hex.
 bool is_digest(std::string_view text);

@@ -80,13 +80,13 @@ std::string lower_case(std::string_view text) {
 }
 
 std::string excerpt(std::string_view text) {
-  constexpr std::size_t most = 80;
+  constexpr std::size_t max_length = 80;
   constexpr std::size_t longest_character = 4;
-  std::size_t end = std::min(text.size(), most);
+  std::size_t end = std::min(text.size(), max_length);
   const auto is_continuation = [&] {
     return (static_cast<unsigned char>(text[end]) & 0xc0U) == 0x80;
   };
-  while (end < text.size() && is_continuation() && most - end < longest_character) --end;
+  while (end < text.size() && is_continuation() && max_length - end < longest_character) --end;
   std::string result = escape_invisible(text.substr(0, end));
   if (end < text.size()) result += "...";
   return result;
@@ -95,8 +95,8 @@ std::string excerpt(std::string_view text) {
 /// Looks for a long run of Base64 characters. A file path can also consist of those characters, but
 /// it has fewer uppercase letters.
 bool may_be_private_key(std::string_view text) {
-  constexpr int shortest_line = 60;
-  constexpr int fewest_capitals = 10;
+  constexpr int min_run_length = 60;
+  constexpr int min_capitals = 10;
   int length = 0;
   int capitals = 0;
   for (const char c : text) {
@@ -105,7 +105,7 @@ bool may_be_private_key(std::string_view text) {
     if (is_capital) ++capitals;
     if (!is_capital && (c < 'a' || c > 'z') && (c < '0' || c > '9') && c != '+' && c != '/')
       length = capitals = 0;
-    if (length >= shortest_line && capitals >= fewest_capitals) return true;
+    if (length >= min_run_length && capitals >= min_capitals) return true;
   }
   return text.find("-----BEGIN") != std::string_view::npos || text.starts_with("pkcs11:");
 }
@@ -114,9 +114,10 @@ std::string redacted_setting(std::string_view text) {
   return may_be_private_key(text) ? "..." : excerpt(text);
 }
 
-std::string to_safe_token(std::string_view text, std::size_t most) {
+std::string to_safe_token(std::string_view text, std::size_t max_length) {
   const auto plain = [](char c) { return c > ' ' && c <= '~' && c != '^'; };
-  if (text.size() <= most && !is_digest(text) && std::all_of(text.begin(), text.end(), plain)) {
+  if (text.size() <= max_length && !is_digest(text) &&
+      std::all_of(text.begin(), text.end(), plain)) {
     return std::string(text);
   }
   return fmt::format("{:02x}", fmt::join(sha256(text), ""));
@@ -128,11 +129,12 @@ bool is_digest(std::string_view text) {
 }
 
 std::string percent_encoded(std::string_view text) {
-  constexpr std::string_view others = "-._~/";
+  constexpr std::string_view safe_punctuation = "-._~/";
   std::string result;
   for (const char c : text) {
     const bool is_plain = (c >= '0' && c <= '9') || (c >= 'a' && c <= 'z') ||
-                          (c >= 'A' && c <= 'Z') || others.find(c) != std::string_view::npos;
+                          (c >= 'A' && c <= 'Z') ||
+                          safe_punctuation.find(c) != std::string_view::npos;
     if (is_plain) {
       result += c;
     } else {
@@ -144,15 +146,15 @@ std::string percent_encoded(std::string_view text) {
 
 std::string percent_decoded(std::string_view text) {
   std::string result;
-  for (std::size_t at = 0; at < text.size(); ++at) {
-    const bool may_stand_for = text[at] == '%' && at + 2 < text.size();
+  for (std::size_t index = 0; index < text.size(); ++index) {
+    const bool may_be_escape = text[index] == '%' && index + 2 < text.size();
     const auto byte =
-        may_stand_for ? parse_number<unsigned char, 16>(text.substr(at + 1, 2)) : std::nullopt;
+        may_be_escape ? parse_number<unsigned char, 16>(text.substr(index + 1, 2)) : std::nullopt;
     if (byte) {
       result += static_cast<char>(*byte);
-      at += 2;
+      index += 2;
     } else {
-      result += text[at];
+      result += text[index];
     }
   }
   return result;

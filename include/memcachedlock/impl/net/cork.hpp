@@ -34,25 +34,25 @@ class Cork {
 /// Returns the local or remote address of a socket, depending on whether `get` is getsockname() or
 /// getpeername(). Returns an empty address on failure and for non-IP sockets.
 template <class Get>
-ServerAddress end_by(const Get& get, int descriptor) {
-  sockaddr_in6 six{};  // sockaddr_in stores its port at the same offset.
-  socklen_t size = sizeof six;
-  auto* const address = reinterpret_cast<sockaddr*>(&six);
+ServerAddress socket_endpoint(const Get& get, int descriptor) {
+  sockaddr_in6 storage{};  // sockaddr_in stores its port at the same offset.
+  socklen_t size = sizeof storage;
+  auto* const address = reinterpret_cast<sockaddr*>(&storage);
   std::array<char, NI_MAXHOST> host{};
   if (get(descriptor, address, &size) != 0 ||
-      (six.sin6_family != AF_INET && six.sin6_family != AF_INET6) ||
+      (storage.sin6_family != AF_INET && storage.sin6_family != AF_INET6) ||
       getnameinfo(address, size, host.data(), host.size(), nullptr, 0, NI_NUMERICHOST) != 0) {
     return {};
   }
-  return {host.data(), ntohs(six.sin6_port)};
+  return {host.data(), ntohs(storage.sin6_port)};
 }
 
-/// Returns whether `descriptor` is connected from the local port `own_port` to `peer`, which must
+/// Returns whether `descriptor` is connected from the local port `local_port` to `peer`, which must
 /// be a numeric address.
-[[nodiscard]] inline bool is_connection(int descriptor, std::uint16_t own_port,
+[[nodiscard]] inline bool is_connection(int descriptor, std::uint16_t local_port,
                                         const ServerAddress& peer) {
-  return end_by(getsockname, descriptor).port == own_port &&
-         end_by(getpeername, descriptor) == peer;
+  return socket_endpoint(getsockname, descriptor).port == local_port &&
+         socket_endpoint(getpeername, descriptor) == peer;
 }
 
 }  // namespace memcachedlock::detail

@@ -16,7 +16,7 @@ namespace memcachedlock::detail {
 
 namespace {
 
-bool means_absent(int error) {
+bool means_not_listening(int error) {
   return error == ECONNREFUSED || error == ENOENT ||
          error == ENOTDIR;  // ENOENT and ENOTDIR mean a missing Unix socket.
 }
@@ -54,7 +54,7 @@ const char* advice_for(int error) {
 }  // namespace
 
 std::string explain_errno(int error) {
-  if (means_absent(error))
+  if (means_not_listening(error))
     return "nothing is listening at that address; check the address, and that memcached is running";
   return std::generic_category().message(error) + advice_for(error);
 }
@@ -62,8 +62,9 @@ std::string explain_errno(int error) {
 bool is_out_of_descriptors(int error) { return error == EMFILE || error == ENFILE; }
 
 void raise_errno(int error) {
-  throw Failure(means_absent(error) ? Failure::Kind::not_listening : Failure::Kind::disconnected,
-                explain_errno(error));
+  throw Failure(
+      means_not_listening(error) ? Failure::Kind::not_listening : Failure::Kind::disconnected,
+      explain_errno(error));
 }
 
 Descriptor Descriptor::placeholder() {
@@ -76,20 +77,20 @@ Descriptor::Descriptor(int number) : number_(number) {
 
 Descriptor::~Descriptor() {
   if (number_ < 0) return;
-  const NoCancellation meanwhile;
+  const NoCancellation no_cancellation;
   close(number_);
 }
 
 void Descriptor::wait(short events, Clock::time_point deadline) const {
   for (;;) {
-    const auto left = std::chrono::ceil<std::chrono::milliseconds>(deadline - Clock::now());
-    if (left.count() <= 0)
+    const auto remaining = std::chrono::ceil<std::chrono::milliseconds>(deadline - Clock::now());
+    if (remaining.count() <= 0)
       throw Failure(Failure::Kind::timeout,
                     "no response in time; check that memcached is running at that address, and "
                     "that no firewall drops its packets");
-    pollfd one{number_, events, 0};
-    const auto time = std::min<std::chrono::milliseconds>(left, max_sleep);
-    const int ready = poll(&one, 1, static_cast<int>(time.count()));
+    pollfd watched{number_, events, 0};
+    const auto time = std::min<std::chrono::milliseconds>(remaining, max_sleep);
+    const int ready = poll(&watched, 1, static_cast<int>(time.count()));
     if (ready > 0) return;
     if (ready < 0 && errno != EINTR) raise_errno(errno);
   }
@@ -105,10 +106,10 @@ void Descriptor::send(std::string_view bytes, Clock::time_point deadline) const 
 }
 
 bool Descriptor::receive_now(std::string& bytes) const {
-  std::array<char, 16'384> part;  // NOLINT(*-member-init): only what was received is read
-  const ssize_t count = recv(number_, part.data(), sizeof part, 0);
+  std::array<char, 16'384> buffer;  // NOLINT(*-member-init): only what was received is read
+  const ssize_t count = recv(number_, buffer.data(), sizeof buffer, 0);
   if (count < 0 && errno != EINTR && errno != EAGAIN) raise_errno(errno);
-  if (count > 0) bytes.append(part.data(), static_cast<std::size_t>(count));
+  if (count > 0) bytes.append(buffer.data(), static_cast<std::size_t>(count));
   return count != 0;
 }
 

@@ -29,7 +29,7 @@ std::string variable(const char* name) {
   return std::string(detail::without_bom_and_newlines(exact_variable(name)));
 }
 
-Switch switch_in(const std::string& setting) {
+Switch parse_switch(const std::string& setting) {
   const std::string value = detail::lower_case(detail::strip_setting(setting));
   const auto is_one_of = [&](std::initializer_list<std::string_view> words) {
     return std::find(words.begin(), words.end(), value) != words.end();
@@ -45,14 +45,14 @@ std::optional<TlsOptions> tls_from_environment() {
   TlsOptions tls{variable("MEMCACHEDLOCK_TLS_CA"), variable("MEMCACHEDLOCK_TLS_CERT"),
                  variable("MEMCACHEDLOCK_TLS_KEY"), variable("MEMCACHEDLOCK_TLS_NAME")};
   const std::string setting = variable("MEMCACHEDLOCK_TLS");
-  const Switch wish = switch_in(setting);
-  if (wish == Switch::unknown) {
+  const Switch state = parse_switch(setting);
+  if (state == Switch::unknown) {
     throw InvalidOption(fmt::format("MEMCACHEDLOCK_TLS is \"{}\"; it must be on or off{}",
                                     detail::redacted_setting(setting),
                                     detail::stray_text_hint("it", setting)));
   }
-  if (wish == Switch::off && tls == TlsOptions{}) return std::nullopt;
-  if (wish == Switch::unset && tls == TlsOptions{}) {
+  if (state == Switch::off && tls == TlsOptions{}) return std::nullopt;
+  if (state == Switch::unset && tls == TlsOptions{}) {
     // A variable that is set but empty probably comes from an unset shell variable. Reject it
     // rather than silently fall back to plaintext.
     for (const char* const name :
@@ -63,7 +63,7 @@ std::optional<TlsOptions> tls_from_environment() {
     }
     return std::nullopt;
   }
-  if (wish == Switch::off) {
+  if (state == Switch::off) {
     throw InvalidOption(
         "MEMCACHEDLOCK_TLS is off, but MEMCACHEDLOCK_TLS_CA, _CERT, _KEY or _NAME is set; unset "
         "one of them");
@@ -85,16 +85,16 @@ ClientOptions options_from_environment() {
 namespace memcachedlock::detail {
 
 bool notifications_explicitly_enabled() {
-  return switch_in(variable("MEMCACHEDLOCK_NOTIFY")) == Switch::on;
+  return parse_switch(variable("MEMCACHEDLOCK_NOTIFY")) == Switch::on;
 }
 
 bool notifications_disabled() {
   const std::string setting = variable("MEMCACHEDLOCK_NOTIFY");
-  const Switch wish = switch_in(setting);
-  if (wish == Switch::unset || wish == Switch::on) return false;
+  const Switch state = parse_switch(setting);
+  if (state == Switch::unset || state == Switch::on) return false;
   static constinit std::atomic<bool> has_warned{false};
-  if (wish == Switch::unknown && !has_warned.exchange(true)) {
-    const NoCancellation meanwhile;
+  if (state == Switch::unknown && !has_warned.exchange(true)) {
+    const NoCancellation no_cancellation;
     log_to_standard_error(
         fmt::format("memcachedlock: MEMCACHEDLOCK_NOTIFY is \"{}\", neither on nor off; "
                     "notifications are off{}\n",

@@ -20,9 +20,9 @@ namespace memcachedlock::detail {
 namespace {
 
 std::atomic<int> openssl_users{0};
-std::atomic<int> logins{0};
-std::atomic<bool> process_exits{false};
-thread_local bool this_thread_exits = false;
+std::atomic<int> active_logins{0};
+std::atomic<bool> is_process_exiting{false};
+thread_local bool is_this_thread_exiting = false;
 
 void await_zero(const std::atomic<int>& count) {
   while (count > 0) std::this_thread::sleep_for(std::chrono::milliseconds(1));
@@ -32,12 +32,12 @@ void await_zero(const std::atomic<int>& count) {
 /// initialized, because exit handlers run in reverse order and OpenSSL's must run after ours.
 void end_logins_at_exit() {
   pthread_atfork(nullptr, nullptr, [] {
-    logins = 0;
-    process_exits = this_thread_exits;
+    active_logins = 0;
+    is_process_exiting = is_this_thread_exiting;
   });
   std::atexit([] {
-    process_exits = this_thread_exits = true;
-    await_zero(logins);
+    is_process_exiting = is_this_thread_exiting = true;
+    await_zero(active_logins);
   });
 }
 
@@ -80,7 +80,7 @@ void OpenSslExitGuard::require() const {
 }
 
 void OpenSslExitGuard::forget_this_thread() const noexcept {
-  const ForkBlocker meanwhile;
+  const ForkBlocker fork_blocker;
   if (is_usable_) OPENSSL_thread_stop();
 }
 
@@ -88,23 +88,23 @@ SaslExitGuard::SaslExitGuard() {
   if (!openssl_.is_usable()) refuse_login();
   // Check that descriptors are available first. Without them, SASL's initialization finds no
   // mechanisms, and it never searches again.
-  if (static std::atomic<bool> has_had_room{false}; !has_had_room) {
-    const std::array room{Descriptor::placeholder(), Descriptor::placeholder(),
-                          Descriptor::placeholder()};
-    has_had_room = true;
+  if (static std::atomic<bool> has_checked_descriptors{false}; !has_checked_descriptors) {
+    const std::array reserved{Descriptor::placeholder(), Descriptor::placeholder(),
+                              Descriptor::placeholder()};
+    has_checked_descriptors = true;
   }
   static pthread_once_t once = PTHREAD_ONCE_INIT;
   pthread_once(&once, [] {
     end_logins_at_exit();
     add_sasl_user();
   });
-  ++logins;
+  ++active_logins;
   // Check OpenSSL again, because its cleanup may have begun before our exit handler was registered.
-  if ((!process_exits || this_thread_exits) && OpenSslExitGuard().is_usable()) return;
-  --logins;
+  if ((!is_process_exiting || is_this_thread_exiting) && OpenSslExitGuard().is_usable()) return;
+  --active_logins;
   refuse_login();
 }
 
-SaslExitGuard::~SaslExitGuard() { --logins; }
+SaslExitGuard::~SaslExitGuard() { --active_logins; }
 
 }  // namespace memcachedlock::detail

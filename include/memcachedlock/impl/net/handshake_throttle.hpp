@@ -17,13 +17,13 @@ namespace memcachedlock::detail {
 ///
 /// Thread-safe.
 class HandshakeThrottle {
-  struct End {
-    void operator()(HandshakeThrottle* all) const noexcept;
+  struct ReleasePermit {
+    void operator()(HandshakeThrottle* throttle) const noexcept;
   };
 
  public:
   /// Permission to run one handshake. Destroy it when the handshake is over.
-  using Permit = std::unique_ptr<HandshakeThrottle, End>;
+  using Permit = std::unique_ptr<HandshakeThrottle, ReleasePermit>;
 
   static constexpr std::chrono::milliseconds first_pause{500};
   static constexpr std::chrono::milliseconds longest_pause{2'000};
@@ -41,9 +41,9 @@ class HandshakeThrottle {
 
  private:
   Mutex mutex_;
-  unsigned running_ MCL_GUARDED_BY(mutex_) = 0;
+  unsigned in_flight_ MCL_GUARDED_BY(mutex_) = 0;
   // The upper bound of the next random backoff.
-  std::chrono::milliseconds pause_ MCL_GUARDED_BY(mutex_) = first_pause;
+  std::chrono::milliseconds max_backoff_ MCL_GUARDED_BY(mutex_) = first_pause;
   Clock::time_point paused_until_ MCL_GUARDED_BY(mutex_){};
   Clock::time_point next_optional_ MCL_GUARDED_BY(mutex_){};
 };

@@ -72,7 +72,7 @@ class NotificationSocket : public std::enable_shared_from_this<NotificationSocke
   [[nodiscard]] std::string known_address() const;
   /// Tells a waiter that it has been granted the lock. A waiter in another process is notified only
   /// if `notify_remote` is set. Does not block.
-  void notify_waiter(const Entry& waiter, const GrantNotice& grant, bool others);
+  void notify_waiter(const Entry& waiter, const GrantNotice& grant, bool notify_remote);
   /// Sends the grant as a datagram, even to a waiter of this process.
   void send(const Entry& waiter, const GrantNotice& grant);
 
@@ -121,7 +121,7 @@ class NotificationSocket : public std::enable_shared_from_this<NotificationSocke
   // A missed notification adds 2 to `missed_`, and a received one subtracts 1. Waiters therefore
   // stop relying on notifications when more than a third are missed.
   static constexpr int too_many_missed = 5;
-  static constexpr int most_missed = 8;
+  static constexpr int max_missed = 8;
   static constexpr std::chrono::seconds retry_pause{5};
 
   struct Channel;
@@ -141,7 +141,7 @@ class NotificationSocket : public std::enable_shared_from_this<NotificationSocke
   mutable Mutex channel_mutex_;  // No other mutex may be locked while this one is held.
   std::shared_ptr<Channel> channel_ MCL_GUARDED_BY(channel_mutex_);
   // The earliest time for the next attempt to open a channel.
-  Clock::time_point next_try_ MCL_GUARDED_BY(channel_mutex_){};
+  Clock::time_point next_open_attempt_ MCL_GUARDED_BY(channel_mutex_){};
   Mutex mutex_;
   std::list<Reader*> readers_ MCL_GUARDED_BY(mutex_);  // The first one reads the socket.
   std::vector<std::string> holders_with_waiters_

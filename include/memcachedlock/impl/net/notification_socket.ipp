@@ -147,17 +147,17 @@ std::string encode(const SocketAddress& endpoint) {
 }
 
 std::optional<SocketAddress> decode(std::string_view text) {
-  const auto point = text.find('.');
-  if (point == std::string_view::npos) return std::nullopt;
-  const std::string_view hex = text.substr(0, point);
-  const auto port = parse_number<std::uint16_t>(text.substr(point + 1));
+  const auto dot = text.find('.');
+  if (dot == std::string_view::npos) return std::nullopt;
+  const std::string_view hex = text.substr(0, dot);
+  const auto port = parse_number<std::uint16_t>(text.substr(dot + 1));
   if (!port || *port == 0) return std::nullopt;
   std::array<unsigned char, 16> bytes{};
   if (hex.size() != 8 && hex.size() != 32) return std::nullopt;
-  for (std::size_t at = 0; at < hex.size() / 2; ++at) {
-    const auto byte = parse_number<unsigned char, 16>(hex.substr(2 * at, 2));
+  for (std::size_t index = 0; index < hex.size() / 2; ++index) {
+    const auto byte = parse_number<unsigned char, 16>(hex.substr(2 * index, 2));
     if (!byte) return std::nullopt;
-    bytes.at(at) = *byte;
+    bytes.at(index) = *byte;
   }
   if (hex.size() == 8) {
     in_addr host{};
@@ -206,15 +206,16 @@ std::optional<SocketAddress> local_address(const std::string& peer) {
 /// The receiving socket, and a self-pipe that interrupts a poll() on it.
 struct NotificationSocket::Channel {
   /// Leaves `address` empty if any system call fails.
-  explicit Channel(SocketAddress at) : socket(make_socket(at.family())) {
-    if (socket < 0 || pipe2(wake_ends, O_CLOEXEC | O_NONBLOCK) != 0) return;
-    if (bind(socket, at.get(), at.size) != 0 || getsockname(socket, at.get(), &at.size) != 0)
+  explicit Channel(SocketAddress endpoint) : socket(make_socket(endpoint.family())) {
+    if (socket < 0 || pipe2(wake_pipe, O_CLOEXEC | O_NONBLOCK) != 0) return;
+    if (bind(socket, endpoint.get(), endpoint.size) != 0 ||
+        getsockname(socket, endpoint.get(), &endpoint.size) != 0)
       return;
-    address = encode(at);
-    is_local = at.is_local();
+    address = encode(endpoint);
+    is_local = endpoint.is_local();
   }
   ~Channel() {
-    for (const int end : {socket, wake_ends[0], wake_ends[1]}) {
+    for (const int end : {socket, wake_pipe[0], wake_pipe[1]}) {
       if (end >= 0 && !is_disowned) close(end);
     }
   }
@@ -223,11 +224,11 @@ struct NotificationSocket::Channel {
   void interrupt() const noexcept {
     const char byte = 0;
     // Ignore a failed write, because a full pipe already wakes the reader.
-    [[maybe_unused]] const ssize_t written = write(wake_ends[1], &byte, 1);
+    [[maybe_unused]] const ssize_t written = write(wake_pipe[1], &byte, 1);
   }
 
   int socket;
-  int wake_ends[2] = {-1, -1};  // The read end and the write end of the pipe.
+  int wake_pipe[2] = {-1, -1};  // The read end and the write end of the pipe.
   std::string address;          // Empty if the channel could not be opened.
   bool is_local = false;        // Whether the socket is bound to a loopback address.
   // Set if the application has closed these descriptors. Their numbers may have been reused, so the
@@ -236,10 +237,10 @@ struct NotificationSocket::Channel {
 };
 
 NotificationSocket::~NotificationSocket() {
-  const NoCancellation meanwhile;
+  const NoCancellation no_cancellation;
   channel_.reset();
-  for (const int one : {ipv4_sender_, ipv6_sender_}) {
-    if (one >= 0) close(one);
+  for (const int descriptor : {ipv4_sender_, ipv6_sender_}) {
+    if (descriptor >= 0) close(descriptor);
   }
 }
 
@@ -252,8 +253,8 @@ std::string NotificationSocket::address(const std::string& peer) {
   if (is_off_) return "-";
   const MutexLock lock(channel_mutex_);
   const auto now = Clock::now();
-  if ((!channel_ || missed_.load() >= too_many_missed) && now >= next_try_) {
-    next_try_ = now + retry_pause;
+  if ((!channel_ || missed_.load() >= too_many_missed) && now >= next_open_attempt_) {
+    next_open_attempt_ = now + retry_pause;
     renew(peer);
   }
   return channel_ ? channel_->address : "-";
@@ -261,8 +262,8 @@ std::string NotificationSocket::address(const std::string& peer) {
 
 std::string NotificationSocket::known_address() const {
   if (!is_open()) return "-";
-  const auto own = channel();
-  return own ? own->address : "-";
+  const auto current_channel = channel();
+  return current_channel ? current_channel->address : "-";
 }
 
 /// Opens the channel, or replaces it if this host's address has changed.
@@ -275,7 +276,7 @@ void NotificationSocket::renew(const std::string& peer) {
   if (created->address.empty()) return;
   missed_.store(0);
   opened_.store(true);
-  if (const auto before = std::exchange(channel_, std::move(created))) before->interrupt();
+  if (const auto previous = std::exchange(channel_, std::move(created))) previous->interrupt();
 }
 
 /// Closes a broken channel. Otherwise every poll() on it would return immediately, and waiters
@@ -285,20 +286,21 @@ void NotificationSocket::close_channel(const std::shared_ptr<Channel>& broken) {
   if (channel_ != broken) return;
   channel_.reset();
   opened_.store(false);
-  next_try_ = Clock::now() + retry_pause;
+  next_open_attempt_ = Clock::now() + retry_pause;
 }
 
 int NotificationSocket::sender(int family) {
   const MutexLock lock(mutex_);
-  int& one = family == AF_INET ? ipv4_sender_ : ipv6_sender_;
-  if (one < 0) one = make_socket(family);
-  return one;
+  int& descriptor = family == AF_INET ? ipv4_sender_ : ipv6_sender_;
+  if (descriptor < 0) descriptor = make_socket(family);
+  return descriptor;
 }
 
-void NotificationSocket::notify_waiter(const Entry& waiter, const GrantNotice& grant, bool others) {
+void NotificationSocket::notify_waiter(const Entry& waiter, const GrantNotice& grant,
+                                       bool notify_remote) {
   if (belongs_to_this_process(waiter.acquisition_id)) {
     (void)PendingGrant::deliver(waiter.acquisition_id, grant);
-  } else if (others && !is_off_) {
+  } else if (notify_remote && !is_off_) {
     send(waiter, grant);
   }
 }
@@ -314,9 +316,9 @@ void NotificationSocket::notify_of_waiter(const Entry& holder) {
 void NotificationSocket::note_queued(std::string_view holder) {
   // Dropping the oldest notice is safe, because it only costs that holder one more request on
   // release.
-  constexpr std::size_t most = 64;
+  constexpr std::size_t max_count = 64;
   const MutexLock lock(mutex_);
-  if (holders_with_waiters_.size() == most)
+  if (holders_with_waiters_.size() == max_count)
     holders_with_waiters_.erase(holders_with_waiters_.begin());
   holders_with_waiters_.emplace_back(holder);
 }
@@ -339,17 +341,17 @@ void NotificationSocket::send(std::string_view notify_address, const std::string
   // A loopback address in a record refers to the server's host. That is our host only if this
   // process also reaches the server over loopback.
   if (endpoint->is_local()) {
-    const auto own = channel();
-    if (!own || !own->is_local) return;
+    const auto current_channel = channel();
+    if (!current_channel || !current_channel->is_local) return;
   }
-  const int from = sender(endpoint->family());
-  if (message.size() > GrantMessage::max_size || from < 0) return;
-  (void)sendto(from, message.data(), message.size(), MSG_DONTWAIT | MSG_NOSIGNAL, endpoint->get(),
-               endpoint->size);
+  const int sender_socket = sender(endpoint->family());
+  if (message.size() > GrantMessage::max_size || sender_socket < 0) return;
+  (void)sendto(sender_socket, message.data(), message.size(), MSG_DONTWAIT | MSG_NOSIGNAL,
+               endpoint->get(), endpoint->size);
 }
 
 void NotificationSocket::note_missed_notification() {
-  if (missed_.load() < most_missed) missed_.fetch_add(2);
+  if (missed_.load() < max_missed) missed_.fetch_add(2);
 }
 
 void NotificationSocket::note_notified() {
@@ -371,36 +373,38 @@ void NotificationSocket::remove_reader(Reader& reader) {
 }
 
 void NotificationSocket::receive(Clock::time_point until) {
-  const auto own = channel();
-  if (!own) return;
-  std::array<pollfd, 2> ends{pollfd{own->socket, POLLIN, 0}, pollfd{own->wake_ends[0], POLLIN, 0}};
-  const auto left = std::max<Clock::duration>(until - Clock::now(), Clock::duration(0));
-  const auto seconds = std::chrono::floor<std::chrono::seconds>(left);
+  const auto current_channel = channel();
+  if (!current_channel) return;
+  std::array<pollfd, 2> watched{pollfd{current_channel->socket, POLLIN, 0},
+                                pollfd{current_channel->wake_pipe[0], POLLIN, 0}};
+  const auto remaining = std::max<Clock::duration>(until - Clock::now(), Clock::duration(0));
+  const auto seconds = std::chrono::floor<std::chrono::seconds>(remaining);
   const timespec limit{static_cast<std::time_t>(seconds.count()),
-                       static_cast<long>((left - seconds).count())};
-  const int ready = ppoll(ends.data(), ends.size(), &limit, nullptr);
+                       static_cast<long>((remaining - seconds).count())};
+  const int ready = ppoll(watched.data(), watched.size(), &limit, nullptr);
   if (ready < 0 && errno != EINTR) {
-    close_channel(own);
+    close_channel(current_channel);
     return;
   }
   if (ready <= 0) return;
-  constexpr short wrong = POLLERR | POLLHUP | POLLNVAL;
-  const auto events = static_cast<short>(ends[0].revents | ends[1].revents);
-  if ((ends[1].revents & POLLIN) != 0) {
+  constexpr short error_events = POLLERR | POLLHUP | POLLNVAL;
+  const auto events = static_cast<short>(watched[0].revents | watched[1].revents);
+  if ((watched[1].revents & POLLIN) != 0) {
     std::array<char, 64> bytes;  // NOLINT(*-member-init)
     // Read only once. The application may have closed the pipe and reused its number for a blocking
     // descriptor, on which a second read would hang.
-    [[maybe_unused]] const ssize_t count = read(own->wake_ends[0], bytes.data(), bytes.size());
+    [[maybe_unused]] const ssize_t count =
+        read(current_channel->wake_pipe[0], bytes.data(), bytes.size());
   }
-  if ((ends[0].revents & POLLIN) != 0) deliver(own->socket, Until::first_grant);
-  if ((events & (POLLNVAL | POLLHUP)) != 0) own->is_disowned.store(true);
-  if ((events & wrong) != 0) close_channel(own);
+  if ((watched[0].revents & POLLIN) != 0) deliver(current_channel->socket, Until::first_grant);
+  if ((events & (POLLNVAL | POLLHUP)) != 0) current_channel->is_disowned.store(true);
+  if ((events & error_events) != 0) close_channel(current_channel);
 }
 
 /// Reads at most 64 messages, so that a flood does not keep the thread from polling the lock.
 void NotificationSocket::deliver(int socket, Until until) {
-  constexpr int most = 64;
-  for (int count = 0; count < most; ++count) {
+  constexpr int max_count = 64;
+  for (int count = 0; count < max_count; ++count) {
     std::array<char, GrantMessage::max_size + 1> bytes;  // NOLINT(*-member-init)
     const ssize_t size = recv(socket, bytes.data(), bytes.size(), MSG_DONTWAIT);
     if (size < 0) break;
@@ -419,11 +423,11 @@ void NotificationSocket::deliver(int socket, Until until) {
 }
 
 void NotificationSocket::receive_now() {
-  if (const auto own = channel()) deliver(own->socket, Until::empty);
+  if (const auto current_channel = channel()) deliver(current_channel->socket, Until::empty);
 }
 
 void NotificationSocket::interrupt() noexcept {
-  if (const auto own = channel()) own->interrupt();
+  if (const auto current_channel = channel()) current_channel->interrupt();
 }
 
 }  // namespace memcachedlock::detail

@@ -19,11 +19,8 @@ using namespace std::string_view_literals;
 
 /// The server to probe and the deadline for the whole probe.
 struct Target {
-  Target(const ServerAddress& its_address, const ClientOptions& options,
-         std::chrono::milliseconds limit)
-      : address(its_address),
-        tls(tls_options_for(address, options)),
-        deadline(Clock::now() + limit) {}
+  Target(const ServerAddress& server, const ClientOptions& options, std::chrono::milliseconds limit)
+      : address(server), tls(tls_options_for(address, options)), deadline(Clock::now() + limit) {}
   const ServerAddress& address;
   const std::optional<TlsOptions> tls;
   const Clock::time_point deadline;
@@ -34,9 +31,9 @@ struct Target {
 /// responding, and nullopt if it reset the connection.
 std::optional<std::string> query_unless_reset(const Target& target, std::string_view request) {
   const auto deadline = target.deadline;
-  const auto left = std::chrono::ceil<std::chrono::milliseconds>(deadline - Clock::now());
-  if (left.count() <= 0) throw Failure(Failure::Kind::timeout, "no time is left");
-  RawSocket socket(target.address, target.tls, left);
+  const auto remaining = std::chrono::ceil<std::chrono::milliseconds>(deadline - Clock::now());
+  if (remaining.count() <= 0) throw Failure(Failure::Kind::timeout, "no time is left");
+  RawSocket socket(target.address, target.tls, remaining);
   std::string response;
   try {
     socket.send(request, deadline);
@@ -105,7 +102,7 @@ bool speaks_tls(const Target& target) {
 
 /// Returns whether the server requires SASL authentication, or nullopt if it does not respond in
 /// the binary protocol.
-std::optional<bool> wants_login(const Target& target) {
+std::optional<bool> requires_auth(const Target& target) {
   constexpr std::size_t status = 7;
   constexpr char unknown_command = '\x81';
   const std::string response = query(target, list_sasl_mechanisms);
@@ -135,11 +132,11 @@ const char* wrong_service(std::string_view response) {
 /// client.
 std::optional<ServiceProblem> check_binary(const Target& target, const ClientOptions& options,
                                            bool speaks_text) try {
-  const auto login = wants_login(target);
-  if (!login || target.address.is_unix_socket()) return std::nullopt;
+  const auto needs_auth = requires_auth(target);
+  if (!needs_auth || target.address.is_unix_socket()) return std::nullopt;
   const bool has_user = !options.sasl_user.empty();
-  if (*login && !has_user) return ServiceProblem{auth_required_message};
-  if (!*login && has_user) return transient(no_login_text);
+  if (*needs_auth && !has_user) return ServiceProblem{auth_required_message};
+  if (!*needs_auth && has_user) return transient(no_login_text);
   return std::nullopt;
 } catch (const Failure& failure) {
   if (failure.kind != Failure::Kind::timeout || !speaks_text) throw;
@@ -150,8 +147,8 @@ std::optional<ServiceProblem> check_binary(const Target& target, const ClientOpt
 
 /// Tries other protocols to identify a server that closed the connection in response to `version`.
 ServiceProblem identify_after_close(const Target& target, bool was_reset) {
-  if (const auto login = wants_login(target))
-    return transient(*login ? fmt::format("it {}", auth_required_message) : only_binary_text);
+  if (const auto needs_auth = requires_auth(target))
+    return transient(*needs_auth ? fmt::format("it {}", auth_required_message) : only_binary_text);
   if (speaks_tls(target)) return {tls_text};
   if (!query(target, "get memcachedlock\r\n").empty())
     return transient(was_reset ? reset_text : closing_text);
@@ -169,8 +166,8 @@ std::optional<ServiceProblem> identify_silent_service(const Target& target,
 
   const ServiceProblem problem = identify_after_close(target, was_reset);
   // If memcached has recovered in the meantime, the diagnosis above is wrong, so check again.
-  const bool is_back = !query(target, padded_version).empty();
-  return is_back ? std::nullopt : std::optional(problem);
+  const bool has_recovered = !query(target, padded_version).empty();
+  return has_recovered ? std::nullopt : std::optional(problem);
 }
 
 /// Uses `stats` to tell memcached from a proxy, because both respond to `version`.

@@ -39,15 +39,17 @@ class LastResponse {
   explicit LastResponse(std::string host) : host_(std::move(host)) {}
 
   static std::shared_ptr<const Resolved> of(const std::string& host) {
-    const LastResponse* const one = all().find([&](const auto& its) { return its.host_ == host; });
+    const LastResponse* const entry =
+        all().find([&](const auto& cached) { return cached.host_ == host; });
     const MutexLock lock(atfork_mutex);
-    return one != nullptr ? one->response_ : nullptr;
+    return entry != nullptr ? entry->response_ : nullptr;
   }
   static void keep(const std::string& host, const Resolved& response) {
-    LastResponse& one = all().find_or_add([&](const auto& its) { return its.host_ == host; }, host);
+    LastResponse& entry =
+        all().find_or_add([&](const auto& cached) { return cached.host_ == host; }, host);
     auto next = std::make_shared<const Resolved>(response);
     const MutexLock lock(atfork_mutex);
-    one.response_.swap(next);
+    entry.response_.swap(next);
   }
 
  private:
@@ -86,17 +88,17 @@ DnsResponse call_getaddrinfo(const std::string& host, int flags) {
   }
   const std::unique_ptr<addrinfo, decltype(&freeaddrinfo)> owner(found, &freeaddrinfo);
   std::vector<std::pair<int, std::string>> all;
-  for (const addrinfo* one = found; one != nullptr; one = one->ai_next) {
+  for (const addrinfo* entry = found; entry != nullptr; entry = entry->ai_next) {
     std::array<char, NI_MAXHOST> text{};
-    if (getnameinfo(one->ai_addr, one->ai_addrlen, text.data(), text.size(), nullptr, 0,
+    if (getnameinfo(entry->ai_addr, entry->ai_addrlen, text.data(), text.size(), nullptr, 0,
                     NI_NUMERICHOST) == 0) {
-      all.emplace_back(one->ai_family == AF_INET ? 4 : 6, text.data());
+      all.emplace_back(entry->ai_family == AF_INET ? 4 : 6, text.data());
     }
   }
   std::sort(all.begin(), all.end());
   all.erase(std::unique(all.begin(), all.end()), all.end());
   if (found->ai_canonname != nullptr) response.canonical_name = found->ai_canonname;
-  for (auto& one : all) response.addresses.push_back(std::move(one.second));
+  for (auto& entry : all) response.addresses.push_back(std::move(entry.second));
   if (response.addresses.empty()) response.error = "it has no address";
   return response;
 }
@@ -118,7 +120,7 @@ struct Lookup {
 
 struct Lookups {
   Mutex mutex;
-  std::map<std::string, std::shared_ptr<Lookup>> under_way MCL_GUARDED_BY(mutex);
+  std::map<std::string, std::shared_ptr<Lookup>> in_flight MCL_GUARDED_BY(mutex);
 
   static Lookups& instance() {
     static constinit PerProcessForever<Lookups> all;
@@ -129,16 +131,16 @@ struct Lookups {
   /// may predate a DNS fix.
   std::shared_ptr<Lookup> begin(const std::string& host, bool& joined) {
     const MutexLock lock(mutex);
-    std::shared_ptr<Lookup>& lookup = under_way[host];
+    std::shared_ptr<Lookup>& lookup = in_flight[host];
     joined = lookup != nullptr;
     if (joined) return lookup;
     lookup = std::make_shared<Lookup>();
     try {
       // The new thread inherits this mask, so signals go to the application's threads.
-      const SignalMask none;
-      std::thread([this, host, mine = lookup] { run(host, *mine); }).detach();
+      const SignalMask signal_mask;
+      std::thread([this, host, shared_lookup = lookup] { run(host, *shared_lookup); }).detach();
     } catch (const std::exception& error) {  // Out of threads or memory.
-      under_way.erase(host);
+      in_flight.erase(host);
       throw Failure(
           Failure::Kind::disconnected,
           fmt::format("cannot create a thread to resolve the name ({}); raise the thread limit",
@@ -162,7 +164,7 @@ struct Lookups {
     run_name_lookup(std::cref(look_up));  // std::cref keeps std::function from allocating.
     {
       const MutexLock lock(mutex);
-      under_way.erase(host);  // Later callers start a new lookup.
+      in_flight.erase(host);  // Later callers start a new lookup.
     }
     {
       const MutexLock lock(lookup.mutex);
@@ -206,13 +208,13 @@ Resolved resolve(const std::string& host, std::chrono::milliseconds limit) {
 }
 
 Resolved resolve_cached(const std::string& host, std::chrono::milliseconds limit) {
-  constexpr std::chrono::milliseconds usual_lookup{20};
+  constexpr std::chrono::milliseconds max_refresh_wait{20};
   const auto last = LastResponse::of(host);
   if (!last) return resolve(host, limit);
   try {
     bool joined = false;
     const auto lookup = Lookups::instance().begin(host, joined);
-    auto response = lookup->wait_until(lookup->began + std::min(limit, usual_lookup));
+    auto response = lookup->wait_until(lookup->began + std::min(limit, max_refresh_wait));
     if (response && !response->addresses.empty()) return *std::move(response);
   } catch (const Failure&) {  // The lookup thread could not be created, so use the cache.
   }

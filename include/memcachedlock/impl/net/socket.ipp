@@ -57,11 +57,11 @@ std::pair<std::string, Descriptor> connect_to_first(const std::vector<std::strin
                                                     std::uint16_t port,
                                                     Clock::time_point deadline) {
   std::optional<Failure> first;
-  for (std::size_t at = 0;; ++at) {
-    const auto left = std::chrono::ceil<milliseconds>(deadline - Clock::now());
-    const auto addresses_left = static_cast<milliseconds::rep>(addresses.size() - at);
+  for (std::size_t index = 0;; ++index) {
+    const auto remaining = std::chrono::ceil<milliseconds>(deadline - Clock::now());
+    const auto addresses_left = static_cast<milliseconds::rep>(addresses.size() - index);
     try {
-      return {addresses[at], connect_to(addresses[at], port, left / addresses_left)};
+      return {addresses[index], connect_to(addresses[index], port, remaining / addresses_left)};
     } catch (const Failure& failure) {
       if (!first) first = failure;
       if (addresses_left == 1) throw Failure(*first);
@@ -106,8 +106,8 @@ RawSocket::RawSocket(const ServerAddress& server, const std::optional<TlsOptions
 }
 
 void RawSocket::perform_handshake(Clock::time_point deadline) try {
-  std::string none;
-  bool is_open = tls_->decrypt({}, none);
+  std::string discarded;
+  bool is_open = tls_->decrypt({}, discarded);
   for (bool is_first = true;; is_first = false) {
     descriptor_.send(tls_->take_output(), deadline);
     if (tls_->is_established()) return;
@@ -120,7 +120,7 @@ void RawSocket::perform_handshake(Clock::time_point deadline) try {
     std::string bytes;
     is_open = descriptor_.receive_now(bytes);
     if (is_first) check_first_response(bytes);
-    is_open = is_open && tls_->decrypt(bytes, none);
+    is_open = is_open && tls_->decrypt(bytes, discarded);
   }
 } catch (const Failure& failure) {
   if (failure.kind != Failure::Kind::timeout) throw;
@@ -137,7 +137,7 @@ void RawSocket::send(std::string_view text, Clock::time_point deadline) {
   } catch (const Failure& failure) {
     // A server that rejects our certificate sends an alert before it closes the connection. Reading
     // that alert throws a more useful Failure.
-    if (std::string none; failure.kind != Failure::Kind::timeout) (void)receive_now(none);
+    if (std::string discarded; failure.kind != Failure::Kind::timeout) (void)receive_now(discarded);
     throw;
   }
 }

@@ -45,27 +45,27 @@ std::string version_of(const TlsFiles& files) {
 void parse_extensions_of_authorities(SSL_CTX* context) {
 #if OPENSSL_VERSION_NUMBER >= 0x30000000L
   auto* const all = X509_STORE_get1_all_certs(SSL_CTX_get_cert_store(context));
-  for (int at = 0; at < sk_X509_num(all); ++at)
-    (void)X509_get_extension_flags(sk_X509_value(all, at));
+  for (int index = 0; index < sk_X509_num(all); ++index)
+    (void)X509_get_extension_flags(sk_X509_value(all, index));
   sk_X509_pop_free(all, X509_free);
 #else
   const auto* const all = X509_STORE_get0_objects(SSL_CTX_get_cert_store(context));
-  for (int at = 0; at < sk_X509_OBJECT_num(all); ++at) {
-    if (X509* const one = X509_OBJECT_get0_X509(sk_X509_OBJECT_value(all, at)))
-      (void)X509_get_extension_flags(one);
+  for (int index = 0; index < sk_X509_OBJECT_num(all); ++index) {
+    if (X509* const certificate = X509_OBJECT_get0_X509(sk_X509_OBJECT_value(all, index)))
+      (void)X509_get_extension_flags(certificate);
   }
 #endif
   ERR_clear_error();  // A malformed CA matters only to a handshake that uses it.
 }
 
 /// Returns whether the server's chain reaches a trusted intermediate CA but no trusted root.
-bool ends_at_intermediate(X509_STORE_CTX* check) {
+bool ends_at_intermediate(X509_STORE_CTX* store_context) {
   const std::unique_ptr<X509_STORE_CTX, decltype(&X509_STORE_CTX_free)> trial(X509_STORE_CTX_new(),
                                                                               &X509_STORE_CTX_free);
   return trial &&
-         X509_STORE_CTX_init(trial.get(), X509_STORE_CTX_get0_store(check),
-                             X509_STORE_CTX_get0_cert(check),
-                             X509_STORE_CTX_get0_untrusted(check)) == 1 &&
+         X509_STORE_CTX_init(trial.get(), X509_STORE_CTX_get0_store(store_context),
+                             X509_STORE_CTX_get0_cert(store_context),
+                             X509_STORE_CTX_get0_untrusted(store_context)) == 1 &&
          X509_verify_cert(trial.get()) != 1 &&
          X509_STORE_CTX_get_error(trial.get()) == X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT;
 }
@@ -73,10 +73,11 @@ bool ends_at_intermediate(X509_STORE_CTX* check) {
 /// Verifies the server's chain, allowing a partial chain only if its root is not configured. With
 /// X509_V_FLAG_PARTIAL_CHAIN always set, OpenSSL would stop at the first trusted certificate and
 /// ignore the constraints and expiration of the root above it.
-int verify_chain(X509_STORE_CTX* check, void* /*unused*/) {
-  if (ends_at_intermediate(check)) X509_STORE_CTX_set_flags(check, X509_V_FLAG_PARTIAL_CHAIN);
+int verify_chain(X509_STORE_CTX* store_context, void* /*unused*/) {
+  if (ends_at_intermediate(store_context))
+    X509_STORE_CTX_set_flags(store_context, X509_V_FLAG_PARTIAL_CHAIN);
   ERR_clear_error();
-  return X509_verify_cert(check) == 1 ? 1 : 0;
+  return X509_verify_cert(store_context) == 1 ? 1 : 0;
 }
 
 /// Throws Failure unless `result` says that OpenSSL has read the file.
@@ -117,10 +118,11 @@ std::shared_ptr<SSL_CTX> read_context(const TlsOptions& tls) {
   check_file(SSL_CTX_use_certificate_chain_file(context, tls.certificate_file.c_str()),
              tls.certificate_file, "the client certificate");
   const std::string& key = tls.key_file.empty() ? tls.certificate_file : tls.key_file;
-  const bool fits = SSL_CTX_use_PrivateKey_file(context, key.c_str(), SSL_FILETYPE_PEM) == 1 &&
-                    SSL_CTX_check_private_key(context) == 1;
+  const bool key_matches =
+      SSL_CTX_use_PrivateKey_file(context, key.c_str(), SSL_FILETYPE_PEM) == 1 &&
+      SSL_CTX_check_private_key(context) == 1;
   check_file(
-      fits ? 1 : 0, key,
+      key_matches ? 1 : 0, key,
       "the private key of the client certificate (TlsOptions::key_file), without a passphrase,");
   return owner;
 }
@@ -128,28 +130,29 @@ std::shared_ptr<SSL_CTX> read_context(const TlsOptions& tls) {
 enum class IfUnusable { keep_former, fail };
 
 std::shared_ptr<SSL_CTX> context_of(const TlsOptions& tls, IfUnusable choice) {
-  struct Known {
+  struct CachedContext {
     std::string version;
     std::shared_ptr<SSL_CTX> context;
   };
   // A forked child inherits the contexts, because it may have dropped the privileges needed to read
   // the files.
-  static constinit LazyInstance<ForkGuarded<std::map<TlsFiles, Known>>> contexts;
-  const NoCancellation meanwhile;
+  static constinit LazyInstance<ForkGuarded<std::map<TlsFiles, CachedContext>>> contexts;
+  const NoCancellation no_cancellation;
   const TlsFiles files{tls.ca_file, tls.certificate_file, tls.key_file};
   std::string version = version_of(files);
   contexts.make();
   const auto all = contexts.find()->lock();
-  Known& known = (*all)[files];
+  CachedContext& cached = (*all)[files];
   try {
-    if (!known.context || known.version != version) known = {std::move(version), read_context(tls)};
+    if (!cached.context || cached.version != version)
+      cached = {std::move(version), read_context(tls)};
   } catch (const Failure& failure) {
     if (choice == IfUnusable::fail) throw;
-    if (!known.context)
+    if (!cached.context)
       throw Failure(failure.kind, fmt::format("was not contacted, because {}", failure.what()));
     ERR_clear_error();
   }
-  return known.context;
+  return cached.context;
 }
 
 /// Makes the path absolute. Throws InvalidOption if the value looks like a private key rather than
@@ -162,8 +165,8 @@ void check_path(std::string& file, std::string_view option) {
                     "the path of a file, not its contents",
                     option));
   }
-  const std::filesystem::path whole = std::filesystem::absolute(file, error);
-  if (!error && !file.empty()) file = whole.string();
+  const std::filesystem::path absolute_path = std::filesystem::absolute(file, error);
+  if (!error && !file.empty()) file = absolute_path.string();
 }
 
 }  // namespace
@@ -189,9 +192,10 @@ std::shared_ptr<SSL_CTX> tls_context(const TlsOptions& tls, const OpenSslScope& 
 }
 
 TlsOptions validated_tls_options(TlsOptions tls) {
-  const std::string stray = stray_text_hint("TlsOptions::ca_file", tls.ca_file) +
-                            stray_text_hint("TlsOptions::certificate_file", tls.certificate_file) +
-                            stray_text_hint("TlsOptions::key_file", tls.key_file);
+  const std::string stray_hints =
+      stray_text_hint("TlsOptions::ca_file", tls.ca_file) +
+      stray_text_hint("TlsOptions::certificate_file", tls.certificate_file) +
+      stray_text_hint("TlsOptions::key_file", tls.key_file);
   check_path(tls.ca_file, "TlsOptions::ca_file");
   check_path(tls.certificate_file, "TlsOptions::certificate_file");
   check_path(tls.key_file, "TlsOptions::key_file");
@@ -202,9 +206,9 @@ TlsOptions validated_tls_options(TlsOptions tls) {
       std::string::npos) {
     throw InvalidOption("the strings in ClientOptions::tls must not contain a NUL byte");
   }
-  constexpr std::size_t longest_host = 253;
+  constexpr std::size_t max_host_length = 253;
   // OpenSSL treats a name with a leading dot as a wildcard for all its subdomains.
-  if (tls.server_name.size() > longest_host || tls.server_name.starts_with('.')) {
+  if (tls.server_name.size() > max_host_length || tls.server_name.starts_with('.')) {
     throw InvalidOption(
         fmt::format("TlsOptions::server_name is \"{}\"; it must be a host name or an address",
                     redacted_setting(tls.server_name)));
@@ -213,7 +217,7 @@ TlsOptions validated_tls_options(TlsOptions tls) {
     if (const OpenSslScope in_openssl; in_openssl.is_usable())
       (void)context_of(tls, IfUnusable::fail);
   } catch (const Failure& failure) {
-    throw InvalidOption(failure.what() + stray);
+    throw InvalidOption(failure.what() + stray_hints);
   }
   return tls;
 }

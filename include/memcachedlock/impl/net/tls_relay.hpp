@@ -44,7 +44,7 @@ class TlsRelay {
   }
 
   /// Whether the relay has accepted libmemcached's connection.
-  [[nodiscard]] bool has_accepted() const noexcept { return is_reached_.load(); }
+  [[nodiscard]] bool has_accepted() const noexcept { return has_accepted_.load(); }
 
   enum class Until { sent, responded };
   /// The maximum payload of a TLS record, in bytes. forward_request() accepts requests of up to
@@ -64,7 +64,7 @@ class TlsRelay {
   void run() noexcept;
   void accept_one() MCL_REQUIRES(mutex_);
   /// These two functions return whether they forwarded any bytes.
-  bool pass_request(Clock::time_point deadline) MCL_REQUIRES(mutex_);
+  bool forward_request_bytes(Clock::time_point deadline) MCL_REQUIRES(mutex_);
   bool forward_response(Clock::time_point deadline) MCL_REQUIRES(mutex_);
   /// Stops the relay and shuts down the local socket, so that libmemcached sees a closed
   /// connection.
@@ -80,12 +80,12 @@ class TlsRelay {
   const Descriptor epoll_;
   // Reserves a descriptor for accept(). If accept() failed for lack of one, libmemcached would
   // block for its full timeout.
-  Descriptor room_for_local_ MCL_GUARDED_BY(mutex_) = Descriptor::placeholder();
+  Descriptor reserved_descriptor_ MCL_GUARDED_BY(mutex_) = Descriptor::placeholder();
   Descriptor local_ MCL_GUARDED_BY(mutex_);
   std::string bytes_ MCL_GUARDED_BY(mutex_);
   std::uint16_t port_ = 0;
   std::optional<Failure> failure_;  // Immutable once has_ended_ is set.
-  std::atomic<bool> is_reached_{false};
+  std::atomic<bool> has_accepted_{false};
   std::atomic<bool> has_ended_{false};
   bool is_running_ MCL_GUARDED_BY(mutex_) = false;
   Clock::time_point needed_until_ MCL_GUARDED_BY(mutex_){};

@@ -48,19 +48,19 @@ TlsRelay::TlsRelay(const ServerAddress& address, const TlsOptions& tls,
   // Enable TCP keepalive, because firewalls drop connections that are idle for a few minutes.
   set_option(server_.descriptor(), SOL_SOCKET, SO_KEEPALIVE, 1);
   set_option(server_.descriptor(), IPPROTO_TCP, TCP_KEEPIDLE, 30);
-  sockaddr_in own{AF_INET, 0, {htonl(INADDR_LOOPBACK)}, {}};
-  socklen_t size = sizeof own;
-  if (bind(listener_.get(), reinterpret_cast<sockaddr*>(&own), size) != 0 ||
+  sockaddr_in listen_address{AF_INET, 0, {htonl(INADDR_LOOPBACK)}, {}};
+  socklen_t size = sizeof listen_address;
+  if (bind(listener_.get(), reinterpret_cast<sockaddr*>(&listen_address), size) != 0 ||
       listen(listener_.get(), SOMAXCONN) != 0 ||
-      getsockname(listener_.get(), reinterpret_cast<sockaddr*>(&own), &size) != 0 ||
+      getsockname(listener_.get(), reinterpret_cast<sockaddr*>(&listen_address), &size) != 0 ||
       control_epoll(epoll_, EPOLL_CTL_ADD, listener_.get(), EPOLLIN) != 0) {
     raise_errno(errno);
   }
-  port_ = ntohs(own.sin_port);
+  port_ = ntohs(listen_address.sin_port);
 }
 
 TlsRelay::~TlsRelay() {
-  const NoCancellation meanwhile;
+  const NoCancellation no_cancellation;
   // shutdown() wakes the relay thread, and ends the connection even if a forked child has a copy of
   // the descriptor.
   shutdown(server_.descriptor(), SHUT_RDWR);
@@ -87,7 +87,7 @@ void TlsRelay::begin() {
   if (is_running_) return;
   if (thread_.joinable()) thread_.join();
   try {
-    const SignalMask none;  // The new thread inherits this mask, so it receives no signals.
+    const SignalMask signal_mask;  // The new thread inherits this mask, so it receives no signals.
     thread_ = std::thread([this] { run(); });
   } catch (const std::system_error& error) {
     throw Failure(
@@ -109,7 +109,7 @@ void TlsRelay::run() noexcept {
     try {
       if (ready > 0 && !has_ended_.load()) {
         if (event.data.fd == listener_.get()) accept_one();
-        if (event.data.fd == local_.get()) (void)pass_request(now + limit_);
+        if (event.data.fd == local_.get()) (void)forward_request_bytes(now + limit_);
         if (event.data.fd == server_.descriptor()) (void)forward_response(now + limit_);
       }
     } catch (const Failure& failure) {
@@ -133,7 +133,7 @@ void TlsRelay::run() noexcept {
 void TlsRelay::accept_one() {
   sockaddr_in peer{};
   socklen_t size = sizeof peer;
-  room_for_local_ = {};
+  reserved_descriptor_ = {};
   const int number = accept4(listener_.get(), reinterpret_cast<sockaddr*>(&peer), &size,
                              SOCK_CLOEXEC | SOCK_NONBLOCK);
   if (number < 0 && (errno == EAGAIN || errno == ECONNABORTED)) return;
@@ -145,7 +145,7 @@ void TlsRelay::accept_one() {
       port == not_connected || port != own_port_())
     return;
   local_ = std::move(accepted);
-  is_reached_.store(true);
+  has_accepted_.store(true);
   set_option(local_.get(), IPPROTO_TCP, TCP_NODELAY, 1);
   listen_for(EPOLLIN, EPOLL_CTL_ADD);
 }
@@ -156,7 +156,7 @@ void TlsRelay::listen_for(std::uint32_t events, int operation) noexcept {
   }
 }
 
-bool TlsRelay::pass_request(Clock::time_point deadline) {
+bool TlsRelay::forward_request_bytes(Clock::time_point deadline) {
   bytes_.clear();
   if (!local_.receive_now(bytes_)) end();
   server_.send(bytes_, deadline);
@@ -174,7 +174,7 @@ bool TlsRelay::forward_response(Clock::time_point deadline) {
 void TlsRelay::flush(milliseconds limit) {
   const auto deadline = Clock::now() + limit;
   const MutexLock lock(mutex_);
-  while (local_.get() >= 0 && pass_request(deadline)) {
+  while (local_.get() >= 0 && forward_request_bytes(deadline)) {
   }
 }
 
@@ -188,17 +188,17 @@ void TlsRelay::forward_request(const std::function<void()>& write, Until until,
   // discarded.
   write();
   const auto deadline = Clock::now() + limit;
-  bool is_done = pass_request(deadline) && until == Until::sent;
+  bool is_done = forward_request_bytes(deadline) && until == Until::sent;
   // Poll at least once before checking the deadline. If the process was paused, the deadline may
   // have passed although the response has arrived.
-  for (milliseconds left = limit; !is_done && !has_ended_.load();) {
-    if (left.count() <= 0) raise_no_response(limit);
-    std::array ends{pollfd{local_.get(), POLLIN, 0}, pollfd{server_.descriptor(), POLLIN, 0}};
-    poll(ends.data(), ends.size(), static_cast<int>(left.count()));
-    if (ends[0].revents != 0) is_done = pass_request(deadline) && until == Until::sent;
-    if (ends[1].revents != 0 && forward_response(deadline) && until == Until::responded)
+  for (milliseconds remaining = limit; !is_done && !has_ended_.load();) {
+    if (remaining.count() <= 0) raise_no_response(limit);
+    std::array watched{pollfd{local_.get(), POLLIN, 0}, pollfd{server_.descriptor(), POLLIN, 0}};
+    poll(watched.data(), watched.size(), static_cast<int>(remaining.count()));
+    if (watched[0].revents != 0) is_done = forward_request_bytes(deadline) && until == Until::sent;
+    if (watched[1].revents != 0 && forward_response(deadline) && until == Until::responded)
       is_done = true;
-    if (!is_done) left = std::chrono::ceil<milliseconds>(deadline - Clock::now());
+    if (!is_done) remaining = std::chrono::ceil<milliseconds>(deadline - Clock::now());
   }
   listen_for(EPOLLIN, EPOLL_CTL_MOD);
 }

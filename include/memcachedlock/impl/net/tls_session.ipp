@@ -81,7 +81,7 @@ const char* meaning_of(int reason) {
   }
 }
 
-std::optional<std::chrono::sys_seconds> end_of_certificate(const X509* certificate) {
+std::optional<std::chrono::sys_seconds> expiry_of(const X509* certificate) {
   std::tm end{};
   if (certificate == nullptr || ASN1_TIME_to_tm(X509_get0_notAfter(certificate), &end) != 1)
     return std::nullopt;
@@ -98,11 +98,12 @@ std::string subject_of(const X509* certificate) {
 
 /// A verification callback that records the subject of a rejected CA certificate, because OpenSSL
 /// does not remember which certificate of a chain failed. It never changes the result.
-int note_refused_authority(int is_valid, X509_STORE_CTX* check) {
-  const X509* const certificate = X509_STORE_CTX_get_current_cert(check);
-  if (is_valid == 0 && certificate != nullptr && X509_STORE_CTX_get_error_depth(check) > 0) {
-    const auto* const ssl =
-        static_cast<SSL*>(X509_STORE_CTX_get_ex_data(check, SSL_get_ex_data_X509_STORE_CTX_idx()));
+int note_refused_authority(int is_valid, X509_STORE_CTX* store_context) {
+  const X509* const certificate = X509_STORE_CTX_get_current_cert(store_context);
+  if (is_valid == 0 && certificate != nullptr &&
+      X509_STORE_CTX_get_error_depth(store_context) > 0) {
+    const auto* const ssl = static_cast<SSL*>(
+        X509_STORE_CTX_get_ex_data(store_context, SSL_get_ex_data_X509_STORE_CTX_idx()));
     *static_cast<std::string*>(SSL_get_ex_data(ssl, 0)) =
         text_or_oom([&] { return subject_of(certificate); });
   }
@@ -110,13 +111,13 @@ int note_refused_authority(int is_valid, X509_STORE_CTX* check) {
 }
 
 /// Records the expiration times of the certificates in `chain`, starting at index `first`.
-void add_authorities(const STACK_OF(X509) * chain, int first, CertificateExpiry& ends) {
-  for (int at = first; at < sk_X509_num(chain); ++at) {
-    const X509* const one = sk_X509_value(chain, at);
-    const auto end = end_of_certificate(one);
+void add_authorities(const STACK_OF(X509) * chain, int first, CertificateExpiry& expiry) {
+  for (int index = first; index < sk_X509_num(chain); ++index) {
+    const X509* const certificate = sk_X509_value(chain, index);
+    const auto end = expiry_of(certificate);
     if (!end) continue;
-    auto& known = ends.authorities.try_emplace(subject_of(one), *end).first->second;
-    known = std::min(known, *end);
+    auto& earliest = expiry.authorities.try_emplace(subject_of(certificate), *end).first->second;
+    earliest = std::min(earliest, *end);
   }
 }
 
@@ -176,8 +177,8 @@ bool TlsSession::decrypt(std::string_view bytes, std::string& text) {
   int count = 0;
   while ((count = SSL_read(ssl, plain.data(), plain.size())) > 0)
     text.append(plain.data(), static_cast<std::size_t>(count));
-  const int why = SSL_get_error(ssl, count);
-  if (why != SSL_ERROR_WANT_READ && why != SSL_ERROR_ZERO_RETURN) fail();
+  const int ssl_error = SSL_get_error(ssl, count);
+  if (ssl_error != SSL_ERROR_WANT_READ && ssl_error != SSL_ERROR_ZERO_RETURN) fail();
   if (!is_established_ && SSL_is_init_finished(ssl) == 1) {
     // OpenSSL verifies nothing if the host's configuration allows a cipher without certificates.
     if (SSL_get0_verified_chain(ssl) == nullptr) {
@@ -187,7 +188,7 @@ bool TlsSession::decrypt(std::string_view bytes, std::string& text) {
     }
     is_established_ = true;
   }
-  return why == SSL_ERROR_WANT_READ;
+  return ssl_error == SSL_ERROR_WANT_READ;
 }
 
 void TlsSession::encrypt(std::string_view text) {
@@ -207,17 +208,16 @@ std::string TlsSession::take_output() {
 CertificateExpiry TlsSession::certificate_expiry() const {
   const UsingOpenSsl in_openssl;
   const auto* const chain = SSL_get0_verified_chain(ssl_.get());
-  CertificateExpiry ends{end_of_certificate(sk_X509_value(chain, 0)),
-                         end_of_certificate(SSL_get_certificate(ssl_.get())),
-                         {}};
-  add_authorities(chain, 1, ends);
+  CertificateExpiry expiry{
+      expiry_of(sk_X509_value(chain, 0)), expiry_of(SSL_get_certificate(ssl_.get())), {}};
+  add_authorities(chain, 1, expiry);
   // The client's chain may continue in the CA file, so build the full chain first.
   SSL_build_cert_chain(ssl_.get(),
                        SSL_BUILD_CHAIN_FLAG_UNTRUSTED | SSL_BUILD_CHAIN_FLAG_IGNORE_ERROR);
-  STACK_OF(X509)* own = nullptr;
-  SSL_get0_chain_certs(ssl_.get(), &own);
-  add_authorities(own, 0, ends);
-  return ends;
+  STACK_OF(X509)* client_chain = nullptr;
+  SSL_get0_chain_certs(ssl_.get(), &client_chain);
+  add_authorities(client_chain, 0, expiry);
+  return expiry;
 }
 
 std::optional<TlsOptions> tls_options_for(const ServerAddress& server,

@@ -26,8 +26,8 @@ class LazyInstance {
   void make() {
     if (find() != nullptr) return;
     T* const fresh = new T;
-    T* none = nullptr;
-    if (!instance_.compare_exchange_strong(none, fresh)) delete fresh;
+    T* expected = nullptr;
+    if (!instance_.compare_exchange_strong(expected, fresh)) delete fresh;
   }
   /// Returns the T, or null if make() has not been called.
   [[nodiscard]] T* find() const noexcept { return instance_.load(); }

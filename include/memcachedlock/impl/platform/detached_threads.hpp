@@ -21,29 +21,29 @@ class DetachedThreads {
  public:
   /// Detaches `thread`, which must be the calling thread and about to exit, and records its id.
   void detach_current(std::thread& thread) {
-    latest_.at(count_++ % latest_.size()).store(current_thread_id());
+    recent_ids_.at(count_++ % recent_ids_.size()).store(current_thread_id());
     thread.detach();
   }
 
   /// Waits for the recorded threads to exit. The wait is limited to about 100 ms, because the
   /// kernel may have reused one of the ids for an unrelated thread.
   void wait_for_all() const {
-    int pauses_left = 1'000;
-    for (const auto& number : latest_) {
-      while (exists(number.load()) && pauses_left-- > 0)
+    int retries_left = 1'000;
+    for (const auto& thread_id : recent_ids_) {
+      while (exists(thread_id.load()) && retries_left-- > 0)
         std::this_thread::sleep_for(std::chrono::microseconds(100));
     }
   }
 
  private:
-  static bool exists(pid_t number) {
+  static bool exists(pid_t thread_id) {
     std::array<char, 32> path{};
-    return number != 0 &&
-           std::snprintf(path.data(), path.size(), "/proc/self/task/%d", number) > 0 &&
+    return thread_id != 0 &&
+           std::snprintf(path.data(), path.size(), "/proc/self/task/%d", thread_id) > 0 &&
            access(path.data(), F_OK) == 0;
   }
 
-  std::array<std::atomic<pid_t>, 256> latest_{};
+  std::array<std::atomic<pid_t>, 256> recent_ids_{};
   std::atomic<std::size_t> count_{0};
 };
 

@@ -19,16 +19,16 @@ VirtualTable virtual_table_of(const void* object) noexcept {
 
 }  // namespace
 
-bool have_same_dynamic_type(const void* one, const void* other) noexcept {
-  const VirtualTable its_table = virtual_table_of(one);
-  const VirtualTable other_table = virtual_table_of(other);
-  if (its_table == other_table) return true;
+bool have_same_dynamic_type(const void* first, const void* second) noexcept {
+  const VirtualTable first_table = virtual_table_of(first);
+  const VirtualTable second_table = virtual_table_of(second);
+  if (first_table == second_table) return true;
 
   // Each shared library may have its own copy of a vtable, so compare the type_info that precedes
   // each vtable too. That pointer is null in code compiled without RTTI.
-  const std::type_info* const its_type = its_table[-1];
-  const std::type_info* const other_type = other_table[-1];
-  return its_type != nullptr && other_type != nullptr && *its_type == *other_type;
+  const std::type_info* const first_type = first_table[-1];
+  const std::type_info* const second_type = second_table[-1];
+  return first_type != nullptr && second_type != nullptr && *first_type == *second_type;
 }
 
 }  // namespace memcachedlock::detail

@@ -12,37 +12,38 @@ namespace memcachedlock::detail {
 
 namespace {
 
-constinit Mutex none_during_a_fork;
-std::atomic<int> running{0};
-std::atomic<Clock::rep> last_began{0};
+constinit Mutex fork_gate_mutex;
+std::atomic<int> active_blockers{0};
+std::atomic<Clock::rep> newest_blocker_time{0};
 
 }  // namespace
 
 ForkBlocker::ForkBlocker() noexcept {
-  const MutexLock lock(none_during_a_fork);
-  last_began = Clock::now().time_since_epoch().count();
-  ++running;
+  const MutexLock lock(fork_gate_mutex);
+  newest_blocker_time = Clock::now().time_since_epoch().count();
+  ++active_blockers;
 }
 
-ForkBlocker::~ForkBlocker() { --running; }
+ForkBlocker::~ForkBlocker() { --active_blockers; }
 
 // pause_all() leaves the mutex locked, and resume_all() unlocks it. Skipping the analysis is safe
 // because the fork handlers call them as a pair from one thread.
 void ForkBlocker::pause_all() noexcept MCL_NO_ANALYSIS {
-  none_during_a_fork.lock();
+  fork_gate_mutex.lock();
   using std::chrono::milliseconds;
-  constexpr Clock::duration longest = milliseconds(300);
-  constexpr timespec pause{0, 1'000'000};
-  while (running > 0 && Clock::now().time_since_epoch().count() - last_began < longest.count()) {
-    nanosleep(&pause, nullptr);
+  constexpr Clock::duration max_wait = milliseconds(300);
+  constexpr timespec poll_interval{0, 1'000'000};
+  while (active_blockers > 0 &&
+         Clock::now().time_since_epoch().count() - newest_blocker_time < max_wait.count()) {
+    nanosleep(&poll_interval, nullptr);
   }
 }
 
-void ForkBlocker::resume_all() noexcept MCL_NO_ANALYSIS { none_during_a_fork.unlock(); }
+void ForkBlocker::resume_all() noexcept MCL_NO_ANALYSIS { fork_gate_mutex.unlock(); }
 
 void ForkBlocker::forget_all() noexcept {
-  new (&none_during_a_fork) Mutex;
-  running = 0;
+  new (&fork_gate_mutex) Mutex;
+  active_blockers = 0;
 }
 
 }  // namespace memcachedlock::detail

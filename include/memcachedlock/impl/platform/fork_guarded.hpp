@@ -17,8 +17,8 @@ class ForkGuarded {
    public:
     explicit Locked(ForkGuarded& guarded) noexcept : guarded_(guarded) { guarded_.acquire(); }
     ~Locked() {
-      guarded_.locked_in_.store(0, std::memory_order_release);
-      guarded_.locked_in_.notify_one();
+      guarded_.owner_generation_.store(0, std::memory_order_release);
+      guarded_.owner_generation_.notify_one();
     }
     Locked(const Locked&) = delete;
     Locked& operator=(const Locked&) = delete;
@@ -35,10 +35,11 @@ class ForkGuarded {
   void acquire() noexcept {
     const unsigned generation = process_generation();
     for (unsigned seen = 0;
-         !locked_in_.compare_exchange_weak(seen, generation, std::memory_order_acquire); seen = 0) {
+         !owner_generation_.compare_exchange_weak(seen, generation, std::memory_order_acquire);
+         seen = 0) {
       if (seen == generation) {
-        locked_in_.wait(generation);
-      } else if (seen != 0 && locked_in_.compare_exchange_strong(seen, generation)) {
+        owner_generation_.wait(generation);
+      } else if (seen != 0 && owner_generation_.compare_exchange_strong(seen, generation)) {
         // A thread of the parent held the mutex during the fork. The old value may be inconsistent,
         // so overwrite it without running its destructor.
         new (&value_) Value;
@@ -48,7 +49,7 @@ class ForkGuarded {
   }
 
   // The process_generation() of the thread that holds the mutex, or 0 if it is unlocked.
-  std::atomic<unsigned> locked_in_{0};
+  std::atomic<unsigned> owner_generation_{0};
   Value value_;
 };
 

@@ -26,20 +26,20 @@ inline bool run_on_new_stack(const std::function<void()>& work) noexcept {
   std::size_t size = 0;
   pthread_attr_getstacksize(&attributes, &size);  // Reads the default stack size.
   // ThreadSanitizer needs a stack of at least 1 MiB.
-  constexpr std::size_t least_size = std::size_t{1} << 20U;
-  const auto guard = static_cast<std::size_t>(sysconf(_SC_PAGESIZE));
-  size = std::max(size, least_size) + guard;
+  constexpr std::size_t min_stack_size = std::size_t{1} << 20U;
+  const auto guard_size = static_cast<std::size_t>(sysconf(_SC_PAGESIZE));
+  size = std::max(size, min_stack_size) + guard_size;
   void* const stack =
       mmap(nullptr, size, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_STACK, -1, 0);
   pthread_t thread{};
-  const bool runs = stack != MAP_FAILED && mprotect(stack, guard, PROT_NONE) == 0 &&
-                    pthread_attr_setstack(&attributes, stack, size) == 0 &&
-                    pthread_create(&thread, &attributes, call_work,
-                                   const_cast<std::function<void()>*>(&work)) == 0;
-  if (runs) pthread_join(thread, nullptr);
+  const bool is_started = stack != MAP_FAILED && mprotect(stack, guard_size, PROT_NONE) == 0 &&
+                          pthread_attr_setstack(&attributes, stack, size) == 0 &&
+                          pthread_create(&thread, &attributes, call_work,
+                                         const_cast<std::function<void()>*>(&work)) == 0;
+  if (is_started) pthread_join(thread, nullptr);
   if (stack != MAP_FAILED) munmap(stack, size);
   pthread_attr_destroy(&attributes);
-  return runs;
+  return is_started;
 }
 
 /// Calls `look_up` in a new thread and joins it. If no thread can be created, `look_up` runs in the
@@ -52,7 +52,7 @@ inline bool run_on_new_stack(const std::function<void()>& work) noexcept {
 ///   that stack for a later thread without clearing it. The later thread would use the socket and
 ///   take a lock on exit. Each lookup therefore gets a stack that glibc does not manage.
 inline void run_name_lookup(const std::function<void()>& look_up) noexcept {
-  const ForkBlocker meanwhile;
+  const ForkBlocker fork_blocker;
   if (!run_on_new_stack(look_up)) look_up();
 }
 

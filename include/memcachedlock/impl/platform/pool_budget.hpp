@@ -22,31 +22,33 @@ class PoolBudget {
   /// Returns whether a pool of `pool_size` threads may start another one. `all_threads` is
   /// Scheduler::count(). Throws std::bad_alloc.
   [[nodiscard]] bool allows_more(std::size_t pool_size, std::size_t all_threads) {
-    if (const auto now = Clock::now(); now >= next_reading_.load()) {
+    if (const auto now = Clock::now(); now >= next_limit_refresh_.load()) {
       system_share_ = std::max<std::size_t>(task_limit() / 2, 1);
-      next_reading_ = now + std::chrono::seconds(10);
+      next_limit_refresh_ = now + std::chrono::seconds(10);
     }
     if (is_over_limit(all_threads + 1)) return false;
-    return is_short() ? extra_ < reduced_ : pool_size < assured || extra_ < most;
+    return is_in_shortage()
+               ? extra_threads_ < shortage_limit_
+               : pool_size < guaranteed_pool_size || extra_threads_ < max_extra_threads;
   }
   [[nodiscard]] bool is_exceeded(std::size_t all_threads) const noexcept {
-    return is_over_limit(all_threads) || (extra_ > reduced_ && is_short());
+    return is_over_limit(all_threads) || (extra_threads_ > shortage_limit_ && is_in_shortage());
   }
-  [[nodiscard]] bool is_used() const noexcept { return extra_ > 0; }
+  [[nodiscard]] bool is_used() const noexcept { return extra_threads_ > 0; }
 
-  void note_start() noexcept { ++extra_; }
-  void note_end() noexcept { --extra_; }
+  void note_start() noexcept { ++extra_threads_; }
+  void note_end() noexcept { --extra_threads_; }
   void note_refusal() noexcept {
-    reduced_ = extra_ / 4;
-    short_until_ = Clock::now() + std::chrono::minutes(1);
+    shortage_limit_ = extra_threads_ / 4;
+    shortage_until_ = Clock::now() + std::chrono::minutes(1);
   }
 
  private:
   // Each pool may grow to this size even if a slow server has used up the shared budget.
-  static constexpr std::size_t assured = 16;
+  static constexpr std::size_t guaranteed_pool_size = 16;
   // The shared budget of extra threads. At a round-trip time of 1 ms, more threads cost more than
   // they gain. The 32-bit limit is lower because the stacks would crowd the address space.
-  static constexpr std::size_t most = sizeof(void*) > 4 ? 160 : 32;
+  static constexpr std::size_t max_extra_threads = sizeof(void*) > 4 ? 160 : 32;
 
   [[nodiscard]] bool is_over_limit(std::size_t all_threads) const noexcept {
     const auto is_over = [all_threads](std::size_t limit) {
@@ -54,16 +56,16 @@ class PoolBudget {
     };
     return is_over(chosen_limit) || is_over(system_share_);
   }
-  [[nodiscard]] bool is_short() const noexcept {
-    const Clock::time_point until = short_until_;
+  [[nodiscard]] bool is_in_shortage() const noexcept {
+    const Clock::time_point until = shortage_until_;
     return until != Clock::time_point{} && Clock::now() < until;
   }
 
   std::atomic<std::size_t> system_share_{0};  // Half of task_limit(), or 0 before the first read.
-  std::atomic<Clock::time_point> next_reading_{};
-  std::atomic<std::size_t> extra_{0};
-  std::atomic<std::size_t> reduced_{0};
-  std::atomic<Clock::time_point> short_until_{};
+  std::atomic<Clock::time_point> next_limit_refresh_{};
+  std::atomic<std::size_t> extra_threads_{0};
+  std::atomic<std::size_t> shortage_limit_{0};
+  std::atomic<Clock::time_point> shortage_until_{};
 };
 
 }  // namespace memcachedlock::detail

@@ -44,8 +44,8 @@ class PerProcessForever {
  protected:
   struct Node {
     template <class... Args>  // NOLINTNEXTLINE(modernize-pass-by-value): they may be references
-    Node(unsigned created_in, Node* before, const Args&... args)
-        : generation(created_in), parent(before), value(args...) {}
+    Node(unsigned created_in, Node* parent_node, const Args&... args)
+        : generation(created_in), parent(parent_node), value(args...) {}
     unsigned generation;
     Node* parent;  // Keeps the parent's node reachable, so leak checkers do not report it.
     T value;

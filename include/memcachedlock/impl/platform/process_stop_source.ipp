@@ -26,17 +26,17 @@ struct ProcessStops {
     static constinit std::atomic<ProcessStops*> singleton{nullptr};
     if (ProcessStops* const all = singleton.load()) return *all;
     auto fresh = std::make_unique<ProcessStops>();
-    ProcessStops* none = nullptr;
-    if (!singleton.compare_exchange_strong(none, fresh.get())) return *none;
+    ProcessStops* existing = nullptr;
+    if (!singleton.compare_exchange_strong(existing, fresh.get())) return *existing;
     pthread_atfork(before_fork, nullptr, in_child);
     return *fresh.release();
   }
 
   static void before_fork() {
-    const ErrnoSaver unchanged;
+    const ErrnoSaver errno_saver;
     ProcessStops& stops = instance();
     stops.parent = getpid();
-    stops.notifies_child = stops.any() && !Scheduler::is_background() && is_alone();
+    stops.notifies_child = stops.any() && !Scheduler::is_background() && has_only_library_threads();
   }
   static void in_child() {
     if (!instance().notifies_child) return;
@@ -50,14 +50,14 @@ struct ProcessStops {
   }
   /// Returns whether all other threads belong to the library. The link count of /proc/self/task is
   /// the number of threads plus two.
-  static bool is_alone() {
+  static bool has_only_library_threads() {
     struct stat tasks {};
     return stat("/proc/self/task", &tasks) == 0 && tasks.st_nlink <= 3 + Scheduler::count();
   }
 
   /// Runs in a forked child. Polls until the parent has exited, then stops the inherited sources.
   struct NotifyChild final : Scheduler::Task {
-    explicit NotifyChild(pid_t its_parent) : parent(its_parent) {}
+    explicit NotifyChild(pid_t parent_pid) : parent(parent_pid) {}
     static Scheduler::Times after(std::chrono::milliseconds pause) {
       return Scheduler::Times::at(Clock::now() + pause);
     }
@@ -103,9 +103,9 @@ ProcessStopSource::ProcessStopSource(const std::stop_source& source)
 
 ProcessStopSource::~ProcessStopSource() {
   ProcessStops& stops = ProcessStops::instance();
-  std::list<Registration> gone;
+  std::list<Registration> discarded;
   const MutexLock lock(atfork_mutex);
-  gone.splice(gone.end(), stops.all, registration_);
+  discarded.splice(discarded.end(), stops.all, registration_);
 }
 
 }  // namespace memcachedlock::detail

@@ -13,17 +13,17 @@ namespace memcachedlock::detail {
 /// Returns this process's T for `name`, creating it if none exists. Thread-safe.
 template <class T>
 std::shared_ptr<T> shared_by_name(const std::string& name) {
-  struct Known {
+  struct Registry {
     Mutex mutex;
     std::map<std::string, std::weak_ptr<T>> by_name MCL_GUARDED_BY(mutex);
   };
-  static constinit PerProcessForever<Known> all;
-  Known& known = all.get();
-  const MutexLock lock(known.mutex);
-  if (auto found = known.by_name[name].lock()) return found;
-  std::erase_if(known.by_name, [](const auto& one) { return one.second.expired(); });
+  static constinit PerProcessForever<Registry> per_process;
+  Registry& registry = per_process.get();
+  const MutexLock lock(registry.mutex);
+  if (auto found = registry.by_name[name].lock()) return found;
+  std::erase_if(registry.by_name, [](const auto& entry) { return entry.second.expired(); });
   auto created = std::make_shared<T>();
-  known.by_name[name] = created;
+  registry.by_name[name] = created;
   return created;
 }
 

@@ -23,25 +23,26 @@ auto open_to_read(const std::string& path) {
 
 /// Returns the lowest `pids.max` of `group` and its ancestors. The mount point itself is checked
 /// too, because a container may see its own cgroup there, whatever the cgroup's name.
-std::size_t limit_around(const std::string& mount, std::string group) {
-  std::size_t least = std::numeric_limits<std::size_t>::max();
+std::size_t lowest_cgroup_limit(const std::string& mount, std::string group) {
+  std::size_t lowest = std::numeric_limits<std::size_t>::max();
   for (group += '/'; group.starts_with('/');) {
     group.erase(group.rfind('/'));
     const auto file = open_to_read(mount + group + "/pids.max");
-    std::size_t own = 0;
-    if (file && std::fscanf(file.get(), "%zu", &own) == 1) least = std::min(least, own);
+    std::size_t group_limit = 0;
+    if (file && std::fscanf(file.get(), "%zu", &group_limit) == 1)
+      lowest = std::min(lowest, group_limit);
   }
-  return least;
+  return lowest;
 }
 
 }  // namespace
 
 std::size_t task_limit(const std::string& root) {
-  const ErrnoSaver unchanged;
-  const NoCancellation meanwhile;
-  std::size_t least = std::numeric_limits<std::size_t>::max();
-  if (rlimit limit{}; getrlimit(RLIMIT_NPROC, &limit) == 0 && limit.rlim_cur < least)
-    least = static_cast<std::size_t>(limit.rlim_cur);
+  const ErrnoSaver errno_saver;
+  const NoCancellation no_cancellation;
+  std::size_t lowest = std::numeric_limits<std::size_t>::max();
+  if (rlimit limit{}; getrlimit(RLIMIT_NPROC, &limit) == 0 && limit.rlim_cur < lowest)
+    lowest = static_cast<std::size_t>(limit.rlim_cur);
   const auto groups = open_to_read(root + "/proc/self/cgroup");
   std::array<char, 4'096> line{};
   while (groups && std::fscanf(groups.get(), "%*d:%4095[^\n]", line.data()) == 1) {
@@ -50,10 +51,10 @@ std::size_t task_limit(const std::string& root) {
     for (const std::string controller : {"", "pids"}) {
       if (!std::string_view(line.data()).starts_with(controller + ':')) continue;
       const std::string mount = (root + "/sys/fs/cgroup/").append(controller);
-      least = std::min(least, limit_around(mount, &line.at(controller.size() + 1)));
+      lowest = std::min(lowest, lowest_cgroup_limit(mount, &line.at(controller.size() + 1)));
     }
   }
-  return least;
+  return lowest;
 }
 
 }  // namespace memcachedlock::detail

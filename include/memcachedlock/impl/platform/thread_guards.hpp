@@ -13,25 +13,25 @@ namespace memcachedlock::detail {
 class ErrnoSaver {
  public:
   ErrnoSaver() noexcept = default;
-  ~ErrnoSaver() { errno = kept_; }
+  ~ErrnoSaver() { errno = saved_errno_; }
   ErrnoSaver(const ErrnoSaver&) = delete;
   ErrnoSaver& operator=(const ErrnoSaver&) = delete;
 
  private:
-  const int kept_ = errno;
+  const int saved_errno_ = errno;
 };
 
 /// Defers pthread_cancel() of this thread while it exists. Use it around work that must not be
 /// interrupted, such as a request to a server, and in noexcept functions.
 class NoCancellation {
  public:
-  NoCancellation() noexcept { pthread_setcancelstate(PTHREAD_CANCEL_DISABLE, &before_); }
-  ~NoCancellation() { pthread_setcancelstate(before_, nullptr); }
+  NoCancellation() noexcept { pthread_setcancelstate(PTHREAD_CANCEL_DISABLE, &previous_); }
+  ~NoCancellation() { pthread_setcancelstate(previous_, nullptr); }
   NoCancellation(const NoCancellation&) = delete;
   NoCancellation& operator=(const NoCancellation&) = delete;
 
  private:
-  int before_ = PTHREAD_CANCEL_ENABLE;
+  int previous_ = PTHREAD_CANCEL_ENABLE;
 };
 
 /// Blocks signals in this thread while it exists, and also defers pthread_cancel(). Synchronous
@@ -44,15 +44,15 @@ class SignalMask {
     for (const int fault : {SIGSEGV, SIGBUS, SIGFPE, SIGILL, SIGTRAP, SIGABRT, SIGSYS}) {
       sigdelset(&all, fault);
     }
-    pthread_sigmask(SIG_BLOCK, &all, &before_);
+    pthread_sigmask(SIG_BLOCK, &all, &previous_);
   }
-  ~SignalMask() { pthread_sigmask(SIG_SETMASK, &before_, nullptr); }
+  ~SignalMask() { pthread_sigmask(SIG_SETMASK, &previous_, nullptr); }
   SignalMask(const SignalMask&) = delete;
   SignalMask& operator=(const SignalMask&) = delete;
 
  private:
-  sigset_t before_;
-  const NoCancellation uncancelled_;
+  sigset_t previous_;
+  const NoCancellation no_cancellation_;
 };
 
 }  // namespace memcachedlock::detail
