@@ -32,8 +32,8 @@ class GrowOnlyList {
     fresh.emplace_back(std::forward<Arguments>(arguments)...);
     const MutexLock lock(atfork_mutex);
     const auto found = std::find_if(elements_.begin(), elements_.end(), matches);
-    if (found != elements_.end())
-      return *found;  // Another thread added the element in the meantime.
+    // Another thread may have added the element in the meantime.
+    if (found != elements_.end()) return *found;
     elements_.splice(elements_.end(), fresh);
     return elements_.back();
   }

@@ -40,8 +40,8 @@ void in_parallel(Parts& parts, const F& action) {
   unstarted.reserve(parts.size());
   for (Part& part : parts) {
     try {
-      const SignalMask
-          signal_mask;  // The new thread inherits this mask, so it receives no signals.
+      // The new thread inherits this mask, so it receives no signals.
+      const SignalMask signal_mask;
       threads.emplace_back([&action, &part, &target = helper_threads->callbacks] {
         const Callbacks::Forwarding forwarding(target);
         action(part);
