@@ -60,7 +60,7 @@ class ClusterView {
   [[nodiscard]] const std::vector<ServerView>& all() const noexcept { return all_; }
   /// Returns `list` as the given server should store it, with the entry that points to that server
   /// marked as `self`.
-  [[nodiscard]] StoredServerList with_self(const Routing& list, const ServerView& at) const;
+  [[nodiscard]] StoredServerList with_self(const Routing& list, const ServerView& view) const;
 
  private:
   void add(const Routing& list, const std::vector<ServerAddress>& gone);

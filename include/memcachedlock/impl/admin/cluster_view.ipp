@@ -30,8 +30,8 @@ void ServerView::read() {
 }
 
 void read_in_parallel(std::span<ServerView> servers) {
-  in_parallel(servers, [](ServerView& one) {
-    if (!one.gone) one.read();
+  in_parallel(servers, [](ServerView& view) {
+    if (!view.gone) view.read();
   });
 }
 
@@ -57,16 +57,16 @@ ClusterView::ClusterView(MembershipTracker& membership_tracker,
   // Also add the servers that the metadata lists. This finds the current servers even from a server
   // that was removed, because it still stores the list that replaced it.
   // NOLINTNEXTLINE(modernize-loop-convert): add() appends to the vector during the loop
-  for (std::size_t at = 0; at < all_.size(); ++at) {
-    if (all_[at].metadata() == nullptr) continue;
-    const ServerMetadata metadata = *all_[at].metadata();
+  for (std::size_t index = 0; index < all_.size(); ++index) {
+    if (all_[index].metadata() == nullptr) continue;
+    const ServerMetadata metadata = *all_[index].metadata();
     try {
       add(membership_tracker.known().routing(metadata.list.text), gone);
       if (metadata.next) add(membership_tracker.known().routing(metadata.next->text), gone);
     } catch (const InvalidServers& error) {
       // Any client can write the metadata, so the list may be invalid.
-      all_[at].error = fmt::format("{} stores an invalid server list: {}", all_[at].server->name(),
-                                   error.what());
+      all_[index].error = fmt::format("{} stores an invalid server list: {}",
+                                      all_[index].server->name(), error.what());
     }
   }
 }
@@ -75,20 +75,20 @@ void ClusterView::add(const Routing& list, const std::vector<ServerAddress>& gon
   const std::size_t known = all_.size();
   for (Server* server : list.servers()) {
     if (std::ranges::find(all_, server, &ServerView::server) != all_.end()) continue;
-    ServerView& one = all_.emplace_back();
-    one.server = server;
-    one.gone = std::find(gone.begin(), gone.end(), server->address()) != gone.end();
+    ServerView& view = all_.emplace_back();
+    view.server = server;
+    view.gone = std::find(gone.begin(), gone.end(), server->address()) != gone.end();
   }
   read_in_parallel(std::span(all_).subspan(known));
 }
 
-StoredServerList ClusterView::with_self(const Routing& list, const ServerView& at) const {
+StoredServerList ClusterView::with_self(const Routing& list, const ServerView& view) const {
   for (const Server* server : list.servers()) {
-    const bool leads_there =
-        server == at.server || std::any_of(all_.begin(), all_.end(), [&](const ServerView& one) {
-          return one.server == server && is_same_server(one, at);
-        });
-    if (leads_there) return {list.text(), server->name()};
+    const bool is_self = server == view.server ||
+                         std::any_of(all_.begin(), all_.end(), [&](const ServerView& other) {
+                           return other.server == server && is_same_server(other, view);
+                         });
+    if (is_self) return {list.text(), server->name()};
   }
   return {list.text(), {}};
 }

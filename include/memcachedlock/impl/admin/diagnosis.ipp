@@ -36,13 +36,13 @@ std::string text(const detail::Statistics& statistics, const char* name) {
 
 seconds count(const detail::Statistics& statistics, const char* name) {
   // Clamp the value, because a larger one would overflow when converted to nanoseconds.
-  constexpr std::uint64_t most = 9'000'000'000;  // 285 years
-  return seconds(static_cast<std::int64_t>(std::min(number(statistics, name), most)));
+  constexpr std::uint64_t max_seconds = 9'000'000'000;  // 285 years
+  return seconds(static_cast<std::int64_t>(std::min(number(statistics, name), max_seconds)));
 }
 
 void measure(detail::Server& server, const Key& key, int rounds, Diagnosis& result) {
-  constexpr seconds longest{2};
-  const auto end = Clock::now() + longest;
+  constexpr seconds time_budget{2};
+  const auto end = Clock::now() + time_budget;
   std::vector<std::chrono::nanoseconds> times;
   for (int round = 0; round < rounds && Clock::now() < end; ++round) {
     const auto started = Clock::now();
@@ -78,9 +78,9 @@ bool receives_own_datagram(detail::Server& server, const Key& key) {
   detail::NotificationSocket& notification_socket = server.notifier().socket();
   if (!notification_socket.is_open()) return false;
   notification_socket.send(entry, {});
-  const auto until = Clock::now() + max_wait;
-  while (!pending_grant.is_granted() && Clock::now() < until)
-    waker.wait_until(until, &notification_socket);
+  const auto deadline = Clock::now() + max_wait;
+  while (!pending_grant.is_granted() && Clock::now() < deadline)
+    waker.wait_until(deadline, &notification_socket);
   return pending_grant.is_granted();
 }
 
@@ -96,38 +96,38 @@ Diagnosis diagnose(const MemcachedClient& client, const ServerAddress& address, 
   detail::Server& server = detail::Cluster::of(client).server_at(address);
   try {
     const std::string& prefix = client.options().prefix;
-    const auto general = server.statistics("");
+    const auto stats = server.statistics("");
     const auto settings = settings_of(server);
     const auto now = std::chrono::floor<seconds>(std::chrono::system_clock::now());
-    result.version = text(general, "version");
-    result.uptime = count(general, "uptime");
-    result.clock_offset = count(general, "time") - now.time_since_epoch();
+    result.version = text(stats, "version");
+    result.uptime = count(stats, "uptime");
+    result.clock_offset = count(stats, "time") - now.time_since_epoch();
     result.tells_settings = !settings.empty();
     result.compare_and_swap = text(settings, "cas_enabled") != "no";
     result.evicts = result.tells_settings && text(settings, "evictions") != "off";
     result.login = text(settings, "auth_enabled_sasl") == "yes" ||
                    text(settings, "auth_enabled_ascii") == "yes";
-    result.evictions = number(general, "evictions");
-    result.flushes = number(general, "cmd_flush");
-    result.out_of_memory = number(general, "store_no_memory");
-    result.memory = number(general, "limit_maxbytes");
-    result.memory_used = number(general, "bytes");
-    result.items = number(general, "curr_items");
-    result.connections = number(general, "curr_connections");
+    result.evictions = number(stats, "evictions");
+    result.flushes = number(stats, "cmd_flush");
+    result.out_of_memory = number(stats, "store_no_memory");
+    result.memory = number(stats, "limit_maxbytes");
+    result.memory_used = number(stats, "bytes");
+    result.items = number(stats, "curr_items");
+    result.connections = number(stats, "curr_connections");
     result.most_connections =
-        std::max(number(settings, "maxconns"), number(general, "max_connections"));
+        std::max(number(settings, "maxconns"), number(stats, "max_connections"));
 
     // No lock can have this item name, because a scope is never empty and a key that contains '^'
     // is hashed.
-    const Key unused = *Key::from_item(prefix, prefix + "^doctor");
-    measure(server, unused, rounds, result);
-    const auto metadata = server.read(unused).metadata;
+    const Key unused_key = *Key::from_item(prefix, prefix + "^doctor");
+    measure(server, unused_key, rounds, result);
+    const auto metadata = server.read(unused_key).metadata;
     result.used = metadata.has_value();
     if (metadata && metadata->parsed) {
       result.list = metadata->parsed->lists();
       result.longest_lease = metadata->parsed->max_lease;
       if (const seconds began{metadata->parsed->created_at}; began > seconds(0))
-        result.guard_age = std::max(count(general, "time") - began, seconds(0));
+        result.guard_age = std::max(count(stats, "time") - began, seconds(0));
       // The fencing epoch starts out as the time, in nanoseconds, at which the server was first
       // used for locks.
       const auto created_at = std::chrono::nanoseconds(metadata->parsed->fencing_epoch);
@@ -137,13 +137,13 @@ Diagnosis diagnose(const MemcachedClient& client, const ServerAddress& address, 
     }
     try {
       detail::Cluster& cluster = detail::Cluster::of(client);
-      cluster.check(server, metadata, unused);
-      detail::check_addresses(cluster.membership_tracker(), server, unused);
-      detail::check_not_load_balanced(cluster.membership_tracker(), server, unused);
+      cluster.check(server, metadata, unused_key);
+      detail::check_addresses(cluster.membership_tracker(), server, unused_key);
+      detail::check_not_load_balanced(cluster.membership_tracker(), server, unused_key);
     } catch (const ServerError& error) {
       result.differs = error.what();
     }
-    if (server.notifier().is_on()) result.notified = receives_own_datagram(server, unused);
+    if (server.notifier().is_on()) result.notified = receives_own_datagram(server, unused_key);
     if (const auto tls = detail::tls_options_for(address, client.options())) {
       const auto ends =
           detail::RawSocket(address, tls, client.options().connect_timeout).certificate_expiry();
@@ -160,14 +160,14 @@ Diagnosis diagnose(const MemcachedClient& client, const ServerAddress& address, 
 }
 
 Traffic traffic(const MemcachedClient& client, const ServerAddress& address) {
-  const auto general = detail::Cluster::of(client).server_at(address).statistics("");
+  const auto stats = detail::Cluster::of(client).server_at(address).statistics("");
   Traffic result;
-  result.reads = number(general, "cmd_get");
-  result.writes = number(general, "cmd_set");
-  result.swaps = number(general, "cas_hits");
-  result.refused_swaps = number(general, "cas_badval");
-  result.evictions = number(general, "evictions");
-  result.uptime = count(general, "uptime");
+  result.reads = number(stats, "cmd_get");
+  result.writes = number(stats, "cmd_set");
+  result.swaps = number(stats, "cas_hits");
+  result.refused_swaps = number(stats, "cas_badval");
+  result.evictions = number(stats, "evictions");
+  result.uptime = count(stats, "uptime");
   return result;
 }
 

@@ -31,7 +31,7 @@ namespace {
 using std::chrono::milliseconds;
 
 /// Removes the last number from "host:pid:thread" and returns it.
-int last_number(std::string_view& text) {
+int pop_last_number(std::string_view& text) {
   const auto colon = text.rfind(':');
   if (colon == std::string_view::npos) return 0;
   const int number = detail::parse_number<int>(text.substr(colon + 1)).value_or(0);
@@ -43,8 +43,8 @@ Participant participant(const detail::Entry& entry) {
   Participant result;
   result.token = entry.acquisition_id;
   std::string_view label = entry.label();
-  result.thread = last_number(label);
-  result.pid = last_number(label);
+  result.thread = pop_last_number(label);
+  result.pid = pop_last_number(label);
   // Escape the text, because any client can write an entry.
   result.host = detail::escape_invisible(label);
   result.note = detail::parse_note(entry.who);
@@ -78,10 +78,11 @@ struct Times {
 Times times_of(const detail::Entry& holder, detail::Server& server) {
   const milliseconds age = server.clock().wall_clock_now() - holder.since;
   if (holder.end == 0) return {age, holder.lease - age};
-  const milliseconds left = server.clock().time_left(holder.end);
-  if (holder.count != 0) return {age, left};  // The lease was renewed after it began.
-  const bool agree = std::chrono::abs(holder.lease - age - left) <= slack_of_end(holder);
-  return agree ? Times{age, holder.lease - age} : Times{holder.lease - left, left};
+  const milliseconds remaining = server.clock().time_left(holder.end);
+  if (holder.count != 0) return {age, remaining};  // The lease was renewed after it began.
+  const bool clocks_agree =
+      std::chrono::abs(holder.lease - age - remaining) <= slack_of_end(holder);
+  return clocks_agree ? Times{age, holder.lease - age} : Times{holder.lease - remaining, remaining};
 }
 
 /// Returns {0, 0} if the record does not show the token of its first holder.
@@ -92,8 +93,8 @@ FencingToken token_of_holder(const detail::Record& record, const detail::Snapsho
   // If the record has not been written since the acquire, its CAS id is the sequence number of the
   // fencing token.
   const detail::ServerMetadata* const item = detail::metadata_in(snapshot);
-  const bool is_as_added = first.confirmed && first.count == 0 && record.expiry == first.end;
-  if (item == nullptr || !is_as_added || record.encode() != snapshot.lock->value) return {};
+  const bool is_unmodified = first.confirmed && first.count == 0 && record.expiry == first.end;
+  if (item == nullptr || !is_unmodified || record.encode() != snapshot.lock->value) return {};
   return {item->fencing_epoch, snapshot.lock->cas.id};
 }
 
@@ -115,9 +116,9 @@ std::optional<LockStatus> status_of(detail::Server& server, const Key& key, std:
   status.reserved = first.reserved;
   status.owner = detail::escape_invisible(detail::owner_name(first.owner()));
   const std::size_t holders = record->holders();
-  for (std::size_t at = 0; at < record->entries.size(); ++at) {
-    auto& all = at < holders ? status.holders : status.waiters;
-    all.push_back(participant(record->entries[at]));
+  for (std::size_t index = 0; index < record->entries.size(); ++index) {
+    auto& participants = index < holders ? status.holders : status.waiters;
+    participants.push_back(participant(record->entries[index]));
   }
 
   if (first.capacity == detail::unlimited) {
@@ -187,12 +188,12 @@ std::vector<std::string> remove_holders(detail::Server& server, const Key& key,
 }
 
 /// The status of a lock according to one server.
-struct Shown {
+struct ReplicaStatus {
   LockStatus status;
   bool needs_majority = false;
 };
 
-std::optional<Shown> inspect_key(const MemcachedClient& client, const Key& key) {
+std::optional<ReplicaStatus> inspect_key(const MemcachedClient& client, const Key& key) {
   detail::Cluster& cluster = detail::Cluster::of(client);
   // The maximum number of server list changes to follow during this call.
   constexpr int max_changes = 4;
@@ -206,30 +207,30 @@ std::optional<Shown> inspect_key(const MemcachedClient& client, const Key& key) 
     if (snapshot.lock && !record) detail::raise_unreadable_item(key, server, snapshot.lock->value);
     if (!status) return std::nullopt;
     status->moves_to = second_server_name(cluster, server, key);
-    return Shown{*std::move(status), record->entries.front().needs_majority()};
+    return ReplicaStatus{*std::move(status), record->entries.front().needs_majority()};
   }
 }
 
 /// Returns all keys under which a lock may be stored: `key` itself, and the replica keys of a
 /// MajorityLock.
 std::vector<Key> replicas_of(const MemcachedClient& client, const Key& key) {
-  std::vector<Key> all{key};
+  std::vector<Key> replicas{key};
   for (int number = 1; number < static_cast<int>(detail::max_replicas); ++number) {
-    all.push_back(key.copy(client.options().prefix, number));
+    replicas.push_back(key.copy(client.options().prefix, number));
   }
-  return all;
+  return replicas;
 }
 
 /// Returns the first replica that satisfies the predicate. Throws Unavailable if none does and the
 /// home server of `key` itself did not respond.
 template <class F>
-std::optional<Key> find_replica(const MemcachedClient& client, const Key& key, const F& f) {
+std::optional<Key> find_replica(const MemcachedClient& client, const Key& key, const F& predicate) {
   const detail::Cluster& cluster = detail::Cluster::of(client);
   std::exception_ptr first_error;
   for (const Key& replica : replicas_of(client, key)) {
     if (first_error && &cluster.server_of(replica) == &cluster.server_of(key)) continue;
     try {
-      if (f(replica)) return replica;
+      if (predicate(replica)) return replica;
     } catch (const Unavailable&) {
       if (replica.number() == 0) first_error = std::current_exception();
     }
@@ -243,21 +244,21 @@ std::optional<Key> find_replica(const MemcachedClient& client, const Key& key, c
 std::optional<LockStatus> inspect_replicas(const MemcachedClient& client, const Key& key) {
   std::vector<LockStatus> held;
   std::size_t best = 0;
-  const auto decides = [&](const Key& replica) {
-    const auto shown = inspect_key(client, replica);
-    if (!shown) return false;
-    held.push_back(shown->status);
-    const Participant& holder = shown->status.holders.front();
-    for (std::size_t at = 0; at + 1 < held.size(); ++at) {
-      const Participant& other = held[at].holders.front();
+  const auto is_conclusive = [&](const Key& replica) {
+    const auto inspected = inspect_key(client, replica);
+    if (!inspected) return false;
+    held.push_back(inspected->status);
+    const Participant& holder = inspected->status.holders.front();
+    for (std::size_t index = 0; index + 1 < held.size(); ++index) {
+      const Participant& other = held[index].holders.front();
       if (other.host != holder.host || other.pid != holder.pid) continue;
-      best = at;
+      best = index;
       return true;
     }
-    return !shown->needs_majority;
+    return !inspected->needs_majority;
   };
   try {
-    (void)find_replica(client, key, decides);
+    (void)find_replica(client, key, is_conclusive);
   } catch (const Unavailable&) {
     if (held.empty()) throw;
   }
@@ -297,13 +298,13 @@ std::vector<LockStatus> list_locks(const MemcachedClient& client, const ServerAd
     if (key && cluster.server_of(*key).address() == address) keys.push_back(*std::move(key));
   }
   std::vector<LockStatus> locks;
-  detail::for_each_chunk(keys, detail::Server::max_locks, [&](std::span<const Key> part) {
+  detail::for_each_chunk(keys, detail::Server::max_locks, [&](std::span<const Key> chunk) {
     detail::Server& server = cluster.server_at(address);
-    const auto snapshots = server.read_all(part);
-    for (std::size_t at = 0; at < part.size(); ++at) {
-      auto status = status_of(server, part[at], prefix, snapshots[at]);
+    const auto snapshots = server.read_all(chunk);
+    for (std::size_t index = 0; index < chunk.size(); ++index) {
+      auto status = status_of(server, chunk[index], prefix, snapshots[index]);
       if (!status) continue;
-      status->moves_to = second_server_name(cluster, server, part[at]);
+      status->moves_to = second_server_name(cluster, server, chunk[index]);
       locks.push_back(*std::move(status));
     }
   });
@@ -321,27 +322,28 @@ Broken break_lock(const MemcachedClient& client, const LockStatus& status) {
         status.key, status.server);
   }
   std::vector<std::string> labels;
-  const auto shown = find_replica(client, *key, [&](const Key& replica) {
+  const auto broken_replica = find_replica(client, *key, [&](const Key& replica) {
     labels = remove_holders(cluster.server_of(replica), replica, [&](const detail::Entry& entry) {
       return std::ranges::count(status.holders, entry.acquisition_id, &Participant::token) > 0;
     });
     return !labels.empty();
   });
-  if (!shown) return Broken::changed;
+  if (!broken_replica) return Broken::changed;
   // The same holders may also have entries on other servers, for a MajorityLock or during a server
   // list change. Those entries have different acquisition ids, so match them by label.
-  const auto is_theirs = [&](const detail::Entry& entry) {
+  const auto is_same_holder = [&](const detail::Entry& entry) {
     return std::find(labels.begin(), labels.end(), holder_label(entry)) != labels.end();
   };
   for (const Key& replica : replicas_of(client, *key)) {
     detail::Server& server = cluster.server_of(replica);
     try {
-      if (replica.number() != shown->number()) (void)remove_holders(server, replica, is_theirs);
+      if (replica.number() != broken_replica->number())
+        (void)remove_holders(server, replica, is_same_holder);
       if (detail::Server* const second = second_server(cluster, server, replica)) {
-        (void)remove_holders(*second, replica, is_theirs);
+        (void)remove_holders(*second, replica, is_same_holder);
       }
     } catch (const Unavailable&) {
-      if (replica.number() == shown->number()) throw;
+      if (replica.number() == broken_replica->number()) throw;
     }
   }
   return Broken::freed;

@@ -39,10 +39,10 @@ using std::chrono::milliseconds;
 /// whenever the server pauses, because old servers do not terminate the listing, and the response
 /// to `version` then marks its end.
 bool receive(RawSocket& socket, std::string& bytes, Clock::time_point deadline) {
-  constexpr milliseconds while_silent{100};
+  constexpr milliseconds idle_timeout{100};
   for (;;) {
     try {
-      return socket.receive(bytes, std::min(Clock::now() + while_silent, deadline));
+      return socket.receive(bytes, std::min(Clock::now() + idle_timeout, deadline));
     } catch (const Failure& failure) {
       // If the server closes the connection with `version` still unread, the close arrives as a
       // reset.
@@ -56,11 +56,11 @@ bool receive(RawSocket& socket, std::string& bytes, Clock::time_point deadline) 
 /// Requests a dump in the given mode. `hash` walks the whole hash table, so it does not miss items
 /// that move between memcached's LRU lists during the dump. Servers before 1.6.10 support only
 /// `all`, which walks the LRU lists.
-KeyDump dump(std::string_view which, const ServerAddress& server, const ClientOptions& options,
+KeyDump dump(std::string_view mode, const ServerAddress& server, const ClientOptions& options,
              std::string_view prefix, Clock::time_point end) {
   const auto deadline = [&] { return std::min(Clock::now() + options.operation_timeout, end); };
   RawSocket socket(server, tls_options_for(server, options), options.connect_timeout);
-  socket.send(fmt::format("lru_crawler metadump {}\r\n", which), deadline());
+  socket.send(fmt::format("lru_crawler metadump {}\r\n", mode), deadline());
   KeyDump response(prefix);
   for (bool responded = false; response.state() == KeyDump::State::reading; responded = true) {
     std::string bytes;
@@ -80,16 +80,16 @@ KeyDump dump(std::string_view which, const ServerAddress& server, const ClientOp
 /// Lists the items, and tries again while the server is busy.
 std::vector<std::string> items_of(const ServerAddress& server, const ClientOptions& options,
                                   std::string_view prefix, Clock::time_point end) {
-  constexpr milliseconds between_tries{20};
-  std::string_view which = "hash";
+  constexpr milliseconds retry_delay{20};
+  std::string_view mode = "hash";
   bool is_busy = false;
-  while (!is_busy || Clock::now() + between_tries < end) {
-    if (is_busy) std::this_thread::sleep_for(between_tries);
+  while (!is_busy || Clock::now() + retry_delay < end) {
+    if (is_busy) std::this_thread::sleep_for(retry_delay);
     try {
-      const KeyDump response = dump(which, server, options, prefix, end);
+      const KeyDump response = dump(mode, server, options, prefix, end);
       if (response.state() == KeyDump::State::done) return response.items();
-      if (response.state() == KeyDump::State::not_known && which == "hash") {
-        which = "all";
+      if (response.state() == KeyDump::State::not_known && mode == "hash") {
+        mode = "all";
         continue;
       }
       if (response.state() != KeyDump::State::busy) refuse(server.to_string(), response.refusal());
@@ -104,14 +104,15 @@ std::vector<std::string> items_of(const ServerAddress& server, const ClientOptio
       server.to_string());
 }
 
-/// Converts `failure` to Unavailable. The last argument is the time limit of the whole listing if
+/// Converts `failure` to Unavailable. `exceeded_limit` is the time limit of the whole listing if
 /// it was exceeded, and 0 otherwise.
-[[noreturn]] void raise(const Failure& failure, const std::string& server, milliseconds passed) {
-  if (passed.count() > 0) {
+[[noreturn]] void raise(const Failure& failure, const std::string& server,
+                        milliseconds exceeded_limit) {
+  if (exceeded_limit.count() > 0) {
     throw Unavailable(
         fmt::format(
             "{} did not list its keys within {} ms, because it has many items; allow more time",
-            server, passed.count()),
+            server, exceeded_limit.count()),
         {}, server);
   }
   throw Unavailable(fmt::format("{} is unavailable: {}", server, failure.what()), {}, server);
@@ -134,12 +135,12 @@ std::vector<std::string> list_items(const ServerAddress& server, const ClientOpt
 }
 
 void KeyDump::read(std::string_view bytes) {
-  constexpr std::size_t longest_line = 4'096;
+  constexpr std::size_t max_line_length = 4'096;
   while (state_ == State::reading && !bytes.empty()) {
     const auto end = bytes.find('\n');
     line_ += bytes.substr(0, end);
     if (end == std::string_view::npos) {
-      if (line_.size() > longest_line) state_ = State::refused;
+      if (line_.size() > max_line_length) state_ = State::refused;
       break;
     }
     bytes.remove_prefix(end + 1);

@@ -65,7 +65,7 @@ class Move {
       case MoveState::Next::first_list:
         // All servers may have been restarted or flushed while earlier leases are still running, so
         // wait for those leases to expire first.
-        if (!std::exchange(has_waited_for_first_, true)) {
+        if (!std::exchange(has_waited_for_first_list_, true)) {
           wait_for(options_.wait.value_or(restart_window));
           return {};
         }
@@ -76,7 +76,7 @@ class Move {
         // A server that was restarted or flushed may have been the only one that had already
         // switched to the other list. Locks may then be held under that list only, so wait for
         // their leases to expire before reverting.
-        if (state.has_lost_memory && !std::exchange(has_waited_to_go_back_, true)) {
+        if (state.has_lost_memory && !std::exchange(has_waited_to_revert_, true)) {
           wait_for(options_.wait.value_or(std::max(state.longest_lease, restart_window)));
           return {};
         }
@@ -99,25 +99,26 @@ class Move {
     return Moved::moved;
   }
 
-  void report(MoveProgress::Step step, milliseconds left = milliseconds(0)) const {
+  void report(MoveProgress::Step step, milliseconds remaining = milliseconds(0)) const {
     if (!options_.progress) return;
-    options_.progress({step, left, from_ != nullptr ? from_->text() : std::string(), to_.text()});
+    options_.progress(
+        {step, remaining, from_ != nullptr ? from_->text() : std::string(), to_.text()});
   }
 
   /// Waits for `time`, but for at least 2 s, because a notified waiter may rely on its lock for
   /// that long without contacting the server.
   void wait_for(milliseconds time) const {
-    constexpr milliseconds least{2'000};
-    time = std::max(time, least);
-    const auto until = Clock::now() + time + time / 100;
+    constexpr milliseconds min_wait{2'000};
+    time = std::max(time, min_wait);
+    const auto deadline = Clock::now() + time + time / 100;
     std::condition_variable_any changed;
     detail::Mutex mutex;
-    for (auto now = Clock::now(); now < until; now = Clock::now()) {
+    for (auto now = Clock::now(); now < deadline; now = Clock::now()) {
       detail::throw_if_stopped(options_.stop);
-      report(MoveProgress::Step::wait, std::chrono::ceil<milliseconds>(until - now));
+      report(MoveProgress::Step::wait, std::chrono::ceil<milliseconds>(deadline - now));
       const detail::MutexLock lock(mutex);
       changed.wait_until(mutex, options_.stop,
-                         std::min<Clock::time_point>(until, now + std::chrono::seconds(1)),
+                         std::min<Clock::time_point>(deadline, now + std::chrono::seconds(1)),
                          [] { return false; });
     }
   }
@@ -126,8 +127,8 @@ class Move {
   const MoveOptions& options_;
   const Routing& to_;
   const Routing* from_ = nullptr;
-  bool has_waited_for_first_ = false;
-  bool has_waited_to_go_back_ = false;
+  bool has_waited_for_first_list_ = false;
+  bool has_waited_to_revert_ = false;
 };
 
 }  // namespace
@@ -140,11 +141,11 @@ std::vector<ServerState> show_servers(const MemcachedClient& client) {
   detail::MembershipTracker& membership_tracker = detail::Cluster::of(client).membership_tracker();
   const detail::ClusterView cluster_view(membership_tracker, {&membership_tracker.configured()});
   std::vector<ServerState> result;
-  for (const detail::ServerView& one : cluster_view.all()) {
+  for (const detail::ServerView& view : cluster_view.all()) {
     ServerState& state = result.emplace_back();
-    state.server = one.server->name();
-    state.trouble = one.error;
-    const detail::ServerMetadata* const metadata = one.metadata();
+    state.server = view.server->name();
+    state.trouble = view.error;
+    const detail::ServerMetadata* const metadata = view.metadata();
     if (metadata == nullptr) continue;
     state.list = metadata->list.text;
     if (metadata->next) state.next = metadata->next->text;

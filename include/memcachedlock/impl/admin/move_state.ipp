@@ -43,13 +43,13 @@ void refuse_if_any(const Problems& problems) {
 
 /// Returns whether the server has compare-and-swap disabled. The coordinator must know this before
 /// its first write, or it would direct clients to a server that cannot grant locks.
-bool lacks_cas(const ServerView& one) {
+bool lacks_cas(const ServerView& view) {
   // Without compare-and-swap, every item has the CAS id 0. Avoid querying the settings in this
   // case, because a rejected query closes the connection, which would invalidate the CAS id that
   // the coordinator has read.
-  if (one.versioned) return one.versioned->cas.id == 0;
+  if (view.versioned) return view.versioned->cas.id == 0;
 
-  Server& server = *one.server;
+  Server& server = *view.server;
   const Statistics settings = server.execute({}, &Connection::read_settings);
   if (const auto cas = settings.find("cas_enabled"); cas != settings.end()) {
     return cas->second == "no";
@@ -65,18 +65,18 @@ bool lacks_cas(const ServerView& one) {
 
 /// Appends to `problems` any reason why the server cannot take part in the change.
 void check(MembershipTracker& membership_tracker, const ClusterView& cluster_view,
-           const ServerView& one, const Routing& to, Problems& problems) {
-  if (one.gone) return;
-  if (!one.error.empty()) {
-    problems.push_back(one.error);
+           const ServerView& view, const Routing& to, Problems& problems) {
+  if (view.gone) return;
+  if (!view.error.empty()) {
+    problems.push_back(view.error);
     return;
   }
 
   try {
-    if (lacks_cas(one)) {
-      problems.push_back(fmt::format("{} runs without compare-and-swap (-C)", one.server->name()));
+    if (lacks_cas(view)) {
+      problems.push_back(fmt::format("{} runs without compare-and-swap (-C)", view.server->name()));
     }
-    check_addresses(membership_tracker, *one.server, placeholder_key());
+    check_addresses(membership_tracker, *view.server, placeholder_key());
   } catch (const Error& error) {
     problems.emplace_back(error.what());
   }
@@ -84,11 +84,11 @@ void check(MembershipTracker& membership_tracker, const ClusterView& cluster_vie
   // The metadata marks only one list entry as the server itself, so clients would reject a second
   // name for it.
   for (const ServerView& other : cluster_view.all()) {
-    if (&other == &one) break;
-    const bool are_both_listed = has_server(to, *one.server) && has_server(to, *other.server);
-    if (are_both_listed && is_same_server(one, other)) {
+    if (&other == &view) break;
+    const bool are_both_listed = has_server(to, *view.server) && has_server(to, *other.server);
+    if (are_both_listed && is_same_server(view, other)) {
       problems.push_back(
-          fmt::format("{} and {} are the same server", other.server->name(), one.server->name()));
+          fmt::format("{} and {} are the same server", other.server->name(), view.server->name()));
     }
   }
 }
@@ -96,8 +96,8 @@ void check(MembershipTracker& membership_tracker, const ClusterView& cluster_vie
 void check_all(MembershipTracker& membership_tracker, const ClusterView& cluster_view,
                const Routing& to) {
   Problems problems;
-  for (const ServerView& one : cluster_view.all())
-    check(membership_tracker, cluster_view, one, to, problems);
+  for (const ServerView& view : cluster_view.all())
+    check(membership_tracker, cluster_view, view, to, problems);
 
   // Distinguish an outage from other problems, because the caller can simply retry after
   // Unavailable, but must fix something after ServerError.
@@ -109,11 +109,11 @@ void check_all(MembershipTracker& membership_tracker, const ClusterView& cluster
 
 /// Updates the highest fencing epoch, the longest lease and `has_lost_memory` in `state` from one
 /// server's metadata.
-void add_figures(MoveState& state, const ServerView& one, const Routing& to) {
-  const ServerMetadata* const metadata = one.metadata();
-  const bool is_of_new = has_server(to, *one.server);
+void accumulate_state(MoveState& state, const ServerView& view, const Routing& to) {
+  const ServerMetadata* const metadata = view.metadata();
+  const bool is_in_new_list = has_server(to, *view.server);
   if (metadata == nullptr) {
-    state.has_lost_memory = state.has_lost_memory || is_of_new;
+    state.has_lost_memory = state.has_lost_memory || is_in_new_list;
     return;
   }
 
@@ -125,7 +125,7 @@ void add_figures(MoveState& state, const ServerView& one, const Routing& to) {
   // the floor and is then copied to the other servers, so any server may reveal the loss.
   const bool is_recreated =
       !metadata->confirmed || (metadata->next && metadata->fencing_epoch > metadata->floor);
-  state.has_lost_memory = state.has_lost_memory || (is_of_new && is_recreated);
+  state.has_lost_memory = state.has_lost_memory || (is_in_new_list && is_recreated);
 }
 
 /// A summary of which lists the servers store.
@@ -133,14 +133,14 @@ struct Census {
   /// The old list, or null if there is none.
   const Routing* from = nullptr;
   /// The servers that store only the new list.
-  std::vector<const Server*> with_new;
+  std::vector<const Server*> servers_with_new_list;
   /// The lists stored on servers that are not themselves in the list.
-  std::set<std::string> left_out_of;
+  std::set<std::string> lists_of_removed_servers;
   /// Whether all servers of the new list store only that list, and no other list is in use.
   bool is_complete = true;
   bool any_confirmed = false;
-  bool any_old = false;         ///< Some server stores only the old list.
-  bool any_to_go_back = false;  ///< Some server is changing away from the new list.
+  bool any_old = false;       ///< Some server stores only the old list.
+  bool needs_revert = false;  ///< Some server is changing away from the new list.
 };
 
 /// Classifies the metadata of all servers. Throws ServerError if they disagree about the old list,
@@ -149,14 +149,14 @@ Census take_census(MembershipTracker& membership_tracker, const ClusterView& clu
                    const Routing& to) {
   Census census;
   Problems problems;
-  for (const ServerView& one : cluster_view.all()) {
-    const ServerMetadata* const metadata = one.metadata();
-    const bool is_of_new = has_server(to, *one.server);
+  for (const ServerView& view : cluster_view.all()) {
+    const ServerMetadata* const metadata = view.metadata();
+    const bool is_in_new_list = has_server(to, *view.server);
 
     // A server without confirmed metadata grants no locks, and says nothing about the progress of
     // the change.
     if (metadata == nullptr) {
-      census.is_complete = census.is_complete && !is_of_new;
+      census.is_complete = census.is_complete && !is_in_new_list;
       continue;
     }
     if (!metadata->confirmed) {
@@ -165,15 +165,15 @@ Census take_census(MembershipTracker& membership_tracker, const ClusterView& clu
     }
 
     census.any_confirmed = true;
-    if (one.has_only(to)) {
-      census.with_new.push_back(one.server);
+    if (view.has_only(to)) {
+      census.servers_with_new_list.push_back(view.server);
       continue;
     }
 
     if (metadata->list.self.empty() && !metadata->next) {
       // An earlier change to another list removed this server.
-      census.left_out_of.insert(metadata->list.text);
-      census.is_complete = census.is_complete && !is_of_new;
+      census.lists_of_removed_servers.insert(metadata->list.text);
+      census.is_complete = census.is_complete && !is_in_new_list;
       continue;
     }
 
@@ -181,7 +181,7 @@ Census take_census(MembershipTracker& membership_tracker, const ClusterView& clu
     census.is_complete = false;
     census.any_old = census.any_old || !metadata->next;
     if (metadata->next && metadata->list.text == to.text()) {
-      census.any_to_go_back = true;
+      census.needs_revert = true;
       census.from = &membership_tracker.known().routing(metadata->next->text);
       continue;
     }
@@ -192,7 +192,7 @@ Census take_census(MembershipTracker& membership_tracker, const ClusterView& clu
       problems.push_back(
           fmt::format("{} is already moving to \"{}\": finish that change first (memcachedlock "
                       "servers move --to {})",
-                      one.server->name(), metadata->next->text, metadata->next->text));
+                      view.server->name(), metadata->next->text, metadata->next->text));
       continue;
     }
 
@@ -200,7 +200,7 @@ Census take_census(MembershipTracker& membership_tracker, const ClusterView& clu
     const Routing& from = membership_tracker.known().routing(metadata->list.text);
     if (census.from != nullptr && census.from != &from) {
       problems.push_back(fmt::format("{} uses the server list \"{}\", but other servers use \"{}\"",
-                                     one.server->name(), from.text(), census.from->text()));
+                                     view.server->name(), from.text(), census.from->text()));
     }
     census.from = &from;
   }
@@ -210,14 +210,14 @@ Census take_census(MembershipTracker& membership_tracker, const ClusterView& clu
 
 /// Refuses to revert a change that some server has already completed. A client may then hold a key
 /// only on its new home server, and the original home server would grant the key a second time.
-void check_way_back(const ClusterView& cluster_view, const Census& census) {
+void check_revert_is_safe(const ClusterView& cluster_view, const Census& census) {
   assert(census.from != nullptr);
   const Routing& from = *census.from;
-  const bool has_ended =
-      census.left_out_of.contains(from.text()) ||
-      std::any_of(cluster_view.all().begin(), cluster_view.all().end(), [&](const ServerView& one) {
-        return one.has_only(from) && one.metadata()->confirmed;
-      });
+  const bool has_ended = census.lists_of_removed_servers.contains(from.text()) ||
+                         std::any_of(cluster_view.all().begin(), cluster_view.all().end(),
+                                     [&](const ServerView& view) {
+                                       return view.has_only(from) && view.metadata()->confirmed;
+                                     });
   if (!has_ended) return;
   refuse_if_any(
       {fmt::format("the move to \"{}\" has reached its last step: finish it, and then move back "
@@ -232,8 +232,9 @@ void check_gone(const MembershipTracker& membership_tracker, const std::vector<S
   Problems problems;
   for (const ServerAddress& address : gone) {
     const Server* const server = membership_tracker.known().find_server(address);
-    const bool is_of_old = server != nullptr && (from == nullptr || has_server(*from, *server));
-    if (!is_of_old || has_server(to, *server)) {
+    const bool is_in_old_list =
+        server != nullptr && (from == nullptr || has_server(*from, *server));
+    if (!is_in_old_list || has_server(to, *server)) {
       problems.push_back(fmt::format(
           "{} cannot be declared gone: it must be in the old list and not in the new one",
           address.to_string()));
@@ -246,7 +247,7 @@ MoveState::Next next_step(const Census& census, const Routing& to) {
   // Ignore servers that are in neither list. An earlier change to the same list removed them, so
   // they say nothing about this one.
   const bool has_reached_last_step =
-      std::ranges::any_of(census.with_new, [&](const Server* server) {
+      std::ranges::any_of(census.servers_with_new_list, [&](const Server* server) {
         return census.from == nullptr || has_server(to, *server) ||
                has_server(*census.from, *server);
       });
@@ -272,12 +273,12 @@ MoveState inspect_move(MembershipTracker& membership_tracker, const ClusterView&
   check_all(membership_tracker, cluster_view, to);
 
   MoveState state;
-  for (const ServerView& one : cluster_view.all()) add_figures(state, one, to);
+  for (const ServerView& view : cluster_view.all()) accumulate_state(state, view, to);
   const Census census = take_census(membership_tracker, cluster_view, to);
   state.from = census.from;
 
-  if (census.any_to_go_back) {
-    check_way_back(cluster_view, census);
+  if (census.needs_revert) {
+    check_revert_is_safe(cluster_view, census);
     state.next = MoveState::Next::revert;
     return state;
   }

@@ -41,16 +41,16 @@ class MoveSteps {
   [[nodiscard]] std::chrono::milliseconds longest_lease() const noexcept { return longest_lease_; }
 
  private:
-  [[nodiscard]] std::vector<ServerView*> in_order(const Routing* old) const;
-  [[nodiscard]] std::uint64_t floor_above(const std::vector<ServerView*>& all) const;
-  [[nodiscard]] bool raise_fencing_epochs(const std::vector<ServerView*>& all,
+  [[nodiscard]] std::vector<ServerView*> in_write_order(const Routing* old) const;
+  [[nodiscard]] std::uint64_t floor_above(const std::vector<ServerView*>& views) const;
+  [[nodiscard]] bool raise_fencing_epochs(const std::vector<ServerView*>& views,
                                           std::uint64_t fencing_epoch) const;
-  void share_highest_fencing_epoch(const std::vector<ServerView*>& all) const;
-  [[nodiscard]] bool write_both(const std::vector<ServerView*>& all) const;
-  [[nodiscard]] bool has_needless_guard(const std::vector<ServerView*>& all) const;
-  [[nodiscard]] bool has_both(const ServerView& one) const;
-  void write_new(ServerView& one, std::uint64_t least_fencing_epoch) const;
-  [[nodiscard]] ServerMetadata metadata_of(const ServerView& one, const ClockReading& reading,
+  void share_highest_fencing_epoch(const std::vector<ServerView*>& views) const;
+  [[nodiscard]] bool write_both_lists(const std::vector<ServerView*>& views) const;
+  [[nodiscard]] bool has_needless_guard(const std::vector<ServerView*>& views) const;
+  [[nodiscard]] bool has_both_lists(const ServerView& view) const;
+  void write_new_list(ServerView& view, std::uint64_t min_fencing_epoch) const;
+  [[nodiscard]] ServerMetadata metadata_of(const ServerView& view, const ClockReading& reading,
                                            std::int64_t created_at) const;
 
   ClusterView& cluster_view_;
@@ -62,7 +62,7 @@ class MoveSteps {
   std::uint64_t floor_;
   std::chrono::milliseconds longest_lease_;
   // The metadata id of each server at the end of begin().
-  std::map<const Server*, std::uint64_t> begun_;
+  std::map<const Server*, std::uint64_t> ids_after_begin_;
 };
 
 /// Writes `to` as the initial list, for the case that no server has a confirmed one. Throws

@@ -38,27 +38,28 @@ void check_hostname(MembershipTracker& membership_tracker, Server& server, const
 namespace {
 
 /// Pairs each responding address with the id of the server metadata found there.
-using Ids = std::vector<std::pair<std::string, std::uint64_t>>;
-Ids ids_at(const std::vector<std::string>& addresses, const Server& server, const Key& key) {
+using IdsByAddress = std::vector<std::pair<std::string, std::uint64_t>>;
+IdsByAddress ids_at(const std::vector<std::string>& addresses, const Server& server,
+                    const Key& key) {
   const ClientOptions options = options_for_addresses(server);
-  Ids all;
+  IdsByAddress ids;
   for (const std::string& address : addresses) {
     try {
-      Server one({address, server.address().port}, options);
-      all.emplace_back(address, id_of(read_metadata(one, key.text()).metadata));
+      Server endpoint({address, server.address().port}, options);
+      ids.emplace_back(address, id_of(read_metadata(endpoint, key.text()).metadata));
     } catch (const Error&) {
       // Ignore this address, because clients cannot lock there either.
     }
   }
-  return all;
+  return ids;
 }
 
 /// The sequence of incarnations, or of metadata ids, observed at one address. A server that
 /// restarts or loses its metadata never shows the old id again, so an id that reappears must belong
 /// to a second server. The exception is 0 (no metadata), which a single server can show repeatedly.
-class Succession {
+class IdHistory {
  public:
-  bool comes_back(std::uint64_t id) {
+  bool record_and_check_reappeared(std::uint64_t id) {
     if (!seen_.empty() && seen_.back() == id) return false;
     const bool is_known = std::find(seen_.begin(), seen_.end(), id) != seen_.end();
     seen_.push_back(id);
@@ -75,34 +76,35 @@ void compare_metadata(const std::vector<std::string>& addresses,
                       MembershipTracker& membership_tracker, Server& server, const Key& key,
                       SharedFailure::Kind kind) {
   if (addresses.size() < 2) return;
-  Ids before;
+  IdsByAddress previous;
   // Report a difference only if two consecutive rounds agree, because a single server may create or
   // lose its metadata between two reads.
   for (int tries = 0; tries < 4; ++tries) {
-    const Ids now = ids_at(addresses, server, key);
-    const auto other = std::find_if(
-        now.begin(), now.end(), [&](const auto& one) { return one.second != now.front().second; });
-    if (other == now.end()) return;
-    if (now == before) {
+    const IdsByAddress current = ids_at(addresses, server, key);
+    const auto other = std::find_if(current.begin(), current.end(), [&](const auto& entry) {
+      return entry.second != current.front().second;
+    });
+    if (other == current.end()) return;
+    if (current == previous) {
       membership_tracker.raise_servers_differ(
           server, {},
           fmt::format("{} points to two servers: {} and {}; use a name that "
                       "points to one server, or an IP address",
-                      server.name(), now.front().first, other->first),
+                      server.name(), current.front().first, other->first),
           key, kind);
     }
-    before = now;
+    previous = current;
   }
 }
 
 /// Returns whether the servers' metadata differs from this client's list only in which entry each
 /// server marks as itself, and no two names point to the same server. Servers without metadata are
 /// ignored.
-bool are_only_swapped(const std::vector<PeerResponse>& all, const Routing& list) {
+bool are_only_swapped(const std::vector<PeerResponse>& responses, const Routing& list) {
   std::set<std::uint64_t> ids;
-  return std::ranges::all_of(all, [&](const PeerResponse& one) {
-    if (!one.metadata) return one.error.empty();
-    const ServerMetadata* const metadata = one.metadata->parsed.get();
+  return std::ranges::all_of(responses, [&](const PeerResponse& response) {
+    if (!response.metadata) return response.error.empty();
+    const ServerMetadata* const metadata = response.metadata->parsed.get();
     return metadata != nullptr && !metadata->next && metadata->list.text == list.text() &&
            !metadata->list.self.empty() && ids.insert(metadata->id).second;
   });
@@ -110,7 +112,7 @@ bool are_only_swapped(const std::vector<PeerResponse>& all, const Routing& list)
 
 /// Marks the server metadata as unconfirmed. Returns whether it has stayed unconfirmed for longer
 /// than any lease.
-bool has_lapsed(Server& server, VersionedMetadata versioned, const Key& key) {
+bool unconfirm_and_check_expired(Server& server, VersionedMetadata versioned, const Key& key) {
   const std::int64_t time = server.time(key);
   const std::optional<MarkerValue> marker = last_unconfirmed(server, key.text());
   const std::chrono::seconds age(marker ? time - static_cast<std::int64_t>(marker->number) : time);
@@ -179,32 +181,33 @@ void check_not_load_balanced(MembershipTracker& membership_tracker, Server& serv
                     server.name(), *nodes),
         key);
   }
-  constexpr std::size_t least = 2;
-  constexpr std::size_t most = 8;
-  const auto until = Clock::now() + std::chrono::milliseconds(100);
+  constexpr std::size_t min_probes = 2;
+  constexpr std::size_t max_probes = 8;
+  const auto deadline = Clock::now() + std::chrono::milliseconds(100);
   // Keep all connections open, because a least-connections load balancer would otherwise pick the
   // same server every time.
-  std::vector<std::unique_ptr<Server>> all;
-  Succession incarnations;
-  Succession items;
+  std::vector<std::unique_ptr<Server>> probes;
+  IdHistory incarnations;
+  IdHistory metadata_ids;
   const auto is_enough = [&] {
-    if (incarnations.has_changed() || items.has_changed()) return all.size() >= 2 * most;
-    return all.size() >= most || (all.size() >= least && Clock::now() >= until);
+    if (incarnations.has_changed() || metadata_ids.has_changed())
+      return probes.size() >= 2 * max_probes;
+    return probes.size() >= max_probes || (probes.size() >= min_probes && Clock::now() >= deadline);
   };
   while (!is_enough()) {
-    Server& one =
-        *all.emplace_back(std::make_unique<Server>(server.address(), membership_tracker.options()));
+    Server& probe = *probes.emplace_back(
+        std::make_unique<Server>(server.address(), membership_tracker.options()));
     Snapshot snapshot;
     const auto began = Clock::now();
     try {
-      snapshot = read_metadata(one, key.text());
+      snapshot = read_metadata(probe, key.text());
     } catch (const Error&) {
       // Give up after a slow failure, so that the timeouts of several connections do not add up.
       if (server.is_slow_failure(Clock::now() - began)) throw;
       continue;  // Clients cannot lock on a failing server either, so it is harmless.
     }
-    if (incarnations.comes_back(snapshot.incarnation) ||
-        items.comes_back(id_of(snapshot.metadata))) {
+    if (incarnations.record_and_check_reappeared(snapshot.incarnation) ||
+        metadata_ids.record_and_check_reappeared(id_of(snapshot.metadata))) {
       membership_tracker.raise_servers_differ(
           server, {},
           fmt::format("several memcached servers respond at {}, as they would behind a load "
@@ -217,30 +220,32 @@ void check_not_load_balanced(MembershipTracker& membership_tracker, Server& serv
 
 bool repair_swapped_names(MembershipTracker& membership_tracker, const ServersDiffer& error,
                           const Key& key) {
-  const Membership& now = membership_tracker.membership();
-  if (now.next != nullptr || error.theirs() != error.ours()) return false;
-  const std::vector<Server*>& servers = now.list->servers();
+  const Membership& membership = membership_tracker.membership();
+  if (membership.next != nullptr || error.theirs() != error.ours()) return false;
+  const std::vector<Server*>& servers = membership.list->servers();
   if (std::ranges::none_of(servers, &Server::uses_hostname)) return false;
   // Reconnect first, in case this client's own DNS entries were the stale ones.
   for (Server* const server : servers) server->disconnect();
-  std::vector<PeerResponse> all = send_to_all(servers, key);
-  if (!are_only_swapped(all, *now.list)) return false;
-  std::erase_if(all, [](const PeerResponse& one) { return !one.metadata; });
-  std::uint64_t highest = 0;
-  for (const PeerResponse& one : all)
-    highest = std::max(highest, one.metadata->parsed->fencing_epoch);
-  std::erase_if(
-      all, [](const auto& one) { return one.metadata->parsed->list.self == one.from->name(); });
-  bool have_lapsed = true;
-  for (const PeerResponse& one : all) have_lapsed &= has_lapsed(*one.from, *one.metadata, key);
-  if (!have_lapsed) return false;
-  for (const PeerResponse& one : all) {
-    ServerMetadata metadata = *one.metadata->parsed;
-    metadata.list.self = one.from->name();
+  std::vector<PeerResponse> responses = send_to_all(servers, key);
+  if (!are_only_swapped(responses, *membership.list)) return false;
+  std::erase_if(responses, [](const PeerResponse& response) { return !response.metadata; });
+  std::uint64_t highest_epoch = 0;
+  for (const PeerResponse& response : responses)
+    highest_epoch = std::max(highest_epoch, response.metadata->parsed->fencing_epoch);
+  std::erase_if(responses, [](const auto& response) {
+    return response.metadata->parsed->list.self == response.from->name();
+  });
+  bool all_expired = true;
+  for (const PeerResponse& response : responses)
+    all_expired &= unconfirm_and_check_expired(*response.from, *response.metadata, key);
+  if (!all_expired) return false;
+  for (const PeerResponse& response : responses) {
+    ServerMetadata metadata = *response.metadata->parsed;
+    metadata.list.self = response.from->name();
     // The keys move to a different server, so the fencing epoch must rise to keep their tokens
     // increasing.
-    metadata.fencing_epoch = std::min(highest + 2, ServerMetadata::max_fencing_epoch);
-    (void)replace_metadata(*one.from, key.text(), metadata, one.metadata->cas);
+    metadata.fencing_epoch = std::min(highest_epoch + 2, ServerMetadata::max_fencing_epoch);
+    (void)replace_metadata(*response.from, key.text(), metadata, response.metadata->cas);
   }
   membership_tracker.mismatch_cache().clear();
   return true;

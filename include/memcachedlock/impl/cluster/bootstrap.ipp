@@ -41,21 +41,21 @@ using std::chrono::milliseconds;
 /// A summary of the metadata that the other servers store.
 struct Survey {
   // The confirmed metadata that has advanced furthest in a server list change.
-  std::shared_ptr<const ServerMetadata> best;
+  std::shared_ptr<const ServerMetadata> most_advanced;
   // The responses that contain confirmed metadata.
   std::vector<PeerResponse> confirmed;
   // The highest fencing epoch or floor on any of the servers.
-  std::uint64_t highest = 0;
+  std::uint64_t highest_epoch = 0;
   // The longest lease that any of the servers has recorded.
-  milliseconds longest{0};
+  milliseconds longest_lease{0};
   // Other names under which the lists contain the server that is being initialized.
-  std::vector<std::string> own_names;
+  std::vector<std::string> aliases;
   // The error of the last server that could not be read.
   std::string error;
 };
 
 /// Returns whether `one` shows a later stage of a server list change than `other`.
-bool is_further(const ServerMetadata& one, const ServerMetadata& other) {
+bool is_later_stage(const ServerMetadata& one, const ServerMetadata& other) {
   if (one.next && other.next) return one.floor > other.floor;
   if (one.next) return one.list.text == other.list.text;
   return other.next && other.next->text == one.list.text;
@@ -64,11 +64,11 @@ bool is_further(const ServerMetadata& one, const ServerMetadata& other) {
 /// Reads the metadata of `servers`. Recently unresponsive servers are contacted only if no other
 /// server stores a list, because no lock can then be granted without them, and they may have
 /// recovered.
-std::vector<PeerResponse> ask_for_list(std::vector<Server*> servers, const Key& key) {
-  std::vector<Server*> avoided;
+std::vector<PeerResponse> read_peer_lists(std::vector<Server*> servers, const Key& key) {
+  std::vector<Server*> unresponsive;
   std::erase_if(servers, [&](Server* server) {
     if (!server->breaker().is_silent()) return false;
-    avoided.push_back(server);
+    unresponsive.push_back(server);
     return true;
   });
 
@@ -76,8 +76,8 @@ std::vector<PeerResponse> ask_for_list(std::vector<Server*> servers, const Key& 
   const auto has_list = [](const PeerResponse& response) {
     return is_confirmed(response.metadata);
   };
-  if (!avoided.empty() && std::ranges::none_of(responses, has_list)) {
-    for (PeerResponse& response : send_to_all(avoided, key))
+  if (!unresponsive.empty() && std::ranges::none_of(responses, has_list)) {
+    for (PeerResponse& response : send_to_all(unresponsive, key))
       responses.push_back(std::move(response));
   }
   return responses;
@@ -87,15 +87,16 @@ std::vector<PeerResponse> ask_for_list(std::vector<Server*> servers, const Key& 
 /// `unresponsive`, and adds any server that fails to `unresponsive`. `id` is the metadata id of
 /// `here`, or 0 if it may have no metadata yet. A response with the same id reveals another name
 /// for `here`.
-Survey query_others(MembershipTracker& membership_tracker, Membership asked, const Server& here,
-                    std::uint64_t id, const Key& key, std::vector<const Server*>& unresponsive) {
+Survey query_others(MembershipTracker& membership_tracker, Membership membership,
+                    const Server& here, std::uint64_t id, const Key& key,
+                    std::vector<const Server*>& unresponsive) {
   Survey survey;
-  std::vector<Server*> others = other_servers(asked, &here);
+  std::vector<Server*> others = other_servers(membership, &here);
   std::erase_if(others, [&](const Server* other) {
     return std::find(unresponsive.begin(), unresponsive.end(), other) != unresponsive.end();
   });
 
-  for (const PeerResponse& response : ask_for_list(std::move(others), key)) {
+  for (const PeerResponse& response : read_peer_lists(std::move(others), key)) {
     try {
       if (!response.error.empty()) throw Unavailable(response.error);
       if (response.metadata && !response.metadata->parsed) {
@@ -111,9 +112,9 @@ Survey query_others(MembershipTracker& membership_tracker, Membership asked, con
     // Even unconfirmed metadata may contain a fencing epoch that is in use, or the lease of a
     // current holder.
     const ServerMetadata& metadata = *response.metadata->parsed;
-    if (metadata.id == id) survey.own_names.push_back(response.from->name());
-    survey.highest = std::max({survey.highest, metadata.fencing_epoch, metadata.floor});
-    survey.longest = std::max(survey.longest, metadata.max_lease);
+    if (metadata.id == id) survey.aliases.push_back(response.from->name());
+    survey.highest_epoch = std::max({survey.highest_epoch, metadata.fencing_epoch, metadata.floor});
+    survey.longest_lease = std::max(survey.longest_lease, metadata.max_lease);
     membership_tracker.check_self_entries(*response.from, metadata, key);
 
     // Trust the list only in confirmed metadata, because an unconfirmed one may predate a server
@@ -121,26 +122,27 @@ Survey query_others(MembershipTracker& membership_tracker, Membership asked, con
     if (!metadata.confirmed) continue;
     survey.confirmed.push_back(response);
     learn_with_peers(membership_tracker, *response.from, *response.metadata, key);
-    if (!survey.best || is_further(metadata, *survey.best)) survey.best = response.metadata->parsed;
+    if (!survey.most_advanced || is_later_stage(metadata, *survey.most_advanced))
+      survey.most_advanced = response.metadata->parsed;
   }
   return survey;
 }
 
 /// Copies the surveyed server lists into `metadata`, and marks the entry for `here` in each.
 void copy_lists(ServerMetadata& metadata, const Survey& survey, const Server& here) {
-  assert(survey.best && survey.best->confirmed);
+  assert(survey.most_advanced && survey.most_advanced->confirmed);
   const auto with_self = [&](const StoredServerList& list) -> StoredServerList {
     if (names_server(list.text, here.name())) return {list.text, here.name()};
-    for (const std::string& name : survey.own_names) {
+    for (const std::string& name : survey.aliases) {
       if (names_server(list.text, name)) return {list.text, name};
     }
     return {list.text, {}};
   };
 
-  metadata.list = with_self(survey.best->list);
+  metadata.list = with_self(survey.most_advanced->list);
   metadata.next.reset();
-  if (survey.best->next) metadata.next = with_self(*survey.best->next);
-  metadata.floor = survey.best->floor;
+  if (survey.most_advanced->next) metadata.next = with_self(*survey.most_advanced->next);
+  metadata.floor = survey.most_advanced->floor;
 }
 
 /// Raises the fencing epoch of the other servers to `fencing_epoch`, so that the value survives if
@@ -159,12 +161,12 @@ void share_fencing_epoch(const Survey& survey, std::uint64_t fencing_epoch, cons
 
 /// Returns a suffix for an error message that tells the operator how to proceed if the server
 /// `gone` never recovers.
-std::string advice_without(const Routing& list, const Server& gone) {
-  std::vector<ServerAddress> rest = list.addresses();
-  std::erase(rest, gone.address());
+std::string removal_advice(const Routing& list, const Server& gone) {
+  std::vector<ServerAddress> remaining = list.addresses();
+  std::erase(remaining, gone.address());
   return fmt::format(
       "; if it is permanently gone, run: memcachedlock servers move --to {} --gone {}",
-      list_text(rest), gone.name());
+      list_text(remaining), gone.name());
 }
 
 /// If the server has compare-and-swap disabled, removes the newly created metadata and throws
@@ -180,19 +182,19 @@ void check_cas(Server& server, const VersionedMetadata& created, const Key& key)
 /// recorded.
 template <class Fill>
 Snapshot add_metadata(Server& server, const Key& key, milliseconds lease, milliseconds earlier,
-                      std::uint64_t highest, const Fill& fill) {
+                      std::uint64_t highest_epoch, const Fill& fill) {
   RestartTracker& tracker = server.restart_tracker();
   std::uint64_t id = 0;
-  const auto make = [&](const ClockReading& reading, std::int64_t created_at) {
+  const auto make_metadata = [&](const ClockReading& reading, std::int64_t created_at) {
     earlier = std::max(earlier, tracker.longest_lease());
     ServerMetadata metadata =
-        tracker.make_metadata(std::max(lease, earlier), reading, created_at, highest);
+        tracker.make_metadata(std::max(lease, earlier), reading, created_at, highest_epoch);
     metadata.confirmed = false;
     id = metadata.id;
     return fill(metadata, reading) ? std::optional(metadata) : std::nullopt;
   };
 
-  Snapshot snapshot = write_metadata(server, key.text(), make, std::nullopt);
+  Snapshot snapshot = write_metadata(server, key.text(), make_metadata, std::nullopt);
 
   // Only the winner of the `add` writes the marker that tells restart guards how long the leases
   // before the restart were. Without the marker, guards wait for the longest lease in the metadata.
@@ -234,25 +236,25 @@ void begin_list(MembershipTracker& membership_tracker, const Key& key, milliseco
     Server* server;
     Snapshot snapshot = {};
   };
-  std::vector<Read> all;
-  for (Server* server : list.servers()) all.push_back({server});
-  in_parallel_or_throw(all,
-                       [&](Read& one) { one.snapshot = read_metadata(*one.server, key.text()); });
-  std::uint64_t highest = 0;
-  for (const auto& [server, snapshot] : all) {
+  std::vector<Read> reads;
+  for (Server* server : list.servers()) reads.push_back({server});
+  in_parallel_or_throw(
+      reads, [&](Read& read) { read.snapshot = read_metadata(*read.server, key.text()); });
+  std::uint64_t highest_epoch = 0;
+  for (const auto& [server, snapshot] : reads) {
     if (!check(*server, snapshot)) return;
-    highest = std::max(highest, snapshot.metadata->parsed->fencing_epoch);
+    highest_epoch = std::max(highest_epoch, snapshot.metadata->parsed->fencing_epoch);
   }
 
-  std::erase_if(all, [](const Read& one) { return is_confirmed(one.snapshot.metadata); });
+  std::erase_if(reads, [](const Read& read) { return is_confirmed(read.snapshot.metadata); });
 
   // Two servers behind one address would each grant the same key.
   const unsigned generation = process_generation();
   // Limit the parallelism, because each check opens several connections.
-  constexpr std::size_t most = 8;
-  for_each_chunk(all, most, [&](const auto part) {
-    in_parallel_or_throw(part, [&](const Read& one) {
-      check_not_load_balanced(membership_tracker, *one.server, key);
+  constexpr std::size_t max_parallel_checks = 8;
+  for_each_chunk(reads, max_parallel_checks, [&](const auto chunk) {
+    in_parallel_or_throw(chunk, [&](const Read& read) {
+      check_not_load_balanced(membership_tracker, *read.server, key);
     });
   });
   // Stop if an observer callback called fork() during the checks and this is the child.
@@ -260,16 +262,16 @@ void begin_list(MembershipTracker& membership_tracker, const Key& key, milliseco
 
   // Confirm each server with the highest fencing epoch, so that it also covers the epochs of the
   // other servers.
-  for (const auto& [server, snapshot] : all) {
+  for (const auto& [server, snapshot] : reads) {
     ServerMetadata metadata = *snapshot.metadata->parsed;
     metadata.confirmed = true;
     const auto confirm = [&](const ClockReading& reading, std::int64_t /*created_at*/) {
       // If the metadata predates a flush, a cache generation with a higher fencing epoch may have
       // existed in between.
       if (RestartTracker::is_before(metadata, reading.flushes))
-        highest = std::max(highest, reading.time_based_epoch());
-      assert(highest >= metadata.fencing_epoch);  // Fencing tokens must never decrease.
-      metadata.fencing_epoch = highest;
+        highest_epoch = std::max(highest_epoch, reading.time_based_epoch());
+      assert(highest_epoch >= metadata.fencing_epoch);  // Fencing tokens must never decrease.
+      metadata.fencing_epoch = highest_epoch;
       return std::optional(metadata);
     };
     const Snapshot written = write_metadata(*server, key.text(), confirm, snapshot.metadata->cas);
@@ -284,7 +286,7 @@ void begin_list(MembershipTracker& membership_tracker, const Key& key, milliseco
   throw Unavailable(
       fmt::format("no server has recorded the list \"{}\" yet, and {} does not respond: all "
                   "servers must be reachable when a list is first used ({}){}",
-                  list.text(), silent.name(), error, advice_without(list, silent)),
+                  list.text(), silent.name(), error, removal_advice(list, silent)),
       key.text(), silent.name());
 }
 
@@ -302,7 +304,7 @@ Snapshot restore_metadata(Server& here, const Survey& first, std::uint64_t incar
     // used the surveyed fencing epoch.
     return reading.incarnation() == incarnation;
   };
-  return add_metadata(here, key, lease, first.longest, first.highest, fill);
+  return add_metadata(here, key, lease, first.longest_lease, first.highest_epoch, fill);
 }
 
 /// Confirms the metadata with the lists from the `second` survey, which must have started after the
@@ -318,9 +320,9 @@ void confirm_metadata(MembershipTracker& membership_tracker, Server& here,
   // immediately and may then restart. If their epoch already equals this server's, another client
   // is sharing it, and raising it again would undo that work (PROTOCOL.md, "Rules of fencing
   // tokens").
-  if (metadata.fencing_epoch < second.highest) {
+  if (metadata.fencing_epoch < second.highest_epoch) {
     // Add 2, because a concurrent server list change may use the highest epoch plus 1.
-    metadata.fencing_epoch = std::min(second.highest + 2, ServerMetadata::max_fencing_epoch);
+    metadata.fencing_epoch = std::min(second.highest_epoch + 2, ServerMetadata::max_fencing_epoch);
     const auto written = replace_metadata(here, key.text(), metadata, versioned.cas).metadata;
     const bool is_stored = written && written->parsed && *written->parsed == metadata;
     if (!is_stored) return;
@@ -330,7 +332,7 @@ void confirm_metadata(MembershipTracker& membership_tracker, Server& here,
 
   copy_lists(metadata, second, here);
   metadata.confirmed = true;
-  metadata.max_lease = std::max({metadata.max_lease, lease, second.longest});
+  metadata.max_lease = std::max({metadata.max_lease, lease, second.longest_lease});
   (void)replace_metadata(here, key.text(), metadata, versioned.cas);
 }
 
@@ -344,7 +346,7 @@ void bootstrap_metadata(MembershipTracker& membership_tracker, Server& here, con
   std::vector<const Server*> unresponsive;
   const Survey first = query_others(membership_tracker, membership_tracker.membership(), here,
                                     /*id=*/0, key, unresponsive);
-  if (!first.best) {
+  if (!first.most_advanced) {
     const Routing& list = *membership_tracker.membership().list;
     if (!unresponsive.empty()) refuse_first_list(list, *unresponsive.front(), first.error, key);
 
@@ -367,17 +369,17 @@ void bootstrap_metadata(MembershipTracker& membership_tracker, Server& here, con
   // If a server list change has reached only some servers, the client may have fallen back to the
   // old list. This server's metadata still gets both lists, so the servers of both must learn its
   // fencing epoch.
-  Membership asked = membership_tracker.membership();
-  if (asked.next == nullptr && first.best->next)
-    asked.next = &membership_tracker.routing_of(*first.best->next, here, key);
+  Membership membership = membership_tracker.membership();
+  if (membership.next == nullptr && first.most_advanced->next)
+    membership.next = &membership_tracker.routing_of(*first.most_advanced->next, here, key);
 
   // Survey again, because an entire server list change may have completed since the first survey.
   // Now that the metadata exists, a coordinator either reads it later or has already written what
   // the second survey finds. If that survey finds no list, the metadata stays unconfirmed and the
   // caller retries.
   const Survey second =
-      query_others(membership_tracker, asked, here, metadata->id, key, unresponsive);
-  if (second.best)
+      query_others(membership_tracker, membership, here, metadata->id, key, unresponsive);
+  if (second.most_advanced)
     confirm_metadata(membership_tracker, here, *snapshot.metadata, second, key, lease);
 }
 

@@ -43,7 +43,7 @@ void check_login(const ClientOptions& options) {
   }
 }
 
-ClientOptions checked(ClientOptions options) {
+ClientOptions validated_options(ClientOptions options) {
   const auto check_limit = [](std::string_view name, std::chrono::milliseconds limit) {
     if (limit.count() <= 0 || limit > std::chrono::hours(1)) {
       throw InvalidOption(
@@ -61,8 +61,8 @@ ClientOptions checked(ClientOptions options) {
                     options.restart_window.count()));
   }
 
-  const auto plain = [](char c) { return c > ' ' && c <= '~' && c != '^'; };
-  if (options.prefix.size() > 64 || !std::ranges::all_of(options.prefix, plain)) {
+  const auto is_allowed = [](char c) { return c > ' ' && c <= '~' && c != '^'; };
+  if (options.prefix.size() > 64 || !std::ranges::all_of(options.prefix, is_allowed)) {
     throw InvalidOption(
         "ClientOptions::prefix must be printable ASCII without spaces and '^', at most 64 bytes");
   }
@@ -112,27 +112,28 @@ std::optional<MemcachedClient> default_client() noexcept {
 void set_thread_limit(std::size_t threads) noexcept { detail::PoolBudget::chosen_limit = threads; }
 
 void set_default_client(const std::optional<MemcachedClient>& client) {
-  auto other = client ? std::make_unique<const MemcachedClient>(*client) : nullptr;
+  auto replacement = client ? std::make_unique<const MemcachedClient>(*client) : nullptr;
   // The mutex is released before the previous client is destroyed, because the guard is declared
   // last.
   const detail::MutexLock lock(detail::atfork_mutex);
-  other.reset(std::exchange(chosen_client, other.release()));
+  replacement.reset(std::exchange(chosen_client, replacement.release()));
 }
 
 MemcachedClient::MemcachedClient(std::string_view servers, ClientOptions options)
-    : cluster_(make_cluster(servers, checked(std::move(options)))) {
+    : cluster_(make_cluster(servers, validated_options(std::move(options)))) {
   ++cluster_->client_objects;
 }
 
 MemcachedClient::~MemcachedClient() { --cluster_->client_objects; }
 
-MemcachedClient::MemcachedClient(const MemcachedClient& other) noexcept : cluster_(other.cluster_) {
+MemcachedClient::MemcachedClient(const MemcachedClient& replacement) noexcept
+    : cluster_(replacement.cluster_) {
   ++cluster_->client_objects;
 }
 
-MemcachedClient& MemcachedClient::operator=(const MemcachedClient& other) noexcept {
-  if (this == &other) return *this;
-  MemcachedClient copy(other);
+MemcachedClient& MemcachedClient::operator=(const MemcachedClient& replacement) noexcept {
+  if (this == &replacement) return *this;
+  MemcachedClient copy(replacement);
   cluster_.swap(copy.cluster_);
   return *this;
 }
@@ -144,14 +145,14 @@ MemcachedClient MemcachedClient::from_environment() {
     std::vector<std::pair<Settings, MemcachedClient>> by_settings;
   };
   // Never destroyed, because wrapped functions may be called after static objects are destroyed.
-  static auto& all = *new detail::PerProcess<Clients>;
-  Clients& clients = all.get();
+  static auto& per_process = *new detail::PerProcess<Clients>;
+  Clients& clients = per_process.get();
   const std::string servers = servers_from_environment();
   const ClientOptions options = options_from_environment();
   const Settings settings{servers, options.sasl_user, options.sasl_password, options.tls};
   const std::lock_guard lock(clients.mutex);
-  for (const auto& [its_settings, client] : clients.by_settings) {
-    if (its_settings == settings) return client;
+  for (const auto& [client_settings, client] : clients.by_settings) {
+    if (client_settings == settings) return client;
   }
   const MemcachedClient client(servers, options);
   return clients.by_settings.emplace_back(settings, client).second;

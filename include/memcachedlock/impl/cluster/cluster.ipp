@@ -30,7 +30,7 @@ namespace {
 
 using std::chrono::milliseconds;
 
-constexpr std::size_t longest_name = 100;
+constexpr std::size_t max_name_length = 100;
 
 /// The client's server lists that matched a server's metadata at the last check.
 struct Agreement {
@@ -42,7 +42,7 @@ struct Agreement {
 Cluster::Cluster(std::string_view servers, ClientOptions options)
     : options_(std::move(options)),
       membership_tracker_(servers, options_),
-      name_(to_safe_token(membership_tracker_.configured().text(), longest_name)) {}
+      name_(to_safe_token(membership_tracker_.configured().text(), max_name_length)) {}
 
 Server& Cluster::server_at(const ServerAddress& address) {
   Server* const found = membership_tracker_.known().find_server(address);
@@ -55,14 +55,14 @@ Server& Cluster::server_at(const ServerAddress& address) {
 
 Admission Cluster::prepare(Server& server, const Key& key, milliseconds lease, RestartGuard guard) {
   membership_tracker_.mismatch_cache().raise_if_recent(server, key.text());
-  const bool differed = membership_tracker_.mismatch_cache().has_mismatch(server);
-  if (server.restart_tracker().has_seen_metadata() && !differed)
+  const bool had_mismatch = membership_tracker_.mismatch_cache().has_mismatch(server);
+  if (server.restart_tracker().has_seen_metadata() && !had_mismatch)
     return decide(server, key, lease, guard);
 
   // The server is new to this client, or stored a different list last time. Read its metadata
   // before writing, because an entry could disturb the clients that legitimately use the server.
   Admission admission = admit(server, key, server.read(key), lease, guard);
-  if (differed) membership_tracker_.mismatch_cache().clear();
+  if (had_mismatch) membership_tracker_.mismatch_cache().clear();
   return admission;
 }
 
@@ -98,8 +98,8 @@ std::shared_ptr<const ServerMetadata> Cluster::agree_on_metadata(Server& server,
   // Each iteration either accepts the metadata, or corrects one thing and reads it again.
   // Corrections and lost races need fewer iterations than this limit, so reaching it means that the
   // server is dropping writes.
-  constexpr int max_tries = 16;
-  for (int tries = 0; tries < max_tries; ++tries) {
+  constexpr int max_iterations = 16;
+  for (int iteration = 0; iteration < max_iterations; ++iteration) {
     if (latest.metadata && latest.metadata->cas.id == 0) raise_no_cas(server, key);
     if (latest.metadata && !latest.metadata->parsed) {
       reject_metadata(server, latest.metadata->text, key);
@@ -138,13 +138,13 @@ std::shared_ptr<const ServerMetadata> Cluster::agree_on_metadata(Server& server,
 
     // The metadata has survived a flush, or its fencing epoch is so low that tokens would decrease.
     if (corrected) {
-      const auto make = [&](const ClockReading&, std::int64_t created_at) {
+      const auto make_metadata = [&](const ClockReading&, std::int64_t created_at) {
         ServerMetadata next = *corrected;
         // A new id means that a flush dropped the locks but left the metadata.
         if (next.id != metadata->id) next.created_at = created_at;
         return std::optional(next);
       };
-      latest = write_metadata(server, key.text(), make, latest.metadata->cas);
+      latest = write_metadata(server, key.text(), make_metadata, latest.metadata->cas);
       continue;
     }
 
@@ -261,10 +261,10 @@ bool Cluster::refresh_membership(const Server& unresponsive, const Key& key) {
   membership_tracker_.mismatch_cache().raise_if_recent(unresponsive, key.text());
 
   // During an outage every acquire gets here, so query the other servers at most once per second.
-  constexpr std::chrono::seconds between_checks{1};
+  constexpr std::chrono::seconds check_interval{1};
   const auto now = Clock::now();
   auto last = refreshed_at_.load();
-  if (last != Clock::time_point::min() && now < last + between_checks) return false;
+  if (last != Clock::time_point::min() && now < last + check_interval) return false;
   if (!refreshed_at_.compare_exchange_strong(last, now)) return false;
   return detect_list_change(membership_tracker_, unresponsive, key);
 }

@@ -43,13 +43,13 @@ class ListMismatchCache {
   /// Caches the failure and throws it for this key.
   [[noreturn]] void raise(const SharedFailure& failure, const std::string& key);
   /// Throws the last failure for this key too, if it is less than a second old.
-  void raise_if_recent(const Server& at, const std::string& key) const;
+  void raise_if_recent(const Server& server, const std::string& key) const;
   /// Whether there was a failure since the last clear().
-  [[nodiscard]] bool has_mismatch(const Server& at) const;
+  [[nodiscard]] bool has_mismatch(const Server& server) const;
   void clear();
 
  private:
-  [[nodiscard]] bool concerns(const Server& at) const MCL_REQUIRES(atfork_mutex);
+  [[nodiscard]] bool concerns(const Server& server) const MCL_REQUIRES(atfork_mutex);
 
   std::shared_ptr<const SharedFailure> failure_ MCL_GUARDED_BY(atfork_mutex);
   Clock::time_point recent_until_ MCL_GUARDED_BY(atfork_mutex){};
@@ -77,39 +77,40 @@ class MembershipTracker {
   /// Updates the membership if the server's metadata shows a server list change. Throws
   /// ServersDiffer if the metadata has a different list that no such change explains, and
   /// ServerError if its list is invalid.
-  void learn(Server& at, const VersionedMetadata& versioned, const Key& key);
+  void learn(Server& server, const VersionedMetadata& versioned, const Key& key);
   /// Throws ServersDiffer if a list in the metadata contains the server's name, but does not mark
   /// that entry as the server itself.
-  void check_self_entries(const Server& at, const ServerMetadata& metadata, const Key& key);
+  void check_self_entries(const Server& server, const ServerMetadata& metadata, const Key& key);
   /// Returns the Routing for a list in the server's metadata. Throws ServerError if the list is
   /// invalid.
-  const Routing& routing_of(const StoredServerList& list, const Server& at, const Key& key);
+  const Routing& routing_of(const StoredServerList& list, const Server& server, const Key& key);
   /// Returns whether the last server list change that this client saw went from `list` to the
   /// current list of `membership`.
-  [[nodiscard]] bool precedes(const StoredServerList& list, const Server& at,
+  [[nodiscard]] bool precedes(const StoredServerList& list, const Server& server,
                               const Membership& membership) const;
   /// Reports a completed server list change to the observer, once. The caller must not hold a
   /// mutex.
-  void report_list_change(const Server& at);
+  void report_list_change(const Server& server);
   /// Throws ServersDiffer and stores it in the ListMismatchCache, so that other keys fail too for
   /// one second. `theirs` holds the server's lists if they caused the mismatch, and is otherwise
   /// empty.
   [[noreturn]] void raise_servers_differ(
-      const Server& at, const std::string& theirs, const std::string& why, const Key& key,
+      const Server& server, const std::string& theirs, const std::string& message, const Key& key,
       SharedFailure::Kind kind = SharedFailure::Kind::servers_differ);
 
  private:
   /// Returns the current or configured list that matches the stored `list`, or null if none does.
-  [[nodiscard]] const Routing* find_matching(const StoredServerList& list, const Server& at) const;
-  void check_self_entry(const Server& at, const StoredServerList& list, const Key& key);
+  [[nodiscard]] const Routing* find_matching(const StoredServerList& list,
+                                             const Server& server) const;
+  void check_self_entry(const Server& server, const StoredServerList& list, const Key& key);
   /// Returns the membership that the client should use after seeing this metadata.
-  [[nodiscard]] Membership membership_after(Server& at, const VersionedMetadata& versioned,
+  [[nodiscard]] Membership membership_after(Server& server, const VersionedMetadata& versioned,
                                             const Key& key);
-  [[nodiscard]] Membership membership_in_move(const Server& at, const ServerMetadata& metadata,
+  [[nodiscard]] Membership membership_in_move(const Server& server, const ServerMetadata& metadata,
                                               bool was_never_lost, const Key& key);
   /// Throws ServersDiffer if a client with credentials would connect to a list that it was not
   /// configured with.
-  void check_login(const Membership& next, const Server& at, const Key& key);
+  void check_login(const Membership& next, const Server& server, const Key& key);
   void use(const Membership& next);
 
   const ClientOptions& options_;
@@ -144,6 +145,7 @@ struct Placement {
 /// Returns where a key must be locked according to the server's metadata. Throws ServerError if the
 /// metadata has an invalid list.
 [[nodiscard]] Placement placement_of(MembershipTracker& membership_tracker,
-                                     const ServerMetadata& metadata, Server& at, const Key& key);
+                                     const ServerMetadata& metadata, Server& server,
+                                     const Key& key);
 
 }  // namespace memcachedlock::detail

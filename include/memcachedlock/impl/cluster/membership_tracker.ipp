@@ -19,11 +19,11 @@ namespace {
 /// Returns whether the server's stored list is equivalent to `ours`. Two single-server lists are
 /// equivalent even if they name the server differently, because that server is the home server of
 /// every key either way.
-bool matches_list(const Routing* ours, const StoredServerList& list, const Server& at) {
+bool matches_list(const Routing* ours, const StoredServerList& list, const Server& server) {
   if (ours == nullptr) return false;
   if (ours->text() == list.text) return true;
-  const bool is_alone = ours->servers().size() == 1 && ours->servers().front() == &at;
-  return is_alone && list.has_one() && !list.self.empty();
+  const bool is_only_server = ours->servers().size() == 1 && ours->servers().front() == &server;
+  return is_only_server && list.has_one() && !list.self.empty();
 }
 
 }  // namespace
@@ -47,162 +47,164 @@ MembershipTracker::MembershipTracker(std::string_view servers, const ClientOptio
   use({configured_, nullptr});
 }
 
-void MembershipTracker::learn(Server& at, const VersionedMetadata& versioned, const Key& key) {
+void MembershipTracker::learn(Server& server, const VersionedMetadata& versioned, const Key& key) {
   assert(versioned.parsed != nullptr);
   if (versioned.parsed->next) floor_.store(versioned.parsed->floor);
-  const Membership next = membership_after(at, versioned, key);
+  const Membership next = membership_after(server, versioned, key);
   if (membership() == next) return;
-  check_login(next, at, key);
+  check_login(next, server, key);
   use(next);
 }
 
 void MembershipTracker::use(const Membership& next) {
-  const Membership& kept =
-      memberships_.find_or_add([&](const Membership& one) { return one == next; }, next);
-  membership_.store(&kept, std::memory_order_release);
-  if (next.next != nullptr) last_move_.store(&kept);
+  const Membership& stored = memberships_.find_or_add(
+      [&](const Membership& candidate) { return candidate == next; }, next);
+  membership_.store(&stored, std::memory_order_release);
+  if (next.next != nullptr) last_move_.store(&stored);
 }
 
-const Routing& MembershipTracker::routing_of(const StoredServerList& list, const Server& at,
+const Routing& MembershipTracker::routing_of(const StoredServerList& list, const Server& server,
                                              const Key& key) {
-  if (const Routing* const meant = find_matching(list, at)) return *meant;
+  if (const Routing* const matching = find_matching(list, server)) return *matching;
   try {
-    const Routing& fresh = known_.routing(list.text);
-    if (fresh.text() == list.text) return fresh;
+    const Routing& parsed = known_.routing(list.text);
+    if (parsed.text() == list.text) return parsed;
   } catch (const InvalidServers&) {
     // Any application could have written the text, so reject it below as foreign data.
   }
-  reject_metadata(at, list.text, key);
+  reject_metadata(server, list.text, key);
 }
 
-bool MembershipTracker::precedes(const StoredServerList& list, const Server& at,
+bool MembershipTracker::precedes(const StoredServerList& list, const Server& server,
                                  const Membership& membership) const {
   const Membership* const move = last_move_.load();
-  return move != nullptr && move->next == membership.list && matches_list(move->list, list, at);
+  return move != nullptr && move->next == membership.list && matches_list(move->list, list, server);
 }
 
-void MembershipTracker::report_list_change(const Server& at) {
-  const Membership now = membership();
-  if (now.next != nullptr || announced_.load() == now.list) return;
-  const Routing* const before = announced_.exchange(now.list);
-  if (before == now.list) return;
-  const std::string lists = fmt::format("{} > {}", before->text(), now.list->text());
+void MembershipTracker::report_list_change(const Server& server) {
+  const Membership current = membership();
+  if (current.next != nullptr || announced_.load() == current.list) return;
+  const Routing* const before = announced_.exchange(current.list);
+  if (before == current.list) return;
+  const std::string lists = fmt::format("{} > {}", before->text(), current.list->text());
   notify_observer(options_,
-                  {.kind = EventKind::servers_moved, .server = at.name(), .detail = lists});
+                  {.kind = EventKind::servers_moved, .server = server.name(), .detail = lists});
 }
 
-void MembershipTracker::raise_servers_differ(const Server& at, const std::string& theirs,
-                                             const std::string& why, const Key& key,
+void MembershipTracker::raise_servers_differ(const Server& server, const std::string& theirs,
+                                             const std::string& message, const Key& key,
                                              SharedFailure::Kind kind) {
-  const Membership& now = membership();
+  const Membership& current = membership();
   SharedFailure failure;
   failure.kind = kind;
-  failure.what = why;
-  failure.server = at.name();
-  failure.ours =
-      now.next != nullptr ? now.list->text() + " > " + now.next->text() : now.list->text();
+  failure.what = message;
+  failure.server = server.name();
+  failure.ours = current.next != nullptr ? current.list->text() + " > " + current.next->text()
+                                         : current.list->text();
   failure.theirs = theirs;
   mismatch_cache_.raise(failure, key.text());
 }
 
 const Routing* MembershipTracker::find_matching(const StoredServerList& list,
-                                                const Server& at) const {
-  const Membership& now = membership();
-  for (const Routing* one : {now.list, now.next, configured_, configured_next_}) {
-    if (matches_list(one, list, at)) return one;
+                                                const Server& server) const {
+  const Membership& current = membership();
+  for (const Routing* candidate : {current.list, current.next, configured_, configured_next_}) {
+    if (matches_list(candidate, list, server)) return candidate;
   }
   return nullptr;
 }
 
 /// Throws ServersDiffer if the list has this server's name, but marks another entry as this server.
-void MembershipTracker::check_self_entry(const Server& at, const StoredServerList& list,
+void MembershipTracker::check_self_entry(const Server& server, const StoredServerList& list,
                                          const Key& key) {
-  if (list.self == at.name() || !names_server(list.text, at.name())) return;
-  const std::string why =
-      list.self.empty()
-          ? fmt::format("{} points to a server that is not in the list \"{}\"", at.name(),
-                        list.text)
-          : fmt::format("{} points to the server that other clients call {}", at.name(), list.self);
+  if (list.self == server.name() || !names_server(list.text, server.name())) return;
+  const std::string message =
+      list.self.empty() ? fmt::format("{} points to a server that is not in the list \"{}\"",
+                                      server.name(), list.text)
+                        : fmt::format("{} points to the server that other clients call {}",
+                                      server.name(), list.self);
   raise_servers_differ(
-      at, list.text,
-      why +
+      server, list.text,
+      message +
           ": a name must point to the same server for all clients; correct the server "
           "list or the DNS entry",
       key);
 }
 
-void MembershipTracker::check_self_entries(const Server& at, const ServerMetadata& metadata,
+void MembershipTracker::check_self_entries(const Server& server, const ServerMetadata& metadata,
                                            const Key& key) {
-  check_self_entry(at, metadata.list, key);
-  if (metadata.next) check_self_entry(at, *metadata.next, key);
+  check_self_entry(server, metadata.list, key);
+  if (metadata.next) check_self_entry(server, *metadata.next, key);
 }
 
-Membership MembershipTracker::membership_after(Server& at, const VersionedMetadata& versioned,
+Membership MembershipTracker::membership_after(Server& server, const VersionedMetadata& versioned,
                                                const Key& key) {
   const ServerMetadata& metadata = *versioned.parsed;
-  check_self_entries(at, metadata, key);
+  check_self_entries(server, metadata, key);
   // If the server never lost its metadata, only a server list change can have altered its list.
-  const bool was_never_lost = at.restart_tracker().was_never_lost(metadata.id, versioned.cas.id);
-  if (metadata.next) return membership_in_move(at, metadata, was_never_lost, key);
-  const Membership now = membership();
-  if (matches_list(now.list, metadata.list, at)) {
-    const bool went_back = now.next != nullptr && metadata.fencing_epoch > floor_.load();
-    return went_back ? Membership{now.list, nullptr} : now;
+  const bool was_never_lost =
+      server.restart_tracker().was_never_lost(metadata.id, versioned.cas.id);
+  if (metadata.next) return membership_in_move(server, metadata, was_never_lost, key);
+  const Membership current = membership();
+  if (matches_list(current.list, metadata.list, server)) {
+    const bool was_reverted = current.next != nullptr && metadata.fencing_epoch > floor_.load();
+    return was_reverted ? Membership{current.list, nullptr} : current;
   }
-  if (matches_list(now.next, metadata.list, at)) return {now.next, nullptr};
-  if (was_never_lost) return {&routing_of(metadata.list, at, key), nullptr};
-  if (matches_list(configured_next_, metadata.list, at)) return {configured_next_, nullptr};
+  if (matches_list(current.next, metadata.list, server)) return {current.next, nullptr};
+  if (was_never_lost) return {&routing_of(metadata.list, server, key), nullptr};
+  if (matches_list(configured_next_, metadata.list, server)) return {configured_next_, nullptr};
   if (is_moved_marker(metadata)) {
     raise_servers_differ(
-        at, metadata.list.text,
+        server, metadata.list.text,
         fmt::format("{} points to a new server, which grants no locks while running clients still "
                     "lock at {}, and for 10 s afterward: if the old server has stopped, wait; "
                     "otherwise stop it, or restart its clients",
-                    at.name(), metadata.list.text),
+                    server.name(), metadata.list.text),
         key, SharedFailure::Kind::replaced);
   }
   raise_servers_differ(
-      at, metadata.list.text,
+      server, metadata.list.text,
       fmt::format("this client uses the server list \"{0}\", but {1} is used with \"{2}\", so two "
                   "clients could hold the same lock: configure this client with \"{2}\", for "
                   "example in MEMCACHEDLOCK_SERVERS. To switch all clients to \"{0}\", run: "
                   "memcachedlock servers move --to {0}",
-                  now.list->text(), at.name(), metadata.list.text),
+                  current.list->text(), server.name(), metadata.list.text),
       key);
 }
 
 /// Implements membership_after() for metadata that contains both lists of a server list change.
-Membership MembershipTracker::membership_in_move(const Server& at, const ServerMetadata& metadata,
+Membership MembershipTracker::membership_in_move(const Server& server,
+                                                 const ServerMetadata& metadata,
                                                  bool was_never_lost, const Key& key) {
-  const Membership now = membership();
-  const Routing* list = find_matching(metadata.list, at);
-  const Routing* const next = find_matching(*metadata.next, at);
+  const Membership current = membership();
+  const Routing* list = find_matching(metadata.list, server);
+  const Routing* const next = find_matching(*metadata.next, server);
   if (list == nullptr && next == nullptr && !was_never_lost) {
     raise_servers_differ(
-        at, metadata.lists(),
+        server, metadata.lists(),
         fmt::format("this client uses the server list \"{}\", but {} is moving from \"{}\" to "
                     "\"{}\": configure the client with one of these two lists",
-                    now.list->text(), at.name(), metadata.list.text, metadata.next->text),
+                    current.list->text(), server.name(), metadata.list.text, metadata.next->text),
         key);
   }
   // If the old list has a single server, the metadata may name that server differently than this
   // client does. A matching new list shows that it is the same change.
-  const bool is_this_move = next != nullptr && next == now.next && metadata.list.has_one();
-  if (list == nullptr && is_this_move && now.list->servers().size() == 1) list = now.list;
-  return {list != nullptr ? list : &routing_of(metadata.list, at, key),
-          next != nullptr ? next : &routing_of(*metadata.next, at, key)};
+  const bool is_this_move = next != nullptr && next == current.next && metadata.list.has_one();
+  if (list == nullptr && is_this_move && current.list->servers().size() == 1) list = current.list;
+  return {list != nullptr ? list : &routing_of(metadata.list, server, key),
+          next != nullptr ? next : &routing_of(*metadata.next, server, key)};
 }
 
 /// Without this check, forged metadata could make the client send its password to any server.
-void MembershipTracker::check_login(const Membership& next, const Server& at, const Key& key) {
+void MembershipTracker::check_login(const Membership& next, const Server& server, const Key& key) {
   if (options_.sasl_user.empty()) return;
   for (const Routing* list : {next.list, next.next}) {
     if (list == nullptr || list == configured_ || list == configured_next_) continue;
     raise_servers_differ(
-        at, list->text(),
+        server, list->text(),
         fmt::format("{} is now used with \"{}\", but a client with credentials connects only to "
                     "its configured servers: configure it with the list \"{}>{}\"",
-                    at.name(), list->text(), configured_->text(), list->text()),
+                    server.name(), list->text(), configured_->text(), list->text()),
         key);
   }
 }
@@ -217,24 +219,24 @@ void ListMismatchCache::raise(const SharedFailure& failure, const std::string& k
   failure.raise(key);
 }
 
-void ListMismatchCache::raise_if_recent(const Server& at, const std::string& key) const {
+void ListMismatchCache::raise_if_recent(const Server& server, const std::string& key) const {
   std::shared_ptr<const SharedFailure> recent;
   {
     const MutexLock lock(atfork_mutex);
-    if (!concerns(at) || Clock::now() >= recent_until_) return;
+    if (!concerns(server) || Clock::now() >= recent_until_) return;
     recent = failure_;
   }
   recent->raise(key);
 }
 
-bool ListMismatchCache::has_mismatch(const Server& at) const {
+bool ListMismatchCache::has_mismatch(const Server& server) const {
   const MutexLock lock(atfork_mutex);
-  return concerns(at);
+  return concerns(server);
 }
 
-bool ListMismatchCache::concerns(const Server& at) const {
+bool ListMismatchCache::concerns(const Server& server) const {
   if (failure_ == nullptr) return false;
-  return failure_->kind != SharedFailure::Kind::replaced || failure_->server == at.name();
+  return failure_->kind != SharedFailure::Kind::replaced || failure_->server == server.name();
 }
 
 void ListMismatchCache::clear() {
@@ -244,14 +246,14 @@ void ListMismatchCache::clear() {
 }
 
 Placement placement_of(MembershipTracker& membership_tracker, const ServerMetadata& metadata,
-                       Server& at, const Key& key) {
+                       Server& server, const Key& key) {
   Placement placement;
   const auto add_home = [&](const StoredServerList& list, Server*& other_home) {
-    Server& server = membership_tracker.routing_of(list, at, key).server_of(key);
-    if (&server == &at || server.name() == list.self) {
+    Server& home = membership_tracker.routing_of(list, server, key).server_of(key);
+    if (&home == &server || home.name() == list.self) {
       placement.includes_this_server = true;
     } else {
-      other_home = &server;
+      other_home = &home;
     }
   };
   add_home(metadata.list, placement.current_home);

@@ -20,14 +20,14 @@ namespace {
 using std::chrono::milliseconds;
 using std::chrono::seconds;
 
-constexpr seconds between_checks{1};
+constexpr seconds check_interval{1};
 constexpr seconds marker_lifetime{10};
 // Real metadata never has this fencing epoch, because real epochs are timestamps in nanoseconds.
 constexpr std::uint64_t marker_fencing_epoch = 1;
 
 /// The result of the background checks of a server's host name.
 struct NameState {
-  std::atomic<Clock::time_point> looked_up{Clock::time_point::min()};
+  std::atomic<Clock::time_point> last_lookup{Clock::time_point::min()};
   /// Whether the name now points to a different server that other clients use.
   std::atomic<bool> leads_to_used_server{false};
 };
@@ -59,16 +59,16 @@ class NameCheck final : public Scheduler::Task {
   void check(milliseconds limit) {
     const std::vector<std::string> addresses = resolve_cached(server_.host, limit).addresses;
     if (std::find(addresses.begin(), addresses.end(), in_use_.host) != addresses.end()) return;
-    Server other({addresses.front(), server_.port}, options_);
-    const auto there = read_metadata(other, {}, limit).metadata;
-    if (id_of(there) == known_id_) return;  // It is the same server at another address.
-    Server before(in_use_, options_);
-    if (id_of(read_metadata(before, {}, limit).metadata) != known_id_) return;
-    if (there && !(there->parsed && is_moved_marker(*there->parsed))) {
+    Server new_server({addresses.front(), server_.port}, options_);
+    const auto new_metadata = read_metadata(new_server, {}, limit).metadata;
+    if (id_of(new_metadata) == known_id_) return;  // It is the same server at another address.
+    Server old_server(in_use_, options_);
+    if (id_of(read_metadata(old_server, {}, limit).metadata) != known_id_) return;
+    if (new_metadata && !(new_metadata->parsed && is_moved_marker(*new_metadata->parsed))) {
       state_->leads_to_used_server.store(true);
       return;
     }
-    const auto make = [&](const ClockReading&, std::int64_t created_at) {
+    const auto make_marker = [&](const ClockReading&, std::int64_t created_at) {
       ServerMetadata marker;
       marker.id = random_bits();
       marker.fencing_epoch = marker_fencing_epoch;
@@ -76,7 +76,8 @@ class NameCheck final : public Scheduler::Task {
       marker.list.text = in_use_.to_string();
       return std::optional(marker);
     };
-    (void)write_metadata(other, {}, make, there ? std::optional(there->cas) : std::nullopt,
+    (void)write_metadata(new_server, {}, make_marker,
+                         new_metadata ? std::optional(new_metadata->cas) : std::nullopt,
                          marker_lifetime);
   }
 
@@ -97,9 +98,9 @@ class IncarnationCheck final : public Scheduler::Task {
 
   /// Checks the latest incarnation first, because its address may soon stop responding altogether.
   std::optional<Scheduler::Times> run(milliseconds /*limit*/) override {
-    const SeenIncarnations::Incarnations all = incarnations_->running();
-    for (auto incarnation = all.rbegin(); incarnation != all.rend() && !Scheduler::is_stopping();
-         ++incarnation) {
+    const SeenIncarnations::Incarnations running = incarnations_->running();
+    for (auto incarnation = running.rbegin();
+         incarnation != running.rend() && !Scheduler::is_stopping(); ++incarnation) {
       if (has_ended(*incarnation)) incarnations_->note_end(*incarnation);
     }
     return std::nullopt;
@@ -153,15 +154,15 @@ bool has_hostname_moved(Server& server) {
   NameState& state = *server.state<NameOfServer>().state;
   if (state.leads_to_used_server.exchange(false)) return true;
   const auto now = Clock::now();
-  auto last = state.looked_up.load();
+  auto last = state.last_lookup.load();
   // Skip the lookup on first use, because many processes exit soon afterward.
   const bool is_first = last == Clock::time_point::min();
-  if (!is_first && now < last + between_checks) return false;
-  if (!state.looked_up.compare_exchange_strong(last, now) || is_first) return false;
+  if (!is_first && now < last + check_interval) return false;
+  if (!state.last_lookup.compare_exchange_strong(last, now) || is_first) return false;
   if (!server.restart_tracker().has_seen_metadata()) return false;
   try {
     (void)server.check_scheduler().schedule(std::make_shared<NameCheck>(server),
-                                            {now, now + between_checks});
+                                            {now, now + check_interval});
   } catch (const std::exception&) {
     // No thread or memory was available. The next call retries.
   }

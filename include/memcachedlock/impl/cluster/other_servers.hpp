@@ -16,7 +16,7 @@ namespace memcachedlock::detail {
 /// Returns the servers of `membership`, except the given one. Responsive servers come before those
 /// whose circuit breaker marks them as unresponsive, and within each group the servers of the new
 /// list come first.
-std::vector<Server*> other_servers(const Membership& membership, const Server* but);
+std::vector<Server*> other_servers(const Membership& membership, const Server* excluded);
 
 /// A server's metadata, or the reason why it could not be read.
 struct PeerResponse {
@@ -30,7 +30,7 @@ std::vector<PeerResponse> send_to_all(const std::vector<Server*>& servers, const
 
 /// Calls MembershipTracker::learn(). On a mismatch, consults the other servers that the client has
 /// used and tries again, because they may show a server list change that explains it.
-void learn_with_peers(MembershipTracker& membership_tracker, Server& at,
+void learn_with_peers(MembershipTracker& membership_tracker, Server& server,
                       const VersionedMetadata& versioned, const Key& key);
 /// Called when the server `unresponsive` fails to respond. Returns whether the other servers show
 /// that the server list has changed. Throws ServersDiffer.
@@ -44,6 +44,6 @@ bool detect_list_change(MembershipTracker& membership_tracker, const Server& unr
 /// Throws Unavailable if `here` does not respond. A failure of another server throws only if the
 /// last argument is true.
 void raise_longest_lease(MembershipTracker& membership_tracker, Server& here, const Key& key,
-                         std::chrono::milliseconds lease, bool must);
+                         std::chrono::milliseconds lease, bool require_all);
 
 }  // namespace memcachedlock::detail

@@ -16,7 +16,7 @@ namespace memcachedlock::detail {
 namespace {
 
 void read_peer_metadata(PeerResponse& response, const Key& key) {
-  constexpr std::chrono::seconds avoided_for{5};
+  constexpr std::chrono::seconds open_duration{5};
   Server& server = *response.from;
   const auto began = Clock::now();
   try {
@@ -26,15 +26,15 @@ void read_peer_metadata(PeerResponse& response, const Key& key) {
     // Open the circuit breaker only after a slow failure. A server that refuses connections
     // immediately costs callers no time, and may recover soon.
     if (server.is_slow_failure(Clock::now() - began)) {
-      server.breaker().open(CircuitBreaker::State::silent, error, Clock::now(), avoided_for);
+      server.breaker().open(CircuitBreaker::State::silent, error, Clock::now(), open_duration);
     }
   } catch (const std::exception& error) {
     response.error = error.what();
   }
 }
 
-void raise_at(Server& server, const Key& key, std::chrono::milliseconds lease,
-              std::optional<VersionedMetadata> versioned) {
+void raise_max_lease_on(Server& server, const Key& key, std::chrono::milliseconds lease,
+                        std::optional<VersionedMetadata> versioned) {
   update_metadata(server, key, std::move(versioned), [&](ServerMetadata& metadata) {
     metadata.max_lease = std::max(metadata.max_lease, lease);
   });
@@ -42,48 +42,49 @@ void raise_at(Server& server, const Key& key, std::chrono::milliseconds lease,
 
 }  // namespace
 
-std::vector<Server*> other_servers(const Membership& membership, const Server* but) {
-  std::vector<Server*> all;
+std::vector<Server*> other_servers(const Membership& membership, const Server* excluded) {
+  std::vector<Server*> servers;
   for (const Routing* list : {membership.next, membership.list}) {
     if (list == nullptr) continue;
     for (Server* server : list->servers()) {
-      if (server != but && std::ranges::find(all, server) == all.end()) all.push_back(server);
+      if (server != excluded && std::ranges::find(servers, server) == servers.end())
+        servers.push_back(server);
     }
   }
-  std::stable_partition(all.begin(), all.end(),
-                        [](Server* one) { return !one->breaker().is_silent(); });
-  return all;
+  std::stable_partition(servers.begin(), servers.end(),
+                        [](Server* server) { return !server->breaker().is_silent(); });
+  return servers;
 }
 
 std::vector<PeerResponse> send_to_all(const std::vector<Server*>& servers, const Key& key) {
-  std::vector<PeerResponse> all;
-  all.reserve(servers.size());
-  std::vector<PeerResponse*> asked;
+  std::vector<PeerResponse> responses;
+  responses.reserve(servers.size());
+  std::vector<PeerResponse*> contacted;
   for (Server* server : servers) {
-    all.push_back({server});
+    responses.push_back({server});
     try {
       // Check the circuit breaker on this thread, because the worker threads have no CallerScope.
       server->throw_if_skipped(key.text());
-      asked.push_back(&all.back());
+      contacted.push_back(&responses.back());
     } catch (const Unavailable& error) {
-      all.back().error = error.what();
+      responses.back().error = error.what();
     }
   }
-  in_parallel(asked, [&](PeerResponse* response) { read_peer_metadata(*response, key); });
-  for (const PeerResponse* response : asked) {
+  in_parallel(contacted, [&](PeerResponse* response) { read_peer_metadata(*response, key); });
+  for (const PeerResponse* response : contacted) {
     if (response->from->breaker().is_silent()) CallerScope::ensure_probe(*response->from);
   }
-  return all;
+  return responses;
 }
 
-void learn_with_peers(MembershipTracker& membership_tracker, Server& at,
+void learn_with_peers(MembershipTracker& membership_tracker, Server& server,
                       const VersionedMetadata& versioned, const Key& key) {
   try {
-    membership_tracker.learn(at, versioned, key);
+    membership_tracker.learn(server, versioned, key);
     return;
   } catch (const ServersDiffer&) {
     const Membership before = membership_tracker.membership();
-    std::vector<Server*> others = other_servers(before, &at);
+    std::vector<Server*> others = other_servers(before, &server);
     std::erase_if(others, [](Server* other) {
       return !other->restart_tracker().has_seen_metadata() || other->breaker().is_silent();
     });
@@ -97,7 +98,7 @@ void learn_with_peers(MembershipTracker& membership_tracker, Server& at,
       if (membership_tracker.membership() != before) break;
     }
   }
-  membership_tracker.learn(at, versioned, key);
+  membership_tracker.learn(server, versioned, key);
 }
 
 bool detect_list_change(MembershipTracker& membership_tracker, const Server& unresponsive,
@@ -121,10 +122,10 @@ bool detect_list_change(MembershipTracker& membership_tracker, const Server& unr
 }
 
 void raise_longest_lease(MembershipTracker& membership_tracker, Server& here, const Key& key,
-                         std::chrono::milliseconds lease, bool must) {
+                         std::chrono::milliseconds lease, bool require_all) {
   const auto check = [&](const std::vector<PeerResponse>& others) {
     for (const PeerResponse& other : others) {
-      if (!must || other.error.empty()) continue;
+      if (!require_all || other.error.empty()) continue;
       throw Unavailable(fmt::format("a lease of {} ms is longer than any earlier lease, so all "
                                     "servers must record it once, but {} does not respond ({})",
                                     lease.count(), other.from->name(), other.error),
@@ -136,16 +137,16 @@ void raise_longest_lease(MembershipTracker& membership_tracker, Server& here, co
   std::vector<PeerResponse> others =
       send_to_all(other_servers(membership_tracker.membership(), &here), key);
   check(others);
-  const auto own = read_metadata(here, key.text()).metadata;
+  const auto own_metadata = read_metadata(here, key.text()).metadata;
   in_parallel(others, [&](PeerResponse& other) {
     try {
-      raise_at(*other.from, key, lease, other.metadata);
+      raise_max_lease_on(*other.from, key, lease, other.metadata);
     } catch (const std::exception& error) {
       other.error = error.what();
     }
   });
   check(others);
-  raise_at(here, key, lease, own);
+  raise_max_lease_on(here, key, lease, own_metadata);
 }
 
 }  // namespace memcachedlock::detail

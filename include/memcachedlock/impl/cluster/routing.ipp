@@ -61,7 +61,7 @@ const Routing& RoutingCache::routing(std::string_view list) {
         fmt::format("the list of {} servers is too long: {} bytes, but the limit is {}",
                     addresses.size(), text.size(), ServerMetadata::max_list));
   }
-  const auto has_text = [&](const Routing& one) { return one.text() == text; };
+  const auto has_text = [&](const Routing& candidate) { return candidate.text() == text; };
   if (const Routing* const known = routings_.find(has_text)) return *known;
   std::vector<Server*> servers;
   for (const ServerAddress& address : addresses) {

@@ -22,13 +22,13 @@ milliseconds poll_interval(const Cluster& cluster, milliseconds lease) {
   return std::max(std::max(lease, cluster.options().restart_window) / 6, shortest_poll_interval);
 }
 
-Scheduler::Times poll_after(milliseconds pause) {
-  return Scheduler::Times::low_priority(Clock::now() + pause);
+Scheduler::Times poll_after(milliseconds delay) {
+  return Scheduler::Times::low_priority(Clock::now() + delay);
 }
 
 Scheduler::Times probe_time(Server& server) {
-  const auto pause = std::chrono::ceil<milliseconds>(server.breaker().next_probe() - Clock::now());
-  return poll_after(std::max(pause, milliseconds(0)));
+  const auto delay = std::chrono::ceil<milliseconds>(server.breaker().next_probe() - Clock::now());
+  return poll_after(std::max(delay, milliseconds(0)));
 }
 
 bool is_listed(const Cluster& cluster, const Server& server) {
@@ -117,8 +117,9 @@ class RecoveryProbe final : public Scheduler::Task {
     // authentication is expensive, so it is also retried only on behalf of callers.
     const bool is_costly_to_retry = breaker.state(Clock::now()) == CircuitBreaker::State::refusing;
     const bool is_in_use = cluster->client_objects > 0 && is_listed(*cluster, server_);
-    const bool goes_on = (is_in_use && !is_costly_to_retry) || Clock::now() < wanted_until_.load();
-    return goes_on ? std::optional(probe_time(server_)) : std::nullopt;
+    const bool should_continue =
+        (is_in_use && !is_costly_to_retry) || Clock::now() < wanted_until_.load();
+    return should_continue ? std::optional(probe_time(server_)) : std::nullopt;
   }
 
   void note_caller() noexcept { wanted_until_.store(Clock::now() + std::chrono::seconds(5)); }
@@ -133,7 +134,7 @@ class RecoveryProbe final : public Scheduler::Task {
 struct Pollers {
   PerProcess<std::shared_ptr<ServerPoll>> regular;
   PerProcess<std::shared_ptr<RestartPoll>> after_restart;
-  PerProcess<std::shared_ptr<RecoveryProbe>> while_skipped;
+  PerProcess<std::shared_ptr<RecoveryProbe>> recovery_probe;
 };
 
 /// Schedules the next regular poll. A server that this client has never reached is polled
@@ -170,8 +171,8 @@ void poll_restarted_server(const std::shared_ptr<Cluster>& cluster, Server& serv
     poll->repeat_until(until);
     // Add jitter. Creating the metadata takes several connections, and only the first client needs
     // to do it.
-    const milliseconds pause = random_time_below(shortest_poll_interval);
-    server.acquire_scheduler().schedule(poll, poll_after(pause));
+    const milliseconds delay = random_time_below(shortest_poll_interval);
+    server.acquire_scheduler().schedule(poll, poll_after(delay));
   } catch (const std::exception&) {
     // No thread or memory was available. The next request creates the metadata instead.
   }
@@ -183,7 +184,7 @@ void ProbingScope::start_probe(Server& server) const noexcept try {
   if (!is_listed(*cluster_, server)) return server.breaker().close();
 
   const auto& probe =
-      server.state<Pollers>().while_skipped.get(std::make_shared<RecoveryProbe>(cluster_, server));
+      server.state<Pollers>().recovery_probe.get(std::make_shared<RecoveryProbe>(cluster_, server));
   probe->note_caller();
   server.acquire_scheduler().schedule(probe, probe_time(server));
 } catch (const std::exception&) {

@@ -13,11 +13,11 @@ namespace {
 constexpr std::string_view grant_heading = "mcl-grant1 ";
 constexpr std::string_view queue_heading = "mcl-queue1 ";
 
-bool equals(std::string_view one, std::string_view other) {
+bool constant_time_equals(std::string_view one, std::string_view other) {
   assert(one.size() == other.size());
   unsigned char differs = 0;
-  for (std::size_t at = 0; at < one.size(); ++at) {
-    differs = static_cast<unsigned char>(differs | (one[at] ^ other[at]));
+  for (std::size_t index = 0; index < one.size(); ++index) {
+    differs = static_cast<unsigned char>(differs | (one[index] ^ other[index]));
   }
   return differs == 0;
 }
@@ -27,7 +27,7 @@ bool equals(std::string_view one, std::string_view other) {
 std::string_view body(std::string_view text, std::string_view heading, std::string_view process) {
   if (text.size() > GrantMessage::max_size || text.size() < heading.size() + process.size())
     return {};
-  if (!equals(process, text.substr(heading.size(), process.size()))) return {};
+  if (!constant_time_equals(process, text.substr(heading.size(), process.size()))) return {};
   if (!text.starts_with(heading)) return {};
   return text.substr(heading.size());
 }

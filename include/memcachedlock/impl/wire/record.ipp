@@ -20,8 +20,8 @@ constexpr std::size_t max_entries = 2'000;
 // not limited separately, because a log with few entries may fill the whole item and must still be
 // parsed in order to be compacted.
 constexpr std::size_t max_comparisons = max_entries * max_entries;
-constexpr std::size_t usual_entry_size = 160;
-constexpr std::uint64_t latest_ms = 1ULL << 50U;  // beyond the year 30000
+constexpr std::size_t typical_entry_size = 160;
+constexpr std::uint64_t max_unix_ms = 1ULL << 50U;  // beyond the year 30000
 constexpr std::uint64_t max_number = std::numeric_limits<std::uint64_t>::max();
 
 void append_number(std::string& text, std::uint64_t number) {
@@ -46,13 +46,13 @@ void append_end(std::string& text, std::int64_t end, bool has_bounded_flag) {
   }
 }
 
-std::string_view next_part(std::string_view& text) { return take_until(':', text); }
+std::string_view next_field(std::string_view& text) { return take_until(':', text); }
 
 /// Consumes the next field as a number. Returns false if it is not a number or exceeds the maximum.
-bool take_number(std::string_view& text, std::uint64_t most, std::uint64_t& number) {
+bool take_number(std::string_view& text, std::uint64_t max_value, std::uint64_t& number) {
   const char* const end = text.data() + text.size();
   auto [rest, error] = std::from_chars(text.data(), end, number);
-  if (error != std::errc{} || number > most || (rest != end && *rest++ != ':')) return false;
+  if (error != std::errc{} || number > max_value || (rest != end && *rest++ != ':')) return false;
   text = {rest, end};
   return true;
 }
@@ -102,27 +102,27 @@ void append_entry(std::string& text, const Entry& entry, std::uint64_t count) {
 using EntryView = BasicEntry<std::string_view>;
 
 bool parse_entry(std::string_view text, EntryView& entry) {
-  constexpr std::chrono::milliseconds longest = std::chrono::hours(24 * 30);
-  constexpr std::size_t longest_address = 38;
-  constexpr std::size_t longest_owner = 66;  // OwnerId::word()
+  constexpr std::chrono::milliseconds max_lease = std::chrono::hours(24 * 30);
+  constexpr std::size_t max_address_length = 38;
+  constexpr std::size_t max_owner_length = 66;  // OwnerId::word()
   std::uint64_t lease = 0;
   std::uint64_t end = 0;
   std::uint64_t since = 0;
-  entry.acquisition_id = next_part(text);
-  const std::string_view mode = next_part(text);
+  entry.acquisition_id = next_field(text);
+  const std::string_view mode = next_field(text);
   if (entry.acquisition_id.empty() || !parse_mode(mode, entry.capacity) ||
-      !take_number(text, static_cast<std::uint64_t>(longest.count()), lease) ||
+      !take_number(text, static_cast<std::uint64_t>(max_lease.count()), lease) ||
       !take_end(text, end, entry.has_bounded_flag) || !take_number(text, max_number, entry.count) ||
-      !take_number(text, latest_ms, since)) {
+      !take_number(text, max_unix_ms, since)) {
     return false;
   }
   entry.lease = std::chrono::milliseconds(lease);
   entry.end = static_cast<std::int64_t>(end);
   entry.since = std::chrono::milliseconds(since);
-  entry.notify_address = next_part(text);
+  entry.notify_address = next_field(text);
   entry.who = text;
-  return !entry.notify_address.empty() && entry.notify_address.size() <= longest_address &&
-         entry.who.find('@') <= longest_owner && entry.who.front() != '@';
+  return !entry.notify_address.empty() && entry.notify_address.size() <= max_address_length &&
+         entry.who.find('@') <= max_owner_length && entry.who.front() != '@';
 }
 
 bool parse_hold(std::string_view text, HoldStatistics& hold) {
@@ -151,10 +151,10 @@ bool have_same_owner_and_mode(const BasicEntry<Text>& one, const BasicEntry<Text
 /// are none.
 std::size_t insert_position(const std::vector<EntryView>& entries, const EntryView& entry) {
   if (entry.who.front() == '-') return entries.size();
-  std::size_t at = 0;
-  while (at < entries.size() && !have_same_owner_and_mode(entries[at], entry)) ++at;
-  while (at < entries.size() && have_same_owner_and_mode(entries[at], entry)) ++at;
-  return at;
+  std::size_t index = 0;
+  while (index < entries.size() && !have_same_owner_and_mode(entries[index], entry)) ++index;
+  while (index < entries.size() && have_same_owner_and_mode(entries[index], entry)) ++index;
+  return index;
 }
 
 /// Gives the fencing token of `from` to the members of its owner that have none.
@@ -172,27 +172,28 @@ struct Holders {
 
 template <class Text>
 Holders count_holders(const std::vector<BasicEntry<Text>>& entries) {
-  Holders all;
-  for (; all.entries < entries.size(); ++all.entries) {
-    const auto& entry = entries[all.entries];
+  Holders counted;
+  for (; counted.entries < entries.size(); ++counted.entries) {
+    const auto& entry = entries[counted.entries];
     if (entry.capacity != entries.front().capacity) break;
-    if (all.entries > 0 && have_same_owner_and_mode(entry, entries[all.entries - 1])) continue;
-    if (all.units == entries.front().capacity) break;
-    ++all.units;
+    if (counted.entries > 0 && have_same_owner_and_mode(entry, entries[counted.entries - 1]))
+      continue;
+    if (counted.units == entries.front().capacity) break;
+    ++counted.units;
   }
-  return all;
+  return counted;
 }
 
 /// Returns the index of the entry with this id, or entries.size() if there is none.
 template <class Text>
 std::size_t index_of(const std::vector<BasicEntry<Text>>& entries, std::string_view id) {
   if (id.empty()) return entries.size();
-  std::size_t at = 0;
+  std::size_t index = 0;
   for (const auto& entry : entries) {
     if (entry.has_id(id)) break;
-    ++at;
+    ++index;
   }
-  return at;
+  return index;
 }
 
 /// The log operations, identified by their first character. The comment on Record describes each.
@@ -235,8 +236,8 @@ class Replay {
   bool set_fence(std::string_view text);
 
   EntryView* find(std::string_view id) {
-    const std::size_t at = index_of(entries, id);
-    return at < entries.size() ? &entries[at] : nullptr;
+    const std::size_t index = index_of(entries, id);
+    return index < entries.size() ? &entries[index] : nullptr;
   }
   [[nodiscard]] bool holds(const EntryView& entry) const {
     return static_cast<std::size_t>(&entry - entries.data()) < count_holders(entries).entries;
@@ -278,10 +279,10 @@ bool Replay::join(LogOp kind, std::string_view text) {
   if (!parse_entry(text, entry) || entries.size() >= max_entries) return false;
   if (includes(entry.acquisition_id)) return true;  // Joining is idempotent.
 
-  const std::size_t at = insert_position(entries, entry);
-  const bool joins_its_owner = at > 0 && have_same_owner_and_mode(entries[at - 1], entry);
-  if (joins_its_owner) entry.fence = entries[at - 1].fence;
-  EntryView& placed = *entries.insert(entries.begin() + static_cast<std::ptrdiff_t>(at), entry);
+  const std::size_t index = insert_position(entries, entry);
+  const bool joins_its_owner = index > 0 && have_same_owner_and_mode(entries[index - 1], entry);
+  if (joins_its_owner) entry.fence = entries[index - 1].fence;
+  EntryView& placed = *entries.insert(entries.begin() + static_cast<std::ptrdiff_t>(index), entry);
 
   // An entry that holds the lock as soon as it joins has no grant to confirm.
   placed.confirmed = kind == LogOp::whole_holder || (kind == LogOp::join && holds(placed));
@@ -289,7 +290,7 @@ bool Replay::join(LogOp kind, std::string_view text) {
 }
 
 bool Replay::renew(std::string_view text) {
-  EntryView* const entry = find(next_part(text));
+  EntryView* const entry = find(next_field(text));
   std::uint64_t end = 0;
   bool has_bounded_flag = false;
   if (!take_end(text, end, has_bounded_flag) || !text.empty()) return false;
@@ -317,7 +318,7 @@ bool Replay::renew(std::string_view text) {
 }
 
 bool Replay::hand_over(std::string_view text) {
-  const std::string_view id = next_part(text);
+  const std::string_view id = next_field(text);
   EntryView next;
   if (id.empty() || !parse_entry(text, next)) return false;
   EntryView* const entry = find(id);
@@ -335,7 +336,7 @@ bool Replay::hand_over(std::string_view text) {
 }
 
 bool Replay::leave(std::string_view text) {
-  const std::string_view id = next_part(text);
+  const std::string_view id = next_field(text);
   if (id.empty() || !text.empty()) return false;
   if (const EntryView* const entry = find(id)) erase(*entry);
   return true;
@@ -344,7 +345,7 @@ bool Replay::leave(std::string_view text) {
 /// Removes the entry only if COUNT matches. A higher COUNT means that the entry was renewed after
 /// the removing client found it expired (PROTOCOL.md, "Rules of the queue").
 bool Replay::remove(std::string_view text) {
-  const EntryView* const entry = find(next_part(text));
+  const EntryView* const entry = find(next_field(text));
   std::uint64_t count = 0;
   if (!take_number(text, max_number, count) || !text.empty()) return false;
   if (entry != nullptr && entry->count == count) erase(*entry);
@@ -354,7 +355,7 @@ bool Replay::remove(std::string_view text) {
 /// Reserves the entry only if COUNT matches. A higher COUNT means that the owner has resumed its
 /// work, and the reservation must not cut that lease short.
 bool Replay::reserve(std::string_view text) {
-  EntryView* const entry = find(next_part(text));
+  EntryView* const entry = find(next_field(text));
   std::uint64_t count = 0;
   std::uint64_t end = 0;
   bool has_bounded_flag = false;
@@ -373,7 +374,7 @@ bool Replay::reserve(std::string_view text) {
 
 /// The first token wins, so that all members of a named owner agree on it.
 bool Replay::set_fence(std::string_view text) {
-  EntryView* const entry = find(next_part(text));
+  EntryView* const entry = find(next_field(text));
   FencingToken fence{};
   const bool has_numbers =
       take_number(text, max_number, fence.epoch) && take_number(text, max_number, fence.sequence);
@@ -393,7 +394,7 @@ std::optional<Record> parse_with(std::string_view text, const OnLeave& on_leave)
   if (!expiry || *expiry > max_unix_seconds) return {};
 
   Replay replay;
-  replay.entries.reserve(std::min(text.size() / usual_entry_size + 1, max_entries));
+  replay.entries.reserve(std::min(text.size() / typical_entry_size + 1, max_entries));
   std::size_t comparisons = 0;
   while (!text.empty()) {
     comparisons += replay.entries.size();
@@ -426,7 +427,7 @@ std::string Record::encode() const {
 
 void Record::encode_into(std::string& text) const {
   text.clear();
-  text.reserve(usual_entry_size * std::max<std::size_t>(entries.size(), 1));
+  text.reserve(typical_entry_size * std::max<std::size_t>(entries.size(), 1));
   text += record_version;
   append_number_after(text, ' ', static_cast<std::uint64_t>(expiry));
   for (const Entry& entry : entries) append_whole_entry(text, entry);
@@ -434,24 +435,24 @@ void Record::encode_into(std::string& text) const {
 }
 
 std::optional<Record> Record::parse(std::string_view text, std::string_view removed_id) {
-  std::optional<bool> was_there;
-  auto record = parse_with(text, [&](const Replay& so_far, std::string_view id) {
-    if (id == removed_id) was_there = was_there == true || so_far.includes(id);
+  std::optional<bool> was_found;
+  auto record = parse_with(text, [&](const Replay& replay, std::string_view id) {
+    if (id == removed_id) was_found = was_found == true || replay.includes(id);
   });
-  if (record) record->was_present = was_there;
+  if (record) record->was_present = was_found;
   return record;
 }
 
 ParsedLog::ParsedLog(std::string_view text)
-    : record(parse_with(text, [this](const Replay& so_far, std::string_view id) {
-        was_present[std::string(id)] |= so_far.includes(id);
+    : record(parse_with(text, [this](const Replay& replay, std::string_view id) {
+        was_present[std::string(id)] |= replay.includes(id);
       })) {}
 
 std::optional<Record> ParsedLog::record_for(std::string_view removed_id) const {
-  std::optional<Record> own = record;
-  if (const auto found = was_present.find(removed_id); own && found != was_present.end())
-    own->was_present = found->second;
-  return own;
+  std::optional<Record> result = record;
+  if (const auto found = was_present.find(removed_id); result && found != was_present.end())
+    result->was_present = found->second;
+  return result;
 }
 
 bool Record::is_of_this_version(std::string_view text) { return next_word(text) == record_version; }
@@ -468,8 +469,8 @@ std::size_t Record::holders() const { return count_holders(entries).entries; }
 bool Record::has_room_for(Capacity capacity) const {
   if (entries.empty()) return true;
   if (capacity == exclusive || entries.front().capacity != capacity) return false;
-  const Holders all = count_holders(entries);
-  return all.entries == entries.size() && all.units < capacity;
+  const Holders counted = count_holders(entries);
+  return counted.entries == entries.size() && counted.units < capacity;
 }
 
 bool Record::is_held_by(std::string_view owner, Capacity capacity) const {
@@ -487,8 +488,8 @@ bool Record::is_held_in_other_mode(std::string_view owner, Capacity capacity) co
 }
 
 const Entry* Record::find(std::string_view acquisition_id) const {
-  const std::size_t at = index_of(entries, acquisition_id);
-  return at < entries.size() ? &entries[at] : nullptr;
+  const std::size_t index = index_of(entries, acquisition_id);
+  return index < entries.size() ? &entries[index] : nullptr;
 }
 
 Entry* Record::find(std::string_view acquisition_id) {
@@ -501,10 +502,10 @@ bool Record::holds(std::string_view acquisition_id) const {
 }
 
 std::optional<std::size_t> Record::queue_position(std::string_view acquisition_id) const {
-  const std::size_t at = index_of(entries, acquisition_id);
+  const std::size_t index = index_of(entries, acquisition_id);
   const std::size_t first = holders();
-  if (at < first || at == entries.size()) return {};
-  return at - first;
+  if (index < first || index == entries.size()) return {};
+  return index - first;
 }
 
 std::size_t Record::obsolete_ops() const {
@@ -520,11 +521,11 @@ void Record::remove(std::string_view acquisition_id) {
 }
 
 void fill_placeholders(std::string& log_ops, std::int64_t end, std::string_view notify_address) {
-  if (const auto at = log_ops.find(end_placeholder); at != std::string::npos) {
-    log_ops.replace(at, 1, std::to_string(end));
+  if (const auto index = log_ops.find(end_placeholder); index != std::string::npos) {
+    log_ops.replace(index, 1, std::to_string(end));
   }
-  if (const auto at = log_ops.find(address_filled_at_send); at != std::string::npos) {
-    log_ops.replace(at, address_filled_at_send.size(), notify_address);
+  if (const auto index = log_ops.find(address_filled_at_send); index != std::string::npos) {
+    log_ops.replace(index, address_filled_at_send.size(), notify_address);
   }
 }
 

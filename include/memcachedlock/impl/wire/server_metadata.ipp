@@ -15,8 +15,8 @@ constexpr std::string_view metadata_version = "mcl-server1";
 constexpr std::string_view epoch_version = "mcl-epoch1";
 constexpr char self_prefix = '*';
 constexpr char unconfirmed = '?';
-constexpr char move_to = '>';
-constexpr char at_floor = '@';
+constexpr char next_list_separator = '>';
+constexpr char floor_separator = '@';
 
 /// Returns whether `c` can appear unescaped in a list. Escaping is needed because a socket path may
 /// contain any character.
@@ -97,11 +97,11 @@ bool is_valid_fencing_epoch(const std::optional<std::uint64_t>& fencing_epoch) {
 
 /// Parses `LIST@FLOOR` into `metadata`. Only confirmed metadata may contain a server list change.
 bool parse_move(std::string_view text, ServerMetadata& metadata) {
-  const auto at = text.find(at_floor);
-  if (at == std::string_view::npos || !metadata.confirmed) return false;
+  const auto separator = text.find(floor_separator);
+  if (separator == std::string_view::npos || !metadata.confirmed) return false;
 
-  metadata.next = parse_list(text.substr(0, at));
-  std::string_view digits = text.substr(at + 1);
+  metadata.next = parse_list(text.substr(0, separator));
+  std::string_view digits = text.substr(separator + 1);
   const auto floor = next_number(digits);
   if (!metadata.next || !is_valid_fencing_epoch(floor) || !digits.empty()) return false;
   metadata.floor = *floor;
@@ -116,9 +116,9 @@ std::string ServerMetadata::encode() const {
   if (!confirmed) text += unconfirmed;
   append_list(text, list);
   if (next) {
-    text += move_to;
+    text += next_list_separator;
     append_list(text, *next);
-    fmt::format_to(std::back_inserter(text), "{}{}", at_floor, floor);
+    fmt::format_to(std::back_inserter(text), "{}{}", floor_separator, floor);
   }
   return text;
 }
@@ -143,7 +143,7 @@ std::optional<ServerMetadata> ServerMetadata::parse(std::string_view text) {
   if (!text.empty()) return {};
   metadata.confirmed = !lists.starts_with(unconfirmed);
   if (!metadata.confirmed) lists.remove_prefix(1);
-  const auto arrow = lists.find(move_to);
+  const auto arrow = lists.find(next_list_separator);
   auto list = parse_list(lists.substr(0, arrow));
   if (!list) return {};
   metadata.list = *std::move(list);
