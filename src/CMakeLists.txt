@@ -1,5 +1,6 @@
-# Each folder of impl/ is a layer of the library, and includes only those before it (README.md). In
-# this order, so that in a unity build too no file sees the names of a later layer.
+# The library's sources are the .ipp files in include/memcachedlock/impl/. Each directory there is a
+# layer that may include only earlier layers (see "Layers" in README.md). The sources are added in
+# layer order, so that even in a unity build no file can see names from a later layer.
 set(layers platform base wire net connection server cluster spec waiting entry lease acquire
   majority lock admin testing)
 foreach(layer IN LISTS layers)
@@ -7,7 +8,7 @@ foreach(layer IN LISTS layers)
   set_source_files_properties(${sources} TARGET_DIRECTORY memcachedlock PROPERTIES LANGUAGE CXX)
   target_sources(memcachedlock PRIVATE ${sources})
 endforeach()
-# Where each file is compiled by itself, these headers take most of the time.
+# Without a unity build, parsing these headers takes most of the compile time, so precompile them.
 if(top_level AND NOT unity_build AND NOT CMAKE_EXPORT_COMPILE_COMMANDS)
   target_precompile_headers(memcachedlock PRIVATE
     <algorithm> <chrono> <condition_variable> <functional> <map> <memory> <mutex> <thread> <vector>)
