@@ -90,8 +90,8 @@ class MEMCACHEDLOCK_EXPORT MemcachedClient {
 /// default, MemcachedClient::from_environment(). A forked child inherits the setting. Thread-safe.
 MEMCACHEDLOCK_EXPORT void set_default_client(const std::optional<MemcachedClient>& client);
 
-/// Stops the thread pools for asynchronous operations from growing once the library has `threads`
-/// threads.
+/// Limits the growth of the thread pools for asynchronous operations. The pools stop growing when
+/// the library's total number of threads reaches `threads`.
 ///
 /// The default is 0, which means no limit. The library always starts the few threads per server
 /// that it cannot work without. Regardless of this setting, the pools leave half of RLIMIT_NPROC

@@ -24,8 +24,8 @@ struct MEMCACHEDLOCK_EXPORT FencingToken {
   std::uint64_t sequence = 0;  ///< Increases with each holder within an epoch.
 
   /// Returns a placeholder token that is lower than any holder's token and that fence() always
-  /// rejects. A thread gets this token when it asks a lock object for the token of a lock that
-  /// belongs to another thread. BasicLock describes which thread a lock belongs to.
+  /// rejects. A lock object returns this token if its lock belongs to a thread other than the
+  /// caller. BasicLock describes which thread a lock belongs to.
   [[nodiscard]] static constexpr FencingToken refused() noexcept { return {0, 1}; }
 
   /// Returns the token as a 33-character string. The strings sort in the same order as the tokens.

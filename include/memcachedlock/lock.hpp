@@ -67,9 +67,9 @@ struct OwnHolds {};
 /// that acquired it, with these exceptions:
 /// - If that thread has exited or the object has been moved, the lock passes to the next thread
 ///   that uses the object. Do not move an object while other threads are using it.
-/// - A coroutine may switch threads while it holds the lock. As long as only the acquiring thread
-///   has requested the lock through this object, any thread may release the lock, extend it or get
-///   its lease(). However, owns_lock() returns false on those other threads.
+/// - A coroutine may switch threads while it holds the lock. Any thread may therefore release the
+///   lock, extend it or get its lease(), unless a second thread has also requested the lock through
+///   this object. However, owns_lock() returns true only on the acquiring thread.
 /// - If the lock was acquired asynchronously (asio.hpp), or is an RLock or ZLock with an explicit
 ///   LockOptions::owner, any thread may use it.
 class MEMCACHEDLOCK_EXPORT BasicLock {

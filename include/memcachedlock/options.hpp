@@ -70,9 +70,9 @@ enum class OnUnavailable {
 ///
 /// The guard starts with the first use of the restarted server, and lasts for
 /// ClientOptions::restart_window or the requested lease duration, whichever is longer. A client
-/// normally waits for the guard once. A second wait occurs only if the client later requests a
-/// longer lease, and leases of that length are known to have been used before the restart. See
-/// `guide/restarts.md`.
+/// normally waits for the guard once. It waits again only when it requests a lease that is longer
+/// than its first wait covered, and only if it knows that such long leases were in use before the
+/// restart. See `guide/restarts.md`.
 enum class RestartGuard {
   /// Clients that used the server before the restart wait for the guard. Other clients wait only
   /// for the pause.

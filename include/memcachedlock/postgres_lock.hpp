@@ -83,7 +83,8 @@ class MEMCACHEDLOCK_WARN_UNUSED PostgresLock {
   /// retry forever if those calls always failed. try_lock() therefore succeeds and nests like
   /// lock() if both of these conditions hold:
   /// - This thread holds the key through another object on the same connection.
-  /// - Some key on that connection is already held by two objects.
+  /// - Nesting is already in progress on that connection, which means that two objects hold the
+  ///   same key (this key or any other).
   ///
   /// Do not pass two objects with the same key and connection to a single std::scoped_lock, because
   /// it would never return.

@@ -48,8 +48,8 @@ namespace memcachedlock {
 ///
 /// To avoid dangling views:
 /// - `key_fn` may return a view of a reference parameter, unless `key_fn` comes from `std::bind` or
-///   `std::mem_fn`. Those wrappers destroy the temporary of an argument conversion before the view
-///   is used.
+///   `std::mem_fn`. If they have to convert an argument to the parameter's type, they destroy the
+///   converted temporary before the view is used.
 /// - `callable` must not return a view of an argument that needed a conversion.
 /// - Under with_zlock(), `callable` must not return a view of an rvalue argument either, because it
 ///   may receive a copy that is destroyed after the attempt.
@@ -155,9 +155,9 @@ template <class KeyFn, class F>
 /// client without an observer logs a warning to standard error. Lock loss does not throw LeaseLost,
 /// because the store protects the data. A LeaseLost thrown by fence() propagates without a retry.
 ///
-/// A retry needs the original arguments, so if the function could move from an argument, it
-/// receives a copy in every attempt but the last. If that argument cannot be copied, the call is
-/// not retried. A call without a key is not retried either.
+/// A retry needs the original arguments. Every attempt except the last therefore receives a copy of
+/// any argument that the function could move from. If such an argument cannot be copied, the call
+/// is not retried. A call without a key is not retried either.
 ///
 /// In other respects it behaves like with_lock(). See `guide/databases.md`.
 template <class... ConflictErrors, detail::NotAClient KeyFn, class F>

@@ -74,9 +74,10 @@ struct ZLockOptions {
   std::chrono::milliseconds first_lease{0};
   /// Maximum number of calls per key in this process (default: 0, which means no limit).
   ///
-  /// See LockOptions::max_pending. A retry of an admitted call is never rejected. If a limit is set
-  /// and no code can observe the lease (see `first_lease`), threads in with_zlock() hand the lock
-  /// to each other without contacting memcached, so their events may show the same fencing token.
+  /// See LockOptions::max_pending. A retry of an admitted call is never rejected. Setting a limit
+  /// also lets threads in with_zlock() hand the lock to each other without contacting memcached, so
+  /// their events may show the same fencing token. This shortcut is not used if the application
+  /// can observe the lease, for example through a Lease parameter (see `first_lease`).
   int max_pending = 0;
 
   /// Returns the subset of these options that LockOptions also has.
