@@ -1,4 +1,4 @@
-/* A server list that changes while waiters queue and are notified (PROTOCOL.md, "Rules of a move"),
+/* A server list that changes while waiters queue and are notified (PROTOCOL.md, "Rules of server list changes"),
  * as a model for spin. log.pml models the record; here it is reduced to its queue. One acquisition
  * id serves at both servers here, so a message must name the server. The library takes another id
  * at the second server.

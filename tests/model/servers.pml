@@ -1,4 +1,4 @@
-/* A list of servers that changes while clients lock (PROTOCOL.md, "Rules of a move"), as a model
+/* A list of servers that changes while clients lock (PROTOCOL.md, "Rules of server list changes"), as a model
  * for spin: what the items of the servers say, how a lost one is made again, and a mover that may
  * stop anywhere. places.pml has the queues and messages; here a record is only held or free.
  *
