@@ -40,8 +40,9 @@ concept AwaitableLike = requires(T& result) {
 template <class T>
 concept AsyncResultType = FutureLike<T> || HasPromise<T> || AwaitableLike<T>;
 
-/// Whether a callable that returns a T may not have finished its work when it returns. This does
-/// not test std::coroutine_traits, because synchronous result types may specialize them too.
+/// Whether T is a future, a coroutine or an awaitable, so that a callable may return it before its
+/// work is done. std::coroutine_traits is not tested, because synchronous result types may
+/// specialize it too.
 template <class T>
 concept AsyncResult = AsyncResultType<std::remove_cvref_t<T>>;
 

@@ -9,7 +9,9 @@
 
 namespace memcachedlock::detail {
 
-/// The names of a key's tokens in Lease::fencing_tokens(). Only a MajorityLock has all three.
+/// Returns the map keys under which Lease::fencing_tokens() lists the tokens of `key`. A
+/// MajorityLock has one token for each of its three servers, and other locks use only the first
+/// name.
 inline std::array<std::string, 3> token_names(const std::string& key) {
   return {key, "^1^" + key, "^2^" + key};
 }

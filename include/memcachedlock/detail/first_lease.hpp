@@ -7,8 +7,8 @@
 
 namespace memcachedlock::detail {
 
-/// The lease that an acquire writes. If it is shorter than LockOptions::timeout, it grows in the
-/// background (PROTOCOL.md, "Rules of growing leases").
+/// The initial lease of an acquire. If it is shorter than LockOptions::timeout, a background thread
+/// extends it while the lock is held (PROTOCOL.md, "Rules of growing leases").
 struct FirstLease {
   std::chrono::milliseconds length = std::chrono::milliseconds::max();
   /// Whether the short lease is only an internal optimization. The application did not ask for it

@@ -7,13 +7,13 @@
 
 namespace memcachedlock::detail {
 
-/// A second type that `{"a", "b"}` converts to. A string would treat the two literals as an
-/// iterator range, which is undefined behavior. Each constructor that takes a string therefore has
-/// a deleted overload for this type, which makes such a call ambiguous. `{first, last}` and `{data,
-/// size}` with pointers do not convert to it.
+/// Makes `{"a", "b"}` a compile error where a string is expected. A string would treat the two
+/// literals as an iterator range, which is undefined behavior. Each constructor that takes a string
+/// has a deleted overload for this type, so such a call is ambiguous. Pointer pairs such as
+/// `{first, last}` and `{data, size}` do not convert to this type and still work.
 ///
-/// A function gets such an overload only if it is already overloaded, because an overloaded name
-/// cannot be passed as a callable.
+/// Add the deleted overload to a function only if it already has overloads. Otherwise, applications
+/// that pass the function by name as a callable would stop compiling.
 struct TwoLiterals {
   template <std::size_t first, std::size_t second>
   TwoLiterals(const char (&)[first], const char (&)[second]);  // NOLINT: implicit, from arrays

@@ -19,7 +19,8 @@ requires std::is_member_function_pointer_v<std::remove_cvref_t<F>>
 inline constexpr bool is_member_with_lease<F, Object, Args...> =
     std::invocable<F, Object, const Lease&, Args...>;
 
-// A callable that can be called without a Lease, as a generic one can, is not given one.
+// The Lease is passed only to a callable that requires it. One that accepts the arguments alone,
+// such as a variadic lambda, does not get it.
 template <class F, class... Args>
 concept TakesArguments = std::invocable<F, Args...>;
 template <class F, class... Args>

@@ -18,14 +18,15 @@
 namespace memcachedlock::detail {
 
 /// Thrown internally to unwind a try_call() whose lock is held by another owner.
-struct Skipped {};
+struct CallSkipped {};
 
 /// Like try_lock_for(), but throws Overloaded as lock() does.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT bool lock_within(LockRef lock,
                                                     std::optional<std::chrono::nanoseconds> limit,
                                                     const std::stop_token& stop);
 
-/// Throws RestartGuardTimeout if the restart guard is known to block any key of the lock.
+/// Throws RestartGuardTimeout if any key of the lock is known to be blocked by the restart guard,
+/// which grants no locks after a memcached restart until earlier leases have expired.
 MEMCACHEDLOCK_EXPORT void raise_if_any_guarded(LockRef lock);
 
 struct CallLimits {
@@ -52,18 +53,19 @@ struct CallLimits {
     if (skip_if_held) return std::chrono::nanoseconds(0);
     return deadline ? wait_limit(*deadline) : std::nullopt;
   }
-  /// Throws RestartGuardTimeout if the restart guard is what blocked the lock. Call this before
-  /// throwing TimedOut. A try_call() is exempt, because it has not waited for the guard.
+  /// Call this before throwing TimedOut. Throws the more specific RestartGuardTimeout if the lock
+  /// is unavailable because memcached has recently restarted. Does nothing for a try_call(), which
+  /// has not waited.
   template <class AnyLock>
   void check_restart_guard([[maybe_unused]] AnyLock& lock) const {
     if constexpr (std::is_convertible_v<AnyLock&, LockRef>) {
       if (!skip_if_held) detail::raise_if_any_guarded(lock);
     }
   }
-  /// Throws Skipped or TimedOut for a call that has used up time_left(). `key` is empty if the lock
-  /// has no key.
+  /// Throws CallSkipped or TimedOut for a call that has used up time_left(). `key` is empty if the
+  /// lock has no key.
   [[noreturn]] void give_up(const std::string& key) const {
-    if (skip_if_held && !is_late()) throw Skipped();
+    if (skip_if_held && !is_late()) throw CallSkipped();
     const std::string name = key.empty() ? key : Key({}, {}, key).text();
     throw TimedOut("the deadline passed before the function started" +
                        (name.empty() ? name : " (key \"" + name + "\")"),
@@ -84,7 +86,7 @@ struct CallLimits {
   /// Acquires a BasicLock or a LockSet within `limit`. If `max_pending` rejects the call, a
   /// try_call() treats the lock as held, and any other call throws Overloaded.
   template <class AnyLock>
-  [[nodiscard]] bool acquires_within(AnyLock& lock, std::chrono::nanoseconds limit) const {
+  [[nodiscard]] bool try_acquire_within(AnyLock& lock, std::chrono::nanoseconds limit) const {
     return skip_if_held ? lock.try_lock_for(limit, stop) : detail::lock_within(lock, limit, stop);
   }
 
@@ -98,7 +100,7 @@ struct CallLimits {
       const bool deadline_comes_first =
           remaining && (max_wait.count() == 0 ||
                         std::chrono::ceil<std::chrono::milliseconds>(*remaining) <= max_wait);
-      if (deadline_comes_first) return acquires_within(lock, *remaining);
+      if (deadline_comes_first) return try_acquire_within(lock, *remaining);
       lock.lock(stop);
       return true;
     });

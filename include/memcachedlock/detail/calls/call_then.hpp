@@ -34,13 +34,13 @@ auto call_then(Call&& call, Finish&& finish) -> std::invoke_result_t<Call&> {
   } else if constexpr (!std::is_reference_v<Result> && !std::is_convertible_v<Result, Result>) {
     // The result is not implicitly movable, so it cannot be kept in a local variable. It must be
     // constructed directly in the caller's storage, and a scope guard runs `finish()`.
-    ScopeExit end(finish);
+    ScopeExit finish_guard(finish);
     try {
       return call();
     } catch (...) {
       // The guard cannot use std::uncaught_exceptions(), which misses the forced unwinding of an
       // exiting thread.
-      end.dismiss();
+      finish_guard.dismiss();
       throw;
     }
   } else {

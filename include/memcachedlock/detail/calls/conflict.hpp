@@ -17,70 +17,76 @@
 
 namespace memcachedlock::detail {
 
-template <class Wanted, auto predicate>
+template <class Expected, auto predicate>
 struct ExceptionMatcher {
-  static bool is() {
+  static bool matches_current_exception() {
     try {
       throw;
-    } catch (const Wanted& error) {
+    } catch (const Expected& error) {
       return static_cast<bool>(std::invoke(predicate, error));
     } catch (...) {
       return false;
     }
   }
-  template <class Call, class Notice>
-  static auto watch(const Call& call, const Notice& notice) -> std::invoke_result_t<const Call&> {
+  template <class Call, class OnConflict>
+  static auto watch(const Call& call, const OnConflict& on_conflict)
+      -> std::invoke_result_t<const Call&> {
     try {
       return call();
-    } catch (const Wanted& error) {
-      if (std::invoke(predicate, error)) notice();
+    } catch (const Expected& error) {
+      if (std::invoke(predicate, error)) on_conflict();
       throw;
     }
   }
 };
 
-struct AnyError {
+struct MatchAnyError {
   bool operator()(const auto& /*error*/) const noexcept { return true; }
 };
 
-/// `First` is the exception type that the library throws when it has to report a conflict itself,
-/// or void if the matcher has no such type.
-template <class Wanted>
-struct ConflictMatcher : ExceptionMatcher<Wanted, AnyError{}> {
-  using First = Wanted;
+/// Detects one kind of conflict. `ExceptionToThrow` is the type that the library throws when it has
+/// to report a conflict itself, or void if the matcher has no such type.
+template <class Expected>
+struct ConflictMatcher : ExceptionMatcher<Expected, MatchAnyError{}> {
+  using ExceptionToThrow = Expected;
 };
-template <class Wanted, auto predicate>
-struct ConflictMatcher<ConflictIf<Wanted, predicate>> : ExceptionMatcher<Wanted, predicate> {
-  using First = void;
+template <class Expected, auto predicate>
+struct ConflictMatcher<ConflictIf<Expected, predicate>> : ExceptionMatcher<Expected, predicate> {
+  using ExceptionToThrow = void;
 };
 template <auto predicate>
 struct ConflictMatcher<ConflictResult<predicate>> {
-  static bool is() { return false; }
-  template <class Call, class Notice, class Result = std::invoke_result_t<const Call&>>
-  static Result watch(const Call& call, const Notice& notice) {
+  static bool matches_current_exception() { return false; }
+  template <class Call, class OnConflict, class Result = std::invoke_result_t<const Call&>>
+  static Result watch(const Call& call, const OnConflict& on_conflict) {
     using ConstResultRef = std::add_lvalue_reference_t<const std::remove_reference_t<Result>>;
-    constexpr bool fits = std::is_invocable_v<decltype(predicate), ConstResultRef>;
+    constexpr bool predicate_takes_result =
+        std::is_invocable_v<decltype(predicate), ConstResultRef>;
     static_assert(
-        fits, "memcachedlock: the predicate of a ConflictResult must take the function's result");
-    if constexpr (fits) {
+        predicate_takes_result,
+        "memcachedlock: the predicate of a ConflictResult must take the function's result");
+    if constexpr (predicate_takes_result) {
       Result result = call();
-      if (std::invoke(predicate, std::as_const(result))) notice();
+      if (std::invoke(predicate, std::as_const(result))) on_conflict();
       return static_cast<Result&&>(result);
     }
   }
-  using First = void;
+  using ExceptionToThrow = void;
 };
-template <class Wanted, class... Others>
-struct ConflictMatcher<AnyOf<Wanted, Others...>> {
-  static bool is() {
-    return ConflictMatcher<Wanted>::is() || (ConflictMatcher<Others>::is() || ...);
+template <class Expected, class... Others>
+struct ConflictMatcher<AnyOf<Expected, Others...>> {
+  static bool matches_current_exception() {
+    return ConflictMatcher<Expected>::matches_current_exception() ||
+           (ConflictMatcher<Others>::matches_current_exception() || ...);
   }
-  template <class Call, class Notice>
-  static auto watch(const Call& call, const Notice& notice) -> std::invoke_result_t<const Call&> {
+  template <class Call, class OnConflict>
+  static auto watch(const Call& call, const OnConflict& on_conflict)
+      -> std::invoke_result_t<const Call&> {
     return ConflictMatcher<AnyOf<Others...>>::watch(
-        [&]() -> decltype(auto) { return ConflictMatcher<Wanted>::watch(call, notice); }, notice);
+        [&]() -> decltype(auto) { return ConflictMatcher<Expected>::watch(call, on_conflict); },
+        on_conflict);
   }
-  using First = typename ConflictMatcher<Wanted>::First;
+  using ExceptionToThrow = typename ConflictMatcher<Expected>::ExceptionToThrow;
 };
 
 template <class Conflict>
@@ -91,22 +97,23 @@ template <class... Conflicts>
 inline constexpr bool has_conflict_result<AnyOf<Conflicts...>> = (has_conflict_result<Conflicts> ||
                                                                   ...);
 
-/// Returns whether the exception being handled matches one of `Wanted`.
-template <class... Wanted>
+/// Returns whether the exception being handled matches one of `Expected`.
+template <class... Expected>
 bool current_exception_matches() {
-  return !is_thread_exiting() && (ConflictMatcher<Wanted>::is() || ...);
+  return !is_thread_exiting() && (ConflictMatcher<Expected>::matches_current_exception() || ...);
 }
 
 /// Returns `call()`. If the call throws or returns one of `Conflicts`, calls `on_conflict()` once.
 /// The exception or result then propagates to the caller, unless `on_conflict()` throws.
 ///
-/// Use this instead of a `catch (...)` around application code. is_thread_exiting() explains why.
+/// Use this instead of a `catch (...)` around application code, which would also catch the
+/// unwinding of pthread_exit() and can then abort the process (see is_thread_exiting()).
 template <class... Conflicts, class Call, class OnConflict>
 auto detect_conflict(const Call& call, const OnConflict& on_conflict)
     -> std::invoke_result_t<const Call&> {
-  bool is_noticed = false;  // an exception may match several of the types
+  bool is_conflict_reported = false;  // an exception may match several of the types
   return ConflictMatcher<AnyOf<Conflicts...>>::watch(call, [&] {
-    if (!std::exchange(is_noticed, true)) on_conflict();
+    if (!std::exchange(is_conflict_reported, true)) on_conflict();
   });
 }
 
@@ -116,12 +123,12 @@ struct Retry {};
 /// Whether throw_conflict() can construct this exception. It cannot if the type is abstract, or if
 /// only the store's client library has access to its constructors.
 template <class Conflict>
-concept Throwable = std::is_constructible_v<Conflict, const std::string&> ||
+concept ConstructibleConflict = std::is_constructible_v<Conflict, const std::string&> ||
     std::is_constructible_v<Conflict, const char*> ||
     std::is_constructible_v<Conflict, const std::string&, const std::string&> ||
     std::is_default_constructible_v<Conflict>;
 
-template <Throwable Conflict>
+template <ConstructibleConflict Conflict>
 [[noreturn]] void throw_conflict(const std::string& what) {
   if constexpr (std::is_constructible_v<Conflict, const std::string&>) {
     throw Conflict(what);

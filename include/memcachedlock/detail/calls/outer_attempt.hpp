@@ -1,4 +1,6 @@
-// The interface between a ZLock with Transaction::outside and the DeferredWaits of its thread.
+// The interface between a ZLock with Transaction::outside and the DeferredWaits of its thread. An
+// outer transaction is one that the application has begun and retries itself, and an attempt is one
+// run of it. A reserved lock stays locked for the next attempt.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -21,7 +23,7 @@ struct OuterAttempt;
 enum class OuterWait {
   now,          ///< The call waits, reserves the lock, and throws its conflict exception.
   later,        ///< The call throws at once, and DeferredWaits::wait() reserves the lock.
-  now_and_run,  ///< The call waits and runs, because its caller already caught the conflict.
+  now_and_run,  ///< The call waits and runs, because the transaction ignored its conflict.
 };
 
 /// Records that the transaction will not be retried, so that a conflict leaves no lock reserved.
@@ -35,7 +37,7 @@ MEMCACHEDLOCK_EXPORT void note_retry(DeferredWaits& waits);
 MEMCACHEDLOCK_EXPORT void note_outer_lock(LockRef held);
 /// Returns whether an earlier attempt of the transaction has used the key or waited for it, and
 /// this one has not used it yet.
-[[nodiscard]] bool repeats_outer_call(const LockSpec& spec);
+[[nodiscard]] bool was_key_used_by_earlier_attempt(const LockSpec& spec);
 /// Records that a call has waited and reserved its lock, which means that the transaction will be
 /// retried.
 MEMCACHEDLOCK_EXPORT void note_outer_reservation();

@@ -16,12 +16,13 @@
 namespace memcachedlock::detail {
 
 /// Returns a short description of the keys for error messages.
-inline std::string name_of(const std::vector<std::string>& keys) {
+inline std::string describe_keys(const std::vector<std::string>& keys) {
   return keys.size() == 1 ? keys.front()
                           : keys.front() + " and " + std::to_string(keys.size() - 1) + " more";
 }
 
-/// Throws LeaseLost after the work, because another holder may have worked at the same time.
+/// Throws LeaseLost for a wrapped function that has finished, but whose lease was lost while it
+/// ran.
 [[noreturn]] inline void raise_lost(const std::string& key, const std::string& server,
                                     const FencingToken& token, const Lease& lease) {
   const Key name({}, {}, key);

@@ -1,9 +1,9 @@
 // How with_zlock() passes arguments to a function that may be retried.
 //
 // An attempt must not move from an argument that the next attempt needs. Lvalues are passed
-// unchanged. If the function only reads its rvalue arguments (OnlyReads), they are passed as const
-// references. Otherwise, each attempt but the last gets copies. If an argument cannot be copied, or
-// a copy would slice it, repetition_of() allows only one attempt.
+// unchanged. If the function only reads its rvalue arguments (OnlyReadsArguments), they are passed
+// as const references. Otherwise, each attempt but the last gets copies. If an argument cannot be
+// copied, or a copy would slice it, repetition_of() allows only one attempt.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -22,16 +22,16 @@
 namespace memcachedlock::detail {
 
 template <class T, class Part>
-concept StoresBy = std::is_same_v<typename T::allocator_type, Part> ||
+concept HasAllocatorOrContainer = std::is_same_v<typename T::allocator_type, Part> ||
     std::is_same_v<typename T::container_type, Part>;
 
 /// Whether T is a container, a container adapter or a std::optional. Derived classes do not count,
 /// because they may define their own copy constructor.
 template <class T>
-constexpr bool has_elements = false;
+constexpr bool is_container_like = false;
 template <template <class...> class Template, class... Parts>
-inline constexpr bool has_elements<Template<Parts...>> =
-    ((StoresBy<Template<Parts...>, Parts> ||
+inline constexpr bool is_container_like<Template<Parts...>> =
+    ((HasAllocatorOrContainer<Template<Parts...>, Parts> ||
       std::is_same_v<Template<Parts...>, std::optional<Parts>>) ||
      ...);
 
@@ -41,7 +41,7 @@ template <class T, int depth = 4>
 constexpr bool is_copyable();
 
 template <class T, std::size_t index>
-concept HasKnownMember = requires {
+concept HasCompleteTupleElement = requires {
   sizeof(typename std::tuple_element<index, T>::type);
 };
 
@@ -49,7 +49,7 @@ concept HasKnownMember = requires {
 /// the tuple protocol is assumed to be copyable.
 template <class T, int depth, std::size_t... index>
 constexpr bool has_copyable_members(std::index_sequence<index...> /*members*/) {
-  if constexpr ((HasKnownMember<T, index> && ...)) {
+  if constexpr ((HasCompleteTupleElement<T, index> && ...)) {
     return (is_copyable<std::tuple_element_t<index, T>, depth>() && ...);
   } else {
     return true;
@@ -58,7 +58,7 @@ constexpr bool has_copyable_members(std::index_sequence<index...> /*members*/) {
 
 /// Requires a complete `value_type`, because a handle class may name an incomplete one.
 template <class T>
-concept HasKnownElements = has_elements<T> && requires {
+concept HasCompleteValueType = is_container_like<T> && requires {
   sizeof(typename T::value_type);
 };
 
@@ -68,7 +68,7 @@ constexpr bool is_copyable() {
   if constexpr (!std::is_copy_constructible_v<T> || std::is_trivially_copy_constructible_v<T> ||
                 depth == 0) {
     return std::is_copy_constructible_v<T>;
-  } else if constexpr (HasKnownElements<Plain>) {
+  } else if constexpr (HasCompleteValueType<Plain>) {
     return is_copyable<typename T::value_type, depth - 1>();
   } else if constexpr (requires { std::tuple_size<Plain>::value; }) {
     // Check only the first elements, because a large std::array would exceed the compiler's limit
@@ -83,7 +83,7 @@ constexpr bool is_copyable() {
 /// Returns an argument for an attempt that may be retried. An lvalue is passed through, and an
 /// rvalue is copied because the callable could move from it.
 template <class Arg>
-decltype(auto) reusable(std::remove_reference_t<Arg>& arg) {
+decltype(auto) copy_if_rvalue(std::remove_reference_t<Arg>& arg) {
   if constexpr (std::is_lvalue_reference_v<Arg>) {
     return (arg);
   } else {
@@ -93,21 +93,22 @@ decltype(auto) reusable(std::remove_reference_t<Arg>& arg) {
 
 /// The type with which an argument is passed so that the callable cannot move from it.
 template <class Arg>
-using ReadOnly =
+using ReadOnlyArg =
     std::conditional_t<std::is_lvalue_reference_v<Arg>, Arg, const std::remove_reference_t<Arg>&>;
 
-/// Whether the call operator of F is neither a template nor overloaded. Only then can its
-/// parameters be probed without risking a hard error in its body.
+/// Whether the call operator of F is neither a template nor overloaded. Only then is it safe to
+/// test whether F accepts const arguments, because the test could instantiate a template's body and
+/// fail to compile.
 template <class F>
 concept HasOneSignature = !std::is_class_v<F> || requires {
   &F::operator();
 };
 
 template <template <class...> class Template, class T>
-constexpr bool is_instance = false;
+constexpr bool is_specialization_of = false;
 template <template <class...> class Template, class... Parts>
-inline constexpr bool is_instance<Template, Template<Parts...>> = true;
-using AnyBinder = decltype(std::bind_front(std::declval<void (*)(int)>(), 0));
+inline constexpr bool is_specialization_of<Template, Template<Parts...>> = true;
+using BindFrontResult = decltype(std::bind_front(std::declval<void (*)(int)>(), 0));
 
 /// The function that F ultimately calls. This unwraps std::ref() and std::bind_front(), whose
 /// templated call operators would hide the function's parameter types.
@@ -116,35 +117,37 @@ struct Callee : std::type_identity<F> {};
 template <class F>
 struct Callee<std::reference_wrapper<F>> : Callee<std::decay_t<F>> {};
 template <template <class...> class Binder, class F, class... Bound>
-requires is_instance<Binder, AnyBinder>
+requires is_specialization_of<Binder, BindFrontResult>
 struct Callee<Binder<F, Bound...>> : Callee<F> {
 };
 #if defined(_GLIBCXX_RELEASE) && _GLIBCXX_RELEASE >= 16
 // libstdc++ 16 uses one class template for std::bind_front() and std::bind_back(), with a leading
 // bool parameter.
 template <template <bool, class...> class Template, class T>
-constexpr bool is_front_instance = false;
+constexpr bool is_bind_front_specialization = false;
 template <template <bool, class...> class Template, class... Parts>
-inline constexpr bool is_front_instance<Template, Template<false, Parts...>> = true;
+inline constexpr bool is_bind_front_specialization<Template, Template<false, Parts...>> = true;
 
 template <template <bool, class...> class Binder, class F, class... Bound>
-requires is_front_instance<Binder, AnyBinder>
+requires is_bind_front_specialization<Binder, BindFrontResult>
 struct Callee<Binder<false, F, Bound...>> : Callee<F> {
 };
 #endif
 
 template <class... Types>
 struct Parameters {
-  /// Whether every by-value parameter that claims to be copyable really is.
+  /// Whether copying compiles for every by-value parameter for which std::is_copy_constructible is
+  /// true. It does not for a vector of unique_ptr, for example.
   static constexpr bool copies_compile =
       ((std::is_reference_v<Types> || !std::is_copy_constructible_v<Types> ||
         is_copyable<Types>()) &&
        ...);
-  /// Whether the argument needs no conversion that could move from it.
+  /// Whether the argument is an lvalue, a scalar, or of exactly the type of a parameter, so that no
+  /// implicit conversion can move from it.
   template <class Arg, class Plain = std::remove_cvref_t<Arg>>
-  static constexpr bool take_as_it_is = std::is_lvalue_reference_v<Arg> ||
-                                        std::is_scalar_v<Plain> ||
-                                        (std::is_same_v<std::remove_cvref_t<Types>, Plain> || ...);
+  static constexpr bool accepts_without_conversion =
+      std::is_lvalue_reference_v<Arg> || std::is_scalar_v<Plain> ||
+      (std::is_same_v<std::remove_cvref_t<Types>, Plain> || ...);
 };
 
 // These functions are never defined, because they are used only inside decltype.
@@ -160,31 +163,33 @@ template <class F>
 using ParametersOf =
     decltype(detail::parameters_of(std::declval<typename Callee<std::remove_const_t<F>>::type>()));
 
-/// Whether F seems to accept a const argument, but takes it by value and can't copy it.
+/// Whether F has a by-value parameter that type traits report as copyable although a copy would not
+/// compile, so that the argument must be moved.
 template <class F>
-concept NeedsAMove = !ParametersOf<F>::copies_compile;
+concept HasUncopyableValueParameter = !ParametersOf<F>::copies_compile;
 
-/// Whether it is safe to probe how F takes these arguments: F has a single signature, or the
-/// function that it wraps takes them without a conversion.
+/// Whether testing F with const arguments is certain to compile. It is if F has a single signature,
+/// or if F wraps a function (as std::bind_front() does) that takes the arguments without a
+/// conversion.
 template <class F, class... Args>
-concept IsTransparent = HasOneSignature<std::remove_const_t<F>> ||
-    (ParametersOf<F>::template take_as_it_is<Args>&&...);
+concept CanProbeParameters = HasOneSignature<std::remove_const_t<F>> ||
+    (ParametersOf<F>::template accepts_without_conversion<Args>&&...);
 
 /// Whether F accepts its rvalue arguments as const references and returns the same type. Nothing is
 /// then copied for a retry, and the result may refer to the arguments.
 template <class F, class... Args>
-concept OnlyReads =
-    IsTransparent<F, Args...> && !NeedsAMove<F> && Wrappable<F&, ReadOnly<Args>...> &&
-    std::same_as<typename ResultOf<F&, ReadOnly<Args>...>::type,
-                 typename ResultOf<F&, Args...>::type>;
+concept OnlyReadsArguments = CanProbeParameters<F, Args...> && !HasUncopyableValueParameter<F> &&
+                             Wrappable<F&, ReadOnlyArg<Args>...> &&
+                             std::same_as<typename ResultOf<F&, ReadOnlyArg<Args>...>::type,
+                                          typename ResultOf<F&, Args...>::type>;
 
 template <class Arg>
-concept Reusable = std::is_lvalue_reference_v<Arg> ||
+concept ReusableArgument = std::is_lvalue_reference_v<Arg> ||
     (std::copy_constructible<std::remove_cvref_t<Arg>>&& is_copyable<std::remove_cvref_t<Arg>>());
 
 /// Whether an attempt can leave these arguments intact for the next one.
 template <class F, class... Args>
-concept Repeatable = OnlyReads<F, Args&&...> ||(Reusable<Args>&&...);
+concept RetryableWithArguments = OnlyReadsArguments<F, Args&&...> ||(ReusableArgument<Args>&&...);
 
 /// Returns whether two objects of one polymorphic class have the same dynamic type. Unlike
 /// `typeid`, this also works for classes from a library that was built without RTTI. It returns
@@ -201,7 +206,7 @@ concept MayBeDerived =
 template <class Arg>
 bool would_be_sliced([[maybe_unused]] std::remove_reference_t<Arg>& arg) {
   if constexpr (MayBeDerived<Arg>) {
-    const std::remove_cv_t<Arg> copy = detail::reusable<Arg>(arg);
+    const std::remove_cv_t<Arg> copy = detail::copy_if_rvalue<Arg>(arg);
     return !detail::have_same_dynamic_type(std::addressof(arg), std::addressof(copy));
   } else {
     return false;
@@ -213,9 +218,9 @@ enum class Repetition { possible, move_only, may_be_sliced };
 
 template <class F, class... Args>
 Repetition repetition_of([[maybe_unused]] std::remove_reference_t<Args>&... args) {
-  if constexpr (OnlyReads<F, Args&&...>) {
+  if constexpr (OnlyReadsArguments<F, Args&&...>) {
     return Repetition::possible;
-  } else if constexpr (Repeatable<F, Args...>) {
+  } else if constexpr (RetryableWithArguments<F, Args...>) {
     return (detail::would_be_sliced<Args>(args) || ...) ? Repetition::may_be_sliced
                                                         : Repetition::possible;
   } else {
@@ -223,16 +228,17 @@ Repetition repetition_of([[maybe_unused]] std::remove_reference_t<Args>&... args
   }
 }
 
-/// Runs an attempt that leaves the arguments intact for a retry. The long name appears as advice in
-/// the compiler's error if copying an argument does not compile.
+/// Calls the function without moving from the arguments, so that a retry can use them again. The
+/// name is long on purpose: if an argument cannot be copied, it appears in the compiler's error as
+/// advice.
 template <class F, class... Args>
 decltype(auto)
 with_zlock_copies_this_argument_unless_a_plain_function_or_lambda_takes_it_by_const_reference(
     F& callable, const Lease& lease, std::remove_reference_t<Args>&... args) {
-  if constexpr (OnlyReads<F, Args&&...>) {
-    return detail::call(callable, lease, static_cast<ReadOnly<Args&&>>(args)...);
+  if constexpr (OnlyReadsArguments<F, Args&&...>) {
+    return detail::call(callable, lease, static_cast<ReadOnlyArg<Args&&>>(args)...);
   } else {
-    return detail::call(callable, lease, detail::reusable<Args>(args)...);
+    return detail::call(callable, lease, detail::copy_if_rvalue<Args>(args)...);
   }
 }
 

@@ -36,7 +36,7 @@ constexpr bool is_deferred_operation() {
 }
 
 template <class Result, class AnyLock>
-void warn_if_unfinished([[maybe_unused]] AnyLock& lock) {
+void warn_if_result_is_async([[maybe_unused]] AnyLock& lock) {
   if constexpr (TaskLike<Result> || is_deferred_operation<Result>()) {
     std::optional<LockRef> lock_ref;
     if constexpr (std::convertible_to<AnyLock&, LockRef>) lock_ref = lock;

@@ -46,8 +46,9 @@ MEMCACHEDLOCK_EXPORT void warn_of_last_conflict(LockRef lock, const Lease& first
 /// Warns that a call is not retried after a conflict because an argument cannot be reused.
 MEMCACHEDLOCK_EXPORT void warn_of_no_retry(LockRef lock, Repetition why) noexcept;
 
-/// Keeps the call's place among the pending calls of its keys for as long as the result lives. The
-/// call can then release and reacquire the lock without being rejected by `max_pending`.
+/// Keeps the call counted toward LockOptions::max_pending of its keys until the returned pointer is
+/// destroyed. The call can then release and reacquire the lock without being rejected as a new
+/// call.
 [[nodiscard]] MEMCACHEDLOCK_EXPORT std::shared_ptr<const void> stay_pending(LockRef held);
 
 /// Runs a callable under a ZLock, or under a class that has the same members and befriends
@@ -75,7 +76,7 @@ class ZLockRun {
                   "work would run after the lock is released; acquire the lock inside it with "
                   "co_await async_lock() from memcachedlock/asio.hpp");
 
-    detail::warn_if_unfinished<BodyResult>(lock_);
+    detail::warn_if_result_is_async<BodyResult>(lock_);
     detail::warn_if_conflict_is_returned<BodyResult, ConflictErrors...>(lock_);
 
     if (options_.transaction == Transaction::inside)
@@ -113,7 +114,7 @@ class ZLockRun {
         // Convert to `Result` last, because a ConflictResult predicate must see the function's
         // original result.
         return static_cast<Result>(detail::detect_conflict<ConflictErrors...>(call, on_conflict));
-      } catch (const Retry&) {  // retry below
+      } catch (const Retry&) {  // The attempt conflicted, so the loop runs another one.
       }
 
       // The lock stays held between attempts, so that no other writer can get ahead of the retry.
@@ -125,23 +126,25 @@ class ZLockRun {
 
   template <class Result, class Body>
   Result run_outside(Body& body) {
-    using First = typename detail::ConflictMatcher<AnyOf<ConflictErrors...>>::First;
-    if constexpr (!Throwable<First>) {
+    using ExceptionToThrow =
+        typename detail::ConflictMatcher<AnyOf<ConflictErrors...>>::ExceptionToThrow;
+    if constexpr (!ConstructibleConflict<ExceptionToThrow>) {
       throw InvalidOption(
           "ZLockOptions::transaction is Transaction::outside, which throws the first listed "
           "ConflictError type; that type must be constructible from a std::string or "
           "default-constructible");
-    } else if (acquire_outside() == Next::begin_again) {
+    } else if (acquire_in_outer_transaction() == AfterAcquire::restart_transaction) {
       lock_.notify(EventKind::conflict);
-      detail::throw_conflict<First>(
+      detail::throw_conflict<ExceptionToThrow>(
           "memcachedlock: this transaction had to wait for the lock and is now stale; retry the "
           "transaction, for which the lock is reserved");
     }
     std::unique_lock<AnyLock> held(lock_, std::adopt_lock);
     detail::note_outer_lock(lock_);
 
-    // The caller commits after the function has returned, so `until_transaction_ends` can hand the
-    // lock over to the transaction. Otherwise, `held` releases it on return.
+    // The application commits only after the function has returned. If it has set
+    // `until_transaction_ends`, pass the lock to that callback so that it stays held until then.
+    // Otherwise, `held` releases the lock on return.
     const auto release_or_defer = [&] {
       if (!options_.until_transaction_ends) return;
       const auto hand_to_transaction = options_.until_transaction_ends;
@@ -162,15 +165,17 @@ class ZLockRun {
         [&]() -> decltype(auto) { return detail::call_then(call, release_or_defer); }, on_conflict);
   }
 
-  enum class Next { run, begin_again };
+  enum class AfterAcquire { run, restart_transaction };
 
-  /// Acquires the lock inside the caller's transaction. If the call has to wait, the transaction's
-  /// snapshot becomes stale, so the lock is only reserved and the transaction must be retried. This
-  /// applies even to the last attempt, because a retry by the caller would otherwise have to wait
-  /// again.
-  Next acquire_outside() {
-    const auto try_lock = [&] { return limits_.acquires_within(lock_, std::chrono::seconds(0)); };
-    if (limits_.acquires_in_time(lock_, try_lock)) return Next::run;
+  /// Acquires the lock inside the application's transaction. If the call has to wait, the previous
+  /// holder may change data that the transaction has already read, so the transaction must be
+  /// retried. The lock is then reserved (kept locked for the retry). It is reserved even on the
+  /// last attempt, because the application may retry on its own and would have to wait again.
+  AfterAcquire acquire_in_outer_transaction() {
+    const auto try_lock = [&] {
+      return limits_.try_acquire_within(lock_, std::chrono::seconds(0));
+    };
+    if (limits_.acquires_in_time(lock_, try_lock)) return AfterAcquire::run;
 
     if (limits_.skip_if_held || limits_.is_late()) {
       limits_.check_restart_guard(lock_);
@@ -178,17 +183,17 @@ class ZLockRun {
     }
     const OuterWait wait =
         detail::defer_wait(lock_, options_.reservation, limits_, is_last_outer_attempt());
-    if (wait == OuterWait::later) return Next::begin_again;
+    if (wait == OuterWait::later) return AfterAcquire::restart_transaction;
 
     limits_.acquire(lock_, options_.max_wait);
-    if (wait == OuterWait::now_and_run) return Next::run;
+    if (wait == OuterWait::now_and_run) return AfterAcquire::run;
 
     // If the wait ended without the lock, run the function anyway, because a retry would run into
     // the same deadlock or outage.
-    if (!lock_.owns_lock()) return Next::run;
+    if (!lock_.owns_lock()) return AfterAcquire::run;
     lock_.reserve();
     note_outer_reservation();
-    return Next::begin_again;
+    return AfterAcquire::restart_transaction;
   }
 
   /// Gives the next attempt a full lease. If the lock was lost or never acquired, waits for it

@@ -50,11 +50,12 @@
 namespace memcachedlock::detail {
 
 /// The type-erased interface of an operation that has not completed yet.
-class AsioPending {
+class PendingAsioOperation {
  public:
-  virtual ~AsioPending() = default;
-  /// When the execution context shuts down, it calls forsake() on all its operations, and then
-  /// abandon() on each.
+  virtual ~PendingAsioOperation() = default;
+  /// At shutdown, the execution context first calls forsake() on all operations, which stops their
+  /// requests without blocking. It then calls abandon() on each, which waits for a request in
+  /// flight and destroys the handler.
   virtual void forsake() noexcept = 0;
   virtual void abandon() noexcept = 0;
   /// Completes the operation with Cancelled in a forked child, which lacks the background thread
@@ -86,16 +87,16 @@ class AsioOperations : public boost::asio::execution_context::service {
     // The number of background threads that are posting a completion to this context.
     int posting_threads = 0;
     bool closed = false;
-    std::set<std::shared_ptr<AsioPending>> pending;
+    std::set<std::shared_ptr<PendingAsioOperation>> pending;
     std::list<HandlerThread> threads;
 
     /// Returns false if the context has shut down.
-    bool add(std::shared_ptr<AsioPending> operation) {
+    bool add(std::shared_ptr<PendingAsioOperation> operation) {
       const std::lock_guard lock(mutex);
       if (!closed) pending.insert(std::move(operation));
       return !closed;
     }
-    void remove(const std::shared_ptr<AsioPending>& operation) {
+    void remove(const std::shared_ptr<PendingAsioOperation>& operation) {
       const std::lock_guard lock(mutex);
       pending.erase(operation);
     }
@@ -112,7 +113,7 @@ class AsioOperations : public boost::asio::execution_context::service {
 
   /// Returns null if the executor has no context.
   template <class Executor>
-  static std::shared_ptr<State> of(const Executor& executor) {
+  static std::shared_ptr<State> state_of(const Executor& executor) {
     if constexpr (!boost::asio::execution::is_executor<Executor>::value) {
       return of_context(executor.context());
     } else if constexpr (has_context<Executor>) {
@@ -165,30 +166,33 @@ inline constexpr bool runs_anywhere = std::same_as<Executor, boost::asio::system
 template <class T, class Allocator>
 inline constexpr bool runs_anywhere<boost::asio::detail::promise_executor<T, Allocator>> = true;
 
-/// Whether the handler comes from use_future or is bound to the system_executor, possibly inside
-/// other binders. The executor alone does not tell, because a step of a composed operation merely
-/// inherits its executor and may still use data that belongs to the event loop.
+/// Whether the handler may run outside the event loop: it comes from use_future or is explicitly
+/// bound to the system_executor, possibly inside other binders. Checking the handler's associated
+/// executor is not enough. An intermediate handler of a composed operation reports the executor of
+/// the final handler, but may still use data that belongs to the event loop.
 template <class Handler>
-inline constexpr bool needs_no_loop = requires(Handler& handler) {
+inline constexpr bool can_run_outside_loop = requires(Handler& handler) {
   handler.get_future();
 };
 template <class Binder>
 requires std::is_class_v<typename Binder::target_type>
-inline constexpr bool needs_no_loop<Binder> = needs_no_loop<typename Binder::target_type>;
+inline constexpr bool can_run_outside_loop<Binder> =
+    can_run_outside_loop<typename Binder::target_type>;
 template <class T>
-inline constexpr bool needs_no_loop<boost::asio::executor_binder<T, boost::asio::system_executor>> =
-    true;
+inline constexpr bool
+    can_run_outside_loop<boost::asio::executor_binder<T, boost::asio::system_executor>> = true;
 
 /// Delivers the result of an operation from the background thread to its handler, as Asio's own
 /// operations do. The completion is posted to the loop (the executor that the caller passed) and
 /// dispatched from there to the handler's executor. Work guards keep both running until then.
 ///
 /// Two cases bypass the loop, so that they complete even if it is not running. If the handler has
-/// its own execution context, the completion is posted there. A handler that needs no loop runs in
-/// a new thread, unless the operation was started from the loop.
+/// its own execution context, the completion is posted there. A handler that may run outside the
+/// loop (see `can_run_outside_loop`) runs in a new thread, unless the operation was started from
+/// the loop.
 template <class Handler, class Executor, class... Results>
 class AsioOperation final
-    : public AsioPending,
+    : public PendingAsioOperation,
       public std::enable_shared_from_this<AsioOperation<Handler, Executor, Results...>> {
  public:
   /// `results_on_error` are the results that the handler receives along with an error.
@@ -197,9 +201,9 @@ class AsioOperation final
       : lock_(lock),
         results_on_error_(results_on_error...),
         caller_(std::make_unique<Caller>(std::move(handler), executor)),
-        loop_(AsioOperations::of(executor)),
+        loop_context_(AsioOperations::state_of(executor)),
         handler_context_(own_context_of(caller_->handler_work.get_executor())),
-        thread_mask_(handler_signal_mask(executor)) {}
+        handler_signal_mask_(handler_signal_mask(executor)) {}
 
   /// Starts `Async(lock, arguments..., done)`. If starting throws, the handler receives the
   /// exception.
@@ -207,7 +211,8 @@ class AsioOperation final
   void begin(const Arguments&... arguments) {
     const auto self = this->shared_from_this();
     try {
-      if (!loop_->add(self) || (handler_context_ && !handler_context_->add(self))) return abandon();
+      if (!loop_context_->add(self) || (handler_context_ && !handler_context_->add(self)))
+        return abandon();
       const auto done = [self](std::exception_ptr error, [[maybe_unused]] auto result) {
         self->complete(std::move(error), static_cast<Results>(result)...);
       };
@@ -224,7 +229,7 @@ class AsioOperation final
       // Break the reference cycle between this object and the operation's `done` callback.
       if (operation_) operation_->abandon();
       operation_.reset();
-      fail(std::current_exception());
+      complete_with_error(std::current_exception());
     }
   }
 
@@ -243,15 +248,16 @@ class AsioOperation final
         "the operation on \"" + key.text() +
             "\" was cancelled: the process forked, and the operation belongs to the parent",
         key.text(), lock_.server());
-    fail(std::make_exception_ptr(forked));
+    complete_with_error(std::make_exception_ptr(forked));
   }
 
  private:
   using HandlerExecutor = boost::asio::associated_executor_t<Handler, Executor>;
   using LoopWork = boost::asio::executor_work_guard<Executor>;
 
-  /// Everything that belongs to the caller's execution contexts. It is detached on completion,
-  /// because the background thread may keep the AsioOperation alive longer than those contexts.
+  /// The handler and the work guards, which refer to the application's execution contexts. They are
+  /// moved out on completion, because the background thread may keep the AsioOperation alive after
+  /// those contexts are destroyed.
   struct Caller {
     Caller(Handler&& user_handler, const Executor& executor)
         : handler(std::move(user_handler)),
@@ -270,14 +276,14 @@ class AsioOperation final
                                 boost::asio::use_future_t<>,
                                 void(std::exception_ptr, Results...)>::completion_handler_type>;
 
-  static constexpr bool may_get_a_thread =
-      needs_no_loop<Handler> && runs_anywhere<HandlerExecutor> && !runs_anywhere<Executor>;
+  static constexpr bool may_run_in_new_thread =
+      can_run_outside_loop<Handler> && runs_anywhere<HandlerExecutor> && !runs_anywhere<Executor>;
 
   /// Returns the caller's signal mask if the handler will run in a new thread, and nullopt
   /// otherwise. That thread, and any process that it starts, must not inherit the mask of the
   /// background thread, which blocks all signals.
   static std::optional<sigset_t> handler_signal_mask([[maybe_unused]] const Executor& executor) {
-    if (!may_get_a_thread) return std::nullopt;
+    if (!may_run_in_new_thread) return std::nullopt;
     if constexpr (requires { executor.running_in_this_thread(); }) {
       if (executor.running_in_this_thread()) return std::nullopt;
     }
@@ -291,8 +297,8 @@ class AsioOperation final
 
   /// Returns the state of the executor's context, or null if it has none or shares the loop's.
   std::shared_ptr<AsioOperations::State> own_context_of(const HandlerExecutor& executor) const {
-    const auto context = may_have_own_context ? AsioOperations::of(executor) : nullptr;
-    return context != loop_ ? context : nullptr;
+    const auto context = may_have_own_context ? AsioOperations::state_of(executor) : nullptr;
+    return context != loop_context_ ? context : nullptr;
   }
 
   /// Locks the mutexes of the loop's context and of the handler's, if it has its own, and calls
@@ -301,14 +307,14 @@ class AsioOperation final
   auto with_contexts(const Change& change) {
     using Contexts = std::initializer_list<AsioOperations::State*>;
     if (!handler_context_) {
-      const std::lock_guard lock(loop_->mutex);
-      return change(Contexts{loop_.get()});
+      const std::lock_guard lock(loop_context_->mutex);
+      return change(Contexts{loop_context_.get()});
     }
-    const std::scoped_lock lock(loop_->mutex, handler_context_->mutex);
-    return change(Contexts{loop_.get(), handler_context_.get()});
+    const std::scoped_lock lock(loop_context_->mutex, handler_context_->mutex);
+    return change(Contexts{loop_context_.get(), handler_context_.get()});
   }
 
-  void fail(const std::exception_ptr& error) {
+  void complete_with_error(const std::exception_ptr& error) {
     std::apply([&](Results... results) { this->complete(error, results...); }, results_on_error_);
   }
 
@@ -316,25 +322,25 @@ class AsioOperation final
   /// exception propagates. The error is saved in `error_`, so the background thread can call this
   /// function again.
   void complete(std::exception_ptr error, Results... results) {
-    if (!enter()) return;
+    if (!begin_posting()) return;
     if (error) error_ = std::move(error);
     try {
       if constexpr (only_sets_a_future) {
-        call(results...);
+        invoke_handler(results...);
       } else {
-        post([self = this->shared_from_this(), results...] { self->call(results...); });
+        post([self = this->shared_from_this(), results...] { self->invoke_handler(results...); });
       }
     } catch (...) {
-      leave(false);
+      end_posting(false);
       throw;
     }
-    leave(true);
+    end_posting(true);
   }
 
   template <class Completion>
   void post(Completion completion) {
-    if constexpr (may_get_a_thread) {
-      if (thread_mask_) return run_in_thread(std::move(completion), *thread_mask_);
+    if constexpr (may_run_in_new_thread) {
+      if (handler_signal_mask_) return run_in_thread(std::move(completion), *handler_signal_mask_);
     } else if constexpr (may_have_own_context) {
       if (handler_context_) return post_to_handler(std::move(completion));
     }
@@ -350,16 +356,16 @@ class AsioOperation final
     // Allocate the list node first, because nothing may throw once the thread is running.
     std::list<HandlerThread> entry(1);
     // The new thread blocks on this mutex in take_caller() until it has been registered below.
-    const std::lock_guard lock(loop_->mutex);
-    std::thread thread([loop = loop_, run = std::move(completion), mask] {
+    const std::lock_guard lock(loop_context_->mutex);
+    std::thread thread([loop = loop_context_, run = std::move(completion), mask] {
       pthread_sigmask(SIG_SETMASK, &mask, nullptr);
       run();
-      const std::lock_guard ending(loop->mutex);
+      const std::lock_guard exit_lock(loop->mutex);
       loop->threads.remove_if(HandlerThread::is_current);
       loop->thread_finished.notify_all();
     });
     entry.front() = {.id = thread.get_id(), .work = std::move(caller_->loop_work)};
-    loop_->threads.splice(loop_->threads.end(), entry);
+    loop_context_->threads.splice(loop_context_->threads.end(), entry);
     thread.detach();
   }
 
@@ -374,21 +380,21 @@ class AsioOperation final
       caller_->loop_work = std::move(loop_work);
       throw;
     }
-    loop_->remove(this->shared_from_this());
+    loop_context_->remove(this->shared_from_this());
   }
 
-  /// Keeps the contexts from shutting down until leave(). Returns false if the completion was
+  /// Keeps the contexts from shutting down until end_posting(). Returns false if the completion was
   /// already posted, the operation was abandoned, or a context has shut down.
-  bool enter() {
+  bool begin_posting() {
     return with_contexts([this](auto contexts) {
       const auto is_closed = [](const auto* context) { return context->closed; };
-      if (posted_ || is_taken_ || std::ranges::any_of(contexts, is_closed)) return false;
+      if (posted_ || is_caller_taken_ || std::ranges::any_of(contexts, is_closed)) return false;
       for (auto* context : contexts) ++context->posting_threads;
       return true;
     });
   }
 
-  void leave(bool posted) {
+  void end_posting(bool posted) {
     with_contexts([&](auto contexts) {
       posted_ = posted;
       for (auto* context : contexts) {
@@ -398,11 +404,12 @@ class AsioOperation final
     });
   }
 
-  /// Returns null if the operation was completed or abandoned before.
+  /// Unregisters the operation and moves out its handler and work guards. Returns null if the
+  /// operation was already completed or abandoned.
   std::unique_ptr<Caller> take_caller() {
-    if (is_taken_.exchange(true)) return nullptr;
+    if (is_caller_taken_.exchange(true)) return nullptr;
     const auto self = this->shared_from_this();
-    loop_->remove(self);
+    loop_context_->remove(self);
     if (handler_context_) handler_context_->remove(self);
     return std::move(caller_);
   }
@@ -415,7 +422,7 @@ class AsioOperation final
     return false;
   }
 
-  void call(Results... results) {
+  void invoke_handler(Results... results) {
     auto caller = take_caller();
     if (!caller) return;
     auto completion = [handler = std::move(caller->handler), error = std::exchange(error_, nullptr),
@@ -430,13 +437,13 @@ class AsioOperation final
   const LockRef lock_;  // the lock object must outlive the operation
   const std::tuple<Results...> results_on_error_;
   std::unique_ptr<Caller> caller_;
-  std::atomic<bool> is_taken_ = false;  // whether take_caller() has moved `caller_` out
+  std::atomic<bool> is_caller_taken_ = false;  // whether take_caller() has moved `caller_` out
   // The operation is abandoned when either of these contexts shuts down.
-  const std::shared_ptr<AsioOperations::State> loop_;
+  const std::shared_ptr<AsioOperations::State> loop_context_;
   const std::shared_ptr<AsioOperations::State> handler_context_;  // see own_context_of()
-  const std::optional<sigset_t> thread_mask_;                     // see handler_signal_mask()
-  // Whether the completion was posted, which keeps a child that is forked afterward from posting it
-  // again. Guarded by the loop's mutex.
+  const std::optional<sigset_t> handler_signal_mask_;             // see handler_signal_mask()
+  // Whether the completion was posted. If the process forks afterward, this keeps the child from
+  // posting it a second time. Guarded by the loop's mutex.
   bool posted_ = false;
   std::exception_ptr error_;
   std::shared_ptr<AsyncOperation> operation_;
@@ -483,23 +490,25 @@ using DefaultToken = typename boost::asio::default_completion_token<Executor>::t
 
 /// Whether the token is a yield_context of Boost 1.80 or later, or a binder that wraps one.
 template <class Token>
-constexpr bool is_yield() {
+constexpr bool is_yield_context() {
   if constexpr (requires { typename Token::target_type; }) {
-    return is_yield<typename Token::target_type>();
+    return is_yield_context<typename Token::target_type>();
   } else {
     return requires(const Token& token) { token.throw_if_cancelled(); };
   }
 }
 
 /// Returns `start(token)`, for an operation that completes with a std::exception_ptr. Some versions
-/// of yield_context rethrow that pointer even if it is null, so they get it within a tuple.
+/// of yield_context rethrow that pointer even if it is null, so the overload for yield_context
+/// receives the result through as_tuple() and rethrows only a real error.
 template <class Token, class Start>
 auto start_with_token(Token&& token, const Start& start) {
   return start(std::forward<Token>(token));
 }
 #if BOOST_VERSION >= 108000
 template <class Token, class Start>
-requires(is_yield<std::decay_t<Token>>()) auto start_with_token(Token&& token, const Start& start) {
+requires(is_yield_context<std::decay_t<Token>>()) auto start_with_token(Token&& token,
+                                                                        const Start& start) {
   auto outcome = start(boost::asio::as_tuple(std::forward<Token>(token)));
   if (std::get<0>(outcome)) std::rethrow_exception(std::get<0>(outcome));
   if constexpr (std::tuple_size_v<decltype(outcome)> == 2) return std::get<1>(std::move(outcome));

@@ -47,8 +47,9 @@ class MEMCACHEDLOCK_EXPORT AsyncOperation {
 /// Acquires a lock. Waits in the same queues as the threads of the process.
 class MEMCACHEDLOCK_EXPORT AsyncAcquire : public AsyncOperation {
  public:
-  /// Called in the background thread with an error, or with whether the lock is held. If the
-  /// callback throws, it is called again without the error, which it must have saved.
+  /// The completion callback, which runs in a background thread and receives an error or whether
+  /// the lock is held. If it throws, it is called again with a null error, so it must save the
+  /// error from the first call.
   using Done = std::function<void(std::exception_ptr, bool)>;
 
   /// Without `limit`, waits as long as lock() would. If LockOptions::owner is

@@ -9,11 +9,12 @@
 //   their token with it, so they are rejected once any later holder has written.
 // - A lock row has the highest token that was passed with a lease of that lock.
 //
-// A writer with a lease is stale if its lock row has a higher token. It may also be stale if a
-// higher token was passed without a lease. To keep track of that, such a writer stores the key row
-// as `BELOW+FLOOR`. FLOOR is the highest token that was passed without a lease, if any. BELOW is
-// the highest token minus one, so the string sorts just before that token, and writers without a
-// lease get the same result as if they compared with the token itself.
+// A writer with a lease is rejected if its lock row has a higher token. It is also rejected if a
+// writer without a lease has passed a higher token, because that token may be from the same lock.
+// To remember such tokens, a writer with a lease stores the key row as the string `BELOW+FLOOR`.
+// FLOOR is the highest token that was passed without a lease, if any. BELOW is the highest token
+// minus one, so the string sorts just before the highest token, and writers without a lease get the
+// same result as if they compared with that token.
 #pragma once
 
 #include "memcachedlock/detail/export.hpp"
@@ -62,13 +63,14 @@ class FenceTable {
   void fence(const std::string& key, const FencingToken& token,
              const Lease* lease = nullptr) const {
     if (!token) return;
-    if (token == FencingToken::refused()) refuse_other_thread(key);
+    if (token == FencingToken::refused()) throw_held_by_other_thread(key);
     for (const std::string& row : rows_of_key(key)) {
-      const bool is_raised = lease != nullptr ? raise_above_floor(row, token) : raise(row, token);
-      if (!is_raised) refuse(key, token, other_lock_advice);
+      const bool is_stored =
+          lease != nullptr ? store_unless_below_floor(row, token) : store_unless_stale(row, token);
+      if (!is_stored) throw_stale_token(key, token, other_lock_advice);
     }
-    if (lease != nullptr && !raise(row_of_lock(key, lease->key_space()), token))
-      refuse(key, token, "");
+    if (lease != nullptr && !store_unless_stale(row_of_lock(key, lease->key_space()), token))
+      throw_stale_token(key, token, "");
   }
 
   void fence(const Lease& lease) const {
@@ -95,21 +97,25 @@ class FenceTable {
   }
 
  private:
-  // No result of database_key() starts with this prefix, so lock rows never collide with key rows.
-  static constexpr const char* lock_prefix = "\\lock:";
+  // Starts the name of a row that tracks one lock instead of one key. database_key() escapes
+  // backslashes, so no key's row name can start with this prefix.
+  static constexpr const char* lock_row_prefix = "\\lock:";
   static constexpr const char* other_lock_advice =
       ". If the key is also locked in another scope or under another prefix, use fence(work, "
       "lease) in all applications, and then call reset_fence() once";
 
   /// Stores the token and returns true, unless the row has a higher one.
-  [[nodiscard]] bool raise(const std::string& row, const FencingToken& token) const {
+  [[nodiscard]] bool store_unless_stale(const std::string& row, const FencingToken& token) const {
     return database_.change(upsert("excluded.token WHERE kept.token <= excluded.token"), row,
                             token.to_string());
   }
 
-  /// Raises BELOW in a key row and returns true, unless the row's FLOOR is higher than the token.
-  /// If the row holds a plain token (33 characters), that token becomes the FLOOR.
-  [[nodiscard]] bool raise_above_floor(const std::string& row, const FencingToken& token) const {
+  /// Updates a key row for a writer that passed its lease. The row has the form `BELOW+FLOOR`: the
+  /// highest token minus one, then the highest token that was passed without a lease. Returns false
+  /// if FLOOR is higher than `token`. If the row holds a plain token (33 characters), that token
+  /// becomes FLOOR.
+  [[nodiscard]] bool store_unless_below_floor(const std::string& row,
+                                              const FencingToken& token) const {
     const std::string floor =
         "substr(kept.token, CASE WHEN length(kept.token) > 33 THEN 35 ELSE 1 END)";
     const FencingToken below{token.epoch - (token.sequence == 0 ? 1 : 0), token.sequence - 1};
@@ -133,17 +139,17 @@ class FenceTable {
     const bool is_printable =
         std::all_of(key.begin(), key.end(), [](char c) { return c >= ' ' && c <= '~'; });
     const bool may_collide =
-        is_printable && (key.find("\\x") != std::string::npos || key.starts_with(lock_prefix));
+        is_printable && (key.find("\\x") != std::string::npos || key.starts_with(lock_row_prefix));
     if (!may_collide && database_.can_name_row(key)) rows.push_back(key);
     return rows;
   }
 
   static std::string row_of_lock(const std::string& key, const std::string& key_space) {
-    return lock_prefix + database_key(key) + "\\in:" + escape_to_ascii(key_space);
+    return lock_row_prefix + database_key(key) + "\\in:" + escape_to_ascii(key_space);
   }
 
-  [[noreturn]] static void refuse(const std::string& key, const FencingToken& token,
-                                  const char* advice) {
+  [[noreturn]] static void throw_stale_token(const std::string& key, const FencingToken& token,
+                                             const char* advice) {
     const Key name({}, {}, key_of_token(key));
     throw LeaseLost("a later holder of \"" + name.text() +
                         "\" has already written, so the write with fencing token " +
@@ -152,7 +158,7 @@ class FenceTable {
                     name.text());
   }
 
-  [[noreturn]] static void refuse_other_thread(const std::string& key) {
+  [[noreturn]] static void throw_held_by_other_thread(const std::string& key) {
     const Key name({}, {}, key);
     throw LeaseLost("\"" + name.text() +
                         "\" is held by another thread of the lock object; pass a copy of that "

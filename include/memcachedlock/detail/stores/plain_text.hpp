@@ -34,8 +34,8 @@ inline std::string database_key(std::string_view key) {
   constexpr std::size_t max_size = 500;
   std::string text = escape_to_ascii(key);
   if (text.size() <= max_size) return text;
-  // Key::item() is a digest here, unless the key consists largely of backslashes and is short
-  // enough for memcached to take unhashed.
+  // Key::item() hashes a key that is too long for memcached. A key that is long only after
+  // escaping, because it consists largely of backslashes, is returned unhashed.
   return "sha256:" + Key({}, {}, key).item();
 }
 

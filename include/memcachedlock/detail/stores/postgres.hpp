@@ -64,8 +64,8 @@ void reconnect_if_closed([[maybe_unused]] Connection& connection) {
 }
 #pragma GCC diagnostic pop
 
-/// The process IDs of a session. They differ behind a connection pooler, which announces a made-up
-/// ID to its client.
+/// The backend process ID of a PostgreSQL session, obtained in two ways. The two differ behind a
+/// connection pooler, which reports a made-up ID when the client connects.
 struct PostgresSession {
   int announced = 0;  ///< the ID that the server announced when the connection was opened
   int backend = 0;    ///< the ID that an SQL statement sees

@@ -22,29 +22,30 @@ concept StringLike =
     std::convertible_to<T, std::string_view> || std::convertible_to<T, std::string>;
 
 template <class T>
-struct IsOptionalText : std::false_type {};
+struct IsOptionalString : std::false_type {};
 template <StringLike T>
-struct IsOptionalText<std::optional<T>> : std::true_type {};
+struct IsOptionalString<std::optional<T>> : std::true_type {};
 
 // Optional strings are excluded explicitly, because std::optional is a range from C++26 on.
 template <class T>
-concept StringRange = !StringLike<T> && !IsOptionalText<std::remove_cvref_t<T>>::value &&
+concept StringRange = !StringLike<T> && !IsOptionalString<std::remove_cvref_t<T>>::value &&
                       std::ranges::input_range<T> && StringLike<std::ranges::range_reference_t<T>>;
 
 template <class T>
-struct IsOptionalTexts : std::false_type {};
+struct IsOptionalStringRange : std::false_type {};
 template <StringRange T>
-struct IsOptionalTexts<std::optional<T>> : std::true_type {};
+struct IsOptionalStringRange<std::optional<T>> : std::true_type {};
 
 template <class KeyFn, class... Args>
 concept OneKeyFunction = std::invocable<const KeyFn&, Args&...> &&
     (StringLike<std::invoke_result_t<const KeyFn&, Args&...>> ||
-     IsOptionalText<std::remove_cvref_t<std::invoke_result_t<const KeyFn&, Args&...>>>::value);
+     IsOptionalString<std::remove_cvref_t<std::invoke_result_t<const KeyFn&, Args&...>>>::value);
 
 template <class KeyFn, class... Args>
 concept ManyKeysFunction = std::invocable<const KeyFn&, Args&...> &&
     (StringRange<std::invoke_result_t<const KeyFn&, Args&...>> ||
-     IsOptionalTexts<std::remove_cvref_t<std::invoke_result_t<const KeyFn&, Args&...>>>::value);
+     IsOptionalStringRange<
+         std::remove_cvref_t<std::invoke_result_t<const KeyFn&, Args&...>>>::value);
 
 template <class KeyFn, class... Args>
 concept KeyFunction = OneKeyFunction<KeyFn, Args...> || ManyKeysFunction<KeyFn, Args...>;
@@ -98,32 +99,33 @@ struct ConstantKey {
   const Keys& operator()(const auto&... /*args*/) const { return keys; }
 };
 
-template <class Use, class Member, class Class, class Object, class... Args>
-auto use_key_of_member(const Use& use, Member Class::*member, Object& object, Args&... args) {
+template <class Consumer, class Member, class Class, class Object, class... Args>
+auto with_member_key_result(const Consumer& consume, Member Class::*member, Object& object,
+                            Args&... args) {
   using Plain = std::remove_cv_t<Object>;
   if constexpr (std::is_same_v<Class, Plain> || std::is_base_of_v<Class, Plain>) {
-    return use((object.*member)(args...));
+    return consume((object.*member)(args...));
   } else if constexpr (!std::is_same_v<std::unwrap_reference_t<Plain>, Plain>) {
-    return use((object.get().*member)(args...));
+    return consume((object.get().*member)(args...));
   } else {
-    return use(((*object).*member)(args...));
+    return consume(((*object).*member)(args...));
   }
 }
 
 /// Returns `use(key_fn(args...))`. This avoids std::invoke(), because the key may be a view into a
 /// temporary created by an argument conversion, which would be destroyed when std::invoke()
 /// returns.
-template <class Use, class KeyFn, class... Args>
-auto use_key(const Use& use, KeyFn& key_fn, Args&... args) {
+template <class Consumer, class KeyFn, class... Args>
+auto with_key_result(const Consumer& consume, KeyFn& key_fn, Args&... args) {
   using Plain = std::remove_const_t<KeyFn>;
   if constexpr (!std::is_same_v<std::unwrap_reference_t<Plain>, Plain>) {
-    return detail::use_key(use, key_fn.get(), args...);
+    return detail::with_key_result(consume, key_fn.get(), args...);
   } else if constexpr (std::is_member_function_pointer_v<KeyFn>) {
-    return detail::use_key_of_member(use, key_fn, args...);
+    return detail::with_member_key_result(consume, key_fn, args...);
   } else if constexpr (std::is_member_pointer_v<KeyFn>) {
-    return use(std::invoke(key_fn, args...));
+    return consume(std::invoke(key_fn, args...));
   } else {
-    return use(key_fn(args...));
+    return consume(key_fn(args...));
   }
 }
 
@@ -141,7 +143,7 @@ auto key_of(const KeyFn& key_fn, Args&... args) {
     }
   };
   try {
-    return detail::use_key(copy, key_fn, args...);
+    return detail::with_key_result(copy, key_fn, args...);
   } catch (const DontLock&) {
     return std::optional<Keys>();
   }

@@ -33,7 +33,7 @@ typename TryCallResult<Result>::type try_call(CallLimits limits, const Call& cal
     } else {
       return Outcome(std::in_place, call(limits));
     }
-  } catch (const Skipped&) {
+  } catch (const CallSkipped&) {
     return Outcome();
   }
 }

@@ -51,7 +51,7 @@ template <class Result, class AnyLock, class F, class... Args>
 Result run_and_release(AnyLock& lock, const std::string& key, F& callable, Args&&... args) {
   // If the function throws, this guard unlocks, and the caller gets that exception.
   std::unique_lock<AnyLock> held(lock, std::adopt_lock);
-  detail::warn_if_unfinished<typename ResultOf<F&, Args...>::type>(lock);
+  detail::warn_if_result_is_async<typename ResultOf<F&, Args...>::type>(lock);
 
   Lease lease;
   if constexpr (HasLease<AnyLock>) lease = lock.lease();
@@ -86,7 +86,7 @@ struct LockedCallRunner {
     constexpr LockType type = std::same_as<AnyLock, RLock> ? LockType::rlock : LockType::lock;
     LockSet locks(client.current(), std::move(keys), options, type);
     limits.acquire(locks, options.max_wait);
-    return detail::run_and_release<Result>(locks, name_of(locks.keys()), callable,
+    return detail::run_and_release<Result>(locks, describe_keys(locks.keys()), callable,
                                            std::forward<Args>(args)...);
   }
 };

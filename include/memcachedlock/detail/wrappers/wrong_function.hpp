@@ -68,33 +68,34 @@ struct WrongKeyFunction {
       "(std::string, std::string_view), a range of strings, or a std::optional of either");
 };
 
-/// Whether a function result of type `Given` can be returned as a `Result`. A conversion that would
-/// return a reference to a temporary is rejected.
-template <class Given, class Result>
-concept Yields = std::is_void_v<Result> || std::same_as<Given, Result> ||
-    (std::convertible_to<Given, Result> &&
+/// Whether a function result of type `Actual` can be returned as a `Result`. A conversion that
+/// would return a reference to a temporary is rejected.
+template <class Actual, class Result>
+concept ReturnableAs = std::is_void_v<Result> || std::same_as<Actual, Result> ||
+    (std::convertible_to<Actual, Result> &&
      (!std::is_reference_v<Result> ||
-      (std::is_reference_v<Given> &&
-       std::convertible_to<std::remove_reference_t<Given>*, std::remove_reference_t<Result>*>)));
+      (std::is_reference_v<Actual> &&
+       std::convertible_to<std::remove_reference_t<Actual>*, std::remove_reference_t<Result>*>)));
 
 /// Fails to compile unless a wrapper of F can be stored in a LockedFunction<Result(Args...)>.
 template <class F, class Result, class... Args>
 struct CheckedSignature {
-  static constexpr bool names_lease = (std::same_as<std::remove_cvref_t<Args>, Lease> || ...);
+  static constexpr bool signature_has_lease =
+      (std::same_as<std::remove_cvref_t<Args>, Lease> || ...);
   static constexpr bool takes_arguments = Wrappable<F&, Args...>;
-  static constexpr bool yields_result = requires {
-    requires Yields<typename ResultOf<F&, Args...>::type, Result>;
+  static constexpr bool returns_compatible_result = requires {
+    requires ReturnableAs<typename ResultOf<F&, Args...>::type, Result>;
   };
-  static constexpr bool fits = !names_lease && takes_arguments && yields_result;
+  static constexpr bool fits = !signature_has_lease && takes_arguments && returns_compatible_result;
 
-  static_assert(!names_lease,
+  static_assert(!signature_has_lease,
                 "memcachedlock: leave the Lease out of the signature of a LockedFunction, because "
                 "the wrapper supplies it");
-  static_assert(names_lease || takes_arguments,
+  static_assert(signature_has_lease || takes_arguments,
                 "memcachedlock: the wrapped function does not take the arguments of the "
                 "LockedFunction; a member function needs its object (use std::bind_front), and a "
                 "Lease must be the first parameter");
-  static_assert(!takes_arguments || yields_result,
+  static_assert(!takes_arguments || returns_compatible_result,
                 "memcachedlock: the result of the wrapped function is not convertible to the "
                 "result type of the LockedFunction, or a reference to it would dangle");
 };

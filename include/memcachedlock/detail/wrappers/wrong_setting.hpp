@@ -28,15 +28,16 @@ concept SubMillisecondDuration = requires(T value) {
 &&!std::convertible_to<T, std::chrono::milliseconds>;
 
 template <class T>
-concept AnyOptions =
+concept KnownOptionsType =
     std::same_as<T, LockOptions> || std::same_as<T, ZLockOptions> || std::same_as<T, WorkerOptions>;
 
 template <class T, class Options>
-concept OtherOptions = AnyOptions<std::remove_cvref_t<T>> && !std::convertible_to<T, Options>;
+concept WrongOptionsType =
+    KnownOptionsType<std::remove_cvref_t<T>> && !std::convertible_to<T, Options>;
 
 template <class Options, class... Args>
 concept HasWrongSetting = (PlainNumber<Args> || ...) || (SubMillisecondDuration<Args> || ...) ||
-                          (OtherOptions<Args, Options> || ...);
+                          (WrongOptionsType<Args, Options> || ...);
 
 /// Instantiating this fails with an explanation. It is callable like a wrapped function, so that
 /// the compiler reports no follow-up errors.
@@ -48,14 +49,14 @@ struct WrongSetting {
   static_assert(!(SubMillisecondDuration<Args> || ...),
                 "memcachedlock: timeout and interval are whole milliseconds: write 1500ms, or use "
                 "std::chrono::ceil");
-  static_assert(!(OtherOptions<Args, Options> || ...),
+  static_assert(!(WrongOptionsType<Args, Options> || ...),
                 "memcachedlock: wrong options type for this lock: with_lock and with_rlock take "
                 "LockOptions, and with_zlock takes ZLockOptions");
 
   template <class... Any>
   WrongSetting operator()(Any&&...) const;
   template <class Result>
-  operator Result() const;  // NOLINT(*-explicit-constructor): stands for any result
+  operator Result() const;  // NOLINT(*-explicit-constructor): converts to any result type
 };
 
 }  // namespace memcachedlock::detail

@@ -42,7 +42,7 @@ class ZLockSet : public LockSet {
   std::shared_ptr<const ZLockOptions> options_;
 };
 
-/// How with_zlock runs one call.
+/// Creates the lock for one call of a with_zlock() wrapper, and runs the call's attempts under it.
 template <class... ConflictErrors>
 struct ZLockedCallRunner {
   ClientSource client;
@@ -54,8 +54,8 @@ struct ZLockedCallRunner {
     using AnyLock = std::conditional_t<std::same_as<Keys, std::string>, ZLock<ConflictErrors...>,
                                        ZLockSet<ConflictErrors...>>;
 
-    // A provisional lease is allowed only if the function takes no Lease and so cannot observe it.
-    // See first_lease_of().
+    // The lock may start with a short lease that is extended later, but only if the function takes
+    // no Lease parameter and so cannot notice the shorter lease. See first_lease_of().
     constexpr LeaseIs visibility =
         TakesLease<F&, Args...> ? LeaseIs::visible : LeaseIs::out_of_sight;
     AnyLock lock(client.current(), keys, ZLockOptions(options), visibility);
@@ -63,7 +63,7 @@ struct ZLockedCallRunner {
     // Only the last attempt may move from the arguments.
     const auto body = [&](const Lease& lease,
                           [[maybe_unused]] bool last) -> typename ResultOf<F&, Args...>::type {
-      if constexpr (Repeatable<F, Args...>) {
+      if constexpr (RetryableWithArguments<F, Args...>) {
         if (!last)
           return detail::
               with_zlock_copies_this_argument_unless_a_plain_function_or_lambda_takes_it_by_const_reference<

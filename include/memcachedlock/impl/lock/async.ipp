@@ -61,7 +61,8 @@ class LoopAcquire final : public BackgroundOperation {
   void abandon() noexcept override { acquire_.abandon(); }
 
   void finish_at_exit() override {
-    // The acquire can already have succeeded if all its keys proceed without the lock.
+    // A fail-open acquire can have succeeded before its first step, if it continues without any of
+    // its keys.
     if (acquire_.has_succeeded()) return new_hold_.commit();
     abandon();
     const std::string& key = keys_->first().key.text();
@@ -69,8 +70,8 @@ class LoopAcquire final : public BackgroundOperation {
                     key, acquire_.server().name());
   }
   void report(std::exception_ptr error) override {
-    // If the acquire has failed, free its pending-call places first, because the handler may retry
-    // at once.
+    // A failed acquire must stop counting toward LockOptions::max_pending before the handler is
+    // called, because the handler may retry at once and would be rejected.
     if (!acquire_.has_succeeded()) new_hold_.hold().leave_pending_calls();
     done_(std::move(error), acquire_.has_succeeded());
   }
@@ -86,15 +87,15 @@ class LoopAcquire final : public BackgroundOperation {
   SetAcquire acquire_;
 };
 
-/// Sends the batches of a ReleaseOperation or an Extension, one in each step. The steps have high
-/// priority.
+/// Runs a ReleaseOperation or an Extension on the background threads. Each step sends one batch of
+/// requests to one server, and is scheduled with high priority.
 template <class Batches, class Result>
-class LoopBatches : public BackgroundOperation {
+class AsyncBatchOperation : public BackgroundOperation {
  public:
   using Done = std::function<void(std::exception_ptr, Result)>;
 
   /// `result_on_error` is the result that `done` receives along with an error.
-  LoopBatches(LockCore& lock, Done done, Result result_on_error)
+  AsyncBatchOperation(LockCore& lock, Done done, Result result_on_error)
       : lock_(lock),
         server_(&lock.routed_lock().server()),
         done_(std::move(done)),
@@ -137,14 +138,14 @@ class LoopBatches : public BackgroundOperation {
   Result result_;
 };
 
-class LoopRelease final : public LoopBatches<ReleaseOperation, Release> {
+class LoopRelease final : public AsyncBatchOperation<ReleaseOperation, Release> {
  public:
-  using LoopBatches::LoopBatches;
+  using AsyncBatchOperation::AsyncBatchOperation;
   void abandon() noexcept override {
     if (batches_) batches_->abandon();
   }
-  /// The release of a majority lock takes no start ticket, because a later acquire would then wait
-  /// for it even if one server is unresponsive.
+  /// A start ticket makes later acquires of the same keys wait for this release. A majority lock
+  /// takes none, because those acquires would then be delayed by a single unresponsive server.
   void take_ticket(std::optional<StartTicket>& ticket) const override {
     if (!lock_.keys()->first().is_majority())
       ticket.emplace(lock_.keys()->specs, *first_step().server);
@@ -166,9 +167,9 @@ class LoopRelease final : public LoopBatches<ReleaseOperation, Release> {
   Release outcome_ = Release::released;
 };
 
-class LoopExtend final : public LoopBatches<Extension, bool> {
+class LoopExtend final : public AsyncBatchOperation<Extension, bool> {
  public:
-  using LoopBatches::LoopBatches;
+  using AsyncBatchOperation::AsyncBatchOperation;
   void abandon() noexcept override {}
 
  private:

@@ -18,7 +18,8 @@ using std::chrono::milliseconds;
 // memcached interprets a TTL of more than 30 days as an absolute time, and rounding a lease to a
 // TTL may add 2 s.
 constexpr milliseconds max_lease = std::chrono::hours(24 * 30) - std::chrono::seconds(2);
-// Notes are kept short because each entry carries one, and each waiter reads all entries.
+// LockOptions::note is kept short, because it is stored with every holder and waiter of the key in
+// memcached, and each waiter reads all of them.
 constexpr std::size_t max_note_size = 200;
 
 void check_range(std::string_view name, milliseconds value) {

@@ -1,17 +1,20 @@
-// Decides when a call inside an outer transaction waits for its lock (PROTOCOL.md, "Rules of outer
-// transactions").
+// Decides when a call inside an outer transaction waits for its lock. An outer transaction is one
+// that the application has begun and retries itself, and an attempt is one run of it (PROTOCOL.md,
+// "Rules of outer transactions").
 //
 // A transaction that waits while it holds locks and database rows can deadlock, so defer_wait()
-// lets only the first call of an attempt wait. A later call that finds its lock held throws its
-// conflict exception, which aborts the transaction. DeferredWaits::wait() then acquires all keys of
-// the attempt as one set, in the global lock order, and reserves them for the next attempt.
+// lets only the first call of an attempt wait inline, that is, inside the call. A later call that
+// finds its lock held throws its conflict exception, which aborts the transaction.
+// DeferredWaits::wait() then acquires all keys of the attempt as one set, in the global lock order,
+// and reserves them (keeps them locked) for the next attempt.
 //
 // The wait for one contended key goes through these states:
 //
-//   none --defer_wait()--> Deferred --wait()--> none      the keys are reserved
-//                             |        '------> Failed    timeout, deadlock or outage
-//                             |                    |
-//                             '------> none <------'      the next call for the key waits inline
+//   none --defer_wait()--> DeferredWait --wait()--> none     the keys are reserved
+//                             |           '------> FailedWait  timeout, deadlock or outage
+//                             |                       |
+//                             '--------> none <-------'        the next call for the key waits
+//                             inline
 #include "memcachedlock/deferred_waits.hpp"
 
 #include <algorithm>
@@ -39,33 +42,34 @@ using OrderedKeys = std::map<std::pair<std::string_view, std::string_view>, Shar
 /// The state of the current attempt of an outer transaction.
 struct OuterAttempt {
   /// A wait that this attempt has deferred to DeferredWaits::wait().
-  struct Deferred {
-    OrderedKeys keys;  ///< all keys to acquire, which have the same owner
-    OrderedKeys busy;  ///< the keys of the call that threw its conflict exception
+  struct DeferredWait {
+    OrderedKeys keys;       ///< all keys to acquire, which have the same owner
+    OrderedKeys contended;  ///< the keys of the call that threw its conflict exception
     std::chrono::milliseconds reservation;
     CallLimits limits;
-    bool is_last;  ///< no attempt follows, so wait() must throw any error itself
+    bool is_last_attempt;  ///< no attempt follows, so wait() must throw any error itself
   };
   /// A deferred wait that preceded this attempt and did not get its locks.
-  struct Failed {
-    OrderedKeys busy;
+  struct FailedWait {
+    OrderedKeys contended;
     LockCore::Limit timed_out_after;  ///< empty if the cause was a deadlock or an outage
   };
-  /// Where calls with a timeout or a stop token wait. Once a deferred wait has timed out or been
-  /// canceled, such calls wait inline, because the transaction body may be one that catches the
-  /// error and skips contended keys.
-  enum class LimitedWaits { deferred, in_the_call };
+  /// Whether a call with a timeout or a stop token defers its wait until the transaction has
+  /// aborted, or waits inside the call. After a deferred wait has timed out or been canceled, these
+  /// calls wait inside the call. The transaction body then gets the error, and can catch it and
+  /// skip the key.
+  enum class BoundedWaitPolicy { deferred, in_the_call };
 
   /// Each attempt begins with a new state, and inherits only the first three fields.
   struct State {
-    LimitedWaits limited_waits = LimitedWaits::deferred;
-    std::optional<Failed> failed = {};
-    OrderedKeys admitted = {};  ///< the keys that earlier attempts have used or waited for
-    std::optional<Deferred> deferred = {};
-    OrderedKeys used = {};      ///< the keys that this attempt has acquired
+    BoundedWaitPolicy bounded_wait_policy = BoundedWaitPolicy::deferred;
+    std::optional<FailedWait> failed = {};
+    OrderedKeys earlier_attempt_keys = {};  ///< acquired or waited for in earlier attempts
+    std::optional<DeferredWait> deferred = {};
+    OrderedKeys acquired_keys = {};  ///< the keys that this attempt has acquired
     bool has_reserved = false;  ///< a call waited inline and reserved its lock, so a retry follows
-    bool is_last = false;       ///< run_transaction() will not retry after this attempt
-    bool is_repeated = false;   ///< run_transaction() retries after this attempt
+    bool is_last_attempt = false;  ///< run_transaction() will not retry after this attempt
+    bool will_be_retried = false;  ///< run_transaction() retries after this attempt
   };
   // The state needs a mutex because a fiber may resume in another thread.
   ForkGuarded<State> state;
@@ -89,21 +93,21 @@ std::shared_ptr<OuterAttempt> attempt_of_this_thread() {
   return std::static_pointer_cast<OuterAttempt>(attempts.front().object.lock());
 }
 
-OrderedKeys::key_type place_in_order(const LockSpec& spec) {
+OrderedKeys::key_type lock_order_key(const LockSpec& spec) {
   return {spec.key.item(), spec.cluster->name()};
 }
 
-void add_keys(OrderedKeys& to, const LockKeys& keys) {
-  for (const SharedSpec& spec : keys.specs) to.try_emplace(place_in_order(*spec), spec);
+void add_keys(OrderedKeys& destination, const LockKeys& keys) {
+  for (const SharedSpec& spec : keys.specs) destination.try_emplace(lock_order_key(*spec), spec);
 }
 
 bool has_all_keys(const OrderedKeys& known_keys, const LockKeys& keys) {
   return std::ranges::all_of(keys.specs, [&](const SharedSpec& spec) {
-    return known_keys.contains(place_in_order(*spec));
+    return known_keys.contains(lock_order_key(*spec));
   });
 }
 
-std::shared_ptr<const LockKeys> as_one_set(const OrderedKeys& keys) {
+std::shared_ptr<const LockKeys> to_lock_keys(const OrderedKeys& keys) {
   auto set = std::make_shared<LockKeys>();
   *set = {SmallArray<SharedSpec>(keys.size()), true};
   std::ranges::transform(keys, set->specs.begin(), [](const auto& item) { return item.second; });
@@ -112,111 +116,122 @@ std::shared_ptr<const LockKeys> as_one_set(const OrderedKeys& keys) {
 
 /// Acquires and reserves the keys of a deferred wait. The timeout is the shortest among those of
 /// the call and of the keys. Returns nullopt if all keys were acquired.
-std::optional<OuterAttempt::Failed> acquire_and_reserve(const OuterAttempt::Deferred& wait) {
+std::optional<OuterAttempt::FailedWait> acquire_and_reserve(
+    const OuterAttempt::DeferredWait& wait) {
   LockCore::Limit limit = wait.limits.time_left();
   std::chrono::milliseconds reservation = wait.reservation;
   for (const auto& [place, spec] : wait.keys) {
-    // Drop any existing reservation, which would hold a later key while the set waits for an
-    // earlier one and so violate the lock order.
+    // Release any key that is still reserved from an earlier attempt. Holding it while waiting for
+    // a key that sorts before it would violate the lock order and could deadlock.
     ReentryTable::instance().drop_reservation(*spec, spec->options.owner.resolved());
     if (const auto key_max_wait = max_wait_of(*spec))
       limit = std::min(*key_max_wait, limit.value_or(*key_max_wait));
     reservation = std::min(reservation, spec->options.timeout);
   }
 
-  LockCore key_set(as_one_set(wait.keys));
-  if (!key_set.lock_within(limit, wait.limits.stop)) return OuterAttempt::Failed{wait.busy, limit};
+  LockCore key_set(to_lock_keys(wait.keys));
+  if (!key_set.lock_within(limit, wait.limits.stop))
+    return OuterAttempt::FailedWait{wait.contended, limit};
 
-  const bool has_all = key_set.owns_lock();
+  const bool holds_all_keys = key_set.owns_lock();
   key_set.reserve(reservation);
-  if (has_all) return std::nullopt;
-  return OuterAttempt::Failed{wait.busy, std::nullopt};
+  if (holds_all_keys) return std::nullopt;
+  return OuterAttempt::FailedWait{wait.contended, std::nullopt};
 }
 
-/// Returns whether the failed wait already lasted for the whole `max_wait` of the `wanted` keys.
-bool has_used_up(const OuterAttempt::Failed& wait, const LockKeys& wanted) {
-  const LockCore::Limit max_wait = max_wait_of(wanted.first());
+/// Returns whether the failed wait already lasted for the whole `max_wait` of the `wanted_keys`
+/// keys.
+bool has_used_up_max_wait(const OuterAttempt::FailedWait& wait, const LockKeys& wanted_keys) {
+  const LockCore::Limit max_wait = max_wait_of(wanted_keys.first());
   return max_wait && wait.timed_out_after && *max_wait <= *wait.timed_out_after;
 }
 
 }  // namespace
 
-void note_last_attempt(DeferredWaits& waits) { waits.attempt_->state.lock()->is_last = true; }
+void note_last_attempt(DeferredWaits& waits) {
+  waits.attempt_->state.lock()->is_last_attempt = true;
+}
 
-void note_retry(DeferredWaits& waits) { waits.attempt_->state.lock()->is_repeated = true; }
+void note_retry(DeferredWaits& waits) { waits.attempt_->state.lock()->will_be_retried = true; }
 
 bool is_last_outer_attempt() {
   const auto attempts = attempts_of_this_thread();
   if (attempts.empty()) return false;
   const auto innermost = std::static_pointer_cast<OuterAttempt>(attempts.back().object.lock());
-  return innermost && innermost->state.lock()->is_last;
+  return innermost && innermost->state.lock()->is_last_attempt;
 }
 
 void note_outer_lock(LockRef held) {
   const auto attempt = attempt_of_this_thread();
   if (!attempt) return;
   const auto state = attempt->state.lock();
-  // A deferred wait acquires these keys as one set, so their number is limited. Each key beyond the
-  // limit may cost the transaction another attempt.
-  if (state->used.size() < LockSet::max_keys) add_keys(state->used, *held.core().keys());
+  // Remember at most LockSet::max_keys keys, because DeferredWaits::wait() acquires them as one
+  // set. Further keys are not reserved for the retry, so each of them may cost another attempt.
+  if (state->acquired_keys.size() < LockSet::max_keys)
+    add_keys(state->acquired_keys, *held.core().keys());
 }
 
-bool repeats_outer_call(const LockSpec& spec) {
+bool was_key_used_by_earlier_attempt(const LockSpec& spec) {
   const auto attempt = attempt_of_this_thread();
   if (!attempt) return false;
   const auto state = attempt->state.lock();
-  const auto key = place_in_order(spec);
-  return state->admitted.contains(key) && !state->used.contains(key);
+  const auto key = lock_order_key(spec);
+  return state->earlier_attempt_keys.contains(key) && !state->acquired_keys.contains(key);
 }
 
 void note_outer_reservation() {
   if (const auto attempt = attempt_of_this_thread()) attempt->state.lock()->has_reserved = true;
 }
 
-OuterWait defer_wait(LockRef busy, std::chrono::milliseconds reservation, const CallLimits& limits,
-                     bool is_last_attempt) {
+OuterWait defer_wait(LockRef contended, std::chrono::milliseconds reservation,
+                     const CallLimits& limits, bool is_last_attempt) {
   const auto attempt = attempt_of_this_thread();
   if (!attempt) return OuterWait::now;
-  const LockKeys& wanted = *busy.core().keys();
+  const LockKeys& wanted_keys = *contended.core().keys();
   const auto state = attempt->state.lock();
 
-  // The transaction body caught the conflict exception of a deferred wait and continued. The
-  // transaction may therefore never abort, and DeferredWaits::wait() may never run, so wait inline.
+  // An earlier call of this attempt deferred its wait and threw a conflict, but the transaction
+  // body caught it and continued. The transaction may therefore never abort, and
+  // DeferredWaits::wait() may never run, so this call must do its own waiting.
   if (state->deferred) {
-    if (!has_all_keys(state->deferred->busy, wanted)) return OuterWait::now;
+    if (!has_all_keys(state->deferred->contended, wanted_keys)) return OuterWait::now;
     state->deferred.reset();
     return OuterWait::now_and_run;
   }
 
   // The deferred wait for these keys has just failed, and deferring again would fail the same way.
-  if (state->failed && has_all_keys(state->failed->busy, wanted)) {
+  if (state->failed && has_all_keys(state->failed->contended, wanted_keys)) {
     const auto failed = std::exchange(state->failed, std::nullopt);
-    if (!has_used_up(*failed, wanted)) return OuterWait::now;
-    raise_if_any_guarded(busy);
-    raise_timed_out(busy.core().routed_lock());
+    if (!has_used_up_max_wait(*failed, wanted_keys)) return OuterWait::now;
+    raise_if_any_guarded(contended);
+    raise_timed_out(contended.core().routed_lock());
   }
 
-  // The transaction body may catch TimedOut or Cancelled and skip the key. It would never commit if
-  // each skipped key cost an attempt, or if no attempt follows, so such a call waits inline.
+  // A transaction body may catch TimedOut or Cancelled and skip the contended key. Deferring the
+  // wait aborts the attempt, so such a body might run out of attempts and never commit. The call
+  // therefore waits here if a deferred wait has already timed out or been canceled, or if this is
+  // the last attempt.
   const bool has_limit =
-      max_wait_of(wanted.first()) || limits.deadline || limits.stop.stop_possible();
-  const bool may_skip_keys = state->limited_waits == OuterAttempt::LimitedWaits::in_the_call;
+      max_wait_of(wanted_keys.first()) || limits.deadline || limits.stop.stop_possible();
+  const bool may_skip_keys =
+      state->bounded_wait_policy == OuterAttempt::BoundedWaitPolicy::in_the_call;
   if (has_limit && (may_skip_keys || is_last_attempt)) return OuterWait::now;
 
-  // All keys of a set must have the same owner, so keep only the keys of this call's owner. If the
-  // attempt has used none, waiting inline cannot deadlock.
-  OrderedKeys keys = state->used;
+  // The deferred wait acquires its keys as one set, which has a single owner, so drop the keys of
+  // other owners. If no key is left, this owner has locked nothing yet and can wait here without a
+  // deadlock.
+  OrderedKeys keys = state->acquired_keys;
   std::erase_if(keys, [&](const auto& item) {
-    return item.second->options.owner != wanted.first().options.owner;
+    return item.second->options.owner != wanted_keys.first().options.owner;
   });
   if (keys.empty()) return OuterWait::now;
 
-  // After the last attempt, only the contended keys are reserved, for the benefit of a retry loop
-  // in the caller.
+  // If this is the last attempt, reserve only the contended keys. The library will not retry, but
+  // the application may have a retry loop of its own.
   OrderedKeys busy_keys;
-  add_keys(busy_keys, wanted);
+  add_keys(busy_keys, wanted_keys);
   if (is_last_attempt) keys.clear();
-  add_keys(keys, wanted);
+  add_keys(keys, wanted_keys);
   state->deferred = {std::move(keys), std::move(busy_keys), reservation, limits, is_last_attempt};
   return OuterWait::later;
 }
@@ -231,34 +246,37 @@ DeferredWaits::DeferredWaits() : attempt_(std::make_shared<detail::OuterAttempt>
 }
 
 void DeferredWaits::wait() {
-  using LimitedWaits = detail::OuterAttempt::LimitedWaits;
+  using BoundedWaitPolicy = detail::OuterAttempt::BoundedWaitPolicy;
   auto previous = std::exchange(*attempt_->state.lock(), {});
 
   // Keys of earlier attempts are exempt from `max_pending`. Carry them over only if the same
   // transaction is retried, because one DeferredWaits may serve many transactions, and
   // `max_pending` must be able to reject a new one.
-  if (previous.is_repeated || previous.has_reserved || previous.deferred) {
-    previous.admitted.merge(previous.used);
-    if (previous.deferred) previous.admitted.merge(detail::OrderedKeys(previous.deferred->busy));
-    attempt_->state.lock()->admitted = std::move(previous.admitted);
+  if (previous.will_be_retried || previous.has_reserved || previous.deferred) {
+    previous.earlier_attempt_keys.merge(previous.acquired_keys);
+    if (previous.deferred)
+      previous.earlier_attempt_keys.merge(detail::OrderedKeys(previous.deferred->contended));
+    attempt_->state.lock()->earlier_attempt_keys = std::move(previous.earlier_attempt_keys);
   }
 
-  // Carry `limited_waits` over only if the attempt has reserved a lock, because the next attempt
-  // then certainly belongs to the same transaction.
-  if (previous.has_reserved) attempt_->state.lock()->limited_waits = previous.limited_waits;
+  // Keep the choice of where calls with a timeout wait only if the previous attempt reserved a
+  // lock. Only then is the next attempt certain to be a retry of the same transaction.
+  if (previous.has_reserved)
+    attempt_->state.lock()->bounded_wait_policy = previous.bounded_wait_policy;
   if (!previous.deferred) return;
 
   try {
     auto failed = detail::acquire_and_reserve(*previous.deferred);
     const auto state = attempt_->state.lock();
-    if (failed && failed->timed_out_after) state->limited_waits = LimitedWaits::in_the_call;
+    if (failed && failed->timed_out_after)
+      state->bounded_wait_policy = BoundedWaitPolicy::in_the_call;
     state->failed = std::move(failed);
   } catch (const Error& error) {
     // If another attempt follows, swallow the error. That attempt runs into it again inside the
     // wrapped call, which is where the application expects it.
-    if (previous.deferred->is_last) throw;
+    if (previous.deferred->is_last_attempt) throw;
     if (detail::is_instance_of<Cancelled>(error))
-      attempt_->state.lock()->limited_waits = LimitedWaits::in_the_call;
+      attempt_->state.lock()->bounded_wait_policy = BoundedWaitPolicy::in_the_call;
   }
 }
 

@@ -16,11 +16,12 @@ namespace memcachedlock::detail {
 /// Identifies a thread: see platform/thread_identity.hpp.
 using ThreadToken = std::shared_ptr<const void>;
 
-/// Selects the holds that a thread may use. A lock object can be handed over to another thread
-/// while it is locked, so that thread may need a hold that it did not acquire. No hand-over is
-/// assumed once threads have used the object concurrently, like a mutex.
+/// Selects which holds (successful acquires) a thread may use. An application may lock an object in
+/// one thread and pass it to another, which then needs a hold that it did not acquire. That is
+/// ruled out once threads have used the object concurrently like a mutex, because the hold then
+/// belongs to a competitor.
 enum class HoldFilter {
-  own,                ///< the thread's own holds, and those that are open to all threads
+  own,                ///< the holds that the thread acquired, and those that belong to no thread
   own_or_handed_over  ///< like `own`, but falls back to another thread's hold
 };
 
@@ -28,9 +29,9 @@ enum class HoldFilter {
 /// object, because the next holder may destroy it.
 struct DetachedHold {
   SmallArray<std::shared_ptr<KeyLease>> leases;  ///< to be released or reserved; some may be null
-  Release outcome = Release::released;  ///< the worst outcome among the keys whose lease is null
+  Release outcome = Release::released;           ///< the worst result of keys that need no release
   OwnerId owner;
-  bool was_on_loop = false;
+  bool was_acquired_async = false;
 };
 
 /// The holds of one lock object. A hold belongs to the thread that acquired it, but is open to all
@@ -45,10 +46,10 @@ class HoldTable {
  public:
   class NewHold;
 
-  /// Takes over all holds of `other` and opens them to all threads. This table must be empty.
+  /// Moves all holds of `other` into this table, which must be empty, and lets any thread use them.
   void take_all(HoldTable& other) noexcept;
   /// Like take_all(), but takes only the holds that the calling thread may use.
-  void take_own(HoldTable& other) noexcept;
+  void take_calling_thread_holds(HoldTable& other) noexcept;
   void open_to_all_threads() noexcept;
 
   /// Removes the most recent hold that `thread` may release. Returns nullopt if there is none.
@@ -72,7 +73,7 @@ class HoldTable {
 
  private:
   using List = std::list<LockHold>;  // most recent first
-  class ObjectWait;
+  class WaitForOtherThreads;
 
   /// A thread that waits for other threads to release the lock object.
   struct Waiter {
@@ -80,23 +81,23 @@ class HoldTable {
     unsigned generation;
   };
 
-  struct Holds {
+  struct State {
     [[nodiscard]] List::iterator find(List& holds, const ThreadToken& thread,
                                       HoldFilter filter) const noexcept;
     void open_to_all_threads() noexcept;
-    void wake_next() const;
+    void wake_first_waiter() const;
 
     List held;
-    List spare;  // Released holds, which later acquires reuse to avoid allocating.
+    List reusable_holds;  // Released holds, which later acquires reuse to avoid allocating.
     std::list<Waiter> waiters;
-    unsigned acquiring = 0;  // the number of threads with an acquire in progress
+    unsigned acquiring_threads = 0;  // the number of threads with an acquire in progress
     // Whether an acquire ever began while another thread held the object or was acquiring it.
-    bool is_shared = false;
-    std::unique_ptr<const OwnerId> loop_owner;  // the owner that asynchronous acquires use
-    std::shared_ptr<const LockKeys> shared_keys;
+    bool is_used_concurrently = false;
+    std::unique_ptr<const OwnerId> async_owner;  // the owner that asynchronous acquires use
+    std::shared_ptr<const LockKeys> shared_mode_keys;
   };
 
-  ForkGuarded<Holds> holds_;
+  ForkGuarded<State> holds_;
 };
 
 /// The hold of an acquire in progress. Other threads see it only after commit() or admit().
@@ -112,29 +113,30 @@ class HoldTable::NewHold {
 
   [[nodiscard]] LockHold& hold() noexcept { return hold_.front(); }
   /// Returns whether this is a reentrant acquire of an object that the thread already holds.
-  [[nodiscard]] bool is_inner() const noexcept { return is_inner_; }
+  [[nodiscard]] bool is_reentry() const noexcept { return is_reentry_; }
   /// Returns whether threads have used the lock object at the same time, as they use a mutex.
-  [[nodiscard]] bool is_object_shared() const noexcept { return is_object_shared_; }
+  [[nodiscard]] bool is_used_concurrently() const noexcept { return is_used_concurrently_; }
 
   /// Adds the hold to the table. Call it after the acquire has succeeded.
   void commit() noexcept;
   enum class AdmitResult { admitted, acquire_again, timed_out };
-  /// Like commit(), but for a blocking acquire. With OnUnavailable::proceed, threads that share the
-  /// object cannot rely on memcached for mutual exclusion, so this function waits until no other
-  /// thread has a conflicting hold. Throws Cancelled.
+  /// Like commit(), but for a blocking acquire. With OnUnavailable::proceed, an acquire can succeed
+  /// without the lock in memcached. Threads that share the lock object must still exclude each
+  /// other, so this function first waits until no other thread has a conflicting hold. Throws
+  /// Cancelled.
   [[nodiscard]] AdmitResult admit(ThreadDriver& driver);
 
  private:
-  friend class ObjectWait;
-  void commit(Holds& holds) noexcept;
-  [[nodiscard]] bool conflicts(const Holds& holds, bool is_locked);
+  friend class WaitForOtherThreads;
+  void commit(State& holds) noexcept;
+  [[nodiscard]] bool conflicts_with_other_hold(const State& holds, bool was_granted);
 
   HoldTable& table_;
   const LockKeys& keys_;
   // False for an asynchronous acquire, and if LockOptions::owner is not the calling thread.
   const bool is_thread_owned_;
-  bool is_inner_ = false;
-  bool is_object_shared_ = false;
+  bool is_reentry_ = false;
+  bool is_used_concurrently_ = false;
   List hold_;  // empty after the commit
 };
 

@@ -24,7 +24,7 @@ BasicLock::BasicLock(const MemcachedClient& client, std::string_view key,
                      const LockOptions& options, LockType type, detail::FirstLease first_lease) {
   static_assert(sizeof(LockCore) <= sizeof(storage_) && alignof(LockCore) <= alignof(Layout));
   new (storage_.data())
-      LockCore(detail::make_key(client.cluster_, key, options, type, first_lease));
+      LockCore(detail::make_single_lock_keys(client.cluster_, key, options, type, first_lease));
 }
 
 BasicLock::BasicLock(BasicLock&& other) noexcept {
@@ -34,7 +34,7 @@ BasicLock::BasicLock(BasicLock&& other) noexcept {
 
 BasicLock::BasicLock(BasicLock& source, detail::OwnHolds /*part*/) {
   new (storage_.data()) LockCore(source.core().keys());
-  core().holds().take_own(source.core().holds());
+  core().holds().take_calling_thread_holds(source.core().holds());
 }
 
 BasicLock::~BasicLock() { core().~LockCore(); }

@@ -51,24 +51,26 @@ class LockCore {
   /// Removes the most recent hold that `thread` may release, and returns its leases. Throws
   /// std::system_error if there is no such hold.
   [[nodiscard]] DetachedHold leave(const ThreadToken& thread, ReleaseMode intent);
-  /// Returns the leases of the most recent hold that `thread` may release, with null for keys that
-  /// proceed without the lock. Throws std::system_error if there is no such hold.
+  /// Returns the leases of the most recent hold that `thread` may release. An element is null if a
+  /// fail-open acquire continued without that key. Throws std::system_error if there is no such
+  /// hold.
   [[nodiscard]] SmallArray<std::shared_ptr<KeyLease>> leases(const ThreadToken& thread) const;
 
   [[nodiscard]] bool owns_lock() const;
   /// Returns the lease of the calling thread's hold. Returns null if the object is not held, and a
   /// lease with the token FencingToken::refused() if only other threads hold it.
   [[nodiscard]] std::shared_ptr<LeaseView> lease() const;
-  /// Returns the first key at the server where it is held or, if it is not held, will be acquired.
+  /// Returns the first key together with its server: the server that has the lock if it is held,
+  /// and otherwise the one that an acquire would contact.
   [[nodiscard]] RoutedLock routed_lock() const noexcept;
   void notify(EventKind kind, int attempt, std::string_view detail) const noexcept;
 
  private:
-  enum class OnRefusal { raise, report_busy };
+  enum class OnOverload { raise, report_busy };
   /// Returns nullopt on success, and otherwise the lock that could not be acquired.
   [[nodiscard]] std::optional<RoutedLock> acquire(Access access, Limit limit,
                                                   const std::stop_token& stop,
-                                                  OnRefusal on_refusal);
+                                                  OnOverload on_overload);
   /// Returns the keys in the requested mode. Throws InvalidOption for shared access to a lock with
   /// several slots.
   [[nodiscard]] std::shared_ptr<const LockKeys> keys_for(Access access) const;

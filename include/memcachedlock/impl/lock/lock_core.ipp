@@ -42,21 +42,21 @@ namespace {
 // Acquire
 
 void LockCore::lock(Access access, const std::stop_token& stop) {
-  const auto blocking = acquire(access, max_wait_of(keys_->first()), stop, OnRefusal::raise);
-  if (!blocking) return;
+  const auto blocking_key = acquire(access, max_wait_of(keys_->first()), stop, OnOverload::raise);
+  if (!blocking_key) return;
 
   // A background thread of the library never waits for a lock, because it may be the thread that
   // has to renew the holder's lease.
-  if (Scheduler::is_background()) raise_would_deadlock(*blocking);
-  raise_timed_out(*blocking);
+  if (Scheduler::is_background()) raise_would_deadlock(*blocking_key);
+  raise_timed_out(*blocking_key);
 }
 
 bool LockCore::try_lock(Access access, Limit limit, const std::stop_token& stop) {
-  return !acquire(access, limit, stop, OnRefusal::report_busy);
+  return !acquire(access, limit, stop, OnOverload::report_busy);
 }
 
 bool LockCore::lock_within(Limit limit, const std::stop_token& stop) {
-  return !acquire(Access::as_configured, limit, stop, OnRefusal::raise);
+  return !acquire(Access::as_configured, limit, stop, OnOverload::raise);
 }
 
 bool lock_within(LockRef lock, LockCore::Limit limit, const std::stop_token& stop) {
@@ -68,7 +68,7 @@ void raise_if_any_guarded(LockRef lock) {
 }
 
 std::optional<RoutedLock> LockCore::acquire(Access access, Limit limit, const std::stop_token& stop,
-                                            OnRefusal on_refusal) {
+                                            OnOverload on_overload) {
   using AdmitResult = HoldTable::NewHold::AdmitResult;
   const ErrnoSaver errno_saver;
   const auto keys = keys_for(access);
@@ -76,42 +76,43 @@ std::optional<RoutedLock> LockCore::acquire(Access access, Limit limit, const st
   HoldTable::NewHold new_hold(holds_, *keys, driver.wait().mode);
 
   if (auto overloaded_key = join_pending_calls(*keys, new_hold.hold(), driver.wait())) {
-    if (on_refusal == OnRefusal::raise) raise_overloaded(*overloaded_key);
+    if (on_overload == OnOverload::raise) raise_overloaded(*overloaded_key);
     return overloaded_key;
   }
 
   const bool is_fail_open = keys->first().is_fail_open();
   if (!is_fail_open) extend_provisional_leases(keys->specs, driver.wait());
 
-  const auto give_up = [&](RoutedLock blocking) {
+  const auto give_up = [&](RoutedLock blocking_key) {
     // Without a timeout, an acquire gives up only in a background thread, which must not wait.
-    if (!limit) raise_would_deadlock(blocking);
-    return blocking;
+    if (!limit) raise_would_deadlock(blocking_key);
+    return blocking_key;
   };
   std::optional<Turns> turns;
-  if (is_fail_open && new_hold.hold().is_exclusive && !new_hold.is_inner())
+  if (is_fail_open && new_hold.hold().is_exclusive && !new_hold.is_reentry())
     turns.emplace(*keys, new_hold.hold(), driver);
   for (;;) {
     SetAcquire acquire(*keys, new_hold.hold(), driver.wait());
-    if (turns) acquire.use(*turns);
+    if (turns) acquire.use_turns(*turns);
 
-    // Only a fail-open lock can break a deadlock, which it does by proceeding without the lock.
-    // Detection is unnecessary if the wait has a timeout. It is useless if threads share the lock
-    // object, because admit() would still make them wait for each other.
-    const bool may_deadlock = !driver.wait().deadline && !new_hold.is_object_shared();
-    if (is_fail_open && may_deadlock) acquire.break_deadlocks();
+    // Enable deadlock detection only where it helps. Only a fail-open lock can break a deadlock, by
+    // continuing without the lock. A wait with a timeout ends by itself. Threads that share this
+    // lock object would stay deadlocked, because admit() below makes them wait for each other
+    // regardless of memcached.
+    const bool may_deadlock = !driver.wait().deadline && !new_hold.is_used_concurrently();
+    if (is_fail_open && may_deadlock) acquire.enable_deadlock_detection();
 
     driver.run(acquire);
     if (!acquire.has_succeeded()) return give_up(acquire.blocking_lock());
 
-    if (turns && !turns->take()) {
+    if (turns && !turns->take_if_needed()) {
       new_hold.hold().prepare(keys->specs.size());
       continue;
     }
 
-    // Threads that share this object must exclude each other even if one of them proceeds without
-    // memcached. The acquire may therefore still have to wait here, and then acquire its keys
-    // again.
+    // Threads that share this lock object must exclude each other even if one of them continued
+    // without the lock in memcached. admit() waits for such a thread. If it released our keys in
+    // order to wait, the loop acquires them again.
     const AdmitResult admission = new_hold.admit(driver);
     if (admission == AdmitResult::admitted) return std::nullopt;
     if (admission == AdmitResult::timed_out) return give_up(acquire.blocking_lock());
@@ -163,9 +164,10 @@ void LockCore::release_all() noexcept {
     const ErrnoSaver errno_saver;
     const NoCancellation no_cancellation;
     const FailFastScope scope(Clock::now() - std::chrono::seconds(1));
-    (void)detail::release(detached->leases,
-                          {.await = detached->was_on_loop ? Await::never : Await::if_contended,
-                           .warn_of_loss = true});
+    (void)detail::release(
+        detached->leases,
+        {.await = detached->was_acquired_async ? Await::never : Await::if_contended,
+         .warn_of_loss = true});
   }
 }
 
@@ -228,11 +230,11 @@ bool LockCore::owns_lock() const {
 }
 
 std::shared_ptr<LeaseView> LockCore::lease() const {
-  return holds_.visit(existing_thread_token(), HoldFilter::own_or_handed_over,
-                      [&](LockHold* hold, bool is_in_use) {
-                        if (hold != nullptr) return hold->view(*keys_);
-                        return is_in_use ? empty_lease(*keys_, FencingToken::refused()) : nullptr;
-                      });
+  return holds_.visit(
+      existing_thread_token(), HoldFilter::own_or_handed_over, [&](LockHold* hold, bool is_in_use) {
+        if (hold != nullptr) return hold->view(*keys_);
+        return is_in_use ? make_unheld_lease(*keys_, FencingToken::refused()) : nullptr;
+      });
 }
 
 RoutedLock LockCore::routed_lock() const noexcept {

@@ -9,7 +9,8 @@ namespace memcachedlock::detail {
 
 void LockHold::prepare(std::size_t count) {
   if (keys.size() != count) keys = SmallArray<KeyHold>(count);
-  if (leaving.size() != count) leaving = SmallArray<std::shared_ptr<KeyLease>>(count);
+  if (leases_to_release.size() != count)
+    leases_to_release = SmallArray<std::shared_ptr<KeyLease>>(count);
   if (pending_calls.size() != count) pending_calls = SmallArray<std::optional<PendingCall>>(count);
   std::ranges::fill(keys, KeyHold{});
 }
@@ -19,7 +20,7 @@ Release LockHold::leave(ReleaseMode intent) noexcept {
   Release outcome = Release::released;
   for (std::size_t index = 0; index < keys.size(); ++index) {
     const KeyHold& key = keys[index];
-    leaving[index] = nullptr;
+    leases_to_release[index] = nullptr;
     if (key.kind == KeyHold::Kind::unprotected) outcome = worst(outcome, Release::unavailable);
     if (!key.is_locked() || key.lease->is_inherited()) continue;
     const bool is_reentrant = key.lease->spec().is_reentrant();
@@ -27,7 +28,7 @@ Release LockHold::leave(ReleaseMode intent) noexcept {
     // soon as this hold has left the ReentryTable.
     const bool is_lost = is_reentrant && !key.lease->is_held();
     if (!is_reentrant || ReentryTable::instance().leave(owner, key.lease, intent)) {
-      leaving[index] = key.lease;
+      leases_to_release[index] = key.lease;
     } else if (is_lost) {
       outcome = Release::lost;
     }
@@ -61,7 +62,7 @@ std::shared_ptr<LeaseView> LockHold::view(const LockKeys& lock_keys) {
   return set_lease;
 }
 
-std::shared_ptr<LeaseView> empty_lease(const LockKeys& keys, FencingToken token) {
+std::shared_ptr<LeaseView> make_unheld_lease(const LockKeys& keys, FencingToken token) {
   std::vector<SetLease::Part> parts;
   for (const SharedSpec& spec : keys.specs) parts.push_back({spec, nullptr});
   return std::make_shared<SetLease>(std::move(parts), token);

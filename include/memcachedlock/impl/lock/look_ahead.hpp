@@ -1,4 +1,5 @@
-// Reads ahead the records of the keys and replicas that a waiter will need next.
+// Reads ahead the records (the queues in memcached) of the keys that a waiter will need next. For a
+// majority lock, these include the same key on the other servers.
 #pragma once
 
 #include <span>
@@ -36,11 +37,10 @@ class ReadAhead final : public Scheduler::Task {
   const std::vector<RoutedLock> locks_;  // all on the same server
 };
 
-/// Reads, once and in the background, the records that follow the one an acquire is waiting for.
-/// This starts the expiry observation of their holders (waiting/entry_observations.hpp), so a
-/// crashed process that held all of them delays the acquire by one lease in total instead of one
-/// lease per record. `keys` starts with the key being waited for. At most Server::max_locks records
-/// are read.
+/// Shortens the wait for a crashed process that held several keys. A waiter times a holder's lease
+/// from when it first sees the holder (waiting/entry_observations.hpp), so it would otherwise wait
+/// out one lease per key. Reading the later keys now, in the background, lets those times overlap.
+/// `keys` starts with the key being waited for. At most Server::max_locks keys are read.
 inline void look_ahead(std::span<const SharedSpec> keys) noexcept try {
   const std::size_t replicas = keys.front()->is_majority() ? max_replicas : 1;
   GroupedBy<Server, RoutedLock> by_server;
@@ -56,7 +56,7 @@ inline void look_ahead(std::span<const SharedSpec> keys) noexcept try {
                                          Scheduler::Times::low_priority(now));
   }
 } catch (const std::exception&) {
-  // Without a thread or memory, each holder is observed only when the acquire reaches its key.
+  // No thread or memory is available. Reading ahead is only an optimization, so skip it.
 }
 
 }  // namespace memcachedlock::detail

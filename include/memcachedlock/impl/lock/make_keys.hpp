@@ -11,10 +11,9 @@
 namespace memcachedlock::detail {
 
 /// Creates the LockKeys of a Lock, RLock or ZLock. Throws InvalidKey or InvalidOption.
-[[nodiscard]] std::shared_ptr<const LockKeys> make_key(std::shared_ptr<Cluster> cluster,
-                                                       std::string_view key,
-                                                       const LockOptions& options, LockType type,
-                                                       FirstLease first_lease);
+[[nodiscard]] std::shared_ptr<const LockKeys> make_single_lock_keys(
+    std::shared_ptr<Cluster> cluster, std::string_view key, const LockOptions& options,
+    LockType type, FirstLease first_lease);
 /// Creates the LockKeys of a LockSet, and removes duplicates from `keys`. Throws InvalidKey or
 /// InvalidOption.
 [[nodiscard]] std::shared_ptr<const LockKeys> make_key_set(const std::shared_ptr<Cluster>& cluster,

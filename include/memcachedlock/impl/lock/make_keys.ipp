@@ -14,7 +14,7 @@ namespace memcachedlock::detail {
 namespace {
 
 /// Warns if the effective options of `spec` ignore the `max_hold` that the application has set.
-void warn_if_ignored(std::chrono::milliseconds max_hold, const SharedSpec& spec) {
+void warn_if_max_hold_ignored(std::chrono::milliseconds max_hold, const SharedSpec& spec) {
   if (max_hold == spec->options.max_hold) return;
   RoutedLock(spec).warn(
       WarningKind::ignored_option,
@@ -25,16 +25,17 @@ void warn_if_ignored(std::chrono::milliseconds max_hold, const SharedSpec& spec)
 
 }  // namespace
 
-std::shared_ptr<const LockKeys> make_key(std::shared_ptr<Cluster> cluster, std::string_view key,
-                                         const LockOptions& options, LockType type,
-                                         FirstLease first_lease) {
+std::shared_ptr<const LockKeys> make_single_lock_keys(std::shared_ptr<Cluster> cluster,
+                                                      std::string_view key,
+                                                      const LockOptions& options, LockType type,
+                                                      FirstLease first_lease) {
   Key name(cluster->options().prefix, options.scope, key);
   check_options(options, type);
   auto keys = std::make_shared<LockKeys>();
   keys->specs = SmallArray<SharedSpec>(1);
   keys->specs[0] = std::make_shared<const LockSpec>(std::move(cluster), std::move(name), options,
                                                     type, first_lease);
-  warn_if_ignored(options.max_hold, keys->specs[0]);
+  warn_if_max_hold_ignored(options.max_hold, keys->specs[0]);
   return keys;
 }
 
@@ -56,8 +57,9 @@ std::shared_ptr<const LockKeys> make_key_set(const std::shared_ptr<Cluster>& clu
                                  keys.size(), LockSet::max_keys));
   }
 
-  // Acquiring a large set takes several requests, and the provisional lease of the first key must
-  // outlast all of them.
+  // A provisional lease is a short initial lease that is extended later. A large set takes several
+  // requests to acquire, so lengthen that lease, or the first key could expire before the last is
+  // held.
   const auto requests = static_cast<int>((keys.size() - 1) / Server::max_locks + 1);
   if (first_lease.is_provisional) first_lease.length *= requests;
 
@@ -67,7 +69,7 @@ std::shared_ptr<const LockKeys> make_key_set(const std::shared_ptr<Cluster>& clu
     return std::make_shared<const LockSpec>(cluster, std::move(one.second), options, type,
                                             first_lease);
   });
-  warn_if_ignored(options.max_hold, set->specs[0]);
+  warn_if_max_hold_ignored(options.max_hold, set->specs[0]);
   return set;
 }
 

@@ -1,4 +1,6 @@
-// Registers an acquire among the pending calls of its keys (waiting/pending_call.hpp).
+// Registers an acquire as a pending call of each of its keys. The pending calls of a key are those
+// in this process that hold it or wait for it, and LockOptions::max_pending limits their number
+// (waiting/pending_call.hpp).
 #pragma once
 
 #include <optional>
@@ -13,8 +15,9 @@ namespace memcachedlock::detail {
 [[nodiscard]] std::optional<RoutedLock> join_pending_calls(const LockKeys& keys, LockHold& hold,
                                                            const WaitContext& wait);
 
-/// Called when a set holds some keys while it waits for `busy`. If the server of `busy` is slow,
-/// this may open its circuit breaker for fail-open locks.
-void note_wait_of_set(const RoutedLock& busy);
+/// Call this when a multi-key acquire holds some keys and waits for `contended`. If the server of
+/// `contended` is slow, this may open its circuit breaker, so that fail-open locks bypass the
+/// server.
+void note_multi_key_wait(const RoutedLock& contended);
 
 }  // namespace memcachedlock::detail

@@ -25,8 +25,9 @@ namespace memcachedlock::detail {
 /// keys and starts over.
 class SetAcquire final : public Operation {
  public:
-  /// The acquire stores its results in `hold`, and skips the keys that `hold` already marks as
-  /// unprotected. Keeps references to all three arguments. Does not contact memcached.
+  /// Stores the acquired keys in `hold`. Skips keys that `hold` already marks as unprotected,
+  /// because an enclosing acquire continued without them. Keeps references to all three arguments.
+  /// Does not contact memcached.
   SetAcquire(const LockKeys& keys, LockHold& hold, WaitContext& wait);
   /// Releases all keys unless the acquire has succeeded. An asynchronous acquire releases them in
   /// the background.
@@ -34,9 +35,10 @@ class SetAcquire final : public Operation {
 
   /// Enables deadlock detection, which lets the acquire proceed without a key whose holder is
   /// waiting for the calling thread. Call it only for a blocking acquire, before the first step.
-  void break_deadlocks() noexcept { breaks_deadlocks_ = true; }
-  /// Reports the steps of each key's acquire to `turns`. Call it only before the first step.
-  void use(Turns& turns) noexcept { turns_ = &turns; }
+  void enable_deadlock_detection() noexcept { detects_deadlocks_ = true; }
+  /// Lets `turns`, which orders this process's calls during an outage, observe each step of each
+  /// key's acquire. Call it only before the first step.
+  void use_turns(Turns& turns) noexcept { turns_ = &turns; }
 
   std::optional<NextStep> step(bool cancelled) override;
   void abandon() noexcept override;
@@ -52,62 +54,64 @@ class SetAcquire final : public Operation {
  private:
   enum class Phase { prefetch, acquire, extend, pause, roll_back, succeeded };
 
-  /// Replaces std::monostate, with which g++ would zero-fill all 2 KB of each Member.
+  /// The empty alternative of the variant below. With std::monostate instead, g++ would zero-fill
+  /// the variant's 2 KB for every key.
   struct NoAcquire {
     NoAcquire() noexcept {}  // NOLINT(*-use-equals-default)
   };
-  struct Member {
+  struct KeyState {
     std::variant<NoAcquire, SingleAcquire, MajorityAcquire> storage;
     KeyAcquire* acquire = nullptr;  ///< points into `storage` while it is in progress
-    bool is_skipped = false;        ///< an enclosing hold proceeds without this key
+    bool is_skipped = false;        ///< an outer acquire continued without this key
   };
 
   std::optional<NextStep> begin_next_key();
-  void begin(std::size_t key);
+  void begin_key_acquire(std::size_t key);
   std::optional<NextStep> prefetch();
   std::optional<NextStep> step_key(bool cancelled);
   std::optional<NextStep> keep_waiting(NextStep next_step);
   std::optional<NextStep> begin_extension();
   std::optional<NextStep> step_extension();
   std::optional<NextStep> finish();
-  std::optional<NextStep> start_over(Clock::time_point time);
+  std::optional<NextStep> start_over(Clock::time_point restart_at);
   std::optional<NextStep> step_roll_back();
 
   /// Returns the next step of the wait, or nullopt if a deadlock was detected and the acquire
   /// proceeds without the current key.
   std::optional<NextStep> watch_for_deadlock(NextStep next_step);
-  /// Calls look_ahead() if it is due, and returns when it is due next.
-  Clock::time_point watch_later_records();
+  /// Periodically calls look_ahead() to read the keys after the current one. Returns the time of
+  /// the next read.
+  Clock::time_point read_ahead_if_due();
   void schedule_extension(const KeyHold& key);
-  [[nodiscard]] bool needs_fresh_leases() const;
-  [[nodiscard]] bool holds_all_so_far() const;
-  void end(std::size_t key) noexcept;
-  void end_from(std::size_t key) noexcept;
+  [[nodiscard]] bool needs_final_extension() const;
+  [[nodiscard]] bool are_acquired_leases_valid() const;
+  void end_key_acquire(std::size_t key) noexcept;
+  void end_key_acquires_from(std::size_t key) noexcept;
   Server* release_prefetched(std::size_t key, Server& target_server) noexcept;
-  void leave() noexcept;
+  void clear_hold() noexcept;
   void roll_back() noexcept;
 
   const LockKeys& keys_;
   LockHold& hold_;
   WaitContext& wait_;
-  SmallArray<Member> members_;
+  SmallArray<KeyState> key_states_;
   Phase phase_ = Phase::acquire;
   std::size_t current_key_ = 0;  // the first key that is not held yet
   Server* server_ = nullptr;
   Turns* turns_ = nullptr;
   std::optional<RoutedLock> blocking_lock_;
 
-  GroupedBy<Server, Contender*> to_prefetch_;
+  GroupedBy<Server, Contender*> prefetch_batches_;
   Clock::time_point started_at_{};  // when the acquires of the remaining keys started
   bool is_waiting_ = false;         // the current key has needed more than one step
-  bool has_waited_ = false;         // some key was contended or guarded since the last rollback
+  bool has_waited_ = false;         // a holder or the restart guard blocked a key in this round
   Clock::time_point looked_ahead_at_{};
   Clock::time_point extend_at_ = Clock::time_point::max();
   std::optional<Extension> extension_;
-  std::optional<ReleaseOperation> releasing_;
+  std::optional<ReleaseOperation> rollback_release_;
   Clock::time_point paused_until_{};
   bool is_last_round_ = false;
-  bool breaks_deadlocks_ = false;
+  bool detects_deadlocks_ = false;
   std::optional<DeadlockWatch> deadlock_watch_;  // watches the wait for the current key
 };
 

@@ -13,10 +13,10 @@ namespace memcachedlock::detail {
 
 namespace {
 
-/// Returns whether more of a fail-closed key's lease has elapsed than the key's own round trips
-/// explain. That happens if the acquire has waited for another key, for a second replica, or for
-/// the second home server during a server list change.
-bool has_aged(const KeyHold& key) {
+/// Returns whether a fail-closed lock has used up more of this key's lease than the round trips to
+/// acquire the key explain. That happens if the acquire went on to wait for another key, or for the
+/// same key on a second server (for a majority lock, or during a server list change).
+bool is_lease_partly_used(const KeyHold& key) {
   if (key.kind != KeyHold::Kind::acquired || key.lease->spec().is_fail_open()) return false;
   const std::chrono::milliseconds length = key.lease->last_lease_length();
   const Clock::duration round_trip_allowance =
@@ -28,9 +28,9 @@ bool has_aged(const KeyHold& key) {
 }  // namespace
 
 SetAcquire::SetAcquire(const LockKeys& keys, LockHold& hold, WaitContext& wait)
-    : keys_(keys), hold_(hold), wait_(wait), members_(keys.specs.size()) {
-  for (std::size_t key = 0; key < members_.size(); ++key) {
-    members_[key].is_skipped = hold_.keys[key].kind == KeyHold::Kind::unprotected;
+    : keys_(keys), hold_(hold), wait_(wait), key_states_(keys.specs.size()) {
+  for (std::size_t key = 0; key < key_states_.size(); ++key) {
+    key_states_[key].is_skipped = hold_.keys[key].kind == KeyHold::Kind::unprotected;
   }
   const auto first = begin_next_key();
   server_ = first ? first->server : &blocking_lock().server();
@@ -42,8 +42,8 @@ SetAcquire::~SetAcquire() {
 
 void SetAcquire::abandon() noexcept {
   if (has_succeeded()) return;
-  if (current_key_ < members_.size() && members_[current_key_].acquire != nullptr)
-    members_[current_key_].acquire->give_up(GiveUp::cancelled);
+  if (current_key_ < key_states_.size() && key_states_[current_key_].acquire != nullptr)
+    key_states_[current_key_].acquire->give_up(GiveUp::cancelled);
   roll_back();
 }
 
@@ -78,78 +78,79 @@ std::optional<NextStep> SetAcquire::step(bool cancelled) {
 /// Starts the acquires of all remaining keys at once, so that the uncontended keys on one server
 /// share a single round trip. Majority keys are started one at a time.
 std::optional<NextStep> SetAcquire::begin_next_key() {
-  while (current_key_ < members_.size() && members_[current_key_].is_skipped) ++current_key_;
-  if (current_key_ == members_.size()) return needs_fresh_leases() ? begin_extension() : finish();
+  while (current_key_ < key_states_.size() && key_states_[current_key_].is_skipped) ++current_key_;
+  if (current_key_ == key_states_.size())
+    return needs_final_extension() ? begin_extension() : finish();
   phase_ = Phase::acquire;
   is_waiting_ = false;
-  const Member& member = members_[current_key_];
-  if (member.acquire != nullptr) return NextStep::now_at(member.acquire->server());
+  const KeyState& key_state = key_states_[current_key_];
+  if (key_state.acquire != nullptr) return NextStep::now_at(key_state.acquire->server());
 
-  const std::size_t end = keys_.first().is_majority() ? current_key_ + 1 : members_.size();
-  for (std::size_t key = current_key_; key < end; ++key) begin(key);
-  started_at_ = member.acquire->started();
-  if (end - current_key_ > 1) phase_ = Phase::prefetch;
-  return NextStep{started_at_, &member.acquire->server()};
+  const std::size_t end_key = keys_.first().is_majority() ? current_key_ + 1 : key_states_.size();
+  for (std::size_t key = current_key_; key < end_key; ++key) begin_key_acquire(key);
+  started_at_ = key_state.acquire->started();
+  if (end_key - current_key_ > 1) phase_ = Phase::prefetch;
+  return NextStep{started_at_, &key_state.acquire->server()};
 }
 
 /// Returns whether the leases must be extended before the acquire returns, because the holder of a
 /// fail-closed lock is promised its full `timeout` (PROTOCOL.md, "Rules of leases").
-bool SetAcquire::needs_fresh_leases() const {
-  if (has_waited_ && members_.size() > 1) return true;
+bool SetAcquire::needs_final_extension() const {
+  if (has_waited_ && key_states_.size() > 1) return true;
   const bool may_have_aged = has_waited_ || keys_.first().is_majority();
-  return may_have_aged && std::ranges::any_of(hold_.keys, has_aged);
+  return may_have_aged && std::ranges::any_of(hold_.keys, is_lease_partly_used);
 }
 
-void SetAcquire::begin(std::size_t key) {
-  Member& member = members_[key];
+void SetAcquire::begin_key_acquire(std::size_t key) {
+  KeyState& key_state = key_states_[key];
   const SharedSpec& spec = keys_.specs[key];
-  if (member.is_skipped) return;
+  if (key_state.is_skipped) return;
   if (spec->is_majority()) {
-    member.acquire = &member.storage.emplace<MajorityAcquire>(spec, hold_.owner, wait_);
+    key_state.acquire = &key_state.storage.emplace<MajorityAcquire>(spec, hold_.owner, wait_);
   } else {
-    member.acquire = &member.storage.emplace<SingleAcquire>(spec, hold_.owner, wait_);
+    key_state.acquire = &key_state.storage.emplace<SingleAcquire>(spec, hold_.owner, wait_);
   }
 }
 
 /// Sends the first requests of all keys on one server as a batch. Each step handles one server.
 std::optional<NextStep> SetAcquire::prefetch() {
-  if (to_prefetch_.empty()) {
-    for (Member& member : std::span(members_).subspan(current_key_)) {
-      auto* const acquire = std::get_if<SingleAcquire>(&member.storage);
+  if (prefetch_batches_.empty()) {
+    for (KeyState& key_state : std::span(key_states_).subspan(current_key_)) {
+      auto* const acquire = std::get_if<SingleAcquire>(&key_state.storage);
       Contender* const contender = acquire != nullptr ? acquire->contender_to_prefetch() : nullptr;
-      if (contender != nullptr) group_of(acquire->server(), to_prefetch_).push_back(contender);
+      if (contender != nullptr) group_of(acquire->server(), prefetch_batches_).push_back(contender);
     }
   }
-  if (!to_prefetch_.empty() && to_prefetch_.front().first == server_) {
+  if (!prefetch_batches_.empty() && prefetch_batches_.front().first == server_) {
     const NoCancellation no_cancellation;
     // If one request gets no response, the remaining ones fail without being sent.
     const FailFastScope scope(started_at_);
     const unsigned generation = process_generation();
-    const bool has_response = Contender::prefetch(*server_, to_prefetch_.front().second);
-    to_prefetch_.erase(to_prefetch_.begin());
-    const bool is_futile =
+    const bool has_response = Contender::prefetch(*server_, prefetch_batches_.front().second);
+    prefetch_batches_.erase(prefetch_batches_.begin());
+    const bool will_acquire_fail =
         !has_response && keys_.first().options.on_unavailable != OnUnavailable::proceed;
-    if (is_futile || generation != process_generation()) to_prefetch_.clear();
+    if (will_acquire_fail || generation != process_generation()) prefetch_batches_.clear();
   }
-  if (!to_prefetch_.empty()) return NextStep::now_at(*to_prefetch_.front().first);
+  if (!prefetch_batches_.empty()) return NextStep::now_at(*prefetch_batches_.front().first);
   phase_ = Phase::acquire;
-  return NextStep::now_at(members_[current_key_].acquire->server());
+  return NextStep::now_at(key_states_[current_key_].acquire->server());
 }
 
 std::optional<NextStep> SetAcquire::step_key(bool cancelled) {
   if (is_waiting_ && Clock::now() >= extend_at_) return begin_extension();
-  KeyAcquire& acquire = *members_[current_key_].acquire;
+  KeyAcquire& acquire = *key_states_[current_key_].acquire;
   if (turns_ != nullptr && !is_waiting_) turns_->before_acquire(current_key_, acquire);
   std::optional<NextStep> next_step;
   {
-    // Keys that were not prefetched send their requests one by one. The scope keeps each of them
-    // from waiting for its own network timeout if the server is unresponsive.
+    // Keys that were not part of the initial batch send their requests one by one. If the server is
+    // unresponsive, the FailFastScope makes them fail at once after the first network timeout.
     std::optional<FailFastScope> scope;
-    if (!is_waiting_ && members_.size() > 1) scope.emplace(started_at_);
+    if (!is_waiting_ && key_states_.size() > 1) scope.emplace(started_at_);
     next_step = acquire.step(cancelled);
   }
   if (turns_ != nullptr) turns_->after_step(current_key_, acquire, next_step);
-  if (next_step && breaks_deadlocks_) next_step = watch_for_deadlock(*next_step);
+  if (next_step && detects_deadlocks_) next_step = watch_for_deadlock(*next_step);
   if (next_step) return keep_waiting(*next_step);
 
   deadlock_watch_.reset();
@@ -159,31 +160,31 @@ std::optional<NextStep> SetAcquire::step_key(bool cancelled) {
     return step_roll_back();
   }
   hold_.keys[current_key_] = acquire.result();
-  end(current_key_);
-  if (members_.size() > 1) schedule_extension(hold_.keys[current_key_]);
+  end_key_acquire(current_key_);
+  if (key_states_.size() > 1) schedule_extension(hold_.keys[current_key_]);
   ++current_key_;
   return begin_next_key();
 }
 
 std::optional<NextStep> SetAcquire::keep_waiting(NextStep next_step) {
-  KeyAcquire& acquire = *members_[current_key_].acquire;
-  if (!std::exchange(is_waiting_, true)) end_from(current_key_ + 1);
-  const auto guarded = acquire.guarded_until();
-  has_waited_ = has_waited_ || acquire.is_contended() || guarded;
-  if (next_step.socket != nullptr) next_step.due = std::min(next_step.due, watch_later_records());
+  KeyAcquire& acquire = *key_states_[current_key_].acquire;
+  if (!std::exchange(is_waiting_, true)) end_key_acquires_from(current_key_ + 1);
+  const auto restart_guard_end = acquire.guarded_until();
+  has_waited_ = has_waited_ || acquire.is_contended() || restart_guard_end;
+  if (next_step.socket != nullptr) next_step.due = std::min(next_step.due, read_ahead_if_due());
   if (std::ranges::none_of(hold_.keys, &KeyHold::is_locked)) return next_step;
   // The current key's server has restarted or is down. Release the keys that are already held, so
   // that this wait does not block keys on other servers.
-  if (guarded) return start_over(*guarded);
+  if (restart_guard_end) return start_over(*restart_guard_end);
 
-  if (acquire.is_contended()) note_wait_of_set(acquire.blocking_lock());
+  if (acquire.is_contended()) note_multi_key_wait(acquire.blocking_lock());
   next_step.due =
       std::min<Clock::time_point>({next_step.due, extend_at_, Clock::now() + max_sleep});
   return next_step;
 }
 
 std::optional<NextStep> SetAcquire::watch_for_deadlock(NextStep next_step) {
-  KeyAcquire& acquire = *members_[current_key_].acquire;
+  KeyAcquire& acquire = *key_states_[current_key_].acquire;
   if (!acquire.is_contended()) return next_step;
   if (!deadlock_watch_) deadlock_watch_.emplace(keys_.specs[current_key_], hold_.keys);
 
@@ -195,8 +196,8 @@ std::optional<NextStep> SetAcquire::watch_for_deadlock(NextStep next_step) {
   return next_step;
 }
 
-Clock::time_point SetAcquire::watch_later_records() {
-  if (current_key_ + 1 == members_.size() && !keys_.first().is_majority())
+Clock::time_point SetAcquire::read_ahead_if_due() {
+  if (current_key_ + 1 == key_states_.size() && !keys_.first().is_majority())
     return Clock::time_point::max();
   constexpr auto period = Backoff::max_pause_of_next;
   const auto due = std::max(started_at_ + period / 4, looked_ahead_at_ + period);
@@ -210,14 +211,15 @@ void SetAcquire::schedule_extension(const KeyHold& key) {
   if (key.is_locked()) extend_at_ = std::min(extend_at_, next_extension_of(*key.lease));
 }
 
-/// Starts to extend the leases acquired so far. A lease that an enclosing hold renews is skipped,
-/// so that it still expires at that hold's LockOptions::max_hold.
+/// Starts to extend the leases acquired so far. Skips a reentered key that is renewed
+/// automatically, because extending it here would let it outlive the LockOptions::max_hold of the
+/// outer acquire.
 std::optional<NextStep> SetAcquire::begin_extension() {
   std::vector<std::shared_ptr<KeyLease>> leases;
   for (const KeyHold& key : hold_.keys) {
-    const bool is_outer =
+    const bool is_renewed_by_outer_hold =
         key.kind == KeyHold::Kind::reentered && key.lease->renewal_policy().is_renewed();
-    if (!key.is_locked() || is_outer) continue;
+    if (!key.is_locked() || is_renewed_by_outer_hold) continue;
     key.lease->restart_max_hold();
     leases.push_back(key.lease);
   }
@@ -232,23 +234,23 @@ std::optional<NextStep> SetAcquire::step_extension() {
   if (wait_.mode != WaitMode::event_loop) extension_->run();
   if (Server* const next = extension_->step(*server_)) return NextStep::now_at(*next);
 
-  bool has_old_lease = false;
+  bool has_partly_used_lease = false;
   try {
     (void)extension_->finish();
   } catch (const Error&) {  // The leases keep their previous expiry.
-    has_old_lease = std::ranges::any_of(hold_.keys, has_aged);
+    has_partly_used_lease = std::ranges::any_of(hold_.keys, is_lease_partly_used);
   }
   extension_.reset();
-  if (!holds_all_so_far()) return start_over({});
-  if (current_key_ == members_.size()) return has_old_lease ? start_over({}) : finish();
+  if (!are_acquired_leases_valid()) return start_over({});
+  if (current_key_ == key_states_.size()) return has_partly_used_lease ? start_over({}) : finish();
 
   extend_at_ = Clock::time_point::max();
   for (const KeyHold& key : hold_.keys) schedule_extension(key);
   phase_ = Phase::acquire;
-  return NextStep::now_at(members_[current_key_].acquire->server());
+  return NextStep::now_at(key_states_[current_key_].acquire->server());
 }
 
-bool SetAcquire::holds_all_so_far() const {
+bool SetAcquire::are_acquired_leases_valid() const {
   return std::ranges::all_of(hold_.keys, [](const KeyHold& key) {
     const bool is_nearly_expired =
         key.kind == KeyHold::Kind::acquired && key.lease->is_nearly_expired();
@@ -259,8 +261,8 @@ bool SetAcquire::holds_all_so_far() const {
 /// Completes the acquire. LockOptions::at_least and max_hold are measured from the moment when all
 /// keys are held.
 std::optional<NextStep> SetAcquire::finish() {
-  if (members_.size() > 1 || phase_ == Phase::extend) {
-    if (!holds_all_so_far()) return start_over({});
+  if (key_states_.size() > 1 || phase_ == Phase::extend) {
+    if (!are_acquired_leases_valid()) return start_over({});
     for (const KeyHold& key : hold_.keys) {
       if (key.kind != KeyHold::Kind::acquired) continue;
       key.lease->set_at_least_end(Clock::now() + keys_.first().options.at_least);
@@ -271,41 +273,42 @@ std::optional<NextStep> SetAcquire::finish() {
   return std::nullopt;
 }
 
-/// Releases all keys and starts over, no earlier than `time`. After the wait has timed out, one
-/// more round runs to find out which key is contended and to report it.
-std::optional<NextStep> SetAcquire::start_over(Clock::time_point time) {
-  if (current_key_ < members_.size()) members_[current_key_].acquire->give_up(GiveUp::lost);
+/// Releases all keys and restarts the acquire, no earlier than `restart_at`. If the wait has
+/// already timed out, it restarts one last time, so that the error can name the key that is
+/// contended.
+std::optional<NextStep> SetAcquire::start_over(Clock::time_point restart_at) {
+  if (current_key_ < key_states_.size()) key_states_[current_key_].acquire->give_up(GiveUp::lost);
   roll_back();
   if (std::exchange(is_last_round_, wait_.is_over())) return std::nullopt;
   phase_ = Phase::pause;
-  paused_until_ = time;
+  paused_until_ = restart_at;
   return NextStep::now_at(*server_);
 }
 
-void SetAcquire::end(std::size_t key) noexcept {
-  Member& member = members_[key];
-  if (member.acquire == nullptr) return;
-  if (wait_.mode == WaitMode::event_loop) member.acquire->abandon();
-  member.acquire = nullptr;
-  member.storage.emplace<NoAcquire>();
+void SetAcquire::end_key_acquire(std::size_t key) noexcept {
+  KeyState& key_state = key_states_[key];
+  if (key_state.acquire == nullptr) return;
+  if (wait_.mode == WaitMode::event_loop) key_state.acquire->abandon();
+  key_state.acquire = nullptr;
+  key_state.storage.emplace<NoAcquire>();
 }
 
 /// Ends the unfinished acquires from index `key` on, so that other clients can get those keys at
 /// once.
-void SetAcquire::end_from(std::size_t key) noexcept {
+void SetAcquire::end_key_acquires_from(std::size_t key) noexcept {
   if (wait_.mode != WaitMode::event_loop) {
     for (Server* server = server_; server != nullptr;) server = release_prefetched(key, *server);
   }
-  for (; key < members_.size(); ++key) end(key);
+  for (; key < key_states_.size(); ++key) end_key_acquire(key);
 }
 
-/// Releases the keys from index `key` on that a prefetch has acquired on the given server. Returns
-/// another server that still has such keys, or null.
+/// Releases the keys on `target_server`, from index `key` on, that the initial batch (prefetch())
+/// acquired ahead of their order. Returns another server that still has such keys, or null.
 Server* SetAcquire::release_prefetched(std::size_t key, Server& target_server) noexcept try {
   std::vector<Contender*> granted;
   Server* next = nullptr;
-  for (Member& member : std::span(members_).subspan(key)) {
-    auto* const acquire = std::get_if<SingleAcquire>(&member.storage);
+  for (KeyState& key_state : std::span(key_states_).subspan(key)) {
+    auto* const acquire = std::get_if<SingleAcquire>(&key_state.storage);
     Contender* const contender = acquire != nullptr ? acquire->prefetched_contender() : nullptr;
     if (contender == nullptr) continue;
     if (&acquire->server() == &target_server) {
@@ -319,34 +322,34 @@ Server* SetAcquire::release_prefetched(std::size_t key, Server& target_server) n
                  [&](const auto part) { Contender::release_prefetched(target_server, part); });
   return next;
 } catch (const std::bad_alloc&) {
-  // The destructors of the acquires remove the entries in the background instead.
+  // Out of memory. The destructor of each key's acquire releases its key in the background instead.
   return nullptr;
 }
 
 /// Releases the keys that are already held, so that they are free by the time the timeout is
 /// reported. An asynchronous acquire needs one step per server for this.
 std::optional<NextStep> SetAcquire::step_roll_back() {
-  if (wait_.mode == WaitMode::event_loop && members_.size() > 1) {
-    if (!releasing_) {
+  if (wait_.mode == WaitMode::event_loop && key_states_.size() > 1) {
+    if (!rollback_release_) {
       if (Server* const next = release_prefetched(current_key_, *server_))
         return NextStep::now_at(*next);
-      end_from(current_key_);
-      leave();
-      releasing_.emplace(hold_.leaving, ReleaseOptions{.honor_at_least = false});
-      std::ranges::fill(hold_.leaving, nullptr);
+      end_key_acquires_from(current_key_);
+      clear_hold();
+      rollback_release_.emplace(hold_.leases_to_release, ReleaseOptions{.honor_at_least = false});
+      std::ranges::fill(hold_.leases_to_release, nullptr);
     }
-    if (Server* const next = releasing_->step(*server_)) return NextStep::now_at(*next);
+    if (Server* const next = rollback_release_->step(*server_)) return NextStep::now_at(*next);
   }
   roll_back();
   return std::nullopt;
 }
 
 /// Clears the keys of the hold, and moves the leases that need releasing to `hold_.leaving`.
-void SetAcquire::leave() noexcept {
+void SetAcquire::clear_hold() noexcept {
   if (std::ranges::any_of(hold_.keys, &KeyHold::is_locked))
     (void)hold_.leave(ReleaseMode::to_release);
-  for (std::size_t key = 0; key < members_.size(); ++key) {
-    if (!members_[key].is_skipped) hold_.keys[key] = {};
+  for (std::size_t key = 0; key < key_states_.size(); ++key) {
+    if (!key_states_[key].is_skipped) hold_.keys[key] = {};
   }
 }
 
@@ -354,15 +357,15 @@ void SetAcquire::roll_back() noexcept {
   const NoCancellation no_cancellation;
   const auto breaker_scope = keys_.first().breaker_scope();
   deadlock_watch_.reset();
-  to_prefetch_.clear();
+  prefetch_batches_.clear();
   extension_.reset();
-  if (releasing_) releasing_->abandon();
-  releasing_.reset();
-  end_from(0);
-  leave();
+  if (rollback_release_) rollback_release_->abandon();
+  rollback_release_.reset();
+  end_key_acquires_from(0);
+  clear_hold();
   const Await await = wait_.mode == WaitMode::event_loop ? Await::never : Await::always;
-  (void)release(hold_.leaving, {.await = await, .honor_at_least = false});
-  std::ranges::fill(hold_.leaving, nullptr);
+  (void)release(hold_.leases_to_release, {.await = await, .honor_at_least = false});
+  std::ranges::fill(hold_.leases_to_release, nullptr);
   current_key_ = 0;
   has_waited_ = false;
   extend_at_ = Clock::time_point::max();

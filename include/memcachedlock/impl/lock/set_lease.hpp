@@ -42,7 +42,7 @@ class SetLease final : public LeaseView {
   const FencingToken missing_token_;
   const unsigned generation_ = process_generation();
   Mutex mutex_;
-  std::optional<ProcessStopSource> stop_ MCL_GUARDED_BY(mutex_);
+  std::optional<ProcessStopSource> loss_stop_source_ MCL_GUARDED_BY(mutex_);
 };
 
 /// Throws InvalidKey for a key that is not part of the lease or set.

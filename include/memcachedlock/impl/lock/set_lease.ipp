@@ -62,8 +62,9 @@ bool SetLease::is_reporting_loss() const {
       parts_, [](const Part& part) { return part.lease && part.lease->is_reporting_loss(); });
 }
 
-/// Prefers the advice of a key that its own holder was waiting for (a self-wait), because such a
-/// wait makes all the other keys expire as well.
+/// Returns the advice for the error message about a lost lease. If several keys were lost, prefers
+/// one that expired while its holder was blocked waiting for that same key, because that wait is
+/// also why the other keys expired.
 const char* SetLease::loss_advice() const noexcept {
   const KeyLease* lost = nullptr;
   for (const Part& part : parts_) {
@@ -90,18 +91,18 @@ std::stop_token SetLease::lost() {
   if (generation_ != process_generation()) return stopped_token();
   {
     const MutexLock lock(mutex_);
-    if (stop_) return stop_->source().get_token();
+    if (loss_stop_source_) return loss_stop_source_->source().get_token();
   }
-  // The mutex must not be held here, because a lease that is already lost invokes its callback
-  // immediately. The source is published only after all registrations, so if on_loss() runs out of
-  // memory, no caller has a token that would miss a loss.
+  // Do not hold the mutex here, because on_loss() runs the stop callbacks immediately if a lease is
+  // already lost. Store `source` in the member only after every lease knows it. If on_loss()
+  // throws, no caller then has a token that misses the loss of some keys.
   const std::stop_source source;
   for (const Part& part : parts_) {
     if (part.lease) part.lease->on_loss(source);
   }
   const MutexLock lock(mutex_);
-  if (!stop_) stop_.emplace(source);
-  return stop_->source().get_token();
+  if (!loss_stop_source_) loss_stop_source_.emplace(source);
+  return loss_stop_source_->source().get_token();
 }
 
 }  // namespace memcachedlock::detail

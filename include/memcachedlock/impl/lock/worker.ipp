@@ -31,7 +31,7 @@ namespace {
 
 using std::chrono::milliseconds;
 
-LockOptions lock_options(const WorkerOptions& options) {
+LockOptions make_lock_options(const WorkerOptions& options) {
   LockOptions result;
   result.timeout = options.timeout;
   result.interval = options.interval;
@@ -46,7 +46,7 @@ LockOptions lock_options(const WorkerOptions& options) {
   return result;
 }
 
-void check(const WorkerOptions& options) {
+void check_worker_options(const WorkerOptions& options) {
   if (options.margin.count() < 0 || options.margin > options.timeout / 2) {
     throw InvalidOption(
         fmt::format("WorkerOptions::margin is {} ms; it must be from 0 to half of the timeout, {} "
@@ -72,15 +72,16 @@ class LockedWorker::State {
         margin_(options.margin.count() > 0 ? options.margin : options.timeout / 3),
         pause_(options.pause),
         max_hold_(options.max_hold),
-        lock_(client, key, lock_options(options)),
+        lock_(client, key, make_lock_options(options)),
         spec_(detail::LockRef(lock_).core().keys()->specs[0]) {}
 
   /// Starts the worker thread, which keeps the state alive until it exits.
   static void start(const std::shared_ptr<State>& state) {
-    state->thread_ = std::jthread([state](const std::stop_token& end) { state->run(end); });
+    state->thread_ =
+        std::jthread([state](const std::stop_token& worker_stop) { state->run(worker_stop); });
   }
 
-  void end() {
+  void stop_thread() {
     thread_.request_stop();
     if (thread_.get_id() == std::this_thread::get_id() || is_in_stop_callback() ||
         is_reporting_loss()) {
@@ -103,21 +104,22 @@ class LockedWorker::State {
     const std::lock_guard guard(mutex_);
     return lease_;
   }
-  [[nodiscard]] std::optional<std::chrono::system_clock::time_point> since() const {
+  [[nodiscard]] std::optional<std::chrono::system_clock::time_point> leading_since() const {
     if (!belongs_to_this_process()) return std::nullopt;
     const std::lock_guard guard(mutex_);
-    return since_;
+    return leading_since_;
   }
   [[nodiscard]] WorkerStatus status() const {
     if (!belongs_to_this_process()) return {WorkerState::failing, "a forked child has no worker"};
     // Check before locking the mutex, because owns_lock() may detect a loss, and the loss callback
     // locks the mutex too.
-    const bool leads = lease().owns_lock();
-    const milliseconds guard_left =
-        leads ? milliseconds(0) : detail::restart_guard_left(detail::RoutedLock(spec_));
+    const bool is_leading = lease().owns_lock();
+    const milliseconds restart_guard_remaining =
+        is_leading ? milliseconds(0) : detail::restart_guard_left(detail::RoutedLock(spec_));
     const std::lock_guard guard(mutex_);
-    const WorkerState healthy_state = leads ? WorkerState::leading : WorkerState::waiting;
-    return {is_failing_ ? WorkerState::failing : healthy_state, last_error_, failures_, guard_left};
+    const WorkerState healthy_state = is_leading ? WorkerState::leading : WorkerState::waiting;
+    return {is_failing_ ? WorkerState::failing : healthy_state, last_error_, failures_,
+            restart_guard_remaining};
   }
   void step_down() {
     if (!belongs_to_this_process()) return;
@@ -144,18 +146,18 @@ class LockedWorker::State {
   void request_function_stop(const Leadership& leadership, const char* reason) const {
     const char* none = nullptr;
     leadership.stop_reason->compare_exchange_strong(none, reason);
-    const StopFrame frame{this, stop_frames_};
-    stop_frames_ = &frame;
+    const StopCallbackFrame frame{this, stop_callback_frames_};
+    stop_callback_frames_ = &frame;
     std::stop_source(leadership.stop).request_stop();
-    stop_frames_ = frame.outer;
+    stop_callback_frames_ = frame.outer;
   }
   /// Asks the function to stop because of an error.
-  void give_up(const Leadership& leadership, const char* error) {
-    fail(error);
+  void fail_and_request_stop(const Leadership& leadership, const char* error) {
+    report_failure(error);
     request_function_stop(leadership, error);
   }
   [[nodiscard]] bool is_in_stop_callback() const {
-    const StopFrame* frame = stop_frames_;
+    const StopCallbackFrame* frame = stop_callback_frames_;
     while (frame != nullptr && frame->worker != this) frame = frame->outer;
     return frame != nullptr;
   }
@@ -172,7 +174,7 @@ class LockedWorker::State {
     if (!belongs_to_this_process()) _exit(EXIT_SUCCESS);
   }
 
-  void fail(std::string_view error) noexcept {
+  void report_failure(std::string_view error) noexcept {
     if (!belongs_to_this_process()) return;
     detail::RoutedLock(spec_).warn(WarningKind::failing_worker, "the worker for \"{}\" failed: {}",
                                    spec_->key.text(), error);
@@ -187,63 +189,63 @@ class LockedWorker::State {
   /// Waits for the lock. A failing worker first tries without waiting, because it needs a response
   /// from memcached to clear its failing state, and a blocking acquire may not return for a long
   /// time.
-  void acquire(const std::stop_token& end) {
+  void acquire(const std::stop_token& worker_stop) {
     const bool is_held =
-        status().state == WorkerState::failing && lock_.try_lock_for(milliseconds(0), end);
+        status().state == WorkerState::failing && lock_.try_lock_for(milliseconds(0), worker_stop);
     if (belongs_to_this_process()) {
       const std::lock_guard guard(mutex_);
       is_failing_ = false;
     }
 
     const detail::StandbyScope standby;
-    if (!is_held) lock_.lock(end);
+    if (!is_held) lock_.lock(worker_stop);
   }
 
-  void run(const std::stop_token& end) {
-    while (!end.stop_requested()) {
+  void run(const std::stop_token& worker_stop) {
+    while (!worker_stop.stop_requested()) {
       try {
-        acquire(end);
+        acquire(worker_stop);
         const std::unique_lock held(lock_, std::adopt_lock);
         // An observer may have forked during the wait. The child drops its inherited hold and
         // exits.
         if (!belongs_to_this_process()) lock_.unlock();
         exit_if_forked();
-        try_to_lead(end);
+        try_to_lead(worker_stop);
       } catch (const Cancelled&) {
         exit_if_forked();
         return;
       } catch (const std::exception& error) {
         // The observer has already been notified. Retry after the pause.
-        fail(error.what());
+        report_failure(error.what());
       }
       exit_if_forked();
       std::unique_lock guard(mutex_);
-      changed_.wait_for(guard, end, pause_, [] { return false; });
+      pause_condition_.wait_for(guard, worker_stop, pause_, [] { return false; });
     }
   }
 
-  void try_to_lead(const std::stop_token& end) {
+  void try_to_lead(const std::stop_token& worker_stop) {
     try {
-      lead(end);
-    } catch (const std::exception& error) {  // out of threads or memory
-      fail(error.what());
+      lead(worker_stop);
+    } catch (const std::exception& error) {  // Out of memory, or no thread could be started.
+      report_failure(error.what());
       lock_.notify(EventKind::unavailable, 0, error.what());
     }
   }
 
-  void lead(const std::stop_token& end) {
+  void lead(const std::stop_token& worker_stop) {
     const Leadership leadership;
     const Lease lease = lock_.lease();
-    const std::stop_callback on_end(
-        end, [&] { request_function_stop(leadership, "the worker is stopping"); });
-    const std::stop_callback on_loss(lease.lost(),
-                                     [&] { give_up(leadership, "the lease was lost"); });
-    const std::jthread watch(
+    const std::stop_callback on_worker_stop(
+        worker_stop, [&] { request_function_stop(leadership, "the worker is stopping"); });
+    const std::stop_callback on_loss(
+        lease.lost(), [&] { fail_and_request_stop(leadership, "the lease was lost"); });
+    const std::jthread lease_watcher(
         [&](const std::stop_token& watch_stop) { watch_lease(lease, leadership, watch_stop); });
     {
       const std::lock_guard guard(mutex_);
       lease_ = lease;
-      since_ = std::chrono::system_clock::now();
+      leading_since_ = std::chrono::system_clock::now();
       leadership_ = leadership;
     }
     lock_.notify(EventKind::leading);
@@ -261,11 +263,12 @@ class LockedWorker::State {
       stop_reason = "the worker function threw an exception of unknown type";
     }
     exit_if_forked();
-    if (!stop_reason.empty()) stopped_on_request ? note_failure(stop_reason) : fail(stop_reason);
+    if (!stop_reason.empty())
+      stopped_on_request ? note_failure(stop_reason) : report_failure(stop_reason);
     {
       const std::lock_guard guard(mutex_);
       lease_ = {};
-      since_.reset();
+      leading_since_.reset();
       leadership_.reset();
     }
     if (const char* const reason = leadership.stop_reason->load();
@@ -285,12 +288,12 @@ class LockedWorker::State {
     while (!watch_stop.stop_requested() && !leadership.stop.stop_requested()) {
       const milliseconds time_left = lease.remaining();
       if (time_left <= margin_) {
-        // Within one lease duration of max_hold, blame that limit, because a renewal could not have
-        // extended the lease much further.
+        // Choose the reason to report. Less than one lease duration before max_hold, that limit is
+        // what keeps renewals from extending the lease.
         const bool hit_max_hold =
             max_hold_.count() > 0 && detail::Clock::now() - began + timeout_ > max_hold_;
-        give_up(leadership, hit_max_hold ? "WorkerOptions::max_hold was reached"
-                                         : "the lease was not renewed in time");
+        fail_and_request_stop(leadership, hit_max_hold ? "WorkerOptions::max_hold was reached"
+                                                       : "the lease was not renewed in time");
         return;
       }
       sleeper.wait_for(guard, watch_stop, time_left - margin_, [] { return false; });
@@ -307,11 +310,11 @@ class LockedWorker::State {
 
   /// A thread-local stack of the workers for which this thread is running stop callbacks. There may
   /// be several, because a stop callback of one worker may destroy another.
-  struct StopFrame {
+  struct StopCallbackFrame {
     const State* worker;
-    const StopFrame* outer;
+    const StopCallbackFrame* outer;
   };
-  static thread_local const StopFrame* stop_frames_;
+  static thread_local const StopCallbackFrame* stop_callback_frames_;
 
   const Function function_;
   const milliseconds timeout_;
@@ -320,10 +323,10 @@ class LockedWorker::State {
   const milliseconds max_hold_;
   const unsigned generation_ = detail::process_generation();
   mutable std::mutex mutex_;
-  std::condition_variable_any changed_;
+  std::condition_variable_any pause_condition_;
   // `mutex_` guards the members from `lease_` through `failures_`.
   Lease lease_;
-  std::optional<std::chrono::system_clock::time_point> since_;
+  std::optional<std::chrono::system_clock::time_point> leading_since_;
   std::optional<Leadership> leadership_;
   bool is_failing_ = false;
   std::string last_error_;
@@ -334,14 +337,15 @@ class LockedWorker::State {
   std::shared_ptr<State> leaked_self_;
 };
 
-thread_local const LockedWorker::State::StopFrame* LockedWorker::State::stop_frames_ = nullptr;
+thread_local const LockedWorker::State::StopCallbackFrame*
+    LockedWorker::State::stop_callback_frames_ = nullptr;
 
 LockedWorker::LockedWorker(const MemcachedClient& client, std::string_view key,
                            const WorkerOptions& options, Function function)
     : state_([&] {
         if (!function) throw InvalidOption("a LockedWorker was given an empty function");
-        (void)lock_options(options);
-        check(options);
+        (void)make_lock_options(options);
+        check_worker_options(options);
         return std::make_shared<State>(client, key, std::move(function), options);
       }()) {
   State::start(state_);
@@ -349,7 +353,7 @@ LockedWorker::LockedWorker(const MemcachedClient& client, std::string_view key,
 
 LockedWorker::~LockedWorker() {
   if (state_->belongs_to_this_process()) {
-    state_->end();
+    state_->stop_thread();
   } else {
     // This is a forked child, where the parent's worker thread may have left any mutex locked.
     state_->leak(state_);
@@ -362,7 +366,7 @@ WorkerStatus LockedWorker::status() const { return state_->status(); }
 void LockedWorker::step_down() { state_->step_down(); }
 
 std::optional<std::chrono::system_clock::time_point> LockedWorker::leading_since() const {
-  return state_->since();
+  return state_->leading_since();
 }
 
 }  // namespace memcachedlock

@@ -33,7 +33,8 @@ void check_zlock_options(const ZLockOptions& options) {
 }
 
 void warn_of_last_conflict(LockRef lock, const Lease& first, int attempts) noexcept {
-  // A call with one attempt leaves the retry to its caller, such as an outer with_zlock().
+  // Do not warn if only one attempt is allowed, because the caller (such as an outer with_zlock())
+  // then does the retrying. If the lock was not held throughout, conflicts are expected.
   if (attempts == 1 || !first.owns_lock()) return;
 
   const RoutedLock routed = lock.core().routed_lock();
@@ -63,10 +64,11 @@ std::shared_ptr<const void> stay_pending(LockRef held) {
       existing_thread_token(), HoldFilter::own_or_handed_over,
       [](const LockHold* hold, bool) { return hold != nullptr ? hold->owner : OwnerId(); });
 
-  auto places = std::make_shared<std::vector<std::optional<PendingCall>>>();
+  auto pending_calls = std::make_shared<std::vector<std::optional<PendingCall>>>();
   for (const SharedSpec& spec : core.keys()->specs)
-    places->push_back(PendingCall::join(spec, owner, PendingCall::Limit::waived, std::nullopt));
-  return places;
+    pending_calls->push_back(
+        PendingCall::join(spec, owner, PendingCall::Limit::waived, std::nullopt));
+  return pending_calls;
 }
 
 /// Returns an exponential backoff with jitter. Without the jitter, writers that run unlocked would
